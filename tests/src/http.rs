@@ -61,13 +61,23 @@ pub struct Request<'a> {
 
 /// Sends a request over a connection of its own.
 pub fn send(address: SocketAddr, request: &Request<'_>) -> Result<Response, String> {
-    exchange(address, request).map_err(|error| format!("{address}{}: {error}", request.path))
+    connect(address)
+        .and_then(|stream| exchange(stream, address, request))
+        .map_err(|error| format!("{address}{}: {error}", request.path))
 }
 
-fn exchange(address: SocketAddr, request: &Request<'_>) -> io::Result<Response> {
-    let mut stream = TcpStream::connect_timeout(&address, READ_TIMEOUT)?;
+pub(crate) fn connect(address: SocketAddr) -> io::Result<TcpStream> {
+    let stream = TcpStream::connect_timeout(&address, READ_TIMEOUT)?;
     stream.set_read_timeout(Some(READ_TIMEOUT))?;
     stream.set_nodelay(true)?;
+    Ok(stream)
+}
+
+pub(crate) fn exchange(
+    mut stream: impl Read + Write,
+    address: SocketAddr,
+    request: &Request<'_>,
+) -> io::Result<Response> {
     // A server may refuse a request and close the connection before it has read everything. Its
     // answer counts, so that errors matter only without one.
     let sent = stream.write_all(&bytes_of(address, request));

@@ -25,6 +25,7 @@ pub mod samples;
 pub mod seaweed;
 pub mod shapes;
 pub mod sources;
+pub mod tls;
 pub mod workload;
 pub mod write;
 
