@@ -1,5 +1,10 @@
 //! Nodes take calls only from nodes with the same secret, which can change under load.
 
+#[path = "secrets/lies.rs"]
+mod lies;
+#[path = "secrets/pki.rs"]
+mod pki;
+
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
