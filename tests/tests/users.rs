@@ -1,6 +1,13 @@
 //! Users of `--http.config`: who may ask what, how real Prometheus servers log in, and how the file
 //! changes while a node runs.
 
+#[path = "users/audit.rs"]
+mod audit;
+#[path = "users/endpoints.rs"]
+mod endpoints;
+#[path = "users/tls.rs"]
+mod tls;
+
 use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
@@ -45,6 +52,12 @@ users:
 
 /// Name and password of a user with all permissions.
 const OPS: &str = "Basic b3BzOnNlY3JldA==";
+
+/// The value of `bearer_token_sha256` for a token.
+fn digest_of(token: &str) -> String {
+    let digest = ring::digest::digest(&ring::digest::SHA256, token.as_bytes());
+    digest.as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
+}
 
 fn file() -> String {
     format!("basic_auth_users: {{ops: '{HASH}'}}\n{USERS}")
