@@ -1,10 +1,11 @@
 //! A node never takes more memory than `--memory.limit`: neither when ten times the series come
-//! that fit, nor for heavy queries, nor in a restart.
+//! that fit, nor for heavy queries, nor in a restart, nor for long labels that all series share.
 //!
 //! `MEMORY_LIMIT_MIB` sets another limit.
 
 use std::time::Duration;
 
+use tests::bucket::blocks;
 use tests::clock::{beside, now_ms, wait_for};
 use tests::http::Response;
 use tests::query::instant;
@@ -23,6 +24,15 @@ const BATCH: u64 = 2_000;
 const QUERIES: usize = 20;
 /// Longest wait until a node that was full has made room.
 const ROOM_LIMIT: Duration = Duration::from_secs(180);
+/// Series with nearly 16 KiB of labels. A copy of the labels for each is 1.5 times the limit.
+const WIDE_SERIES_PER_GIB: u64 = 100_000;
+/// Such series of a request.
+const WIDE_BATCH: u64 = 100;
+
+fn limit_mib() -> u64 {
+    let limit = std::env::var("MEMORY_LIMIT_MIB").map(|text| text.parse().expect("a number"));
+    limit.unwrap_or(LIMIT_MIB)
+}
 
 /// Writes a sample of each series. All have a long label of their own.
 fn write_series(node: &Node, first: u64, value: f64) -> Response {
@@ -55,8 +65,7 @@ fn peak_mib(node: &mut Node) -> u64 {
 
 #[test]
 fn a_node_stays_below_its_memory_limit() {
-    let limit = std::env::var("MEMORY_LIMIT_MIB").map(|text| text.parse().expect("a number"));
-    let limit: u64 = limit.unwrap_or(LIMIT_MIB);
+    let limit = limit_mib();
     let mut cluster = ClusterPlan::of(1).flag(&format!("--memory.limit={limit}MiB")).start();
     let node = &mut cluster.nodes[0];
     let fitting = (limit << 20) / 2 / SERIES_BYTES;
@@ -94,4 +103,62 @@ fn a_node_stays_below_its_memory_limit() {
     node.wait_ready();
     write_known(node, 3.0);
     assert!(peak_mib(node) < limit, "{} MiB after the restart", peak_mib(node));
+}
+
+/// Writes series that differ in one short label, and share four labels of 4,000 bytes.
+fn write_wide(node: &Node, count: u64, time: i64) {
+    let long = "x".repeat(4_000);
+    for first in (0..count).step_by(WIDE_BATCH as usize) {
+        let series = (first..count.min(first + WIDE_BATCH)).map(|number| {
+            let number = number.to_string();
+            let mut labels = vec![("__name__", "wide")];
+            labels.extend(["a", "b", "c", "d"].map(|name| (name, long.as_str())));
+            labels.push(("number", number.as_str()));
+            (write::labels(&labels), vec![(time, 1.0)])
+        });
+        let series: Vec<_> = series.collect();
+        let response = write::write(node.at.write, None, &series).expect("the node answers");
+        assert_eq!(response.status, 204, "after {first} series: {}", response.body);
+    }
+}
+
+/// A query for one series must succeed. One for all of them may be refused for its memory.
+fn query_wide(node: &Node, count: u64, time: i64) {
+    let one = instant(node.at.http, "count(wide{number=\"7\"})", Some(time)).expect("an answer");
+    assert_eq!(one.by_label("none")[""], "1");
+    match instant(node.at.http, "count(wide)", Some(time)) {
+        Ok(all) => assert_eq!(all.by_label("none")[""], count.to_string()),
+        Err(refused) => assert!(refused.contains("--query.max-bytes"), "{refused}"),
+    }
+}
+
+#[test]
+fn long_equal_labels_stay_below_the_limit_through_a_block_and_a_query() {
+    let limit = limit_mib();
+    let count = WIDE_SERIES_PER_GIB * limit / 1024;
+    let mut cluster = ClusterPlan::of(1).flag(&format!("--memory.limit={limit}MiB")).start();
+    let bucket = cluster.bucket();
+    let node = &mut cluster.nodes[0];
+    // The window of this time is closed, so its samples wait for --tsdb.late-part-interval.
+    let time = now_ms() - 5 * 3_600_000;
+    write_wide(node, count, time);
+    query_wide(node, count, time);
+    assert!(peak_mib(node) < limit, "{} MiB with the series in the head", peak_mib(node));
+
+    // With a short interval from the start, the node would cut many small blocks.
+    node.kill();
+    node.flags.push("--tsdb.late-part-interval=1s".to_owned());
+    // The grace sets how often the node looks for parts to cut.
+    node.flags.push("--tsdb.window-grace=2s".to_owned());
+    node.start();
+    node.wait_ready();
+    wait_for("all series in the bucket", ROOM_LIMIT, || {
+        node.process().assert_runs();
+        let found = blocks(&bucket);
+        let series: u64 = found.iter().filter_map(|b| b.meta["stats"]["numSeries"].as_u64()).sum();
+        if series >= count { Ok(()) } else { Err(format!("{series} of {count}")) }
+    });
+    assert!(peak_mib(node) < limit, "{} MiB after the block", peak_mib(node));
+    query_wide(node, count, time);
+    assert!(peak_mib(node) < limit, "{} MiB after the queries", peak_mib(node));
 }
