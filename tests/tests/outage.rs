@@ -58,7 +58,7 @@ fn wait_uploaded(cluster: &Cluster, trouble: &str) {
 
 #[test]
 fn nobody_notices_what_happens_to_the_bucket() {
-    let Some(weed) = parts::weed() else { return };
+    let Some(weed) = parts::program("weed") else { return };
     let folder = tempfile::tempdir().expect("a temporary directory");
     let Some(disk) = SmallDisk::mount(&Seaweed::data(folder.path()), DISK_BYTES) else { return };
     let mut s3 = Seaweed::start(&weed, folder.path());

@@ -44,7 +44,7 @@ fn wait_for_answer(node: &Node, written: &[Written], end: i64) {
 
 #[test]
 fn blocks_go_to_s3_and_a_wrong_secret_loses_nothing() {
-    let Some(weed) = parts::weed() else { return };
+    let Some(weed) = parts::program("weed") else { return };
     let folder = tempfile::tempdir().expect("a temporary directory");
     let mut s3 = Seaweed::start(&weed, folder.path());
     s3.wait_ready();
