@@ -186,6 +186,8 @@ impl LeaseState {
             return self.term;
         }
         self.term = heartbeat.term;
+        // Older answers give no lease. Those to forged rounds would else stay the newest for ever.
+        self.answers.retain(|_, answered| now < *answered + self.length);
         if let Some(grant) = &heartbeat.grant {
             self.take_grant(heartbeat, grant, now, wall_ms);
         }

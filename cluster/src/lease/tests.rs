@@ -301,3 +301,17 @@ async fn a_node_without_a_lease_holds_no_share_of_a_limit() {
     pass(11).await;
     assert_eq!(lease.held(), Shares::default(), "other nodes may use it by now");
 }
+
+#[tokio::test(start_paused = true)]
+async fn forged_rounds_keep_a_node_from_its_lease_only_for_a_while() {
+    let lease = new_lease();
+    for round in u64::MAX - ANSWERS_MAX as u64..=u64::MAX {
+        lease.take(&bare(1, round), Instant::now(), 0);
+    }
+    tokio::time::advance(LENGTH).await;
+    lease.take(&bare(1, 1), Instant::now(), 0);
+    let shares = Some(Shares::default());
+    let grant = Some(Grant { heard_round: 1, cluster_time_ms: 0, live: nodes(&[]), shares });
+    lease.take(&Heartbeat { grant, ..bare(1, 2) }, Instant::now(), 0);
+    assert!(lease.valid() && lease.shares().is_some());
+}
