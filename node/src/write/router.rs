@@ -204,13 +204,10 @@ impl Router {
             return Err(AttemptError::RingChanged);
         }
         let copies = copies.map_err(AttemptError::Unavailable)?;
-        let epoch = attempt.view.ring.epoch.0;
-        if outcome.epoch != epoch && outcome.epoch != 0 {
-            let text = "the hashring changed between two parts of the request".to_owned();
-            return Err(AttemptError::Unavailable(Unavailable::NotReady(text)));
-        }
+        // An earlier part of the request may have had an older epoch. Its copies were durable
+        // while that epoch held, so they are as safe as those of any write acknowledged then.
+        outcome.epoch = attempt.view.ring.epoch.0;
         outcome.copies = outcome.copies.min(copies);
-        outcome.epoch = epoch;
         Ok(progress.settle(outcome))
     }
 }
@@ -233,9 +230,9 @@ struct Progress<'a> {
     over_quota: BTreeMap<u32, BTreeSet<NodeId>>,
     /// Series that some nodes refused so, and another one has.
     known: BTreeSet<u32>,
-    /// New series that the tenant may not have.
     /// Nodes that refuse the tenant's new series because their heads are nearly full.
     full_heads: BTreeSet<NodeId>,
+    /// New series that the tenant may not have.
     rejected: BTreeSet<u32>,
     refused: u64,
     last_error: String,

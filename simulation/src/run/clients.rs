@@ -112,11 +112,10 @@ async fn deliver(push: Push, host: usize, shared: SharedCell) {
         }
         count_answer(answer, &push, &mut shared);
     }
-    // While nodes learn their shares of a limit, they refuse what goes beyond them. So they do with
-    // a request that begins under one table of the hashring and ends under the next.
+    // While nodes learn their shares of a limit, they refuse what goes beyond them.
     let must_wait = answer.as_ref().is_ok_and(|answer| {
         let text = String::from_utf8_lossy(&answer.body);
-        let reasons = ["(head_series_limit)", "(ingestion_rate)", "the hashring changed between"];
+        let reasons = ["(head_series_limit)", "(ingestion_rate)"];
         reasons.iter().any(|reason| text.contains(reason))
     });
     let outcome = answer.map_or(Outcome::Unknown, |answer| Outcome::Status(answer.status));

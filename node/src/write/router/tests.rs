@@ -379,15 +379,28 @@ async fn conflicts_are_counted_once_when_the_ring_changes() {
     assert_eq!((outcome.epoch, outcome.rejections.count), (5, 40));
 }
 
-#[tokio::test(start_paused = true)]
-async fn series_of_a_sender_that_does_not_sort_are_stored_under_their_real_id() {
-    let bench = bench(2, &[], true);
+/// A request with labels in the wrong order. The router writes it in two parts.
+fn unsorted_request() -> Request {
     let mut series = Labels::from_pairs([("b", "2")]).unwrap().as_bytes().to_vec();
     series.extend_from_slice(Labels::from_pairs([("__name__", "m")]).unwrap().as_bytes());
     series.extend_from_slice(&[0x12, 0x02, 0x10, 0x05]);
     let mut body = vec![0x0a, series.len() as u8];
     body.extend_from_slice(&series);
-    let outcome = bench.router.write(parse(&body), None).await.unwrap();
+    parse(&body)
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_ring_may_change_between_two_parts_of_a_request() {
+    let bench = bench(2, &[], true);
+    *bench.routing.epochs.lock() = vec![4, 4, 5];
+    let outcome = bench.router.write(unsorted_request(), None).await.unwrap();
+    assert_eq!((outcome.copies, outcome.samples, outcome.epoch), (2, 1, 5));
+}
+
+#[tokio::test(start_paused = true)]
+async fn series_of_a_sender_that_does_not_sort_are_stored_under_their_real_id() {
+    let bench = bench(2, &[], true);
+    let outcome = bench.router.write(unsorted_request(), None).await.unwrap();
     assert_eq!((outcome.copies, outcome.samples), (2, 1));
     let real = Labels::from_pairs([("__name__", "m"), ("b", "2")]).unwrap();
     let real = SeriesId::of(real.as_bytes(), 7);
