@@ -125,10 +125,14 @@ impl WriteEdge {
         let payer = Some(tenant.clone());
         let deadline = Instant::now() + BODY_DEADLINE;
         let (body, memory) = self.read(&payer, request.headers(), payload, deadline).await?;
+        let limits = self.quota.limits_of(&tenant);
+        if !self.quota.wait_for_turn(&tenant, &limits).await {
+            return Err(too_fast(&tenant, &limits));
+        }
         let slot = timeout_at(deadline, self.parsing.take(&payer, 1)).await;
         let slot =
             slot.map_err(|_| overloaded("too many writes of this tenant wait to be parsed"))?;
-        let (request, permit) = self.parse(&tenant, &body, accepted)?;
+        let (request, permit) = self.parse(&tenant, &limits, &body, accepted)?;
         drop((body, memory, slot));
         let written = self.router.write(request, Some(permit)).await?;
         self.metrics.count_written(&tenant, &written);
@@ -139,21 +143,19 @@ impl WriteEdge {
     fn parse(
         &self,
         tenant: &TenantName,
+        limits: &TenantLimits,
         body: &[u8],
         accepted: AcceptedTime,
     ) -> Result<(Request, Held), Refusal> {
-        let limits = self.quota.limits_of(tenant);
-        let (body, permit) = self.decode(tenant, body, &limits)?;
+        let (body, permit) = self.decode(tenant, body, limits)?;
         let seed = self.routing.seed(tenant);
         let request =
             Request::parse(tenant.clone(), seed, &body, accepted, &limits.labels, &self.aliases)
                 .map_err(|error| Refusal::Bad(error.to_string()))?;
-        check_size(&request, &limits)
+        check_size(&request, limits)
             .inspect_err(|_| self.metrics.count_refused(tenant, request.samples()))?;
-        if !self.quota.may_send(tenant, &limits, request.samples()) {
-            return Err(
-                Unavailable::TooFast { tenant: tenant.clone(), rate: limits.rate_max }.into()
-            );
+        if !self.quota.may_send(tenant, limits, request.samples()) {
+            return Err(too_fast(tenant, limits));
         }
         Ok((request, permit))
     }
@@ -279,6 +281,10 @@ fn check_count(what: &str, found: usize, max: usize, limit: &str) -> Result<(), 
             "the request has {found} {what}; at most {max} are allowed ({limit})"
         ))),
     }
+}
+
+fn too_fast(tenant: &TenantName, limits: &TenantLimits) -> Refusal {
+    Unavailable::TooFast { tenant: tenant.clone(), rate: limits.rate_max }.into()
 }
 
 fn overloaded(text: &str) -> Refusal {

@@ -22,6 +22,8 @@ const SERIES_RESERVE: u64 = 16;
 const REFUSED_MAX: usize = 10_000;
 /// Time over which the speed of a tenant is measured.
 const MEASURE: Duration = Duration::from_secs(1);
+/// Longest wait of a request whose tenant is over its rate.
+const TURN_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// The limits of tenants, and this node's shares of them.
 #[derive(Debug)]
@@ -47,6 +49,10 @@ struct Bucket {
     measured: Instant,
     /// Samples a second that it wanted to send lately.
     rate: u64,
+    /// While the tenant is over its rate: the samples of its last request.
+    over_rate: Option<usize>,
+    /// The last turn that a request was given.
+    last_turn: Instant,
 }
 
 /// How fast a bucket fills, and how much it holds.
@@ -66,7 +72,15 @@ impl Flow {
 
 impl Bucket {
     fn full(now: Instant, flow: Flow) -> Bucket {
-        Bucket { tokens: flow.burst, filled: now, asked: 0, measured: now, rate: 0 }
+        Bucket {
+            tokens: flow.burst,
+            filled: now,
+            asked: 0,
+            measured: now,
+            rate: 0,
+            over_rate: None,
+            last_turn: now,
+        }
     }
 
     fn fill(&mut self, now: Instant, flow: Flow) {
@@ -84,7 +98,32 @@ impl Bucket {
         if is_enough {
             self.tokens -= samples as f64;
         }
+        if !is_enough || self.over_rate.is_some() {
+            self.over_rate = Some(samples);
+        }
         is_enough
+    }
+
+    /// When the bucket will have the samples of one more request; `None` if that takes too long.
+    /// The request is not parsed yet, so this assumes the size of the last one.
+    fn turn(&mut self, now: Instant, flow: Flow) -> Option<Instant> {
+        let Some(samples) = self.over_rate.filter(|_| flow.rate > 0.0) else { return Some(now) };
+        self.fill(now, flow);
+        // One large request must not keep small ones out for longer than a wait.
+        let needed = (samples as f64).min(flow.burst).min(flow.rate * TURN_WAIT_MAX.as_secs_f64());
+        let ahead = self.last_turn.saturating_duration_since(now);
+        let lacking = if ahead.is_zero() { needed - self.tokens } else { needed };
+        if lacking <= 0.0 {
+            self.over_rate = None;
+            return Some(now);
+        }
+        let wait_s = ahead.as_secs_f64() + lacking / flow.rate;
+        if wait_s > TURN_WAIT_MAX.as_secs_f64() {
+            self.asked += needed as u64;
+            return None;
+        }
+        self.last_turn = now + Duration::from_secs_f64(wait_s);
+        Some(self.last_turn)
     }
 
     /// Samples a second that the tenant wants to send. Goes down slowly, as many senders pause.
@@ -123,6 +162,21 @@ impl Quota {
     /// whole limit.
     fn share(&self, key: &str, limit: u64) -> u64 {
         self.lease.shares().map_or(limit, |shares| shares.of(key, limit))
+    }
+
+    /// Spreads the requests of a tenant that is over its rate evenly, before they cost the time to
+    /// parse them. `false` if a request would wait too long. [`Quota::may_send`] has the last word.
+    pub async fn wait_for_turn(&self, tenant: &TenantName, limits: &TenantLimits) -> bool {
+        if limits.rate_max == u64::MAX {
+            return true;
+        }
+        let flow = Flow::of(limits, self.share(&samples_key(tenant), limits.rate_max));
+        let now = Instant::now();
+        let turn = self.buckets.lock().get_mut(tenant).map_or(Some(now), |b| b.turn(now, flow));
+        if let Some(turn) = turn.filter(|turn| *turn > now) {
+            tokio::time::sleep_until(turn).await;
+        }
+        turn.is_some()
     }
 
     /// Whether a tenant may send a request with so many samples now.
@@ -303,6 +357,22 @@ mod tests {
         assert_eq!(bucket.measure(start), 0);
         assert_eq!(bucket.measure(start + Duration::from_secs(2)), 800);
         assert_eq!(bucket.measure(start + Duration::from_secs(3)), 700);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn requests_over_the_rate_get_turns_for_a_second_and_the_others_none() {
+        let flow = Flow { rate: 400.0, burst: 1_000.0 };
+        let start = Instant::now();
+        let mut bucket = Bucket::full(start, flow);
+        assert!(bucket.take(start, flow, 1_000));
+        assert_eq!(bucket.turn(start, flow), Some(start), "the tenant has kept its limit so far");
+        assert!(!bucket.take(start, flow, 100));
+        let turns: Vec<_> = (0..9).filter_map(|_| bucket.turn(start, flow)).collect();
+        assert_eq!(turns, [250, 500, 750, 1_000].map(|ms| start + Duration::from_millis(ms)));
+        assert!(turns.iter().all(|turn| bucket.take(*turn, flow, 100)));
+        assert_eq!(bucket.asked, 2_000, "refused requests count for the node's share");
+        let later = start + Duration::from_secs(2);
+        assert!((0..9).all(|_| bucket.turn(later, flow) == Some(later)));
     }
 
     #[test]
