@@ -14,6 +14,7 @@ use tower::util::BoxCloneSyncService;
 
 use crate::error::{ClusterError, Result};
 use crate::kv::KeyValue;
+use crate::seed::Seed;
 use crate::state::{
     DEFAULT_HASHRING, HashringSpec, NAME_BYTES_MAX, Role, SHARDS_DEFAULT, Times, check_spec,
 };
@@ -121,6 +122,7 @@ impl ClusterOptions {
 
     fn check_expect(&self) -> Result<()> {
         let Some(expect) = self.bootstrap_expect else { return Ok(()) };
+        Seed::check_founding(&self.seeds).map_err(ClusterError::Options)?;
         let seeds = self.seeds.len();
         if seeds == 0 && expect == 1 {
             return Ok(());
@@ -243,9 +245,16 @@ impl Timings {
 pub type Channel = BoxCloneSyncService<Request<Body>, Response<Body>, tonic::transport::Error>;
 
 /// The network seam: opens channels to other nodes.
+#[async_trait::async_trait]
 pub trait Dial: Send + Sync + Debug {
     /// A channel that connects when it is first used. Its connect timeout should be short.
     fn channel(&self, address: &str) -> Result<Channel>;
+
+    /// The addresses that a seed stands for now, or why there are none.
+    async fn resolve(&self, seed: Seed<'_>) -> std::result::Result<BTreeSet<String>, String> {
+        let Seed::Plain(address) = seed else { return Err("this network has no DNS".to_owned()) };
+        Ok([address.to_owned()].into())
+    }
 }
 
 /// The wall clock seam.

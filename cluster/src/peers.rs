@@ -48,6 +48,8 @@ pub struct Peers {
     control: Channels,
     /// Samples and queries.
     data: Channels,
+    /// Resolves seeds.
+    pub dial: Arc<dyn Dial>,
 }
 
 impl Peers {
@@ -57,7 +59,8 @@ impl Peers {
             identity,
             contacts: Mutex::default(),
             control: Channels::new(dial.clone()),
-            data: Channels::new(dial),
+            data: Channels::new(dial.clone()),
+            dial,
         }
     }
 

@@ -22,6 +22,7 @@ use crate::tenants::users::Users;
 
 mod clients;
 mod connection;
+mod dns;
 mod handshake;
 mod loaded;
 mod os;

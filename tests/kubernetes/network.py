@@ -37,7 +37,8 @@ exec env -i "$@"
 class Network:
     """The bridge and the DNS server, in the namespaces of this process."""
 
-    def __init__(self, directory, service):
+    def __init__(self, directory, manifest):
+        service = manifest.headless_service
         self.directory = directory
         self.service = service
         self.addresses = {}
@@ -62,17 +63,24 @@ class Network:
         self.hosts = directory / "hosts"
         self.hosts.touch()
         self.dns_pid = directory / "dnsmasq.pid"
+        domain = f"{service}.{NAMESPACE}"
+        # The last record names a pod that does not exist.
+        records = " ".join(
+            f"--srv-host=_grpc._tcp.{domain},{manifest.name}-{ordinal}.{domain},"
+            f"{manifest.container_port('grpc')}"
+            for ordinal in [*range(manifest.replicas), 99]
+        )
         run(
             f"dnsmasq --conf-file=/dev/null --pid-file={self.dns_pid} --user= --group= --no-resolv"
             f" --no-hosts --addn-hosts={self.hosts} --local=/cluster.local/"
-            f" --listen-address={HOST} --bind-interfaces"
+            f" --listen-address={HOST} --bind-interfaces {records}"
         )
 
     def publish(self, pod, address):
         """Gives the pod's name this address, as the headless Service does."""
         self.addresses[pod] = address
         lines = [
-            f"{address} {name}.{self.service}.{NAMESPACE}\n"
+            f"{address} {name}.{self.service}.{NAMESPACE} {self.service}.{NAMESPACE}\n"
             for name, address in self.addresses.items()
         ]
         self.hosts.write_text("".join(lines))
@@ -100,12 +108,16 @@ class Pod:
         """Another pod of the StatefulSet."""
         return Pod(self.network, self.manifest, ordinal, self.granary)
 
-    def start(self):
+    def start(self, seeds=None):
+        """With `seeds` of its own, the pod only joins, and only answers queries."""
         self.volume.mkdir(exist_ok=True)
         # The bucket is a directory that all pods see.
         bucket = f"{{type: FILESYSTEM, config: {{directory: {self.network.directory}/bucket}}}}"
         variables = self.manifest.environment(self.name, self.zone, {"bucket.yml": bucket})
         variables["GRANARY_OBJSTORE_SHARED_DIRECTORY"] = "true"
+        if seeds:
+            variables.update(GRANARY_CLUSTER_SEEDS=seeds, GRANARY_ROLE="query")
+            del variables["GRANARY_CLUSTER_BOOTSTRAP_EXPECT"]
         for name in ["GRANARY_CLUSTER_SECRET_FILE", "GRANARY_HTTP_CONFIG"]:
             path = pathlib.PurePath(variables[name])
             assert str(path.parent) == self.manifest.secret_path, f"{path} is not in the Secret"

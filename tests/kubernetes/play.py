@@ -32,9 +32,13 @@ def tenants(nodes):
     for tenant, targets in TARGETS.items():
         up = [{"__name__": "up", "instance": str(target)} for target in range(targets)]
         nodes[0].write(tenant, up, now_ms, 1)
-    answer = nodes[-1].query("count (up) by (tenant_id)")
+    check_counts(nodes[-1])
+
+
+def check_counts(node):
+    answer = node.query("count (up) by (tenant_id)")
     counts = {series["metric"]["tenant_id"]: int(series["value"][1]) for series in answer}
-    assert counts == TARGETS, f"{nodes[-1].name} counts {counts} instead of {TARGETS}"
+    assert counts == TARGETS, f"{node.name} counts {counts} instead of {TARGETS}"
 
 
 def rolling_update(nodes):
@@ -70,6 +74,23 @@ def scaling(nodes):
             node.stop()
 
 
+def discovery(nodes):
+    service = nodes[0].manifest.headless_service
+    seeds = [
+        f"dns+{service}:{nodes[0].manifest.container_port('grpc')}",
+        f"dnssrv+_grpc._tcp.{service}.{network.NAMESPACE}",
+        f"dnssrvnoa+_grpc._tcp.absent,dnssrvnoa+_grpc._tcp.{service}",
+    ]
+    tenants(nodes)
+    for ordinal, seed in enumerate(seeds, len(nodes) + ADDED):
+        node = nodes[0].sibling(ordinal)
+        nodes.append(node)
+        node.start(seed)
+        node.wait_ready()
+        check_counts(node)
+    assert "seed dnssrvnoa+_grpc._tcp.absent names no node" in nodes[-1].log.read_text()
+
+
 def leave(node, writes):
     writes.remove(node)
     time.sleep(LEAVE_SECONDS)
@@ -97,13 +118,14 @@ CHECKS = {
     "a rolling update with new addresses refuses no write": rolling_update,
     "an empty volume takes the place of a lost one": lost_volume,
     "two pods are added, drained and removed": scaling,
+    "pods join by dns+, dnssrv+ and dnssrvnoa+": discovery,
 }
 
 
 def main():
     network.run(f"mount -t tmpfs tmpfs {DIRECTORY}")
     manifest = Manifest(MANIFEST)
-    cluster = network.Network(DIRECTORY, manifest.headless_service)
+    cluster = network.Network(DIRECTORY, manifest)
     nodes = [
         network.Pod(cluster, manifest, ordinal, sys.argv[1])
         for ordinal in range(manifest.replicas)

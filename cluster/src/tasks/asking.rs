@@ -35,8 +35,8 @@ pub async fn run(membership: Arc<Membership>) {
 async fn ask(membership: &Membership, question: Question) {
     let me = membership.node_id();
     let hello = Discover::Hello { me: membership.contact() };
-    let seeds =
-        membership.options.seeds.iter().map(|seed| discovery::ask(membership, seed, &hello));
+    let (seeds, _) = discovery::resolve_seeds(membership).await;
+    let seeds = seeds.iter().map(|seed| discovery::ask(membership, seed, &hello));
     for refusal in join_all(seeds).await.into_iter().filter_map(Result::err) {
         membership.identity.confirm(&refusal);
     }

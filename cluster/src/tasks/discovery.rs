@@ -13,7 +13,9 @@ use crate::channels::distrust;
 use crate::error::{ClusterError, Result};
 use crate::identity::{Founding, Promise};
 use crate::membership::Membership;
+use crate::options::SEEDS_MAX;
 use crate::peers::Method;
+use crate::seed::Seed;
 use crate::wire::{ANYONE, Discover, Discovered};
 
 /// Runs until the node must start anew.
@@ -111,10 +113,10 @@ async fn found_alone(membership: &Membership) -> Result<()> {
 /// Answers of the seeds, one for each node, and whether this node is a seed.
 async fn ask_seeds(membership: &Membership) -> (Vec<Discovered>, bool) {
     let hello = Discover::Hello { me: membership.contact() };
-    let calls = membership.options.seeds.iter().map(|seed| ask(membership, seed, &hello));
+    let (seeds, mut refusal) = resolve_seeds(membership).await;
+    let calls = seeds.iter().map(|seed| ask(membership, seed, &hello));
     let mut found = BTreeMap::new();
-    let mut refusal = String::new();
-    for (seed, answer) in membership.options.seeds.iter().zip(join_all(calls).await) {
+    for (seed, answer) in seeds.iter().zip(join_all(calls).await) {
         match answer {
             Ok(answer) => {
                 found.insert(answer.me.id, answer);
@@ -133,6 +135,22 @@ async fn ask_seeds(membership: &Membership) -> (Vec<Discovered>, bool) {
     let answers: Vec<Discovered> = found.into_values().collect();
     learn(membership, &answers);
     (answers, is_seed)
+}
+
+/// The addresses of all seeds now, and a text on a seed that has none; empty if all have some.
+pub(super) async fn resolve_seeds(membership: &Membership) -> (BTreeSet<String>, String) {
+    let seeds = &membership.options.seeds;
+    let lookups = seeds.iter().map(|seed| membership.peers.dial.resolve(Seed::of(seed)));
+    let mut addresses = BTreeSet::new();
+    let mut failure = String::new();
+    for (seed, found) in seeds.iter().zip(join_all(lookups).await) {
+        match found {
+            Ok(found) if found.is_empty() => failure = format!("seed {seed} names no node"),
+            Ok(found) => addresses.extend(found.into_iter().take(SEEDS_MAX)),
+            Err(why) => failure = format!("seed {seed} names no node: {why}"),
+        }
+    }
+    (addresses, failure)
 }
 
 pub(super) async fn ask(

@@ -5,13 +5,13 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use cluster::Timings;
+use cluster::{Seed, Timings};
 
 use super::NodeConfig;
 use super::error::{ConfigError, refuse};
 use super::table::DefaultValue::{Computed, Text, Unset};
 use super::table::{Kind, Section, Setting, Surroundings};
-use super::value::{duration, duration_text, host_port, host_ports, name, path, path_text, within};
+use super::value::{duration, duration_text, host_port, name, path, path_text, seeds, within};
 
 /// Most nodes that a cluster can be founded with.
 const NODES_MAX: usize = 1000;
@@ -101,9 +101,10 @@ pub(super) const CLUSTER: Section = Section {
             example: "granary-0:10901,granary-1:10901,granary-2:10901",
             help: "gRPC addresses to find the cluster by.",
             more: "The same list on every node, itself included. Without it the node is a cluster \
-                of its own.",
+                of its own. A node that only joins may ask DNS, with Thanos' prefixes: \
+                dns+HOST:PORT, dnssrv+SERVICE or dnssrvnoa+SERVICE.",
             hidden: false,
-            set: |config, values| values.put_list(&mut config.cluster.seeds, host_ports),
+            set: |config, values| values.put_list(&mut config.cluster.seeds, seeds),
             get: |config| config.cluster.seeds.clone(),
         },
         Setting {
@@ -265,6 +266,7 @@ fn check_bootstrap(cluster: &ClusterConfig) -> Result<(), ConfigError> {
              --cluster.seeds=HOST:PORT,... to the gRPC addresses of all of them"
         ));
     }
+    Seed::check_founding(seeds).or_else(refuse)?;
     if expect <= seeds.len() / 2 {
         return refuse(format!(
             "--cluster.bootstrap-expect={expect} of {} seeds could found two clusters: set it to \

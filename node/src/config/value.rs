@@ -9,7 +9,7 @@ mod time;
 
 pub use duration::{duration, duration_text};
 pub use labels::{label_name, label_text, labels};
-pub use network::{header_name, host_port, host_ports, listen};
+pub use network::{header_name, host_port, listen, seeds};
 pub use size::{size, size_text};
 pub use time::{rfc3339_ms, time_bound};
 

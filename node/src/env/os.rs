@@ -1,5 +1,6 @@
 //! The seams in production.
 
+use std::collections::BTreeSet;
 use std::error::Error;
 use std::io;
 use std::net::SocketAddr;
@@ -9,7 +10,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use cluster::kv::{KeyValue, MemoryStore, SledStore};
-use cluster::{Channel, ClusterError, Dial, WallClock};
+use cluster::{Channel, ClusterError, Dial, Seed, WallClock};
 use futures::future::BoxFuture;
 use futures::{StreamExt, stream};
 use hyper_util::client::legacy::connect::HttpConnector;
@@ -120,7 +121,12 @@ struct TlsDial {
     tls: PeerTls,
 }
 
+#[async_trait]
 impl Dial for TlsDial {
+    async fn resolve(&self, seed: Seed<'_>) -> Result<BTreeSet<String>, String> {
+        super::dns::resolve(seed).await
+    }
+
     fn channel(&self, address: &str) -> cluster::Result<Channel> {
         let endpoint = Endpoint::from_shared(format!("http://{address}"))
             .map_err(|error| ClusterError::Options(format!("address {address:?}: {error}")))?;

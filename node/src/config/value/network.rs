@@ -2,6 +2,7 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 
+use cluster::Seed;
 use cluster::options::SEEDS_MAX;
 
 use super::Reason;
@@ -43,10 +44,25 @@ pub fn host_port(text: &str) -> Result<String, Reason> {
     Ok(text.to_owned())
 }
 
-/// Addresses to dial, separated by commas.
-pub fn host_ports(text: &str) -> Result<Vec<String>, Reason> {
+/// An address to dial, or a name in DNS behind its prefix.
+fn seed(text: &str) -> Result<String, Reason> {
+    match Seed::of(text) {
+        Seed::Plain(text) if text.contains('+') => {
+            Err("has an unknown prefix; take dns+, dnssrv+ or dnssrvnoa+".to_owned())
+        }
+        Seed::Plain(address) | Seed::Addresses(address) => host_port(address),
+        Seed::ServiceAddresses(name) | Seed::ServiceNames(name) => match name.contains(':') {
+            true => host_port(name),
+            false => host_port(&format!("{name}:0")).map_err(|_| "is no name in DNS".to_owned()),
+        },
+    }?;
+    Ok(text.to_owned())
+}
+
+/// Seeds, separated by commas.
+pub fn seeds(text: &str) -> Result<Vec<String>, Reason> {
     let addresses: Vec<String> =
-        text.split(',').map(|part| host_port(part.trim())).collect::<Result<_, _>>()?;
+        text.split(',').map(|part| seed(part.trim())).collect::<Result<_, _>>()?;
     if addresses.len() > SEEDS_MAX {
         return Err(format!("has {} addresses; {SEEDS_MAX} are allowed", addresses.len()));
     }
@@ -84,12 +100,23 @@ mod tests {
     #[test]
     fn peers_are_hosts_with_ports() {
         assert_eq!(host_port("granary-0.granary:10901"), Ok("granary-0.granary:10901".to_owned()));
-        assert_eq!(host_ports("a:1, b:2").map(|list| list.len()), Ok(2));
+        assert_eq!(seeds("a:1, b:2").map(|list| list.len()), Ok(2));
         for text in ["", "a", ":10901", "a b:1", "0.0.0.0:1", "http://a:1", "a:b", "a:1,"] {
-            assert!(host_ports(text).is_err(), "{text}");
+            assert!(seeds(text).is_err(), "{text}");
         }
-        assert!(host_ports(&"a:1,".repeat(300)).is_err());
-        assert!(host_ports(&vec!["a:1"; 300].join(",")).is_err());
+        assert!(seeds(&"a:1,".repeat(300)).is_err());
+        assert!(seeds(&vec!["a:1"; 300].join(",")).is_err());
+    }
+
+    #[test]
+    fn seeds_may_be_names_in_dns() {
+        for text in ["dns+a:1", "dnssrv+_grpc._tcp.a", "dnssrvnoa+_grpc._tcp.a.:1"] {
+            assert_eq!(seed(text).as_deref(), Ok(text));
+            assert!(Seed::check_founding(&["a:1".to_owned(), text.to_owned()]).is_err());
+        }
+        for text in ["dns+a", "dnssrv+", "dnssrv+a:b", "srv+a:1", "dns+dns+a:1"] {
+            assert!(seed(text).is_err(), "{text}");
+        }
     }
 
     #[test]
