@@ -12,7 +12,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use storage::StorageError;
 use storage::block::{LocalBlocks, ReadOptions};
-use storage::bucket::{LocalBlock, deletable};
+use storage::bucket::{CacheDir, DiskPages, LocalBlock, deletable};
 use storage::cut::{CutTarget, Due, PacedFiles, Pause, cut_part, turn_ms};
 use storage::head::Head;
 use ulid::Ulid;
@@ -28,6 +28,8 @@ pub mod shipping;
 
 /// Folder of the local blocks within the data directory.
 const BLOCKS_DIRECTORY: &str = "blocks";
+/// Folder of the pages that were read from the bucket.
+const PAGES_DIRECTORY: &str = "bucket-pages";
 
 /// Local blocks of a node, and its bucket.
 pub struct Blocks {
@@ -36,6 +38,7 @@ pub struct Blocks {
     cluster: Cluster,
     local: Arc<LocalBlocks>,
     shipping: Option<Arc<Shipping>>,
+    pages: Arc<DiskPages>,
     labels: BTreeMap<String, String>,
     tenant_label: String,
     hashring: String,
@@ -61,14 +64,21 @@ impl Blocks {
         let local =
             run_blocking(&*env.threads, move || LocalBlocks::open(files, &dir, options)).await??;
         let local = Arc::new(local);
-        let shipping =
-            bucket.map(|bucket| Shipping::new(config, env, cluster, &local, read, bucket));
+        let dir = config.tsdb.path.join(PAGES_DIRECTORY);
+        let cache = CacheDir { files: env.files.clone(), dir, blocking: env.threads.blocking() };
+        // A directory of this node is as fast as a cache of it.
+        let is_remote = bucket.as_ref().is_some_and(|bucket| !bucket.is_private);
+        let bytes_max = if is_remote { config.store.disk_cache_bytes } else { 0 };
+        let pages = run_blocking(&*env.threads, move || DiskPages::open(cache, bytes_max)).await?;
+        let shipping = bucket
+            .map(|bucket| Shipping::new(config, env, cluster, &local, read, pages.clone(), bucket));
         Ok(Arc::new(Blocks {
             files: env.files.clone(),
             threads: env.threads.clone(),
             cluster: cluster.clone(),
             local,
             shipping: shipping.map(Arc::new),
+            pages,
             labels: config.external_labels.clone(),
             tenant_label: config.receive.tenant_label.clone(),
             hashring: config.hashring.clone(),
@@ -174,6 +184,8 @@ impl Blocks {
     /// Removes local blocks that are past their retention. If there is a bucket, only blocks that
     /// all nodes can read from there.
     pub async fn retire(&self, now_ms: i64, retention_ms: i64, metrics: &Metrics) {
+        self.pages.tidy();
+        metrics.disk_cache_bytes.set(self.pages.bytes() as i64);
         if let Err(error) = self.local.delete_set_aside(now_ms.saturating_sub(retention_ms)) {
             tracing::error!(%error, "damaged blocks past their retention stay on this node");
         }

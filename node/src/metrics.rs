@@ -57,6 +57,13 @@ pub struct TenantLabels {
     pub tenant: String,
 }
 
+/// Labels of counted members.
+#[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
+pub struct LiveLabels {
+    /// Whether the leader hears them.
+    pub live: bool,
+}
+
 /// Labels of a kind of file that all nodes need alike.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 pub struct FileLabels {
@@ -160,6 +167,8 @@ metrics! {
         "granary_blocks_unreadable_in_bucket",
         "Local blocks past their retention that stay, as they cannot be read from the bucket"
     );
+    disk_cache_bytes: Gauge =
+        plain("granary_bucket_disk_cache_bytes", "Most disk space that cached pages take now");
     bucket_list_age: Gauge = whole_seconds(
         "granary_bucket_list_age",
         "Age of the list of the bucket's blocks, or time since the start without one"
@@ -173,6 +182,8 @@ metrics! {
     lease_valid: Gauge = plain("granary_lease_valid", "1 if this node holds a lease");
     ready: Gauge = plain("granary_ready", "1 if this node is ready");
     members_live: Gauge = plain("granary_members_live", "Members that are alive");
+    voters: Family<LiveLabels, Gauge> =
+        plain("granary_voters", "Members that vote in Raft, by whether they are alive");
     raft_log_recovering: Gauge = plain(
         "granary_raft_log_recovering",
         "1 if the Raft log was damaged and lacks entries that it had acknowledged"

@@ -169,8 +169,8 @@ fn write_at(folder: &Path, number: u128, start_ms: i64) {
 }
 
 /// Changes a block's meta as if Thanos had merged other blocks into it.
-fn merged_from(folder: &Path, number: u128, sources: Vec<String>) {
-    let path = folder.join(ulid(number).to_string()).join(META_FILE);
+fn merged_from(folder: &Path, block: Ulid, sources: Vec<String>) {
+    let path = folder.join(block.to_string()).join(META_FILE);
     let bytes = std::fs::read(&path).expect("a meta");
     let mut meta = BlockMeta::parse("meta", &bytes).expect("a valid meta");
     meta.compaction = Compaction { level: 2, sources };
@@ -183,7 +183,7 @@ async fn blocks_that_were_merged_or_expired_in_the_bucket_are_not_uploaded_again
     let directories = Directories::new("tenant_id");
     [1, 2, 3].iter().for_each(|number| write(&directories.disk(), *number));
     write(&directories.bucket(), 8);
-    merged_from(&directories.bucket(), 8, names(&[1, 2]).into_iter().collect());
+    merged_from(&directories.bucket(), ulid(8), names(&[1, 2]).into_iter().collect());
     let node = directories.start().await;
     wait_uploaded(&node).await;
     assert_eq!(directories.uploaded(), names(&[3, 8]));

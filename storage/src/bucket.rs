@@ -16,6 +16,11 @@ mod saved;
 mod upload;
 mod verify;
 
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use journal::Blocking;
+use journal::files::Files;
 use object_store::path::Path as ObjectPath;
 use ulid::Ulid;
 
@@ -25,12 +30,24 @@ pub use contents::{Inspected, StoredBlock, inspect_block, list_blocks};
 pub use index::{BucketIndex, Refreshed};
 pub use listing::{ListedBlock, Listing};
 pub use owner::{belongs_to, owners, take_over};
+pub use pages::disk::DiskPages;
 pub use retention::{LocalBlock, deletable};
-pub use saved::{ListCopies, ListKey, SavedLists};
+pub use saved::{ListKey, SavedLists};
 pub use upload::{
     DELETION_MARK_FILE, Uploaded, delete_block, is_marked, is_shipped, mark_for_deletion, upload,
 };
 pub use verify::{Fault, verify_bucket};
+
+/// Where a node keeps copies of what the bucket has.
+#[derive(Clone)]
+pub struct CacheDir {
+    /// The disk.
+    pub files: Arc<dyn Files>,
+    /// A folder that has nothing else.
+    pub dir: PathBuf,
+    /// Where work goes that blocks.
+    pub blocking: Blocking,
+}
 
 /// Path of a block's file.
 fn object_path(ulid: Ulid, name: &str) -> ObjectPath {

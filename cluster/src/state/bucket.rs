@@ -18,6 +18,9 @@ pub struct BucketList {
     pub applied: u64,
     /// Cluster time when it began, milliseconds since 1970.
     pub listed_ms: i64,
+    /// The same for the last list of all blocks, from which it has its old blocks. 0: unknown.
+    #[serde(default)]
+    pub full_ms: i64,
 }
 
 /// Most external labels that can be left out.

@@ -2,7 +2,7 @@
 //! there; the others load it. If nobody does, each node lists the bucket itself.
 
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use cluster::state::BucketList;
@@ -14,14 +14,14 @@ use rand::{RngExt, SeedableRng};
 use serde::Serialize;
 use storage::StorageError;
 use storage::block::{ForeignBlocks, ForeignTenant};
-use storage::bucket::{
-    BucketIndex, ListCopies, ListKey, Listing, Refreshed, SavedLists, belongs_to, owners, take_over,
-};
+use storage::bucket::{BucketIndex, CacheDir, ListKey, Listing, Refreshed, SavedLists};
 use tokio::sync::watch;
 use tokio::time::{Duration, Instant};
 use ulid::Ulid;
 
 use crate::env::Env;
+
+mod owner;
 
 /// Pause after a failed attempt.
 const RETRY: Duration = Duration::from_secs(5);
@@ -42,7 +42,7 @@ const DIRECTORY: &str = "bucket-list";
 pub struct Listings {
     cluster: Cluster,
     index: Arc<BucketIndex>,
-    copies: ListCopies,
+    copies: CacheDir,
     /// Known once the cluster is founded.
     saved: OnceLock<SavedLists>,
     /// Whether the bucket is a directory that other nodes do not see.
@@ -53,8 +53,12 @@ pub struct Listings {
     /// Maximum age of a list.
     age_max: Duration,
     began: Instant,
-    /// When this node last listed all blocks.
-    full_at: Mutex<Option<Instant>>,
+    /// Whether this process has listed all blocks.
+    has_listed_all: AtomicBool,
+    /// Whether this process has asked the bucket for its owner.
+    knows_owner: AtomicBool,
+    /// The last list of all blocks that was [`Standing::Overtaken`] here.
+    overtaken_ms: AtomicI64,
     random: Mutex<StdRng>,
 }
 
@@ -63,6 +67,8 @@ pub struct Listings {
 struct Known {
     /// Cluster time when the listing node began, milliseconds since 1970.
     listed_ms: Option<i64>,
+    /// The same for the last list of all blocks, from which it has its old blocks.
+    full_ms: i64,
     /// The last entry that the listing node had applied when it began.
     applied: u64,
     /// Where the list is, if it was loaded.
@@ -76,6 +82,31 @@ struct Known {
     error: Option<(Instant, String)>,
     /// Why nothing may be uploaded to the bucket.
     stranger: Option<String>,
+}
+
+/// How a node's list compares with the agreed one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Standing {
+    Current,
+    Behind,
+    /// The agreed list began later, but has its old blocks from an earlier list. The node lists the
+    /// new blocks once more, so that its own list wins.
+    Overtaken,
+}
+
+impl Known {
+    fn standing(&self, agreed: &BucketList) -> Standing {
+        let had = (self.listed_ms, self.applied);
+        let new = (Some(agreed.listed_ms), agreed.applied);
+        // Only a look at the bucket can show that a foreign one is this cluster's again.
+        if self.stranger.is_some() || had == new || had.0 > new.0 || had.1 > new.1 {
+            Standing::Current
+        } else if (1..self.full_ms).contains(&agreed.full_ms) {
+            Standing::Overtaken
+        } else {
+            Standing::Behind
+        }
+    }
 }
 
 /// The bucket as this node knows it.
@@ -120,7 +151,7 @@ impl Listings {
         is_private: bool,
         age_max: Duration,
     ) -> Listings {
-        let copies = ListCopies {
+        let copies = CacheDir {
             files: env.files.clone(),
             dir: data_directory.join(DIRECTORY),
             blocking: env.threads.blocking(),
@@ -135,7 +166,9 @@ impl Listings {
             is_wanted: AtomicBool::new(false),
             age_max,
             began: Instant::now(),
-            full_at: Mutex::default(),
+            has_listed_all: AtomicBool::new(false),
+            knows_owner: AtomicBool::new(false),
+            overtaken_ms: AtomicI64::new(0),
             random: Mutex::new(StdRng::seed_from_u64(env.seed ^ 0x6c69_7374)),
         }
     }
@@ -162,15 +195,41 @@ impl Listings {
         if failed.is_some_and(|ago| ago < RETRY.min(interval)) {
             return;
         }
-        let mut done = self.load().await;
-        if done.is_ok() && self.is_due(interval) {
-            done = self.list().await;
-        }
-        if let Err(error) = done {
+        if let Err(error) = self.refresh(interval).await {
             tracing::error!(%error, "the bucket could not be listed; blocks stay on the disk");
             let error = Some((Instant::now(), error.to_string()));
             self.known.send_modify(|known| known.error = error);
         }
+    }
+
+    async fn refresh(&self, interval: Duration) -> Result<(), StorageError> {
+        let state = self.cluster.state();
+        let standing = state.bucket_list.as_ref().map(|list| self.standing(list));
+        if let (Some(agreed), Some(Standing::Behind)) = (&state.bucket_list, standing) {
+            self.load(agreed).await?;
+        }
+        if standing == Some(Standing::Overtaken) || self.is_due(interval) {
+            let is_wanted = self.is_wanted.swap(false, Ordering::Relaxed);
+            let listed = self.list(is_wanted).await;
+            if is_wanted && !matches!(listed, Ok(true)) {
+                self.want();
+            }
+            return listed.map(drop);
+        }
+        // A node must not become ready on a foreign bucket while it waits for its turn.
+        if self.known.borrow().at.is_none() && !self.knows_owner.load(Ordering::Relaxed) {
+            self.leave_foreign_bucket().await?;
+        }
+        Ok(())
+    }
+
+    /// A node that was overtaken gets one attempt: it may be too slow to win, or unable to list.
+    fn standing(&self, agreed: &BucketList) -> Standing {
+        let known = self.known.borrow();
+        let standing = known.standing(agreed);
+        let has_tried = standing == Standing::Overtaken
+            && self.overtaken_ms.swap(known.full_ms, Ordering::Relaxed) == known.full_ms;
+        if has_tried { Standing::Behind } else { standing }
     }
 
     /// Id of the cluster, if the nodes share lists.
@@ -188,23 +247,12 @@ impl Listings {
         Some(self.saved.get_or_init(new))
     }
 
-    /// Loads the list that the nodes agreed on, if it is newer than that of this node.
-    async fn load(&self) -> Result<(), StorageError> {
-        let state = self.cluster.state();
-        let Some((saved, agreed)) = self.shared().zip(state.bucket_list.as_ref()) else {
+    /// Loads the list that the nodes agreed on.
+    async fn load(&self, agreed: &BucketList) -> Result<(), StorageError> {
+        let Some((saved, ulid)) = self.shared().zip(Ulid::from_string(&agreed.key).ok()) else {
             return Ok(());
         };
         let known = self.known.borrow().clone();
-        if known.stranger.is_some() {
-            // Only a look at the bucket can show that it is this cluster's again.
-            return Ok(());
-        }
-        let (had, new) =
-            ((known.listed_ms, known.applied), (Some(agreed.listed_ms), agreed.applied));
-        let is_newer = had != new && had.0 <= new.0 && had.1 <= new.1;
-        let Some(ulid) = Ulid::from_string(&agreed.key).ok().filter(|_| is_newer) else {
-            return Ok(());
-        };
         let key = ListKey { ulid, crc32c: agreed.crc32c };
         let is_same = known.key == Some(key) && known.found.marked == 0;
         let found = match is_same {
@@ -218,7 +266,9 @@ impl Listings {
                 }
             },
         };
-        self.record(found, agreed.listed_ms, agreed.applied, Some(key));
+        // An earlier build does not say it. That is no reason to list all blocks again.
+        let full_ms = if agreed.full_ms == 0 { known.full_ms } else { agreed.full_ms };
+        self.record(found, &BucketList { full_ms, ..agreed.clone() }, Some(key));
         Ok(())
     }
 
@@ -270,47 +320,51 @@ impl Listings {
         Duration::from_millis(u64::try_from(passed_ms).unwrap_or(0))
     }
 
-    /// Lists the bucket, and saves the list for the others.
-    async fn list(&self) -> Result<(), StorageError> {
+    /// Whether the next list must look at old blocks, too. That may take minutes, so followers
+    /// leave it to the leader, and keep the list of new blocks fresh meanwhile.
+    fn is_full_due(&self) -> bool {
+        let known = self.known.borrow();
+        let age = self.passed(Some(known.full_ms));
+        let is_old = match self.cluster.leads() || self.sharing_cluster().is_none() {
+            true => age >= FULL_INTERVAL || !self.has_listed_all.load(Ordering::Relaxed),
+            false => age >= FULL_INTERVAL * 2,
+        };
+        is_old || self.is_urgent(&known)
+    }
+
+    /// Lists the bucket, and saves the list for the others. `false` without a lease.
+    async fn list(&self, is_wanted: bool) -> Result<bool, StorageError> {
         let lease = self.cluster.lease();
         let Some(listed_ms) = lease.cluster_time_ms().filter(|_| lease.valid()) else {
-            return Ok(());
+            return Ok(false);
         };
-        let began = Instant::now();
         let applied = self.cluster.applied();
-        let full_at = *self.full_at.lock();
-        let is_wanted = self.is_wanted.swap(false, Ordering::Relaxed);
-        let is_quick = !is_wanted
-            && !self.is_urgent(&self.known.borrow())
-            && full_at.is_some_and(|at| at.elapsed() < FULL_INTERVAL);
+        let is_full = is_wanted || self.is_full_due();
+        let full_ms = if is_full { listed_ms } else { self.known.borrow().full_ms };
         let new_ms = u64::try_from(listed_ms - NEW_MS).unwrap_or(0);
-        let first = is_quick.then(|| Ulid::from_parts(new_ms, 0));
-        // Until it succeeds, the next attempt lists all blocks, too.
-        *self.full_at.lock() = None;
-        self.check_owner().await?;
+        let first = (!is_full).then(|| Ulid::from_parts(new_ms, 0));
+        self.leave_foreign_bucket().await?;
         let saved = self.shared();
         let listing = self.index.make_list(first, saved).await?;
-        *self.full_at.lock() = if is_quick { full_at } else { Some(began) };
-        let found = self.index.adopt(listing.clone(), listed_ms);
-        self.record(found, listed_ms, applied, None);
-        match saved {
-            Some(saved) => self.share(saved, &listing, listed_ms, applied).await,
-            None => Ok(()),
+        self.has_listed_all.fetch_or(is_full, Ordering::Relaxed);
+        let list = BucketList { key: String::new(), crc32c: 0, applied, listed_ms, full_ms };
+        self.record(self.index.adopt(listing.clone(), listed_ms), &list, None);
+        if let Some(saved) = saved {
+            self.share(saved, &listing, list).await?;
         }
+        Ok(true)
     }
 
     async fn share(
         &self,
         saved: &SavedLists,
         listing: &Listing,
-        listed_ms: i64,
-        applied: u64,
+        list: BucketList,
     ) -> Result<(), StorageError> {
-        let time_ms = u64::try_from(listed_ms).unwrap_or(0);
+        let time_ms = u64::try_from(list.listed_ms).unwrap_or(0);
         let key = saved.save(listing, || Ulid::from_parts(time_ms, self.random.lock().random()));
         let key = key.await?;
-        let ulid = key.ulid.to_string();
-        let list = BucketList { key: ulid, crc32c: key.crc32c, applied, listed_ms };
+        let list = BucketList { key: key.ulid.to_string(), crc32c: key.crc32c, ..list };
         match self.cluster.propose(Command::ListBucket { list }).await {
             Ok(Answer::Done) => self.known.send_modify(|known| known.key = Some(key)),
             Ok(Answer::Refused(why)) => tracing::warn!(why, "the others do not get the list"),
@@ -319,12 +373,14 @@ impl Listings {
         Ok(())
     }
 
-    fn record(&self, found: Refreshed, listed_ms: i64, applied: u64, key: Option<ListKey>) {
+    fn record(&self, found: Refreshed, list: &BucketList, key: Option<ListKey>) {
+        let BucketList { listed_ms, full_ms, applied, .. } = *list;
         if found.added + found.removed > 0 {
             tracing::info!(blocks = found.blocks, added = found.added, "bucket listed");
         }
         self.known.send_replace(Known {
             listed_ms: Some(listed_ms),
+            full_ms,
             applied,
             key,
             at: Some(Instant::now()),
@@ -337,60 +393,6 @@ impl Listings {
         if !self.is_private {
             self.cluster.record_listing(applied);
         }
-    }
-
-    /// Checks that the bucket is this cluster's. The first cluster that uses it gets it.
-    ///
-    /// # Errors
-    /// Also if it belongs to another one. Then nothing may be uploaded, and no block is read.
-    pub async fn check_owner(&self) -> Result<(), StorageError> {
-        let store = self.index.bucket().store().as_ref();
-        let Some(own) = self.sharing_cluster() else { return Ok(()) };
-        if belongs_to(store, &own).await? {
-            return Ok(());
-        }
-        let owners = owners(store).await?;
-        let state = self.cluster.state();
-        let former = state.former_cluster_id.map(|id| id.to_string());
-        let stranger = match owners.first() {
-            None if state.bucket_list.is_none() => return take_over(store, &own).await,
-            // This cluster was recovered since.
-            Some(owner) if former.as_ref() == Some(owner) && owners.len() == 1 => {
-                return take_over(store, &own).await;
-            }
-            None => "it is not the bucket that this cluster has used so far. If that is as you \
-                     want it, run `granary bucket claim`"
-                .to_owned(),
-            Some(owner) => format!(
-                "it belongs to the cluster {owner}. If all nodes of that one are gone for good, \
-                 `granary bucket claim {owner}` lets this cluster go on with its history"
-            ),
-        };
-        let stranger = format!("the bucket cannot be used: {stranger}");
-        self.index.adopt(Listing::default(), 0);
-        self.known.send_replace(Known { stranger: Some(stranger.clone()), ..Known::default() });
-        Err(StorageError::Invalid(stranger))
-    }
-
-    /// Makes the bucket this cluster's. `from` is the cluster to which it belongs so far.
-    ///
-    /// # Errors
-    /// Also if it belongs to another one.
-    pub async fn claim(&self, from: Option<&str>) -> Result<(), StorageError> {
-        let store = self.index.bucket().store().as_ref();
-        let Some(own) = self.sharing_cluster() else {
-            let text = "the bucket is a directory of this node, or the cluster is not founded yet";
-            return Err(StorageError::Invalid(text.to_owned()));
-        };
-        let owners = owners(store).await?;
-        let other = owners.iter().find(|owner| **owner != own && Some(owner.as_str()) != from);
-        if let Some(other) = other {
-            let text = format!("the bucket belongs to the cluster {other}");
-            return Err(StorageError::Invalid(text));
-        }
-        take_over(store, &own).await?;
-        self.want();
-        Ok(())
     }
 
     /// Age of the list, or time since the start without one.
@@ -442,5 +444,26 @@ impl Listings {
             Some((_, error)) => format!("{why}: {error}"),
             None => why,
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_list_of_new_blocks_does_not_replace_a_later_list_of_all() {
+        let known = Known { listed_ms: Some(50), full_ms: 50, applied: 7, ..Known::default() };
+        for (listed_ms, full_ms, expected) in [
+            (40, 40, Standing::Current),
+            (50, 50, Standing::Current),
+            (60, 50, Standing::Behind),
+            (60, 60, Standing::Behind),
+            (60, 0, Standing::Behind),
+            (60, 10, Standing::Overtaken),
+        ] {
+            let list = BucketList { key: String::new(), crc32c: 0, applied: 7, listed_ms, full_ms };
+            assert_eq!(known.standing(&list), expected, "{list:?}");
+        }
     }
 }

@@ -9,7 +9,7 @@ use journal::files::Files;
 use parking_lot::Mutex;
 use storage::StorageError;
 use storage::block::{BlockMeta, LocalBlocks, ReadOptions};
-use storage::bucket::{BucketIndex, LocalBlock, is_marked, is_shipped, upload};
+use storage::bucket::{BucketIndex, DiskPages, LocalBlock, is_marked, is_shipped, upload};
 use storage::objstore::{Bucket, ObjstoreConfig};
 use tokio::time::{Duration, Instant};
 use ulid::Ulid;
@@ -69,10 +69,11 @@ impl Shipping {
         cluster: &Cluster,
         local: &Arc<LocalBlocks>,
         read: ReadOptions,
+        pages: Arc<DiskPages>,
         OpenBucket { bucket, is_private }: OpenBucket,
     ) -> Shipping {
         let cache_bytes = usize::try_from(config.store.cache_bytes).unwrap_or(usize::MAX);
-        let index = Arc::new(BucketIndex::new(bucket, read, cache_bytes));
+        let index = Arc::new(BucketIndex::new(bucket, read, cache_bytes).with_disk(pages));
         let age_max = list_age_max(config);
         let path = &config.tsdb.path;
         Shipping {

@@ -24,6 +24,8 @@ const CACHE_SHARE: u64 = 32;
 pub struct StoreConfig {
     /// Memory for index and chunk bytes read from the bucket.
     pub cache_bytes: u64,
+    /// Disk space for the same.
+    pub disk_cache_bytes: u64,
     /// Largest file that is uploaded in one request; larger ones go in parts of this size.
     pub part_bytes: u64,
     /// All nodes see the directory that is the bucket.
@@ -126,6 +128,19 @@ pub(super) const BUCKET: Section = Section {
             hidden: false,
             set: |config, values| values.put(&mut config.store.cache_bytes, size),
             get: |config| vec![size_text(config.store.cache_bytes)],
+        },
+        Setting {
+            name: "store.disk-cache-bytes",
+            kind: Kind::Size,
+            default: Text("10GiB"),
+            example: "50GiB",
+            help: "Disk space for what was read from the bucket.",
+            more: "The cache is in bucket-pages below --tsdb.path, and outlasts restarts. It takes \
+                at most a tenth as much as is free, so it shrinks when the disk fills up. Less \
+                than 1MiB turns it off.",
+            hidden: false,
+            set: |config, values| values.put(&mut config.store.disk_cache_bytes, size),
+            get: |config| vec![size_text(config.store.disk_cache_bytes)],
         },
         Setting {
             name: "sync-block-duration",

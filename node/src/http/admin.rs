@@ -19,7 +19,7 @@ use super::guard::caller_of;
 use super::tenant::tenant_of;
 use crate::blocks::Blocks;
 use crate::env::LoadedFiles;
-use crate::metrics::{FileLabels, ListenerLabels, Metrics, ReplicaLabels, RingLabels};
+use crate::metrics::{FileLabels, ListenerLabels, LiveLabels, Metrics, ReplicaLabels, RingLabels};
 use crate::peer::client::client_of;
 use crate::read::sources::LocalReplica;
 use crate::readiness::Readiness;
@@ -215,6 +215,11 @@ impl AdminEdge {
         self.metrics.lease_valid.set(i64::from(lease.valid()));
         self.metrics.raft_log_recovering.set(i64::from(self.cluster.status().is_log_recovering));
         self.metrics.members_live.set(lease.live().len() as i64);
+        for live in [true, false] {
+            let voters = self.cluster.voters().into_iter();
+            let count = voters.filter(|id| lease.live().contains(id) == live).count();
+            self.metrics.voters.get_or_create(&LiveLabels { live }).set(count as i64);
+        }
         if let Some(shipping) = self.blocks.shipping() {
             self.metrics.bucket_list_age.set(shipping.listings().age().as_secs() as i64);
         }

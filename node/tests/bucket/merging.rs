@@ -16,8 +16,6 @@ use super::{copied, merged_from, value_of};
 const END_S: i64 = 1_789_221_600;
 /// Counts each sample of the last six hours.
 const COUNT: &str = "sum(count_over_time(up{prometheus=\"eu\"}[6h]))";
-/// How long merged blocks stay: longer than a node uses a list. Thanos waits for two days.
-const DELETE_DELAY: Duration = Duration::from_secs(5);
 
 /// Blocks of two hours with equal labels, oldest first.
 fn sources(bucket: &Path) -> Vec<BlockMeta> {
@@ -49,7 +47,7 @@ fn merge(bucket: &Path, sources: &[BlockMeta], folder: &Path) -> Ulid {
             series.entry(found.labels).or_insert_with(Vec::new).append(&mut found.chunks);
         }
     }
-    let ulid = super::ulid(99);
+    let ulid = Ulid::from_parts(super::now_ms() as u64, 99);
     let labels = sources[0].thanos.clone().expect("a section").labels;
     let spec = BlockSpec { ulid, labels, extension: serde_json::Value::Null };
     let written = write_block(Arc::new(OsFiles), folder, spec, series);
@@ -87,7 +85,7 @@ async fn queries_notice_nothing_while_thanos_merges_and_deletes_blocks() {
     let folder = tempfile::tempdir().expect("a temporary directory");
     let merged = merge(&bucket, &sources, folder.path());
     let names: Vec<String> = sources.iter().map(|meta| meta.ulid.to_string()).collect();
-    merged_from(folder.path(), 99, names.clone());
+    merged_from(folder.path(), merged, names.clone());
     upload(&folder.path().join(merged.to_string()), &bucket.join(merged.to_string()));
     let now_s = super::now_ms() / 1_000;
     for name in &names {
@@ -95,7 +93,15 @@ async fn queries_notice_nothing_while_thanos_merges_and_deletes_blocks() {
         let path = bucket.join(name).join("deletion-mark.json");
         std::fs::write(path, mark.to_string()).expect("a file can be written");
     }
-    tokio::time::sleep(DELETE_DELAY).await;
+    // Thanos waits for two days, so that all readers have seen the marks.
+    let index = node.blocks().shipping().expect("a bucket").index();
+    let replaced = async {
+        while sources.iter().any(|source| index.list().contains(&source.ulid)) {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    tokio::time::timeout(super::PATIENCE, replaced).await.expect("the node sees the marks");
+    assert!(index.list().contains(&merged));
     for name in &names {
         std::fs::remove_file(bucket.join(name).join(META_FILE)).expect("it is there");
         std::fs::remove_dir_all(bucket.join(name)).expect("it is there");

@@ -10,6 +10,7 @@ use ulid::Ulid;
 
 use super::listing::{ListedBlock, Listing, Objects};
 use super::pages::Pages;
+use super::pages::disk::DiskPages;
 use super::readable::{Readable, ReadableBlocks};
 use super::saved::SavedLists;
 use crate::block::cache::BlockCache;
@@ -66,6 +67,12 @@ impl BucketIndex {
         BucketIndex { bucket, listed: Mutex::default(), state, open, pages }
     }
 
+    /// Keeps what was read on a disk, too.
+    #[must_use]
+    pub fn with_disk(self, disk: Arc<DiskPages>) -> BucketIndex {
+        BucketIndex { pages: Arc::new(self.pages.with_disk(disk)), ..self }
+    }
+
     /// Says how blocks of others are read. If that is new, returns what can be read now.
     pub fn set_foreign(&self, foreign: Option<ForeignBlocks>) -> Option<Refreshed> {
         let options = self.state.lock().options.clone();
@@ -80,6 +87,17 @@ impl BucketIndex {
     /// The bucket.
     pub fn bucket(&self) -> &Bucket {
         &self.bucket
+    }
+
+    /// Rises whenever blocks come or go.
+    pub fn version(&self) -> u64 {
+        self.state.lock().version
+    }
+
+    /// Rises whenever a damaged block is repaired or deleted. A selection that is under way may
+    /// have skipped it, and [`BucketIndex::damaged_for`] no longer says so.
+    pub fn repairs(&self) -> u64 {
+        self.state.lock().repairs
     }
 
     /// All blocks that can be read, sorted.
@@ -146,12 +164,16 @@ impl BucketIndex {
         saved: Option<&SavedLists>,
     ) -> Result<Listing, StorageError> {
         let Objects { blocks, of_clusters } = Objects::list(&self.bucket, first).await?;
-        if let Some(saved) = saved {
-            saved.clean(&of_clusters).await?;
+        if let Some(saved) = saved
+            && let Err(error) = saved.clean(&of_clusters).await
+        {
+            tracing::warn!(%error, "old lists stay in the bucket");
         }
         let known = self.listed.lock().0.clone();
         let mut listing = Listing::of(&self.bucket, blocks, &known).await?;
-        first.into_iter().for_each(|first| listing.add_older(&known, first));
+        if let Some(first) = first {
+            listing.add_older(&self.bucket, &known, first).await?;
+        }
         Ok(listing)
     }
 
@@ -166,7 +188,10 @@ impl BucketIndex {
     fn read_with(&self, listing: &Listing, listed_ms: i64, options: Arc<ReadOptions>) -> Refreshed {
         let mut next = ReadableBlocks::of(listing, options, listed_ms);
         let mut state = self.state.lock();
-        next.damaged.add_missing(&state.damaged, |ulid| next.blocks.contains_key(&ulid));
+        // Damage that readers found stays. Each list looks anew for files that were missing.
+        next.damaged.add_missing(&state.damaged, |ulid| {
+            next.blocks.contains_key(&ulid) && state.blocks.contains_key(&ulid)
+        });
         let marked = listing.blocks.values().filter(|block| block.marked_s.is_some());
         let gone = state.blocks.keys().filter(|ulid| !next.blocks.contains_key(ulid));
         let gone: Vec<Ulid> = gone.copied().collect();
@@ -180,6 +205,9 @@ impl BucketIndex {
             damaged: next.damaged.len(),
         };
         let is_reopened = state.options != next.options;
+        let is_repaired = state.damaged.list().iter().any(|(ulid, _)| !next.damaged.has(*ulid));
+        next.repairs = state.repairs + u64::from(is_repaired);
+        next.version = state.version + u64::from(report.added + report.removed > 0);
         let before = std::mem::replace(&mut *state, next);
         drop(state);
         // Blocks of others may belong to another tenant now.
@@ -301,7 +329,11 @@ impl BucketIndex {
         let segments = segments.collect();
         let opened = BlockReader::open(listed.to_meta(), &options, index, segments);
         let block = Arc::new(opened.await?.with_labels_of_all(&options));
-        self.open.put(ulid, block.clone(), block.tables_bytes());
+        // The block may belong to another tenant by now. The lock keeps the rule as it is.
+        let state = self.state.lock();
+        if state.options == options {
+            self.open.put(ulid, block.clone(), block.tables_bytes());
+        }
         Ok(block)
     }
 }

@@ -23,6 +23,8 @@ use crate::objstore::Bucket;
 const OBJECTS_MAX: usize = 10_000_000;
 /// Concurrent reads of metas and marks.
 const READS_MAX: usize = 32;
+/// Most old blocks that a list of new blocks looks at again.
+const RELISTED_MAX: usize = 64;
 
 /// External labels. Most blocks share them with others.
 pub(super) type BlockLabels = Arc<BTreeMap<String, String>>;
@@ -100,6 +102,12 @@ impl ListedBlock {
             }),
             ..BlockMeta::default()
         }
+    }
+
+    /// Its resolution with each of its sources. A block whose meta names none is its own source.
+    pub(super) fn origins(&self) -> impl Iterator<Item = (i64, Ulid)> {
+        let own = (self.has_meta && self.sources.is_empty()).then_some(self.ulid);
+        self.sources.iter().copied().chain(own).map(|source| (self.resolution_ms, source))
     }
 
     /// Whether the block may have samples of `start_ms..=end_ms`.
@@ -180,12 +188,39 @@ impl Listing {
         self.blocks.keys().copied()
     }
 
-    /// Adds what another list has of the blocks before this one.
-    pub(super) fn add_older(&mut self, known: &Listing, first: Ulid) {
-        let blocks = known.blocks.range(..first);
-        self.blocks.extend(blocks.map(|(ulid, block)| (*ulid, block.clone())));
+    /// Adds what another list has of the blocks before `first`. Looks again at those that a newer
+    /// block was made of: a compactor is about to mark and delete them.
+    pub(super) async fn add_older(
+        &mut self,
+        bucket: &Bucket,
+        known: &Listing,
+        first: Ulid,
+    ) -> Result<(), StorageError> {
+        let merged: BTreeSet<_> = self.blocks.values().flat_map(|block| block.origins()).collect();
+        let mut objects = BTreeMap::new();
+        for (ulid, block) in known.blocks.range(..first) {
+            let is_merged = block.origins().next().is_some_and(|source| merged.contains(&source));
+            if is_merged && block.marked_s.is_none() && objects.len() < RELISTED_MAX {
+                objects.insert(*ulid, files_of(bucket, *ulid).await?);
+            } else {
+                self.blocks.insert(*ulid, block.clone());
+            }
+        }
+        self.blocks.extend(Listing::of(bucket, objects, known).await?.blocks);
         self.partial.extend(known.partial.range(..first));
+        Ok(())
     }
+}
+
+/// Names and sizes of a block's files.
+async fn files_of(bucket: &Bucket, ulid: Ulid) -> Result<BTreeMap<String, u64>, StorageError> {
+    let mut objects = bucket.store().list(Some(&ObjectPath::from(ulid.to_string())));
+    let mut files = BTreeMap::new();
+    while let Some(object) = objects.try_next().await.map_err(|error| bucket.explain(error))? {
+        let name = parse_object_path(&object.location).map(|(_, name)| name.to_owned());
+        files.extend(name.map(|name| (name, object.size)));
+    }
+    Ok(files)
 }
 
 /// A block whose meta or mark must be read.

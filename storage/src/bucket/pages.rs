@@ -1,15 +1,15 @@
-//! Reads objects of the bucket by ranges, and keeps what it read in memory.
+//! Reads objects of the bucket by ranges, and keeps what it read in memory and on [`disk`].
 //!
 //! An object is cut into pages of 1 MiB, and a page into slots. Only the slots that a read needs
 //! are fetched, and short gaps between them. Several readers share one request. When the cache is
 //! full, the page that was used least recently goes.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use futures::future::{BoxFuture, FutureExt, Shared, WeakShared, try_join_all};
+use futures::future::{BoxFuture, FutureExt, Shared, TryFutureExt, WeakShared, try_join_all};
 use futures::stream::{self, StreamExt, TryStreamExt};
 use object_store::limit::LimitStore;
 use object_store::path::Path as ObjectPath;
@@ -20,6 +20,9 @@ use ulid::Ulid;
 use super::{failed, object_path};
 use crate::StorageError;
 use crate::block::source::Source;
+use disk::DiskPages;
+
+pub(super) mod disk;
 
 /// Most requests at once.
 const REQUESTS_MAX: usize = 64;
@@ -74,6 +77,7 @@ pub(crate) struct Pages {
     store: Arc<LimitStore<Arc<dyn ObjectStore>>>,
     bytes_max: usize,
     state: Mutex<State>,
+    disk: Option<Arc<DiskPages>>,
 }
 
 /// A file of a block in the bucket.
@@ -95,7 +99,13 @@ struct Part {
 impl Pages {
     pub(super) fn new(store: Arc<dyn ObjectStore>, bytes_max: usize) -> Pages {
         let store = Arc::new(LimitStore::new(store, REQUESTS_MAX));
-        Pages { store, bytes_max, state: Mutex::default() }
+        Pages { store, bytes_max, state: Mutex::default(), disk: None }
+    }
+
+    /// An empty cache like this one that keeps its pages on disk, too.
+    pub(super) fn with_disk(&self, disk: Arc<DiskPages>) -> Pages {
+        let store = self.store.clone();
+        Pages { store, bytes_max: self.bytes_max, state: Mutex::default(), disk: Some(disk) }
     }
 
     /// The file `name` of a block, which has `size` bytes. Each file of a block needs its own
@@ -114,10 +124,34 @@ impl Pages {
     /// Forgets what was read of a block.
     pub(super) fn forget(&self, ulid: Ulid) {
         let mut state = self.state.lock();
-        let of_block = state.pages.range((ulid, 0, 0)..=(ulid, u32::MAX, u64::MAX));
+        let of_block = state.pages.range(pages_of(ulid));
         let keys: Vec<PageKey> = of_block.map(|(key, _)| *key).collect();
         state.forgotten += 1;
         keys.into_iter().for_each(|key| state.remove(key));
+        self.disk.iter().for_each(|disk| disk.forget(ulid));
+    }
+
+    /// Reads neighbouring slots from the disk, or else from the bucket.
+    async fn load(
+        self: Arc<Pages>,
+        key: PageKey,
+        path: ObjectPath,
+        range: Range<u64>,
+    ) -> object_store::Result<Bytes> {
+        let Some(disk) = &self.disk else { return self.store.get_range(&path, range).await };
+        if let Some(bytes) = disk.clone().read(key, range.clone()).await {
+            return Ok(bytes);
+        }
+        let forgotten = self.state.lock().forgotten;
+        let bytes = self.store.get_range(&path, range.clone()).await?;
+        // The lock keeps `forget` from coming between the check and the queue.
+        let state = self.state.lock();
+        if state.forgotten == forgotten && bytes.len() as u64 == range.end - range.start {
+            disk.queue(key, range.start, bytes.clone());
+        }
+        drop(state);
+        disk.tidy();
+        Ok(bytes)
     }
 }
 
@@ -255,7 +289,7 @@ impl PagedFile {
             }
         }
         for run in missing {
-            let request = self.request(&run);
+            let request = self.request(key, &run);
             for slot in run {
                 if !matches!(page.slots.get(&slot), Some(Slot::There(_)))
                     && let Some(bytes) = request.bytes.downgrade()
@@ -269,12 +303,10 @@ impl PagedFile {
     }
 
     /// A new request for neighbouring slots, which nobody has sent yet.
-    fn request(&self, slots: &Range<u64>) -> Request {
+    fn request(&self, key: PageKey, slots: &Range<u64>) -> Request {
         let range = slots.start * SLOT_BYTES..self.size.min(slots.end * SLOT_BYTES);
-        let store = self.pages.store.clone();
-        let path = self.path.clone();
-        let wanted = range.clone();
-        let bytes = async move { store.get_range(&path, wanted).await.map_err(Arc::new) };
+        let bytes = self.pages.clone().load(key, self.path.clone(), range.clone());
+        let bytes = bytes.map_err(Arc::new);
         Request { range, bytes: bytes.boxed().shared() }
     }
 
@@ -303,6 +335,10 @@ fn by_page(ranges: &[Range<u64>]) -> BTreeMap<u64, Vec<Part>> {
         }
     }
     pages
+}
+
+fn pages_of(ulid: Ulid) -> RangeInclusive<PageKey> {
+    (ulid, 0, 0)..=(ulid, u32::MAX, u64::MAX)
 }
 
 fn slots_of(range: &Range<u64>) -> Range<u64> {

@@ -42,6 +42,8 @@ pub(super) struct ReadableBlocks {
     /// Number of blocks that are left out: they have no external label with the tenant.
     pub(super) foreign: usize,
     pub(super) damaged: DamagedBlocks,
+    pub(super) version: u64,
+    pub(super) repairs: u64,
 }
 
 impl ReadableBlocks {
@@ -58,8 +60,7 @@ impl ReadableBlocks {
         for (ulid, block) in &listing.blocks {
             if let Some(marked_s) = block.marked_s {
                 let is_expired = marked_s.saturating_mul(1_000) < listed_ms - MARKED_MS_MAX;
-                let mut sources = block.sources.iter().map(|source| (block.resolution_ms, *source));
-                let mut is_replaced = sources.all(|source| replaced.contains(&source));
+                let mut is_replaced = block.origins().all(|source| replaced.contains(&source));
                 if journal::planted!("drop-marked-blocks") {
                     is_replaced = true;
                 }
@@ -143,9 +144,5 @@ fn replaced(listing: &Listing) -> BTreeSet<(i64, Ulid)> {
         return BTreeSet::new();
     }
     let whole = blocks.filter(|block| block.marked_s.is_none() && block.damage.is_none());
-    let sources = |block: &Arc<ListedBlock>| {
-        let resolution_ms = block.resolution_ms;
-        block.sources.clone().into_iter().map(move |source| (resolution_ms, source))
-    };
-    whole.flat_map(sources).collect()
+    whole.flat_map(|block| block.origins()).collect()
 }

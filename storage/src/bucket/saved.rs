@@ -5,13 +5,10 @@
 //! Nodes keep copies on their disks, so a start needs no request if nothing has changed.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::stream::{self, StreamExt, TryStreamExt};
-use journal::Blocking;
-use journal::files::Files;
 use object_store::path::Path as ObjectPath;
 use object_store::{ObjectStore, ObjectStoreExt};
 use parking_lot::Mutex;
@@ -21,7 +18,7 @@ use ulid::Ulid;
 use super::listing::{KnownLabels, ListedBlock, Listing, ulid_texts};
 use super::owner::path_of;
 use super::upload::put;
-use super::{failed, unless_gone};
+use super::{CacheDir, failed, unless_gone};
 use crate::StorageError;
 use crate::block::damage::is_damage;
 use crate::block::ulid_text;
@@ -33,6 +30,8 @@ const PART_BLOCKS_MAX: usize = 4_096;
 const PART_END_ZEROS: u32 = 11;
 /// Parts that are read at once.
 const READS_MAX: usize = 8;
+/// Most objects that are deleted for one list, which waits for that.
+const DELETIONS_MAX: usize = 64;
 /// How long objects stay that no list names any more, in seconds. A slow node may still read them.
 const UNUSED_S: i64 = 86_400;
 
@@ -67,29 +66,20 @@ struct Last {
     parts: Vec<Arc<Part>>,
 }
 
-/// Where a node keeps copies of lists.
-#[derive(Clone)]
-pub struct ListCopies {
-    /// The disk.
-    pub files: Arc<dyn Files>,
-    /// A folder that has nothing else.
-    pub dir: PathBuf,
-    /// Where work goes that blocks.
-    pub blocking: Blocking,
-}
-
 /// The lists that a cluster has saved.
 pub struct SavedLists {
     store: Arc<dyn ObjectStore>,
     cluster: String,
-    copies: ListCopies,
+    copies: CacheDir,
     last: Mutex<Arc<Last>>,
+    /// Since when this node knows that no list names an object, in seconds since 1970.
+    unused: Mutex<BTreeMap<ObjectPath, i64>>,
 }
 
 impl SavedLists {
     /// The lists of a cluster.
-    pub fn new(store: Arc<dyn ObjectStore>, cluster: String, copies: ListCopies) -> SavedLists {
-        SavedLists { store, cluster, copies, last: Mutex::default() }
+    pub fn new(store: Arc<dyn ObjectStore>, cluster: String, copies: CacheDir) -> SavedLists {
+        SavedLists { store, cluster, copies, last: Mutex::default(), unused: Mutex::default() }
     }
 
     /// Saves a list. `draw` gives new ULIDs.
@@ -199,12 +189,18 @@ impl SavedLists {
         let parts = last.parts.iter().map(|part| part.key);
         let used: BTreeSet<_> = parts.chain(last.root).map(|key| self.path(key.ulid)).collect();
         let folder = path_of(&self.cluster, "list");
-        for (path, written_s) in objects {
-            let is_old = written_s + UNUSED_S < newest_s;
-            if is_old && path.prefix_matches(&folder) && !used.contains(path) {
-                unless_gone(self.store.delete(path).await)
-                    .map_err(|error| failed("delete", path, error))?;
-            }
+        let before = std::mem::take(&mut *self.unused.lock());
+        let paths = objects.iter().map(|(path, _)| path);
+        let unused: BTreeMap<ObjectPath, i64> = paths
+            .filter(|path| path.prefix_matches(&folder) && !used.contains(path))
+            .map(|path| (path.clone(), before.get(path).copied().unwrap_or(newest_s)))
+            .collect();
+        self.unused.lock().clone_from(&unused);
+        let mut expired = unused;
+        expired.retain(|_, since_s| *since_s + UNUSED_S < newest_s);
+        for path in expired.keys().take(DELETIONS_MAX) {
+            unless_gone(self.store.delete(path).await)
+                .map_err(|error| failed("delete", path, error))?;
         }
         Ok(())
     }
@@ -221,7 +217,7 @@ impl SavedLists {
     /// Reads an object from this disk or from the bucket; whether it was the bucket.
     async fn read(&self, key: ListKey) -> Result<(Bytes, bool), StorageError> {
         let is_whole = move |bytes: &[u8]| crc32c::crc32c(bytes) == key.crc32c;
-        let ListCopies { files, dir, .. } = self.copies.clone();
+        let CacheDir { files, dir, .. } = self.copies.clone();
         let copy = dir.join(key.ulid.to_string());
         let copy = self.copies.blocking.run(move || files.read(&copy).ok()).await.flatten();
         if let Some(copy) = copy.filter(|bytes| is_whole(bytes)) {
@@ -241,7 +237,7 @@ impl SavedLists {
         let keys = last.parts.iter().map(|part| part.key).chain(last.root);
         let used: BTreeSet<String> = keys.map(|key| key.ulid.to_string()).collect();
         *self.last.lock() = Arc::new(last);
-        let ListCopies { files, dir, .. } = self.copies.clone();
+        let CacheDir { files, dir, .. } = self.copies.clone();
         let kept = self.copies.blocking.run(move || {
             files.create_dir_all(&dir)?;
             for (ulid, bytes) in written {
@@ -299,6 +295,8 @@ fn decode(name: &str, bytes: &[u8]) -> Result<Vec<Arc<ListedBlock>>, StorageErro
 
 #[cfg(test)]
 mod tests {
+    use journal::Blocking;
+    use journal::files::Files;
     use journal::files::memory::MemoryFiles;
     use object_store::memory::InMemory;
 
@@ -307,7 +305,7 @@ mod tests {
     fn lists(store: &Arc<InMemory>, files: &Arc<MemoryFiles>) -> SavedLists {
         let cluster = "c1".to_owned();
         let (files, dir, blocking) = (files.clone(), "/l".into(), Blocking::inline());
-        SavedLists::new(store.clone(), cluster, ListCopies { files, dir, blocking })
+        SavedLists::new(store.clone(), cluster, CacheDir { files, dir, blocking })
     }
 
     fn listing(blocks: impl IntoIterator<Item = u128>) -> Listing {
@@ -366,7 +364,7 @@ mod tests {
         let all = listing(1..10);
         let key = lists(&store, &disk).save(&all, drawer()).await.unwrap();
         for entry in disk.list("/l".as_ref()).unwrap() {
-            disk.write_atomic(&PathBuf::from("/l").join(entry.name), b"wrong").unwrap();
+            disk.write_atomic(&std::path::Path::new("/l").join(entry.name), b"wrong").unwrap();
         }
         assert!(lists(&store, &disk).load(key).await.unwrap() == Some(all));
         for (path, _) in objects(&store).await {
@@ -383,10 +381,11 @@ mod tests {
         saving.save(&listing(1..5_000), &draw).await.unwrap();
         let before = objects(&store).await;
         let key = saving.save(&listing(2..5_000), &draw).await.unwrap();
-        saving.clean(&objects(&store).await).await.unwrap();
-        assert_eq!(objects(&store).await.len(), 6, "a part and a root more");
         let mut found = before;
-        found.push((ObjectPath::from("granary/c1/bucket.json"), 6 + UNUSED_S));
+        found.push((ObjectPath::from("granary/c1/bucket.json"), 9 * UNUSED_S));
+        saving.clean(&found).await.unwrap();
+        assert_eq!(objects(&store).await.len(), 6, "they are old, but were named a moment ago");
+        found.push((ObjectPath::from("granary/c1/bucket.json"), 10 * UNUSED_S + 1));
         saving.clean(&found).await.unwrap();
         assert_eq!(objects(&store).await.len(), 4);
         let loaded = lists(&store, &Arc::default()).load(key).await;

@@ -433,3 +433,21 @@ async fn a_bucket_belongs_to_one_cluster() {
     })
     .await;
 }
+
+#[tokio::test]
+async fn a_block_whose_missing_file_comes_back_is_whole_again() {
+    on_each(async |bucket| {
+        let (files, blocks) = local(1);
+        ship(&bucket, files.as_ref(), &blocks).await;
+        let path = object_path(ulid(1), "index");
+        let aside = ObjectPath::from("aside");
+        bucket.store().rename(&path, &aside).await.unwrap();
+        let index = BucketIndex::new(bucket.clone(), options(), CACHE_BYTES);
+        assert_eq!(refresh(&index).await.unwrap().damaged, 1);
+        bucket.store().rename(&aside, &path).await.unwrap();
+        assert_eq!(refresh(&index).await.unwrap().damaged, 0);
+        assert!(index.contains(ulid(1)));
+        assert_eq!(index.repairs(), 1);
+    })
+    .await;
+}

@@ -7,7 +7,7 @@ use cluster::state::BucketList;
 use futures::FutureExt;
 use journal::Blocking;
 use journal::files::memory::MemoryFiles;
-use storage::bucket::{ListCopies, ListKey, SavedLists};
+use storage::bucket::{CacheDir, ListKey, SavedLists};
 use ulid::Ulid;
 
 use super::removals::newest_state;
@@ -34,7 +34,7 @@ pub fn check(
     let ulid = Ulid::from_string(&list.key).unwrap_or_default();
     let cluster = state.cluster_id.map(|id| id.to_string()).unwrap_or_default();
     let files = Arc::<MemoryFiles>::default();
-    let copies = ListCopies { files, dir: "/".into(), blocking: Blocking::inline() };
+    let copies = CacheDir { files, dir: "/".into(), blocking: Blocking::inline() };
     let lists = SavedLists::new(store.truth(), cluster, copies);
     let loaded = lists.load(ListKey { ulid, crc32c: list.crc32c }).now_or_never();
     let loaded = loaded.expect("a store in memory never waits").ok().flatten();

@@ -191,6 +191,41 @@ fn one_series() -> Selection {
     ])
 }
 
+/// The index of a node that starts on this disk.
+async fn started_on(files: &Arc<MemoryFiles>, bucket: &Bucket) -> BucketIndex {
+    let blocking = journal::Blocking::inline();
+    let cache = CacheDir { files: files.clone(), dir: "/pages".into(), blocking };
+    let index = BucketIndex::new(bucket.clone(), options(), 64 << 20);
+    let index = index.with_disk(DiskPages::open(cache, 1 << 30));
+    refresh(&index).await.unwrap();
+    index
+}
+
+#[tokio::test]
+async fn pages_on_disk_outlast_a_restart_and_wrong_ones_do_not() {
+    let (store, plain) = bucket_of(many_series(200, 100, true)).await;
+    let all = everything(vec![]);
+    let expected = selected(&plain, &all).await;
+    let files = Arc::<MemoryFiles>::default();
+    let first = started_on(&files, plain.bucket()).await;
+    *store.wrong_answers.lock() = 1;
+    assert!(selected(&first, &all).await == expected);
+
+    let second = started_on(&files, plain.bucket()).await;
+    store.take_counts();
+    assert!(selected(&second, &all).await == expected);
+    assert_eq!(store.take_counts(), (0, 0));
+
+    for (path, bytes) in files.all_files() {
+        assert!(files.flip(&path, bytes - 1, 1));
+    }
+    let third = started_on(&files, plain.bucket()).await;
+    store.take_counts();
+    assert!(selected(&third, &all).await == expected);
+    assert_ne!(store.take_counts(), (0, 0));
+    assert_eq!(third.damaged(), []);
+}
+
 #[tokio::test]
 async fn one_series_of_a_large_block_costs_few_requests_and_bytes() {
     let (store, index) = bucket_of(many_series(500, 400, false)).await;
