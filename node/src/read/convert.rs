@@ -1,6 +1,7 @@
 //! Converts selections, series and metadata to and from their wire format.
 
 use bytes::Bytes;
+use prost::Message;
 use proto::rpc::{self, LabelMatcher};
 use proto::{Labels, Matcher, MetadataEntry, MetricType, Regexes, SeriesId, TenantName};
 use storage::chunk::CHUNK_BYTES_MAX;
@@ -79,9 +80,10 @@ pub(super) fn chunk_out(chunk: Chunk) -> rpc::Chunk {
 
 /// Checks and converts a peer's series. `last_tenant` saves an allocation for each series.
 pub(super) fn series_in(
-    series: rpc::SeriesChunks,
+    encoded: Bytes,
     last_tenant: &mut Option<TenantName>,
 ) -> Result<SeriesChunks, ReadError> {
+    let series = rpc::SeriesChunks::decode(encoded).map_err(|_| damaged("a series"))?;
     let tenant = tenant_in(&series.tenant, last_tenant)?;
     let id: [u8; 16] = series.id.as_ref().try_into().map_err(|_| damaged("a series id"))?;
     let labels = Labels::from_canonical(series.labels);

@@ -108,24 +108,32 @@ impl Fanout {
             bucket = None;
         }
         let known_ms = self.sources.bucket_until_ms.load(Ordering::Relaxed);
+        let version = self.bucket_version();
         let first = BucketShare { from_ms: i64::MIN, until_ms: known_ms };
         asked.extend(bucket.as_ref().map(|bucket| self.stored(bucket, first)));
         let mut replies = self.replies(&view, times, asked).await;
         if let Some(bucket) = bucket {
             let needed_ms = self.needed_until_ms(&view, &replies);
-            if needed_ms < known_ms && times.start_ms < known_ms {
-                // The bucket gave more than has left the disks. Ask again for exactly that, since
-                // the answer must not depend on earlier queries.
+            // If the bucket gave more than has left the disks, ask again for exactly that, since
+            // the answer must not depend on earlier queries.
+            let mut asks_anew = needed_ms < known_ms && times.start_ms < known_ms;
+            if needed_ms > known_ms.max(times.start_ms) {
+                let rest = BucketShare { from_ms: known_ms, until_ms: needed_ms };
+                replies.push(self.stored(&bucket, rest).await);
+                asks_anew = self.bucket_version() != version;
+            }
+            if asks_anew {
                 replies.retain(|(source, _)| matches!(source, Source::Node(_)));
                 let all = BucketShare { from_ms: i64::MIN, until_ms: needed_ms };
                 replies.push(self.stored(&bucket, all).await);
-            } else if needed_ms > known_ms.max(times.start_ms) {
-                let rest = BucketShare { from_ms: known_ms, until_ms: needed_ms };
-                replies.push(self.stored(&bucket, rest).await);
             }
         }
         view.is_lease_valid &= self.sources.views.view().is_lease_valid;
         self.conclude(&view, times, replies)
+    }
+
+    fn bucket_version(&self) -> Option<u64> {
+        self.sources.bucket.as_ref().map(|bucket| bucket.version())
     }
 
     /// Asks the bucket, for at most half of the time that is left: a bucket that hangs must leave

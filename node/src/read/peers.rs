@@ -1,17 +1,24 @@
 //! Reads from the other nodes of the cluster over gRPC.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use async_trait::async_trait;
+use bytes::Bytes;
 use cluster::{Channel, Cluster};
+use journal::Blocking;
 use proto::rpc::peer_client::PeerClient;
-use proto::rpc::{LabelsRequest, MetadataRequest, SelectRequest, SelectResponse};
-use proto::{Matcher, NodeId, TenantName};
+use proto::rpc::{LabelsRequest, MetadataRequest, SelectRequest};
+use proto::{Matcher, NodeId};
 use storage::{PackedSeries, Selection, StorageError};
 
 use super::convert::{completeness_in, matchers_out, metadata_in, series_in};
 use super::sources::{Completeness, FamilyMetadata, RemoteReplicas};
 use super::{Budget, ReadError};
+
+/// Most bytes of series that the thread of a request decodes itself; more would hold up the other
+/// requests of that thread.
+const DECODED_AT_ONCE_BYTES_MAX: usize = 32 << 10;
 
 type Client = Box<dyn Fn(NodeId) -> Option<PeerClient<Channel>> + Send + Sync>;
 
@@ -19,6 +26,7 @@ type Client = Box<dyn Fn(NodeId) -> Option<PeerClient<Channel>> + Send + Sync>;
 pub struct PeerReplicas {
     client: Client,
     cluster: Cluster,
+    blocking: Blocking,
 }
 
 impl PeerReplicas {
@@ -26,8 +34,9 @@ impl PeerReplicas {
     pub fn new(
         client: impl Fn(NodeId) -> Option<PeerClient<Channel>> + Send + Sync + 'static,
         cluster: Cluster,
+        blocking: Blocking,
     ) -> PeerReplicas {
-        PeerReplicas { client: Box::new(client), cluster }
+        PeerReplicas { client: Box::new(client), cluster, blocking }
     }
 
     fn client(&self, node: NodeId) -> Result<PeerClient<Channel>, ReadError> {
@@ -60,11 +69,13 @@ impl RemoteReplicas for PeerReplicas {
             async move { client.select(request).await }
         });
         let mut answer = call.await.map_err(|status| select_error(status, budget))?.into_inner();
-        let mut taken = Taken::default();
+        let mut series = Vec::new();
+        let mut completeness = None;
         while let Some(message) = answer.message().await? {
-            taken.take(message, budget)?;
+            completeness = message.completeness;
+            series.push(decode(message.series, selection.budget.clone(), &self.blocking).await?);
         }
-        Ok((taken.series, completeness_in(taken.completeness)))
+        Ok((series, completeness_in(completeness)))
     }
 
     async fn labels(
@@ -121,25 +132,25 @@ fn select_error(status: tonic::Status, budget: Option<&Budget>) -> ReadError {
     }
 }
 
-/// The part of a peer's answer that has arrived.
-#[derive(Default)]
-struct Taken {
-    series: Vec<PackedSeries>,
-    completeness: Option<proto::rpc::Completeness>,
-    last_tenant: Option<TenantName>,
+/// Decodes the series of a message, on the pool if they are many.
+pub(super) async fn decode(
+    encoded: Vec<Bytes>,
+    budget: Option<Arc<Budget>>,
+    blocking: &Blocking,
+) -> Result<PackedSeries, ReadError> {
+    if encoded.iter().map(Bytes::len).sum::<usize>() <= DECODED_AT_ONCE_BYTES_MAX {
+        return pack(encoded, budget.as_deref());
+    }
+    let packed = blocking.run(move || pack(encoded, budget.as_deref())).await;
+    packed.ok_or_else(|| ReadError::Damaged("its answer was not decoded".to_owned()))?
 }
 
-impl Taken {
-    fn take(&mut self, message: SelectResponse, budget: Option<&Budget>) -> Result<(), ReadError> {
-        let mut series = Vec::with_capacity(message.series.len());
-        for one in message.series {
-            series.push(series_in(one, &mut self.last_tenant)?);
-        }
-        self.completeness = message.completeness;
-        if let Some(budget) = budget {
-            budget.take_series(&series)?;
-        }
-        self.series.push(PackedSeries::pack(series));
-        Ok(())
+fn pack(encoded: Vec<Bytes>, budget: Option<&Budget>) -> Result<PackedSeries, ReadError> {
+    let mut last_tenant = None;
+    let series = encoded.into_iter().map(|one| series_in(one, &mut last_tenant));
+    let series = series.collect::<Result<Vec<_>, _>>()?;
+    if let Some(budget) = budget {
+        budget.take_series(&series)?;
     }
+    Ok(PackedSeries::pack(series))
 }

@@ -104,6 +104,7 @@ impl Fanout {
     ) -> BoxFuture<'a, Result<(Vec<PackedSeries>, Completeness), ReadError>> {
         let own = self.sources.local.blocks(selection);
         Box::pin(async move {
+            let version = bucket.version();
             let (mut series, completeness) = bucket.select(selection, share, &own).await?;
             let read = read.await;
             let unread: BTreeSet<Ulid> = own.difference(&read).copied().collect();
@@ -111,6 +112,9 @@ impl Fanout {
                 return Ok((series, completeness));
             }
             let (mut others, again) = bucket.select_only(selection, share, &unread).await?;
+            if bucket.version() != version {
+                return bucket.select(selection, share, &read).await;
+            }
             series.append(&mut others);
             Ok((series, completeness.and(again)))
         })

@@ -3,7 +3,8 @@
 use std::pin::Pin;
 use std::sync::Arc;
 
-use futures::Stream;
+use futures::stream::{self, Stream, StreamExt};
+use journal::Blocking;
 use proto::Regexes;
 use proto::rpc::{
     LabelsRequest, LabelsResponse, MetadataRequest, MetadataResponse, SelectRequest,
@@ -16,7 +17,7 @@ use super::convert::{completeness_out, matchers_in, metadata_out, selection_in};
 use super::scope::payer_of;
 use super::sources::{Completeness, FamilyMetadata, LocalReplica, TimeRange};
 use super::{Admission, QuerySlot};
-use messages::Messages;
+use messages::{Messages, SeriesList};
 
 mod messages;
 
@@ -35,21 +36,40 @@ pub async fn select(
     let slot = admission.enter(&payer_of(&request.tenants), bytes_max, Vec::new()).await;
     let slot = Arc::new(slot);
     let budget = slot.budget.clone();
+    let blocking = replica.blocking();
     let read = local(replica, slot.clone(), times, move |replica: &dyn LocalReplica| {
         let SelectRequest { matchers, tenants, start_ms, end_ms, .. } = &request;
         let mut selection = selection_in(matchers, tenants, *start_ms, *end_ms)?;
         selection.labels_only = request.labels_only;
         selection.latest_only = request.latest_only;
         selection.budget = Some(budget);
-        Ok(replica.select(&selection).map_err(status_of)?.series)
+        let series = replica.select(&selection).map_err(status_of)?.series;
+        let mut rest = Messages::new(series.into_iter().flat_map(PackedSeries::into_series));
+        // Most answers have one message, and need no second turn on the pool.
+        Ok((rest.next_series_list(), rest))
     });
-    let (series, completeness) = read.await?;
-    let series = series.into_iter().flat_map(PackedSeries::into_series);
-    let messages = Messages::new(series, completeness_out(completeness));
-    Ok(Box::pin(futures::stream::iter(messages.map(move |message| {
+    let ((first, rest), completeness) = read.await?;
+    let first = stream::iter([Ok(first)]);
+    let rest = stream::try_unfold(rest, move |rest| next_on(blocking.clone(), rest));
+    let completeness = completeness_out(completeness);
+    Ok(Box::pin(first.chain(rest).map(move |list| {
         let _slot = &slot;
-        Ok(message)
-    }))))
+        let SeriesList { series, is_last } = list?;
+        Ok(SelectResponse { series, completeness: is_last.then(|| completeness.clone()) })
+    })))
+}
+
+/// Encodes the series of the next message on the pool. On the thread that serves the connection, a
+/// large answer would hold up the writes and reads of all other tenants.
+async fn next_on(
+    blocking: Blocking,
+    mut rest: Messages,
+) -> Result<Option<(SeriesList, Messages)>, Status> {
+    if rest.has_ended() {
+        return Ok(None);
+    }
+    let next = blocking.run(move || Some((rest.next_series_list(), rest))).await;
+    next.ok_or_else(|| Status::internal("the read ended without an answer"))
 }
 
 /// Label names, or the values of one label.

@@ -165,6 +165,9 @@ pub trait RemoteReplicas: Send + Sync {
 /// The bucket's blocks.
 #[async_trait]
 pub trait BucketReader: Send + Sync {
+    /// Rises whenever blocks come or go. Two reads add up only if they have the same version: a
+    /// compactor may have moved samples from the blocks of one to those of the other.
+    fn version(&self) -> u64;
     /// Selected series of a share's blocks, without the blocks in `except`.
     async fn select(
         &self,

@@ -34,14 +34,18 @@ impl StoredBlocks {
         stale.map_or_else(Completeness::complete, Completeness::partial)
     }
 
-    /// Call this after the read, which finds the damage.
+    /// Call this after the read, which finds the damage. `repairs` is from before the read.
     fn undamaged(
         &self,
         selection: &Selection,
         wanted: impl Fn(&ListedBlock) -> bool,
+        repairs: u64,
     ) -> Completeness {
         match self.index.damaged_for(selection, wanted).first() {
             Some((ulid, why)) => Completeness::partial(format!("block {ulid} is damaged: {why}")),
+            None if self.index.repairs() != repairs => {
+                Completeness::partial("a damaged block was repaired or deleted during the query")
+            }
             None => Completeness::complete(),
         }
     }
@@ -49,6 +53,10 @@ impl StoredBlocks {
 
 #[async_trait]
 impl BucketReader for StoredBlocks {
+    fn version(&self) -> u64 {
+        self.index.version()
+    }
+
     async fn select(
         &self,
         selection: &Selection,
@@ -56,9 +64,10 @@ impl BucketReader for StoredBlocks {
         except: &BTreeSet<Ulid>,
     ) -> Result<(Vec<PackedSeries>, Completeness), ReadError> {
         let listed = self.listed(selection, share);
+        let repairs = self.index.repairs();
         let wanted = |block: &ListedBlock| share.has(block) && !except.contains(&block.ulid);
         let series = self.index.select(selection, wanted).await?;
-        Ok((series, listed.and(self.undamaged(selection, wanted))))
+        Ok((series, listed.and(self.undamaged(selection, wanted, repairs))))
     }
 
     async fn select_only(
@@ -67,9 +76,10 @@ impl BucketReader for StoredBlocks {
         share: BucketShare,
         blocks: &BTreeSet<Ulid>,
     ) -> Result<(Vec<PackedSeries>, Completeness), ReadError> {
+        let repairs = self.index.repairs();
         let wanted = |block: &ListedBlock| share.has(block) && blocks.contains(&block.ulid);
         let series = self.index.select(selection, wanted).await?;
-        Ok((series, self.undamaged(selection, wanted)))
+        Ok((series, self.undamaged(selection, wanted, repairs)))
     }
 
     async fn labels(
@@ -79,11 +89,12 @@ impl BucketReader for StoredBlocks {
         share: BucketShare,
     ) -> Result<(BTreeSet<String>, Completeness), ReadError> {
         let listed = self.listed(selection, share);
+        let repairs = self.index.repairs();
         let wanted = |block: &ListedBlock| share.has(block);
         let found = match name {
             "" => self.index.label_names(selection, wanted).await?,
             name => self.index.label_values(name, selection, wanted).await?,
         };
-        Ok((found, listed.and(self.undamaged(selection, wanted))))
+        Ok((found, listed.and(self.undamaged(selection, wanted, repairs))))
     }
 }

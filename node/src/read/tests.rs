@@ -6,6 +6,7 @@ use std::sync::Arc;
 use futures::StreamExt;
 use journal::Blocking;
 use parking_lot::Mutex;
+use prost::Message;
 use proto::rpc::{LabelMatcher, LabelsRequest, MetadataRequest, SelectRequest, TenantsRequest};
 use storage::{PackedSeries, Selection};
 use ulid::Ulid;
@@ -139,14 +140,14 @@ fn invalid_series_of_a_peer_are_refused() {
         id: vec![0; 16].into(),
         ..Default::default()
     };
-    assert!(series_in(good.clone(), &mut None).is_ok());
+    assert!(series_in(good.encode_to_vec().into(), &mut None).is_ok());
     let bad = [
         proto::rpc::SeriesChunks { tenant: "../x".into(), ..good.clone() },
         proto::rpc::SeriesChunks { id: vec![0; 15].into(), ..good.clone() },
         proto::rpc::SeriesChunks { labels: vec![1].into(), ..good },
     ];
     for series in bad {
-        assert!(series_in(series, &mut None).is_err());
+        assert!(series_in(series.encode_to_vec().into(), &mut None).is_err());
     }
 }
 
@@ -157,6 +158,9 @@ struct FakeBucket {
     /// Whether its listing is stale, so that its answer is incomplete for times that left the
     /// disks.
     is_stale: bool,
+    /// Whether a new list comes after the first request.
+    changes: bool,
+    shares: Mutex<Vec<BucketShare>>,
 }
 
 impl FakeBucket {
@@ -169,6 +173,7 @@ impl FakeBucket {
     ) -> (Vec<PackedSeries>, Completeness) {
         let blocks: Vec<String> = blocks.iter().map(Ulid::to_string).collect();
         self.asked.lock().push(format!("{what} {}", blocks.join(" ")));
+        self.shares.lock().push(share);
         let lacks = self.is_stale && selection.start_ms < share.until_ms;
         let completeness =
             if lacks { Completeness::partial("stale") } else { Completeness::complete() };
@@ -178,6 +183,10 @@ impl FakeBucket {
 
 #[async_trait::async_trait]
 impl BucketReader for FakeBucket {
+    fn version(&self) -> u64 {
+        u64::from(self.changes && !self.asked.lock().is_empty())
+    }
+
     async fn select(
         &self,
         selection: &Selection,
@@ -222,6 +231,23 @@ async fn the_bucket_is_asked_for_blocks_that_this_node_has_and_cannot_read() {
     fanout.series(&fanout.selection(&[], times(0, 9))).await.unwrap();
     let expected = [format!("except {read} {unread}"), format!("only {unread}")];
     assert_eq!(*bucket.asked.lock(), expected);
+}
+
+#[tokio::test]
+async fn reads_by_two_lists_of_the_bucket_are_not_added_up() {
+    for blocks in [vec![], vec![Ulid(1)]] {
+        let kept_since_ms = if blocks.is_empty() { 100 } else { 50 };
+        let replica = FakeReplica { blocks, kept_since_ms, ..FakeReplica::default() };
+        let bucket = Arc::new(FakeBucket { changes: true, ..FakeBucket::default() });
+        let mut sources = fakes::sources(1, 1, vec![(1, replica)]);
+        sources.bucket = Some(bucket.clone());
+        sources.bucket_until_ms.store(50, std::sync::atomic::Ordering::Relaxed);
+        let fanout = fakes::fanout(sources, 1 << 20);
+        fanout.series(&fanout.selection(&[], times(0, 999))).await.unwrap();
+        let all = BucketShare { from_ms: i64::MIN, until_ms: kept_since_ms };
+        assert_eq!(bucket.shares.lock().last(), Some(&all));
+        assert_eq!(bucket.asked.lock().last().unwrap(), "except ");
+    }
 }
 
 #[tokio::test]
@@ -304,5 +330,18 @@ async fn a_slow_replica_is_awaited_for_times_that_others_deleted() {
         let began = tokio::time::Instant::now();
         fanout.series(&fanout.selection(&[], times(start_ms, 999))).await.unwrap();
         assert_eq!(began.elapsed() > DOWN_NODE_DEADLINE, waits, "{since_ms:?} {start_ms}");
+    }
+}
+
+#[tokio::test]
+async fn only_a_small_answer_of_a_peer_is_decoded_on_the_thread_of_the_request() {
+    let labels = proto::Labels::from_pairs([("__name__", "m")]).unwrap().as_bytes().to_vec().into();
+    let id = vec![0; 16].into();
+    let one = proto::rpc::SeriesChunks { tenant: "a".to_owned(), id, labels, chunks: Vec::new() };
+    let without_threads = journal::Blocking::new(drop);
+    for (count, is_small) in [(1, true), (1_024, false)] {
+        let encoded = vec![one.encode_to_vec().into(); count];
+        let decoded = super::peers::decode(encoded, None, &without_threads).await;
+        assert_eq!(decoded.is_ok(), is_small);
     }
 }

@@ -128,8 +128,11 @@ impl Start {
 
     fn sources(&self, edges: &Edges) -> Sources {
         let cluster = edges.cluster.clone();
-        let remote =
-            PeerReplicas::new(move |node| client_of(&cluster, node), edges.cluster.clone());
+        let remote = PeerReplicas::new(
+            move |node| client_of(&cluster, node),
+            edges.cluster.clone(),
+            edges.blocking.clone(),
+        );
         // Whoever answers queries reads the bucket, whatever its roles: without it an answer
         // could not be complete.
         let bucket = edges.blocks.shipping().map(|shipping| -> Arc<dyn BucketReader> {

@@ -1,14 +1,16 @@
 //! Splits an answer into messages.
 
-use proto::rpc::{self, SelectResponse};
+use bytes::Bytes;
+use prost::Message;
 use storage::{Chunk, SeriesChunks};
 
 use crate::read::convert::{chunk_out, series_out};
 
 /// Most series in one message.
 pub const MESSAGE_SERIES_MAX: usize = 1024;
-/// A message ends once it has this many bytes. A single chunk may exceed it.
-pub const MESSAGE_BYTES: usize = 2 << 20;
+/// A message ends once it has this many bytes. A single chunk may exceed it. Writes share the
+/// connection, so messages are short.
+pub const MESSAGE_BYTES: usize = 512 << 10;
 /// Bytes of a series or chunk on the wire, without labels and data.
 const ENTRY_BYTES: usize = 48;
 
@@ -18,17 +20,27 @@ pub struct Messages {
     series: Box<dyn Iterator<Item = SeriesChunks> + Send>,
     /// A series whose last chunks did not fit.
     rest: Option<(SeriesChunks, std::vec::IntoIter<Chunk>)>,
-    completeness: Option<rpc::Completeness>,
+    has_ended: bool,
+}
+
+/// The encoded series of one message.
+#[derive(Default)]
+pub struct SeriesList {
+    pub series: Vec<Bytes>,
+    pub is_last: bool,
 }
 
 impl Messages {
-    /// Messages with these series. The last one has the completeness.
+    /// Messages with these series.
     pub fn new(
         series: impl IntoIterator<Item = SeriesChunks, IntoIter: Send + 'static>,
-        completeness: rpc::Completeness,
     ) -> Messages {
-        let series = Box::new(series.into_iter());
-        Messages { series, rest: None, completeness: Some(completeness) }
+        Messages { series: Box::new(series.into_iter()), rest: None, has_ended: false }
+    }
+
+    /// Whether the last message was made.
+    pub fn has_ended(&self) -> bool {
+        self.has_ended
     }
 
     fn next_series(&mut self) -> Option<(SeriesChunks, std::vec::IntoIter<Chunk>)> {
@@ -38,18 +50,15 @@ impl Messages {
             Some((series, chunks))
         })
     }
-}
 
-impl Iterator for Messages {
-    type Item = SelectResponse;
-
-    fn next(&mut self) -> Option<SelectResponse> {
-        let mut message = SelectResponse::default();
+    /// Makes the next message.
+    pub fn next_series_list(&mut self) -> SeriesList {
+        let mut message = SeriesList::default();
         let mut bytes = 0;
         while message.series.len() < MESSAGE_SERIES_MAX && bytes < MESSAGE_BYTES {
             let Some((series, mut chunks)) = self.next_series() else {
-                message.completeness = Some(self.completeness.take()?);
-                return Some(message);
+                self.has_ended = true;
+                return SeriesList { is_last: true, ..message };
             };
             let mut out = series_out(&series);
             bytes += out.labels.len() + ENTRY_BYTES;
@@ -59,20 +68,19 @@ impl Iterator for Messages {
                 bytes += chunk.data.len() + ENTRY_BYTES;
                 out.chunks.push(chunk_out(chunk));
             }
-            message.series.push(out);
+            message.series.push(out.encode_to_vec().into());
             if chunks.len() > 0 {
                 self.rest = Some((series, chunks));
             }
         }
-        Some(message)
+        message
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use bytes::Bytes;
-    use proto::{Labels, SeriesId, TenantName};
+    use proto::{Labels, SeriesId, TenantName, rpc};
 
     fn series(name: &str, chunks: usize, bytes: usize) -> SeriesChunks {
         SeriesChunks {
@@ -90,34 +98,35 @@ mod tests {
         }
     }
 
-    fn completeness() -> rpc::Completeness {
-        rpc::Completeness { complete: true, ..rpc::Completeness::default() }
+    fn messages_of(series: Vec<SeriesChunks>) -> Vec<SeriesList> {
+        let mut rest = Messages::new(series);
+        std::iter::from_fn(|| (!rest.has_ended()).then(|| rest.next_series_list())).collect()
     }
 
     #[test]
     fn messages_are_bounded_and_lose_nothing() {
         let many: Vec<_> = (0..3000).map(|n| series(&format!("m{n}"), 1, 10)).collect();
-        let messages: Vec<_> = Messages::new(many, completeness()).collect();
+        let messages = messages_of(many);
         assert_eq!(messages.iter().map(|m| m.series.len()).sum::<usize>(), 3000);
         assert!(messages.iter().all(|m| m.series.len() <= MESSAGE_SERIES_MAX));
         let (last, others) = messages.split_last().unwrap();
-        assert!(last.completeness.is_some() && others.iter().all(|m| m.completeness.is_none()));
+        assert!(last.is_last && others.iter().all(|m| !m.is_last));
     }
 
     #[test]
     fn a_large_series_is_spread_over_messages() {
-        let messages: Vec<_> =
-            Messages::new(vec![series("m", 10, 1 << 20)], completeness()).collect();
+        let messages = messages_of(vec![series("m", 10, MESSAGE_BYTES / 2)]);
         assert_eq!(messages.len(), 6);
-        let chunks = messages.iter().flat_map(|m| &m.series).flat_map(|s| &s.chunks);
+        let series = messages.into_iter().flat_map(|m| m.series);
+        let chunks = series.flat_map(|s| rpc::SeriesChunks::decode(s).unwrap().chunks);
         let times: Vec<i64> = chunks.map(|chunk| chunk.min_ms).collect();
         assert_eq!(times, (0..10).collect::<Vec<_>>());
     }
 
     #[test]
-    fn an_empty_answer_has_one_message_with_its_completeness() {
-        let messages: Vec<_> = Messages::new(Vec::new(), completeness()).collect();
+    fn an_empty_answer_has_one_message() {
+        let messages = messages_of(Vec::new());
         assert_eq!(messages.len(), 1);
-        assert!(messages[0].completeness.as_ref().unwrap().complete);
+        assert!(messages[0].is_last);
     }
 }
