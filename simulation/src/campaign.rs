@@ -1,14 +1,20 @@
 //! Runs many seeds, each in a process of its own.
 
-use std::collections::VecDeque;
+use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::ops::Range;
 use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
+use std::sync::mpsc;
+
+use parking_lot::Mutex;
 
 use crate::arguments::{Arguments, Profile};
 use crate::coverage::Coverage;
 use crate::error::SimulationError;
+
+/// A run is short, so its allocator takes huge pages and keeps them. That saves page faults.
+const ALLOCATOR_OPTIONS: &str = "thp:always,dirty_decay_ms:-1,oversize_threshold:0";
 
 /// How many runs were green and how many were not.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -29,25 +35,22 @@ impl Tally {
 /// that no run covered counts as a failure.
 pub fn run(
     program: &Path,
-    mut seeds: Range<u64>,
+    seeds: Range<u64>,
     arguments: &Arguments,
     out: &mut dyn Write,
 ) -> Result<Tally, SimulationError> {
-    let mut running: VecDeque<(u64, Child)> = VecDeque::new();
     let mut tally = Tally::default();
     let mut coverage = Coverage::default();
-    loop {
-        while (running.len() as u64) < arguments.jobs
-            && let Some(seed) = seeds.next()
-        {
-            running.push_back((seed, start(program, seed, arguments)?));
-        }
-        let Some((seed, child)) = running.pop_front() else { break };
-        let output = wait(child, seed)?;
-        coverage.add(&String::from_utf8_lossy(&output.stdout));
-        tally.add(output.status.success());
-        write_output(seed, &output, out).map_err(SimulationError::Output)?;
-    }
+    in_parallel(
+        arguments.jobs,
+        seeds,
+        |seed| Ok((seed, output(program, seed, arguments)?)),
+        |(seed, output)| {
+            coverage.add(&String::from_utf8_lossy(&output.stdout));
+            tally.add(output.status.success());
+            write_output(seed, &output, out)
+        },
+    )?;
     coverage.write(out).map_err(SimulationError::Output)?;
     if arguments.profile == Profile::Default {
         tally.failed += coverage.missed().len() as u64;
@@ -86,16 +89,51 @@ pub fn compare(
     Ok(tally)
 }
 
-/// Starts the process of a seed.
-pub fn start(program: &Path, seed: u64, arguments: &Arguments) -> Result<Child, SimulationError> {
+/// Works on `jobs` items at a time, and passes the results to `report` in the order of the items.
+/// A long item holds up no other job. Ends at the first error.
+pub fn in_parallel<I, T: Send>(
+    jobs: u64,
+    items: impl Iterator<Item = I> + Send,
+    work: impl Fn(I) -> Result<T, SimulationError> + Sync,
+    mut report: impl FnMut(T) -> io::Result<()>,
+) -> Result<(), SimulationError> {
+    let items = &Mutex::new(items.enumerate());
+    let work = &work;
+    std::thread::scope(|scope| {
+        let (sender, results) = mpsc::channel();
+        for sender in vec![sender; jobs as usize] {
+            scope.spawn(move || {
+                let mut taken = std::iter::from_fn(|| items.lock().next());
+                taken.all(|(number, item)| sender.send((number, work(item))).is_ok())
+            });
+        }
+        let mut early = BTreeMap::new();
+        let mut next = 0;
+        for (number, result) in results {
+            early.insert(number, result?);
+            while let Some(result) = early.remove(&next) {
+                report(result).map_err(SimulationError::Output)?;
+                next += 1;
+            }
+        }
+        Ok(())
+    })
+}
+
+/// Runs the process of a seed to its end.
+pub fn output(program: &Path, seed: u64, arguments: &Arguments) -> Result<Output, SimulationError> {
+    wait(start(program, seed, arguments)?, seed)
+}
+
+fn start(program: &Path, seed: u64, arguments: &Arguments) -> Result<Child, SimulationError> {
     let mut command = Command::new(program);
     command.args(arguments.of_seed(seed)).stdin(Stdio::null());
+    command.env("_RJEM_MALLOC_CONF", ALLOCATOR_OPTIONS);
     command.stdout(Stdio::piped()).stderr(Stdio::piped());
     command.spawn().map_err(|source| SimulationError::Process { seed, source })
 }
 
-/// Waits until the process of a seed ends.
-pub fn wait(child: Child, seed: u64) -> Result<Output, SimulationError> {
+fn wait(child: Child, seed: u64) -> Result<Output, SimulationError> {
     child.wait_with_output().map_err(|source| SimulationError::Process { seed, source })
 }
 

@@ -71,10 +71,14 @@ pub enum Fault {
     Join { ring: usize },
     /// A node leaves the cluster, and an empty one comes in its place.
     Drain { host: usize },
+    /// A caller says wrong things to a host in the name of another one.
+    Lie { to: usize, about: usize },
+    /// A host has another file of limits than the others.
+    OtherLimits { host: usize },
 }
 
 /// Every kind of fault, as runs count it, in the order of [`Fault`].
-pub const KINDS: [&str; 39] = [
+pub const KINDS: [&str; 41] = [
     "partition",
     "one-way partition",
     "clients cut off",
@@ -114,6 +118,8 @@ pub const KINDS: [&str; 39] = [
     "bucket slow",
     "join",
     "drain",
+    "lying member",
+    "files that differ",
 ];
 
 impl Fault {
@@ -148,6 +154,8 @@ impl Fault {
             Fault::Bucket { how } => how.name(),
             Fault::Join { .. } => "join",
             Fault::Drain { .. } => "drain",
+            Fault::Lie { .. } => "lying member",
+            Fault::OtherLimits { .. } => "files that differ",
             Fault::LoseMajority => "majority lost",
         }
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
-use cluster::{Cluster, Lease};
+use cluster::Cluster;
 use node::blocks::shipping::Shipping;
 use node::config::NodeConfig;
 use node::damage::JournalDamage;
@@ -26,6 +26,7 @@ use crate::trace::SharedTrace;
 use crate::world::clock::{Clock, true_ms};
 use crate::world::disk::{CrashKind, Disk};
 use crate::world::duplication::Duplication;
+use crate::world::http::AckedEpochs;
 use crate::world::kv;
 use crate::world::net::Network;
 use crate::world::threads::{Slowness, Tasks};
@@ -41,7 +42,6 @@ pub const WRITE_PORT: u16 = 19291;
 pub const NOT_STARTED: &str = "it did not start";
 
 /// A running node.
-#[derive(Clone)]
 pub struct Running {
     pub cluster: Cluster,
     pub head: Arc<Head>,
@@ -63,6 +63,8 @@ struct LeaseSeen {
     ahead_ms: AtomicI64,
     /// Whether its listing of the bucket counts.
     has_listing: AtomicBool,
+    /// The last entry that the node had applied then.
+    applied: AtomicU64,
 }
 
 impl Default for LeaseSeen {
@@ -71,6 +73,7 @@ impl Default for LeaseSeen {
             until_ms: AtomicI64::new(i64::MIN),
             ahead_ms: AtomicI64::new(i64::MIN),
             has_listing: AtomicBool::new(false),
+            applied: AtomicU64::new(0),
         }
     }
 }
@@ -93,6 +96,11 @@ impl Running {
         let shipping = self.shipping.as_ref().filter(|_| has_listing)?;
         let blocks = shipping.index().list();
         (self.lease_until_ms() > now_ms).then(|| blocks.iter().map(Ulid::to_string).collect())
+    }
+
+    /// Whether [`Running::listed`] holds for a state that has this entry.
+    pub fn was_seen_after(&self, entry: u64) -> bool {
+        self.lease.applied.load(Ordering::Relaxed) >= entry
     }
 
     /// Whether its journal lacks frames that were surely durable.
@@ -127,6 +135,7 @@ pub struct Host {
     pub key_value: kv::Store,
     pub clock: Clock,
     pub duplication: Duplication,
+    pub acked_epochs: AckedEpochs,
     pub slowness: Slowness,
     bucket: Arc<dyn ObjectStore>,
     cores: usize,
@@ -136,7 +145,7 @@ pub struct Host {
     ended: AtomicBool,
     has_process: AtomicBool,
     is_stopping: AtomicBool,
-    running: Mutex<Option<Running>>,
+    running: Mutex<Option<Arc<Running>>>,
     /// The head of the last node, until [`Host::take_last_head`].
     last_head: Mutex<Option<Arc<Head>>>,
     exits: Mutex<Vec<String>>,
@@ -160,6 +169,7 @@ impl Host {
             key_value: kv::Store::default(),
             clock: Clock::default(),
             duplication: Duplication::new(seed),
+            acked_epochs: AckedEpochs::default(),
             slowness: Slowness::new(machine.disk, machine.cold_disk),
             bucket,
             cores: machine.cores,
@@ -177,7 +187,7 @@ impl Host {
     }
 
     /// The node; `None` if it does not run.
-    pub fn running(&self) -> Option<Running> {
+    pub fn running(&self) -> Option<Arc<Running>> {
         self.running.lock().clone()
     }
 
@@ -255,7 +265,7 @@ impl Host {
 
     fn stop_running(&self) {
         if let Some(running) = self.running.lock().take() {
-            *self.last_head.lock() = Some(running.head);
+            *self.last_head.lock() = Some(running.head.clone());
         }
     }
 
@@ -264,12 +274,12 @@ impl Host {
         let readiness = node.readiness().clone();
         let lease = Arc::<LeaseSeen>::default();
         let shipping = node.blocks().shipping().cloned();
-        tokio::spawn(watch_lease(cluster.lease(), shipping.clone(), lease.clone()));
+        tokio::spawn(watch_lease(cluster.clone(), shipping.clone(), lease.clone()));
         let head = node.head().clone();
         let blocks = node.blocks().local().clone();
         let damage = node.damage().clone();
-        *self.running.lock() =
-            Some(Running { cluster, head, blocks, damage, shipping, start, readiness, lease });
+        let running = Running { cluster, head, blocks, damage, shipping, start, readiness, lease };
+        *self.running.lock() = Some(Arc::new(running));
         tokio::select! {
             biased;
             reason = node.failed() => self.exited(reason),
@@ -287,7 +297,11 @@ impl Host {
 
     fn env(&self, seed: u64) -> Env {
         let key_value = self.key_value.clone();
-        let network = Network { trace: self.trace.clone(), duplication: self.duplication.clone() };
+        let network = Network {
+            trace: self.trace.clone(),
+            duplication: self.duplication.clone(),
+            acked_epochs: self.acked_epochs.clone(),
+        };
         Env {
             files: self.disk.files(),
             key_value: Arc::new(move |_| Ok(Arc::new(key_value.clone()))),
@@ -305,8 +319,10 @@ impl Host {
 }
 
 /// Records every second the end of a lease, cluster time, and whether the listing counts.
-async fn watch_lease(lease: Lease, shipping: Option<Arc<Shipping>>, seen: Arc<LeaseSeen>) {
+async fn watch_lease(cluster: Cluster, shipping: Option<Arc<Shipping>>, seen: Arc<LeaseSeen>) {
+    let lease = cluster.lease();
     loop {
+        seen.applied.store(cluster.applied(), Ordering::Relaxed);
         let has_listing = shipping.as_ref().is_some_and(|s| s.listings().why_stale().is_none());
         seen.has_listing.store(has_listing, Ordering::Relaxed);
         if let Some(until) = lease.until() {

@@ -50,14 +50,19 @@ use crate::workload::SeriesKey;
 /// the greatest value.
 pub type Contents = BTreeMap<SeriesKey, BTreeMap<i64, u64>>;
 
-/// Adds a sample; the greater of two values stays.
-pub fn add_sample(contents: &mut Contents, key: &SeriesKey, t: i64, bits: u64) {
-    if !contents.contains_key(key) {
-        contents.insert(key.clone(), BTreeMap::new());
+/// Adds samples of a series; the greater of two values stays.
+pub fn add_samples(
+    contents: &mut Contents,
+    key: &SeriesKey,
+    samples: impl IntoIterator<Item = (i64, u64)>,
+) {
+    let mut samples = samples.into_iter().peekable();
+    if samples.peek().is_none() {
+        return;
     }
-    if let Some(samples) = contents.get_mut(key) {
-        let kept = samples.entry(t).or_insert(bits);
-        *kept = greater_bits(*kept, bits);
+    let series = contents.entry(key.clone()).or_default();
+    for (t, bits) in samples {
+        series.entry(t).and_modify(|kept| *kept = greater_bits(*kept, bits)).or_insert(bits);
     }
 }
 
@@ -74,8 +79,10 @@ pub(crate) fn missing_from<'a>(
 ) -> Vec<(&'a SeriesKey, i64)> {
     let mut missing = Vec::new();
     for (key, samples) in these {
+        let copies: Vec<_> = places.iter().filter_map(|place| place.get(key)).collect();
         for (t, bits) in samples {
-            if !places.iter().any(|place| holds(place, key, *t, *bits)) {
+            let mut found = copies.iter().filter_map(|copy| copy.get(t));
+            if !found.any(|found| greater_bits(*bits, *found) == *found) {
                 missing.push((key, *t));
             }
         }

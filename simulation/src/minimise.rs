@@ -57,7 +57,7 @@ fn with_only(kept: &[usize], faults: usize, arguments: &Arguments) -> Arguments 
 }
 
 fn try_seed(program: &Path, seed: u64, arguments: &Arguments) -> Result<Tried, SimulationError> {
-    let output = campaign::wait(campaign::start(program, seed, arguments)?, seed)?;
+    let output = campaign::output(program, seed, arguments)?;
     let text = String::from_utf8_lossy(&output.stdout);
     let planned = text.lines().find_map(|line| line.strip_prefix("faults planned: "));
     let planned = planned.and_then(|number| number.parse().ok()).unwrap_or(0);

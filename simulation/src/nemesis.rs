@@ -11,6 +11,7 @@ mod crashes;
 mod destruction;
 mod draw;
 mod leaving;
+mod lies;
 mod links;
 mod majority;
 mod network;

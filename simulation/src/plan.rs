@@ -59,9 +59,6 @@ pub struct Plan {
     pub query_every_ms: i64,
     /// Entries of Raft's log between two snapshots.
     pub snapshot_entries: u64,
-    /// Whether the bucket's lists lag.
-    #[expect(dead_code, reason = "without this draw every seed would give another run")]
-    pub lists_lag: bool,
     /// The faults in order of time; [`Plan::draw`] leaves them empty.
     pub faults: Vec<Planned>,
 }
@@ -72,6 +69,8 @@ const RACE_SNAPSHOT_ENTRIES: u64 = 12;
 pub const ACCEPT_AGE: Duration = Duration::from_secs(12 * 60 * 60);
 /// `--receive.accept-ahead` of every node.
 pub const ACCEPT_AHEAD: Duration = Duration::from_secs(10 * 60);
+/// `--cluster.replace-after` of every node: longer than most faults.
+pub const REPLACE_AFTER: Duration = Duration::from_secs(30);
 /// Most that a fault sets a clock off, milliseconds.
 pub const SKEW_MS_MAX: i64 = 5 * 60 * 1000;
 /// Most that cluster time differs from true time, through such clocks and without a lease.
@@ -109,11 +108,14 @@ impl Plan {
                 | Profile::BeyondBudget
                 | Profile::Engine => SNAPSHOT_ENTRIES,
             },
-            lists_lag: random.percent(25),
             faults: Vec::new(),
             hosts,
             rings,
         };
+        if profile == Profile::Changes {
+            // A list then counts for longer than the removal of a node takes.
+            plan.sync_interval += Duration::from_secs(3);
+        }
         if profile == Profile::LongHaul {
             plan.stretch(random);
         }
@@ -131,6 +133,20 @@ impl Plan {
         self.query_every_ms = 60 * 60 * 1000;
         self.clients_per_tenant = 1;
         self.series_per_client = 3;
+    }
+
+    /// A file with a percentage of the limits that nodes have to share. No tenant reaches its own:
+    /// the series of `a` fit although each node may have all of them, and the new ones of a lost
+    /// disk beside the old ones.
+    pub fn limits(&self, percent: usize) -> String {
+        let series = self.clients_per_tenant * self.series_per_client;
+        let series_max = (2 * series * self.hosts.len() + 64) * percent / 100;
+        let rate = 20_000 * percent / 100;
+        let tenants = serde_json::json!({
+            "a": {"head_series_limit": series_max},
+            "b": {"ingestion_rate": rate},
+        });
+        format!("write: {{tenants: {tenants}}}")
     }
 
     /// The ring of a host.

@@ -131,7 +131,7 @@ fn limit(given: Option<usize>, other: usize) -> usize {
 }
 
 impl Limits {
-    /// Limits that do not change.
+    /// Limits without a file.
     ///
     /// # Errors
     /// What is wrong with the text.
@@ -166,9 +166,17 @@ impl Limits {
         if text == self.current.read().text {
             return Ok(false);
         }
-        let table = parse(text).map_err(|error| format!("{flag}: {error}"))?;
-        *self.current.write() = Arc::new(table);
+        self.replace(text).map_err(|error| format!("{flag}: {error}"))?;
         Ok(true)
+    }
+
+    /// Takes the limits of another text.
+    ///
+    /// # Errors
+    /// What is wrong with it. Then the old limits stay.
+    pub fn replace(&self, text: String) -> Result<(), String> {
+        *self.current.write() = Arc::new(parse(text)?);
+        Ok(())
     }
 
     /// `max_tenants`: tenants that may have series in the head of a node.

@@ -11,7 +11,7 @@ use crate::violation::Violation;
 use crate::workload::SeriesKey;
 
 /// Samples of an answer by series.
-type Read<'a> = BTreeMap<&'a SeriesKey, BTreeMap<i64, u64>>;
+type Read<'a> = BTreeMap<&'a SeriesKey, &'a [(i64, u64)]>;
 
 /// What an answer may show at a timestamp of a series.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -59,18 +59,22 @@ impl History {
         self.counts.answers_complete += u64::from(answer.is_complete);
         let read = read_answer(question, answer)?;
         for (key, samples) in &read {
-            let slots = self.series.get(*key);
-            for (t, bits) in samples {
-                let slot = slots.and_then(|slots| slots.get(t));
+            let mut slots = self.series.get(*key).into_iter().flatten();
+            for (t, bits) in *samples {
+                let slot = slots.find(|(at, _)| *at == t).map(|(_, slot)| slot);
                 if slot.is_none_or(|slot| slot.get(*bits).is_none()) {
                     return Err(self.unknown(question, answer, key, *t, *bits));
                 }
             }
         }
         for (key, slots) in self.series.iter().filter(|(key, _)| question.takes(key)) {
-            let samples = read.get(key);
+            // Each of them has a slot, and both are in order of time.
+            let mut samples = read.get(key).copied().unwrap_or_default().iter().peekable();
             for (t, slot) in slots.range(question.from_ms..=question.to_ms) {
-                let found = samples.and_then(|samples| samples.get(t)).copied();
+                let found = samples.next_if(|(at, _)| at == t).map(|(_, bits)| *bits);
+                if found.is_some_and(|bits| is_only_value(slot, bits, answer.ended_ms)) {
+                    continue;
+                }
                 let allowed = question.allowed(*t, slot, answer.is_complete, answer.ended_ms);
                 if !allowed.takes(found, question.shows_stale) {
                     let slot = self.describe_slot(key, *t, slot);
@@ -106,8 +110,9 @@ impl History {
     fn record_shown(&mut self, answer: &Answer, read: &Read<'_>) {
         for (key, samples) in read {
             let Some(slots) = self.series.get_mut(*key) else { continue };
-            for (t, bits) in samples {
-                let Some(slot) = slots.get_mut(t) else { continue };
+            let mut slots = slots.iter_mut();
+            for (t, bits) in *samples {
+                let Some((_, slot)) = slots.find(|(at, _)| *at == t) else { continue };
                 self.counts.samples_read += 1;
                 let is_acked = slot.get(*bits).is_some_and(|tried| tried.acked.is_some());
                 self.counts.samples_unacked_shown += u64::from(!is_acked);
@@ -117,6 +122,13 @@ impl History {
             }
         }
     }
+}
+
+/// Whether this is the only value of a slot, sent in time, and no stale marker. Every answer may
+/// show such a value, and most samples are such.
+fn is_only_value(slot: &Slot, bits: u64, ended_ms: i64) -> bool {
+    let was_sent = slot.get(bits).is_some_and(|tried| tried.sent_ms <= ended_ms);
+    was_sent && slot.values() == 1 && bits != STALE_NAN_BITS
 }
 
 /// The samples of an answer. Checks that each comes once and that the question asks for it.
@@ -151,7 +163,7 @@ fn add_series<'a>(
     if let Some((t, _)) = series.samples.iter().find(|(t, _)| !range.contains(t)) {
         return Err(Violation::new("I3", format!("{key} at {t} was not asked for")));
     }
-    read.insert(key, series.samples.iter().copied().collect());
+    read.insert(key, &series.samples);
     Ok(())
 }
 

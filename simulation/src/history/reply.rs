@@ -1,7 +1,9 @@
 //! Parses answers of the query API.
 
+use std::collections::BTreeMap;
+
 use proto::{Labels, LabelsBuilder, TenantName};
-use serde_json::Value;
+use serde::Deserialize;
 
 use super::{Answer, ReadSeries};
 use crate::workload::SeriesKey;
@@ -20,17 +22,42 @@ pub struct Reply {
     pub series: Vec<(Labels, Vec<(i64, u64)>)>,
 }
 
+#[derive(Deserialize)]
+struct Body<'a> {
+    status: &'a str,
+    #[serde(default)]
+    warnings: Vec<String>,
+    data: Data<'a>,
+}
+
+#[derive(Deserialize)]
+struct Data<'a> {
+    #[serde(borrow)]
+    result: Vec<Entry<'a>>,
+}
+
+#[derive(Deserialize)]
+struct Entry<'a> {
+    metric: BTreeMap<String, String>,
+    #[serde(borrow)]
+    value: Option<Point<'a>>,
+    values: Option<Vec<Point<'a>>>,
+}
+
+/// Seconds, and the value as text.
+#[derive(Deserialize)]
+struct Point<'a>(f64, &'a str);
+
 impl Reply {
     /// Parses the body of a successful answer.
     pub fn parse(body: &[u8]) -> Result<Reply, ReplyError> {
-        let body: Value = serde_json::from_slice(body).map_err(|e| ReplyError(e.to_string()))?;
-        if body["status"] != "success" {
-            return Err(ReplyError(body.to_string()));
+        let text = std::str::from_utf8(body).map_err(|e| ReplyError(e.to_string()))?;
+        let Body { status, warnings, data } =
+            serde_json::from_str(text).map_err(|e| ReplyError(e.to_string()))?;
+        if status != "success" {
+            return Err(ReplyError(text.to_owned()));
         }
-        let texts = body["warnings"].as_array().into_iter().flatten();
-        let warnings = texts.map(|text| text.as_str().unwrap_or_default().to_owned()).collect();
-        let result = body["data"]["result"].as_array().ok_or_else(|| missing("data.result"))?;
-        let series = result.iter().map(series).collect::<Result<_, _>>()?;
+        let series = data.result.iter().map(series).collect::<Result<_, _>>()?;
         Ok(Reply { warnings, series })
     }
 
@@ -56,10 +83,6 @@ impl Reply {
     }
 }
 
-fn missing(what: &str) -> ReplyError {
-    ReplyError(format!("{what} is missing or of another type"))
-}
-
 fn split_tenant(labels: &Labels, tenant_label: &str) -> Result<SeriesKey, ReplyError> {
     let tenant = labels.get(tenant_label).unwrap_or_default();
     let tenant = TenantName::new(tenant).map_err(|e| ReplyError(format!("{labels}: {e}")))?;
@@ -69,21 +92,18 @@ fn split_tenant(labels: &Labels, tenant_label: &str) -> Result<SeriesKey, ReplyE
     Ok(SeriesKey { tenant, labels })
 }
 
-fn series(entry: &Value) -> Result<(Labels, Vec<(i64, u64)>), ReplyError> {
-    let metric = entry["metric"].as_object().ok_or_else(|| missing("metric"))?;
-    let pairs = metric.iter().map(|(name, value)| (name, value.as_str().unwrap_or_default()));
-    let labels = Labels::from_pairs(pairs).map_err(|e| ReplyError(e.to_string()))?;
-    let samples = match (&entry["value"], &entry["values"]) {
-        (one @ Value::Array(_), _) => vec![sample(one)?],
-        (_, Value::Array(many)) => many.iter().map(sample).collect::<Result<_, _>>()?,
-        _ => return Err(missing("value or values")),
+fn series(entry: &Entry<'_>) -> Result<(Labels, Vec<(i64, u64)>), ReplyError> {
+    let labels = Labels::from_pairs(&entry.metric).map_err(|e| ReplyError(e.to_string()))?;
+    let samples = match (&entry.value, &entry.values) {
+        (Some(one), _) => vec![sample(one)?],
+        (None, Some(many)) => many.iter().map(sample).collect::<Result<_, _>>()?,
+        (None, None) => return Err(ReplyError(format!("{labels} has no value"))),
     };
     Ok((labels, samples))
 }
 
-fn sample(pair: &Value) -> Result<(i64, u64), ReplyError> {
-    let seconds = pair[0].as_f64().ok_or_else(|| missing("a timestamp"))?;
-    let text = pair[1].as_str().ok_or_else(|| missing("a value"))?;
+fn sample(point: &Point<'_>) -> Result<(i64, u64), ReplyError> {
+    let Point(seconds, text) = point;
     let value: f64 = text.parse().map_err(|_| ReplyError(format!("{text:?} is no value")))?;
     Ok(((seconds * 1e3).round() as i64, value.to_bits()))
 }

@@ -22,9 +22,9 @@ impl History {
             self.judge(question, answer)?;
         }
         let Some(((first, answer), rest)) = answers.split_first() else { return Ok(()) };
-        let expected = samples_of(answer);
-        for (question, answer) in rest {
-            let found = samples_of(answer);
+        for (question, other) in rest.iter().filter(|(_, other)| other.series != answer.series) {
+            let expected = samples_of(answer);
+            let found = samples_of(other);
             let mut all = expected.keys().chain(found.keys());
             if let Some(at) = all.find(|at| expected.get(*at) != found.get(*at)) {
                 let one = format!("{} shows {}", first.node, shown(expected.get(at)));

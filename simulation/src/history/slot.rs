@@ -61,6 +61,8 @@ impl Slot {
 
     pub(super) fn tried(&mut self, bits: u64, attempt: u64, sent_ms: i64) {
         if self.get(bits).is_none() {
+            // Most slots get one value.
+            self.tried.reserve_exact(1);
             self.tried.push(Tried { bits, sent_ms, attempt, acked: None, shown_ms: None });
         }
     }

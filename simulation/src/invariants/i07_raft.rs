@@ -93,22 +93,25 @@ fn broken<T>(at_ms: i64, text: String) -> Result<T, Violation> {
 impl RaftHistory {
     /// Checks the state of all running nodes at one time.
     pub fn observe(&mut self, at_ms: i64, nodes: &[&RaftSeen]) -> Result<(), Violation> {
-        for seen in nodes {
+        // A node that is as it was has passed the checks that look at it alone.
+        let (changed, same): (Vec<&RaftSeen>, Vec<&RaftSeen>) =
+            nodes.iter().partition(|seen| self.last.get(&seen.node) != Some(**seen));
+        for seen in &changed {
             self.check_progress(at_ms, seen)?;
             self.check_entries(at_ms, seen)?;
             self.check_election(at_ms, seen)?;
             self.check_state(at_ms, seen)?;
             self.check_voters(at_ms, seen)?;
         }
-        for (index, seen) in nodes.iter().enumerate() {
-            for other in &nodes[index + 1..] {
+        for (index, seen) in changed.iter().enumerate() {
+            for other in changed[index + 1..].iter().chain(&same) {
                 check_matching(at_ms, seen, other)?;
             }
         }
-        nodes.iter().try_for_each(|seen| self.check_quorum(at_ms, seen, nodes))?;
-        nodes.iter().try_for_each(|seen| self.check_commits(at_ms, seen))?;
+        changed.iter().try_for_each(|seen| self.check_quorum(at_ms, seen, nodes))?;
+        changed.iter().try_for_each(|seen| self.check_commits(at_ms, seen))?;
         nodes.iter().try_for_each(|seen| self.check_leader(at_ms, seen))?;
-        self.last.extend(nodes.iter().map(|seen| (seen.node, (*seen).clone())));
+        self.last.extend(changed.iter().map(|seen| (seen.node, (*seen).clone())));
         Ok(())
     }
 

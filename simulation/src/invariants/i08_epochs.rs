@@ -1,7 +1,7 @@
 //! I8: an epoch of a hashring has one table.
 //!
 //! Two nodes with the same epoch have the same table, also at different times. While a node runs,
-//! its epoch never goes back.
+//! its epoch never goes back, and it acknowledges no write by an epoch that it has left.
 
 use std::collections::BTreeMap;
 
@@ -47,6 +47,16 @@ impl Epochs {
     }
 }
 
+/// Checks the epoch of an ack. `known` has the epochs of all hashrings, as the node knew them
+/// before the ack.
+pub fn check_ack(node: &str, acked: u64, known: &[u64]) -> Result<(), Violation> {
+    if known.iter().min().is_none_or(|least| *least <= acked) {
+        return Ok(());
+    }
+    let text = format!("{node} acknowledged a write by epoch {acked}; its rings had {known:?}");
+    Err(Violation::new("I8", text))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -54,6 +64,12 @@ mod tests {
     fn seen(node: &str, boot: u64, epoch: u64, table_hash: u64) -> TableSeen {
         let ring = "default".to_owned();
         TableSeen { node: node.to_owned(), boot, ring, epoch, table_hash }
+    }
+
+    #[test]
+    fn an_ack_names_no_epoch_that_all_rings_have_left() {
+        check_ack("a", 4, &[4, 9]).unwrap();
+        assert!(check_ack("a", 3, &[4, 9]).is_err());
     }
 
     #[test]

@@ -14,7 +14,7 @@ use storage::block::{Block, BlockMeta, META_FILE, MemorySource, ReadAt, ReadOpti
 use storage::chunk::decode_chunk_into;
 use storage::series::{Selection, SeriesChunks};
 
-use super::{Contents, add_sample};
+use super::{Contents, add_samples};
 use crate::violation::Violation;
 use crate::workload::SeriesKey;
 
@@ -132,9 +132,7 @@ fn read_series(
     if let Some(t) = timestamps.iter().find(|t| !times.contains(*t)) {
         return Err(format!("{key} at {t} is outside of {}..{}", meta.min_time, meta.max_time));
     }
-    for (t, value) in timestamps.iter().zip(&values) {
-        add_sample(contents, &key, *t, value.to_bits());
-    }
+    add_samples(contents, &key, timestamps.iter().zip(&values).map(|(t, v)| (*t, v.to_bits())));
     Ok(timestamps.len() as u64)
 }
 

@@ -12,6 +12,8 @@ use crate::world::store::BucketFault;
 
 /// Percentages of requests that a fault of the bucket strikes.
 const BUCKET_PERCENT: [u64; 3] = [10, 40, 100];
+/// The limits in a file that differs, in percent of the usual ones.
+const OTHER_LIMITS_PERCENT: usize = 75;
 /// How much later a fault is tried again that has nothing to strike yet, milliseconds.
 const LATER_MS: i64 = 1_000;
 
@@ -137,6 +139,8 @@ impl Nemesis {
             Fault::Bucket { how } => self.store.fail(*how, self.random.pick(BUCKET_PERCENT)),
             Fault::Join { ring } => fleet.add((self.make_host)(fleet.hosts.len(), *ring)),
             Fault::Drain { host } => self.drain(*host, fleet),
+            Fault::Lie { to, about } => self.lie(*to, *about, fleet),
+            Fault::OtherLimits { host } => self.set_limits(*host, OTHER_LIMITS_PERCENT, fleet),
             Fault::LoseMajority => self.lose_majority(fleet),
             Fault::Latency { a, b, ms } => self.latency(*a, *b, Some(*ms), fleet),
             Fault::Loss { a, b, percent } => self.loss(*a, *b, *percent, fleet),
@@ -152,6 +156,10 @@ impl Nemesis {
         self.active.push(Active { until_ms, fault: planned.fault, copy });
     }
 
+    fn set_limits(&self, host: usize, percent: usize, fleet: &Fleet) {
+        fleet.hosts[host].limits.replace(self.plan.limits(percent)).expect("the text is valid");
+    }
+
     fn end(&mut self, active: Active, fleet: &mut Fleet) {
         match &active.fault {
             Fault::ReturnDisk { host } => self.detach_returned(*host, fleet),
@@ -161,6 +169,7 @@ impl Nemesis {
                 self.damage(*host, *area, fleet);
                 self.crash_beside(*host);
             }
+            Fault::OtherLimits { host } => self.set_limits(*host, 100, fleet),
             Fault::LoseDisk { host } => self.replace_disk(*host, fleet),
             Fault::OldDisk { host } => self.attach_old(*host, active.copy, fleet),
             Fault::Skew { host, .. } => fleet.hosts[*host].clock.set_offset_ms(0),
@@ -187,6 +196,7 @@ impl Nemesis {
             | Fault::LoseDisks { .. }
             | Fault::SplitVoters
             | Fault::LoseMajority
+            | Fault::Lie { .. }
             | Fault::Drain { .. }
             | Fault::Join { .. } => {}
         }

@@ -2,13 +2,13 @@
 
 use crate::arguments::Profile;
 use crate::fault::{Fault, Planned};
-use crate::plan::{Plan, SKEW_MS_MAX};
+use crate::plan::{Plan, REPLACE_AFTER, SKEW_MS_MAX};
 use crate::random::Random;
 use crate::world::disk::{Area, Barrier, CrashKind, DiskFault};
 use crate::world::store::BucketFault;
 
 /// Groups of faults with their weights.
-const GROUPS: [(u64, Group); 14] = [
+const GROUPS: [(u64, Group); 15] = [
     (5, Group::Partition),
     (3, Group::Hold),
     (4, Group::Links),
@@ -23,6 +23,7 @@ const GROUPS: [(u64, Group); 14] = [
     (5, Group::Bucket),
     (1, Group::Join),
     (1, Group::SplitVoters),
+    (2, Group::Disagreement),
 ];
 
 /// The same for the profile `changes`.
@@ -51,6 +52,9 @@ const IN_TURN_MS_MIN: i64 = 40_000;
 /// Least time for which a lost disk is back, milliseconds. The node that replaced it is silent
 /// meanwhile, and long enough to lose its vote.
 const RETURN_MS_MIN: i64 = 40_000;
+/// Least time for which nobody replaces a node that is gone for good, milliseconds: until the
+/// cluster has removed it by itself.
+const GONE_MS_MIN: i64 = REPLACE_AFTER.as_millis() as i64 + 10_000;
 /// How often most voters are lost in a run beyond the budget, percent.
 const MAJORITY_PERCENT: u64 = 50;
 /// Least time for which a split waits for voters to change, milliseconds.
@@ -74,6 +78,7 @@ enum Group {
     Bucket,
     Join,
     SplitVoters,
+    Disagreement,
 }
 
 /// Draws the faults of a run, in order of time.
@@ -150,7 +155,15 @@ impl Drawing<'_> {
         let lasts_ms = self.random.pick([300, 1_500, 4_000, 9_000, 14_000]);
         let lasts_ms = self.random.between(lasts_ms / 2, lasts_ms);
         let fault = self.fault(group);
-        Planned { at_ms, lasts_ms: lasts_ms + extra_ms(&fault), fault }
+        let mut lasts_ms = lasts_ms + extra_ms(&fault);
+        // A ring of two acknowledges nothing without one of its nodes.
+        if let Fault::LoseDisk { host } = fault
+            && self.plan.ring_of(host).hosts.len() > 2
+            && self.random.percent(50)
+        {
+            lasts_ms += GONE_MS_MIN;
+        }
+        Planned { at_ms, lasts_ms, fault }
     }
 
     fn fault(&mut self, group: Group) -> Fault {
@@ -177,6 +190,13 @@ impl Drawing<'_> {
             Group::DisksInTurn => Fault::LoseDisks { first: self.host() },
             Group::Bucket => self.bucket(),
             Group::SplitVoters => Fault::SplitVoters,
+            Group::Disagreement if self.random.percent(50) => {
+                Fault::OtherLimits { host: self.host() }
+            }
+            Group::Disagreement => {
+                let (to, about) = self.pair();
+                Fault::Lie { to, about }
+            }
             Group::Join if self.random.percent(50) => Fault::Drain { host: self.host() },
             Group::Join => Fault::Join { ring: self.random.index(self.plan.rings.len()) },
         }

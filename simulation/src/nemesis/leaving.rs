@@ -10,12 +10,17 @@ use super::Nemesis;
 use super::crashes::RESTART_MS;
 use crate::arguments::Profile;
 use crate::client;
+use crate::fault::{Fault, Planned};
 use crate::fleet::Fleet;
 use crate::host::HTTP_PORT;
 use crate::world::disk::CrashKind;
+use crate::world::store::BucketFault;
 
 /// How long the operator waits until a drain has begun, milliseconds.
 const BEGINS_MS_MAX: i64 = 10_000;
+
+/// How often another node misses the removal of the drained one, percent.
+const MISSED_PERCENT: u64 = 50;
 
 /// How long each turn of a bad disk takes.
 const BAD_DISK: [Duration; 3] =
@@ -37,11 +42,26 @@ impl Nemesis {
         self.ask(&name, format!("/api/v1/granary/nodes/{node}/drain"), fleet);
         let asked_ms = self.now_ms;
         self.hosts.entry(host).or_default().leaving = Some(Leaving { node, asked_ms });
-        if self.plan.profile == Profile::Changes {
+        if self.plan.profile != Profile::Changes {
+            return;
+        }
+        if self.random.percent(MISSED_PERCENT) {
+            self.miss_removal((host + 1) % self.plan.hosts.len());
+        } else {
             // The operator drains it because its disk is bad, and another node is away meanwhile.
             fleet.hosts[host].slowness.set(self.random.pick(BAD_DISK));
             self.crash_beside(host);
         }
+    }
+
+    /// Pauses a host until the drained node is removed. The bucket fails just before it is back,
+    /// so it has only its old list.
+    fn miss_removal(&mut self, host: usize) {
+        let at_ms = self.now_ms + 1_000;
+        let lasts_ms = self.random.between(30_000, 40_000);
+        self.plan_fault(Planned { at_ms, lasts_ms, fault: Fault::Hold { host } });
+        let fault = Fault::Bucket { how: BucketFault::Unreachable };
+        self.plan_fault(Planned { at_ms: at_ms + lasts_ms - 100, lasts_ms: 15_000, fault });
     }
 
     /// Sends a request of the operator, a POST without a body.

@@ -44,7 +44,7 @@ impl Nemesis {
     pub(super) fn lose_majority(&mut self, fleet: &mut Fleet) {
         let running = fleet.hosts.iter().enumerate().filter_map(|(index, host)| {
             let running = host.running()?;
-            Some((index, running.cluster.node_id(), running.cluster))
+            Some((index, running.cluster.node_id(), running.cluster.clone()))
         });
         let running: Vec<_> = running.collect();
         let newest = running.iter().max_by_key(|(_, _, cluster)| cluster.applied());
@@ -95,7 +95,8 @@ impl Nemesis {
             return;
         }
         recovered.asked_ms = now_ms;
-        let running = fleet.hosts.iter().filter_map(|host| Some((host, host.running()?.cluster)));
+        let running =
+            fleet.hosts.iter().filter_map(|host| Some((host, host.running()?.cluster.clone())));
         let followers =
             running.filter(|(_, cluster)| cluster.state().cluster_id == Some(recovered.cluster));
         let newest = followers.max_by_key(|(_, cluster)| cluster.applied());

@@ -24,6 +24,7 @@ impl Reach {
             Fault::CrashTwo { pair, .. } => self.hosts.extend(pair),
             Fault::CutClients { host }
             | Fault::Hold { host }
+            | Fault::Lie { to: host, .. }
             | Fault::Duplicate { host, .. }
             | Fault::Crash { host, .. }
             | Fault::CrashLoop { host, .. }
@@ -46,6 +47,7 @@ impl Reach {
             | Fault::SplitVoters
             | Fault::LoseMajority
             | Fault::RollingRestart
+            | Fault::OtherLimits { .. }
             | Fault::Drain { .. }
             | Fault::Join { .. } => {}
         }

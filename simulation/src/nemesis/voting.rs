@@ -8,7 +8,6 @@ use proto::NodeId;
 use super::{Active, Nemesis};
 use crate::fault::Fault;
 use crate::fleet::Fleet;
-use crate::host::Running;
 use crate::world::disk::CrashKind;
 
 /// How long hosts are down, milliseconds: until others have their votes.
@@ -52,7 +51,7 @@ impl Nemesis {
 /// If a leader's number of voters changes: the leader and other hosts that are a majority of all
 /// that vote before or after the change, but not of the smaller set.
 fn side_of_leader(fleet: &Fleet) -> Option<Vec<usize>> {
-    let nodes: Vec<Option<Running>> = fleet.hosts.iter().map(|host| host.running()).collect();
+    let nodes: Vec<_> = fleet.hosts.iter().map(|host| host.running()).collect();
     let mut leaders = nodes.iter().flatten().filter(|node| node.cluster.raft_standing().leads);
     let (leader, sets) = leaders.find_map(|node| {
         let sets = node.cluster.voter_sets();

@@ -85,7 +85,7 @@ pub const BUGS: [Bug; 53] = [
         "M18",
         "ack-by-old-ring",
         "a write is acknowledged although its hashring changed meanwhile",
-        &["I1", "I2", "I19"],
+        &["I1", "I2", "I8", "I19"],
         "a copy on a replica that is about to be removed counts",
     ),
     bug(

@@ -1,22 +1,16 @@
 //! Runs seeds with a planted bug until one catches it.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::io::Write;
 use std::path::Path;
-use std::process::Child;
+
+use parking_lot::Mutex;
 
 use super::{BUGS, Bug};
 use crate::arguments::{Arguments, Profile};
 use crate::campaign::{self, Tally};
 use crate::error::SimulationError;
 use crate::report::cause;
-
-/// The current run with a bug.
-struct Hunt {
-    bug: &'static Bug,
-    seed: u64,
-    child: Child,
-}
 
 /// How the hunt for a bug ended.
 struct Caught {
@@ -37,31 +31,25 @@ pub fn run(
     arguments: &Arguments,
     out: &mut dyn Write,
 ) -> Result<Tally, SimulationError> {
-    let mut waiting = bugs(ids)?;
-    let mut hunters = Hunters { program, arguments, without: BTreeMap::new() };
-    let mut running: VecDeque<Hunt> = VecDeque::new();
+    let bugs = bugs(ids)?;
+    let hunters = Hunters { program, arguments, without: Mutex::default() };
     let mut all = Vec::new();
     writeln!(out, "| id | bug | expected | seeds | caught by |\n|---|---|---|---|---|")
         .map_err(SimulationError::Output)?;
-    loop {
-        while (running.len() as u64) < arguments.jobs
-            && let Some(bug) = waiting.pop_front()
-        {
-            running.push_back(hunters.start(bug, 0)?);
-        }
-        let Some(hunt) = running.pop_front() else { break };
-        match hunters.advance(hunt)? {
-            Ok(hunt) => running.push_back(hunt),
-            Err(caught) => {
-                write_row(&caught, out).map_err(SimulationError::Output)?;
-                all.push(caught);
-            }
-        }
-    }
+    campaign::in_parallel(
+        arguments.jobs,
+        bugs.into_iter(),
+        |bug| hunters.hunt(bug),
+        |caught| {
+            write_row(&caught, out)?;
+            all.push(caught);
+            Ok(())
+        },
+    )?;
     write_end(&all, out).map_err(SimulationError::Output)
 }
 
-fn bugs(ids: &[String]) -> Result<VecDeque<&'static Bug>, SimulationError> {
+fn bugs(ids: &[String]) -> Result<Vec<&'static Bug>, SimulationError> {
     if ids.is_empty() {
         return Ok(BUGS.iter().collect());
     }
@@ -77,36 +65,29 @@ fn bugs(ids: &[String]) -> Result<VecDeque<&'static Bug>, SimulationError> {
 const PROFILES: [(Profile, &[&str]); 2] = [
     // Few other runs write Raft's snapshots.
     (Profile::Race, &["G3", "G34"]),
-    (Profile::Changes, &["M18", "M19", "G38", "G39", "G48", "G50", "G52"]),
+    (Profile::Changes, &["M18", "M19", "G38", "G39", "G48", "G50", "G52", "G72"]),
 ];
 
 struct Hunters<'a> {
     program: &'a Path,
     arguments: &'a Arguments,
     /// Whether the run of a seed is green without a bug.
-    without: BTreeMap<(Profile, u64), bool>,
+    without: Mutex<BTreeMap<(Profile, u64), bool>>,
 }
 
 impl Hunters<'_> {
-    fn start(&self, bug: &'static Bug, seed: u64) -> Result<Hunt, SimulationError> {
+    fn hunt(&self, bug: &'static Bug) -> Result<Caught, SimulationError> {
         let plant = Some(bug.id.to_owned());
         let profile = self.profile_of(bug);
         let arguments = Arguments { plant, profile, ..self.arguments.clone() };
-        Ok(Hunt { bug, seed, child: campaign::start(self.program, seed, &arguments)? })
-    }
-
-    /// Waits for a run. Returns the next one, or how the hunt ended.
-    fn advance(&mut self, hunt: Hunt) -> Result<Result<Hunt, Caught>, SimulationError> {
-        let Hunt { bug, seed, child } = hunt;
-        let output = campaign::wait(child, seed)?;
-        if !output.status.success() && self.is_green_without(self.profile_of(bug), seed)? {
-            let by = cause(&String::from_utf8_lossy(&output.stdout));
-            return Ok(Err(Caught { bug, seeds: Some(seed + 1), by }));
+        for seed in 0..arguments.seeds_max {
+            let output = campaign::output(self.program, seed, &arguments)?;
+            if !output.status.success() && self.is_green_without(profile, seed)? {
+                let by = cause(&String::from_utf8_lossy(&output.stdout));
+                return Ok(Caught { bug, seeds: Some(seed + 1), by });
+            }
         }
-        if seed + 1 < self.arguments.seeds_max {
-            return self.start(bug, seed + 1).map(Ok);
-        }
-        Ok(Err(Caught { bug, seeds: None, by: "nothing".to_owned() }))
+        Ok(Caught { bug, seeds: None, by: "nothing".to_owned() })
     }
 
     fn profile_of(&self, bug: &Bug) -> Profile {
@@ -115,14 +96,13 @@ impl Hunters<'_> {
         others.find(|(_, ids)| ids.contains(&bug.id)).map_or(asked, |(profile, _)| *profile)
     }
 
-    fn is_green_without(&mut self, profile: Profile, seed: u64) -> Result<bool, SimulationError> {
-        if let Some(green) = self.without.get(&(profile, seed)) {
+    fn is_green_without(&self, profile: Profile, seed: u64) -> Result<bool, SimulationError> {
+        if let Some(green) = self.without.lock().get(&(profile, seed)) {
             return Ok(*green);
         }
         let arguments = Arguments { profile, ..self.arguments.clone() };
-        let child = campaign::start(self.program, seed, &arguments)?;
-        let output = campaign::wait(child, seed)?;
-        self.without.insert((profile, seed), output.status.success());
+        let output = campaign::output(self.program, seed, &arguments)?;
+        self.without.lock().insert((profile, seed), output.status.success());
         Ok(output.status.success())
     }
 }

@@ -23,6 +23,8 @@ const EVERY_MS: i64 = 10_000;
 const DELETE_AFTER_MS: i64 = 120_000;
 /// Most blocks that are merged at once.
 const SOURCES_MAX: usize = 6;
+/// How often lists lack a merged block for a while, percent.
+const LATE_PERCENT: u64 = 50;
 /// The label in which the copies of the nodes differ.
 const REPLICA_LABEL: &str = "receive_replica";
 
@@ -81,16 +83,17 @@ impl Compactor {
         let written = write_block(files.clone(), Path::new("/"), spec, series);
         let written = written.expect("a block can be written to memory");
         let Some(meta) = written.map(|meta| merged_meta(meta, &sources)) else { return Ok(()) };
+        let is_late = shared.clients_run() && self.random.percent(LATE_PERCENT);
         for name in ["chunks/000001", "index"] {
             let bytes = files.read(&Path::new("/").join(ulid.to_string()).join(name));
-            store.write(&format!("{ulid}/{name}"), bytes.expect("it was written"));
+            store.write(&format!("{ulid}/{name}"), bytes.expect("it was written"), now_ms, is_late);
         }
-        store.write(&format!("{ulid}/{META_FILE}"), meta.to_json());
+        store.write(&format!("{ulid}/{META_FILE}"), meta.to_json(), now_ms, is_late);
         for source in ulids {
             let mark = serde_json::json!({
                 "id": source, "version": 1, "deletion_time": now_ms / 1_000,
             });
-            // Lists show it at once, even if they lack the merged block for a while.
+            // Lists show it at once, even if they lack the merged block.
             store.write_seen(&format!("{source}/deletion-mark.json"), mark.to_string().into());
             self.merged.push((now_ms + DELETE_AFTER_MS, source));
         }

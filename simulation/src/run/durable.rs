@@ -14,7 +14,7 @@ use storage::chunk::decode_chunk_into;
 use storage::head::{Head, HeadOptions};
 use storage::series::{Selection, SeriesChunks};
 
-use crate::invariants::{Contents, add_sample};
+use crate::invariants::{Contents, add_samples};
 use crate::workload::SeriesKey;
 use crate::world::clock::as_ms;
 
@@ -78,9 +78,7 @@ pub fn read_block(
 /// Adds the samples of `from` with these times to `to`.
 pub fn add_contents(to: &mut Contents, from: &Contents, times: &Times) {
     for (key, samples) in from {
-        for (t, bits) in samples.range(times.clone()) {
-            add_sample(to, key, *t, *bits);
-        }
+        add_samples(to, key, samples.range(times.clone()).map(|(t, bits)| (*t, *bits)));
     }
 }
 

@@ -18,7 +18,7 @@ use crate::error::SimulationError;
 use crate::fleet::{Fleet, base_config};
 use crate::host::{GRPC_PORT, HTTP_PORT, Host, Machine};
 use crate::nemesis::{MakeHost, Nemesis};
-use crate::plan::{ACCEPT_AGE, ACCEPT_AHEAD, HARD_RING, Plan};
+use crate::plan::{ACCEPT_AGE, ACCEPT_AHEAD, HARD_RING, Plan, REPLACE_AFTER};
 use crate::random::Random;
 use crate::trace::SharedTrace;
 use crate::workload::{TenantPlan, Workload, WorkloadOptions};
@@ -75,6 +75,7 @@ fn config_of(plan: &Plan, index: usize, ring: usize) -> NodeConfig {
     config.tsdb.wal_segment_bytes = plan.segment_bytes;
     config.store.part_bytes = PART_BYTES;
     config.cluster.snapshot_entries = plan.snapshot_entries;
+    config.cluster.replace_after = REPLACE_AFTER;
     config.head.partitions = plan.partitions;
     config.receive.accept_age = ACCEPT_AGE;
     config.receive.accept_ahead = ACCEPT_AHEAD;
@@ -83,25 +84,14 @@ fn config_of(plan: &Plan, index: usize, ring: usize) -> NodeConfig {
     config
 }
 
-/// Limits that nodes have to share. No tenant reaches its own: the series of `a` fit although each
-/// node may have all of them, and the new ones of a lost disk beside the old ones.
-fn limits_of(plan: &Plan) -> Limits {
-    let series = plan.clients_per_tenant * plan.series_per_client;
-    let series_max = 2 * series * plan.hosts.len() + 64;
-    let text = format!(
-        "write: {{tenants: {{a: {{head_series_limit: {series_max}}}, b: {{ingestion_rate: 20000}}}}}}"
-    );
-    Limits::fixed(&text).expect("the text is valid")
-}
-
 fn host_maker(plan: Rc<Plan>, store: Store, trace: SharedTrace, seed: u64) -> MakeHost {
-    let limits = Arc::new(limits_of(&plan));
     Box::new(move |index: usize, ring: usize| {
         let config = config_of(&plan, index, ring);
         let seed = seed ^ (index as u64).rotate_left(48);
         let machine = Machine { cores: plan.cores, disk: plan.disk, cold_disk: plan.cold_disk };
         let bucket = Arc::new(store.clone());
-        Arc::new(Host::new(config, limits.clone(), bucket, machine, seed, trace.clone()))
+        let limits = Arc::new(Limits::fixed(&plan.limits(100)).expect("the text is valid"));
+        Arc::new(Host::new(config, limits, bucket, machine, seed, trace.clone()))
     })
 }
 

@@ -47,7 +47,11 @@ impl Run {
     pub(super) fn check_at_rest(&mut self) -> Result<()> {
         let mut answers = self.ask_until_complete()?;
         let listed = self.wait_listed()?;
-        if self.shared.borrow_mut().history.judge_at_rest(&answers).is_err() {
+        for (question, answer) in &answers {
+            self.shared.borrow_mut().history.judge(question, answer)?;
+        }
+        let judged = self.shared.borrow_mut().history.judge_at_rest(&answers);
+        if judged.is_err_and(|violation| violation.invariant == "I3") {
             // A replica that is slower than the others is left out of an answer. Then a sample is
             // missing that was never acknowledged and is only there.
             answers = self.ask_until_complete()?;

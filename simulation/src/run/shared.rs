@@ -19,7 +19,7 @@ const URGENT_ACKS_PERCENT: u64 = 4;
 const FAULT_FRESH_MS: i64 = 5_000;
 
 /// States that some runs should reach.
-pub const SOMETIMES: [&str; 21] = [
+pub const SOMETIMES: [&str; 23] = [
     "answer of PromQL exact",
     "blocks merged",
     "conflict answered 400",
@@ -27,6 +27,7 @@ pub const SOMETIMES: [&str; 21] = [
     "late part cut",
     "leader changed",
     "local block removed",
+    "node back after a removal",
     "node joined",
     "other number of copies",
     "push sent again and taken",
@@ -34,6 +35,7 @@ pub const SOMETIMES: [&str; 21] = [
     "query flagged incomplete",
     "query had to be complete, but for its replicas",
     "replica removed",
+    "silent node removed",
     "snapshot installed",
     "start with a torn tail",
     "start with damaged frames",

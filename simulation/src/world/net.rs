@@ -16,7 +16,7 @@ use tonic::transport::Endpoint;
 use turmoil::net::{TcpListener, TcpStream};
 
 use super::duplication::Duplication;
-use super::http::SimulatedHttp;
+use super::http::{AckedEpochs, SimulatedHttp};
 use super::socket::Traced;
 use crate::trace::SharedTrace;
 
@@ -29,6 +29,7 @@ const KEEP_ALIVE: Duration = Duration::from_secs(5);
 pub struct Network {
     pub trace: SharedTrace,
     pub duplication: Duplication,
+    pub acked_epochs: AckedEpochs,
 }
 
 impl Dial for Network {
@@ -84,6 +85,6 @@ impl Listen for Network {
 
     async fn http(&self, address: SocketAddr) -> io::Result<Arc<dyn HttpListener>> {
         let listener = bind(address.port()).await?;
-        Ok(Arc::new(SimulatedHttp::new(listener, self.trace.clone())?))
+        Ok(Arc::new(SimulatedHttp::new(listener, self.clone())?))
     }
 }

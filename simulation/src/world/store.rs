@@ -75,6 +75,8 @@ struct State {
     counts: BTreeMap<&'static str, u64>,
     /// When each object was created, in true time. Removed objects are not here.
     created_ms: BTreeMap<Path, i64>,
+    /// New objects that are missing in lists for a while, also without a fault.
+    late: BTreeSet<Path>,
     /// ULIDs of blocks whose meta was written since the last [`Store::take_new_blocks`].
     new_blocks: BTreeSet<String>,
 }
@@ -95,6 +97,7 @@ impl Store {
             faults: BTreeMap::new(),
             counts: BTreeMap::new(),
             created_ms: BTreeMap::new(),
+            late: BTreeSet::new(),
             new_blocks: BTreeSet::new(),
         };
         let memory = Arc::new(InMemory::new());
@@ -113,7 +116,9 @@ impl Store {
 
     /// Ends all faults.
     pub fn heal(&self) {
-        self.state.lock().faults.clear();
+        let mut state = self.state.lock();
+        state.faults.clear();
+        state.late.clear();
     }
 
     /// Whether no fault is on.
@@ -136,16 +141,20 @@ impl Store {
         std::mem::take(&mut self.state.lock().new_blocks)
     }
 
-    /// Writes an object for another program, which no fault strikes.
-    pub fn write(&self, path: &str, bytes: Vec<u8>) {
-        self.record_created(&Path::from(path));
+    /// Writes an object for another program, which no fault strikes. If it `is_late`, it is missing
+    /// in lists for a while. The caller runs on no host, so only it knows the time.
+    pub fn write(&self, path: &str, bytes: Vec<u8>, now_ms: i64, is_late: bool) {
+        self.state.lock().created_ms.insert(Path::from(path), now_ms);
+        if is_late {
+            self.state.lock().late.insert(Path::from(path));
+        }
         if let Some((ulid, META_FILE)) = path.split_once('/') {
             self.state.lock().new_blocks.insert(ulid.to_owned());
         }
         self.write_seen(path, bytes);
     }
 
-    /// The same. All lists show the object at once.
+    /// The same. All lists show the object at once, whatever fault is on.
     pub fn write_seen(&self, path: &str, bytes: Vec<u8>) {
         self.trace.event(format!("another program writes {path}"));
         let written = self.memory.put(&Path::from(path), bytes.into()).now_or_never();
@@ -216,11 +225,14 @@ impl Store {
     fn lags(&self, path: &Path) -> bool {
         let mut state = self.state.lock();
         let is_new = state.created_ms.get(path).is_some_and(|at_ms| true_ms() < at_ms + LAG_MS);
-        let lags = is_new && state.faults.contains_key(&BucketFault::LaggingLists);
+        let is_late =
+            state.late.contains(path) || state.faults.contains_key(&BucketFault::LaggingLists);
+        let lags = is_new && is_late;
         if lags {
             *state.counts.entry(BucketFault::LaggingLists.name()).or_default() += 1;
         } else {
             state.created_ms.remove(path);
+            state.late.remove(path);
         }
         lags
     }

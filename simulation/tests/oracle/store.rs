@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use proto::remote_write::{Part, Value, walk};
 use proto::{Labels, TenantName};
 use simulation::history::greater_bits;
-use simulation::invariants::{Contents, add_sample};
+use simulation::invariants::{Contents, add_samples};
 use simulation::random::Random;
 use simulation::workload::encode::decompress;
 use simulation::workload::{Outcome, Push, SeriesKey, WorkloadOptions};
@@ -138,7 +138,7 @@ impl Store {
             has_conflict |= before.is_some_and(|before| before != bits);
             let is_lesser = before.is_some_and(|before| greater_bits(before, bits) == bits);
             if self.flaw != Some(Flaw::KeepsLesser) || !is_lesser {
-                add_sample(&mut self.contents, &series, t, bits);
+                add_samples(&mut self.contents, &series, [(t, bits)]);
             }
         }
         has_conflict

@@ -10,7 +10,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::fleet::Fleet;
 use crate::host::{Host, Running};
 use crate::invariants::i07_raft::{RaftHistory, RaftSeen, Term, check_durable};
-use crate::invariants::i08_epochs::{Epochs, TableSeen};
+use crate::invariants::i08_epochs::{Epochs, TableSeen, check_ack};
 use crate::nemesis::Nemesis;
 use crate::run::{SharedState, raft_disk};
 use crate::violation::Violation;
@@ -58,6 +58,7 @@ impl RaftWatch {
         }
         let mut changed = false;
         for (index, host) in fleet.hosts.iter().enumerate() {
+            self.check_acks(index, host)?;
             if nemesis.is_outdated(index, host) {
                 check_outdated(host, fleet.now_ms())?;
             }
@@ -83,6 +84,16 @@ impl RaftWatch {
         }
         if led > 0 && self.history.terms_led() > led {
             shared.sometimes("leader changed");
+        }
+        Ok(())
+    }
+
+    /// Checks the acks of the last tick against what the node knew before that tick.
+    fn check_acks(&self, index: usize, host: &Host) -> Result<(), Violation> {
+        for acked in host.acked_epochs.take() {
+            let rings = self.known.get(&index).map(|known| known.state.hashrings.values());
+            let known: Vec<u64> = rings.into_iter().flatten().map(|ring| ring.epoch.0).collect();
+            check_ack(&host.name, acked, &known)?;
         }
         Ok(())
     }
@@ -117,13 +128,13 @@ impl RaftWatch {
         shared: &mut SharedState,
     ) -> Result<bool, Violation> {
         let standing = running.cluster.raft_standing();
-        let before = self.known.remove(&index).filter(|known| known.start == running.start);
-        if let Some(known) = before.as_ref().filter(|known| known.standing == standing)
+        if let Some(known) = self.known.get(&index).filter(|known| known.start == running.start)
+            && known.standing == standing
             && Arc::ptr_eq(&known.state, &running.cluster.state())
         {
-            self.known.extend(before.map(|known| (index, known)));
             return Ok(false);
         }
+        let before = self.known.remove(&index).filter(|known| known.start == running.start);
         let last = before.as_ref().map(|known| known.standing.last.map(|entry| entry.index));
         if last.is_some_and(|last| position(last) < position(standing.purged)) {
             shared.sometimes("snapshot installed");
@@ -173,16 +184,15 @@ impl Known {
         let state_hash = same_state.map_or_else(|| hash_of(&*state), |known| known.state_hash);
         let outline = running.cluster.raft_outline();
         let old = before.map(|known| known.hashes).unwrap_or_default();
-        let mut hashes = BTreeMap::new();
-        for entry in &outline.entries {
+        let hashes = outline.entries.iter().filter_map(|entry| {
             let known = old.get(entry).copied();
-            let hash = known.or_else(|| running.cluster.raft_entry_hash(entry.index));
-            hashes.extend(hash.map(|hash| (*entry, hash)));
-        }
-        let mut entries = BTreeMap::new();
-        for (entry, hash) in &hashes {
-            entries.insert(position(Some(entry.index)), (term_of(entry.term), *hash));
-        }
+            Some((*entry, known.or_else(|| running.cluster.raft_entry_hash(entry.index))?))
+        });
+        let hashes: BTreeMap<EntryId, u64> = hashes.collect();
+        let entries = hashes
+            .iter()
+            .map(|(entry, hash)| (position(Some(entry.index)), (term_of(entry.term), *hash)))
+            .collect();
         let applied = position(standing.applied);
         let last = match standing.last {
             Some(entry) => (term_of(entry.term), position(Some(entry.index))),

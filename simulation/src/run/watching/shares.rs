@@ -1,5 +1,6 @@
 //! Checks that the nodes' shares of a limit never exceed it (I33).
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use cluster::lease::shares::{EVEN_PARTS, Shares};
@@ -17,6 +18,8 @@ const LOOK_MS: i64 = 50;
 #[derive(Default)]
 pub struct ShareWatch {
     looked_ms: i64,
+    /// The highest value that a file has had for each limit.
+    highest: BTreeMap<String, u64>,
 }
 
 impl ShareWatch {
@@ -47,6 +50,9 @@ impl ShareWatch {
                 (samples_key(&tenant.name), limits.rate_max),
             ];
             for (key, max) in keys.into_iter().filter(|(_, max)| *max != u64::MAX) {
+                let highest = self.highest.entry(key.clone()).or_default();
+                *highest = max.max(*highest);
+                let max = *highest;
                 check(&held, &key, max, |shares| shares.of(&key, max))?;
             }
         }

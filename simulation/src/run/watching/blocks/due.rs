@@ -1,6 +1,7 @@
 //! Checks that expired local blocks are deleted in time (I14).
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use node::actors::retention::removal_delay_max;
 
@@ -64,7 +65,7 @@ impl DueWatch {
 }
 
 /// The node of a host, if it is healthy and has a lease and a working bucket.
-fn able(index: usize, host: &Host, now_ms: i64, shared: &SharedState) -> Option<Running> {
+fn able(index: usize, host: &Host, now_ms: i64, shared: &SharedState) -> Option<Arc<Running>> {
     let is_healthy = shared.health.hosts[index].is_healthy_since(now_ms)
         && shared.health.bucket_calm_since_ms.is_some()
         && !host.config.tsdb.retention.is_zero();
