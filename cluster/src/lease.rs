@@ -125,10 +125,15 @@ impl Lease {
     }
 
     /// What this node may still use of the limits of the cluster. Without a lease that is nothing:
-    /// other nodes may have got it since.
+    /// other nodes may have got it since. The node gives it up for good, as a late heartbeat can
+    /// renew a lease without bringing shares.
     pub(crate) fn held(&self) -> Shares {
-        let shares = self.shares().filter(|_| self.valid());
-        shares.as_deref().cloned().unwrap_or_default()
+        let is_valid = self.valid();
+        let mut state = self.state.lock();
+        if !is_valid && state.shares.is_some() {
+            state.shares = Some(Arc::default());
+        }
+        state.shares.as_deref().cloned().unwrap_or_default()
     }
 
     /// Ends the lease until the next heartbeat that grants one.

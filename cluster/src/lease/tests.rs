@@ -315,3 +315,19 @@ async fn forged_rounds_keep_a_node_from_its_lease_only_for_a_while() {
     lease.take(&Heartbeat { grant, ..bare(1, 2) }, Instant::now(), 0);
     assert!(lease.valid() && lease.shares().is_some());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_late_heartbeat_brings_back_no_share_that_the_node_gave_up() {
+    let lease = new_lease();
+    let shares = Some(Shares { even: 7, ..Shares::default() });
+    let grant = Some(Grant { heard_round: 1, cluster_time_ms: 0, live: nodes(&[]), shares });
+    let granting = Heartbeat { grant, ..bare(1, 2) };
+    lease.take(&bare(1, 1), Instant::now(), 0);
+    lease.take(&granting, Instant::now(), 0);
+    assert_eq!(lease.held().even, 7);
+    lease.suspend();
+    assert_eq!(lease.held().even, 0);
+    lease.take(&granting, Instant::now(), 0);
+    assert!(lease.valid());
+    assert_eq!(lease.held().even, 0);
+}
