@@ -181,10 +181,13 @@ impl Report {
             for (place, count) in gaps.iter().take(GAPS_SHOWN) {
                 rows.add("missing", format!("{count} of {place}"));
             }
-            let Queries { answered, incomplete, unanswered } = queries;
+            let Queries { answered, incomplete, unanswered, first_incomplete } = queries;
             let text =
                 format!("{answered}  incomplete: {incomplete}  without answer: {unanswered}");
             rows.add("queries meanwhile", text);
+            if let Some(why) = first_incomplete {
+                rows.add("first incomplete", why.clone());
+            }
         }
         rows.add("ended", self.ended.words().to_owned());
         if let Some(failure) = &self.failure {

@@ -26,7 +26,7 @@ const ANSWER_MS_MAX: i64 = 60_000;
 const TENANT_LABEL: &str = "tenant_id";
 
 /// The queries that were sent while the load ran.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Queries {
     /// Answers.
     pub answered: u64,
@@ -34,6 +34,8 @@ pub struct Queries {
     pub incomplete: u64,
     /// Queries without an answer: their node did not run or was not ready.
     pub unanswered: u64,
+    /// What was wrong with the first incomplete answer.
+    pub first_incomplete: Option<String>,
 }
 
 /// What a server has of the samples.
@@ -101,7 +103,11 @@ pub(super) async fn watch(
                 let is_short = is_begun && !has_all;
                 is_begun |= has_all;
                 queries.answered += 1;
-                queries.incomplete += u64::from(is_short || !answer.warnings.is_empty());
+                let short = is_short.then(|| format!("{} of {series} series", count.unwrap_or(0)));
+                if let Some(why) = answer.warnings.first().cloned().or(short) {
+                    queries.incomplete += 1;
+                    queries.first_incomplete.get_or_insert(why);
+                }
             }
             Err(_) => queries.unanswered += 1,
         }

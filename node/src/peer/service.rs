@@ -1,7 +1,7 @@
 //! The gRPC service that peers call.
 
 use std::pin::Pin;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use cluster::Cluster;
 use futures::Stream;
@@ -13,6 +13,8 @@ use proto::rpc::{
     TenantsResponse,
 };
 use proto::{SampleBatch, TenantName};
+use tokio::sync::SetOnce;
+use tokio::time::{Duration, Instant, timeout_at};
 use tonic::{Request, Response, Status};
 
 use crate::read::sources::LocalReplica;
@@ -23,6 +25,8 @@ use crate::write::replica::{ReplicaError, ReplicaOutcome};
 
 /// Budgets count the bytes of an encoded record this many times, as decoding makes it larger.
 pub const DECODED_FACTOR: usize = 4;
+/// How long after the start of a new member reads wait for its head.
+const FIRST_OPEN_MAX: Duration = Duration::from_secs(10);
 
 /// The parts of a node that the service needs; they exist once the head is open.
 pub struct PeerParts {
@@ -40,13 +44,17 @@ pub struct PeerParts {
 /// "unavailable" until the head is open.
 pub struct PeerService {
     cluster: Cluster,
-    parts: OnceLock<PeerParts>,
+    parts: SetOnce<PeerParts>,
+    /// Until when reads wait for the parts.
+    awaited_until: Option<Instant>,
 }
 
 impl PeerService {
     /// A service that is not open yet.
     pub fn new(cluster: Cluster) -> PeerService {
-        PeerService { cluster, parts: OnceLock::new() }
+        let is_new = !cluster.state().members.contains_key(&cluster.node_id());
+        let awaited_until = is_new.then(|| Instant::now() + FIRST_OPEN_MAX);
+        PeerService { cluster, parts: SetOnce::new(), awaited_until }
     }
 
     /// Starts serving. Only the first call counts.
@@ -56,6 +64,15 @@ impl PeerService {
 
     fn parts(&self) -> Result<&PeerParts, Status> {
         self.parts.get().ok_or_else(|| Status::unavailable("this node is replaying its journal"))
+    }
+
+    /// Queries ask a new member at once, and its empty head opens in a moment. If it refused them,
+    /// two nodes that join together would make answers incomplete.
+    async fn parts_for_read(&self) -> Result<&PeerParts, Status> {
+        match self.awaited_until.filter(|_| self.parts.get().is_none()) {
+            Some(until) => timeout_at(until, self.parts.wait()).await.or_else(|_| self.parts()),
+            None => self.parts(),
+        }
     }
 
     fn check(&self, header: Option<&proto::rpc::Header>) -> Result<(), Status> {
@@ -155,7 +172,7 @@ impl Peer for PeerService {
             let empty = SelectResponse { completeness, ..SelectResponse::default() };
             return Ok(Response::new(Box::pin(futures::stream::iter([Ok(empty)]))));
         }
-        let PeerParts { replica, admission, .. } = self.parts()?;
+        let PeerParts { replica, admission, .. } = self.parts_for_read().await?;
         let answer = read_server::select(replica.clone(), admission, request);
         Ok(Response::new(answer.await?))
     }
@@ -166,7 +183,7 @@ impl Peer for PeerService {
     ) -> Result<Response<LabelsResponse>, Status> {
         let request = request.into_inner();
         self.check(request.header.as_ref())?;
-        let PeerParts { replica, admission, .. } = self.parts()?;
+        let PeerParts { replica, admission, .. } = self.parts_for_read().await?;
         let answer = read_server::labels(replica.clone(), admission, request);
         Ok(Response::new(answer.await?))
     }
@@ -177,7 +194,7 @@ impl Peer for PeerService {
     ) -> Result<Response<MetadataResponse>, Status> {
         let request = request.into_inner();
         self.check(request.header.as_ref())?;
-        let PeerParts { replica, admission, .. } = self.parts()?;
+        let PeerParts { replica, admission, .. } = self.parts_for_read().await?;
         let answer = read_server::metadata(replica.clone(), admission, request);
         Ok(Response::new(answer.await?))
     }
@@ -188,7 +205,7 @@ impl Peer for PeerService {
     ) -> Result<Response<TenantsResponse>, Status> {
         let request = request.into_inner();
         self.check(request.header.as_ref())?;
-        let PeerParts { replica, admission, .. } = self.parts()?;
+        let PeerParts { replica, admission, .. } = self.parts_for_read().await?;
         let answer = read_server::tenants(replica.clone(), admission, request);
         Ok(Response::new(answer.await?))
     }
