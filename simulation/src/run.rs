@@ -96,9 +96,7 @@ impl Run {
     fn step(&mut self) -> Result<()> {
         let before_ms = self.fleet.elapsed_ms();
         // An answer may come before the next look at the health.
-        if !self.store.is_calm() {
-            self.shared.borrow_mut().health.bucket_calm_since_ms = None;
-        }
+        self.shared.borrow_mut().health.disturb(&self.nemesis.reach());
         self.fleet.step()?;
         self.nemesis.pass(self.fleet.elapsed_ms() - before_ms);
         self.nemesis.attend(&mut self.fleet);

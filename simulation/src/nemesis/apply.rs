@@ -70,10 +70,11 @@ impl Nemesis {
     /// Ends everything; hosts that are down start within a moment.
     pub fn heal(&mut self, fleet: &mut Fleet) {
         self.waiting.clear();
-        self.crashes.clear();
         for active in std::mem::take(&mut self.active) {
             self.end(active, fleet);
         }
+        // The end of a fault may plan a crash.
+        self.crashes.clear();
         self.links.set(LinkMap::new(), &fleet.sim);
         self.store.heal();
         for host in &fleet.hosts {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use proto::NodeId;
 
 use crate::host::Host;
-use crate::nemesis::Nemesis;
+use crate::nemesis::{Nemesis, Reach};
 
 /// The health of a host. Times are true times in milliseconds.
 #[derive(Clone, Debug, Default)]
@@ -44,6 +44,14 @@ pub struct Health {
 }
 
 impl Health {
+    /// Ends the calm of all that faults touch.
+    pub fn disturb(&mut self, reach: &Reach) {
+        self.bucket_calm_since_ms.take_if(|_| reach.bucket);
+        for (index, health) in self.hosts.iter_mut().enumerate() {
+            health.calm_since_ms.take_if(|_| reach.hosts.contains(&index));
+        }
+    }
+
     /// Updates the health of all hosts.
     pub fn update(&mut self, hosts: &[Arc<Host>], nemesis: &Nemesis, now_ms: i64) {
         let reach = nemesis.reach();

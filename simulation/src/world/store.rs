@@ -121,11 +121,6 @@ impl Store {
         state.late.clear();
     }
 
-    /// Whether no fault is on.
-    pub fn is_calm(&self) -> bool {
-        self.state.lock().faults.is_empty()
-    }
-
     /// How often each fault fired.
     pub fn counts(&self) -> BTreeMap<&'static str, u64> {
         self.state.lock().counts.clone()
