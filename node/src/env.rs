@@ -22,6 +22,7 @@ use crate::tenants::users::Users;
 
 mod clients;
 mod connection;
+mod cpu;
 mod dns;
 mod handshake;
 mod loaded;
@@ -32,6 +33,7 @@ mod trust;
 
 pub use clients::{ClientTls, Clients};
 pub use connection::{Connection, GrpcListener, Incoming, Socket};
+pub(crate) use cpu::{give_way, metered};
 pub use loaded::LoadedFiles;
 pub use os::{SystemClock, wall_clock_ms};
 pub use tls::PeerTls;
@@ -43,6 +45,11 @@ pub trait Threads: Send + Sync {
     fn spawn(&self, name: &str, work: BoxFuture<'static, ()>) -> std::io::Result<()>;
     /// Where work goes that blocks for a while.
     fn blocking(&self) -> Blocking;
+    /// Where a future is polled that computes for long. Under simulation its own task does that, as
+    /// no time passes meanwhile.
+    fn polling(&self) -> Option<Blocking> {
+        None
+    }
     /// Pauses the calling thread, which does blocking work. Under simulation this returns at once,
     /// as no time passes during blocking work.
     fn pause(&self, _time: Duration) {}

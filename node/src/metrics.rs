@@ -127,6 +127,10 @@ metrics! {
         plain("granary_tenant_queries", "Queries that ran, by tenant");
     tenant_query_seconds: Family<TenantLabels, Counter<f64, AtomicU64>> =
         plain("granary_tenant_query_seconds", "Time that queries ran, by tenant");
+    tenant_query_cpu_seconds: Family<TenantLabels, Counter<f64, AtomicU64>> = plain(
+        "granary_tenant_query_cpu_seconds",
+        "CPU time that counted against max_query_cores, by tenant"
+    );
     single_copy_acks: Counter = plain(
         "granary_receive_single_copy_acks",
         "Write requests acknowledged with one durable copy"
@@ -285,6 +289,12 @@ impl Metrics {
         };
         self.tenant_queries.get_or_create(&labels).inc();
         self.tenant_query_seconds.get_or_create(&labels).inc_by(time.as_secs_f64());
+    }
+
+    /// Counts CPU time of a tenant that has `max_query_cores`.
+    pub fn count_query_cpu(&self, tenant: &TenantName, time: Duration) {
+        let labels = self.tenant_labels(tenant);
+        self.tenant_query_cpu_seconds.get_or_create(&labels).inc_by(time.as_secs_f64());
     }
 
     /// Sets the series of each tenant.

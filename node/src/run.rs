@@ -30,6 +30,7 @@ use crate::read::Admission;
 use crate::read::local::StorageReplica;
 use crate::read::sources::LocalReplica;
 use crate::readiness::Readiness;
+use crate::tenants::cpu_quota::CpuQuotas;
 use crate::tenants::fair_budget::FairBudget;
 use crate::tenants::quota::{Quota, Usage};
 use crate::write::lanes::{LaneReader, Lanes, run_lane};
@@ -232,6 +233,8 @@ impl Start {
         let query = &self.config.query;
         let workers = self.env.threads.workers().count;
         let admission = Admission::of_queries(query.concurrent_max, query.bytes_max, workers);
+        let (limits, threads) = (self.env.limits.clone(), self.env.threads.clone());
+        let admission = admission.with_cpu(CpuQuotas::new(limits, threads, self.metrics.clone()));
         peer_service.open(PeerParts {
             lanes: lanes.clone(),
             replica: replica.clone(),

@@ -1,6 +1,7 @@
 //! Who may do what, and limits of tenants.
 
 pub mod certificate;
+pub mod cpu_quota;
 pub mod fair_budget;
 pub mod limits;
 pub mod limits_file;

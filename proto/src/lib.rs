@@ -11,6 +11,7 @@ pub mod record;
 pub mod remote_write;
 pub mod sample;
 pub mod tenant;
+pub mod throttle;
 pub mod varint;
 
 pub use histogram::FloatHistogram;

@@ -47,11 +47,26 @@ impl Engine {
     }
 }
 
+/// Selectors of a request that are read at the same time. Each takes threads and buffers.
+const SELECTORS_AT_ONCE: usize = 16;
+
+/// Awaits the reads of a request's selectors, several at a time. The first error ends them.
+pub async fn ask_all<T, E>(
+    mut reads: Vec<impl Future<Output = Result<T, E>>>,
+) -> Result<Vec<T>, E> {
+    let mut answers = Vec::with_capacity(reads.len());
+    while !reads.is_empty() {
+        let next = try_join_all(reads.drain(..reads.len().min(SELECTORS_AT_ONCE)));
+        answers.extend(next.await?);
+    }
+    Ok(answers)
+}
+
 /// Selects all series that a plan needs, with concurrent requests.
 pub async fn select(plan: &Plan, source: &dyn Queryable) -> Result<Selected, QueryError> {
     let dictionary = Dictionary::new();
     let selects = plan.requests().iter().map(|request| source.select(request, &dictionary));
-    let sets = try_join_all(selects).await?;
+    let sets = ask_all(selects.collect()).await?;
     Ok(Selected { sets, dictionary, memory: source.memory() })
 }
 

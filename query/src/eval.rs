@@ -232,6 +232,7 @@ impl Run<'_> {
 
     /// Fails if the caller has canceled the query.
     fn check_cancel(&self) -> Result<(), QueryError> {
+        proto::throttle::point();
         if self.cancel.load(Ordering::Relaxed) { Err(QueryError::Canceled) } else { Ok(()) }
     }
 

@@ -102,6 +102,7 @@ impl<R: Borrow<QueryResult> + Sync> Pieces<R> {
             write_pair(result, out);
         }
         for series in self.pieces[index].series.clone() {
+            proto::throttle::point();
             if series > 0 {
                 out.push(b',');
             }

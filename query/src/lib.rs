@@ -39,7 +39,7 @@ pub mod syntax;
 
 pub use annotations::ANNOTATIONS_MAX;
 pub use dictionary::{Dictionary, Interner, NameId, PairId};
-pub use engine::{Engine, Selected, evaluate, run, select};
+pub use engine::{Engine, Selected, ask_all, evaluate, run, select};
 pub use error::QueryError;
 pub use histogram_column::HistogramColumn;
 pub use in_order::{Spread, Workers, in_order};

@@ -58,18 +58,23 @@ struct State {
     used: u64,
     /// Bytes that may be used without taking more from the shared memory.
     granted: u64,
+    is_closed: bool,
 }
 
 impl Budget {
     /// A budget of `limit` bytes of its own.
     pub fn new(limit: u64) -> Budget {
-        Budget { limit, shared: None, state: Mutex::new(State { used: 0, granted: limit }) }
+        Budget {
+            limit,
+            shared: None,
+            state: Mutex::new(State { used: 0, granted: limit, is_closed: false }),
+        }
     }
 
     /// A budget of `limit` bytes. The first `own` of them are there for sure, and the others come
     /// out of the shared memory.
     pub fn sharing(limit: u64, own: u64, shared: Arc<dyn SharedMemory>) -> Budget {
-        let state = Mutex::new(State { used: 0, granted: own });
+        let state = Mutex::new(State { used: 0, granted: own, is_closed: false });
         Budget { limit, shared: Some(shared), state }
     }
 
@@ -87,7 +92,7 @@ impl Budget {
     pub fn take(&self, bytes: u64) -> Result<(), StorageError> {
         let mut state = self.state.lock();
         let used = state.used.saturating_add(bytes);
-        if used > self.limit {
+        if used > self.limit || state.is_closed {
             return Err(StorageError::OverBudget { limit: self.limit });
         }
         if used > state.granted {
@@ -101,6 +106,11 @@ impl Budget {
         }
         state.used = used;
         Ok(())
+    }
+
+    /// Refuses all further bytes, so that the sources of a canceled query end soon.
+    pub fn close(&self) {
+        self.state.lock().is_closed = true;
     }
 
     /// Takes the bytes of these series.

@@ -120,6 +120,7 @@ impl PackedSeries {
         let mut known = Table::default();
         let mut group: Option<(TenantName, GroupBuilder)> = None;
         for series in series {
+            proto::throttle::point();
             if group.as_ref().is_some_and(|(tenant, _)| *tenant != series.tenant) {
                 packed.push_open(group.take());
             }

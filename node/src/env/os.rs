@@ -27,6 +27,7 @@ use tonic::transport::Endpoint;
 use tower::util::BoxCloneSyncService;
 use tower::{Service, service_fn};
 
+use super::cpu::spread;
 use super::handshake::Handshake;
 use super::peer_socket::PeerSocket;
 use super::{
@@ -51,6 +52,11 @@ const PREFACE_TIMEOUT: Duration = Duration::from_secs(5);
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 /// Time limit for connecting to a node.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_000);
+/// Bytes of one answer that a node may send ahead. Acks and heartbeats queue behind them.
+const ANSWER_WINDOW_BYTES: u32 = 512 << 10;
+/// The same for all answers together. It is so large that answers which nobody reads now never
+/// stop the others.
+const CONNECTION_WINDOW_BYTES: u32 = 1 << 30;
 
 pub(super) fn production(
     tls: &PeerTls,
@@ -135,6 +141,8 @@ impl Dial for TlsDial {
             .http2_keep_alive_interval(Duration::from_secs(5))
             .keep_alive_timeout(Duration::from_secs(5))
             .keep_alive_while_idle(true)
+            .initial_stream_window_size(ANSWER_WINDOW_BYTES)
+            .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
             .connect_with_connector_lazy(service_fn(move |uri| connect(uri, tls.clone())));
         Ok(BoxCloneSyncService::new(channel))
     }
@@ -265,6 +273,10 @@ impl Threads for OsThreads {
         })
     }
 
+    fn polling(&self) -> Option<Blocking> {
+        Some(self.blocking())
+    }
+
     fn pause(&self, time: Duration) {
         std::thread::sleep(time);
     }
@@ -276,16 +288,4 @@ impl Threads for OsThreads {
     fn workers(&self) -> Workers {
         Workers { count: self.cores(), spread }
     }
-}
-
-/// Starts threads for one step of a query. That costs less than the step, and scoped threads may
-/// borrow its data.
-fn spread(helpers: usize, help: &(dyn Fn() + Sync), lead: &mut dyn FnMut()) {
-    std::thread::scope(|scope| {
-        for _ in 0..helpers {
-            // If a thread cannot be started, the work only takes longer.
-            let _ = std::thread::Builder::new().name("query".to_owned()).spawn_scoped(scope, help);
-        }
-        lead();
-    });
 }

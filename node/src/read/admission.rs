@@ -2,11 +2,14 @@
 
 use std::sync::Arc;
 
+use proto::TenantName;
 use storage::{Budget, SharedMemory};
 
 use super::QuerySlot;
 use super::slot::Extra;
+use crate::tenants::cpu_quota::{CpuQuota, CpuQuotas};
 use crate::tenants::fair_budget::{FairBudget, Held, Payer};
+use crate::tenants::query_limits::TenantSlots;
 
 /// Memory that comes with a slot, unless the slots would then take half of all memory.
 const OWN_BYTES_MAX: u64 = 16 << 20;
@@ -16,7 +19,7 @@ const OWN_BYTES_MAX: u64 = 16 << 20;
 ///
 /// Queries and the reads of peers have slots of their own, so that two nodes never wait for each
 /// other.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct Admission {
     slots: Arc<FairBudget>,
     /// Memory that comes with a slot.
@@ -24,6 +27,29 @@ pub struct Admission {
     shared: Arc<FairBudget>,
     /// Threads that decode samples for one read.
     workers: usize,
+    cpu: Option<Arc<CpuQuotas>>,
+    throttled: Arc<Throttled>,
+}
+
+/// Reads with a CPU quota may keep their slots for long on an idle node. So each tenant gets a
+/// quarter of the slots at most, and all together three quarters.
+struct Throttled {
+    each: TenantSlots,
+    each_max: u64,
+    all: Arc<FairBudget>,
+}
+
+impl Throttled {
+    fn among(slots: u64) -> Arc<Throttled> {
+        let all = FairBudget::new(slots - slots / 4);
+        Arc::new(Throttled { each: TenantSlots::default(), each_max: slots.div_ceil(4), all })
+    }
+
+    async fn take(&self, cpu: &CpuQuota) -> [Held; 2] {
+        let own = self.each.of(&cpu.tenant, self.each_max).take(&None, 1).await;
+        cpu.wait().await;
+        [own, self.all.take(&Some(cpu.tenant.clone()), 1).await]
+    }
 }
 
 impl Admission {
@@ -38,23 +64,51 @@ impl Admission {
             own_bytes,
             shared: FairBudget::with_reserve(shared),
             workers,
+            cpu: None,
+            throttled: Throttled::among(slots),
         }
+    }
+
+    /// Limits the CPU of reads.
+    pub fn with_cpu(self, cpu: CpuQuotas) -> Admission {
+        Admission { cpu: Some(Arc::new(cpu)), ..self }
+    }
+
+    /// The CPU quota of a read over these tenants.
+    pub fn cpu_of<'t>(
+        &self,
+        tenants: impl IntoIterator<Item = &'t TenantName>,
+    ) -> Option<Arc<CpuQuota>> {
+        self.cpu.as_ref()?.smallest(tenants)
     }
 
     /// Lets the reads of peers in, as many as queries. They share the memory of the queries.
     pub fn of_peers(&self) -> Admission {
-        Admission { slots: FairBudget::new(self.slots.total()), ..self.clone() }
+        Admission {
+            slots: FairBudget::new(self.slots.total()),
+            throttled: Throttled::among(self.slots.total()),
+            ..self.clone()
+        }
     }
 
     /// Waits for a slot for a read that may hold so many bytes. `places` are given back with it.
-    pub async fn enter(&self, payer: &Payer, bytes_max: u64, mut places: Vec<Held>) -> QuerySlot {
+    pub async fn enter(
+        &self,
+        payer: &Payer,
+        cpu: Option<Arc<CpuQuota>>,
+        bytes_max: u64,
+        mut places: Vec<Held>,
+    ) -> QuerySlot {
+        if let Some(cpu) = &cpu {
+            places.extend(self.throttled.take(cpu).await);
+        }
         places.push(self.slots.take(payer, 1).await);
         // More than a query gets when it is alone would be refused as if others had it.
         let bytes_max = bytes_max.min(self.own_bytes + self.shared.total() / 4 * 3);
         let extra = Arc::new(Extra::new(self.shared.clone(), payer.clone()));
         let shared: Arc<dyn SharedMemory> = extra.clone();
         let budget = Budget::sharing(bytes_max, self.own_bytes, shared);
-        QuerySlot::new(places, budget, extra, self.workers)
+        QuerySlot::new(places, budget, cpu, extra, self.workers)
     }
 
     /// Slots that are in use.

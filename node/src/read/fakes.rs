@@ -153,6 +153,7 @@ impl RemoteReplicas for FakeRemotes {
         &self,
         node: NodeId,
         selection: &Selection,
+        _slot: &Arc<QuerySlot>,
     ) -> Result<(Vec<PackedSeries>, Completeness), ReadError> {
         let replica = self.replica(node).await?;
         Ok((replica.select(selection)?.series, replica.completeness(TimeRange::ALWAYS)))
@@ -163,7 +164,7 @@ impl RemoteReplicas for FakeRemotes {
         node: NodeId,
         name: &str,
         selection: &Selection,
-        _budget: &Budget,
+        _slot: &QuerySlot,
     ) -> Result<(BTreeSet<String>, Completeness), ReadError> {
         let replica = self.replica(node).await?;
         let found = super::server::names_or_values(replica, name, selection)?;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
-use journal::planted;
+use journal::{Blocking, planted};
 use proto::NodeId;
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -132,6 +132,21 @@ impl Fanout {
         self.conclude(&view, times, replies)
     }
 
+    /// Runs a read of the bucket on `pool`, if there is one. A read that finds its pages in memory
+    /// never waits, and would hold up all other requests of this thread.
+    pub(super) fn read_on<T: Send + 'static>(
+        &self,
+        pool: Option<Blocking>,
+        read: BoxFuture<'static, Reply<T>>,
+    ) -> BoxFuture<'_, Reply<T>> {
+        let Some(pool) = pool else { return read };
+        Box::pin(async move {
+            let reply = self.slot.poll_on(&pool, read).await;
+            reply
+                .ok_or_else(|| ReadError::Damaged("the read ended without an answer".to_owned()))?
+        })
+    }
+
     fn bucket_version(&self) -> Option<u64> {
         self.sources.bucket.as_ref().map(|bucket| bucket.version())
     }
@@ -209,9 +224,7 @@ impl Fanout {
     ) -> Reply<T> {
         let replica = self.sources.local.clone();
         let blocking = replica.blocking();
-        let slot = self.slot.clone();
-        let asked = blocking.run(move || {
-            let _slot = slot;
+        let asked = self.slot.run(&blocking, move || {
             let before = replica.completeness(times);
             let found = work(&*replica)?;
             Ok((found, before.and(replica.completeness(times))))
@@ -258,7 +271,11 @@ impl Fanout {
                 Err(ReadError::Unavailable(_) | ReadError::Damaged(_) | ReadError::Canceled) => {}
             }
         }
-        let warnings = judge(view, times, &replicas, &bucket);
+        let mut warnings = judge(view, times, &replicas, &bucket);
+        // A healthy source may be late because of the quota.
+        if let (Some(warning), Some(cpu)) = (warnings.last_mut(), &self.slot.cpu) {
+            *warning = format!("{warning}; {cpu}");
+        }
         // The same query is answered in full when there is memory again.
         if let Some(busy) = busy.filter(|_| !warnings.is_empty()) {
             return Err(busy);

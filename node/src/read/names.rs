@@ -2,9 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use futures::future::try_join_all;
 use proto::{Labels, Matcher, MetadataEntry};
-use query::Interner;
+use query::{Interner, ask_all};
 use storage::packed::PackedGroup;
 use storage::{PackedSeries, Selection};
 
@@ -47,7 +46,7 @@ impl Fanout {
         let rules = self.rules();
         let workers = self.sources.local.workers();
         let slot = self.slot.clone();
-        let is_small = is_small(&parts);
+        let is_small = is_small(&parts, &self.slot);
         let merge_sets = move || {
             let mut names = Interner::default();
             let merged = merge(parts, &rules, &mut names, workers, &slot)?;
@@ -134,7 +133,7 @@ impl Fanout {
     ) -> Result<Vec<Answer<Vec<PackedSeries>>>, ReadError> {
         let mut selections = self.selections(selectors, times);
         selections.iter_mut().for_each(|selection| selection.labels_only = true);
-        try_join_all(selections.iter().map(|selection| self.series(selection))).await
+        ask_all(selections.iter().map(|selection| self.series(selection)).collect()).await
     }
 
     async fn tenant_names(
@@ -166,7 +165,7 @@ impl Fanout {
         let asked = selections.iter().map(|selection| self.strings_of(name, selection));
         let mut warnings = BTreeSet::new();
         let mut parts = Vec::new();
-        for answer in try_join_all(asked).await? {
+        for answer in ask_all(asked.collect()).await? {
             warnings.extend(answer.warnings);
             parts.extend(answer.parts);
         }
@@ -185,14 +184,17 @@ impl Fanout {
     ) -> Result<Answer<BTreeSet<String>>, ReadError> {
         let own = selection.clone();
         let own_name = name.to_owned();
-        let budget: &Budget = &self.slot.budget;
-        let bucket = self.sources.bucket.as_deref().map(|bucket| BucketQuestion {
-            ask: Box::new(move |share| bucket.labels(name, selection, share)),
+        let bucket = self.sources.bucket.as_ref().map(|bucket| BucketQuestion {
+            ask: Box::new(move |share| {
+                let pool = bucket.pool(selection, share);
+                let (bucket, name, own) = (bucket.clone(), name.to_owned(), selection.clone());
+                self.read_on(pool, Box::pin(async move { bucket.labels(&name, &own, share).await }))
+            }),
         });
         self.ask(
             TimeRange { start_ms: selection.start_ms, end_ms: selection.end_ms },
             move |replica| Ok(names_or_values(replica, &own_name, &own)?),
-            |node| self.sources.remote.labels(node, name, selection, budget),
+            |node| self.sources.remote.labels(node, name, selection, &self.slot),
             bucket,
         )
         .await

@@ -14,7 +14,7 @@ use storage::{PackedSeries, Selection, StorageError};
 
 use super::convert::{completeness_in, matchers_out, metadata_in, series_in};
 use super::sources::{Completeness, FamilyMetadata, RemoteReplicas};
-use super::{Budget, ReadError};
+use super::{Budget, QuerySlot, ReadError};
 
 /// Most bytes of series that the thread of a request decodes itself; more would hold up the other
 /// requests of that thread.
@@ -50,6 +50,7 @@ impl RemoteReplicas for PeerReplicas {
         &self,
         node: NodeId,
         selection: &Selection,
+        slot: &Arc<QuerySlot>,
     ) -> Result<(Vec<PackedSeries>, Completeness), ReadError> {
         let budget = selection.budget.as_deref();
         let request = SelectRequest {
@@ -61,6 +62,7 @@ impl RemoteReplicas for PeerReplicas {
             labels_only: selection.labels_only,
             latest_only: selection.latest_only,
             bytes_max: budget.map_or(0, |budget| budget.left().max(1)),
+            cpu_payer: slot.cpu_payer(),
         };
         let client = self.client(node)?;
         let call = self.cluster.call(node, |header| {
@@ -73,7 +75,9 @@ impl RemoteReplicas for PeerReplicas {
         let mut completeness = None;
         while let Some(message) = answer.message().await? {
             completeness = message.completeness;
-            series.push(decode(message.series, selection.budget.clone(), &self.blocking).await?);
+            series.push(
+                decode(message.series, selection.budget.clone(), slot, &self.blocking).await?,
+            );
         }
         Ok((series, completeness_in(completeness)))
     }
@@ -83,8 +87,9 @@ impl RemoteReplicas for PeerReplicas {
         node: NodeId,
         name: &str,
         selection: &Selection,
-        budget: &Budget,
+        slot: &QuerySlot,
     ) -> Result<(BTreeSet<String>, Completeness), ReadError> {
+        let budget = &*slot.budget;
         let request = LabelsRequest {
             header: None,
             matchers: matchers_out(&selection.matchers),
@@ -93,6 +98,7 @@ impl RemoteReplicas for PeerReplicas {
             end_ms: selection.end_ms,
             name: name.to_owned(),
             bytes_max: budget.left().max(1),
+            cpu_payer: slot.cpu_payer(),
         };
         let client = self.client(node)?;
         let call = self.cluster.call(node, |header| {
@@ -136,18 +142,23 @@ fn select_error(status: tonic::Status, budget: Option<&Budget>) -> ReadError {
 pub(super) async fn decode(
     encoded: Vec<Bytes>,
     budget: Option<Arc<Budget>>,
+    slot: &Arc<QuerySlot>,
     blocking: &Blocking,
 ) -> Result<PackedSeries, ReadError> {
-    if encoded.iter().map(Bytes::len).sum::<usize>() <= DECODED_AT_ONCE_BYTES_MAX {
+    let bytes: usize = encoded.iter().map(Bytes::len).sum();
+    if bytes <= DECODED_AT_ONCE_BYTES_MAX && slot.cpu.is_none() {
         return pack(encoded, budget.as_deref());
     }
-    let packed = blocking.run(move || pack(encoded, budget.as_deref())).await;
+    let packed = slot.run(blocking, move || pack(encoded, budget.as_deref())).await;
     packed.ok_or_else(|| ReadError::Damaged("its answer was not decoded".to_owned()))?
 }
 
 fn pack(encoded: Vec<Bytes>, budget: Option<&Budget>) -> Result<PackedSeries, ReadError> {
     let mut last_tenant = None;
-    let series = encoded.into_iter().map(|one| series_in(one, &mut last_tenant));
+    let series = encoded.into_iter().map(|one| {
+        proto::throttle::point();
+        series_in(one, &mut last_tenant)
+    });
     let series = series.collect::<Result<Vec<_>, _>>()?;
     if let Some(budget) = budget {
         budget.take_series(&series)?;

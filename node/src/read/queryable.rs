@@ -18,11 +18,11 @@ use storage::{PackedSeries, Selection};
 use tokio::sync::oneshot;
 use ulid::Ulid;
 
-use super::ReadError;
 use super::fanout::{Answer, BucketQuestion, Fanout};
 use super::merge::{LabelRules, Merged, merge};
 use super::samples::Wanted;
 use super::sources::{BucketReader, BucketShare, Completeness, LocalSeries, TimeRange};
+use super::{QuerySlot, ReadError};
 
 /// Most series, or strings, that are merged or written on the thread that serves the request; more
 /// would hold up other requests.
@@ -68,7 +68,7 @@ impl Fanout {
         let own = selection.clone();
         let (sender, read) = oneshot::channel();
         let read = read.map(Result::unwrap_or_default).shared();
-        let bucket = self.sources.bucket.as_deref().map(|bucket| BucketQuestion {
+        let bucket = self.sources.bucket.as_ref().map(|bucket| BucketQuestion {
             ask: Box::new(move |share| self.select_stored(bucket, selection, share, read.clone())),
         });
         let asked = self.ask(
@@ -79,7 +79,7 @@ impl Fanout {
                 let _ = sender.send(blocks);
                 Ok(series)
             },
-            |node| self.sources.remote.select(node, selection),
+            |node| self.sources.remote.select(node, selection, &self.slot),
             bucket,
         );
         let mut answer = asked.await?;
@@ -95,15 +95,18 @@ impl Fanout {
     /// The series of a share of the bucket's blocks, without the blocks that this node has on its
     /// disk. Those that it failed to read, as they are damaged or were just deleted, are then read
     /// from the bucket too. `read` gives the blocks that this node did read.
-    fn select_stored<'a>(
-        &'a self,
-        bucket: &'a dyn BucketReader,
-        selection: &'a Selection,
+    fn select_stored(
+        &self,
+        bucket: &Arc<dyn BucketReader>,
+        selection: &Selection,
         share: BucketShare,
-        read: impl Future<Output = BTreeSet<Ulid>> + Send + 'a,
-    ) -> BoxFuture<'a, Result<(Vec<PackedSeries>, Completeness), ReadError>> {
+        read: impl Future<Output = BTreeSet<Ulid>> + Send + 'static,
+    ) -> BoxFuture<'_, Result<(Vec<PackedSeries>, Completeness), ReadError>> {
         let own = self.sources.local.blocks(selection);
-        Box::pin(async move {
+        let pool = bucket.pool(selection, share);
+        let (bucket, selection) = (bucket.clone(), selection.clone());
+        let selected = Box::pin(async move {
+            let selection = &selection;
             let version = bucket.version();
             let (mut series, completeness) = bucket.select(selection, share, &own).await?;
             let read = read.await;
@@ -117,24 +120,18 @@ impl Fanout {
             }
             series.append(&mut others);
             Ok((series, completeness.and(again)))
-        })
+        });
+        self.read_on(pool, selected)
     }
 
-    /// Runs a computation that may take long on the local replica's pool. The query's slot is taken
-    /// until it ends, even if nobody waits for it any more.
+    /// Runs a computation that may take long on the local replica's pool.
     pub(super) async fn compute<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, ReadError> {
         let blocking = self.sources.local.blocking();
-        let slot = self.slot.clone();
-        let computed = blocking.run(move || {
-            let _slot = slot;
-            work()
-        });
-        computed
-            .await
-            .ok_or_else(|| ReadError::Damaged("a merge ended without an answer".to_owned()))
+        let computed = self.slot.run(&blocking, work).await;
+        computed.ok_or_else(|| ReadError::Damaged("a merge ended without an answer".to_owned()))
     }
 }
 
@@ -157,7 +154,7 @@ impl Queryable for Fanout {
         let rules = self.rules();
         let workers = self.sources.local.workers();
         // Another selector of the query may hold the dictionary during a large merge.
-        if is_small(&parts)
+        if is_small(&parts, &self.slot)
             && let Some(mut names) = dictionary.try_lock()
         {
             let merged = merge(parts, &rules, &mut names, workers, &self.slot)?;
@@ -179,9 +176,9 @@ impl Queryable for Fanout {
     }
 }
 
-/// Whether merging these holds up no other request.
-pub(super) fn is_small(parts: &[PackedSeries]) -> bool {
-    parts.iter().map(PackedSeries::len).sum::<usize>() <= MERGED_AT_ONCE_MAX
+/// Whether merging these holds up no other request, and escapes no CPU quota.
+pub(super) fn is_small(parts: &[PackedSeries], slot: &QuerySlot) -> bool {
+    slot.cpu.is_none() && parts.iter().map(PackedSeries::len).sum::<usize>() <= MERGED_AT_ONCE_MAX
 }
 
 /// Says that samples are downsampled further than the query allows, if there are any.

@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use futures::stream::{self, Stream, StreamExt};
 use journal::Blocking;
-use proto::Regexes;
 use proto::rpc::{
-    LabelsRequest, LabelsResponse, MetadataRequest, MetadataResponse, SelectRequest,
+    LabelMatcher, LabelsRequest, LabelsResponse, MetadataRequest, MetadataResponse, SelectRequest,
     SelectResponse, TenantStats, TenantsRequest, TenantsResponse,
 };
+use proto::{Regexes, TenantName};
 use storage::{PackedSeries, Selection, StorageError};
 use tonic::Status;
 
@@ -32,9 +32,7 @@ pub async fn select(
     request: SelectRequest,
 ) -> Result<SelectStream, Status> {
     let times = TimeRange { start_ms: request.start_ms, end_ms: request.end_ms };
-    let bytes_max = if request.bytes_max == 0 { u64::MAX } else { request.bytes_max };
-    let slot = admission.enter(&payer_of(&request.tenants), bytes_max, Vec::new()).await;
-    let slot = Arc::new(slot);
+    let slot = enter(admission, &request.tenants, &request.cpu_payer, request.bytes_max).await;
     let budget = slot.budget.clone();
     let blocking = replica.blocking();
     let read = local(replica, slot.clone(), times, move |replica: &dyn LocalReplica| {
@@ -50,7 +48,9 @@ pub async fn select(
     });
     let ((first, rest), completeness) = read.await?;
     let first = stream::iter([Ok(first)]);
-    let rest = stream::try_unfold(rest, move |rest| next_on(blocking.clone(), rest));
+    let encoding = slot.clone();
+    let rest =
+        stream::try_unfold(rest, move |rest| next_on(blocking.clone(), encoding.clone(), rest));
     let completeness = completeness_out(completeness);
     Ok(Box::pin(first.chain(rest).map(move |list| {
         let _slot = &slot;
@@ -59,16 +59,29 @@ pub async fn select(
     })))
 }
 
+/// Waits for a slot. The parameters are fields of the request; "" and 0 mean "no limit".
+async fn enter(
+    admission: &Admission,
+    tenants: &[LabelMatcher],
+    cpu_payer: &str,
+    bytes_max: u64,
+) -> Arc<QuerySlot> {
+    let cpu = admission.cpu_of(&TenantName::new(cpu_payer).ok());
+    let bytes_max = if bytes_max == 0 { u64::MAX } else { bytes_max };
+    Arc::new(admission.enter(&payer_of(tenants), cpu, bytes_max, Vec::new()).await)
+}
+
 /// Encodes the series of the next message on the pool. On the thread that serves the connection, a
 /// large answer would hold up the writes and reads of all other tenants.
 async fn next_on(
     blocking: Blocking,
+    slot: Arc<QuerySlot>,
     mut rest: Messages,
 ) -> Result<Option<(SeriesList, Messages)>, Status> {
     if rest.has_ended() {
         return Ok(None);
     }
-    let next = blocking.run(move || Some((rest.next_series_list(), rest))).await;
+    let next = slot.run(&blocking, move || Some((rest.next_series_list(), rest))).await;
     next.ok_or_else(|| Status::internal("the read ended without an answer"))
 }
 
@@ -79,10 +92,9 @@ pub async fn labels(
     request: LabelsRequest,
 ) -> Result<LabelsResponse, Status> {
     let times = TimeRange { start_ms: request.start_ms, end_ms: request.end_ms };
-    let bytes_max = if request.bytes_max == 0 { u64::MAX } else { request.bytes_max };
-    let slot = admission.enter(&payer_of(&request.tenants), bytes_max, Vec::new()).await;
+    let slot = enter(admission, &request.tenants, &request.cpu_payer, request.bytes_max).await;
     let budget = slot.budget.clone();
-    let read = local(replica, Arc::new(slot), times, move |replica: &dyn LocalReplica| {
+    let read = local(replica, slot, times, move |replica: &dyn LocalReplica| {
         let LabelsRequest { matchers, tenants, start_ms, end_ms, .. } = &request;
         let mut selection = selection_in(matchers, tenants, *start_ms, *end_ms)?;
         selection.budget = Some(budget);
@@ -100,9 +112,9 @@ pub async fn metadata(
     request: MetadataRequest,
 ) -> Result<MetadataResponse, Status> {
     let times = TimeRange::TIMELESS;
-    let slot = admission.enter(&payer_of(&request.tenants), u64::MAX, Vec::new()).await;
+    let slot = enter(admission, &request.tenants, "", 0).await;
     let budget = slot.budget.clone();
-    let read = local(replica, Arc::new(slot), times, move |replica: &dyn LocalReplica| {
+    let read = local(replica, slot, times, move |replica: &dyn LocalReplica| {
         let tenants = matchers_in(&request.tenants, &mut Regexes::default())?;
         let found = replica.metadata(&tenants).map_err(status_of)?;
         budget.take(found.iter().map(FamilyMetadata::bytes).sum()).map_err(status_of)?;
@@ -119,7 +131,7 @@ pub async fn tenants(
     admission: &Admission,
     _request: TenantsRequest,
 ) -> Result<TenantsResponse, Status> {
-    let slot = Arc::new(admission.enter(&None, u64::MAX, Vec::new()).await);
+    let slot = enter(admission, &[], "", 0).await;
     let read = local(replica, slot, TimeRange::ALWAYS, |replica| {
         replica.tenant_stats().map_err(status_of)
     });
@@ -148,7 +160,7 @@ pub(super) fn names_or_values(
 }
 
 /// Runs `work`, which parses the request and reads the replica, on the replica's pool: both may
-/// take long. The slot is taken until it ends, even if the peer no longer waits for it.
+/// take long.
 async fn local<T: Send + 'static>(
     replica: Arc<dyn LocalReplica>,
     slot: Arc<QuerySlot>,
@@ -156,13 +168,22 @@ async fn local<T: Send + 'static>(
     work: impl FnOnce(&dyn LocalReplica) -> Result<T, Status> + Send + 'static,
 ) -> Result<(T, Completeness), Status> {
     let blocking = replica.blocking();
-    let asked = blocking.run(move || {
-        let _slot = slot;
+    let _cancel = CancelOnDrop(&slot);
+    let asked = slot.run(&blocking, move || {
         let before = replica.completeness(times);
         let found = work(&*replica)?;
         Ok((found, before.and(replica.completeness(times))))
     });
     asked.await.ok_or_else(|| Status::internal("the read ended without an answer"))?
+}
+
+/// Ends a selection that the peer no longer waits for.
+struct CancelOnDrop<'s>(&'s QuerySlot);
+
+impl Drop for CancelOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.cancel();
+    }
 }
 
 fn status_of(error: StorageError) -> Status {

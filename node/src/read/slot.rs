@@ -2,12 +2,18 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::task::{Context, Poll, Wake, Waker};
 
+use futures::future::BoxFuture;
+use journal::Blocking;
 use parking_lot::Mutex;
 use query::{Memory, SourceError};
 use storage::{Budget, SharedMemory, StorageError};
+use tokio::sync::Notify;
 
 use super::ReadError;
+use crate::env::{give_way, metered};
+use crate::tenants::cpu_quota::CpuQuota;
 use crate::tenants::fair_budget::{FairBudget, Held, Payer};
 
 /// Memory of a decoded sample: its time and value, and a copy of them while copies of a series are
@@ -22,8 +28,10 @@ const DECODED_FREE: usize = 32 << 10;
 pub struct QuerySlot {
     /// The memory that the work may use.
     pub budget: Arc<Budget>,
+    /// The CPU that the work may use, if that is limited.
+    pub cpu: Option<Arc<CpuQuota>>,
     extra: Option<Arc<Extra>>,
-    /// The slot, and those of tenants with a limit of their own.
+    /// The slots of tenants with a limit of their own, and last the slot among all reads.
     places: Mutex<Vec<Held>>,
     /// Most threads that decode samples at the same time.
     workers: usize,
@@ -84,17 +92,19 @@ impl QuerySlot {
     pub(super) fn new(
         places: Vec<Held>,
         budget: Budget,
+        cpu: Option<Arc<CpuQuota>>,
         extra: Arc<Extra>,
         workers: usize,
     ) -> QuerySlot {
         let places = Mutex::new(places);
-        QuerySlot { places, extra: Some(extra), workers, ..QuerySlot::within(budget) }
+        QuerySlot { places, cpu, extra: Some(extra), workers, ..QuerySlot::within(budget) }
     }
 
     /// For work that needs no slot.
     pub fn within(budget: Budget) -> QuerySlot {
         QuerySlot {
             budget: Arc::new(budget),
+            cpu: None,
             extra: None,
             places: Mutex::default(),
             workers: 1,
@@ -102,6 +112,62 @@ impl QuerySlot {
             decoded: AtomicUsize::new(0),
             canceled: AtomicBool::new(false),
         }
+    }
+
+    /// Runs work that may take long on the pool; `None` if it panicked. The slot is taken until the
+    /// work ends, even if nobody waits for it any more.
+    pub async fn run<T: Send + 'static>(
+        self: &Arc<QuerySlot>,
+        blocking: &Blocking,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Option<T> {
+        let slot = self.clone();
+        let work = move || slot.compute(work);
+        match self.cpu.clone() {
+            Some(cpu) => cpu.run(blocking, work).await,
+            None => blocking.run(work).await,
+        }
+    }
+
+    /// A tenant without a quota gives way to other threads while it has more reads than the node
+    /// has cores. Else each step of a write would wait for all of them.
+    fn compute<T>(&self, work: impl FnOnce() -> T) -> T {
+        let reads = self.places.lock().last().map_or(0, Held::of_payer);
+        match self.cpu.is_none() && reads > self.workers as u64 {
+            true => metered(Arc::new(give_way), 0, work),
+            false => work(),
+        }
+    }
+
+    /// Polls a read of the bucket on the pool. While the read waits, it takes no thread. Once it has
+    /// begun, no quota slows it down: it holds requests to the bucket that others wait for.
+    pub(super) async fn poll_on<T: Send + 'static>(
+        self: &Arc<QuerySlot>,
+        blocking: &Blocking,
+        mut future: BoxFuture<'static, T>,
+    ) -> Option<T> {
+        if let Some(cpu) = &self.cpu {
+            cpu.wait().await;
+        }
+        let woken = Arc::new(Woken::default());
+        loop {
+            let (slot, waker) = (self.clone(), Waker::from(woken.clone()));
+            let poll = move || (future.as_mut().poll(&mut Context::from_waker(&waker)), future);
+            let polled = blocking.run(move || match slot.cpu.clone() {
+                Some(cpu) => cpu.on_credit(poll),
+                None => slot.compute(poll),
+            });
+            match polled.await? {
+                (Poll::Ready(output), _) => return Some(output),
+                (Poll::Pending, rest) => future = rest,
+            }
+            woken.0.notified().await;
+        }
+    }
+
+    /// The tenant whose CPU quota peers charge for this read; "" for none.
+    pub(super) fn cpu_payer(&self) -> String {
+        self.cpu.as_ref().map_or_else(String::new, |cpu| cpu.tenant.as_str().to_owned())
     }
 
     /// Gives the slot back when only an answer of so many bytes is left to be sent, and keeps
@@ -133,6 +199,10 @@ impl QuerySlot {
     /// Tells all work for the query to end: nobody waits for its answer.
     pub fn cancel(&self) {
         self.canceled.store(true, Ordering::Relaxed);
+        // The tenant would have to wait for all that its selections still use.
+        if self.cpu.is_some() {
+            self.budget.close();
+        }
     }
 
     /// The flag that [`QuerySlot::cancel`] raises.
@@ -140,9 +210,20 @@ impl QuerySlot {
         &self.canceled
     }
 
-    /// `Err` once the query is canceled.
+    /// `Err` once the query is canceled. This is also a throttle point.
     pub fn check(&self) -> Result<(), ReadError> {
+        proto::throttle::point();
         if self.canceled.load(Ordering::Relaxed) { Err(ReadError::Canceled) } else { Ok(()) }
+    }
+}
+
+/// Remembers that a future was woken, also while it is polled.
+#[derive(Default)]
+struct Woken(Notify);
+
+impl Wake for Woken {
+    fn wake(self: Arc<Woken>) {
+        self.0.notify_one();
     }
 }
 

@@ -2,6 +2,7 @@
 //! asked.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use async_trait::async_trait;
 use cluster::Loss;
@@ -13,7 +14,7 @@ use storage::head::TenantStats;
 use storage::{PackedSeries, Selection, StorageError};
 use ulid::Ulid;
 
-use super::{Budget, ReadError};
+use super::{QuerySlot, ReadError};
 
 /// A range of times, milliseconds since the Unix epoch, both ends inclusive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -145,6 +146,7 @@ pub trait RemoteReplicas: Send + Sync {
         &self,
         node: NodeId,
         selection: &Selection,
+        slot: &Arc<QuerySlot>,
     ) -> Result<(Vec<PackedSeries>, Completeness), ReadError>;
     /// Values of a label, or the label names if `name` is "".
     async fn labels(
@@ -152,7 +154,7 @@ pub trait RemoteReplicas: Send + Sync {
         node: NodeId,
         name: &str,
         selection: &Selection,
-        budget: &Budget,
+        slot: &QuerySlot,
     ) -> Result<(BTreeSet<String>, Completeness), ReadError>;
     /// Metadata of the tenants that match.
     async fn metadata(
@@ -168,6 +170,10 @@ pub trait BucketReader: Send + Sync {
     /// Rises whenever blocks come or go. Two reads add up only if they have the same version: a
     /// compactor may have moved samples from the blocks of one to those of the other.
     fn version(&self) -> u64;
+    /// The pool that polls a read of this share, if the read may compute for long.
+    fn pool(&self, _selection: &Selection, _share: BucketShare) -> Option<Blocking> {
+        None
+    }
     /// Selected series of a share's blocks, without the blocks in `except`.
     async fn select(
         &self,

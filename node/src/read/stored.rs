@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use journal::Blocking;
 use storage::bucket::{BucketIndex, ListedBlock};
 use storage::{PackedSeries, Selection};
 use ulid::Ulid;
@@ -19,12 +20,13 @@ pub type StaleList = Box<dyn Fn() -> Option<String> + Send + Sync>;
 pub struct StoredBlocks {
     index: Arc<BucketIndex>,
     stale: StaleList,
+    pool: Option<Blocking>,
 }
 
 impl StoredBlocks {
     /// Reads through an index that the listing actor refreshes.
-    pub fn new(index: Arc<BucketIndex>, stale: StaleList) -> StoredBlocks {
-        StoredBlocks { index, stale }
+    pub fn new(index: Arc<BucketIndex>, stale: StaleList, pool: Option<Blocking>) -> StoredBlocks {
+        StoredBlocks { index, stale, pool }
     }
 
     /// A stale listing matters only for times that have left the nodes' disks.
@@ -55,6 +57,10 @@ impl StoredBlocks {
 impl BucketReader for StoredBlocks {
     fn version(&self) -> u64 {
         self.index.version()
+    }
+
+    fn pool(&self, selection: &Selection, share: BucketShare) -> Option<Blocking> {
+        self.pool.clone().filter(|_| self.index.has_blocks(selection, |block| share.has(block)))
     }
 
     async fn select(

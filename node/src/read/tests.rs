@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use futures::StreamExt;
+use futures::{FutureExt, StreamExt};
 use journal::Blocking;
 use parking_lot::Mutex;
 use prost::Message;
@@ -66,6 +66,18 @@ async fn a_read_of_a_peer_holds_its_slot_until_its_answer_is_taken() {
     let status = server::select(replica(), &peers, request).await.err().unwrap();
     assert_eq!(status.code(), tonic::Code::ResourceExhausted, "{status}");
     assert_eq!(peers.slots_used(), 0);
+}
+
+#[tokio::test]
+async fn a_tenant_with_a_cpu_quota_leaves_slots_to_others() {
+    let quotas = crate::tenants::cpu_quota::tests::quotas();
+    let peers = Admission::of_queries(4, 1 << 20, 1).with_cpu(quotas).of_peers();
+    let read = |payer: &str| {
+        let request = SelectRequest { cpu_payer: payer.to_owned(), ..SelectRequest::default() };
+        server::select(replica(), &peers, request).now_or_never().map(Result::unwrap)
+    };
+    let reads = ["a", "a", "b", "d", "e", ""].map(read);
+    assert_eq!(reads.map(|read| read.is_some()), [true, false, true, true, false, true]);
 }
 
 #[tokio::test]
@@ -341,7 +353,46 @@ async fn only_a_small_answer_of_a_peer_is_decoded_on_the_thread_of_the_request()
     let without_threads = journal::Blocking::new(drop);
     for (count, is_small) in [(1, true), (1_024, false)] {
         let encoded = vec![one.encode_to_vec().into(); count];
-        let decoded = super::peers::decode(encoded, None, &without_threads).await;
+        let decoded = super::peers::decode(encoded, None, &Arc::default(), &without_threads).await;
         assert_eq!(decoded.is_ok(), is_small);
     }
+}
+
+#[tokio::test]
+async fn a_future_on_the_pool_misses_no_wake_and_leaves_this_thread_free() {
+    let pool = Blocking::new(|work| drop(tokio::task::spawn_blocking(work)));
+    let (sender, later) = tokio::sync::oneshot::channel();
+    let future = Box::pin(async move {
+        // This wakes the future while it is polled.
+        tokio::task::yield_now().await;
+        tokio::spawn(async move { sender.send(7) });
+        (later.await.unwrap(), std::thread::current().id())
+    });
+    let slot = Arc::new(super::QuerySlot::default());
+    let (value, thread) = slot.poll_on(&pool, future).await.unwrap();
+    assert_eq!(value, 7);
+    assert_ne!(thread, std::thread::current().id());
+}
+
+#[tokio::test]
+async fn a_request_reads_only_some_of_its_selectors_at_once() {
+    let running = Arc::new(());
+    let read = async |number| {
+        let own = running.clone();
+        tokio::task::yield_now().await;
+        Ok::<_, ()>((number, Arc::strong_count(&own) - 1))
+    };
+    let answers = query::ask_all((0..40).map(|number| read(number + 1)).collect()).await.unwrap();
+    assert!(answers.iter().map(|(number, _)| *number).eq(1..=40));
+    assert_eq!(answers.iter().map(|(_, running)| *running).max(), Some(16));
+}
+
+#[tokio::test]
+async fn the_selections_of_a_canceled_query_with_a_cpu_quota_get_no_more_memory() {
+    let admission = admission().with_cpu(crate::tenants::cpu_quota::tests::quotas());
+    let cpu = admission.cpu_of([&proto::TenantName::new("a").unwrap()]);
+    let slot = admission.enter(&None, cpu, 100, Vec::new()).await;
+    assert!(slot.budget.take(1).is_ok());
+    slot.cancel();
+    assert!(slot.budget.take(1).is_err());
 }

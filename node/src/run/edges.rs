@@ -138,7 +138,8 @@ impl Start {
         let bucket = edges.blocks.shipping().map(|shipping| -> Arc<dyn BucketReader> {
             let index = shipping.index().clone();
             let shipping = shipping.clone();
-            Arc::new(StoredBlocks::new(index, Box::new(move || shipping.listings().why_stale())))
+            let stale = Box::new(move || shipping.listings().why_stale());
+            Arc::new(StoredBlocks::new(index, stale, self.env.threads.polling()))
         });
         Sources {
             local: edges.replica.clone(),

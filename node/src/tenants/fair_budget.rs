@@ -200,6 +200,11 @@ impl Held {
         self.amount
     }
 
+    /// How much its payer holds in all.
+    pub fn of_payer(&self) -> u64 {
+        self.budget.state.lock().payers.get(&self.payer).map_or(0, |account| account.held)
+    }
+
     /// Gives back all but so much.
     pub fn shrink_to(&mut self, amount: u64) {
         let rest = self.amount.saturating_sub(amount);

@@ -302,6 +302,7 @@ mod tests {
     fn unknown_keys_and_tenants_are_named() {
         for (text, part) in [
             ("write: {default: {ingestion_rat: 5}}", "ingestion_rat"),
+            ("read: {default: {max_query_cores: -1}}", "give 0.01 to 10000"),
             ("write: {tenants: {a/b: {}}}", "a/b"),
             ("read: {tenants: {a/b: {}}}", "a/b"),
             ("read: {default: {head_series_limit: 5}}", "head_series_limit"),

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use proto::TenantName;
@@ -18,6 +19,46 @@ pub struct QueryLimits {
     pub max_concurrent_queries: Option<u64>,
     /// Bytes that a query may hold.
     pub max_fetched_chunk_bytes_per_query: Option<u64>,
+    /// CPU that all its reads may use on a node.
+    pub max_query_cores: Option<Cores>,
+}
+
+/// A number of cores, such as 0.25.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
+#[serde(try_from = "f64")]
+pub struct Cores {
+    thousandths: u32,
+}
+
+impl TryFrom<f64> for Cores {
+    type Error = String;
+
+    fn try_from(cores: f64) -> Result<Cores, String> {
+        if cores != 0.0 && !(0.01..=10_000.0).contains(&cores) {
+            return Err(format!(
+                "max_query_cores is {cores}: give 0.01 to 10000, or 0 for no limit"
+            ));
+        }
+        Ok(Cores { thousandths: (cores * 1000.0).round() as u32 })
+    }
+}
+
+impl Cores {
+    /// The time in which these cores do so much work.
+    pub(super) fn time_for(self, cpu_time: Duration) -> Duration {
+        cpu_time * 1000 / self.thousandths
+    }
+
+    /// The threads that it takes to use them.
+    pub fn rounded_up(self) -> usize {
+        self.thousandths.div_ceil(1000) as usize
+    }
+}
+
+impl std::fmt::Display for Cores {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}", f64::from(self.thousandths) / 1000.0)
+    }
 }
 
 impl QueryLimits {
@@ -27,7 +68,13 @@ impl QueryLimits {
         QueryLimits {
             max_concurrent_queries: self.max_concurrent_queries.or(others.max_concurrent_queries),
             max_fetched_chunk_bytes_per_query: bytes.or(others.max_fetched_chunk_bytes_per_query),
+            max_query_cores: self.max_query_cores.or(others.max_query_cores),
         }
+    }
+
+    /// `max_query_cores`, unless there is no limit.
+    pub(super) fn cores(&self) -> Option<Cores> {
+        self.max_query_cores.filter(|cores| cores.thousandths > 0)
     }
 
     /// Most bytes that a query may hold on a node where all queries may hold `all` together.
@@ -40,7 +87,7 @@ impl QueryLimits {
     }
 }
 
-/// Query slots of the tenants that have `max_concurrent_queries`.
+/// Slots of the tenants that may run only so many reads.
 #[derive(Debug, Default)]
 pub struct TenantSlots {
     /// The slots that are in use or awaited.
@@ -82,7 +129,7 @@ impl TenantSlots {
     }
 
     /// The slots of a tenant. After a change of the limit there are new ones.
-    fn of(&self, tenant: &TenantName, limit: u64) -> Arc<FairBudget> {
+    pub fn of(&self, tenant: &TenantName, limit: u64) -> Arc<FairBudget> {
         let mut tenants = self.tenants.lock();
         let known = tenants.get(tenant).and_then(Weak::upgrade);
         if let Some(slots) = known.filter(|slots| slots.total() == limit) {

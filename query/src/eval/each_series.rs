@@ -137,6 +137,7 @@ impl<'q> Run<'q> {
         self.count_read(item.counts);
         let mut shared = item.shared.chunks_exact_mut(steps.max(1));
         for ComputedRow { labels, owned, histograms, notes } in item.rows {
+            proto::throttle::point();
             let values = match owned {
                 Some(values) => Values::Owned(values),
                 None => Values::Borrowed(shared.next().expect("every row has values")),
@@ -207,6 +208,7 @@ impl Reader<'_> {
         index: usize,
         columns: &mut Columns,
     ) -> Result<(), QueryError> {
+        proto::throttle::point();
         if self.cancel.load(Ordering::Relaxed) {
             return Err(QueryError::Canceled);
         }

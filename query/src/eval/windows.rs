@@ -102,6 +102,7 @@ impl Windows<'_> {
             return false;
         }
         *shown = 0;
+        proto::throttle::point();
         self.cancel.load(Ordering::Relaxed)
     }
 

@@ -306,6 +306,7 @@ impl LocalBlocks {
     ) -> Result<Vec<T>, StorageError> {
         let mut answers = Vec::new();
         for meta in self.metas_for(selection) {
+            proto::throttle::point();
             match self.block(meta.ulid).and_then(|block| ask(&block)) {
                 Ok(answer) => answers.push(answer),
                 // Deleted meanwhile, which happens only if its samples are elsewhere.

@@ -113,6 +113,7 @@ impl Plan {
             entries.retain(|entry| entry.chunks.iter().any(|chunk| chunk.overlaps(selection)));
             let texts = index.texts(&entries).await?;
             for entry in entries {
+                proto::throttle::point();
                 if index.matches(&found.unchecked, &entry.labels, &texts)? {
                     plan.add(index, selection, &entry, &texts)?;
                 }
@@ -247,6 +248,7 @@ impl Plan {
         bytes: &Bytes,
         file: &str,
     ) -> Result<Vec<ChunkRead>, StorageError> {
+        proto::throttle::point();
         let mut longer = Vec::new();
         for i in read.members.clone() {
             let location = self.wanted[i].location;

@@ -272,6 +272,11 @@ impl BucketIndex {
         Ok(values)
     }
 
+    /// Whether a read of the `wanted` blocks has any to read.
+    pub fn has_blocks(&self, selection: &Selection, wanted: impl Fn(&ListedBlock) -> bool) -> bool {
+        !self.blocks_for(selection, wanted).is_empty()
+    }
+
     fn blocks_for(
         &self,
         selection: &Selection,

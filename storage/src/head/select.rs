@@ -1,7 +1,7 @@
 //! Reads series of all partitions by tenant and labels, with copies of their chunks.
 //!
 //! A read finds its candidates under the partition's lock. It then copies their chunks in steps of
-//! [`LOCK_SLOTS_MAX`] slots and releases the lock in between, so that a writer waits for one step
+//! [`READ_SERIES_MAX`] slots and releases the lock in between, so that a writer waits for one step
 //! at most. If a series leaves the head between two steps, the generation of its slot changes.
 
 use std::collections::BTreeSet;
@@ -20,6 +20,9 @@ use super::{Head, StorageError};
 use crate::chunk::{XOR_HEADER_BYTES, XOR_SAMPLE_BYTES_MAX};
 use crate::packed::{GroupBuilder, PackedSeries, PairNumbers};
 use crate::series::{ChunkView, ENCODING_XOR, Selection, SeriesChunks};
+
+/// Series that a query reads in one step: about 0.2 ms for which writes wait.
+const READ_SERIES_MAX: usize = LOCK_SLOTS_MAX.div_ceil(4);
 
 /// Bytes that a read copies before it takes them out of the budget.
 const CHARGE_BYTES: usize = 1 << 20;
@@ -302,6 +305,7 @@ impl Head {
     ) -> Result<PackedSeries, StorageError> {
         let Selection { start_ms, end_ms, labels_only, latest_only, .. } = *selection;
         let wanted = Wanted::Time { start_ms, end_ms, labels_only, latest_only };
+        proto::throttle::point();
         let found = {
             let partition = self.partition(number).lock();
             let symbols = self.shared().symbols.read();
@@ -333,7 +337,8 @@ impl Head {
         wanted: Wanted,
         packer: &mut Packer<'_>,
     ) -> Result<(), StorageError> {
-        for step in candidates.series.chunks(LOCK_SLOTS_MAX) {
+        for step in candidates.series.chunks(READ_SERIES_MAX) {
+            proto::throttle::point();
             let partition = self.partition(number).lock();
             let symbols = self.shared().symbols.read();
             partition.read_step(candidates, step, wanted, &symbols, packer)?;
@@ -399,6 +404,7 @@ impl Head {
         mut visit: impl FnMut(&Partition, TenantIndex, &Symbols) -> Result<(), StorageError>,
     ) -> Result<(), StorageError> {
         for number in 0..self.partitions() {
+            proto::throttle::point();
             let partition = self.partition(number).lock();
             let symbols = self.shared().symbols.read();
             for (name, index) in &partition.tenants_by_name {

@@ -13,7 +13,7 @@ use journal::Blocking;
 use query::QueryResult;
 use query::json::{PIECE_BYTES, Pieces};
 use tokio::sync::mpsc;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, timeout};
 
 use super::reply::{ApiError, SUCCESS, end_success, json_body};
 use crate::read::{QuerySlot, ReadError};
@@ -39,7 +39,7 @@ pub enum Answer {
 /// An answer that is sent in pieces. Its memory counts until the end.
 pub struct LargeAnswer {
     content: Content,
-    _slot: Arc<QuerySlot>,
+    slot: Arc<QuerySlot>,
 }
 
 enum Content {
@@ -93,7 +93,7 @@ impl Answer {
 
     fn large(content: Content, bytes: usize, slot: Arc<QuerySlot>) -> Answer {
         slot.leave(bytes);
-        Answer::Large(Arc::new(LargeAnswer { content, _slot: slot }))
+        Answer::Large(Arc::new(LargeAnswer { content, slot }))
     }
 
     /// The response. `blocking` writes the pieces.
@@ -126,20 +126,25 @@ impl LargeAnswer {
     /// missing.
     async fn send(self: Arc<Self>, blocking: Blocking, sender: mpsc::Sender<Option<Bytes>>) {
         let seconds = self.bytes_expected() as u64 / BYTES_PER_SECOND_MIN;
-        let end = Instant::now() + STALL_MAX + Duration::from_secs(seconds);
+        // Only the time that the client takes counts.
+        let mut left = STALL_MAX + Duration::from_secs(seconds);
+        // A piece that waited for the client would keep the tenant's turn on the pool.
+        let ahead = if self.slot.cpu.is_some() { 1 } else { PIECES_AHEAD };
         let mut made = stream::iter(0..self.count())
             .map(|index| {
                 let answer = self.clone();
                 let blocking = blocking.clone();
-                async move { blocking.run(move || answer.piece(index)).await }
+                let slot = self.slot.clone();
+                async move { slot.run(&blocking, move || answer.piece(index)).await }
             })
-            .buffered(PIECES_AHEAD);
+            .buffered(ahead);
         while let Some(piece) = made.next().await {
             let Some(bytes) = piece else { return };
-            let patience = end.min(Instant::now() + STALL_MAX);
-            if !matches!(timeout_at(patience, sender.send(Some(bytes))).await, Ok(Ok(()))) {
+            let began = Instant::now();
+            if !matches!(timeout(left.min(STALL_MAX), sender.send(Some(bytes))).await, Ok(Ok(()))) {
                 return;
             }
+            left = left.saturating_sub(began.elapsed());
         }
         // A client that left now has the whole answer.
         let _ = timeout(STALL_MAX, sender.send(None)).await;

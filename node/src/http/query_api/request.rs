@@ -43,7 +43,11 @@ impl Running {
     /// Waits for a part of the query, at most until shortly after its timeout.
     pub(super) async fn in_time<T>(&self, part: impl Future<Output = T>) -> Result<T, ApiError> {
         let ended = timeout_at(self.fanout.deadline + PARTIAL_ANSWER_TIME, part).await;
-        ended.map_err(|_| ApiError::timeout("query timed out in expression evaluation"))
+        let text = "query timed out in expression evaluation";
+        ended.map_err(|_| match &self.fanout.slot.cpu {
+            Some(cpu) => ApiError::timeout(format!("{text}: {cpu}")),
+            None => ApiError::timeout(text),
+        })
     }
 }
 
@@ -59,8 +63,12 @@ impl QueryApi {
             )
         })?;
         let payer = fanout.scope.payer();
-        let entered = admission.enter(&payer, self.bytes_max(&fanout.scope), own);
+        let cpu = admission.cpu_of(fanout.scope.named());
+        let entered = admission.enter(&payer, cpu.clone(), self.bytes_max(&fanout.scope), own);
         let slot = timeout_at(fanout.deadline, entered).await.map_err(|_| {
+            if let Some(cpu) = &cpu {
+                return ApiError::busy(format!("query timed out in query queue: {cpu}"));
+            }
             let limit = settings.concurrent_max;
             ApiError::busy(format!(
                 "query timed out in query queue: {limit} queries run already \
@@ -79,18 +87,13 @@ impl QueryApi {
         least.unwrap_or_else(|| QueryLimits::default().bytes_max(all))
     }
 
-    /// Runs a computation that may take long. The slot is taken until it ends, even if nobody waits
-    /// for it any more.
+    /// Runs a computation that may take long.
     pub(super) async fn compute<T: Send + 'static>(
         &self,
         running: &Running,
         work: impl FnOnce() -> Result<T, ApiError> + Send + 'static,
     ) -> Result<T, ApiError> {
-        let slot = running.fanout.slot.clone();
-        let computed = self.parts.blocking.run(move || {
-            let _slot = slot;
-            work()
-        });
+        let computed = running.fanout.slot.run(&self.parts.blocking, work);
         let computed = running.in_time(computed).await?;
         computed.ok_or_else(|| ApiError::internal("the query ended without an answer"))?
     }

@@ -102,6 +102,7 @@ impl<'p> Placing<'p> {
 impl Placed {
     /// Adds the labels of a series. The tenant's label goes where its name belongs.
     fn add(&mut self, numbers: &[u32], translated: &[Translated], tenant: PairId) {
+        proto::throttle::point();
         let start = self.pairs.len();
         let mut tenant = Some(tenant);
         let mut dropped = Vec::new();
@@ -129,6 +130,7 @@ fn translate(packed: &PackedSeries, rules: &LabelRules, names: &mut Interner) ->
     let tenant_label = rules.tenant_label.as_str();
     let mut translated = Vec::with_capacity(packed.pairs().len());
     for number in 0..packed.pairs().len() as u32 {
+        proto::throttle::point();
         let labels = packed.pairs().pair(number);
         let (name, value) = labels.iter().next().expect("a pair is a label set of one");
         let is_dropped = name == tenant_label || rules.replica_labels.iter().any(|l| l == name);

@@ -60,6 +60,7 @@ impl Messages {
                 self.has_ended = true;
                 return SeriesList { is_last: true, ..message };
             };
+            proto::throttle::point();
             let mut out = series_out(&series);
             bytes += out.labels.len() + ENTRY_BYTES;
             while bytes < MESSAGE_BYTES

@@ -48,7 +48,7 @@ impl Sending {
     async fn of(series: usize, knows_chunks: bool, bytes_max: u64) -> Sending {
         let admission = Admission::of_queries(1, bytes_max, 1);
         let made = Arc::<AtomicUsize>::default();
-        let slot = Arc::new(admission.enter(&None, bytes_max, Vec::new()).await);
+        let slot = Arc::new(admission.enter(&None, None, bytes_max, Vec::new()).await);
         let Ok(Answer::Large(answer)) = Answer::of(result(series), slot, knows_chunks) else {
             panic!("it should be large");
         };

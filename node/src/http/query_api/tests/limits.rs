@@ -31,7 +31,7 @@ async fn a_query_waits_for_a_slot_until_its_timeout() {
     let admission = &api.parts.admission;
     let mut running = Vec::new();
     for _ in 0..2 {
-        running.push(admission.enter(&None, 0, Vec::new()).await);
+        running.push(admission.enter(&None, None, 0, Vec::new()).await);
     }
     let app = test::init_service(App::new().app_data(api.clone()).configure(configure)).await;
     for uri in [
@@ -127,7 +127,7 @@ async fn a_query_has_the_least_bytes_of_its_tenants() {
 #[actix_web::test]
 async fn when_others_use_the_memory_small_queries_go_on_and_large_ones_may_retry() {
     let parts = limited("", wide(600));
-    let other = parts.admission.enter(&Some(tenant("b")), u64::MAX, Vec::new()).await;
+    let other = parts.admission.enter(&Some(tenant("b")), None, u64::MAX, Vec::new()).await;
     while other.budget.take(64 << 10).is_ok() {}
     let api = web::Data::new(QueryApi::new(parts));
     let app = test::init_service(App::new().app_data(api).configure(configure)).await;

@@ -1,0 +1,128 @@
+//! Measures the CPU time of a computation, and starts the threads that help with it.
+
+use std::cell::RefCell;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+/// A metered thread pays after this long. Other threads wait about as long for its core.
+const STEP: Duration = Duration::from_micros(200);
+
+/// Takes the CPU time that the thread has used since the last call. It may sleep.
+pub type Pay = Arc<dyn Fn(Duration) + Send + Sync>;
+
+thread_local! {
+    static METER: RefCell<Option<Meter>> = const { RefCell::new(None) };
+}
+
+struct Meter {
+    pay: Pay,
+    helpers_max: usize,
+    /// The CPU time of the thread when it last paid.
+    paid: Duration,
+    next_at: Instant,
+}
+
+/// Runs `work`. This thread and its helpers pay at throttle points, and at their end.
+pub fn metered<T>(pay: Pay, helpers_max: usize, work: impl FnOnce() -> T) -> T {
+    METER.set(Some(Meter {
+        pay,
+        helpers_max,
+        paid: thread_cpu_time(),
+        next_at: Instant::now() + STEP,
+    }));
+    proto::throttle::set_hook(Some(pay_if_due));
+    let _metering = Metering;
+    work()
+}
+
+/// Removes the meter, also after a panic: the thread works for other tenants next.
+struct Metering;
+
+impl Drop for Metering {
+    fn drop(&mut self) {
+        proto::throttle::set_hook(None);
+        if let Some(mut meter) = METER.take() {
+            meter.settle();
+        }
+    }
+}
+
+impl Meter {
+    fn settle(&mut self) {
+        let before = std::mem::replace(&mut self.paid, thread_cpu_time());
+        (self.pay)(self.paid.saturating_sub(before));
+        self.next_at = Instant::now() + STEP;
+    }
+}
+
+fn pay_if_due() {
+    METER.with_borrow_mut(|meter| {
+        if let Some(meter) = meter.as_mut().filter(|meter| meter.next_at <= Instant::now()) {
+            meter.settle();
+        }
+    });
+}
+
+fn thread_cpu_time() -> Duration {
+    let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
+    // SAFETY: the pointer is valid for the write. Every thread has this clock.
+    unsafe { libc::clock_gettime(libc::CLOCK_THREAD_CPUTIME_ID, &mut time) };
+    Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
+}
+
+/// Starts threads for one step of a query. That costs less than the step, and scoped threads may
+/// borrow its data.
+pub(super) fn spread(helpers: usize, help: &(dyn Fn() + Sync), lead: &mut dyn FnMut()) {
+    let (pay, helpers) = METER.with_borrow(|meter| match meter {
+        Some(meter) => (Some(meter.pay.clone()), helpers.min(meter.helpers_max)),
+        None => (None, helpers),
+    });
+    let help = || match &pay {
+        Some(pay) => metered(pay.clone(), 0, help),
+        None => help(),
+    };
+    std::thread::scope(|scope| {
+        for _ in 0..helpers {
+            // If a thread cannot be started, the work only takes longer.
+            let _ = std::thread::Builder::new().name("query".to_owned()).spawn_scoped(scope, help);
+        }
+        lead();
+    });
+}
+
+/// Lets other threads run first, unless this one has only `used` a little CPU time.
+pub fn give_way(used: Duration) {
+    if used >= STEP / 2 {
+        std::thread::yield_now();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use parking_lot::Mutex;
+
+    use super::*;
+
+    const WORK: Duration = Duration::from_millis(5);
+
+    fn compute() {
+        let end = thread_cpu_time() + WORK;
+        while thread_cpu_time() < end {
+            proto::throttle::point();
+        }
+    }
+
+    #[test]
+    fn a_thread_and_its_helpers_pay_in_steps_and_only_for_metered_work() {
+        let payments = Arc::new(Mutex::new(Vec::new()));
+        let noted = payments.clone();
+        let pay: Pay = Arc::new(move |used| noted.lock().push(used));
+        metered(pay, 2, || spread(2, &compute, &mut compute));
+        let paid = std::mem::take(&mut *payments.lock());
+        assert!(paid.len() > 3 && paid.iter().sum::<Duration>() >= 3 * WORK, "{paid:?}");
+        compute();
+        assert!(payments.lock().is_empty());
+    }
+}
