@@ -200,10 +200,9 @@ impl Membership {
     pub fn lacks_voters(&self) -> bool {
         let live = self.lease.live();
         let state = self.raft.state();
-        let able = state
-            .members
-            .iter()
-            .filter(|(id, member)| member.state == MemberState::Active && live.contains(id));
+        let able = state.members.iter().filter(|(id, member)| {
+            matches!(member.state, MemberState::Joining | MemberState::Active) && live.contains(id)
+        });
         able.count() >= VOTERS_MIN && self.raft.applied_voters().len() < VOTERS_MIN
     }
 

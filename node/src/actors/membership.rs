@@ -43,6 +43,8 @@ pub struct State {
     /// Whether the node was ready once. From then on a silent voter does not make it unready: only
     /// a rollout must wait for voters.
     has_been_ready: bool,
+    /// Whether this node was leaving when the state last had it.
+    is_drained: bool,
 }
 
 /// The membership actor.
@@ -60,7 +62,14 @@ impl Actor for MembershipActor {
     ) -> Result<State, ActorProcessingErr> {
         myself.send_after(CHECK_INTERVAL, || Message::Check);
         let last = Some(String::new());
-        Ok(State { arguments, last, epoch: 0, live: Arc::default(), has_been_ready: false })
+        Ok(State {
+            arguments,
+            last,
+            epoch: 0,
+            live: Arc::default(),
+            has_been_ready: false,
+            is_drained: false,
+        })
     }
 
     async fn handle(
@@ -130,6 +139,10 @@ impl State {
         if self.arguments.readiness.is_stopping() {
             return;
         }
+        let cluster = &self.arguments.cluster;
+        if let Some(member) = cluster.state().members.get(&cluster.node_id()) {
+            self.is_drained = member.state == MemberState::Leaving;
+        }
         let obstacle = self.obstacle();
         match &obstacle {
             None => {
@@ -152,6 +165,9 @@ impl State {
     /// What keeps this node from serving, if anything.
     fn obstacle(&self) -> Option<String> {
         let cluster = &self.arguments.cluster;
+        if self.is_drained && !cluster.state().members.contains_key(&cluster.node_id()) {
+            return Some("it was drained and has left the cluster: stop it".to_owned());
+        }
         let lease = cluster.lease();
         if !lease.valid() {
             let status = cluster.status();
