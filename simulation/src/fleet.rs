@@ -97,4 +97,10 @@ impl Fleet {
             Err(error) => Err(SimulationError::Panicked(error.to_string())),
         }
     }
+
+    /// The agreed state of the running node that knows most.
+    pub fn newest_state(&self) -> Option<Arc<cluster::ClusterState>> {
+        let running = self.hosts.iter().filter_map(|host| host.running());
+        Some(running.max_by_key(|running| running.cluster.applied())?.cluster.state())
+    }
 }

@@ -20,8 +20,11 @@ const BLOCK_TOO_PERCENT: u64 = 50;
 impl Nemesis {
     /// Whether one more disk may be lost. Every node that replaced another one must be ready, which
     /// says that the cluster can lose the next. The node of `again` need not be: it may lose its
-    /// own disk once more.
+    /// own disk once more, unless it takes writes beside the node that it replaces.
     pub(super) fn may_destroy(&self, again: Option<usize>, fleet: &Fleet) -> bool {
+        if again.is_some_and(|host| has_two_active_nodes(host, fleet)) {
+            return false;
+        }
         let replaced = self.hosts.iter().filter(|(_, record)| record.is_replaced);
         let mut others = replaced.filter(|(host, _)| Some(**host) != again);
         others.all(|(host, _)| fleet.hosts[*host].is_ready())
@@ -151,4 +154,12 @@ impl Nemesis {
         self.plan_crash(PlannedCrash { at_ms, host, kind: CrashKind::ProcessKill, down_ms });
         self.count("crash beside a damaged host");
     }
+}
+
+/// Whether the cluster takes two nodes of a host for active. A sample may then be on both as far as
+/// it knows, and it waits for an operator if both lack samples.
+fn has_two_active_nodes(host: usize, fleet: &Fleet) -> bool {
+    let Some(state) = fleet.newest_state() else { return false };
+    let named = state.members.values().filter(|member| member.name == fleet.hosts[host].name);
+    named.filter(|member| member.state == cluster::MemberState::Active).count() > 1
 }

@@ -78,12 +78,23 @@ impl Nemesis {
         });
     }
 
+    /// A drain may begin after the operator has stopped waiting for its answer.
+    fn notice_late_drain(&mut self, index: usize, fleet: &Fleet) {
+        let Some(running) = fleet.hosts[index].running() else { return };
+        let node = running.cluster.node_id();
+        let state = running.cluster.state().members.get(&node).map(|member| member.state);
+        if state == Some(cluster::MemberState::Leaving) {
+            let leaving = Leaving { node, asked_ms: self.now_ms };
+            self.hosts.entry(index).or_default().leaving.get_or_insert(leaving);
+        }
+    }
+
     /// Starts an empty node wherever one has left.
     pub(super) fn replace_left(&mut self, index: usize, fleet: &mut Fleet) {
+        self.notice_late_drain(index, fleet);
         let Some(Leaving { node, asked_ms }) = self.host(index).leaving else { return };
-        let running = fleet.hosts.iter().filter_map(|host| host.running());
-        let Some(newest) = running.max_by_key(|running| running.cluster.applied()) else { return };
-        let member = newest.cluster.state().members.get(&node).map(|member| member.state);
+        let Some(state) = fleet.newest_state() else { return };
+        let member = state.members.get(&node).map(|member| member.state);
         let has_begun = member != Some(cluster::MemberState::Active);
         if has_begun && member.is_some() || !has_begun && self.now_ms < asked_ms + BEGINS_MS_MAX {
             return;
