@@ -373,22 +373,26 @@ mod tests {
 
     #[test]
     fn each_kind_of_rejected_samples_of_a_series_is_named_once_however_many_there_are() {
-        let long = "v".repeat(4_000);
-        let pairs = [("__name__", "m"), ("a", &long), ("b", &long), ("c", &long), ("d", &long)];
-        let labels = labels(&pairs);
-        let old = [0x12, 0x02, 0x10, 0x01].repeat(100_000);
-        let exemplars = [0x1a, 0x00].repeat(100_000);
-        let histograms = [0x22, 0x00].repeat(100_000);
-        let body = body_of(&[labels.as_bytes(), &old, &exemplars, &histograms]);
-        let accepted = AcceptedTime { from_ms: 500, to_ms: 1_000 };
-        let tenant = TenantName::new("a").unwrap();
-        let started = tokio::time::Instant::now();
-        let request =
-            Request::parse(tenant, 7, &body, accepted, &LABEL_LIMITS, &Aliases::default()).unwrap();
-        println!("300,000 samples were rejected in {:?}", started.elapsed());
-        assert_eq!(request.rejections.count, 300_000);
-        assert_eq!(request.rejections.named.len(), 3);
-        assert_eq!(request.samples(), 0);
+        // Labels of 16 KB are allowed; those of 100 KB are the one reason for all samples.
+        for (value_bytes, reasons) in [(4_000, 3), (25_000, 1)] {
+            let long = "v".repeat(value_bytes);
+            let pairs = [("__name__", "m"), ("a", &long), ("b", &long), ("c", &long), ("d", &long)];
+            let labels = labels(&pairs);
+            let old = [0x12, 0x02, 0x10, 0x01].repeat(100_000);
+            let exemplars = [0x1a, 0x00].repeat(100_000);
+            let histograms = [0x22, 0x00].repeat(100_000);
+            let body = body_of(&[labels.as_bytes(), &old, &exemplars, &histograms]);
+            let accepted = AcceptedTime { from_ms: 500, to_ms: 1_000 };
+            let tenant = TenantName::new("a").unwrap();
+            let started = tokio::time::Instant::now();
+            let request =
+                Request::parse(tenant, 7, &body, accepted, &LABEL_LIMITS, &Aliases::default())
+                    .unwrap();
+            println!("300,000 samples were rejected in {:?}", started.elapsed());
+            assert_eq!(request.rejections.count, 300_000);
+            assert_eq!(request.rejections.named.len(), reasons);
+            assert_eq!(request.samples(), 0);
+        }
     }
 
     #[test]
