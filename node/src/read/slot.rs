@@ -139,7 +139,7 @@ impl QuerySlot {
         }
     }
 
-    /// Polls a read of the bucket on the pool. While the read waits, it takes no thread. Once it has
+    /// Polls a read of the bucket on the pool. A read that waits takes no thread. Once it has
     /// begun, no quota slows it down: it holds requests to the bucket that others wait for.
     pub(super) async fn poll_on<T: Send + 'static>(
         self: &Arc<QuerySlot>,
