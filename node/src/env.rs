@@ -33,7 +33,7 @@ mod trust;
 
 pub use clients::{ClientTls, Clients};
 pub use connection::{Connection, GrpcListener, Incoming, Socket};
-pub(crate) use cpu::{give_way, metered};
+pub(crate) use cpu::{give_way, giving_way, metered};
 pub use loaded::LoadedFiles;
 pub use os::{SystemClock, wall_clock_ms};
 pub use tls::PeerTls;

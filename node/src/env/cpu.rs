@@ -8,6 +8,8 @@ use tokio::time::Instant;
 
 /// A metered thread pays after this long. Other threads wait about as long for its core.
 const STEP: Duration = Duration::from_micros(200);
+/// The same for a thread that only gives way. Many of them take turns, and each turn costs caches.
+const TURN: Duration = Duration::from_millis(1);
 
 /// Takes the CPU time that the thread has used since the last call. It may sleep.
 pub type Pay = Arc<dyn Fn(Duration) + Send + Sync>;
@@ -21,17 +23,23 @@ struct Meter {
     helpers_max: usize,
     /// The CPU time of the thread when it last paid.
     paid: Duration,
+    step: Duration,
     next_at: Instant,
 }
 
 /// Runs `work`. This thread and its helpers pay at throttle points, and at their end.
 pub fn metered<T>(pay: Pay, helpers_max: usize, work: impl FnOnce() -> T) -> T {
-    METER.set(Some(Meter {
-        pay,
-        helpers_max,
-        paid: thread_cpu_time(),
-        next_at: Instant::now() + STEP,
-    }));
+    in_steps(STEP, pay, helpers_max, work)
+}
+
+/// Runs `work` without helpers, and lets other threads run first at throttle points.
+pub fn giving_way<T>(work: impl FnOnce() -> T) -> T {
+    in_steps(TURN, Arc::new(give_way), 0, work)
+}
+
+fn in_steps<T>(step: Duration, pay: Pay, helpers_max: usize, work: impl FnOnce() -> T) -> T {
+    let next_at = Instant::now() + step;
+    METER.set(Some(Meter { pay, helpers_max, paid: thread_cpu_time(), step, next_at }));
     proto::throttle::set_hook(Some(pay_if_due));
     let _metering = Metering;
     work()
@@ -53,7 +61,7 @@ impl Meter {
     fn settle(&mut self) {
         let before = std::mem::replace(&mut self.paid, thread_cpu_time());
         (self.pay)(self.paid.saturating_sub(before));
-        self.next_at = Instant::now() + STEP;
+        self.next_at = Instant::now() + self.step;
     }
 }
 

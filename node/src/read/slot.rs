@@ -12,7 +12,7 @@ use storage::{Budget, SharedMemory, StorageError};
 use tokio::sync::Notify;
 
 use super::ReadError;
-use crate::env::{give_way, metered};
+use crate::env::giving_way;
 use crate::tenants::cpu_quota::CpuQuota;
 use crate::tenants::fair_budget::{FairBudget, Held, Payer};
 
@@ -134,7 +134,7 @@ impl QuerySlot {
     fn compute<T>(&self, work: impl FnOnce() -> T) -> T {
         let reads = self.places.lock().last().map_or(0, Held::of_payer);
         match self.cpu.is_none() && reads > self.workers as u64 {
-            true => metered(Arc::new(give_way), 0, work),
+            true => giving_way(work),
             false => work(),
         }
     }
