@@ -2,27 +2,18 @@
 //! Nothing may panic. A query that parses must print to one with the same tree, and errors must
 //! have a position in the query.
 
-#[path = "queries/damage.rs"]
-mod damage;
-#[path = "queries/generator.rs"]
-mod generator;
-#[path = "queries/random.rs"]
-mod random;
-#[path = "queries/store.rs"]
-mod store;
-#[path = "queries/tree.rs"]
-mod tree;
-
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use damage::damaged;
-use generator::{Generator, Language};
 use query::syntax::{ParseError, parse, pretty};
 use query::{Engine, EngineOptions, QueryTimes};
-use random::Random;
 use tokio::time::Instant;
-use tree::tree;
+
+use crate::damage::damaged;
+use crate::generator::{Generator, Language};
+use crate::random::Random;
+use crate::store;
+use crate::tree::tree;
 
 /// Seconds that a test takes without `FUZZ_SECONDS`.
 const SECONDS_DEFAULT: u64 = 3;

@@ -1,6 +1,5 @@
 //! The engine and a real Prometheus give equal answers to random queries over the same data.
 
-#[path = "promql/engine.rs"]
 mod engine;
 
 use tests::parts::program;

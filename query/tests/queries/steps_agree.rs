@@ -1,21 +1,16 @@
 //! A range query has at each step the result of an instant query at that time. The engine computes
 //! whole ranges, with sums and resets that it keeps from step to step.
 
-#[path = "queries/generator.rs"]
-mod generator;
-#[path = "queries/random.rs"]
-mod random;
-#[path = "queries/store.rs"]
-mod store;
-
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 use std::sync::atomic::AtomicBool;
 
-use generator::{Generator, Language};
 use proptest::prelude::*;
 use query::memory::MemoryStore;
 use query::{Engine, EngineOptions, QueryError, QueryResult, QueryTimes};
+
+use crate::generator::{Generator, Language};
+use crate::store;
 
 const STEP_MS: i64 = 25_000;
 const STEPS: i64 = 13;

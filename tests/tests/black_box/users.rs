@@ -1,11 +1,8 @@
 //! Users of `--http.config`: who may ask what, how real Prometheus servers log in, and how the file
 //! changes while a node runs.
 
-#[path = "users/audit.rs"]
 mod audit;
-#[path = "users/endpoints.rs"]
 mod endpoints;
-#[path = "users/tls.rs"]
 mod tls;
 
 use std::net::SocketAddr;

@@ -1,8 +1,6 @@
 //! Nodes take calls only from nodes with the same secret, which can change under load.
 
-#[path = "secrets/lies.rs"]
 mod lies;
-#[path = "secrets/pki.rs"]
 mod pki;
 
 use std::io::{Read, Write};

@@ -1,7 +1,6 @@
 //! Tests clients, history and model against a store in memory that takes the place of a cluster.
 //! The real PromQL engine answers the queries. A right store breaks no invariant, and each flaw is
 //! found.
-#![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
 mod store;
 

@@ -1,5 +1,4 @@
 //! Engine runs from the command line.
-#![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
 use std::process::{Command, Output};
 

@@ -1,5 +1,4 @@
 //! Damage on the disk costs only the damaged frames, and is reported.
-#![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -1,5 +1,4 @@
 //! Crashes a scripted run after each file operation: all durable frames must come back.
-#![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
 use std::path::Path;
 use std::sync::Arc;

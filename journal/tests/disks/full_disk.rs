@@ -1,5 +1,4 @@
 //! On a full disk a journal opens any number of times and loses nothing.
-#![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
 use std::io::ErrorKind;
 use std::path::Path;

@@ -1,5 +1,4 @@
 //! On a failing disk, no frame is reported durable that is not.
-#![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
 use std::io::ErrorKind;
 use std::path::Path;

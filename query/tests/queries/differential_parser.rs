@@ -2,18 +2,14 @@
 //! make the same tree, or both refuse the query. Trees are compared as text, with parentheses
 //! around each node.
 
-#[path = "queries/generator.rs"]
-mod generator;
-#[path = "queries/random.rs"]
-mod random;
-
 use std::time::{Duration, UNIX_EPOCH};
 
-use generator::{Generator, Language};
 use promql_parser::parser as other;
 use proptest::prelude::*;
 use query::go_float;
 use query::syntax::{At, Cardinality, Expr, ExprKind, Matching, Selector, TimeShift, parse};
+
+use crate::generator::{Generator, Language};
 
 fn list(parts: impl IntoIterator<Item = String>) -> String {
     parts.into_iter().collect::<Vec<_>>().join(" ")

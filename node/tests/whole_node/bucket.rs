@@ -22,7 +22,6 @@ use tempfile::TempDir;
 use tokio::sync::watch;
 use ulid::Ulid;
 
-#[path = "bucket/merging.rs"]
 mod merging;
 
 /// Time limit for each step.

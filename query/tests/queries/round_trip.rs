@@ -1,16 +1,10 @@
 //! Legal queries parse, and print to a query with the same tree.
 
-#[path = "queries/generator.rs"]
-mod generator;
-#[path = "queries/random.rs"]
-mod random;
-#[path = "queries/tree.rs"]
-mod tree;
-
-use generator::{Generator, Language};
 use proptest::prelude::*;
 use query::syntax::{parse, pretty};
-use tree::tree;
+
+use crate::generator::{Generator, Language};
+use crate::tree::tree;
 
 proptest! {
     #![proptest_config(ProptestConfig { cases: 2_000, failure_persistence: None,

@@ -1,6 +1,5 @@
 //! If spare files were deleted, or an older build did not make them, the journal loses no frame and
 //! works on.
-#![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;

@@ -1,5 +1,4 @@
 //! One suite for all disks, and what the disk in memory loses in a crash.
-#![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
 use std::io::ErrorKind;
 use std::os::unix::fs::PermissionsExt;

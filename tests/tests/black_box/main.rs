@@ -1,0 +1,33 @@
+//! Tests of the program from outside, one behaviour a module. They share a binary because cargo
+//! runs binaries in turn, and these tests mostly wait.
+
+mod acceptance;
+mod bad_input;
+mod blocks;
+mod canceled_queries;
+mod changes;
+mod compressed_queries;
+mod damage;
+mod demo;
+mod drain;
+mod flood;
+mod full_disk;
+mod grafana;
+mod idle_connections;
+mod kill_node;
+mod large_answers;
+mod limits;
+mod lose_disks;
+mod memory;
+mod outage;
+mod promql;
+mod promql_node;
+mod queries;
+mod recover;
+mod restart;
+mod s3;
+mod secrets;
+mod series_id;
+mod silent_connections;
+mod users;
+mod years;
