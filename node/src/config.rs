@@ -6,6 +6,7 @@
 
 mod bucket;
 mod cluster;
+mod debug;
 mod error;
 mod layers;
 mod log;
@@ -22,13 +23,14 @@ pub(crate) mod value;
 
 pub use self::bucket::{BucketConfig, StoreConfig, TimeBound};
 pub use self::cluster::{ClusterConfig, PeerPki, PeerTrust};
+pub use self::debug::DebugConfig;
 pub use self::error::{ConfigError, Origin};
 pub(crate) use self::layers::first_line;
 pub use self::layers::{FILE_BYTES_MAX, Given, Inputs, Layer};
 pub use self::log::{LogConfig, LogFormat, LogLevel};
 pub use self::node::{NodeConfig, Roles};
 pub use self::query::QueryConfig;
-pub use self::receive::ReceiveConfig;
+pub use self::receive::{DECODED_FACTOR, ReceiveConfig, TenantField};
 pub use self::reference::flags_page;
 pub use self::tsdb::{HeadConfig, TsdbConfig};
 pub(crate) use self::value::rfc3339_ms;

@@ -2,7 +2,7 @@
 
 use clap::{Arg, ArgAction, ArgGroup, Command};
 
-use crate::config::table::{Kind, SECTIONS, Setting};
+use crate::config::table::{Kind, SECTIONS, Setting, UNDOCUMENTED};
 
 /// Default address of the node that the admin commands ask.
 pub const NODE_DEFAULT: &str = "http://127.0.0.1:10902";
@@ -67,9 +67,10 @@ fn node() -> Command {
 
 /// The flags of all settings, below their headings.
 fn flags() -> impl Iterator<Item = Arg> {
-    SECTIONS.iter().flat_map(|section| {
+    let documented = SECTIONS.iter().flat_map(|section| {
         section.settings.iter().map(|setting| flag(setting).help_heading(section.heading))
-    })
+    });
+    documented.chain(UNDOCUMENTED.iter().map(flag))
 }
 
 fn flag(setting: &'static Setting) -> Arg {

@@ -13,8 +13,8 @@ use super::value::{
     path_text, size, size_text, switch,
 };
 use super::{
-    BucketConfig, ClusterConfig, HeadConfig, LogConfig, QueryConfig, ReceiveConfig, StoreConfig,
-    TsdbConfig,
+    BucketConfig, ClusterConfig, DebugConfig, HeadConfig, LogConfig, QueryConfig, ReceiveConfig,
+    StoreConfig, TsdbConfig,
 };
 
 /// All settings of a node.
@@ -60,6 +60,8 @@ pub struct NodeConfig {
     pub query: QueryConfig,
     /// Logging.
     pub log: LogConfig,
+    /// Settings for tests.
+    pub debug: DebugConfig,
 }
 
 /// The roles of a node.
@@ -100,6 +102,7 @@ impl NodeConfig {
             cluster: ClusterConfig::default(),
             query: QueryConfig::default(),
             log: LogConfig::default(),
+            debug: DebugConfig::default(),
         }
     }
 }
@@ -139,8 +142,8 @@ pub(super) const NODE: Section = Section {
             default: Computed("the host name", name_by_host),
             example: "granary-0",
             help: "Name of this node, unique in the cluster.",
-            more: "An empty node that starts under the name of a lost one takes over its vote, and \
-                is ready then.",
+            more: "An empty node that starts under the name of a lost one takes over its vote. It \
+                is ready once the other nodes have uploaded their copies of the lost samples.",
             hidden: false,
             set: |config, values| values.put(&mut config.node_name, name),
             get: |config| vec![config.node_name.clone()],

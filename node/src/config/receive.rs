@@ -14,9 +14,9 @@ use super::value::{
     Reason, duration, duration_text, header_name, label_name, lasting, path, path_text, size,
     size_text, tenant, within,
 };
-use crate::peer::service::DECODED_FACTOR;
-use crate::tenants::certificate::TenantField;
 
+/// Budgets count the bytes of an encoded record this many times, as decoding makes it larger.
+pub const DECODED_FACTOR: usize = 4;
 /// With so much memory the budgets have their full size; with less they shrink in proportion.
 const MEMORY_FULL: u64 = 8 << 30;
 /// Below this they shrink no further, or ordinary requests would be too large.
@@ -54,6 +54,32 @@ pub struct ReceiveConfig {
     /// Time after which a write also goes to a fallback if an owner has not answered; less than the
     /// deadline.
     pub fallback_after: Duration,
+}
+
+/// A field of a client's certificate that names its tenant. The names are those of Thanos.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TenantField {
+    /// The common name.
+    CommonName,
+    /// The organization.
+    Organization,
+    /// The organizational unit.
+    OrganizationalUnit,
+}
+
+impl TenantField {
+    /// All fields that may name a tenant.
+    pub const ALL: [TenantField; 3] =
+        [TenantField::CommonName, TenantField::Organization, TenantField::OrganizationalUnit];
+
+    /// Its name in `--receive.tenant-certificate-field`.
+    pub fn name(self) -> &'static str {
+        match self {
+            TenantField::CommonName => "commonName",
+            TenantField::Organization => "organization",
+            TenantField::OrganizationalUnit => "organizationalUnit",
+        }
+    }
 }
 
 pub(super) const RECEIVE: Section = Section {

@@ -8,7 +8,7 @@
 use super::error::{ConfigError, Origin};
 use super::layers::{Given, Inputs, Layer};
 use super::value::Reason;
-use super::{NodeConfig, bucket, cluster, log, node, query, receive, tsdb};
+use super::{NodeConfig, bucket, cluster, debug, log, node, query, receive, tsdb};
 
 /// What every environment variable of granary begins with.
 pub const ENV_PREFIX: &str = "GRANARY_";
@@ -24,6 +24,9 @@ pub static SECTIONS: [Section; 8] = [
     query::QUERY,
     log::LOG,
 ];
+
+/// Settings for tests, which are in no section and so in no document.
+pub static UNDOCUMENTED: &[Setting] = debug::DEBUG;
 
 /// Settings below one heading of the help.
 #[derive(Debug)]
@@ -47,7 +50,7 @@ pub struct Setting {
     pub help: &'static str,
     /// More explanation, for the long help; may be empty.
     pub more: &'static str,
-    /// Not shown in the help; documented all the same.
+    /// Not shown in the help. A setting of a section is in `docs/flags.md` all the same.
     pub hidden: bool,
     /// Checks the values and writes them into the configuration.
     pub set: fn(&mut NodeConfig, &Values<'_>) -> Result<(), ConfigError>,
@@ -208,7 +211,7 @@ impl Kind {
 
 /// All settings, in the order of the help.
 pub fn settings() -> impl Iterator<Item = &'static Setting> {
-    SECTIONS.iter().flat_map(|section| section.settings)
+    SECTIONS.iter().flat_map(|section| section.settings).chain(UNDOCUMENTED)
 }
 
 /// Looks a setting up by its name.

@@ -300,6 +300,16 @@ fn what_only_thanos_needs_is_taken_and_named() {
 }
 
 #[test]
+fn settings_for_tests_work_and_are_in_no_document() {
+    let default = NodeConfig::default().debug;
+    assert_eq!(default, DebugConfig { reload_interval: Duration::from_secs(10), speed_up: 1 });
+    let config = flags(&[("debug.reload-interval", "1m"), ("debug.speed-up", "4")]).expect("valid");
+    assert_eq!(config.debug, DebugConfig { reload_interval: minutes(1), speed_up: 4 });
+    assert!(flags(&[("debug.speed-up", "0")]).is_err());
+    assert!(!flags_page().contains("--debug."));
+}
+
+#[test]
 fn the_smallest_budgets_have_room_for_one_request() {
     let with = |inflight: &'static str| {
         flags(&[

@@ -93,8 +93,8 @@ pub(super) const STORAGE: Section = Section {
             }),
             example: "2GiB",
             help: "Memory for series and their newest samples.",
-            more: "A series takes about 400 bytes, and more with long labels. When 90% are in use, \
-                new series are refused, and blocks are cut early to make room.",
+            more: "When 90% are in use, new series are refused, and blocks are cut early to make \
+                room. docs/performance.md has the bytes per series.",
             hidden: false,
             set: |config, values| values.put(&mut config.head.bytes_max, size),
             get: |config| vec![size_text(config.head.bytes_max)],

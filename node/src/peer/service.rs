@@ -17,14 +17,13 @@ use tokio::sync::SetOnce;
 use tokio::time::{Duration, Instant, timeout_at};
 use tonic::{Request, Response, Status};
 
+pub use crate::config::DECODED_FACTOR;
 use crate::read::sources::LocalReplica;
 use crate::read::{Admission, server as read_server};
 use crate::tenants::fair_budget::FairBudget;
 use crate::write::lanes::Lanes;
 use crate::write::replica::{ReplicaError, ReplicaOutcome};
 
-/// Budgets count the bytes of an encoded record this many times, as decoding makes it larger.
-pub const DECODED_FACTOR: usize = 4;
 /// How long after the start of a new member reads wait for its head.
 const FIRST_OPEN_MAX: Duration = Duration::from_secs(10);
 

@@ -3,6 +3,7 @@
 
 use rustls::pki_types::CertificateDer;
 
+pub use crate::config::TenantField;
 use crate::config::rfc3339_ms;
 
 const SEQUENCE: u8 = 0x30;
@@ -13,31 +14,7 @@ const UTC_TIME: u8 = 0x17;
 const VALIDITY: usize = 3;
 const SUBJECT: usize = 4;
 
-/// A field of a client's certificate that names its tenant. The names are those of Thanos.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum TenantField {
-    /// The common name.
-    CommonName,
-    /// The organization.
-    Organization,
-    /// The organizational unit.
-    OrganizationalUnit,
-}
-
 impl TenantField {
-    /// All fields that may name a tenant.
-    pub const ALL: [TenantField; 3] =
-        [TenantField::CommonName, TenantField::Organization, TenantField::OrganizationalUnit];
-
-    /// Its name in `--receive.tenant-certificate-field`.
-    pub fn name(self) -> &'static str {
-        match self {
-            TenantField::CommonName => "commonName",
-            TenantField::Organization => "organization",
-            TenantField::OrganizationalUnit => "organizationalUnit",
-        }
-    }
-
     /// Its object identifier, as certificates have it.
     fn id(self) -> [u8; 3] {
         match self {

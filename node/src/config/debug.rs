@@ -1,0 +1,60 @@
+//! Settings that shorten waits in tests. Neither the help nor `docs/flags.md` shows them.
+
+use std::time::Duration;
+
+use super::table::DefaultValue::Unset;
+use super::table::{Kind, Setting};
+use super::value::{duration_text, lasting, within};
+
+const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
+/// Raft counts in whole milliseconds, so its heartbeat must not shrink to zero.
+const SPEED_UP_MAX: u32 = 50;
+
+/// Settings for tests.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct DebugConfig {
+    /// How often the node looks for changes in its files of secrets, users and limits.
+    pub reload_interval: Duration,
+    /// Divisor of the cluster's timings; at least 1.
+    pub speed_up: u32,
+}
+
+impl Default for DebugConfig {
+    fn default() -> DebugConfig {
+        DebugConfig { reload_interval: RELOAD_INTERVAL, speed_up: 1 }
+    }
+}
+
+/// Their defaults count as unset, which keeps them out of `granary config print`.
+pub(super) const DEBUG: &[Setting] = &[
+    Setting {
+        name: "debug.reload-interval",
+        kind: Kind::Duration,
+        default: Unset,
+        example: "200ms",
+        help: "How often the node looks for changes in its files.",
+        more: "",
+        hidden: true,
+        set: |config, values| values.put(&mut config.debug.reload_interval, lasting),
+        get: |config| {
+            let interval = config.debug.reload_interval;
+            if interval == RELOAD_INTERVAL { Vec::new() } else { vec![duration_text(interval)] }
+        },
+    },
+    Setting {
+        name: "debug.speed-up",
+        kind: Kind::Count,
+        default: Unset,
+        example: "4",
+        help: "Divides the times of heartbeats, elections and leases.",
+        more: "",
+        hidden: true,
+        set: |config, values| {
+            values.put(&mut config.debug.speed_up, |text| within(text, 1, SPEED_UP_MAX))
+        },
+        get: |config| match config.debug.speed_up {
+            1 => Vec::new(),
+            factor => vec![factor.to_string()],
+        },
+    },
+];
