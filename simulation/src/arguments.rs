@@ -99,7 +99,7 @@ pub struct Arguments {
     /// invariant caught the bug (only in `simulation-planted`).
     #[arg(long, group = "what", value_name = "IDS", value_delimiter = ',', num_args = 0..)]
     pub planted: Option<Vec<String>>,
-    /// With --planted: a bug counts as missed after this many seeds.
+    /// With --planted: a bug counts as missed after its known seed and the seeds below this.
     #[arg(long, default_value_t = SEEDS_DEFAULT,
         value_parser = clap::value_parser!(u64).range(1..))]
     pub seeds_max: u64,
@@ -143,7 +143,9 @@ impl Arguments {
             None => "-p simulation",
             Some(_) => "--workspace --features simulation/planted --bin simulation-planted",
         };
-        format!("cargo run --release {program} -- {}", self.of_seed(seed).join(" "))
+        // A release build would not repeat an overflow or a failed `debug_assert`.
+        let profile = if cfg!(debug_assertions) { "" } else { " --release" };
+        format!("cargo run{profile} {program} -- {}", self.of_seed(seed).join(" "))
     }
 }
 

@@ -16,7 +16,9 @@ use crate::report::cause;
 struct Caught {
     bug: &'static Bug,
     /// Number of runs until one failed; `None` if none did.
-    seeds: Option<u64>,
+    runs: Option<u64>,
+    /// The seed of the run that failed.
+    seed: Option<u64>,
     /// What failed.
     by: String,
 }
@@ -34,7 +36,7 @@ pub fn run(
     let bugs = bugs(ids)?;
     let hunters = Hunters { program, arguments, without: Mutex::default() };
     let mut all = Vec::new();
-    writeln!(out, "| id | bug | expected | seeds | caught by |\n|---|---|---|---|---|")
+    writeln!(out, "| id | bug | expected | runs | seed | caught by |\n|---|---|---|---|---|---|")
         .map_err(SimulationError::Output)?;
     campaign::in_parallel(
         arguments.jobs,
@@ -68,6 +70,28 @@ const PROFILES: [(Profile, &[&str]); 2] = [
     (Profile::Changes, &["M18", "M19", "G38", "G39", "G48", "G50", "G52", "G72"]),
 ];
 
+/// The seed that last caught a bug, unless it was 0. Copy it from the table that a hunt prints.
+const KNOWN_SEEDS: &[(u64, &[&str])] = &[
+    (1, &["M20", "M30", "G10", "G12", "G15"]),
+    (2, &["M18", "M27", "M28", "G3", "G4"]),
+    (3, &["M14", "G70"]),
+    (4, &["M19", "M31", "G25", "G38", "G50", "G72"]),
+    (6, &["M16", "M25", "G6", "G13"]),
+    (7, &["M5"]),
+    (9, &["G11", "G37"]),
+    (12, &["M6", "M7", "G16"]),
+    (21, &["G52"]),
+    (24, &["G49"]),
+    (29, &["G39"]),
+    (58, &["G17"]),
+];
+
+/// The known seed first. The others follow, because any change of the product shifts the traces.
+fn seeds_of(id: &str, seeds_max: u64) -> impl Iterator<Item = u64> {
+    let known = KNOWN_SEEDS.iter().find(|(_, ids)| ids.contains(&id)).map_or(0, |(seed, _)| *seed);
+    std::iter::once(known).chain((0..seeds_max).filter(move |seed| *seed != known))
+}
+
 struct Hunters<'a> {
     program: &'a Path,
     arguments: &'a Arguments,
@@ -80,14 +104,14 @@ impl Hunters<'_> {
         let plant = Some(bug.id.to_owned());
         let profile = self.profile_of(bug);
         let arguments = Arguments { plant, profile, ..self.arguments.clone() };
-        for seed in 0..arguments.seeds_max {
+        for (runs, seed) in (1..).zip(seeds_of(bug.id, arguments.seeds_max)) {
             let output = campaign::output(self.program, seed, &arguments)?;
             if !output.status.success() && self.is_green_without(profile, seed)? {
                 let by = cause(&String::from_utf8_lossy(&output.stdout));
-                return Ok(Caught { bug, seeds: Some(seed + 1), by });
+                return Ok(Caught { bug, runs: Some(runs), seed: Some(seed), by });
             }
         }
-        Ok(Caught { bug, seeds: None, by: "nothing".to_owned() })
+        Ok(Caught { bug, runs: None, seed: None, by: "nothing".to_owned() })
     }
 
     fn profile_of(&self, bug: &Bug) -> Profile {
@@ -109,23 +133,24 @@ impl Hunters<'_> {
 
 impl Caught {
     fn is_as_expected(&self) -> bool {
-        self.seeds.is_some() && self.bug.expected.contains(&self.by.as_str())
+        self.runs.is_some() && self.bug.expected.contains(&self.by.as_str())
     }
 }
 
 fn write_row(caught: &Caught, out: &mut dyn Write) -> std::io::Result<()> {
-    let Caught { bug, seeds, by } = caught;
-    let seeds = seeds.map_or("-".to_owned(), |seeds| seeds.to_string());
+    let Caught { bug, runs, seed, by } = caught;
+    let seed = seed.map_or("-".to_owned(), |seed| seed.to_string());
+    let runs = runs.map_or("-".to_owned(), |runs| runs.to_string());
     let id = bug.id;
     let words = bug.words;
     let expected = bug.expected.join(", ");
     let mark = if caught.is_as_expected() { "" } else { " (not expected)" };
-    writeln!(out, "| {id} | {words} | {expected} | {seeds} | {by}{mark} |")
+    writeln!(out, "| {id} | {words} | {expected} | {runs} | {seed} | {by}{mark} |")
 }
 
 fn write_end(all: &[Caught], out: &mut dyn Write) -> std::io::Result<Tally> {
     let mut seeds: Vec<u64> =
-        all.iter().filter(|c| c.is_as_expected()).filter_map(|c| c.seeds).collect();
+        all.iter().filter(|c| c.is_as_expected()).filter_map(|c| c.runs).collect();
     seeds.sort_unstable();
     if let (Some(median), Some(worst)) = (seeds.get(seeds.len() / 2), seeds.last()) {
         writeln!(out, "median {median} seeds, worst {worst}")?;
@@ -140,8 +165,8 @@ fn write_end(all: &[Caught], out: &mut dyn Write) -> std::io::Result<Tally> {
 mod tests {
     use super::*;
 
-    fn caught(seeds: Option<u64>, by: &str) -> Caught {
-        Caught { bug: &BUGS[0], seeds, by: by.to_owned() }
+    fn caught(runs: Option<u64>, by: &str) -> Caught {
+        Caught { bug: &BUGS[0], runs, seed: runs, by: by.to_owned() }
     }
 
     #[test]
@@ -155,6 +180,20 @@ mod tests {
             String::from_utf8(out).unwrap(),
             "median 3 seeds, worst 3\n1 passed, 2 failed\n"
         );
+    }
+
+    #[test]
+    fn a_hunt_starts_at_the_known_seed_and_goes_on_with_all_others() {
+        for (known, ids) in KNOWN_SEEDS {
+            for id in *ids {
+                assert!(BUGS.iter().any(|bug| bug.id == *id), "{id}");
+                let mut seeds: Vec<u64> = seeds_of(id, known + 3).collect();
+                assert_eq!(seeds[0], *known, "{id}");
+                seeds.sort_unstable();
+                assert!(seeds.into_iter().eq(0..known + 3), "{id}");
+            }
+        }
+        assert!(seeds_of("new", 3).eq(0..3));
     }
 
     #[test]

@@ -49,7 +49,8 @@ fn a_journal_without_syncs_is_caught_and_the_run_can_be_repeated() {
     assert_eq!(output.status.code(), Some(1), "{text}");
     assert!(text.contains("FAILED: an acknowledged sample is never lost: "), "{text}");
     let replay = text.lines().find_map(|line| line.strip_prefix("replay: ")).unwrap();
-    let arguments = replay.strip_prefix("cargo run --release -p simulation -- ").unwrap();
+    let profile = if cfg!(debug_assertions) { "" } else { " --release" };
+    let arguments = replay.strip_prefix(&format!("cargo run{profile} -p simulation -- ")).unwrap();
     let arguments: Vec<&str> = arguments.split(' ').collect();
     let (again, evidence) = simulation(&arguments);
     assert_eq!(again.status.code(), Some(1));
