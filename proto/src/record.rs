@@ -451,8 +451,10 @@ mod tests {
             let mut bytes = Vec::new();
             batch(&[(1, vec![(1, 2.0), (2, 2.5)]), (9, vec![(1, 0.5)])]).encode(&mut bytes);
             let length = bytes.len();
+            prop_assert!(Record::decode(&bytes[..cut % length]).is_err());
             bytes[at % length] ^= flip;
             let _ = Record::decode(&bytes);
+            let _ = Record::decode(&bytes[..cut % length]);
             prop_assert!(Record::decode(&bytes[..cut % 6]).is_err());
         }
 

@@ -1,6 +1,7 @@
 //! promtool reads a block of granary and dumps the samples that were written.
 
 use std::fmt::Write as _;
+use std::io::Write as _;
 use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
@@ -24,7 +25,8 @@ fn promtool() -> Option<&'static str> {
         !required,
         "promtool is not installed (package prometheus) and CI_REQUIRE_PARTS is set"
     );
-    println!("SKIPPED: promtool not found");
+    // The test runner would hide eprintln!.
+    let _ = writeln!(std::io::stderr(), "SKIPPED: promtool not found");
     None
 }
 

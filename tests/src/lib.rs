@@ -12,6 +12,7 @@ pub mod cluster;
 pub mod disk;
 pub mod exporter;
 pub mod http;
+pub mod machine;
 pub mod nginx;
 pub mod node;
 pub mod parts;

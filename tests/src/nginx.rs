@@ -52,7 +52,8 @@ impl Nginx {
             .arg("-p")
             .arg(&home)
             .arg("-g")
-            .arg(format!("daemon off; pid {};", home.join("pid").display()));
+            // A worker process would survive the SIGKILL of its master.
+            .arg(format!("daemon off; master_process off; pid {};", home.join("pid").display()));
         let name = format!("nginx of {tenant}");
         let mut process = Process::start(&name, &mut command, &home.join("log"));
         wait_for(&name, READY_LIMIT, || {
@@ -82,6 +83,10 @@ fn configuration(
         text = text.replace(place, &value);
     }
     assert!(!text.contains("${"), "a place of the template was not filled in:\n{text}");
+    // Only root may create the default folders.
+    let folders = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"]
+        .map(|module| format!("\n  {module}_temp_path {module};"));
+    text = text.replace("\nhttp {", &format!("\nhttp {{{}", folders.concat()));
     if upstream == Upstream::Http10 {
         let modern = ["proxy_http_version 1.1;", "proxy_set_header Connection \"\";"];
         let kept = text.lines().filter(|line| !modern.contains(&line.trim()));

@@ -86,7 +86,18 @@ impl Node {
             .arg(format!("--remote-write.address={}", self.at.write))
             .arg(format!("--tsdb.path={}", self.data.display()))
             .args(&self.flags);
+        // A new node writes its first segments with zeros.
+        command.args(self.unless_set("--tsdb.wal-segment-size=", "4MiB"));
+        // Earlier releases lack this flag.
+        if self.program.is_none() {
+            command.args(self.unless_set("--debug.reload-interval=", "1s"));
+        }
         command
+    }
+
+    fn unless_set(&self, prefix: &str, value: &str) -> Option<String> {
+        let is_set = self.flags.iter().any(|flag| flag.starts_with(prefix));
+        (!is_set).then(|| format!("{prefix}{value}"))
     }
 
     /// Starts it.

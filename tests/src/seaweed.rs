@@ -48,6 +48,8 @@ impl Seaweed {
         command.current_dir(&home).args(["server", "-ip=127.0.0.1", "-ip.bind=127.0.0.1"]);
         command.arg("-dir=data").args(["-filer", "-s3", "-volume.max=20"]);
         command.arg("-master.volumeSizeLimitMB=256");
+        // Its default port would keep a second server from starting.
+        command.arg("-s3.port.iceberg=0");
         command.arg(format!("-s3.config={}", identities.display()));
         command.arg(format!("-s3.port={}", s3.port()));
         command.arg(format!("-filer.port={}", filer.port()));

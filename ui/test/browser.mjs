@@ -18,11 +18,11 @@ const FLAGS = [
 
 const EXECUTABLE = process.env.CHROMIUM ?? '/usr/bin/chromium';
 
-/** Ends a test that has no Chromium to run in: a skip for people, a failure under CI. */
+/** Ends a test that has no Chromium to run in: a skip, or a failure with CI_REQUIRE_PARTS. */
 export function needChromium() {
   if (existsSync(EXECUTABLE)) return;
   console.log(`SKIPPED: there is no Chromium at ${EXECUTABLE}; CHROMIUM names another`);
-  process.exit(process.env.CI ? 1 : 0);
+  process.exit(process.env.CI_REQUIRE_PARTS ? 1 : 0);
 }
 
 /** Runs steps on a fresh page, then checks that it asked no other host and never stumbled. */

@@ -4,6 +4,7 @@
 //! merged from granary's, `bucket/` has its own, some of them downsampled.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -261,7 +262,8 @@ async fn a_hanging_bucket_delays_neither_a_start_nor_recent_queries() {
 /// data.
 fn copied(part: &str, tenant_label: &'static str) -> Option<Directories> {
     let Some(folder) = std::env::var_os("THANOSBUCKET_DIR") else {
-        println!("SKIPPED: THANOSBUCKET_DIR is not set");
+        // The test runner would hide eprintln!.
+        let _ = writeln!(std::io::stderr(), "SKIPPED: THANOSBUCKET_DIR is not set");
         let is_required = std::env::var_os("CI_REQUIRE_PARTS").is_some();
         assert!(!is_required, "THANOSBUCKET_DIR is not set but CI_REQUIRE_PARTS is");
         return None;

@@ -75,7 +75,7 @@ impl Run {
         let test = self.test;
         format!(
             "{text}\n{times:?}\n{difference}\nagain: PROMQL_DATA={data} PROMQL_SEED={seed} \
-             PROMQL_QUERIES=1 cargo test --release -p tests --test {test}"
+             PROMQL_QUERIES=1 cargo test --workspace --test black_box {test}::"
         )
     }
 }

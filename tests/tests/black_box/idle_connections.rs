@@ -1,32 +1,42 @@
 //! Idle connections use up file descriptors, but do not end a node.
 
 use std::net::TcpStream;
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use tests::clock::wait_for;
 use tests::workload::Workload;
-use tests::{ClusterPlan, http};
+use tests::{ClusterPlan, http, machine};
 
-const OPEN_FILES_MAX: u32 = 1024;
-const CONNECTIONS: usize = 2000;
 const LIMIT: Duration = Duration::from_secs(60);
 
+/// The tests take turns, because they share the descriptors of one process.
+static DESCRIPTORS: Mutex<()> = Mutex::new(());
+
+/// The node's limit of open files. A test opens twice as many connections, and leaves half of its
+/// own limit to other tests.
+fn open_files_max() -> u32 {
+    (machine::raise_open_files_max() / 4).min(1024) as u32
+}
+
 #[test]
-fn two_thousand_idle_connections_end_no_node() {
+fn more_idle_connections_than_descriptors_end_no_node() {
     // Small segments, so that the journal opens files meanwhile.
     let mut cluster = ClusterPlan::of(1).flag("--tsdb.wal-segment-size=4MiB").make();
+    let _turn = DESCRIPTORS.lock().unwrap_or_else(PoisonError::into_inner);
+    let files_max = open_files_max();
     let node = &mut cluster.nodes[0];
-    node.open_files_max = Some(OPEN_FILES_MAX);
+    node.open_files_max = Some(files_max);
     node.start();
     node.wait_ready();
     let mut idle = Vec::new();
-    for number in 0..CONNECTIONS {
+    for number in 0..2 * files_max as usize {
         let ports = [node.at.http, node.at.write, node.at.grpc];
         // The kernel queues a few connections that the node does not accept and drops the rest.
         let port = ports[number % ports.len()];
         idle.extend(TcpStream::connect_timeout(&port, Duration::from_millis(20)));
     }
-    assert!(idle.len() > OPEN_FILES_MAX as usize, "{} connections", idle.len());
+    assert!(idle.len() > files_max as usize, "{} connections", idle.len());
     node.process().assert_runs();
     drop(idle);
     wait_for("an answer", LIMIT, || http::get(node.at.http, "/-/ready"));
@@ -40,14 +50,16 @@ fn two_thousand_idle_connections_end_no_node() {
 #[test]
 fn writes_go_on_beside_silent_connections_to_the_port_between_nodes() {
     let mut cluster = ClusterPlan::of(1).flag("--tsdb.wal-segment-size=4MiB").make();
+    let _turn = DESCRIPTORS.lock().unwrap_or_else(PoisonError::into_inner);
+    let files_max = open_files_max();
     let node = &mut cluster.nodes[0];
-    node.open_files_max = Some(OPEN_FILES_MAX);
+    node.open_files_max = Some(files_max);
     node.start();
     node.wait_ready();
-    let silent: Vec<TcpStream> = (0..CONNECTIONS)
+    let silent: Vec<TcpStream> = (0..2 * files_max)
         .filter_map(|_| TcpStream::connect_timeout(&node.at.grpc, Duration::from_millis(20)).ok())
         .collect();
-    assert!(silent.len() > OPEN_FILES_MAX as usize / 8, "{} connections", silent.len());
+    assert!(silent.len() > files_max as usize / 8, "{} connections", silent.len());
     let workload = Workload::start(vec![node.at.write], &["t"], 5);
     workload.wait_more(20);
     let history = workload.finish();

@@ -2,6 +2,7 @@
 //! runs binaries in turn, and these tests mostly wait.
 
 mod acceptance;
+mod alone;
 mod bad_input;
 mod blocks;
 mod canceled_queries;
@@ -10,15 +11,12 @@ mod compressed_queries;
 mod damage;
 mod demo;
 mod drain;
-mod flood;
 mod full_disk;
 mod grafana;
 mod idle_connections;
 mod kill_node;
 mod large_answers;
-mod limits;
 mod lose_disks;
-mod memory;
 mod outage;
 mod promql;
 mod promql_node;

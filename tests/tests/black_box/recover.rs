@@ -38,7 +38,9 @@ fn change(node: &Node, arguments: &[&str]) {
 
 #[test]
 fn two_survivors_of_five_go_on() {
-    let mut cluster = ClusterPlan::of(5).flag("--receive.replication-factor=5").start();
+    let plan = ClusterPlan::of(5).flag("--receive.replication-factor=5");
+    // Every step of the recovery retries, so a needless election on a busy machine does no harm.
+    let mut cluster = plan.flag("--debug.speed-up=2").start();
     let writes: Vec<_> = cluster.nodes.iter().map(|node| node.at.write).collect();
     let workload = Workload::start(writes.clone(), &TENANTS, SERIES);
     workload.wait_more(WRITES);

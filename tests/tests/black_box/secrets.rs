@@ -7,12 +7,14 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
-use tests::clock::pause;
+use tests::clock::wait_for;
 use tests::workload::Workload;
 use tests::{ClusterPlan, Node};
 
-/// A node has read a changed file after this time.
-const RELOAD: Duration = Duration::from_secs(12);
+/// Longest wait for a node to read a changed file.
+const RELOAD_LIMIT: Duration = Duration::from_secs(30);
+/// Writes with each state of the file.
+const WRITES_BETWEEN: usize = 100;
 /// Longest wait for a line of a log.
 const LOG_LIMIT: Duration = Duration::from_secs(30);
 /// How every HTTP/2 client begins, with empty settings.
@@ -44,6 +46,20 @@ fn strangers_get_no_answer() {
     assert_eq!(status["cluster"]["members"].as_array().map(Vec::len), Some(3), "{status}");
 }
 
+/// Waits until all members report the same hash of their secrets, other than `before`.
+fn wait_secret_hash(node: &Node, before: Option<&str>) -> String {
+    wait_for("all nodes to load the secrets", RELOAD_LIMIT, || {
+        let status = node.status()?;
+        let members = status["cluster"]["members"].as_array().into_iter().flatten();
+        let mut hashes: Vec<_> = members.map(|member| member["files"]["secret"].as_str()).collect();
+        hashes.dedup();
+        match hashes[..] {
+            [Some(hash)] if Some(hash) != before => Ok(hash.to_owned()),
+            _ => Err(format!("{hashes:?}")),
+        }
+    })
+}
+
 #[test]
 fn a_new_secret_under_load_refuses_no_write() {
     let mut cluster = ClusterPlan::of(3).flag("--receive.replication-factor=2").start();
@@ -51,9 +67,11 @@ fn a_new_secret_under_load_refuses_no_write() {
     let secret = cluster.folder().join("secret");
     let old = std::fs::read_to_string(&secret).expect("the secret of the cluster");
     let new = "a7".repeat(32);
+    let mut hash = wait_secret_hash(&cluster.nodes[0], None);
     for lines in [format!("{old}\n{new}"), format!("{new}\n{old}"), new] {
         std::fs::write(&secret, lines).expect("a temporary directory is writable");
-        pause(RELOAD);
+        hash = wait_secret_hash(&cluster.nodes[0], Some(&hash));
+        workload.wait_more(WRITES_BETWEEN);
     }
     // A restarted node knows the new secret only.
     workload.aim(cluster.nodes[..2].iter().map(|node| node.at.write).collect());

@@ -25,6 +25,8 @@ struct Scale {
     interval_ms: &'static str,
     /// `--cluster.replace-after`
     replace_after: &'static str,
+    /// `--tsdb.wal-segment-size`
+    segment_size: &'static str,
     /// How long a node hangs.
     hang: Duration,
     /// Nodes that lose their disks in turn.
@@ -37,6 +39,7 @@ const SHORT: Scale = Scale {
     series: "1000",
     interval_ms: "1000",
     replace_after: "15s",
+    segment_size: "4MiB",
     hang: Duration::from_secs(12),
     disks: 1,
     gone: 1,
@@ -46,6 +49,7 @@ const LONG: Scale = Scale {
     series: "100000",
     interval_ms: "15000",
     replace_after: "2m",
+    segment_size: "128MiB",
     hang: Duration::from_secs(60),
     disks: 6,
     gone: 2,
@@ -67,6 +71,7 @@ impl Years {
     /// Six nodes of the build that `YEARS_BEFORE` names.
     fn begin(scale: Scale) -> Years {
         let plan = ClusterPlan::of(3).ring(RINGS[1], 3).flag("--receive.replication-factor=2");
+        let plan = plan.flag(&format!("--tsdb.wal-segment-size={}", scale.segment_size));
         let mut cluster = plan.make();
         let before = std::env::var_os("YEARS_BEFORE").map(PathBuf::from);
         for node in &mut cluster.nodes {

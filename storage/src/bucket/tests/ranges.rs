@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
+use std::io::Write as _;
 use std::ops::Range;
 
 use futures::future::{BoxFuture, FutureExt};
@@ -322,7 +323,8 @@ async fn a_selection_over_its_budget_ends_before_chunks_are_read() {
 #[tokio::test]
 async fn blocks_of_thanos_are_read_whole() {
     let Some(folder) = std::env::var_os("THANOSBUCKET_DIR") else {
-        println!("SKIPPED: THANOSBUCKET_DIR is not set");
+        // The test runner would hide eprintln!.
+        let _ = writeln!(std::io::stderr(), "SKIPPED: THANOSBUCKET_DIR is not set");
         let is_required = std::env::var_os("CI_REQUIRE_PARTS").is_some();
         assert!(!is_required, "THANOSBUCKET_DIR is not set but CI_REQUIRE_PARTS is");
         return;

@@ -9,7 +9,7 @@ use tests::bucket::blocks;
 use tests::clock::{beside, now_ms, wait_for};
 use tests::http::Response;
 use tests::query::instant;
-use tests::{ClusterPlan, Node, write};
+use tests::{ClusterPlan, Node, machine, write};
 
 /// `--memory.limit` without the environment variable.
 const LIMIT_MIB: u64 = 256;
@@ -32,6 +32,12 @@ const WIDE_BATCH: u64 = 100;
 fn limit_mib() -> u64 {
     let limit = std::env::var("MEMORY_LIMIT_MIB").map(|text| text.parse().expect("a number"));
     limit.unwrap_or(LIMIT_MIB)
+}
+
+/// Segments have their production size, because a replay must fit into the limit, too.
+fn plan(limit_mib: u64) -> ClusterPlan {
+    let plan = ClusterPlan::of(1).flag("--tsdb.wal-segment-size=128MiB");
+    plan.flag(&format!("--memory.limit={limit_mib}MiB"))
 }
 
 /// Writes a sample of each series. All have a long label of their own.
@@ -65,8 +71,9 @@ fn peak_mib(node: &mut Node) -> u64 {
 
 #[test]
 fn a_node_stays_below_its_memory_limit() {
+    machine::reserve();
     let limit = limit_mib();
-    let mut cluster = ClusterPlan::of(1).flag(&format!("--memory.limit={limit}MiB")).start();
+    let mut cluster = plan(limit).start();
     let node = &mut cluster.nodes[0];
     let fitting = (limit << 20) / 2 / SERIES_BYTES;
 
@@ -92,9 +99,14 @@ fn a_node_stays_below_its_memory_limit() {
         beside(move || instant(http, &query, None))
     });
     for query in queries.collect::<Vec<_>>() {
-        // Some may be refused; the node must only live on.
-        drop(query.join().expect("the client does not panic"));
+        if let Err(refused) = query.join().expect("the client does not panic") {
+            assert!(refused.contains("--query.max-bytes"), "{refused}");
+        }
     }
+    // All heavy queries may be refused for their memory, but they must give it back.
+    let query = format!("flood{{long=\"{:0LABEL_BYTES$}\"}}", 7);
+    let light = wait_for("a light query", ROOM_LIMIT, || instant(http, &query, None));
+    assert_eq!(light.by_label("job")["test"], "2");
     node.process().assert_runs();
     assert!(peak_mib(node) < limit, "{} MiB after the queries", peak_mib(node));
 
@@ -134,9 +146,10 @@ fn query_wide(node: &Node, count: u64, time: i64) {
 
 #[test]
 fn long_equal_labels_stay_below_the_limit_through_a_block_and_a_query() {
+    machine::reserve();
     let limit = limit_mib();
     let count = WIDE_SERIES_PER_GIB * limit / 1024;
-    let mut cluster = ClusterPlan::of(1).flag(&format!("--memory.limit={limit}MiB")).start();
+    let mut cluster = plan(limit).start();
     let bucket = cluster.bucket();
     let node = &mut cluster.nodes[0];
     // The window of this time is closed, so its samples wait for --tsdb.late-part-interval.

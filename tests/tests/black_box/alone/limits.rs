@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tests::clock::{now_ms, wait_for};
 use tests::http::{self, Response};
-use tests::{ClusterPlan, Node, write};
+use tests::{ClusterPlan, Node, machine, write};
 
 /// Longest wait for a limit or a changed file to count.
 const LIMIT: Duration = Duration::from_secs(30);
@@ -39,6 +39,7 @@ fn series_of_a(node: &Node) -> u64 {
 
 #[test]
 fn a_node_refuses_one_tenant_too_many() {
+    machine::reserve();
     let folder = tempfile::tempdir().expect("a temporary directory");
     let path = folder.path().join("limits.yml");
     std::fs::write(&path, "write: {global: {max_tenants: 2}}").expect("the file is writable");
@@ -56,6 +57,7 @@ fn a_node_refuses_one_tenant_too_many() {
 
 #[test]
 fn a_tenant_at_its_limit_keeps_its_series() {
+    machine::reserve();
     let folder = tempfile::tempdir().expect("a temporary directory");
     let path = folder.path().join("limits.yml");
     std::fs::write(&path, FILE).expect("a temporary directory is writable");
@@ -99,6 +101,7 @@ fn a_tenant_at_its_limit_keeps_its_series() {
 
 #[test]
 fn a_tenant_that_sends_too_fast_has_to_wait() {
+    machine::reserve();
     let folder = tempfile::tempdir().expect("a temporary directory");
     let path = folder.path().join("limits.yml");
     std::fs::write(&path, FILE).expect("a temporary directory is writable");
@@ -128,6 +131,7 @@ fn query_cpu_of_a(node: &Node) -> Option<f64> {
 
 #[test]
 fn the_queries_of_a_tenant_get_only_its_cores_on_all_nodes() {
+    machine::reserve();
     let folder = tempfile::tempdir().expect("a temporary directory");
     let path = folder.path().join("limits.yml");
     let file = "read: {tenants: {a: {max_query_cores: 0.05}}}";
