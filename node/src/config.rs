@@ -96,6 +96,19 @@ impl NodeConfig {
         shown
     }
 
+    /// A sentence for each given setting that is deprecated or changes nothing.
+    pub fn warnings(&self) -> Vec<String> {
+        let mut warnings = self.without_effect();
+        if self.head.series_max.is_some() {
+            warnings.push(format!(
+                "--head.series-max is deprecated: replace it with --head.bytes-max={}, which is \
+                 the limit in effect",
+                value::size_text(self.head.bytes_max)
+            ));
+        }
+        warnings
+    }
+
     /// A sentence for each given setting that changes nothing.
     pub fn without_effect(&self) -> Vec<String> {
         let settings = [

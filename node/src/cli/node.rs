@@ -19,7 +19,7 @@ pub type RunNode = fn(NodeConfig) -> RunFuture;
 pub(super) fn run(arguments: &ArgMatches, run_node: RunNode) -> Result<(), CliError> {
     let config = settings::load(arguments)?;
     telemetry::start(&config.log);
-    config.without_effect().iter().for_each(|text| tracing::warn!("{text}"));
+    config.warnings().iter().for_each(|text| tracing::warn!("{text}"));
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()

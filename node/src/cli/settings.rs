@@ -66,7 +66,7 @@ pub(super) fn text_of(arguments: &ArgMatches) -> Result<String, CliError> {
         ("docs", _) => Ok(flags_page()),
         ("check", arguments) => {
             let mut lines = vec!["the configuration is valid".to_owned()];
-            lines.extend(load(arguments)?.without_effect());
+            lines.extend(load(arguments)?.warnings());
             Ok(lines.join("\n") + "\n")
         }
         (_, arguments) => {

@@ -310,6 +310,21 @@ fn settings_for_tests_work_and_are_in_no_document() {
 }
 
 #[test]
+fn the_deprecated_series_limit_bounds_the_head_and_names_its_successor() {
+    for (given, limit) in [
+        (flags(&[("head.series-max", "1048576")]), "1GiB"),
+        (environment(&[("GRANARY_HEAD_SERIES_MAX", "1")]), "16MiB"),
+        (file("head.series-max: 4000000000"), "5GiB"),
+        (flags(&[("head.series-max", "1"), ("head.bytes-max", "2GiB")]), "2GiB"),
+    ] {
+        let config = given.expect("valid");
+        assert_eq!(value::size_text(config.head.bytes_max), limit);
+        assert!(config.warnings()[0].contains(&format!("--head.bytes-max={limit}")));
+    }
+    assert!(NodeConfig::default().warnings().is_empty());
+}
+
+#[test]
 fn the_smallest_budgets_have_room_for_one_request() {
     let with = |inflight: &'static str| {
         flags(&[
