@@ -10,6 +10,7 @@ mod admin;
 mod bucket;
 mod cluster;
 mod command;
+mod completions;
 mod error;
 mod grid;
 mod memory;
@@ -81,6 +82,7 @@ fn passed_on(matches: &ArgMatches) -> Vec<String> {
 fn text_of(name: &str, arguments: &ArgMatches) -> Result<String, CliError> {
     match name {
         "version" => Ok(format!("granary {}\n", env!("CARGO_PKG_VERSION"))),
+        "completions" => Ok(completions::text_of(arguments)),
         "status" => status::show(arguments),
         "config" => settings::text_of(arguments),
         "cluster" => cluster::recover(chosen(arguments).1),

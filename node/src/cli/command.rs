@@ -1,6 +1,7 @@
 //! The tree of commands. The flags of a node come from the table of settings.
 
 use clap::{Arg, ArgAction, ArgGroup, Command};
+use clap_complete::Shell;
 
 use crate::config::table::{Kind, SECTIONS, Setting, UNDOCUMENTED};
 
@@ -37,7 +38,7 @@ pub fn granary() -> Command {
         .arg_required_else_help(true)
         .disable_help_subcommand(true)
         .subcommands([node(), demo(), bench(), ring(), tenant(), bucket(), status(), cluster()])
-        .subcommands([config(), version()])
+        .subcommands([config(), completions(), version()])
 }
 
 fn example(lines: &str) -> String {
@@ -319,6 +320,17 @@ fn config() -> Command {
         .after_long_help(example("  granary config docs > docs/flags.md"));
     group("config", "Check and show the configuration of a node", "  granary config print")
         .subcommands([check, print, docs])
+}
+
+fn completions() -> Command {
+    let shell = Arg::new("SHELL")
+        .required(true)
+        .value_parser(clap::value_parser!(Shell))
+        .help("The shell that reads the script");
+    Command::new("completions")
+        .about("Print a script that completes commands and flags in a shell")
+        .arg(shell)
+        .after_long_help(example("  source <(granary completions bash)"))
 }
 
 fn version() -> Command {
