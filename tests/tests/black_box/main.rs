@@ -22,6 +22,7 @@ mod promql;
 mod promql_node;
 mod queries;
 mod recover;
+mod released;
 mod restart;
 mod s3;
 mod secrets;
