@@ -38,8 +38,8 @@ fn every_command_has_all_its_flags() {
     assert!(!is_hidden(&["node"], "--never-there"));
     let mut gone = Vec::new();
     for line in lines_of("commands.txt") {
-        let (flags, command): (Vec<&str>, Vec<&str>) =
-            line.split(' ').skip(1).partition(|word| word.starts_with('-'));
+        let (flags, command) =
+            line.split(' ').skip(1).partition::<Vec<_>, _>(|word| word.starts_with('-'));
         let text = help(&command).unwrap_or_else(|| panic!("the command {command:?} is gone"));
         for flag in flags {
             if !is_listed(&text, flag) && !is_hidden(&command, flag) {
