@@ -1,5 +1,6 @@
-//! The node's actors. Each owns one concern and restarts alone; `root` supervises them. Samples do
-//! not pass through mailboxes.
+//! The node's four actors: `ingest`, `replication`, `compaction` and `upload`. Each starts, stops
+//! and supervises its workers, which are the other files here. Samples do not pass through
+//! mailboxes.
 //!
 //! Only this module uses ractor.
 
@@ -17,15 +18,20 @@ use crate::env::Threads;
 use crate::metrics::Metrics;
 use crate::readiness::Readiness;
 
+mod compaction;
 pub mod cut;
 mod early_cut;
 mod flush;
 mod healing;
+mod ingest;
 pub mod journal;
 pub mod membership;
+mod replication;
 pub mod retention;
 pub mod root;
+mod supervisor;
 pub mod ticking;
+mod upload;
 
 /// The parts of the node that its actors share.
 #[derive(Clone)]

@@ -43,6 +43,7 @@ pub struct Blocks {
     tenant_label: String,
     hashring: String,
     random: Mutex<StdRng>,
+    cuts: tokio::sync::Mutex<()>,
 }
 
 impl Blocks {
@@ -83,6 +84,7 @@ impl Blocks {
             tenant_label: config.receive.tenant_label.clone(),
             hashring: config.hashring.clone(),
             random: Mutex::new(StdRng::seed_from_u64(env.seed ^ 0x756c_6964)),
+            cuts: tokio::sync::Mutex::default(),
         }))
     }
 
@@ -94,6 +96,12 @@ impl Blocks {
     /// Uploads and listings of the bucket, if there is one.
     pub fn shipping(&self) -> Option<&Arc<Shipping>> {
         self.shipping.as_ref()
+    }
+
+    /// Waits until no other worker cuts. Hold the lock from the choice of parts to the last cut: a
+    /// part must not be cut twice at once, nor during a checkpoint.
+    pub(crate) async fn lock_cuts(&self) -> tokio::sync::MutexGuard<'_, ()> {
+        self.cuts.lock().await
     }
 
     /// Cuts a part of the head into local blocks and returns their number. Each tenant has a turn

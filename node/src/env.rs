@@ -3,26 +3,21 @@
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
 use async_trait::async_trait;
 use cluster::kv::KeyValue;
 use cluster::{Dial, WallClock};
-use futures::future::BoxFuture;
-use journal::Blocking;
 use journal::files::Files;
 use object_store::ObjectStore;
-use query::Workers;
 use tokio::sync::watch;
 
 use crate::NodeError;
-use crate::http::serving::HttpListener;
+use crate::server::serving::HttpListener;
 use crate::tenants::limits_file::Limits;
 use crate::tenants::users::Users;
 
 mod clients;
 mod connection;
-mod cpu;
 mod dns;
 mod handshake;
 mod loaded;
@@ -31,36 +26,12 @@ mod peer_socket;
 mod tls;
 mod trust;
 
+pub use crate::threads::{Threads, run_blocking};
 pub use clients::{ClientTls, Clients};
 pub use connection::{Connection, GrpcListener, Incoming, Socket};
-pub(crate) use cpu::{give_way, giving_way, metered};
 pub use loaded::LoadedFiles;
 pub use os::{SystemClock, wall_clock_ms};
 pub use tls::PeerTls;
-
-/// Starts threads and runs blocking work.
-pub trait Threads: Send + Sync {
-    /// Runs work on a thread of its own (under simulation: a task) for as long as the node lives.
-    /// The work may block between its awaits.
-    fn spawn(&self, name: &str, work: BoxFuture<'static, ()>) -> std::io::Result<()>;
-    /// Where work goes that blocks for a while.
-    fn blocking(&self) -> Blocking;
-    /// Where a future is polled that computes for long. Under simulation its own task does that, as
-    /// no time passes meanwhile.
-    fn polling(&self) -> Option<Blocking> {
-        None
-    }
-    /// Pauses the calling thread, which does blocking work. Under simulation this returns at once,
-    /// as no time passes during blocking work.
-    fn pause(&self, _time: Duration) {}
-    /// How many threads can run at once.
-    fn cores(&self) -> usize;
-    /// Threads for one computation, whose result does not depend on their number. Under simulation
-    /// only the caller's own.
-    fn workers(&self) -> Workers {
-        Workers::one()
-    }
-}
 
 /// Opens the node's listeners.
 #[async_trait]
@@ -112,13 +83,4 @@ impl Env {
     ) -> Result<Env, NodeError> {
         os::production(tls, clients, limits, loaded)
     }
-}
-
-/// Runs a computation that blocks and waits for it without blocking.
-pub async fn run_blocking<T: Send + 'static>(
-    threads: &dyn Threads,
-    work: impl FnOnce() -> T + Send + 'static,
-) -> Result<T, NodeError> {
-    let result = threads.blocking().run(work).await;
-    result.ok_or_else(|| NodeError::Internal("blocking work ended without a result".to_owned()))
 }

@@ -2,9 +2,9 @@
 
 pub mod admin;
 pub mod assets;
-pub mod guard;
 pub mod query_api;
 pub mod receive;
-pub mod serving;
 pub mod starting;
 pub mod tenant;
+
+pub use crate::server::{guard, serving};

@@ -17,8 +17,10 @@ pub mod process;
 pub mod read;
 pub mod readiness;
 pub mod run;
+mod server;
 pub mod telemetry;
 pub mod tenants;
+mod threads;
 pub mod write;
 
 pub use error::NodeError;

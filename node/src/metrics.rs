@@ -14,10 +14,6 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Metric, Registry, Unit};
 use proto::TenantName;
 
-use crate::tenants::fair_budget::Payer;
-use crate::write::outcome::WriteOutcome;
-use crate::write::replica::{ReplicaError, ReplicaOutcome};
-
 /// Labels of a counted HTTP request.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 pub struct RequestLabels {
@@ -76,6 +72,13 @@ pub struct FileLabels {
 pub struct ListenerLabels {
     /// `http` for both HTTP ports, `grpc`.
     pub listener: &'static str,
+}
+
+/// Labels of an actor.
+#[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
+pub struct ActorLabels {
+    /// `ingest`, `replication`, `compaction`, `upload`.
+    pub actor: &'static str,
 }
 
 /// Most tenants with metrics of their own.
@@ -178,6 +181,8 @@ metrics! {
         "Age of the list of the bucket's blocks, or time since the start without one"
     );
     actor_restarts: Counter = plain("granary_actor_restarts", "Restarts of actors");
+    actor_failures: Family<ActorLabels, Counter> =
+        plain("granary_actor_failures", "Failures of an actor's workers, by actor");
     head_series: Gauge = plain("granary_head_series", "Series in the head");
     head_bytes: Gauge =
         plain("granary_head_bytes", "Memory for series and their newest samples, in bytes");
@@ -192,6 +197,8 @@ metrics! {
         "granary_raft_log_recovering",
         "1 if the Raft log was damaged and lacks entries that it had acknowledged"
     );
+    raft_log_recovering_deprecated: Gauge =
+        plain("granary_raft_log_owes_entries", "Deprecated: use granary_raft_log_recovering");
     journal_damaged_frames: Gauge = plain(
         "granary_journal_damaged_frames",
         "Journal frames that were found damaged and whose time is still kept"
@@ -244,17 +251,8 @@ fn seconds(registry: &mut Registry, name: &str, help: &str) -> Histogram {
 }
 
 impl Metrics {
-    /// Counts what a replica answered.
-    pub fn count_replication(&self, answer: &Result<ReplicaOutcome, ReplicaError>) {
-        let result = match answer {
-            Ok(_) => "durable",
-            Err(ReplicaError(_)) => "unavailable",
-        };
-        self.replications.get_or_create(&ResultLabels { result }).inc();
-    }
-
     /// The label of a tenant.
-    fn tenant_labels(&self, tenant: &TenantName) -> TenantLabels {
+    pub(crate) fn tenant_labels(&self, tenant: &TenantName) -> TenantLabels {
         let mut tenants = self.tenants.lock();
         let is_known = tenants.contains(tenant);
         if !is_known && tenants.len() >= TENANTS_MAX {
@@ -266,15 +264,6 @@ impl Metrics {
         TenantLabels { tenant: tenant.to_string() }
     }
 
-    /// Counts the samples of a write request.
-    pub fn count_written(&self, tenant: &TenantName, written: &WriteOutcome) {
-        let labels = self.tenant_labels(tenant);
-        self.tenant_samples.get_or_create(&labels).inc_by(written.samples);
-        if written.rejections.count > 0 {
-            self.tenant_rejected_samples.get_or_create(&labels).inc_by(written.rejections.count);
-        }
-    }
-
     /// Counts samples that a limit refused.
     pub fn count_refused(&self, tenant: &TenantName, samples: usize) {
         let labels = self.tenant_labels(tenant);
@@ -282,7 +271,7 @@ impl Metrics {
     }
 
     /// Counts a query that has ended. Those over several tenants count for the others.
-    pub fn count_query(&self, payer: &Payer, time: Duration) {
+    pub fn count_query(&self, payer: &Option<TenantName>, time: Duration) {
         let labels = match payer {
             Some(tenant) => self.tenant_labels(tenant),
             None => TenantLabels { tenant: OTHER_TENANTS.to_owned() },
@@ -327,6 +316,7 @@ impl Metrics {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::write::replica::ReplicaError;
 
     #[test]
     fn the_page_shows_what_was_counted() {

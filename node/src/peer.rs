@@ -1,5 +1,6 @@
 //! Node to node: the clients, the sending side of a write, and the gRPC service.
 
 pub mod client;
+pub(crate) mod links;
 pub mod replicas;
 pub mod service;

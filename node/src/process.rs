@@ -13,9 +13,6 @@ use crate::error::NodeError;
 use crate::run::Node;
 use crate::tenants::limits_file::Limits;
 
-/// Pause between two looks at the files of secrets and certificates.
-const RELOAD_EVERY: Duration = Duration::from_secs(10);
-
 /// Runs a node until it is told to stop: the whole of `granary node`.
 pub async fn run_node(config: NodeConfig) -> Result<(), NodeError> {
     let tls = PeerTls::open(config.cluster.trust()).map_err(NodeError::Config)?;
@@ -27,7 +24,8 @@ pub async fn run_node(config: NodeConfig) -> Result<(), NodeError> {
     let (loaded, shown) = watch::channel(LoadedFiles::of(&tls, &clients, &limits));
     let env = Env::production(&tls, &clients, limits.clone(), shown)?;
     let _lock = lock_directory(&config.tsdb.path)?;
-    let reloading = tokio::spawn(keep_current(tls, clients, limits, loaded));
+    let reloading =
+        tokio::spawn(keep_current(tls, clients, limits, loaded, config.debug.reload_interval));
     let grace = config.http_grace_period;
     let mut node = Node::start(config, env).await?;
     let reason = tokio::select! {
@@ -46,10 +44,11 @@ async fn keep_current(
     clients: Clients,
     limits: Arc<Limits>,
     loaded: watch::Sender<LoadedFiles>,
+    interval: Duration,
 ) {
     let mut last = [None, None, None];
     loop {
-        tokio::time::sleep(RELOAD_EVERY).await;
+        tokio::time::sleep(interval).await;
         let reloaded = clients.reload();
         if reloaded == Ok(true) {
             tracing::info!(audit = true, "users or certificates of the HTTP ports have changed");

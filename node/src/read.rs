@@ -1,6 +1,8 @@
 //! The read path: merges what this node, its peers and the bucket hold into one answer that says
 //! whether it is complete.
 //!
+//! Every protocol reads through [`Querier`].
+//!
 //! [`Fanout`] asks all sources at once, counts copies of a sample once, and hands the engine
 //! batches. [`completeness`] decides whether enough replicas answered. [`server`] answers the reads
 //! of peers.
@@ -16,7 +18,9 @@ pub mod local;
 mod merge;
 pub mod names;
 pub mod peers;
+mod querier;
 pub mod queryable;
+mod running;
 mod samples;
 pub mod scope;
 pub mod server;
@@ -27,6 +31,8 @@ pub mod stored;
 pub use admission::Admission;
 pub use error::ReadError;
 pub use fanout::{Answer, Fanout, Sources};
+pub use querier::{Querier, QueryOptions, QueryParts};
+pub use running::{QuerierError, RunningQuery};
 pub use scope::TenantScope;
 pub use slot::QuerySlot;
 pub use storage::Budget;

@@ -5,14 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::{Cluster, ClusterDeps, ClusterOptions, Keeping, Timings};
-use proto::rpc::peer_server::PeerServer;
-use ractor::{Actor, ActorRef};
 use storage::StorageError;
 use storage::cut::CutPolicy;
 use storage::head::{Head, HeadOptions, ReplayProgress};
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{mpsc, watch};
 
-use crate::actors::root::Root;
+use crate::actors::root::Actors;
 use crate::actors::{Services, Times, cut};
 use crate::blocks::Blocks;
 use crate::blocks::shipping::{OpenBucket, open_bucket};
@@ -24,24 +22,21 @@ use crate::http::guard::Guard;
 use crate::http::serving::{HttpListener, HttpServing};
 use crate::http::starting;
 use crate::metrics::Metrics;
-use crate::peer::client::MESSAGE_BYTES_MAX;
+use crate::peer::links::Links;
 use crate::peer::service::{PeerParts, PeerService};
-use crate::read::Admission;
 use crate::read::local::StorageReplica;
 use crate::read::sources::LocalReplica;
+use crate::read::{Admission, Querier};
 use crate::readiness::Readiness;
 use crate::tenants::cpu_quota::CpuQuotas;
 use crate::tenants::fair_budget::FairBudget;
 use crate::tenants::quota::{Quota, Usage};
-use crate::write::lanes::{LaneReader, Lanes, run_lane};
+use crate::write::Ingester;
+use crate::write::lanes::{LaneReader, Lanes};
 
 mod edges;
 
 use edges::Edges;
-
-/// A connection of a peer that is silent for so long is asked for a sign of life, and closed when
-/// none comes in as long again.
-const PEER_KEEP_ALIVE: Duration = Duration::from_secs(10);
 
 /// Directory of the newest samples.
 const HEAD: &str = "head";
@@ -62,10 +57,10 @@ pub struct Node {
     blocks: Arc<Blocks>,
     damage: Arc<JournalDamage>,
     readiness: Arc<Readiness>,
-    root: ActorRef<()>,
+    ingester: Option<Arc<Ingester>>,
+    querier: Arc<Querier>,
+    actors: Actors,
     servers: Vec<Box<dyn HttpServing>>,
-    grpc_stop: Option<oneshot::Sender<()>>,
-    grpc_done: tokio::task::JoinHandle<Result<(), tonic::transport::Error>>,
     fatal: mpsc::UnboundedReceiver<String>,
 }
 
@@ -102,9 +97,18 @@ impl Node {
     pub async fn failed(&mut self) -> String {
         tokio::select! {
             Some(text) = self.fatal.recv() => text,
-            error = self.cluster.fatal() => error,
-            ended = &mut self.grpc_done => format!("the gRPC edge ended: {ended:?}"),
+            text = self.actors.failed() => text,
         }
+    }
+
+    /// The entry for writes; `None` without the role `receive`.
+    pub fn ingester(&self) -> Option<&Arc<Ingester>> {
+        self.ingester.as_ref()
+    }
+
+    /// The entry for queries.
+    pub fn querier(&self) -> &Arc<Querier> {
+        &self.querier
     }
 
     /// This node's handle on its cluster.
@@ -138,24 +142,13 @@ impl Node {
     }
 
     /// Finishes what is in flight, syncs, and stops. The node stays in its ring.
-    pub async fn stop(mut self, grace: Duration) {
+    pub async fn stop(self, grace: Duration) {
         self.readiness.stop();
         let edges = futures::future::join_all(self.servers.iter().map(|s| s.stop(true)));
         if tokio::time::timeout(grace, edges).await.is_err() {
             tracing::warn!("requests were still in flight after --http-grace-period");
         }
-        if let Some(stop) = self.grpc_stop.take() {
-            // An error means that the edge has ended already.
-            let _ = stop.send(());
-        }
-        let _ = tokio::time::timeout(grace.min(Duration::from_secs(5)), &mut self.grpc_done).await;
-        self.cluster.shutdown().await;
-        self.root.stop(None);
-        let journal = self.head.journal();
-        journal.close();
-        if let Err(error) = journal.commit() {
-            tracing::error!(%error, "the journal could not be synced on the way out");
-        }
+        self.actors.stop(grace).await;
         tracing::info!("stopped");
     }
 }
@@ -202,8 +195,7 @@ impl Start {
         let bucket = open_bucket(&self.config, &self.env)?;
         let cluster = self.open_cluster(grpc_address, http_address, bucket.as_ref()).await?;
         let peer_service = Arc::new(PeerService::new(cluster.clone()));
-        let (grpc_stop, grpc_done) = serve_grpc(incoming, &cluster, peer_service.clone());
-        cluster.start();
+        let links = Links::open(incoming, &cluster, peer_service.clone());
         tokio::spawn(report_files(self.env.loaded.clone(), cluster.clone()));
         self.record_lost_head(&cluster).await?;
         let head = self.open_head(progress).await?;
@@ -213,14 +205,11 @@ impl Start {
         let damage = Arc::new(self.open_damage(&head, &blocks).await?);
         let quota = Arc::new(Quota::new(self.env.limits.clone(), &cluster));
         head.limit_tenants(quota.clone());
-        let lanes = self.start_lanes(&head)?;
+        let (lanes, readers) = self.lanes(&head).unzip();
         if lanes.is_some() {
             cluster.share_limits(Arc::new(Usage { quota: quota.clone(), head: head.clone() }));
         }
         let services = self.services(&cluster, &head, &blocks, &damage, fatal_sender);
-        let (root, _) = Actor::spawn(None, Root, services)
-            .await
-            .map_err(|error| NodeError::Internal(error.to_string()))?;
         let blocking = self.env.threads.blocking();
         let replica: Arc<dyn LocalReplica> = Arc::new(StorageReplica::new(
             head.clone(),
@@ -235,14 +224,18 @@ impl Start {
         let admission = Admission::of_queries(query.concurrent_max, query.bytes_max, workers);
         let (limits, threads) = (self.env.limits.clone(), self.env.threads.clone());
         let admission = admission.with_cpu(CpuQuotas::new(limits, threads, self.metrics.clone()));
-        peer_service.open(PeerParts {
+        let peer_parts = PeerParts {
             lanes: lanes.clone(),
             replica: replica.clone(),
             admission: admission.of_peers(),
             budget: FairBudget::with_reserve(self.config.receive.peer_bytes_max),
-        });
+        };
         let edges = Edges { cluster, head, blocks, lanes, replica, admission, blocking, quota };
-        let servers = self.serve_http(&edges)?;
+        let ingester = self.ingester(&edges).map(Arc::new);
+        let querier = Arc::new(self.querier(&edges));
+        let actors = Actors::start(&services, readers.unwrap_or_default(), Some(links)).await?;
+        peer_service.open(peer_parts);
+        let servers = self.serve_http(&edges, ingester.clone(), querier.clone())?;
         tracing::info!(
             http = %http_address, grpc = %grpc_address, remote_write = %write_address,
             node = %edges.cluster.node_id(), name = self.config.node_name, "granary is up"
@@ -256,10 +249,10 @@ impl Start {
             blocks: edges.blocks,
             damage,
             readiness: self.readiness,
-            root,
+            ingester,
+            querier,
+            actors,
             servers,
-            grpc_stop: Some(grpc_stop),
-            grpc_done,
             fatal,
         })
     }
@@ -292,7 +285,10 @@ impl Start {
             shards: cluster::state::SHARDS_DEFAULT,
             roles: roles(config),
             zone: config.node_zone.clone(),
-            timings: Timings { replace_after: config.cluster.replace_after, ..Timings::default() },
+            timings: Timings {
+                replace_after: config.cluster.replace_after,
+                ..Timings::faster(config.debug.speed_up)
+            },
             keeping: Keeping {
                 retention_ms: millis(config.tsdb.retention),
                 late_ms: millis(config.receive.accept_age),
@@ -385,28 +381,9 @@ impl Start {
         Ok(damage)
     }
 
-    fn start_lanes(&self, head: &Arc<Head>) -> Result<Option<Lanes>, NodeError> {
-        if !self.config.roles.receive {
-            return Ok(None);
-        }
-        let cores = self.env.threads.cores();
-        let limits = self.env.limits.clone();
-        let (lanes, readers) = Lanes::new(head.clone(), limits, cores.min(head.partitions()));
-        for (index, reader) in readers.into_iter().enumerate() {
-            self.start_lane(index, head.clone(), reader)?;
-        }
-        Ok(Some(lanes))
-    }
-
-    fn start_lane(
-        &self,
-        index: usize,
-        head: Arc<Head>,
-        mut reader: LaneReader,
-    ) -> Result<(), NodeError> {
-        let work = Box::pin(async move { run_lane(&head, &mut reader).await });
-        let started = self.env.threads.spawn(&format!("lane-{index}"), work);
-        started.map_err(|error| NodeError::Internal(format!("no thread for a lane: {error}")))
+    fn lanes(&self, head: &Arc<Head>) -> Option<(Lanes, Vec<LaneReader>)> {
+        let count = self.env.threads.cores().min(head.partitions());
+        self.config.roles.receive.then(|| Lanes::new(head.clone(), self.env.limits.clone(), count))
     }
 
     fn services(
@@ -443,26 +420,6 @@ impl Start {
         }
     }
 }
-
-/// Starts the gRPC edge on connections as they come.
-fn serve_grpc(incoming: Incoming, cluster: &Cluster, peers: Arc<PeerService>) -> GrpcEdge {
-    let peers = PeerServer::from_arc(peers)
-        .max_decoding_message_size(MESSAGE_BYTES_MAX)
-        .max_encoding_message_size(MESSAGE_BYTES_MAX);
-    let (stop, stopped) = oneshot::channel::<()>();
-    let server = tonic::transport::Server::builder()
-        .http2_keepalive_interval(Some(PEER_KEEP_ALIVE))
-        .http2_keepalive_timeout(Some(PEER_KEEP_ALIVE))
-        .add_service(cluster.service())
-        .add_service(peers)
-        .serve_with_incoming_shutdown(incoming, async move {
-            // A dropped sender stops the edge too.
-            let _ = stopped.await;
-        });
-    (stop, tokio::spawn(server))
-}
-
-type GrpcEdge = (oneshot::Sender<()>, tokio::task::JoinHandle<Result<(), tonic::transport::Error>>);
 
 /// The address told to others; port 0 stands for the port that the listener got.
 fn advertised(address: &str, grpc: SocketAddr) -> String {

@@ -1,11 +1,16 @@
 //! The write path: from the body of a request to its outcome.
 //!
+//! Every protocol writes through [`Ingester`], and hands its series to a [`RequestBuilder`].
+//!
 //! `request` walks the body once and checks every sample; `split` groups the series by the owners
 //! of their shards; `tally` counts durable copies; `slow` finds nodes that answer too late;
 //! `router` drives the sends; `replica` says what a node answers; `lanes` carries batches to this
 //! node's head partitions.
 
 pub mod alias;
+mod builder;
+mod counting;
+mod ingester;
 pub mod lanes;
 pub mod membership;
 pub mod outcome;
@@ -15,3 +20,6 @@ pub mod router;
 pub mod slow;
 pub mod split;
 pub mod tally;
+
+pub use builder::RequestBuilder;
+pub use ingester::{Ingester, WriteError};

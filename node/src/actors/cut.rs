@@ -1,5 +1,5 @@
-//! The cut actor: closes windows by cluster time and cuts their parts into blocks, or all parts at
-//! once when the cluster asks for that. It also makes the checkpoints of the journal.
+//! Compaction's worker: closes windows by cluster time and cuts their parts into blocks, or all
+//! parts when the head is nearly full. It also makes the checkpoints of the journal.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,8 +10,7 @@ use storage::cut::{self, Pause};
 use tokio::time::Instant;
 
 use super::early_cut::EarlyCut;
-use super::flush::Flush;
-use super::healing::Healing;
+use super::upload::Upload;
 use super::{Services, ticking};
 
 /// Messages of the cut actor.
@@ -21,14 +20,14 @@ pub enum Message {
     Cut,
     /// Make a checkpoint if the journal is long enough.
     Checkpoint,
-    /// Make the next step of a flush, if the cluster wants one, and make room in the head.
+    /// Cut all parts if the head is nearly full.
     Flush,
 }
 
 /// Time between two checks of the journal's length. A replay reads all that was written meanwhile,
 /// too.
 const CHECKPOINT_EVERY: Duration = Duration::from_secs(5);
-/// Time between two checks whether a flush is wanted or done.
+/// Time between two checks whether the head is nearly full.
 const FLUSH_EVERY: Duration = Duration::from_secs(1);
 
 /// Time between two checks whether a part is due. Windows are cut `window_grace` after their end.
@@ -39,12 +38,11 @@ pub fn tick(window_grace: Duration) -> Duration {
 /// State of the cut actor.
 pub struct State {
     arguments: Arguments,
-    flush: Flush,
-    healing: Healing,
     early_cut: EarlyCut,
 }
 
 /// Arguments of the cut actor.
+#[derive(Clone)]
 pub struct Arguments {
     /// Head, blocks, cluster.
     pub services: Services,
@@ -68,17 +66,16 @@ impl Actor for CutActor {
         myself.send_after(arguments.services.times.tick, || Message::Cut);
         myself.send_after(CHECKPOINT_EVERY, || Message::Checkpoint);
         myself.send_after(FLUSH_EVERY, || Message::Flush);
-        let flush = Flush::default();
-        let healing = Healing::default();
-        Ok(State { arguments, flush, healing, early_cut: EarlyCut::default() })
+        Ok(State { arguments, early_cut: EarlyCut::default() })
     }
 
     async fn handle(
         &self,
         myself: ActorRef<Message>,
         message: Message,
-        State { arguments, flush, healing, early_cut }: &mut State,
+        State { arguments, early_cut }: &mut State,
     ) -> Result<(), ActorProcessingErr> {
+        let _cuts = arguments.services.blocks.lock_cuts().await;
         // The next message is scheduled after the work, so that they do not pile up behind a long
         // one.
         match message {
@@ -93,10 +90,6 @@ impl Actor for CutActor {
                 myself.send_after(CHECKPOINT_EVERY, || Message::Checkpoint);
             }
             Message::Flush => {
-                healing.advance(&arguments.services).await;
-                if flush.advance(&arguments.services, healing).await {
-                    arguments.upload_now();
-                }
                 if early_cut.advance(&arguments.services).await {
                     arguments.upload_now();
                 }
@@ -108,6 +101,10 @@ impl Actor for CutActor {
 }
 
 impl Arguments {
+    pub(super) fn new(services: &Services, upload: &Upload) -> Arguments {
+        Arguments { services: services.clone(), upload: upload.shipping.clone() }
+    }
+
     async fn cut(&self) {
         // Without a lease there is no cluster time, and nothing is cut.
         let Some(now_ms) = self.services.cluster.lease().cluster_time_ms() else { return };
@@ -118,7 +115,7 @@ impl Arguments {
         }
     }
 
-    fn upload_now(&self) {
+    pub(super) fn upload_now(&self) {
         if let Some(upload) = &*self.upload.lock() {
             // A failed actor is restarted and then uploads by itself.
             let _ = upload.cast(ticking::Message::RunSince(Instant::now()));

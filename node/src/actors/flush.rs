@@ -2,16 +2,62 @@
 //! or damaged, or when this node leaves.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use cluster::{Answer, Command, MemberState};
+use ractor::{Actor, ActorProcessingErr, ActorRef};
 use storage::cut::Due;
 use storage::head::PartId;
 use ulid::Ulid;
 
 use super::Services;
-use super::cut::pause;
+use super::cut::{Arguments, pause};
 use super::healing::Healing;
 use crate::blocks::shipping::Shipping;
+
+/// Time between two checks whether a flush is wanted or done.
+const CHECK_EVERY: Duration = Duration::from_secs(1);
+
+/// Replication's worker for flush and healing. They share one, since a flush is reported only after
+/// all damage.
+pub(super) struct FlushActor;
+
+pub(super) struct State {
+    arguments: Arguments,
+    flush: Flush,
+    healing: Healing,
+}
+
+impl Actor for FlushActor {
+    type Msg = ();
+    type State = State;
+    type Arguments = Arguments;
+
+    async fn pre_start(
+        &self,
+        myself: ActorRef<()>,
+        arguments: Arguments,
+    ) -> Result<State, ActorProcessingErr> {
+        myself.send_after(CHECK_EVERY, || ());
+        Ok(State { arguments, flush: Flush::default(), healing: Healing::default() })
+    }
+
+    async fn handle(
+        &self,
+        myself: ActorRef<()>,
+        _: (),
+        state: &mut State,
+    ) -> Result<(), ActorProcessingErr> {
+        let services = &state.arguments.services;
+        let _cuts = services.blocks.lock_cuts().await;
+        state.healing.advance(services).await;
+        if state.flush.advance(services, &state.healing).await {
+            state.arguments.upload_now();
+        }
+        myself.send_after(CHECK_EVERY, || ());
+        Ok(())
+    }
+}
 
 /// The flush that is under way.
 #[derive(Debug, Default)]

@@ -1,4 +1,4 @@
-//! The journal actor: owns the thread that writes and fsyncs the records that the partitions
+//! Ingest's worker: owns the thread that writes and fsyncs the records that the partitions
 //! staged.
 //!
 //! A failed journal acknowledges no more writes, so its failure ends the node. Only the replay at
@@ -23,6 +23,7 @@ pub enum Message {
 }
 
 /// Arguments of the journal actor.
+#[derive(Clone)]
 pub struct Arguments {
     /// The head with the journal.
     pub head: Arc<Head>,

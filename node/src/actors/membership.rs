@@ -1,4 +1,4 @@
-//! The membership actor: decides whether the node is ready, and logs changes of readiness, members
+//! Replication's worker: decides whether the node is ready, and logs changes of readiness, members
 //! and ring table.
 
 use std::collections::BTreeSet;
@@ -23,6 +23,7 @@ pub enum Message {
 }
 
 /// Arguments of the membership actor.
+#[derive(Clone)]
 pub struct Arguments {
     /// The cluster.
     pub cluster: Cluster,

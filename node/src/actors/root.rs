@@ -1,41 +1,58 @@
-//! The root supervisor: starts the actors, restarts those that fail, and ends the node if that does
-//! not help.
+//! The root of the tree: starts and stops the four actors in order.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::time::Duration;
 
-use parking_lot::Mutex;
-use ractor::{Actor, ActorCell, ActorId, ActorProcessingErr, ActorRef, SupervisionEvent};
+use ractor::{Actor, ActorProcessingErr, ActorRef};
 
 use super::Services;
-use super::cut::{self, CutActor};
-use super::journal::{self, JournalActor};
-use super::membership::{self, MembershipActor};
-use super::ticking::{self, Job, TickingActor};
+use super::compaction::Compaction;
+use super::ingest::Ingest;
+use super::replication::Replication;
+use super::upload::Upload;
+use crate::error::NodeError;
+use crate::peer::links::Links;
+use crate::write::lanes::LaneReader;
 
-/// Most restarts of actors in one process; one more ends it.
-const RESTARTS_MAX: u32 = 20;
-
-/// The actors that the root starts.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Child {
-    Journal,
-    Membership,
-    Listing,
-    Upload,
-    Cut,
-    Retention,
+/// The actors of a node.
+pub struct Actors {
+    ingest: Ingest,
+    replication: Replication,
+    compaction: Compaction,
+    upload: Upload,
 }
 
-/// State of the root supervisor.
-pub struct State {
-    services: Services,
-    children: BTreeMap<ActorId, Child>,
-    upload: Arc<Mutex<Option<ActorRef<ticking::Message>>>>,
-    restarts: u32,
+impl Actors {
+    /// Starts each actor after those that it needs.
+    pub(crate) async fn start(
+        services: &Services,
+        lanes: Vec<LaneReader>,
+        links: Option<Links>,
+    ) -> Result<Actors, NodeError> {
+        let ingest = Ingest::start(services, lanes).await?;
+        let upload = Upload::start(services).await?;
+        let compaction = Compaction::start(services, &upload).await?;
+        let replication = Replication::start(services, links, &upload).await?;
+        Ok(Actors { ingest, replication, compaction, upload })
+    }
+
+    /// Waits until the links to peers fail. Workers report to [`Services::fatal`].
+    pub(crate) async fn failed(&mut self) -> String {
+        self.replication.failed().await
+    }
+
+    /// Stops ingest last: writes of peers and cuts wait for the journal.
+    pub(crate) async fn stop(self, grace: Duration) {
+        self.replication.stop(grace).await;
+        self.compaction.stop().await;
+        self.upload.stop().await;
+        self.ingest.stop().await;
+    }
 }
 
-/// The root supervisor. It has no messages of its own.
+/// State of [`Root`].
+pub type State = Actors;
+
+/// Runs the actors for a caller that runs lanes and links itself. [`crate::run::Node`] does all.
 pub struct Root;
 
 impl Actor for Root {
@@ -45,100 +62,9 @@ impl Actor for Root {
 
     async fn pre_start(
         &self,
-        myself: ActorRef<()>,
+        _: ActorRef<()>,
         services: Services,
     ) -> Result<State, ActorProcessingErr> {
-        let children = BTreeMap::new();
-        let mut state = State { services, children, upload: Arc::default(), restarts: 0 };
-        // An actor starts after those that it sends messages to.
-        for child in [
-            Child::Journal,
-            Child::Membership,
-            Child::Listing,
-            Child::Upload,
-            Child::Cut,
-            Child::Retention,
-        ] {
-            state.start(child, &myself).await?;
-        }
-        Ok(state)
-    }
-
-    async fn handle_supervisor_evt(
-        &self,
-        myself: ActorRef<()>,
-        event: SupervisionEvent,
-        state: &mut State,
-    ) -> Result<(), ActorProcessingErr> {
-        match event {
-            SupervisionEvent::ActorFailed(who, why) => {
-                state.recover(who.get_id(), &why.to_string(), &myself).await
-            }
-            _ => Ok(()),
-        }
-    }
-}
-
-async fn spawn<A: Actor>(
-    actor: A,
-    arguments: A::Arguments,
-    root: ActorCell,
-) -> Result<ActorRef<A::Msg>, ActorProcessingErr> {
-    Ok(Actor::spawn_linked(None, actor, arguments, root).await?.0)
-}
-
-impl State {
-    async fn start(&mut self, child: Child, me: &ActorRef<()>) -> Result<(), ActorProcessingErr> {
-        let services = self.services.clone();
-        let root = me.get_cell();
-        let cell = match child {
-            Child::Journal => {
-                let Services { head, threads, .. } = services;
-                spawn(JournalActor, journal::Arguments { head, threads }, root).await?.get_cell()
-            }
-            Child::Membership => {
-                let Services { cluster, blocks, readiness, hashring, .. } = services;
-                let arguments = membership::Arguments { cluster, blocks, readiness, hashring };
-                spawn(MembershipActor, arguments, root).await?.get_cell()
-            }
-            Child::Listing => spawn(TickingActor(Job::List), services, root).await?.get_cell(),
-            Child::Upload => {
-                let actor = spawn(TickingActor(Job::Upload), services, root).await?;
-                *self.upload.lock() = Some(actor.clone());
-                actor.get_cell()
-            }
-            Child::Cut => {
-                let arguments = cut::Arguments { services, upload: self.upload.clone() };
-                spawn(CutActor, arguments, root).await?.get_cell()
-            }
-            Child::Retention => spawn(TickingActor(Job::Retire), services, root).await?.get_cell(),
-        };
-        self.children.insert(cell.get_id(), child);
-        Ok(())
-    }
-
-    async fn recover(
-        &mut self,
-        who: ActorId,
-        why: &str,
-        me: &ActorRef<()>,
-    ) -> Result<(), ActorProcessingErr> {
-        let Some(child) = self.children.remove(&who) else { return Ok(()) };
-        self.restarts += 1;
-        self.services.metrics.actor_restarts.inc();
-        if child == Child::Journal || self.restarts > RESTARTS_MAX {
-            let text = format!("the {child:?} actor failed: {why}");
-            // This fails only while the node is ending anyway.
-            let _ = self.services.fatal.send(text.clone());
-            return Err(text.into());
-        }
-        tracing::error!(actor = ?child, error = why, "actor failed; it is started again");
-        let started = self.start(child, me).await;
-        if let Err(error) = &started {
-            let text = format!("the {child:?} actor could not be started again: {error}");
-            // As above.
-            let _ = self.services.fatal.send(text);
-        }
-        started
+        Ok(Actors::start(&services, Vec::new(), None).await?)
     }
 }

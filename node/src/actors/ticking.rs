@@ -42,6 +42,14 @@ pub struct State {
 /// The actor of one job.
 pub struct TickingActor(pub Job);
 
+impl TickingActor {
+    /// Makes the worker and its arguments for a supervisor.
+    pub(super) fn maker(job: Job, services: &Services) -> impl Fn() -> (Self, Services) + use<> {
+        let services = services.clone();
+        move || (TickingActor(job), services.clone())
+    }
+}
+
 impl Actor for TickingActor {
     type Msg = Message;
     type State = State;

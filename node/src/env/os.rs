@@ -27,15 +27,15 @@ use tonic::transport::Endpoint;
 use tower::util::BoxCloneSyncService;
 use tower::{Service, service_fn};
 
-use super::cpu::spread;
 use super::handshake::Handshake;
 use super::peer_socket::PeerSocket;
 use super::{
     ClientTls, Clients, Connection, Env, GrpcListener, Listen, LoadedFiles, PeerTls, Threads,
 };
 use crate::NodeError;
-use crate::http::serving::{HttpListener, TcpHttp};
+use crate::server::serving::{HttpListener, TcpHttp};
 use crate::tenants::limits_file::Limits;
+use crate::threads::spread;
 
 /// Exit status of a process whose thread panicked.
 const EXIT_PANIC: i32 = 70;
@@ -224,7 +224,8 @@ impl Listen for TcpListen {
     }
 
     async fn http(&self, address: SocketAddr) -> io::Result<Arc<dyn HttpListener>> {
-        let tls = self.client_tls.clone();
+        let tls = self.client_tls.as_ref().map(|tls| tls.server()).transpose();
+        let tls = tls.map_err(io::Error::other)?;
         Ok(Arc::new(TcpHttp::bind(address, self.http_connections_max, tls)?))
     }
 }

@@ -214,6 +214,7 @@ impl AdminEdge {
         }
         self.metrics.lease_valid.set(i64::from(lease.valid()));
         self.metrics.raft_log_recovering.set(i64::from(self.cluster.status().is_log_recovering));
+        self.metrics.raft_log_recovering_deprecated.set(self.metrics.raft_log_recovering.get());
         self.metrics.members_live.set(lease.live().len() as i64);
         for live in [true, false] {
             let voters = self.cluster.voters().into_iter();

@@ -3,14 +3,9 @@
 use std::sync::Arc;
 
 use actix_web::web;
-use cluster::WallClock;
-use journal::Blocking;
 
-use crate::config::QueryConfig;
-use crate::metrics::Metrics;
-use crate::read::{Admission, Sources};
-use crate::tenants::limits_file::Limits;
-use crate::tenants::query_limits::TenantSlots;
+use crate::read::Querier;
+pub use crate::read::QueryParts;
 
 mod answer;
 mod evaluate;
@@ -22,40 +17,24 @@ mod reply;
 mod request;
 mod status;
 
-/// Settings and sources of the API.
-pub struct QueryParts {
-    /// The sources of the data.
-    pub sources: Sources,
-    /// Gives the time of a query that names none.
-    pub clock: Arc<dyn WallClock>,
-    /// The pool that evaluates queries.
-    pub blocking: Blocking,
-    /// Label that shows the tenant.
-    pub tenant_label: String,
-    /// Header that names the tenant.
-    pub tenant_header: String,
-    /// Settings of queries.
-    pub settings: QueryConfig,
-    /// Slots and memory of queries.
-    pub admission: Admission,
-    /// Limits of the tenants.
-    pub limits: Arc<Limits>,
-    /// Counters.
-    pub metrics: Arc<Metrics>,
-    /// Threads for one query.
-    pub workers: query::Workers,
-}
-
 /// The API, shared by all workers of the HTTP port.
 pub struct QueryApi {
-    parts: QueryParts,
-    tenant_slots: TenantSlots,
+    querier: Arc<Querier>,
 }
 
 impl QueryApi {
-    /// An API over these parts.
+    /// An API with a querier of its own.
     pub fn new(parts: QueryParts) -> QueryApi {
-        QueryApi { parts, tenant_slots: TenantSlots::default() }
+        QueryApi::over(Arc::new(Querier::new(parts)))
+    }
+
+    /// An API that shares the slots of tenants with the other users of `querier`.
+    pub fn over(querier: Arc<Querier>) -> QueryApi {
+        QueryApi { querier }
+    }
+
+    fn parts(&self) -> &QueryParts {
+        &self.querier.parts
     }
 }
 

@@ -12,9 +12,9 @@ use storage::{Budget, SharedMemory, StorageError};
 use tokio::sync::Notify;
 
 use super::ReadError;
-use crate::env::giving_way;
 use crate::tenants::cpu_quota::CpuQuota;
 use crate::tenants::fair_budget::{FairBudget, Held, Payer};
+use crate::threads::giving_way;
 
 /// Memory of a decoded sample: its time and value, and a copy of them while copies of a series are
 /// merged.

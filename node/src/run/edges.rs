@@ -1,4 +1,4 @@
-//! The HTTP edges of a node that is up: what each of them is made of.
+//! Puts together the entries for writes and queries, and the HTTP edges in front of them.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicI64;
@@ -12,8 +12,7 @@ use super::{Start, millis};
 use crate::blocks::Blocks;
 use crate::error::NodeError;
 use crate::http::admin::AdminEdge;
-use crate::http::query_api::{QueryApi, QueryParts};
-use crate::http::receive::WriteEdge;
+use crate::http::query_api::QueryApi;
 use crate::http::serving::{HttpApp, HttpServing};
 use crate::http::{admin, assets, query_api, receive};
 use crate::peer::client::client_of;
@@ -21,9 +20,10 @@ use crate::peer::replicas::ClusterReplicas;
 use crate::read::peers::PeerReplicas;
 use crate::read::sources::{BucketReader, ClusterViews, LocalReplica};
 use crate::read::stored::StoredBlocks;
-use crate::read::{Admission, Sources};
+use crate::read::{Admission, Querier, QueryParts, Sources};
 use crate::tenants::fair_budget::FairBudget;
 use crate::tenants::quota::Quota;
+use crate::write::Ingester;
 use crate::write::alias::Aliases;
 use crate::write::lanes::Lanes;
 use crate::write::membership::ClusterRouting;
@@ -50,8 +50,13 @@ pub(super) struct Edges {
 
 impl Start {
     /// Starts the HTTP edges on the node's listeners.
-    pub(super) fn serve_http(&self, edges: &Edges) -> Result<Vec<Box<dyn HttpServing>>, NodeError> {
-        let query = web::Data::new(self.query_api(edges));
+    pub(super) fn serve_http(
+        &self,
+        edges: &Edges,
+        ingester: Option<Arc<Ingester>>,
+        querier: Arc<Querier>,
+    ) -> Result<Vec<Box<dyn HttpServing>>, NodeError> {
+        let query = web::Data::new(QueryApi::over(querier));
         let admin_edge = web::Data::new(self.admin_edge(edges));
         let http = HttpApp::new(self.guard.clone(), move |config| {
             config
@@ -63,8 +68,8 @@ impl Start {
         });
         let http = http.workers(ADMIN_WORKERS).compressed();
         let mut servers = vec![self.listeners.http.serve(http)?];
-        if let Some(edge) = self.write_edge(edges) {
-            let edge = web::Data::new(edge);
+        if let Some(ingester) = ingester {
+            let edge = web::Data::from(ingester);
             let write = HttpApp::new(self.guard.clone(), move |config| {
                 config.app_data(edge.clone()).configure(receive::configure);
             });
@@ -73,7 +78,7 @@ impl Start {
         Ok(servers)
     }
 
-    fn write_edge(&self, edges: &Edges) -> Option<WriteEdge> {
+    pub(super) fn ingester(&self, edges: &Edges) -> Option<Ingester> {
         edges.lanes.as_ref()?;
         let receive = &self.config.receive;
         let routing = Arc::new(ClusterRouting::new(
@@ -95,7 +100,7 @@ impl Start {
         };
         let handle = tokio::runtime::Handle::current();
         let router = Router::new(routing.clone(), replicas, aliases.clone(), options, handle);
-        Some(WriteEdge {
+        Some(Ingester {
             router,
             routing,
             aliases,
@@ -111,8 +116,8 @@ impl Start {
         })
     }
 
-    fn query_api(&self, edges: &Edges) -> QueryApi {
-        QueryApi::new(QueryParts {
+    pub(super) fn querier(&self, edges: &Edges) -> Querier {
+        Querier::new(QueryParts {
             sources: self.sources(edges),
             clock: self.env.clock.clone(),
             blocking: edges.blocking.clone(),

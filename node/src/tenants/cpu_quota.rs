@@ -12,8 +12,8 @@ use tokio::time::{Instant, sleep};
 
 use super::limits_file::Limits;
 use super::query_limits::Cores;
-use crate::env::{Threads, give_way, metered};
 use crate::metrics::Metrics;
+use crate::threads::{Threads, give_way, metered};
 
 /// After a pause, a tenant may use the CPU time of this long at once.
 const BURST: Duration = Duration::from_secs(2);

@@ -31,6 +31,13 @@ pub struct AcceptedTime {
     pub to_ms: i64,
 }
 
+/// How the series of one tenant are checked and hashed.
+pub(super) struct SeriesRules<'a> {
+    pub seed: u64,
+    pub accepted: AcceptedTime,
+    pub labels: &'a LabelLimits,
+}
+
 /// The series of a request as columns, with their labels still in the body.
 #[derive(Clone, Debug)]
 pub struct Request {
@@ -94,20 +101,39 @@ impl Request {
         aliases: &Aliases,
     ) -> Result<Request, WalkError> {
         let mut request = Request::empty(tenant);
-        for part in walk(body) {
-            match part? {
-                Part::Series(series) => {
-                    request.take_series(&series, seed, body, accepted, limits)?;
-                }
-                Part::Metadata(entry) => request.take_metadata(entry),
-            }
-        }
-        request.ids.extend_from_slice(&request.raw_ids);
-        aliases.resolve_all(&mut request.ids);
+        request.take_body(body, &SeriesRules { seed, accepted, labels: limits })?;
+        request.resolve(aliases);
         Ok(request)
     }
 
-    fn empty(tenant: TenantName) -> Request {
+    pub(super) fn take_body(
+        &mut self,
+        body: &Bytes,
+        rules: &SeriesRules<'_>,
+    ) -> Result<(), WalkError> {
+        for part in walk(body) {
+            match part? {
+                Part::Series(series) if self.series() >= REQUEST_SERIES_MAX => {
+                    let what = "more series than one request may have (524288)";
+                    return Err(WalkError { what, offset: series.offset() });
+                }
+                Part::Series(series) => {
+                    let values = series.values();
+                    self.take_series(&series.labels, || span_of(&series, body), values, rules)?;
+                }
+                Part::Metadata(entry) => self.take_metadata(entry),
+            }
+        }
+        Ok(())
+    }
+
+    /// Sets the ids, after the last series.
+    pub(super) fn resolve(&mut self, aliases: &Aliases) {
+        self.ids.clone_from(&self.raw_ids);
+        aliases.resolve_all(&mut self.ids);
+    }
+
+    pub(super) fn empty(tenant: TenantName) -> Request {
         Request {
             tenant,
             ids: Vec::new(),
@@ -121,17 +147,18 @@ impl Request {
         }
     }
 
-    fn take_series(
+    /// Checks a series and keeps its accepted samples. `span` shares the bytes of `labels`.
+    pub(super) fn take_series<E>(
         &mut self,
-        series: &RawSeries<'_>,
-        seed: u64,
-        body: &Bytes,
-        accepted: AcceptedTime,
-        limits: &LabelLimits,
-    ) -> Result<(), WalkError> {
-        if let Err(over) = limits.check(&series.labels) {
-            let count = series.values().try_fold(0, |count, value| value.map(|_| count + 1))?;
-            self.rejections.add(count, || format!("{}: {over}", short_name_of(&series.labels)));
+        labels: &[u8],
+        span: impl FnOnce() -> Bytes,
+        mut values: impl Iterator<Item = Result<Value, E>>,
+        rules: &SeriesRules<'_>,
+    ) -> Result<(), E> {
+        let accepted = rules.accepted;
+        if let Err(over) = rules.labels.check(labels) {
+            let count = values.try_fold(0, |count, value| value.map(|_| count + 1))?;
+            self.rejections.add(count, || format!("{}: {over}", short_name_of(labels)));
             return Ok(());
         }
         let before = self.timestamps.len();
@@ -139,7 +166,7 @@ impl Request {
         let mut too_new = Rejected::default();
         let mut exemplars = 0;
         let mut histograms = 0;
-        for value in series.values() {
+        for value in values {
             match value? {
                 Value::Sample(t, _) if t < accepted.from_ms => too_old.add(t),
                 Value::Sample(t, _) if t > accepted.to_ms => too_new.add(t),
@@ -152,23 +179,15 @@ impl Request {
             }
         }
         if too_old.count + too_new.count > 0 {
-            self.reject_ages(series, accepted, &too_old, &too_new);
+            self.reject_ages(labels, accepted, &too_old, &too_new);
         }
         if exemplars + histograms > 0 {
-            self.reject_kind(series, exemplars, "exemplars");
-            self.reject_kind(series, histograms, "native histograms");
-        }
-        if self.raw_ids.len() >= REQUEST_SERIES_MAX {
-            let what = "more series than one request may have (524288)";
-            return Err(WalkError { what, offset: series.offset() });
+            self.reject_kind(labels, exemplars, "exemplars");
+            self.reject_kind(labels, histograms, "native histograms");
         }
         if self.timestamps.len() > before {
-            let span = match &series.labels {
-                std::borrow::Cow::Borrowed(span) => body.slice_ref(span),
-                std::borrow::Cow::Owned(span) => Bytes::copy_from_slice(span),
-            };
-            self.raw_ids.push(SeriesId::of(&span, seed));
-            self.spans.push(span);
+            self.raw_ids.push(SeriesId::of(labels, rules.seed));
+            self.spans.push(span());
             self.first.push(self.timestamps.len() as u32);
         }
         Ok(())
@@ -192,7 +211,7 @@ impl Request {
 
     fn reject_ages(
         &mut self,
-        series: &RawSeries<'_>,
+        labels: &[u8],
         accepted: AcceptedTime,
         too_old: &Rejected,
         too_new: &Rejected,
@@ -200,7 +219,7 @@ impl Request {
         let from = accepted.from_ms;
         let to = accepted.to_ms;
         self.rejections.add(too_old.count, || {
-            let name = name_of(&series.labels);
+            let name = name_of(labels);
             let t = too_old.first_ms;
             format!(
                 "{name}: timestamp {t} is too old; from {from} on is accepted \
@@ -208,7 +227,7 @@ impl Request {
             )
         });
         self.rejections.add(too_new.count, || {
-            let name = name_of(&series.labels);
+            let name = name_of(labels);
             let t = too_new.first_ms;
             format!(
                 "{name}: timestamp {t} is too far ahead; up to {to} is accepted \
@@ -217,14 +236,13 @@ impl Request {
         });
     }
 
-    fn reject_kind(&mut self, series: &RawSeries<'_>, count: u64, kind: &str) {
-        self.rejections
-            .add(count, || format!("{}: {kind} are not supported yet", name_of(&series.labels)));
+    fn reject_kind(&mut self, labels: &[u8], count: u64, kind: &str) {
+        self.rejections.add(count, || format!("{}: {kind} are not supported yet", name_of(labels)));
     }
 
     /// Number of series with at least one sample that may be accepted.
     pub fn series(&self) -> usize {
-        self.ids.len()
+        self.raw_ids.len()
     }
 
     /// Number of samples of all series.
@@ -293,6 +311,13 @@ impl Request {
     /// The metadata as a batch for the owners.
     pub fn metadata_batch(&self, epoch: Epoch) -> MetadataBatch {
         MetadataBatch { tenant: self.tenant.clone(), epoch, entries: self.metadata.clone() }
+    }
+}
+
+fn span_of(series: &RawSeries<'_>, body: &Bytes) -> Bytes {
+    match &series.labels {
+        std::borrow::Cow::Borrowed(span) => body.slice_ref(span),
+        std::borrow::Cow::Owned(span) => Bytes::copy_from_slice(span),
     }
 }
 

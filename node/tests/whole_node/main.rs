@@ -2,4 +2,5 @@
 
 mod bucket;
 mod cli;
+mod entries;
 mod fsync;

@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use actix_web::http::Version;
 use actix_web::{HttpRequest, HttpResponse, web};
-use query::{Engine, EngineOptions, QueryError, QueryResult, QueryTimes, Timings};
-use tokio::time::Instant;
+use query::{QueryResult, QueryTimes};
 
 use super::QueryApi;
 use super::answer::Answer;
@@ -27,7 +26,7 @@ pub async fn range(request: HttpRequest, body: Form, api: web::Data<QueryApi>) -
 }
 
 fn instant_times(api: &QueryApi, params: &Params) -> Result<QueryTimes, ApiError> {
-    Ok(QueryTimes::Instant(params.time("time")?.unwrap_or_else(|| api.parts.clock.now_ms())))
+    Ok(QueryTimes::Instant(params.time("time")?.unwrap_or_else(|| api.parts().clock.now_ms())))
 }
 
 fn range_times(_: &QueryApi, params: &Params) -> Result<QueryTimes, ApiError> {
@@ -73,17 +72,6 @@ fn resolution_max_ms(
     Ok(asked_ms)
 }
 
-/// A query that cannot be prepared is an invalid parameter.
-fn prepare_error(error: QueryError) -> ApiError {
-    match error {
-        QueryError::Parse(_) | QueryError::BadData(_) => invalid("query", &error.to_string()),
-        QueryError::Execution(_)
-        | QueryError::Limit(_)
-        | QueryError::Canceled
-        | QueryError::Source(_) => ApiError::from(error),
-    }
-}
-
 type TimesOf = fn(&QueryApi, &Params) -> Result<QueryTimes, ApiError>;
 
 impl QueryApi {
@@ -95,48 +83,28 @@ impl QueryApi {
     ) -> Result<HttpResponse, ApiError> {
         let params = Params::of(request, body)?;
         let response = ResponseOptions::of(&params)?;
-        let mut fanout = self.fanout(request, &params)?;
+        let mut options = self.options(request, &params)?;
         let times = times_of(self, &params)?;
-        fanout.resolution_max_ms =
-            resolution_max_ms(&params, times, self.parts.settings.auto_downsampling)?;
-        let options = self.options(&params)?;
-        let text = params.query().to_owned();
-        let began = Instant::now();
-        let running = self.admit(fanout).await?;
-        let queue = began.elapsed();
-        let plan = self.compute(&running, move || {
-            Engine::new(options).prepare(&text, times).map_err(prepare_error)
-        });
-        let plan = plan.await?;
-        let selected = running.in_time(query::select(&plan, &running.fanout)).await??;
-        let preparation = began.elapsed() - queue;
-        let slot = running.fanout.slot.clone();
+        options.resolution_max_ms =
+            resolution_max_ms(&params, times, self.parts().settings.auto_downsampling)?;
+        options.lookback = lookback(&params)?.unwrap_or(options.lookback);
+        options.stats = response.stats.is_some();
+        let running = self.querier.admit(options).await?;
+        let slot = running.slot().clone();
         let knows_chunks = request.version() >= Version::HTTP_11;
-        let answer = self.compute(&running, move || {
-            let began = Instant::now();
-            let mut result = query::evaluate(&plan, selected, slot.canceled())?;
-            response.apply(&mut result, queue, preparation, began.elapsed());
+        let answer = running.evaluate(params.query().to_owned(), times, move |mut result| {
+            response.apply(&mut result);
             Answer::of(result, slot, knows_chunks)
         });
-        Ok(answer.await?.response(self.parts.blocking.clone()))
+        Ok(answer.await??.response(self.parts().blocking.clone()))
     }
+}
 
-    fn options(&self, params: &Params) -> Result<EngineOptions, ApiError> {
-        let settings = &self.parts.settings;
-        let default_ms = i64::try_from(settings.lookback.as_millis()).unwrap_or(i64::MAX);
-        let asked = params.parsed_duration("lookback_delta");
-        let asked = asked.map_err(|why| {
-            ApiError::bad_data(format!("error parsing lookback delta duration: {why}"))
-        })?;
-        Ok(EngineOptions {
-            lookback_ms: asked.filter(|ms| *ms > 0).unwrap_or(default_ms),
-            samples_max: usize::try_from(settings.samples_max).unwrap_or(usize::MAX),
-            subquery_step_ms: i64::try_from(settings.subquery_step.as_millis()).unwrap_or(i64::MAX),
-            count_samples: params.get("stats").is_some(),
-            workers: self.parts.workers,
-            ..EngineOptions::default()
-        })
-    }
+fn lookback(params: &Params) -> Result<Option<Duration>, ApiError> {
+    let asked = params.parsed_duration("lookback_delta").map_err(|why| {
+        ApiError::bad_data(format!("error parsing lookback delta duration: {why}"))
+    })?;
+    Ok(asked.filter(|ms| *ms > 0).map(|ms| Duration::from_millis(ms.unsigned_abs())))
 }
 
 /// The parameters `limit` and `stats`, which change the response and not the evaluation.
@@ -151,14 +119,7 @@ impl ResponseOptions {
         Ok(ResponseOptions { limit: params.limit()?, stats })
     }
 
-    /// Truncates the result and adds the timings.
-    fn apply(
-        &self,
-        result: &mut QueryResult,
-        queue: Duration,
-        preparation: Duration,
-        evaluation: Duration,
-    ) {
+    fn apply(&self, result: &mut QueryResult) {
         if self.limit.is_some_and(|limit| result.truncate(limit)) {
             result.warnings.push(TRUNCATED.to_owned());
         }
@@ -169,10 +130,5 @@ impl ResponseOptions {
                  next major release, use \"true\" or \"all\""
             ));
         }
-        result.timings = Some(Timings {
-            queue: queue.as_secs_f64(),
-            preparation: preparation.as_secs_f64(),
-            evaluation: evaluation.as_secs_f64(),
-        });
     }
 }

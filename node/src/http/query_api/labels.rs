@@ -10,9 +10,9 @@ use serde_json::json;
 use super::QueryApi;
 use super::answer::Answer;
 use super::form::Form;
-use super::params::Params;
+use super::params::{Params, parse_selectors};
 use super::reply::{ApiError, TRUNCATED, found, respond, written};
-use super::request::Running;
+use crate::read::RunningQuery;
 use crate::read::names::Found;
 use crate::read::queryable::MERGED_AT_ONCE_MAX;
 use crate::read::sources::TimeRange;
@@ -48,12 +48,12 @@ impl QueryApi {
         if texts.is_empty() {
             return Err(ApiError::bad_data("no match[] parameter provided"));
         }
-        let fanout = self.fanout(request, &params)?;
+        let options = self.options(request, &params)?;
         let limit = params.limit()?;
         let Some(times) = times(&params)? else { return nothing() };
-        let running = self.admit(fanout).await?;
-        let selectors = self.selectors(&running, texts).await?;
-        let found = running.in_time(running.fanout.label_sets(&selectors, times)).await??;
+        let running = self.querier.admit(options).await?;
+        let selectors = running.compute(move || parse_selectors(&texts)).await??;
+        let found = running.label_sets(&selectors, times).await?;
         let Found { mut items, mut warnings } = found;
         truncate(&mut items, &mut warnings, limit);
         self.write(&running, items, move |sets: Vec<Labels>| {
@@ -69,12 +69,12 @@ impl QueryApi {
         body: &[u8],
     ) -> Result<HttpResponse, ApiError> {
         let params = Params::of(request, body)?;
-        let fanout = self.fanout(request, &params)?;
+        let options = self.options(request, &params)?;
         let Some(times) = times(&params)? else { return nothing() };
         let texts = params.selector_texts()?;
-        let running = self.admit(fanout).await?;
-        let selectors = self.selectors(&running, texts).await?;
-        let names = running.in_time(running.fanout.label_names(&selectors, times)).await??;
+        let running = self.querier.admit(options).await?;
+        let selectors = running.compute(move || parse_selectors(&texts)).await??;
+        let names = running.label_names(&selectors, times).await?;
         self.strings(&running, names, params.limit()?).await
     }
 
@@ -85,19 +85,18 @@ impl QueryApi {
     ) -> Result<HttpResponse, ApiError> {
         let params = Params::of(request, &[])?;
         let name = unescape(name);
-        let fanout = self.fanout(request, &params)?;
+        let options = self.options(request, &params)?;
         let Some(times) = times(&params)? else { return nothing() };
         let texts = params.selector_texts()?;
-        let running = self.admit(fanout).await?;
-        let selectors = self.selectors(&running, texts).await?;
-        let values = running.fanout.label_values(&name, &selectors, times);
-        let values = running.in_time(values).await??;
+        let running = self.querier.admit(options).await?;
+        let selectors = running.compute(move || parse_selectors(&texts)).await??;
+        let values = running.label_values(&name, &selectors, times).await?;
         self.strings(&running, values, params.limit()?).await
     }
 
     async fn strings(
         &self,
-        running: &Running,
+        running: &RunningQuery<'_>,
         found: Found<BTreeSet<String>>,
         limit: Option<usize>,
     ) -> Result<HttpResponse, ApiError> {
@@ -110,23 +109,23 @@ impl QueryApi {
     /// Writes an answer of these entries. A large one must not hold up other requests.
     async fn write<T: Send + 'static>(
         &self,
-        running: &Running,
+        running: &RunningQuery<'_>,
         entries: Vec<T>,
         write: impl FnOnce(Vec<T>) -> Result<Vec<u8>, ApiError> + Send + 'static,
     ) -> Result<HttpResponse, ApiError> {
         let body = match entries.len() <= MERGED_AT_ONCE_MAX {
             true => write(entries)?,
-            false => self.compute(running, move || write(entries)).await?,
+            false => running.compute(move || write(entries)).await??,
         };
-        let answer = Answer::written(body, running.fanout.slot.clone());
-        Ok(answer.response(self.parts.blocking.clone()))
+        let answer = Answer::written(body, running.slot().clone());
+        Ok(answer.response(self.parts().blocking.clone()))
     }
 
     async fn metadata(&self, request: &HttpRequest) -> Result<HttpResponse, ApiError> {
         let params = Params::of(request, &[])?;
-        let fanout = self.fanout(request, &params)?;
-        let running = self.admit(fanout).await?;
-        let families = running.fanout.metadata(params.get("metric")).await?;
+        let options = self.options(request, &params)?;
+        let running = self.querier.admit(options).await?;
+        let families = running.metadata(params.get("metric")).await?;
         // As in Prometheus, `limit=0` shows no family, and `limit_per_metric=0` shows all entries.
         let limit = params.number("limit")?.and_then(|limit| usize::try_from(limit).ok());
         let limit = limit.unwrap_or(usize::MAX);

@@ -86,19 +86,19 @@ impl QueryApi {
         look: impl FnOnce(&Expr) -> Result<T, ApiError> + Send + 'static,
     ) -> Result<T, ApiError> {
         // This checks the tenant: if tenancy is enforced, strangers must not use this either.
-        let fanout = self.fanout(request, params)?;
+        let options = self.options(request, params)?;
         let query = params.query().to_owned();
         let bytes = query.len();
         if bytes > QUERY_BYTES_MAX {
             let why = format!("the query has {bytes} bytes; at most {QUERY_BYTES_MAX} are taken");
             return Err(wrong(&why));
         }
-        let running = self.admit(fanout).await?;
-        let looked = self.compute(&running, move || {
+        let running = self.querier.admit(options).await?;
+        let looked = running.compute(move || {
             let expr = parse(&query).map_err(|error| wrong(&error.to_string()))?;
             look(&expr)
         });
-        looked.await
+        looked.await?
     }
 }
 

@@ -9,7 +9,8 @@ use query::{QueryError, json::write_texts};
 use serde::Serialize;
 use serde_json::json;
 
-use crate::read::ReadError;
+use super::params::invalid;
+use crate::read::{QuerierError, ReadError};
 
 /// The warning of an answer that was truncated to its limit.
 pub const TRUNCATED: &str = "results truncated due to limit";
@@ -111,6 +112,19 @@ impl From<ReadError> for ApiError {
         };
         let may_retry = status == StatusCode::SERVICE_UNAVAILABLE;
         ApiError { may_retry, ..ApiError::new(status, kind, error.to_string()) }
+    }
+}
+
+impl From<QuerierError> for ApiError {
+    fn from(error: QuerierError) -> ApiError {
+        match error {
+            QuerierError::NoSlot(_) => ApiError::busy(error.to_string()),
+            QuerierError::Timeout(text) => ApiError::timeout(text),
+            QuerierError::Invalid(text) => invalid("query", &text),
+            QuerierError::Engine(error) => error.into(),
+            QuerierError::Read(error) => error.into(),
+            QuerierError::Panicked => ApiError::internal(error.to_string()),
+        }
     }
 }
 

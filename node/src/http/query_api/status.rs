@@ -58,11 +58,11 @@ pub async fn build_info() -> HttpResponse {
 
 /// Facts of this process.
 pub async fn runtime_info(api: web::Data<QueryApi>) -> HttpResponse {
-    let now_ms = api.parts.clock.now_ms();
+    let now_ms = api.parts().clock.now_ms();
     data(&json!({
         "application": "granary", "applicationVersion": env!("CARGO_PKG_VERSION"),
-        "serverTimeMs": now_ms, "queryConcurrency": api.parts.settings.concurrent_max,
-        "queryTimeoutSeconds": api.parts.settings.timeout.as_secs_f64(),
+        "serverTimeMs": now_ms, "queryConcurrency": api.parts().settings.concurrent_max,
+        "queryTimeoutSeconds": api.parts().settings.timeout.as_secs_f64(),
     }))
 }
 
@@ -79,8 +79,8 @@ pub async fn stores(request: HttpRequest, api: web::Data<QueryApi>) -> HttpRespo
 impl QueryApi {
     fn stores(&self, request: &HttpRequest) -> Result<HttpResponse, ApiError> {
         // This checks the tenant: if tenancy is enforced, strangers must not see the nodes.
-        self.fanout(request, &super::params::Params::of(request, &[])?)?;
-        let view = self.parts.sources.views.view();
+        self.options(request, &super::params::Params::of(request, &[])?)?;
+        let view = self.parts().sources.views.view();
         let mut stores = Vec::new();
         for ring in &view.rings {
             for node in &ring.nodes {

@@ -4,11 +4,15 @@ use std::time::Duration;
 
 use actix_web::http::StatusCode;
 use actix_web::{App, HttpMessage, test, web};
+use cluster::WallClock;
+use journal::Blocking;
 use serde_json::{Value, json};
 
 use super::*;
+use crate::config::QueryConfig;
 use crate::read::fakes::{FakeReplica, FakeViews, sources};
 use crate::read::sources::ReadView;
+use crate::read::{Admission, Sources};
 use crate::tenants::users::Caller;
 
 mod limits;
@@ -354,14 +358,14 @@ async fn a_request_that_ends_cancels_its_work() {
     let api = QueryApi::new(parts(three(&[1, 2, 3])));
     let request = test::TestRequest::get().to_http_request();
     let params = params::Params::of(&request, &[]).unwrap();
-    let running = api.admit(api.fanout(&request, &params).unwrap()).await.unwrap();
-    let work = running.fanout.slot.clone();
+    let running = api.querier.admit(api.options(&request, &params).unwrap()).await.unwrap();
+    let work = running.slot().clone();
     assert!(work.check().is_ok());
     drop(running);
     assert!(work.check().is_err());
-    assert_eq!(api.parts.admission.slots_used(), 1, "the work that still runs holds the slot");
+    assert_eq!(api.parts().admission.slots_used(), 1, "the work that still runs holds the slot");
     drop(work);
-    assert_eq!(api.parts.admission.slots_used(), 0);
+    assert_eq!(api.parts().admission.slots_used(), 0);
 }
 
 #[actix_web::test]

@@ -3,6 +3,7 @@
 use proto::TenantName;
 
 use super::*;
+use crate::tenants::limits_file::Limits;
 
 #[actix_web::test]
 async fn limits_are_named() {
@@ -28,7 +29,7 @@ async fn the_answer_of_series_is_bounded_too() {
 #[actix_web::test]
 async fn a_query_waits_for_a_slot_until_its_timeout() {
     let api = web::Data::new(QueryApi::new(parts(three(&[1, 2, 3]))));
-    let admission = &api.parts.admission;
+    let admission = &api.parts().admission;
     let mut running = Vec::new();
     for _ in 0..2 {
         running.push(admission.enter(&None, None, 0, Vec::new()).await);
@@ -73,7 +74,7 @@ async fn slots_are_free_after_the_answer() {
         let request = test::TestRequest::get().uri(&format!("/api/v1/{uri}")).to_request();
         let response = test::call_service(&app, request).await;
         assert_eq!(response.status().as_u16(), status, "{uri}");
-        assert_eq!(api.parts.admission.slots_used(), 0, "{uri}");
+        assert_eq!(api.parts().admission.slots_used(), 0, "{uri}");
     }
 }
 
@@ -94,7 +95,8 @@ fn limited(file: &str, sources: Sources) -> QueryParts {
 async fn a_tenant_with_as_many_queries_as_it_may_run_waits_alone() {
     let file = "read: {tenants: {a: {max_concurrent_queries: 1}}}";
     let api = web::Data::new(QueryApi::new(limited(file, three(&[1, 2, 3]))));
-    let running = api.tenant_slots.take([&tenant("a")], &api.parts.limits).await;
+    let options = api.querier.options(crate::read::TenantScope::Only([tenant("a")].into()));
+    let running = api.querier.admit(options).await.unwrap();
     let app = test::init_service(App::new().app_data(api.clone()).configure(configure)).await;
     for (tenant, expected) in [("a", 503), ("b", 200)] {
         let request = test::TestRequest::get().uri("/api/v1/query?query=up&timeout=10ms");

@@ -82,7 +82,7 @@ fn thread_cpu_time() -> Duration {
 
 /// Starts threads for one step of a query. That costs less than the step, and scoped threads may
 /// borrow its data.
-pub(super) fn spread(helpers: usize, help: &(dyn Fn() + Sync), lead: &mut dyn FnMut()) {
+pub fn spread(helpers: usize, help: &(dyn Fn() + Sync), lead: &mut dyn FnMut()) {
     let (pay, helpers) = METER.with_borrow(|meter| match meter {
         Some(meter) => (Some(meter.pay.clone()), helpers.min(meter.helpers_max)),
         None => (None, helpers),

@@ -14,9 +14,9 @@ use actix_web::middleware::{Compress, Condition, from_fn};
 use actix_web::rt::net::TcpStream;
 use actix_web::{App, Error, HttpServer, web};
 use futures::future::LocalBoxFuture;
+use rustls::ServerConfig;
 
 use super::guard::{ClientCertificate, Guard};
-use crate::env::ClientTls;
 use crate::error::NodeError;
 
 /// Time limit for the head of a request. A later one gets a 408, on which Prometheus drops the
@@ -99,7 +99,7 @@ pub(crate) struct TcpHttp {
     listener: TcpListener,
     address: SocketAddr,
     connections_max: usize,
-    tls: Option<Arc<ClientTls>>,
+    tls: Option<ServerConfig>,
 }
 
 impl TcpHttp {
@@ -107,7 +107,7 @@ impl TcpHttp {
     pub(crate) fn bind(
         address: SocketAddr,
         connections_max: usize,
-        tls: Option<Arc<ClientTls>>,
+        tls: Option<ServerConfig>,
     ) -> std::io::Result<TcpHttp> {
         let listener = TcpListener::bind(address)?;
         listener.set_nonblocking(true)?;
@@ -130,10 +130,7 @@ impl TcpHttp {
         let listener = self.listener.try_clone()?;
         let server = match &self.tls {
             None => server.listen(listener)?,
-            Some(tls) => {
-                let tls = tls.server().map_err(std::io::Error::other)?;
-                server.listen_rustls_0_23(listener, tls)?
-            }
+            Some(tls) => server.listen_rustls_0_23(listener, tls.clone())?,
         };
         let server = server.run();
         let handle = server.handle();

@@ -1,0 +1,150 @@
+//! The one entry for queries. Slots, memory and CPU limits, the deadline and cancellation are
+//! behind it, so they hold for every protocol.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use cluster::WallClock;
+use journal::Blocking;
+use query::EngineOptions;
+use tokio::time::{Instant, timeout_at};
+
+use super::{Admission, Fanout, QuerierError, QuerySlot, RunningQuery, Sources, TenantScope};
+use crate::config::QueryConfig;
+use crate::metrics::Metrics;
+use crate::tenants::limits_file::Limits;
+use crate::tenants::query_limits::{QueryLimits, TenantSlots};
+
+/// Settings and sources of a [`Querier`].
+pub struct QueryParts {
+    /// The sources of the data.
+    pub sources: Sources,
+    /// Gives the time of a query that names none.
+    pub clock: Arc<dyn WallClock>,
+    /// The pool that evaluates queries.
+    pub blocking: Blocking,
+    /// Label that shows the tenant.
+    pub tenant_label: String,
+    /// Header that names the tenant.
+    pub tenant_header: String,
+    /// Settings of queries.
+    pub settings: QueryConfig,
+    /// Slots and memory of queries.
+    pub admission: Admission,
+    /// Limits of the tenants.
+    pub limits: Arc<Limits>,
+    /// Counters.
+    pub metrics: Arc<Metrics>,
+    /// Threads for one query.
+    pub workers: query::Workers,
+}
+
+/// The choices of one reader. [`Querier::options`] gives the node's defaults.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct QueryOptions {
+    /// The tenants that the reader may see. Their limits apply.
+    pub scope: TenantScope,
+    /// Labels that only tell the servers of an HA pair apart. If empty, the servers stay apart.
+    pub replica_labels: Vec<String>,
+    /// The coarsest resolution to read; 0 for raw samples.
+    pub resolution_max_ms: i64,
+    /// Whether an incomplete answer has warnings, instead of being an error.
+    pub partial_response: bool,
+    /// Time limit, the wait for a slot included. `--query.timeout` caps it.
+    pub timeout: Duration,
+    /// How far an instant selector looks back.
+    pub lookback: Duration,
+    /// Whether the result has timings and counts of samples.
+    pub stats: bool,
+}
+
+/// Admits the queries of tenants.
+pub struct Querier {
+    pub(crate) parts: QueryParts,
+    tenant_slots: TenantSlots,
+}
+
+impl Querier {
+    /// A querier over these parts. A node has one: it counts the queries of each tenant.
+    pub fn new(parts: QueryParts) -> Querier {
+        Querier { parts, tenant_slots: TenantSlots::default() }
+    }
+
+    /// The default options of a reader who may see these tenants.
+    pub fn options(&self, scope: TenantScope) -> QueryOptions {
+        let settings = &self.parts.settings;
+        QueryOptions {
+            scope,
+            replica_labels: settings.replica_labels.clone(),
+            resolution_max_ms: 0,
+            partial_response: settings.partial_response,
+            timeout: settings.timeout,
+            lookback: settings.lookback,
+            stats: false,
+        }
+    }
+
+    /// Waits until the query may run.
+    pub async fn admit(&self, options: QueryOptions) -> Result<RunningQuery<'_>, QuerierError> {
+        let arrived = Instant::now();
+        let deadline = arrived + options.timeout.min(self.parts.settings.timeout);
+        let slot = Arc::new(self.slot(&options.scope, deadline).await?);
+        let engine = self.engine_options(&options);
+        let fanout = Fanout {
+            sources: self.parts.sources.clone(),
+            scope: options.scope,
+            tenant_label: self.parts.tenant_label.clone(),
+            replica_labels: options.replica_labels,
+            resolution_max_ms: options.resolution_max_ms,
+            partial_response: options.partial_response,
+            deadline,
+            slot,
+        };
+        Ok(RunningQuery { parts: &self.parts, fanout, engine, arrived, began: Instant::now() })
+    }
+
+    /// Waits for a slot among the queries of the tenants, and then among all that run.
+    async fn slot(
+        &self,
+        scope: &TenantScope,
+        deadline: Instant,
+    ) -> Result<QuerySlot, QuerierError> {
+        let QueryParts { admission, limits, settings, .. } = &self.parts;
+        let own = self.tenant_slots.take(scope.named(), limits);
+        let own = timeout_at(deadline, own).await.map_err(|_| {
+            let limit = "the tenant runs as many queries as it may (max_concurrent_queries)";
+            QuerierError::NoSlot(limit.to_owned())
+        })?;
+        let payer = scope.payer();
+        let cpu = admission.cpu_of(scope.named());
+        let entered = admission.enter(&payer, cpu.clone(), self.bytes_max(scope), own);
+        let limit = settings.concurrent_max;
+        timeout_at(deadline, entered).await.map_err(|_| {
+            QuerierError::NoSlot(match &cpu {
+                Some(cpu) => cpu.to_string(),
+                None => format!("{limit} queries run already (--query.max-concurrent)"),
+            })
+        })
+    }
+
+    /// Most bytes that a query may hold: as many as each of its tenants may.
+    fn bytes_max(&self, scope: &TenantScope) -> u64 {
+        let all = self.parts.settings.bytes_max;
+        let limits = scope.named().map(|tenant| self.parts.limits.of_queries(tenant));
+        let least = limits.map(|limits| limits.bytes_max(all)).min();
+        least.unwrap_or_else(|| QueryLimits::default().bytes_max(all))
+    }
+
+    fn engine_options(&self, options: &QueryOptions) -> EngineOptions {
+        let settings = &self.parts.settings;
+        EngineOptions {
+            lookback_ms: i64::try_from(options.lookback.as_millis()).unwrap_or(i64::MAX),
+            samples_max: usize::try_from(settings.samples_max).unwrap_or(usize::MAX),
+            subquery_step_ms: i64::try_from(settings.subquery_step.as_millis()).unwrap_or(i64::MAX),
+            count_samples: options.stats,
+            workers: self.parts.workers,
+            ..EngineOptions::default()
+        }
+    }
+}

@@ -1,0 +1,151 @@
+//! A query that was admitted: its reads and computations, within its deadline.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use proto::Labels;
+use query::{Engine, EngineOptions, QueryError, QueryResult, QueryTimes, Timings};
+use tokio::time::{Instant, timeout_at};
+
+use super::names::{Families, Found, Selectors};
+use super::sources::TimeRange;
+use super::{Fanout, QueryParts, QuerySlot, ReadError};
+
+/// Sources that are silent at the timeout are left out. The answer of the others comes this much
+/// later at most.
+const PARTIAL_ANSWER_TIME: Duration = Duration::from_millis(100);
+
+/// Why a query has no answer.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum QuerierError {
+    /// The deadline passed while the query waited for this limit. The reader should retry.
+    #[error("query timed out in query queue: {0}")]
+    NoSlot(String),
+    /// The deadline passed while the query ran.
+    #[error("{0}")]
+    Timeout(String),
+    /// The expression is not valid.
+    #[error("{0}")]
+    Invalid(String),
+    /// The evaluation failed.
+    #[error(transparent)]
+    Engine(#[from] QueryError),
+    /// The sources failed.
+    #[error(transparent)]
+    Read(#[from] ReadError),
+    /// A computation panicked.
+    #[error("the query ended without an answer")]
+    Panicked,
+}
+
+/// A query that has a slot. Dropping it cancels the work that still runs for it.
+pub struct RunningQuery<'a> {
+    pub(super) parts: &'a QueryParts,
+    pub(super) fanout: Fanout,
+    pub(super) engine: EngineOptions,
+    pub(super) arrived: Instant,
+    /// When the query got its slot.
+    pub(super) began: Instant,
+}
+
+impl Drop for RunningQuery<'_> {
+    fn drop(&mut self) {
+        self.fanout.slot.cancel();
+        self.parts.metrics.count_query(&self.fanout.scope.payer(), self.began.elapsed());
+    }
+}
+
+impl RunningQuery<'_> {
+    /// Slot and memory. An answer that outlives the query keeps a clone.
+    pub fn slot(&self) -> &Arc<QuerySlot> {
+        &self.fanout.slot
+    }
+
+    /// Evaluates PromQL. `encode` gets the result on the same thread, under the same CPU limit.
+    pub async fn evaluate<T: Send + 'static>(
+        &self,
+        text: String,
+        times: QueryTimes,
+        encode: impl FnOnce(QueryResult) -> T + Send + 'static,
+    ) -> Result<T, QuerierError> {
+        let engine = Engine::new(self.engine.clone());
+        let plan = self.compute(move || engine.prepare(&text, times)).await?;
+        let plan = plan.map_err(prepare_error)?;
+        let selected = self.in_time(query::select(&plan, &self.fanout)).await??;
+        let queue = (self.began - self.arrived).as_secs_f64();
+        let preparation = self.began.elapsed().as_secs_f64();
+        let has_stats = self.engine.count_samples;
+        let slot = self.slot().clone();
+        let encoded = self.compute(move || {
+            let began = Instant::now();
+            let mut result = query::evaluate(&plan, selected, slot.canceled())?;
+            let evaluation = began.elapsed().as_secs_f64();
+            result.timings = has_stats.then_some(Timings { queue, preparation, evaluation });
+            Ok(encode(result))
+        });
+        encoded.await?
+    }
+
+    /// The labels of the series that match any selector.
+    pub async fn label_sets(
+        &self,
+        selectors: &Selectors,
+        times: TimeRange,
+    ) -> Result<Found<Vec<Labels>>, QuerierError> {
+        Ok(self.in_time(self.fanout.label_sets(selectors, times)).await??)
+    }
+
+    /// The label names of the series that match any selector, or of all if there is none.
+    pub async fn label_names(
+        &self,
+        selectors: &Selectors,
+        times: TimeRange,
+    ) -> Result<Found<BTreeSet<String>>, QuerierError> {
+        Ok(self.in_time(self.fanout.label_names(selectors, times)).await??)
+    }
+
+    /// The values of a label, for the same series as [`RunningQuery::label_names`].
+    pub async fn label_values(
+        &self,
+        name: &str,
+        selectors: &Selectors,
+        times: TimeRange,
+    ) -> Result<Found<BTreeSet<String>>, QuerierError> {
+        Ok(self.in_time(self.fanout.label_values(name, selectors, times)).await??)
+    }
+
+    /// The metadata of one metric family, or of all.
+    pub async fn metadata(&self, family: Option<&str>) -> Result<Found<Families>, QuerierError> {
+        Ok(self.in_time(self.fanout.metadata(family)).await??)
+    }
+
+    /// Runs a computation that may take long on the pool, under the tenant's CPU limit.
+    pub async fn compute<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, QuerierError> {
+        let computed = self.slot().run(&self.parts.blocking, work);
+        self.in_time(computed).await?.ok_or(QuerierError::Panicked)
+    }
+
+    async fn in_time<T>(&self, step: impl Future<Output = T>) -> Result<T, QuerierError> {
+        let ended = timeout_at(self.fanout.deadline + PARTIAL_ANSWER_TIME, step).await;
+        let text = "query timed out in expression evaluation";
+        ended.map_err(|_| match &self.slot().cpu {
+            Some(cpu) => QuerierError::Timeout(format!("{text}: {cpu}")),
+            None => QuerierError::Timeout(text.to_owned()),
+        })
+    }
+}
+
+fn prepare_error(error: QueryError) -> QuerierError {
+    match error {
+        QueryError::Parse(_) | QueryError::BadData(_) => QuerierError::Invalid(error.to_string()),
+        QueryError::Execution(_)
+        | QueryError::Limit(_)
+        | QueryError::Canceled
+        | QueryError::Source(_) => QuerierError::Engine(error),
+    }
+}

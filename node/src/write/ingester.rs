@@ -1,0 +1,196 @@
+//! The one entry for writes. Memory budget, rate and size limits and metrics are behind it, so they
+//! hold for every protocol.
+
+use std::fmt::Display;
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+use futures::{Stream, StreamExt};
+use proto::TenantName;
+use tokio::time::{Duration, Instant, timeout_at};
+
+use super::alias::Aliases;
+use super::builder::RequestBuilder;
+use super::membership::ClusterRouting;
+use super::outcome::{Unavailable, WriteOutcome};
+use super::request::{AcceptedTime, SeriesRules};
+use super::router::Router;
+use crate::metrics::Metrics;
+use crate::readiness::Readiness;
+use crate::tenants::fair_budget::{FairBudget, Held};
+use crate::tenants::limits::TenantLimits;
+use crate::tenants::quota::Quota;
+
+/// Time limit for reading a body and for its turn to be parsed: it holds memory meanwhile.
+const BODY_DEADLINE: Duration = Duration::from_secs(15);
+/// A body reserves its part of the budget in steps of so many bytes.
+const BODY_STEP_BYTES: usize = 64 << 10;
+
+/// Admits the writes of tenants and makes them durable.
+pub struct Ingester {
+    /// Makes requests durable.
+    pub router: Router,
+    /// Source of seeds and accepted times.
+    pub routing: Arc<ClusterRouting>,
+    /// Aliases of series of senders that encode labels differently.
+    pub aliases: Arc<Aliases>,
+    /// What each tenant may send.
+    pub quota: Arc<Quota>,
+    /// Header that names the tenant.
+    pub tenant_header: String,
+    /// Tenant of requests without it.
+    pub default_tenant: TenantName,
+    /// Largest compressed body.
+    pub request_bytes_max: usize,
+    /// Largest body after decompression.
+    pub decoded_bytes_max: usize,
+    /// Memory for the requests of all clients.
+    pub budget: Arc<FairBudget>,
+    /// Slots for requests that are decompressed and parsed. Tenants take turns.
+    pub parsing: Arc<FairBudget>,
+    /// Whether the node may serve.
+    pub readiness: Arc<Readiness>,
+    /// Counters.
+    pub metrics: Arc<Metrics>,
+}
+
+/// Why nothing of a write was acknowledged.
+#[derive(Debug, thiserror::Error, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum WriteError {
+    /// The request cannot be decoded. A retry does not help.
+    #[error("{0}")]
+    Invalid(String),
+    /// The request is over a limit, which the text names. The sender must split it.
+    #[error("{0}")]
+    TooLarge(String),
+    /// The body came too slowly. The sender should retry.
+    #[error("the body did not arrive within {} s", BODY_DEADLINE.as_secs())]
+    SlowBody,
+    /// The sender should retry.
+    #[error(transparent)]
+    Unavailable(#[from] Unavailable),
+}
+
+impl Ingester {
+    /// Writes the series that `fill` adds. `fill` runs when it is the tenant's turn.
+    pub async fn write(
+        &self,
+        tenant: &TenantName,
+        fill: impl FnOnce(&mut RequestBuilder<'_>) -> Result<(), WriteError>,
+    ) -> Result<WriteOutcome, WriteError> {
+        self.commit(tenant, self.accepted()?, Instant::now() + BODY_DEADLINE, fill).await
+    }
+
+    /// Reads a body within the memory budget, and writes the series that `decode` finds in it.
+    /// `length` is the size that the sender announced.
+    pub async fn write_body(
+        &self,
+        tenant: &TenantName,
+        length: Option<usize>,
+        chunks: impl Stream<Item = Result<Bytes, impl Display>> + Unpin,
+        decode: impl FnOnce(&mut RequestBuilder<'_>, &[u8]) -> Result<(), WriteError>,
+    ) -> Result<WriteOutcome, WriteError> {
+        let accepted = self.accepted()?;
+        let deadline = Instant::now() + BODY_DEADLINE;
+        let read = timeout_at(deadline, self.read(tenant, length, chunks)).await;
+        let (body, permit) = read.map_err(|_| WriteError::SlowBody)??;
+        self.commit(tenant, accepted, deadline, move |builder| {
+            // Body and permit are freed here, before the wait for the replicas.
+            let _permit = permit;
+            decode(builder, &body)
+        })
+        .await
+    }
+
+    fn accepted(&self) -> Result<AcceptedTime, Unavailable> {
+        // A node that is not ready for other reasons can still send samples to those that are: a
+        // proxy may need a while to leave it out.
+        if self.readiness.is_stopping() {
+            return Err(Unavailable::NotReady("the node is stopping".to_owned()));
+        }
+        self.routing.accepted()
+    }
+
+    async fn commit(
+        &self,
+        tenant: &TenantName,
+        accepted: AcceptedTime,
+        deadline: Instant,
+        fill: impl FnOnce(&mut RequestBuilder<'_>) -> Result<(), WriteError>,
+    ) -> Result<WriteOutcome, WriteError> {
+        let limits = self.quota.limits_of(tenant);
+        if !self.quota.wait_for_turn(tenant, &limits).await {
+            return Err(too_fast(tenant, &limits));
+        }
+        let slot = timeout_at(deadline, self.parsing.take(&Some(tenant.clone()), 1)).await;
+        let slot =
+            slot.map_err(|_| overloaded("too many writes of this tenant wait to be parsed"))?;
+        let rules =
+            SeriesRules { seed: self.routing.seed(tenant), accepted, labels: &limits.labels };
+        let mut builder = RequestBuilder::new(self, tenant, &limits, rules);
+        fill(&mut builder)?;
+        let (request, permit) = builder.finish()?;
+        if !self.quota.may_send(tenant, &limits, request.samples()) {
+            return Err(too_fast(tenant, &limits));
+        }
+        drop(slot);
+        let written = self.router.write(request, permit).await?;
+        self.metrics.count_written(tenant, &written);
+        Ok(written)
+    }
+
+    pub(super) fn reserve(&self, tenant: &TenantName, bytes: usize) -> Result<Held, WriteError> {
+        self.budget.try_take(&Some(tenant.clone()), bytes as u64).ok_or_else(no_room)
+    }
+
+    /// Reads the body up to its limit. A body reserves its part of the budget as it arrives, so
+    /// that idle connections hold nothing. If the budget has no room, the body is refused at once
+    /// and frees its part: if bodies waited for each other, all of them might wait.
+    async fn read(
+        &self,
+        tenant: &TenantName,
+        length: Option<usize>,
+        mut chunks: impl Stream<Item = Result<Bytes, impl Display>> + Unpin,
+    ) -> Result<(BytesMut, Held), WriteError> {
+        let limit = self.request_bytes_max;
+        if length.is_some_and(|length| length > limit) {
+            return Err(over_limit(limit));
+        }
+        let mut permit = self.reserve(tenant, 0)?;
+        let mut body = BytesMut::new();
+        while let Some(chunk) = chunks.next().await {
+            let chunk =
+                chunk.map_err(|e| WriteError::Invalid(format!("the body broke off: {e}")))?;
+            let arrived = body.len() + chunk.len();
+            if arrived > limit {
+                return Err(over_limit(limit));
+            }
+            if arrived as u64 > permit.amount() {
+                let wanted = arrived.next_multiple_of(BODY_STEP_BYTES);
+                let wanted = wanted.min(length.unwrap_or(limit)).max(arrived);
+                if !permit.try_grow(wanted as u64 - permit.amount()) {
+                    return Err(no_room());
+                }
+            }
+            body.extend_from_slice(&chunk);
+        }
+        Ok((body, permit))
+    }
+}
+
+fn too_fast(tenant: &TenantName, limits: &TenantLimits) -> WriteError {
+    Unavailable::TooFast { tenant: tenant.clone(), rate: limits.rate_max }.into()
+}
+
+fn overloaded(text: &str) -> WriteError {
+    Unavailable::Overloaded(text.to_owned()).into()
+}
+
+pub(super) fn no_room() -> WriteError {
+    overloaded("no memory is left for writes of this tenant (--receive.inflight-bytes-max)")
+}
+
+fn over_limit(limit: usize) -> WriteError {
+    WriteError::TooLarge(format!("the body is over {limit} bytes (--receive.request-bytes-max)"))
+}
