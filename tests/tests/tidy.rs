@@ -7,8 +7,12 @@ use tests::parts::repository;
 use tests::shapes::{has_tuple_parameter, is_named_closure, is_parallel_let};
 use tests::sources::{Source, code_of, files, words_of};
 
+#[path = "tidy/dependencies.rs"]
+mod dependencies;
+
 /// Our crates with those of ours that each may depend on; the arrows of ARCHITECTURE.md.
-const ARROWS: [(&str, &[&str]); 8] = [
+const ARROWS: [(&str, &[&str]); 9] = [
+    ("features", &[]),
     ("proto", &[]),
     ("journal", &[]),
     ("cluster", &["proto", "journal"]),
@@ -27,10 +31,15 @@ struct Door {
 
 /// The doors of ARCHITECTURE.md. `run.rs` puts the node together, so it meets most of them.
 const DOORS: [Door; 6] = [
-    Door { words: &["ractor::"], paths: &["node/src/actors", "node/src/run"] },
+    Door { words: &["ractor::"], paths: &["node/src/actors"] },
     Door {
         words: &["actix_web::", "actix_http::", "actix_rt::"],
-        paths: &["node/src/http", "node/src/run", "simulation/src/world/http.rs"],
+        paths: &[
+            "node/src/http",
+            "node/src/server",
+            "node/src/run",
+            "simulation/src/world/http.rs",
+        ],
     },
     Door { words: &["openraft::"], paths: &["cluster/src/raft"] },
     Door { words: &["sled::"], paths: &["cluster/src/kv/sled_store.rs"] },
@@ -52,7 +61,6 @@ const DOORS: [Door; 6] = [
             "node/src/env",
             "node/src/peer",
             "node/src/read",
-            "node/src/run",
             // The net seam of simulated hosts.
             "simulation/src/world/",
         ],
@@ -66,7 +74,7 @@ const DOORS: [Door; 6] = [
             "rand::rng()",
         ],
         // The command line measures no node: its clock does not have to be the seam.
-        paths: &["node/src/env", "node/src/main.rs", "tests/src/clock.rs"],
+        paths: &["node/src/env", "node/src/threads", "node/src/main.rs", "tests/src/clock.rs"],
     },
 ];
 
@@ -384,7 +392,8 @@ fn every_flag_that_is_named_exists() {
     let others = "help version release workspace features bin test data-urlencode call-graph \
         rounds web.enable-remote-write-receiver web.listen-address wait data-dir \
         debug.max-compaction-level deduplication.func deduplication.replica-label delete-delay \
-        downsampling.disable retention.resolution-raw current namespace from-file previous patch";
+        downsampling.disable retention.resolution-raw current namespace from-file previous patch \
+        locked git lib";
     let mut known: Vec<String> = others.split_whitespace().map(str::to_owned).collect();
     let sources = files(&[""]);
     for source in &sources {
@@ -429,6 +438,8 @@ fn names_are_the_words_of_the_field() {
         let is_name = |c: char| c.is_alphanumeric() || c == '_';
         let names = code.split(|c| !is_name(c));
         let metrics = source.text.split(|c| !is_name(c)).filter(|w| w.starts_with("granary_"));
+        // A released name stays.
+        let metrics = metrics.filter(|name| *name != "granary_raft_log_owes_entries");
         for name in names.chain(metrics) {
             for word in words_of(name) {
                 if let Some((_, better)) = OWN_WORDS.iter().find(|(own, _)| *own == word) {
