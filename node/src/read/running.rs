@@ -70,7 +70,7 @@ impl RunningQuery<'_> {
         times: QueryTimes,
         encode: impl FnOnce(QueryResult) -> T + Send + 'static,
     ) -> Result<T, QuerierError> {
-        let engine = Engine::new(self.engine.clone());
+        let engine = Engine::new(self.engine);
         let plan = self.compute(move || engine.prepare(&text, times)).await?;
         let plan = plan.map_err(prepare_error)?;
         let selected = self.in_time(query::select(&plan, &self.fanout)).await??;
