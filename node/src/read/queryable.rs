@@ -67,17 +67,22 @@ impl Fanout {
     ) -> Result<Answer<Vec<PackedSeries>>, ReadError> {
         let own = selection.clone();
         let (sender, read) = oneshot::channel();
-        let read = read.map(Result::unwrap_or_default).shared();
+        let read = read.map(|sent| sent.unwrap_or(Ok(BTreeSet::new()))).shared();
         let bucket = self.sources.bucket.as_ref().map(|bucket| BucketQuestion {
             ask: Box::new(move |share| self.select_stored(bucket, selection, share, read.clone())),
         });
         let asked = self.ask(
             TimeRange { start_ms: selection.start_ms, end_ms: selection.end_ms },
             move |replica| {
-                let LocalSeries { series, blocks } = replica.select(&own)?;
+                let found = replica.select(&own).map_err(ReadError::from);
                 // Without a bucket nobody receives this.
-                let _ = sender.send(blocks);
-                Ok(series)
+                let _ = sender.send(match &found {
+                    Ok(LocalSeries { blocks, .. }) => Ok(blocks.clone()),
+                    // The same blocks would need even more memory from the bucket.
+                    Err(error @ (ReadError::Limit(_) | ReadError::Busy(_))) => Err(error.clone()),
+                    Err(_) => Ok(BTreeSet::new()),
+                });
+                Ok(found?.series)
             },
             |node| self.sources.remote.select(node, selection, &self.slot),
             bucket,
@@ -100,7 +105,7 @@ impl Fanout {
         bucket: &Arc<dyn BucketReader>,
         selection: &Selection,
         share: BucketShare,
-        read: impl Future<Output = BTreeSet<Ulid>> + Send + 'static,
+        read: impl Future<Output = Result<BTreeSet<Ulid>, ReadError>> + Send + 'static,
     ) -> BoxFuture<'_, Result<(Vec<PackedSeries>, Completeness), ReadError>> {
         let own = self.sources.local.blocks(selection);
         let pool = bucket.pool(selection, share);
@@ -109,7 +114,10 @@ impl Fanout {
             let selection = &selection;
             let version = bucket.version();
             let (mut series, completeness) = bucket.select(selection, share, &own).await?;
-            let read = read.await;
+            if own.is_empty() {
+                return Ok((series, completeness));
+            }
+            let read = read.await?;
             let unread: BTreeSet<Ulid> = own.difference(&read).copied().collect();
             if unread.is_empty() {
                 return Ok((series, completeness));

@@ -246,6 +246,19 @@ async fn the_bucket_is_asked_for_blocks_that_this_node_has_and_cannot_read() {
 }
 
 #[tokio::test]
+async fn blocks_that_are_too_large_for_a_query_are_not_read_again_from_the_bucket() {
+    let mut replica = FakeReplica { blocks: vec![Ulid(1)], ..FakeReplica::default() };
+    replica.add("a", &[("__name__", "m")], &[(1, 1.0)]);
+    let bucket = Arc::new(FakeBucket::default());
+    let mut sources = fakes::sources(1, 1, vec![(1, replica)]);
+    sources.bucket = Some(bucket.clone());
+    let fanout = fakes::fanout(sources, 1);
+    let refused = fanout.series(&fanout.selection(&[], times(0, 9))).await;
+    assert!(matches!(refused, Err(ReadError::Limit(_))));
+    assert!(bucket.asked.lock().iter().all(|asked| asked.starts_with("except")));
+}
+
+#[tokio::test]
 async fn reads_by_two_lists_of_the_bucket_are_not_added_up() {
     for blocks in [vec![], vec![Ulid(1)]] {
         let kept_since_ms = if blocks.is_empty() { 100 } else { 50 };
