@@ -1,6 +1,7 @@
 //! The handle of a node's cluster part.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use parking_lot::Mutex;
 use proto::NodeId;
@@ -14,7 +15,7 @@ use crate::files::{FileHashes, MemberFiles};
 use crate::lease::Lease;
 use crate::lease::shares::Needs;
 use crate::membership::Membership;
-use crate::options::{Channel, ClusterDeps, ClusterOptions};
+use crate::options::{Channel, ClusterDeps, ClusterOptions, Keeping};
 use crate::raft::{LogOutline, Standing};
 use crate::service::RaftService;
 use crate::state::{Answer, ClusterState, Command, Hashring, MemberState};
@@ -33,6 +34,7 @@ pub struct Cluster {
     membership: Arc<Membership>,
     tasks: Arc<Mutex<Vec<JoinHandle<()>>>>,
     failed: watch::Sender<Option<String>>,
+    is_new: bool,
 }
 
 impl Cluster {
@@ -43,7 +45,13 @@ impl Cluster {
     pub async fn open(options: ClusterOptions, deps: ClusterDeps) -> Result<Cluster> {
         let membership = Arc::new(Membership::open(options, deps).await?);
         let failed = watch::Sender::new(None);
-        Ok(Cluster { membership, tasks: Arc::default(), failed })
+        let is_new = membership.raft.is_pristine();
+        Ok(Cluster { membership, tasks: Arc::default(), failed, is_new })
+    }
+
+    /// Whether this node had never been in a cluster when it was opened.
+    pub fn is_new(&self) -> bool {
+        self.is_new
     }
 
     /// The control plane's service, to be mounted on the node's gRPC server.
@@ -116,7 +124,24 @@ impl Cluster {
 
     /// Whether the nodes upload blocks to a bucket.
     pub fn has_bucket(&self) -> bool {
-        self.membership.options.keeping.has_bucket
+        self.keeping().has_bucket
+    }
+
+    /// How long samples are kept where, by the settings of all nodes.
+    pub fn keeping(&self) -> Keeping {
+        self.membership.keeping()
+    }
+
+    /// As the leader, this node takes no later time than this to decide that the samples of a
+    /// member have expired. The clocks may be wrong.
+    pub fn limit_expiry(&self, time_ms: i64) {
+        self.membership.expiry_ms_max.store(time_ms, Ordering::Relaxed);
+    }
+
+    /// Whether this node was drained, and the cluster has removed it.
+    pub fn has_left(&self) -> bool {
+        let drain = self.membership.drain.lock();
+        drain.is_asked && drain.is_removed
     }
 
     /// Whether fewer nodes vote than could, so that the cluster may not lose the next one yet.
@@ -246,7 +271,7 @@ impl Cluster {
         to: MemberState,
     ) -> Result<Answer> {
         let time_ms = self.time_ms()?;
-        let unshipped = self.membership.options.keeping.unshipped(time_ms);
+        let unshipped = self.keeping().unshipped(time_ms);
         self.propose(Command::Step { node, from, to, time_ms, unshipped }).await
     }
 
@@ -257,7 +282,7 @@ impl Cluster {
     /// As [`Cluster::propose`].
     pub async fn report_damage(&self) -> Result<Answer> {
         let node = self.node_id();
-        let unshipped = self.membership.options.keeping.unshipped(self.time_ms()?);
+        let unshipped = self.keeping().unshipped(self.time_ms()?);
         self.propose(Command::Damaged { node, unshipped }).await
     }
 

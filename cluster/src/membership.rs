@@ -1,7 +1,7 @@
 //! This node's part in the cluster, shared by the service and the background tasks.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use journal::Blocking;
@@ -17,11 +17,11 @@ use crate::identity::Identity;
 use crate::lease::Lease;
 use crate::lease::heartbeats::Progress;
 use crate::lease::shares::{Claims, Needs};
-use crate::options::{ClusterDeps, ClusterOptions, WallClock};
+use crate::options::{ClusterDeps, ClusterOptions, Keeping, WallClock};
 use crate::peers::Peers;
 use crate::raft::{RaftDeps, RaftNode};
 use crate::recover;
-use crate::state::{self, ClusterState, MemberState, Registration};
+use crate::state::{self, ClusterState, MemberState, Registration, Role};
 use crate::steps;
 use crate::voters;
 use crate::wire::{Contact, Discovered, Heartbeat, HeartbeatReply, Reached};
@@ -50,6 +50,10 @@ pub struct Membership {
     random: Mutex<StdRng>,
     notes: Mutex<Notes>,
     listed: AtomicU64,
+    /// See [`crate::Cluster::limit_expiry`].
+    pub expiry_ms_max: AtomicI64,
+    /// Where this node stands in a drain.
+    pub drain: Mutex<Drain>,
     progress: Mutex<Arc<Progress>>,
     /// What the node needs of the limits of the cluster. Not set if it uses none.
     pub needs: OnceLock<Arc<dyn Needs>>,
@@ -63,6 +67,15 @@ impl std::fmt::Debug for Membership {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Membership").field("node", &self.node_id()).finish_non_exhaustive()
     }
+}
+
+/// Where a node stands in a drain.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Drain {
+    /// Whether this process has seen its drain begin. Then it does not join again.
+    pub is_asked: bool,
+    /// Whether the cluster has removed the node since.
+    pub is_removed: bool,
 }
 
 /// State of the background tasks.
@@ -112,6 +125,8 @@ impl Membership {
             random: Mutex::new(random),
             notes: Mutex::default(),
             listed: AtomicU64::new(0),
+            expiry_ms_max: AtomicI64::new(i64::MAX),
+            drain: Mutex::default(),
             progress: Mutex::default(),
             needs: OnceLock::new(),
             files: Mutex::default(),
@@ -203,7 +218,11 @@ impl Membership {
         let able = state.members.iter().filter(|(id, member)| {
             matches!(member.state, MemberState::Joining | MemberState::Active) && live.contains(id)
         });
-        able.count() >= VOTERS_MIN && self.raft.applied_voters().len() < VOTERS_MIN
+        let receivers = able.clone().filter(|(_, member)| member.roles.contains(&Role::Receive));
+        // Nodes that take no writes never outvote a single one that does.
+        able.count() >= VOTERS_MIN
+            && receivers.count() != 1
+            && self.raft.applied_voters().len() < VOTERS_MIN
     }
 
     /// A number from the node's one source of randomness.
@@ -323,7 +342,20 @@ impl Membership {
     /// Members that are about to be removed: see [`steps::withheld`].
     pub fn withheld(&self, state: &ClusterState, progress: &Progress) -> BTreeSet<NodeId> {
         let Some(now_ms) = self.lease.cluster_time_ms() else { return BTreeSet::new() };
-        steps::withheld(state, progress, self.options.keeping, now_ms)
+        steps::withheld(state, progress, self.expiring(state, now_ms), now_ms)
+    }
+
+    /// How long samples are kept where, by the settings of all nodes.
+    pub fn keeping(&self) -> Keeping {
+        self.raft.state().keeping(self.options.keeping)
+    }
+
+    /// The same for decisions that samples have expired. Time that this node does not trust yet
+    /// lengthens the retention.
+    pub fn expiring(&self, state: &ClusterState, now_ms: i64) -> Keeping {
+        let keeping = state.keeping(self.options.keeping);
+        let untrusted_ms = now_ms.saturating_sub(self.expiry_ms_max.load(Ordering::Relaxed)).max(0);
+        Keeping { retention_ms: keeping.retention_ms.saturating_add(untrusted_ms), ..keeping }
     }
 
     /// What the leader knows of all nodes; of use only while this node leads.
@@ -337,7 +369,7 @@ impl Membership {
     }
 
     /// This node's answer to a node that looks for a cluster.
-    pub fn discovered(&self, promised: bool) -> Discovered {
+    pub fn discovered(&self, caller: NodeId, promised: bool) -> Discovered {
         let cluster = self.identity.cluster_id();
         let candidacy = self.identity.founding().map(|f| f.cluster);
         let mut members = if cluster.is_some() { self.peers.contacts() } else { Vec::new() };
@@ -349,6 +381,7 @@ impl Membership {
             sees: self.notes.lock().sees.clone(),
             candidacy: candidacy.filter(|_| cluster.is_none()),
             promised,
+            is_member: self.lease.valid().then(|| self.raft.state().members.contains_key(&caller)),
             incarnations: match cluster {
                 Some(_) => self.identity.incarnations(),
                 None => BTreeMap::new(),

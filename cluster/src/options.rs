@@ -137,7 +137,7 @@ impl ClusterOptions {
     }
 }
 
-/// How long samples are kept where. All nodes have the same settings.
+/// How long samples are kept where.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Keeping {
     /// How long samples stay on the nodes' disks (`--tsdb.retention`), milliseconds.

@@ -101,7 +101,7 @@ impl RaftService {
         }
         let caller = identity.check_caller(header)?;
         let promised = self.answer_discover(caller, wire::decode(&message.payload)?).await?;
-        self.answer(&self.membership.discovered(promised))
+        self.answer(&self.membership.discovered(caller, promised))
     }
 
     /// Carries out a question of discovery; whether this node gives the promise that it asks for.

@@ -13,12 +13,14 @@ mod bucket;
 mod command;
 mod hashring;
 mod member;
+mod settings;
 
 pub(crate) use apply::check_spec;
 pub use bucket::{BucketList, ForeignBlocks, ForeignTenant};
 pub use command::{Answer, Command, HashringSpec, Registration};
 pub use hashring::{CopiesChange, Hashring, Loss, Times};
 pub use member::{Member, MemberState, Role};
+pub use settings::{BucketKind, LostDisk, NodeSettings, Settings};
 
 /// Ring of every tenant without a route.
 pub const DEFAULT_HASHRING: &str = "default";
@@ -39,7 +41,7 @@ pub const NAME_BYTES_MAX: usize = 253;
 /// Most copies of a sample.
 pub const REPLICATION_FACTOR_MAX: u32 = 9;
 /// The [version](ClusterState::version) that this build can apply.
-pub const VERSION: u32 = 4;
+pub const VERSION: u32 = 5;
 
 /// A number that must not appear in a log.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -76,7 +78,7 @@ pub struct ClusterState {
     /// them, so that nodes can be updated one after the other. From version 1 on, members go
     /// through the states of `steps`; from version 2 on, damage heals and copies can change; from
     /// version 3 on, blocks of others can be adopted; from version 4 on, they share lists of the
-    /// bucket.
+    /// bucket; from version 5 on, settings.
     #[serde(default)]
     pub version: u32,
     /// How blocks of others are read; `None` leaves out those that name no tenant.
@@ -89,6 +91,12 @@ pub struct ClusterState {
     /// applied may lack them.
     #[serde(default)]
     pub lists_from: u64,
+    /// Settings that nodes share.
+    #[serde(default, skip_serializing_if = "Settings::is_empty")]
+    pub settings: Settings,
+    /// See [`ClusterState::accepted`]; by the name of the ring.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    accepted: BTreeMap<String, Vec<LostDisk>>,
     /// The highest epoch of a removed ring. A new ring of its name goes on from there, so that
     /// nobody takes an old table for the new one.
     #[serde(default)]

@@ -86,13 +86,18 @@ pub fn largest_odd(nodes: usize) -> usize {
 
 /// The nodes that should vote: able nodes that take writes, spread over zones, present voters
 /// first. If they are fewer than [`VOTERS_SAFE`], other able nodes fill up, then silent and lost
-/// ones.
+/// ones. Nodes that take no writes are never a majority: operators give them no lasting disk.
 pub fn choose(candidates: &[Candidate]) -> BTreeSet<NodeId> {
     let best = candidates.iter().filter(|c| c.fitness == Fitness::Able && c.receives).count();
-    let number = largest_odd(best.max(candidates.len().min(VOTERS_SAFE)));
+    let receivers = candidates.iter().filter(|c| c.receives).count();
+    let most = if receivers == 0 { VOTERS_MAX } else { 2 * receivers - 1 };
+    let number = largest_odd(best.max(candidates.len().min(VOTERS_SAFE)).min(most));
     let mut chosen: Vec<&Candidate> = Vec::with_capacity(number);
     while chosen.len() < number {
+        let others = chosen.iter().filter(|v| !v.receives).count();
+        let takes_others = receivers == 0 || others < number / 2;
         let rest = candidates.iter().filter(|c| chosen.iter().all(|v| v.id != c.id));
+        let rest = rest.filter(|c| c.receives || takes_others);
         let next = rest.min_by_key(|c| {
             let chosen_in_zone = chosen.iter().filter(|v| v.zone == c.zone).count();
             (c.fitness, !c.receives, chosen_in_zone, !c.votes, c.id)

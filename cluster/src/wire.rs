@@ -209,6 +209,9 @@ pub struct Discovered {
     pub candidacy: Option<ClusterId>,
     /// Whether it holds the promise that was asked for.
     pub promised: bool,
+    /// Whether the caller is a member. `None` from a node without a lease, or of an earlier build.
+    #[serde(default)]
+    pub is_member: Option<bool>,
     /// The highest incarnations that it knows of the other members.
     #[serde(rename = "lives", default)]
     pub incarnations: BTreeMap<NodeId, Incarnation>,

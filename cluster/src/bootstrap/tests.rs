@@ -19,6 +19,7 @@ fn answer(id: u64, sees: &[u64]) -> Discovered {
         sees: ids(sees),
         candidacy: None,
         promised: false,
+        is_member: None,
         incarnations: BTreeMap::new(),
     }
 }

@@ -6,17 +6,22 @@ use std::collections::{BTreeMap, BTreeSet};
 use proto::{Epoch, NodeId, TenantName};
 
 use super::{
-    Answer, ClusterState, Command, DEFAULT_HASHRING, ForeignBlocks, HASHRINGS_MAX, Hashring,
-    HashringSpec, MEMBERS_MAX, Member, MemberState, NAME_BYTES_MAX, REPLICATION_FACTOR_MAX,
-    ROUTES_MAX, Registration, Role, SHARDS_MAX, SHARDS_MIN,
+    Answer, BucketKind, BucketList, ClusterState, Command, DEFAULT_HASHRING, ForeignBlocks,
+    HASHRINGS_MAX, Hashring, HashringSpec, MEMBERS_MAX, Member, MemberState, NAME_BYTES_MAX,
+    REPLICATION_FACTOR_MAX, ROUTES_MAX, Registration, Role, SHARDS_MAX, SHARDS_MIN,
 };
 use crate::placement::{self, Candidate};
 
 /// `Err` has the reason of a refusal.
 type Outcome = Result<(), String>;
 
+/// A list that knows more entries than another one cannot have begun this much earlier, unless
+/// cluster time was set back; milliseconds.
+const LIST_SKEW_MS_MAX: i64 = 60_000;
+
 mod copies;
 mod replicas;
+mod settings;
 mod version_0;
 
 impl ClusterState {
@@ -45,13 +50,21 @@ impl ClusterState {
                 self.routes.remove(tenant);
                 Ok(())
             }
-            Command::MarkRingUsed { hashring } => self.mark_used(index, hashring),
+            Command::MarkRingUsed { hashring } => {
+                self.mark_used(index, hashring)?;
+                self.fix_tenant_label();
+                Ok(())
+            }
             Command::MarkLost { node } => self.mark_lost(*node),
             Command::RaiseVersion { version, unshipped } => {
                 if self.version == 0 {
                     self.leave_version_0(index, *unshipped);
                 }
+                let bucket = self.bucket();
                 self.version = self.version.max(*version);
+                if self.shares_settings() {
+                    self.settings.bucket = bucket;
+                }
                 Ok(())
             }
             Command::OpenRing { hashring } => {
@@ -79,6 +92,9 @@ impl ClusterState {
                 self.check_ring(hashring)?;
                 let ring = self.hashrings.get_mut(hashring);
                 ring.into_iter().for_each(|ring| ring.loss = None);
+                if self.shares_settings() && self.bucket() != Some(BucketKind::Shared) {
+                    self.accept_lost_disks(hashring);
+                }
                 Ok(())
             }
             Command::Damaged { node, unshipped } => self.note_damage(index, *node, *unshipped),
@@ -113,18 +129,34 @@ impl ClusterState {
                 self.foreign_blocks.clone_from(foreign);
                 Ok(())
             }
-            Command::ListBucket { list } => {
-                check_name("key of a list", &list.key)?;
-                let known = self.bucket_list.as_ref();
-                let is_newer = known.is_none_or(|known| {
-                    list.applied >= known.applied && list.listed_ms >= known.listed_ms
-                });
-                if is_newer {
-                    self.bucket_list = Some(list.clone());
-                }
+            Command::ListBucket { list } => self.list_bucket(list),
+            Command::ReportSettings { node, settings } => self.report_settings(*node, settings),
+            Command::UseBucket { node, kind } => self.use_bucket(*node, *kind),
+            Command::ClaimBucket => {
+                self.settings.bucket_claim = Some(index);
+                self.rely_on_bucket(Some(index));
+                Ok(())
+            }
+            Command::ForgetBucket => {
+                self.settings.bucket = None;
+                self.settings.bucket_users.clear();
                 Ok(())
             }
         }
+    }
+
+    fn list_bucket(&mut self, list: &BucketList) -> Outcome {
+        check_name("key of a list", &list.key)?;
+        let is_newer = self.bucket_list.as_ref().is_none_or(|known| {
+            let was_set_back = self.shares_settings()
+                && list.applied > known.applied
+                && known.listed_ms.saturating_sub(list.listed_ms) > LIST_SKEW_MS_MAX;
+            list.applied >= known.applied && list.listed_ms >= known.listed_ms || was_set_back
+        });
+        if is_newer {
+            self.bucket_list = Some(list.clone());
+        }
+        Ok(())
     }
 
     /// From now on queries need blocks that were uploaded until this entry.

@@ -9,7 +9,9 @@ use serde::{Deserialize, Serialize};
 
 #[cfg(doc)]
 use super::ClusterState;
-use super::{BucketList, ForeignBlocks, MemberState, Role, Secret, Times};
+use super::{
+    BucketKind, BucketList, ForeignBlocks, MemberState, NodeSettings, Role, Secret, Times,
+};
 
 /// A change of the agreed state. New kinds may be added at the end; fields never change their
 /// meaning.
@@ -156,6 +158,24 @@ pub enum Command {
         /// The new list.
         list: BucketList,
     },
+    /// Records the flags of a member.
+    ReportSettings {
+        /// The member.
+        node: NodeId,
+        /// Its flags.
+        settings: NodeSettings,
+    },
+    /// A member has marked a bucket as the cluster's. From now on every node needs one.
+    UseBucket {
+        /// The member.
+        node: NodeId,
+        /// Who sees the bucket.
+        kind: BucketKind,
+    },
+    /// An operator has claimed a bucket, which may lack what nodes have uploaded.
+    ClaimBucket,
+    /// An operator lets the cluster go on without its bucket.
+    ForgetBucket,
 }
 
 impl Command {
@@ -182,7 +202,11 @@ impl Command {
             | Command::Damaged { .. }
             | Command::SetCopies { .. }
             | Command::SetForeignBlocks { .. }
-            | Command::ListBucket { .. } => false,
+            | Command::ListBucket { .. }
+            | Command::ReportSettings { .. }
+            | Command::UseBucket { .. }
+            | Command::ClaimBucket
+            | Command::ForgetBucket => false,
         }
     }
 
@@ -211,6 +235,10 @@ impl Command {
             | Command::RemoveRing { .. } => 2,
             Command::SetForeignBlocks { .. } => 3,
             Command::ListBucket { .. } => 4,
+            Command::ReportSettings { .. }
+            | Command::UseBucket { .. }
+            | Command::ClaimBucket
+            | Command::ForgetBucket => 5,
         }
     }
 }

@@ -179,14 +179,15 @@ impl View<'_> {
     /// The next step of a member, or the next version of the agreed state.
     fn next_step(&self, membership: &Membership) -> Option<Command> {
         let options = &membership.options;
+        let now_ms = membership.lease.cluster_time_ms()?;
         let known = Known {
             state: &self.state,
             progress: &self.progress,
             silence: self.silence,
             vote: &self.vote,
-            now_ms: membership.lease.cluster_time_ms()?,
+            now_ms,
             replace_after: options.timings.replace_after,
-            keeping: options.keeping,
+            keeping: membership.expiring(&self.state, now_ms),
         };
         let mut members = self.state.members.keys();
         // Nodes of a new cluster are all of one build.

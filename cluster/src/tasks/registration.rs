@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::join_all;
+
 use crate::error::ClusterError;
 use crate::membership::Membership;
 use crate::state::{Answer, Command, MemberState};
@@ -12,20 +14,29 @@ const REFUSED_PAUSE_HEARTBEATS: u32 = 5;
 
 /// Registers the node at each start, whenever the agreed state differs from it, and when it has had
 /// no lease for long: then the others may have removed it. A node that was drained registers only
-/// at its next start.
+/// at its next start. One that starts during its drain finishes that, and joins again.
 pub async fn run(membership: Arc<Membership>) {
     let mut changes = membership.raft.watch();
-    let mut is_drained = false;
+    let mut has_taken_part = false;
     loop {
         let state = changes.borrow_and_update().clone();
         membership.peers.learn_members(&state);
         let is_registered = membership.is_registered(&state);
+        let me = state.members.get(&membership.node_id());
+        let is_leaving = me.is_some_and(|me| me.state == MemberState::Leaving);
+        let mut drain = *membership.drain.lock();
         if is_registered {
-            let me = state.members.get(&membership.node_id());
-            is_drained = me.is_some_and(|me| me.state == MemberState::Leaving);
+            has_taken_part |= !is_leaving;
+            drain.is_asked = is_leaving && has_taken_part;
         }
-        let is_known = is_registered && !membership.is_forgotten();
-        let pause = match is_known || is_drained {
+        drain.is_removed = match me {
+            None => drain.is_asked,
+            Some(_) if !is_leaving || membership.lease.valid() => false,
+            Some(_) => drain.is_removed && drain.is_asked || is_removed(&membership).await,
+        };
+        *membership.drain.lock() = drain;
+        let is_known = is_registered && !membership.is_forgotten() && !drain.is_removed;
+        let pause = match is_known || drain.is_asked {
             true => Duration::MAX,
             false => register(&membership).await,
         };
@@ -35,6 +46,16 @@ pub async fn run(membership: Arc<Membership>) {
             () = tokio::time::sleep(pause.min(membership.options.timings.discover * 4)) => {}
         }
     }
+}
+
+/// Asks the voters. A removed node gets no more entries, so its own state does not show it.
+async fn is_removed(membership: &Membership) -> bool {
+    let others =
+        membership.raft.voters().all().into_iter().filter(|id| *id != membership.node_id());
+    let answers = others.map(|id| async move {
+        membership.ask(id, &membership.address_of(id)?).await.ok()?.is_member
+    });
+    join_all(answers).await.contains(&Some(false))
 }
 
 /// One attempt; returns how long to wait for the state to have the registration.

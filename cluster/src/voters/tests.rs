@@ -63,6 +63,8 @@ fn the_living_vote_as_an_odd_number_over_zones_with_few_changes() {
         ("1a+ 2a+ 3a+ 4a+s 5a+s", vec![1, 2, 3], "two of five are gone: three survive one more"),
         ("1a+ 2a+ 3a+s 4aq 5aq", vec![1, 2, 4], "others fill up to three"),
         ("1a+ 2a+ 4a+q 3a", vec![1, 2, 3], "and make place for a node that takes writes"),
+        ("1a+ 2a+q 3a+q", vec![1], "but are never the majority"),
+        ("1a+ 2a+s 3a+q 4aq", vec![1, 2, 3], "also if one that takes writes is silent"),
         ("1aq 2aq 3aq 4aq 5aq", vec![1, 2, 3], "also if none takes writes"),
         ("1a+ 2a 3b 4c", vec![1, 3, 4], "one in each zone"),
         ("1a+ 2a+ 3b+ 4c", vec![1, 3, 4], "a zone without a voter gets one"),
@@ -85,6 +87,9 @@ proptest! {
         }
         let chosen = choose(&candidates);
         prop_assert!(chosen.len() % 2 == 1 && chosen.len() <= VOTERS_MAX);
+        let receivers = candidates.iter().filter(|c| c.receives);
+        let voting = receivers.clone().filter(|c| chosen.contains(&c.id)).count();
+        prop_assert!(receivers.count() == 0 || voting > chosen.len() / 2);
         candidates.iter_mut().for_each(|c| c.votes = chosen.contains(&c.id));
         prop_assert_eq!(choose(&candidates), chosen);
     }

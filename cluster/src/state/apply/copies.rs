@@ -69,6 +69,7 @@ impl ClusterState {
         self.removed_epoch = self.removed_epoch.max(ring.epoch.0);
         let last_ms = ring.removed_ms.first().copied();
         self.hashrings.remove(name);
+        self.accepted.remove(name);
         for other in self.hashrings.values_mut() {
             for last_ms in last_ms.iter().cycle().take(other.read_copies() as usize) {
                 other.record_removal(*last_ms);

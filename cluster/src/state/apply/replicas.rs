@@ -157,6 +157,9 @@ impl ClusterState {
             }
         }
         self.members.remove(&node);
+        self.settings.of_nodes.remove(&node);
+        self.settings.bucket_users.remove(&node);
+        self.fix_tenant_label();
         // All founders have registered, or nothing would be removed. Fewer members may stay.
         self.founders.clear();
     }

@@ -1,0 +1,132 @@
+//! Settings that all nodes must share, or that one node must know of the others. Flags alone cannot
+//! be trusted with them: a node may start with a flag missing.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use proto::NodeId;
+use serde::{Deserialize, Serialize};
+
+use super::{ClusterState, Hashring, Member, MemberState, Role};
+use crate::options::Keeping;
+
+/// The flags of one node that concern the others.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeSettings {
+    /// `--receive.tenant-label-name`
+    pub tenant_label: String,
+    /// `--tsdb.retention`, milliseconds.
+    pub retention_ms: i64,
+    /// `--receive.accept-age`, milliseconds.
+    pub late_ms: i64,
+    /// `--receive.accept-ahead`, milliseconds.
+    pub ahead_ms: i64,
+}
+
+/// Who sees a bucket.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum BucketKind {
+    /// A directory of one node.
+    Private,
+    /// All nodes.
+    Shared,
+}
+
+/// The settings of a cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Settings {
+    /// The last report of each member.
+    pub of_nodes: BTreeMap<NodeId, NodeSettings>,
+    /// The label that names the tenant of a block. It is fixed once there are samples.
+    pub tenant_label: Option<String>,
+    /// See [`ClusterState::bucket`].
+    pub(super) bucket: Option<BucketKind>,
+    /// Members that have marked a bucket as the cluster's.
+    pub bucket_users: BTreeSet<NodeId>,
+    /// The entry with the last claim of the bucket. Earlier uploads prove nothing.
+    pub bucket_claim: Option<u64>,
+}
+
+impl Settings {
+    pub(super) fn is_empty(&self) -> bool {
+        *self == Settings::default()
+    }
+}
+
+/// A disk whose samples have one copy fewer than the hashring promises.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LostDisk {
+    /// Its node.
+    pub node: NodeId,
+    /// The node's name.
+    pub name: String,
+    /// Cluster time of the loss, milliseconds since 1970.
+    pub since_ms: i64,
+}
+
+impl LostDisk {
+    pub(super) fn of(node: NodeId, member: &Member) -> LostDisk {
+        LostDisk { node, name: member.name.clone(), since_ms: member.since_ms }
+    }
+}
+
+impl ClusterState {
+    /// Whether all nodes can apply the commands about settings.
+    pub fn shares_settings(&self) -> bool {
+        self.version >= 5
+    }
+
+    /// The bucket that the cluster has used, whatever the flags of a node say.
+    pub fn bucket(&self) -> Option<BucketKind> {
+        if self.shares_settings() {
+            self.settings.bucket
+        } else {
+            self.bucket_list.as_ref().map(|_| BucketKind::Shared)
+        }
+    }
+
+    /// The longest times of all nodes that take writes. `own` stands in for those that have not
+    /// reported theirs.
+    pub fn keeping(&self, own: Keeping) -> Keeping {
+        let has_bucket = own.has_bucket || self.bucket() == Some(BucketKind::Shared);
+        let receivers = self.members.iter().filter(|(_, member)| {
+            member.roles.contains(&Role::Receive) && member.state != MemberState::Lost
+        });
+        let each = receivers.map(|(id, _)| match self.settings.of_nodes.get(id) {
+            Some(&NodeSettings { retention_ms, late_ms, ahead_ms, .. }) => {
+                Keeping { retention_ms, late_ms, ahead_ms, has_bucket }
+            }
+            None => own,
+        });
+        let longest = each.reduce(|a, b| Keeping {
+            retention_ms: a.retention_ms.max(b.retention_ms),
+            late_ms: a.late_ms.max(b.late_ms),
+            ahead_ms: a.ahead_ms.max(b.ahead_ms),
+            has_bucket,
+        });
+        Keeping { has_bucket, ..longest.unwrap_or(own) }
+    }
+
+    /// The longest retention that a replica of a ring has reported, milliseconds.
+    pub fn retention_ms_of(&self, ring: &Hashring) -> Option<i64> {
+        let present = ring.nodes.iter().filter(|id| !self.is_lost(**id));
+        present.filter_map(|id| Some(self.settings.of_nodes.get(id)?.retention_ms)).max()
+    }
+
+    /// The disks that a ring has lost: those of its lost members, and of accepted losses.
+    pub fn lost_disks(&self, ring: &Hashring) -> Vec<LostDisk> {
+        let members = self.replicas(ring);
+        let lost = members.filter(|(_, m)| m.state == MemberState::Lost && !m.is_empty);
+        lost.map(|(id, member)| LostDisk::of(id, member))
+            .chain(self.accepted(ring).cloned())
+            .collect()
+    }
+
+    /// Lost disks that an operator has accepted, and that no bucket made up for.
+    pub fn accepted<'a>(&'a self, ring: &'a Hashring) -> impl Iterator<Item = &'a LostDisk> {
+        let disks = self.accepted.get(&ring.name).into_iter().flatten();
+        // A node that came back has its samples.
+        disks.filter(|disk| self.members.get(&disk.node).is_none_or(|member| member.is_empty))
+    }
+}
