@@ -10,6 +10,7 @@ pub(crate) mod damage;
 mod foreign;
 pub(crate) mod format;
 pub(crate) mod index;
+mod inventory;
 mod local;
 mod meta;
 pub(crate) mod plan;
@@ -19,6 +20,7 @@ mod section;
 pub(crate) mod source;
 mod symbols;
 mod tables;
+mod time_file;
 pub(crate) mod verify;
 mod writer;
 
@@ -44,6 +46,7 @@ pub use meta::{
 };
 pub use plan::{SELECT_CHUNK_BYTES_MAX, SELECT_SERIES_MAX};
 pub use source::{FileSource, MemorySource, READ_BYTES_MAX, ReadAt};
+pub use time_file::TimeFile;
 pub use writer::{BlockSpec, BlockWriter, CREATION_SUFFIX, write_block};
 
 /// Most chunk segments of a block.

@@ -29,7 +29,7 @@ use crate::StorageError;
 pub use contents::{Inspected, StoredBlock, inspect_block, list_blocks};
 pub use index::{BucketIndex, Refreshed};
 pub use listing::{ListedBlock, Listing};
-pub use owner::{belongs_to, owners, take_over};
+pub use owner::{Marker, belongs_to, owners, take_over};
 pub use pages::disk::DiskPages;
 pub use retention::{LocalBlock, deletable};
 pub use saved::{ListKey, SavedLists};

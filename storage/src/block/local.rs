@@ -1,18 +1,18 @@
 //! The blocks of a data directory.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use journal::files::{Files, OpenMode};
+use journal::files::Files;
 use parking_lot::Mutex;
 use ulid::Ulid;
 
 use super::cache::BlockCache;
 use super::damage::{Damage, DamagedBlocks, is_damage};
+use super::inventory::{Inventory, unless_gone};
 use super::verify::verify_block;
-use super::{Block, BlockMeta, CREATION_SUFFIX, ReadOptions, merge_series, read_meta};
+use super::{Block, BlockMeta, CREATION_SUFFIX, ReadOptions, TimeFile, merge_series, read_meta};
 use crate::series::{Selection, SeriesChunks};
 use crate::{PackedSeries, StorageError};
 
@@ -36,6 +36,8 @@ struct State {
     damaged: DamagedBlocks,
     /// Name of the bucket that has the block.
     uploaded: BTreeMap<Ulid, String>,
+    /// Damaged blocks whose folders are gone, with the ends of their times.
+    missing: BTreeMap<Ulid, i64>,
     /// See [`LocalBlocks::kept_since_ms`].
     kept_since_ms: Option<i64>,
 }
@@ -50,6 +52,8 @@ pub struct LocalBlocks {
     /// Held while a block is opened. That takes several MiB, which no budget counts, and many
     /// queries may want the same new block.
     opening: Mutex<()>,
+    kept_since: TimeFile,
+    inventory: Option<Inventory>,
 }
 
 impl LocalBlocks {
@@ -77,12 +81,40 @@ impl LocalBlocks {
             }
         }
         files.sync_dir(dir).map_err(&failed)?;
-        let kept_since = files.read(&dir.join(KEPT_SINCE_FILE)).ok();
-        state.kept_since_ms = kept_since.and_then(|bytes| parse_kept_since(&bytes));
+        let kept_since = TimeFile::new(files.clone(), dir.join(KEPT_SINCE_FILE));
+        state.kept_since_ms = kept_since.read();
         let state = Mutex::new(state);
         let open = BlockCache::new(LOCAL_TABLES_BYTES_MAX, OPEN_BLOCKS_MAX);
         let opening = Mutex::new(());
-        Ok(LocalBlocks { files, dir: dir.to_owned(), options, state, open, opening })
+        let dir = dir.to_owned();
+        Ok(LocalBlocks { files, dir, options, state, open, opening, kept_since, inventory: None })
+    }
+
+    /// Records in another folder which blocks exist. A block that is recorded there and has no
+    /// folder counts as damaged.
+    pub fn with_inventory(mut self, dir: &Path) -> Result<LocalBlocks, StorageError> {
+        let inventory = Inventory::open(self.files.clone(), dir.to_owned())
+            .map_err(StorageError::failed("open the inventory in", dir.display()))?;
+        let state = self.state.get_mut();
+        for (ulid, (min_time, max_time)) in inventory.list() {
+            if !state.metas.contains_key(&ulid) && !state.damaged.has(ulid) {
+                let times = Some((min_time, max_time.saturating_sub(1)));
+                state.damaged.add(ulid, Damage::new("its folder is gone".to_owned(), times, None));
+                state.missing.insert(ulid, max_time);
+            }
+        }
+        state.metas.values().for_each(|meta| inventory.add(meta));
+        Ok(LocalBlocks { inventory: Some(inventory), ..self })
+    }
+
+    /// The damaged blocks whose folders were gone at the start, with the ends of their times.
+    pub fn missing(&self) -> BTreeMap<Ulid, i64> {
+        self.state.lock().missing.clone()
+    }
+
+    fn remove_from_inventory(&self, ulid: Ulid) -> Result<(), StorageError> {
+        let removed = self.inventory.iter().try_for_each(|inventory| inventory.remove(ulid));
+        removed.map_err(StorageError::failed("remove from the inventory the block", ulid))
     }
 
     /// The directory.
@@ -137,6 +169,7 @@ impl LocalBlocks {
     pub fn set_aside(&self, ulid: Ulid) -> Result<(), StorageError> {
         let failed = StorageError::failed("set aside the block", ulid);
         let aside = self.dir.join(format!("{ulid}{DAMAGED_SUFFIX}"));
+        self.remove_from_inventory(ulid)?;
         // Somebody may have removed the block, or set it aside by hand.
         if self.files.exists(&self.path(ulid)).map_err(&failed)? {
             if self.files.exists(&aside).map_err(&failed)? {
@@ -148,6 +181,7 @@ impl LocalBlocks {
         self.open.remove(ulid);
         let mut state = self.state.lock();
         state.metas.remove(&ulid);
+        state.missing.remove(&ulid);
         state.damaged.remove(ulid);
         state.uploaded.remove(&ulid);
         tracing::warn!(path = %aside.display(), "a damaged block is not needed any more");
@@ -171,6 +205,7 @@ impl LocalBlocks {
     /// Adds a block that was written into the directory.
     pub fn add(&self, ulid: Ulid) -> Result<Arc<BlockMeta>, StorageError> {
         let meta = Arc::new(read_meta(self.files.as_ref(), &self.path(ulid))?);
+        self.inventory.iter().for_each(|inventory| inventory.add(&meta));
         self.state.lock().metas.insert(ulid, meta.clone());
         Ok(meta)
     }
@@ -189,9 +224,7 @@ impl LocalBlocks {
         if known.is_some_and(|known| known >= time_ms) {
             return Ok(());
         }
-        let path = self.dir.join(KEPT_SINCE_FILE);
-        replace(&*self.files, &path, kept_since_text(time_ms).as_bytes())
-            .map_err(StorageError::failed("write", path.display()))?;
+        self.kept_since.write(time_ms)?;
         self.state.lock().kept_since_ms = Some(time_ms);
         Ok(())
     }
@@ -200,11 +233,10 @@ impl LocalBlocks {
     /// since a compactor may merge the block and delete it.
     pub fn note_uploaded(&self, ulid: Ulid, bucket: &str) -> Result<(), StorageError> {
         let path = self.path(ulid).join(UPLOADED_FILE);
-        self.files
-            .write_atomic(&path, bucket.as_bytes())
-            .map_err(StorageError::failed("write", path.display()))?;
+        let written = self.files.write_atomic(&path, bucket.as_bytes());
+        // This process knows it even on a full disk.
         self.state.lock().uploaded.insert(ulid, bucket.to_owned());
-        Ok(())
+        written.map_err(StorageError::failed("write", path.display()))
     }
 
     /// Whether a block was uploaded to this bucket, now or in an earlier run.
@@ -218,17 +250,19 @@ impl LocalBlocks {
             return Ok(());
         }
         let path = self.path(ulid).join(UPLOADED_FILE);
-        self.files.remove_file(&path).map_err(StorageError::failed("remove", path.display()))
+        let removed = unless_gone(self.files.remove_file(&path));
+        removed.map_err(StorageError::failed("remove", path.display()))
     }
 
     /// Deletes a block durably, if it exists. Reads that have it open can finish.
     pub fn delete(&self, ulid: Ulid) -> Result<(), StorageError> {
+        self.remove_from_inventory(ulid)?;
         let known = self.state.lock().metas.remove(&ulid);
         let Some(meta) = known else { return Ok(()) };
         self.open.remove(ulid);
         let doomed = self.dir.join(format!("{ulid}{DELETION_SUFFIX}"));
         let failed = StorageError::failed("delete the block", ulid);
-        if let Err(error) = self.files.rename(&self.path(ulid), &doomed) {
+        if let Err(error) = unless_gone(self.files.rename(&self.path(ulid), &doomed)) {
             self.state.lock().metas.insert(ulid, meta);
             return Err(failed(error));
         }
@@ -237,7 +271,7 @@ impl LocalBlocks {
         state.uploaded.remove(&ulid);
         drop(state);
         self.files.sync_dir(&self.dir).map_err(&failed)?;
-        self.files.remove_dir_all(&doomed).map_err(&failed)?;
+        unless_gone(self.files.remove_dir_all(&doomed)).map_err(&failed)?;
         self.files.sync_dir(&self.dir).map_err(&failed)
     }
 
@@ -354,29 +388,6 @@ impl State {
         }
         self.metas.insert(ulid, Arc::new(meta));
     }
-}
-
-/// Writes an existing file in place: this works on a full disk, where blocks must be deleted. After
-/// a torn write its checksum is wrong, and it is ignored.
-fn replace(files: &dyn Files, path: &Path, bytes: &[u8]) -> io::Result<()> {
-    if !files.exists(path)? {
-        return files.write_atomic(path, bytes);
-    }
-    let file = files.open(path, OpenMode::READ_WRITE)?;
-    file.set_len(bytes.len() as u64)?;
-    file.write_all_at(bytes, 0)?;
-    file.sync_all()
-}
-
-/// The time and its checksum, without which a flipped bit could claim samples that are missing.
-fn kept_since_text(time_ms: i64) -> String {
-    format!("{time_ms} {:08x}\n", crc32c::crc32c(&time_ms.to_le_bytes()))
-}
-
-fn parse_kept_since(bytes: &[u8]) -> Option<i64> {
-    let text = std::str::from_utf8(bytes).ok()?;
-    let time_ms = text.split(' ').next()?.parse().ok()?;
-    (kept_since_text(time_ms) == text).then_some(time_ms)
 }
 
 fn is_leftover(name: &str) -> bool {

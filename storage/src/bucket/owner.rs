@@ -8,13 +8,51 @@ use std::collections::BTreeSet;
 use object_store::path::Path as ObjectPath;
 use object_store::{ObjectStore, ObjectStoreExt};
 
-use super::upload::{put, size_of};
+use super::upload::put;
 use super::{failed, unless_gone};
 use crate::StorageError;
 
 /// Folder of what clusters keep beside the blocks. Thanos ignores it.
 pub(super) const FOLDER: &str = "granary";
 const FILE: &str = "bucket.json";
+/// Shows only that the cluster has used the bucket, and keeps no other cluster away.
+const PRIVATE_FILE: &str = "private.json";
+
+/// The object by which a cluster recognises its bucket.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Marker {
+    /// In a bucket that all nodes share.
+    Owner,
+    /// In a directory of one node.
+    Private,
+}
+
+impl Marker {
+    fn path(self, cluster: &str) -> ObjectPath {
+        path_of(cluster, if self == Marker::Owner { FILE } else { PRIVATE_FILE })
+    }
+
+    /// When a cluster last wrote it, milliseconds since 1970; `None` if it is missing.
+    pub async fn written_ms(
+        self,
+        store: &dyn ObjectStore,
+        cluster: &str,
+    ) -> Result<Option<i64>, StorageError> {
+        let path = self.path(cluster);
+        // Not HEAD: its errors have no body, which would name the cause.
+        match store.get(&path).await {
+            Ok(object) => Ok(Some(object.meta.last_modified.timestamp_millis())),
+            Err(object_store::Error::NotFound { .. }) => Ok(None),
+            Err(error) => Err(failed("look for", &path, error)),
+        }
+    }
+
+    /// Writes it for a cluster.
+    pub async fn write(self, store: &dyn ObjectStore, cluster: &str) -> Result<(), StorageError> {
+        let content = serde_json::json!({ "version": 1, "cluster": cluster }).to_string();
+        put(store, &self.path(cluster), content.into()).await
+    }
+}
 
 /// Path of an object that a cluster keeps.
 pub(super) fn path_of(cluster: &str, name: &str) -> ObjectPath {
@@ -23,7 +61,7 @@ pub(super) fn path_of(cluster: &str, name: &str) -> ObjectPath {
 
 /// Whether the bucket belongs to this cluster.
 pub async fn belongs_to(store: &dyn ObjectStore, cluster: &str) -> Result<bool, StorageError> {
-    Ok(size_of(store, &path_of(cluster, FILE)).await?.is_some())
+    Ok(Marker::Owner.written_ms(store, cluster).await?.is_some())
 }
 
 /// The clusters to which the bucket belongs: normally one, and none before its first use.
@@ -42,8 +80,7 @@ pub async fn owners(store: &dyn ObjectStore) -> Result<BTreeSet<String>, Storage
 
 /// Makes this cluster the only owner. The nodes of the others upload nothing from then on.
 pub async fn take_over(store: &dyn ObjectStore, cluster: &str) -> Result<(), StorageError> {
-    let content = serde_json::json!({ "version": 1, "cluster": cluster }).to_string();
-    put(store, &path_of(cluster, FILE), content.into()).await?;
+    Marker::Owner.write(store, cluster).await?;
     for other in owners(store).await?.iter().filter(|other| *other != cluster) {
         let path = path_of(other, FILE);
         unless_gone(store.delete(&path).await).map_err(|error| failed("delete", &path, error))?;
