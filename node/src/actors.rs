@@ -29,6 +29,7 @@ pub mod membership;
 mod replication;
 pub mod retention;
 pub mod root;
+pub(crate) mod settings;
 mod supervisor;
 pub mod ticking;
 mod upload;

@@ -1,7 +1,7 @@
 //! The node's blocks: cuts them from the head and removes them from the local disk after their
 //! retention. [`shipping`] uploads them to the bucket.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use cluster::Cluster;
@@ -11,8 +11,8 @@ use proto::Epoch;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use storage::StorageError;
-use storage::block::{LocalBlocks, ReadOptions};
-use storage::bucket::{CacheDir, DiskPages, LocalBlock, deletable};
+use storage::block::{LocalBlocks, ReadOptions, TimeFile};
+use storage::bucket::{CacheDir, DiskPages};
 use storage::cut::{CutTarget, Due, PacedFiles, Pause, cut_part, turn_ms};
 use storage::head::Head;
 use ulid::Ulid;
@@ -21,13 +21,20 @@ use crate::config::NodeConfig;
 use crate::env::{Env, Threads, run_blocking};
 use crate::error::NodeError;
 use crate::metrics::Metrics;
+use expiry::ExpiryClock;
 use shipping::{OpenBucket, Shipping};
 
+mod expiry;
 pub mod listings;
+mod retention;
 pub mod shipping;
 
 /// Folder of the local blocks within the data directory.
 const BLOCKS_DIRECTORY: &str = "blocks";
+/// Folder that records which blocks exist. It is outside theirs, which an operator may empty.
+const INVENTORY_DIRECTORY: &str = "block-inventory";
+/// File with the time by which blocks expire if there is no bucket.
+const EXPIRY_FILE: &str = "expiry-time";
 /// Folder of the pages that were read from the bucket.
 const PAGES_DIRECTORY: &str = "bucket-pages";
 
@@ -44,6 +51,9 @@ pub struct Blocks {
     hashring: String,
     random: Mutex<StdRng>,
     cuts: tokio::sync::Mutex<()>,
+    expiry: Mutex<ExpiryClock>,
+    /// Whether the node had never been in a cluster when this process started.
+    is_new: bool,
 }
 
 impl Blocks {
@@ -62,9 +72,12 @@ impl Blocks {
         let files = env.files.clone();
         let dir = config.tsdb.path.join(BLOCKS_DIRECTORY);
         let options = read.clone();
-        let local =
-            run_blocking(&*env.threads, move || LocalBlocks::open(files, &dir, options)).await??;
-        let local = Arc::new(local);
+        let inventory = config.tsdb.path.join(INVENTORY_DIRECTORY);
+        let open = move || LocalBlocks::open(files, &dir, options)?.with_inventory(&inventory);
+        let local = Arc::new(run_blocking(&*env.threads, open).await??);
+        check_tenant_label(&local, &config.receive.tenant_label)?;
+        let newest_ms = local.list().iter().map(|meta| meta.max_time).max();
+        let expiry = TimeFile::new(env.files.clone(), config.tsdb.path.join(EXPIRY_FILE));
         let dir = config.tsdb.path.join(PAGES_DIRECTORY);
         let cache = CacheDir { files: env.files.clone(), dir, blocking: env.threads.blocking() };
         // A directory of this node is as fast as a cache of it.
@@ -85,6 +98,8 @@ impl Blocks {
             hashring: config.hashring.clone(),
             random: Mutex::new(StdRng::seed_from_u64(env.seed ^ 0x756c_6964)),
             cuts: tokio::sync::Mutex::default(),
+            expiry: Mutex::new(ExpiryClock::open(expiry, newest_ms)),
+            is_new: newest_ms.is_none() && cluster.is_new(),
         }))
     }
 
@@ -162,24 +177,6 @@ impl Blocks {
         Ulid::from_parts(u64::try_from(now_ms).unwrap_or(0), random)
     }
 
-    /// Damaged blocks that the bucket does not have.
-    pub fn damaged_alone(&self) -> BTreeSet<Ulid> {
-        let damaged = self.local.damaged().into_iter().map(|(block, _)| block);
-        let shipping = self.shipping.as_ref();
-        damaged.filter(|block| !shipping.is_some_and(|s| s.is_uploaded(*block))).collect()
-    }
-
-    /// Sets damaged blocks aside that all nodes can read from the bucket.
-    pub fn set_aside_shipped(&self, now_ms: i64) -> Result<(), StorageError> {
-        let Some(shipping) = &self.shipping else { return Ok(()) };
-        let mut damaged: BTreeSet<Ulid> =
-            self.local.damaged().into_iter().map(|(b, _)| b).collect();
-        damaged.retain(|block| shipping.is_known_to_all(*block));
-        let Some(last_ms) = self.local.last_damaged_ms(&damaged) else { return Ok(()) };
-        self.record_kept_since(Some(last_ms.min(now_ms).saturating_add(1)), now_ms)?;
-        damaged.iter().try_for_each(|block| self.local.set_aside(*block))
-    }
-
     /// Uploads local blocks to the bucket, if there is one.
     pub async fn upload(&self, metrics: &Metrics) {
         metrics.blocks_local.set(self.local.list().len() as i64);
@@ -188,56 +185,23 @@ impl Blocks {
             shipping.upload_all(metrics).await;
         }
     }
+}
 
-    /// Removes local blocks that are past their retention. If there is a bucket, only blocks that
-    /// all nodes can read from there.
-    pub async fn retire(&self, now_ms: i64, retention_ms: i64, metrics: &Metrics) {
-        self.pages.tidy();
-        metrics.disk_cache_bytes.set(self.pages.bytes() as i64);
-        if let Err(error) = self.local.delete_set_aside(now_ms.saturating_sub(retention_ms)) {
-            tracing::error!(%error, "damaged blocks past their retention stay on this node");
-        }
-        if let Err(error) = self.set_aside_shipped(now_ms) {
-            tracing::error!(%error, "damaged blocks cannot be set aside");
-        }
-        let mut old = self.local.list();
-        old.retain(|meta| meta.max_time <= now_ms.saturating_sub(retention_ms));
-        let candidates = match &self.shipping {
-            Some(shipping) => shipping.removable(&old, metrics).await,
-            None => old
-                .iter()
-                .map(|meta| LocalBlock {
-                    ulid: meta.ulid,
-                    max_time: meta.max_time,
-                    may_leave: true,
-                })
-                .collect(),
-        };
-        let expired = deletable(&candidates, now_ms, retention_ms);
-        // This must be on disk before a block is gone: queries then ask the bucket for its time.
-        let last_ms = expired.iter().map(|block| block.max_time).max();
-        if let Err(error) = self.record_kept_since(last_ms, now_ms) {
-            tracing::error!(%error, "blocks past their retention stay on this node");
-            return;
-        }
-        if journal::planted!("keep-expired-blocks") {
-            return;
-        }
-        for block in &expired {
-            match self.local.delete(block.ulid) {
-                Ok(()) => {
-                    self.shipping.iter().for_each(|shipping| shipping.forget(block.ulid));
-                    tracing::info!(block = %block.ulid, "removed a local block past its retention");
-                }
-                Err(error) => tracing::error!(block = %block.ulid, %error, "could not be removed"),
-            }
-        }
+/// Refuses a name under which the node's own blocks would have no tenant.
+fn check_tenant_label(local: &LocalBlocks, name: &str) -> Result<(), NodeError> {
+    let blocks = local.list();
+    let own = blocks.iter().filter(|meta| meta.extension().is_some());
+    let mut labels = own.filter_map(|meta| Some(&meta.thanos.as_ref()?.labels)).peekable();
+    let Some(first) = labels.peek().copied() else { return Ok(()) };
+    // One block is enough: the others may be damaged.
+    if labels.any(|labels| labels.contains_key(name)) {
+        return Ok(());
     }
-
-    /// Records that this disk lacks samples up to `last_ms`. The first call records at least now: a
-    /// new disk never had older samples.
-    pub fn record_kept_since(&self, last_ms: Option<i64>, now_ms: i64) -> Result<(), StorageError> {
-        let first = (self.local.kept_since_ms() == i64::MAX).then_some(now_ms);
-        last_ms.max(first).map_or(Ok(()), |since_ms| self.local.keep_since(since_ms))
-    }
+    let names: Vec<&str> = first.keys().map(String::as_str).collect();
+    Err(NodeError::Config(format!(
+        "--receive.tenant-label-name={name} would hide the blocks in {}, which have the labels {}: \
+         set it to the name that they were written with",
+        local.dir().display(),
+        names.join(", ")
+    )))
 }

@@ -157,6 +157,10 @@ metrics! {
         "granary_ring_disks_spare",
         "Disks that may be lost now without losing a sample, if a hashring keeps several copies"
     );
+    ring_writable: Family<RingLabels, Gauge> =
+        plain("granary_ring_writable", "1 if a hashring with tenants takes writes");
+    ring_replication_factor: Family<RingLabels, Gauge> =
+        plain("granary_ring_replication_factor", "Copies that a hashring keeps of each new sample");
     ring_replicas: Family<ReplicaLabels, Gauge> =
         plain("granary_ring_replicas", "Replicas of a hashring by state");
     ring_loss: Family<RingLabels, Gauge> = plain(

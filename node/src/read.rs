@@ -27,6 +27,7 @@ pub mod server;
 mod slot;
 pub mod sources;
 pub mod stored;
+pub(crate) mod views;
 
 pub use admission::Admission;
 pub use error::ReadError;

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cluster::state::NodeSettings;
 use cluster::{Cluster, ClusterDeps, ClusterOptions, Keeping, Timings};
 use storage::StorageError;
 use storage::cut::CutPolicy;
@@ -11,7 +12,7 @@ use storage::head::{Head, HeadOptions, ReplayProgress};
 use tokio::sync::{mpsc, watch};
 
 use crate::actors::root::Actors;
-use crate::actors::{Services, Times, cut};
+use crate::actors::{Services, Times, cut, settings};
 use crate::blocks::Blocks;
 use crate::blocks::shipping::{OpenBucket, open_bucket};
 use crate::config::NodeConfig;
@@ -35,6 +36,7 @@ use crate::write::Ingester;
 use crate::write::lanes::{LaneReader, Lanes};
 
 mod edges;
+mod reading;
 
 use edges::Edges;
 
@@ -194,6 +196,13 @@ impl Start {
         let write_address = self.listeners.write.address();
         let bucket = open_bucket(&self.config, &self.env)?;
         let cluster = self.open_cluster(grpc_address, http_address, bucket.as_ref()).await?;
+        let own = node_settings(&self.config);
+        settings::check_start(&cluster, &own, self.config.roles.receive)
+            .map_err(NodeError::Config)?;
+        if bucket.is_none() {
+            // The retention raises this, as far as it trusts the clock.
+            cluster.limit_expiry(0);
+        }
         let peer_service = Arc::new(PeerService::new(cluster.clone()));
         let links = Links::open(incoming, &cluster, peer_service.clone());
         tokio::spawn(report_files(self.env.loaded.clone(), cluster.clone()));
@@ -233,7 +242,8 @@ impl Start {
         let edges = Edges { cluster, head, blocks, lanes, replica, admission, blocking, quota };
         let ingester = self.ingester(&edges).map(Arc::new);
         let querier = Arc::new(self.querier(&edges));
-        let actors = Actors::start(&services, readers.unwrap_or_default(), Some(links)).await?;
+        let actors =
+            Actors::start(&services, readers.unwrap_or_default(), Some((links, own))).await?;
         peer_service.open(peer_parts);
         let servers = self.serve_http(&edges, ingester.clone(), querier.clone())?;
         tracing::info!(
@@ -285,12 +295,9 @@ impl Start {
             shards: cluster::state::SHARDS_DEFAULT,
             roles: roles(config),
             zone: config.node_zone.clone(),
-            timings: Timings {
-                replace_after: config.cluster.replace_after,
-                ..Timings::faster(config.debug.speed_up)
-            },
+            timings: timings(config),
             keeping: Keeping {
-                retention_ms: millis(config.tsdb.retention),
+                retention_ms: retention_ms(config),
                 late_ms: millis(config.receive.accept_age),
                 ahead_ms: millis(config.receive.accept_ahead),
                 has_bucket: bucket.is_some_and(|bucket| !bucket.is_private),
@@ -357,13 +364,19 @@ impl Start {
     async fn open_damage(&self, head: &Head, blocks: &Blocks) -> Result<JournalDamage, NodeError> {
         let found = head.recovery().damaged.clone();
         let tsdb = &self.config.tsdb;
+        let local = blocks.local().list();
+        let now_ms = self.env.clock.now_ms();
+        // The clock may be wrong, so only the time until the newest block counts as passed.
+        let newest_ms = local.iter().map(|block| block.max_time).max();
+        let untrusted = newest_ms.map(|newest_ms| now_ms.saturating_sub(newest_ms).max(0));
+        let untrusted = untrusted.map(|ms| Duration::from_millis(ms.unsigned_abs()));
+        let lasts = untrusted.filter(|_| !tsdb.retention.is_zero());
         let kept = Kept {
-            lasts: (!tsdb.retention.is_zero()).then(|| tsdb.retention + 2 * tsdb.window),
-            oldest_ms: blocks.local().list().iter().map(|block| block.min_time).min(),
+            lasts: lasts.map(|untrusted| tsdb.retention + 2 * tsdb.window + untrusted),
+            oldest_ms: local.iter().map(|block| block.min_time).min(),
         };
         let files = self.env.files.clone();
         let path = tsdb.path.join(HEAD).join("damage");
-        let now_ms = self.env.clock.now_ms();
         let damage = run_blocking(&*self.env.threads, move || {
             let text = format!("writing {}", path.display());
             JournalDamage::open(files, path, &found, now_ms, kept)
@@ -414,7 +427,7 @@ impl Start {
                 tick: cut::tick(tsdb.window_grace),
             },
             sync_interval: self.config.store.sync_interval,
-            retention_ms: millis(tsdb.retention),
+            retention_ms: retention_ms(&self.config),
             accept_ahead_ms: millis(self.config.receive.accept_ahead),
             fatal,
         }
@@ -437,6 +450,32 @@ fn roles(config: &NodeConfig) -> std::collections::BTreeSet<cluster::Role> {
         (roles.compact, cluster::Role::Compact),
     ];
     all.into_iter().filter(|(on, _)| *on).map(|(_, role)| role).collect()
+}
+
+fn node_settings(config: &NodeConfig) -> NodeSettings {
+    NodeSettings {
+        tenant_label: config.receive.tenant_label.clone(),
+        retention_ms: retention_ms(config),
+        late_ms: millis(config.receive.accept_age),
+        ahead_ms: millis(config.receive.accept_ahead),
+    }
+}
+
+fn timings(config: &NodeConfig) -> Timings {
+    let whole = Timings::faster(config.debug.speed_up);
+    let election_min = config.cluster.election_timeout / config.debug.speed_up;
+    Timings {
+        raft_heartbeat: election_min / 4,
+        election_min,
+        election_max: election_min * 2,
+        replace_after: config.cluster.replace_after,
+        ..whole
+    }
+}
+
+/// A retention of 0 means for ever.
+fn retention_ms(config: &NodeConfig) -> i64 {
+    if config.tsdb.retention.is_zero() { i64::MAX } else { millis(config.tsdb.retention) }
 }
 
 fn millis(duration: Duration) -> i64 {

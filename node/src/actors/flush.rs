@@ -68,6 +68,9 @@ pub(super) struct Flush {
     parts: Vec<PartId>,
     /// Blocks that must be listed in the bucket before it is reported.
     blocks: BTreeSet<Ulid>,
+    /// Cluster time of its start, until there is a later list of all blocks. An older list may
+    /// have blocks that the bucket has lost since.
+    awaits_list_ms: Option<i64>,
 }
 
 impl Flush {
@@ -81,6 +84,7 @@ impl Flush {
             services.metrics.flush_blocks_left.set(0);
             return false;
         };
+        let Some(now_ms) = services.cluster.lease().cluster_time_ms() else { return false };
         let is_new = wanted != self.wanted;
         if is_new {
             let mut parts = services.head.parts();
@@ -89,6 +93,7 @@ impl Flush {
             }
             self.parts = parts.iter().map(|part| part.id).collect();
             self.wanted = wanted;
+            self.awaits_list_ms = Some(now_ms);
         }
         if is_new || !self.parts.is_empty() {
             cut(&mut self.parts, services).await;
@@ -101,6 +106,18 @@ impl Flush {
             }
             services.metrics.flush_blocks_left.set(self.blocks.len() as i64);
             return true;
+        }
+        if let Some(since_ms) = self.awaits_list_ms {
+            if !shipping.listings().has_full_list(since_ms) {
+                self.ask_for_list(shipping);
+                return false;
+            }
+            self.awaits_list_ms = None;
+            self.blocks = shipping.unlisted();
+            // The upload first asks the bucket for those that it has uploaded before.
+            if !self.blocks.is_empty() {
+                return true;
+            }
         }
         if !self.blocks.is_empty() {
             self.drop_listed(services, shipping);
@@ -119,8 +136,14 @@ impl Flush {
         let damaged = services.blocks.damaged_alone();
         let unlisted = shipping.unlisted();
         self.blocks.retain(|block| unlisted.contains(block) && !damaged.contains(block));
-        let are_uploaded = self.blocks.iter().all(|block| shipping.is_uploaded(*block));
-        if !self.blocks.is_empty() && are_uploaded {
+        if !self.blocks.is_empty() {
+            self.ask_for_list(shipping);
+        }
+    }
+
+    /// An earlier list would lack the blocks that still wait for their upload.
+    fn ask_for_list(&self, shipping: &Shipping) {
+        if !shipping.waiting().iter().any(|block| self.blocks.contains(block)) {
             shipping.listings().want();
         }
     }

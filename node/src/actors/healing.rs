@@ -50,7 +50,7 @@ impl Healing {
         let Some(now_ms) = now_ms else { return };
         let until_ms = now_ms.saturating_add(services.accept_ahead_ms);
         services.damage.limit(until_ms);
-        if !can_heal(services) {
+        if !can_heal(services) || services.blocks.awaits_list() {
             return;
         }
         let reported = self.reported != Lacking::default();

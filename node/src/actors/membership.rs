@@ -44,8 +44,6 @@ pub struct State {
     /// Whether the node was ready once. From then on a silent voter does not make it unready: only
     /// a rollout must wait for voters.
     has_been_ready: bool,
-    /// Whether this node was leaving when the state last had it.
-    is_drained: bool,
 }
 
 /// The membership actor.
@@ -63,14 +61,7 @@ impl Actor for MembershipActor {
     ) -> Result<State, ActorProcessingErr> {
         myself.send_after(CHECK_INTERVAL, || Message::Check);
         let last = Some(String::new());
-        Ok(State {
-            arguments,
-            last,
-            epoch: 0,
-            live: Arc::default(),
-            has_been_ready: false,
-            is_drained: false,
-        })
+        Ok(State { arguments, last, epoch: 0, live: Arc::default(), has_been_ready: false })
     }
 
     async fn handle(
@@ -99,9 +90,15 @@ fn unfinished_step(cluster: &Cluster) -> Option<String> {
             return Some("it joins: it takes writes as soon as all nodes know it".to_owned());
         }
         MemberState::Leaving => {
-            return Some(
-                "it was drained: it is removed once its blocks are in the bucket".to_owned(),
-            );
+            let until = if cluster.has_bucket() {
+                "its blocks are in the bucket"
+            } else {
+                "its samples have expired, since there is no bucket"
+            };
+            return Some(format!(
+                "it was drained: it is removed once {until}; `granary ring undrain {}` cancels that",
+                member.name
+            ));
         }
         MemberState::Lost => {
             return Some("the cluster took its disk for lost; it joins again".to_owned());
@@ -140,10 +137,6 @@ impl State {
         if self.arguments.readiness.is_stopping() {
             return;
         }
-        let cluster = &self.arguments.cluster;
-        if let Some(member) = cluster.state().members.get(&cluster.node_id()) {
-            self.is_drained = member.state == MemberState::Leaving;
-        }
         let obstacle = self.obstacle();
         match &obstacle {
             None => {
@@ -166,7 +159,7 @@ impl State {
     /// What keeps this node from serving, if anything.
     fn obstacle(&self) -> Option<String> {
         let cluster = &self.arguments.cluster;
-        if self.is_drained && !cluster.state().members.contains_key(&cluster.node_id()) {
+        if cluster.has_left() {
             return Some("it was drained and has left the cluster: stop it".to_owned());
         }
         let lease = cluster.lease();
@@ -198,6 +191,12 @@ impl State {
             let text = "one node votes alone; it gets company in a moment, and until then the \
                         cluster may not lose it";
             return Some(text.to_owned());
+        }
+        // A running node stays ready, so that a bucket can be added by a rolling restart.
+        if !self.has_been_ready
+            && let Some(reason) = super::settings::obstacle(cluster, &self.arguments.blocks)
+        {
+            return Some(reason);
         }
         let shipping = self.arguments.blocks.shipping().filter(|_| !self.has_been_ready);
         if let Some(reason) = shipping.and_then(|shipping| shipping.listings().obstacle()) {

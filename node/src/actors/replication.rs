@@ -3,8 +3,11 @@
 
 use std::time::Duration;
 
+use cluster::state::NodeSettings;
+
 use super::flush::FlushActor;
 use super::membership::{self, MembershipActor};
+use super::settings::SettingsActor;
 use super::supervisor::{Policy, Supervisor};
 use super::upload::Upload;
 use super::{Services, cut};
@@ -24,7 +27,7 @@ impl Replication {
     /// this node's vote meanwhile.
     pub(super) async fn start(
         services: &Services,
-        links: Option<Links>,
+        links: Option<(Links, NodeSettings)>,
         upload: &Upload,
     ) -> Result<Replication, NodeError> {
         let supervisor = Supervisor::start(POLICY, &services.metrics, &services.fatal).await?;
@@ -33,6 +36,12 @@ impl Replication {
         supervisor.add("membership", move || (MembershipActor, arguments.clone())).await?;
         let arguments = cut::Arguments::new(services, upload);
         supervisor.add("flush", move || (FlushActor, arguments.clone())).await?;
+        let (links, own) = links.unzip();
+        if let Some(own) = own {
+            let Services { cluster, fatal, .. } = services.clone();
+            let worker = SettingsActor { cluster, own, fatal };
+            supervisor.add("settings", move || (worker.clone(), ())).await?;
+        }
         Ok(Replication { supervisor, links })
     }
 

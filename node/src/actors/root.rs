@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use cluster::state::NodeSettings;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 
 use super::Services;
@@ -26,7 +27,7 @@ impl Actors {
     pub(crate) async fn start(
         services: &Services,
         lanes: Vec<LaneReader>,
-        links: Option<Links>,
+        links: Option<(Links, NodeSettings)>,
     ) -> Result<Actors, NodeError> {
         let ingest = Ingest::start(services, lanes).await?;
         let upload = Upload::start(services).await?;

@@ -11,6 +11,9 @@ use super::{Services, retention};
 /// Time between two checks whether the bucket must be listed.
 const LIST_CHECK: Duration = Duration::from_millis(500);
 
+/// Time between two attempts to run the retention for the first time.
+const FIRST_RETIRE: Duration = Duration::from_secs(1);
+
 /// A job that repeats.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Job {
@@ -93,6 +96,8 @@ impl Job {
         match self {
             Job::List => LIST_CHECK.min(services.sync_interval),
             Job::Upload => services.sync_interval,
+            // Until the first run, queries ask the bucket for all times.
+            Job::Retire if services.blocks.local().kept_since_ms() == i64::MAX => FIRST_RETIRE,
             Job::Retire => retention::interval(services.times.tick),
         }
     }

@@ -35,6 +35,8 @@ const FIRST_LIST: Duration = Duration::from_secs(10);
 const FULL_INTERVAL: Duration = Duration::from_secs(3_600);
 /// Blocks that were made within this time are new, milliseconds.
 pub const NEW_MS: i64 = 2 * 24 * 3_600 * 1_000;
+/// A list whose time is further ahead was made by a wrong clock, milliseconds.
+const AHEAD_MS_MAX: i64 = 60_000;
 /// Folder of the copies of lists within the data directory.
 const DIRECTORY: &str = "bucket-list";
 
@@ -57,6 +59,10 @@ pub struct Listings {
     has_listed_all: AtomicBool,
     /// Whether this process has asked the bucket for its owner.
     knows_owner: AtomicBool,
+    /// Whether this process has told the cluster that it uses a bucket.
+    has_reported_use: AtomicBool,
+    /// When a list of another node was last missing in the bucket.
+    lost_list: Mutex<Option<Instant>>,
     /// The last list of all blocks that was [`Standing::Overtaken`] here.
     overtaken_ms: AtomicI64,
     random: Mutex<StdRng>,
@@ -168,6 +174,8 @@ impl Listings {
             began: Instant::now(),
             has_listed_all: AtomicBool::new(false),
             knows_owner: AtomicBool::new(false),
+            has_reported_use: AtomicBool::new(false),
+            lost_list: Mutex::default(),
             overtaken_ms: AtomicI64::new(0),
             random: Mutex::new(StdRng::seed_from_u64(env.seed ^ 0x6c69_7374)),
         }
@@ -176,6 +184,18 @@ impl Listings {
     /// Asks for a new list of all blocks soon.
     pub fn want(&self) {
         self.is_wanted.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether a list of all blocks has begun since this cluster time, and this node has it.
+    pub(crate) fn has_full_list(&self, since_ms: i64) -> bool {
+        let known = self.known.borrow();
+        known.at.is_some() && known.full_ms >= since_ms && !self.is_from_future(&known)
+    }
+
+    /// Whether a list of another node was missing lately. While the bucket is changed node by node,
+    /// the others do not see what this node uploads.
+    pub(super) fn has_lost_list(&self, within: Duration) -> bool {
+        self.lost_list.lock().is_some_and(|at| at.elapsed() < within)
     }
 
     /// Waits for the first list. Returns whether there is one; `false` after a failed attempt.
@@ -195,7 +215,11 @@ impl Listings {
         if failed.is_some_and(|ago| ago < RETRY.min(interval)) {
             return;
         }
-        if let Err(error) = self.refresh(interval).await {
+        let refreshed = async {
+            self.refresh(interval).await?;
+            self.report_use().await
+        };
+        if let Err(error) = refreshed.await {
             tracing::error!(%error, "the bucket could not be listed; blocks stay on the disk");
             let error = Some((Instant::now(), error.to_string()));
             self.known.send_modify(|known| known.error = error);
@@ -261,6 +285,7 @@ impl Listings {
                 Some(listing) => self.index.adopt(listing, agreed.listed_ms),
                 None => {
                     tracing::warn!(%ulid, "a list of the bucket's blocks is lost; it is made anew");
+                    *self.lost_list.lock() = Some(Instant::now());
                     self.want();
                     return Ok(());
                 }
@@ -296,7 +321,13 @@ impl Listings {
 
     /// Whether the cluster waits for a new list.
     fn is_urgent(&self, known: &Known) -> bool {
-        self.cluster.is_listing_wanted() || self.is_outdated(known)
+        self.cluster.is_listing_wanted() || self.is_outdated(known) || self.is_from_future(known)
+    }
+
+    /// Such a list may be of any age.
+    fn is_from_future(&self, known: &Known) -> bool {
+        let times = known.listed_ms.zip(self.cluster.lease().cluster_time_ms());
+        times.is_some_and(|(listed_ms, now_ms)| listed_ms.saturating_sub(now_ms) > AHEAD_MS_MAX)
     }
 
     /// Whether the bucket has blocks that queries need and this list lacks.
@@ -435,6 +466,8 @@ impl Listings {
             "it was not listed yet".to_owned()
         } else if self.is_outdated(&known) {
             "it was not listed since the cluster needs it for lost disks".to_owned()
+        } else if self.is_from_future(&known) {
+            "it was not listed since the clocks were set back".to_owned()
         } else if age > self.age_max || self.cluster.lease().cluster_time_ms().is_none() {
             format!("it was last listed {} s ago", age.as_secs())
         } else {

@@ -50,8 +50,10 @@ pub struct Shipping {
     listings: Listings,
     /// Whether the bucket is a directory that other nodes do not see.
     is_private: bool,
-    /// Blocks that are whole in the bucket, and when this process first saw that.
+    /// Since when blocks are whole in the bucket, as far as this process has seen.
     shipped: Mutex<BTreeMap<Ulid, Instant>>,
+    /// Uploaded blocks that the bucket has marked for deletion.
+    marked: Mutex<BTreeSet<Ulid>>,
     /// Blocks past their retention that cannot be read from the bucket, with the reason. Each is
     /// logged once.
     kept: Mutex<BTreeMap<Ulid, String>>,
@@ -85,6 +87,7 @@ impl Shipping {
             index,
             is_private,
             shipped: Mutex::default(),
+            marked: Mutex::default(),
             kept: Mutex::default(),
             kept_min: kept_min(config),
             part_bytes: config.store.part_bytes,
@@ -112,15 +115,16 @@ impl Shipping {
     pub fn unlisted(&self) -> BTreeSet<Ulid> {
         let damaged = self.local.damaged().into_iter().map(|(ulid, _)| ulid);
         let blocks = self.local.list().into_iter().map(|meta| meta.ulid).chain(damaged);
-        blocks.filter(|ulid| !self.is_listed(*ulid)).collect()
+        // The bucket's own retention may remove a block, which must not hold up a flush.
+        let is_dropped = |ulid| self.marked.lock().contains(&ulid) && self.is_known_to_all(ulid);
+        blocks.filter(|ulid| !self.is_in_list(*ulid) && !is_dropped(*ulid)).collect()
     }
 
-    /// Whether the last listing has a block, or the one that a compactor merged it into. One that
-    /// the bucket has had for long counts, too: its retention may have removed it.
-    fn is_listed(&self, ulid: Ulid) -> bool {
+    /// Whether the last listing has a block, or the one that a compactor merged it into.
+    pub(super) fn is_in_list(&self, ulid: Ulid) -> bool {
         let has_samples = self.index.contains(ulid) || self.index.merged_into(ulid).is_some();
         let is_unreadable = || self.is_uploaded(ulid) && self.index.why_unreadable(ulid).is_some();
-        has_samples || is_unreadable() || self.is_known_to_all(ulid)
+        has_samples || is_unreadable()
     }
 
     /// Whether the bucket is a directory that other nodes do not see.
@@ -136,6 +140,7 @@ impl Shipping {
         if !self.listings.first().await {
             return;
         }
+        self.verify_uploads().await;
         let waiting = self.waiting();
         metrics.blocks_unshipped.set(waiting.len() as i64);
         let owned = match waiting.is_empty() {
@@ -163,6 +168,23 @@ impl Shipping {
         }
     }
 
+    /// Asks the bucket for the uploaded blocks that its list lacks, if a repair is about to rely on
+    /// them: for all during a flush, and always for damaged ones.
+    async fn verify_uploads(&self) {
+        let is_flushing = self.cluster.state().flush_wanted(self.cluster.node_id()).is_some();
+        let mut blocks = self.unlisted();
+        if !is_flushing {
+            let damaged = self.local.damaged().into_iter().map(|(ulid, _)| ulid);
+            blocks = damaged.filter(|ulid| blocks.contains(ulid)).collect();
+        }
+        for ulid in blocks.into_iter().filter(|ulid| self.is_uploaded(*ulid)) {
+            if let Err(error) = self.find(ulid).await {
+                tracing::warn!(block = %ulid, %error, "cannot ask the bucket for a block");
+                return;
+            }
+        }
+    }
+
     /// Local blocks that are not in the bucket yet, without damaged ones.
     pub fn waiting(&self) -> Vec<Ulid> {
         let damaged: BTreeSet<Ulid> = self.local.damaged().into_iter().map(|(id, _)| id).collect();
@@ -173,15 +195,26 @@ impl Shipping {
     /// Whether a block was uploaded. A compactor may have merged it since, or the bucket's
     /// retention removed it: it is not uploaded again.
     pub fn is_uploaded(&self, ulid: Ulid) -> bool {
-        self.shipped.lock().contains_key(&ulid)
-            || self.index.contains(ulid)
-            || self.local.is_uploaded(ulid, self.index.bucket().name())
+        self.index.contains(ulid) || self.local.is_uploaded(ulid, &self.destination())
+    }
+
+    /// Names the bucket in a block's record of its upload. A claimed bucket counts as another one.
+    fn destination(&self) -> String {
+        let name = self.index.bucket().name();
+        match self.cluster.state().settings.bucket_claim {
+            Some(claim) => format!("{name} since claim {claim}"),
+            None => name.to_owned(),
+        }
     }
 
     /// Whether a block has been in the bucket for so long that every node has listed it, or knows
     /// that its listing is stale.
     pub fn is_known_to_all(&self, ulid: Ulid) -> bool {
-        !self.is_private && self.is_uploaded(ulid) && self.record_shipped(ulid) > self.kept_min
+        self.is_seen_by_all() && self.is_uploaded(ulid) && self.record_shipped(ulid) > self.kept_min
+    }
+
+    fn is_seen_by_all(&self) -> bool {
+        !self.is_private || self.cluster.state().members.len() <= 1
     }
 
     async fn upload_one(&self, ulid: Ulid, metrics: &Metrics) -> bool {
@@ -207,13 +240,14 @@ impl Shipping {
         let store = self.index.bucket().store();
         let files = self.files.as_ref();
         let dir = self.local.path(ulid);
+        let bucket = self.destination();
         let done = upload(store.as_ref(), files, &dir, self.part_bytes).await?;
         if !is_shipped(store.as_ref(), ulid).await? {
             return Err(StorageError::corrupt(ulid.to_string(), "it is not whole in the bucket"));
         }
-        self.record_shipped(ulid);
+        self.shipped.lock().insert(ulid, Instant::now());
+        self.marked.lock().remove(&ulid);
         let local = self.local.clone();
-        let bucket = self.index.bucket().name().to_owned();
         let noted = run_blocking(&*self.threads, move || local.note_uploaded(ulid, &bucket)).await;
         if let Err(error) = noted.and_then(|noted| Ok(noted?)) {
             tracing::warn!(block = %ulid, %error, "the next start may upload the block again");
@@ -231,8 +265,11 @@ impl Shipping {
     /// once it, or the block that a compactor merged it into, has been whole in the bucket for
     /// longer than [`kept_min`].
     pub async fn removable(&self, old: &[Arc<BlockMeta>], metrics: &Metrics) -> Vec<LocalBlock> {
-        let is_alone = self.cluster.state().members.len() <= 1;
-        if self.is_private && !is_alone {
+        if self.listings.has_lost_list(self.kept_min) {
+            tracing::warn!("blocks stay on this node for now: another node may use another bucket");
+            return Vec::new();
+        }
+        if !self.is_seen_by_all() {
             tracing::error!(
                 "blocks past their retention stay on this node: other nodes do not see its bucket, \
                  which is a directory; set --objstore.config to a bucket that all nodes share"
@@ -274,6 +311,7 @@ impl Shipping {
         }
         // The next list has the block that replaces it.
         if is_replaced {
+            self.marked.lock().insert(ulid);
             return Ok(false);
         }
         self.shipped.lock().remove(&ulid);
@@ -296,6 +334,7 @@ impl Shipping {
 
     /// Forgets a block that left the disk.
     pub fn forget(&self, ulid: Ulid) {
+        self.marked.lock().remove(&ulid);
         self.shipped.lock().remove(&ulid);
     }
 }

@@ -113,6 +113,8 @@ impl Question {
             .timeout(ANSWER_TIMEOUT)
             .no_proxy()
             .redirect(reqwest::redirect::Policy::none());
+        // Plain HTTP must work on a machine without CA certificates.
+        let client = if self.node.scheme() == "http" { client.tls_certs_only([]) } else { client };
         let client = match &self.login {
             None => client,
             Some(path) => log_in(client, path).map_err(|error| {

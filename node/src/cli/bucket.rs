@@ -56,6 +56,14 @@ pub(super) fn text_of(arguments: &ArgMatches) -> Result<String, CliError> {
                     .to_owned()
             })
         }
+        ("forget", arguments) => {
+            let question = Question::post(arguments, &["bucket", "forget"])?;
+            question.ask(|_: &serde_json::Value| {
+                "nodes may start without a bucket now, and then delete blocks after \
+                 --tsdb.retention. A node that starts with a bucket takes this back\n"
+                    .to_owned()
+            })
+        }
         ("ls", arguments) => {
             let (bucket, runtime) = open_bucket(arguments)?;
             let blocks = runtime.block_on(list_blocks(&bucket));

@@ -160,6 +160,10 @@ fn ring() -> Command {
         .about("Remove a node whose disk is there: it uploads what it has, then it can be stopped")
         .arg(Arg::new("NODE").required(true).num_args(1..).help("Names or ids of the nodes"))
         .after_long_help(example("  granary ring drain granary-3"));
+    let undrain = asks_a_node(Command::new("undrain"))
+        .about("Cancel a drain: the node takes writes again")
+        .arg(Arg::new("NODE").required(true).help("Name or id of the node"))
+        .after_long_help(example("  granary ring undrain granary-3"));
     let remove = asks_a_node(Command::new("remove"))
         .about("Remove a node whose disk is gone: the other nodes upload what they have")
         .long_about(
@@ -190,6 +194,7 @@ fn ring() -> Command {
     group("ring", "Look at the hashrings, and change them", "  granary ring show").subcommands([
         show,
         drain,
+        undrain,
         remove,
         set,
         accept_loss,
@@ -250,6 +255,9 @@ fn bucket() -> Command {
         )
         .arg(Arg::new("CLUSTER").help("Id of that cluster: the log and `/-/ready` name it"))
         .after_long_help(example("  granary bucket claim 0123456789abcdef0123456789abcdef"));
+    let forget = asks_a_node(Command::new("forget"))
+        .about("Let nodes start without a bucket again; queries then lack its history")
+        .after_long_help(example("  granary bucket forget"));
     let config = Arg::new("objstore.config-file")
         .long("objstore.config-file")
         .value_name("PATH")
@@ -270,7 +278,7 @@ fn bucket() -> Command {
         .arg(config)
         .after_long_help(example("  granary bucket verify --objstore.config-file=bucket.yml"));
     group("bucket", "Look at the bucket, and read blocks of others there", "  granary bucket show")
-        .subcommands([show, ls, inspect, adopt, release, claim, verify])
+        .subcommands([show, ls, inspect, adopt, release, claim, forget, verify])
 }
 
 fn status() -> Command {

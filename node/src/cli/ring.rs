@@ -9,6 +9,7 @@ use serde::Deserialize;
 use super::admin::{Id, Question};
 use super::grid::{Grid, printable};
 use super::{CliError, chosen};
+use crate::config::TimeBound;
 
 /// Pause between two looks at a node that is being removed.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -19,6 +20,8 @@ struct Rings {
     /// The node that answers.
     node: Id,
     lease_valid: bool,
+    /// Whether that node was drained and is removed. Earlier builds do not say.
+    has_left: Option<bool>,
     hashrings: Vec<Hashring>,
 }
 
@@ -33,8 +36,12 @@ struct Hashring {
     /// Copies that queries rely on.
     #[serde(default)]
     read_copies: u32,
+    /// When they are equal again, if that waits for samples to expire.
+    copies_settle_ms: Option<i64>,
     /// Disks that may be lost now.
     disks_spare: u32,
+    #[serde(default)]
+    problems: Vec<String>,
     loss: Option<Loss>,
     tenants: Vec<String>,
     nodes: Vec<Node>,
@@ -58,6 +65,8 @@ struct Node {
     votes: bool,
     uploads: bool,
     uploaded: bool,
+    /// When it is removed, if that waits for its samples to expire.
+    removal_ms: Option<i64>,
 }
 
 /// Answer to a change of a node.
@@ -87,6 +96,12 @@ pub(super) fn text_of(arguments: &ArgMatches) -> Result<String, CliError> {
             let copies = arguments.get_one::<u32>("replication-factor").copied().unwrap_or(0);
             set(argument(arguments, "HASHRING"), copies, arguments)
         }
+        ("undrain", arguments) => {
+            let path = ["nodes", argument(arguments, "NODE"), "undrain"];
+            Question::post(arguments, &path)?.ask(|changed: &Changed| {
+                format!("node {} joins its hashring again\n", printable(changed.id.as_str()))
+            })
+        }
         (change, arguments) => remove(change, arguments),
     }
 }
@@ -108,8 +123,19 @@ fn set(name: &str, copies: u32, arguments: &ArgMatches) -> Result<String, CliErr
             let name = printable(name);
             return Ok(format!("hashring {name} keeps {copies} copies of each new sample\n"));
         }
+        if let Some(time_ms) = ring.and_then(|ring| ring.copies_settle_ms) {
+            return Ok(format!(
+                "hashring {} keeps {copies} copies of each new sample. There is no bucket, so older \
+                 samples keep fewer: queries rely on the new number {}\n",
+                printable(name),
+                when(time_ms)
+            ));
+        }
         if !std::mem::replace(&mut is_told, true) {
-            eprintln!("waits until all nodes go by that. Ctrl-C stops only this message");
+            eprintln!(
+                "waits until all nodes know that, and the bucket has the samples with fewer copies. \
+                 Ctrl-C stops only this message"
+            );
         }
         std::thread::sleep(LOOK_EVERY);
     }
@@ -134,40 +160,106 @@ fn wait_removed(
     arguments: &ArgMatches,
 ) -> Result<String, CliError> {
     let look = Question::get(arguments, &["ring"])?;
+    let name = printable(name);
     let mut last = String::new();
-    while let Some(waits_for) = waits_for(&look.answer_of()?, id) {
-        if waits_for != last {
-            eprintln!("{}: {waits_for}. Ctrl-C stops only this message", printable(name));
-            last = waits_for;
+    let mut has_begun = false;
+    loop {
+        match progress(&look.answer_of()?, id) {
+            Progress::Removed if change == "drain" => {
+                return Ok(format!(
+                    "{name} is removed, and no sample is missing without it: it can be stopped\n"
+                ));
+            }
+            Progress::Removed => {
+                return Ok(format!(
+                    "{name} is removed, and the bucket has all samples of the other nodes\n"
+                ));
+            }
+            Progress::Expires(time_ms) => {
+                let remedy = match change {
+                    "drain" => {
+                        format!("Keep it running; `granary ring undrain {name}` cancels the drain")
+                    }
+                    _ => "Until then some samples have one copy fewer".to_owned(),
+                };
+                return Ok(format!(
+                    "There is no bucket, so {name} is removed {}. {remedy}\n",
+                    when(time_ms)
+                ));
+            }
+            Progress::TakesPart if has_begun => {
+                return Err(CliError::Failed(format!(
+                    "{name} takes part again: it has restarted, or somebody cancelled its drain"
+                )));
+            }
+            // Behind a load balancer, the next node may not know of the change yet.
+            Progress::TakesPart => {}
+            Progress::Waits(text) => {
+                has_begun = true;
+                if text != last {
+                    eprintln!("{name}: {text}. Ctrl-C stops only this message");
+                    last = text;
+                }
+            }
         }
         std::thread::sleep(LOOK_EVERY);
     }
-    let name = printable(name);
-    Ok(match change {
-        "drain" => {
-            format!("{name} is removed, and the bucket has its samples: it can be stopped\n")
-        }
-        _ => format!("{name} is removed, and the bucket has all samples of the other nodes\n"),
-    })
 }
 
-/// What the removal of a node waits for; `None` if the node is removed.
-fn waits_for(rings: &Rings, id: &Id) -> Option<String> {
-    let rings_with = |ring: &&Hashring| ring.nodes.iter().any(|node| node.id == *id);
-    let Some(ring) = rings.hashrings.iter().find(rings_with) else {
+/// The end of a wait for samples to expire.
+fn when(time_ms: i64) -> String {
+    match time_ms {
+        i64::MAX => "only once there is a bucket, since --tsdb.retention is 0".to_owned(),
+        _ => format!("at {}, after --tsdb.retention", TimeBound::At(time_ms)),
+    }
+}
+
+/// How far the removal of a node is.
+#[derive(Debug, PartialEq, Eq)]
+enum Progress {
+    TakesPart,
+    Waits(String),
+    /// It waits until this time, when its samples have expired.
+    Expires(i64),
+    Removed,
+}
+
+fn progress(rings: &Rings, id: &Id) -> Progress {
+    let found = rings
+        .hashrings
+        .iter()
+        .find_map(|ring| Some((ring, ring.nodes.iter().find(|node| node.id == *id)?)));
+    if rings.node == *id {
+        // A node of an earlier build only loses contact with the others.
+        let seems_gone = !rings.lease_valid && found.is_some_and(|(_, node)| node.uploaded);
+        if rings.has_left.unwrap_or(seems_gone) {
+            return Progress::Removed;
+        }
+    }
+    let Some((ring, node)) = found else {
         let text = "waits until the asked node is in touch with the cluster";
-        return (!rings.lease_valid).then(|| text.to_owned());
+        return if rings.lease_valid {
+            Progress::Removed
+        } else {
+            Progress::Waits(text.to_owned())
+        };
     };
-    // A node that was removed is not told so. It only loses contact with the others.
-    let is_uploaded = ring.nodes.iter().any(|node| node.id == *id && node.uploaded);
-    if rings.node == *id && !rings.lease_valid && is_uploaded {
-        return None;
+    if !["leaving", "lost"].contains(&node.state.as_str()) {
+        return Progress::TakesPart;
+    }
+    if let Some(time_ms) = node.removal_ms {
+        return Progress::Expires(time_ms);
     }
     let uploading: Vec<&str> =
         ring.nodes.iter().filter(|node| node.uploads).map(|node| node.name.as_str()).collect();
-    Some(match uploading.is_empty() {
-        true => "waits until all nodes know of that and have listed the bucket".to_owned(),
-        false => format!("waits until the bucket has the blocks of {}", uploading.join(", ")),
+    Progress::Waits(if uploading.is_empty() {
+        "waits until all nodes know of that and have listed the bucket, usually 15 s".to_owned()
+    } else {
+        format!(
+            "waits until the bucket has the blocks of {}; `granary status` there shows how many \
+             are left, and errors of the bucket",
+            printable(&uploading.join(", "))
+        )
     })
 }
 
@@ -200,6 +292,13 @@ fn ring(ring: &Hashring) -> String {
         printable(&tenants)
     )
     .expect("writing to a text cannot fail");
+    for problem in &ring.problems {
+        writeln!(text, "Warning: {}", printable(problem)).expect("writing to a text cannot fail");
+    }
+    for (node, time_ms) in ring.nodes.iter().filter_map(|node| Some((node, node.removal_ms?))) {
+        writeln!(text, "{} is removed {}", printable(&node.name), when(time_ms))
+            .expect("writing to a text cannot fail");
+    }
     if let Some(loss) = &ring.loss {
         let nodes = printable(&loss.nodes.join(", "));
         let name = printable(&ring.name);
@@ -271,13 +370,24 @@ mod tests {
     fn the_removal_of_a_node_ends_when_it_is_in_no_ring() {
         let id = |text: &str| serde_json::from_value::<Id>(text.into()).expect("valid");
         let mut rings = rings();
-        let waits = waits_for(&rings, &id("n2")).expect("it is still there");
-        assert!(waits.contains("blocks of a"), "{waits}");
-        assert_eq!(waits_for(&rings, &id("n3")), None);
+        let waits = |rings: &Rings, node| match progress(rings, &id(node)) {
+            Progress::Waits(text) => text,
+            other => panic!("{node}: {other:?}"),
+        };
+        assert!(waits(&rings, "n2").contains("blocks of a"));
+        assert_eq!(progress(&rings, &id("n1")), Progress::TakesPart);
+        assert_eq!(progress(&rings, &id("n3")), Progress::Removed);
         rings.lease_valid = false;
-        assert!(waits_for(&rings, &id("n3")).is_some(), "it may know of no removal");
-        assert!(waits_for(&rings, &id("n1")).is_some(), "it has not uploaded all");
+        assert!(waits(&rings, "n3").contains("in touch"), "it may know of no removal");
+        rings.hashrings[0].nodes[0].state = "leaving".to_owned();
+        assert!(waits(&rings, "n1").contains("blocks of a"), "it has not uploaded all");
         rings.hashrings[0].nodes[0].uploaded = true;
-        assert_eq!(waits_for(&rings, &id("n1")), None, "the drained node itself was asked");
+        assert_eq!(progress(&rings, &id("n1")), Progress::Removed, "an earlier build was asked");
+        rings.has_left = Some(false);
+        assert!(waits(&rings, "n1").contains("waits"), "a lost lease is no removal");
+        rings.has_left = Some(true);
+        assert_eq!(progress(&rings, &id("n1")), Progress::Removed);
+        rings.hashrings[0].nodes[1].removal_ms = Some(5);
+        assert_eq!(progress(&rings, &id("n2")), Progress::Expires(5));
     }
 }

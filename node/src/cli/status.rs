@@ -20,6 +20,14 @@ struct Status {
     /// Nodes of earlier builds do not say.
     #[serde(default)]
     bucket: Option<Bucket>,
+    #[serde(default)]
+    hashrings: BTreeMap<String, RingHealth>,
+}
+
+#[derive(Deserialize)]
+struct RingHealth {
+    takes_writes: bool,
+    problems: Vec<String>,
 }
 
 #[derive(Deserialize)]
@@ -103,16 +111,20 @@ fn table(status: &Status) -> String {
     format!("{}\n{}", facts(status), members(&status.cluster))
 }
 
-fn facts(Status { node, cluster, head, blocks, bucket }: &Status) -> String {
+fn facts(Status { node, cluster, head, blocks, bucket, hashrings }: &Status) -> String {
     let leader = cluster.leader.as_ref().map_or("none", Id::as_str);
     let lease = if cluster.lease_valid { "valid" } else { "not valid: writes are refused" };
-    let ready = if node.ready { "ready" } else { "not ready" };
+    let mut state =
+        if node.ready { "ready".to_owned() } else { format!("not ready, {}", node.phase) };
+    for (name, _) in hashrings.iter().filter(|(_, health)| !health.takes_writes) {
+        state += &format!("; hashring {name} takes no writes");
+    }
     let applied = cluster.applied.map_or("none".to_owned(), |index| index.to_string());
     let time =
         cluster.cluster_time_ms.map_or("none".to_owned(), |ms| TimeBound::At(ms).to_string());
     let facts = [
         ("node", format!("{} ({}), granary {}", node.name, node.id.as_str(), node.version)),
-        ("state", format!("{ready}, {}", node.phase)),
+        ("state", state),
         ("hashring", node.hashring.clone()),
         ("cluster", cluster.id.as_str().to_owned()),
         ("leader", format!("{leader}, term {}, applied {applied}", cluster.term)),
@@ -122,7 +134,14 @@ fn facts(Status { node, cluster, head, blocks, bucket }: &Status) -> String {
         ("blocks", format!("{} local, {} not in the bucket yet", blocks.local, blocks.unshipped)),
         ("bucket", bucket.as_ref().map_or("none".to_owned(), Bucket::text)),
     ];
-    facts.iter().map(|(name, value)| format!("{name:14}{}\n", printable(value))).collect()
+    let warnings = hashrings.iter().flat_map(|(name, health)| {
+        health
+            .problems
+            .iter()
+            .map(move |problem| ("warning", format!("hashring {name}: {problem}")))
+    });
+    let lines = facts.into_iter().chain(warnings);
+    lines.map(|(name, value)| format!("{name:14}{}\n", printable(&value))).collect()
 }
 
 fn members(cluster: &Cluster) -> String {
@@ -159,13 +178,14 @@ mod tests {
             "address":"a:1","hashring":"default","state":"voter","live":true,
             "files":{"users":"1a2b3c4d","limits":"none"}}]},
             "head":{"series":12,"samples_appended":345},"blocks":{"local":2,"unshipped":1},
-            "bucket":{"blocks":7,"listed_seconds_ago":5,"error":"no route"}}"#,
+            "bucket":{"blocks":7,"listed_seconds_ago":5,"error":"no route"},
+            "hashrings":{"h0":{"takes_writes":false,"problems":["too few"]}}}"#,
         )
         .expect("valid");
         assert_eq!(
             table(&status),
             "node          granary-0 (n1), granary 0.1.0\n\
-             state         ready, serving\n\
+             state         ready; hashring h0 takes no writes\n\
              hashring      default\n\
              cluster       c1\n\
              leader        none, term 3, applied 41\n\
@@ -174,6 +194,7 @@ mod tests {
              head          12 series, 345 samples appended\n\
              blocks        2 local, 1 not in the bucket yet\n\
              bucket        7 blocks, listed 5 s ago: no route\n\
+             warning       hashring h0: too few\n\
              \n\
              NODE  NAME       ADDRESS  HASHRING  STATE  LIVE  USERS     LIMITS  SECRET\n\
              n1    granary-0  a:1      default   voter  yes   1a2b3c4d  none    ?\n"

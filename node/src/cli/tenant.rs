@@ -20,6 +20,9 @@ struct Tenant {
 #[derive(Deserialize)]
 struct TenantOnNode {
     id: Id,
+    /// Earlier builds do not say.
+    #[serde(default)]
+    name: String,
     series: u64,
     samples: u64,
 }
@@ -63,7 +66,7 @@ fn table(tenants: &Vec<Tenant>) -> String {
     if tenants.is_empty() {
         return "no tenants yet\n".to_owned();
     }
-    let mut grid = Grid::new(&["TENANT", "HASHRING", "NODE", "SERIES", "SAMPLES"]);
+    let mut grid = Grid::new(&["TENANT", "HASHRING", "NODE", "SERIES", "SAMPLES", "NAME"]);
     for tenant in tenants {
         for node in &tenant.nodes {
             grid.row(vec![
@@ -72,11 +75,13 @@ fn table(tenants: &Vec<Tenant>) -> String {
                 node.id.as_str().to_owned(),
                 node.series.to_string(),
                 node.samples.to_string(),
+                node.name.clone(),
             ]);
         }
         if tenant.nodes.is_empty() {
-            let none = String::new;
-            grid.row(vec![tenant.tenant.clone(), tenant.hashring.clone(), none(), none(), none()]);
+            let mut row = vec![tenant.tenant.clone(), tenant.hashring.clone()];
+            row.resize(6, String::new());
+            grid.row(row);
         }
     }
     grid.render()
@@ -89,16 +94,16 @@ mod tests {
     #[test]
     fn each_node_that_holds_a_tenant_has_a_row() {
         let tenants: Vec<Tenant> = serde_json::from_str(
-            r#"[{"tenant":"a","hashring":"h0","nodes":[{"id":"n1","series":5,"samples":70},
+            r#"[{"tenant":"a","hashring":"h0","nodes":[{"id":"n1","name":"x","series":5,"samples":70},
             {"id":"n2","series":5,"samples":69}]},{"tenant":"new","hashring":"h0","nodes":[]}]"#,
         )
         .expect("valid");
         assert_eq!(
             table(&tenants),
-            "TENANT  HASHRING  NODE  SERIES  SAMPLES\n\
-             a       h0        n1    5       70\n\
-             a       h0        n2    5       69\n\
-             new     h0        -     -       -\n"
+            "TENANT  HASHRING  NODE  SERIES  SAMPLES  NAME\n\
+             a       h0        n1    5       70       x\n\
+             a       h0        n2    5       69       -\n\
+             new     h0        -     -       -        -\n"
         );
         assert_eq!(table(&Vec::new()), "no tenants yet\n");
     }

@@ -17,6 +17,8 @@ use super::value::{duration, duration_text, host_port, name, path, path_text, se
 const NODES_MAX: usize = 1000;
 /// Shortest silence after which a disk may count as lost.
 const REPLACE_AFTER_MIN: Duration = Duration::from_secs(10);
+/// Longest election timeout: an election must end within a lease.
+const ELECTION_TIMEOUT_MAX: Duration = Duration::from_secs(4);
 
 /// Whom a node trusts as another one of its cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -57,6 +59,8 @@ pub struct ClusterConfig {
     pub advertise_address: String,
     /// A node that has been silent for this long is lost, although no other one has its name.
     pub replace_after: Duration,
+    /// Silence of the leader after which a node may start an election.
+    pub election_timeout: Duration,
     /// The secret that all nodes share; empty for none.
     pub secret_file: PathBuf,
     /// Certificates in place of the secret; its fields are empty for none.
@@ -72,6 +76,7 @@ impl Default for ClusterConfig {
             bootstrap_expect: None,
             advertise_address: String::new(),
             replace_after: Timings::default().replace_after,
+            election_timeout: Timings::default().election_min,
             secret_file: PathBuf::new(),
             pki: PeerPki::default(),
             snapshot_entries: cluster::options::SNAPSHOT_ENTRIES,
@@ -208,6 +213,19 @@ pub(super) const CLUSTER: Section = Section {
             set: |config, values| values.put(&mut config.cluster.replace_after, duration),
             get: |config| vec![duration_text(config.cluster.replace_after)],
         },
+        Setting {
+            name: "cluster.election-timeout",
+            kind: Kind::Duration,
+            default: Text("1s"),
+            example: "4s",
+            help: "Silence of the leader after which another one is elected.",
+            more: "From 1s to 4s. A round trip between two nodes plus an fsync must take less than \
+                3/16 of it: 187ms by default, 750ms at most. Raise it on all nodes if they are far \
+                apart or have slow disks.",
+            hidden: false,
+            set: |config, values| values.put(&mut config.cluster.election_timeout, duration),
+            get: |config| vec![duration_text(config.cluster.election_timeout)],
+        },
     ],
 };
 
@@ -219,6 +237,11 @@ fn check(config: &NodeConfig) -> Result<(), ConfigError> {
              more",
             duration_text(replace_after)
         ));
+    }
+    let election_timeout = config.cluster.election_timeout;
+    if !(Timings::default().election_min..=ELECTION_TIMEOUT_MAX).contains(&election_timeout) {
+        let given = duration_text(election_timeout);
+        return refuse(format!("--cluster.election-timeout={given} is not between 1s and 4s"));
     }
     check_trust(&config.cluster)?;
     check_bootstrap(&config.cluster)?;

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use super::table::DefaultValue::{Computed, Text};
+use proto::{MatchOp, Matcher};
+
+use super::table::DefaultValue::{Computed, Text, Unset};
 use super::table::{Kind, Section, Setting};
 use super::value::{duration_text, label_names, lasting, size, size_text, switch, within};
 
@@ -36,6 +38,10 @@ pub struct QueryConfig {
     pub auto_downsampling: bool,
     /// If data is missing, answer with the rest and a warning.
     pub partial_response: bool,
+    /// Series show the labels of `--label` that do not tell nodes apart, as in Thanos.
+    pub external_labels: bool,
+    /// Pattern of the origins whose pages may read answers.
+    pub cors_origin: Option<String>,
 }
 
 pub(super) const QUERY: Section = Section {
@@ -159,5 +165,32 @@ pub(super) const QUERY: Section = Section {
             set: |config, values| values.put(&mut config.query.partial_response, switch),
             get: |config| vec![config.query.partial_response.to_string()],
         },
+        Setting {
+            name: "query.external-labels",
+            kind: Kind::Bool,
+            default: Text("false"),
+            example: "true",
+            help: "Show the labels of --label on all series, as Thanos does.",
+            more: "Without it they are only in the metadata of blocks. Set it on every node.",
+            hidden: false,
+            set: |config, values| values.put(&mut config.query.external_labels, switch),
+            get: |config| vec![config.query.external_labels.to_string()],
+        },
+        Setting {
+            name: "web.cors.origin",
+            kind: Kind::Text,
+            default: Unset,
+            example: "https://grafana.example.org",
+            help: "Regular expression of the sites whose pages may query.",
+            more: "It must match the whole origin. Without it, no other site may read answers.",
+            hidden: false,
+            set: |config, values| values.put(&mut config.query.cors_origin, pattern),
+            get: |config| config.query.cors_origin.iter().cloned().collect(),
+        },
     ],
 };
+
+fn pattern(text: &str) -> Result<Option<String>, String> {
+    Matcher::new("origin", MatchOp::Regex, text).map_err(|error| error.to_string())?;
+    Ok(Some(text.to_owned()))
+}

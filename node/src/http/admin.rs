@@ -24,8 +24,10 @@ use crate::peer::client::client_of;
 use crate::read::sources::LocalReplica;
 use crate::readiness::Readiness;
 use crate::tenants::users::Permission;
+use health::ClusterView;
 
 mod bucket;
+mod health;
 mod ring;
 
 /// Time limit for the answer of a peer.
@@ -66,6 +68,7 @@ pub fn configure(config: &mut web::ServiceConfig) {
         .route("/api/v1/granary/ring/{hashring}", web::post().to(ring::set))
         .route("/api/v1/granary/ring/{hashring}/accept-loss", web::post().to(ring::accept_loss))
         .route("/api/v1/granary/nodes/{node}/drain", web::post().to(ring::drain))
+        .route("/api/v1/granary/nodes/{node}/undrain", web::post().to(ring::undrain))
         .route("/api/v1/granary/nodes/{node}/remove", web::post().to(ring::remove))
         .route("/api/v1/granary/tenants", web::get().to(tenants))
         .route("/api/v1/granary/tenants/{tenant}/route", web::post().to(route_tenant))
@@ -73,6 +76,7 @@ pub fn configure(config: &mut web::ServiceConfig) {
         .route("/api/v1/granary/bucket", web::get().to(bucket::show))
         .route("/api/v1/granary/bucket/adopt", web::post().to(bucket::adopt))
         .route("/api/v1/granary/bucket/claim", web::post().to(bucket::claim))
+        .route("/api/v1/granary/bucket/forget", web::post().to(bucket::forget))
         .route("/api/v1/granary/bucket/release", web::post().to(bucket::release))
         .route("/api/v1/granary/status", web::get().to(status));
 }
@@ -83,7 +87,14 @@ async fn healthy() -> &'static str {
 
 async fn ready(edge: web::Data<AdminEdge>) -> HttpResponse {
     match edge.readiness.check() {
-        Ok(()) => HttpResponse::Ok().body("granary is ready.\n"),
+        Ok(()) => {
+            let view = ClusterView::of(&edge.cluster);
+            let mut rings = view.state.hashrings.values().filter(|r| view.state.has_tenants(r));
+            let is_writable = rings.all(|ring| view.health(ring).takes_writes);
+            HttpResponse::Ok()
+                .insert_header(("X-Granary-Writable", is_writable.to_string()))
+                .body("granary is ready.\n")
+        }
         Err(reason) => {
             HttpResponse::ServiceUnavailable().body(format!("granary is not ready: {reason}\n"))
         }
@@ -103,6 +114,7 @@ async fn metrics(edge: web::Data<AdminEdge>) -> HttpResponse {
 #[derive(Serialize)]
 struct TenantNode {
     id: String,
+    name: String,
     series: u64,
     samples: u64,
 }
@@ -115,7 +127,7 @@ struct TenantRow {
 }
 
 async fn tenants(request: HttpRequest, edge: web::Data<AdminEdge>) -> HttpResponse {
-    let only = match &edge.enforced_header {
+    let only = match edge.enforced_header(&request) {
         None => None,
         Some(header) => match tenant_of(request.headers(), header) {
             Ok(Some(tenant)) => Some(tenant),
@@ -139,6 +151,7 @@ async fn tenants(request: HttpRequest, edge: web::Data<AdminEdge>) -> HttpRespon
 }
 
 async fn route_tenant(
+    request: HttpRequest,
     edge: web::Data<AdminEdge>,
     path: web::Path<String>,
     query: web::Query<BTreeMap<String, String>>,
@@ -146,11 +159,15 @@ async fn route_tenant(
     let Some(hashring) = query.get("hashring").cloned() else {
         return failed(400, "the parameter hashring is missing");
     };
-    edge.change_route(&path, Some(hashring)).await
+    edge.change_route(&request, &path, Some(hashring)).await
 }
 
-async fn unroute_tenant(edge: web::Data<AdminEdge>, path: web::Path<String>) -> HttpResponse {
-    edge.change_route(&path, None).await
+async fn unroute_tenant(
+    request: HttpRequest,
+    edge: web::Data<AdminEdge>,
+    path: web::Path<String>,
+) -> HttpResponse {
+    edge.change_route(&request, &path, None).await
 }
 
 async fn status(edge: web::Data<AdminEdge>) -> HttpResponse {
@@ -171,7 +188,11 @@ async fn status(edge: web::Data<AdminEdge>) -> HttpResponse {
             })
         })
         .collect();
+    let view = ClusterView::of(&edge.cluster);
+    let rings = state.hashrings.values().filter(|ring| state.has_tenants(ring));
+    let rings: BTreeMap<_, _> = rings.map(|ring| (&ring.name, view.health(ring))).collect();
     HttpResponse::Ok().json(json!({
+        "hashrings": rings,
         "node": {
             "id": edge.cluster.node_id().to_string(), "name": edge.node_name,
             "version": env!("CARGO_PKG_VERSION"), "ready": edge.readiness.check().is_ok(),
@@ -200,6 +221,14 @@ fn failed(code: u16, text: &str) -> HttpResponse {
 }
 
 impl AdminEdge {
+    /// The header that limits this caller to one tenant. It does not limit an administrator who has
+    /// logged in.
+    fn enforced_header(&self, request: &HttpRequest) -> Option<&str> {
+        let caller = caller_of(request);
+        let is_admin = caller.may(Permission::Admin) && !caller.name.is_empty();
+        self.enforced_header.as_deref().filter(|_| !is_admin)
+    }
+
     fn refresh_gauges(&self) {
         let head = self.head.stats();
         let lease = self.cluster.lease();
@@ -241,17 +270,25 @@ impl AdminEdge {
     }
 
     fn refresh_rings(&self) {
-        let state = self.cluster.state();
+        let view = ClusterView::of(&self.cluster);
+        let state = &view.state;
+        self.metrics.ring_writable.clear();
+        self.metrics.ring_replication_factor.clear();
         self.metrics.ring_disks_spare.clear();
         self.metrics.ring_replicas.clear();
         self.metrics.ring_loss.clear();
         for ring in state.hashrings.values() {
             let hashring = ring.name.clone();
             let labels = RingLabels { hashring: hashring.clone() };
+            let health = view.health(ring);
+            if state.has_tenants(ring) {
+                self.metrics.ring_writable.get_or_create(&labels).set(health.takes_writes.into());
+            }
+            let copies = i64::from(ring.replication_factor);
+            self.metrics.ring_replication_factor.get_or_create(&labels).set(copies);
             // A ring with one copy never has one to spare, which is no reason for an alert.
             if ring.read_copies() > 1 {
-                let spare = ring::disks_spare(&state, ring);
-                self.metrics.ring_disks_spare.get_or_create(&labels).set(i64::from(spare));
+                self.metrics.ring_disks_spare.get_or_create(&labels).set(health.disks_spare.into());
             }
             self.metrics.ring_loss.get_or_create(&labels).set(i64::from(ring.loss.is_some()));
             for (_, member) in state.replicas(ring) {
@@ -277,7 +314,8 @@ impl AdminEdge {
         let all = answers.into_iter().chain([(own, own_stats)]);
         for (id, stats) in all {
             for TenantStats { tenant, series, samples } in stats {
-                let node = TenantNode { id: id.to_string(), series, samples };
+                let name = state.members.get(&id).map(|m| m.name.clone()).unwrap_or_default();
+                let node = TenantNode { id: id.to_string(), name, series, samples };
                 counts.entry(tenant).or_default().push(node);
             }
         }
@@ -313,9 +351,14 @@ impl AdminEdge {
 
     /// Sends a tenant's new samples to a ring, or again to the default one. Older ones stay where
     /// they are: queries ask all rings.
-    async fn change_route(&self, tenant: &str, to: Option<String>) -> HttpResponse {
-        if self.enforced_header.is_some() {
-            return failed(403, "tenants cannot be routed here: --query.enforce-tenancy is on");
+    async fn change_route(
+        &self,
+        request: &HttpRequest,
+        tenant: &str,
+        to: Option<String>,
+    ) -> HttpResponse {
+        if let Some(refusal) = ring::refusal(request, self) {
+            return refusal;
         }
         if let Err(error) = TenantName::new(tenant) {
             return failed(400, &error.to_string());

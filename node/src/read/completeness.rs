@@ -121,9 +121,14 @@ fn judge_ring(
     if lacking.len() < ring.ack_copies.max(1) {
         return None;
     }
+    let remedy = if ring.lost.len() < ring.ack_copies.max(1) {
+        "bring them back".to_owned()
+    } else {
+        format!("`granary ring accept-loss {}` ends this warning", ring.name)
+    };
     Some(format!(
         "the answer may be incomplete: hashring {:?} acknowledges with {} of its {} nodes, and {} \
-         did not answer in full: {}; bring them back",
+         did not answer in full: {}; {remedy}",
         ring.name,
         ring.ack_copies,
         ring.nodes.len(),

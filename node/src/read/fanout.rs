@@ -96,7 +96,7 @@ impl Fanout {
         remote: impl Fn(NodeId) -> BoxFuture<'a, Reply<T>>,
         mut bucket: Option<BucketQuestion<'a, T>>,
     ) -> Result<Answer<T>, ReadError> {
-        let mut view = self.sources.views.view();
+        let mut view = self.sources.views.view_of(times);
         let mut asked: Vec<BoxFuture<'a, (Source, Reply<T>)>> = Vec::new();
         let own = self.local(times, local);
         asked.push(within(Source::Node(view.own), self.deadline, Box::pin(own)));
@@ -127,6 +127,13 @@ impl Fanout {
                 let all = BucketShare { from_ms: i64::MIN, until_ms: needed_ms };
                 replies.push(self.stored(&bucket, all).await);
             }
+        }
+        if self.sources.bucket.is_none()
+            && self.sources.views.has_bucket()
+            && times.start_ms < self.needed_until_ms(&view, &replies)
+        {
+            let why = "this node was started without it: see --objstore.config";
+            replies.push((Source::Bucket, Err(ReadError::Unavailable(why.to_owned()))));
         }
         view.is_lease_valid &= self.sources.views.view().is_lease_valid;
         self.conclude(&view, times, replies)

@@ -14,6 +14,7 @@ use storage::head::TenantStats;
 use storage::{PackedSeries, Selection, StorageError};
 use ulid::Ulid;
 
+pub use super::views::ClusterViews;
 use super::{QuerySlot, ReadError};
 
 /// A range of times, milliseconds since the Unix epoch, both ends inclusive.
@@ -262,32 +263,12 @@ impl ReadView {
 pub trait Views: Send + Sync {
     /// The current view.
     fn view(&self) -> ReadView;
-}
-
-/// [`Views`] of a real cluster.
-pub struct ClusterViews(pub cluster::Cluster);
-
-impl Views for ClusterViews {
-    fn view(&self) -> ReadView {
-        let state = self.0.state();
-        let lease = self.0.lease();
-        ReadView {
-            own: self.0.node_id(),
-            is_lease_valid: lease.valid(),
-            rings: state
-                .hashrings
-                .values()
-                .map(|ring| RingReplicas {
-                    name: ring.name.clone(),
-                    ack_copies: ring.read_copies() as usize,
-                    nodes: ring.nodes.clone(),
-                    lost: ring.nodes.iter().copied().filter(|id| state.is_lost(*id)).collect(),
-                    removed_ms: ring.removed_ms.clone(),
-                    loss: ring.loss.clone(),
-                })
-                .collect(),
-            live: lease.live().as_ref().clone(),
-            names: state.members.iter().map(|(id, m)| (*id, m.name.clone())).collect(),
-        }
+    /// The same for a read of these times.
+    fn view_of(&self, _times: TimeRange) -> ReadView {
+        self.view()
+    }
+    /// Whether the cluster has a bucket, whatever this node's flags say.
+    fn has_bucket(&self) -> bool {
+        false
     }
 }

@@ -1,7 +1,6 @@
-//! Puts together the entries for writes and queries, and the HTTP edges in front of them.
+//! Puts together the entry for writes, and the HTTP edges.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicI64;
 
 use actix_web::web;
 use cluster::Cluster;
@@ -15,12 +14,9 @@ use crate::http::admin::AdminEdge;
 use crate::http::query_api::QueryApi;
 use crate::http::serving::{HttpApp, HttpServing};
 use crate::http::{admin, assets, query_api, receive};
-use crate::peer::client::client_of;
 use crate::peer::replicas::ClusterReplicas;
-use crate::read::peers::PeerReplicas;
-use crate::read::sources::{BucketReader, ClusterViews, LocalReplica};
-use crate::read::stored::StoredBlocks;
-use crate::read::{Admission, Querier, QueryParts, Sources};
+use crate::read::sources::LocalReplica;
+use crate::read::{Admission, Querier};
 use crate::tenants::fair_budget::FairBudget;
 use crate::tenants::quota::Quota;
 use crate::write::Ingester;
@@ -114,45 +110,6 @@ impl Start {
             readiness: self.readiness.clone(),
             metrics: self.metrics.clone(),
         })
-    }
-
-    pub(super) fn querier(&self, edges: &Edges) -> Querier {
-        Querier::new(QueryParts {
-            sources: self.sources(edges),
-            clock: self.env.clock.clone(),
-            blocking: edges.blocking.clone(),
-            tenant_label: self.config.receive.tenant_label.clone(),
-            tenant_header: self.config.receive.tenant_header.clone(),
-            settings: self.config.query.clone(),
-            admission: edges.admission.clone(),
-            limits: self.env.limits.clone(),
-            metrics: self.metrics.clone(),
-            workers: self.env.threads.workers(),
-        })
-    }
-
-    fn sources(&self, edges: &Edges) -> Sources {
-        let cluster = edges.cluster.clone();
-        let remote = PeerReplicas::new(
-            move |node| client_of(&cluster, node),
-            edges.cluster.clone(),
-            edges.blocking.clone(),
-        );
-        // Whoever answers queries reads the bucket, whatever its roles: without it an answer
-        // could not be complete.
-        let bucket = edges.blocks.shipping().map(|shipping| -> Arc<dyn BucketReader> {
-            let index = shipping.index().clone();
-            let shipping = shipping.clone();
-            let stale = Box::new(move || shipping.listings().why_stale());
-            Arc::new(StoredBlocks::new(index, stale, self.env.threads.polling()))
-        });
-        Sources {
-            local: edges.replica.clone(),
-            remote: Arc::new(remote),
-            bucket,
-            bucket_until_ms: Arc::new(AtomicI64::new(i64::MIN)),
-            views: Arc::new(ClusterViews(edges.cluster.clone())),
-        }
     }
 
     fn admin_edge(&self, edges: &Edges) -> AdminEdge {

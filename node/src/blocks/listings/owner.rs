@@ -2,10 +2,20 @@
 
 use std::sync::atomic::Ordering;
 
+use cluster::state::BucketKind;
+use cluster::{Answer, Command};
 use storage::StorageError;
-use storage::bucket::{Listing, belongs_to, owners, take_over};
+use storage::bucket::{Listing, Marker, belongs_to, owners, take_over};
 
 use super::{Known, Listings};
+
+/// A marker of this age is written anew, milliseconds. A lifecycle rule removes objects after a
+/// day at the earliest.
+const MARKER_MS_MAX: i64 = 12 * 60 * 60 * 1_000;
+
+const NOT_THE_SAME: &str = "it is not the bucket that this cluster has used so far, or it was \
+    emptied, or it is a directory that is not mounted. If that is as you want it, run \
+    `granary bucket claim`";
 
 impl Listings {
     /// Checks that blocks may be uploaded to the bucket.
@@ -30,26 +40,65 @@ impl Listings {
         Err(StorageError::Invalid(why))
     }
 
+    /// Tells the cluster that it has a bucket. Only once in a process, so that an operator can take
+    /// that back before the nodes restart without one.
+    pub(super) async fn report_use(&self) -> Result<(), StorageError> {
+        let state = self.cluster.state();
+        let is_due = state.shares_settings() && self.known.borrow().at.is_some();
+        if !is_due || self.has_reported_use.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        let node = self.cluster.node_id();
+        let kind = if self.is_private { BucketKind::Private } else { BucketKind::Shared };
+        let mut is_known =
+            state.settings.bucket_users.contains(&node) && state.bucket() >= Some(kind);
+        if !is_known && self.cluster.lease().valid() {
+            self.leave_foreign_bucket().await?;
+            let answer = self.cluster.propose(Command::UseBucket { node, kind }).await;
+            is_known = matches!(answer, Ok(Answer::Done));
+        }
+        self.has_reported_use.store(is_known, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// Id of the cluster, if its nodes mark their bucket.
+    fn marking_cluster(&self) -> Option<String> {
+        let state = self.cluster.state();
+        let marks = if self.is_private { state.shares_settings() } else { state.shares_lists() };
+        state.cluster_id.filter(|_| marks).map(|id| id.to_string())
+    }
+
+    fn marker(&self) -> Marker {
+        if self.is_private { Marker::Private } else { Marker::Owner }
+    }
+
     async fn why_foreign(&self) -> Result<Option<String>, StorageError> {
         let store = self.index.bucket().store().as_ref();
-        let Some(own) = self.sharing_cluster() else { return Ok(None) };
-        if belongs_to(store, &own).await? {
+        let Some(own) = self.marking_cluster() else { return Ok(None) };
+        if let Some(written_ms) = self.marker().written_ms(store, &own).await? {
+            let now_ms = self.cluster.lease().cluster_time_ms();
+            if now_ms.is_some_and(|now_ms| now_ms - written_ms > MARKER_MS_MAX)
+                && let Err(error) = self.marker().write(store, &own).await
+            {
+                tracing::warn!(%error, "the marker of the bucket was not renewed");
+            }
             return Ok(None);
         }
-        let owners = owners(store).await?;
         let state = self.cluster.state();
         let former = state.former_cluster_id.map(|id| id.to_string());
+        // A private directory is nobody's property.
+        let mut owners = owners(store).await?;
+        let was_shared = owners.iter().any(|id| *id == own || Some(id) == former.as_ref());
+        owners.retain(|_| !self.is_private);
         let stranger = match owners.first() {
-            None if state.bucket_list.is_none() => {
-                return take_over(store, &own).await.map(|()| None);
+            None if was_shared || self.may_mark(&own, former.as_deref()).await? => {
+                return self.mark(&own).await.map(|()| None);
             }
             // This cluster was recovered since.
             Some(owner) if former.as_ref() == Some(owner) && owners.len() == 1 => {
-                return take_over(store, &own).await.map(|()| None);
+                return self.mark(&own).await.map(|()| None);
             }
-            None => "it is not the bucket that this cluster has used so far. If that is as you \
-                     want it, run `granary bucket claim`"
-                .to_owned(),
+            None => NOT_THE_SAME.to_owned(),
             Some(owner) => format!(
                 "it belongs to the cluster {owner}. If all nodes of that one are gone for good, \
                  `granary bucket claim {owner}` lets this cluster go on with its history"
@@ -60,15 +109,41 @@ impl Listings {
         Ok(is_foreign.then(|| format!("the bucket cannot be used: {stranger}")))
     }
 
-    /// Makes the bucket this cluster's. `from` is the cluster to which it belongs so far.
+    /// Whether a bucket without an owner hides no history: it is the first one, or it was this
+    /// cluster's private directory.
+    async fn may_mark(&self, own: &str, former: Option<&str>) -> Result<bool, StorageError> {
+        let state = self.cluster.state();
+        let had_one = state.bucket() == Some(BucketKind::Shared)
+            || state.settings.bucket_users.contains(&self.cluster.node_id());
+        if !had_one {
+            return Ok(true);
+        }
+        let store = self.index.bucket().store().as_ref();
+        for cluster in [Some(own), former].into_iter().flatten() {
+            if Marker::Private.written_ms(store, cluster).await?.is_some() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    async fn mark(&self, own: &str) -> Result<(), StorageError> {
+        let store = self.index.bucket().store().as_ref();
+        match self.marker() {
+            Marker::Owner => take_over(store, own).await,
+            Marker::Private => Marker::Private.write(store, own).await,
+        }
+    }
+
+    /// Makes the bucket this cluster's. `from` is the cluster to which it belongs so far. The nodes
+    /// then upload every block that it lacks.
     ///
     /// # Errors
     /// Also if it belongs to another one.
     pub async fn claim(&self, from: Option<&str>) -> Result<(), StorageError> {
         let store = self.index.bucket().store().as_ref();
-        let Some(own) = self.sharing_cluster() else {
-            let text = "the bucket is a directory of this node, or the cluster is not founded yet";
-            return Err(StorageError::Invalid(text.to_owned()));
+        let Some(own) = self.marking_cluster() else {
+            return Err(StorageError::Invalid("the cluster is not founded yet".to_owned()));
         };
         let owners = owners(store).await?;
         let other = owners.iter().find(|owner| **owner != own && Some(owner.as_str()) != from);
@@ -76,7 +151,11 @@ impl Listings {
             let text = format!("the bucket belongs to the cluster {other}");
             return Err(StorageError::Invalid(text));
         }
-        take_over(store, &own).await?;
+        if self.cluster.state().shares_settings() {
+            let claimed = self.cluster.propose(Command::ClaimBucket).await;
+            claimed.map_err(|error| StorageError::Invalid(format!("try again: {error}")))?;
+        }
+        self.mark(&own).await?;
         self.want();
         Ok(())
     }

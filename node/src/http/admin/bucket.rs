@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use actix_web::{HttpResponse, web};
+use actix_web::{HttpRequest, HttpResponse, web};
 use cluster::Command;
 use cluster::state::{ForeignBlocks, ForeignTenant};
 use serde_json::json;
@@ -20,6 +20,7 @@ pub async fn show(edge: web::Data<AdminEdge>) -> HttpResponse {
 
 /// Lets queries read the blocks that name no tenant.
 pub async fn adopt(
+    request: HttpRequest,
     edge: web::Data<AdminEdge>,
     query: web::Query<BTreeMap<String, String>>,
 ) -> HttpResponse {
@@ -31,20 +32,21 @@ pub async fn adopt(
     let without = query.get("without").map(String::as_str).unwrap_or_default();
     let without: BTreeSet<String> =
         without.split(',').filter(|label| !label.is_empty()).map(str::to_owned).collect();
-    change(&edge, Some(ForeignBlocks { tenant, without })).await
+    change(&request, &edge, Some(ForeignBlocks { tenant, without })).await
 }
 
 /// Leaves out the blocks that name no tenant.
-pub async fn release(edge: web::Data<AdminEdge>) -> HttpResponse {
-    change(&edge, None).await
+pub async fn release(request: HttpRequest, edge: web::Data<AdminEdge>) -> HttpResponse {
+    change(&request, &edge, None).await
 }
 
 /// Lets the cluster go on with the bucket of another one, whose nodes are gone.
 pub async fn claim(
+    request: HttpRequest,
     edge: web::Data<AdminEdge>,
     query: web::Query<BTreeMap<String, String>>,
 ) -> HttpResponse {
-    if let Some(refusal) = refusal(&edge) {
+    if let Some(refusal) = refusal(&request, &edge) {
         return refusal;
     }
     let Some(shipping) = edge.blocks.shipping() else { return no_bucket() };
@@ -56,12 +58,24 @@ pub async fn claim(
     }
 }
 
-fn no_bucket() -> HttpResponse {
-    failed(409, "this cluster has no bucket: see --objstore.config")
+/// Lets nodes start without a bucket again.
+pub async fn forget(request: HttpRequest, edge: web::Data<AdminEdge>) -> HttpResponse {
+    if let Some(refusal) = refusal(&request, &edge) {
+        return refusal;
+    }
+    answer(edge.cluster.propose(Command::ForgetBucket).await, json!({ "forgotten": true }))
 }
 
-async fn change(edge: &AdminEdge, foreign: Option<ForeignBlocks>) -> HttpResponse {
-    if let Some(refusal) = refusal(edge) {
+fn no_bucket() -> HttpResponse {
+    failed(409, "this node has no bucket: see --objstore.config")
+}
+
+async fn change(
+    request: &HttpRequest,
+    edge: &AdminEdge,
+    foreign: Option<ForeignBlocks>,
+) -> HttpResponse {
+    if let Some(refusal) = refusal(request, edge) {
         return refusal;
     }
     if edge.blocks.shipping().is_none() {

@@ -2,12 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use actix_web::{HttpResponse, web};
-use cluster::{Answer, ClusterError, ClusterState, Command, Hashring, MemberState};
+use actix_web::{HttpRequest, HttpResponse, web};
+use cluster::{Answer, ClusterError, ClusterState, Command, MemberState};
 use proto::NodeId;
 use serde::Serialize;
 use serde_json::json;
 
+use super::health::ClusterView;
 use super::{AdminEdge, failed};
 
 #[derive(Serialize)]
@@ -23,13 +24,14 @@ struct RingNode {
     uploads: bool,
     /// Whether the bucket has all that would be missing without it, as it leaves or is lost.
     uploaded: bool,
+    /// When it is removed, if that waits for its samples to expire.
+    removal_ms: Option<i64>,
 }
 
 /// Answers with all hashrings.
-pub async fn show(edge: web::Data<AdminEdge>) -> HttpResponse {
-    let state = edge.cluster.state();
-    let live = edge.cluster.lease().live();
-    let voters = edge.cluster.voters();
+pub async fn show(request: HttpRequest, edge: web::Data<AdminEdge>) -> HttpResponse {
+    let view = ClusterView::of(&edge.cluster);
+    let ClusterView { state, live, voters, .. } = &view;
     let mut rings = Vec::new();
     for ring in state.hashrings.values() {
         let nodes = state.replicas(ring).map(|(id, member)| RingNode {
@@ -42,22 +44,31 @@ pub async fn show(edge: web::Data<AdminEdge>) -> HttpResponse {
             votes: voters.contains(&id),
             uploads: state.flush_wanted(id).is_some(),
             uploaded: state.flush_ended(id).is_some(),
+            removal_ms: view.expiry_ms(member.since_ms).filter(|_| {
+                let goes = matches!(member.state, MemberState::Leaving | MemberState::Lost);
+                goes && ring.used && !member.is_empty
+            }),
         });
         let nodes: Vec<RingNode> = nodes.collect();
-        let tenants = if edge.enforced_header.is_none() {
+        let tenants = if edge.enforced_header(&request).is_none() {
             state.hard_tenants(&ring.name)
         } else {
             Vec::new()
         };
         let shards: Vec<Vec<String>> =
             ring.shards.iter().map(|shard| shard.iter().map(NodeId::to_string).collect()).collect();
+        let health = view.health(ring);
+        let raised = ring.copies_change.filter(|change| change.to > ring.ack_copies);
         rings.push(json!({
             "name": ring.name,
             "epoch": ring.epoch.0,
             "replication_factor": ring.replication_factor,
             "ack_copies": ring.write_copies(),
             "read_copies": ring.read_copies(),
-            "disks_spare": disks_spare(&state, ring),
+            "copies_settle_ms": raised.and_then(|change| view.expiry_ms(change.since_ms)),
+            "disks_spare": health.disks_spare,
+            "takes_writes": health.takes_writes,
+            "problems": health.problems,
             "loss": ring.loss,
             "tenants": tenants,
             "nodes": nodes,
@@ -67,33 +78,65 @@ pub async fn show(edge: web::Data<AdminEdge>) -> HttpResponse {
     HttpResponse::Ok().json(json!({
         "node": edge.cluster.node_id().to_string(),
         "lease_valid": edge.cluster.lease().valid(),
+        "has_left": edge.cluster.has_left(),
         "hashrings": rings,
     }))
 }
 
-/// How many more disks of a ring may be lost now without losing a sample.
-pub fn disks_spare(state: &ClusterState, ring: &Hashring) -> u32 {
-    let lacking = u32::try_from(state.lacking(ring).count()).unwrap_or(u32::MAX);
-    ring.read_copies().saturating_sub(1).saturating_sub(lacking)
+/// Begins to remove a node whose disk is there.
+pub async fn drain(
+    request: HttpRequest,
+    edge: web::Data<AdminEdge>,
+    path: web::Path<String>,
+) -> HttpResponse {
+    change(&request, &edge, &path, MemberState::Leaving).await
 }
 
-/// Begins to remove a node whose disk is there.
-pub async fn drain(edge: web::Data<AdminEdge>, path: web::Path<String>) -> HttpResponse {
-    change(&edge, &path, MemberState::Leaving).await
+/// Cancels a drain: the node joins its hashring again.
+pub async fn undrain(
+    request: HttpRequest,
+    edge: web::Data<AdminEdge>,
+    path: web::Path<String>,
+) -> HttpResponse {
+    if let Some(refusal) = refusal(&request, &edge) {
+        return refusal;
+    }
+    let state = edge.cluster.state();
+    let asked = path.as_str();
+    let mut named =
+        state.members.iter().filter(|(id, m)| id.to_string() == asked || m.name == asked);
+    let is_known = named.clone().next().is_some();
+    let Some((node, _)) = named.find(|(_, member)| member.state == MemberState::Leaving) else {
+        let text = format!(
+            "no node {asked:?} is being drained. A node that was removed joins at its next start"
+        );
+        return failed(if is_known { 409 } else { 404 }, &text);
+    };
+    let changed =
+        edge.cluster.change_member(*node, MemberState::Leaving, MemberState::Joining).await;
+    if changed.is_ok() && !edge.cluster.state().members.contains_key(node) {
+        return failed(409, "the drain has just ended: restart the node, and it joins again");
+    }
+    answer(changed, json!({ "id": node.to_string(), "state": MemberState::Joining.as_str() }))
 }
 
 /// Says that the disk of a node is gone.
-pub async fn remove(edge: web::Data<AdminEdge>, path: web::Path<String>) -> HttpResponse {
-    change(&edge, &path, MemberState::Lost).await
+pub async fn remove(
+    request: HttpRequest,
+    edge: web::Data<AdminEdge>,
+    path: web::Path<String>,
+) -> HttpResponse {
+    change(&request, &edge, &path, MemberState::Lost).await
 }
 
 /// Changes how many copies a ring keeps of each new sample.
 pub async fn set(
+    request: HttpRequest,
     edge: web::Data<AdminEdge>,
     path: web::Path<String>,
     query: web::Query<BTreeMap<String, String>>,
 ) -> HttpResponse {
-    if let Some(refusal) = refusal(&edge) {
+    if let Some(refusal) = refusal(&request, &edge) {
         return refusal;
     }
     let copies = query.get("replication_factor").and_then(|copies| copies.parse().ok());
@@ -105,8 +148,12 @@ pub async fn set(
 }
 
 /// Ends the warnings about samples that a ring may have lost.
-pub async fn accept_loss(edge: web::Data<AdminEdge>, path: web::Path<String>) -> HttpResponse {
-    if let Some(refusal) = refusal(&edge) {
+pub async fn accept_loss(
+    request: HttpRequest,
+    edge: web::Data<AdminEdge>,
+    path: web::Path<String>,
+) -> HttpResponse {
+    if let Some(refusal) = refusal(&request, &edge) {
         return refusal;
     }
     let accepted = edge.cluster.propose(Command::AcceptLoss { hashring: path.clone() }).await;
@@ -114,13 +161,19 @@ pub async fn accept_loss(edge: web::Data<AdminEdge>, path: web::Path<String>) ->
 }
 
 /// The refusal of a reader who may see only one tenant.
-pub(super) fn refusal(edge: &AdminEdge) -> Option<HttpResponse> {
-    let text = "the cluster cannot be changed here: --query.enforce-tenancy is on";
-    edge.enforced_header.is_some().then(|| failed(403, text))
+pub(super) fn refusal(request: &HttpRequest, edge: &AdminEdge) -> Option<HttpResponse> {
+    let text = "with --query.enforce-tenancy only a user with the permission admin may change the \
+                cluster: see --http.config";
+    edge.enforced_header(request).is_some().then(|| failed(403, text))
 }
 
-async fn change(edge: &AdminEdge, asked: &str, to: MemberState) -> HttpResponse {
-    if let Some(refusal) = refusal(edge) {
+async fn change(
+    request: &HttpRequest,
+    edge: &AdminEdge,
+    asked: &str,
+    to: MemberState,
+) -> HttpResponse {
+    if let Some(refusal) = refusal(request, edge) {
         return refusal;
     }
     let live = edge.cluster.lease().live();
@@ -199,7 +252,7 @@ fn find(
 
 #[cfg(test)]
 mod tests {
-    use cluster::{Member, Role};
+    use cluster::{Hashring, Keeping, Member, Role};
     use proto::{Epoch, Incarnation};
 
     use super::*;
@@ -278,10 +331,22 @@ mod tests {
         assert!(why.contains("would have 1 nodes left that answer"), "{why}");
     }
 
+    fn view(state: &ClusterState, live: &[u64], voters: &[u64]) -> ClusterView {
+        ClusterView {
+            state: state.clone().into(),
+            live: live.iter().copied().map(NodeId).collect::<BTreeSet<_>>().into(),
+            voters: voters.iter().copied().map(NodeId).collect(),
+            keeping: Keeping::default(),
+            now_ms: Some(0),
+        }
+    }
+
     #[test]
     fn a_lost_disk_is_missing_until_the_others_have_uploaded() {
         let mut state = state();
-        let spare = |state: &ClusterState| disks_spare(state, &state.hashrings["default"]);
+        let spare = |state: &ClusterState| {
+            view(state, &[1, 2, 3, 4], &[1, 2, 4]).health(&state.hashrings["default"]).disks_spare
+        };
         assert_eq!(spare(&state), 1);
         let lost = state.members.get_mut(&NodeId(3)).unwrap();
         lost.state = MemberState::Lost;
@@ -291,5 +356,26 @@ mod tests {
             state.members.get_mut(&NodeId(id)).unwrap().flushed = 6;
         }
         assert_eq!(spare(&state), 1);
+    }
+
+    #[test]
+    fn silent_nodes_and_a_single_voter_leave_no_disk_to_spare() {
+        let mut state = state();
+        state.hashrings.get_mut("default").unwrap().shards = vec![vec![NodeId(1), NodeId(2)]];
+        // Live nodes, voters; takes writes, disks to spare, a part of the first problem.
+        type Row<'a> = (&'a [u64], &'a [u64], bool, u32, &'a str);
+        let table: [Row; 5] = [
+            (&[1, 2, 3, 4], &[1, 2, 3], true, 1, ""),
+            (&[1, 2, 3], &[1, 2, 3], true, 0, ""),
+            (&[1, 2, 3, 4], &[1, 2, 9], true, 0, ""),
+            (&[1, 2, 3, 4], &[1], true, 0, "votes alone"),
+            (&[1, 8, 9], &[1, 8, 9], false, 0, "1 of 4 can write"),
+        ];
+        for (live, voters, takes_writes, disks_spare, problem) in table {
+            let health = view(&state, live, voters).health(&state.hashrings["default"]);
+            assert_eq!((health.takes_writes, health.disks_spare), (takes_writes, disks_spare));
+            let first = health.problems.first().map_or("", String::as_str);
+            assert!(first.contains(problem) && first.is_empty() == problem.is_empty(), "{first}");
+        }
     }
 }

@@ -1,0 +1,118 @@
+//! Decides which blocks leave the disk, and records since when the disk has all samples.
+
+use std::collections::BTreeSet;
+
+use cluster::MemberState;
+use storage::StorageError;
+use storage::bucket::{LocalBlock, deletable};
+use ulid::Ulid;
+
+use super::Blocks;
+use crate::metrics::Metrics;
+
+impl Blocks {
+    /// Damaged blocks that the bucket does not have.
+    pub fn damaged_alone(&self) -> BTreeSet<Ulid> {
+        let damaged = self.local.damaged().into_iter().map(|(block, _)| block);
+        let shipping = self.shipping.as_ref();
+        damaged.filter(|block| !shipping.is_some_and(|s| s.is_uploaded(*block))).collect()
+    }
+
+    /// Whether folders of blocks are gone, and no list says yet whether the bucket has them.
+    pub(crate) fn awaits_list(&self) -> bool {
+        let is_stale = self.shipping.as_ref().is_some_and(|s| s.listings().why_stale().is_some());
+        is_stale && !self.local.missing().is_empty()
+    }
+
+    /// Sets damaged blocks aside that all nodes can read from the bucket.
+    pub fn set_aside_shipped(&self, now_ms: i64) -> Result<(), StorageError> {
+        let Some(shipping) = &self.shipping else { return Ok(()) };
+        let mut damaged: BTreeSet<Ulid> =
+            self.local.damaged().into_iter().map(|(b, _)| b).collect();
+        damaged.retain(|block| shipping.is_in_list(*block) && shipping.is_known_to_all(*block));
+        let Some(last_ms) = self.local.last_damaged_ms(&damaged) else { return Ok(()) };
+        self.record_kept_since(Some(last_ms.min(now_ms).saturating_add(1)), now_ms)?;
+        damaged.iter().try_for_each(|block| self.local.set_aside(*block))
+    }
+
+    /// Removes local blocks that are past their retention. If the cluster has a bucket, only blocks
+    /// that all nodes can read from there.
+    pub async fn retire(&self, now_ms: i64, retention_ms: i64, metrics: &Metrics) {
+        self.pages.tidy();
+        metrics.disk_cache_bytes.set(self.pages.bytes() as i64);
+        if let Err(error) = self.local.delete_set_aside(now_ms.saturating_sub(retention_ms)) {
+            tracing::error!(%error, "damaged blocks past their retention stay on this node");
+        }
+        if let Err(error) = self.set_aside_shipped(now_ms) {
+            tracing::error!(%error, "damaged blocks cannot be set aside");
+        }
+        let expired = match &self.shipping {
+            Some(shipping) => {
+                let mut old = self.local.list();
+                old.retain(|meta| meta.max_time <= now_ms.saturating_sub(retention_ms));
+                deletable(&shipping.removable(&old, metrics).await, now_ms, retention_ms)
+            }
+            None => self.expired_without_bucket(now_ms, retention_ms),
+        };
+        // This must be on disk before a block is gone: queries then ask the bucket for its time.
+        let last_ms = expired.iter().map(|block| block.max_time).max();
+        if let Err(error) = self.record_kept_since(last_ms, now_ms) {
+            tracing::error!(%error, "blocks past their retention stay on this node");
+            return;
+        }
+        if journal::planted!("keep-expired-blocks") {
+            return;
+        }
+        let missing = self.local.missing();
+        for LocalBlock { ulid, .. } in expired {
+            let is_missing = missing.contains_key(&ulid);
+            match if is_missing { self.local.set_aside(ulid) } else { self.local.delete(ulid) } {
+                Ok(()) => {
+                    self.shipping.iter().for_each(|shipping| shipping.forget(ulid));
+                    tracing::info!(block = %ulid, "removed a local block past its retention");
+                }
+                Err(error) => tracing::error!(block = %ulid, %error, "could not be removed"),
+            }
+        }
+    }
+
+    /// These blocks have no other place, so neither this node's flags nor the clocks are enough.
+    fn expired_without_bucket(&self, now_ms: i64, retention_ms: i64) -> Vec<LocalBlock> {
+        let state = self.cluster.state();
+        if state.bucket().is_some() {
+            return Vec::new();
+        }
+        let now_ms = self.expiry.lock().advance(now_ms);
+        self.cluster.limit_expiry(now_ms);
+        // Queries rely on each replica to have what the others have.
+        let ring = state.ring_with(self.cluster.node_id());
+        let of_ring_ms = ring.and_then(|ring| state.retention_ms_of(ring)).unwrap_or(0);
+        let present = self.local.list().into_iter().map(|meta| (meta.ulid, meta.max_time));
+        let blocks = present.chain(self.local.missing());
+        let blocks: Vec<LocalBlock> =
+            blocks.map(|(ulid, max_time)| LocalBlock { ulid, max_time, may_leave: true }).collect();
+        deletable(&blocks, now_ms, retention_ms.max(of_ring_ms))
+    }
+
+    /// Records that this disk lacks samples up to `last_ms`. The first call also records what the
+    /// disk lacked from the start.
+    pub fn record_kept_since(&self, last_ms: Option<i64>, now_ms: i64) -> Result<(), StorageError> {
+        let is_first = self.local.kept_since_ms() == i64::MAX;
+        let first_ms = is_first.then(|| self.joined_since_ms().unwrap_or(now_ms));
+        last_ms.max(first_ms).map_or(Ok(()), |since_ms| self.local.keep_since(since_ms))
+    }
+
+    /// A new node that only adds to a hashring has deleted nothing: the older nodes know what is in
+    /// the bucket only. `None` for founders, whose bucket may have history, and for replacements.
+    fn joined_since_ms(&self) -> Option<i64> {
+        let state = self.cluster.state();
+        let id = self.cluster.node_id();
+        let member = state.members.get(&id).filter(|_| self.is_new)?;
+        let ring = state.ring_with(id).filter(|_| member.is_empty || member.writes_since > 0)?;
+        let replaces = state
+            .replicas(ring)
+            .any(|(other, member)| state.replaces(id, other) || member.state == MemberState::Lost);
+        let removed_ms = ring.removed_ms.first();
+        (!replaces).then(|| removed_ms.map_or(i64::MIN, |last_ms| last_ms.saturating_add(1)))
+    }
+}

@@ -1,0 +1,102 @@
+//! Whether a hashring takes writes, and how many disks it may lose. Pure functions.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use cluster::{Cluster, ClusterState, Hashring, Keeping, MemberState};
+use proto::NodeId;
+use serde::Serialize;
+
+use crate::read::views::is_kept;
+
+/// What one node knows of its cluster.
+pub(super) struct ClusterView {
+    pub state: Arc<ClusterState>,
+    pub live: Arc<BTreeSet<NodeId>>,
+    pub voters: BTreeSet<NodeId>,
+    pub keeping: Keeping,
+    /// Cluster time; `None` without a lease, when `live` is out of date.
+    pub now_ms: Option<i64>,
+}
+
+/// The health of a hashring, as the admin API shows it.
+#[derive(Debug, Serialize)]
+pub(super) struct RingHealth {
+    pub takes_writes: bool,
+    /// Disks that may be lost now without losing a sample or the majority of the voters.
+    pub disks_spare: u32,
+    /// What an operator should know, the worst first.
+    pub problems: Vec<String>,
+}
+
+impl ClusterView {
+    pub(super) fn of(cluster: &Cluster) -> ClusterView {
+        let lease = cluster.lease();
+        ClusterView {
+            state: cluster.state(),
+            live: lease.live(),
+            voters: cluster.voters(),
+            keeping: cluster.keeping(),
+            now_ms: lease.cluster_time_ms().filter(|_| lease.valid()),
+        }
+    }
+
+    pub(super) fn health(&self, ring: &Hashring) -> RingHealth {
+        let refusal = self.why_no_writes(ring).map(|why| format!("it takes no writes: {why}"));
+        RingHealth {
+            takes_writes: refusal.is_none(),
+            disks_spare: self.now_ms.map_or(0, |now_ms| self.disks_spare(ring, now_ms)),
+            problems: refusal.into_iter().chain(self.weakness(ring)).collect(),
+        }
+    }
+
+    fn why_no_writes(&self, ring: &Hashring) -> Option<String> {
+        if self.now_ms.is_none() {
+            return Some("this node has no contact with a majority of the voters".to_owned());
+        }
+        if !ring.has_table() {
+            return Some("too few of its nodes have joined".to_owned());
+        }
+        let able = self.state.writable(ring).intersection(&self.live).count();
+        let copies = ring.write_copies();
+        (able < copies as usize).then(|| {
+            format!("an ack needs {copies} nodes, and {able} of {} can write", ring.nodes.len())
+        })
+    }
+
+    fn weakness(&self, ring: &Hashring) -> Option<String> {
+        let nodes = self.state.writable(ring).len();
+        if nodes > 1 && ring.replication_factor == 1 {
+            return Some(format!(
+                "it has {nodes} nodes, but one copy of each sample: `granary ring set {} \
+                 --replication-factor=2` keeps two",
+                ring.name
+            ));
+        }
+        let text = "one node votes alone, and its loss would need `granary cluster recover`: add a \
+                    third node";
+        (nodes > 1 && self.voters.len() == 1).then(|| text.to_owned())
+    }
+
+    fn disks_spare(&self, ring: &Hashring, now_ms: i64) -> u32 {
+        // Nobody knows whether a silent node still has its disk.
+        let silent = self.state.replicas(ring).filter(|(id, member)| {
+            let is_uploaded =
+                member.state == MemberState::Leaving && self.state.flush_ended(*id).is_some();
+            !self.live.contains(id) && !member.is_empty && !member.lacks_samples() && !is_uploaded
+        });
+        let accepted = self.state.accepted(ring).filter(|disk| is_kept(disk, self.keeping, now_ms));
+        let missing = self.state.lacking(ring).count() + silent.count() + accepted.count();
+        let copies = (ring.read_copies() as usize).saturating_sub(1 + missing);
+        let majority = self.voters.len() / 2 + 1;
+        let votes = self.voters.intersection(&self.live).count().saturating_sub(majority);
+        let has_voters = !self.voters.is_disjoint(&ring.nodes);
+        u32::try_from(if has_voters { copies.min(votes) } else { copies }).unwrap_or(0)
+    }
+
+    /// When a change that began at this time ends, if it must wait for samples to expire.
+    /// `i64::MAX` for never.
+    pub(super) fn expiry_ms(&self, since_ms: i64) -> Option<i64> {
+        (!self.keeping.has_bucket).then(|| since_ms.saturating_add(self.keeping.retention_ms))
+    }
+}

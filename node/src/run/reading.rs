@@ -1,0 +1,56 @@
+//! Puts together the entry for queries and its sources.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicI64;
+
+use super::{Edges, Start};
+use crate::peer::client::client_of;
+use crate::read::peers::PeerReplicas;
+use crate::read::sources::{BucketReader, ClusterViews};
+use crate::read::stored::StoredBlocks;
+use crate::read::views::QueryClock;
+use crate::read::{Querier, QueryParts, Sources};
+
+impl Start {
+    pub(super) fn querier(&self, edges: &Edges) -> Querier {
+        Querier::new(QueryParts {
+            sources: self.sources(edges),
+            clock: Arc::new(QueryClock {
+                lease: edges.cluster.lease(),
+                own: self.env.clock.clone(),
+            }),
+            blocking: edges.blocking.clone(),
+            tenant_label: self.config.receive.tenant_label.clone(),
+            tenant_header: self.config.receive.tenant_header.clone(),
+            settings: self.config.query.clone(),
+            admission: edges.admission.clone(),
+            limits: self.env.limits.clone(),
+            metrics: self.metrics.clone(),
+            workers: self.env.threads.workers(),
+        })
+    }
+
+    fn sources(&self, edges: &Edges) -> Sources {
+        let cluster = edges.cluster.clone();
+        let remote = PeerReplicas::new(
+            move |node| client_of(&cluster, node),
+            edges.cluster.clone(),
+            edges.blocking.clone(),
+        );
+        // Whoever answers queries reads the bucket, whatever its roles: without it an answer
+        // could not be complete.
+        let bucket = edges.blocks.shipping().map(|shipping| -> Arc<dyn BucketReader> {
+            let index = shipping.index().clone();
+            let shipping = shipping.clone();
+            let stale = Box::new(move || shipping.listings().why_stale());
+            Arc::new(StoredBlocks::new(index, stale, self.env.threads.polling()))
+        });
+        Sources {
+            local: edges.replica.clone(),
+            remote: Arc::new(remote),
+            bucket,
+            bucket_until_ms: Arc::new(AtomicI64::new(i64::MIN)),
+            views: Arc::new(ClusterViews(edges.cluster.clone())),
+        }
+    }
+}
