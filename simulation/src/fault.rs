@@ -75,10 +75,21 @@ pub enum Fault {
     Lie { to: usize, about: usize },
     /// A host has another file of limits than the others.
     OtherLimits { host: usize },
+    /// A node restarts with a mistake, and once more without it when the fault ends.
+    WrongStart { host: usize, mistake: Mistake },
+}
+
+/// What an operator gets wrong at a start.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mistake {
+    NoBucket,
+    OtherTenantLabel,
+    /// The clock is a month ahead.
+    ClockAhead,
 }
 
 /// Every kind of fault, as runs count it, in the order of [`Fault`].
-pub const KINDS: [&str; 41] = [
+pub const KINDS: [&str; 45] = [
     "partition",
     "one-way partition",
     "clients cut off",
@@ -120,6 +131,10 @@ pub const KINDS: [&str; 41] = [
     "drain",
     "lying member",
     "files that differ",
+    "start without the bucket",
+    "start with another tenant label",
+    "start with a clock far ahead",
+    "block removed by hand",
 ];
 
 impl Fault {
@@ -145,6 +160,7 @@ impl Fault {
             Fault::FailingDisk { what, .. } => what.name(),
             Fault::FailingSync { .. } => "failing fsync",
             Fault::FullDisk { .. } => "full disk",
+            Fault::Damage { area: Area::BlockFolder, .. } => "block removed by hand",
             Fault::Damage { .. } => "damage at rest",
             Fault::LoseDisk { .. } => "lost disk",
             Fault::LoseDisks { .. } => "disks lost in turn",
@@ -156,6 +172,11 @@ impl Fault {
             Fault::Drain { .. } => "drain",
             Fault::Lie { .. } => "lying member",
             Fault::OtherLimits { .. } => "files that differ",
+            Fault::WrongStart { mistake, .. } => match mistake {
+                Mistake::NoBucket => "start without the bucket",
+                Mistake::OtherTenantLabel => "start with another tenant label",
+                Mistake::ClockAhead => "start with a clock far ahead",
+            },
             Fault::LoseMajority => "majority lost",
         }
     }

@@ -21,6 +21,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 use ulid::Ulid;
 
+use crate::fault::Mistake;
 use crate::random::Random;
 use crate::trace::SharedTrace;
 use crate::world::clock::{Clock, true_ms};
@@ -37,6 +38,9 @@ pub const GRPC_PORT: u16 = 10901;
 pub const HTTP_PORT: u16 = 10902;
 /// Port for remote write.
 pub const WRITE_PORT: u16 = 19291;
+
+/// How far a clock is ahead by [`Mistake::ClockAhead`], milliseconds.
+const MONTH_MS: i64 = 30 * 24 * 60 * 60 * 1_000;
 
 /// How the reason begins if a node did not start.
 pub const NOT_STARTED: &str = "it did not start";
@@ -150,6 +154,7 @@ pub struct Host {
     last_head: Mutex<Option<Arc<Head>>>,
     exits: Mutex<Vec<String>>,
     stop: Notify,
+    mistake: Mutex<Option<Mistake>>,
 }
 
 impl Host {
@@ -183,7 +188,14 @@ impl Host {
             last_head: Mutex::default(),
             exits: Mutex::default(),
             stop: Notify::new(),
+            mistake: Mutex::default(),
         }
+    }
+
+    /// Sets what is wrong from the next start on.
+    pub fn set_mistake(&self, mistake: Option<Mistake>) {
+        *self.mistake.lock() = mistake;
+        self.clock.set_offset_ms(if mistake == Some(Mistake::ClockAhead) { MONTH_MS } else { 0 });
     }
 
     /// The node; `None` if it does not run.
@@ -253,7 +265,14 @@ impl Host {
         let seed = Random::new(self.seed ^ start.rotate_left(32)).bits();
         // The first process has nothing to read.
         self.slowness.set_starting(start > 0);
-        let started = Node::start(self.config.clone(), self.env(seed)).await;
+        let mut config = self.config.clone();
+        let mut env = self.env(seed);
+        match *self.mistake.lock() {
+            Some(Mistake::NoBucket) => env.bucket = None,
+            Some(Mistake::OtherTenantLabel) => config.receive.tenant_label = "tenant".to_owned(),
+            Some(Mistake::ClockAhead) | None => {}
+        }
+        let started = Node::start(config, env).await;
         self.slowness.set_starting(false);
         match started {
             Ok(node) => self.serve(node, start).await,

@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use super::copies::OldCopy;
+use super::crashes::RESTART_MS;
 use super::links::LinkMap;
 use super::{Active, Nemesis};
-use crate::fault::{Fault, Planned};
+use crate::fault::{Fault, Mistake, Planned};
 use crate::fleet::Fleet;
 use crate::world::disk::CrashKind;
 use crate::world::store::BucketFault;
@@ -53,6 +54,10 @@ impl Nemesis {
         match fault {
             Fault::Damage { host, area } => !fleet.hosts[*host].disk.has_files(*area),
             Fault::ReturnDisk { host } => !self.may_return(*host, fleet),
+            // Until the cluster has settings, no flag contradicts them.
+            Fault::WrongStart { .. } => fleet.newest_state().is_none_or(|state| {
+                state.bucket().is_none() || state.settings.tenant_label.is_none()
+            }),
             _ => false,
         }
     }
@@ -142,6 +147,7 @@ impl Nemesis {
             Fault::Drain { host } => self.drain(*host, fleet),
             Fault::Lie { to, about } => self.lie(*to, *about, fleet),
             Fault::OtherLimits { host } => self.set_limits(*host, OTHER_LIMITS_PERCENT, fleet),
+            Fault::WrongStart { host, mistake } => self.restart_with(*host, Some(*mistake), fleet),
             Fault::LoseMajority => self.lose_majority(fleet),
             Fault::Latency { a, b, ms } => self.latency(*a, *b, Some(*ms), fleet),
             Fault::Loss { a, b, percent } => self.loss(*a, *b, *percent, fleet),
@@ -155,6 +161,11 @@ impl Nemesis {
             self.count(planned.fault.kind());
         }
         self.active.push(Active { until_ms, fault: planned.fault, copy });
+    }
+
+    fn restart_with(&mut self, host: usize, mistake: Option<Mistake>, fleet: &mut Fleet) {
+        self.crash(host, CrashKind::ProcessKill, self.now_ms + RESTART_MS, fleet);
+        fleet.hosts[host].set_mistake(mistake);
     }
 
     fn set_limits(&self, host: usize, percent: usize, fleet: &Fleet) {
@@ -171,6 +182,7 @@ impl Nemesis {
                 self.crash_beside(*host);
             }
             Fault::OtherLimits { host } => self.set_limits(*host, 100, fleet),
+            Fault::WrongStart { host, .. } => self.restart_with(*host, None, fleet),
             Fault::LoseDisk { host } => self.replace_disk(*host, fleet),
             Fault::OldDisk { host } => self.attach_old(*host, active.copy, fleet),
             Fault::Skew { host, .. } => fleet.hosts[*host].clock.set_offset_ms(0),

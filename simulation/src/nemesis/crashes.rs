@@ -16,6 +16,8 @@ const ROLLING_MS: i64 = 4_000;
 const GIVEN_UP: &str = "replace this node by an empty one";
 /// In the error of a node that takes a new id at its next start.
 const IS_OUTDATED: &str = "old copy of its disk";
+/// In the error of a node that refuses its flags, and not its disk.
+const WRONG_FLAG: &str = "--receive.tenant-label-name";
 /// In every error of a full disk.
 const DISK_IS_FULL: &str = "no space";
 /// After this many refusals in a row a node gets another disk.
@@ -155,5 +157,5 @@ impl Nemesis {
 
 /// Whether a node ended because it does not work on its disk.
 fn is_refusal(reason: &str) -> bool {
-    reason.starts_with(NOT_STARTED) || reason.contains(GIVEN_UP)
+    reason.starts_with(NOT_STARTED) && !reason.contains(WRONG_FLAG) || reason.contains(GIVEN_UP)
 }

@@ -1,14 +1,14 @@
 //! Draws the faults of a run: first its kinds of faults, then when, where and how long.
 
 use crate::arguments::Profile;
-use crate::fault::{Fault, Planned};
+use crate::fault::{Fault, Mistake, Planned};
 use crate::plan::{Plan, REPLACE_AFTER, SKEW_MS_MAX};
 use crate::random::Random;
 use crate::world::disk::{Area, Barrier, CrashKind, DiskFault};
 use crate::world::store::BucketFault;
 
 /// Groups of faults with their weights.
-const GROUPS: [(u64, Group); 15] = [
+const GROUPS: [(u64, Group); 16] = [
     (5, Group::Partition),
     (3, Group::Hold),
     (4, Group::Links),
@@ -24,10 +24,11 @@ const GROUPS: [(u64, Group); 15] = [
     (1, Group::Join),
     (1, Group::SplitVoters),
     (2, Group::Disagreement),
+    (4, Group::WrongStart),
 ];
 
 /// The same for the profile `changes`.
-const CHANGES: [(u64, Group); 9] = [
+const CHANGES: [(u64, Group); 10] = [
     (2, Group::Partition),
     (2, Group::Hold),
     (5, Group::Join),
@@ -37,6 +38,7 @@ const CHANGES: [(u64, Group); 9] = [
     (2, Group::Disk),
     (2, Group::Crash),
     (3, Group::Bucket),
+    (2, Group::WrongStart),
 ];
 
 /// Least age of an old disk, milliseconds: a node advances its incarnation every ten seconds, which
@@ -79,6 +81,7 @@ enum Group {
     Join,
     SplitVoters,
     Disagreement,
+    WrongStart,
 }
 
 /// Draws the faults of a run, in order of time.
@@ -125,6 +128,8 @@ fn extra_ms(fault: &Fault) -> i64 {
         Fault::LoseDisks { .. } => IN_TURN_MS_MIN,
         Fault::ReturnDisk { .. } => RETURN_MS_MIN,
         Fault::SplitVoters => SPLIT_MS_MIN,
+        // Long enough for blocks to expire meanwhile.
+        Fault::WrongStart { mistake: Mistake::NoBucket, .. } => UNREACHABLE_MS_MIN,
         Fault::FullDisk { .. } => FULL_DISK_MS_MIN,
         Fault::Bucket { how: BucketFault::Unreachable } => UNREACHABLE_MS_MIN,
         Fault::CrashAt { barrier, .. } if barrier.is_seldom() => SELDOM_MS_MIN,
@@ -190,6 +195,7 @@ impl Drawing<'_> {
             Group::DisksInTurn => Fault::LoseDisks { first: self.host() },
             Group::Bucket => self.bucket(),
             Group::SplitVoters => Fault::SplitVoters,
+            Group::WrongStart => self.wrong_start(),
             Group::Disagreement if self.random.percent(50) => {
                 Fault::OtherLimits { host: self.host() }
             }
@@ -269,6 +275,15 @@ impl Drawing<'_> {
         Fault::Skew { host: self.host(), ms }
     }
 
+    /// Only one host may have a clock far ahead: with two, cluster time may follow them.
+    fn wrong_start(&mut self) -> Fault {
+        match self.random.below(4) {
+            0 => Fault::WrongStart { host: self.victims[0], mistake: Mistake::ClockAhead },
+            1 => Fault::WrongStart { host: self.host(), mistake: Mistake::OtherTenantLabel },
+            _ => Fault::WrongStart { host: self.host(), mistake: Mistake::NoBucket },
+        }
+    }
+
     fn disk(&mut self) -> Fault {
         let host = self.host();
         match self.random.below(10) {
@@ -311,6 +326,7 @@ impl Drawing<'_> {
                     (2, Area::Chunks),
                     (1, Area::Index),
                     (1, Area::Meta),
+                    (2, Area::BlockFolder),
                     (1, Area::RaftLog),
                 ]);
                 Fault::Damage { host, area }

@@ -31,6 +31,7 @@ impl Reach {
             | Fault::CrashAt { host, .. }
             | Fault::Restart { host }
             | Fault::Skew { host, .. }
+            | Fault::WrongStart { host, .. }
             | Fault::SlowDisk { host, .. }
             | Fault::FailingDisk { host, .. }
             | Fault::FailingSync { host }

@@ -2,6 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
+use journal::files::{Files, parent};
+
 use super::Disk;
 use super::barrier::is_within;
 use crate::random::Random;
@@ -17,6 +19,8 @@ pub enum Area {
     Index,
     /// `meta.json` of a local block.
     Meta,
+    /// The whole folder of a local block.
+    BlockFolder,
     /// Raft's log.
     RaftLog,
 }
@@ -43,7 +47,9 @@ impl Area {
             Area::Journal => is_within(path, "head") && !is_spare,
             Area::Chunks => is_within(path, "blocks") && is_within(path, "chunks"),
             Area::Index => is_within(path, "blocks") && path.ends_with("index"),
-            Area::Meta => is_within(path, "blocks") && path.ends_with("meta.json"),
+            Area::Meta | Area::BlockFolder => {
+                is_within(path, "blocks") && path.ends_with("meta.json")
+            }
             Area::RaftLog => is_within(path, "raft") && is_within(path, "log") && !is_spare,
         }
     }
@@ -69,6 +75,13 @@ impl Disk {
             return None;
         }
         let (path, bytes) = &files[random.index(files.len())];
+        if area == Area::BlockFolder {
+            let folder = parent(path);
+            self.memory.remove_dir_all(folder).ok()?;
+            self.memory.sync_dir(parent(folder)).ok()?;
+            let words = format!("{} is removed", folder.display());
+            return Some(Damaged { path: path.clone(), is_checked: false, words });
+        }
         let offset = self.offset_of_content(path, *bytes, random);
         let shown = path.display();
         self.count("damage at rest");
@@ -95,7 +108,7 @@ impl Disk {
     /// An offset with content if 16 tries find one, because segments are filled with zeros in
     /// advance and groups of frames end with zeros. Else the last byte with content.
     fn offset_of_content(&self, path: &Path, bytes: u64, random: &mut Random) -> u64 {
-        let content = journal::files::Files::read(&self.memory, path).unwrap_or_default();
+        let content = self.memory.read(path).unwrap_or_default();
         let used = content.iter().rposition(|byte| *byte != 0).map_or(bytes, |at| at as u64 + 1);
         for _ in 0..OFFSETS_MAX {
             let offset = random.below(used.max(1));

@@ -1,0 +1,118 @@
+//! The bucket is missing from the flags, not mounted, emptied, or expires its objects.
+
+use std::fs;
+use std::time::SystemTime;
+
+use tests::clock::pause;
+
+use super::*;
+
+#[test]
+fn a_node_without_its_bucket_is_not_ready_deletes_nothing_and_flags_its_answers() {
+    let mut cluster = plan(1).flag(SHORT_RETENTION).make();
+    let bucket = cluster.bucket();
+    let away = cluster.folder().join("away");
+    let node = &mut cluster.nodes[0];
+    drop_flags(node, "--objstore.shared-directory");
+    node.start();
+    node.wait_ready();
+    write_aged(node, OLD_MS);
+    wait_blocks(&bucket, 1);
+    wait_blocks(&node.data.join("blocks"), 0);
+
+    let flags = drop_flags(node, "--objstore.");
+    restart(node);
+    wait_unready(node, "granary bucket forget");
+    assert_flagged(node, "started without it");
+    write_aged(node, OLD_MS);
+    wait_blocks(&node.data.join("blocks"), 1);
+    pause(Duration::from_secs(5));
+    assert_eq!(local_blocks(node), 1, "the block is past its retention, but in no bucket");
+
+    node.kill();
+    node.flags.extend(flags);
+    fs::rename(&bucket, &away).unwrap();
+    node.start();
+    wait_unready(node, "not mounted");
+    assert_flagged(node, "not mounted");
+    assert_eq!(blocks(&bucket).len(), 0, "nothing is written below the mount point");
+
+    node.kill();
+    fs::remove_dir_all(&bucket).unwrap();
+    fs::rename(&away, &bucket).unwrap();
+    node.start();
+    node.wait_ready();
+    assert_samples(node, 2 * SERIES);
+
+    run(node, &["bucket", "forget"]);
+    drop_flags(node, "--objstore.");
+    restart(node);
+    node.wait_ready();
+}
+
+#[test]
+fn a_bucket_is_added_by_a_rolling_restart_and_new_nodes_need_it() {
+    let mut cluster = start_without_bucket(plan(3));
+    write_aged(&cluster.nodes[0], 0);
+    let mut query = joiner(&cluster, "query");
+    let yaml = tests::cluster::bucket_yaml(&cluster.bucket());
+    for number in 0..3 {
+        let node = &mut cluster.nodes[number];
+        node.flags.push(format!("--objstore.config={yaml}"));
+        node.flags.push("--objstore.shared-directory".to_owned());
+        restart(node);
+        cluster.wait_ready();
+    }
+    wait_blocks(&cluster.bucket(), 3);
+    assert_samples(&cluster.nodes[0], SERIES);
+    query.flags.push("--role=query".to_owned());
+    query.start();
+    wait_unready(&query, "this node has none");
+    assert_flagged(&query, "started without it");
+}
+
+#[test]
+fn nodes_upload_again_to_a_bucket_that_was_made_anew() {
+    let mut cluster = plan(3).start();
+    write_aged(&cluster.nodes[0], OLD_MS);
+    wait_blocks(&cluster.bucket(), 3);
+    for node in &mut cluster.nodes {
+        node.wait_log("block uploaded", LIMIT);
+    }
+    fs::rename(cluster.bucket(), cluster.folder().join("old")).unwrap();
+    fs::create_dir(cluster.bucket()).unwrap();
+    run(&cluster.nodes[0], &["bucket", "claim"]);
+    wait_blocks(&cluster.bucket(), 3);
+}
+
+#[test]
+fn a_repair_uploads_the_blocks_that_the_bucket_has_lost() {
+    let mut cluster = plan(3).start();
+    write_aged(&cluster.nodes[0], OLD_MS);
+    wait_blocks(&cluster.bucket(), 3);
+    for node in &mut cluster.nodes {
+        node.wait_log("block uploaded", LIMIT);
+    }
+    blocks(&cluster.bucket()).iter().for_each(|block| fs::remove_dir_all(&block.folder).unwrap());
+    for node in &mut cluster.nodes[..2] {
+        node.kill();
+        fs::remove_dir_all(&node.data).unwrap();
+        node.start();
+        node.wait_ready();
+    }
+    assert_samples(&cluster.nodes[0], SERIES);
+}
+
+#[test]
+fn the_marker_of_the_bucket_is_renewed_before_a_lifecycle_rule_removes_it() {
+    let cluster = plan(1).start();
+    let id = cluster.nodes[0].status().unwrap()["cluster"]["id"].as_str().unwrap().to_owned();
+    let marker = cluster.bucket().join("granary").join(id).join("bucket.json");
+    let file = wait_for("the marker", LIMIT, || fs::File::open(&marker).map_err(|e| e.to_string()));
+    let old = SystemTime::UNIX_EPOCH + Duration::from_millis(now_ms() as u64 - 13 * 3_600_000);
+    file.set_modified(old).unwrap();
+    wait_for("a new marker", Duration::from_secs(15), || {
+        let written = fs::metadata(&marker).unwrap().modified().unwrap();
+        if written > old { Ok(()) } else { Err("it is 13 hours old".to_owned()) }
+    });
+}

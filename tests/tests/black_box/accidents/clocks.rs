@@ -1,0 +1,56 @@
+//! A node starts with a clock that is far ahead.
+
+use std::os::unix::fs::PermissionsExt;
+
+use tests::clock::pause;
+use tests::parts;
+
+use super::*;
+
+/// Restarts a node with a clock that is ahead by so much.
+fn restart_ahead(node: &mut Node, faketime: &Path, offset: &str) {
+    // faketime itself would stay between the test and the node, and take its signals.
+    let text = format!(
+        "#!/bin/sh\nLD_PRELOAD=$({faketime:?} -m -f +0 printenv LD_PRELOAD) FAKETIME={offset} \
+         FAKETIME_DONT_FAKE_MONOTONIC=1 exec {:?} \"$@\"\n",
+        parts::granary()
+    );
+    let script = node.data.with_extension("sh");
+    std::fs::write(&script, text).unwrap();
+    std::fs::set_permissions(&script, std::fs::Permissions::from_mode(0o755)).unwrap();
+    node.program = Some(script);
+    restart(node);
+}
+
+#[test]
+fn starts_with_a_clock_a_month_ahead_delete_no_history() {
+    let Some(faketime) = parts::program("faketime") else { return };
+    let mut cluster = start_without_bucket(plan(1));
+    let node = &mut cluster.nodes[0];
+    write_aged(node, OLD_MS);
+    wait_blocks(&node.data.join("blocks"), 1);
+    for _ in 0..2 {
+        restart_ahead(node, &faketime, "+30d");
+        node.wait_ready();
+        let time_ms = node.status().unwrap()["cluster"]["cluster_time_ms"].as_i64().unwrap();
+        assert!(time_ms > now_ms() + 29 * 86_400_000, "the clock is not ahead");
+        pause(Duration::from_secs(4));
+    }
+    node.program = None;
+    restart(node);
+    node.wait_ready();
+    write_aged(node, 0);
+    assert_samples(node, 2 * SERIES);
+}
+
+#[test]
+fn a_node_whose_clock_is_ahead_answers_at_cluster_time() {
+    let Some(faketime) = parts::program("faketime") else { return };
+    let mut cluster = plan(3).start();
+    write_aged(&cluster.nodes[0], 2_000);
+    let node = &mut cluster.nodes[2];
+    restart_ahead(node, &faketime, "+1h");
+    wait_unready(node, "clock");
+    let answer = query::instant(node.at.http, "m", None).unwrap();
+    assert_eq!(answer.series().len(), SERIES);
+}

@@ -1,0 +1,141 @@
+//! Nodes come, go and die in clusters without a bucket, with query nodes, or during a drain.
+
+use super::*;
+
+fn ring(node: &Node) -> serde_json::Value {
+    node.ask_json(&["ring", "show"])["hashrings"][0].take()
+}
+
+#[test]
+fn without_a_bucket_a_drain_names_its_end_and_can_be_cancelled() {
+    let mut cluster = start_without_bucket(plan(3));
+    write_aged(&cluster.nodes[0], 0);
+    let text = run(&cluster.nodes[0], &["ring", "drain", "default-2"]);
+    assert!(text.contains("is removed at 2") && text.contains("ring undrain default-2"), "{text}");
+    let end_ms = ring(&cluster.nodes[0])["nodes"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .find_map(|node| node["removal_ms"].as_i64());
+    assert!(end_ms.is_some_and(|end_ms| end_ms.abs_diff(now_ms() + 15 * 86_400_000) < 600_000));
+    wait_unready(&cluster.nodes[2], "ring undrain");
+    run(&cluster.nodes[0], &["ring", "undrain", "default-2"]);
+    cluster.nodes[2].wait_ready();
+    assert_samples(&cluster.nodes[2], SERIES);
+}
+
+#[test]
+fn without_a_bucket_lost_disks_count_for_their_time_until_the_loss_is_accepted() {
+    let mut cluster = start_without_bucket(plan(3));
+    write_aged(&cluster.nodes[0], 0);
+    for node in &mut cluster.nodes[..2] {
+        node.kill();
+        std::fs::remove_dir_all(&node.data).unwrap();
+        node.start();
+        wait_for("the new node to be ready", LIMIT, || {
+            // The second disk needs an operator.
+            if let Err(why) = node.is_ready()
+                && let Some(command) = why.split('`').find(|text| text.starts_with("granary ring"))
+            {
+                node.ask(&command.split(' ').skip(1).collect::<Vec<_>>());
+            }
+            node.is_ready()
+        });
+        assert_eq!(ring(node)["disks_spare"], 0);
+    }
+    let node = &cluster.nodes[2];
+    assert_flagged(node, "accept-loss");
+    let later = query::instant(node.at.http, "m", Some(now_ms() + 3_600_000)).unwrap();
+    later.complete().expect("the disks had no samples of that time");
+    run(node, &["ring", "accept-loss", "default"]);
+    assert!(samples(node).is_ok_and(|left| left > 0 && left < SERIES));
+    wait_for("the lost nodes to go", LIMIT, || {
+        match ring(node)["nodes"].as_array().unwrap().len() {
+            3 => Ok(()),
+            count => Err(format!("{count} nodes")),
+        }
+    });
+    // What is left of the old samples has one copy.
+    cluster.nodes[2].kill();
+    wait_for("a flagged answer", LIMIT, || match samples(&cluster.nodes[0]) {
+        Err(why) if why.contains("its disk is lost") => Ok(()),
+        other => Err(format!("{other:?}")),
+    });
+}
+
+#[test]
+fn a_node_that_restarts_during_its_drain_finishes_it_and_joins_again() {
+    let mut cluster = plan(3).start();
+    write_aged(&cluster.nodes[0], 0);
+    let path = "/api/v1/granary/nodes/default-2/drain";
+    assert!(tests::http::post_form(cluster.nodes[0].at.http, path, "").unwrap().is_success());
+    wait_unready(&cluster.nodes[2], "drained");
+    restart(&mut cluster.nodes[2]);
+    cluster.nodes[2].wait_ready();
+    assert_samples(&cluster.nodes[2], SERIES);
+
+    // Asked at the drained node, the command ends only when the others have removed it.
+    run(&cluster.nodes[2], &["ring", "drain", "default-2"]);
+    let others =
+        cluster.nodes[..2].iter().map(|node| ring(node)["nodes"].as_array().unwrap().len());
+    assert_eq!(others.min(), Some(2));
+    wait_unready(&cluster.nodes[2], "stop it");
+}
+
+#[test]
+fn a_node_that_joins_does_not_make_queries_need_the_bucket() {
+    let cluster = plan(3).start();
+    let time_ms = now_ms() + 5_000;
+    write_aged(&cluster.nodes[0], -5_000);
+    wait_blocks(&cluster.bucket(), 3);
+    let mut fourth = joiner(&cluster, "default-3");
+    fourth.start();
+    fourth.wait_ready();
+    for block in blocks(&cluster.bucket()) {
+        std::fs::write(block.folder.join("index"), "unreadable").unwrap();
+    }
+    let found = wait_for("an answer without the bucket", Duration::from_secs(15), || {
+        query::instant(fourth.at.http, "m[2s]", Some(time_ms + 1_000))?.complete()
+    });
+    assert_eq!(found.series().len(), SERIES);
+}
+
+#[test]
+fn query_nodes_do_not_take_the_majority_with_them() {
+    let mut cluster = plan(3).make();
+    for node in &mut cluster.nodes {
+        drop_flags(node, "--receive.replication-factor");
+    }
+    cluster.nodes[1..].iter_mut().for_each(|node| node.flags.push("--role=query".to_owned()));
+    cluster.nodes.iter_mut().for_each(Node::start);
+    cluster.wait_ready();
+    wait_for("the receiver to vote alone", Duration::from_secs(15), || {
+        let page = tests::http::get(cluster.nodes[0].at.http, "/metrics")?.body;
+        if page.contains("granary_voters{live=\"true\"} 1") { Ok(()) } else { Err(page) }
+    });
+    for node in &mut cluster.nodes[1..] {
+        node.kill();
+        std::fs::remove_dir_all(&node.data).unwrap();
+    }
+    restart(&mut cluster.nodes[0]);
+    write_aged(&cluster.nodes[0], 0);
+    assert_samples(&cluster.nodes[0], SERIES);
+}
+
+#[test]
+fn no_command_looks_healthy_while_a_hashring_takes_no_writes() {
+    let mut cluster = plan(3).ring("hard", 2).start();
+    cluster.route("a", "hard");
+    cluster.nodes[4].kill();
+    let node = &cluster.nodes[0];
+    wait_for("the status to say so", LIMIT, || {
+        let status = run(node, &["status"]);
+        if status.contains("hashring hard takes no writes") { Ok(()) } else { Err(status) }
+    });
+    let shown = run(node, &["ring", "show"]);
+    let hard = shown.split("hashring hard").nth(1).unwrap();
+    assert!(hard.contains("no disk may be lost") && hard.contains("1 of 2 can write"), "{shown}");
+    let page = tests::http::get(node.at.http, "/metrics").unwrap().body;
+    assert!(page.contains("granary_ring_writable{hashring=\"hard\"} 0"), "{page}");
+    assert!(page.contains("granary_ring_writable{hashring=\"default\"} 1"), "{page}");
+}

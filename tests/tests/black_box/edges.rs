@@ -1,0 +1,1 @@
+//! What the HTTP ports take, count and cancel.

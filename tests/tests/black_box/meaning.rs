@@ -1,0 +1,1 @@
+//! Series keep Prometheus' meaning.

@@ -1,0 +1,1 @@
+//! A real bucket and a real network.

@@ -1,0 +1,1 @@
+//! Files and flags as people have them.
