@@ -145,11 +145,13 @@ spec:
           readinessProbe:
             httpGet: {path: /-/ready, port: http}
             periodSeconds: 2
+            timeoutSeconds: 5
             failureThreshold: 2
           # Not /-/ready: without a majority no node is ready, and restarts would not help.
           livenessProbe:
             httpGet: {path: /-/healthy, port: http}
             periodSeconds: 10
+            timeoutSeconds: 5
             failureThreshold: 6
           lifecycle:
             # Writes still arrive for a moment after the pod has left the Service.
