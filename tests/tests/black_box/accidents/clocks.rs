@@ -16,8 +16,9 @@ fn restart_ahead(node: &mut Node, faketime: &Path, offset: &str) {
         parts::granary()
     );
     let script = node.data.with_extension("sh");
-    std::fs::write(&script, text).unwrap();
-    std::fs::set_permissions(&script, std::fs::Permissions::from_mode(0o755)).unwrap();
+    std::fs::write(&script, text).expect("a temporary directory is writable");
+    std::fs::set_permissions(&script, std::fs::Permissions::from_mode(0o755))
+        .expect("a temporary directory is writable");
     node.program = Some(script);
     restart(node);
 }

@@ -5,7 +5,7 @@ use super::*;
 fn remove_blocks(node: &mut Node) {
     node.kill();
     for block in blocks(&node.data.join("blocks")) {
-        std::fs::remove_dir_all(block.folder).unwrap();
+        std::fs::remove_dir_all(block.folder).expect("the block is there");
     }
     node.start();
     node.wait_ready();
