@@ -6,8 +6,8 @@ use std::sync::Arc;
 /// Longest tenant name in bytes.
 pub const TENANT_NAME_BYTES_MAX: usize = 150;
 
-/// Name of a tenant: 1 to 150 bytes of `A-Z a-z 0-9 ! - _ . * ' ( )`, not `.` or `..`. The set is
-/// safe in paths, object names, headers and label values.
+/// Name of a tenant: 1 to 150 bytes of `A-Z a-z 0-9 ! - _ . * ' ( ) : @ + ~`, not `.` or `..`. The
+/// set is safe in paths, headers and label values. It lacks `|`, which separates names in a header.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TenantName(Arc<str>);
 
@@ -22,7 +22,7 @@ pub enum TenantNameError {
     TooLong(usize),
     /// It has a character outside of the set.
     #[error(
-        "the tenant name {0:?} has the character {1:?}; allowed are A-Z a-z 0-9 ! - _ . * ' ( )"
+        "the tenant name {0:?} has the character {1:?}; allowed are A-Z a-z 0-9 ! - _ . * ' ( ) : @ + ~"
     )]
     BadCharacter(String, char),
     /// `.` or `..`.
@@ -39,8 +39,7 @@ impl TenantName {
         if name.len() > TENANT_NAME_BYTES_MAX {
             return Err(TenantNameError::TooLong(name.len()));
         }
-        let mut chars = name.chars();
-        if let Some(bad) = chars.find(|c| !c.is_ascii_alphanumeric() && !"!-_.*'()".contains(*c)) {
+        if let Some(bad) = name.chars().find(|character| !is_allowed(*character)) {
             return Err(TenantNameError::BadCharacter(name.to_owned(), bad));
         }
         if name == "." || name == ".." {
@@ -49,10 +48,31 @@ impl TenantName {
         Ok(TenantName(Arc::from(name)))
     }
 
+    /// The tenant that an external label of a block names. Others allow more characters there: `/`
+    /// becomes `:`, and any other byte that a name may not have `~` and two hexadecimal digits.
+    ///
+    /// # Errors
+    /// The name is empty, too long, or only dots.
+    pub fn of_label(value: &str) -> Result<TenantName, TenantNameError> {
+        let mut name = String::with_capacity(value.len());
+        for byte in value.bytes() {
+            match char::from(byte) {
+                '/' => name.push(':'),
+                character if is_allowed(character) => name.push(character),
+                _ => name.push_str(&format!("~{byte:02X}")),
+            }
+        }
+        TenantName::new(&name)
+    }
+
     /// The name as text.
     pub fn as_str(&self) -> &str {
         &self.0
     }
+}
+
+fn is_allowed(character: char) -> bool {
+    character.is_ascii_alphanumeric() || "!-_.*'():@+~".contains(character)
 }
 
 impl Default for TenantName {
@@ -85,5 +105,20 @@ mod tests {
         assert!(matches!(TenantName::new(".."), Err(TenantNameError::Dots(_))));
         assert!(matches!(TenantName::new("a/b"), Err(TenantNameError::BadCharacter(_, '/'))));
         assert_eq!(TenantName::new(&"x".repeat(151)), Err(TenantNameError::TooLong(151)));
+    }
+
+    #[test]
+    fn names_from_thanos_are_taken_or_escaped() {
+        for name in ["team:prod", "a+b@example.org", "0:1"] {
+            assert_eq!(TenantName::new(name).unwrap().as_str(), name);
+            assert_eq!(TenantName::of_label(name), TenantName::new(name));
+        }
+        assert!(matches!(TenantName::new("a|b"), Err(TenantNameError::BadCharacter(_, '|'))));
+        for (value, name) in
+            [("monitoring/eu", "monitoring:eu"), ("a|b c", "a~7Cb~20c"), ("kö", "k~C3~B6")]
+        {
+            assert_eq!(TenantName::of_label(value).unwrap().as_str(), name);
+        }
+        assert_eq!(TenantName::of_label(&" ".repeat(51)), Err(TenantNameError::TooLong(153)));
     }
 }
