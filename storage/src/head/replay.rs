@@ -103,7 +103,7 @@ impl<'a> Replay<'a> {
 
     fn take_metadata(&mut self, payload: &[u8]) -> Result<(), StorageError> {
         match decode_record(payload)? {
-            Record::Metadata(batch) => self.metadata.apply(batch),
+            Record::Metadata(batch) => self.metadata.replay(batch, self.shared.memory.bytes_max),
             Record::Samples(_) => return Err(misplaced("samples in the stream of metadata")),
         }
         Ok(())

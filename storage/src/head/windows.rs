@@ -51,11 +51,12 @@ impl PartInfo {
 }
 
 impl Head {
-    /// Sets the cluster time. The head needs it for [`PartInfo::opened_ms`], and to know which
-    /// series are recent when a part is dropped.
+    /// Sets the cluster time. The head needs it for [`PartInfo::opened_ms`], to know which
+    /// series are recent when a part is dropped, and to let metadata expire.
     pub fn observe_time(&self, cluster_time_ms: i64) {
         self.shared().now_ms.store(cluster_time_ms, Ordering::Relaxed);
         self.shared().started_ms.fetch_min(cluster_time_ms, Ordering::Relaxed);
+        self.expire_metadata(cluster_time_ms);
     }
 
     /// All parts with samples, sorted by window and number.

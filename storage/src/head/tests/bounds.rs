@@ -70,6 +70,44 @@ fn metadata_over_a_limit_is_left_out_and_counted() {
     assert_eq!((over.refused, head.metadata(&tenant("b")).len()), (1, 0));
 }
 
+#[test]
+fn metadata_that_is_not_sent_again_expires() {
+    const HOUR_MS: i64 = 3_600_000;
+    let files = MemoryFiles::default();
+    let head = open(&files);
+    head.append_metadata(&metadata("a", vec![entry("old", ""), entry("sent", "")])).unwrap();
+    head.append_metadata(&metadata("b", vec![entry("old", "")])).unwrap();
+    commit(&head);
+    let head = open(&files);
+    head.observe_time(100 * HOUR_MS);
+    head.observe_time(105 * HOUR_MS);
+    assert_eq!(head.metadata(&tenant("a")).len(), 2, "the time counts from the start");
+    assert_eq!(refused(&head, vec![entry("sent", "")]), 0);
+    let before = head.memory().bytes;
+    head.observe_time(107 * HOUR_MS);
+    assert_eq!(head.metadata(&tenant("a")), [entry("sent", "")]);
+    assert_eq!(head.metadata_tenants(), [tenant("a")]);
+    assert!(head.memory().bytes < before);
+}
+
+#[test]
+fn a_new_tenant_gets_its_share_of_the_memory_for_metadata() {
+    let journal = journal::Options { segment_bytes: 1 << 20, ..journal::Options::default() };
+    let options = HeadOptions { journal, bytes_max: 2_100_000, ..options() };
+    let head = open_with(&MemoryFiles::default(), options);
+    // Each takes 210 bytes of the 210,000 for all.
+    let entries: Vec<_> = (10_000..12_000).map(|number| entry(&number.to_string(), "")).collect();
+    let mut stored = Vec::new();
+    for name in ["a", "b", "a"] {
+        head.append_metadata(&metadata(name, entries.clone())).unwrap();
+        stored.push(["a", "b"].map(|name| head.metadata(&tenant(name)).len()));
+    }
+    assert_eq!(stored, [[1_000, 0], [500, 500], [500, 500]]);
+    let small = head.append_metadata(&metadata("c", entries[..10].to_vec())).unwrap();
+    let all = ["a", "b", "c"].map(|name| head.metadata(&tenant(name)).len());
+    assert_eq!((small.refused, all), (0, [490, 500, 10]));
+}
+
 /// Tenant `a` may have three series, the others any number.
 #[derive(Debug)]
 struct ThreeForA;
