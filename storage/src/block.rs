@@ -37,13 +37,14 @@ use format::{INDEX_FILE, Origin, SEGMENT_HEADER_BYTES, SEGMENT_MAGIC, segment_pa
 use reader::BlockReader;
 use source::Source;
 
+pub(crate) use foreign::NoTenant;
 pub use foreign::{ForeignBlocks, ForeignTenant};
 pub use local::{DELETION_SUFFIX, LOCAL_TABLES_BYTES_MAX, LocalBlocks};
-pub(crate) use meta::ulid_text;
 pub use meta::{
     BlockFile, BlockMeta, BlockStats, Compaction, Downsample, EXTENSION, EXTENSION_CRC, IndexStats,
-    META_BYTES_MAX, META_FILE, SOURCE, ThanosMeta,
+    META_BYTES_MAX, META_FILE, SOURCE, ThanosMeta, tagged,
 };
+pub(crate) use meta::{is_tagged, ulid_text};
 pub use plan::{SELECT_CHUNK_BYTES_MAX, SELECT_SERIES_MAX};
 pub use source::{FileSource, MemorySource, READ_BYTES_MAX, ReadAt};
 pub use time_file::TimeFile;

@@ -7,6 +7,7 @@
 mod contents;
 mod index;
 mod listing;
+mod origin;
 mod owner;
 pub(crate) mod pages;
 mod readable;

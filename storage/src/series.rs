@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use proto::{Labels, Matcher, SeriesId, TenantName};
+use ulid::Ulid;
 
 use crate::{Budget, StorageError};
 
@@ -101,6 +102,9 @@ pub struct Selection {
     /// Data may be downsampled to this resolution, in milliseconds; 0 asks for raw samples. Data
     /// that exists only in a coarser one is read as well.
     pub resolution_max_ms: i64,
+    /// Local blocks whose series a node leaves out: the reader has them from a merged block in the
+    /// bucket, with other labels.
+    pub except_blocks: BTreeSet<Ulid>,
     /// Memory budget of the answer; `None` if the reader limits it in another way.
     pub budget: Option<Arc<Budget>>,
 }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use proto::TenantName;
+use proto::{TenantName, TenantNameError};
 
 use super::{BlockMeta, ReadOptions};
 
@@ -20,17 +20,17 @@ pub struct ForeignBlocks {
 pub enum ForeignTenant {
     /// Always this one.
     Named(TenantName),
-    /// The value of this external label. Blocks without it are left out.
+    /// The [value](TenantName::of_label) of this external label. Blocks without it are left out.
     OfLabel(String),
 }
 
-impl ForeignTenant {
-    fn of(&self, labels: &BTreeMap<String, String>) -> Option<TenantName> {
-        match self {
-            ForeignTenant::Named(tenant) => Some(tenant.clone()),
-            ForeignTenant::OfLabel(label) => TenantName::new(labels.get(label)?).ok(),
-        }
-    }
+/// Why a block has no tenant.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum NoTenant {
+    #[error("the external label {0:?} is not there")]
+    Missing(String),
+    #[error("the external label {label:?} gives no tenant: {error}")]
+    Name { label: String, error: TenantNameError },
 }
 
 impl ReadOptions {
@@ -41,7 +41,7 @@ impl ReadOptions {
     pub(crate) fn tenant_of(
         &self,
         labels: &BTreeMap<String, String>,
-    ) -> Result<TenantName, String> {
+    ) -> Result<TenantName, NoTenant> {
         tenant_of(labels, &self.tenant_label, self.foreign.as_ref())
     }
 }
@@ -51,12 +51,15 @@ pub(super) fn tenant_of(
     labels: &BTreeMap<String, String>,
     tenant_label: &str,
     foreign: Option<&ForeignBlocks>,
-) -> Result<TenantName, String> {
-    let named = match labels.get(tenant_label) {
-        Some(name) => return TenantName::new(name).map_err(|error| error.to_string()),
-        None => foreign.and_then(|foreign| foreign.tenant.of(labels)),
+) -> Result<TenantName, NoTenant> {
+    let label = match foreign.map(|foreign| &foreign.tenant) {
+        _ if labels.contains_key(tenant_label) => tenant_label,
+        None => tenant_label,
+        Some(ForeignTenant::Named(tenant)) => return Ok(tenant.clone()),
+        Some(ForeignTenant::OfLabel(label)) => label.as_str(),
     };
-    named.ok_or_else(|| format!("the external label {tenant_label:?} is not there"))
+    let value = labels.get(label).ok_or_else(|| NoTenant::Missing(label.to_owned()))?;
+    TenantName::of_label(value).map_err(|error| NoTenant::Name { label: label.to_owned(), error })
 }
 
 impl BlockMeta {

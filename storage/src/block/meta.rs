@@ -22,6 +22,19 @@ pub const EXTENSION: &str = "granary";
 /// Key of the checksum in `thanos.extensions`; see [`BlockMeta::seal`].
 pub const EXTENSION_CRC: &str = "granary_crc32c";
 
+/// The first 25 of the 80 random bits in the ULIDs of granary's blocks: `GRANA` in their text.
+const TAG: u128 = 0b10000_11000_01010_10101_01010 << 55;
+const TAG_MASK: u128 = ((1 << 25) - 1) << 55;
+
+/// A ULID that shows its block to be granary's. Of its sources a merged block keeps only the ULIDs.
+pub fn tagged(ulid: Ulid) -> Ulid {
+    Ulid(ulid.0 & !TAG_MASK | TAG)
+}
+
+pub(crate) fn is_tagged(ulid: Ulid) -> bool {
+    ulid.0 & TAG_MASK == TAG
+}
+
 /// The content of `meta.json`. Unknown fields are dropped, since granary rewrites no block.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -188,8 +201,9 @@ impl BlockMeta {
     ) -> Result<TenantName, StorageError> {
         let none = BTreeMap::new();
         let labels = self.thanos.as_ref().map_or(&none, |thanos| &thanos.labels);
-        tenant_of(labels, tenant_label, foreign)
-            .map_err(|reason| StorageError::corrupt(format!("{}/{META_FILE}", self.ulid), reason))
+        tenant_of(labels, tenant_label, foreign).map_err(|reason| {
+            StorageError::corrupt(format!("{}/{META_FILE}", self.ulid), reason.to_string())
+        })
     }
 
     /// Granary's section, if granary wrote this very block.
@@ -205,7 +219,8 @@ impl BlockMeta {
         thanos.extensions.as_ref().filter(|_| is_own)
     }
 
-    /// Whether the samples come from nodes of granary, even if Thanos has merged their blocks.
+    /// Whether the block has granary's section. A merged block may still have samples of others;
+    /// see [`crate::bucket::ListedBlock::has_only_samples_of_nodes`].
     pub fn is_of_nodes(&self) -> bool {
         let extensions = self.thanos.as_ref().and_then(|thanos| thanos.extensions.as_ref());
         extensions.is_some_and(|sections| sections.get(EXTENSION).is_some())
@@ -356,6 +371,13 @@ mod tests {
         let other = "01HZ0000000000000000000001";
         let merged = text.replacen(own, other, 1).replace("\"receive\"", "\"compactor\"");
         assert_eq!(BlockMeta::parse("m", merged.as_bytes()).unwrap().extension(), None);
+    }
+
+    #[test]
+    fn a_tag_keeps_the_time_and_the_end_of_a_ulid() {
+        let drawn = Ulid::from_string("01HZ000000ZZZZZZZZZZZZZZZZ").unwrap();
+        assert_eq!(tagged(drawn).to_string(), "01HZ000000GRANAZZZZZZZZZZZ");
+        assert!(is_tagged(tagged(drawn)) && !is_tagged(drawn));
     }
 
     #[test]

@@ -126,6 +126,11 @@ impl BucketIndex {
         self.state.lock().merged.get(&ulid).copied()
     }
 
+    /// The value for [`Selection::except_blocks`].
+    pub fn mixed_sources(&self, selection: &Selection) -> BTreeSet<Ulid> {
+        self.state.lock().mixed_sources(selection)
+    }
+
     /// Blocks that are damaged, and why. Selections skip them.
     pub fn damaged(&self) -> Vec<(Ulid, String)> {
         self.state.lock().damaged.list()

@@ -8,6 +8,7 @@ use object_store::path::Path as ObjectPath;
 use serde::{Deserialize, Serialize};
 use ulid::Ulid;
 
+use super::origin::Origin;
 use super::owner::FOLDER;
 use super::parse_object_path;
 use super::upload::{DELETION_MARK_FILE, fetch_mark, fetch_meta};
@@ -46,8 +47,10 @@ pub struct ListedBlock {
     pub sources: Vec<Ulid>,
     #[serde(with = "shared")]
     pub(super) labels: BlockLabels,
-    /// See [`BlockMeta::is_of_nodes`].
+    /// Whether it is read as a block of the nodes: without its external labels.
     pub is_of_nodes: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) origin: Option<Origin>,
     pub(super) chunk_bytes_max: u64,
     pub(super) index_bytes: u64,
     pub(super) segments: Vec<u64>,
@@ -72,6 +75,7 @@ impl ListedBlock {
             sources: meta.sources().collect(),
             labels: Arc::new(thanos.map(|thanos| thanos.labels.clone()).unwrap_or_default()),
             is_of_nodes: meta.is_of_nodes(),
+            origin: None,
             chunk_bytes_max: thanos.map_or(0, |thanos| thanos.index_stats.chunk_max_size),
             index_bytes: sizes.get(INDEX_FILE).copied().unwrap_or_default(),
             segments: segments.collect(),
@@ -180,6 +184,7 @@ impl Listing {
                 listing.blocks.insert(block.ulid, Arc::new(block));
             }
         }
+        listing.find_origins(known);
         Ok(listing)
     }
 

@@ -7,9 +7,10 @@ use proto::TenantName;
 use ulid::Ulid;
 
 use super::listing::{ListedBlock, Listing};
+use super::origin::Origin;
 use super::resolution::needed;
-use crate::block::ReadOptions;
 use crate::block::damage::{Damage, DamagedBlocks};
+use crate::block::{NoTenant, ReadOptions};
 use crate::series::Selection;
 
 /// How long a block is read after it was marked for deletion, if no other has its samples. Thanos
@@ -24,6 +25,11 @@ pub(super) struct Readable {
 }
 
 impl Readable {
+    fn may_have(&self, selection: &Selection) -> bool {
+        let start_ms = selection.start_ms.saturating_sub(self.block.resolution_ms);
+        self.block.overlaps(start_ms, selection.end_ms) && selection.takes_tenant(&self.tenant)
+    }
+
     /// Damage that a reader found.
     pub(super) fn damage(&self, why: String) -> Damage {
         let times = (self.block.min_time, self.block.max_time.saturating_sub(1));
@@ -39,7 +45,9 @@ pub(super) struct ReadableBlocks {
     pub(super) blocks: BTreeMap<Ulid, Readable>,
     /// Maps a merged block to the newest one that was made of it.
     pub(super) merged: BTreeMap<Ulid, Ulid>,
-    /// Number of blocks that are left out: they have no external label with the tenant.
+    /// Raw blocks that may have samples of the nodes, and give them external labels.
+    pub(super) mixed: Vec<Readable>,
+    /// Number of blocks that are left out: no external label gives them a tenant.
     pub(super) foreign: usize,
     pub(super) damaged: DamagedBlocks,
     pub(super) version: u64,
@@ -74,21 +82,21 @@ impl ReadableBlocks {
                 continue;
             }
             let tenant = tenants.entry(Arc::as_ptr(&block.labels));
-            let tenant = tenant.or_insert_with(|| all.options.tenant_of(&block.labels)).clone();
-            match tenant {
-                Err(_) if !block.labels.contains_key(&all.options.tenant_label) => all.foreign += 1,
-                Err(why) => {
-                    let times = (block.min_time, block.max_time.saturating_sub(1));
-                    all.damaged.add(*ulid, Damage::new(why, Some(times), None));
-                }
-                Ok(tenant) => {
-                    let readable = Readable { block: block.clone(), tenant };
-                    match &block.damage {
-                        Some(why) => all.damaged.add(*ulid, readable.damage(why.clone())),
-                        None => drop(all.blocks.insert(*ulid, readable)),
-                    }
-                }
+            let Some(tenant) = tenant.or_insert_with(|| tenant_of(block, &all.options)).clone()
+            else {
+                all.foreign += 1;
+                continue;
+            };
+            let readable = Readable { block: block.clone(), tenant };
+            if let Some(why) = &block.damage {
+                all.damaged.add(*ulid, readable.damage(why.clone()));
+                continue;
             }
+            let has_labels = block.labels.keys().any(|name| *name != all.options.tenant_label);
+            if block.origin == Some(Origin::Mixed) && block.resolution_ms == 0 && has_labels {
+                all.mixed.push(readable.clone());
+            }
+            all.blocks.insert(*ulid, readable);
         }
         all.find_merged();
         all
@@ -104,12 +112,15 @@ impl ReadableBlocks {
     /// Blocks that may have samples of a selection. Of blocks with the same samples in different
     /// resolutions there is only the best one.
     pub(super) fn blocks_for(&self, selection: &Selection) -> Vec<Readable> {
-        let selected = self.blocks.values().filter(|readable| {
-            let start_ms = selection.start_ms.saturating_sub(readable.block.resolution_ms);
-            readable.block.overlaps(start_ms, selection.end_ms)
-                && selection.takes_tenant(&readable.tenant)
-        });
+        let selected = self.blocks.values().filter(|readable| readable.may_have(selection));
         let mut selected: Vec<Readable> = selected.cloned().collect();
+        let mixed = self.mixed_sources(selection);
+        selected.retain(|Readable { block, .. }| {
+            let is_replaced = block.is_of_nodes
+                && !block.sources.is_empty()
+                && block.sources.iter().all(|source| mixed.contains(source));
+            !is_replaced
+        });
         if selected.iter().any(|readable| readable.block.resolution_ms > 0) {
             // The sources of a block may also be in blocks before and after the selected time.
             let start_ms = selected.iter().map(|readable| readable.block.min_time).min();
@@ -125,6 +136,14 @@ impl ReadableBlocks {
         selected
     }
 
+    /// The sources of the selection's mixed blocks. Their samples have other labels there than in
+    /// the blocks of nodes, so a read of both would count them twice.
+    pub(super) fn mixed_sources(&self, selection: &Selection) -> BTreeSet<Ulid> {
+        let selected = self.mixed.iter().filter(|readable| readable.may_have(selection));
+        let whole = selected.filter(|readable| !self.damaged.has(readable.block.ulid));
+        whole.flat_map(|readable| readable.block.sources.iter().copied()).collect()
+    }
+
     fn find_merged(&mut self) {
         // Aggregates do not replace the samples.
         let blocks = self.blocks.iter().map(|(ulid, readable)| (*ulid, &readable.block));
@@ -134,6 +153,15 @@ impl ReadableBlocks {
             self.merged.extend(sources.map(|source| (*source, ulid)));
         }
     }
+}
+
+/// `None` if the block is left out. That is no damage: it lacks in no tenant's answer.
+fn tenant_of(block: &ListedBlock, options: &ReadOptions) -> Option<TenantName> {
+    let tenant = options.tenant_of(&block.labels);
+    if let Err(why @ NoTenant::Name { .. }) = &tenant {
+        tracing::warn!(block = %block.ulid, %why, "blocks with these labels are left out");
+    }
+    tenant.ok()
 }
 
 /// The sources that whole blocks without a mark have, with their resolutions. Only a marked block
