@@ -1,169 +1,165 @@
 //! Follows one server of an HA pair, and changes to the other if the first has a gap.
 //!
 //! Two Prometheus servers scrape the same targets at different moments. A mix of their samples
-//! would be a series that no target ever showed. The rule is the `penalty` of Thanos: follow the
-//! server with the next sample; the other one takes over after a gap of two scrape intervals.
+//! would be a series that no target ever showed. So the answer follows the server with the first
+//! sample until it misses a scrape that the other one has. Across that change, samples are no
+//! further apart than a scrape interval.
+
+mod counters;
+
+use std::borrow::Cow;
 
 use proto::is_stale;
-use query::Columns;
+use query::{Aggregate, Columns};
 
-/// The scrape interval if there are too few samples to compute it.
-const UNKNOWN_INTERVAL_MS: i64 = 2_500;
+use super::samples::Wanted;
+use counters::Counter;
 
-/// The samples of one of the two servers.
-struct Replica<'c> {
+/// The scrape interval if each server has one sample.
+const UNKNOWN_INTERVAL_MS: i64 = 5_000;
+/// Prometheus' default lookback: a series without a sample for so long has a gap in any graph.
+const LOOKBACK_MS: i64 = 300_000;
+
+/// The samples of one of the two servers, and a position in them.
+#[derive(Clone, Copy)]
+struct Cursor<'c> {
     samples: &'c Columns,
-    /// Index of the next sample.
-    next: usize,
-    penalty_ms: i64,
+    at: usize,
 }
 
-impl Replica<'_> {
-    fn of(samples: &Columns) -> Replica<'_> {
-        Replica { samples, next: 0, penalty_ms: 0 }
+impl Cursor<'_> {
+    fn time_ms(self) -> Option<i64> {
+        self.samples.timestamps.get(self.at).copied()
     }
 
-    /// Skips samples that come too soon after the last one in the answer.
-    fn seek(&mut self, last_ms: Option<i64>) {
-        let Some(last_ms) = last_ms else { return };
-        let from_ms = last_ms.saturating_add(1).saturating_add(self.penalty_ms);
-        let rest = self.samples.timestamps[self.next..].iter();
-        self.next += rest.take_while(|time| **time < from_ms).count();
+    fn next(self) -> Self {
+        Cursor { at: self.at + 1, ..self }
     }
 
-    fn peek(&self) -> Option<(i64, f64)> {
-        Some((*self.samples.timestamps.get(self.next)?, self.samples.values[self.next]))
+    fn previous(self) -> Option<Self> {
+        Some(Cursor { at: self.at.checked_sub(1)?, ..self })
     }
 
-    /// Time from the next sample to the one after it.
-    fn interval_ms(&self) -> Option<i64> {
-        let times = self.samples.timestamps.get(self.next..)?;
-        Some(times.get(1)?.saturating_sub(times[0]))
+    fn is_stale(self) -> bool {
+        self.samples.values.get(self.at).is_some_and(|value| is_stale(*value))
     }
 
-    /// Whether the server still saw the target at a time: its last sample until `within_ms` after
-    /// it is a value, and at most `within_ms` before it.
-    fn sees_target(&self, time_ms: i64, within_ms: i64) -> bool {
-        let Columns { timestamps, values, .. } = self.samples;
-        let until_ms = time_ms.saturating_add(within_ms);
-        let Some(last) = timestamps.partition_point(|time| *time <= until_ms).checked_sub(1) else {
-            return false;
-        };
-        timestamps[last] >= time_ms.saturating_sub(within_ms) && !is_stale(values[last])
+    /// Moves on to the first sample after a time.
+    fn after(self, time_ms: i64) -> Self {
+        let rest = self.samples.timestamps[self.at..].iter();
+        Cursor { at: self.at + rest.take_while(|time| **time <= time_ms).count(), ..self }
+    }
+
+    /// The scrape interval around this sample: the smaller distance, as the other may be a gap.
+    fn interval_ms(self) -> Option<i64> {
+        let times = &self.samples.timestamps;
+        let near = times.get(self.at.saturating_sub(1)..times.len().min(self.at + 2))?;
+        near.windows(2).map(|pair| pair[1].saturating_sub(pair[0])).min()
     }
 }
 
 /// Appends the samples of a series that two servers scraped, strictly ascending.
-pub fn follow_one(first: &Columns, second: &Columns, columns: &mut Columns) {
-    let mut first = Replica::of(first);
-    let mut second = Replica::of(second);
-    let mut last_ms: Option<i64> = None;
+pub fn follow_one(first: &Columns, second: &Columns, wanted: &Wanted, columns: &mut Columns) {
+    let first_kept = without_refuted_markers(first, second);
+    let second_kept = without_refuted_markers(second, first);
+    let mut own = Cursor { samples: &first_kept, at: 0 };
+    let mut other = Cursor { samples: &second_kept, at: 0 };
+    let mut counter = (wanted.aggregate == Aggregate::Counter).then(Counter::default);
+    // At the start and after a stale marker no server is followed.
+    let mut is_followed = false;
+    let mut has_ended = false;
     loop {
-        first.seek(last_ms);
-        second.seek(last_ms);
-        let is_first = match (first.peek(), second.peek()) {
-            (None, None) => return,
-            (Some((a, _)), Some((b, _))) => a <= b,
-            (a, _) => a.is_some(),
-        };
-        let (taken, other) =
-            if is_first { (&mut first, &mut second) } else { (&mut second, &mut first) };
-        let Some((time, value)) = taken.peek() else { return };
-        // The smallest distance is the scrape interval; the others may be gaps.
-        let since_last_ms = last_ms.map(|last| time.saturating_sub(last));
-        let distances = [since_last_ms, taken.interval_ms(), other.interval_ms()];
-        let interval_ms = distances.into_iter().flatten().min().unwrap_or(UNKNOWN_INTERVAL_MS);
-        let penalty_ms = interval_ms.saturating_mul(2);
-        if is_stale(value) && other.sees_target(time, penalty_ms) {
-            taken.next += 1;
-            continue;
+        if !is_followed && is_before(other, own) {
+            std::mem::swap(&mut own, &mut other);
         }
-        columns.append(taken.samples, taken.next..taken.next + 1);
-        last_ms = Some(time);
-        taken.penalty_ms = 0;
-        other.penalty_ms = penalty_ms;
+        let Some(time_ms) = own.time_ms() else { return };
+        is_followed = !own.is_stale();
+        if is_followed || !has_ended {
+            columns.append(own.samples, own.at..own.at + 1);
+        }
+        has_ended = !is_followed;
+        if let Some(counter) = &mut counter {
+            counter.correct(own, columns);
+        }
+        other = other.after(time_ms);
+        let successor = if is_followed { successor(own, other, wanted) } else { None };
+        own = own.next();
+        if let Some(successor) = successor {
+            other = own;
+            own = successor;
+        }
     }
+}
+
+fn is_before(one: Cursor<'_>, other: Cursor<'_>) -> bool {
+    one.time_ms().is_some_and(|one_ms| other.time_ms().is_none_or(|other_ms| one_ms < other_ms))
+}
+
+/// The sample of the other server that comes after `own`, if the followed server has a gap there.
+/// `other` is the first sample of the other server after `own`.
+fn successor<'c>(own: Cursor<'_>, other: Cursor<'c>, wanted: &Wanted) -> Option<Cursor<'c>> {
+    let time_ms = own.time_ms()?;
+    let other_ms = other.time_ms()?;
+    let interval_ms = match (own.interval_ms(), other.interval_ms()) {
+        (None, None) => UNKNOWN_INTERVAL_MS,
+        // The one distance that is known may be a gap.
+        (Some(known_ms), None) | (None, Some(known_ms)) => known_ms.min(LOOKBACK_MS),
+        (Some(one_ms), Some(two_ms)) => one_ms.min(two_ms),
+    };
+    let due_ms = time_ms.saturating_add(interval_ms);
+    let next_ms = own.next().time_ms().unwrap_or(i64::MAX);
+    // A scrape that is a little late is no gap.
+    if next_ms <= due_ms.saturating_add(interval_ms / 5) {
+        return None;
+    }
+    let jitter_ms = interval_ms / 1000;
+    let instead = other.after(due_ms.saturating_sub(jitter_ms + 1));
+    let Some(instead_ms) = instead.time_ms() else {
+        // The scrape that the followed server missed may lie behind the end of the read. One more
+        // sample would change a count, so take it only where a point depends on it.
+        let end_ms = wanted.times.end_ms;
+        let is_needed =
+            wanted.aggregate == Aggregate::Counter || end_ms.saturating_sub(time_ms) >= LOOKBACK_MS;
+        let is_only_late = (due_ms..other_ms.saturating_add(interval_ms)).contains(&end_ms);
+        return (is_needed && is_only_late && other_ms < next_ms).then_some(other);
+    };
+    if instead_ms >= next_ms {
+        return None;
+    }
+    // The sample before it keeps the distances within an interval, unless both servers have a gap.
+    let is_bridge = instead_ms > due_ms.saturating_add(jitter_ms)
+        && instead_ms.saturating_sub(other_ms) <= interval_ms.saturating_add(interval_ms / 2);
+    Some(if is_bridge { other } else { instead })
+}
+
+/// A server's samples without the stale markers of times when the other one still saw the target.
+fn without_refuted_markers<'c>(own: &'c Columns, other: &Columns) -> Cow<'c, Columns> {
+    if !own.values.iter().any(|value| is_stale(*value)) {
+        return Cow::Borrowed(own);
+    }
+    let mut kept = Columns::default();
+    let mut other = Cursor { samples: other, at: 0 };
+    for (at, time_ms) in own.timestamps.iter().enumerate() {
+        let sample = Cursor { samples: own, at };
+        other = other.after(*time_ms);
+        if !sample.is_stale() || !is_refuted(sample, *time_ms, other) {
+            kept.append(own, at..at + 1);
+        }
+    }
+    Cow::Owned(kept)
+}
+
+/// Whether the other server has a recent value before a marker, and no marker in its next scrape.
+fn is_refuted(marker: Cursor<'_>, time_ms: i64, after: Cursor<'_>) -> bool {
+    let Some(before) = after.previous() else { return false };
+    let interval_ms = before.interval_ms().into_iter().chain(marker.interval_ms()).min();
+    let near_ms = interval_ms.map_or(LOOKBACK_MS, |interval_ms| interval_ms.saturating_mul(2));
+    let [is_recent, is_soon] = [before, after].map(|sample| {
+        sample.time_ms().is_some_and(|own_ms| own_ms.abs_diff(time_ms) <= near_ms.unsigned_abs())
+    });
+    let ends_too = is_soon && after.is_stale();
+    is_recent && !before.is_stale() && !ends_too
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use proto::STALE_NAN_BITS;
-
-    /// Samples each 15 s from `start_s` to `end_s`, in seconds; the value is the time.
-    fn scraped(start_s: i64, end_s: i64) -> Vec<(i64, f64)> {
-        (start_s..=end_s).step_by(15).map(|t| (t, t as f64)).collect()
-    }
-
-    fn stale(time_s: i64) -> (i64, f64) {
-        (time_s, f64::from_bits(STALE_NAN_BITS))
-    }
-
-    fn followed(first: &[(i64, f64)], second: &[(i64, f64)]) -> Vec<i64> {
-        let mut found = Columns::default();
-        follow_one(&columns(first), &columns(second), &mut found);
-        found.timestamps.iter().map(|time| time / 1000).collect()
-    }
-
-    fn columns(samples: &[(i64, f64)]) -> Columns {
-        let mut columns = Columns::default();
-        samples.iter().for_each(|(time, value)| columns.push(time * 1000, *value));
-        columns
-    }
-
-    fn times(samples: &[(i64, f64)]) -> Vec<i64> {
-        samples.iter().map(|(time, _)| *time).collect()
-    }
-
-    #[test]
-    fn one_server_is_followed_until_it_has_a_gap() {
-        let a = scraped(0, 300);
-        let b = scraped(4, 304);
-        assert_eq!(followed(&a, &scraped(-8, 292)), times(&scraped(-8, 292)));
-        assert_eq!(followed(&a, &b), times(&a));
-        assert_eq!(followed(&b, &a), times(&a), "the order does not matter");
-        // The first one is away from 60 s to 240 s.
-        let with_gap = [scraped(0, 60), scraped(240, 300)].concat();
-        let expected = [vec![0, 15, 30, 45, 60], times(&scraped(94, 304))].concat();
-        assert_eq!(followed(&with_gap, &b), expected);
-        assert_eq!(followed(&a, &[]), times(&a));
-        assert_eq!(followed(&[], &b), times(&b));
-        assert!(followed(&[], &[]).is_empty());
-    }
-
-    #[test]
-    fn a_gap_is_no_scrape_interval() {
-        // The range begins with the last sample before the first server's gap.
-        let a = [scraped(0, 0), scraped(7_200, 7_260)].concat();
-        let found = followed(&a, &scraped(4, 7_264));
-        assert_eq!(found[..3], [0, 34, 49]);
-        assert!(found.windows(2).all(|pair| pair[1] - pair[0] <= 34), "{found:?}");
-        // The target comes back after a gap of both servers, and then the first one goes away.
-        let a = [scraped(0, 60), scraped(7_200, 7_260)].concat();
-        let b = [scraped(4, 64), scraped(7_204, 9_004)].concat();
-        let found = followed(&a, &b);
-        let back = found.iter().position(|time| *time == 7_200).expect("the target is back");
-        assert!(found[back..].windows(2).all(|pair| pair[1] - pair[0] <= 34), "{found:?}");
-        assert_eq!(found.last(), Some(&9_004));
-    }
-
-    #[test]
-    fn a_series_ends_when_both_servers_say_so() {
-        let mut a = scraped(0, 60);
-        let mut b = scraped(4, 124);
-        a.push(stale(75));
-        b.push(stale(139));
-        let goes_on = followed(&a, &b);
-        assert!(!goes_on.contains(&75) && goes_on.ends_with(&[124, 139]), "{goes_on:?}");
-        let b = [scraped(4, 64), vec![stale(79)]].concat();
-        assert_eq!(followed(&a, &b), [0, 15, 30, 45, 60, 75]);
-    }
-
-    #[test]
-    fn a_target_that_one_server_still_sees_is_up() {
-        // The latest that there is of both: the second one scrapes again in a moment.
-        assert_eq!(followed(&[stale(75)], &[(68, 1.0)]), [68]);
-        let a = [scraped(0, 60), vec![stale(75)]].concat();
-        assert_eq!(followed(&a, &scraped(4, 64)), [0, 15, 30, 45, 60]);
-    }
-}
+mod tests;

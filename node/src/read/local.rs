@@ -1,6 +1,7 @@
 //! [`LocalReplica`] over the real head and the real blocks of the data directory.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 use std::sync::Arc;
 
 use journal::Blocking;
@@ -12,7 +13,11 @@ use storage::{PackedSeries, Selection, StorageError};
 
 use ulid::Ulid;
 
-use super::sources::{Completeness, FamilyMetadata, LocalReplica, LocalSeries, TimeRange};
+use super::metadata::held_bytes;
+use super::sources::{
+    Completeness, FamilyMetadata, LocalReplica, LocalSeries, MetadataPage, MetadataSelection,
+    TimeRange,
+};
 use crate::damage::JournalDamage;
 
 /// One thread finds this many series before others help: starting a thread costs as much as reading
@@ -81,9 +86,13 @@ impl LocalReplica for StorageReplica {
                 Ok::<_, StorageError>(())
             },
         )?;
-        let (blocks, packed): (BTreeSet<Ulid>, Vec<PackedSeries>) =
-            self.blocks.select_packed(selection)?.into_iter().unzip();
-        series.extend(packed);
+        let mut blocks = BTreeSet::new();
+        for (ulid, packed) in self.blocks.select_packed(selection)? {
+            blocks.insert(ulid);
+            if !selection.except_blocks.contains(&ulid) {
+                series.push(packed);
+            }
+        }
         Ok(LocalSeries { series, blocks })
     }
 
@@ -110,15 +119,33 @@ impl LocalReplica for StorageReplica {
     }
 
     fn metadata(&self, tenants: &[Matcher]) -> Result<Vec<FamilyMetadata>, StorageError> {
-        let mut found = Vec::new();
+        Ok(self.metadata_page(&MetadataSelection::of(tenants.to_vec()))?.families)
+    }
+
+    fn metadata_page(&self, selection: &MetadataSelection) -> Result<MetadataPage, StorageError> {
+        let mut page = MetadataPage::default();
+        let mut bytes = 0;
         for tenant in self.head.metadata_tenants() {
-            if !tenants.iter().all(|matcher| matcher.matches(tenant.as_str())) {
-                continue;
+            proto::throttle::point();
+            let Some(families) = families_of(&tenant, selection) else { continue };
+            self.head.visit_metadata(&tenant, families, |entry| {
+                page.has_more = bytes >= selection.page_bytes;
+                if !page.has_more {
+                    let entry_bytes = held_bytes(entry);
+                    if let Some(budget) = &selection.budget {
+                        budget.take(entry_bytes)?;
+                    }
+                    bytes += entry_bytes;
+                    let tenant = tenant.clone();
+                    page.families.push(FamilyMetadata { tenant, entry: entry.clone() });
+                }
+                Ok(!page.has_more)
+            })?;
+            if page.has_more {
+                break;
             }
-            let entries = self.head.metadata(&tenant).into_iter();
-            found.extend(entries.map(|entry| FamilyMetadata { tenant: tenant.clone(), entry }));
         }
-        Ok(found)
+        Ok(page)
     }
 
     /// Counts the series of the head or of the largest block, whichever has more: most series of a
@@ -163,5 +190,25 @@ impl LocalReplica for StorageReplica {
 
     fn workers(&self) -> Workers {
         self.workers
+    }
+}
+
+/// The range of a tenant's families that a selection takes; `None` if it takes none.
+fn families_of<'s>(
+    tenant: &TenantName,
+    selection: &'s MetadataSelection,
+) -> Option<(Bound<&'s str>, Bound<&'s str>)> {
+    if !selection.takes_tenant(tenant) {
+        return None;
+    }
+    let after = match &selection.after {
+        Some((last, _)) if tenant.as_str() < last.as_str() => return None,
+        Some((last, family)) if tenant.as_str() == last => Some(family.as_str()),
+        _ => None,
+    };
+    match selection.family.as_deref() {
+        Some(family) if after >= Some(family) => None,
+        Some(family) => Some((Bound::Included(family), Bound::Included(family))),
+        None => Some((after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded)),
     }
 }

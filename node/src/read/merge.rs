@@ -12,22 +12,14 @@ use query::{Columns, Interner, PairId, Workers};
 use storage::packed::PackedGroup;
 use storage::{ChunkView, PackedSeries};
 
-use self::placing::{ITEM_SERIES, Placed, Placing, hash_of};
+use self::placing::{ITEM_SERIES, Placed, Placing, export, hash_of};
 use super::downsampled::Downsampled;
 use super::samples::{Replica, Wanted, read_copies, read_replicas};
+pub use super::shown::LabelRules;
 use super::{QuerySlot, ReadError};
 
 /// Memory of a merged series without labels and samples, and of a row in a result.
 const SERIES_BYTES: usize = 192;
-
-/// How the labels in the answer differ from those that are stored.
-#[derive(Clone, Debug)]
-pub struct LabelRules {
-    /// Label that shows the tenant. It replaces a stored label of that name.
-    pub tenant_label: String,
-    /// Labels that are dropped.
-    pub replica_labels: Vec<String>,
-}
 
 /// The series of an answer, each once, in the order in which the sources gave them.
 #[derive(Default)]
@@ -61,10 +53,10 @@ struct Copy {
 
 impl Merged {
     /// Empty, with room for all series of these parts. Assumes that the series of a group have as
-    /// many labels as its first one.
-    fn with_room(parts: &[PackedSeries]) -> Merged {
+    /// many labels as its first one, and get `added` more.
+    fn with_room(parts: &[PackedSeries], added: usize) -> Merged {
         let groups = parts.iter().flat_map(PackedSeries::groups).filter(|group| !group.is_empty());
-        let pairs = groups.map(|group| group.len() * (group.numbers(0).len() + 1)).sum();
+        let pairs = groups.map(|group| group.len() * (group.numbers(0).len() + added)).sum();
         let series = parts.iter().map(PackedSeries::len).sum();
         Merged {
             pairs: Vec::with_capacity(pairs),
@@ -173,13 +165,13 @@ pub fn merge(
     let workers = if series > ITEM_SERIES { workers } else { Workers::one() };
     let placing = Placing::of(&parts, rules, names);
     let mut merge = Merge {
-        merged: Merged::with_room(&parts),
+        merged: Merged::with_room(&parts, 1 + rules.external_labels.len()),
         by_pairs: HashTable::with_capacity(series),
         further: Vec::new(),
         dropped: BTreeMap::from([(Vec::new(), 0)]),
     };
     query::in_order(workers, placing.items(), &|item| placing.place(item), &mut |placed| {
-        merge.add(placed);
+        merge.add(placed, rules, names);
         slot.check()
     })?;
     let Merge { mut merged, further, dropped, .. } = merge;
@@ -201,15 +193,25 @@ struct Merge {
 }
 
 impl Merge {
-    fn add(&mut self, placed: Placed) {
-        let Placed { part, group, first, pairs, series, dropped } = placed;
+    fn add(&mut self, placed: Placed, rules: &LabelRules, names: &mut Interner) {
+        let Placed { part, group, first, pairs, series, dropped, sent_tenants } = placed;
         let mut start = 0;
         let mut dropped = dropped.into_iter().peekable();
-        for (offset, (end, hash)) in series.into_iter().enumerate() {
-            let dropped = dropped.next_if(|(of, _)| *of == offset);
-            let dropped = dropped.map_or(0, |(_, pairs)| self.number_of(pairs));
+        let mut sent_tenants = sent_tenants.into_iter().peekable();
+        let mut exported = Vec::new();
+        for (offset, (end, mut hash)) in series.into_iter().enumerate() {
+            let mut shown = &pairs[start..end];
+            let lost = dropped.next_if(|(of, _)| *of == offset);
+            let mut lost = lost.map(|(_, pairs)| pairs).unwrap_or_default();
+            if let Some((_, sent)) = sent_tenants.next_if(|(of, _)| *of == offset) {
+                shown.clone_into(&mut exported);
+                export(sent, &mut exported, &mut lost, rules, names);
+                shown = &exported;
+                hash = hash_of(shown);
+            }
+            let dropped = if lost.is_empty() { 0 } else { self.number_of(lost) };
             let index = (first + offset) as u32;
-            self.insert(&pairs[start..end], hash, Copy { dropped, part, group, index });
+            self.insert(shown, hash, Copy { dropped, part, group, index });
             start = end;
         }
     }

@@ -1,4 +1,4 @@
-//! Label names, label values, label sets and metadata over all sources.
+//! Label names, label values and label sets over all sources.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +11,7 @@ use super::fanout::{Answer, BucketQuestion, Fanout};
 use super::merge::{Merged, merge};
 use super::queryable::{MERGED_AT_ONCE_MAX, is_small};
 use super::server::names_or_values;
-use super::sources::{FamilyMetadata, TimeRange};
+use super::sources::TimeRange;
 use super::{Budget, ReadError};
 
 /// Something found, and why it may be incomplete.
@@ -21,6 +21,19 @@ pub struct Found<T> {
     pub items: T,
     /// Why it may be incomplete; empty if it is complete.
     pub warnings: BTreeSet<String>,
+}
+
+impl Found<BTreeSet<String>> {
+    fn add(&mut self, mut other: Found<BTreeSet<String>>) {
+        self.items.append(&mut other.items);
+        self.warnings.append(&mut other.warnings);
+    }
+
+    /// Adds `item` if another read found anything.
+    fn add_if_any(&mut self, item: &str, mut other: Found<BTreeSet<String>>) {
+        self.items.extend((!other.items.is_empty()).then(|| item.to_owned()));
+        self.warnings.append(&mut other.warnings);
+    }
 }
 
 /// Selectors as the HTTP API takes them: a series counts if it fulfils all matchers of any of
@@ -56,21 +69,38 @@ impl Fanout {
         Ok(Found { items, warnings })
     }
 
-    /// Names of all labels. If there are any, the tenant label is among them.
+    /// Names of all labels. If there are any, the tenant label and the external ones are among
+    /// them.
     pub async fn label_names(
         &self,
         selectors: &Selectors,
         times: TimeRange,
     ) -> Result<Found<BTreeSet<String>>, ReadError> {
-        let mut found = self.strings("", selectors, times).await?;
+        let rules = self.rules();
+        let selections = self.selections(selectors, times).await?;
+        let mut found = self.strings("", &selections).await?;
+        if found.items.contains(&self.tenant_label) {
+            // Sent tenant labels get names that other series have stored, or the first other one.
+            let mut exports = 1;
+            while found.items.contains(&rules.exported(exports)) {
+                exports += 1;
+            }
+            if exports == 1 {
+                found.items.insert(rules.exported(1));
+            } else {
+                let sent = self.sent_tenants(exports, &selections).await?;
+                found.add_if_any(&rules.exported(exports), sent);
+            }
+        }
         if !found.items.is_empty() {
             found.items.insert(self.tenant_label.clone());
+            found.items.extend(rules.external_labels.keys().cloned());
         }
-        found.items.retain(|name| *name == self.tenant_label || !self.is_replica(name));
+        found.items.retain(|name| *name == self.tenant_label || !rules.is_replica(name));
         Ok(found)
     }
 
-    /// Values of one label.
+    /// Values of one label. Those of a replica label are the servers, although series lose it.
     pub async fn label_values(
         &self,
         name: &str,
@@ -80,49 +110,50 @@ impl Fanout {
         if name == self.tenant_label {
             return self.tenant_names(selectors, times).await;
         }
-        if name.is_empty() || self.is_replica(name) {
+        if name.is_empty() {
             return Ok(Found::default());
         }
-        self.strings(name, selectors, times).await
-    }
-
-    /// Metadata of all metric families in the reader's scope, or of one family.
-    pub async fn metadata(&self, family: Option<&str>) -> Result<Found<Families>, ReadError> {
-        let (tenants, _) = self.scope.split(&self.tenant_label, &[]);
-        let own = tenants.clone();
-        let asked = self.ask(
-            TimeRange::TIMELESS,
-            move |replica| Ok(replica.metadata(&own)?),
-            |node| self.sources.remote.metadata(node, &tenants),
-            None,
-        );
-        let answer = asked.await?;
-        let found = answer.parts.iter().flatten();
-        self.slot.budget.take(found.map(FamilyMetadata::bytes).sum())?;
-        let mut families = Families::new();
-        for found in answer.parts.into_iter().flatten() {
-            let is_asked = family.is_none_or(|family| family == found.entry.family);
-            let tenant = found.tenant.as_str();
-            if !is_asked || !tenants.iter().all(|matcher| matcher.matches(tenant)) {
-                continue;
-            }
-            let entries = families.entry(found.entry.family.clone()).or_default();
-            if !entries.contains(&found.entry) {
-                entries.push(found.entry);
-            }
+        let rules = self.rules();
+        let selections = self.selections(selectors, times).await?;
+        let mut found = self.strings(name, &selections).await?;
+        if let Some(exports) = rules.exports_of(name) {
+            found.add(self.sent_tenants(exports, &selections).await?);
         }
-        Ok(Found { items: families, warnings: answer.warnings.into_iter().collect() })
+        if let Some(value) = rules.external_labels.get(name)
+            && !found.items.contains(value)
+        {
+            // Without a matcher, blocks answer from their tables and read no series.
+            let lacking = (!found.items.is_empty()).then(|| Matcher::equal(name, ""));
+            let lacking = narrowed(&selections, lacking.as_slice());
+            found.add_if_any(value, self.strings("", &lacking).await?);
+        }
+        Ok(found)
     }
 
-    fn is_replica(&self, name: &str) -> bool {
-        self.replica_labels.iter().any(|label| label == name)
+    /// Values of the sent tenant labels that show with so many prefixes.
+    async fn sent_tenants(
+        &self,
+        exports: usize,
+        selections: &[Selection],
+    ) -> Result<Found<BTreeSet<String>>, ReadError> {
+        let selections = narrowed(selections, &self.rules().exporting(exports)?);
+        self.strings(&self.tenant_label, &selections).await
     }
 
-    fn selections(&self, selectors: &Selectors, times: TimeRange) -> Vec<Selection> {
+    /// The selections by stored labels for all selectors.
+    async fn selections(
+        &self,
+        selectors: &Selectors,
+        times: TimeRange,
+    ) -> Result<Vec<Selection>, ReadError> {
         if selectors.is_empty() {
-            return vec![self.selection(&[], times)];
+            return Ok(vec![self.selection(&[], times)]);
         }
-        selectors.iter().map(|matchers| self.selection(matchers, times)).collect()
+        let mut selections = Vec::new();
+        for matchers in selectors {
+            selections.extend(self.stored_selections(self.selection(matchers, times)).await?);
+        }
+        Ok(selections)
     }
 
     /// The series of each selector, without chunks.
@@ -131,7 +162,7 @@ impl Fanout {
         selectors: &Selectors,
         times: TimeRange,
     ) -> Result<Vec<Answer<Vec<PackedSeries>>>, ReadError> {
-        let mut selections = self.selections(selectors, times);
+        let mut selections = self.selections(selectors, times).await?;
         selections.iter_mut().for_each(|selection| selection.labels_only = true);
         ask_all(selections.iter().map(|selection| self.series(selection)).collect()).await
     }
@@ -154,14 +185,12 @@ impl Fanout {
         Ok(found)
     }
 
-    /// Values of a label, or the label names if `name` is "".
+    /// Values of a stored label, or the stored label names if `name` is "".
     async fn strings(
         &self,
         name: &str,
-        selectors: &Selectors,
-        times: TimeRange,
+        selections: &[Selection],
     ) -> Result<Found<BTreeSet<String>>, ReadError> {
-        let selections = self.selections(selectors, times);
         let asked = selections.iter().map(|selection| self.strings_of(name, selection));
         let mut warnings = BTreeSet::new();
         let mut parts = Vec::new();
@@ -199,6 +228,13 @@ impl Fanout {
         )
         .await
     }
+}
+
+/// The selections with more matchers.
+fn narrowed(selections: &[Selection], matchers: &[Matcher]) -> Vec<Selection> {
+    let mut selections = selections.to_vec();
+    selections.iter_mut().for_each(|selection| selection.matchers.extend_from_slice(matchers));
+    selections
 }
 
 fn sorted_sets(

@@ -11,9 +11,12 @@ use proto::rpc::peer_client::PeerClient;
 use proto::rpc::{LabelsRequest, MetadataRequest, SelectRequest};
 use proto::{Matcher, NodeId};
 use storage::{PackedSeries, Selection, StorageError};
+use ulid::Ulid;
 
 use super::convert::{completeness_in, matchers_out, metadata_in, series_in};
-use super::sources::{Completeness, FamilyMetadata, RemoteReplicas};
+use super::sources::{
+    Completeness, FamilyMetadata, MetadataPage, MetadataSelection, RemoteReplicas,
+};
 use super::{Budget, QuerySlot, ReadError};
 
 /// Most bytes of series that the thread of a request decodes itself; more would hold up the other
@@ -63,6 +66,7 @@ impl RemoteReplicas for PeerReplicas {
             latest_only: selection.latest_only,
             bytes_max: budget.map_or(0, |budget| budget.left().max(1)),
             cpu_payer: slot.cpu_payer(),
+            except_blocks: selection.except_blocks.iter().flat_map(Ulid::to_bytes).collect(),
         };
         let client = self.client(node)?;
         let call = self.cluster.call(node, |header| {
@@ -116,15 +120,35 @@ impl RemoteReplicas for PeerReplicas {
         node: NodeId,
         tenants: &[Matcher],
     ) -> Result<(Vec<FamilyMetadata>, Completeness), ReadError> {
+        let all = MetadataSelection::of(tenants.to_vec());
+        let (page, completeness) = self.metadata_page(node, &all).await?;
+        Ok((page.families, completeness))
+    }
+
+    async fn metadata_page(
+        &self,
+        node: NodeId,
+        selection: &MetadataSelection,
+    ) -> Result<(MetadataPage, Completeness), ReadError> {
+        let (after_tenant, after_family) = selection.after.clone().unwrap_or_default();
+        let request = MetadataRequest {
+            header: None,
+            tenants: matchers_out(&selection.tenants),
+            family: selection.family.clone(),
+            page_bytes: selection.page_bytes,
+            after_tenant,
+            after_family,
+        };
         let client = self.client(node)?;
         let call = self.cluster.call(node, |header| {
             let mut client = client.clone();
-            let request = MetadataRequest { header: Some(header), tenants: matchers_out(tenants) };
+            let request = MetadataRequest { header: Some(header), ..request.clone() };
             async move { client.metadata(request).await }
         });
         let answer = call.await?.into_inner();
         let families = answer.tenants.into_iter().map(metadata_in).collect::<Result<_, _>>()?;
-        Ok((families, completeness_in(answer.completeness)))
+        let page = MetadataPage { families, has_more: answer.has_more };
+        Ok((page, completeness_in(answer.completeness)))
     }
 }
 

@@ -57,6 +57,7 @@ impl Fanout {
         LabelRules {
             tenant_label: self.tenant_label.clone(),
             replica_labels: self.replica_labels.clone(),
+            external_labels: self.sources.local.external_labels(),
         }
     }
 
@@ -156,7 +157,7 @@ impl Queryable for Fanout {
         selection.latest_only = request.latest_only;
         selection.resolution_max_ms = self.resolution_max_ms.min(request.resolution_max_ms);
         let resolution_max_ms = selection.resolution_max_ms;
-        let Answer { parts, warnings } = self.series(&selection).await?;
+        let Answer { parts, warnings } = self.shown_series(selection).await?;
         let parts: Vec<PackedSeries> = parts.into_iter().flatten().collect();
         let infos = Vec::from_iter(coarser_info(&parts, resolution_max_ms));
         let rules = self.rules();

@@ -110,10 +110,10 @@ pub fn read_replicas(
         // `replicaLabels[]` can make one series of thousands of replicas.
         slot.check()?;
         let mut both = Columns::default();
-        follow_one(&followed, &read_one(other, wanted, slot)?, &mut both);
+        follow_one(&followed, &read_one(other, wanted, slot)?, wanted, &mut both);
         followed = both;
     }
-    follow_one(&followed, &read_one(last, wanted, slot)?, columns);
+    follow_one(&followed, &read_one(last, wanted, slot)?, wanted, columns);
     Ok(())
 }
 

@@ -12,10 +12,11 @@ use proto::rpc::{
 use proto::{Regexes, TenantName};
 use storage::{PackedSeries, Selection, StorageError};
 use tonic::Status;
+use ulid::Ulid;
 
 use super::convert::{completeness_out, matchers_in, metadata_out, selection_in};
 use super::scope::payer_of;
-use super::sources::{Completeness, FamilyMetadata, LocalReplica, TimeRange};
+use super::sources::{Completeness, LocalReplica, MetadataPage, MetadataSelection, TimeRange};
 use super::{Admission, QuerySlot};
 use messages::{Messages, SeriesList};
 
@@ -40,6 +41,8 @@ pub async fn select(
         let mut selection = selection_in(matchers, tenants, *start_ms, *end_ms)?;
         selection.labels_only = request.labels_only;
         selection.latest_only = request.latest_only;
+        let (except, _) = request.except_blocks.as_chunks();
+        selection.except_blocks = except.iter().copied().map(Ulid::from_bytes).collect();
         selection.budget = Some(budget);
         let series = replica.select(&selection).map_err(status_of)?.series;
         let mut rest = Messages::new(series.into_iter().flat_map(PackedSeries::into_series));
@@ -105,7 +108,7 @@ pub async fn labels(
     Ok(LabelsResponse { values: values.into_iter().collect(), completeness })
 }
 
-/// Metadata of metric families.
+/// A page of the metadata of metric families.
 pub async fn metadata(
     replica: Arc<dyn LocalReplica>,
     admission: &Admission,
@@ -113,16 +116,19 @@ pub async fn metadata(
 ) -> Result<MetadataResponse, Status> {
     let times = TimeRange::TIMELESS;
     let slot = enter(admission, &request.tenants, "", 0).await;
-    let budget = slot.budget.clone();
+    let budget = Some(slot.budget.clone());
     let read = local(replica, slot, times, move |replica: &dyn LocalReplica| {
         let tenants = matchers_in(&request.tenants, &mut Regexes::default())?;
-        let found = replica.metadata(&tenants).map_err(status_of)?;
-        budget.take(found.iter().map(FamilyMetadata::bytes).sum()).map_err(status_of)?;
-        Ok(found)
+        let MetadataRequest { family, after_tenant, after_family, page_bytes, .. } = request;
+        let after = (!after_tenant.is_empty()).then_some((after_tenant, after_family));
+        let page_bytes = if page_bytes == 0 { u64::MAX } else { page_bytes };
+        let selection = MetadataSelection { tenants, family, after, page_bytes, budget };
+        let page = replica.metadata_page(&selection).map_err(status_of)?;
+        let MetadataPage { families, has_more } = page;
+        Ok((families.into_iter().map(metadata_out).collect(), has_more))
     });
-    let (found, completeness) = read.await?;
-    let tenants = found.into_iter().map(metadata_out).collect();
-    Ok(MetadataResponse { tenants, completeness: Some(completeness_out(completeness)) })
+    let ((tenants, has_more), completeness) = read.await?;
+    Ok(MetadataResponse { tenants, has_more, completeness: Some(completeness_out(completeness)) })
 }
 
 /// Series and samples of each tenant.

@@ -15,7 +15,7 @@ use storage::{PackedSeries, Selection, StorageError};
 use ulid::Ulid;
 
 pub use super::views::ClusterViews;
-use super::{QuerySlot, ReadError};
+use super::{Budget, QuerySlot, ReadError};
 
 /// A range of times, milliseconds since the Unix epoch, both ends inclusive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,8 +65,8 @@ impl Completeness {
     }
 }
 
-/// A share of the bucket's blocks: those that begin within these times. Blocks that no node of
-/// granary wrote are on no node's disk, so they belong to the share that begins at `i64::MIN`.
+/// A share of the bucket's blocks: those that begin within these times. Blocks that may have
+/// samples which are on no node's disk belong to the share that begins at `i64::MIN`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BucketShare {
     /// First time, milliseconds since the Unix epoch.
@@ -78,9 +78,10 @@ pub struct BucketShare {
 impl BucketShare {
     /// Whether a block belongs to this share.
     pub fn has(&self, block: &ListedBlock) -> bool {
-        match block.is_of_nodes {
-            true => (self.from_ms..self.until_ms).contains(&block.min_time),
-            false => self.from_ms == i64::MIN,
+        if block.has_only_samples_of_nodes() {
+            (self.from_ms..self.until_ms).contains(&block.min_time)
+        } else {
+            self.from_ms == i64::MIN
         }
     }
 }
@@ -100,6 +101,32 @@ impl FamilyMetadata {
         let MetadataEntry { family, help, unit, .. } = &self.entry;
         (size_of::<FamilyMetadata>() + family.len() + help.len() + unit.len()) as u64
     }
+}
+
+/// Selects metadata.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct MetadataSelection {
+    /// Matchers on the tenant's name; all must match.
+    pub tenants: Vec<Matcher>,
+    /// Only this metric family.
+    pub family: Option<String>,
+    /// Only what comes after this tenant and family.
+    pub after: Option<(String, String)>,
+    /// A page may end once it has so many bytes.
+    pub page_bytes: u64,
+    /// Pays for each entry before it is copied.
+    pub budget: Option<Arc<Budget>>,
+}
+
+/// Metadata in order of tenants and families.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct MetadataPage {
+    /// The entries. There may be some that the selection does not ask for.
+    pub families: Vec<FamilyMetadata>,
+    /// Whether more entries come after the last one.
+    pub has_more: bool,
 }
 
 /// Series that a local replica found.
@@ -128,6 +155,18 @@ pub trait LocalReplica: Send + Sync {
     ) -> Result<BTreeSet<String>, StorageError>;
     /// Metadata of the tenants that match.
     fn metadata(&self, tenants: &[Matcher]) -> Result<Vec<FamilyMetadata>, StorageError>;
+    /// A page of the selected metadata, within the selection's budget.
+    fn metadata_page(&self, selection: &MetadataSelection) -> Result<MetadataPage, StorageError> {
+        let families = self.metadata(&selection.tenants)?;
+        if let Some(budget) = &selection.budget {
+            budget.take(families.iter().map(FamilyMetadata::bytes).sum())?;
+        }
+        Ok(MetadataPage { families, has_more: false })
+    }
+    /// The labels of this node that its answers show on all series, those of peers included.
+    fn external_labels(&self) -> BTreeMap<String, String> {
+        BTreeMap::new()
+    }
     /// Series and samples of each tenant.
     fn tenant_stats(&self) -> Result<Vec<TenantStats>, StorageError>;
     /// Whether answers over these times count. Ask before a read, as a replay may end during it,
@@ -163,6 +202,15 @@ pub trait RemoteReplicas: Send + Sync {
         node: NodeId,
         tenants: &[Matcher],
     ) -> Result<(Vec<FamilyMetadata>, Completeness), ReadError>;
+    /// A page of the selected metadata of a node.
+    async fn metadata_page(
+        &self,
+        node: NodeId,
+        selection: &MetadataSelection,
+    ) -> Result<(MetadataPage, Completeness), ReadError> {
+        let (families, completeness) = self.metadata(node, &selection.tenants).await?;
+        Ok((MetadataPage { families, has_more: false }, completeness))
+    }
 }
 
 /// The bucket's blocks.
@@ -174,6 +222,10 @@ pub trait BucketReader: Send + Sync {
     /// The pool that polls a read of this share, if the read may compute for long.
     fn pool(&self, _selection: &Selection, _share: BucketShare) -> Option<Blocking> {
         None
+    }
+    /// The value for [`Selection::except_blocks`].
+    fn mixed_sources(&self, _selection: &Selection) -> BTreeSet<Ulid> {
+        BTreeSet::new()
     }
     /// Selected series of a share's blocks, without the blocks in `except`.
     async fn select(

@@ -63,6 +63,10 @@ impl BucketReader for StoredBlocks {
         self.pool.clone().filter(|_| self.index.has_blocks(selection, |block| share.has(block)))
     }
 
+    fn mixed_sources(&self, selection: &Selection) -> BTreeSet<Ulid> {
+        self.index.mixed_sources(selection)
+    }
+
     async fn select(
         &self,
         selection: &Selection,

@@ -5,6 +5,7 @@ use std::sync::atomic::AtomicI64;
 
 use super::{Edges, Start};
 use crate::peer::client::client_of;
+use crate::read::labeled::LabeledReplica;
 use crate::read::peers::PeerReplicas;
 use crate::read::sources::{BucketReader, ClusterViews};
 use crate::read::stored::StoredBlocks;
@@ -45,8 +46,12 @@ impl Start {
             let stale = Box::new(move || shipping.listings().why_stale());
             Arc::new(StoredBlocks::new(index, stale, self.env.threads.polling()))
         });
+        let mut local = edges.replica.clone();
+        if self.config.query.external_labels {
+            local = Arc::new(LabeledReplica::new(local, &self.config));
+        }
         Sources {
-            local: edges.replica.clone(),
+            local,
             remote: Arc::new(remote),
             bucket,
             bucket_until_ms: Arc::new(AtomicI64::new(i64::MIN)),

@@ -1,21 +1,21 @@
 //! `series`, `labels`, `label/<name>/values`, `metadata`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
+use std::io;
 
 use actix_web::{HttpRequest, HttpResponse, web};
-use proto::Labels;
+use proto::{Labels, MetadataEntry};
 use serde::{Serialize, Serializer};
-use serde_json::json;
 
 use super::QueryApi;
 use super::answer::Answer;
 use super::form::Form;
 use super::params::{Params, parse_selectors};
 use super::reply::{ApiError, TRUNCATED, found, respond, written};
-use crate::read::RunningQuery;
 use crate::read::names::Found;
 use crate::read::queryable::MERGED_AT_ONCE_MAX;
 use crate::read::sources::TimeRange;
+use crate::read::{ReadError, RunningQuery};
 
 /// `series`.
 pub async fn series(request: HttpRequest, body: Form, api: web::Data<QueryApi>) -> HttpResponse {
@@ -125,22 +125,73 @@ impl QueryApi {
         let params = Params::of(request, &[])?;
         let options = self.options(request, &params)?;
         let running = self.querier.admit(options).await?;
-        let families = running.metadata(params.get("metric")).await?;
+        let Found { items, warnings } = running.metadata_entries(params.get("metric")).await?;
         // As in Prometheus, `limit=0` shows no family, and `limit_per_metric=0` shows all entries.
         let limit = params.number("limit")?.and_then(|limit| usize::try_from(limit).ok());
         let limit = limit.unwrap_or(usize::MAX);
         let per_family = params.number("limit_per_metric")?.filter(|limit| *limit > 0);
         let per_family = per_family.and_then(|limit| usize::try_from(limit).ok());
         let per_family = per_family.unwrap_or(usize::MAX);
-        let mut data: BTreeMap<&str, Vec<_>> = BTreeMap::new();
-        for (name, entries) in families.items.iter().take(limit) {
-            let entries = entries.iter().take(per_family).map(|entry| {
-                let kind = entry.metric_type.as_str();
-                json!({"type": kind, "help": entry.help, "unit": entry.unit})
-            });
-            data.insert(name, entries.collect());
-        }
-        found(&data, families.warnings)
+        let budget = running.slot().budget.clone();
+        self.write(&running, items, move |entries| {
+            let data = FamiliesObject { entries: &entries, limit, per_family };
+            let mut length = Length(0);
+            serde_json::to_writer(&mut length, &data)
+                .map_err(|error| ApiError::internal(error.to_string()))?;
+            budget.take(length.0).map_err(ReadError::from)?;
+            written(&data, warnings)
+        })
+        .await
+    }
+}
+
+/// Metadata as an object of JSON, with the first entries of the first families.
+struct FamiliesObject<'f> {
+    /// Sorted by family.
+    entries: &'f [MetadataEntry],
+    limit: usize,
+    per_family: usize,
+}
+
+impl Serialize for FamiliesObject<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let families = self.entries.chunk_by(|a, b| a.family == b.family).take(self.limit);
+        serializer.collect_map(families.map(|entries| {
+            (&entries[0].family, EntryList(&entries[..entries.len().min(self.per_family)]))
+        }))
+    }
+}
+
+struct EntryList<'e>(&'e [MetadataEntry]);
+
+#[derive(Serialize)]
+struct EntryObject<'e> {
+    r#type: &'e str,
+    help: &'e str,
+    unit: &'e str,
+}
+
+impl Serialize for EntryList<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_seq(self.0.iter().map(|entry| EntryObject {
+            r#type: entry.metric_type.as_str(),
+            help: &entry.help,
+            unit: &entry.unit,
+        }))
+    }
+}
+
+/// Counts the bytes that are written to it.
+struct Length(u64);
+
+impl io::Write for Length {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0 += bytes.len() as u64;
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
     }
 }
 

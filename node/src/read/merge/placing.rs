@@ -9,6 +9,7 @@ use query::{Interner, PairId};
 use storage::PackedSeries;
 
 use super::LabelRules;
+use crate::read::shown::EXPORTED;
 
 /// Most series in one item of work.
 pub(super) const ITEM_SERIES: usize = 1024;
@@ -18,12 +19,17 @@ pub(super) const ITEM_SERIES: usize = 1024;
 struct Translated {
     pair: PairId,
     role: Role,
+    /// How many of the added labels have a name before its own.
+    added_before: u32,
 }
 
 #[derive(Clone, Copy)]
 enum Role {
-    BeforeTenant,
-    AfterTenant,
+    Kept,
+    /// It has the name of an external label, and stays in its place.
+    Overriding,
+    /// It has the name of the tenant label.
+    SentTenant,
     Dropped,
 }
 
@@ -39,7 +45,8 @@ pub(super) struct Placing<'p> {
 struct Item {
     part: usize,
     group: usize,
-    tenant: PairId,
+    /// The tenant's label and the external ones, sorted by name.
+    added: Vec<PairId>,
     series: Range<usize>,
 }
 
@@ -55,6 +62,8 @@ pub(super) struct Placed {
     pub series: Vec<(usize, u64)>,
     /// The series that lost labels, counted from `first`, and these labels.
     pub dropped: Vec<(usize, Vec<PairId>)>,
+    /// The series that were sent with a tenant label, and that label. See [`export`].
+    pub sent_tenants: Vec<(usize, PairId)>,
 }
 
 impl<'p> Placing<'p> {
@@ -63,14 +72,23 @@ impl<'p> Placing<'p> {
         rules: &LabelRules,
         names: &mut Interner,
     ) -> Placing<'p> {
-        let translated = parts.iter().map(|part| translate(part, rules, names)).collect();
+        let external = rules.external_labels.iter().filter(|(name, _)| !rules.is_replica(name));
+        let mut added_names: Vec<&str> = external.clone().map(|(name, _)| name.as_str()).collect();
+        let external: Vec<PairId> =
+            external.map(|(name, value)| names.intern(name, value)).collect();
+        let tenant_at = added_names.partition_point(|name| *name < rules.tenant_label.as_str());
+        added_names.insert(tenant_at, &rules.tenant_label);
+        let translated =
+            parts.iter().map(|part| translate(part, rules, &added_names, names)).collect();
         let mut items = Vec::new();
         for (part, packed) in parts.iter().enumerate() {
             for (group, of) in packed.groups().iter().enumerate() {
                 let tenant = names.intern(&rules.tenant_label, of.tenant().as_str());
                 items.extend((0..of.len()).step_by(ITEM_SERIES).map(|start| {
                     let series = start..(start + ITEM_SERIES).min(of.len());
-                    Item { part, group, tenant, series }
+                    let added =
+                        [&external[..tenant_at], &[tenant], &external[tenant_at..]].concat();
+                    Item { part, group, added, series }
                 }));
             }
         }
@@ -82,10 +100,10 @@ impl<'p> Placing<'p> {
     }
 
     pub(super) fn place(&self, item: usize) -> Placed {
-        let Item { part, group, tenant, ref series } = self.items[item];
+        let Item { part, group, ref added, ref series } = self.items[item];
         let of = &self.parts[part].groups()[group];
         let translated = &self.translated[part];
-        let room = series.len() * (of.numbers(series.start).len() + 1);
+        let room = series.len() * (of.numbers(series.start).len() + added.len());
         let mut placed = Placed {
             part: part as u32,
             group: group as u32,
@@ -93,32 +111,37 @@ impl<'p> Placing<'p> {
             pairs: Vec::with_capacity(room),
             series: Vec::with_capacity(series.len()),
             dropped: Vec::new(),
+            sent_tenants: Vec::new(),
         };
-        series.clone().for_each(|index| placed.add(of.numbers(index), translated, tenant));
+        series.clone().for_each(|index| placed.add(of.numbers(index), translated, added));
         placed
     }
 }
 
 impl Placed {
-    /// Adds the labels of a series. The tenant's label goes where its name belongs.
-    fn add(&mut self, numbers: &[u32], translated: &[Translated], tenant: PairId) {
+    /// Adds the labels of a series. The `added` ones go where their names belong.
+    fn add(&mut self, numbers: &[u32], translated: &[Translated], added: &[PairId]) {
         proto::throttle::point();
         let start = self.pairs.len();
-        let mut tenant = Some(tenant);
+        let mut next = 0;
         let mut dropped = Vec::new();
         for number in numbers {
-            let Translated { pair, role } = translated[*number as usize];
-            match role {
-                Role::Dropped => {
-                    dropped.push(pair);
-                    continue;
-                }
-                Role::BeforeTenant => {}
-                Role::AfterTenant => self.pairs.extend(tenant.take()),
+            let Translated { pair, role, added_before } = translated[*number as usize];
+            while next < added_before as usize {
+                self.pairs.push(added[next]);
+                next += 1;
             }
-            self.pairs.push(pair);
+            match role {
+                Role::Kept => self.pairs.push(pair),
+                Role::Overriding => {
+                    self.pairs.push(pair);
+                    next += 1;
+                }
+                Role::SentTenant => self.sent_tenants.push((self.series.len(), pair)),
+                Role::Dropped => dropped.push(pair),
+            }
         }
-        self.pairs.extend(tenant);
+        self.pairs.extend_from_slice(&added[next..]);
         if !dropped.is_empty() {
             self.dropped.push((self.series.len(), dropped));
         }
@@ -126,22 +149,52 @@ impl Placed {
     }
 }
 
-fn translate(packed: &PackedSeries, rules: &LabelRules, names: &mut Interner) -> Vec<Translated> {
-    let tenant_label = rules.tenant_label.as_str();
+fn translate(
+    packed: &PackedSeries,
+    rules: &LabelRules,
+    added_names: &[&str],
+    names: &mut Interner,
+) -> Vec<Translated> {
     let mut translated = Vec::with_capacity(packed.pairs().len());
     for number in 0..packed.pairs().len() as u32 {
         proto::throttle::point();
         let labels = packed.pairs().pair(number);
         let (name, value) = labels.iter().next().expect("a pair is a label set of one");
-        let is_dropped = name == tenant_label || rules.replica_labels.iter().any(|l| l == name);
-        let role = match is_dropped {
-            true => Role::Dropped,
-            false if name < tenant_label => Role::BeforeTenant,
-            false => Role::AfterTenant,
+        let added_before = added_names.partition_point(|added| *added < name);
+        let role = if name == rules.tenant_label {
+            Role::SentTenant
+        } else if rules.is_replica(name) {
+            Role::Dropped
+        } else if added_names.get(added_before) == Some(&name) {
+            Role::Overriding
+        } else {
+            Role::Kept
         };
-        translated.push(Translated { pair: names.intern(name, value), role });
+        let added_before = added_before as u32;
+        translated.push(Translated { pair: names.intern(name, value), role, added_before });
     }
     translated
+}
+
+/// Adds a sent tenant label to its series, under the first name with [`EXPORTED`] that is free.
+/// Prometheus does the same with a scraped label that its target has, too. The name depends on the
+/// series, so this needs the dictionary.
+pub(super) fn export(
+    sent: PairId,
+    shown: &mut Vec<PairId>,
+    dropped: &mut Vec<PairId>,
+    rules: &LabelRules,
+    names: &mut Interner,
+) {
+    let mut name = rules.exported(1);
+    while shown.iter().chain(dropped.iter()).any(|pair| names.pair(*pair).0 == name) {
+        name.insert_str(0, EXPORTED);
+    }
+    let value = names.value(sent).to_owned();
+    let pair = names.intern(&name, &value);
+    let labels = if rules.is_replica(&name) { dropped } else { shown };
+    let at = labels.partition_point(|other| names.pair(*other).0 < name.as_str());
+    labels.insert(at, pair);
 }
 
 pub(super) fn hash_of(pairs: &[PairId]) -> u64 {

@@ -30,9 +30,13 @@ fn series(tenant: &str, labels: &[(&str, &str)], chunks: Vec<Chunk>) -> SeriesCh
     }
 }
 
+fn rules(replica_labels: &[&str]) -> LabelRules {
+    let replica_labels = replica_labels.iter().map(|label| (*label).to_owned()).collect();
+    LabelRules { tenant_label: "tenant_id".to_owned(), replica_labels, ..LabelRules::default() }
+}
+
 fn merge_all(parts: Vec<PackedSeries>, replica_labels: &[&str]) -> (Merged, Interner) {
-    let replica_labels: Vec<String> = replica_labels.iter().map(|l| (*l).to_owned()).collect();
-    let rules = LabelRules { tenant_label: "tenant_id".to_owned(), replica_labels };
+    let rules = rules(replica_labels);
     let mut names = Interner::default();
     (merge(parts, &rules, &mut names, Workers::one(), &Arc::default()).unwrap(), names)
 }
@@ -53,8 +57,7 @@ fn threads_make_no_difference() {
 
 /// Labels and number of additional copies of the series of two parts that overlap.
 fn merged_by(workers: Workers) -> Vec<(String, usize)> {
-    let replica_labels = vec!["replica".to_owned()];
-    let rules = LabelRules { tenant_label: "tenant_id".to_owned(), replica_labels };
+    let rules = rules(&["replica"]);
     let mut names = Interner::default();
     let parts = vec![numbered(0..5000), numbered(2500..7500)];
     let merged = merge(parts, &rules, &mut names, workers, &Arc::default()).unwrap();
@@ -77,7 +80,7 @@ fn numbered(numbers: Range<usize>) -> PackedSeries {
 
 #[test]
 fn a_canceled_query_stops_merging() {
-    let rules = LabelRules { tenant_label: "tenant_id".to_owned(), replica_labels: Vec::new() };
+    let rules = rules(&[]);
     let slot = Arc::new(QuerySlot::default());
     slot.cancel();
     let mut names = Interner::default();
@@ -139,12 +142,12 @@ fn copies_of_two_sources_are_one_series() {
 }
 
 #[test]
-fn tenants_stay_apart_and_the_tenant_label_wins() {
+fn tenants_stay_apart_and_a_sent_tenant_label_is_exported() {
     let a = series("a", &[("__name__", "up"), ("tenant_id", "b")], vec![]);
     let b = series("b", &[("__name__", "up")], vec![]);
     let found = merged(vec![a, b], &["tenant_id"]);
     let labels: Vec<&str> = found.iter().map(|(labels, _)| labels.as_str()).collect();
-    assert_eq!(labels, ["up{tenant_id=\"a\"}", "up{tenant_id=\"b\"}"]);
+    assert_eq!(labels, ["up{exported_tenant_id=\"b\", tenant_id=\"a\"}", "up{tenant_id=\"b\"}"]);
 }
 
 #[test]
@@ -217,25 +220,27 @@ fn repacked(head: &Head, selection: &Selection) -> Vec<PackedSeries> {
 /// The answer by definition: groups the replicas by their labels in the answer, sorts them by the
 /// labels that they lost, joins all copies of a replica, and follows one replica.
 fn model(all: &[(bool, u8, u8, BTreeSet<i64>)], replica: bool, times: TimeRange) -> Shown {
-    let mut replicas: BTreeMap<String, BTreeMap<(bool, u8), Samples>> = BTreeMap::new();
+    let mut replicas: BTreeMap<String, BTreeMap<u8, Samples>> = BTreeMap::new();
     for (is_b, job, kind, samples) in all {
         let mut pairs = vec![("__name__", "up".to_owned()), ("zone", format!("z{job}"))];
         pairs.push(("tenant_id", if *is_b { "b" } else { "a" }.to_owned()));
+        if *kind == 1 {
+            pairs.push(("exported_tenant_id", "mine".to_owned()));
+        }
         if *kind > 1 && !replica {
             pairs.push(("replica", format!("r{kind}")));
         }
         let labels = Labels::from_pairs(pairs).unwrap().to_string();
         let in_time = samples.iter().filter(|time| (times.start_ms..=times.end_ms).contains(*time));
-        // First the copies that lost nothing, then those without replica r2, r3, the tenant's
-        // label.
-        let copies = replicas.entry(labels).or_default().entry((*kind == 1, *kind)).or_default();
+        // First the copies that lost nothing, then those without replica r2, r3.
+        let copies = replicas.entry(labels).or_default().entry(*kind).or_default();
         copies.extend(in_time.map(|time| (*time, value(*kind, *time))));
     }
-    let all = replicas.into_iter().map(|(labels, replicas)| (labels, followed(replicas)));
+    let all = replicas.into_iter().map(|(labels, replicas)| (labels, followed(replicas, times)));
     all.filter(|(_, samples)| !samples.is_empty()).collect()
 }
 
-fn followed<K>(replicas: BTreeMap<K, Samples>) -> Vec<(i64, u64)> {
+fn followed<K>(replicas: BTreeMap<K, Samples>, times: TimeRange) -> Vec<(i64, u64)> {
     let mut found: Option<Columns> = None;
     for samples in replicas.into_values() {
         let mut replica = Columns::default();
@@ -244,7 +249,7 @@ fn followed<K>(replicas: BTreeMap<K, Samples>) -> Vec<(i64, u64)> {
             None => replica,
             Some(first) => {
                 let mut both = Columns::default();
-                follow_one(&first, &replica, &mut both);
+                follow_one(&first, &replica, &wanted(times), &mut both);
                 both
             }
         });
@@ -295,7 +300,6 @@ proptest! {
         length in 0i64..40,
     ) {
         let times = TimeRange { start_ms: start * 1_000, end_ms: (start + length) * 1_000 };
-        let all: Vec<_> = all.into_iter().filter(|(_, _, kind, _)| *kind != 1).collect();
         let head = head(&all);
         let whole = selection(times);
         let latest = Selection { latest_only: true, ..whole.clone() };

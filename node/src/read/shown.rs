@@ -1,0 +1,177 @@
+//! The labels that answers show in place of stored ones, and the selections that find them.
+//!
+//! Sources know only stored labels. A matcher on a shown label becomes selections that each cover
+//! one way in which a series gets that label. No series is in two of them.
+
+use std::collections::BTreeMap;
+
+use proto::{MatchOp, Matcher, Regexes};
+use query::ask_all;
+use storage::{PackedSeries, Selection};
+
+use super::ReadError;
+use super::fanout::{Answer, Fanout};
+
+/// Goes before the name of a sent tenant label, until the series has no label of that name.
+pub(super) const EXPORTED: &str = "exported_";
+/// Most times that the name in a matcher may have [`EXPORTED`] before the tenant label.
+const EXPORTS_MAX: usize = 8;
+/// Most selections for one selector.
+const SELECTIONS_MAX: usize = 64;
+
+/// How the labels in the answer differ from those that are stored.
+#[derive(Clone, Debug, Default)]
+pub struct LabelRules {
+    /// Label that shows the tenant. A stored label of that name gets [`EXPORTED`] before its name.
+    pub tenant_label: String,
+    /// Labels that are dropped.
+    pub replica_labels: Vec<String>,
+    /// Labels that a series gets unless it has one of that name.
+    pub external_labels: BTreeMap<String, String>,
+}
+
+/// Matchers on stored labels; all must match.
+type Matchers = Vec<Matcher>;
+
+impl LabelRules {
+    pub(super) fn is_replica(&self, name: &str) -> bool {
+        self.replica_labels.iter().any(|label| label == name)
+    }
+
+    /// The tenant label with [`EXPORTED`] before it, so many times.
+    pub(super) fn exported(&self, exports: usize) -> String {
+        EXPORTED.repeat(exports) + &self.tenant_label
+    }
+
+    /// The inverse of [`LabelRules::exported`]; `None` for other names and the tenant label itself.
+    pub(super) fn exports_of(&self, name: &str) -> Option<usize> {
+        let prefixes = name.strip_suffix(self.tenant_label.as_str())?;
+        let is_exported = !prefixes.is_empty() && prefixes.trim_start_matches(EXPORTED).is_empty();
+        is_exported.then_some(prefixes.len() / EXPORTED.len())
+    }
+
+    /// Matches the series whose sent tenant label, if they have one, shows with so many prefixes.
+    pub(super) fn exporting(&self, exports: usize) -> Result<Matchers, ReadError> {
+        let mut matchers = self.taken(exports - 1)?;
+        matchers.push(Matcher::equal(&self.exported(exports), ""));
+        Ok(matchers)
+    }
+
+    /// Matches the series that have stored labels of all names with up to so many prefixes.
+    fn taken(&self, exports: usize) -> Result<Matchers, ReadError> {
+        if exports > EXPORTS_MAX {
+            return Err(ReadError::Limit(format!(
+                "a label name has {EXPORTED} more than {EXPORTS_MAX} times before {}",
+                self.tenant_label
+            )));
+        }
+        Ok((1..=exports).map(|exports| present(&self.exported(exports))).collect())
+    }
+
+    /// Whether a label of this name may show another value than the stored one.
+    fn changes(&self, name: &str) -> bool {
+        self.exports_of(name).is_some() || self.external_labels.contains_key(name)
+    }
+
+    /// The matchers on stored labels that together find the series whose shown labels match.
+    fn stored(&self, shown: &[Matcher]) -> Result<Vec<Matchers>, ReadError> {
+        let mut all = self.by_export(shown)?;
+        for (name, value) in &self.external_labels {
+            all = all.into_iter().flat_map(|matchers| by_external(matchers, name, value)).collect();
+            if all.len() > SELECTIONS_MAX {
+                return Err(ReadError::Limit(format!(
+                    "a selector needs more than {SELECTIONS_MAX} reads: use fewer matchers on the \
+                     labels of --label"
+                )));
+            }
+        }
+        Ok(all)
+    }
+
+    /// One selection for each name that the sent tenant label may get, and one for the series in
+    /// which it gets a name that no matcher has.
+    fn by_export(&self, shown: &[Matcher]) -> Result<Vec<Matchers>, ReadError> {
+        let exports = shown.iter().filter_map(|matcher| self.exports_of(matcher.name()));
+        let exports_max = exports.max().unwrap_or(0);
+        let mut all = vec![[shown.to_vec(), self.taken(exports_max)?].concat()];
+        let mut regexes = Regexes::default();
+        for exports in 1..=exports_max {
+            let name = self.exported(exports);
+            let mut matchers = Vec::new();
+            for matcher in shown {
+                if matcher.name() != name {
+                    matchers.push(matcher.clone());
+                    continue;
+                }
+                let renamed = regexes.matcher(&self.tenant_label, matcher.op(), matcher.value());
+                matchers.push(renamed.map_err(|error| ReadError::Limit(error.to_string()))?);
+            }
+            matchers.extend(self.exporting(exports)?);
+            all.push(matchers);
+        }
+        Ok(all)
+    }
+}
+
+/// Makes matchers treat a series without the label `name` as one that has `value`.
+fn by_external(mut matchers: Matchers, name: &str, value: &str) -> Vec<Matchers> {
+    let own = matchers.iter().filter(|matcher| matcher.name() == name);
+    let is_wanted = own.clone().all(|matcher| matcher.matches(value));
+    if is_wanted == own.clone().all(Matcher::matches_empty) {
+        return vec![matchers];
+    }
+    if !is_wanted {
+        matchers.push(present(name));
+        return vec![matchers];
+    }
+    let mut without = matchers.clone();
+    without.retain(|matcher| matcher.name() != name);
+    without.push(Matcher::equal(name, ""));
+    vec![matchers, without]
+}
+
+fn present(name: &str) -> Matcher {
+    Matcher::new(name, MatchOp::NotEqual, "").expect("only regular expressions can fail")
+}
+
+impl Fanout {
+    /// The selections by stored labels that stand for one by shown labels.
+    pub(super) async fn stored_selections(
+        &self,
+        mut shown: Selection,
+    ) -> Result<Vec<Selection>, ReadError> {
+        if let Some(bucket) = &self.sources.bucket {
+            shown.except_blocks = bucket.mixed_sources(&shown);
+        }
+        let rules = self.rules();
+        if !shown.matchers.iter().any(|matcher| rules.changes(matcher.name())) {
+            return Ok(vec![shown]);
+        }
+        // A renamed matcher compiles its regular expression again.
+        let matchers = shown.matchers.clone();
+        let all = self.compute(move || rules.stored(&matchers)).await??;
+        Ok(all.into_iter().map(|matchers| Selection { matchers, ..shown.clone() }).collect())
+    }
+
+    /// The series of all sources whose shown labels match, not merged yet.
+    pub(super) async fn shown_series(
+        &self,
+        shown: Selection,
+    ) -> Result<Answer<Vec<PackedSeries>>, ReadError> {
+        let selections = self.stored_selections(shown).await?;
+        if let [only] = selections.as_slice() {
+            return self.series(only).await;
+        }
+        let asked = selections.iter().map(|selection| self.series(selection));
+        let mut all = Answer { parts: Vec::new(), warnings: Vec::new() };
+        for Answer { parts, mut warnings } in ask_all(asked.collect()).await? {
+            all.parts.extend(parts);
+            warnings.retain(|warning| !all.warnings.contains(warning));
+            all.warnings.extend(warnings);
+        }
+        Ok(all)
+    }
+}
+
+#[cfg(test)]
+mod tests;

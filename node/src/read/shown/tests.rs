@@ -1,0 +1,112 @@
+//! Compares series and label calls with a model that relabels first and matches then.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use proptest::prelude::*;
+use proto::Labels;
+
+use super::*;
+use crate::config::NodeConfig;
+use crate::read::fakes::{self, FakeReplica};
+use crate::read::labeled::LabeledReplica;
+use crate::read::sources::TimeRange;
+
+const NAMES: [&str; 7] = [
+    "tenant_id",
+    "exported_tenant_id",
+    "exported_exported_tenant_id",
+    "exported_exported_exported_tenant_id",
+    "cluster",
+    "job",
+    "zone",
+];
+const OPS: [MatchOp; 4] = [MatchOp::Equal, MatchOp::NotEqual, MatchOp::Regex, MatchOp::NotRegex];
+
+type Pairs = BTreeMap<&'static str, &'static str>;
+
+/// Two nodes that each have every other series of tenant `a`. The external labels `cluster="a"` and
+/// `zone="b"` are shown.
+fn fanout(series: &[Pairs]) -> Fanout {
+    let mut replicas = vec![(1, FakeReplica::default()), (2, FakeReplica::default())];
+    for (number, pairs) in series.iter().enumerate() {
+        replicas[number % 2].1.add("a", &Vec::from_iter(pairs.clone()), &[(1, 1.0)]);
+    }
+    let mut sources = fakes::sources(2, 1, replicas);
+    let mut config = NodeConfig { node_name: "node-1".to_owned(), ..NodeConfig::default() };
+    config.query.replica_labels = vec!["replica".to_owned()];
+    let labels = [
+        ("cluster", "a"),
+        ("zone", "b"),
+        ("pod", "node-1"),
+        ("replica", "0"),
+        ("receive_replica", "0"),
+    ];
+    config.external_labels = labels.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+    sources.local = Arc::new(LabeledReplica::new(sources.local, &config));
+    fakes::fanout(sources, 1 << 30)
+}
+
+fn shown(mut pairs: Pairs) -> Labels {
+    if let Some(sent) = pairs.insert("tenant_id", "a") {
+        let free = NAMES[1..4].iter().find(|name| !pairs.contains_key(*name)).unwrap();
+        pairs.insert(free, sent);
+    }
+    pairs.entry("cluster").or_insert("a");
+    pairs.entry("zone").or_insert("b");
+    Labels::from_pairs(pairs).unwrap()
+}
+
+fn any_series() -> impl Strategy<Value = Pairs> {
+    let name = prop::sample::select([&NAMES[..3], &NAMES[4..]].concat());
+    prop::collection::btree_map(name, prop::sample::select(vec!["a", "b"]), 1..5)
+}
+
+fn any_matcher() -> impl Strategy<Value = Matcher> {
+    let value = prop::sample::select(vec!["", "a", "b", "a|", "[ab]", ".*"]);
+    (prop::sample::select(NAMES.to_vec()), prop::sample::select(OPS.to_vec()), value)
+        .prop_map(|(name, op, value)| Matcher::new(name, op, value).unwrap())
+}
+
+async fn compare(series: Vec<Pairs>, matchers: Vec<Matcher>) {
+    let fanout = fanout(&series);
+    let model = Selection { matchers: matchers.clone(), ..Selection::default() };
+    let expected: BTreeSet<Labels> =
+        series.into_iter().map(shown).filter(|labels| model.takes_labels(labels)).collect();
+    let selectors = vec![matchers];
+    let sets = fanout.label_sets(&selectors, TimeRange::ALWAYS).await.unwrap().items;
+    assert_eq!(sets, Vec::from_iter(expected.clone()));
+    let names = expected.iter().flatten().map(|(name, _)| name.to_owned()).collect();
+    assert_eq!(fanout.label_names(&selectors, TimeRange::ALWAYS).await.unwrap().items, names);
+    for name in NAMES {
+        let values = expected.iter().filter_map(|labels| labels.get(name)).map(str::to_owned);
+        let found = fanout.label_values(name, &selectors, TimeRange::ALWAYS).await.unwrap();
+        assert_eq!(found.items, values.collect(), "{name}");
+    }
+}
+
+proptest! {
+    #[test]
+    fn matchers_and_label_calls_see_the_labels_that_answers_show(
+        series in prop::collection::vec(any_series(), 0..8),
+        matchers in prop::collection::vec(any_matcher(), 0..4),
+    ) {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
+        runtime.block_on(compare(series, matchers));
+    }
+}
+
+#[tokio::test]
+async fn a_name_with_endless_prefixes_is_refused() {
+    let selectors = vec![vec![Matcher::equal(&(EXPORTED.repeat(9_000) + "tenant_id"), "a")]];
+    let error = fanout(&[]).label_sets(&selectors, TimeRange::ALWAYS).await.unwrap_err();
+    assert!(matches!(&error, ReadError::Limit(text) if text.contains("8 times")), "{error}");
+}
+
+#[tokio::test]
+async fn the_values_of_a_replica_label_are_the_servers() {
+    let mut fanout = fanout(&[[("server", "a")].into(), [("server", "b")].into()]);
+    fanout.replica_labels = vec!["server".to_owned()];
+    let found = fanout.label_values("server", &Vec::new(), TimeRange::ALWAYS).await.unwrap();
+    assert_eq!(Vec::from_iter(found.items), ["a", "b"]);
+}
