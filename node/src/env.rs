@@ -20,6 +20,7 @@ mod clients;
 mod connection;
 mod dns;
 mod handshake;
+mod hosts;
 mod loaded;
 mod os;
 mod peer_socket;

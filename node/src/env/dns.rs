@@ -9,8 +9,8 @@ use hickory_resolver::TokioResolver;
 use hickory_resolver::net::NetError;
 use hickory_resolver::proto::rr::RData;
 
-/// Time limit for all lookups of one seed. The system asks its second name server after 5 s.
-const DEADLINE: Duration = Duration::from_secs(12);
+/// Time limit for all lookups of one seed or node. The system asks its second name server after 5 s.
+pub(super) const DEADLINE: Duration = Duration::from_secs(12);
 
 /// The addresses of a seed, or why there are none.
 pub(super) async fn resolve(seed: Seed<'_>) -> Result<BTreeSet<String>, String> {

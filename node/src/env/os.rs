@@ -14,6 +14,7 @@ use cluster::{Channel, ClusterError, Dial, Seed, WallClock};
 use futures::future::BoxFuture;
 use futures::{StreamExt, stream};
 use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::client::legacy::connect::dns::Name;
 use hyper_util::rt::TokioIo;
 use journal::Blocking;
 use journal::files::{Files, OsFiles, is_shortage};
@@ -28,6 +29,7 @@ use tower::util::BoxCloneSyncService;
 use tower::{Service, service_fn};
 
 use super::handshake::Handshake;
+use super::hosts::Hosts;
 use super::peer_socket::PeerSocket;
 use super::{
     ClientTls, Clients, Connection, Env, GrpcListener, Listen, LoadedFiles, PeerTls, Threads,
@@ -50,7 +52,7 @@ const TRUST_FLAGS: &str = "compare the files of --cluster.secret-file, or the ce
 const PREFACE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause after a connection could not be accepted.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
-/// Time limit for connecting to a node.
+/// Time limit for connecting to a node whose addresses are known.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_000);
 /// Bytes of one answer that a node may send ahead. Acks and heartbeats queue behind them.
 const ANSWER_WINDOW_BYTES: u32 = 512 << 10;
@@ -74,7 +76,7 @@ pub(super) fn production(
         files: Arc::new(OsFiles),
         key_value: Arc::new(open_sled),
         clock: Arc::new(SystemClock),
-        dial: Arc::new(TlsDial { tls: tls.clone() }),
+        dial: Arc::new(TlsDial { tls: tls.clone(), hosts: Hosts::of_system() }),
         listen: Arc::new(TcpListen {
             http_connections_max: files_max / HTTP_PORT_SHARE,
             peer_connections_max: files_max / PEER_PORT_SHARE,
@@ -125,6 +127,7 @@ pub fn wall_clock_ms() -> i64 {
 #[derive(Debug)]
 struct TlsDial {
     tls: PeerTls,
+    hosts: Arc<Hosts>,
 }
 
 #[async_trait]
@@ -137,13 +140,16 @@ impl Dial for TlsDial {
         let endpoint = Endpoint::from_shared(format!("http://{address}"))
             .map_err(|error| ClusterError::Options(format!("address {address:?}: {error}")))?;
         let tls = self.tls.clone();
+        let hosts = self.hosts.clone();
         let channel = endpoint
             .http2_keep_alive_interval(Duration::from_secs(5))
             .keep_alive_timeout(Duration::from_secs(5))
             .keep_alive_while_idle(true)
             .initial_stream_window_size(ANSWER_WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-            .connect_with_connector_lazy(service_fn(move |uri| connect(uri, tls.clone())));
+            .connect_with_connector_lazy(service_fn(move |uri| {
+                connect(uri, tls.clone(), hosts.clone())
+            }));
         Ok(BoxCloneSyncService::new(channel))
     }
 }
@@ -151,13 +157,16 @@ impl Dial for TlsDial {
 type Connected = Result<TokioIo<TlsStream<TcpStream>>, Box<dyn Error + Send + Sync>>;
 
 /// The limit is here and not in tonic, which would report it as another kind of error.
-async fn connect(uri: Uri, tls: PeerTls) -> Connected {
-    let connected = tokio::time::timeout(CONNECT_TIMEOUT, connect_in_time(uri, tls)).await;
+async fn connect(uri: Uri, tls: PeerTls, hosts: Arc<Hosts>) -> Connected {
+    let addresses = hosts.addresses(uri.host().unwrap_or_default()).await?;
+    let connected = tokio::time::timeout(CONNECT_TIMEOUT, connect_to(uri, addresses, tls)).await;
     connected.unwrap_or_else(|_| Err(io::Error::from(io::ErrorKind::TimedOut).into()))
 }
 
-async fn connect_in_time(uri: Uri, tls: PeerTls) -> Connected {
-    let mut tcp = HttpConnector::new();
+async fn connect_to(uri: Uri, addresses: Vec<SocketAddr>, tls: PeerTls) -> Connected {
+    let mut tcp = HttpConnector::new_with_resolver(service_fn(move |_: Name| {
+        std::future::ready(io::Result::Ok(addresses.clone().into_iter()))
+    }));
     tcp.set_nodelay(true);
     // Names with several addresses share this time.
     tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
