@@ -1,5 +1,6 @@
 //! The error of this crate: each variant says what the caller can do.
 
+use std::error::Error;
 use std::fmt::Display;
 use std::io;
 
@@ -31,7 +32,7 @@ pub enum StorageError {
     #[error(transparent)]
     Chunk(#[from] crate::chunk::ChunkError),
     /// An operation on the bucket failed. Retry later.
-    #[error("{context}: {source}")]
+    #[error("{context}: {}", with_causes(.source))]
     Bucket {
         /// The operation and its object.
         context: String,
@@ -100,4 +101,17 @@ impl StorageError {
                 | StorageError::NoMemory
         )
     }
+}
+
+/// The text of an error, and of each cause that it does not show itself. An HTTP client says "error
+/// sending request" for a timeout and for an unknown CA alike.
+pub(crate) fn with_causes(error: &dyn Error) -> String {
+    let mut text = error.to_string();
+    for cause in std::iter::successors(error.source(), |&cause| cause.source()) {
+        let cause = cause.to_string();
+        if !text.contains(&cause) {
+            text = format!("{text}: {cause}");
+        }
+    }
+    text
 }

@@ -14,22 +14,28 @@
 //!
 //! Types are S3, GCS, AZURE and FILESYSTEM. Unknown keys are errors. Known keys that granary does
 //! not support are errors if ignoring them could cost data or secrecy; otherwise
-//! [`ObjstoreConfig::warnings`] names them.
+//! [`ObjstoreConfig::warnings`] names them. docs/bucket-file.md lists all keys.
 
+mod directory;
 mod keys;
+mod prefix;
 mod s3;
+mod yaml;
 
 use std::fmt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use object_store::ObjectStore;
-use object_store::local::LocalFileSystem;
+use object_store::path::Path as ObjectPath;
 use object_store::prefix::PrefixStore;
-use serde_json::Value;
 
 use crate::StorageError;
+use crate::error::with_causes;
+use directory::Directory;
 use keys::Section;
+use prefix::{TwoPrefixes, folder_of};
+use s3::{S3Options, Variables};
 
 pub use s3::S3Config;
 
@@ -82,6 +88,10 @@ pub struct ObjstoreConfig {
     pub provider: Provider,
     /// Path in the bucket for all objects; may be empty.
     pub prefix: String,
+    s3: S3Options,
+    /// The prefix and the directory as typed, each with the number that earlier releases made of it.
+    misread_prefix: Option<(String, String)>,
+    misread_directory: Option<(String, String)>,
     warnings: Vec<String>,
 }
 
@@ -91,6 +101,8 @@ pub struct Bucket {
     store: Arc<dyn ObjectStore>,
     name: String,
     secret_key_name: &'static str,
+    /// If earlier releases misread the prefix: the store, and their name for the bucket.
+    misread: Option<(TwoPrefixes, String)>,
 }
 
 impl ObjstoreConfig {
@@ -102,18 +114,36 @@ impl ObjstoreConfig {
                 yaml.len()
             )));
         }
-        let root: Value = serde_saphyr::from_str(yaml)
-            .map_err(|_| invalid("it is not one valid YAML document".to_owned()))?;
+        let document = yaml::parse(yaml)?;
         let mut warnings = Vec::new();
-        let mut root = Section::open("", &root)?;
+        let mut root = Section::open("", document.as_deref())?;
         let kind = root.text("type")?;
-        let prefix = root.text("prefix")?;
+        let prefix = root.text("prefix")?.trim_matches('/').to_owned();
+        let misread_prefix = root.misread("prefix").map(|number| (prefix.clone(), number));
+        let folder = folder_of(&prefix);
+        if folder.as_ref() != prefix {
+            warnings
+                .push(format!("the prefix {prefix:?} cannot be kept as typed; it is {folder}/"));
+        }
         root.ignore("hedging_config", &mut warnings);
-        let config = root.raw("config");
+        let mut config = root.section("config")?;
         root.finish()?;
-        let config = Section::open("config.", config.as_ref().unwrap_or(&Value::Null))?;
-        let provider = parse_provider(&kind, config, &mut warnings)?;
-        Ok(ObjstoreConfig { provider, prefix: prefix.trim_matches('/').to_owned(), warnings })
+        let mut misread_directory = None;
+        let (provider, s3) = match kind.to_ascii_uppercase().as_str() {
+            "S3" => {
+                let (s3, options) = S3Config::parse(config, &mut warnings)?;
+                (Provider::S3(s3), options)
+            }
+            "FILESYSTEM" => {
+                let typed = config.required("directory")?;
+                misread_directory =
+                    config.misread("directory").map(|number| (typed.clone(), number));
+                config.finish()?;
+                (Provider::Filesystem { directory: typed.into() }, S3Options::default())
+            }
+            _ => (parse_unbuilt(&kind, config)?, S3Options::default()),
+        };
+        Ok(ObjstoreConfig { provider, prefix, s3, misread_prefix, misread_directory, warnings })
     }
 
     /// A sentence for each key that is set and has no effect in granary.
@@ -126,32 +156,61 @@ impl ObjstoreConfig {
         matches!(self.provider, Provider::Filesystem { .. })
     }
 
-    /// Opens the store. Sends no request yet.
+    /// Opens the store, and reads the files that the configuration names. Sends no request yet.
     pub fn open(&self) -> Result<Bucket, StorageError> {
-        let (store, name, secret_key_name): (Arc<dyn ObjectStore>, _, _) = match &self.provider {
-            Provider::S3(s3) => (s3.open()?, s3.name(), "access_key and secret_key"),
+        self.open_with(&Variables::of_process())
+    }
+
+    fn open_with(&self, variables: &Variables) -> Result<Bucket, StorageError> {
+        let bucket = match &self.provider {
+            Provider::S3(s3) => Bucket::from_store(s3.open(&self.s3, variables)?, s3.name()),
             Provider::Filesystem { directory } => {
+                let directory = self.directory_in_use(directory);
                 let name = format!("the directory {}", directory.display());
-                (open_directory(directory)?, name, "directory")
+                let bucket = Bucket::from_store(Arc::new(Directory::open(directory)?), name);
+                Bucket { secret_key_name: "directory", ..bucket }
             }
-            Provider::Gcs { .. } => return Err(not_built("GCS")),
-            Provider::Azure { .. } => return Err(not_built("AZURE")),
-        };
-        let (store, name) = match self.prefix.as_str() {
-            "" => (store, name),
-            prefix => {
-                let below: Arc<dyn ObjectStore> = Arc::new(PrefixStore::new(store, prefix));
-                (below, format!("{name} below {prefix}/"))
+            Provider::Gcs { .. } => {
+                let remedy = "take type S3 with the endpoint storage.googleapis.com and HMAC keys";
+                return Err(not_built("GCS", remedy));
             }
+            Provider::Azure { .. } => return Err(not_built("AZURE", "take S3 or FILESYSTEM")),
         };
-        Ok(Bucket { store, name, secret_key_name })
+        Ok(if self.prefix.is_empty() { bucket } else { self.below_prefix(bucket) })
+    }
+
+    fn directory_in_use<'a>(&'a self, typed: &'a Path) -> &'a Path {
+        let misread = self.misread_directory.as_ref().filter(|(of, _)| Path::new(of) == typed);
+        match misread.map(|(_, number)| Path::new(number)) {
+            Some(misread) if misread.is_dir() && !typed.exists() => {
+                let directory = misread.display();
+                tracing::warn!(%directory, "earlier releases misread the bucket's directory; it stays");
+                misread
+            }
+            _ => typed,
+        }
+    }
+
+    fn below_prefix(&self, whole: Bucket) -> Bucket {
+        let number = self.misread_prefix.as_ref().filter(|(of, _)| *of == self.prefix);
+        let former = number.map_or(&self.prefix, |(_, number)| number);
+        let typed = folder_of(&self.prefix);
+        let misread = ObjectPath::from(former.as_str());
+        let name = format!("{} below {}/", whole.name, self.prefix);
+        if typed == misread {
+            return Bucket { store: Arc::new(PrefixStore::new(whole.store, typed)), name, ..whole };
+        }
+        let store = TwoPrefixes::new(&whole.store, typed, misread);
+        let misread = Some((store.clone(), format!("{} below {former}/", whole.name)));
+        Bucket { store: Arc::new(store), name, misread, ..whole }
     }
 }
 
 impl Bucket {
     /// Wraps an open store; `name` is for messages.
     pub fn from_store(store: Arc<dyn ObjectStore>, name: impl Into<String>) -> Bucket {
-        Bucket { store, name: name.into(), secret_key_name: "access_key and secret_key" }
+        let secret_key_name = "access_key and secret_key";
+        Bucket { store, name: name.into(), secret_key_name, misread: None }
     }
 
     /// The store. Its paths are relative to the configured prefix.
@@ -161,26 +220,30 @@ impl Bucket {
 
     /// Kind, bucket, endpoint and prefix, for messages. It also identifies the bucket.
     pub fn name(&self) -> &str {
-        &self.name
+        match &self.misread {
+            // Local blocks have recorded their uploads under this name.
+            Some((store, name)) if store.uses_misread() => name,
+            _ => &self.name,
+        }
+    }
+
+    /// What the first request found out about a prefix that earlier releases misread. It is also
+    /// logged.
+    pub fn warning(&self) -> Option<String> {
+        self.misread.as_ref()?.0.warning()
     }
 
     /// Turns the error of a listing into one that names the bucket and the keys to check.
     pub(crate) fn explain(&self, error: object_store::Error) -> StorageError {
-        use object_store::Error;
-        let name = &self.name;
-        let text = error.to_string();
-        let denied =
-            ["AccessDenied", "SignatureDoesNotMatch", "InvalidAccessKeyId", "403 Forbidden"];
-        let is_denied =
-            matches!(error, Error::PermissionDenied { .. } | Error::Unauthenticated { .. })
-                || denied.iter().any(|code| text.contains(code));
-        if is_denied {
+        let name = self.name();
+        let text = with_causes(&error);
+        if is_denied(&error) {
             let keys = self.secret_key_name;
             return StorageError::Invalid(format!(
-                "{name} refuses the credentials: check {keys} of the objstore configuration"
+                "{name} refuses the credentials: check {keys} of the objstore configuration: {text}"
             ));
         }
-        if matches!(error, Error::NotFound { .. }) || text.contains("NoSuchBucket") {
+        if matches!(error, object_store::Error::NotFound { .. }) || text.contains("NoSuchBucket") {
             return StorageError::Invalid(format!(
                 "{name} does not exist: check bucket and endpoint of the objstore configuration"
             ));
@@ -189,30 +252,26 @@ impl Bucket {
     }
 }
 
+/// Whether the store refused a request. The errors of lists show that only in their text.
+fn is_denied(error: &object_store::Error) -> bool {
+    use object_store::Error;
+    let text = error.to_string();
+    let codes = ["AccessDenied", "SignatureDoesNotMatch", "InvalidAccessKeyId", "403 Forbidden"];
+    matches!(error, Error::PermissionDenied { .. } | Error::Unauthenticated { .. })
+        || codes.iter().any(|code| text.contains(code))
+}
+
 fn invalid(message: String) -> StorageError {
     StorageError::Invalid(format!("objstore configuration: {message}"))
 }
 
-fn not_built(kind: &str) -> StorageError {
-    invalid(format!("type {kind} is parsed but not built into this binary and untried"))
+fn not_built(kind: &str, remedy: &str) -> StorageError {
+    invalid(format!("type {kind} is parsed but not built into this binary; {remedy}"))
 }
 
-fn open_directory(directory: &PathBuf) -> Result<Arc<dyn ObjectStore>, StorageError> {
-    std::fs::create_dir_all(directory)
-        .map_err(StorageError::failed("create the bucket", directory.display()))?;
-    let store = LocalFileSystem::new_with_prefix(directory)
-        .map_err(|e| StorageError::bucket(format!("open the bucket {}", directory.display()), e))?;
-    Ok(Arc::new(store.with_fsync(true)))
-}
-
-fn parse_provider(
-    kind: &str,
-    mut config: Section<'_>,
-    warnings: &mut Vec<String>,
-) -> Result<Provider, StorageError> {
+/// Checks the keys of a type that cannot be opened.
+fn parse_unbuilt(kind: &str, mut config: Section<'_>) -> Result<Provider, StorageError> {
     let provider = match kind.to_ascii_uppercase().as_str() {
-        "S3" => return Ok(Provider::S3(S3Config::parse(config, warnings)?)),
-        "FILESYSTEM" => Provider::Filesystem { directory: config.required("directory")?.into() },
         "GCS" => {
             let keys = [
                 "service_account",
@@ -248,7 +307,10 @@ fn parse_provider(
         "" => return Err(invalid("the key type is missing".to_owned())),
         _ => {
             let known = ["S3", "GCS", "AZURE", "FILESYSTEM"];
-            let hint = keys::suggestion(kind, &known);
+            let hint = match keys::suggestion(kind, &known) {
+                hint if hint.is_empty() => "; take S3 or FILESYSTEM".to_owned(),
+                hint => hint,
+            };
             return Err(invalid(format!("type {kind:?} is not supported{hint}")));
         }
     };

@@ -67,6 +67,7 @@ pub(super) fn text_of(arguments: &ArgMatches) -> Result<String, CliError> {
         ("ls", arguments) => {
             let (bucket, runtime) = open_bucket(arguments)?;
             let blocks = runtime.block_on(list_blocks(&bucket));
+            warn(&bucket);
             Ok(table(&blocks.map_err(|error| CliError::Failed(error.to_string()))?))
         }
         ("inspect", arguments) => {
@@ -76,6 +77,7 @@ pub(super) fn text_of(arguments: &ArgMatches) -> Result<String, CliError> {
                 CliError::Usage(format!("{name:?} is no block; see `granary bucket ls`"))
             })?;
             let inspected = runtime.block_on(inspect_block(&bucket, block));
+            warn(&bucket);
             Ok(details(&inspected.map_err(|error| CliError::Failed(error.to_string()))?))
         }
         (_, arguments) => verify(arguments),
@@ -212,6 +214,13 @@ fn open_bucket(arguments: &ArgMatches) -> Result<(Bucket, Runtime), CliError> {
     Ok((bucket, runtime))
 }
 
+/// Commands have no log.
+fn warn(bucket: &Bucket) {
+    if let Some(warning) = bucket.warning() {
+        eprintln!("warning: {warning}");
+    }
+}
+
 /// Verifies the whole bucket from here.
 fn verify(arguments: &ArgMatches) -> Result<String, CliError> {
     let (bucket, runtime) = open_bucket(arguments)?;
@@ -227,6 +236,7 @@ fn verify(arguments: &ArgMatches) -> Result<String, CliError> {
     if shows_progress {
         eprintln!();
     }
+    warn(&bucket);
     let faults = verified.map_err(|error| CliError::Failed(error.to_string()))?;
     if faults.is_empty() {
         return Ok(format!("{all_blocks} blocks are whole\n"));

@@ -1,9 +1,8 @@
 //! Sections of a YAML document that find unknown keys.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use serde_json::{Map, Value};
-
+use super::yaml::{Map, Node, Value, at_line};
 use super::{Secret, invalid};
 use crate::StorageError;
 
@@ -14,33 +13,40 @@ const SUGGESTION_DISTANCE_MAX: usize = 3;
 pub(super) struct Section<'a> {
     /// Dotted path in front of the keys, for messages.
     path: String,
-    values: Option<&'a Map<String, Value>>,
+    values: Option<&'a Map>,
     known: BTreeSet<String>,
 }
 
 impl<'a> Section<'a> {
     /// Opens a mapping; `path` is the dotted path in front of its keys.
-    pub(super) fn open(path: &str, value: &'a Value) -> Result<Section<'a>, StorageError> {
-        let values = match value {
-            Value::Null => None,
-            Value::Object(values) => Some(values),
-            _ if path.is_empty() => return Err(invalid("it is no mapping of keys".to_owned())),
-            _ => {
+    pub(super) fn open(path: &str, node: Option<&'a Node>) -> Result<Section<'a>, StorageError> {
+        let values = match node {
+            None => None,
+            Some(Node { value: Value::Map(values), .. }) => Some(values),
+            Some(node) if path.is_empty() => {
+                return Err(at_line(node.line, "it is no mapping of keys"));
+            }
+            Some(node) => {
                 let key = path.trim_end_matches('.');
-                return Err(invalid(format!("the key {key} is no mapping of keys")));
+                return Err(at_line(node.line, &format!("the key {key} is no mapping of keys")));
             }
         };
         Ok(Section { path: path.to_owned(), values, known: BTreeSet::new() })
     }
 
-    fn take(&mut self, key: &str) -> Option<&'a Value> {
+    fn take(&mut self, key: &str) -> Option<&'a Node> {
         self.known.insert(key.to_owned());
-        self.values?.get(key).filter(|value| !value.is_null())
+        let node = &*self.values?.get(key)?.node;
+        Some(node).filter(|node| !matches!(node.value, Value::Null))
     }
 
-    /// A value of any type.
-    pub(super) fn raw(&mut self, key: &str) -> Option<Value> {
-        self.take(key).cloned()
+    /// An error about a key, with its line. `fault` goes on from "the key x".
+    pub(super) fn fault(&self, key: &str, fault: &str) -> StorageError {
+        let message = format!("the key {}{key} {fault}", self.path);
+        match self.values.and_then(|values| values.get(key)) {
+            Some(entry) => at_line(entry.line, &message),
+            None => invalid(message),
+        }
     }
 
     /// Accepts a key with any value.
@@ -48,14 +54,29 @@ impl<'a> Section<'a> {
         self.take(key);
     }
 
-    /// A text or number as text; "" if it is missing.
+    /// A scalar as it was typed; "" if it is missing.
     pub(super) fn text(&mut self, key: &str) -> Result<String, StorageError> {
-        match self.take(key) {
+        match self.take(key).map(|node| &node.value) {
             None => Ok(String::new()),
-            Some(Value::String(text)) => Ok(text.clone()),
-            Some(Value::Number(number)) => Ok(number.to_string()),
-            Some(_) => Err(invalid(format!("the key {}{key} is no text", self.path))),
+            Some(Value::Scalar { text, .. }) => Ok(text.clone()),
+            Some(_) => Err(self.fault(key, "is no text")),
         }
+    }
+
+    /// A text that goes into requests, which cannot carry control characters.
+    pub(super) fn line(&mut self, key: &str) -> Result<String, StorageError> {
+        let text = self.text(key)?;
+        if text.contains(char::is_control) {
+            return Err(self.fault(key, "has a line break or another control character"));
+        }
+        Ok(text)
+    }
+
+    /// What earlier releases made of a text that looks like a number, if that is another text.
+    pub(super) fn misread(&mut self, key: &str) -> Option<String> {
+        let Value::Scalar { text, is_bare: true } = &self.take(key)?.value else { return None };
+        let value: serde_json::Value = serde_saphyr::from_str(text).ok()?;
+        Some(value.as_number()?.to_string()).filter(|number| number != text)
     }
 
     pub(super) fn secret(&mut self, key: &str) -> Result<Secret, StorageError> {
@@ -66,35 +87,39 @@ impl<'a> Section<'a> {
     pub(super) fn required(&mut self, key: &str) -> Result<String, StorageError> {
         let text = self.text(key)?;
         if text.is_empty() {
-            return Err(invalid(format!("the key {}{key} is missing", self.path)));
+            return Err(self.fault(key, "is missing"));
         }
         Ok(text)
     }
 
     /// A boolean; false if it is missing.
     pub(super) fn flag(&mut self, key: &str) -> Result<bool, StorageError> {
-        match self.take(key) {
-            None => Ok(false),
-            Some(Value::Bool(flag)) => Ok(*flag),
-            Some(_) => Err(invalid(format!("the key {}{key} is not true or false", self.path))),
-        }
+        self.flag_or(key, false)
+    }
+
+    pub(super) fn flag_or(&mut self, key: &str, default: bool) -> Result<bool, StorageError> {
+        let Some(node) = self.take(key) else { return Ok(default) };
+        scalar(node).and_then(boolean).ok_or_else(|| self.fault(key, "is not true or false"))
     }
 
     /// A whole number.
     pub(super) fn number(&mut self, key: &str) -> Result<Option<u64>, StorageError> {
-        match self.take(key) {
-            None => Ok(None),
-            Some(value) => value
-                .as_u64()
-                .map(Some)
-                .ok_or_else(|| invalid(format!("the key {}{key} is no whole number", self.path))),
-        }
+        let Some(node) = self.take(key) else { return Ok(None) };
+        let number = scalar(node).and_then(whole_number);
+        number.map(Some).ok_or_else(|| self.fault(key, "is no whole number"))
     }
 
     /// A mapping below this one.
     pub(super) fn section(&mut self, key: &str) -> Result<Section<'a>, StorageError> {
         let path = format!("{}{key}.", self.path);
-        Section::open(&path, self.take(key).unwrap_or(&Value::Null))
+        Section::open(&path, self.take(key))
+    }
+
+    /// A mapping of any keys to texts.
+    pub(super) fn texts(&mut self, key: &str) -> Result<BTreeMap<String, String>, StorageError> {
+        let mut section = self.section(key)?;
+        let keys = section.values.into_iter().flat_map(Map::keys);
+        keys.map(|key| Ok((key.clone(), section.text(key)?))).collect()
     }
 
     /// Accepts a key without effect; warns if it is set.
@@ -104,37 +129,58 @@ impl<'a> Section<'a> {
         }
     }
 
-    /// Refuses a key if it is set.
-    pub(super) fn refuse(&mut self, key: &str) -> Result<(), StorageError> {
-        if self.take(key).is_some_and(is_set) {
-            let message = format!("the key {}{key} is not supported yet; remove it", self.path);
-            return Err(invalid(message));
-        }
-        Ok(())
-    }
-
     /// Refuses keys that were not read: they are unknown.
     pub(super) fn finish(self) -> Result<(), StorageError> {
-        for key in self.values.into_iter().flat_map(Map::keys) {
-            if !self.known.contains(key) {
-                let known: Vec<&str> = self.known.iter().map(String::as_str).collect();
-                let hint = suggestion(key, &known);
-                return Err(invalid(format!("unknown key {}{key}{hint}", self.path)));
-            }
-        }
-        Ok(())
+        let mut entries = self.values.into_iter().flatten();
+        let Some((key, entry)) = entries.find(|(key, _)| !self.known.contains(*key)) else {
+            return Ok(());
+        };
+        // A missing space or a stray comma turns a secret into a part of a key.
+        let mut words = key.split(|c: char| !c.is_alphanumeric() && !"_-.".contains(c));
+        let name = words.next().unwrap_or_default();
+        let known: Vec<&str> = self.known.iter().map(String::as_str).collect();
+        let hint = suggestion(name, &known);
+        let path = &self.path;
+        let message = if self.known.contains(name) {
+            format!("the key {path}{name} needs a colon and a space before its value")
+        } else if hint.is_empty() && matches!(entry.node.value, Value::Null) {
+            "unknown key without a value".to_owned()
+        } else {
+            format!("unknown key {path}{name}{hint}")
+        };
+        Err(at_line(entry.line, &message))
     }
 }
 
+fn scalar(node: &Node) -> Option<&str> {
+    let Value::Scalar { text, .. } = &node.value else { return None };
+    Some(text)
+}
+
+/// The booleans of YAML 1.1, which Thanos reads.
+fn boolean(text: &str) -> Option<bool> {
+    match text.to_ascii_lowercase().as_str() {
+        "true" | "yes" | "y" | "on" => Some(true),
+        "false" | "no" | "n" | "off" => Some(false),
+        _ => None,
+    }
+}
+
+/// Also `0x10` and `1e+01`, as templates print numbers.
+fn whole_number(text: &str) -> Option<u64> {
+    let number = serde_saphyr::from_str::<serde_json::Value>(text).ok()?.as_f64()?;
+    (number >= 0.0 && number.fract() == 0.0).then_some(number as u64)
+}
+
 /// Whether a value differs from the default of its type.
-fn is_set(value: &Value) -> bool {
-    match value {
-        Value::Null | Value::Bool(false) => false,
-        Value::Bool(true) => true,
-        Value::Number(number) => number.as_f64() != Some(0.0),
-        Value::String(text) => !text.is_empty() && text != "0s",
-        Value::Array(items) => items.iter().any(is_set),
-        Value::Object(values) => values.values().any(is_set),
+fn is_set(node: &Node) -> bool {
+    match &node.value {
+        Value::Null => false,
+        Value::Scalar { text, .. } => {
+            !["", "0", "0s"].contains(&text.as_str()) && boolean(text) != Some(false)
+        }
+        Value::List(items) => items.iter().any(|item| is_set(item)),
+        Value::Map(entries) => entries.values().any(|entry| is_set(&entry.node)),
     }
 }
 

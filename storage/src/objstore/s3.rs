@@ -1,32 +1,46 @@
 //! Thanos' configuration of S3.
 
+mod credentials;
+mod encryption;
+mod link;
+mod lists;
+mod region;
+mod tls;
+mod transport;
+mod xml;
+
 use std::sync::Arc;
 use std::time::Duration;
 
 use object_store::aws::AmazonS3Builder;
-use object_store::{ClientOptions, ObjectStore, RetryConfig};
+use object_store::{ObjectStore, RetryConfig};
 
 use super::keys::Section;
 use super::{Secret, invalid};
 use crate::StorageError;
+use credentials::Chain;
+pub(super) use credentials::Variables;
+use encryption::Encryption;
+use link::{Link, TimeLimits};
+use region::Region;
+use tls::TlsFiles;
+use transport::Transport;
 
 /// Retries of a request if `max_retries` is not set.
 const RETRIES: usize = 3;
 /// Greatest `max_retries`.
 const RETRIES_MAX: u64 = 100;
 /// After this time a request is not retried.
-const RETRY_TIMEOUT: Duration = Duration::from_secs(20);
-/// Region of stores that have none.
-const DEFAULT_REGION: &str = "us-east-1";
+const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The supported keys of Thanos' S3 configuration.
+/// The keys of Thanos' S3 configuration that say where the bucket is, and who asks.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct S3Config {
     /// Name of the bucket.
     pub bucket: String,
     /// `host:port`, without a scheme.
     pub endpoint: String,
-    /// Region; empty for stores that have none.
+    /// Region. If it is empty, the endpoint, the environment or the store tells it.
     pub region: String,
     /// Key id. If it is empty, the credentials come from the environment.
     pub access_key: String,
@@ -44,59 +58,107 @@ pub struct S3Config {
     pub max_retries: Option<usize>,
 }
 
+/// The other keys. They are no fields of [`S3Config`], which callers may build field by field.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(super) struct S3Options {
+    chain: Chain,
+    encryption: Encryption,
+    tls: TlsFiles,
+    omits_md5: bool,
+    lists_v1: bool,
+    limits: TimeLimits,
+}
+
 impl S3Config {
     pub(super) fn parse(
         mut keys: Section<'_>,
         warnings: &mut Vec<String>,
-    ) -> Result<S3Config, StorageError> {
+    ) -> Result<(S3Config, S3Options), StorageError> {
         let mut config = S3Config {
             bucket: keys.required("bucket")?,
             endpoint: keys.required("endpoint")?,
-            region: keys.text("region")?,
-            access_key: keys.text("access_key")?,
+            region: keys.line("region")?,
+            access_key: keys.line("access_key")?,
             secret_key: keys.secret("secret_key")?,
-            session_token: keys.secret("session_token")?,
+            session_token: Secret(keys.line("session_token")?),
             insecure: keys.flag("insecure")?,
+            max_retries: parse_retries(&mut keys)?,
             ..S3Config::default()
         };
-        config.virtual_hosted = parse_lookup(&mut keys)?;
-        config.max_retries = parse_retries(&mut keys)?;
-        config.insecure_skip_verify = parse_http(keys.section("http_config")?, warnings)?;
-        for key in ["signature_version2", "aws_sdk_auth", "sse_config", "sts_endpoint"] {
-            keys.refuse(key)?;
+        config.virtual_hosted = config.parse_lookup(&mut keys)?;
+        let options = S3Options {
+            chain: Chain::parse(&mut keys, &config)?,
+            encryption: Encryption::parse(keys.section("sse_config")?, warnings)?,
+            tls: config.parse_http(keys.section("http_config")?, warnings)?,
+            omits_md5: !keys.flag_or("send_content_md5", true)?,
+            lists_v1: match keys.text("list_objects_version")?.as_str() {
+                "" | "v2" => false,
+                "v1" => true,
+                _ => return Err(keys.fault("list_objects_version", "is neither v1 nor v2")),
+            },
+            limits: TimeLimits::default(),
+        };
+        if keys.flag("signature_version2")? {
+            let fault = "is not supported: granary signs with version 4. Remove the key if the \
+                         store accepts that version";
+            return Err(keys.fault("signature_version2", fault));
         }
-        let no_effect = [
-            "part_size",
-            "disable_multipart",
-            "send_content_md5",
-            "put_user_metadata",
-            "disable_dualstack",
-            "trace",
-        ];
+        let no_effect =
+            ["part_size", "disable_multipart", "put_user_metadata", "disable_dualstack", "trace"];
         no_effect.iter().for_each(|key| keys.ignore(key, warnings));
-        match keys.text("list_objects_version")?.as_str() {
-            "" | "v2" => {}
-            other => {
-                let message = format!("config.list_objects_version {other:?} is not supported");
-                return Err(invalid(message));
-            }
-        }
         keys.finish()?;
         config.check()?;
-        Ok(config)
+        Ok((config, options))
+    }
+
+    /// Path style works everywhere, but AWS is withdrawing it: AWS hosts are virtual-hosted. Their
+    /// certificate covers only one more label, so it does not fit a name with dots.
+    fn parse_lookup(&self, keys: &mut Section<'_>) -> Result<bool, StorageError> {
+        let fits_host = self.insecure || !self.bucket.contains('.');
+        match keys.text("bucket_lookup_type")?.as_str() {
+            "" | "auto" => Ok(self.endpoint.ends_with(".amazonaws.com") && fits_host),
+            "path" => Ok(false),
+            "virtual-hosted" => Ok(true),
+            _ => Err(keys.fault("bucket_lookup_type", "is none of auto, path and virtual-hosted")),
+        }
+    }
+
+    fn parse_http(
+        &mut self,
+        mut keys: Section<'_>,
+        warnings: &mut Vec<String>,
+    ) -> Result<TlsFiles, StorageError> {
+        let no_effect = [
+            "idle_conn_timeout",
+            "response_header_timeout",
+            "tls_handshake_timeout",
+            "expect_continue_timeout",
+            "max_idle_conns",
+            "max_idle_conns_per_host",
+            "max_conns_per_host",
+            "disable_compression",
+        ];
+        no_effect.iter().for_each(|key| keys.ignore(key, warnings));
+        let mut tls = keys.section("tls_config")?;
+        self.insecure_skip_verify =
+            keys.flag("insecure_skip_verify")? | tls.flag("insecure_skip_verify")?;
+        keys.finish()?;
+        TlsFiles::parse(tls, self)
     }
 
     fn check(&self) -> Result<(), StorageError> {
-        if self.endpoint.contains("://") {
-            let message = "config.endpoint is host:port without a scheme; \
-                           insecure: true selects plain HTTP";
-            return Err(invalid(message.to_owned()));
-        }
-        if self.access_key.is_empty() != self.secret_key.reveal().is_empty() {
-            let message = "config.access_key and config.secret_key come together";
-            return Err(invalid(message.to_owned()));
-        }
-        Ok(())
+        let message = if self.endpoint.contains("://") {
+            "config.endpoint is host:port without a scheme; insecure: true selects plain HTTP"
+        } else if !is_url(&self.url()) {
+            "config.endpoint is no host:port"
+        } else if !is_url(&self.bucket_url()) {
+            "config.bucket has a character that the name of a bucket cannot have"
+        } else if self.access_key.is_empty() != self.secret_key.reveal().is_empty() {
+            "config.access_key and config.secret_key come together"
+        } else {
+            return Ok(());
+        };
+        Err(invalid(message.to_owned()))
     }
 
     /// Kind, bucket and endpoint, for messages.
@@ -109,93 +171,94 @@ impl S3Config {
         format!("{scheme}://{}", self.endpoint)
     }
 
-    pub(super) fn open(&self) -> Result<Arc<dyn ObjectStore>, StorageError> {
+    /// The endpoint without its port.
+    fn host(&self) -> &str {
+        self.endpoint.split([':', '/']).next().unwrap_or_default()
+    }
+
+    fn bucket_url(&self) -> String {
+        let url = self.url();
+        let url = url.trim_end_matches('/');
+        if self.virtual_hosted {
+            url.replacen("://", &format!("://{}.", self.bucket), 1)
+        } else {
+            format!("{url}/{}", self.bucket)
+        }
+    }
+
+    pub(super) fn open(
+        &self,
+        options: &S3Options,
+        variables: &Variables,
+    ) -> Result<Arc<dyn ObjectStore>, StorageError> {
         // An error means that the process has a provider already, which is fine.
         let _ = rustls::crypto::ring::default_provider().install_default();
-        let region = if self.region.is_empty() { DEFAULT_REGION } else { &self.region };
-        let retry = RetryConfig {
-            max_retries: self.max_retries.unwrap_or(RETRIES),
-            retry_timeout: RETRY_TIMEOUT,
-            ..RetryConfig::default()
+        let profile = options.chain.profile(self, variables)?;
+        let region = Region::new(self, variables.region().or(profile.region()));
+        let credentials = options.chain.credentials(self, variables, &profile, &region.name())?;
+        let transport = Transport {
+            link: Link::new(options.tls.client(self)?, options.limits)?,
+            credentials: credentials.clone(),
+            region: Arc::new(region),
+            bucket_url: self.bucket_url(),
+            kms_context: options.encryption.kms_context(),
+            sends_md5: !options.omits_md5,
+            lists_v1: options.lists_v1,
         };
-        let client = ClientOptions::new()
-            .with_allow_http(self.insecure)
-            .with_allow_invalid_certificates(self.insecure_skip_verify);
-        let builder = match self.access_key.as_str() {
-            "" => AmazonS3Builder::from_env(),
-            key => AmazonS3Builder::new()
-                .with_access_key_id(key)
-                .with_secret_access_key(self.secret_key.reveal()),
-        };
-        let builder = match self.session_token.reveal() {
-            "" => builder,
-            token => builder.with_token(token),
-        };
-        let store = builder
-            .with_endpoint(self.endpoint_url())
-            .with_region(region)
+        let builder =
+            if self.access_key.is_empty() { variables.builder() } else { AmazonS3Builder::new() };
+        let store = options
+            .encryption
+            .add_to(builder)?
+            .with_endpoint(if self.virtual_hosted { self.bucket_url() } else { self.url() })
+            .with_region(transport.region.name())
             .with_bucket_name(&self.bucket)
             .with_virtual_hosted_style_request(self.virtual_hosted)
             .with_disable_bulk_delete(true)
-            .with_client_options(client)
-            .with_retry(retry)
+            .with_credentials(credentials)
+            .with_http_connector(transport)
+            .with_retry(self.retry())
             .build()
             .map_err(|e| StorageError::bucket(format!("open {}", self.name()), e))?;
         Ok(Arc::new(store))
     }
 
-    /// The endpoint for the client, with the bucket's name in the host name if it is
-    /// virtual-hosted.
-    fn endpoint_url(&self) -> String {
-        match self.virtual_hosted {
-            false => self.url(),
-            true => self.url().replacen("://", &format!("://{}.", self.bucket), 1),
-        }
+    fn retry(&self) -> RetryConfig {
+        let max_retries = self.max_retries.unwrap_or(RETRIES);
+        RetryConfig { max_retries, retry_timeout: RETRY_TIMEOUT, ..RetryConfig::default() }
     }
 }
 
-/// Path style works everywhere, but AWS is withdrawing it: AWS hosts are virtual-hosted.
-fn parse_lookup(keys: &mut Section<'_>) -> Result<bool, StorageError> {
-    let endpoint = keys.text("endpoint")?;
-    match keys.text("bucket_lookup_type")?.as_str() {
-        "" | "auto" => Ok(endpoint.ends_with(".amazonaws.com")),
-        "path" => Ok(false),
-        "virtual-hosted" => Ok(true),
-        other => {
-            let known = "auto, path and virtual-hosted";
-            Err(invalid(format!("config.bucket_lookup_type {other:?} is none of {known}")))
-        }
-    }
+/// object_store panics at its first request unless both parsers take the URL.
+fn is_url(text: &str) -> bool {
+    text.parse::<hyper::Uri>().is_ok()
+        && text.parse::<reqwest::Url>().is_ok()
+        && !text.contains(['?', '#'])
 }
 
 fn parse_retries(keys: &mut Section<'_>) -> Result<Option<usize>, StorageError> {
     match keys.number("max_retries")? {
         None | Some(0) => Ok(None),
         Some(retries) if retries <= RETRIES_MAX => Ok(Some(retries as usize)),
-        Some(_) => Err(invalid(format!("config.max_retries is more than {RETRIES_MAX}"))),
+        Some(_) => Err(keys.fault("max_retries", &format!("is more than {RETRIES_MAX}"))),
     }
 }
 
-/// Parses `http_config`. Returns whether any certificate is accepted.
-fn parse_http(mut keys: Section<'_>, warnings: &mut Vec<String>) -> Result<bool, StorageError> {
-    let mut skip_verify = keys.flag("insecure_skip_verify")?;
-    let no_effect = [
-        "idle_conn_timeout",
-        "response_header_timeout",
-        "tls_handshake_timeout",
-        "expect_continue_timeout",
-        "max_idle_conns",
-        "max_idle_conns_per_host",
-        "max_conns_per_host",
-        "disable_compression",
-    ];
-    no_effect.iter().for_each(|key| keys.ignore(key, warnings));
-    let mut tls = keys.section("tls_config")?;
-    skip_verify |= tls.flag("insecure_skip_verify")?;
-    for key in ["ca_file", "cert_file", "key_file", "server_name"] {
-        tls.refuse(key)?;
-    }
-    tls.finish()?;
-    keys.finish()?;
-    Ok(skip_verify)
+/// Reads the file that a key or a variable names.
+fn read_named(key: &str, path: &str) -> Result<Vec<u8>, StorageError> {
+    read_file(path).map_err(|error| invalid(format!("{key}: cannot read {path}: {error}")))
 }
+
+fn read_file(path: &str) -> std::io::Result<Vec<u8>> {
+    use std::io::Read;
+
+    const BYTES_MAX: u64 = 4 << 20;
+    let mut bytes = Vec::new();
+    if std::fs::File::open(path)?.take(BYTES_MAX).read_to_end(&mut bytes)? as u64 == BYTES_MAX {
+        return Err(std::io::Error::other("it has 4 MiB or more"));
+    }
+    Ok(bytes)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,5 +1,7 @@
 //! Configurations of Thanos' users, and common mistakes.
 
+mod typed;
+
 use super::*;
 
 /// The template of Thanos' documentation, all keys.
@@ -89,10 +91,14 @@ fn what_cannot_be_honoured_is_refused_by_name() {
     for (from, to, key) in [
         ("signature_version2: false", "signature_version2: true", "config.signature_version2"),
         ("aws_sdk_auth: false", "aws_sdk_auth: true", "config.aws_sdk_auth"),
-        ("    type: \"\"", "    type: SSE-S3", "config.sse_config"),
-        ("sts_endpoint: \"\"", "sts_endpoint: http://x", "config.sts_endpoint"),
-        ("ca_file: \"\"", "ca_file: /x", "config.http_config.tls_config.ca_file"),
-        ("list_objects_version: \"\"", "list_objects_version: v1", "list_objects_version"),
+        ("    type: \"\"", "    type: AES", "config.sse_config.type"),
+        ("    type: \"\"", "    type: SSE-KMS", "config.sse_config.kms_key_id"),
+        ("sts_endpoint: \"\"", "sts_endpoint: x", "config.sts_endpoint"),
+        ("key_file: \"\"", "key_file: /x", "config.http_config.tls_config.cert_file"),
+        ("s3.example.com:9000", "s3 example", "config.endpoint"),
+        ("\"metrics\"", "my metrics", "config.bucket"),
+        ("\"key\"", "\"key\\n\"", "config.access_key"),
+        ("list_objects_version: \"\"", "list_objects_version: v3", "list_objects_version"),
         ("bucket_lookup_type: auto", "bucket_lookup_type: odd", "bucket_lookup_type"),
         ("secret_key: \"hush\"", "secret_key: \"\"", "config.secret_key"),
         ("s3.example.com:9000", "http://s3.example.com:9000", "config.endpoint"),

@@ -1,0 +1,191 @@
+//! A directory as the bucket.
+//!
+//! object_store ends a list at the first name that it cannot express. Such a file belongs to no
+//! block, so the lists here skip it.
+
+use std::fmt;
+use std::fs;
+use std::io::{self, ErrorKind};
+use std::path::PathBuf;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
+use object_store::local::LocalFileSystem;
+use object_store::path::{Path, PathPart};
+use object_store::{
+    CopyOptions, Error, GetOptions, GetResult, ListResult, MultipartUpload, ObjectMeta,
+    ObjectStore, PutMultipartOptions, PutOptions, PutPayload, PutResult, RenameOptions, Result,
+};
+
+use crate::StorageError;
+
+/// Folders that one blocking call reads.
+const FOLDERS_AT_ONCE: usize = 256;
+
+#[derive(Debug)]
+pub(super) struct Directory {
+    root: PathBuf,
+    files: LocalFileSystem,
+}
+
+/// A list under way.
+struct Walk {
+    root: PathBuf,
+    /// Folders that are still to be read.
+    folders: Vec<Path>,
+    /// Only objects after this one are listed.
+    offset: Path,
+    objects: Vec<ObjectMeta>,
+}
+
+impl Directory {
+    /// Creates the directory if it is missing.
+    pub(super) fn open(directory: &std::path::Path) -> Result<Directory, StorageError> {
+        let name = directory.display();
+        let root = fs::create_dir_all(directory).and_then(|()| directory.canonicalize());
+        let root = root.map_err(StorageError::failed("create the bucket", &name))?;
+        let files = LocalFileSystem::new_with_prefix(&root)
+            .map_err(|error| StorageError::bucket(format!("open the bucket {name}"), error))?;
+        Ok(Directory { root, files: files.with_fsync(true) })
+    }
+
+    fn walk(&self, below: Option<&Path>, offset: Path) -> Walk {
+        let folders = vec![below.cloned().unwrap_or_default()];
+        Walk { root: self.root.clone(), folders, offset, objects: Vec::new() }
+    }
+}
+
+impl Walk {
+    /// Reads up to `count` folders, off the threads of the runtime.
+    async fn advance(self, count: usize) -> Result<Walk> {
+        let Ok(runtime) = tokio::runtime::Handle::try_current() else { return self.read(count) };
+        runtime.spawn_blocking(move || self.read(count)).await.map_err(failure)?
+    }
+
+    fn read(mut self, count: usize) -> Result<Walk> {
+        for _ in 0..count {
+            let Some(folder) = self.folders.pop() else { break };
+            let path = self.root.join(folder.as_ref());
+            self.read_folder(&folder, &path)
+                .map_err(|error| failure(format!("list {}: {error}", path.display())))?;
+        }
+        Ok(self)
+    }
+
+    fn read_folder(&mut self, folder: &Path, path: &std::path::Path) -> io::Result<()> {
+        for entry in unless_gone(fs::read_dir(path))?.into_iter().flatten() {
+            let entry = entry?;
+            let name = entry.file_name();
+            // Only root may read `lost+found`.
+            let name = name.to_str().filter(|name| *name != "lost+found");
+            let Some(part) = name.and_then(|name| PathPart::parse(name).ok()) else { continue };
+            let location = folder.clone().join(part);
+            let is_wanted = location > self.offset;
+            // `0` follows `/`, so this sorts after all that a folder of this name has.
+            let may_have_wanted = format!("{location}0").as_str() > self.offset.as_ref();
+            if !may_have_wanted {
+                continue;
+            }
+            let Some(file) = unless_gone(fs::metadata(entry.path()))? else { continue };
+            if file.is_dir() {
+                self.folders.push(location);
+            } else if file.is_file() && is_wanted && !is_unfinished(&location) {
+                let last_modified = file.modified()?.into();
+                let size = file.len();
+                let object =
+                    ObjectMeta { location, last_modified, size, e_tag: None, version: None };
+                self.objects.push(object);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// object_store writes `<name>#<number>`, and then renames it.
+fn is_unfinished(path: &Path) -> bool {
+    let suffix = path.filename().and_then(|name| name.split_once('#'));
+    suffix.is_some_and(|(_, number)| number.parse::<u64>().is_ok())
+}
+
+/// Others may delete files during a list.
+fn unless_gone<T>(found: io::Result<T>) -> io::Result<Option<T>> {
+    match found {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        found => found.map(Some),
+    }
+}
+
+fn failure(source: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Error {
+    Error::Generic { store: "LocalFileSystem", source: source.into() }
+}
+
+impl fmt::Display for Directory {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(&self.files, f)
+    }
+}
+
+#[async_trait]
+impl ObjectStore for Directory {
+    async fn put_opts(&self, path: &Path, bytes: PutPayload, how: PutOptions) -> Result<PutResult> {
+        self.files.put_opts(path, bytes, how).await
+    }
+
+    async fn put_multipart_opts(
+        &self,
+        path: &Path,
+        how: PutMultipartOptions,
+    ) -> Result<Box<dyn MultipartUpload>> {
+        self.files.put_multipart_opts(path, how).await
+    }
+
+    async fn get_opts(&self, path: &Path, how: GetOptions) -> Result<GetResult> {
+        self.files.get_opts(path, how).await
+    }
+
+    async fn get_ranges(&self, path: &Path, ranges: &[std::ops::Range<u64>]) -> Result<Vec<Bytes>> {
+        self.files.get_ranges(path, ranges).await
+    }
+
+    fn delete_stream(
+        &self,
+        paths: BoxStream<'static, Result<Path>>,
+    ) -> BoxStream<'static, Result<Path>> {
+        self.files.delete_stream(paths)
+    }
+
+    fn list(&self, below: Option<&Path>) -> BoxStream<'static, Result<ObjectMeta>> {
+        self.list_with_offset(below, &Path::ROOT)
+    }
+
+    fn list_with_offset(
+        &self,
+        below: Option<&Path>,
+        offset: &Path,
+    ) -> BoxStream<'static, Result<ObjectMeta>> {
+        let batches = stream::try_unfold(self.walk(below, offset.clone()), |walk| async move {
+            if walk.folders.is_empty() {
+                return Ok::<_, Error>(None);
+            }
+            let mut walk = walk.advance(FOLDERS_AT_ONCE).await?;
+            let objects = std::mem::take(&mut walk.objects);
+            Ok(Some((stream::iter(objects).map(Ok), walk)))
+        });
+        batches.try_flatten().boxed()
+    }
+
+    async fn list_with_delimiter(&self, below: Option<&Path>) -> Result<ListResult> {
+        let Walk { mut folders, objects, .. } = self.walk(below, Path::ROOT).advance(1).await?;
+        folders.sort();
+        Ok(ListResult { common_prefixes: folders, objects, extensions: Default::default() })
+    }
+
+    async fn copy_opts(&self, from: &Path, to: &Path, how: CopyOptions) -> Result<()> {
+        self.files.copy_opts(from, to, how).await
+    }
+
+    async fn rename_opts(&self, from: &Path, to: &Path, how: RenameOptions) -> Result<()> {
+        self.files.rename_opts(from, to, how).await
+    }
+}

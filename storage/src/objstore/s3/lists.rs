@@ -1,0 +1,50 @@
+//! Turns the lists of a store into those that object_store can read.
+
+use object_store::path::Path;
+use reqwest::Url;
+
+use super::xml;
+
+/// A page without the keys for which object_store would fail the whole list, or which it would take
+/// for other keys. No block has such a file.
+pub(super) fn without_odd_keys(page: &str) -> String {
+    let page = xml::retain(page, "Contents", |object| {
+        xml::first(object, "Key").and_then(xml::unescape).is_none_or(|key| is_plain(&key))
+    });
+    xml::retain(&page, "CommonPrefixes", |folder| {
+        let name = xml::first(folder, "Prefix").and_then(xml::unescape);
+        name.is_none_or(|name| is_plain(name.strip_suffix('/').unwrap_or(&name)))
+    })
+}
+
+fn is_plain(key: &str) -> bool {
+    // A reader of XML may trim the text.
+    [key, key.trim()].iter().all(|key| Path::parse(key).is_ok_and(|path| path.as_ref() == *key))
+}
+
+/// The request for a page in version 1, which has a marker for both the start and the next page.
+pub(super) fn request_v1(mut url: Url) -> Url {
+    let mut pairs: Vec<(String, String)> = url.query_pairs().into_owned().collect();
+    let mut markers = ["continuation-token", "start-after"].into_iter();
+    let marker = markers.find_map(|name| pairs.iter().find(|pair| pair.0 == name).cloned());
+    pairs.retain(|(name, _)| ["prefix", "delimiter", "max-keys"].contains(&name.as_str()));
+    pairs.extend(marker.map(|(_, value)| ("marker".to_owned(), value)));
+    url.set_query(None);
+    if !pairs.is_empty() {
+        url.query_pairs_mut().extend_pairs(pairs);
+    }
+    url
+}
+
+/// A page with the token for the next one. `None` if it is cut short and does not say how to go on:
+/// a store that knows only version 1 ignores the request for version 2.
+pub(super) fn with_token(page: String, is_v1: bool) -> Option<String> {
+    let is_cut = xml::first(&page, "IsTruncated").is_some_and(|text| text.trim() == "true");
+    if !is_cut || page.contains("<NextContinuationToken>") {
+        return Some(page);
+    }
+    let marker = xml::first(&page, "NextMarker").filter(|marker| !marker.is_empty());
+    let marker = marker.or(xml::all(&page, "Key").pop()).filter(|_| is_v1)?;
+    let token = format!("<NextContinuationToken>{marker}</NextContinuationToken><IsTruncated>");
+    Some(page.replacen("<IsTruncated>", &token, 1))
+}

@@ -1,0 +1,50 @@
+//! Finds elements in the XML of S3. Texts have `<` escaped, so a search for tags is enough.
+
+/// The contents of all elements of this name that have no attributes.
+pub(super) fn all<'a>(xml: &'a str, name: &str) -> Vec<&'a str> {
+    let end = format!("</{name}>");
+    let start = format!("<{name}>");
+    xml.split(&start).skip(1).filter_map(|rest| Some(rest.split_once(&end)?.0)).collect()
+}
+
+pub(super) fn first<'a>(xml: &'a str, name: &str) -> Option<&'a str> {
+    all(xml, name).first().copied()
+}
+
+/// The XML without those elements of this name whose content `keep` refuses.
+pub(super) fn retain(xml: &str, name: &str, keep: impl Fn(&str) -> bool) -> String {
+    let end = format!("</{name}>");
+    let start = format!("<{name}>");
+    let mut pieces = xml.split(&start);
+    let mut kept = String::with_capacity(xml.len());
+    kept.extend(pieces.next());
+    for piece in pieces {
+        match piece.split_once(&end) {
+            Some((content, after)) if !keep(content) => kept.push_str(after),
+            _ => kept.extend([start.as_str(), piece]),
+        }
+    }
+    kept
+}
+
+/// The text that a content stands for; `None` if it has an invalid reference.
+pub(super) fn unescape(content: &str) -> Option<String> {
+    let mut pieces = content.split('&');
+    let mut text = pieces.next()?.to_owned();
+    for piece in pieces {
+        let (reference, rest) = piece.split_once(';')?;
+        text.push(match reference {
+            "amp" => '&',
+            "lt" => '<',
+            "gt" => '>',
+            "quot" => '"',
+            "apos" => '\'',
+            _ => char::from_u32(match reference.strip_prefix("#x") {
+                Some(digits) => u32::from_str_radix(digits, 16).ok()?,
+                None => reference.strip_prefix('#')?.parse().ok()?,
+            })?,
+        });
+        text.push_str(rest);
+    }
+    Some(text)
+}
