@@ -4,6 +4,7 @@
 //! Without a `meta.json` the upload of a block is not finished. A block with a `deletion-mark.json`
 //! counts as deleted.
 
+mod access;
 mod contents;
 mod index;
 mod listing;

@@ -21,25 +21,32 @@ pub(crate) struct Damage {
     time: Option<(i64, i64)>,
     /// `None` if unknown.
     tenant: Option<TenantName>,
+    /// Whether the store did not hand out a file. That may pass, while wrong bytes stay wrong.
+    may_pass: bool,
 }
 
 impl Damage {
     /// Damage of a block with samples of these times, the last one included, and this tenant.
     /// `None`: unknown.
     pub(crate) fn new(why: String, time: Option<(i64, i64)>, tenant: Option<TenantName>) -> Damage {
-        Damage { why, time, tenant }
+        Damage { why, time, tenant, may_pass: false }
+    }
+
+    /// The same, but it ends when the store hands out the block's files again.
+    pub(crate) fn passing(self) -> Damage {
+        Damage { may_pass: true, ..self }
     }
 
     /// Damage of a block with an unreadable meta.
     pub(crate) fn unknown(error: &StorageError) -> Damage {
-        Damage { why: error.to_string(), time: None, tenant: None }
+        Damage::new(error.to_string(), None, None)
     }
 
     /// Damage of a block with a readable meta.
     pub(crate) fn of(meta: &BlockMeta, options: &ReadOptions, error: &StorageError) -> Damage {
         let tenant = meta.tenant(&options.tenant_label, options.foreign.as_ref()).ok();
         let time = Some((meta.min_time, meta.max_time.saturating_sub(1)));
-        Damage { why: error.to_string(), time, tenant }
+        Damage::new(error.to_string(), time, tenant)
     }
 
     /// Whether the block may have samples of these times.
@@ -64,13 +71,32 @@ pub(crate) struct DamagedBlocks {
 impl DamagedBlocks {
     /// Adds a block.
     pub(crate) fn add(&mut self, ulid: Ulid, damage: Damage) {
-        if !self.blocks.contains_key(&ulid) {
-            tracing::error!(%ulid, why = damage.why, "a block cannot be read");
+        match self.blocks.get(&ulid) {
+            None => tracing::error!(%ulid, why = damage.why, "a block cannot be read"),
+            Some(known) if damage.may_pass && !known.may_pass => return,
+            Some(_) => {}
         }
         self.blocks.insert(ulid, damage);
     }
 
-    /// Removes a deleted block.
+    /// Records that a block has no samples after this time, unless its times are known.
+    pub(crate) fn end_at(&mut self, ulid: Ulid, last_ms: i64) {
+        if let Some(damage) = self.blocks.get_mut(&ulid) {
+            damage.time.get_or_insert((i64::MIN, last_ms));
+        }
+    }
+
+    /// Whether a block is among them, and its damage may pass.
+    pub(crate) fn may_pass(&self, ulid: Ulid) -> bool {
+        self.blocks.get(&ulid).is_some_and(|damage| damage.may_pass)
+    }
+
+    /// Those whose damage may pass, the newest first.
+    pub(crate) fn passing(&self) -> impl Iterator<Item = Ulid> {
+        self.blocks.iter().rev().filter(|(_, damage)| damage.may_pass).map(|(ulid, _)| *ulid)
+    }
+
+    /// Removes a block that is deleted, or whose damage has passed.
     pub(crate) fn remove(&mut self, ulid: Ulid) {
         self.blocks.remove(&ulid);
     }

@@ -7,6 +7,7 @@ use object_store::path::Path as ObjectPath;
 use proto::TenantName;
 use ulid::Ulid;
 
+use super::access::is_refused;
 use super::index::BucketIndex;
 use super::listing::{Listing, Objects};
 use super::parse_object_path;
@@ -111,6 +112,9 @@ async fn read(
         true => match fetch_meta(bucket.store().as_ref(), ulid).await {
             Ok(meta) => Ok(meta),
             Err(error) if is_damage(&error) || !error.is_retryable() => Err(error.to_string()),
+            Err(error) if is_refused(bucket.store().as_ref(), ulid, &error).await => {
+                Err(error.to_string())
+            }
             Err(error) => return Err(error),
         },
     };

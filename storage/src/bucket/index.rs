@@ -8,6 +8,7 @@ use futures::stream::{self, StreamExt, TryStreamExt};
 use parking_lot::Mutex;
 use ulid::Ulid;
 
+use super::access::{is_refusal, is_refused, serves_all_files};
 use super::listing::{ListedBlock, Listing, Objects};
 use super::pages::Pages;
 use super::pages::disk::DiskPages;
@@ -22,8 +23,14 @@ use crate::objstore::Bucket;
 use crate::series::Selection;
 use crate::{PackedSeries, StorageError};
 
-/// Blocks that a selection reads concurrently.
-const BLOCK_READS_MAX: usize = 4;
+/// Blocks that a read asks side by side, however large they are.
+const BLOCK_READS_MIN: usize = 4;
+/// The same if they are small: then the time goes into round trips, and memory is no concern.
+const BLOCK_READS_MAX: usize = 64;
+/// Bytes of the files that more than [`BLOCK_READS_MIN`] blocks may have together.
+const BLOCK_READS_BYTES_MAX: u64 = 128 << 20;
+/// Most blocks with passing damage that one list asks for. Reads ask for the others.
+const RECHECKS_MAX: usize = 8;
 /// Most blocks that are kept open.
 const OPEN_BLOCKS_MAX: usize = 4_096;
 
@@ -179,7 +186,31 @@ impl BucketIndex {
         if let Some(first) = first {
             listing.add_older(&self.bucket, &known, first).await?;
         }
+        self.recheck_withheld().await;
         Ok(listing)
+    }
+
+    /// Asks for some blocks whose files the store did not hand out, so that no query has to.
+    pub async fn recheck_withheld(&self) {
+        let passing: Vec<Ulid> = self.state.lock().damaged.passing().take(RECHECKS_MAX).collect();
+        for ulid in passing {
+            self.recheck(ulid).await;
+        }
+    }
+
+    /// Ends the passing damage of a block if the store hands out all its files again.
+    async fn recheck(&self, ulid: Ulid) {
+        let block = self.state.lock().blocks.get(&ulid).map(|readable| readable.block.clone());
+        let Some(block) = block else { return };
+        if !serves_all_files(self.bucket.store().as_ref(), &block).await {
+            return;
+        }
+        let mut state = self.state.lock();
+        if state.damaged.may_pass(ulid) {
+            state.damaged.remove(ulid);
+            state.repairs += 1;
+            tracing::info!(%ulid, "a block can be read again");
+        }
     }
 
     /// Reads the blocks of this list from now on, which was made at `listed_ms`.
@@ -192,6 +223,9 @@ impl BucketIndex {
 
     fn read_with(&self, listing: &Listing, listed_ms: i64, options: Arc<ReadOptions>) -> Refreshed {
         let mut next = ReadableBlocks::of(listing, options, listed_ms);
+        for block in listing.blocks.values().filter(|block| !block.has_meta && block.max_time > 0) {
+            next.damaged.end_at(block.ulid, block.max_time);
+        }
         let mut state = self.state.lock();
         // Damage that readers found stays. Each list looks anew for files that were missing.
         next.damaged.add_missing(&state.damaged, |ulid| {
@@ -233,7 +267,10 @@ impl BucketIndex {
         selection: &Selection,
         wanted: impl Fn(&ListedBlock) -> bool,
     ) -> Result<Vec<PackedSeries>, StorageError> {
-        let answers = self.blocks_for(selection, wanted).into_iter().map(|readable| async move {
+        let blocks = self.blocks_for(selection, wanted);
+        let at_once =
+            fitting_reads(&blocks, |block| block.index_bytes + block.segments.iter().sum::<u64>());
+        let answers = blocks.into_iter().map(|readable| async move {
             let resolution_ms = readable.block.resolution_ms;
             let selection = &selection.at_resolution(resolution_ms);
             let answer =
@@ -242,7 +279,7 @@ impl BucketIndex {
             series.set_resolution(resolution_ms);
             Ok(series)
         });
-        stream::iter(answers).buffer_unordered(BLOCK_READS_MAX).try_collect().await
+        stream::iter(answers).buffer_unordered(at_once.max(BLOCK_READS_MIN)).try_collect().await
     }
 
     /// Label names of the selected series of all `wanted` blocks, except damaged ones.
@@ -251,13 +288,8 @@ impl BucketIndex {
         selection: &Selection,
         wanted: impl Fn(&ListedBlock) -> bool,
     ) -> Result<BTreeSet<String>, StorageError> {
-        let mut names = BTreeSet::new();
-        for readable in self.blocks_for(selection, wanted) {
-            let answer = self
-                .ask(&readable, |block| async move { block.label_names(selection).await }.boxed());
-            selection.add_texts(&mut names, answer.await?)?;
-        }
-        Ok(names)
+        let blocks = self.blocks_for(selection, wanted);
+        self.texts(blocks, selection, None).await
     }
 
     /// Values of a label of the selected series of all `wanted` blocks, except damaged ones.
@@ -267,14 +299,33 @@ impl BucketIndex {
         selection: &Selection,
         wanted: impl Fn(&ListedBlock) -> bool,
     ) -> Result<BTreeSet<String>, StorageError> {
-        let mut values = BTreeSet::new();
-        for readable in self.blocks_for(selection, wanted) {
-            let answer = self.ask(&readable, |block| {
-                async move { block.label_values(name, selection).await }.boxed()
+        let blocks = self.blocks_for(selection, wanted);
+        self.texts(blocks, selection, Some(name)).await
+    }
+
+    /// The values of a label, or else all names.
+    async fn texts(
+        &self,
+        blocks: Vec<Readable>,
+        selection: &Selection,
+        label: Option<&str>,
+    ) -> Result<BTreeSet<String>, StorageError> {
+        // With matchers each block under way holds its series, at the cost of the budget.
+        let reads_min = if selection.matchers.is_empty() { BLOCK_READS_MIN } else { 1 };
+        let at_once = fitting_reads(&blocks, |block| block.index_bytes).max(reads_min);
+        let answers = blocks.into_iter().map(|readable| async move {
+            let answer = self.ask(&readable, |block| match label {
+                Some(name) => async move { block.label_values(name, selection).await }.boxed(),
+                None => async move { block.label_names(selection).await }.boxed(),
             });
-            selection.add_texts(&mut values, answer.await?)?;
+            answer.await
+        });
+        let mut answers = stream::iter(answers).buffer_unordered(at_once);
+        let mut found = BTreeSet::new();
+        while let Some(texts) = answers.try_next().await? {
+            selection.add_texts(&mut found, texts)?;
         }
-        Ok(values)
+        Ok(found)
     }
 
     /// Whether a read of the `wanted` blocks has any to read.
@@ -292,29 +343,46 @@ impl BucketIndex {
         blocks
     }
 
-    /// Asks a block. If its bytes are damaged, they are read anew from the bucket. If they still
-    /// are, that is recorded, and the answer is empty.
+    /// Asks a block. If its bytes are damaged or withheld, they are read anew from the bucket. If
+    /// they still are, that is recorded, and the answer is empty.
     async fn ask<'a, T: Default>(
         &self,
         readable: &Readable,
         ask: impl Fn(Arc<BlockReader>) -> BoxFuture<'a, Result<T, StorageError>>,
     ) -> Result<T, StorageError> {
         let ulid = readable.block.ulid;
-        let mut answer = self.ask_once(readable, &ask).await;
+        let mut error = match self.ask_once(readable, &ask).await {
+            Ok(answer) => {
+                let may_pass = self.state.lock().damaged.may_pass(ulid);
+                if may_pass {
+                    self.recheck(ulid).await;
+                }
+                return Ok(answer);
+            }
+            Err(error) => error,
+        };
         let is_known = self.state.lock().damaged.has(ulid);
-        if answer.as_ref().is_err_and(is_damage) && !is_known {
+        let store = self.bucket.store().as_ref();
+        if !is_known {
+            if !is_damage(&error) && !is_refused(store, ulid, &error).await {
+                return Err(error);
+            }
             self.open.remove(ulid);
             self.pages.forget(ulid);
-            answer = self.ask_once(readable, &ask).await;
+            error = match self.ask_once(readable, &ask).await {
+                Ok(answer) => return Ok(answer),
+                Err(error) => error,
+            };
         }
-        match answer {
-            Err(error) if is_damage(&error) => {
-                let damage = readable.damage(error.to_string());
-                self.state.lock().damaged.add(ulid, damage);
-                Ok(T::default())
-            }
-            answer => answer,
+        if !is_damage(&error) && !is_refusal(&error) {
+            return Err(error);
         }
+        let mut damage = readable.damage(error.to_string());
+        if matches!(error, StorageError::Bucket { .. }) {
+            damage = damage.passing();
+        }
+        self.state.lock().damaged.add(ulid, damage);
+        Ok(T::default())
     }
 
     async fn ask_once<'a, T>(
@@ -346,4 +414,10 @@ impl BucketIndex {
         }
         Ok(block)
     }
+}
+
+/// How many of these blocks fit into [`BLOCK_READS_BYTES_MAX`], if `bytes` of each are read.
+fn fitting_reads(blocks: &[Readable], bytes: impl Fn(&ListedBlock) -> u64) -> usize {
+    let largest = blocks.iter().map(|readable| bytes(&readable.block)).max().unwrap_or(0);
+    (BLOCK_READS_BYTES_MAX / largest.max(1)).min(BLOCK_READS_MAX as u64) as usize
 }

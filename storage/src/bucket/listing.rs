@@ -8,6 +8,7 @@ use object_store::path::Path as ObjectPath;
 use serde::{Deserialize, Serialize};
 use ulid::Ulid;
 
+use super::access::{is_refusal, is_refused};
 use super::origin::Origin;
 use super::owner::FOLDER;
 use super::parse_object_path;
@@ -26,6 +27,10 @@ const OBJECTS_MAX: usize = 10_000_000;
 const READS_MAX: usize = 32;
 /// Most old blocks that a list of new blocks looks at again.
 const RELISTED_MAX: usize = 64;
+/// The same for old blocks that could not be read. A bucket may have thousands of archived ones.
+const RETRIED_MAX: usize = 4;
+/// No sample is later than the ULID of its block by more than this, milliseconds.
+const AHEAD_MS_MAX: i64 = 24 * 60 * 60 * 1_000;
 
 /// External labels. Most blocks share them with others.
 pub(super) type BlockLabels = Arc<BTreeMap<String, String>>;
@@ -82,6 +87,17 @@ impl ListedBlock {
             marked_s: None,
             damage: wrong_file(meta, sizes),
             has_meta: true,
+        }
+    }
+
+    /// A block whose meta the store does not hand out. Its ULID shows that it has no recent samples.
+    fn withheld(ulid: Ulid, error: &StorageError) -> ListedBlock {
+        ListedBlock {
+            ulid,
+            min_time: i64::MIN,
+            max_time: ulid.timestamp_ms() as i64 + AHEAD_MS_MAX,
+            damage: Some(error.to_string()),
+            ..ListedBlock::default()
         }
     }
 
@@ -194,7 +210,7 @@ impl Listing {
     }
 
     /// Adds what another list has of the blocks before `first`. Looks again at those that a newer
-    /// block was made of: a compactor is about to mark and delete them.
+    /// block was made of: a compactor is about to mark and delete them. And at a few unreadable ones.
     pub(super) async fn add_older(
         &mut self,
         bucket: &Bucket,
@@ -202,10 +218,13 @@ impl Listing {
         first: Ulid,
     ) -> Result<(), StorageError> {
         let merged: BTreeSet<_> = self.blocks.values().flat_map(|block| block.origins()).collect();
+        let damaged = known.blocks.range(..first).rev().filter(|(_, block)| block.damage.is_some());
+        let retried: Vec<Ulid> = damaged.map(|(ulid, _)| *ulid).take(RETRIED_MAX).collect();
         let mut objects = BTreeMap::new();
         for (ulid, block) in known.blocks.range(..first) {
             let is_merged = block.origins().next().is_some_and(|source| merged.contains(&source));
-            if is_merged && block.marked_s.is_none() && objects.len() < RELISTED_MAX {
+            let is_due = is_merged && block.marked_s.is_none() && objects.len() < RELISTED_MAX;
+            if is_due || retried.contains(ulid) {
                 objects.insert(*ulid, files_of(bucket, *ulid).await?);
             } else {
                 self.blocks.insert(*ulid, block.clone());
@@ -243,22 +262,56 @@ async fn read(bucket: &Bucket, unread: Unread) -> Result<Option<ListedBlock>, St
     let store = bucket.store().as_ref();
     let mut block = match known {
         Some(known) => (*known).clone(),
-        None => match fetch_meta(store, ulid).await {
-            Ok(meta) => ListedBlock::of(&meta, &sizes),
-            Err(StorageError::Bucket { source: object_store::Error::NotFound { .. }, .. }) => {
-                return Ok(None);
-            }
-            Err(error) if error.is_retryable() => return Err(error),
-            Err(error) => {
-                ListedBlock { ulid, damage: Some(error.to_string()), ..ListedBlock::default() }
-            }
+        None => match read_meta(bucket, ulid, &sizes).await? {
+            Some(block) => block,
+            None => return Ok(None),
         },
     };
-    block.marked_s = match sizes.contains_key(DELETION_MARK_FILE) {
-        true => fetch_mark(store, ulid).await?,
-        false => None,
-    };
+    block.marked_s = None;
+    if sizes.contains_key(DELETION_MARK_FILE) {
+        block.marked_s = match fetch_mark(store, ulid).await {
+            Err(error) if is_refused(store, ulid, &error).await => fetch_mark(store, ulid)
+                .await
+                .or_else(|error| if is_refusal(&error) { Ok(None) } else { Err(error) })?,
+            marked => marked?,
+        };
+    }
     Ok(Some(block))
+}
+
+async fn read_meta(
+    bucket: &Bucket,
+    ulid: Ulid,
+    sizes: &BTreeMap<String, u64>,
+) -> Result<Option<ListedBlock>, StorageError> {
+    let store = bucket.store().as_ref();
+    let mut meta = fetch_meta(store, ulid).await;
+    if let Err(error) = &meta
+        && (is_missing(error) || is_refusal(error))
+    {
+        // This list fails if the credentials are the cause. It also shows whether the block was
+        // deleted: a brief 404 must not hide its samples without a warning.
+        let files = files_of(bucket, ulid).await?;
+        let is_leaving = is_missing(error) && files.contains_key(DELETION_MARK_FILE);
+        if is_leaving || !files.contains_key(META_FILE) {
+            return Ok(None);
+        }
+        meta = fetch_meta(store, ulid).await;
+    }
+    Ok(Some(match meta {
+        Ok(meta) => ListedBlock::of(&meta, sizes),
+        Err(error) if is_missing(&error) || is_refused(store, ulid, &error).await => {
+            ListedBlock::withheld(ulid, &error)
+        }
+        Err(error) if error.is_retryable() => return Err(error),
+        Err(error) => {
+            ListedBlock { ulid, damage: Some(error.to_string()), ..ListedBlock::default() }
+        }
+    }))
+}
+
+fn is_missing(error: &StorageError) -> bool {
+    matches!(error, StorageError::Bucket { source: object_store::Error::NotFound { .. }, .. })
 }
 
 /// All objects of a bucket.

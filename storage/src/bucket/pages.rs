@@ -351,6 +351,9 @@ fn own_error(error: Arc<object_store::Error>) -> object_store::Error {
         object_store::Error::NotFound { path, .. } => {
             object_store::Error::NotFound { path: path.clone(), source: Box::new(error) }
         }
+        object_store::Error::PermissionDenied { path, .. } => {
+            object_store::Error::PermissionDenied { path: path.clone(), source: Box::new(error) }
+        }
         _ => object_store::Error::Generic { store: "bucket", source: Box::new(error) },
     }
 }

@@ -1,5 +1,6 @@
 //! Each test runs on every kind of bucket.
 
+mod access;
 mod ranges;
 mod verify;
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use ulid::Ulid;
 
+use super::access::is_refused;
 use super::listing::Objects;
 use super::pages::Pages;
 use super::upload::{DELETION_MARK_FILE, fetch_meta};
@@ -46,10 +47,15 @@ pub async fn verify_bucket(
         tell(done, all);
         match verify_block(bucket, &pages, block, &sizes).await {
             Ok(meta) => metas.push(meta),
-            Err(error) if is_damage(&error) || !error.is_retryable() => {
+            Err(error) => {
+                let is_of_block = is_damage(&error)
+                    || !error.is_retryable()
+                    || is_refused(bucket.store().as_ref(), block, &error).await;
+                if !is_of_block {
+                    return Err(error);
+                }
                 faults.push(Fault { block, what: error.to_string() });
             }
-            Err(error) => return Err(error),
         }
         pages.forget(block);
     }
