@@ -13,6 +13,7 @@ pub mod disk;
 pub mod exporter;
 pub mod http;
 pub mod machine;
+pub mod minio;
 pub mod nginx;
 pub mod node;
 pub mod parts;
