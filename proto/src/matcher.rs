@@ -1,16 +1,22 @@
-//! Label matchers: `=`, `!=`, `=~`, `!~` with Prometheus' semantics.
+//! Label matchers: `=`, `!=`, `=~`, `!~` with Prometheus' semantics. Regular expressions are Go's.
 
 use std::fmt;
 use std::sync::Arc;
 
-use regex_automata::meta::Regex;
-
+mod automaton;
 mod regexes;
+mod replacement;
+mod syntax;
 
+use automaton::Automaton;
 pub use regexes::{
     CLASSES_MAX, PATTERN_BYTES_MAX, REGEX_BYTES_MAX, REGEXES_BYTES_MAX, REGEXES_MAX, Regexes,
     check_pattern,
 };
+pub use replacement::Replacement;
+
+/// Number of characters of a pattern that the message of a limit shows.
+const SHOWN_CHARS: usize = 40;
 
 /// How a matcher compares.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -52,6 +58,20 @@ pub enum MatcherError {
     Limit(String),
 }
 
+impl MatcherError {
+    fn invalid(pattern: &str, reason: &dyn fmt::Display) -> MatcherError {
+        MatcherError::Invalid { pattern: pattern.to_owned(), reason: reason.to_string() }
+    }
+
+    fn limit(pattern: &str, what: &str) -> MatcherError {
+        let mut shown: String = pattern.chars().take(SHOWN_CHARS).collect();
+        if shown.len() < pattern.len() {
+            shown.push('…');
+        }
+        MatcherError::Limit(format!("the regular expression {shown:?} {what}"))
+    }
+}
+
 /// A condition on one label. A label that is absent has the value "".
 #[derive(Clone)]
 pub struct Matcher {
@@ -73,7 +93,7 @@ enum Plan {
     /// `prefix.+`.
     PrefixAndMore(String),
     /// Any other regular expression.
-    Regex(Arc<Regex>),
+    Regex(Arc<Automaton>),
 }
 
 impl Matcher {

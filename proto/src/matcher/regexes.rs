@@ -4,41 +4,31 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use regex_automata::meta::{Builder, Config, Regex};
-use regex_automata::nfa::thompson::WhichCaptures;
-use regex_syntax::ast::{self, Ast, ClassSetItem};
-use regex_syntax::hir::translate::TranslatorBuilder;
-use regex_syntax::hir::{Hir, Look};
-
+use super::automaton::{Automaton, matcher_tree, within_limits};
 use super::{MatchOp, Matcher, MatcherError, Plan};
 
-/// Largest compiled regular expression in bytes.
-pub const REGEX_BYTES_MAX: usize = 1 << 20;
+/// Largest compiled regular expression in bytes. A list of names takes about 45 for each letter.
+pub const REGEX_BYTES_MAX: usize = 16 << 20;
 /// Longest pattern that is compiled, in bytes.
-pub const PATTERN_BYTES_MAX: usize = 64 << 10;
-/// Most character classes (`\w`, `\pL`, `a-z` in brackets) in a pattern. Each takes kilobytes.
+pub const PATTERN_BYTES_MAX: usize = 512 << 10;
+/// Most character classes of Unicode (`\pL`, `(?i)[à-ÿ]`) in a pattern. Each takes kilobytes.
 pub const CLASSES_MAX: usize = 1000;
 /// Most different compiled regular expressions in one query.
 pub const REGEXES_MAX: usize = 128;
 /// Most bytes of all compiled regular expressions of one query.
 pub const REGEXES_BYTES_MAX: usize = 16 << 20;
 
-/// Most bytes of states that a search caches, in each direction and for each thread.
-const STATES_BYTES_MAX: usize = 1 << 20;
-/// Number of characters of a pattern that a message shows.
-const SHOWN_CHARS: usize = 40;
-
 /// Makes the matchers of one query or of one call of a peer. Equal patterns are compiled once, and
 /// all patterns together take a bounded amount of memory.
 #[derive(Clone, Debug, Default)]
 pub struct Regexes {
-    compiled: BTreeMap<String, Arc<Regex>>,
+    compiled: BTreeMap<String, Arc<Automaton>>,
     bytes: usize,
 }
 
 impl Regexes {
-    /// Makes a matcher. Patterns are anchored at both ends and `.` matches a newline, as in
-    /// Prometheus 3.
+    /// Makes a matcher. Patterns have Go's syntax, are anchored at both ends, and `.` matches a
+    /// newline, as in Prometheus 3.
     ///
     /// # Errors
     /// `Invalid`: the pattern is no regular expression. `Limit`: it, or all of the query together,
@@ -59,7 +49,12 @@ impl Regexes {
         Ok(Matcher { name: name.to_owned(), op, value: value.to_owned(), plan })
     }
 
-    fn compiled(&mut self, pattern: &str) -> Result<Arc<Regex>, MatcherError> {
+    /// Memory of the compiled patterns, without what searches cache.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    fn compiled(&mut self, pattern: &str) -> Result<Arc<Automaton>, MatcherError> {
         if let Some(known) = self.compiled.get(pattern) {
             return Ok(known.clone());
         }
@@ -68,8 +63,8 @@ impl Regexes {
                 "a query has more than {REGEXES_MAX} different regular expressions"
             )));
         }
-        let regex = Arc::new(compile(pattern)?);
-        self.bytes += regex.memory_usage();
+        let regex = Arc::new(Automaton::new(pattern)?);
+        self.bytes += regex.bytes();
         if self.bytes > REGEXES_BYTES_MAX {
             return Err(MatcherError::Limit(format!(
                 "the regular expressions of a query take more than {REGEXES_BYTES_MAX} bytes \
@@ -106,32 +101,16 @@ fn alternatives(pattern: &str) -> Option<Vec<String>> {
     let mut literals = Vec::new();
     let mut literal = String::new();
     let mut chars = pattern.chars();
-    while let Some(char) = chars.next() {
-        match char {
+    while let Some(character) = chars.next() {
+        match character {
             '|' => literals.push(std::mem::take(&mut literal)),
-            '\\' => literal.push(chars.next().filter(|escaped| META.contains(escaped))?),
-            char if META.contains(&char) => return None,
-            char => literal.push(char),
+            '\\' => literal.push(chars.next().filter(char::is_ascii_punctuation)?),
+            _ if META.contains(&character) => return None,
+            _ => literal.push(character),
         }
     }
     literals.push(literal);
     Some(literals)
-}
-
-pub(super) fn compile(pattern: &str) -> Result<Regex, MatcherError> {
-    let whole = vec![Hir::look(Look::Start), parse(pattern)?, Hir::look(Look::End)];
-    let config = Config::new()
-        .nfa_size_limit(Some(REGEX_BYTES_MAX))
-        .hybrid_cache_capacity(STATES_BYTES_MAX)
-        .which_captures(WhichCaptures::Implicit);
-    let built = Builder::new().configure(config).build_from_hir(&Hir::concat(whole));
-    built.map_err(|error| match error.size_limit() {
-        Some(limit) => {
-            let what = format!("takes more than {limit} bytes when compiled");
-            limit_error(pattern, &what)
-        }
-        None => invalid(pattern, error.to_string()),
-    })
 }
 
 /// Checks that a pattern is a valid regular expression and small enough to be compiled.
@@ -139,62 +118,7 @@ pub(super) fn compile(pattern: &str) -> Result<Regex, MatcherError> {
 /// # Errors
 /// As [`Regexes::matcher`].
 pub fn check_pattern(pattern: &str) -> Result<(), MatcherError> {
-    parse(pattern).map(|_| ())
-}
-
-fn parse(pattern: &str) -> Result<Hir, MatcherError> {
-    let bytes = pattern.len();
-    if bytes > PATTERN_BYTES_MAX {
-        let what = format!("has {bytes} bytes; at most {PATTERN_BYTES_MAX} are compiled");
-        return Err(limit_error(pattern, &what));
-    }
-    let tree = ast::parse::Parser::new().parse(pattern);
-    let tree = tree.map_err(|error| invalid(pattern, error.to_string()))?;
-    let classes = ast::visit(&tree, Classes::default()).unwrap_or(usize::MAX);
-    if classes > CLASSES_MAX {
-        let what = format!("has more than {CLASSES_MAX} character classes");
-        return Err(limit_error(pattern, &what));
-    }
-    let mut translator = TranslatorBuilder::new().dot_matches_new_line(true).build();
-    let hir = translator.translate(pattern, &tree);
-    hir.map_err(|error| invalid(pattern, error.to_string()))
-}
-
-fn invalid(pattern: &str, reason: String) -> MatcherError {
-    MatcherError::Invalid { pattern: pattern.to_owned(), reason }
-}
-
-fn limit_error(pattern: &str, what: &str) -> MatcherError {
-    let mut shown: String = pattern.chars().take(SHOWN_CHARS).collect();
-    if shown.len() < pattern.len() {
-        shown.push('…');
-    }
-    MatcherError::Limit(format!("the regular expression {shown:?} {what}"))
-}
-
-/// Counts the character classes of a pattern.
-#[derive(Default)]
-struct Classes(usize);
-
-impl ast::Visitor for Classes {
-    type Output = usize;
-    type Err = std::convert::Infallible;
-
-    fn finish(self) -> Result<usize, Self::Err> {
-        Ok(self.0)
-    }
-
-    fn visit_pre(&mut self, tree: &Ast) -> Result<(), Self::Err> {
-        let is_class = matches!(tree, Ast::ClassUnicode(_) | Ast::ClassPerl(_));
-        self.0 += usize::from(is_class);
-        Ok(())
-    }
-
-    fn visit_class_set_item_pre(&mut self, item: &ClassSetItem) -> Result<(), Self::Err> {
-        let is_literal = matches!(item, ClassSetItem::Empty(_) | ClassSetItem::Literal(_));
-        self.0 += usize::from(!is_literal);
-        Ok(())
-    }
+    within_limits(pattern, |_| matcher_tree(pattern).map(|_| Some(())))
 }
 
 #[cfg(test)]
@@ -214,7 +138,7 @@ mod tests {
 
     #[test]
     fn every_plan_agrees_with_the_regex_it_replaces() {
-        let values = ["", "a", "b", "ab", "abc", "c", "a|b", "\n", "a.b", "axb", "(a)"];
+        let values = ["", "a", "b", "ab", "abc", "c", "a|b", "\n", "a.b", "axb", "(a)", "a-b", "<"];
         for pattern in [
             "",
             "a",
@@ -232,12 +156,13 @@ mod tests {
             r"(a\.b|c)",
             r"\(a\)",
             r"a\|b",
+            r"a\-b|\<",
         ] {
             let plan = without_regex(pattern).expect("it is matched without a regex");
             let op = MatchOp::Regex;
             let value = pattern.to_owned();
             let quick = Matcher { name: String::new(), op, value, plan };
-            let full = compile(pattern).unwrap();
+            let full = Automaton::new(pattern).unwrap();
             for value in values {
                 assert_eq!(quick.matches(value), full.is_match(value), "{pattern:?} on {value:?}");
             }
@@ -282,15 +207,30 @@ mod tests {
     #[test]
     fn one_regular_expression_is_of_bounded_size() {
         for (pattern, part) in [
-            (r"\pL{400}".to_owned(), "more than 1048576 bytes when compiled"),
-            (r"\w".repeat(CLASSES_MAX + 1), "more than 1000 character classes"),
+            (r"\pL{1000}".repeat(2), "more than 16777216 bytes when compiled"),
+            (r"\pL".repeat(CLASSES_MAX + 1), "more than 1000 character classes"),
             (format!("[{}]", r"\pL".repeat(CLASSES_MAX + 1)), "more than 1000 character classes"),
-            ("a?".repeat(PATTERN_BYTES_MAX), "at most 65536 are compiled"),
+            ("(?i)[a-é]".repeat(CLASSES_MAX + 1), "more than 1000 character classes"),
+            (".".repeat(PATTERN_BYTES_MAX), "more than 262144 parts"),
+            ("(?:".repeat(2000), "more than 1000 groups"),
+            ("a?".repeat(PATTERN_BYTES_MAX), "at most 524288 are compiled"),
         ] {
             let text = limit_of(re(&mut Regexes::default(), &pattern));
             assert!(text.contains(part) && text.len() < 200, "{text}");
         }
         let pods = (0..20_000).map(|n| format!("pod-{n}\\.zone")).collect::<Vec<_>>().join("|");
         assert!(re(&mut Regexes::default(), &format!("({pods})")).unwrap().matches("pod-7.zone"));
+    }
+
+    #[test]
+    fn a_list_of_thousands_of_names_may_be_part_of_a_pattern() {
+        // The names differ from their first letter on, so they share no states.
+        let hashes = (0..5000u32).map(|n| xxhash_rust::xxh3::xxh3_128(&n.to_be_bytes()));
+        let names: Vec<String> = hashes.map(|hash| format!("{hash:032x}.eu.test")).collect();
+        for list in [names.join("|").replace('.', r"\."), names.join("|")] {
+            let matcher = re(&mut Regexes::default(), &format!("({list}):.*")).unwrap();
+            assert!(names.iter().all(|name| matcher.matches(&format!("{name}:9100"))));
+            assert!(!matcher.matches(&names[7]) && !matcher.matches("0.eu.test:9100"));
+        }
     }
 }
