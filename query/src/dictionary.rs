@@ -8,6 +8,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, TryLockError};
 
 use proto::{KeyedMap, Labels, LabelsError};
 
+/// About what a pair takes in memory beside its value.
+pub(crate) const PAIR_BYTES: usize = 128;
+
 /// Id of a (name, value) pair in the [`Dictionary`] of a query.
 pub type PairId = u32;
 
@@ -59,6 +62,7 @@ pub struct Interner {
     pairs: Vec<(NameId, Arc<str>)>,
     /// The pairs of each name, by value.
     pair_ids: Vec<KeyedMap<Arc<str>, PairId>>,
+    value_bytes: usize,
 }
 
 impl Interner {
@@ -88,10 +92,21 @@ impl Interner {
             return *id;
         }
         let id = self.pairs.len() as PairId;
+        self.value_bytes += value.len();
         let value: Arc<str> = Arc::from(value);
         values.insert(value.clone(), id);
         self.pairs.push((name, value));
         id
+    }
+
+    /// The id of a pair, if it has one.
+    pub(crate) fn find_value(&self, name: NameId, value: &str) -> Option<PairId> {
+        self.pair_ids[name as usize].get(value).copied()
+    }
+
+    /// About how much memory the pairs take.
+    pub(crate) fn bytes(&self) -> usize {
+        self.pairs.len() * PAIR_BYTES + self.value_bytes
     }
 
     /// Appends the pairs of a label set to `out`, in order of the names.

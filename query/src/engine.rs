@@ -64,10 +64,14 @@ pub async fn ask_all<T, E>(
 
 /// Selects all series that a plan needs, with concurrent requests.
 pub async fn select(plan: &Plan, source: &dyn Queryable) -> Result<Selected, QueryError> {
+    let memory = source.memory();
+    if let Some(memory) = &memory {
+        memory.take(plan.bytes())?;
+    }
     let dictionary = Dictionary::new();
     let selects = plan.requests().iter().map(|request| source.select(request, &dictionary));
     let sets = ask_all(selects.collect()).await?;
-    Ok(Selected { sets, dictionary, memory: source.memory() })
+    Ok(Selected { sets, dictionary, memory })
 }
 
 /// Evaluates a plan. This is pure computation that may take long, so run it on a thread that may

@@ -5,6 +5,7 @@
 //! need all series at once (joins, sorting, topk) collect them into a [`Matrix`].
 
 mod absent;
+mod account;
 mod aggregate;
 mod anchored_smoothed;
 mod binary;
@@ -30,20 +31,22 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::annotations::{Annotations, NoteSet};
-use crate::dictionary::{Interner, NameId, PairId};
+use crate::dictionary::{Interner, NameId, PAIR_BYTES, PairId};
 use crate::engine::Selected;
 use crate::error::QueryError;
 use crate::histogram_column::HistogramColumn;
-use crate::matrix::{LabelTable, Matrix};
+use crate::matrix::{LabelTable, Matrix, row_bytes};
 use crate::plan::{Grid, Plan, QueryKind, too_many_samples};
-use crate::queryable::{Memory, SeriesSet};
+use crate::queryable::SeriesSet;
 use crate::result::{QueryResult, ResultValue, SampleCounts};
 use crate::row::{
     ABSENT, Row, RowLabels, Value, ValueRef, Values, any_present, is_present, present, present_mut,
     put,
 };
 use crate::syntax::{Expr, ExprKind, Type};
+use account::{Account, Reservation};
 use scalars::Scalar;
+use windows::SAMPLES_PER_LOOK;
 
 /// Labels that describe the metric. Operations whose result is a new metric drop them.
 const METADATA_LABELS: [&str; 3] = ["__name__", "__type__", "__unit__"];
@@ -52,8 +55,6 @@ const SAME_LABELSET: &str = "vector cannot contain metrics with the same labelse
 
 /// Memory of a sample in a matrix or a range, at most.
 const SAMPLE_BYTES: usize = 16;
-/// Samples for which memory is taken at once.
-const SAMPLES_AT_ONCE: usize = 1 << 10;
 
 /// Receives rows.
 type Sink<'s> = dyn FnMut(&mut Run<'_>, Row<'_>) -> Result<(), QueryError> + 's;
@@ -68,9 +69,12 @@ struct Run<'q> {
     cancel: &'q AtomicBool,
     /// Samples held in matrices and accumulators now.
     live: usize,
-    memory: Option<&'q dyn Memory>,
-    /// Samples for which memory was taken: the most that were held at one time, or a few more.
-    paid: usize,
+    /// Counts all memory that grows with the query, before it is allocated.
+    account: &'q Account,
+    /// Bytes of the rows in matrices now, without their samples.
+    live_row_bytes: usize,
+    /// Values that were computed since the last look at `cancel`.
+    unchecked: usize,
     counts: SampleCounts,
     /// Ids of [`METADATA_LABELS`].
     metadata: [NameId; 3],
@@ -83,13 +87,24 @@ pub(crate) fn evaluate(
     cancel: &AtomicBool,
 ) -> Result<QueryResult, QueryError> {
     let Selected { sets, dictionary, memory } = selected;
-    let memory = memory.as_deref();
+    let account = &Account::new(memory);
     let mut names = dictionary.into_interner();
     let metadata = METADATA_LABELS.map(|name| names.intern_name(name));
     let notes = Annotations::default();
     let counts = SampleCounts::default();
-    let mut run =
-        Run { plan, sets: &sets, names, notes, cancel, live: 0, memory, paid: 0, counts, metadata };
+    let mut run = Run {
+        plan,
+        sets: &sets,
+        names,
+        notes,
+        cancel,
+        live: 0,
+        account,
+        live_row_bytes: 0,
+        unchecked: 0,
+        counts,
+        metadata,
+    };
     for warning in sets.iter().flat_map(|set| &set.warnings) {
         run.notes.add_source_warning(warning);
     }
@@ -121,6 +136,7 @@ impl Run<'_> {
             }
             (Type::Scalar, QueryKind::Range) => {
                 let scalar = self.scalar(expr, grid)?;
+                let _memory = self.reserve_row(grid)?;
                 let mut matrix = Matrix::new(grid.count);
                 let mut values: Vec<f64> = (0..grid.count).map(|i| scalar.at(i)).collect();
                 matrix.push(Row::floats(&[], false, &mut values));
@@ -161,9 +177,10 @@ impl Run<'_> {
         grid: Grid,
         sink: &mut Sink<'_>,
     ) -> Result<(), QueryError> {
-        self.check_row(grid)?;
+        let _memory = self.reserve_row(grid)?;
         let mut values = vec![ABSENT; grid.count];
         self.stream(expr, Grid::instant(grid.start_ms), &mut |run, row| {
+            run.advance(grid.count)?;
             values.fill(row.values[0]);
             let mut histograms = HistogramColumn::default();
             if let Some(histogram) = row.histograms.get(0) {
@@ -206,17 +223,42 @@ impl Run<'_> {
         Ok(matrix)
     }
 
-    /// Adds a row to a matrix, unless that crosses the limit on samples.
+    /// Adds a row to a matrix, unless that crosses the limit on samples or memory.
     fn keep(&mut self, matrix: &mut Matrix, row: Row<'_>) -> Result<(), QueryError> {
         self.charge(row.values.len() + row.histograms.samples())?;
+        self.charge_rows(row_bytes(1, row.labels.len()))?;
         matrix.push(row);
         Ok(())
+    }
+
+    /// Like [`Run::keep`], for a row without values.
+    fn keep_empty(
+        &mut self,
+        matrix: &mut Matrix,
+        labels: &[PairId],
+        drop_name: bool,
+    ) -> Result<(), QueryError> {
+        self.charge(matrix.steps())?;
+        self.charge_rows(row_bytes(1, labels.len()))?;
+        matrix.push_empty(labels, drop_name);
+        Ok(())
+    }
+
+    /// The id of a label that the query makes. It stays in memory until the query ends.
+    fn make_label(&mut self, name: NameId, value: &str) -> Result<PairId, QueryError> {
+        self.advance(value.len())?;
+        if let Some(pair) = self.names.find_value(name, value) {
+            return Ok(pair);
+        }
+        self.account.take(PAIR_BYTES + value.len())?;
+        Ok(self.names.intern_value(name, value))
     }
 
     /// Streams the rows of a matrix and no longer counts its samples.
     fn forward(&mut self, mut matrix: Matrix, sink: &mut Sink<'_>) -> Result<(), QueryError> {
         self.release(&matrix);
         for index in 0..matrix.len() {
+            self.advance(matrix.steps())?;
             if any_present(matrix.values(index)) {
                 sink(self, matrix.take_row(index))?;
             }
@@ -236,6 +278,17 @@ impl Run<'_> {
         if self.cancel.load(Ordering::Relaxed) { Err(QueryError::Canceled) } else { Ok(()) }
     }
 
+    /// Counts the values that a loop computes, and checks for cancellation after many.
+    #[inline]
+    fn advance(&mut self, values: usize) -> Result<(), QueryError> {
+        self.unchecked = self.unchecked.saturating_add(values);
+        if self.unchecked < SAMPLES_PER_LOOK {
+            return Ok(());
+        }
+        self.unchecked = 0;
+        self.check_cancel()
+    }
+
     /// Counts samples that were read. `counts.peak` is the size of the largest series.
     fn count_read(&mut self, counts: SampleCounts) {
         let SampleCounts { total, read, peak } = counts;
@@ -249,14 +302,20 @@ impl Run<'_> {
         self.live = self.live.saturating_add(samples);
         self.counts.peak = self.counts.peak.max(self.live);
         self.check_samples(0)?;
-        if let Some(memory) = self.memory
-            && self.live > self.paid
-        {
-            let more = (self.live - self.paid).max(SAMPLES_AT_ONCE);
-            memory.take(more.saturating_mul(SAMPLE_BYTES))?;
-            self.paid += more;
-        }
-        Ok(())
+        self.account.take(samples.saturating_mul(SAMPLE_BYTES))
+    }
+
+    /// Stops counting samples.
+    fn discharge(&mut self, samples: usize) {
+        let samples = samples.min(self.live);
+        self.live -= samples;
+        self.account.give_back(samples * SAMPLE_BYTES);
+    }
+
+    /// Counts the bytes that rows of a matrix take beside their samples.
+    fn charge_rows(&mut self, bytes: usize) -> Result<(), QueryError> {
+        self.live_row_bytes += bytes;
+        self.account.take(bytes)
     }
 
     /// Fails if holding `more` samples would cross the limit.
@@ -268,13 +327,29 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Fails if holding one more row of this grid would cross the limit.
-    fn check_row(&self, grid: Grid) -> Result<(), QueryError> {
-        self.check_samples(grid.count)
+    /// Reserves the buffer for one row of this grid. Fails if that would cross a limit.
+    fn reserve_row(&self, grid: Grid) -> Result<Reservation, QueryError> {
+        self.reserve_steps(grid, SAMPLE_BYTES)
     }
 
-    /// Stops counting the samples of a matrix.
+    /// Like [`Run::reserve_row`], with so many bytes for each step.
+    fn reserve_steps(&self, grid: Grid, bytes: usize) -> Result<Reservation, QueryError> {
+        self.check_samples(grid.count)?;
+        self.account.reserve(grid.count.saturating_mul(bytes))
+    }
+
+    /// Reserves a new histogram for each step of a row that has one. The row itself may have the same
+    /// histogram at many steps.
+    #[inline]
+    fn reserve_copies(&self, histograms: &HistogramColumn) -> Result<Reservation, QueryError> {
+        self.account.reserve(histograms.bytes())
+    }
+
+    /// Stops counting a matrix.
     fn release(&mut self, matrix: &Matrix) {
-        self.live = self.live.saturating_sub(matrix.samples());
+        self.discharge(matrix.samples());
+        let bytes = matrix.row_bytes().min(self.live_row_bytes);
+        self.live_row_bytes -= bytes;
+        self.account.give_back(bytes);
     }
 }

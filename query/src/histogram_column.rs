@@ -126,6 +126,11 @@ impl HistogramColumn {
         fresh.map(|histogram| weight(histogram)).sum()
     }
 
+    /// Memory of the largest histogram in bytes.
+    pub(crate) fn largest_bytes(&self) -> usize {
+        self.slots.iter().flatten().map(|histogram| histogram.bytes()).max().unwrap_or(0)
+    }
+
     /// Memory of the histograms in bytes. Repeated ones count each time.
     pub(crate) fn bytes(&self) -> usize {
         let histograms = self.slots.iter().flatten().map(|histogram| histogram.bytes());

@@ -7,6 +7,15 @@ use crate::dictionary::{Interner, PairId};
 use crate::histogram_column::HistogramColumn;
 use crate::row::{ABSENT, Row, Values, any_present, is_present, present};
 
+/// Memory of a row in a matrix or among groups, beside its values and labels.
+const ROW_BYTES: usize = 128;
+
+/// Memory of rows that have so many labels together, without their values. Labels count twice: as
+/// the key of a group or join they are copied.
+pub(crate) fn row_bytes(rows: usize, labels: usize) -> usize {
+    rows * ROW_BYTES + 2 * labels * size_of::<PairId>()
+}
+
 /// Label sets of many series in one allocation.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LabelTable {
@@ -87,6 +96,11 @@ impl Matrix {
     /// Number of values, present or not, and the weight of the histograms.
     pub(crate) fn samples(&self) -> usize {
         self.values.len() * self.steps + self.histogram_samples
+    }
+
+    /// Memory of the rows without their values.
+    pub(crate) fn row_bytes(&self) -> usize {
+        row_bytes(self.len(), self.labels.pairs.len())
     }
 
     pub(crate) fn labels(&self, index: usize) -> &[PairId] {

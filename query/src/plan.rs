@@ -2,15 +2,18 @@
 
 mod grid;
 mod info;
+mod resolution;
 mod statistics;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use proto::{Matcher, Regexes};
+
 use crate::error::QueryError;
 use crate::in_order::Workers;
 use crate::queryable::{Aggregate, SelectRequest};
-use crate::syntax::{At, Expr, ExprKind, Extension, Selector, TimeShift, parse, resolve};
+use crate::syntax::{At, Expr, ExprKind, Extension, Selector, TimeShift, parse_with, resolve};
 use grid::grid_of;
 pub(crate) use grid::too_many_samples;
 pub use grid::{Grid, QueryKind, QueryTimes};
@@ -19,17 +22,8 @@ use statistics::of_statistics;
 /// Most different selectors of a query. Each one is a request to every replica.
 pub const SELECTORS_MAX: usize = 256;
 
-/// Functions that need two samples in each window.
-const COMPARING: [&str; 8] = [
-    "rate",
-    "irate",
-    "increase",
-    "delta",
-    "idelta",
-    "deriv",
-    "predict_linear",
-    "double_exponential_smoothing",
-];
+/// Copies of a matcher and its text: in the query, the tree, the request and the source.
+const COPIES: usize = 4;
 
 /// A parsed query with the requests for its series.
 #[derive(Clone, Debug)]
@@ -48,6 +42,8 @@ pub struct Plan {
     aggregates: Vec<Aggregate>,
     /// Ids of selectors whose histograms need no buckets.
     statistics_only: BTreeSet<usize>,
+    /// Memory of the compiled regular expressions.
+    regex_bytes: usize,
 }
 
 /// Settings of the engine.
@@ -83,7 +79,8 @@ impl Default for EngineOptions {
 impl Plan {
     /// Parses a query and finds the requests of its selectors.
     pub fn new(query: &str, times: QueryTimes, options: EngineOptions) -> Result<Plan, QueryError> {
-        let mut expr = parse(query)?;
+        let mut regexes = Regexes::default();
+        let mut expr = parse_with(query, &mut regexes)?;
         let (kind, grid, end_ms) = grid_of(times, &expr, &options)?;
         resolve(query, &mut expr, grid.step_ms, end_ms.saturating_sub(grid.start_ms))?;
         info::complete(&mut expr);
@@ -98,6 +95,7 @@ impl Plan {
             requests: Vec::new(),
             request_of: Vec::new(),
             aggregates: Vec::new(),
+            regex_bytes: regexes.bytes(),
         };
         let mut found = Vec::new();
         plan.collect(&plan.expr, Times::of(grid), grid.step_ms, "", &mut found);
@@ -125,6 +123,13 @@ impl Plan {
     /// The times at which the query is evaluated.
     pub fn grid(&self) -> Grid {
         self.grid
+    }
+
+    /// About how much memory the plan takes while its series are selected. Searches cache as much
+    /// as their patterns take.
+    pub(crate) fn bytes(&self) -> usize {
+        let matchers: usize = self.requests.iter().map(|request| request.matchers.len()).sum();
+        COPIES * (self.query.len() + matchers * size_of::<Matcher>()) + 2 * self.regex_bytes
     }
 
     /// Index of the request of a selector.
@@ -205,7 +210,9 @@ impl Plan {
                 let end = self.shifted(shift, times.end);
                 let start = self.shifted(shift, times.start).saturating_sub(*range_ms);
                 let step = step_ms.unwrap_or(self.options.subquery_step_ms);
-                self.collect(expr, Times { start, end }, step, "", found);
+                let needed_ms = resolution::of_range(function, *range_ms);
+                let resolution_max_ms = times.resolution_max_ms.min(needed_ms);
+                self.collect(expr, Times { start, end, resolution_max_ms }, step, "", found);
             }
             _ => {
                 let inner = match &expr.kind {
@@ -240,6 +247,14 @@ impl Plan {
             Some(range_ms) => range_ms.saturating_add(lookback),
         };
         let after = if selector.extension == Some(Extension::Smoothed) { lookback } else { 0 };
+        let needed_ms = match range_ms {
+            Some(range_ms) => resolution::of_range(function, range_ms),
+            // It looks for a sample on each side, within the lookback.
+            None if selector.extension == Some(Extension::Smoothed) => {
+                resolution::of_range("", lookback)
+            }
+            None => i64::MAX,
+        };
         SelectRequest {
             matchers: selector.matchers.clone(),
             start_ms: start.saturating_sub(before).saturating_add(1),
@@ -247,10 +262,7 @@ impl Plan {
             step_ms,
             range_ms: range_ms.unwrap_or(0),
             function,
-            resolution_max_ms: match range_ms {
-                Some(range_ms) if COMPARING.contains(&function) => range_ms / 2,
-                _ => i64::MAX,
-            },
+            resolution_max_ms: times.resolution_max_ms.min(needed_ms),
             labels_only: false,
             latest_only: range_ms.is_none() && selector.extension.is_none() && start == end,
         }
@@ -262,11 +274,13 @@ impl Plan {
 struct Times {
     start: i64,
     end: i64,
+    /// The coarsest data that the subqueries around the expression allow.
+    resolution_max_ms: i64,
 }
 
 impl Times {
     fn of(grid: Grid) -> Times {
-        Times { start: grid.start_ms, end: grid.end_ms() }
+        Times { start: grid.start_ms, end: grid.end_ms(), resolution_max_ms: i64::MAX }
     }
 }
 
@@ -321,8 +335,28 @@ mod tests {
         let plan = Plan::new(query, QueryTimes::Instant(0), EngineOptions::default()).unwrap();
         let expected = [Aggregate::Counter, Aggregate::Max, Aggregate::Average];
         assert_eq!(plan.aggregates, expected);
-        let resolutions = plan.requests().iter().map(|request| request.resolution_max_ms);
-        assert_eq!(resolutions.collect::<Vec<_>>(), [300_000, i64::MAX], "rate needs two samples");
+    }
+
+    #[test]
+    fn no_range_reads_data_that_may_leave_it_empty() {
+        for (query, minutes) in [
+            ("max_over_time(x[10m])", Some(5)),
+            ("absent_over_time((x[2h]))", Some(60)),
+            ("x[10m]", Some(5)),
+            ("rate(x[15m])", Some(5)),
+            ("changes(x[15m])", Some(5)),
+            ("max_over_time(x[30m]) + rate(x[30m])", Some(10)),
+            ("deriv(sum(x)[30m:1m])", Some(10)),
+            ("max_over_time(avg_over_time(x[1d])[10m:])", Some(5)),
+            ("max_over_time(rate(x[3m])[1d:])", Some(1)),
+            ("x smoothed", Some(2)),
+            ("sum(x)", None),
+        ] {
+            let plan = Plan::new(query, QueryTimes::Instant(0), EngineOptions::default()).unwrap();
+            let [request] = plan.requests() else { panic!("{query} has one request") };
+            let limit = Some(request.resolution_max_ms).filter(|ms| *ms < i64::MAX);
+            assert_eq!(limit.map(|ms| ms / 60_000), minutes, "{query}");
+        }
     }
 
     #[test]

@@ -104,7 +104,7 @@ pub trait Queryable: Send + Sync {
         dictionary: &Dictionary,
     ) -> Result<SeriesSet, SourceError>;
 
-    /// What the engine takes the memory of its results from; `None` if only their samples count.
+    /// The budget for all that the engine allocates; `None` if only the limit on samples holds.
     fn memory(&self) -> Option<Arc<dyn Memory>> {
         None
     }

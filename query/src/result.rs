@@ -11,9 +11,6 @@ use crate::plan::Grid;
 use crate::queryable::Columns;
 use crate::row::present;
 
-/// What a label takes in memory, about.
-const LABEL_BYTES: usize = 128;
-
 /// The result of a query.
 #[derive(Debug)]
 pub struct QueryResult {
@@ -124,7 +121,7 @@ pub struct ResultSeries {
 impl QueryResult {
     /// About how many bytes the labels of all selected series take, which the result keeps.
     pub fn label_bytes(&self) -> usize {
-        self.names.pairs_len() * LABEL_BYTES
+        self.names.bytes()
     }
 
     /// The type of the value.

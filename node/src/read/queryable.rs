@@ -197,7 +197,7 @@ fn coarser_info(parts: &[PackedSeries], resolution_max_ms: i64) -> Option<String
     (coarsest_ms > resolution_max_ms).then(|| {
         format!(
             "raw samples may be gone for some of the time: the answer uses data with a resolution \
-             of {} s; max_source_resolution allows {} s",
+             of {} s; max_source_resolution and the range allow {} s",
             coarsest_ms / 1000,
             resolution_max_ms / 1000
         )

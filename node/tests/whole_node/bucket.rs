@@ -24,6 +24,7 @@ use tokio::sync::watch;
 use ulid::Ulid;
 
 mod merging;
+mod resolutions;
 
 /// Time limit for each step.
 const PATIENCE: Duration = Duration::from_secs(60);

@@ -11,6 +11,8 @@ use crate::QueryKind;
 use crate::memory::MemoryStore;
 use crate::queryable::{Aggregate, Columns, Memory, SelectRequest, SeriesBatch, SourceError};
 
+mod bounds;
+
 const RANGE: QueryTimes = QueryTimes::Range { start_ms: 0, end_ms: 120_000, step_ms: 60_000 };
 
 fn store() -> MemoryStore {
@@ -325,8 +327,8 @@ fn a_query_takes_memory_for_the_most_that_it_holds_at_one_time() {
     for (query, least, most) in [
         ("sum(m)", 0, 50_000),
         ("m", 160_000, 200_000),
-        ("m + m", 320_000, 500_000),
-        ("m + m + m + m + m + m", 320_000, 500_000),
+        ("m + m", 320_000, 550_000),
+        ("m + m + m + m + m + m", 320_000, 550_000),
     ] {
         for (bytes, is_enough) in [(least, least == most), (most, true)] {
             let plan = Engine::default().prepare(query, times).unwrap();
@@ -339,7 +341,7 @@ fn a_query_takes_memory_for_the_most_that_it_holds_at_one_time() {
     }
 }
 
-/// Two values that stand for an hour each.
+/// Three values that stand for an hour each.
 struct Hours;
 
 impl SeriesBatch for Hours {
@@ -359,7 +361,9 @@ impl SeriesBatch for Hours {
         _aggregate: Aggregate,
         columns: &mut Columns,
     ) -> Result<(), SourceError> {
-        for (time_ms, value, count) in [(3_599_999, 2.0, 240.0), (7_199_999, 4.0, 80.0)] {
+        for (time_ms, value, count) in
+            [(3_599_999, 2.0, 240.0), (7_199_999, 4.0, 80.0), (12_000_000, 6.0, 80.0)]
+        {
             columns.push(time_ms, value);
             columns.mark_downsampled(count, 3_600_000);
         }
@@ -380,6 +384,9 @@ fn downsampled_values_stand_for_many_samples_and_a_long_time() {
         ("x", 7_200 + 3_599, Some(4.0)),
         ("x", 7_200 + 3_600, None),
         ("x", 3_599, None),
+        // The third value stands for the whole fourth hour, though its time is early in that hour.
+        ("x", 18_000 - 1, Some(6.0)),
+        ("x", 18_000, None),
     ] {
         let plan = Engine::default().prepare(query, QueryTimes::Instant(time_s * 1000)).unwrap();
         let set = SeriesSet { batches: vec![Box::new(Hours)], ..SeriesSet::default() };

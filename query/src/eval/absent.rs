@@ -17,7 +17,7 @@ impl Run<'_> {
         grid: Grid,
         sink: &mut Sink<'_>,
     ) -> Result<(), QueryError> {
-        self.check_row(grid)?;
+        let _memory = self.reserve_row(grid)?;
         let mut values = vec![1.0; grid.count];
         self.stream(arg, grid, &mut |_, row| {
             present(&row.values).for_each(|(step, _)| values[step] = ABSENT);
@@ -32,7 +32,7 @@ impl Run<'_> {
         grid: Grid,
         sink: &mut Sink<'_>,
     ) -> Result<(), QueryError> {
-        self.check_row(grid)?;
+        let _memory = self.reserve_row(grid)?;
         let windows = self.range_windows(arg, grid)?;
         let mut values = vec![1.0; grid.count];
         self.range_rows(arg, grid, &mut |_, row| {

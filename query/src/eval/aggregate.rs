@@ -8,9 +8,10 @@ mod topk;
 mod with_parameter;
 
 use super::groups::{Groups, Keying};
-use super::{Row, Run, Sink, Values, any_present};
+use super::{Reservation, Row, Run, Sink, Values, any_present};
 use crate::annotations::NoteSet;
 use crate::error::QueryError;
+use crate::matrix::row_bytes;
 use crate::plan::Grid;
 use crate::syntax::{AggregateOp, Expr, ExprKind};
 use accumulators::Accumulators;
@@ -56,16 +57,23 @@ impl Run<'_> {
         let mut groups = Groups::default();
         let mut drop_name: Vec<bool> = Vec::new();
         let mut folded = FoldedHistograms::new(aggregation.op);
+        let mut memory = Reservation::default();
         self.stream(aggregation.expr, grid, &mut |run, mut row| {
             let (group, new) = groups.number(keying.key(run, row.labels));
             if new {
                 run.charge(grid.count)?;
+                run.account.grow(&mut memory, row_bytes(1, groups.labels.get(group).len()))?;
                 drop_name.push(false);
+            } else {
+                run.account.grow(&mut memory, accumulators.growth_bytes(group))?;
             }
             drop_name[group] |= row.drop_name;
             if !row.histograms.is_empty() {
                 let mut notes = NoteSet::default();
-                run.charge(folded.take_from(&mut row, group, &mut notes))?;
+                let at_most = run.account.reserve(folded.growth_bytes(&row))?;
+                let samples = folded.take_from(&mut row, group, &mut notes);
+                drop(at_most);
+                run.charge(samples)?;
                 run.add_notes(aggregation.expr.span.start, notes, row.labels);
             }
             match new {
@@ -75,6 +83,7 @@ impl Run<'_> {
             Ok(())
         })?;
         for (group, (mut values, drop_name)) in accumulators.finish().zip(drop_name).enumerate() {
+            self.advance(grid.count)?;
             let mut notes = NoteSet::default();
             let histograms = folded.finish(group, &mut values, &mut notes);
             self.add_notes(aggregation.expr.span.start, notes, &[]);
@@ -84,8 +93,7 @@ impl Run<'_> {
                 sink(self, Row { labels, drop_name, values, histograms })?;
             }
         }
-        let held = groups.len() * grid.count + folded.samples;
-        self.live = self.live.saturating_sub(held);
+        self.discharge(groups.len() * grid.count + folded.samples);
         Ok(())
     }
 }

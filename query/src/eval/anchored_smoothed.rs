@@ -70,14 +70,16 @@ impl Run<'_> {
         at: usize,
         sink: &mut Sink<'_>,
     ) -> Result<(), QueryError> {
-        self.check_row(grid)?;
+        let _memory = self.reserve_row(grid)?;
         let reach = Reach { lookback: self.plan.options.lookback_ms, smoothed: true };
         let windows = Windows { reach: Some(reach), ..self.windows(&selector.shift, grid, 0) };
         let mut values = vec![ABSENT; grid.count];
         self.selected_ranges(selector, windows, &mut |run, row| {
             let mut histograms = HistogramColumn::default();
             let mut notes = NoteSet::default();
+            let _histograms = run.account.reserve(windows.histogram_bytes(row.columns))?;
             for step in 0..grid.count {
+                run.advance(1)?;
                 let visible = windows.visible(reach, step, &row.columns.timestamps);
                 let value = smoothed(row.columns, visible, windows.end(step), &mut notes);
                 put(value, step, &mut values, &mut histograms);

@@ -143,6 +143,7 @@ impl Run<'_> {
     ) -> Result<(), QueryError> {
         let WithScalar { operation, scalar_first, .. } = with;
         self.stream(vector, grid, &mut |run, mut row| {
+            let _histograms = run.reserve_copies(&row.histograms)?;
             if !row.histograms.is_empty() || operation.op.is_trim() {
                 let notes = with.apply_to_kinds(&mut row);
                 run.add_notes(operation.at, notes, &[]);
@@ -173,6 +174,7 @@ impl Run<'_> {
         sink: &mut Sink<'_>,
     ) -> Result<(), QueryError> {
         self.stream(expr, grid, &mut |run, mut row: Row<'_>| {
+            let _histograms = run.reserve_copies(&row.histograms)?;
             for (step, value) in present_mut(&mut row.values) {
                 match row.histograms.take(step) {
                     None => *value = -*value,

@@ -80,7 +80,7 @@ impl Run<'_> {
         grid: Grid,
         sink: &mut Sink<'_>,
     ) -> Result<(), QueryError> {
-        self.check_row(grid)?;
+        let _memory = self.reserve_row(grid)?;
         let range = &args[function.range_argument()];
         let call = Call {
             function,
@@ -100,6 +100,7 @@ impl Run<'_> {
         let mut scratch = Scratch::default();
         let mut values = vec![ABSENT; grid.count];
         self.range_rows(range, grid, &mut |run, row| {
+            let _histograms = run.account.reserve(call.windows.histogram_bytes(row.columns))?;
             values.fill(ABSENT);
             let mut histograms = HistogramColumn::default();
             let mut notes = NoteSet::default();
@@ -191,7 +192,7 @@ impl Run<'_> {
                 sink,
             );
         }
-        self.check_row(grid)?;
+        let _memory = self.reserve_row(grid)?;
         let mut values: Vec<f64> =
             (0..grid.count).map(|i| part(grid.at(i).div_euclid(1000) as f64)).collect();
         sink(self, Row::floats(&[], false, &mut values))
@@ -229,7 +230,7 @@ impl Run<'_> {
     }
 
     fn vector(&mut self, arg: &Expr, grid: Grid, sink: &mut Sink<'_>) -> Result<(), QueryError> {
-        self.check_row(grid)?;
+        let _memory = self.reserve_row(grid)?;
         let scalar = self.scalar(arg, grid)?;
         let mut values: Vec<f64> = (0..grid.count).map(|i| scalar.at(i)).collect();
         sink(self, Row::floats(&[], false, &mut values))

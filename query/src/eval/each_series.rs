@@ -7,7 +7,7 @@ use super::kernels::Scratch;
 use super::mixed::Output;
 use super::ranges::remove_stale;
 use super::windows::Windows;
-use super::{ABSENT, Row, Run, Values, is_present};
+use super::{ABSENT, Account, Reservation, Row, Run, SAMPLE_BYTES, Values, is_present};
 use crate::annotations::NoteSet;
 use crate::dictionary::PairId;
 use crate::error::QueryError;
@@ -59,6 +59,7 @@ struct Reader<'q> {
     samples_max: usize,
     samples_left: usize,
     cancel: &'q AtomicBool,
+    account: &'q Account,
 }
 
 /// The rows of the series that a thread computes at a time.
@@ -68,6 +69,9 @@ struct Item<'q> {
     /// The values of all rows without an allocation of their own.
     shared: Vec<f64>,
     counts: SampleCounts,
+    /// Weight of the rows' histograms in float samples, and their memory.
+    histogram_samples: usize,
+    memory: Reservation,
     /// The error of the series after the last row.
     failure: Option<QueryError>,
 }
@@ -101,17 +105,24 @@ impl<'q> Run<'q> {
             samples_max,
             samples_left: samples_max.saturating_sub(self.live),
             cancel: self.cancel,
+            account: self.account,
         };
         let set = self.selected(selector);
-        let length = item_length(steps);
-        let items: Vec<(&dyn SeriesBatch, Range<usize>)> = set
-            .batches
-            .iter()
-            .flat_map(|batch| {
-                let starts = (0..batch.len()).step_by(length);
-                starts.map(|at| (&**batch, at..(at + length).min(batch.len())))
-            })
-            .collect();
+        let mut length = item_length(steps);
+        let mut done = 0;
+        // A row of histograms weighs as much as many rows of floats. The first series shows which
+        // kind there is, and so how many rows may wait for their turn.
+        if let Some(batch) = set.batches.first().filter(|batch| steps > 1 && batch.len() > length) {
+            done = 1;
+            let first = reader.item(&**batch, 0..done, compute);
+            length = item_length(steps + first.histogram_samples);
+            self.take_item(first, steps, take)?;
+        }
+        let mut items: Vec<(&dyn SeriesBatch, Range<usize>)> = Vec::new();
+        for batch in &set.batches {
+            let starts = (std::mem::take(&mut done)..batch.len()).step_by(length);
+            items.extend(starts.map(|at| (&**batch, at..(at + length).min(batch.len()))));
+        }
         let workers = self.workers_for(steps);
         in_order(
             workers,
@@ -174,14 +185,22 @@ impl Reader<'_> {
         let shares = self.windows.count < OWNED_STEPS_MIN;
         let room = if shares { series.len() * self.windows.count } else { 0 };
         let mut item = Item { shared: Vec::with_capacity(room), ..Item::default() };
+        item.failure = self.fill(&mut item, batch, series, compute).err();
+        item
+    }
+
+    fn fill<'b>(
+        &self,
+        item: &mut Item<'b>,
+        batch: &'b dyn SeriesBatch,
+        series: Range<usize>,
+        compute: &Compute<'_>,
+    ) -> Result<(), QueryError> {
         let mut columns = Columns::default();
         let mut scratch = Scratch::default();
         let mut values = vec![ABSENT; self.windows.count];
         for index in series {
-            if let Err(error) = self.read(batch, index, &mut columns) {
-                item.failure = Some(error);
-                return item;
-            }
+            self.read(batch, index, &mut columns)?;
             let SampleCounts { total, read, peak } = self.seen.counts(&columns, self.counted());
             item.counts.total += total;
             item.counts.read += read;
@@ -194,12 +213,22 @@ impl Reader<'_> {
             let mut notes = NoteSet::default();
             let output =
                 Output { values: &mut values, histograms: &mut histograms, notes: &mut notes };
+            let at_most = self.account.reserve(self.new_histogram_bytes(&columns))?;
             let any = compute(&columns, &mut scratch, output);
+            drop(at_most);
             if any || !notes.is_empty() {
+                let samples = histograms.samples();
+                self.account.grow(&mut item.memory, samples * SAMPLE_BYTES)?;
+                item.histogram_samples += samples;
                 item.push(batch.labels(index), &values, histograms, notes);
             }
         }
-        item
+        Ok(())
+    }
+
+    /// An instant selector only passes on the histograms that it has read.
+    fn new_histogram_bytes(&self, columns: &Columns) -> usize {
+        if self.seen == Seen::All { self.windows.histogram_bytes(columns) } else { 0 }
     }
 
     fn read(

@@ -6,7 +6,7 @@ mod series;
 
 pub(super) use native::value_text;
 
-use proto::FloatHistogram;
+use proto::{FixedSet, FloatHistogram};
 
 use super::each_series::item_length;
 use super::labels::with_label;
@@ -77,15 +77,13 @@ impl Run<'_> {
         q: &Scalar,
         sink: &mut Sink<'_>,
     ) -> Result<(), QueryError> {
-        let mut distinct: Vec<f64> = Vec::new();
+        let mut seen = FixedSet::default();
         for step in 0..grid.count {
             let value = q.at(step);
-            if !distinct.iter().any(|seen| seen.to_bits() == value.to_bits()) {
-                distinct.push(value);
+            if !seen.insert(value.to_bits()) {
+                continue;
             }
-        }
-        for value in distinct {
-            let pair = self.names.intern_value(label, &open_metrics_float(value));
+            let pair = self.make_label(label, &open_metrics_float(value))?;
             let estimate = Estimate::Quantile(q);
             self.estimates(arg, grid, found, estimate, &mut |run, mut row| {
                 let steps = row.values.iter_mut().enumerate();

@@ -259,8 +259,7 @@ impl Run<'_> {
         let index = match out.index.get(&labels) {
             Some(index) => *index,
             None => {
-                self.charge(base.steps())?;
-                out.matrix.push_empty(&labels, base.drop_name(series));
+                self.keep_empty(&mut out.matrix, &labels, base.drop_name(series))?;
                 out.index.insert(labels, out.matrix.len() - 1);
                 out.matrix.len() - 1
             }

@@ -221,6 +221,8 @@ impl Run<'_> {
             false => (many.histograms, one.histograms),
         };
         let of_floats = left.is_empty() && right.is_empty() && !join.operation.op.is_trim();
+        self.advance(out.steps())?;
+        let at_most = [self.reserve_copies(left)?, self.reserve_copies(right)?];
         let mut values = vec![ABSENT; out.steps()];
         let mut histograms = HistogramColumn::default();
         let mut notes = NoteSet::default();
@@ -248,6 +250,7 @@ impl Run<'_> {
         let delayed = self.plan.options.delayed_name_removal;
         let drop_name = delayed && join.operation.returns_bool;
         let values = Values::Owned(values.into_boxed_slice());
+        drop(at_most);
         self.keep(out, Row { labels: &labels, drop_name, values, histograms })
     }
 

@@ -1,8 +1,8 @@
 //! label_replace and label_join, and how to change one label of a set.
 
-use proto::matcher::{REGEX_BYTES_MAX, check_pattern};
+use proto::labels::LABEL_VALUE_BYTES_MAX;
+use proto::matcher::Replacement;
 use proto::{KeyedMap, MatcherError};
-use regex::{Regex, RegexBuilder};
 
 use super::{Row, RowLabels, Run, Sink};
 use crate::dictionary::{NameId, PairId};
@@ -49,10 +49,11 @@ impl Run<'_> {
         sink: &mut Sink<'_>,
     ) -> Result<(), QueryError> {
         let destination = self.text(&args[1])?;
-        let replacement = self.text(&args[2])?;
+        let template = self.text(&args[2])?;
         let source = self.text(&args[3])?;
         let pattern = self.text(&args[4])?;
-        let regex = anchored(pattern)?;
+        let mut replacement = compile(pattern, template)?;
+        let _memory = self.account.reserve(replacement.bytes())?;
         if destination.is_empty() {
             return Err(invalid_destination("label_replace", destination));
         }
@@ -65,7 +66,8 @@ impl Run<'_> {
             let result = match replaced.get(&from) {
                 Some(result) => *result,
                 None => {
-                    let result = run.replace(&regex, from, replacement, target)?;
+                    run.advance(template.len() + pattern.len())?;
+                    let result = run.replace(&mut replacement, from, target)?;
                     replaced.insert(from, result);
                     result
                 }
@@ -83,22 +85,26 @@ impl Run<'_> {
     /// Computes the destination label `target` from the source label `from`.
     fn replace(
         &mut self,
-        regex: &Regex,
+        replacement: &mut Replacement<'_>,
         from: Option<PairId>,
-        replacement: &str,
         target: NameId,
     ) -> Result<Replaced, QueryError> {
         let value = from.map_or("", |pair| self.names.value(pair));
-        let Some(captures) = regex.captures(value) else { return Ok(Replaced::NoMatch) };
-        // Each reference inserts the whole value at most.
-        let references = replacement.bytes().filter(|byte| *byte == b'$').count();
-        bounded("label_replace", replacement.len() + references * value.len())?;
         let mut text = String::new();
-        captures.expand(replacement, &mut text);
-        drop(captures);
+        let mut bytes = 0;
+        let is_match = replacement.expand(value, |piece| {
+            bytes += piece.len();
+            if bytes <= LABEL_VALUE_BYTES_MAX {
+                text.push_str(piece);
+            }
+        });
+        if !is_match {
+            return Ok(Replaced::NoMatch);
+        }
+        bounded("label_replace", bytes)?;
         Ok(match text.as_str() {
             "" => Replaced::Removed,
-            text => Replaced::By(self.names.intern_value(target, text)),
+            text => Replaced::By(self.make_label(target, text)?),
         })
     }
 
@@ -126,12 +132,13 @@ impl Run<'_> {
         let target = self.names.intern_name(destination);
         let names_metric = destination == proto::labels::METRIC_NAME;
         self.stream(&args[0], grid, &mut |run, row| {
+            run.advance(sources.len())?;
             let values: Vec<&str> =
                 sources.iter().map(|name| run.names.value_of(row.labels, *name)).collect();
             let bytes: usize = values.iter().map(|value| value.len() + separator.len()).sum();
             bounded("label_join", bytes)?;
             let text = values.join(separator);
-            let pair = (!text.is_empty()).then(|| run.names.intern_value(target, &text));
+            let pair = (!text.is_empty()).then(|| run.make_label(target, &text)).transpose()?;
             let labels = with_label(run, row.labels, target, pair);
             let drop_name = row.drop_name && !names_metric;
             sink(run, Row { labels: &labels, drop_name, ..row })
@@ -152,7 +159,7 @@ enum Replaced {
 /// Fails if a label value would be longer than a stored one may be. Nested calls could double its
 /// length at every level.
 fn bounded(function: &str, bytes: usize) -> Result<(), QueryError> {
-    let limit = proto::labels::LABEL_VALUE_BYTES_MAX;
+    let limit = LABEL_VALUE_BYTES_MAX;
     if bytes <= limit {
         return Ok(());
     }
@@ -161,25 +168,14 @@ fn bounded(function: &str, bytes: usize) -> Result<(), QueryError> {
     )))
 }
 
-/// Compiles a regular expression that must match the whole value.
-fn anchored(pattern: &str) -> Result<Regex, QueryError> {
-    // The pattern must be valid by itself: "a)(b" would become valid between the anchors.
-    check_pattern(pattern).map_err(|error| match error {
+fn compile<'t>(pattern: &str, template: &'t str) -> Result<Box<Replacement<'t>>, QueryError> {
+    // Boxed, as each level of a nested query keeps one on the stack.
+    Replacement::new(pattern, template).map(Box::new).map_err(|error| match error {
         MatcherError::Limit(text) => QueryError::Limit(format!("label_replace(): {text}")),
-        MatcherError::Invalid { .. } => invalid_pattern(pattern),
-    })?;
-    let text = format!("^(?s:{pattern})$");
-    let built = RegexBuilder::new(&text).size_limit(REGEX_BYTES_MAX).build();
-    built.map_err(|error| match error {
-        regex::Error::CompiledTooBig(limit) => QueryError::Limit(format!(
-            "label_replace(): its regular expression takes more than {limit} bytes when compiled"
+        MatcherError::Invalid { .. } => QueryError::execution(format!(
+            "invalid regular expression in label_replace(): {pattern}"
         )),
-        _ => invalid_pattern(pattern),
     })
-}
-
-fn invalid_pattern(pattern: &str) -> QueryError {
-    QueryError::execution(format!("invalid regular expression in label_replace(): {pattern}"))
 }
 
 fn invalid_destination(function: &str, name: &str) -> QueryError {

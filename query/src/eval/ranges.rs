@@ -8,13 +8,18 @@ use proto::histogram::CounterResetHint;
 use super::anchored_smoothed::samples_with_ends;
 use super::each_series::Seen;
 use super::windows::{Reach, Windows};
-use super::{Row, Run, SAME_LABELSET, is_present, present};
+use super::{Row, Run, SAME_LABELSET, SAMPLE_BYTES, is_present, present};
 use crate::dictionary::PairId;
 use crate::error::QueryError;
+use crate::matrix::row_bytes;
 use crate::plan::Grid;
 use crate::queryable::Columns;
 use crate::result::{RangeSeries, ResultValue};
 use crate::syntax::{Expr, ExprKind, Extension, Selector, TimeShift};
+
+/// Memory for each step of a subquery: time and value, and as much again for the sums, queues or
+/// sorted values of the function that reads them.
+const SUBQUERY_STEP_BYTES: usize = 2 * SAMPLE_BYTES;
 
 /// One series of a range expression.
 pub(super) struct RangeRow<'r> {
@@ -126,10 +131,14 @@ impl<'q> Run<'q> {
         sink: &mut RangeSink<'_>,
     ) -> Result<(), QueryError> {
         let Some(inner) = inner else { return Ok(()) };
-        self.check_row(inner)?;
+        let _memory = self.reserve_steps(inner, SUBQUERY_STEP_BYTES)?;
         let mut columns = Columns::default();
         self.stream(expr, inner, &mut |run, row| {
+            run.advance(inner.count)?;
+            let _histograms = run.reserve_copies(&row.histograms)?;
             columns.clear();
+            columns.timestamps.reserve_exact(inner.count);
+            columns.values.reserve_exact(inner.count);
             for (step, value) in present(&row.values) {
                 match row.histograms.get(step) {
                     Some(histogram) => {
@@ -161,6 +170,9 @@ impl<'q> Run<'q> {
                 true => run.without_metadata(row.labels).to_vec(),
                 false => row.labels.to_vec(),
             };
+            let floats = seen.len();
+            run.charge(floats)?;
+            run.charge_rows(size_of::<RangeSeries>() + row_bytes(1, labels.len()))?;
             let columns = match windows.reach {
                 Some(reach) => samples_with_ends(row.columns, seen, &windows, reach)?,
                 None => {
@@ -169,6 +181,8 @@ impl<'q> Run<'q> {
                     columns
                 }
             };
+            // The histograms are not copied, but they now outlive their row.
+            run.discharge(floats);
             run.charge(columns.samples())?;
             series.push(RangeSeries { labels, columns });
             Ok(())

@@ -2,7 +2,7 @@
 
 use super::binary::{arithmetic, compare};
 use super::kernels::seconds;
-use super::{Run, present};
+use super::{Reservation, Run, present};
 use crate::error::QueryError;
 use crate::functions::Kind;
 use crate::numbers::{go_max, go_min};
@@ -10,11 +10,10 @@ use crate::plan::{Grid, QueryKind};
 use crate::syntax::{Expr, ExprKind};
 
 /// The values of a scalar expression over a grid.
-#[derive(Clone, Debug)]
 pub(super) enum Scalar {
     /// The same at every step.
     Constant(f64),
-    Steps(Vec<f64>),
+    Steps(Vec<f64>, Reservation),
 }
 
 impl Scalar {
@@ -22,14 +21,16 @@ impl Scalar {
     pub(super) fn at(&self, step: usize) -> f64 {
         match self {
             Scalar::Constant(value) => *value,
-            Scalar::Steps(values) => values[step],
+            Scalar::Steps(values, _) => values[step],
         }
     }
 
     fn map(self, f: impl Fn(f64) -> f64) -> Scalar {
         match self {
             Scalar::Constant(value) => Scalar::Constant(f(value)),
-            Scalar::Steps(values) => Scalar::Steps(values.into_iter().map(f).collect()),
+            Scalar::Steps(values, memory) => {
+                Scalar::Steps(values.into_iter().map(f).collect(), memory)
+            }
         }
     }
 
@@ -37,8 +38,8 @@ impl Scalar {
         match (self, other) {
             (Scalar::Constant(a), b) => b.map(|b| f(a, b)),
             (a, Scalar::Constant(b)) => a.map(|a| f(a, b)),
-            (Scalar::Steps(a), Scalar::Steps(b)) => {
-                Scalar::Steps(a.into_iter().zip(b).map(|(a, b)| f(a, b)).collect())
+            (Scalar::Steps(a, memory), Scalar::Steps(b, _)) => {
+                Scalar::Steps(a.into_iter().zip(b).map(|(a, b)| f(a, b)).collect(), memory)
             }
         }
     }
@@ -47,6 +48,7 @@ impl Scalar {
 impl Run<'_> {
     /// Evaluates a scalar expression.
     pub(super) fn scalar(&mut self, expr: &Expr, grid: Grid) -> Result<Scalar, QueryError> {
+        self.advance(grid.count)?;
         match &expr.kind {
             ExprKind::Number { value, .. } => Ok(Scalar::Constant(*value)),
             ExprKind::Paren(inner) => self.scalar(inner, grid),
@@ -73,8 +75,8 @@ impl Run<'_> {
         let end = self.plan.end_ms;
         Ok(match kind {
             Kind::Time => {
-                self.check_row(grid)?;
-                Scalar::Steps((0..grid.count).map(|i| seconds(grid.at(i))).collect())
+                let memory = self.reserve_steps(grid, size_of::<f64>())?;
+                Scalar::Steps((0..grid.count).map(|i| seconds(grid.at(i))).collect(), memory)
             }
             Kind::Pi => Scalar::Constant(std::f64::consts::PI),
             Kind::QueryStart => Scalar::Constant(seconds(first)),
@@ -94,7 +96,7 @@ impl Run<'_> {
 
     /// The value of the only series at each step; NaN unless there is exactly one.
     fn scalar_of_vector(&mut self, expr: &Expr, grid: Grid) -> Result<Scalar, QueryError> {
-        self.check_row(grid)?;
+        let memory = self.reserve_steps(grid, size_of::<f64>() + size_of::<u8>())?;
         let mut values = vec![f64::NAN; grid.count];
         let mut counts = vec![0u8; grid.count];
         self.stream(expr, grid, &mut |_, mut row| {
@@ -105,7 +107,7 @@ impl Run<'_> {
             }
             Ok(())
         })?;
-        Ok(Scalar::Steps(values))
+        Ok(Scalar::Steps(values, memory))
     }
 
     /// The bytes of a string expression.

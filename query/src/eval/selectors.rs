@@ -54,7 +54,7 @@ impl<'q> Run<'q> {
         number: Option<SampleNumber>,
         sink: &mut Sink<'_>,
     ) -> Result<(), QueryError> {
-        self.check_row(grid)?;
+        let _memory = self.reserve_row(grid)?;
         let windows = self.windows(&selector.shift, grid, self.plan.options.lookback_ms);
         self.each_series(
             selector,
@@ -104,9 +104,17 @@ fn sweep_latest(columns: &Columns, windows: &Windows<'_>, mut visit: impl FnMut(
         let end = windows.end(step);
         seen += timestamps[seen..].iter().take_while(|time| **time <= end).count();
         let Some(last) = seen.checked_sub(1) else { continue };
-        let lasts_ms = windows.width.max(columns.resolution_ms(last));
-        if timestamps[last] > end.saturating_sub(lasts_ms) {
+        let time_ms = timestamps[last];
+        let is_recent = time_ms > end.saturating_sub(windows.width);
+        if is_recent || end < next_value_ms(time_ms, columns.resolution_ms(last)) {
             visit(step, last);
         }
     }
+}
+
+/// When the value after a downsampled one is due: at the end of the next window. A value's own time
+/// may be before the end of its window.
+fn next_value_ms(time_ms: i64, resolution_ms: i64) -> i64 {
+    let Some(window) = time_ms.checked_div_euclid(resolution_ms) else { return time_ms };
+    window.saturating_add(2).saturating_mul(resolution_ms) - 1
 }

@@ -1,9 +1,10 @@
 //! and, or, unless: they keep or drop each value by the presence of its key on the other side.
 
 use super::groups::{Groups, Keying};
-use super::{ABSENT, Matrix, Run, Sink, any_present, is_present};
+use super::{ABSENT, Matrix, Reservation, Run, Sink, any_present, is_present};
 use crate::dictionary::PairId;
 use crate::error::QueryError;
+use crate::matrix::row_bytes;
 use crate::plan::Grid;
 use crate::syntax::{BinaryOp, Expr, Matching};
 
@@ -14,17 +15,21 @@ struct Presence {
     /// `[group][step]`
     present: Vec<bool>,
     steps: usize,
+    memory: Reservation,
 }
 
 impl Presence {
-    fn of(run: &Run<'_>, keying: Keying, matrix: &Matrix) -> Presence {
+    fn of(run: &Run<'_>, keying: Keying, matrix: &Matrix) -> Result<Presence, QueryError> {
         let groups = Groups::default();
         let steps = matrix.steps();
-        let mut presence = Presence { keying, groups, present: Vec::new(), steps };
+        let memory = Reservation::default();
+        let mut presence = Presence { keying, groups, present: Vec::new(), steps, memory };
         for index in 0..matrix.len() {
             let key = presence.keying.key(run, matrix.labels(index));
             let (group, new) = presence.groups.number(key);
             if new {
+                let key_bytes = row_bytes(1, presence.groups.labels.get(group).len());
+                run.account.grow(&mut presence.memory, steps + key_bytes)?;
                 presence.present.resize(presence.present.len() + steps, false);
             }
             let slots = &mut presence.present[group * steps..(group + 1) * steps];
@@ -32,7 +37,7 @@ impl Presence {
                 *slot |= is_present(*value);
             }
         }
-        presence
+        Ok(presence)
     }
 
     /// Removes the values of a row at steps at which the presence of its key is `unwanted`.
@@ -62,7 +67,7 @@ impl Run<'_> {
             return self.union(lhs, rhs, keying, grid, sink);
         }
         let right = self.collect(rhs, grid)?;
-        let presence = Presence::of(self, keying, &right);
+        let presence = Presence::of(self, keying, &right)?;
         self.release(&right);
         drop(right);
         let unwanted = op == BinaryOp::Unless;
@@ -81,7 +86,7 @@ impl Run<'_> {
         sink: &mut Sink<'_>,
     ) -> Result<(), QueryError> {
         let left = self.collect(lhs, grid)?;
-        let presence = Presence::of(self, keying, &left);
+        let presence = Presence::of(self, keying, &left)?;
         self.forward(left, sink)?;
         self.stream(rhs, grid, &mut |run, mut row| {
             presence.mask(run, row.labels, &mut row.values, true);

@@ -3,6 +3,8 @@
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use crate::queryable::Columns;
+
 /// Number of samples after which a computation checks again whether the query was canceled.
 pub(super) const SAMPLES_PER_LOOK: usize = 64 << 10;
 
@@ -92,6 +94,17 @@ impl Windows<'_> {
             }
             end = end.saturating_add(self.step);
         }
+    }
+
+    /// Memory of the histograms that a function may make of a series: one for each window that
+    /// sees samples.
+    pub(super) fn histogram_bytes(&self, columns: &Columns) -> usize {
+        if columns.histograms.is_empty() {
+            return 0;
+        }
+        let mut windows = 0usize;
+        self.sweep(&columns.timestamps, |_, _| windows += 1);
+        windows.saturating_mul(columns.histograms.largest_bytes())
     }
 
     /// Counts the samples of the next window, and checks the flag after each [`SAMPLES_PER_LOOK`].

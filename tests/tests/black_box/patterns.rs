@@ -1,1 +1,5 @@
-//! Regular expressions, downsampling and memory of queries.
+//! Regular expressions and the memory of queries.
+
+mod like_prometheus;
+mod memory;
+mod random_patterns;

@@ -2,6 +2,7 @@
 
 use proto::kahan::Sum;
 
+use crate::eval::SAMPLE_BYTES;
 use crate::eval::means::Mean;
 use crate::row::{ABSENT, Values, is_present, present_mut};
 use crate::syntax::AggregateOp;
@@ -88,6 +89,18 @@ impl Accumulators {
     /// Adds a group with its first row. Many groups never get a second one.
     pub(super) fn begin(&mut self, first: Values<'_>) {
         self.groups.push(Group::One(first.into_boxed()));
+    }
+
+    /// Memory that a group needs for a further row, beyond that of one sample for each step.
+    #[inline]
+    pub(super) fn growth_bytes(&self, group: usize) -> usize {
+        let Group::One(first) = &self.groups[group] else { return 0 };
+        let slot_bytes = match self.fold {
+            Fold::Avg => size_of::<Mean>(),
+            Fold::Stddev | Fold::Stdvar => size_of::<Variance>(),
+            Fold::Sum | Fold::Count | Fold::Min | Fold::Max | Fold::Group => SAMPLE_BYTES,
+        };
+        first.len() * (slot_bytes - SAMPLE_BYTES)
     }
 
     /// Adds a further row to a group.

@@ -40,12 +40,11 @@ impl Run<'_> {
                     Some(histogram) => value_text(histogram),
                     None => go_float(value),
                 };
-                let pair = run.names.intern_value(name, &text);
+                let pair = run.make_label(name, &text)?;
                 let key = with_label(run, &base, name, Some(pair));
                 let (group, new) = groups.number(key);
                 if new {
-                    run.charge(grid.count)?;
-                    out.push_empty(groups.labels.get(group), row.drop_name);
+                    run.keep_empty(&mut out, groups.labels.get(group), row.drop_name)?;
                 }
                 let slot = &mut out.values_mut(group)[step];
                 *slot = if is_present(*slot) { *slot + 1.0 } else { 1.0 };

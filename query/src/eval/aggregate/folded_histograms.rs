@@ -32,6 +32,12 @@ impl FoldedHistograms {
         FoldedHistograms { op, groups: Vec::new(), samples: 0 }
     }
 
+    /// Most memory that the histograms of a row add: each may begin a sum and its compensation.
+    pub(super) fn growth_bytes(&self, row: &Row<'_>) -> usize {
+        let adds = matches!(self.op, AggregateOp::Sum | AggregateOp::Avg);
+        if adds { 2 * row.histograms.bytes() } else { 0 }
+    }
+
     /// Moves the histograms out of a row, so that only floats remain for the accumulators. Returns
     /// the weight that was added.
     pub(super) fn take_from(

@@ -9,8 +9,8 @@ use super::with_parameter::count_of;
 use crate::error::QueryError;
 use crate::eval::groups::{Groups, Keying};
 use crate::eval::scalars::Scalar;
-use crate::eval::{Run, Sink};
-use crate::matrix::Matrix;
+use crate::eval::{Run, SAMPLE_BYTES, Sink};
+use crate::matrix::{Matrix, row_bytes};
 use crate::plan::{Grid, QueryKind};
 use crate::row::is_present;
 use crate::syntax::AggregateOp;
@@ -50,6 +50,8 @@ struct Group {
     steps: Vec<BinaryHeap<Best>>,
     /// Indices of its kept rows, ascending.
     rows: Vec<usize>,
+    /// Values that all heaps together have room for.
+    capacity: usize,
 }
 
 impl Run<'_> {
@@ -61,6 +63,8 @@ impl Run<'_> {
         sink: &mut Sink<'_>,
     ) -> Result<(), QueryError> {
         let top = aggregation.op == AggregateOp::Topk;
+        // The counts, and the values that one row may add to the heaps.
+        let mut memory = self.reserve_steps(grid, size_of::<usize>() + size_of::<Best>())?;
         let counts: Vec<usize> = (0..grid.count).map(|step| count_of(param.at(step))).collect();
         let keying = Keying::grouping(self, aggregation.labels, aggregation.without);
         let mut numbers = Groups::default();
@@ -70,22 +74,29 @@ impl Run<'_> {
             let (number, new) = numbers.number(keying.key(run, row.labels));
             if new {
                 run.charge(grid.count)?;
+                let heap_bytes = size_of::<BinaryHeap<Best>>() - SAMPLE_BYTES;
+                let key_bytes = row_bytes(1, numbers.labels.get(number).len());
+                run.account.grow(&mut memory, grid.count * heap_bytes + key_bytes)?;
                 let steps = counts.iter().map(|_| BinaryHeap::new()).collect();
-                groups.push(Group { steps, rows: Vec::new() });
+                groups.push(Group { steps, rows: Vec::new(), capacity: 0 });
             }
             let group = &mut groups[number];
+            let capacity = group.capacity;
             if group.offer(top, kept.len(), &row.values, &counts) {
+                run.account.grow(&mut memory, (group.capacity - capacity) * size_of::<Best>())?;
                 group.rows.push(kept.len());
                 run.keep(&mut kept, row)?;
             }
             Ok(())
         })?;
-        self.live = self.live.saturating_sub(groups.len() * grid.count);
-        let samples = kept.samples();
+        self.discharge(groups.len() * grid.count);
         // The result of an instant query is sorted by rank.
         let ranked = self.plan.kind == QueryKind::Instant && grid.count == 1;
         let best = best_only(&kept, groups, ranked);
-        self.live = self.live.saturating_sub(samples).saturating_add(best.samples());
+        self.release(&kept);
+        drop((kept, memory));
+        self.charge(best.samples())?;
+        self.charge_rows(best.row_bytes())?;
         self.forward(best, sink)
     }
 }
@@ -98,7 +109,13 @@ impl Group {
         for ((value, count), heap) in slots.filter(|((value, _), _)| is_present(**value)) {
             let value = Best { value: *value, row, top };
             if heap.len() < *count {
+                let capacity = heap.capacity();
+                if capacity == 0 {
+                    // A push would make room for four, and most groups keep fewer.
+                    heap.reserve_exact(1);
+                }
                 heap.push(value);
+                self.capacity += heap.capacity() - capacity;
                 taken = true;
             } else if let Some(mut worst) = heap.peek_mut()
                 && value < *worst

@@ -94,8 +94,12 @@ impl Run<'_> {
     ) {
         let mut last = 0.0;
         for q in values.filter(|q| !(0.0..=1.0).contains(q)) {
-            if q == last {
+            if q.to_bits() == f64::to_bits(last) {
                 continue;
+            }
+            // The evaluation fails at its next look at the flag.
+            if self.advance(1).is_err() {
+                return;
             }
             last = q;
             let text = format!("quantile value should be between 0 and 1, got {}", go_general(q));
@@ -116,6 +120,7 @@ impl Run<'_> {
         for (group, members) in members.iter().enumerate() {
             self.check_cancel()?;
             for (step, out) in row.iter_mut().enumerate() {
+                self.advance(members.len())?;
                 values.clear();
                 values
                     .extend(members.iter().map(|m| matrix.at(*m, step)).filter(|v| is_present(*v)));
@@ -141,6 +146,7 @@ impl Run<'_> {
         let at = aggregation.param.map_or(0, |param| param.span.start);
         for members in members {
             for step in 0..matrix.steps() {
+                self.advance(members.len())?;
                 let value = param.at(step);
                 let ratio = if by_ratio { self.capped_ratio(value, at) } else { value };
                 let mut taken = 0;
