@@ -88,10 +88,14 @@ export function labelNames(tenant: string, match?: string): Promise<string[]> {
   return strings('api/v1/labels', tenant, match);
 }
 
-/** Whether the node takes part in the cluster; throws if it does not answer at all. */
-export async function isReady(signal: AbortSignal): Promise<boolean> {
+/** How a node that answers is doing. With `no writes` it is ready, but a hashring refuses writes. */
+export type NodeState = 'ready' | 'no writes' | 'not ready';
+
+/** Asks the node how it is doing; throws if it does not answer at all. */
+export async function nodeState(signal: AbortSignal): Promise<NodeState> {
   const response = await fetch('-/ready', { signal, cache: 'no-store' });
-  return response.ok;
+  if (!response.ok) return 'not ready';
+  return response.headers.get('x-granary-writable') === 'false' ? 'no writes' : 'ready';
 }
 
 function seconds(ms: number): string {

@@ -2,7 +2,7 @@
 
 import { signal } from '@preact/signals';
 import { useEffect } from 'preact/hooks';
-import { isReady } from './api';
+import { nodeState, type NodeState } from './api';
 import { Logo } from './icons';
 import { theme, utc, type Theme } from './preferences';
 
@@ -12,15 +12,14 @@ const READY_EVERY_MS = 10_000;
 /** After this, a node that says nothing counts as unreachable. */
 const READY_TIMEOUT_MS = 5_000;
 
-type Readiness = 'checking' | 'ready' | 'not ready' | 'unreachable';
+type Readiness = 'checking' | NodeState | 'unreachable';
 
 const readiness = signal<Readiness>('checking');
 
 async function checkReady(): Promise<void> {
   if (document.hidden) return;
   try {
-    const ready = await isReady(AbortSignal.timeout(READY_TIMEOUT_MS));
-    readiness.value = ready ? 'ready' : 'not ready';
+    readiness.value = await nodeState(AbortSignal.timeout(READY_TIMEOUT_MS));
   } catch {
     readiness.value = 'unreachable';
   }
@@ -62,8 +61,9 @@ function Readiness() {
     return () => clearInterval(timer);
   }, []);
   const state = readiness.value;
+  const title = state === 'no writes' ? 'A hashring takes no writes: see Status' : 'This node';
   return (
-    <span class={`readiness ${state.replace(' ', '-')}`} role="status" title="This node">
+    <span class={`readiness ${state.replace(' ', '-')}`} role="status" title={title}>
       <span class="dot" aria-hidden="true" />
       {state}
     </span>

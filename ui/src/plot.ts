@@ -14,6 +14,9 @@ const COLUMNS_MAX = 11_001;
 /** Pixels between the cursor and the line that it picks. */
 const PICK_PIXELS = 1000;
 
+/** Least distance between two labels of the time axis. The widest, a date, has about 70 pixels. */
+const TIME_LABEL_PIXELS = 80;
+
 const LIGHT = [
   '#2f6fb7',
   '#c2571a',
@@ -148,7 +151,7 @@ function axes(dark: boolean): uPlot.Axis[] {
     values: (_, splits) => splits.map(axisNumber),
     size: (_, values) => 24 + 7 * Math.max(2, ...(values ?? []).map((text) => text?.length ?? 0)),
   };
-  return [{ ...look, values: TIME_FORMATS }, vertical];
+  return [{ ...look, space: TIME_LABEL_PIXELS, values: TIME_FORMATS }, vertical];
 }
 
 /** Times in 24 hours: from a distance of ticks (seconds) on, what each and a new day show. */

@@ -55,6 +55,40 @@ const cases = {
     assert.equal((await rows(page)).length, 3);
   },
 
+  async 'the page is not green while a hashring takes no writes'(page, base, mock) {
+    const colour = () => page.locator('.dot').evaluate((d) => getComputedStyle(d).backgroundColor);
+    await page.goto(`${base}/graph`);
+    await page.locator('.readiness.ready').waitFor();
+    const green = await colour();
+    mock.writable = false;
+    await page.reload();
+    await page.getByText('no writes').waitFor();
+    assert.notEqual(await colour(), green);
+  },
+
+  async 'time labels keep their distance'(page, base) {
+    await page.addInitScript(() => {
+      const { fillText } = CanvasRenderingContext2D.prototype;
+      window.labels = new Map();
+      CanvasRenderingContext2D.prototype.fillText = function (text, x, y) {
+        const half = this.measureText(text).width / 2;
+        if (/\d[:-]\d/.test(text)) window.labels.set(`${y} ${text}`, { x, y, half });
+        fillText.call(this, text, x, y);
+      };
+    });
+    for (const range of ['1m', '5m', '1h', '1w']) {
+      await page.goto(`${base}/graph?g0.expr=up&g0.tab=0&g0.range_input=${range}`);
+      await page.waitForFunction(() => window.labels.size > 2);
+      const labels = await page.evaluate(() => [...window.labels.values()]);
+      for (const a of labels) {
+        const right = labels.filter((b) => b.y === a.y && b.x > a.x);
+        const gap = Math.min(...right.map((b) => b.x - b.half - a.x - a.half));
+        assert.ok(gap >= 8, `${range}: labels are ${gap} pixels apart`);
+      }
+      await page.screenshot({ path: path.join(folder, `labels-${range}.png`) });
+    }
+  },
+
   async 'a slow question can be cancelled'(page, base) {
     await page.goto(`${base}/graph`);
     await execute(page, 'pi()');

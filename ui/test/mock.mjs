@@ -21,7 +21,7 @@ const UP = [
 /** Starts on a free port; `prefix` is a path before all routes, as behind a proxy. */
 export async function startMock(prefix = '') {
   // `asked` keeps the API requests; `clockAhead` is how many milliseconds the node is fast.
-  const mock = { asked: [], clockAhead: 0 };
+  const mock = { asked: [], clockAhead: 0, writable: true };
   const server = createServer((request, response) => {
     handle(request, response, prefix, mock).catch((error) => response.destroy(error));
   });
@@ -42,7 +42,10 @@ async function handle(request, response, prefix, mock) {
   if (path === '/') return response.writeHead(302, { location: `${prefix}/graph` }).end();
   const file = PAGES[path] ?? (path.startsWith('/assets/') ? path.slice(8) : null);
   if (file !== null) return sendFile(response, file);
-  if (path === '/-/ready') return reply(response, 200, 'text/plain', 'ready');
+  if (path === '/-/ready') {
+    response.setHeader('x-granary-writable', String(mock.writable));
+    return reply(response, 200, 'text/plain', 'ready');
+  }
   const params = new URLSearchParams(await body(request));
   for (const [key, value] of url.searchParams) params.append(key, value);
   mock.asked.push({ path, params });
