@@ -13,6 +13,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Metric, Registry, Unit};
 use proto::TenantName;
+use tokio::time::Instant;
 
 /// Labels of a counted HTTP request.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
@@ -21,6 +22,20 @@ pub struct RequestLabels {
     pub handler: &'static str,
     /// Status code of the response.
     pub code: u16,
+}
+
+/// Labels of a kind of HTTP request.
+#[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
+pub struct HandlerLabels {
+    /// As in [`RequestLabels`].
+    pub handler: &'static str,
+}
+
+/// Labels of what a write had beside its samples.
+#[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
+pub struct KindLabels {
+    /// `exemplar`, `metadata`.
+    pub kind: &'static str,
 }
 
 /// Labels of a counted attempt.
@@ -85,6 +100,8 @@ pub struct ActorLabels {
 const TENANTS_MAX: usize = 1_000;
 /// The label of all others.
 const OTHER_TENANTS: &str = "<other>";
+/// Least time between two log lines about one kind of counted event.
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Declares all metrics. An entry makes a field of [`Metrics`], whose documentation is the help
 /// text, and registers it.
@@ -96,6 +113,8 @@ macro_rules! metrics {
             registry: Registry,
             /// The tenants that have a label.
             tenants: Mutex<BTreeSet<TenantName>>,
+            /// When each kind of event was logged last.
+            logged: Mutex<BTreeMap<&'static str, Instant>>,
             $(#[doc = $help] pub $field: $kind,)*
         }
 
@@ -103,7 +122,7 @@ macro_rules! metrics {
             fn default() -> Metrics {
                 let mut registry = Registry::default();
                 $(let $field = $register(&mut registry, $name, $help);)*
-                Metrics { registry, tenants: Mutex::default(), $($field,)* }
+                Metrics { registry, tenants: Mutex::default(), logged: Mutex::default(), $($field,)* }
             }
         }
     };
@@ -112,6 +131,18 @@ macro_rules! metrics {
 metrics! {
     requests: Family<RequestLabels, Counter> =
         plain("granary_http_requests", "HTTP requests by handler and code");
+    incomplete_answers: Family<HandlerLabels, Counter> = plain(
+        "granary_query_incomplete_answers",
+        "Answers with the warning that they may be incomplete, by handler"
+    );
+    ignored_tenant_headers: Family<HandlerLabels, Counter> = plain(
+        "granary_http_ignored_tenant_headers",
+        "Requests that named a tenant in another header than --receive.tenant-header"
+    );
+    left_out: Family<KindLabels, Counter> = plain(
+        "granary_receive_left_out",
+        "Exemplars and metadata entries that were not stored, by kind"
+    );
     write_seconds: Histogram =
         seconds("granary_receive_request_duration", "Time that write requests took");
     samples_acknowledged: Counter =
@@ -309,6 +340,17 @@ impl Metrics {
         self.requests.get_or_create(&RequestLabels { handler, code }).inc();
     }
 
+    /// Whether to log this kind of event now. Clients can cause it with each request, so most are
+    /// only counted.
+    pub(crate) fn is_log_due(&self, event: &'static str) -> bool {
+        let mut logged = self.logged.lock();
+        let is_due = logged.get(event).is_none_or(|at| at.elapsed() >= LOG_INTERVAL);
+        if is_due {
+            logged.insert(event, Instant::now());
+        }
+        is_due
+    }
+
     /// The page of `/metrics` in the OpenMetrics text format.
     pub fn page(&self) -> Result<String, std::fmt::Error> {
         let mut page = String::new();
@@ -321,6 +363,14 @@ impl Metrics {
 mod tests {
     use super::*;
     use crate::write::replica::ReplicaError;
+
+    #[tokio::test(start_paused = true)]
+    async fn each_kind_of_event_is_logged_once_a_minute() {
+        let metrics = Metrics::default();
+        assert_eq!(["a", "a", "b"].map(|event| metrics.is_log_due(event)), [true, false, true]);
+        tokio::time::advance(LOG_INTERVAL).await;
+        assert_eq!(["a", "a"].map(|event| metrics.is_log_due(event)), [true, false]);
+    }
 
     #[test]
     fn the_page_shows_what_was_counted() {

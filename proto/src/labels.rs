@@ -6,7 +6,7 @@
 //! stored and sent as they are.
 
 use std::cmp::Ordering;
-use std::fmt;
+use std::fmt::{self, Write as _};
 
 use bytes::Bytes;
 
@@ -168,16 +168,24 @@ impl PartialOrd for Labels {
 }
 
 impl fmt::Display for Labels {
-    /// `name{a="b"}` as PromQL writes it.
+    /// `name{a="b"}` as PromQL writes it. Control characters are escaped, also in names.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.metric_name())?;
+        write_name(f, self.metric_name())?;
         f.write_str("{")?;
         let others = self.iter().filter(|(name, _)| *name != METRIC_NAME);
         for (i, (name, value)) in others.enumerate() {
-            write!(f, "{}{name}={value:?}", if i == 0 { "" } else { ", " })?;
+            f.write_str(if i == 0 { "" } else { ", " })?;
+            write_name(f, name)?;
+            write!(f, "={value:?}")?;
         }
         f.write_str("}")
     }
+}
+
+fn write_name(f: &mut fmt::Formatter<'_>, name: &str) -> fmt::Result {
+    name.chars().try_for_each(|c| {
+        if c.is_control() { write!(f, "{}", c.escape_debug()) } else { f.write_char(c) }
+    })
 }
 
 impl fmt::Debug for Labels {
@@ -321,6 +329,12 @@ mod tests {
         assert_eq!(a.to_string(), "up{b=\"2\"}");
         assert_eq!(a.get("b"), Some("2"));
         assert_eq!(a.get("c"), None);
+    }
+
+    #[test]
+    fn control_characters_are_shown_escaped() {
+        let labels = set(&[("__name__", "größe\n"), ("a\u{1b}[2J\u{9b}", "\r")]);
+        assert_eq!(labels.to_string(), r#"größe\n{a\u{1b}[2J\u{9b}="\r"}"#);
     }
 
     #[test]

@@ -255,9 +255,9 @@ fn metadata_entry(mut bytes: &[u8]) -> Option<MetadataEntry> {
     while !bytes.is_empty() {
         match take_field(&mut bytes)? {
             (1, Field::Varint(number)) => entry.metric_type = MetricType::from_number(number),
-            (2, Field::Bytes(family)) => entry.family = owned_text(family)?,
-            (4, Field::Bytes(help)) => entry.help = owned_text(help)?,
-            (5, Field::Bytes(unit)) => entry.unit = owned_text(unit)?,
+            (2, Field::Bytes(family)) => entry.family = owned_text(family),
+            (4, Field::Bytes(help)) => entry.help = owned_text(help),
+            (5, Field::Bytes(unit)) => entry.unit = owned_text(unit),
             (1 | 2 | 4 | 5, _) => return None,
             _ => {}
         }
@@ -265,8 +265,9 @@ fn metadata_entry(mut bytes: &[u8]) -> Option<MetadataEntry> {
     Some(entry)
 }
 
-fn owned_text(bytes: &[u8]) -> Option<String> {
-    String::from_utf8(bytes.to_vec()).ok()
+/// Empty if the bytes are not UTF-8: a text of metadata must not fail the samples beside it.
+fn owned_text(bytes: &[u8]) -> String {
+    std::str::from_utf8(bytes).unwrap_or_default().to_owned()
 }
 
 /// A protobuf field of any wire type.

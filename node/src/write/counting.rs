@@ -1,10 +1,10 @@
-//! Counts the outcomes of writes in the node's metrics.
+//! Counts the outcomes of writes in the node's metrics, and logs some of what was not stored.
 
 use proto::TenantName;
 
-use super::outcome::WriteOutcome;
+use super::outcome::{LeftOut, WriteOutcome};
 use super::replica::{ReplicaError, ReplicaOutcome};
-use crate::metrics::{Metrics, ResultLabels};
+use crate::metrics::{KindLabels, Metrics, ResultLabels};
 
 impl Metrics {
     /// Counts what a replica answered.
@@ -27,6 +27,21 @@ impl Metrics {
         self.tenant_samples.get_or_create(&labels).inc_by(written.samples);
         if written.rejections.count > 0 {
             self.tenant_rejected_samples.get_or_create(&labels).inc_by(written.rejections.count);
+            if self.is_log_due("rejected samples") {
+                let count = written.rejections.count;
+                let reason = written.rejections.named.first();
+                tracing::warn!(%tenant, count, reason, "samples of a write were rejected");
+            }
+        }
+        self.count_left_out(tenant, "exemplar", &written.rejections.exemplars);
+        self.count_left_out(tenant, "metadata", &written.rejections.metadata);
+    }
+
+    fn count_left_out(&self, tenant: &TenantName, kind: &'static str, left_out: &LeftOut) {
+        let LeftOut { count, reason: Some(reason) } = left_out else { return };
+        self.left_out.get_or_create(&KindLabels { kind }).inc_by(*count);
+        if self.is_log_due(kind) {
+            tracing::warn!(%tenant, kind, count, reason, "a part of a write was left out");
         }
     }
 }

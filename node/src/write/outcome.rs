@@ -11,12 +11,42 @@ const NAMED_MAX: usize = 10;
 /// Samples that can never be accepted, with the first few by name.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct Rejections {
-    /// Number of samples (or exemplars, histograms, metadata entries) rejected.
+    /// Number of rejected samples, native histograms included.
     pub count: u64,
     /// The first few, in words.
     pub named: Vec<String>,
     /// Number of texts made so far, equal ones included.
     texts: usize,
+    /// How many of the samples met another value at their timestamp. They may have replaced it.
+    conflicts: u64,
+    /// Exemplars that were not stored.
+    pub exemplars: LeftOut,
+    /// Metadata entries that were not stored.
+    pub metadata: LeftOut,
+}
+
+/// Parts of a request that are no samples and were not stored. They do not fail the request: its
+/// sender would count all its samples as lost.
+#[derive(Debug, Default, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct LeftOut {
+    /// Their number.
+    pub count: u64,
+    /// Why the first one was left out.
+    pub reason: Option<String>,
+}
+
+impl LeftOut {
+    pub(super) fn add(&mut self, count: u64, why: impl FnOnce() -> String) {
+        self.count += count;
+        if count > 0 {
+            self.reason.get_or_insert_with(why);
+        }
+    }
+
+    fn merge(&mut self, other: LeftOut) {
+        self.add(other.count, || other.reason.unwrap_or_default());
+    }
 }
 
 impl Rejections {
@@ -30,9 +60,25 @@ impl Rejections {
         }
     }
 
+    /// Counts a sample whose timestamp had another value.
+    pub(super) fn add_conflict(&mut self, timestamp_ms: i64, series: impl FnOnce() -> String) {
+        self.conflicts += 1;
+        self.add(1, || {
+            format!(
+                "{}: another value is stored at timestamp {timestamp_ms}, unless the sent one has \
+                 replaced it: the value with the greater bits stays, so 9 beats 5, and NaN and \
+                 negative numbers beat both",
+                series()
+            )
+        });
+    }
+
     /// Adds later rejections of the same request.
     pub fn merge(&mut self, other: Rejections) {
         self.count += other.count;
+        self.conflicts += other.conflicts;
+        self.exemplars.merge(other.exemplars);
+        self.metadata.merge(other.metadata);
         for text in other.named {
             self.name(text);
         }
@@ -44,7 +90,7 @@ impl Rejections {
         }
     }
 
-    /// Whether nothing was rejected.
+    /// Whether no sample was rejected.
     pub fn is_empty(&self) -> bool {
         self.count == 0
     }
@@ -135,12 +181,24 @@ pub struct WriteOutcome {
     pub rejections: Rejections,
 }
 
-/// Text of a 400: how many, and the first few by name.
+/// Text of a 400: how many, and the first few by name. Some senders log only the first line, so it
+/// has the first reason.
 pub fn rejection_text(rejections: &Rejections) -> String {
-    let mut text = format!(
-        "{} samples can never be accepted; everything else of this request is durable.\n",
-        rejections.count
-    );
+    let conflicts = rejections.conflicts;
+    let mut text = match (rejections.count.saturating_sub(conflicts), conflicts) {
+        (never, 0) => format!("{never} samples can never be accepted"),
+        (0, _) => format!("{conflicts} samples conflict with earlier ones"),
+        (never, _) => {
+            format!(
+                "{never} samples can never be accepted, and {conflicts} conflict with earlier ones"
+            )
+        }
+    };
+    text.push_str("; everything else of this request is durable.");
+    if let Some(first) = rejections.named.first() {
+        let _ = write!(text, " First reason: {first}");
+    }
+    text.push('\n');
     for named in &rejections.named {
         let _ = writeln!(text, "- {named}");
     }
@@ -160,6 +218,24 @@ mod tests {
         assert_eq!(rejections.count, 50);
         assert_eq!(rejections.named.len(), NAMED_MAX);
         assert!(rejection_text(&rejections).starts_with("50 samples can never"));
+    }
+
+    #[test]
+    fn the_first_line_has_the_first_reason_and_calls_no_conflict_lost() {
+        let mut rejections = Rejections::default();
+        rejections.add_conflict(5, || "m{}".to_owned());
+        let text = rejection_text(&rejections);
+        let line = text.lines().next().unwrap();
+        assert!(line.starts_with("1 samples conflict with earlier ones;"), "{line}");
+        assert!(line.contains("m{}: another value") && !text.contains("never"), "{text}");
+        let mut both = Rejections::default();
+        both.add(2, || "too old".to_owned());
+        both.merge(rejections);
+        assert_eq!(
+            rejection_text(&both).lines().next().unwrap(),
+            "2 samples can never be accepted, and 1 conflict with earlier ones; everything else of \
+             this request is durable. First reason: too old"
+        );
     }
 
     #[test]

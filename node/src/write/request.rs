@@ -20,6 +20,8 @@ pub const METADATA_ENTRIES_MAX: usize = 10_000;
 pub const METADATA_ENTRY_BYTES_MAX: usize = 4 << 10;
 /// Most bytes of a name in a message about what is too long.
 const SHOWN_NAME_BYTES_MAX: usize = 128;
+/// Most bytes of a series in a message. The reason follows it, and Prometheus logs only 1 KiB.
+const SHOWN_SERIES_BYTES_MAX: usize = 512;
 
 /// Samples outside of this time are rejected. Only the node that takes the request checks their
 /// age, against cluster time.
@@ -152,19 +154,24 @@ impl Request {
         &mut self,
         labels: &[u8],
         span: impl FnOnce() -> Bytes,
-        mut values: impl Iterator<Item = Result<Value, E>>,
+        values: impl Iterator<Item = Result<Value, E>>,
         rules: &SeriesRules<'_>,
     ) -> Result<(), E> {
         let accepted = rules.accepted;
         if let Err(over) = rules.labels.check(labels) {
-            let count = values.try_fold(0, |count, value| value.map(|_| count + 1))?;
+            let mut count = 0;
+            for value in values {
+                match value? {
+                    Value::Exemplar => self.leave_out_exemplar(labels),
+                    Value::Sample(..) | Value::Histogram => count += 1,
+                }
+            }
             self.rejections.add(count, || format!("{}: {over}", short_name_of(labels)));
             return Ok(());
         }
         let before = self.timestamps.len();
         let mut too_old = Rejected::default();
         let mut too_new = Rejected::default();
-        let mut exemplars = 0;
         let mut histograms = 0;
         for value in values {
             match value? {
@@ -174,16 +181,17 @@ impl Request {
                     self.timestamps.push(t);
                     self.values.push(v);
                 }
-                Value::Exemplar => exemplars += 1,
+                Value::Exemplar => self.leave_out_exemplar(labels),
                 Value::Histogram => histograms += 1,
             }
         }
         if too_old.count + too_new.count > 0 {
             self.reject_ages(labels, accepted, &too_old, &too_new);
         }
-        if exemplars + histograms > 0 {
-            self.reject_kind(labels, exemplars, "exemplars");
-            self.reject_kind(labels, histograms, "native histograms");
+        if histograms > 0 {
+            self.rejections.add(histograms, || {
+                format!("{}: native histograms are not supported yet", name_of(labels))
+            });
         }
         if self.timestamps.len() > before {
             self.raw_ids.push(SeriesId::of(labels, rules.seed));
@@ -193,17 +201,20 @@ impl Request {
         Ok(())
     }
 
-    /// Keeps an entry within the limits and rejects others.
+    /// Keeps an entry within the limits and leaves out others.
     fn take_metadata(&mut self, entry: MetadataEntry) {
         let bytes = entry.family.len() + entry.help.len() + entry.unit.len();
         if self.metadata.len() >= METADATA_ENTRIES_MAX {
             let limit = METADATA_ENTRIES_MAX;
-            self.rejections.add(1, || format!("metadata: over {limit} families in one request"));
+            self.rejections
+                .metadata
+                .add(1, || format!("metadata: over {limit} families in one request"));
         } else if entry.family.is_empty() || bytes > METADATA_ENTRY_BYTES_MAX {
             let limit = METADATA_ENTRY_BYTES_MAX;
             let family = entry.family.as_bytes();
-            self.rejections
-                .add(1, || format!("metadata of {} is empty or over {limit} bytes", shown(family)));
+            self.rejections.metadata.add(1, || {
+                format!("metadata of {} has no valid name or over {limit} bytes", shown(family))
+            });
         } else {
             self.metadata.push(entry);
         }
@@ -236,8 +247,10 @@ impl Request {
         });
     }
 
-    fn reject_kind(&mut self, labels: &[u8], count: u64, kind: &str) {
-        self.rejections.add(count, || format!("{}: {kind} are not supported yet", name_of(labels)));
+    #[cold]
+    fn leave_out_exemplar(&mut self, labels: &[u8]) {
+        let exemplars = &mut self.rejections.exemplars;
+        exemplars.add(1, || format!("{}: exemplars are not stored", short_name_of(labels)));
     }
 
     /// Number of series with at least one sample that may be accepted.
@@ -292,7 +305,8 @@ impl Request {
             let labels = match valid_labels(&self.spans[index]) {
                 Ok(labels) => labels,
                 Err(invalid) => {
-                    request.rejections.add(timestamps.len() as u64, || invalid.to_string());
+                    let count = timestamps.len() as u64;
+                    request.rejections.add(count, || why_invalid(&self.spans[index], &invalid));
                     continue;
                 }
             };
@@ -340,12 +354,30 @@ fn check_name(labels: &Labels) -> Result<(), InvalidSeries> {
 
 fn name_of(entries: &[u8]) -> String {
     match parse_labels(entries) {
-        Ok(labels) => labels.to_string(),
-        Err(error) => InvalidSeries::from(error).to_string(),
+        Ok(labels) => shortened(labels.to_string()),
+        Err(error) => why_invalid(entries, &error.into()),
     }
 }
 
-/// The metric of a series whose labels are too long for a message.
+fn why_invalid(entries: &[u8], invalid: &InvalidSeries) -> String {
+    match invalid {
+        InvalidSeries::NoLabels => invalid.to_string(),
+        InvalidSeries::NoName(_) => format!("{}: the label __name__ is missing", name_of(entries)),
+        InvalidSeries::Labels(_) => {
+            format!("{}: {}", short_name_of(entries), shortened(invalid.to_string()))
+        }
+    }
+}
+
+fn shortened(mut text: String) -> String {
+    if text.len() > SHOWN_SERIES_BYTES_MAX {
+        text.truncate(text.floor_char_boundary(SHOWN_SERIES_BYTES_MAX));
+        text.push_str("...");
+    }
+    text
+}
+
+/// The metric of a series whose labels are not fit for a message.
 fn short_name_of(entries: &[u8]) -> String {
     let mut labels = raw_labels(entries).map_while(Result::ok);
     let name = labels.find(|(name, _)| *name == METRIC_NAME.as_bytes());
@@ -359,122 +391,4 @@ fn shown(name: &[u8]) -> String {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::tenants::limits::LABEL_LIMITS;
-    use proto::remote_write::RequestWriter;
-
-    const ALL: AcceptedTime = AcceptedTime { from_ms: 0, to_ms: 1_000 };
-
-    fn parse(writer: &RequestWriter, aliases: &Aliases) -> Request {
-        let body = Bytes::copy_from_slice(writer.as_bytes());
-        Request::parse(TenantName::new("a").unwrap(), 7, &body, ALL, &LABEL_LIMITS, aliases)
-            .unwrap()
-    }
-
-    fn labels(pairs: &[(&str, &str)]) -> Labels {
-        Labels::from_pairs(pairs.iter().copied()).unwrap()
-    }
-
-    #[test]
-    fn samples_outside_of_the_accepted_time_are_named_and_the_rest_kept() {
-        let mut writer = RequestWriter::default();
-        writer.series(&labels(&[("__name__", "up")]), &[(-1, 1.0), (500, 2.0), (1_001, 3.0)]);
-        let request = parse(&writer, &Aliases::default());
-        assert_eq!(request.samples_of(0), (&[500][..], &[2.0][..]));
-        assert_eq!(request.rejections.count, 2);
-        assert!(request.rejections.named[0].contains("--receive.accept-age"));
-        assert!(request.rejections.named[1].contains("--receive.accept-ahead"));
-    }
-
-    /// A request with one series of these fields.
-    fn body_of(fields: &[&[u8]]) -> Bytes {
-        let series = fields.concat();
-        let mut body = vec![0x0a];
-        proto::varint::put_uvarint(&mut body, series.len() as u64);
-        body.extend_from_slice(&series);
-        Bytes::from(body)
-    }
-
-    #[test]
-    fn each_kind_of_rejected_samples_of_a_series_is_named_once_however_many_there_are() {
-        // Labels of 16 KB are allowed; those of 100 KB are the one reason for all samples.
-        for (value_bytes, reasons) in [(4_000, 3), (25_000, 1)] {
-            let long = "v".repeat(value_bytes);
-            let pairs = [("__name__", "m"), ("a", &long), ("b", &long), ("c", &long), ("d", &long)];
-            let labels = labels(&pairs);
-            let old = [0x12, 0x02, 0x10, 0x01].repeat(100_000);
-            let exemplars = [0x1a, 0x00].repeat(100_000);
-            let histograms = [0x22, 0x00].repeat(100_000);
-            let body = body_of(&[labels.as_bytes(), &old, &exemplars, &histograms]);
-            let accepted = AcceptedTime { from_ms: 500, to_ms: 1_000 };
-            let tenant = TenantName::new("a").unwrap();
-            let started = tokio::time::Instant::now();
-            let request =
-                Request::parse(tenant, 7, &body, accepted, &LABEL_LIMITS, &Aliases::default())
-                    .unwrap();
-            println!("300,000 samples were rejected in {:?}", started.elapsed());
-            assert_eq!(request.rejections.count, 300_000);
-            assert_eq!(request.rejections.named.len(), reasons);
-            assert_eq!(request.samples(), 0);
-        }
-    }
-
-    #[test]
-    fn metadata_with_an_endless_name_is_rejected_in_a_short_text() {
-        let mut writer = RequestWriter::default();
-        writer.metadata(&MetadataEntry {
-            family: "f".repeat(1 << 20),
-            metric_type: proto::MetricType::Unknown,
-            help: String::new(),
-            unit: String::new(),
-        });
-        let request = parse(&writer, &Aliases::default());
-        assert_eq!((request.rejections.count, request.metadata.len()), (1, 0));
-        assert!(request.rejections.named[0].len() < 300);
-    }
-
-    #[test]
-    fn a_series_whose_labels_are_over_a_limit_is_rejected_by_the_name_of_the_limit() {
-        let mut writer = RequestWriter::default();
-        let long = "v".repeat(4_097);
-        writer.series(&labels(&[("__name__", "bad"), ("l", &long)]), &[(500, 1.0), (501, 1.0)]);
-        writer.series(&labels(&[("__name__", "good")]), &[(500, 1.0)]);
-        let request = parse(&writer, &Aliases::default());
-        assert_eq!(request.series(), 1);
-        assert_eq!(request.rejections.count, 2);
-        let text = &request.rejections.named[0];
-        assert!(text.contains("\"bad\"") && text.contains("max_label_value_length"), "{text}");
-    }
-
-    #[test]
-    fn unsorted_labels_become_an_alias() {
-        let last = labels(&[("b", "2")]);
-        let first = labels(&[("__name__", "m")]);
-        let body = body_of(&[last.as_bytes(), first.as_bytes(), &[0x12, 0x02, 0x10, 0x05]]);
-        let tenant = TenantName::new("a").unwrap();
-        let aliases = Aliases::default();
-        let request =
-            Request::parse(tenant.clone(), 7, &body, ALL, &LABEL_LIMITS, &aliases).unwrap();
-        let sorted = labels(&[("__name__", "m"), ("b", "2")]);
-        let real = SeriesId::of(sorted.as_bytes(), 7);
-        assert_eq!(request.canonical_labels(0), None);
-        let reencoded = request.reencoded(&BTreeSet::from([0]), 7, &aliases);
-        assert_eq!(reencoded.ids, [real]);
-        assert_eq!(reencoded.canonical_labels(0), Some(sorted));
-        let again = Request::parse(tenant, 7, &body, ALL, &LABEL_LIMITS, &aliases).unwrap();
-        assert_eq!(again.ids, [real]);
-    }
-
-    #[test]
-    fn a_series_without_a_name_is_invalid() {
-        let mut writer = RequestWriter::default();
-        writer.series(&labels(&[("job", "x")]), &[(1, 1.0)]);
-        writer.series(&Labels::empty(), &[(1, 1.0)]);
-        let request = parse(&writer, &Aliases::default());
-        assert_eq!(request.canonical_labels(0), None);
-        assert_eq!(request.canonical_labels(1), None);
-        let reencoded = request.reencoded(&BTreeSet::from([0, 1]), 7, &Aliases::default());
-        assert_eq!((reencoded.series(), reencoded.rejections.count), (0, 2));
-    }
-}
+mod tests;

@@ -376,14 +376,11 @@ impl Progress<'_> {
         }
         let mut rejections = Rejections::default();
         for (series, timestamp) in &*self.conflicts {
-            rejections.add(1, || {
-                let name = request.name_of(*series as usize);
-                format!("{name}: another value is stored at timestamp {timestamp}")
-            });
+            rejections.add_conflict(*timestamp, || request.name_of(*series as usize));
         }
         if self.refused > 0 {
             let count = self.refused;
-            rejections.add(count, || {
+            rejections.metadata.add(count, || {
                 format!(
                     "metadata of {count} metric families: the tenant has too much, or memory is \
                      nearly full (--head.bytes-max)"

@@ -40,6 +40,13 @@ impl Writer {
         put_entry(&mut self.out, 0x0a, &series);
     }
 
+    /// Appends a series with an empty native histogram.
+    pub fn histogram(&mut self, pairs: &Pairs) {
+        let mut series = label_entries(pairs);
+        put_entry(&mut series, 0x22, &[]);
+        put_entry(&mut self.out, 0x0a, &series);
+    }
+
     /// The body before compression.
     pub fn into_bytes(self) -> Vec<u8> {
         self.out

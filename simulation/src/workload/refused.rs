@@ -18,7 +18,7 @@ enum Defect {
     ContentType,
     Length,
     Labels,
-    Exemplar,
+    Histogram,
 }
 
 impl Workload {
@@ -32,11 +32,11 @@ impl Workload {
             (5, ("bad content type", Defect::ContentType)),
             (5, ("oversize", Defect::Length)),
             (15, ("invalid labels", Defect::Labels)),
-            (7, ("exemplar", Defect::Exemplar)),
+            (7, ("native histogram", Defect::Histogram)),
         ]);
         match defect {
             Defect::TooOld | Defect::TooNew => self.out_of_time(client, now_ms, kind, defect),
-            Defect::Labels | Defect::Exemplar => self.with_extra(client, now_ms, kind, defect),
+            Defect::Labels | Defect::Histogram => self.with_extra(client, now_ms, kind, defect),
             Defect::Snappy
             | Defect::Protobuf
             | Defect::TenantHeader
@@ -88,7 +88,10 @@ impl Workload {
         let bits = self.draw_bits(client, false);
         let key = self.clients[client].series[0].clone();
         match defect {
-            Defect::Exemplar => writer.exemplar(&pairs_of(&key.labels), t, bits),
+            Defect::Histogram => {
+                writer.exemplar(&pairs_of(&key.labels), t, bits);
+                writer.histogram(&pairs_of(&key.labels));
+            }
             _ => {
                 writer.series(&self.invalid_labels(&key.labels), &[(t, bits)]);
                 push.samples.push(never(key, t, bits));
