@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use journal::files::{Files, OsFiles};
+use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
 
 use crate::config::NodeConfig;
@@ -15,6 +16,9 @@ use crate::tenants::limits_file::Limits;
 
 /// Runs a node until it is told to stop: the whole of `granary node`.
 pub async fn run_node(config: NodeConfig) -> Result<(), NodeError> {
+    // First of all: the first process of a container ignores signals that have no handler.
+    let mut stop = [listen(SignalKind::terminate())?, listen(SignalKind::interrupt())?];
+    let hangup = listen(SignalKind::hangup())?;
     let tls = PeerTls::open(config.cluster.trust()).map_err(NodeError::Config)?;
     let clients = Clients::open(&config.http_config, config.receive.tenant_certificate_field)
         .map_err(NodeError::Config)?;
@@ -24,31 +28,54 @@ pub async fn run_node(config: NodeConfig) -> Result<(), NodeError> {
     let (loaded, shown) = watch::channel(LoadedFiles::of(&tls, &clients, &limits));
     let env = Env::production(&tls, &clients, limits.clone(), shown)?;
     let _lock = lock_directory(&config.tsdb.path)?;
-    let reloading =
-        tokio::spawn(keep_current(tls, clients, limits, loaded, config.debug.reload_interval));
+    let interval = config.debug.reload_interval;
+    let reloading = tokio::spawn(keep_current(tls, clients, limits, loaded, interval, hangup));
     let grace = config.http_grace_period;
-    let mut node = Node::start(config, env).await?;
+    let mut node = tokio::select! {
+        biased;
+        started = Node::start(config, env) => started?,
+        // A start survives a crash at any point. A return would free the directory's lock while the
+        // replay still runs on its thread.
+        () = told_to_stop(&mut stop) => std::process::exit(0),
+    };
     let reason = tokio::select! {
         reason = node.failed() => Some(reason),
-        () = stop_signal() => None,
+        () = told_to_stop(&mut stop) => None,
     };
     node.stop(grace).await;
     reloading.abort();
     reason.map_or(Ok(()), |text| Err(NodeError::Fatal(text)))
 }
 
-/// Reads secrets, certificates, users and limits again and again: operators change them while nodes
-/// run.
+fn listen(kind: SignalKind) -> Result<Signal, NodeError> {
+    signal(kind).map_err(|error| NodeError::Internal(format!("no handler for signals: {error}")))
+}
+
+async fn told_to_stop(signals: &mut [Signal; 2]) {
+    let [terminate, interrupt] = signals;
+    tokio::select! {
+        _ = terminate.recv() => {}
+        _ = interrupt.recv() => {}
+    }
+    tracing::info!("told to stop");
+}
+
+/// Reads secrets, certificates, users and limits again and again, and on SIGHUP: operators change
+/// them while nodes run.
 async fn keep_current(
     tls: PeerTls,
     clients: Clients,
     limits: Arc<Limits>,
     loaded: watch::Sender<LoadedFiles>,
     interval: Duration,
+    mut hangup: Signal,
 ) {
     let mut last = [None, None, None];
     loop {
-        tokio::time::sleep(interval).await;
+        tokio::select! {
+            () = tokio::time::sleep(interval) => {}
+            Some(()) = hangup.recv() => tracing::info!("SIGHUP: reading the files again"),
+        }
         let reloaded = clients.reload();
         if reloaded == Ok(true) {
             tracing::info!(audit = true, "users or certificates of the HTTP ports have changed");
@@ -70,20 +97,11 @@ async fn keep_current(
 
 /// SIGTERM or SIGINT.
 pub(crate) async fn stop_signal() {
-    use tokio::signal::unix::{SignalKind, signal};
-    let interrupt = tokio::signal::ctrl_c();
-    match signal(SignalKind::terminate()) {
-        Ok(mut terminate) => {
-            tokio::select! {
-                _ = interrupt => {}
-                _ = terminate.recv() => {}
-            }
-        }
-        Err(_) => {
-            let _ = interrupt.await;
-        }
+    match (listen(SignalKind::terminate()), listen(SignalKind::interrupt())) {
+        (Ok(terminate), Ok(interrupt)) => told_to_stop(&mut [terminate, interrupt]).await,
+        // Without a handler the signal ends the process.
+        _ => std::future::pending().await,
     }
-    tracing::info!("told to stop");
 }
 
 /// One process per data directory.

@@ -21,7 +21,6 @@ use crate::env::{Env, GrpcListener, Incoming, LoadedFiles, run_blocking};
 use crate::error::NodeError;
 use crate::http::guard::Guard;
 use crate::http::serving::{HttpListener, HttpServing};
-use crate::http::starting;
 use crate::metrics::Metrics;
 use crate::peer::links::Links;
 use crate::peer::service::{PeerParts, PeerService};
@@ -38,7 +37,7 @@ use crate::write::lanes::{LaneReader, Lanes};
 mod edges;
 mod reading;
 
-use edges::Edges;
+use edges::{Edges, stop_all};
 
 /// Directory of the newest samples.
 const HEAD: &str = "head";
@@ -88,10 +87,9 @@ impl Node {
         let listeners = Listeners { http, grpc_address, write };
         let progress = ReplayProgress::default();
         let start = Start::new(config, env, listeners);
-        let early = starting::app(start.guard.clone(), progress.clone());
-        let early = start.listeners.http.serve(early)?;
-        let started = start.run(incoming, progress).await;
-        early.stop(false).await;
+        let mut early = start.serve_starting(&progress)?;
+        let started = start.run(incoming, progress, &mut early).await;
+        stop_all(&mut early).await;
         started
     }
 
@@ -190,7 +188,12 @@ impl Start {
         Start { config, env, listeners, metrics: Arc::default(), readiness, guard }
     }
 
-    async fn run(self, incoming: Incoming, progress: ReplayProgress) -> Result<Node, NodeError> {
+    async fn run(
+        self,
+        incoming: Incoming,
+        progress: ReplayProgress,
+        early: &mut Vec<Box<dyn HttpServing>>,
+    ) -> Result<Node, NodeError> {
         let grpc_address = self.listeners.grpc_address;
         let http_address = self.listeners.http.address();
         let write_address = self.listeners.write.address();
@@ -245,6 +248,8 @@ impl Start {
         let actors =
             Actors::start(&services, readers.unwrap_or_default(), Some((links, own))).await?;
         peer_service.open(peer_parts);
+        // First, or a node that is ready could still refuse a request. Connections wait meanwhile.
+        stop_all(early).await;
         let servers = self.serve_http(&edges, ingester.clone(), querier.clone())?;
         tracing::info!(
             http = %http_address, grpc = %grpc_address, remote_write = %write_address,

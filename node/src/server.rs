@@ -1,4 +1,7 @@
-//! The HTTP server without its routes: listeners, and the check of callers.
+//! The HTTP server without its routes: listeners, the check of callers, and the count of requests.
 
+mod cors;
+pub(crate) mod counting;
+pub(crate) mod endpoints;
 pub mod guard;
 pub mod serving;

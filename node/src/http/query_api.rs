@@ -6,12 +6,14 @@ use actix_web::web;
 
 use crate::read::Querier;
 pub use crate::read::QueryParts;
+use crate::server::endpoints::unrouted;
 
 mod answer;
 mod evaluate;
 mod form;
 mod labels;
 mod language;
+mod multipart;
 mod params;
 mod reply;
 mod request;
@@ -38,19 +40,21 @@ impl QueryApi {
     }
 }
 
-/// Mounts `/api/v1`, and a 404 for all other paths: mount other services before. Needs a
+/// Mounts `/api/v1`, and a 404 or 405 for all other requests: mount other services before. Needs a
 /// `web::Data<QueryApi>`.
 pub fn configure(config: &mut web::ServiceConfig) {
     let scope = web::scope("/api/v1")
-        .service(form("/query").route(web::route().to(evaluate::instant)))
-        .service(form("/query_range").route(web::route().to(evaluate::range)))
-        .service(form("/series").route(web::route().to(labels::series)))
-        .service(form("/labels").route(web::route().to(labels::names)))
+        .service(web::resource("/query").get(evaluate::instant).post(evaluate::instant))
+        .service(web::resource("/query_range").get(evaluate::range).post(evaluate::range))
+        .service(web::resource("/series").get(labels::series).post(labels::series))
+        .service(web::resource("/labels").get(labels::names).post(labels::names))
         .route("/label/{name}/values", web::get().to(labels::values))
         .route("/metadata", web::get().to(labels::metadata))
-        .service(form("/query_exemplars").route(web::route().to(language::exemplars)))
-        .service(form("/format_query").route(web::route().to(language::format)))
-        .service(form("/parse_query").route(web::route().to(language::tree)))
+        .service(
+            web::resource("/query_exemplars").get(language::exemplars).post(language::exemplars),
+        )
+        .service(web::resource("/format_query").get(language::format).post(language::format))
+        .service(web::resource("/parse_query").get(language::tree).post(language::tree))
         .route("/rules", web::get().to(status::no_rules))
         .route("/alerts", web::get().to(status::no_alerts))
         .route("/targets", web::get().to(status::no_targets))
@@ -61,15 +65,10 @@ pub fn configure(config: &mut web::ServiceConfig) {
         .route("/status/buildinfo", web::get().to(status::build_info))
         .route("/status/runtimeinfo", web::get().to(status::runtime_info))
         .route("/status/walreplay", web::get().to(status::replayed))
+        .route("/status/config", web::get().to(status::config))
         .route("/status/flags", web::get().to(status::flags))
-        .default_service(web::route().to(status::not_found));
-    config.service(scope).default_service(web::route().to(status::not_found));
-}
-
-/// A resource that takes GET and POST.
-fn form(path: &str) -> actix_web::Resource {
-    use actix_web::guard;
-    web::resource(path).guard(guard::Any(guard::Get()).or(guard::Post()))
+        .default_service(web::to(unrouted));
+    config.service(scope).default_service(web::to(unrouted));
 }
 
 #[cfg(test)]

@@ -9,9 +9,10 @@ use proto::TenantName;
 use tokio::time::Instant;
 
 use super::guard::caller_of;
-use super::tenant::tenant_of;
+use super::tenant::{report_ignored, tenant_of};
+use crate::server::endpoints::unrouted;
 use crate::tenants::users::Tenants;
-use crate::write::outcome::{WriteOutcome, rejection_text};
+use crate::write::outcome::{Unavailable, WriteOutcome, rejection_text};
 use crate::write::{Ingester, WriteError};
 
 /// Seconds that a client should wait before it sends a refused request again.
@@ -41,6 +42,15 @@ pub fn configure(config: &mut web::ServiceConfig) {
     for path in ["/api/v1/receive", "/api/v1/write", "/api/v1/push"] {
         config.route(path, web::post().to(receive));
     }
+    config.default_service(web::to(unrouted));
+}
+
+/// Mounts the refusal of a node that takes no writes. A retry may reach another node.
+pub(crate) fn configure_without_role(config: &mut web::ServiceConfig) {
+    config.default_service(web::to(|| async {
+        let why = "this node takes no writes, as it lacks --role=receive".to_owned();
+        refuse(&Refusal::Write(Unavailable::NotReady(why).into()))
+    }));
 }
 
 async fn receive(
@@ -51,10 +61,15 @@ async fn receive(
     let started = Instant::now();
     let response = match write(&ingester, &request, payload).await {
         Ok(outcome) => respond(&outcome),
-        Err(refusal) => refuse(&refusal),
+        Err(refusal) => {
+            if ingester.metrics.is_log_due("refused write") {
+                let address = request.peer_addr();
+                tracing::warn!(?address, "a write was refused: {refusal}");
+            }
+            refuse(&refusal)
+        }
     };
     ingester.metrics.write_seconds.observe(started.elapsed().as_secs_f64());
-    ingester.metrics.count_request("receive", response.status().as_u16());
     response
 }
 
@@ -71,6 +86,7 @@ async fn write(
     }
     check_types(headers)?;
     let tenant = tenant(ingester, request)?;
+    report_ignored(request, &ingester.tenant_header, &[&tenant], &ingester.metrics);
     let length = headers.get(CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse().ok());
     let written =
         ingester.write_body(&tenant, length, payload, |builder, body| builder.remote_write(body));
@@ -124,7 +140,14 @@ fn refuse(refusal: &Refusal) -> HttpResponse {
         }
     };
     let mut response = HttpResponse::build(status);
-    if status == StatusCode::SERVICE_UNAVAILABLE {
+    // Prometheus takes the time in place of its own backoff, which spares an overloaded node more.
+    let is_overloaded = matches!(
+        refusal,
+        Refusal::Write(WriteError::Unavailable(
+            Unavailable::Overloaded(_) | Unavailable::Deadline { .. }
+        ))
+    );
+    if status == StatusCode::SERVICE_UNAVAILABLE && !is_overloaded {
         response.insert_header((RETRY_AFTER, RETRY_AFTER_SECONDS));
     }
     response.content_type("text/plain; charset=utf-8").body(format!("{refusal}\n"))
@@ -158,7 +181,6 @@ fn lowercase_of(headers: &HeaderMap, name: &HeaderName) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::write::outcome::Unavailable;
     use actix_web::http::header::HeaderValue;
 
     fn headers(kind: &'static str, encoding: &'static str) -> HeaderMap {
@@ -176,6 +198,16 @@ mod tests {
             let response = refuse(&Refusal::Write(unavailable.into()));
             assert_eq!(response.status(), StatusCode::SERVICE_UNAVAILABLE);
             assert!(response.headers().contains_key(RETRY_AFTER));
+        }
+    }
+
+    #[test]
+    fn an_overloaded_node_leaves_the_pause_to_the_sender() {
+        let late = Unavailable::Deadline { needed: 2, seconds: 20, last: String::new() };
+        for unavailable in [Unavailable::Overloaded("no memory".to_owned()), late] {
+            let response = refuse(&Refusal::Write(unavailable.into()));
+            assert_eq!(response.status(), StatusCode::SERVICE_UNAVAILABLE);
+            assert!(!response.headers().contains_key(RETRY_AFTER));
         }
     }
 

@@ -1,4 +1,4 @@
-//! The HTTP port of a node that still replays its journal. The node is alive and not ready, and
+//! The HTTP ports of a node that still replays its journal. The node is alive and not ready, and
 //! reports its progress.
 
 use std::sync::Arc;
@@ -35,7 +35,9 @@ async fn walreplay(progress: web::Data<ReplayProgress>) -> HttpResponse {
 async fn not_ready(progress: web::Data<ReplayProgress>) -> HttpResponse {
     let done = progress.done_bytes();
     let total = progress.total_bytes();
+    // The next request must reach the app that takes over the port.
     HttpResponse::ServiceUnavailable()
+        .force_close()
         .insert_header(("Retry-After", "1"))
         .body(format!("granary is not ready: replaying its journal, {done} of {total} bytes\n"))
 }

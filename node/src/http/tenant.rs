@@ -2,8 +2,15 @@
 
 use std::collections::BTreeSet;
 
+use actix_web::HttpRequest;
 use actix_web::http::header::HeaderMap;
 use proto::{TenantName, TenantNameError};
+
+use crate::metrics::{HandlerLabels, Metrics};
+use crate::server::endpoints::handler_of;
+
+/// The headers in which the clients of Mimir and of Thanos name their tenant.
+const KNOWN_HEADERS: [&str; 2] = ["X-Scope-OrgID", "THANOS-TENANT"];
 
 /// Why a header names no tenant.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
@@ -24,7 +31,7 @@ enum Defect {
     Name(#[from] TenantNameError),
 }
 
-/// The tenant that `header` names; `None` if it is not there.
+/// The tenant that `header` names; `None` if it is missing or empty.
 ///
 /// # Errors
 /// The header is there more than once, or has no valid name.
@@ -38,7 +45,7 @@ pub fn is_missing(headers: &HeaderMap, header: &str) -> bool {
     values.next().is_none_or(|value| value.is_empty()) && values.next().is_none()
 }
 
-/// The tenants that `header` names, with `|` between them; `None` if it is not there.
+/// The tenants that `header` names, with `|` between them; `None` if it is missing or empty.
 ///
 /// # Errors
 /// The header is there more than once, or has an invalid name.
@@ -51,6 +58,33 @@ pub fn tenants_of(
     })
 }
 
+/// Counts and logs a request that names other tenants than the `used` ones in a header that is not
+/// `header`. To obey it would let clients get around a proxy that sets only `header`.
+pub(super) fn report_ignored(
+    request: &HttpRequest,
+    header: &str,
+    used: &[&TenantName],
+    metrics: &Metrics,
+) {
+    let mut others = KNOWN_HEADERS.iter().filter(|name| !name.eq_ignore_ascii_case(header));
+    let ignored = others.find(|name| {
+        let named = tenants_of(request.headers(), name);
+        !named.is_ok_and(|named| named.is_none_or(|named| named.iter().eq(used.iter().copied())))
+    });
+    let Some(ignored) = ignored else { return };
+    let handler = handler_of(request.method(), request.path());
+    metrics.ignored_tenant_headers.get_or_create(&HandlerLabels { handler }).inc();
+    if metrics.is_log_due("ignored tenant header") {
+        let address = request.peer_addr();
+        tracing::warn!(
+            ?address,
+            handler,
+            "the header {ignored} is ignored: only {header} names the tenant \
+             (--receive.tenant-header)"
+        );
+    }
+}
+
 fn named_by<T>(
     headers: &HeaderMap,
     header: &str,
@@ -61,6 +95,7 @@ fn named_by<T>(
     let named = match (values.next(), value.to_str()) {
         (Some(_), _) => Err(Defect::Repeated),
         (None, Err(_)) => Err(Defect::NotAscii),
+        (None, Ok("")) => return Ok(None),
         (None, Ok(text)) => parse(text),
     };
     named.map(Some).map_err(|defect| BadTenantHeader { header: header.to_owned(), defect })
@@ -83,8 +118,9 @@ mod tests {
     #[test]
     fn exactly_one_valid_name_is_a_tenant() {
         assert_eq!(read(&[]), Ok(None));
+        assert_eq!(read(&[""]), Ok(None));
         assert_eq!(read(&["a"]), Ok(Some(TenantName::new("a").unwrap())));
-        for wrong in [&["a", "b"][..], &["a", "a"], &["a/b"], &["a, b"], &[""]] {
+        for wrong in [&["a", "b"][..], &["a", "a"], &["a/b"], &["a, b"], &["", "a"]] {
             let error = read(wrong).unwrap_err();
             let start = "name one of your tenants in the header THANOS-TENANT: ";
             assert!(error.starts_with(start), "{wrong:?}: {error}");

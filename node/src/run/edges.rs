@@ -5,7 +5,8 @@ use std::sync::Arc;
 use actix_web::web;
 use cluster::Cluster;
 use journal::Blocking;
-use storage::head::Head;
+use proto::{MatchOp, Matcher};
+use storage::head::{Head, ReplayProgress};
 
 use super::{Start, millis};
 use crate::blocks::Blocks;
@@ -13,7 +14,7 @@ use crate::error::NodeError;
 use crate::http::admin::AdminEdge;
 use crate::http::query_api::QueryApi;
 use crate::http::serving::{HttpApp, HttpServing};
-use crate::http::{admin, assets, query_api, receive};
+use crate::http::{admin, assets, query_api, receive, starting};
 use crate::peer::replicas::ClusterReplicas;
 use crate::read::sources::LocalReplica;
 use crate::read::{Admission, Querier};
@@ -44,7 +45,32 @@ pub(super) struct Edges {
     pub(super) quota: Arc<Quota>,
 }
 
+/// Stops apps at once.
+pub(super) async fn stop_all(servers: &mut Vec<Box<dyn HttpServing>>) {
+    for server in std::mem::take(servers) {
+        server.stop(false).await;
+    }
+}
+
 impl Start {
+    /// Answers on both ports while the node starts.
+    pub(super) fn serve_starting(
+        &self,
+        progress: &ReplayProgress,
+    ) -> Result<Vec<Box<dyn HttpServing>>, NodeError> {
+        let app = starting::app(self.guard.clone(), progress.clone()).counted(self.metrics.clone());
+        let http = self.listeners.http.serve(app.clone().shared_with(self.origins()?))?;
+        Ok(vec![http, self.listeners.write.serve(app.for_writes())?])
+    }
+
+    fn origins(&self) -> Result<Option<Matcher>, NodeError> {
+        let pattern = self.config.query.cors_origin.as_deref();
+        let origins = pattern.map(|pattern| Matcher::new("origin", MatchOp::Regex, pattern));
+        origins
+            .transpose()
+            .map_err(|error| NodeError::Config(format!("--web.cors.origin: {error}")))
+    }
+
     /// Starts the HTTP edges on the node's listeners.
     pub(super) fn serve_http(
         &self,
@@ -62,16 +88,17 @@ impl Start {
                 .configure(assets::configure)
                 .configure(query_api::configure);
         });
-        let http = http.workers(ADMIN_WORKERS).compressed();
-        let mut servers = vec![self.listeners.http.serve(http)?];
-        if let Some(ingester) = ingester {
-            let edge = web::Data::from(ingester);
-            let write = HttpApp::new(self.guard.clone(), move |config| {
+        let http = http.workers(ADMIN_WORKERS).compressed().shared_with(self.origins()?);
+        let write = match ingester.map(web::Data::from) {
+            Some(edge) => HttpApp::new(self.guard.clone(), move |config| {
                 config.app_data(edge.clone()).configure(receive::configure);
-            });
-            servers.push(self.listeners.write.serve(write)?);
-        }
-        Ok(servers)
+            }),
+            None => HttpApp::new(self.guard.clone(), receive::configure_without_role).workers(1),
+        };
+        Ok(vec![
+            self.listeners.http.serve(http.counted(self.metrics.clone()))?,
+            self.listeners.write.serve(write.for_writes().counted(self.metrics.clone()))?,
+        ])
     }
 
     pub(super) fn ingester(&self, edges: &Edges) -> Option<Ingester> {

@@ -19,96 +19,11 @@ use rustls::pki_types::CertificateDer;
 use serde_json::json;
 use tokio::time::{Duration, Instant};
 
-use crate::tenants::users::{Busy, Caller, Credentials, Permission, Tenants, Users};
+use super::endpoints::{Need, is_routed, not_found};
+use crate::tenants::users::{Busy, Caller, Credentials, Tenants, Users};
 
 /// Least time between two log lines about failed logins.
 const TELL_EVERY: Duration = Duration::from_secs(60);
-
-/// What a request needs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Need {
-    /// Nothing: no login either.
-    Nothing,
-    /// To send samples of the user's own tenants.
-    Write,
-    /// To read those of its own tenants.
-    Read,
-    /// To see its own tenants, or all of them as an administrator.
-    Tenants,
-    /// To see the whole cluster: all tenants, or administration.
-    Cluster,
-    /// To change the cluster.
-    Admin,
-}
-
-/// The paths and what they need. `*` at the end stands for any rest. All other paths need
-/// [`Need::Admin`].
-const ENDPOINTS: &[(&str, Need)] = &[
-    ("/", Need::Nothing),
-    ("/-/healthy", Need::Nothing),
-    ("/-/ready", Need::Nothing),
-    ("/graph", Need::Nothing),
-    ("/query", Need::Nothing),
-    ("/assets/*", Need::Nothing),
-    ("/api/v1/receive", Need::Write),
-    ("/api/v1/write", Need::Write),
-    ("/api/v1/push", Need::Write),
-    ("/api/v1/query", Need::Read),
-    ("/api/v1/query_range", Need::Read),
-    ("/api/v1/series", Need::Read),
-    ("/api/v1/labels", Need::Read),
-    ("/api/v1/label/*", Need::Read),
-    ("/api/v1/metadata", Need::Read),
-    ("/api/v1/query_exemplars", Need::Read),
-    ("/api/v1/format_query", Need::Read),
-    ("/api/v1/parse_query", Need::Read),
-    ("/api/v1/rules", Need::Read),
-    ("/api/v1/alerts", Need::Read),
-    ("/api/v1/targets", Need::Read),
-    ("/api/v1/targets/metadata", Need::Read),
-    ("/api/v1/scrape_pools", Need::Read),
-    ("/api/v1/alertmanagers", Need::Read),
-    ("/api/v1/status/*", Need::Read),
-    ("/api/v1/granary/tenants", Need::Tenants),
-    ("/api/v1/granary/status", Need::Cluster),
-    ("/api/v1/granary/ring", Need::Cluster),
-    ("/api/v1/granary/bucket", Need::Cluster),
-    ("/api/v1/stores", Need::Cluster),
-    ("/metrics", Need::Cluster),
-];
-
-impl Need {
-    fn of(path: &str) -> Need {
-        let found = ENDPOINTS.iter().find(|(known, _)| match known.strip_suffix('*') {
-            Some(start) => path.starts_with(start),
-            None => path == *known,
-        });
-        found.map_or(Need::Admin, |(_, need)| *need)
-    }
-
-    fn is_met_by(self, caller: &Caller) -> bool {
-        let is_admin = caller.may(Permission::Admin);
-        match self {
-            Need::Nothing => true,
-            Need::Write => caller.may(Permission::Write),
-            Need::Read => caller.may(Permission::Read),
-            Need::Tenants => is_admin || caller.may(Permission::Read),
-            Need::Cluster => {
-                is_admin || caller.may(Permission::Read) && caller.tenants == Tenants::All
-            }
-            Need::Admin => is_admin,
-        }
-    }
-
-    fn words(self) -> &'static str {
-        match self {
-            Need::Write => "write",
-            Need::Read | Need::Tenants => "read",
-            Need::Cluster => "see the whole cluster",
-            Need::Nothing | Need::Admin => "administrate the cluster",
-        }
-    }
-}
 
 /// Why a request is refused before anything looks at it.
 #[derive(Debug, thiserror::Error)]
@@ -186,6 +101,9 @@ impl Guard {
         let need = Need::of(request.path());
         let caller = match self.check(&request, need).await {
             Ok(caller) => caller,
+            Err(Refusal::Forbidden(..)) if need == Need::Admin && !is_routed(request.request()) => {
+                return Ok(request.into_response(not_found()).map_into_right_body());
+            }
             Err(refusal) => {
                 self.tell(&request, &refusal);
                 return Ok(request.into_response(refusal.response(need)).map_into_right_body());
@@ -303,24 +221,6 @@ fn credentials_of(authorization: &str) -> Option<Credentials> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn only_what_the_table_names_is_open() {
-        for (path, need) in [
-            ("/-/ready", Need::Nothing),
-            ("/-/ready/", Need::Admin),
-            ("/assets/app.js", Need::Nothing),
-            ("/api/v1/query", Need::Read),
-            ("/api/v1/%71uery", Need::Admin),
-            ("/api/v1/label/job/values", Need::Read),
-            ("/api/v1/granary/ring", Need::Cluster),
-            ("/api/v1/granary/ring/default", Need::Admin),
-            ("/api/v1/granary/tenants/a/route", Need::Admin),
-            ("/new", Need::Admin),
-        ] {
-            assert_eq!(Need::of(path), need, "{path}");
-        }
-    }
 
     #[test]
     fn a_node_for_this_machine_has_no_other_name() {

@@ -14,15 +14,22 @@ use actix_web::middleware::{Compress, Condition, from_fn};
 use actix_web::rt::net::TcpStream;
 use actix_web::{App, Error, HttpServer, web};
 use futures::future::LocalBoxFuture;
+use proto::Matcher;
 use rustls::ServerConfig;
 
 use super::guard::{ClientCertificate, Guard};
+use super::{cors, counting};
 use crate::error::NodeError;
+use crate::metrics::Metrics;
 
 /// Time limit for the head of a request. A later one gets a 408, on which Prometheus drops the
 /// samples. So this must be longer than Prometheus' own timeout, 30 s by default, after which it
 /// retries.
 pub const HEAD_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// How long an idle connection stays open. If the server closes it first, a request may be on its
+/// way. So this is longer than the 60 s of nginx and the 90 s of Go's clients.
+const KEEP_ALIVE: Duration = Duration::from_secs(120);
 
 /// Most connections of one worker.
 const WORKER_CONNECTIONS_MAX: usize = 25_600;
@@ -37,6 +44,9 @@ pub struct HttpApp {
     configure: Configure,
     workers: Option<usize>,
     compress: bool,
+    metrics: Arc<Metrics>,
+    is_write_port: bool,
+    origins: Option<Arc<Matcher>>,
 }
 
 impl HttpApp {
@@ -45,7 +55,31 @@ impl HttpApp {
         guard: Arc<Guard>,
         configure: impl Fn(&mut web::ServiceConfig) + Send + Sync + 'static,
     ) -> HttpApp {
-        HttpApp { guard, configure: Arc::new(configure), workers: None, compress: false }
+        HttpApp {
+            guard,
+            configure: Arc::new(configure),
+            workers: None,
+            compress: false,
+            metrics: Arc::default(),
+            is_write_port: false,
+            origins: None,
+        }
+    }
+
+    /// Counts requests in these metrics.
+    pub(crate) fn counted(self, metrics: Arc<Metrics>) -> HttpApp {
+        counting::start_at_zero(&metrics);
+        HttpApp { metrics, ..self }
+    }
+
+    /// Counts each POST as a write, and finishes requests whose client has left.
+    pub(crate) fn for_writes(self) -> HttpApp {
+        HttpApp { is_write_port: true, ..self }
+    }
+
+    /// Lets pages of these origins read the query API.
+    pub(crate) fn shared_with(self, origins: Option<Matcher>) -> HttpApp {
+        HttpApp { origins: origins.map(Arc::new), ..self }
     }
 
     /// Sets the number of workers.
@@ -72,9 +106,17 @@ impl HttpApp {
     > {
         let configure = self.configure.clone();
         let guard = self.guard.clone();
+        let origins = self.origins.clone();
+        let metrics = self.metrics.clone();
+        let is_write_port = self.is_write_port;
+        // A request passes these from the last to the first.
         App::new()
             .wrap(Condition::new(self.compress, Compress::default()))
             .wrap(from_fn(move |request, next| guard.clone().admit(request, next)))
+            .wrap(from_fn(move |request, next| cors::share(origins.clone(), request, next)))
+            .wrap(from_fn(move |request, next| {
+                counting::count(metrics.clone(), is_write_port, request, next)
+            }))
             .configure(move |config| configure(config))
     }
 }
@@ -90,7 +132,8 @@ pub trait HttpListener: Send + Sync {
 
 /// A running app.
 pub trait HttpServing: Send + Sync {
-    /// Stops the app. If `graceful`, it first answers the requests that have begun.
+    /// Stops the app. If `graceful`, it first answers the requests that have begun, however long
+    /// that takes.
     fn stop(&self, graceful: bool) -> LocalBoxFuture<'_, ()>;
 }
 
@@ -119,8 +162,14 @@ impl TcpHttp {
         let cores = std::thread::available_parallelism().map_or(1, NonZero::get);
         let workers = app.workers.unwrap_or(cores);
         let connections_max = (self.connections_max / workers).clamp(1, WORKER_CONNECTIONS_MAX);
+        let is_write_port = app.is_write_port;
         let server = HttpServer::new(move || app.build())
             .disable_signals()
+            // Else actix does not notice that the client of a query has left.
+            .h1_allow_half_closed(is_write_port)
+            .keep_alive(KEEP_ALIVE)
+            // The caller of `stop` has the time limit; actix' own would end requests after 30 s.
+            .shutdown_timeout(u64::MAX)
             .client_request_timeout(HEAD_TIMEOUT)
             .workers(workers)
             .max_connections(connections_max)

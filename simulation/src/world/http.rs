@@ -21,7 +21,7 @@ use turmoil::net::TcpListener;
 use super::net::Network;
 use super::socket::Traced;
 
-/// The default of actix' own server.
+/// Shorter than in production, so that idle connections close within a run.
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
 
 /// The epochs that a host's acks named. Clones share them.

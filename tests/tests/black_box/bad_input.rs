@@ -24,7 +24,7 @@ fn cluster() -> Cluster {
 }
 
 /// A field of wire type 2.
-fn field(number: u8, bytes: &[u8]) -> Vec<u8> {
+pub fn field(number: u8, bytes: &[u8]) -> Vec<u8> {
     let mut out = vec![number << 3 | 2];
     proto::varint::put_uvarint(&mut out, bytes.len() as u64);
     out.extend_from_slice(bytes);
@@ -32,7 +32,7 @@ fn field(number: u8, bytes: &[u8]) -> Vec<u8> {
 }
 
 /// Label entries in this order, also invalid ones.
-fn raw_labels(pairs: &[(&str, &str)]) -> Vec<u8> {
+pub fn raw_labels(pairs: &[(&str, &str)]) -> Vec<u8> {
     pairs
         .iter()
         .flat_map(|(name, value)| {
@@ -41,7 +41,7 @@ fn raw_labels(pairs: &[(&str, &str)]) -> Vec<u8> {
         .collect()
 }
 
-fn sample(time: i64, value: f64) -> Vec<u8> {
+pub fn sample(time: i64, value: f64) -> Vec<u8> {
     let mut out = vec![0x09];
     out.extend_from_slice(&value.to_le_bytes());
     out.push(0x10);
@@ -50,17 +50,17 @@ fn sample(time: i64, value: f64) -> Vec<u8> {
 }
 
 /// A request with one series that has these fields.
-fn request(parts: &[Vec<u8>]) -> Vec<u8> {
+pub fn request(parts: &[Vec<u8>]) -> Vec<u8> {
     field(1, &parts.concat())
 }
 
-fn post(node: &Node, tenant: &str, plain: &[u8]) -> Response {
+pub fn post(node: &Node, tenant: &str, plain: &[u8]) -> Response {
     let body = write::compressed(plain);
     write::post(node.at.write, Some(tenant), &body, Framing::Length).expect("an answer")
 }
 
 /// The values of a metric now, by the label `l`.
-fn stored(node: &Node, metric: &str) -> Vec<(String, String)> {
+pub fn stored(node: &Node, metric: &str) -> Vec<(String, String)> {
     let found = instant(node.at.http, metric, Some(now_ms() + 1)).expect("an answer");
     found.by_label("l").into_iter().collect()
 }
@@ -170,7 +170,7 @@ fn a_bad_series_takes_nothing_from_a_good_one() {
     let now = now_ms();
     let hour = 3_600_000;
     let long = "v".repeat(4_097);
-    let bad: [(&str, Vec<Vec<u8>>, &str); 10] = [
+    let bad: [(&str, Vec<Vec<u8>>, &str); 9] = [
         ("empty", vec![sample(now, 1.0)], "label"),
         ("no-name", vec![raw_labels(&[("l", "z")]), sample(now, 1.0)], "__name__"),
         (
@@ -191,7 +191,6 @@ fn a_bad_series_takes_nothing_from_a_good_one() {
         ("old", vec![beside("old"), sample(now - 2 * hour, 1.0)], "--receive.accept-age"),
         ("new", vec![beside("new"), sample(now + hour, 1.0)], "--receive.accept-ahead"),
         ("histogram", vec![beside("histogram"), field(4, &[0x18, 0x01])], "histogram"),
-        ("exemplar", vec![beside("exemplar"), field(3, &[])], "exemplar"),
         (
             "utf8",
             vec![field(1, &[field(1, &[0xff]), field(2, b"v")].concat()), sample(now, 1.0)],
@@ -209,7 +208,7 @@ fn a_bad_series_takes_nothing_from_a_good_one() {
     let mixed = [beside("mixed"), sample(now, 3.0), field(3, &[]), field(4, &[0x18, 0x01])];
     assert_refused(&post(node, "t", &request(&mixed)), 400, "mixed");
     assert_eq!(stored(node, "beside{l=\"mixed\"}"), [("mixed".to_owned(), "3".to_owned())]);
-    for l in ["old", "new", "histogram", "exemplar"] {
+    for l in ["old", "new", "histogram"] {
         assert_eq!(stored(node, &format!("beside{{l=\"{l}\"}}")), [], "{l}");
     }
     node.is_ready().expect("the node goes on");

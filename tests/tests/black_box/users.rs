@@ -27,7 +27,7 @@ const HASH: &str = "$2b$04$abcdefghijklmnopqrstuu2r9OfJnfCsdneAXAGHnS4UpFFP8WIrW
 const WRITER: &str = "b93006774cbdd4b299389a03ac3d88c3a76b460d538795bc12718011a909fba5";
 
 /// Users with tokens: each token is the user's name. `sha256sum` made the digests.
-const USERS: &str = "\
+pub const USERS: &str = "\
 users:
 - username: writer
   bearer_token_sha256: b93006774cbdd4b299389a03ac3d88c3a76b460d538795bc12718011a909fba5
@@ -126,7 +126,7 @@ fn each_user_gets_what_its_permissions_allow() {
         ("Bearer writer", &["a"][..], 204),
         ("Bearer writer", &["b"], 403),
         ("Bearer writer", &["a", "a"], 400),
-        ("Bearer writer", &[""], 400),
+        ("Bearer writer", &[""], 204),
         ("Bearer gateway", &["b"], 204),
         ("Bearer gateway", &[], 400),
         ("Bearer gateway", &["c"], 403),

@@ -6,17 +6,17 @@ use std::time::Duration;
 
 use actix_web::HttpResponse;
 use actix_web::body::SizedStream;
-use actix_web::http::header::ContentType;
 use actix_web::web::Bytes;
 use futures::stream::{self, Stream, StreamExt};
 use journal::Blocking;
 use query::QueryResult;
 use query::json::{PIECE_BYTES, Pieces};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout};
 
-use super::reply::{ApiError, SUCCESS, end_success, json_body};
+use super::reply::{ApiError, SUCCESS, end_success, json_body, success};
 use crate::read::{QuerySlot, ReadError};
+use crate::server::counting::LastPiece;
 
 /// A larger answer is sent in pieces.
 const WHOLE_BYTES_MAX: usize = 1 << 20;
@@ -102,16 +102,19 @@ impl Answer {
             Answer::Whole(body) => json_body(body),
             Answer::Large(answer) => {
                 let (sender, pieces) = mpsc::channel(1);
-                let mut response = HttpResponse::Ok();
-                response.content_type(ContentType::json());
-                let response = match &answer.content {
-                    Content::Result { .. } => response.streaming(body(pieces)),
+                let mut response = match &answer.content {
+                    Content::Result { end, .. } => success(end).streaming(body(pieces)),
                     Content::Written(bytes) => {
-                        response.body(SizedStream::new(bytes.len() as u64, body(pieces)))
+                        success(bytes).body(SizedStream::new(bytes.len() as u64, body(pieces)))
                     }
                 };
+                let (sent, last_piece) = oneshot::channel();
+                response.extensions_mut().insert(LastPiece(last_piece));
                 tokio::spawn(async move {
-                    answer.clone().send(blocking.clone(), sender).await;
+                    if answer.clone().send(blocking.clone(), sender).await {
+                        // Nobody may be counting.
+                        let _ = sent.send(());
+                    }
                     // Freeing a large result takes a while, too.
                     blocking.start(move || drop(answer));
                 });
@@ -123,8 +126,12 @@ impl Answer {
 
 impl LargeAnswer {
     /// Sends the pieces and a final `None`. If the client is gone or too slow, the `None` is
-    /// missing.
-    async fn send(self: Arc<Self>, blocking: Blocking, sender: mpsc::Sender<Option<Bytes>>) {
+    /// missing, and this returns `false`.
+    async fn send(
+        self: Arc<Self>,
+        blocking: Blocking,
+        sender: mpsc::Sender<Option<Bytes>>,
+    ) -> bool {
         let seconds = self.bytes_expected() as u64 / BYTES_PER_SECOND_MIN;
         // Only the time that the client takes counts.
         let mut left = STALL_MAX + Duration::from_secs(seconds);
@@ -139,15 +146,16 @@ impl LargeAnswer {
             })
             .buffered(ahead);
         while let Some(piece) = made.next().await {
-            let Some(bytes) = piece else { return };
+            let Some(bytes) = piece else { return false };
             let began = Instant::now();
             if !matches!(timeout(left.min(STALL_MAX), sender.send(Some(bytes))).await, Ok(Ok(()))) {
-                return;
+                return false;
             }
             left = left.saturating_sub(began.elapsed());
         }
         // A client that left now has the whole answer.
         let _ = timeout(STALL_MAX, sender.send(None)).await;
+        true
     }
 
     fn bytes_expected(&self) -> usize {

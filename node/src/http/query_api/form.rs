@@ -35,7 +35,9 @@ impl FromRequest for Form {
     type Future = Pin<Box<dyn Future<Output = Result<Form, ApiError>>>>;
 
     fn from_request(request: &HttpRequest, payload: &mut Payload) -> Self::Future {
-        let is_encoded = request.headers().contains_key(header::CONTENT_ENCODING);
+        let mut encodings = request.headers().get_all(header::CONTENT_ENCODING);
+        let is_encoded = encodings
+            .any(|name| !name.is_empty() && !name.as_bytes().eq_ignore_ascii_case(b"identity"));
         let has_form = request.method() == Method::POST;
         let payload = web::Payload::from_request(request, payload);
         Box::pin(async move {

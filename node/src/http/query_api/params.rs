@@ -5,6 +5,7 @@ use actix_web::{HttpRequest, web};
 use proto::Regexes;
 use query::syntax::{ExprKind, Selector, parse_duration_ms, parse_with};
 
+use super::multipart;
 use super::reply::ApiError;
 use crate::read::names::Selectors;
 
@@ -19,12 +20,8 @@ pub struct Params(Vec<(String, String)>);
 impl Params {
     /// Reads the parameters of a request.
     pub fn of(request: &HttpRequest, body: &[u8]) -> Result<Params, ApiError> {
-        let mut all = Vec::new();
-        if request.method() == Method::POST && is_form(request) {
-            let body = std::str::from_utf8(body)
-                .map_err(|_| ApiError::bad_data("the form is not valid UTF-8"))?;
-            all = pairs(body)?;
-        }
+        let is_post = request.method() == Method::POST;
+        let mut all = if is_post { form_pairs(request, body)? } else { Vec::new() };
         all.append(&mut pairs(request.query_string())?);
         Ok(Params(all))
     }
@@ -132,10 +129,22 @@ fn duration_ms(text: &str) -> Result<i64, String> {
     ms.ok_or_else(|| format!("cannot parse {text:?} to a valid duration"))
 }
 
-fn is_form(request: &HttpRequest) -> bool {
+/// The fields of a body; none if it is no form.
+fn form_pairs(request: &HttpRequest, body: &[u8]) -> Result<Vec<(String, String)>, ApiError> {
     let content_type = request.headers().get(header::CONTENT_TYPE);
-    let text = content_type.and_then(|value| value.to_str().ok()).unwrap_or("");
-    text.trim_start().to_ascii_lowercase().starts_with("application/x-www-form-urlencoded")
+    let content_type = content_type.and_then(|value| value.to_str().ok()).unwrap_or("");
+    let kind = content_type.trim_start().to_ascii_lowercase();
+    let is_multipart = kind.starts_with("multipart/form-data");
+    if !is_multipart && !kind.starts_with("application/x-www-form-urlencoded") {
+        return Ok(Vec::new());
+    }
+    let body =
+        std::str::from_utf8(body).map_err(|_| ApiError::bad_data("the form is not valid UTF-8"))?;
+    if !is_multipart {
+        return pairs(body);
+    }
+    multipart::fields(content_type, body)
+        .map_err(|why| ApiError::bad_data(format!("the multipart form is not valid: {why}")))
 }
 
 fn pairs(encoded: &str) -> Result<Vec<(String, String)>, ApiError> {

@@ -4,16 +4,22 @@ use std::collections::BTreeSet;
 
 use actix_web::http::StatusCode;
 use actix_web::http::header::{ContentType, RETRY_AFTER};
-use actix_web::{HttpResponse, ResponseError};
+use actix_web::{HttpResponse, HttpResponseBuilder, ResponseError};
 use query::{QueryError, json::write_texts};
 use serde::Serialize;
 use serde_json::json;
 
 use super::params::invalid;
 use crate::read::{QuerierError, ReadError};
+use crate::server::counting::IncompleteAnswer;
 
 /// The warning of an answer that was truncated to its limit.
 pub const TRUNCATED: &str = "results truncated due to limit";
+
+/// How each warning about missing data begins.
+const INCOMPLETE: &str = "\"the answer may be incomplete";
+/// The warnings of an answer are looked for in so many bytes at its end.
+const END_BYTES_MAX: usize = 256 << 10;
 
 /// Why a request has no answer, in Prometheus' terms.
 #[derive(Debug, thiserror::Error)]
@@ -149,7 +155,29 @@ pub fn end_success(warnings: &[String], infos: &[String], body: &mut Vec<u8>) {
 
 /// A body of JSON.
 pub fn json_body(body: Vec<u8>) -> HttpResponse {
-    HttpResponse::Ok().content_type(ContentType::json()).body(body)
+    success(&body).body(body)
+}
+
+/// The head of a successful answer whose body ends with `end`.
+pub fn success(end: &[u8]) -> HttpResponseBuilder {
+    let mut response = HttpResponse::Ok();
+    response.content_type(ContentType::json());
+    if warns_of_missing_data(end) {
+        response.extensions_mut().insert(IncompleteAnswer);
+    }
+    response
+}
+
+/// Reads back what [`end_success`] wrote, so that each answer counts by what its client is told. No
+/// data can look like the start of the warnings: its quotes are escaped.
+fn warns_of_missing_data(body: &[u8]) -> bool {
+    if !body.ends_with(b"\"]}") {
+        return false;
+    }
+    let end = String::from_utf8_lossy(&body[body.len().saturating_sub(END_BYTES_MAX)..]);
+    // `contains` is far faster than the search for a position.
+    end.contains(INCOMPLETE)
+        && end.rfind(",\"warnings\":[\"").is_some_and(|at| end[at..].contains(INCOMPLETE))
 }
 
 /// A successful answer.

@@ -1,6 +1,5 @@
 //! The tenants that a request may see, and its other options.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use actix_web::HttpRequest;
@@ -10,9 +9,9 @@ use super::QueryApi;
 use super::params::{Params, invalid};
 use super::reply::ApiError;
 use crate::http::guard::caller_of;
-use crate::http::tenant::{is_missing, tenant_of, tenants_of};
+use crate::http::tenant::{report_ignored, tenants_of};
 use crate::read::{QueryOptions, TenantScope};
-use crate::tenants::users::Tenants;
+use crate::tenants::users::{Caller, Tenants};
 
 /// Most extra replica labels of a request.
 const REPLICA_LABELS_MAX: usize = 64;
@@ -27,7 +26,10 @@ impl QueryApi {
         if params.all("storeMatch[]").next().is_some() {
             return Err(invalid("storeMatch[]", "granary always asks all replicas"));
         }
-        let mut options = self.querier.options(self.scope(request, params)?);
+        let scope = self.scope(request, params);
+        let used: Vec<&TenantName> = scope.iter().flat_map(TenantScope::named).collect();
+        report_ignored(request, &self.parts().tenant_header, &used, &self.parts().metrics);
+        let mut options = self.querier.options(scope?);
         options.replica_labels = self.replica_labels(params)?;
         options.partial_response = params.flag("partial_response", options.partial_response)?;
         if let Some(ms) = params.duration("timeout")? {
@@ -36,19 +38,23 @@ impl QueryApi {
         Ok(options)
     }
 
-    /// The tenants that the request names, or all of its user. If tenancy is enforced, the header
-    /// decides; the parameter `tenant` can only repeat it.
+    /// The tenants that the request names, or all of its user. The parameter `tenant` can only
+    /// narrow the header.
     fn scope(&self, request: &HttpRequest, params: &Params) -> Result<TenantScope, ApiError> {
         let caller = caller_of(request);
         let asked = params.get("tenant").map(TenantName::new).transpose();
         let asked = asked.map_err(|error| invalid("tenant", &error.to_string()))?;
-        let by_header: Option<BTreeSet<TenantName>> = if self.parts().settings.enforce_tenancy {
-            Some([self.tenant_of(request)?].into())
-        } else if caller.tenants == Tenants::All {
-            None
+        let is_enforced = self.parts().settings.enforce_tenancy;
+        let header = self.parts().tenant_header.as_str();
+        let by_header = if is_enforced || caller.tenants != Tenants::All {
+            let named = tenants_of(request.headers(), header);
+            named.map_err(|error| ApiError::bad_data(error.to_string()))?
         } else {
-            self.tenants_of(request)?
+            None
         };
+        if is_enforced && by_header.is_none() {
+            self.check_without_header(request, &caller, asked.is_some())?;
+        }
         // A proxy may set the header: the parameter cannot go beyond it.
         if let (Some(asked), Some(own)) = (&asked, &by_header)
             && !own.contains(asked)
@@ -68,24 +74,27 @@ impl QueryApi {
         })
     }
 
-    /// The tenants that the header names; `None` if it is missing or empty.
-    fn tenants_of(&self, request: &HttpRequest) -> Result<Option<BTreeSet<TenantName>>, ApiError> {
-        let header = self.parts().tenant_header.as_str();
-        if is_missing(request.headers(), header) {
-            return Ok(None);
+    /// With enforced tenancy only a user who has logged in may leave out the header, which a
+    /// browser cannot set. Other callers are known only to the proxy that sets it.
+    fn check_without_header(
+        &self,
+        request: &HttpRequest,
+        caller: &Caller,
+        has_parameter: bool,
+    ) -> Result<(), ApiError> {
+        let header = &self.parts().tenant_header;
+        let text = format!("the header {header} must name the tenant (--query.enforce-tenancy)");
+        if caller.name.is_empty() {
+            return Err(ApiError::unauthorized(text));
         }
-        tenants_of(request.headers(), header).map_err(|error| ApiError::bad_data(error.to_string()))
-    }
-
-    fn tenant_of(&self, request: &HttpRequest) -> Result<TenantName, ApiError> {
-        let header = self.parts().tenant_header.as_str();
-        let is_missing = is_missing(request.headers(), header);
-        let named = if is_missing { Ok(None) } else { tenant_of(request.headers(), header) };
-        named.map_err(|error| ApiError::bad_data(error.to_string()))?.ok_or_else(|| {
-            let text =
-                format!("the header {header} must name the tenant (--query.enforce-tenancy)");
-            ApiError::unauthorized(text)
-        })
+        let has_one = matches!(&caller.tenants, Tenants::Some(own) if own.len() == 1);
+        // The page offers these for the choice.
+        let lists_tenants =
+            request.match_info().get("name") == Some(self.parts().tenant_label.as_str());
+        if has_parameter || has_one || lists_tenants {
+            return Ok(());
+        }
+        Err(ApiError::unauthorized(format!("choose a tenant: the parameter tenant or {text}")))
     }
 
     fn replica_labels(&self, params: &Params) -> Result<Vec<String>, ApiError> {

@@ -66,6 +66,11 @@ pub async fn runtime_info(api: web::Data<QueryApi>) -> HttpResponse {
     }))
 }
 
+/// A configuration of Prometheus that scrapes nothing.
+pub async fn config() -> HttpResponse {
+    data(&json!({"yaml": "global: {}\n"}))
+}
+
 /// Flags are not shown.
 pub async fn flags() -> HttpResponse {
     data(&json!({}))
@@ -94,9 +99,4 @@ impl QueryApi {
         }
         found(&json!({"receive": stores}), BTreeSet::new())
     }
-}
-
-/// Any other path. Grafana looks for this text.
-pub async fn not_found() -> HttpResponse {
-    HttpResponse::NotFound().content_type("text/plain; charset=utf-8").body("404 page not found\n")
 }

@@ -16,6 +16,7 @@ use crate::read::{Admission, Sources};
 use crate::tenants::users::Caller;
 
 mod limits;
+mod requests;
 mod users;
 
 #[derive(Debug)]

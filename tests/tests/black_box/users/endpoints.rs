@@ -43,6 +43,8 @@ enum Kind {
     Tenants,
     Cluster,
     Change,
+    /// No route has the path.
+    Unknown,
 }
 
 /// Each path, and its status for a user who may ask it.
@@ -80,7 +82,9 @@ const ENDPOINTS: &[(&str, Kind, u16)] = &[
     ("/api/v1/stores", Kind::Cluster, 200),
     ("/metrics", Kind::Cluster, 200),
     ("/api/v1/granary/tenants/x/unroute", Kind::Change, 200),
-    ("/unknown", Kind::Change, 404),
+    ("/api/v1/granary/nodes/x/undrain", Kind::Change, 404),
+    ("/api/v1/granary/bucket/forget", Kind::Change, 200),
+    ("/unknown", Kind::Unknown, 404),
 ];
 
 impl User {
@@ -100,7 +104,7 @@ impl User {
     fn refusal(&self, path: &str, kind: Kind, named: Option<&str>) -> Option<u16> {
         let is_own = named.is_none_or(|tenant| self.has(tenant));
         let is_allowed = match kind {
-            Kind::Open => true,
+            Kind::Open | Kind::Unknown => true,
             Kind::Write => self.may("write") && is_own,
             Kind::Data | Kind::Language => self.may("read") && is_own,
             Kind::Fixed => self.may("read"),
@@ -121,7 +125,8 @@ impl User {
             Kind::Data => Some(self.has(tenant) && named.is_none_or(|named| named == tenant)),
             Kind::Tenants => Some(self.has(tenant) || self.may("admin")),
             Kind::Cluster => None,
-            Kind::Open | Kind::Write | Kind::Language | Kind::Fixed | Kind::Change => Some(false),
+            Kind::Open | Kind::Write | Kind::Language | Kind::Fixed => Some(false),
+            Kind::Change | Kind::Unknown => Some(false),
         }
     }
 }
@@ -261,7 +266,7 @@ fn odd_headers_open_no_other_tenant(node: &Node) {
 
 #[test]
 fn each_row_of_the_guard_is_asked() {
-    let source = parts::repository().join("node/src/server/guard.rs");
+    let source = parts::repository().join("node/src/server/endpoints.rs");
     let source = std::fs::read_to_string(source).expect("the guard's source");
     let (_, rest) = source.split_once("const ENDPOINTS").expect("the table");
     let (table, _) = rest.split_once("];").expect("its end");

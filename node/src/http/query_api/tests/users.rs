@@ -7,13 +7,16 @@ use crate::tenants::users::{Permission, Tenants};
 
 type Row<'a> = (&'a [&'a str], Option<&'a str>, &'a str, Result<&'a [&'a str], u16>);
 
-#[actix_web::test]
-async fn a_user_sees_its_own_tenants_or_fewer() {
-    let own = |names: &[&str]| Caller {
+fn user_of(names: &[&str]) -> Caller {
+    Caller {
         name: "u".to_owned(),
         tenants: Tenants::Some(names.iter().map(|name| TenantName::new(name).unwrap()).collect()),
         permissions: [Permission::Read].into(),
-    };
+    }
+}
+
+#[actix_web::test]
+async fn a_user_sees_its_own_tenants_or_fewer() {
     // The user's tenants, the header, the parameter; the tenants that are seen.
     let table: [Row<'_>; 10] = [
         (&["a"], None, "", Ok(&["a"])),
@@ -33,7 +36,7 @@ async fn a_user_sees_its_own_tenants_or_fewer() {
         if let Some(header) = header {
             request = request.insert_header(("X-Team", header));
         }
-        let (status, body) = call_as(parts(three(&[1, 2, 3])), request, own(tenants)).await;
+        let (status, body) = call_as(parts(three(&[1, 2, 3])), request, user_of(tenants)).await;
         let what = format!("{tenants:?} {header:?} {parameter}: {status} {body}");
         match seen {
             Err(refused) => assert_eq!(status.as_u16(), refused, "{what}"),
@@ -45,5 +48,45 @@ async fn a_user_sees_its_own_tenants_or_fewer() {
                 }
             }
         }
+    }
+}
+
+#[actix_web::test]
+async fn with_enforced_tenancy_only_users_may_leave_out_the_header() {
+    let one = user_of(&["a"]);
+    let two = user_of(&["a", "b"]);
+    let all = Caller::of_all_tenants("ops");
+    let anyone = Caller::anyone();
+    let tenants = "/api/v1/label/tenant_id/values";
+    let only_b = format!("{COUNT}&tenant=b");
+    for (caller, header, uri, seen) in [
+        (&one, None, COUNT, Ok("a")),
+        (&one, None, &only_b, Err(403)),
+        (&one, None, tenants, Ok("a")),
+        (&one, Some("a|b"), COUNT, Err(403)),
+        (&two, None, COUNT, Err(401)),
+        (&two, None, &only_b, Ok("b")),
+        (&two, None, tenants, Ok("ab")),
+        (&all, None, COUNT, Err(401)),
+        (&all, None, "/api/v1/label/job/values", Err(401)),
+        (&all, None, &only_b, Ok("b")),
+        (&all, Some("a"), &only_b, Err(400)),
+        (&all, Some("a"), tenants, Ok("a")),
+        (&anyone, None, &only_b, Err(401)),
+        (&anyone, None, tenants, Err(401)),
+        (&anyone, Some("a"), &only_b, Err(400)),
+        (&anyone, Some("a|b"), COUNT, Ok("ab")),
+        (&anyone, Some("a|b"), &only_b, Ok("b")),
+        (&anyone, Some("a|"), COUNT, Err(400)),
+    ] {
+        let mut request = test::TestRequest::get().uri(uri);
+        if let Some(header) = header {
+            request = request.insert_header(("X-Team", header));
+        }
+        let (status, body) = call_as(enforced(), request, caller.clone()).await;
+        let shown: String =
+            ["a", "b"].into_iter().filter(|name| body.contains(&format!("\"{name}\""))).collect();
+        let found = if status.is_success() { Ok(shown.as_str()) } else { Err(status.as_u16()) };
+        assert_eq!(found, seen, "{:?} {header:?} {uri}: {body}", caller.tenants);
     }
 }

@@ -1,0 +1,44 @@
+//! Odd requests that Prometheus answers, and the mark on answers that may be incomplete.
+
+use super::*;
+use crate::server::counting::IncompleteAnswer;
+
+#[actix_web::test]
+async fn a_form_may_be_multipart_or_name_the_identity_encoding() {
+    let body = "--b\r\nContent-Disposition: form-data; name=\"query\"\r\n\r\n1+2\r\n--b--\r\n";
+    for request in [
+        form(body).insert_header(("Content-Type", "multipart/form-data; boundary=b")),
+        form("query=1%2B2").insert_header(("Content-Encoding", "Identity")),
+    ] {
+        let (status, body) = call(parts(three(&[1, 2, 3])), request).await;
+        assert!(status == StatusCode::OK && body.contains("[60,\"3\"]"), "{body}");
+    }
+}
+
+#[actix_web::test]
+async fn exactly_the_answers_that_may_lack_data_are_marked() {
+    let mut replica = wide_replica(1_500);
+    replica.add("a", &[("warnings", "the answer may be incomplete")], &[(50_000, 1.0)]);
+    for partial in [None, Some("it replays".to_owned())] {
+        let is_partial = partial.is_some();
+        replica.partial = partial;
+        let parts = parts_within(64 << 20, sources(1, 1, vec![(1, replica.clone())]));
+        let api = web::Data::new(QueryApi::new(parts));
+        let app = test::init_service(App::new().app_data(api).configure(configure)).await;
+        for path in [
+            "query?query=count(wide)",
+            "query?query=rate(wide[5m])&stats=odd",
+            "query_range?query=wide&start=50&end=60&step=5",
+            "series?match[]=wide",
+            "labels?limit=1",
+            "label/warnings/values",
+            "metadata",
+        ] {
+            let request = test::TestRequest::get().uri(&format!("/api/v1/{path}"));
+            let response = test::call_service(&app, as_caller(request, Caller::anyone())).await;
+            assert_eq!(response.status(), StatusCode::OK, "{path}");
+            let is_marked = response.response().extensions().contains::<IncompleteAnswer>();
+            assert_eq!(is_marked, is_partial, "{path}");
+        }
+    }
+}

@@ -1,0 +1,87 @@
+//! Counts every request by handler and status, also those that the guard refuses.
+
+use std::sync::Arc;
+
+use actix_web::Error;
+use actix_web::body::MessageBody;
+use actix_web::dev::{ServiceRequest, ServiceResponse};
+use actix_web::http::Method;
+use actix_web::middleware::Next;
+use tokio::sync::oneshot;
+
+use super::endpoints::{RECEIVE, handler_of};
+use crate::metrics::{HandlerLabels, Metrics, RequestLabels};
+
+/// The code of a request whose client did not wait for the whole answer, as in nginx.
+const CLIENT_LEFT: u16 = 499;
+
+/// The handlers that read samples or names.
+const READERS: [&str; 6] = ["query", "query_range", "series", "labels", "label_values", "metadata"];
+
+/// In the extensions of a response that warns that it may be incomplete.
+pub(crate) struct IncompleteAnswer;
+
+/// In the extensions of a response that is sent in pieces: gets a message after the last one.
+pub(crate) struct LastPiece(pub oneshot::Receiver<()>);
+
+/// Counts a request when it is dropped: actix drops the handler of a client that has left.
+struct RequestCount {
+    metrics: Arc<Metrics>,
+    handler: &'static str,
+    code: u16,
+}
+
+impl RequestCount {
+    fn finish(mut self, code: u16) {
+        self.code = code;
+    }
+}
+
+impl Drop for RequestCount {
+    fn drop(&mut self) {
+        self.metrics.count_request(self.handler, self.code);
+    }
+}
+
+/// Starts the counters that alerts watch at 0. Else `increase` would miss their first events.
+pub(super) fn start_at_zero(metrics: &Metrics) {
+    for code in [400, 401, 403, 404, 413, 415, 503] {
+        metrics.requests.get_or_create(&RequestLabels { handler: RECEIVE, code }).inc_by(0);
+    }
+    for handler in READERS {
+        metrics.incomplete_answers.get_or_create(&HandlerLabels { handler }).inc_by(0);
+        for code in [500, 503] {
+            metrics.requests.get_or_create(&RequestLabels { handler, code }).inc_by(0);
+        }
+    }
+}
+
+pub(super) async fn count<B: MessageBody>(
+    metrics: Arc<Metrics>,
+    is_write_port: bool,
+    request: ServiceRequest,
+    next: Next<B>,
+) -> Result<ServiceResponse<B>, Error> {
+    // A sender with a wrong path loses its samples, too.
+    let is_write = is_write_port && request.method() == Method::POST;
+    let handler = if is_write { RECEIVE } else { handler_of(request.method(), request.path()) };
+    let count = RequestCount { metrics, handler, code: CLIENT_LEFT };
+    let mut response = match next.call(request).await {
+        Ok(response) => response,
+        Err(error) => {
+            count.finish(error.as_response_error().status_code().as_u16());
+            return Err(error);
+        }
+    };
+    let code = response.status().as_u16();
+    if response.response().extensions().contains::<IncompleteAnswer>() {
+        count.metrics.incomplete_answers.get_or_create(&HandlerLabels { handler }).inc();
+    }
+    let last_piece = response.response_mut().extensions_mut().remove::<LastPiece>();
+    if let Some(LastPiece(sent)) = last_piece {
+        tokio::spawn(async move { count.finish(sent.await.map_or(CLIENT_LEFT, |()| code)) });
+    } else {
+        count.finish(code);
+    }
+    Ok(response)
+}

@@ -1,0 +1,207 @@
+//! The paths of both HTTP ports: what a caller needs for each, and its name in metrics.
+
+use actix_web::http::header::{ALLOW, LOCATION};
+use actix_web::http::{Method, Uri};
+use actix_web::{HttpRequest, HttpResponse};
+
+use crate::tenants::users::{Caller, Permission, Tenants};
+
+/// The handler of writes in metrics.
+pub(crate) const RECEIVE: &str = "receive";
+
+/// What a request needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Need {
+    /// Nothing: no login either.
+    Nothing,
+    /// To send samples of the user's own tenants.
+    Write,
+    /// To read those of its own tenants.
+    Read,
+    /// To see its own tenants, or all of them as an administrator.
+    Tenants,
+    /// To see the whole cluster: all tenants, or administration.
+    Cluster,
+    /// To change the cluster.
+    Admin,
+}
+
+/// The paths and what they need. `*` at the end stands for any rest. All other paths need
+/// [`Need::Admin`].
+const ENDPOINTS: &[(&str, Need)] = &[
+    ("/", Need::Nothing),
+    ("/-/healthy", Need::Nothing),
+    ("/-/ready", Need::Nothing),
+    ("/graph", Need::Nothing),
+    ("/query", Need::Nothing),
+    ("/assets/*", Need::Nothing),
+    ("/api/v1/receive", Need::Write),
+    ("/api/v1/write", Need::Write),
+    ("/api/v1/push", Need::Write),
+    ("/api/v1/query", Need::Read),
+    ("/api/v1/query_range", Need::Read),
+    ("/api/v1/series", Need::Read),
+    ("/api/v1/labels", Need::Read),
+    ("/api/v1/label/*", Need::Read),
+    ("/api/v1/metadata", Need::Read),
+    ("/api/v1/query_exemplars", Need::Read),
+    ("/api/v1/format_query", Need::Read),
+    ("/api/v1/parse_query", Need::Read),
+    ("/api/v1/rules", Need::Read),
+    ("/api/v1/alerts", Need::Read),
+    ("/api/v1/targets", Need::Read),
+    ("/api/v1/targets/metadata", Need::Read),
+    ("/api/v1/scrape_pools", Need::Read),
+    ("/api/v1/alertmanagers", Need::Read),
+    ("/api/v1/status/*", Need::Read),
+    ("/api/v1/granary/tenants", Need::Tenants),
+    ("/api/v1/granary/status", Need::Cluster),
+    ("/api/v1/granary/ring", Need::Cluster),
+    ("/api/v1/granary/bucket", Need::Cluster),
+    ("/api/v1/stores", Need::Cluster),
+    ("/metrics", Need::Cluster),
+];
+
+impl Need {
+    pub(super) fn of(path: &str) -> Need {
+        endpoint_of(path).map_or(Need::Admin, |(_, need)| need)
+    }
+
+    pub(super) fn is_met_by(self, caller: &Caller) -> bool {
+        let is_admin = caller.may(Permission::Admin);
+        match self {
+            Need::Nothing => true,
+            Need::Write => caller.may(Permission::Write),
+            Need::Read => caller.may(Permission::Read),
+            Need::Tenants => is_admin || caller.may(Permission::Read),
+            Need::Cluster => {
+                is_admin || caller.may(Permission::Read) && caller.tenants == Tenants::All
+            }
+            Need::Admin => is_admin,
+        }
+    }
+
+    pub(super) fn words(self) -> &'static str {
+        match self {
+            Need::Write => "write",
+            Need::Read | Need::Tenants => "read",
+            Need::Cluster => "see the whole cluster",
+            Need::Nothing | Need::Admin => "administrate the cluster",
+        }
+    }
+}
+
+fn endpoint_of(path: &str) -> Option<(&'static str, Need)> {
+    ENDPOINTS.iter().copied().find(|(known, _)| match known.strip_suffix('*') {
+        Some(start) => path.starts_with(start),
+        None => path == *known,
+    })
+}
+
+/// The label `handler` of a request. No part of it comes from the client, so there are few.
+pub(crate) fn handler_of(method: &Method, path: &str) -> &'static str {
+    match endpoint_of(path) {
+        Some((_, Need::Write)) if method == Method::POST => RECEIVE,
+        Some(("/api/v1/label/*", _)) => "label_values",
+        Some(("/api/v1/status/*", _)) => "status",
+        Some(("/metrics", _)) => "metrics",
+        Some(("/-/healthy" | "/-/ready", _)) => "health",
+        Some((_, Need::Nothing)) => "page",
+        _ if path.starts_with("/api/v1/granary/") => "admin",
+        Some((known, Need::Read | Need::Cluster)) => known.trim_start_matches("/api/v1/"),
+        Some((_, Need::Write | Need::Tenants | Need::Admin)) | None => "other",
+    }
+}
+
+/// Whether the app has a route for the path, with any method. The path is decoded as for routing.
+pub(super) fn is_routed(request: &HttpRequest) -> bool {
+    request.resource_map().has_resource(request.match_info().as_str())
+}
+
+/// Answers a request that no route takes.
+pub(crate) async fn unrouted(request: HttpRequest) -> HttpResponse {
+    if !is_routed(&request) {
+        return not_found();
+    }
+    let is_change = matches!(Need::of(request.path()), Need::Write | Need::Admin);
+    let allowed = if is_change { "POST" } else { "GET" };
+    HttpResponse::MethodNotAllowed().insert_header((ALLOW, allowed)).finish()
+}
+
+/// Grafana looks for this text.
+pub(super) fn not_found() -> HttpResponse {
+    HttpResponse::NotFound().content_type("text/plain; charset=utf-8").body("404 page not found\n")
+}
+
+/// Redirects a known path with doubled slashes, which come from base URLs that end with one. To
+/// serve it in place would get around a proxy's rules for paths.
+pub(super) fn redirect(uri: &Uri) -> Option<HttpResponse> {
+    if !uri.path().contains("//") {
+        return None;
+    }
+    let parts: Vec<&str> = uri.path().split('/').filter(|part| !part.is_empty()).collect();
+    let mut location = format!("/{}", parts.join("/"));
+    // A browser reads some other paths as the name of a host.
+    endpoint_of(&location)?;
+    if let Some(query) = uri.query() {
+        location = format!("{location}?{query}");
+    }
+    // With this status clients keep the method and the body.
+    Some(HttpResponse::TemporaryRedirect().insert_header((LOCATION, location)).finish())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_what_the_table_names_is_open() {
+        for (path, need) in [
+            ("/-/ready", Need::Nothing),
+            ("/-/ready/", Need::Admin),
+            ("/assets/app.js", Need::Nothing),
+            ("/api/v1/query", Need::Read),
+            ("/api/v1/%71uery", Need::Admin),
+            ("/api/v1/label/job/values", Need::Read),
+            ("/api/v1/granary/ring", Need::Cluster),
+            ("/api/v1/granary/ring/default", Need::Admin),
+            ("/api/v1/granary/tenants/a/route", Need::Admin),
+            ("/new", Need::Admin),
+        ] {
+            assert_eq!(Need::of(path), need, "{path}");
+        }
+    }
+
+    #[test]
+    fn no_handler_has_a_name_that_the_client_chose() {
+        for (method, path, handler) in [
+            (Method::POST, "/api/v1/push", "receive"),
+            (Method::GET, "/api/v1/push", "other"),
+            (Method::POST, "/api/v1/query_range", "query_range"),
+            (Method::GET, "/api/v1/label/mine/values", "label_values"),
+            (Method::GET, "/api/v1/status/mine", "status"),
+            (Method::GET, "/api/v1/granary/ring", "admin"),
+            (Method::POST, "/api/v1/granary/tenants/mine/route", "admin"),
+            (Method::GET, "/assets/mine", "page"),
+            (Method::GET, "/api/v1/mine", "other"),
+        ] {
+            assert_eq!(handler_of(&method, path), handler, "{path}");
+        }
+    }
+
+    #[test]
+    fn doubled_slashes_lead_only_to_known_paths() {
+        for (asked, location) in [
+            ("//api/v1/query?query=a//b", Some("/api/v1/query?query=a//b")),
+            ("/api///v1//labels", Some("/api/v1/labels")),
+            ("//", Some("/")),
+            ("/api/v1/query?query=a//b", None),
+            ("//other.example/graph", None),
+            ("//\\other.example", None),
+        ] {
+            let response = redirect(&asked.parse().unwrap());
+            let found = response.as_ref().and_then(|r| r.headers().get(LOCATION)?.to_str().ok());
+            assert_eq!(found, location, "{asked}");
+        }
+    }
+}
