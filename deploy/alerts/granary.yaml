@@ -1,5 +1,6 @@
 # Alerts for Prometheus. `critical`: writes are refused now, or soon. `warning`: one more failure
-# and they are. What to do: docs/runbooks.md; put its address into `runbook_url`.
+# and they are, or some requests fail. What to do: docs/runbooks.md; put its address into
+# `runbook_url`.
 groups:
   - name: granary
     rules:
@@ -21,6 +22,16 @@ groups:
             of them with its disk.
           runbook_url: https://example.org/granary/runbooks#granarynolease
 
+      - alert: GranaryHashringTakesNoWrites
+        expr: max by (namespace, job, hashring) (granary_ring_writable) == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: >-
+            Hashring {{ $labels.hashring }} refuses all writes of its tenants. Start its missing
+            nodes.
+          runbook_url: https://example.org/granary/runbooks#granaryhashringtakesnowrites
+
       - alert: GranaryWritesRefused
         expr: |
           sum by (namespace, job) (
@@ -35,6 +46,69 @@ groups:
             {{ $value | humanizePercentage }} of the writes are refused with 503. Read the reason
             in the log of a Prometheus that writes.
           runbook_url: https://example.org/granary/runbooks#granarywritesrefused
+
+      # Senders do not repeat a write that got 4xx. With 499 the sender left first, and repeats it.
+      - alert: GranaryWritesDropped
+        expr: |
+          sum by (namespace, job, code) (
+            increase(granary_http_requests_total{handler="receive", code=~"4..", code!="499"}[10m])
+          ) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            Writes got {{ $labels.code }}, and their senders dropped samples. Read the reason in the
+            log of a node.
+          runbook_url: https://example.org/granary/runbooks#granarywritesdropped
+
+      - alert: GranaryManyWritesDropped
+        expr: |
+          sum by (namespace, job) (
+            rate(granary_http_requests_total{handler="receive", code=~"4..", code!="499"}[5m])
+          ) / sum by (namespace, job) (
+            rate(granary_http_requests_total{handler="receive"}[5m])
+          ) > 0.01
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: >-
+            {{ $value | humanizePercentage }} of the writes get 4xx, and their senders drop samples.
+            Read the reason in the log of a node.
+          runbook_url: https://example.org/granary/runbooks#granarymanywritesdropped
+
+      - alert: GranaryQueriesFail
+        expr: |
+          sum by (namespace, job, code) (rate(granary_http_requests_total{
+            handler=~"query|query_range|series|labels|label_values|metadata", code=~"5.."
+          }[5m])) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            Queries keep failing with {{ $labels.code }}. Run one of them and read its error.
+          runbook_url: https://example.org/granary/runbooks#granaryqueriesfail
+
+      - alert: GranaryQueriesRefused
+        expr: |
+          sum by (namespace, job) (rate(granary_http_requests_total{
+            handler=~"query|query_range|series|labels|label_values|metadata", code=~"4.."
+          }[5m])) / sum by (namespace, job) (rate(granary_http_requests_total{
+            handler=~"query|query_range|series|labels|label_values|metadata"
+          }[5m])) > 0.1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            {{ $value | humanizePercentage }} of the queries are refused, or their clients give up.
+            See with which code.
+          runbook_url: https://example.org/granary/runbooks#granaryqueriesrefused
+
+      - alert: GranaryAnswersIncomplete
+        expr: sum by (namespace, job) (increase(granary_query_incomplete_answers_total[10m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            Answers may have lacked samples. Run a query and read its warning.
+          runbook_url: https://example.org/granary/runbooks#granaryanswersincomplete
 
       - alert: GranaryDiskFull
         expr: granary_disk_free_bytes < 1024 ^ 3
@@ -76,9 +150,21 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: >-
-            Hashring {{ $labels.hashring }} would lose samples with the next disk. See what the
-            removal of the lost node waits for.
+            Hashring {{ $labels.hashring }} would lose samples, or the cluster its majority, with the
+            next disk. `granary ring show` says why.
           runbook_url: https://example.org/granary/runbooks#granarynodisktospare
+
+      - alert: GranaryOneCopy
+        expr: |
+          max by (namespace, job, hashring) (granary_ring_replication_factor) == 1
+            and max by (namespace, job, hashring) (granary_ring_replicas{state="active"}) >= 3
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            Hashring {{ $labels.hashring }} has three nodes or more, but one copy of each sample. Run
+            `granary ring set {{ $labels.hashring }} --replication-factor=2`.
+          runbook_url: https://example.org/granary/runbooks#granaryonecopy
 
       - alert: GranarySamplesLost
         expr: max by (namespace, job, hashring) (granary_ring_loss) == 1
@@ -96,6 +182,15 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is not ready. Read the reason in its log."
           runbook_url: https://example.org/granary/runbooks#granarynotready
+
+      - alert: GranaryActorFailed
+        expr: increase(granary_actor_failures_total[15m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            The {{ $labels.actor }} actor of {{ $labels.instance }} failed. Read the reason in its
+            log.
+          runbook_url: https://example.org/granary/runbooks#granaryactorfailed
 
       - alert: GranaryRaftLogRecovering
         expr: granary_raft_log_recovering == 1

@@ -66,8 +66,6 @@ tests:
         values: 0+900x60
       - series: granary_http_requests_total{job="granary",handler="receive",code="503"}
         values: 0x10 0+100x50
-      - series: granary_http_requests_total{job="granary",handler="receive",code="400"}
-        values: 0+900x60
     promql_expr_test:
       - {expr: 'ALERTS{alertstate="firing"}', eval_time: 20m}
       - expr: ALERTS{alertstate="firing"}
@@ -77,6 +75,167 @@ tests:
               ALERTS{alertname="GranaryWritesRefused",alertstate="firing",severity="critical",
               job="granary"}
             value: 1
+
+  - name: GranaryHashringTakesNoWrites
+    interval: 1m
+    input_series:
+      - {series: 'granary_ready{job="granary",instance="0"}', values: '1x100'}
+      - series: granary_ring_writable{hashring="a",instance="0"}
+        values: 1x9 0x50
+      - series: granary_ring_writable{hashring="b",instance="0"}
+        values: 1x60
+      - series: granary_ring_writable{hashring="b",instance="cut-off"}
+        values: 0x60
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 11m}
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 13m
+        exp_samples:
+          - labels: >-
+              ALERTS{alertname="GranaryHashringTakesNoWrites",alertstate="firing",severity="critical",
+              hashring="a"}
+            value: 1
+
+  - name: GranaryWritesDropped
+    interval: 1m
+    input_series:
+      - {series: 'granary_ready{job="granary",instance="0"}', values: '1x100'}
+      - series: granary_http_requests_total{job="granary",handler="receive",code="204"}
+        values: 0+10x60
+      - series: granary_http_requests_total{job="granary",handler="receive",code="415"}
+        values: 0x9 1x50
+      - series: granary_http_requests_total{job="granary",handler="receive",code="499"}
+        values: 0+1x60
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 9m}
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 11m
+        exp_samples:
+          - labels: >-
+              ALERTS{alertname="GranaryWritesDropped",alertstate="firing",severity="warning",
+              job="granary",code="415"}
+            value: 1
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 25m}
+
+  - name: GranaryManyWritesDropped
+    interval: 1m
+    input_series:
+      - {series: 'granary_ready{job="granary",instance="0"}', values: '1x100'}
+      - series: granary_http_requests_total{job="granary",handler="receive",code="204"}
+        values: 0+900x60
+      - series: granary_http_requests_total{job="granary",handler="receive",code="401"}
+        values: 0x10 0+100x50
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 10m}
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 30m
+        exp_samples:
+          - labels: >-
+              ALERTS{alertname="GranaryWritesDropped",alertstate="firing",severity="warning",
+              job="granary",code="401"}
+            value: 1
+          - labels: >-
+              ALERTS{alertname="GranaryManyWritesDropped",alertstate="firing",severity="critical",
+              job="granary"}
+            value: 1
+
+  - name: GranaryQueriesFail
+    interval: 1m
+    input_series:
+      - {series: 'granary_ready{job="granary",instance="0"}', values: '1x100'}
+      - series: granary_http_requests_total{job="granary",handler="query",code="503"}
+        values: 0x10 0+1x50
+      - series: granary_http_requests_total{job="granary",handler="health",code="503"}
+        values: 0+6x60
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 20m}
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 25m
+        exp_samples:
+          - labels: >-
+              ALERTS{alertname="GranaryQueriesFail",alertstate="firing",severity="warning",
+              job="granary",code="503"}
+            value: 1
+
+  - name: GranaryQueriesRefused
+    interval: 1m
+    input_series:
+      - {series: 'granary_ready{job="granary",instance="0"}', values: '1x100'}
+      - series: granary_http_requests_total{job="granary",handler="query",code="200"}
+        values: 0+100x60
+      - series: granary_http_requests_total{job="granary",handler="query",code="400"}
+        values: 0+5x60
+      - series: granary_http_requests_total{job="granary",handler="query_range",code="422"}
+        values: 0x20 0+20x40
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 30m}
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 45m
+        exp_samples:
+          - labels: >-
+              ALERTS{alertname="GranaryQueriesRefused",alertstate="firing",severity="warning",
+              job="granary"}
+            value: 1
+
+  - name: GranaryAnswersIncomplete
+    interval: 1m
+    input_series:
+      - {series: 'granary_ready{job="granary",instance="0"}', values: '1x100'}
+      - series: granary_query_incomplete_answers_total{job="granary",handler="query"}
+        values: 0x9 1x50
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 9m}
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 11m
+        exp_samples:
+          - labels: >-
+              ALERTS{alertname="GranaryAnswersIncomplete",alertstate="firing",severity="warning",
+              job="granary"}
+            value: 1
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 25m}
+
+  - name: GranaryOneCopy
+    interval: 1m
+    input_series:
+      - {series: 'granary_ready{job="granary",instance="0"}', values: '1x100'}
+      - series: granary_ring_replication_factor{hashring="grown"}
+        values: 1x100
+      - series: granary_ring_replicas{hashring="grown",state="active"}
+        values: 3x100
+      - series: granary_ring_replication_factor{hashring="small"}
+        values: 1x100
+      - series: granary_ring_replicas{hashring="small",state="active"}
+        values: 1x100
+      - series: granary_ring_replication_factor{hashring="sound"}
+        values: 2x100
+      - series: granary_ring_replicas{hashring="sound",state="active"}
+        values: 3x100
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 59m}
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 61m
+        exp_samples:
+          - labels: >-
+              ALERTS{alertname="GranaryOneCopy",alertstate="firing",severity="warning",
+              hashring="grown"}
+            value: 1
+
+  - name: GranaryActorFailed
+    interval: 1m
+    input_series:
+      - {series: 'granary_ready{job="granary",instance="0"}', values: '1x100'}
+      - series: granary_actor_failures_total{instance="0",actor="upload"}
+        values: 0x9 1x50
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 9m}
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 11m
+        exp_samples:
+          - labels: >-
+              ALERTS{alertname="GranaryActorFailed",alertstate="firing",severity="warning",
+              instance="0",actor="upload"}
+            value: 1
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 30m}
 
   - name: GranaryDiskFull
     interval: 1m
