@@ -91,7 +91,7 @@ fn local_blocks(node: &Node) -> usize {
 
 fn wait_blocks(folder: &Path, count: usize) {
     wait_for(&format!("{count} blocks in {}", folder.display()), LIMIT, || {
-        let found = blocks(folder).len();
+        let found = blocks(folder).iter().filter(|block| !block.ulid.contains('.')).count();
         if found == count { Ok(()) } else { Err(format!("there are {found}")) }
     });
 }

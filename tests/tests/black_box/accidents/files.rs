@@ -3,6 +3,7 @@
 use super::*;
 
 fn remove_blocks(node: &mut Node) {
+    node.wait_log("cut blocks out of the head", LIMIT);
     node.kill();
     for block in blocks(&node.data.join("blocks")) {
         std::fs::remove_dir_all(block.folder).expect("the block is there");

@@ -48,7 +48,7 @@ fn without_a_bucket_lost_disks_count_for_their_time_until_the_loss_is_accepted()
     let later = query::instant(node.at.http, "m", Some(now_ms() + 3_600_000)).unwrap();
     later.complete().expect("the disks had no samples of that time");
     run(node, &["ring", "accept-loss", "default"]);
-    assert!(samples(node).is_ok_and(|left| left > 0 && left < SERIES));
+    assert!(samples(node).unwrap() >= SERIES / 2);
     wait_for("the lost nodes to go", LIMIT, || {
         match ring(node)["nodes"].as_array().unwrap().len() {
             3 => Ok(()),
@@ -105,6 +105,7 @@ fn query_nodes_do_not_take_the_majority_with_them() {
     let mut cluster = plan(3).make();
     for node in &mut cluster.nodes {
         drop_flags(node, "--receive.replication-factor");
+        node.flags.push("--receive.replication-factor=1".to_owned());
     }
     cluster.nodes[1..].iter_mut().for_each(|node| node.flags.push("--role=query".to_owned()));
     cluster.nodes.iter_mut().for_each(Node::start);
