@@ -3,15 +3,17 @@
 //! ```text
 //! arguments -> command (the tree of commands; its flags come from the table of settings)
 //!           -> node | demo | bench | settings (config ...) | admin (ring, tenant, status)
-//!           -> text on stdout, one line on stderr when it fails, exit status
+//!           -> text on stdout, a line on stderr for each error, exit status
 //! ```
 
 mod admin;
 mod bucket;
+mod check;
 mod cluster;
 mod command;
 mod completions;
 mod error;
+mod flags;
 mod grid;
 mod memory;
 mod node;
@@ -47,6 +49,10 @@ pub fn main(process: Process) -> ExitCode {
 }
 
 fn run(arguments: impl IntoIterator<Item = OsString>, process: &Process) -> ExitCode {
+    let arguments = match flags::prepare(arguments.into_iter().collect()) {
+        Ok(arguments) => arguments,
+        Err(error) => return finish(Err(error)),
+    };
     let matches = match command::granary().try_get_matches_from(arguments) {
         Ok(matches) => matches,
         Err(said) => {

@@ -12,6 +12,8 @@ pub(crate) mod tests;
 use std::path::Path;
 use std::time::Duration;
 
+use reqwest::ClientBuilder;
+
 use self::login::log_in;
 
 /// Longest wait for a TCP connection.
@@ -52,17 +54,25 @@ pub enum ClientError {
 pub fn http(timeout: Duration, login: Option<&Path>) -> Result<reqwest::Client, ClientError> {
     // An error means that the process has a provider already, which serves as well.
     rustls::crypto::ring::default_provider().install_default().ok();
-    let mut client = reqwest::Client::builder()
+    if let Ok(client) = builder(timeout, login)?.build() {
+        return Ok(client);
+    }
+    // A machine without CA certificates can make only a client that trusts none of its own, which
+    // is enough for plain HTTP.
+    let client = builder(timeout, login)?.tls_certs_only([]);
+    client.build().map_err(|error| ClientError::Setup(describe(&error)))
+}
+
+fn builder(timeout: Duration, login: Option<&Path>) -> Result<ClientBuilder, ClientError> {
+    let client = reqwest::Client::builder()
         .no_proxy()
         .connect_timeout(CONNECT_TIMEOUT)
         .timeout(timeout)
         .user_agent(concat!("granary/", env!("CARGO_PKG_VERSION")));
-    if let Some(path) = login {
-        client = log_in(client, path).map_err(|error| {
-            ClientError::Setup(format!("--http.config.file={}: {error}", path.display()))
-        })?;
-    }
-    client.build().map_err(|error| ClientError::Setup(describe(&error)))
+    let Some(path) = login else { return Ok(client) };
+    log_in(client, path).map_err(|error| {
+        ClientError::Setup(format!("--http.config.file={}: {error}", path.display()))
+    })
 }
 
 /// An error with its causes: reqwest's own text leaves out why a connection failed.

@@ -8,6 +8,7 @@ mod bucket;
 mod cluster;
 mod debug;
 mod error;
+mod file;
 mod layers;
 mod log;
 mod node;
@@ -18,14 +19,16 @@ mod suggest;
 pub(crate) mod table;
 #[cfg(test)]
 mod tests;
+pub(crate) mod thanos;
 mod tsdb;
 pub(crate) mod value;
+pub(crate) mod yaml;
 
 pub use self::bucket::{BucketConfig, StoreConfig, TimeBound};
 pub use self::cluster::{ClusterConfig, PeerPki, PeerTrust};
 pub use self::debug::DebugConfig;
 pub use self::error::{ConfigError, Origin};
-pub(crate) use self::layers::first_line;
+pub(crate) use self::file::{read_bytes, read_file};
 pub use self::layers::{FILE_BYTES_MAX, Given, Inputs, Layer};
 pub use self::log::{LogConfig, LogFormat, LogLevel};
 pub use self::node::{NodeConfig, Roles};
@@ -96,9 +99,12 @@ impl NodeConfig {
         shown
     }
 
-    /// A sentence for each given setting that is deprecated or changes nothing.
+    /// A sentence for each given setting that is deprecated, changes nothing, or does less than it
+    /// seems to.
     pub fn warnings(&self) -> Vec<String> {
         let mut warnings = self.without_effect();
+        warnings.extend(node::hidden_labels(self));
+        warnings.extend(receive::beyond_records(self));
         if self.head.series_max.is_some() {
             warnings.push(format!(
                 "--head.series-max is deprecated: replace it with --head.bytes-max={}, which is \

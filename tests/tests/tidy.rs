@@ -414,7 +414,8 @@ fn every_flag_that_is_named_exists() {
         let is_text = source.path.starts_with("docs/") && source.path.ends_with(".md")
             || source.path.starts_with("deploy/") && source.path.contains('.')
             || source.path == "README.md";
-        if !is_code && !is_text {
+        // This page lists the flags of Thanos. The table that it is made of is checked.
+        if !is_code && !is_text || source.path == "docs/thanos-flags.md" {
             continue;
         }
         for (index, line) in source.text.lines().enumerate() {

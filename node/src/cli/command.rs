@@ -315,7 +315,11 @@ fn cluster() -> Command {
 
 fn config() -> Command {
     let check = Command::new("check")
-        .about("Look for errors in flags, environment and file")
+        .about("Look for errors in flags, environment and the files that they name")
+        .long_about(
+            "Look for errors in flags, environment and the files that they name, as a start\n\
+             does. It opens no connection and creates nothing.",
+        )
         .args(flags())
         .after_long_help(example("  granary config check --config.file=granary.yml"));
     let print = Command::new("print")
@@ -325,6 +329,12 @@ fn config() -> Command {
         .after_long_help(example("  granary config print --config.file=granary.yml"));
     let docs = Command::new("docs")
         .about("Print the page that explains every setting (docs/flags.md)")
+        .arg(
+            Arg::new("thanos")
+                .long("thanos")
+                .action(ArgAction::SetTrue)
+                .help("Print what becomes of each flag of Thanos instead"),
+        )
         .after_long_help(example("  granary config docs > docs/flags.md"));
     group("config", "Check and show the configuration of a node", "  granary config print")
         .subcommands([check, print, docs])

@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use crate::config::ConfigError;
 
-/// Why a command failed, in one line for the operator.
+/// Why a command failed, for the operator: one line, or one for each unknown name.
 #[derive(Debug, thiserror::Error)]
 pub enum CliError {
     /// The arguments make no sense; correct them. Exit status 2.

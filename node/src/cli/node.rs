@@ -28,7 +28,7 @@ pub(super) fn run(arguments: &ArgMatches, run_node: RunNode) -> Result<(), CliEr
 }
 
 /// The error and its causes, on one line.
-fn chain(error: &(dyn Error + 'static)) -> String {
+pub(super) fn chain(error: &(dyn Error + 'static)) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();
     while let Some(error) = cause {

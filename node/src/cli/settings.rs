@@ -1,18 +1,17 @@
 //! Reads the configuration out of flags, environment and file; `granary config ...`.
 
-use std::io::{ErrorKind, Read};
-use std::path::Path;
-
 use clap::ArgMatches;
 use clap::parser::ValueSource;
 
-use super::CliError;
-use super::chosen;
 use super::memory::memory_bytes;
+use super::{CliError, check, chosen, print};
+pub(super) use crate::config::read_file;
 use crate::config::table::{find, settings};
 use crate::config::{
-    ConfigError, Effective, FILE_BYTES_MAX, Given, Inputs, Layer, NodeConfig, Origin, flags_page,
+    ConfigError, Effective, Given, Inputs, Layer, LogConfig, LogLevel, NodeConfig, Origin,
+    flags_page, thanos,
 };
+use crate::telemetry;
 
 /// Where the system keeps the host name.
 const HOST_NAME_FILES: [&str; 2] = ["/proc/sys/kernel/hostname", "/etc/hostname"];
@@ -48,33 +47,33 @@ fn host_name() -> String {
     name.map(|name| name.trim().to_owned()).unwrap_or_else(|| "localhost".to_owned())
 }
 
-/// Reads a file of at most [`FILE_BYTES_MAX`] bytes.
-pub(super) fn read_file(path: &Path) -> std::io::Result<String> {
-    let limit = u64::try_from(FILE_BYTES_MAX).unwrap_or(u64::MAX);
-    let mut text = String::new();
-    std::fs::File::open(path)?.take(limit.saturating_add(1)).read_to_string(&mut text)?;
-    if text.len() > FILE_BYTES_MAX {
-        let message = format!("it is larger than {FILE_BYTES_MAX} bytes");
-        return Err(std::io::Error::new(ErrorKind::FileTooLarge, message));
-    }
-    Ok(text)
-}
-
 /// What `granary config ...` prints.
 pub(super) fn text_of(arguments: &ArgMatches) -> Result<String, CliError> {
     match chosen(arguments) {
+        ("docs", arguments) if arguments.get_flag("thanos") => Ok(thanos::page()),
         ("docs", _) => Ok(flags_page()),
         ("check", arguments) => {
+            let config = load(arguments)?;
+            check_files(&config)?;
             let mut lines = vec!["the configuration is valid".to_owned()];
-            lines.extend(load(arguments)?.warnings());
+            lines.extend(config.warnings());
             Ok(lines.join("\n") + "\n")
         }
         (_, arguments) => {
-            let settings = load(arguments)?.settings_to_show();
+            let config = load(arguments)?;
+            let settings = config.settings_to_show();
             let json = arguments.get_one::<String>("output").is_some_and(|format| format == "json");
-            Ok(if json { as_json(settings) } else { as_yaml(&settings) })
+            // The settings come first: they are of use also on a machine without the node's files.
+            print(&if json { as_json(settings) } else { as_yaml(&settings) })?;
+            check_files(&config).map(|()| String::new())
         }
     }
+}
+
+fn check_files(config: &NodeConfig) -> Result<(), CliError> {
+    // The loaders log their warnings.
+    telemetry::start(&LogConfig { level: LogLevel::Warn, ..config.log });
+    check::files(config).map_err(CliError::Usage)
 }
 
 fn is_list(name: &str) -> bool {
@@ -139,11 +138,5 @@ mod tests {
         let read: serde_json::Value = serde_json::from_str(&json).expect("valid JSON");
         assert_eq!(read["tsdb.retention"], "15d");
         assert_eq!(read["label"], serde_json::json!(["receive_replica=\"localhost\""]));
-    }
-
-    #[test]
-    fn a_file_without_end_is_not_read_to_the_end() {
-        let error = read_file(Path::new("/dev/zero")).expect_err("it has no end");
-        assert!(error.to_string().contains("larger than 1048576 bytes"), "{error}");
     }
 }

@@ -8,7 +8,9 @@ use super::NodeConfig;
 use super::error::{ConfigError, refuse};
 use super::table::DefaultValue::{Computed, Text, Unset};
 use super::table::{Kind, Section, Setting, Values};
-use super::value::{duration, duration_text, not_empty, path, size, size_text, switch, time_bound};
+use super::value::{
+    duration, duration_text, not_empty, path, size, size_or_zero, size_text, switch, time_bound,
+};
 
 /// Smallest part that S3 takes.
 const PART_BYTES_MIN: u64 = 5 << 20;
@@ -139,7 +141,7 @@ pub(super) const BUCKET: Section = Section {
                 at most a tenth as much as is free, so it shrinks when the disk fills up. Less \
                 than 1MiB turns it off.",
             hidden: false,
-            set: |config, values| values.put(&mut config.store.disk_cache_bytes, size),
+            set: |config, values| values.put(&mut config.store.disk_cache_bytes, size_or_zero),
             get: |config| vec![size_text(config.store.disk_cache_bytes)],
         },
         Setting {

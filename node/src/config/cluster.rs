@@ -5,6 +5,8 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use cluster::options::SEEDS_MAX;
+use cluster::state::NAME_BYTES_MAX;
 use cluster::{Seed, Timings};
 
 use super::NodeConfig;
@@ -280,6 +282,9 @@ fn check_bootstrap(cluster: &ClusterConfig) -> Result<(), ConfigError> {
     if distinct.len() < seeds.len() {
         return refuse("--cluster.seeds names an address twice: name every node once");
     }
+    if seeds.len() > SEEDS_MAX {
+        return refuse(format!("--cluster.seeds has {} entries, at most {SEEDS_MAX}", seeds.len()));
+    }
     let Some(expect) = cluster.bootstrap_expect else {
         return Ok(());
     };
@@ -298,12 +303,26 @@ fn check_bootstrap(cluster: &ClusterConfig) -> Result<(), ConfigError> {
             seeds.len() / 2 + 1
         ));
     }
+    // The seeds need not name this node.
+    if expect > seeds.len() + 1 {
+        return refuse(format!(
+            "--cluster.bootstrap-expect={expect} waits for more nodes than the {} of \
+             --cluster.seeds: name all of them there",
+            seeds.len()
+        ));
+    }
     Ok(())
 }
 
 /// A node that others know by a loopback address cannot be in a cluster with another host.
 fn check_advertised(cluster: &ClusterConfig) -> Result<(), ConfigError> {
     let own = &cluster.advertise_address;
+    if own.len() > NAME_BYTES_MAX {
+        return refuse(format!(
+            "--cluster.advertise-address has {} bytes, at most {NAME_BYTES_MAX}",
+            own.len()
+        ));
+    }
     if is_loopback(own) != Some(true) {
         return Ok(());
     }

@@ -9,13 +9,26 @@ use serde::de::{Deserialize, Deserializer, IgnoredAny, MapAccess, SeqAccess, Vis
 
 use super::error::{ConfigError, Origin};
 use super::suggest::nearest;
-use super::table::{ENV_PREFIX, Setting, find, settings};
+use super::table::{ENV_PREFIX, Setting, env_name, find, settings};
+use super::{thanos, yaml};
 
 /// Largest configuration file, and largest bucket file, in bytes.
 pub const FILE_BYTES_MAX: usize = 1 << 20;
 
 /// Most values of one key of the file.
 const VALUES_MAX: usize = 256;
+/// Most unknown keys that an error lists.
+const UNKNOWN_SHOWN_MAX: usize = 100;
+
+/// Thanos turns these off with an empty value.
+const OFF_IF_EMPTY: [&str; 6] = [
+    "http.config",
+    "grpc-server-tls-cert",
+    "grpc-server-tls-key",
+    "grpc-server-tls-client-ca",
+    "remote-write.client-server-name",
+    "receive.tenant-certificate-field",
+];
 
 /// The values that one place gives for a setting; only lists may have several.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -47,18 +60,22 @@ pub struct Inputs<'a> {
 pub(super) fn merge(inputs: &Inputs<'_>) -> Result<Layer, ConfigError> {
     let mut given = environment(&inputs.environment)?;
     given.extend(inputs.flags.clone());
-    let Some(file) = given.get("config.file").and_then(|given| given.values.first()) else {
-        return Ok(given);
+    let mut merged = match given.get("config.file").and_then(|given| given.values.first()) {
+        Some(path) => file(PathBuf::from(path), inputs)?,
+        None => Layer::new(),
     };
-    let path = PathBuf::from(file);
+    merged.extend(given);
+    merged.retain(|name, given| !OFF_IF_EMPTY.contains(name) || given.values != [""]);
+    Ok(merged)
+}
+
+fn file(path: PathBuf, inputs: &Inputs<'_>) -> Result<Layer, ConfigError> {
     let text = (inputs.read)(&path).map_err(|error| ConfigError::Read {
         flag: "--config.file".to_owned(),
         path: path.clone(),
         error,
     })?;
-    let mut merged = parse_file(&path, &text)?;
-    merged.extend(given);
-    Ok(merged)
+    parse_file(&path, &text)
 }
 
 fn environment(variables: &[(OsString, OsString)]) -> Result<Layer, ConfigError> {
@@ -103,6 +120,11 @@ fn is_digit(byte: &u8) -> bool {
 }
 
 fn unknown_variable(name: &str) -> ConfigError {
+    if let Some(advice) = thanos::advice_by(|flag| env_name(flag) == name) {
+        return ConfigError::Contradiction(format!(
+            "environment: unknown variable {name} (a flag of Thanos): {advice}"
+        ));
+    }
     let known: Vec<String> = settings().map(Setting::env_name).collect();
     ConfigError::Unknown {
         place: "environment".to_owned(),
@@ -114,47 +136,53 @@ fn unknown_variable(name: &str) -> ConfigError {
 
 /// Reads the text of a configuration file.
 fn parse_file(path: &Path, text: &str) -> Result<Layer, ConfigError> {
-    if text.lines().all(|line| line.trim().is_empty() || line.trim_start().starts_with('#')) {
-        return Ok(Layer::new());
-    }
-    let document: Document = serde_saphyr::from_str(text).map_err(|error| {
-        let why = first_line(&error);
+    let document: Document = yaml::document(text).map_err(|why| {
         not_settings(path, format!("{why} (settings are written `name: value`, one a line)"))
     })?;
     let mut layer = Layer::new();
+    let mut unknown = Vec::new();
     for (key, values) in document.0 {
-        let setting = setting_of_key(path, &key)?;
+        let Some(setting) = find(&key).filter(|setting| setting.name != "config.file") else {
+            unknown.push(unknown_key(path, &key));
+            continue;
+        };
+        let Some(values) = values else {
+            let example = setting.example;
+            let message = format!("{key} has no value: leave it out, or write {key}: {example}");
+            return Err(not_settings(path, message));
+        };
         let given = Given { origin: Origin::File(path.to_owned()), values };
         if layer.insert(setting.name, given).is_some() {
             return Err(not_settings(path, format!("the key {key} is there twice")));
         }
     }
-    Ok(layer)
+    if unknown.len() > 1 {
+        let lines = unknown.iter().take(UNKNOWN_SHOWN_MAX).map(|error| format!("\n  {error}"));
+        let message = format!("{} keys are unknown:{}", unknown.len(), String::from_iter(lines));
+        return Err(not_settings(path, message));
+    }
+    unknown.pop().map_or(Ok(layer), Err)
 }
 
 fn not_settings(path: &Path, message: String) -> ConfigError {
     ConfigError::Yaml { path: path.to_owned(), message }
 }
 
-/// The setting with this key of the configuration file.
-fn setting_of_key(path: &Path, key: &str) -> Result<&'static Setting, ConfigError> {
-    find(key).filter(|setting| setting.name != "config.file").ok_or_else(|| ConfigError::Unknown {
+fn unknown_key(path: &Path, key: &str) -> ConfigError {
+    if let Some(advice) = thanos::advice(key) {
+        return not_settings(path, format!("unknown key {key} (a flag of Thanos): {advice}"));
+    }
+    ConfigError::Unknown {
         place: path.display().to_string(),
         what: "key",
         key: key.to_owned(),
-        suggestion: nearest(key, settings().map(|setting| setting.name)).map(str::to_owned),
-    })
+        suggestion: thanos::nearest_setting(key).filter(|name| *name != key).map(str::to_owned),
+    }
 }
 
-/// What the parser says, without the excerpt of the file (it may hold a secret).
-pub fn first_line(error: &impl fmt::Display) -> String {
-    let message = error.to_string();
-    let line = message.lines().next().unwrap_or_default();
-    line.strip_prefix("error: ").unwrap_or(line).to_owned()
-}
-
-/// The keys with their values, in order.
-struct Document(Vec<(String, Vec<String>)>);
+/// The keys in order, with their values if they have any.
+#[derive(Default)]
+struct Document(Vec<(String, Option<Vec<String>>)>);
 
 impl<'de> Deserialize<'de> for Document {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Document, D::Error> {
@@ -175,9 +203,11 @@ impl<'de> Visitor<'de> for DocumentVisitor {
         let mut entries = Vec::new();
         while let Some(key) = map.next_key::<String>()? {
             let values = match find(&key) {
-                None => map.next_value::<IgnoredAny>().map(|_| Vec::new())?,
-                Some(setting) if setting.kind.is_list() => map.next_value::<Values>()?.0,
-                Some(_) => vec![map.next_value::<String>()?],
+                None => map.next_value::<IgnoredAny>().map(|_| None)?,
+                Some(setting) if setting.kind.is_list() => {
+                    map.next_value::<Option<Values>>()?.map(|values| values.0)
+                }
+                Some(_) => map.next_value::<Option<String>>()?.map(|value| vec![value]),
             };
             entries.push((key, values));
         }

@@ -17,6 +17,9 @@ use super::{
     StoreConfig, TsdbConfig,
 };
 
+/// The default external label, whose value is the node's name.
+const NODE_LABEL: &str = "receive_replica";
+
 /// All settings of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeConfig {
@@ -178,7 +181,8 @@ pub(super) const NODE: Section = Section {
             default: Computed("receive_replica=\"<node name>\"", label_by_name),
             example: "receive_replica=\"a\"",
             help: "External label of this node's blocks; may be given again.",
-            more: "Labels given here replace the default one.",
+            more: "Labels given here replace the default one. Series show them only with \
+                --query.external-labels.",
             hidden: false,
             set: set_labels,
             get: |config| {
@@ -298,6 +302,23 @@ fn check_node(config: &NodeConfig) -> Result<(), ConfigError> {
     }
 }
 
+/// The warning about labels that Thanos would show on all series.
+pub(super) fn hidden_labels(config: &NodeConfig) -> Option<String> {
+    let shared = config.external_labels.iter().filter(|(name, value)| {
+        let is_replica = *name == NODE_LABEL || config.query.replica_labels.contains(name);
+        !is_replica && **value != config.node_name
+    });
+    let shared: Vec<String> = shared.map(|(name, value)| label_text(name, value)).collect();
+    (!shared.is_empty() && !config.query.external_labels).then(|| {
+        format!(
+            "--label {} is only in the metadata of blocks, while Thanos shows it on all series: \
+             set --query.external-labels for that, or name it in --query.replica-label if it only \
+             tells nodes apart",
+            shared.join(",")
+        )
+    })
+}
+
 impl NodeConfig {
     /// Refuses an HTTP port that other machines can reach if nobody has to log in there.
     ///
@@ -394,8 +415,7 @@ fn role(name: &str) -> Result<Role, Reason> {
 }
 
 fn label_by_name(config: &mut NodeConfig, _: &Surroundings<'_>) -> Result<(), ConfigError> {
-    config.external_labels =
-        BTreeMap::from([("receive_replica".to_owned(), config.node_name.clone())]);
+    config.external_labels = BTreeMap::from([(NODE_LABEL.to_owned(), config.node_name.clone())]);
     Ok(())
 }
 

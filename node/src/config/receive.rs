@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use cluster::state::REPLICATION_FACTOR_MAX;
 use proto::TenantName;
+use proto::record::RECORD_BYTES_MAX;
 
-use super::NodeConfig;
 use super::error::{ConfigError, refuse};
 use super::table::DefaultValue::{Computed, Text, Unset};
 use super::table::{Kind, Section, Setting};
@@ -14,6 +14,7 @@ use super::value::{
     Reason, duration, duration_text, header_name, label_name, lasting, path, path_text, size,
     size_text, tenant, within,
 };
+use super::{NodeConfig, PeerTrust};
 
 /// Budgets count the bytes of an encoded record this many times, as decoding makes it larger.
 pub const DECODED_FACTOR: usize = 4;
@@ -233,9 +234,10 @@ pub(super) const RECEIVE: Section = Section {
                 config.receive.decoded_bytes_max = in_proportion(config, 128 << 20).min(64 << 20);
                 Ok(())
             }),
-            example: "128MiB",
+            example: "32MiB",
             help: "Largest write when decompressed.",
-            more: "",
+            more: "A node passes at most 64MiB of one write on to another node, so a cluster \
+                should not take more.",
             hidden: false,
             set: |config, values| values.put(&mut config.receive.decoded_bytes_max, size),
             get: |config| vec![size_text(config.receive.decoded_bytes_max)],
@@ -307,6 +309,20 @@ fn check(config: &NodeConfig) -> Result<(), ConfigError> {
         ));
     }
     Ok(())
+}
+
+/// The warning about writes that a node takes, and may be unable to replicate.
+pub(super) fn beyond_records(config: &NodeConfig) -> Option<String> {
+    let decoded = config.receive.decoded_bytes_max;
+    let record = RECORD_BYTES_MAX as u64;
+    (decoded > record && config.cluster.trust() != PeerTrust::Nobody).then(|| {
+        format!(
+            "--receive.decoded-bytes-max={} is more than the {limit} that a node passes on to \
+             another one: a larger write may get 503 each time it is sent; lower it to {limit}",
+            size_text(decoded),
+            limit = size_text(record)
+        )
+    })
 }
 
 /// A budget must have room for the largest request, or the node would always refuse that.

@@ -16,10 +16,12 @@ file. An unknown flag, variable or key is an error.
 - Durations: `500ms`, `30s`, `1h30m`, `15d`, `2w`; larger units first.
 - Sizes: `16MiB` (powers of 1024), `64MB` (powers of 1000), or bytes.
 - Lists: separated by commas, or the flag again; in the file also a YAML list.
-- Switches: `true` or `false`; the flag alone means `true`.
+- Switches: `true` or `false`; the flag alone means `true`, and `no-` before its name `false`.
 
-`granary config print` shows what a node would run with, `granary config check` only looks for
-errors. Names and meanings are those of Thanos where both have the setting.
+`granary config check` looks for the errors that would stop a start, also in the files of bucket,
+limits, users, secret and certificates. It opens no connection, creates nothing, and does not look
+at the data directory. `granary config print` shows what a node would run with, and then checks
+the same. [Thanos' flags](thanos-flags.md) says what becomes of each flag of Thanos.
 ";
 
 /// The text of `docs/flags.md`.

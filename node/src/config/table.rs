@@ -165,8 +165,7 @@ impl Setting {
 
     /// Name of the environment variable.
     pub fn env_name(&self) -> String {
-        let name = self.name.replace(['.', '-'], "_");
-        format!("{ENV_PREFIX}{}", name.to_ascii_uppercase())
+        env_name(self.name)
     }
 
     /// The setting as a flag.
@@ -207,6 +206,11 @@ impl Kind {
     pub fn is_list(self) -> bool {
         matches!(self, Kind::HostPorts | Kind::Names | Kind::Labels)
     }
+}
+
+/// The environment variable of a flag.
+pub fn env_name(name: &str) -> String {
+    format!("{ENV_PREFIX}{}", name.replace(['.', '-'], "_").to_ascii_uppercase())
 }
 
 /// All settings, in the order of the help.

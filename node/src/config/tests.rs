@@ -9,6 +9,8 @@ use std::time::Duration;
 use super::table::{DefaultValue, find, settings};
 use super::*;
 
+mod habits;
+
 /// Nodes of a cluster need it.
 const SECRET: (&str, &str) = ("cluster.secret-file", "secret");
 
@@ -153,11 +155,13 @@ fn what_the_file_may_not_hold_is_refused() {
         ("tsdb.retnetion: 1d", ["unknown key tsdb.retnetion", "did you mean tsdb.retention?"]),
         ("config.file: other.yml", ["granary.yml", "unknown key config.file"]),
         ("tsdb: {path: x}", ["unknown key tsdb", "did you mean tsdb.path?"]),
-        ("tsdb.path:", ["granary.yml", "null"]),
+        ("tsdb.path:", ["granary.yml: tsdb.path has no value", "leave it out"]),
         ("tsdb.path: {a: b}", ["granary.yml", "line 1"]),
         ("- a\n- b", ["granary.yml", "`name: value`, one a line"]),
         ("tsdb.path: a\ntsdb.path: b", ["granary.yml", "tsdb.path"]),
         ("tsdb.path: [", ["granary.yml", "line"]),
+        ("role:", ["role has no value", "write role: query"]),
+        ("receive.local-endpoint: a:1", ["a flag of Thanos", "use --cluster.advertise-address"]),
         ("role: []", ["role is an empty list", "leave it out"]),
         ("label: []", ["label is an empty list", "leave it out"]),
     ] {
@@ -240,6 +244,10 @@ fn contradictions_say_what_to_do() {
         (
             &[SECRET, ("cluster.bootstrap-expect", "2"), ("cluster.seeds", "a:1,b:1,c:1,d:1")],
             "set it to 3",
+        ),
+        (
+            &[SECRET, ("cluster.bootstrap-expect", "5"), ("cluster.seeds", "a:1,b:1,c:1")],
+            "name all of them there",
         ),
         (&[SECRET, ("cluster.seeds", "a:1,a:1")], "name every node once"),
         (&[SECRET, ("cluster.seeds", "10.0.0.9:1")], "is on another host"),

@@ -27,8 +27,8 @@ const SERIES_BYTES: u64 = 1 << 10;
 pub struct TsdbConfig {
     /// The data directory.
     pub path: PathBuf,
-    /// How long blocks stay on local disk; at least a window. If there is a bucket, a block stays
-    /// until it is there.
+    /// How long blocks stay on local disk; at least a window, or zero for ever. If there is a
+    /// bucket, a block stays until it is there.
     pub retention: Duration,
     /// Length of a window, the time range of one block; divides a day and is at least 10 s.
     pub window: Duration,
@@ -73,7 +73,7 @@ pub(super) const STORAGE: Section = Section {
             example: "30d",
             help: "How long blocks stay on local disk.",
             more: "With a bucket a block stays until it is there; without one this is all the \
-                history that there is.",
+                history that there is. 0d keeps blocks for ever.",
             hidden: false,
             set: |config, values| values.put(&mut config.tsdb.retention, duration),
             get: |config| vec![duration_text(config.tsdb.retention)],
@@ -205,10 +205,11 @@ fn check(config: &NodeConfig) -> Result<(), ConfigError> {
              least 10s; take for example 2h, 10m or 1m"
         ));
     }
-    if tsdb.retention < tsdb.window {
+    if !tsdb.retention.is_zero() && tsdb.retention < tsdb.window {
         return refuse(format!(
             "--tsdb.retention={} is shorter than a block, which is {window} \
-             (--tsdb.min-block-duration): raise it to {window} or more",
+             (--tsdb.min-block-duration): raise it to {window} or more, or keep blocks for ever \
+             with 0d",
             duration_text(tsdb.retention)
         ));
     }

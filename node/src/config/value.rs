@@ -10,12 +10,11 @@ mod time;
 pub use duration::{duration, duration_text};
 pub use labels::{label_name, label_text, labels};
 pub use network::{header_name, host_port, listen, seeds};
-pub use size::{size, size_text};
+pub use size::{size, size_or_zero, size_text};
 pub use time::{rfc3339_ms, time_bound};
 
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
-use std::str::FromStr;
 use std::time::Duration;
 
 use cluster::state::NAME_BYTES_MAX;
@@ -24,20 +23,33 @@ use proto::TenantName;
 /// What is wrong with a value.
 pub type Reason = String;
 
+/// Below this a float holds every whole number.
+const FLOAT_EXACT_MAX: f64 = (1u64 << 53) as f64;
+
+/// Digits, or a float that is a whole number: Helm writes ten million as `1e+07`.
+pub fn whole_number(text: &str) -> Option<u64> {
+    text.parse().ok().or_else(|| {
+        let number: f64 = text.parse().ok()?;
+        let is_whole = number.fract() == 0.0 && (0.0..FLOAT_EXACT_MAX).contains(&number);
+        is_whole.then_some(number as u64)
+    })
+}
+
 /// A whole number from `low` to `high`.
 pub fn within<N>(text: &str, low: N, high: N) -> Result<N, Reason>
 where
-    N: FromStr + PartialOrd + Display,
+    N: TryFrom<u64> + PartialOrd + Display,
 {
-    let number = text.parse().ok().filter(|number| (&low..=&high).contains(&number));
+    let number = whole_number(text).and_then(|number| N::try_from(number).ok());
+    let number = number.filter(|number| (&low..=&high).contains(&number));
     number.ok_or_else(|| format!("is no whole number from {low} to {high}"))
 }
 
-/// `true` or `false`.
+/// `true` or `false`, also as YAML 1.1 spells them.
 pub fn switch(text: &str) -> Result<bool, Reason> {
     match text.to_ascii_lowercase().as_str() {
-        "true" | "1" => Ok(true),
-        "false" | "0" => Ok(false),
+        "true" | "1" | "yes" | "y" | "on" => Ok(true),
+        "false" | "0" | "no" | "n" | "off" => Ok(false),
         _ => Err("is neither true nor false".to_owned()),
     }
 }
@@ -109,16 +121,18 @@ mod tests {
     fn counts_are_whole_and_limited() {
         assert_eq!(within("50000000", 1, u64::MAX), Ok(50_000_000));
         assert_eq!((within("1", 1u32, 9), within("9", 1u32, 9)), (Ok(1), Ok(9)));
-        for text in ["0", "10", "1e0", "-1", "", "99999999999999999999"] {
+        for text in ["0", "10", "1e1", "1.5", "nan", "-1", "", "99999999999999999999"] {
             assert!(within(text, 1u32, 9).is_err(), "{text}");
         }
+        assert_eq!(within("5e+07", 1, u64::MAX), Ok(50_000_000));
         assert!(lasting("0s").is_err());
     }
 
     #[test]
     fn switches_are_true_or_false() {
         assert_eq!((switch("true"), switch("False")), (Ok(true), Ok(false)));
-        assert!(switch("yes").is_err());
+        assert_eq!((switch("yes"), switch("off")), (Ok(true), Ok(false)));
+        assert!(switch("maybe").is_err());
     }
 
     #[test]

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use parking_lot::{Mutex, RwLock};
 use ring::digest::{Context, SHA256};
 use rustls::client::danger::HandshakeSignatureValid;
-use rustls::crypto::CryptoProvider;
 use rustls::crypto::ring::default_provider;
+use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
@@ -17,13 +17,14 @@ use rustls::server::{
 use rustls::sign::CertifiedKey;
 use rustls::version::{TLS12, TLS13};
 use rustls::{
-    DigitallySignedStruct, DistinguishedName, Error, RootCertStore, ServerConfig, SignatureScheme,
-    SupportedProtocolVersion,
+    CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore, ServerConfig,
+    SignatureScheme, SupportedProtocolVersion,
 };
 
 use super::loaded::{first_end, short_hash};
-use crate::config::FILE_BYTES_MAX;
-use crate::tenants::certificate::TenantField;
+use super::tls::algorithms;
+use crate::config::read_bytes;
+use crate::tenants::certificate::{TenantField, alternative_names};
 use crate::tenants::users::Users;
 use crate::tenants::web_config::{ClientAuth, TlsFiles, TlsVersion, WebConfig};
 
@@ -76,6 +77,9 @@ impl Clients {
         for key in &config.without_effect {
             tracing::warn!("{key} in --http.config={} changes nothing", path.display());
         }
+        if config.users.is_empty() {
+            tracing::warn!("--http.config={} names no users: nobody has to log in", path.display());
+        }
         let versions = config.tls.as_ref().map(versions).unwrap_or_default();
         let tls = keys.map(|keys| Arc::new(ClientTls { keys: RwLock::new(keys), versions }));
         let users = Arc::new(Users::new(config.users));
@@ -102,6 +106,13 @@ impl Clients {
         }
         match (&self.tls, keys) {
             (None, None) => {}
+            // Open connections have shown certificates that nobody verified. They must not come to
+            // name users.
+            (Some(tls), Some(keys))
+                if tls.keys.read().clients.is_none() && keys.clients.is_some() =>
+            {
+                return Err(format!("{flag}: leaving RequireAnyClientCert needs a restart"));
+            }
             (Some(tls), Some(keys)) => *tls.keys.write() = keys,
             _ => return Err(format!("{flag}: TLS is turned on and off only by a restart")),
         }
@@ -125,16 +136,14 @@ fn load(path: &Path, tenant_field: Option<TenantField>) -> Result<Loaded, Reason
     let flag = format!("--http.config={}", path.display());
     let mut context = Context::new(&SHA256);
     let mut read = |path: &Path| -> Result<Vec<u8>, Reason> {
-        let bytes = std::fs::read(path).map_err(|e| format!("{}: {e}", path.display()))?;
-        if bytes.len() > FILE_BYTES_MAX {
-            return Err(format!("{} is larger than {FILE_BYTES_MAX} bytes", path.display()));
-        }
+        let bytes = read_bytes(path).map_err(|e| format!("{}: {e}", path.display()))?;
         context.update(&(bytes.len() as u64).to_le_bytes());
         context.update(&bytes);
         Ok(bytes)
     };
     let text = read(path).map_err(|error| format!("{flag}: {error}"))?;
-    let text = String::from_utf8(text).map_err(|_| format!("{flag} is no text"))?;
+    let text =
+        String::from_utf8(text).map_err(|_| format!("{flag} is not UTF-8: save it as UTF-8"))?;
     let hash = Some(short_hash(&text));
     let mut config = WebConfig::parse(path, &text).map_err(|error| format!("{flag}: {error}"))?;
     if tenant_field.is_some() && !config.tls.as_ref().is_some_and(TlsFiles::asks_clients) {
@@ -163,49 +172,80 @@ fn versions(files: &TlsFiles) -> Vec<&'static SupportedProtocolVersion> {
 #[derive(Debug)]
 struct Keys {
     own: Arc<CertifiedKey>,
-    clients: Arc<dyn ClientCertVerifier>,
+    /// Verifies certificates by the clients' CA; `None` takes any certificate.
+    clients: Option<Arc<dyn ClientCertVerifier>>,
+    /// `client_allowed_sans`.
+    allowed_names: Vec<String>,
 }
+
+/// Reads a file that the configuration names.
+type Read<'a> = &'a mut dyn FnMut(&Path) -> Result<Vec<u8>, Reason>;
 
 impl Keys {
-    fn read(
-        files: &TlsFiles,
-        read: &mut dyn FnMut(&Path) -> Result<Vec<u8>, Reason>,
-    ) -> Result<Keys, Reason> {
-        let certificates = certificates(&files.cert_file, read)?;
-        let key = PrivateKeyDer::from_pem_slice(&read(&files.key_file)?)
-            .map_err(|error| format!("{}: {error}", files.key_file.display()))?;
-        let own = CertifiedKey::from_der(certificates, key, &default_provider())
-            .map_err(|error| format!("{}: {error}", files.cert_file.display()))?;
-        let Some(ca) = &files.client_ca_file else {
-            return Ok(Keys { own: Arc::new(own), clients: Arc::new(NoClientAuth) });
-        };
-        let mut roots = RootCertStore::empty();
-        for root in self::certificates(ca, read)? {
-            roots.add(root).map_err(|error| format!("{}: {error}", ca.display()))?;
-        }
-        let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider());
-        let verifier = match files.client_auth_type {
-            ClientAuth::RequireAndVerifyClientCert => verifier,
-            ClientAuth::NoClientCert | ClientAuth::VerifyClientCertIfGiven => {
-                verifier.allow_unauthenticated()
-            }
-        };
-        let clients = verifier.build().map_err(|error| format!("{}: {error}", ca.display()))?;
-        Ok(Keys { own: Arc::new(own), clients })
+    fn read(files: &TlsFiles, read: Read<'_>) -> Result<Keys, Reason> {
+        let cert = Pem::of("cert", &files.cert_file, &files.inline.cert, read)?;
+        let key = Pem::of("key", &files.key_file, &files.inline.key, read)?;
+        let key = PrivateKeyDer::from_pem_slice(&key.bytes)
+            .map_err(|error| format!("{} has no private key: {error}", key.name))?;
+        let own = CertifiedKey::from_der(cert.certificates()?, key, &default_provider())
+            .map_err(|error| format!("{} and its key: {error}", cert.name))?;
+        let clients = if files.requires_any_certificate { None } else { Some(by_ca(files, read)?) };
+        Ok(Keys { own: Arc::new(own), clients, allowed_names: files.allowed_names.clone() })
     }
 }
 
-fn certificates(
-    path: &Path,
-    read: &mut dyn FnMut(&Path) -> Result<Vec<u8>, Reason>,
-) -> Result<Vec<CertificateDer<'static>>, Reason> {
-    let pem = read(path)?;
-    let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&pem).collect();
-    match all {
-        Ok(all) if !all.is_empty() => Ok(all),
-        Ok(_) => Err(format!("{} has no certificate", path.display())),
-        Err(error) => Err(format!("{}: {error}", path.display())),
+fn by_ca(files: &TlsFiles, read: Read<'_>) -> Result<Arc<dyn ClientCertVerifier>, Reason> {
+    if !files.asks_clients() {
+        return Ok(Arc::new(NoClientAuth));
     }
+    let path = files.client_ca_file.clone().unwrap_or_default();
+    let ca = Pem::of("client_ca", &path, &files.inline.client_ca, read)?;
+    let mut roots = RootCertStore::empty();
+    for root in ca.certificates()? {
+        roots.add(root).map_err(|error| format!("{}: {error}", ca.name))?;
+    }
+    let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider());
+    let verifier = match files.client_auth_type {
+        ClientAuth::RequireAndVerifyClientCert => verifier,
+        ClientAuth::NoClientCert | ClientAuth::VerifyClientCertIfGiven => {
+            verifier.allow_unauthenticated()
+        }
+    };
+    verifier.build().map_err(|error| format!("{}: {error}", ca.name))
+}
+
+/// Certificates or a key.
+struct Pem {
+    /// The path, or the key of the configuration; for messages.
+    name: String,
+    bytes: Vec<u8>,
+}
+
+impl Pem {
+    fn of(key: &str, path: &Path, inline: &Option<String>, read: Read<'_>) -> Result<Pem, Reason> {
+        Ok(match inline {
+            Some(text) if path.as_os_str().is_empty() => {
+                Pem { name: format!("`{key}`"), bytes: text.clone().into_bytes() }
+            }
+            _ => Pem { name: path.display().to_string(), bytes: read(path)? },
+        })
+    }
+
+    fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, Reason> {
+        let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&self.bytes).collect();
+        match all {
+            Ok(all) if !all.is_empty() => Ok(all),
+            Ok(_) => Err(format!("{} has no certificate", self.name)),
+            Err(error) => Err(format!("{}: {error}", self.name)),
+        }
+    }
+}
+
+/// The certificates of a PEM file; at least one.
+pub(super) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Reason> {
+    let name = path.display().to_string();
+    let bytes = read_bytes(path).map_err(|error| format!("{name}: {error}"))?;
+    Pem { name, bytes }.certificates()
 }
 
 fn provider() -> Arc<CryptoProvider> {
@@ -231,10 +271,6 @@ impl ClientTls {
         config.session_storage = Arc::new(NoServerSessionStorage {});
         Ok(config)
     }
-
-    fn clients(&self) -> Arc<dyn ClientCertVerifier> {
-        self.keys.read().clients.clone()
-    }
 }
 
 impl ResolvesServerCert for ClientTls {
@@ -245,11 +281,13 @@ impl ResolvesServerCert for ClientTls {
 
 impl ClientCertVerifier for ClientTls {
     fn offer_client_auth(&self) -> bool {
-        self.clients().offer_client_auth()
+        self.keys.read().clients.as_ref().is_none_or(|clients| clients.offer_client_auth())
     }
 
     fn client_auth_mandatory(&self) -> bool {
-        self.clients().client_auth_mandatory()
+        let keys = self.keys.read();
+        !keys.allowed_names.is_empty()
+            || keys.clients.as_ref().is_none_or(|clients| clients.client_auth_mandatory())
     }
 
     /// Clients choose their certificate without a hint, as the CA may change.
@@ -263,12 +301,23 @@ impl ClientCertVerifier for ClientTls {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        let clients = self.clients();
-        if !clients.offer_client_auth() {
+        let keys = self.keys.read();
+        let verified = match &keys.clients {
+            None => ClientCertVerified::assertion(),
+            Some(clients) if clients.offer_client_auth() => {
+                clients.verify_client_cert(end_entity, intermediates, now)?
+            }
             // The CA was removed during the handshake.
-            return Err(Error::General("clients are not asked for certificates".to_owned()));
+            Some(_) => {
+                return Err(Error::General("clients are not asked for certificates".to_owned()));
+            }
+        };
+        if keys.allowed_names.is_empty() {
+            return Ok(verified);
         }
-        clients.verify_client_cert(end_entity, intermediates, now)
+        let names = alternative_names(end_entity).unwrap_or_default();
+        let is_allowed = names.iter().any(|name| keys.allowed_names.contains(name));
+        if is_allowed { Ok(verified) } else { Err(CertificateError::NotValidForName.into()) }
     }
 
     fn verify_tls12_signature(
@@ -277,7 +326,7 @@ impl ClientCertVerifier for ClientTls {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.clients().verify_tls12_signature(message, cert, dss)
+        verify_tls12_signature(message, cert, dss, &algorithms())
     }
 
     fn verify_tls13_signature(
@@ -286,10 +335,13 @@ impl ClientCertVerifier for ClientTls {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.clients().verify_tls13_signature(message, cert, dss)
+        verify_tls13_signature(message, cert, dss, &algorithms())
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        default_provider().signature_verification_algorithms.supported_schemes()
+        algorithms().supported_schemes()
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -23,9 +23,10 @@ use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use tokio::time::Instant;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
+use super::clients::certificates;
 use super::loaded::{first_end, short_hash};
 use super::trust::{SameKey, SameName};
-use crate::config::{PeerPki, PeerTrust};
+use crate::config::{PeerPki, PeerTrust, read_bytes, read_file};
 
 /// Fewest characters of a secret: as many as 16 random bytes have in hexadecimal digits.
 const SECRET_MIN: usize = 32;
@@ -135,20 +136,24 @@ fn hex(bytes: &[u8]) -> String {
 /// The secrets of a file, one a line. The first is shown, all are trusted.
 fn secrets(path: &Path) -> Result<Vec<String>, Reason> {
     let flag = format!("--cluster.secret-file={}", path.display());
-    let text = std::fs::read_to_string(path).map_err(|error| format!("{flag}: {error}"))?;
-    let lines = text.lines().map(str::trim).filter(|line| !line.is_empty());
-    let secrets: Vec<String> = lines.map(str::to_owned).collect();
-    // Words could be guessed, and a comment is no secret.
-    let is_random = |secret: &String| {
-        secret.len() >= SECRET_MIN && secret.bytes().all(|b| b.is_ascii_hexdigit())
-    };
-    match !secrets.is_empty() && secrets.iter().all(is_random) {
-        true => Ok(secrets),
-        false => Err(format!(
-            "{flag} needs {SECRET_MIN} hexadecimal digits or more in each line: make them with \
-             `openssl rand -hex 32`"
-        )),
+    let text = read_file(path).map_err(|error| format!("{flag}: {error}"))?;
+    let remedy = format!(
+        "it needs {SECRET_MIN} hexadecimal digits or more in each line: make them with \
+         `openssl rand -hex 32`"
+    );
+    let mut secrets = Vec::new();
+    for (number, line) in (1..).zip(text.lines().map(str::trim)) {
+        // Words could be guessed, and a comment is no secret.
+        if !line.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+            return Err(format!("{flag}: line {number} has other characters; {remedy}"));
+        }
+        match line.len() {
+            0 => {}
+            SECRET_MIN.. => secrets.push(line.to_owned()),
+            digits => return Err(format!("{flag}: line {number} has {digits} digits; {remedy}")),
+        }
     }
+    if secrets.is_empty() { Err(format!("{flag} is empty; {remedy}")) } else { Ok(secrets) }
 }
 
 fn provider() -> Arc<CryptoProvider> {
@@ -188,34 +193,35 @@ fn by_secrets(secrets: &[String]) -> Result<Sides, Reason> {
     sides(client, server, NO_NAME)
 }
 
-fn algorithms() -> WebPkiSupportedAlgorithms {
+pub(super) fn algorithms() -> WebPkiSupportedAlgorithms {
     rustls::crypto::ring::default_provider().signature_verification_algorithms
 }
 
 fn by_certificates(pki: &PeerPki) -> Result<Sides, Reason> {
-    let certificates = CertificateDer::pem_file_iter(&pki.certificate)
-        .and_then(Iterator::collect::<Result<Vec<_>, _>>)
-        .map_err(|error| format!("{}: {error}", pki.certificate.display()))?;
-    let key = PrivateKeyDer::from_pem_file(&pki.key)
-        .map_err(|error| format!("{}: {error}", pki.key.display()))?;
+    let found = certificates(&pki.client_ca)
+        .map_err(|error| format!("--grpc-server-tls-client-ca={error}"))?;
+    let certificates = certificates(&pki.certificate)
+        .map_err(|error| format!("--grpc-server-tls-cert={error}"))?;
+    let key_flag = format!("--grpc-server-tls-key={}", pki.key.display());
+    let key = read_bytes(&pki.key).map_err(|error| format!("{key_flag}: {error}"))?;
+    let key = PrivateKeyDer::from_pem_slice(&key)
+        .map_err(|error| format!("{key_flag} has no private key: {error}"))?;
     let mut roots = RootCertStore::empty();
-    let found = CertificateDer::pem_file_iter(&pki.client_ca)
-        .and_then(Iterator::collect::<Result<Vec<_>, _>>)
-        .map_err(|error| format!("{}: {error}", pki.client_ca.display()))?;
     for root in found {
         roots.add(root).map_err(|error| format!("{}: {error}", pki.client_ca.display()))?;
     }
     let roots = Arc::new(roots);
     let verifier = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider());
     let verifier = verifier.build().map_err(|error| error.to_string())?;
-    let name = ServerName::try_from(pki.name.clone()).map_err(|error| error.to_string())?;
+    let name = ServerName::try_from(pki.name.clone())
+        .map_err(|error| format!("--remote-write.client-server-name={}: {error}", pki.name))?;
     let ends_at = first_end(&certificates);
     let server = ServerConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&TLS13])
         .map_err(|error| error.to_string())?
         .with_client_cert_verifier(Arc::new(SameName::new(verifier, name)))
         .with_single_cert(certificates.clone(), key.clone_key())
-        .map_err(|error| error.to_string())?;
+        .map_err(|error| format!("{key_flag} does not fit --grpc-server-tls-cert: {error}"))?;
     let client = ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&TLS13])
         .map_err(|error| error.to_string())?

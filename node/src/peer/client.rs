@@ -2,10 +2,12 @@
 
 use cluster::{Channel, Cluster};
 use proto::NodeId;
+use proto::record::RECORD_BYTES_MAX;
 use proto::rpc::peer_client::PeerClient;
 
-/// Largest message between nodes in bytes, both ways.
-pub const MESSAGE_BYTES_MAX: usize = 80 << 20;
+/// Largest message between nodes in bytes, both ways. It has room for the largest record, also if
+/// compression makes that larger.
+pub const MESSAGE_BYTES_MAX: usize = RECORD_BYTES_MAX + RECORD_BYTES_MAX / 4;
 
 /// A client for a member, or `None` if there is no such member.
 pub fn client_of(cluster: &Cluster, node: NodeId) -> Option<PeerClient<Channel>> {

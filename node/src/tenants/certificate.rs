@@ -1,5 +1,7 @@
-//! What a certificate says beside its names: a tenant in its subject, and when it ends. Its
-//! signature is checked elsewhere.
+//! What a certificate says: its names, a tenant in its subject, and when it ends. Its signature is
+//! checked elsewhere.
+
+use std::net::IpAddr;
 
 use rustls::pki_types::CertificateDer;
 
@@ -9,6 +11,14 @@ use crate::config::rfc3339_ms;
 const SEQUENCE: u8 = 0x30;
 /// Tag of the version, which old certificates lack.
 const VERSION: u8 = 0xa0;
+const EXTENSIONS: u8 = 0xa3;
+/// Object identifier of the subject's alternative names.
+const ALTERNATIVE_NAMES: [u8; 3] = [0x55, 0x1d, 0x11];
+/// Tags of alternative names.
+const EMAIL: u8 = 0x81;
+const DNS_NAME: u8 = 0x82;
+const URI: u8 = 0x86;
+const IP_ADDRESS: u8 = 0x87;
 const UTC_TIME: u8 = 0x17;
 /// Places of fields behind the version.
 const VALIDITY: usize = 3;
@@ -57,12 +67,36 @@ pub fn ends_at(certificate: &CertificateDer<'_>) -> Option<i64> {
     Some(rfc3339_ms(&format!("{date}T{time}"))? / 1000)
 }
 
+/// The host names, mail addresses, URIs and IP addresses of a certificate's subject.
+pub(crate) fn alternative_names(certificate: &CertificateDer<'_>) -> Option<Vec<String>> {
+    let extensions = fields(certificate)?.find(|field| field.tag == EXTENSIONS)?;
+    let value = Elements(Elements(extensions.content).next()?.content).find_map(|extension| {
+        let mut parts = Elements(extension.content);
+        let is_wanted = parts.next()?.content == ALTERNATIVE_NAMES;
+        parts.last().filter(|_| is_wanted)
+    })?;
+    let names = Elements(Elements(value.content).next()?.content);
+    let names = names.filter_map(|name| match name.tag {
+        EMAIL | DNS_NAME | URI => String::from_utf8(name.content.to_vec()).ok(),
+        IP_ADDRESS => {
+            let v4 = <[u8; 4]>::try_from(name.content).map(IpAddr::from);
+            let address = v4.or_else(|_| <[u8; 16]>::try_from(name.content).map(IpAddr::from));
+            address.ok().map(|address| address.to_canonical().to_string())
+        }
+        _ => None,
+    });
+    Some(names.collect())
+}
+
 /// The content of a field of the certificate's signed part.
 fn field<'a>(certificate: &'a CertificateDer<'_>, place: usize) -> Option<&'a [u8]> {
-    let whole = Elements(certificate).next().filter(|whole| whole.tag == SEQUENCE)?;
-    let signed = Elements(whole.content).next()?;
-    let mut fields = Elements(signed.content).filter(|field| field.tag != VERSION);
+    let mut fields = fields(certificate)?.filter(|field| field.tag != VERSION);
     fields.nth(place).map(|field| field.content)
+}
+
+fn fields<'a>(certificate: &'a CertificateDer<'_>) -> Option<Elements<'a>> {
+    let whole = Elements(certificate).next().filter(|whole| whole.tag == SEQUENCE)?;
+    Some(Elements(Elements(whole.content).next()?.content))
 }
 
 /// An element of DER.
@@ -134,6 +168,20 @@ mod tests {
         assert_eq!(TenantField::CommonName.of(&of).as_deref(), Some("prometheus"));
         assert_eq!(TenantField::OrganizationalUnit.of(&of), None, "two are ambiguous");
         assert_eq!(TenantField::CommonName.of(&certificate(&[], &end)), None);
+    }
+
+    #[test]
+    fn every_kind_of_alternative_name_is_read() {
+        let hosts = ["a.example", "10.0.0.1", "2001:db8::1"].map(str::to_owned);
+        let mut params = rcgen::CertificateParams::new(hosts.clone()).unwrap();
+        params.subject_alt_names.extend([
+            rcgen::SanType::URI("spiffe://a/b".try_into().unwrap()),
+            rcgen::SanType::Rfc822Name("a@example.org".try_into().unwrap()),
+        ]);
+        let signed = params.self_signed(&rcgen::KeyPair::generate().unwrap()).unwrap();
+        let names = alternative_names(signed.der()).unwrap();
+        assert_eq!(names[..3], hosts);
+        assert_eq!(names[3..], ["spiffe://a/b", "a@example.org"]);
     }
 
     #[test]

@@ -12,7 +12,8 @@ use serde::de::IgnoredAny;
 
 use super::limits::{LABEL_LIMITS, LabelLimits, TenantLimits};
 use super::query_limits::QueryLimits;
-use crate::config::{FILE_BYTES_MAX, first_line};
+use crate::config::read_file;
+use crate::config::yaml::{self, by_name, count, or_default};
 
 /// Tenants of a node without a limit in the file. Each costs a block in each window.
 const TENANTS_MAX: usize = 10_000;
@@ -39,22 +40,29 @@ struct Table {
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 struct File {
+    #[serde(deserialize_with = "or_default")]
     write: WriteLimits,
+    #[serde(deserialize_with = "or_default")]
     read: ReadLimits,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 struct ReadLimits {
+    #[serde(deserialize_with = "or_default")]
     default: QueryLimits,
+    #[serde(deserialize_with = "by_name")]
     tenants: BTreeMap<String, QueryLimits>,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 struct WriteLimits {
+    #[serde(deserialize_with = "or_default")]
     global: Global,
+    #[serde(deserialize_with = "or_default")]
     default: Entry,
+    #[serde(deserialize_with = "by_name")]
     tenants: BTreeMap<String, Entry>,
 }
 
@@ -62,6 +70,7 @@ struct WriteLimits {
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 struct Global {
+    #[serde(deserialize_with = "count")]
     max_tenants: Option<usize>,
     // With these Thanos limits the requests of a node, and asks another Prometheus for series.
     max_concurrency: Option<IgnoredAny>,
@@ -74,21 +83,32 @@ struct Global {
 #[derive(Clone, Copy, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 struct Entry {
+    #[serde(deserialize_with = "count")]
     head_series_limit: Option<u64>,
+    #[serde(deserialize_with = "count")]
     ingestion_rate: Option<u64>,
+    #[serde(deserialize_with = "count")]
     ingestion_burst_size: Option<u64>,
+    #[serde(deserialize_with = "count")]
     max_label_names_per_series: Option<usize>,
+    #[serde(deserialize_with = "count")]
     max_label_name_length: Option<usize>,
+    #[serde(deserialize_with = "count")]
     max_label_value_length: Option<usize>,
+    #[serde(deserialize_with = "count")]
     max_labels_size_bytes: Option<usize>,
+    #[serde(deserialize_with = "or_default")]
     request: RequestEntry,
 }
 
 #[derive(Clone, Copy, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 struct RequestEntry {
+    #[serde(deserialize_with = "count")]
     size_bytes_limit: Option<usize>,
+    #[serde(deserialize_with = "count")]
     series_limit: Option<usize>,
+    #[serde(deserialize_with = "count")]
     samples_limit: Option<usize>,
 }
 
@@ -159,11 +179,10 @@ impl Limits {
             return Ok(false);
         }
         let flag = format!("--receive.limits-config-file={}", self.path.display());
-        let text = std::fs::read_to_string(&self.path).map_err(|e| format!("{flag}: {e}"))?;
-        if text.len() > FILE_BYTES_MAX {
-            return Err(format!("{flag} is larger than {FILE_BYTES_MAX} bytes"));
-        }
-        if text == self.current.read().text {
+        let text = read_file(&self.path).map_err(|e| format!("{flag}: {e}"))?;
+        let current = self.current.read().clone();
+        // A node may start with an empty file, as Thanos does.
+        if text == current.text || text.trim().is_empty() && current.text.is_empty() {
             return Ok(false);
         }
         self.replace(text).map_err(|error| format!("{flag}: {error}"))?;
@@ -209,7 +228,7 @@ fn parse(text: String) -> Result<Table, String> {
             "it is empty, as if somebody were writing it: `write: {}` lifts all limits".to_owned()
         );
     }
-    let file: File = serde_saphyr::from_str(&text).map_err(|error| first_line(&error))?;
+    let file: File = yaml::document(&text)?;
     let global = file.write.global;
     let of_thanos = [
         global.max_concurrency,
@@ -268,11 +287,47 @@ mod tests {
     }
 
     #[test]
+    fn files_of_thanos_mean_the_same() {
+        let text = "\u{feff}write:\r\n  global:\r\n  default:\r\n    request:\r\n      \
+                    size_bytes_limit: 1e+07\r\n  tenants:\r\n    \
+                    01: &small {head_series_limit: 1_000, request: }\r\n    \
+                    1: {<<: *small, head_series_limit: 2.5e3}\r\n    \
+                    no: {<<: *small, ingestion_rate: 5}\r\n    2024.10: *small\r\n    idle:\r\n\
+                    read:\r\n  default: {max_fetched_chunk_bytes_per_query: 1e+09}\r\n---\r\n";
+        let table = parse(text.to_owned()).unwrap();
+        let series =
+            ["01", "1", "no", "2024.10", "2024.1", "idle"].map(|t| of(&table, t).series_max);
+        assert_eq!(series, [1000, 2500, 1000, 1000, u64::MAX, u64::MAX]);
+        assert_eq!(of(&table, "no").rate_max, 5);
+        assert_eq!(of(&table, "01").request_bytes_max, 10_000_000);
+        assert_eq!(table.read_default.max_fetched_chunk_bytes_per_query, Some(1_000_000_000));
+        for text in ["write:", "write:\n  tenants:\n", "read:\n  tenants:\n  default:", "# none"] {
+            assert_eq!(
+                of(&parse(text.to_owned()).unwrap(), "a"),
+                TenantLimits::default(),
+                "{text}"
+            );
+        }
+    }
+
+    #[test]
+    fn all_tenants_may_share_an_anchor() {
+        let mut text = "write:\n  default: &d {head_series_limit: 7}\n  tenants:\n".to_owned();
+        for tenant in 0..TENANTS_MAX {
+            let entry = if tenant % 2 == 0 { "*d" } else { "{<<: *d}" };
+            text += &format!("    t{tenant}: {entry}\n");
+        }
+        assert_eq!(parse(text).unwrap().tenants.len(), TENANTS_MAX);
+    }
+
+    #[test]
     fn an_empty_file_lifts_no_limit() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("limits.yml");
-        std::fs::write(&path, "write: {default: {head_series_limit: 7}}").unwrap();
+        std::fs::write(&path, "\n").unwrap();
         let limits = Limits::open(&path).unwrap();
+        std::fs::write(&path, "write: {default: {head_series_limit: 7}}").unwrap();
+        assert_eq!(limits.reload(), Ok(true));
         let tenant = TenantName::new("a").unwrap();
         for text in ["", "\n"] {
             std::fs::write(&path, text).unwrap();

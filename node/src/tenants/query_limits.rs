@@ -10,14 +10,17 @@ use serde::Deserialize;
 
 use super::fair_budget::{FairBudget, Held};
 use super::limits_file::Limits;
+use crate::config::yaml::count;
 
 /// What the section `read` of the limits file says of a tenant. 0 means "no limit".
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct QueryLimits {
     /// Queries that a node runs at the same time.
+    #[serde(deserialize_with = "count")]
     pub max_concurrent_queries: Option<u64>,
     /// Bytes that a query may hold.
+    #[serde(deserialize_with = "count")]
     pub max_fetched_chunk_bytes_per_query: Option<u64>,
     /// CPU that all its reads may use on a node.
     pub max_query_cores: Option<Cores>,

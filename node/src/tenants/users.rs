@@ -1,6 +1,6 @@
 //! The users of `--http.config`: who they are, and what they may do.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,8 +11,8 @@ use proto::TenantName;
 use ring::digest::{Context, SHA256, digest};
 use rustls::pki_types::{CertificateDer, ServerName};
 use serde::Deserialize;
-use tokio::sync::Semaphore;
-use tokio::time::timeout;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::{Instant, timeout_at};
 
 use super::certificate::TenantField;
 
@@ -20,6 +20,10 @@ use super::certificate::TenantField;
 const CHECKS_MAX: usize = 2;
 /// Longest wait for the check of a password.
 const CHECK_PATIENCE: Duration = Duration::from_secs(5);
+/// Wrong logins that are remembered.
+const REFUSED_MAX: usize = 1024;
+/// Queues for checks. A name has one of them, so guesses for it take one check at a time.
+const QUEUES: usize = 64;
 /// A SHA-256 digest.
 type Digest = [u8; 32];
 
@@ -135,11 +139,39 @@ impl UserList {
 /// The users of a node. They may change while it runs.
 pub struct Users {
     list: RwLock<Arc<UserList>>,
-    /// Digests of the passwords that were right, by user: a check with bcrypt takes long.
-    accepted: Mutex<BTreeMap<String, Digest>>,
-    /// Makes those digests useless elsewhere.
+    checked: Arc<Mutex<CheckedLogins>>,
+    /// Makes the digests of logins useless elsewhere.
     salt: [u8; 32],
+    queues: [Arc<Semaphore>; QUEUES],
     checks: Arc<Semaphore>,
+}
+
+/// Digests of logins with a password: a check with bcrypt takes long.
+#[derive(Default)]
+struct CheckedLogins {
+    /// The right one of each user.
+    accepted: BTreeMap<String, Digest>,
+    /// The newest wrong ones: a sender with an old password tries it again and again.
+    refused: VecDeque<Digest>,
+}
+
+impl CheckedLogins {
+    /// `None` if the login needs a check.
+    fn is_right(&self, name: &str, login: &Digest) -> Option<bool> {
+        if self.accepted.get(name) == Some(login) {
+            return Some(true);
+        }
+        self.refused.contains(login).then_some(false)
+    }
+
+    fn add(&mut self, name: String, login: Digest, is_right: bool) {
+        if is_right {
+            self.accepted.insert(name, login);
+        } else {
+            self.refused.truncate(REFUSED_MAX - 1);
+            self.refused.push_front(login);
+        }
+    }
 }
 
 impl fmt::Debug for Users {
@@ -159,8 +191,9 @@ impl Users {
     pub fn new(list: UserList) -> Users {
         Users {
             list: RwLock::new(Arc::new(list)),
-            accepted: Mutex::default(),
+            checked: Arc::default(),
             salt: rand::random(),
+            queues: std::array::from_fn(|_| Arc::new(Semaphore::new(1))),
             checks: Arc::new(Semaphore::new(CHECKS_MAX)),
         }
     }
@@ -209,41 +242,48 @@ impl Users {
             return Ok(None);
         };
         let hash = hash.clone();
-        let seen = self.digest_of(&hash, &password);
         let caller = user.map(|(_, caller)| caller.clone());
-        if self.accepted.lock().get(&name) == Some(&seen) {
-            return Ok(caller);
+        let exists = caller.is_some();
+        // A new password or a new user makes old digests unknown.
+        let login = self.digest_of(&[&name, if exists { &hash } else { "" }, &password]);
+        if let Some(is_right) = self.checked.lock().is_right(&name, &login) {
+            return Ok(caller.filter(|_| is_right));
         }
-        let permit = timeout(CHECK_PATIENCE, self.checks.clone().acquire_owned()).await;
-        let permit = permit.map_err(|_| Busy)?.map_err(|_| Busy)?;
+        let deadline = Instant::now() + CHECK_PATIENCE;
+        let queue = usize::from(digest(&SHA256, name.as_bytes()).as_ref()[0]) % QUEUES;
+        let turn = permit(&self.queues[queue], deadline).await?;
         // All connections of a client come at once, and one check is enough for them.
-        if self.accepted.lock().get(&name) == Some(&seen) {
-            return Ok(caller);
+        if let Some(is_right) = self.checked.lock().is_right(&name, &login) {
+            return Ok(caller.filter(|_| is_right));
         }
-        let checked = blocking.run(move || {
+        let core = permit(&self.checks, deadline).await?;
+        let checked = self.checked.clone();
+        let check = blocking.run(move || {
             // A client that goes away does not end the check.
-            let _permit = permit;
-            bcrypt::verify(password, &hash)
+            let _permits = [turn, core];
+            let is_right = matches!(bcrypt::verify(password, &hash), Ok(true)) && exists;
+            checked.lock().add(name, login, is_right);
+            is_right
         });
-        let is_right = matches!(checked.await, Some(Ok(true)));
-        let caller = caller.filter(|_| is_right);
-        if caller.is_some() {
-            self.accepted.lock().insert(name, seen);
-        }
-        Ok(caller)
+        let is_right = check.await == Some(true);
+        Ok(caller.filter(|_| is_right))
     }
 
-    /// The hash is a part of it, so that a new password makes the old one unknown.
-    fn digest_of(&self, hash: &str, password: &str) -> Digest {
+    fn digest_of(&self, texts: &[&str]) -> Digest {
         let mut context = Context::new(&SHA256);
         context.update(&self.salt);
-        context.update(&(hash.len() as u64).to_le_bytes());
-        context.update(hash.as_bytes());
-        context.update(password.as_bytes());
+        for text in texts {
+            context.update(&(text.len() as u64).to_le_bytes());
+            context.update(text.as_bytes());
+        }
         let mut out = Digest::default();
         out.copy_from_slice(context.finish().as_ref());
         out
     }
+}
+
+async fn permit(of: &Arc<Semaphore>, deadline: Instant) -> Result<OwnedSemaphorePermit, Busy> {
+    timeout_at(deadline, of.clone().acquire_owned()).await.map_err(|_| Busy)?.map_err(|_| Busy)
 }
 
 /// The user whose name a certificate carries, or else a client of the tenant that it names. The
@@ -258,4 +298,22 @@ fn named_by(certificate: &CertificateDer<'_>, list: &UserList) -> Option<Arc<Cal
     }
     let tenant = TenantName::new(&list.tenant_field?.of(certificate)?).ok()?;
     Some(Arc::new(Caller::of_tenant(tenant)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_newest_wrong_logins_are_remembered() {
+        let mut checked = CheckedLogins::default();
+        checked.add("a".to_owned(), [0; 32], true);
+        checked.add("a".to_owned(), [1; 32], false);
+        assert_eq!(checked.is_right("a", &[1; 32]), Some(false));
+        for _ in 0..REFUSED_MAX {
+            checked.add("b".to_owned(), [2; 32], false);
+        }
+        assert_eq!(checked.is_right("a", &[1; 32]), None);
+        assert_eq!(checked.is_right("a", &[0; 32]), Some(true));
+    }
 }

@@ -1,7 +1,9 @@
 //! The file of `--http.config`: Prometheus' web configuration, and `users`.
 
-use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+mod tls;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 use std::sync::Arc;
 
 use proto::TenantName;
@@ -9,9 +11,10 @@ use rustls::pki_types::ServerName;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
-use crate::config::first_line;
-
+use self::tls::TlsSection;
+pub use self::tls::{ClientAuth, TlsFiles, TlsVersion};
 use super::users::{Caller, Permission, Tenants, UserList};
+use crate::config::yaml::{self, by_name, or_default};
 
 /// Names all tenants.
 const ALL: &str = "*";
@@ -31,69 +34,15 @@ pub struct WebConfig {
     pub without_effect: Vec<&'static str>,
 }
 
-/// Whether clients show certificates. The names are those of Go.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
-pub enum ClientAuth {
-    /// They are not asked.
-    #[default]
-    NoClientCert,
-    /// Those that have one show it.
-    VerifyClientCertIfGiven,
-    /// All do.
-    RequireAndVerifyClientCert,
-}
-
-/// A version of TLS.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
-#[serde(rename_all = "UPPERCASE")]
-pub enum TlsVersion {
-    /// TLS 1.2.
-    Tls12,
-    /// TLS 1.3.
-    Tls13,
-}
-
-/// Certificates of the HTTP ports.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct TlsFiles {
-    /// The certificate, with those that lead to its CA.
-    pub cert_file: PathBuf,
-    /// Its key.
-    pub key_file: PathBuf,
-    /// The CA of the clients.
-    pub client_ca_file: Option<PathBuf>,
-    /// Whether clients show certificates.
-    #[serde(default)]
-    pub client_auth_type: ClientAuth,
-    /// The lowest version of TLS that is spoken.
-    pub min_version: Option<TlsVersion>,
-    /// The highest one.
-    pub max_version: Option<TlsVersion>,
-    #[serde(default, rename = "cipher_suites")]
-    _cipher_suites: Ignored,
-    #[serde(default, rename = "curve_preferences")]
-    _curve_preferences: Ignored,
-    #[serde(default, rename = "prefer_server_cipher_suites")]
-    _prefer_server_cipher_suites: Ignored,
-}
-
-/// Whether a key is there that changes nothing.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Ignored(bool);
-
-impl<'de> Deserialize<'de> for Ignored {
-    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Ignored, D::Error> {
-        IgnoredAny::deserialize(deserializer).map(|_| Ignored(true))
-    }
-}
-
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 struct File {
-    tls_server_config: Option<TlsFiles>,
-    http_server_config: Ignored,
-    basic_auth_users: std::collections::BTreeMap<String, String>,
+    tls_server_config: Option<TlsSection>,
+    http_server_config: Option<IgnoredAny>,
+    rate_limit: Option<IgnoredAny>,
+    #[serde(deserialize_with = "by_name")]
+    basic_auth_users: BTreeMap<String, String>,
+    #[serde(deserialize_with = "or_default")]
     users: Vec<Entry>,
 }
 
@@ -114,10 +63,7 @@ impl WebConfig {
     /// # Errors
     /// What is wrong with it.
     pub fn parse(path: &Path, text: &str) -> Result<WebConfig, String> {
-        let file: File = match text.trim().is_empty() {
-            true => File::default(),
-            false => serde_saphyr::from_str(text).map_err(|error| first_line(&error))?,
-        };
+        let file: File = yaml::document(text)?;
         let mut users = UserList::default();
         for (name, hash) in file.basic_auth_users {
             let caller = Arc::new(Caller::of_all_tenants(&name));
@@ -126,20 +72,15 @@ impl WebConfig {
         for entry in file.users {
             add(&mut users, entry)?;
         }
-        let mut tls = file.tls_server_config;
+        let section = file.tls_server_config.filter(TlsSection::is_on);
+        let mut tls = section.map(TlsFiles::try_from).transpose()?;
         let mut without_effect = Vec::new();
         if let Some(tls) = &mut tls {
-            tls.resolve(path.parent().unwrap_or(Path::new("")))?;
-            let ignored = [
-                ("cipher_suites", tls._cipher_suites),
-                ("curve_preferences", tls._curve_preferences),
-                ("prefer_server_cipher_suites", tls._prefer_server_cipher_suites),
-            ];
-            without_effect.extend(ignored.iter().filter(|(_, key)| key.0).map(|(name, _)| *name));
+            tls.resolve(path.parent().unwrap_or(Path::new("")));
+            without_effect.append(&mut tls.without_effect);
         }
-        if file.http_server_config.0 {
-            without_effect.push("http_server_config");
-        }
+        without_effect.extend(file.http_server_config.map(|_| "http_server_config"));
+        without_effect.extend(file.rate_limit.map(|_| "rate_limit"));
         if !users.certificates.is_empty() && !tls.as_ref().is_some_and(TlsFiles::asks_clients) {
             return Err(
                 "users with client_san need client_auth_type in tls_server_config: set it \
@@ -148,27 +89,6 @@ impl WebConfig {
             );
         }
         Ok(WebConfig { tls, users, without_effect })
-    }
-}
-
-impl TlsFiles {
-    /// Whether clients are asked for certificates.
-    pub fn asks_clients(&self) -> bool {
-        self.client_auth_type != ClientAuth::NoClientCert
-    }
-
-    fn resolve(&mut self, folder: &Path) -> Result<(), String> {
-        if self.asks_clients() != self.client_ca_file.is_some() {
-            return Err("client_auth_type and client_ca_file need each other".to_owned());
-        }
-        if self.min_version > self.max_version && self.max_version.is_some() {
-            return Err("min_version is above max_version".to_owned());
-        }
-        for file in [&mut self.cert_file, &mut self.key_file] {
-            *file = folder.join(&*file);
-        }
-        self.client_ca_file = self.client_ca_file.take().map(|file| folder.join(file));
-        Ok(())
     }
 }
 

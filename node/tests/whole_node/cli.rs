@@ -139,7 +139,10 @@ fn a_bad_value_names_flag_value_and_example() {
 
 #[test]
 fn config_print_shows_the_winner_and_hides_secrets() {
-    let file = file("tsdb.retention: 1d\nnode.zone: file\nobjstore.config: 'secret_key: hush'\n");
+    let file = file(
+        "tsdb.retention: 1d\nnode.zone: file\nobjstore.config: '{type: S3, config: {bucket: b, \
+         endpoint: \"127.0.0.1:1\", insecure: true, access_key: a, secret_key: hush}}'\n",
+    );
     let mut command = granary(&["config", "print", "--tsdb.retention=3d"]);
     let printed =
         ended(command.env("GRANARY_CONFIG_FILE", file.path()).env("GRANARY_NODE_ZONE", "env"));

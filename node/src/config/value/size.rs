@@ -1,6 +1,6 @@
 //! Sizes in bytes: `16MiB` (powers of 1024), `64MB` (powers of 1000) or a plain number.
 
-use super::Reason;
+use super::{Reason, whole_number};
 
 /// Largest size: budgets count in fewer bits than an integer has.
 const SIZE_MAX: u64 = 1 << 50;
@@ -19,6 +19,17 @@ const UNITS: [(&str, u64); 9] = [
 
 /// Reads a size of at least one byte.
 pub fn size(text: &str) -> Result<u64, Reason> {
+    match size_or_zero(text)? {
+        0 => Err("must be greater than zero".to_owned()),
+        size => Ok(size),
+    }
+}
+
+/// Reads a size.
+pub fn size_or_zero(text: &str) -> Result<u64, Reason> {
+    if let Some(size) = whole_number(text).filter(|size| *size <= SIZE_MAX) {
+        return Ok(size);
+    }
     let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
     let (number, unit) = text.split_at(digits);
     if number.is_empty() {
@@ -31,7 +42,6 @@ pub fn size(text: &str) -> Result<u64, Reason> {
         .ok_or_else(|| format!("has the unknown unit {unit:?} (known are KiB, MiB, GiB, TiB)"))?;
     let size = number.parse::<u64>().ok().and_then(|number| number.checked_mul(*bytes));
     match size {
-        Some(0) => Err("must be greater than zero".to_owned()),
         Some(size) if size <= SIZE_MAX => Ok(size),
         _ => Err("is more than 1024TiB".to_owned()),
     }
@@ -57,6 +67,7 @@ mod tests {
         assert_eq!(size("64MB"), Ok(64_000_000));
         assert_eq!(size("1gib"), Ok(1 << 30));
         assert_eq!(size("4096"), Ok(4096));
+        assert_eq!(size("1.6777216e+07"), Ok(16 << 20));
     }
 
     #[test]

@@ -62,6 +62,20 @@ async fn a_new_secret_is_taken_without_a_restart() {
     assert!(trust(&other, &changed).await, "the old secret is used on");
 }
 
+#[tokio::test]
+async fn a_secret_is_the_same_as_any_editor_saves_it() {
+    let folder = tempfile::tempdir().unwrap();
+    let plain = PeerTls::open(secret_file(&folder, "plain", &["aa"])).unwrap();
+    let path = folder.path().join("marked");
+    std::fs::write(&path, format!("\u{feff}{}\r\n\r\n", "aa".repeat(16))).unwrap();
+    assert!(trust(&plain, &PeerTls::open(PeerTrust::Secret(path)).unwrap()).await);
+    for (lines, part) in [(["aa", "xy"], "line 2 has other"), (["a", "aa"], "line 1 has 16 digits")]
+    {
+        let error = PeerTls::open(secret_file(&folder, "wrong", &lines)).unwrap_err();
+        assert!(error.contains(part), "{error}");
+    }
+}
+
 /// A CA and the certificates that it signs.
 struct Pki {
     folder: TempDir,

@@ -1,5 +1,8 @@
 //! Files as operators write them, and logins with them.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use futures::FutureExt;
 use journal::Blocking;
 
 use super::*;
@@ -95,10 +98,102 @@ fn a_file_of_prometheus_is_taken() {
 }
 
 #[test]
+fn empty_sections_turn_nothing_on() {
+    for text in [
+        "tls_server_config: {}",
+        "tls_server_config:\nbasic_auth_users:\nusers:\nhttp_server_config:\n---\n",
+        "tls_server_config: {cert_file: '', key_file: , min_version: TLS13}",
+    ] {
+        let config = parse(text).unwrap();
+        assert!(config.tls.is_none() && config.users.is_empty(), "{text}");
+        assert!(config.without_effect.is_empty(), "{text}");
+    }
+}
+
+#[test]
+fn names_of_users_and_tenants_stay_as_they_were_typed() {
+    let text = format!(
+        "basic_auth_users: {{01: &h {HASH}, 1: *h, no: *h}}\n\
+         users: [{{username: 1.10, password: *h, tenants: [2024.10], permissions: [read]}}]"
+    );
+    let users = parse(&text).unwrap().users.passwords;
+    assert_eq!(users.keys().collect::<Vec<_>>(), ["01", "1", "1.10", "no"]);
+    assert!(users["1.10"].1.may_name(&TenantName::new("2024.10").unwrap()));
+}
+
+#[test]
+fn what_is_harmless_to_ignore_is_named() {
+    let config = parse(
+        "tls_server_config: {cert_file: a, key_file: b, min_version: TLS10, \
+         client_auth_type: RequestClientCert}\nrate_limit: {interval: 1s, burst: 5}",
+    );
+    let expected = ["min_version below TLS12", "client_auth_type: RequestClientCert", "rate_limit"];
+    assert_eq!(config.unwrap().without_effect, expected);
+}
+
+#[tokio::test]
+async fn a_wrong_password_is_checked_once() {
+    let checks = Arc::new(AtomicUsize::new(0));
+    let counter = checks.clone();
+    let blocking = Blocking::new(move |work| {
+        counter.fetch_add(1, Ordering::Relaxed);
+        work();
+    });
+    let users = Users::new(parse(&format!("basic_auth_users: {{ops: {HASH}}}")).unwrap().users);
+    for (name, password, is_right, count) in [
+        ("ops", "wrong", false, 1),
+        ("ops", "wrong", false, 1),
+        ("new", "secret", false, 2),
+        ("new", "secret", false, 2),
+        ("ops", "secret", true, 3),
+    ] {
+        let login = Credentials::Password(name.to_owned(), password.to_owned());
+        let found = users.identify(login, &blocking).await.unwrap();
+        assert_eq!((found.is_some(), checks.load(Ordering::Relaxed)), (is_right, count));
+    }
+    users.replace(parse(&format!("basic_auth_users: {{new: {HASH}}}")).unwrap().users);
+    let login = Credentials::Password("new".to_owned(), "secret".to_owned());
+    assert!(users.identify(login, &blocking).await.unwrap().is_some(), "the user exists now");
+}
+
+#[tokio::test]
+async fn guesses_for_one_user_leave_a_check_for_others() {
+    let started = Arc::new(parking_lot::Mutex::new(Vec::new()));
+    let unfinished = started.clone();
+    let stuck = Blocking::new(move |work| unfinished.lock().push(work));
+    let file = format!("basic_auth_users: {{ops: {HASH}, team: {HASH}}}");
+    let users = Users::new(parse(&file).unwrap().users);
+    for guess in 0..20 {
+        let login = Credentials::Password("ops".to_owned(), guess.to_string());
+        assert!(users.identify(login, &stuck).now_or_never().is_none());
+    }
+    assert_eq!(started.lock().len(), 1);
+    let login = Credentials::Password("team".to_owned(), "secret".to_owned());
+    assert!(users.identify(login, &Blocking::inline()).await.unwrap().is_some());
+}
+
+#[test]
 fn a_wrong_file_says_what_is_wrong() {
     let user = |rest: &str| format!("users: [{{username: u, {rest}}}]");
     let rights = "tenants: [a], permissions: [read]";
+    let tls = "tls_server_config: {cert_file: a, key_file: b";
     for (text, part) in [
+        ("tls_server_config: {cert: a}".to_owned(), "needs key_file or key"),
+        (format!("{tls}, max_version: TLS11}}"), "only TLS12 and TLS13"),
+        (format!("{tls}, client_auth_type: Any}}"), "none of NoClientCert"),
+        (format!("{tls}, client_allowed_sans: [a]}}"), "needs client_auth_type"),
+        (
+            format!("{tls}, client_auth_type: RequireAnyClientCert, client_allowed_sans: []}}"),
+            "is empty",
+        ),
+        (
+            format!(
+                "{tls}, client_auth_type: RequireAnyClientCert}}\n{}",
+                user(&format!("{rights}, client_san: u.example"))
+            ),
+            "set it to VerifyClientCertIfGiven",
+        ),
+        (format!("basic_auth_users: {{a: {HASH}, a: {HASH}}}"), "twice"),
         ("basic_auth_user: {}".to_owned(), "basic_auth_user"),
         ("basic_auth_users: {a: secret}".to_owned(), "htpasswd"),
         (format!("basic_auth_users: {{'a:b': '{HASH}'}}"), "a:b"),

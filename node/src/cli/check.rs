@@ -1,0 +1,36 @@
+//! Reads the files that a configuration names, as a start does.
+
+use storage::objstore::ObjstoreConfig;
+
+use super::node::chain;
+use crate::config::{BucketConfig, NodeConfig};
+use crate::env::{Clients, PeerTls};
+use crate::tenants::limits_file::Limits;
+
+/// Calls the loaders of [`crate::run_node`] in its order. Opens no connection and creates nothing.
+///
+/// # Errors
+/// The text that a start would end with.
+pub(super) fn files(config: &NodeConfig) -> Result<(), String> {
+    PeerTls::open(config.cluster.trust())?;
+    let clients = Clients::open(&config.http_config, config.receive.tenant_certificate_field)?;
+    config.check_logins(!clients.users.is_empty())?;
+    Limits::open(&config.receive.limits_file)?;
+    match &config.bucket {
+        BucketConfig::Objstore(yaml) => bucket(yaml),
+        BucketConfig::Absent => Ok(()),
+    }
+}
+
+fn bucket(yaml: &str) -> Result<(), String> {
+    let parsed =
+        ObjstoreConfig::parse(yaml).map_err(|error| format!("--objstore.config: {error}"))?;
+    for warning in parsed.warnings() {
+        tracing::warn!(warning, "--objstore.config");
+    }
+    // Opening a directory would create it.
+    if !parsed.is_directory() {
+        parsed.open().map_err(|error| chain(&error))?;
+    }
+    Ok(())
+}

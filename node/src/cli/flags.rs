@@ -1,0 +1,67 @@
+//! Looks at the flags of a node before clap does, which stops at the first unknown one and knows
+//! nothing of Thanos.
+
+use std::ffi::OsString;
+
+use super::CliError;
+use crate::config::table::{Kind, find};
+use crate::config::thanos;
+
+/// Takes `no-` before the name of a switch for the value `false`, as Thanos does.
+///
+/// # Errors
+/// A line for a command of Thanos, and one for each unknown flag.
+pub(super) fn prepare(mut arguments: Vec<OsString>) -> Result<Vec<OsString>, CliError> {
+    let words: Vec<String> = arguments.iter().map(|a| a.to_string_lossy().into_owned()).collect();
+    let words: Vec<&str> = words.iter().map(String::as_str).collect();
+    let mut problems = Vec::new();
+    let mut own = "";
+    match words[..] {
+        [_, "node", ..] | [_, "config", "check", ..] => {}
+        [_, "config", "print", ..] => own = "output",
+        [_, command, ..] => match thanos::COMMANDS.iter().find(|(name, _)| *name == command) {
+            Some((_, advice)) => {
+                problems.push(format!("{command} is a command of Thanos: {advice}"))
+            }
+            None => return Ok(arguments),
+        },
+        _ => return Ok(arguments),
+    }
+    for (word, argument) in words.iter().zip(&mut arguments) {
+        if matches!(*word, "--" | "--help" | "-h") {
+            break;
+        }
+        // No value of a flag begins with two dashes, unless it stands behind `=`.
+        let Some(flag) = word.strip_prefix("--") else { continue };
+        let name = flag.split_once('=').map_or(flag, |(name, _)| name);
+        if let Some(switch) = flag.strip_prefix("no-").filter(|name| is_switch(name)) {
+            *argument = format!("--{switch}=false").into();
+        } else if find(name).is_none() && name != own {
+            problems.push(unknown(name));
+        }
+    }
+    // Flags such as Thanos' endpoint come many times.
+    problems.dedup();
+    if problems.is_empty() {
+        Ok(arguments)
+    } else {
+        Err(CliError::Usage(problems.join("\nerror: ")))
+    }
+}
+
+fn is_switch(name: &str) -> bool {
+    find(name).is_some_and(|setting| setting.kind == Kind::Bool)
+}
+
+/// The message leaves out the flag's value, which may be a secret.
+fn unknown(name: &str) -> String {
+    let start = format!("unexpected argument '--{name}'");
+    match (thanos::advice(name), thanos::nearest_setting(name)) {
+        (Some(advice), _) => format!("{start} (a flag of Thanos): {advice}"),
+        (None, Some(setting)) => format!("{start}: did you mean '--{setting}'?"),
+        (None, None) => format!("{start}: see `granary node --help`"),
+    }
+}
+
+#[cfg(test)]
+mod tests;

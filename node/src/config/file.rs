@@ -1,0 +1,71 @@
+//! Reads the operator's files: with a limit, and whatever byte order mark an editor gave them.
+
+use std::io::{Error, ErrorKind, Read, Result};
+use std::path::Path;
+
+use super::FILE_BYTES_MAX;
+
+/// Reads a text of at most [`FILE_BYTES_MAX`] bytes.
+pub(crate) fn read_file(path: &Path) -> Result<String> {
+    String::from_utf8(read_bytes(path)?).map_err(|error| {
+        let valid = &error.as_bytes()[..error.utf8_error().valid_up_to()];
+        let line = valid.split(|byte| *byte == b'\n').count();
+        Error::new(ErrorKind::InvalidData, format!("line {line} is not UTF-8: save it as UTF-8"))
+    })
+}
+
+/// Like [`read_file`], for PEM files, whose comments may have any encoding.
+pub(crate) fn read_bytes(path: &Path) -> Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    std::fs::File::open(path)?.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)?;
+    if bytes.len() > FILE_BYTES_MAX {
+        let message = format!("it is larger than {FILE_BYTES_MAX} bytes");
+        return Err(Error::new(ErrorKind::FileTooLarge, message));
+    }
+    match &bytes[..] {
+        [0xef, 0xbb, 0xbf, rest @ ..] => Ok(rest.to_vec()),
+        // PowerShell's `>` writes UTF-16.
+        [0xff, 0xfe, rest @ ..] => from_utf16(rest, u16::from_le_bytes),
+        [0xfe, 0xff, rest @ ..] => from_utf16(rest, u16::from_be_bytes),
+        _ => Ok(bytes),
+    }
+}
+
+fn from_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<Vec<u8>> {
+    let (pairs, rest) = bytes.as_chunks();
+    let units: Vec<u16> = pairs.iter().copied().map(unit).collect();
+    let text = String::from_utf16(&units).ok().filter(|_| rest.is_empty());
+    let broken = "it is broken UTF-16: save it as UTF-8";
+    text.map(String::into_bytes).ok_or_else(|| Error::new(ErrorKind::InvalidData, broken))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(bytes: &[u8]) -> std::result::Result<String, String> {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, bytes).unwrap();
+        read_file(file.path()).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn a_byte_order_mark_names_the_encoding_and_is_no_text() {
+        for bytes in [
+            &b"a\xc3\xa4"[..],
+            b"\xef\xbb\xbfa\xc3\xa4",
+            b"\xff\xfea\0\xe4\0",
+            b"\xfe\xff\0a\0\xe4",
+        ] {
+            assert_eq!(read(bytes).as_deref(), Ok("aä"), "{bytes:?}");
+        }
+        assert!(read(b"a\n\xe4").unwrap_err().contains("line 2 is not UTF-8"));
+        assert!(read(b"\xff\xfea").unwrap_err().contains("UTF-16"));
+    }
+
+    #[test]
+    fn a_file_without_end_is_not_read_to_the_end() {
+        let error = read_file(Path::new("/dev/zero")).expect_err("it has no end");
+        assert!(error.to_string().contains("larger than 1048576 bytes"), "{error}");
+    }
+}

@@ -1,0 +1,262 @@
+//! The flags of Thanos 0.43, and some of earlier releases. A row has names without their dashes,
+//! separated by spaces, and a text for all of them.
+
+/// Flags that granary has too, with what differs.
+pub(super) const SAME: &[(&str, &str)] = &[
+    (
+        "log.level log.format http-grace-period objstore.config objstore.config-file tsdb.path \
+         tsdb.retention receive.tenant-header receive.default-tenant-id \
+         receive.tenant-label-name query.timeout query.max-concurrent query.lookback-delta \
+         query.default-evaluation-interval query.auto-downsampling query.partial-response",
+        "none",
+    ),
+    (
+        "http-address remote-write.address",
+        "the default is loopback. Other addresses need users in --http.config, or \
+         --http.anonymous",
+    ),
+    ("grpc-address", "only for other nodes. With 0.0.0.0 it needs --cluster.advertise-address"),
+    ("http.config", "counts for the port of remote write too: docs/how-to/let-users-in.md"),
+    (
+        "grpc-server-tls-cert grpc-server-tls-key grpc-server-tls-client-ca \
+         remote-write.client-server-name",
+        "all four or none; a node shows the certificate as a client too",
+    ),
+    ("label", "series show it only with --query.external-labels"),
+    ("query.replica-label", "the default is receive_replica and prometheus_replica"),
+    (
+        "query.enforce-tenancy",
+        "a query without the header is refused, and does not get the default tenant",
+    ),
+    (
+        "receive.replication-factor",
+        "with 2 a write waits for both copies. It counts when a hashring is created",
+    ),
+    (
+        "receive.tenant-certificate-field",
+        "counts for queries too, and needs client_ca_file in --http.config",
+    ),
+    ("receive.limits-config-file", "has more keys: docs/how-to/limit-tenants.md"),
+    ("tsdb.min-block-duration tsdb.max-block-duration", "must be equal, and divide a day"),
+    ("sync-block-duration", "the default is 30s"),
+    (
+        "min-time max-time",
+        "change nothing: every node reads from the bucket what only the bucket has",
+    ),
+];
+
+/// Flags that granary lacks, with what to do.
+pub(super) const FLAGS: &[(&str, &str)] = &[
+    ("help-long", "use --help"),
+    ("version", "run `granary version`"),
+    ("debug.name", "use --node.name"),
+    ("tracing.config tracing.config-file", "leave it out: granary sends no traces"),
+    (
+        "request.logging-config request.logging-config-file log.request.decision",
+        "leave it out: granary logs no single requests, but counts them in /metrics",
+    ),
+    (
+        "enable-auto-gomemlimit auto-gomemlimit.ratio chunk-pool-size",
+        "not needed: all budgets are shares of --memory.limit, by default the container's \
+         memory",
+    ),
+    ("enable-feature", "leave it out: granary has no switches for features"),
+    ("grpc-grace-period", "use --http-grace-period, which counts for all ports"),
+    (
+        "grpc-server-tls-min-version grpc-server-tls-ciphers grpc-server-tls-curves \
+         grpc-client-tls-min-version remote-write.client-tls-min-version grpc-client-tls-secure \
+         grpc-client-tls-skip-verify remote-write.client-tls-secure \
+         remote-write.client-tls-skip-verify",
+        "not needed: nodes always speak TLS 1.3 and verify each other, by --cluster.secret-file \
+         or by certificates",
+    ),
+    (
+        "grpc-client-tls-cert grpc-client-tls-key grpc-client-tls-ca \
+         remote-write.client-tls-cert remote-write.client-tls-key remote-write.client-tls-ca",
+        "use --cluster.secret-file, or --grpc-server-tls-cert, --grpc-server-tls-key and \
+         --grpc-server-tls-client-ca, which serve both directions",
+    ),
+    ("grpc-client-server-name", "use --remote-write.client-server-name"),
+    (
+        "remote-write.server-tls-cert remote-write.server-tls-key \
+         remote-write.server-tls-client-ca remote-write.server-tls-min-version",
+        "use cert_file, key_file, client_ca_file and min_version below tls_server_config in the \
+         file of --http.config",
+    ),
+    (
+        "remote-write.server-tls-ciphers remote-write.server-tls-curves",
+        "leave it out: ciphers and curves cannot be chosen",
+    ),
+    (
+        "grpc-server-max-connection-age grpc-compression grpc.proxy-strategy \
+         receive.grpc-compression receive.grpc-service-config receive.replication-protocol \
+         receive.capnproto-address receive.replica-header receive.forward.async-workers \
+         receive.lazy-retrieval-max-buffered-responses \
+         query.lazy-retrieval-max-buffered-responses receive-forward-max-backoff \
+         receive.artificial-max-delay",
+        "not needed: nodes have a protocol of their own, on --grpc-address",
+    ),
+    (
+        "receive.hashrings-file receive.hashrings",
+        "use --cluster.seeds to find the nodes, --hashring for the hashring of this one, and \
+         `granary tenant route` for tenants",
+    ),
+    (
+        "receive.hashrings-algorithm receive.hashrings-file-refresh-interval",
+        "not needed: the nodes agree on their hashrings, and spread copies over --node.zone",
+    ),
+    ("receive.local-endpoint", "use --cluster.advertise-address"),
+    ("receive-forward-timeout", "use --receive.request-timeout"),
+    ("receive.limits-config", "put the text into a file, and use --receive.limits-config-file"),
+    ("receive.limits-config-reload-timer", "not needed: a node reads its files again every 10s"),
+    (
+        "receive.relabel-config receive.relabel-config-file",
+        "granary does not relabel: use write_relabel_configs in Prometheus",
+    ),
+    (
+        "receive.split-tenant-label-name",
+        "a write has one tenant: give Prometheus a remote_write for each tenant, with \
+         write_relabel_configs and the header of --receive.tenant-header",
+    ),
+    (
+        "receive.otlp-enable-target-info receive.otlp-promote-resource-attributes",
+        "leave it out: granary takes no OTLP, only remote write",
+    ),
+    (
+        "tsdb.out-of-order.time-window",
+        "use --receive.accept-age: samples may come in any order within it",
+    ),
+    (
+        "tsdb.out-of-order.cap-max tsdb.allow-overlapping-blocks",
+        "not needed: samples may come in any order, and blocks may overlap",
+    ),
+    ("tsdb.too-far-in-future.time-window", "use --receive.accept-ahead"),
+    ("tsdb.max-retention-bytes", "granary deletes blocks only by age: use --tsdb.retention"),
+    (
+        "tsdb.wal-compression tsdb.write-queue-size tsdb.memory-snapshot-on-shutdown",
+        "not needed: granary has a journal of its own",
+    ),
+    ("tsdb.no-lockfile", "not needed: the lock of --tsdb.path ends with the process"),
+    ("tsdb.max-exemplars", "leave it out: granary stores no exemplars"),
+    (
+        "tsdb.enable-native-histograms",
+        "leave it out: granary reads native histograms in Thanos' blocks, but stores no new \
+         ones",
+    ),
+    (
+        "tsdb.head.expanded-postings-cache-size tsdb.block.expanded-postings-cache-size \
+         matcher-cache-size",
+        "not needed: granary has no such cache",
+    ),
+    (
+        "hash-func shipper.upload-concurrency shipper.allow-out-of-order-uploads \
+         shipper.ignore-unequal-block-size shipper.meta-file-name shipper.skip-corrupted-blocks \
+         shipper.upload-compacted",
+        "not needed: a node uploads each block that it cuts; `granary bucket verify` checks \
+         them",
+    ),
+    (
+        "endpoint endpoint-group endpoint-strict endpoint-group-strict endpoint.sd-config \
+         endpoint.sd-config-file store store-strict store.sd-files",
+        "use --cluster.seeds: a node asks all nodes of its cluster and the bucket. It cannot \
+         ask sidecars or other servers of the StoreAPI",
+    ),
+    (
+        "endpoint.sd-config-reload-interval endpoint.info-timeout store.sd-interval \
+         store.sd-dns-interval store.sd-dns-resolver store.unhealthy-timeout",
+        "not needed: the cluster knows its nodes, and which of them are up",
+    ),
+    (
+        "rule rule-strict target metadata exemplar rule.partial-response \
+         target.partial-response metric-metadata.partial-response exemplar.partial-response \
+         status.partial-response alert.query-url",
+        "leave it out: granary asks no other servers for rules, alerts, targets, metadata or \
+         exemplars",
+    ),
+    ("store.response-timeout", "use --query.timeout"),
+    ("store.limits.request-samples store.grpc.series-sample-limit", "use --query.max-samples"),
+    (
+        "store.limits.request-series store.grpc.touched-series-limit \
+         store.grpc.downloaded-bytes-limit",
+        "use --query.max-bytes, or max_fetched_chunk_bytes_per_query in the file of \
+         --receive.limits-config-file",
+    ),
+    ("store.grpc.series-max-concurrency query.max-concurrent-select", "use --query.max-concurrent"),
+    ("query.tenant-header", "use --receive.tenant-header, which counts for queries too"),
+    ("query.tenant-label-name", "use --receive.tenant-label-name, which counts for queries too"),
+    (
+        "query.tenant-certificate-field",
+        "use --receive.tenant-certificate-field, which counts for queries too",
+    ),
+    (
+        "query.default-tenant-id",
+        "leave it out: a query without the header sees all tenants of its user, unless \
+         --query.enforce-tenancy refuses it",
+    ),
+    (
+        "query.promql-engine query.mode query.disable-fallback query.partition-label \
+         query.distributed-with-overlapping-interval",
+        "not needed: granary has one engine, which runs on the node that is asked",
+    ),
+    ("query.enable-x-functions", "leave it out: granary has no xrate, xincrease and xdelta"),
+    (
+        "deduplication.func",
+        "not needed: copies are merged exactly, and HA pairs by --query.replica-label",
+    ),
+    (
+        "query.dynamic-lookback-delta query.instant.default.max_source_resolution",
+        "use --query.auto-downsampling, or the parameter max_source_resolution",
+    ),
+    ("query.default-step", "leave it out: send the parameter step with range queries"),
+    (
+        "query.metadata.default-time-range",
+        "leave it out: send the parameters start and end with queries for labels and series",
+    ),
+    ("query.active-query-path", "leave it out: granary keeps no file of running queries"),
+    (
+        "query.conn-metric.label query.telemetry.request-duration-seconds-quantiles \
+         query.telemetry.request-samples-quantiles \
+         query.telemetry.request-series-seconds-quantiles",
+        "leave it out: granary has metrics of its own, see docs/metrics.md",
+    ),
+    ("selector-label", "not needed: no Thanos Query asks granary"),
+    (
+        "selector.relabel-config selector.relabel-config-file",
+        "leave it out: every node reads all blocks of the bucket. Users in --http.config \
+         restrict who sees which tenant",
+    ),
+    (
+        "web.route-prefix web.external-prefix web.prefix-header",
+        "let the proxy strip the prefix: the page works below any path",
+    ),
+    ("web.disable-cors", "not needed: only the sites of --web.cors.origin may read answers"),
+    (
+        "web.disable bucket-web-label",
+        "not needed: there is no page of blocks; `granary bucket ls` lists them",
+    ),
+    ("disable-admin-operations", "give no user the permission admin in the file of --http.config"),
+    ("data-dir", "use --tsdb.path"),
+    (
+        "index-cache-size index-cache.config index-cache.config-file \
+         store.caching-bucket.config store.caching-bucket.config-file",
+        "use --store.cache-bytes and --store.disk-cache-bytes: each node has its own cache",
+    ),
+    (
+        "cache-index-header store.enable-index-header-lazy-reader \
+         store.index-header-lazy-reader-idle-timeout store.index-header-lazy-download-strategy \
+         store.index-header-posting-offsets-in-mem-sampling store.enable-lazy-expanded-postings \
+         store.posting-group-max-key-series-ratio debug.series-batch-size \
+         debug.estimated-max-series-size debug.estimated-max-chunk-size",
+        "not needed: a node reads the parts of an index that a query needs, and keeps them \
+         within --store.cache-bytes",
+    ),
+    (
+        "block-discovery-strategy block-sync-concurrency block-meta-fetch-concurrency \
+         consistency-delay ignore-deletion-marks-delay",
+        "not needed: one node lists the bucket for all, every --sync-block-duration",
+    ),
+    (
+        "objstore-parquet.config objstore-parquet.config-file",
+        "leave it out: granary reads no Parquet, only the blocks of --objstore.config-file",
+    ),
+];
