@@ -89,7 +89,7 @@ pub struct ObjstoreConfig {
     /// Path in the bucket for all objects; may be empty.
     pub prefix: String,
     s3: S3Options,
-    /// The prefix and the directory as typed, each with the number that earlier releases made of it.
+    /// Prefix and directory as typed, each with the number that earlier releases made of it.
     misread_prefix: Option<(String, String)>,
     misread_directory: Option<(String, String)>,
     warnings: Vec<String>,

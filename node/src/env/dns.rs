@@ -9,7 +9,7 @@ use hickory_resolver::TokioResolver;
 use hickory_resolver::net::NetError;
 use hickory_resolver::proto::rr::RData;
 
-/// Time limit for all lookups of one seed or node. The system asks its second name server after 5 s.
+/// Time limit for looking up a seed or a node. The system asks its second name server after 5 s.
 pub(super) const DEADLINE: Duration = Duration::from_secs(12);
 
 /// The addresses of a seed, or why there are none.

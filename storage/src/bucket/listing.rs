@@ -90,7 +90,7 @@ impl ListedBlock {
         }
     }
 
-    /// A block whose meta the store does not hand out. Its ULID shows that it has no recent samples.
+    /// A block whose meta the store does not hand out. Its ULID shows how late its samples can be.
     fn withheld(ulid: Ulid, error: &StorageError) -> ListedBlock {
         ListedBlock {
             ulid,
@@ -210,7 +210,8 @@ impl Listing {
     }
 
     /// Adds what another list has of the blocks before `first`. Looks again at those that a newer
-    /// block was made of: a compactor is about to mark and delete them. And at a few unreadable ones.
+    /// block was made of: a compactor is about to mark and delete them. It also retries a few
+    /// unreadable ones.
     pub(super) async fn add_older(
         &mut self,
         bucket: &Bucket,

@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn an_endpoint_of_aws_beats_the_environment() {
+    fn an_endpoint_of_aws_wins_over_the_environment() {
         for (endpoint, expected) in [
             ("s3.eu-west-1.amazonaws.com", "eu-west-1"),
             ("s3-eu-west-1.amazonaws.com:443", "eu-west-1"),
