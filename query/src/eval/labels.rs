@@ -136,7 +136,7 @@ impl Run<'_> {
             let values: Vec<&str> =
                 sources.iter().map(|name| run.names.value_of(row.labels, *name)).collect();
             let bytes: usize = values.iter().map(|value| value.len() + separator.len()).sum();
-            bounded("label_join", bytes)?;
+            bounded("label_join", bytes.saturating_sub(separator.len()))?;
             let text = values.join(separator);
             let pair = (!text.is_empty()).then(|| run.make_label(target, &text)).transpose()?;
             let labels = with_label(run, row.labels, target, pair);
