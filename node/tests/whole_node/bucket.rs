@@ -455,7 +455,10 @@ async fn an_adopted_bucket_answers_what_thanos_answers() {
         }
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n\n"));
-    assert!(contents(&directories.bucket()) == before, "the bucket has changed");
+    let mut after = contents(&directories.bucket());
+    // A node marks its directory, so that it notices when that is not mounted.
+    after.retain(|path, _| !path.ends_with("private.json"));
+    assert!(after == before, "the bucket has changed");
     node.stop(Duration::from_secs(5)).await;
 }
 
