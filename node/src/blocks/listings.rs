@@ -231,6 +231,7 @@ impl Listings {
         let standing = state.bucket_list.as_ref().map(|list| self.standing(list));
         if let (Some(agreed), Some(Standing::Behind)) = (&state.bucket_list, standing) {
             self.load(agreed).await?;
+            self.index.recheck_withheld().await;
         }
         if standing == Some(Standing::Overtaken) || self.is_due(interval) {
             let is_wanted = self.is_wanted.swap(false, Ordering::Relaxed);

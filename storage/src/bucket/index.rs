@@ -1,6 +1,6 @@
 //! Lists the blocks of the bucket, and answers selections from them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures::future::{BoxFuture, FutureExt};
@@ -61,6 +61,8 @@ pub struct BucketIndex {
     state: Mutex<ReadableBlocks>,
     pub(super) open: BlockCache<BlockReader>,
     pub(super) pages: Arc<Pages>,
+    /// See [`BucketIndex::opening_of`].
+    opening: Mutex<BTreeMap<Ulid, Arc<tokio::sync::Mutex<()>>>>,
 }
 
 impl BucketIndex {
@@ -71,7 +73,14 @@ impl BucketIndex {
         let state = Mutex::new(ReadableBlocks { options, ..ReadableBlocks::default() });
         let open = BlockCache::new(cache_bytes_max / 2, OPEN_BLOCKS_MAX);
         let pages = Arc::new(Pages::new(bucket.store().clone(), cache_bytes_max / 2));
-        BucketIndex { bucket, listed: Mutex::default(), state, open, pages }
+        BucketIndex {
+            bucket,
+            listed: Mutex::default(),
+            opening: Mutex::default(),
+            state,
+            open,
+            pages,
+        }
     }
 
     /// Keeps what was read on a disk, too.
@@ -393,9 +402,22 @@ impl BucketIndex {
         ask(self.block(&readable.block).await?).await
     }
 
+    /// Held while a block is opened. That takes several MiB, which no budget counts, and many
+    /// queries may want the same new block.
+    fn opening_of(&self, ulid: Ulid) -> Arc<tokio::sync::Mutex<()>> {
+        let mut opening = self.opening.lock();
+        opening.retain(|_, turn| Arc::strong_count(turn) > 1);
+        opening.entry(ulid).or_default().clone()
+    }
+
     /// Opens a block, unless it is open already.
     async fn block(&self, listed: &ListedBlock) -> Result<Arc<BlockReader>, StorageError> {
         let ulid = listed.ulid;
+        if let Some(block) = self.open.get(ulid) {
+            return Ok(block);
+        }
+        let turn = self.opening_of(ulid);
+        let _turn = turn.lock().await;
         if let Some(block) = self.open.get(ulid) {
             return Ok(block);
         }

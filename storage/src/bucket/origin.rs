@@ -82,7 +82,7 @@ impl Listing {
     /// Sets the origin of merged blocks that have none. `known` is the list before this one.
     pub(super) fn find_origins(&mut self, known: &Listing) {
         let open = self.blocks.values().filter(|block| {
-            let is_new = !known.blocks.contains_key(&block.ulid);
+            let is_new = known.blocks.get(&block.ulid).is_none_or(|known| !known.has_meta);
             block.origin.is_none() && block.is_merged() && (block.is_of_nodes || is_new)
         });
         let open: Vec<Arc<ListedBlock>> = open.cloned().collect();
