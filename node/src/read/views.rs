@@ -33,7 +33,7 @@ impl Views for ClusterViews {
                 let now_ms = lease.cluster_time_ms().unwrap_or(i64::MIN);
                 let keeping = self.0.keeping();
                 let mut disks = state.lost_disks(ring);
-                // A bucket makes up for lost members within seconds. Without one they stay for days.
+                // With a bucket lost members go within seconds. Without one they stay for days.
                 if !keeping.has_bucket {
                     replicas.nodes = &replicas.nodes - &std::mem::take(&mut replicas.lost);
                 }

@@ -145,6 +145,10 @@ impl Listings {
         let Some(own) = self.marking_cluster() else {
             return Err(StorageError::Invalid("the cluster is not founded yet".to_owned()));
         };
+        if self.is_private && self.why_foreign().await?.is_none() {
+            let text = "the bucket is a directory of this node, and there is nothing to claim";
+            return Err(StorageError::Invalid(text.to_owned()));
+        }
         let owners = owners(store).await?;
         let other = owners.iter().find(|owner| **owner != own && Some(owner.as_str()) != from);
         if let Some(other) = other {
