@@ -1,7 +1,7 @@
 //! Continues a counter across a change of server.
 //!
 //! One server may see older values than the other, as through a cache. A function of counters would
-//! take the step down for a reset. So the values of the new server are shifted until its next reset.
+//! take the step down for a reset. So the values of the new server are shifted until it sees one.
 
 use std::sync::Arc;
 
