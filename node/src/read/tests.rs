@@ -97,8 +97,8 @@ fn matcher(op: u32, value: &str) -> LabelMatcher {
 #[tokio::test]
 async fn regular_expressions_of_peers_have_a_budget() {
     let many: Vec<_> = (0..200).map(|n| matcher(2, &format!("a[0-9]{n}"))).collect();
-    let large = vec![matcher(2, r"\pL{400}")];
-    for (matchers, part) in [(many, "more than 128 different"), (large, "1048576 bytes")] {
+    let large = vec![matcher(2, &r"\pL{1000}".repeat(2))];
+    for (matchers, part) in [(many, "more than 128 different"), (large, "16777216 bytes")] {
         let request = SelectRequest { matchers, ..SelectRequest::default() };
         let status = server::select(replica(), &admission(), request).await.err().unwrap();
         assert_eq!(status.code(), tonic::Code::InvalidArgument);

@@ -41,7 +41,7 @@ fn wait_listed(node: &Node, count: u64) {
 
 #[test]
 fn samples_of_merged_blocks_count_once_and_those_of_thanos_keep_their_labels() {
-    let plan = ClusterPlan::of(2).flag("--tsdb.min-block-duration=2s");
+    let plan = ClusterPlan::of(2).flag("--tsdb.min-block-duration=10s");
     let plan = plan.flag("--sync-block-duration=1s").flag("--receive.replication-factor=2");
     let cluster = plan.flag("--label=env=\"prod\"").start();
     let node = &cluster.nodes[0];
