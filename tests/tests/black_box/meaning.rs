@@ -1,6 +1,5 @@
 //! Series keep Prometheus' meaning.
 
-mod merged_blocks;
 mod metadata;
 
 use serde_json::json;
