@@ -35,17 +35,22 @@ pub(crate) fn document<T: DeserializeOwned + Default>(text: &str) -> Result<T, S
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     // This skips empty documents, such as the one behind a last `---`.
     let mut documents: Vec<T> =
-        serde_saphyr::from_multiple_with_options(text, options).map_err(|e| explain(&e))?;
+        serde_saphyr::from_multiple_with_options(text, options).map_err(|e| explain(&e, text))?;
     if documents.len() > 1 {
         return Err("it has several YAML documents: join them, and remove the `---`".to_owned());
     }
     Ok(documents.pop().unwrap_or_default())
 }
 
-fn explain(error: &serde_saphyr::Error) -> String {
-    let text = error.render_with_formatter(&UserMessageFormatter);
-    let line = text.lines().next().unwrap_or_default();
-    line.replace("null is not allowed here", "a value is missing")
+fn explain(error: &serde_saphyr::Error, text: &str) -> String {
+    let rendered = error.render_with_formatter(&UserMessageFormatter);
+    let message = rendered.lines().next().unwrap_or_default();
+    let message = message.replace("null is not allowed here", "a value is missing");
+    // Text that was copied from a web page has them, and they look like spaces.
+    match text.lines().position(|line| line.contains('\u{a0}')) {
+        Some(at) => format!("{message}; line {} has a no-break space: type a space", at + 1),
+        None => message,
+    }
 }
 
 /// Reads a section, list or text; a key without a value gives the default.
@@ -177,6 +182,7 @@ mod tests {
             ("number: 1\nnumber: 2", ["duplicate", "number"]),
             ("names:\n  a: b\n  a: c", ["a is there twice", "line"]),
             ("names: {}\nnumber: 1.5", ["\"1.5\" is no whole number", "line 2"]),
+            ("# a\nnumber:\u{a0}1", ["no-break space", "line 2"]),
             ("number: -1", ["no whole number", "line 1"]),
             ("number: 010", ["no whole number", "line 1"]),
             ("number: 1e30", ["no whole number", "line 1"]),
