@@ -1,5 +1,6 @@
 //! Series keep Prometheus' meaning.
 
+mod merged_blocks;
 mod metadata;
 
 use serde_json::json;
