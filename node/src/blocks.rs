@@ -11,7 +11,7 @@ use proto::Epoch;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use storage::StorageError;
-use storage::block::{LocalBlocks, ReadOptions, TimeFile};
+use storage::block::{LocalBlocks, ReadOptions, TimeFile, tagged};
 use storage::bucket::{CacheDir, DiskPages};
 use storage::cut::{CutTarget, Due, PacedFiles, Pause, cut_part, turn_ms};
 use storage::head::Head;
@@ -174,7 +174,7 @@ impl Blocks {
 
     fn draw_ulid(&self, now_ms: i64) -> Ulid {
         let random: u128 = self.random.lock().random();
-        Ulid::from_parts(u64::try_from(now_ms).unwrap_or(0), random)
+        tagged(Ulid::from_parts(u64::try_from(now_ms).unwrap_or(0), random))
     }
 
     /// Uploads local blocks to the bucket, if there is one.

@@ -10,7 +10,8 @@ use serde::{Deserialize, Serialize};
 #[cfg(doc)]
 use super::ClusterState;
 use super::{
-    BucketKind, BucketList, ForeignBlocks, MemberState, NodeSettings, Role, Secret, Times,
+    BucketKind, BucketList, ForeignBlocks, ForeignTenant, MemberState, NodeSettings, Role, Secret,
+    Times,
 };
 
 /// A change of the agreed state. New kinds may be added at the end; fields never change their
@@ -214,6 +215,11 @@ impl Command {
     /// Nodes of earlier builds cannot read it.
     pub fn version(&self) -> u32 {
         match self {
+            // Earlier builds would refuse what the others apply.
+            Command::RouteTenant { tenant, .. }
+            | Command::SetForeignBlocks {
+                foreign: Some(ForeignBlocks { tenant: ForeignTenant::Named(tenant), .. }),
+            } if tenant.contains([':', '@', '+', '~']) => 5,
             Command::Found { .. }
             | Command::RegisterMember(_)
             | Command::RouteTenant { .. }

@@ -258,3 +258,11 @@ fn a_node_takes_the_shards_of_the_lost_one_whose_name_it_has() {
     apply(&mut state, &lost(3));
     assert_eq!(state.hashrings["r"], after, "once is enough");
 }
+
+#[test]
+fn names_of_tenants_that_earlier_builds_refuse_wait_for_the_update() {
+    let version = |tenant: &str| {
+        Command::RouteTenant { tenant: tenant.to_owned(), hashring: "h".to_owned() }.version()
+    };
+    assert_eq!((version("team-a"), version("team:a")), (0, 5));
+}

@@ -252,7 +252,7 @@ pub(super) const RECEIVE: Section = Section {
             example: "1GiB",
             help: "Memory for writes of clients in flight.",
             more: "Tenants share it, and one alone gets no more than about three quarters. Beyond \
-                it writes are refused with 503 and Retry-After. It has room for the largest \
+                it writes are refused with 503. It has room for the largest \
                 request at least: --receive.request-bytes-max and --receive.decoded-bytes-max \
                 together.",
             hidden: false,
