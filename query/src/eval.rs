@@ -338,8 +338,8 @@ impl Run<'_> {
         self.account.reserve(grid.count.saturating_mul(bytes))
     }
 
-    /// Reserves a new histogram for each step of a row that has one. The row itself may have the same
-    /// histogram at many steps.
+    /// Reserves a new histogram for each step of a row that has one. The row itself may have the
+    /// same histogram at many steps.
     #[inline]
     fn reserve_copies(&self, histograms: &HistogramColumn) -> Result<Reservation, QueryError> {
         self.account.reserve(histograms.bytes())

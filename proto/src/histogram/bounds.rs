@@ -48,9 +48,9 @@ const GROWTH: [f64; 8] = [
     1.0027112750502025,
 ];
 
-/// The bounds of the finest schema from 1 to below 2. Each schema keeps the bounds of the one before
-/// and puts after each its product with the schema's factor. The products round to Prometheus'
-/// bounds; `exp2` differs from many of them in the last digit.
+/// The bounds of the finest schema from 1 to below 2. Each schema keeps the bounds of the one
+/// before and puts after each its product with the schema's factor. The products round to
+/// Prometheus' bounds; `exp2` differs from many of them in the last digit.
 static OCTAVE: [f64; 1 << GROWTH.len()] = {
     let mut bounds = [1.0; 1 << GROWTH.len()];
     let mut at = 1;

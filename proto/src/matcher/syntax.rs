@@ -122,8 +122,8 @@ impl Group {
     }
 }
 
-/// `Hir::alternation` rewrites `.*a|.*b` to `.*(?:a|b)`, which prefers another match and so captures
-/// other text. A first branch that never matches prevents its rewrites.
+/// `Hir::alternation` rewrites `.*a|.*b` to `.*(?:a|b)`, which prefers another match and so
+/// captures other text. A first branch that never matches prevents its rewrites.
 fn alternation(mut branches: Vec<Hir>) -> Hir {
     let are_literals = branches.iter().all(|branch| matches!(branch.kind(), HirKind::Literal(_)));
     if branches.len() > 1 && !are_literals {

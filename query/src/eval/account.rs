@@ -1,5 +1,5 @@
-//! The memory that an evaluation holds. The query's budget takes nothing back before the query ends,
-//! so the account takes from it only the most that is held at one time.
+//! The memory that an evaluation holds. The query's budget takes nothing back before the query
+//! ends, so the account takes from it only the most that is held at one time.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;

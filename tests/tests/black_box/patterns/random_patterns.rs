@@ -1,7 +1,7 @@
 //! Random patterns, valid and not, and values that they may match.
 //!
-//! It leaves out what Go has learned since Prometheus 2.42: `(?<name>…)`, and loose names of Unicode
-//! classes. It also ends each `\Q`, as only Prometheus 3 takes a matcher without that end.
+//! It leaves out what Go has learned since Prometheus 2.42: `(?<name>…)`, and loose names of
+//! Unicode classes. It also ends each `\Q`, as only Prometheus 3 takes a matcher without that end.
 
 use tests::promql::random::Random;
 
