@@ -122,7 +122,8 @@ macro_rules! metrics {
             fn default() -> Metrics {
                 let mut registry = Registry::default();
                 $(let $field = $register(&mut registry, $name, $help);)*
-                Metrics { registry, tenants: Mutex::default(), logged: Mutex::default(), $($field,)* }
+                let logged = Mutex::default();
+                Metrics { registry, tenants: Mutex::default(), logged, $($field,)* }
             }
         }
     };
