@@ -11,7 +11,7 @@ use super::reply::ApiError;
 use crate::http::guard::caller_of;
 use crate::http::tenant::{report_ignored, tenants_of};
 use crate::read::{QueryOptions, TenantScope};
-use crate::tenants::users::{Caller, Tenants};
+use crate::tenants::users::{Caller, Permission, Tenants};
 
 /// Most extra replica labels of a request.
 const REPLICA_LABELS_MAX: usize = 64;
@@ -74,8 +74,8 @@ impl QueryApi {
         })
     }
 
-    /// With enforced tenancy only a user who has logged in may leave out the header, which a
-    /// browser cannot set. Other callers are known only to the proxy that sets it.
+    /// With enforced tenancy only an administrator or a user with one tenant may leave out the
+    /// header, which the page cannot set. Any other caller may be a proxy that forgot it.
     fn check_without_header(
         &self,
         request: &HttpRequest,
@@ -84,10 +84,11 @@ impl QueryApi {
     ) -> Result<(), ApiError> {
         let header = &self.parts().tenant_header;
         let text = format!("the header {header} must name the tenant (--query.enforce-tenancy)");
-        if caller.name.is_empty() {
+        let has_one = matches!(&caller.tenants, Tenants::Some(own) if own.len() == 1);
+        let is_admin = caller.may(Permission::Admin) && !caller.name.is_empty();
+        if !has_one && !is_admin {
             return Err(ApiError::unauthorized(text));
         }
-        let has_one = matches!(&caller.tenants, Tenants::Some(own) if own.len() == 1);
         // The page offers these for the choice.
         let lists_tenants =
             request.match_info().get("name") == Some(self.parts().tenant_label.as_str());

@@ -52,10 +52,11 @@ async fn a_user_sees_its_own_tenants_or_fewer() {
 }
 
 #[actix_web::test]
-async fn with_enforced_tenancy_only_users_may_leave_out_the_header() {
+async fn with_enforced_tenancy_only_admins_and_single_tenants_may_leave_out_the_header() {
     let one = user_of(&["a"]);
     let two = user_of(&["a", "b"]);
     let all = Caller::of_all_tenants("ops");
+    let proxy = Caller { tenants: Tenants::All, ..user_of(&[]) };
     let anyone = Caller::anyone();
     let tenants = "/api/v1/label/tenant_id/values";
     let only_b = format!("{COUNT}&tenant=b");
@@ -65,8 +66,10 @@ async fn with_enforced_tenancy_only_users_may_leave_out_the_header() {
         (&one, None, tenants, Ok("a")),
         (&one, Some("a|b"), COUNT, Err(403)),
         (&two, None, COUNT, Err(401)),
-        (&two, None, &only_b, Ok("b")),
-        (&two, None, tenants, Ok("ab")),
+        (&two, None, &only_b, Err(401)),
+        (&two, None, tenants, Err(401)),
+        (&proxy, None, &only_b, Err(401)),
+        (&all, None, tenants, Ok("ab")),
         (&all, None, COUNT, Err(401)),
         (&all, None, "/api/v1/label/job/values", Err(401)),
         (&all, None, &only_b, Ok("b")),
