@@ -102,7 +102,7 @@ fn adopt(arguments: &ArgMatches) -> Result<String, CliError> {
 
 fn text(shown: &Shown) -> String {
     let Some(bucket) = &shown.bucket else {
-        return "this cluster has no bucket: --objstore.config names one\n".to_owned();
+        return "this node has no bucket: --objstore.config names one\n".to_owned();
     };
     let mut lines = vec![format!("bucket {}", printable(&bucket.bucket))];
     lines.push(match bucket.listed_seconds_ago {

@@ -173,7 +173,7 @@ async fn unroute_tenant(
 async fn status(edge: web::Data<AdminEdge>) -> HttpResponse {
     let state = edge.cluster.state();
     let lease = edge.cluster.lease();
-    let live = lease.live();
+    let view = ClusterView::of(&edge.cluster);
     let raft = edge.cluster.status();
     let head = edge.head.stats();
     let files = edge.cluster.files();
@@ -184,11 +184,10 @@ async fn status(edge: web::Data<AdminEdge>) -> HttpResponse {
             json!({
                 "id": id.to_string(), "name": member.name, "address": member.address,
                 "hashring": member.hashring, "state": member.state.as_str(),
-                "live": live.contains(id), "files": files.of(*id),
+                "live": view.live.contains(id), "files": files.of(*id),
             })
         })
         .collect();
-    let view = ClusterView::of(&edge.cluster);
     let rings = state.hashrings.values().filter(|ring| state.has_tenants(ring));
     let rings: BTreeMap<_, _> = rings.map(|ring| (&ring.name, view.health(ring))).collect();
     HttpResponse::Ok().json(json!({
@@ -244,16 +243,16 @@ impl AdminEdge {
         self.metrics.lease_valid.set(i64::from(lease.valid()));
         self.metrics.raft_log_recovering.set(i64::from(self.cluster.status().is_log_recovering));
         self.metrics.raft_log_recovering_deprecated.set(self.metrics.raft_log_recovering.get());
-        self.metrics.members_live.set(lease.live().len() as i64);
+        let view = ClusterView::of(&self.cluster);
+        self.metrics.members_live.set(view.live.len() as i64);
         for live in [true, false] {
-            let voters = self.cluster.voters().into_iter();
-            let count = voters.filter(|id| lease.live().contains(id) == live).count();
+            let count = view.voters.iter().filter(|id| view.live.contains(id) == live).count();
             self.metrics.voters.get_or_create(&LiveLabels { live }).set(count as i64);
         }
         if let Some(shipping) = self.blocks.shipping() {
             self.metrics.bucket_list_age.set(shipping.listings().age().as_secs() as i64);
         }
-        self.refresh_rings();
+        self.refresh_rings(&view);
         self.refresh_files();
         self.metrics.ready.set(i64::from(self.readiness.check().is_ok()));
     }
@@ -269,8 +268,7 @@ impl AdminEdge {
         }
     }
 
-    fn refresh_rings(&self) {
-        let view = ClusterView::of(&self.cluster);
+    fn refresh_rings(&self, view: &ClusterView) {
         let state = &view.state;
         self.metrics.ring_writable.clear();
         self.metrics.ring_replication_factor.clear();

@@ -12,10 +12,11 @@ use crate::read::views::is_kept;
 /// What one node knows of its cluster.
 pub(super) struct ClusterView {
     pub state: Arc<ClusterState>,
+    /// Without a lease only this node: the last heartbeat's list is out of date.
     pub live: Arc<BTreeSet<NodeId>>,
     pub voters: BTreeSet<NodeId>,
     pub keeping: Keeping,
-    /// Cluster time; `None` without a lease, when `live` is out of date.
+    /// Cluster time; `None` without a lease.
     pub now_ms: Option<i64>,
 }
 
@@ -34,7 +35,7 @@ impl ClusterView {
         let lease = cluster.lease();
         ClusterView {
             state: cluster.state(),
-            live: lease.live(),
+            live: if lease.valid() { lease.live() } else { Arc::new([cluster.node_id()].into()) },
             voters: cluster.voters(),
             keeping: cluster.keeping(),
             now_ms: lease.cluster_time_ms().filter(|_| lease.valid()),

@@ -139,4 +139,13 @@ fn no_command_looks_healthy_while_a_hashring_takes_no_writes() {
     let page = tests::http::get(node.at.http, "/metrics").unwrap().body;
     assert!(page.contains("granary_ring_writable{hashring=\"hard\"} 0"), "{page}");
     assert!(page.contains("granary_ring_writable{hashring=\"default\"} 1"), "{page}");
+
+    // No leader is left who could say that they are down.
+    cluster.nodes[1..4].iter_mut().for_each(Node::kill);
+    wait_for("the dead nodes not to be live", LIMIT, || {
+        let status = cluster.nodes[0].status()?;
+        let members = status["cluster"]["members"].as_array().unwrap().iter();
+        let live = members.filter(|member| member["live"] == true).count();
+        if live == 1 { Ok(()) } else { Err(status.to_string()) }
+    });
 }
