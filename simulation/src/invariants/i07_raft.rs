@@ -198,7 +198,9 @@ impl RaftHistory {
     }
 
     fn check_voters(&mut self, at_ms: i64, seen: &RaftSeen) -> Result<(), Violation> {
-        if seen.voters.is_empty() {
+        // Voters count once they are in the log, and states once they are applied. A node that
+        // catches up has the vote of one that joined again before it has applied that join.
+        if seen.voters.is_empty() || seen.applied < seen.last.1 {
             return Ok(());
         }
         let retired = self.retired.entry(seen.node).or_default();

@@ -174,6 +174,15 @@ fn a_lost_node_never_votes_again() {
 }
 
 #[test]
+fn a_node_that_joined_again_may_vote_before_another_one_has_applied_that() {
+    let [before] = with_voters(&[1, 2, 4], &[3]);
+    let log = RaftSeen { committed: 1, applied: 1, ..node(1, 1, &[1, 1]) };
+    let voters = [1, 3, 4].into();
+    let behind = RaftSeen { voters, lost: [3].into(), state_hash: before.state_hash, ..log };
+    last_of(&[&[before], &[behind]]).unwrap();
+}
+
+#[test]
 fn a_leader_without_a_quorum_has_no_lease_for_long() {
     check_lease(20_000, "n", 12_000, 2_000).unwrap();
     assert!(check_lease(20_000, "n", 22_000, 2_000).is_err());
