@@ -84,7 +84,12 @@ impl ClusterView {
         let silent = self.state.replicas(ring).filter(|(id, member)| {
             let is_uploaded =
                 member.state == MemberState::Leaving && self.state.flush_ended(*id).is_some();
-            !self.live.contains(id) && !member.is_empty && !member.lacks_samples() && !is_uploaded
+            // A node counts as live for some seconds after its end, when its successor may be up.
+            let mut joining =
+                self.state.replicas(ring).filter(|(_, m)| m.state == MemberState::Joining);
+            let is_replaced = joining.any(|(other, _)| self.state.replaces(other, *id));
+            let is_away = is_replaced || !self.live.contains(id);
+            is_away && !member.is_empty && !member.lacks_samples() && !is_uploaded
         });
         let accepted = self.state.accepted(ring).filter(|disk| is_kept(disk, self.keeping, now_ms));
         let missing = self.state.lacking(ring).count() + silent.count() + accepted.count();

@@ -359,6 +359,14 @@ mod tests {
     }
 
     #[test]
+    fn a_disk_is_missing_as_soon_as_its_successor_joins() {
+        let mut state = state();
+        state.members.get_mut(&NodeId(4)).unwrap().state = MemberState::Joining;
+        let health = view(&state, &[1, 2, 3, 4], &[1, 2, 3]).health(&state.hashrings["default"]);
+        assert_eq!(health.disks_spare, 0);
+    }
+
+    #[test]
     fn silent_nodes_and_a_single_voter_leave_no_disk_to_spare() {
         let mut state = state();
         state.hashrings.get_mut("default").unwrap().shards = vec![vec![NodeId(1), NodeId(2)]];
