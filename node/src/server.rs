@@ -5,3 +5,5 @@ pub(crate) mod counting;
 pub(crate) mod endpoints;
 pub mod guard;
 pub mod serving;
+mod tcp;
+pub(crate) mod urls;

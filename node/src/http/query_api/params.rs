@@ -22,7 +22,10 @@ impl Params {
     pub fn of(request: &HttpRequest, body: &[u8]) -> Result<Params, ApiError> {
         let is_post = request.method() == Method::POST;
         let mut all = if is_post { form_pairs(request, body)? } else { Vec::new() };
-        all.append(&mut pairs(request.query_string())?);
+        let query = crate::server::urls::query_of(request).ok_or_else(|| {
+            ApiError::bad_data("the URL is too long for this connection: send a form by POST")
+        })?;
+        all.append(&mut pairs(query)?);
         Ok(Params(all))
     }
 

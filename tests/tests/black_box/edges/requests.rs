@@ -108,3 +108,23 @@ fn a_lone_query_node_counts_incomplete_answers_and_refuses_writes() {
     let refused = write_with(node, write::RECEIVE, &[]);
     assert!(refused.status == 503 && refused.body.contains("--role=receive"), "{refused:?}");
 }
+
+#[test]
+fn urls_work_unescaped_and_long() {
+    let cluster = ClusterPlan::of(1).start();
+    let node = &cluster.nodes[0];
+    assert_eq!(write_with(node, write::RECEIVE, &[]).status, 204);
+    let long = "host|".repeat(16_000);
+    for (path, is_found) in [
+        (r#"query?query=up{tenant_id="default-tenant"}>0"#.to_owned(), true),
+        ("query?query=up<0".to_owned(), false),
+        ("series?match[]=up{city!=\"K\u{f6}ln\"}".to_owned(), true),
+        (format!(r#"label/__name__/values?match[]={{__name__=~"{long}up"}}"#), true),
+        (format!(r#"label/__name__/values?match[]={{__name__=~"{long}down"}}"#), false),
+    ] {
+        let answer = ask(node.at.http, "GET", &format!("/api/v1/{path}"), &[]);
+        assert_eq!((answer.status, answer.body.contains(r#""up""#)), (200, is_found), "{answer:?}");
+    }
+    let hidden = [("Granary-Long-Query", "query=up")];
+    assert_eq!(ask(node.at.http, "GET", "/api/v1/query", &hidden).status, 400);
+}

@@ -1,0 +1,275 @@
+//! Lets through the URLs that Prometheus takes and actix would refuse without a word: those with a
+//! plain `"`, `<`, `>` or UTF-8, as `curl -g` sends them, and those over 64 KiB.
+//!
+//! Request lines of HTTP/1 are rewritten before actix reads them. If it is in any way unclear where
+//! the next request begins, the rest of the connection passes unchanged.
+
+use std::cell::Cell;
+use std::io;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::task::{Context, Poll, ready};
+
+use actix_web::HttpRequest;
+use bytes::{Buf, BufMut, BytesMut};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+/// Longest URL that actix takes.
+const URL_BYTES_MAX: usize = 65_534;
+/// Longest head of a request that actix takes.
+const LINE_BYTES_MAX: usize = 128 << 10;
+/// Carries the parameters of a longer URL.
+const LONG_QUERY: &str = "granary-long-query";
+
+/// The parameters of a request's URL, still encoded; `None` if a client has sent the header of long
+/// URLs itself, which would get parameters past a proxy that checks them.
+pub(crate) fn query_of(request: &HttpRequest) -> Option<&str> {
+    let Some(header) = request.headers().get(LONG_QUERY) else {
+        return Some(request.query_string());
+    };
+    request.conn_data::<Rewriting>().filter(|rewriting| rewriting.0.get())?;
+    header.to_str().ok()
+}
+
+/// Whether all requests of a connection so far went through the [`Rewriter`].
+#[derive(Clone)]
+pub(super) struct Rewriting(Rc<Cell<bool>>);
+
+/// Finds the request lines in the bytes of a connection.
+struct Rewriter {
+    rewriting: Rewriting,
+    line: Vec<u8>,
+    is_in_head: bool,
+    /// The length that the current head has announced.
+    announced: Option<u64>,
+    body_left: u64,
+}
+
+impl Rewriter {
+    fn new(is_on: bool) -> Rewriter {
+        Rewriter {
+            rewriting: Rewriting(Rc::new(Cell::new(is_on))),
+            line: Vec::new(),
+            is_in_head: false,
+            announced: None,
+            body_left: 0,
+        }
+    }
+
+    fn is_on(&self) -> bool {
+        self.rewriting.0.get()
+    }
+
+    fn push(&mut self, mut bytes: &[u8], out: &mut BytesMut) {
+        while self.is_on() && !bytes.is_empty() {
+            if self.body_left > 0 {
+                let count = bytes.len().min(usize::try_from(self.body_left).unwrap_or(usize::MAX));
+                out.put_slice(&bytes[..count]);
+                self.body_left -= count as u64;
+                bytes = &bytes[count..];
+                continue;
+            }
+            let count = bytes.iter().position(|b| *b == b'\n').map_or(bytes.len(), |end| end + 1);
+            let (piece, rest) = bytes.split_at(count);
+            bytes = rest;
+            self.line.extend_from_slice(piece);
+            let is_text = piece.iter().all(|b| !b.is_ascii_control() || b"\r\n\t".contains(b));
+            if !is_text || self.line.len() > LINE_BYTES_MAX {
+                self.stop(out);
+            } else if piece.ends_with(b"\n") {
+                self.end_line(out);
+            }
+        }
+        out.put_slice(bytes);
+    }
+
+    fn stop(&mut self, out: &mut BytesMut) {
+        self.rewriting.0.set(false);
+        out.put_slice(&std::mem::take(&mut self.line));
+    }
+
+    fn end_line(&mut self, out: &mut BytesMut) {
+        let is_clear = if self.is_in_head { self.header(out) } else { self.request_line(out) };
+        if is_clear.is_some() {
+            self.line.clear();
+        } else {
+            self.stop(out);
+        }
+    }
+
+    fn request_line(&mut self, out: &mut BytesMut) -> Option<()> {
+        let mut words = self.line.splitn(3, |byte| *byte == b' ');
+        let (method, url, version) = (words.next()?, words.next()?, words.next()?);
+        if !version.starts_with(b"HTTP/1.") || method == b"CONNECT" {
+            return None;
+        }
+        let url = escaped(url);
+        // Only the query API looks for the header.
+        let long = url.split_once('?').filter(|(path, _)| {
+            let is_query_api = path.starts_with("/api/v1/") && !path.contains("/granary/");
+            url.len() > URL_BYTES_MAX && is_query_api && !path.contains("//")
+        });
+        let target = long.map_or(url.as_str(), |(path, _)| path);
+        for piece in [method, b" ", target.as_bytes(), b" ", version] {
+            out.put_slice(piece);
+        }
+        if let Some((_, query)) = long {
+            out.put_slice(format!("{LONG_QUERY}: {query}\r\n").as_bytes());
+        }
+        self.is_in_head = true;
+        Some(())
+    }
+
+    fn header(&mut self, out: &mut BytesMut) -> Option<()> {
+        if self.line == b"\r\n" || self.line == b"\n" {
+            self.is_in_head = false;
+            self.body_left = self.announced.take().unwrap_or(0);
+        } else {
+            let (name, value) = self.line.split_at(self.line.iter().position(|b| *b == b':')?);
+            let name = name.trim_ascii();
+            let unclear = ["transfer-encoding", "upgrade", LONG_QUERY];
+            if unclear.iter().any(|other| name.eq_ignore_ascii_case(other.as_bytes())) {
+                return None;
+            }
+            if name.eq_ignore_ascii_case(b"content-length") {
+                let length = str::from_utf8(value[1..].trim_ascii()).ok()?.parse().ok()?;
+                if self.announced.replace(length).is_some() {
+                    return None;
+                }
+            }
+        }
+        out.put_slice(&self.line);
+        Some(())
+    }
+}
+
+fn escaped(url: &[u8]) -> String {
+    let mut escaped = String::with_capacity(url.len());
+    for byte in url {
+        if byte.is_ascii() && !b"\"<>`".contains(byte) {
+            escaped.push(char::from(*byte));
+        } else {
+            escaped.push_str(&format!("%{byte:02X}"));
+        }
+    }
+    escaped
+}
+
+/// A connection whose request lines are rewritten.
+pub(super) struct LenientStream<S> {
+    pub(super) inner: S,
+    rewriter: Rewriter,
+    rewritten: BytesMut,
+}
+
+impl<S> LenientStream<S> {
+    /// If it is not on, all bytes pass unchanged.
+    pub(super) fn new(inner: S, is_on: bool) -> LenientStream<S> {
+        LenientStream { inner, rewriter: Rewriter::new(is_on), rewritten: BytesMut::new() }
+    }
+
+    /// For the data of the connection; see [`query_of`].
+    pub(super) fn rewriting(&self) -> Rewriting {
+        self.rewriter.rewriting.clone()
+    }
+}
+
+impl<S: AsyncRead + Unpin> AsyncRead for LenientStream<S> {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let this = self.get_mut();
+        while this.rewritten.is_empty() {
+            if !this.rewriter.is_on() {
+                return Pin::new(&mut this.inner).poll_read(cx, buffer);
+            }
+            let before = buffer.filled().len();
+            ready!(Pin::new(&mut this.inner).poll_read(cx, buffer))?;
+            if buffer.filled().len() == before {
+                return Poll::Ready(Ok(()));
+            }
+            this.rewriter.push(&buffer.filled()[before..], &mut this.rewritten);
+            buffer.set_filled(before);
+        }
+        let count = this.rewritten.len().min(buffer.remaining());
+        buffer.put_slice(&this.rewritten[..count]);
+        this.rewritten.advance(count);
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl<S: AsyncWrite + Unpin> AsyncWrite for LenientStream<S> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.inner).poll_write(cx, bytes)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.inner).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.inner).poll_shutdown(cx)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
+
+    use super::*;
+
+    /// The output, and whether the rewriter is still on.
+    fn rewrite(bytes: &[u8], piece_bytes: usize) -> (Vec<u8>, bool) {
+        let mut rewriter = Rewriter::new(true);
+        let mut out = BytesMut::new();
+        bytes.chunks(piece_bytes).for_each(|piece| rewriter.push(piece, &mut out));
+        ([&out[..], &rewriter.line].concat(), rewriter.is_on())
+    }
+
+    #[test]
+    fn after_anything_unclear_nothing_is_changed() {
+        for head in [
+            "POST / HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n",
+            "POST / HTTP/1.1\r\nContent-Length: 0\r\ncontent-length: 0\r\n\r\n",
+            "POST / HTTP/1.1\r\nContent-Length: 0x1\r\n\r\n",
+            "GET / HTTP/1.1\r\nGranary-Long-Query: match[]=up\r\n\r\n",
+            "PRI * HTTP/2.0\r\n\r\n",
+            "\u{16}\u{3}\u{1}",
+            &"G".repeat(LINE_BYTES_MAX + 1),
+        ] {
+            let sent = format!("{head}GET /?q=\"a\" HTTP/1.1\r\n\r\n").into_bytes();
+            assert_eq!(rewrite(&sent, 7), (sent, false));
+        }
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..Default::default() })]
+
+        #[test]
+        fn only_urls_change(
+            bodies in prop::collection::vec("(GET /\" HTTP/1.1\r\n|\r\n|.){0,9}", 1..5),
+            piece_bytes in 1..99_usize,
+        ) {
+            let requests = |url: &str| -> Vec<u8> {
+                let each = bodies.iter().map(|body| {
+                    format!("POST {url} HTTP/1.1\r\nContent-Length: {}\r\n\r\n{body}", body.len())
+                });
+                each.collect::<String>().into_bytes()
+            };
+            let found = rewrite(&requests("/?q=\"\u{e4}\">0"), piece_bytes);
+            prop_assert_eq!(found, (requests("/?q=%22%C3%A4%22%3E0"), true));
+        }
+
+        #[test]
+        fn bytes_that_are_no_request_pass(bytes: Vec<u8>, piece_bytes in 1..99_usize) {
+            prop_assert_eq!(rewrite(&bytes, piece_bytes).0, bytes);
+        }
+    }
+}
