@@ -13,6 +13,7 @@ mod bucket;
 mod command;
 mod hashring;
 mod member;
+mod moves;
 mod settings;
 
 pub(crate) use apply::check_spec;
@@ -78,7 +79,7 @@ pub struct ClusterState {
     /// them, so that nodes can be updated one after the other. From version 1 on, members go
     /// through the states of `steps`; from version 2 on, damage heals and copies can change; from
     /// version 3 on, blocks of others can be adopted; from version 4 on, they share lists of the
-    /// bucket; from version 5 on, settings.
+    /// bucket; from version 5 on, they share settings and record changes of routes.
     #[serde(default)]
     pub version: u32,
     /// How blocks of others are read; `None` leaves out those that name no tenant.
@@ -97,6 +98,9 @@ pub struct ClusterState {
     /// See [`ClusterState::accepted`]; by the name of the ring.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     accepted: BTreeMap<String, Vec<LostDisk>>,
+    /// See [`ClusterState::may_have`].
+    #[serde(default, skip_serializing_if = "moves::Moves::is_empty")]
+    moves: moves::Moves,
     /// The highest epoch of a removed ring. A new ring of its name goes on from there, so that
     /// nobody takes an old table for the new one.
     #[serde(default)]

@@ -8,7 +8,8 @@
 //! | leaving | removed, once the bucket has its samples |
 //! | lost | removed, once the bucket has what all other replicas have; joining, if it answers |
 //!
-//! A ring's next step: it opens, it ends a change of its copies, or it goes.
+//! A ring's next step: it opens, it ends a change of its copies, or it goes. A tenant that has
+//! moved to another ring takes writes again once every node with a lease knows that.
 //!
 //! Before a member is removed or healed, every node with a lease must know its state (the
 //! *barrier*), replicas must have uploaded what they have (the *flush*), and every node with a
@@ -54,8 +55,16 @@ impl Known<'_> {
         let of_rings = rings.filter_map(|ring| self.next_of_ring(ring));
         let members = self.state.members.iter();
         let of_members = members.filter_map(|(id, member)| self.next_of(*id, member));
+        let mut due = of_rings.chain(of_members).chain(self.next_of_moves());
         // Some nodes may not be updated yet.
-        of_rings.chain(of_members).find(|command| command.version() <= self.state.version)
+        due.find(|command| command.version() <= self.state.version)
+    }
+
+    fn next_of_moves(&self) -> Option<Command> {
+        let applied = self.progress.applied;
+        let last_ms = self.keeping.unshipped(self.now_ms).to_ms;
+        let is_known = self.state.first_pending_move()? <= applied;
+        is_known.then_some(Command::SettleMoves { applied, last_ms })
     }
 
     fn next_of_ring(&self, ring: &Hashring) -> Option<Command> {

@@ -45,9 +45,9 @@ impl ClusterState {
                 Ok(())
             }
             Command::RegisterMember(registration) => self.register(index, registration),
-            Command::RouteTenant { tenant, hashring } => self.route_tenant(tenant, hashring),
+            Command::RouteTenant { tenant, hashring } => self.route_tenant(index, tenant, hashring),
             Command::Unroute { tenant } => {
-                self.routes.remove(tenant);
+                self.set_route(index, tenant, None);
                 Ok(())
             }
             Command::MarkRingUsed { hashring } => {
@@ -61,7 +61,11 @@ impl ClusterState {
                     self.leave_version_0(index, *unshipped);
                 }
                 let bucket = self.bucket();
+                let recorded_moves = self.records_moves();
                 self.version = self.version.max(*version);
+                if self.records_moves() && !recorded_moves {
+                    self.begin_recording_moves(index);
+                }
                 if self.shares_settings() {
                     self.settings.bucket = bucket;
                 }
@@ -140,6 +144,10 @@ impl ClusterState {
             Command::ForgetBucket => {
                 self.settings.bucket = None;
                 self.settings.bucket_users.clear();
+                Ok(())
+            }
+            Command::SettleMoves { applied, last_ms } => {
+                self.moves.settle(*applied, *last_ms);
                 Ok(())
             }
         }
@@ -311,13 +319,13 @@ impl ClusterState {
         Err(format!("there is no hashring {ring:?}; known are {}", known.join(", ")))
     }
 
-    fn route_tenant(&mut self, tenant: &str, ring: &str) -> Outcome {
+    fn route_tenant(&mut self, index: u64, tenant: &str, ring: &str) -> Outcome {
         self.check_ring(ring)?;
         TenantName::new(tenant).map_err(|e| e.to_string())?;
         if self.routes.len() >= ROUTES_MAX && !self.routes.contains_key(tenant) {
             return Err(format!("the cluster has {ROUTES_MAX} tenant routes, its limit"));
         }
-        self.routes.insert(tenant.to_owned(), ring.to_owned());
+        self.set_route(index, tenant, Some(ring));
         Ok(())
     }
 

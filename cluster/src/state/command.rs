@@ -177,6 +177,13 @@ pub enum Command {
     ClaimBucket,
     /// An operator lets the cluster go on without its bucket.
     ForgetBucket,
+    /// Every node with a lease knows the changes of routes up to a log entry.
+    SettleMoves {
+        /// The entry.
+        applied: u64,
+        /// Last time of a sample that the former rings may have taken, milliseconds since 1970.
+        last_ms: i64,
+    },
 }
 
 impl Command {
@@ -192,7 +199,8 @@ impl Command {
             | Command::Healed { .. }
             | Command::FlushRing { .. }
             | Command::SettleCopies { .. }
-            | Command::RemoveRing { .. } => true,
+            | Command::RemoveRing { .. }
+            | Command::SettleMoves { .. } => true,
             Command::RegisterMember(_)
             | Command::RouteTenant { .. }
             | Command::Unroute { .. }
@@ -244,7 +252,8 @@ impl Command {
             Command::ReportSettings { .. }
             | Command::UseBucket { .. }
             | Command::ClaimBucket
-            | Command::ForgetBucket => 5,
+            | Command::ForgetBucket
+            | Command::SettleMoves { .. } => 5,
         }
     }
 }

@@ -7,6 +7,8 @@ use crate::state::{
     Answer, DEFAULT_HASHRING, HashringSpec, Registration, Role, SHARDS_DEFAULT, Secret, VERSION,
 };
 
+mod moves;
+
 const RETENTION_MS: i64 = 1_000;
 const AHEAD_MS: i64 = 10;
 
@@ -449,7 +451,7 @@ async fn a_ring_goes_after_its_last_node() {
     play.apply(Command::MarkRingUsed { hashring: name.to_owned() });
     play.live(&[1, 2, 3]);
     tokio::time::advance(Duration::from_secs(601)).await;
-    assert_eq!(play.steps(), ["OpenRing"], "its one node has the only copies");
+    assert_eq!(play.steps(), ["OpenRing", "SettleMoves"], "its one node has the only copies");
     let (from, to) = (MemberState::Active, MemberState::Leaving);
     let unshipped = play.keeping.unshipped(play.now_ms);
     let time_ms = play.now_ms;
@@ -458,7 +460,7 @@ async fn a_ring_goes_after_its_last_node() {
     assert!(matches!(play.state.apply(99, &step), Answer::Refused(_)), "a tenant is routed to it");
     play.apply(Command::Unroute { tenant: "a".to_owned() });
     play.apply(step);
-    assert_eq!(play.steps(), ["flush for 4"]);
+    assert_eq!(play.steps(), ["flush for 4", "SettleMoves"]);
     play.report(&[4]);
     play.live(&[1, 2, 3]);
     assert_eq!(play.steps(), ["4 removed"]);

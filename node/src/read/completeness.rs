@@ -41,7 +41,10 @@ pub fn bucket_needed_until_ms(view: &ReadView, answers: &BTreeMap<NodeId, Replic
     rings.max().unwrap_or(i64::MAX)
 }
 
-fn ring_needed_until_ms(ring: &RingReplicas, answers: &BTreeMap<NodeId, ReplicaRead>) -> i64 {
+pub(super) fn ring_needed_until_ms(
+    ring: &RingReplicas,
+    answers: &BTreeMap<NodeId, ReplicaRead>,
+) -> i64 {
     let mut silent: usize = 0;
     let mut needed_ms = None;
     for node in &ring.nodes {

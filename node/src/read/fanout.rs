@@ -1,6 +1,6 @@
 //! Asks all sources at once and decides whether their answers together are complete.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
@@ -9,13 +9,15 @@ use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use journal::{Blocking, planted};
-use proto::NodeId;
+use proto::{Matcher, NodeId};
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::completeness::{BucketRead, ReplicaRead, bucket_needed_until_ms, judge};
+use super::completeness::{
+    BucketRead, ReplicaRead, bucket_needed_until_ms, judge, ring_needed_until_ms,
+};
 use super::sources::{
-    BucketReader, BucketShare, Completeness, LocalReplica, ReadView, RemoteReplicas, TimeRange,
-    Views,
+    BucketReader, BucketShare, Completeness, LocalReplica, ReadView, RemoteReplicas, RingReplicas,
+    TimeRange, Views,
 };
 use super::{QuerySlot, ReadError, TenantScope};
 
@@ -92,6 +94,7 @@ impl Fanout {
     pub(super) async fn ask<'a, T: Send + 'static>(
         &'a self,
         times: TimeRange,
+        tenants: &[Matcher],
         local: impl FnOnce(&dyn LocalReplica) -> Result<T, ReadError> + Send + 'static,
         remote: impl Fn(NodeId) -> BoxFuture<'a, Reply<T>>,
         mut bucket: Option<BucketQuestion<'a, T>>,
@@ -104,6 +107,8 @@ impl Fanout {
             let until = self.deadline_of(&view, node);
             asked.push(within(Source::Node(node), until, remote(node)));
         }
+        let remotes = view.remote_replicas();
+        let others = self.take_other_rings(&mut view, tenants, times);
         if planted!("skip-bucket") {
             bucket = None;
         }
@@ -111,9 +116,9 @@ impl Fanout {
         let version = self.bucket_version();
         let first = BucketShare { from_ms: i64::MIN, until_ms: known_ms };
         asked.extend(bucket.as_ref().map(|bucket| self.stored(bucket, first)));
-        let mut replies = self.replies(&view, times, asked).await;
+        let mut replies = self.replies(&view, times, remotes, asked).await;
         if let Some(bucket) = bucket {
-            let needed_ms = self.needed_until_ms(&view, &replies);
+            let needed_ms = self.needed_until_ms(&view, &others, &replies);
             // If the bucket gave more than has left the disks, ask again for exactly that, since
             // the answer must not depend on earlier queries.
             let mut asks_anew = needed_ms < known_ms && times.start_ms < known_ms;
@@ -130,13 +135,28 @@ impl Fanout {
         }
         if self.sources.bucket.is_none()
             && self.sources.views.has_bucket()
-            && times.start_ms < self.needed_until_ms(&view, &replies)
+            && times.start_ms < self.needed_until_ms(&view, &others, &replies)
         {
             let why = "this node was started without it: see --objstore.config";
             replies.push((Source::Bucket, Err(ReadError::Unavailable(why.to_owned()))));
         }
         view.is_lease_valid &= self.sources.views.view().is_lease_valid;
         self.conclude(&view, times, replies)
+    }
+
+    /// Takes the rings that cannot have the tenants' samples out of a view, so that their trouble
+    /// neither flags nor delays the answer.
+    fn take_other_rings(
+        &self,
+        view: &mut ReadView,
+        tenants: &[Matcher],
+        times: TimeRange,
+    ) -> Vec<RingReplicas> {
+        let views = &self.sources.views;
+        if !view.rings.iter().any(|ring| views.may_have(&ring.name, tenants, times)) {
+            return Vec::new();
+        }
+        view.rings.extract_if(.., |ring| !views.may_have(&ring.name, tenants, times)).collect()
     }
 
     /// Runs a read of the bucket on `pool`, if there is one. A read that finds its pages in memory
@@ -169,7 +189,12 @@ impl Fanout {
     }
 
     /// The time before which the answer needs the bucket, judged by the nodes' replies.
-    fn needed_until_ms<T>(&self, view: &ReadView, replies: &[(Source, Reply<T>)]) -> i64 {
+    fn needed_until_ms<T>(
+        &self,
+        view: &ReadView,
+        others: &[RingReplicas],
+        replies: &[(Source, Reply<T>)],
+    ) -> i64 {
         let answers = replies
             .iter()
             .filter_map(|(source, reply)| match source {
@@ -177,7 +202,10 @@ impl Fanout {
                 Source::Bucket => None,
             })
             .collect();
-        let needed_ms = bucket_needed_until_ms(view, &answers);
+        // Other rings count as far as they answer: then all tenants ask for the same share.
+        let of_others = others.iter().map(|ring| ring_needed_until_ms(ring, &answers));
+        let of_others = of_others.filter(|needed_ms| *needed_ms < i64::MAX);
+        let needed_ms = of_others.fold(bucket_needed_until_ms(view, &answers), i64::max);
         // `i64::MAX` means that too many nodes are silent. It says nothing about what has left the
         // disks, so the next answer must not start from it.
         if needed_ms < i64::MAX {
@@ -192,12 +220,12 @@ impl Fanout {
         &self,
         view: &ReadView,
         times: TimeRange,
+        mut silent: BTreeSet<NodeId>,
         asked: Vec<BoxFuture<'_, (Source, Reply<T>)>>,
     ) -> Vec<(Source, Reply<T>)> {
         let numbered = asked.into_iter().enumerate();
         let mut awaited: FuturesUnordered<_> =
             numbered.map(|(number, asked)| async move { (number, asked.await) }).collect();
-        let mut silent = view.remote_replicas();
         let mut replies = Vec::new();
         let mut answers = BTreeMap::new();
         let mut until = None;

@@ -102,12 +102,16 @@ impl Fanout {
     ) -> Result<Found<Vec<MetadataEntry>>, ReadError> {
         let (tenants, _) = self.scope.split(&self.tenant_label, &[]);
         let family = family.map(str::to_owned);
-        let selection =
-            MetadataSelection { family, page_bytes: PAGE_BYTES, ..MetadataSelection::of(tenants) };
+        let selection = MetadataSelection {
+            family,
+            page_bytes: PAGE_BYTES,
+            ..MetadataSelection::of(tenants.clone())
+        };
         let reader = PageReader { selection, entries: Arc::default(), slot: self.slot.clone() };
         let own = reader.clone();
         let asked = self.ask(
             TimeRange::TIMELESS,
+            &tenants,
             move |replica| own.read_local(replica),
             |node| Box::pin(reader.clone().read_remote(self, node)),
             None,

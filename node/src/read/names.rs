@@ -222,6 +222,7 @@ impl Fanout {
         });
         self.ask(
             TimeRange { start_ms: selection.start_ms, end_ms: selection.end_ms },
+            &selection.tenants,
             move |replica| Ok(names_or_values(replica, &own_name, &own)?),
             |node| self.sources.remote.labels(node, name, selection, &self.slot),
             bucket,

@@ -74,6 +74,7 @@ impl Fanout {
         });
         let asked = self.ask(
             TimeRange { start_ms: selection.start_ms, end_ms: selection.end_ms },
+            &selection.tenants,
             move |replica| {
                 let found = replica.select(&own).map_err(ReadError::from);
                 // Without a bucket nobody receives this.

@@ -319,6 +319,10 @@ pub trait Views: Send + Sync {
     fn view_of(&self, _times: TimeRange) -> ReadView {
         self.view()
     }
+    /// Whether a ring may have samples of these times of a tenant that the matchers select.
+    fn may_have(&self, _ring: &str, _tenants: &[Matcher], _times: TimeRange) -> bool {
+        true
+    }
     /// Whether the cluster has a bucket, whatever this node's flags say.
     fn has_bucket(&self) -> bool {
         false

@@ -2,6 +2,7 @@
 
 use cluster::state::LostDisk;
 use cluster::{Cluster, ClusterState, Hashring, Keeping, WallClock};
+use proto::Matcher;
 
 use super::sources::{ReadView, RingReplicas, TimeRange, Views};
 
@@ -51,6 +52,16 @@ impl Views for ClusterViews {
             view.rings.push(replicas);
         }
         view
+    }
+
+    fn may_have(&self, ring: &str, tenants: &[Matcher], times: TimeRange) -> bool {
+        // Any tenant may exist, so only matchers that list their tenants rule a ring out.
+        let Some(mut names) = tenants.iter().find_map(Matcher::set_matches) else { return true };
+        names.retain(|name| tenants.iter().all(|matcher| matcher.matches(name)));
+        // Metadata stays where it was sent.
+        let start_ms = if times == TimeRange::TIMELESS { i64::MIN } else { times.start_ms };
+        let state = self.0.state();
+        names.iter().any(|name| state.may_have(ring, name, start_ms.saturating_sub(LAST_ACK_MS)))
     }
 
     fn has_bucket(&self) -> bool {

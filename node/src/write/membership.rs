@@ -16,7 +16,7 @@ use super::router::{Routing, View};
 use super::split::RingView;
 use crate::tenants::quota;
 
-/// The first write into a ring waits at most this long until the ring is open.
+/// The first write into a ring, or after a change of its route, waits at most this long.
 const OPEN_DEADLINE: Duration = Duration::from_secs(5);
 
 /// [`Routing`] over the node's cluster handle.
@@ -72,11 +72,10 @@ impl Routing for ClusterRouting {
             return Err(Unavailable::NoLease);
         }
         let mut state = self.cluster.state();
-        let name = state.ring_name_of(tenant).to_owned();
-        if !ring_with_table(&state, &name)?.is_open() {
-            open(&self.cluster, &name).await?;
-            state = self.cluster.state();
+        if !takes_writes(&state, tenant)? {
+            state = open(&self.cluster, tenant).await?;
         }
+        let name = state.ring_name_of(tenant).to_owned();
         let ring = self.ring_view(&state, ring_with_table(&state, &name)?);
         let live = lease.live();
         let alive = ring.nodes.iter().filter(|node| live.contains(node)).count();
@@ -108,10 +107,30 @@ fn ring_with_table<'a>(state: &'a ClusterState, name: &str) -> Result<&'a Hashri
     ring.ok_or_else(|| Unavailable::NotReady(format!("hashring {name:?} has no table yet")))
 }
 
-/// Opens a ring for its first write.
-async fn open(cluster: &Cluster, ring: &str) -> Result<(), Unavailable> {
-    let reason = match timeout(OPEN_DEADLINE, cluster.open_ring(ring)).await {
-        Ok(Ok(Answer::Done)) => return Ok(()),
+fn takes_writes(state: &ClusterState, tenant: &TenantName) -> Result<bool, Unavailable> {
+    let ring = ring_with_table(state, state.ring_name_of(tenant))?;
+    Ok(ring.is_open() && !state.is_moving(tenant.as_str()))
+}
+
+/// Opens a tenant's ring for its first write, and waits until all nodes know the tenant's route.
+async fn open(cluster: &Cluster, tenant: &TenantName) -> Result<Arc<ClusterState>, Unavailable> {
+    let ring = cluster.state().ring_name_of(tenant).to_owned();
+    let opening = async {
+        let answer = cluster.open_ring(&ring).await;
+        if matches!(answer, Ok(Answer::Done)) {
+            // An error means that the node is shutting down.
+            let _ = cluster.watch().wait_for(|state| !state.is_moving(tenant.as_str())).await;
+        }
+        answer
+    };
+    let reason = match timeout(OPEN_DEADLINE, opening).await {
+        Ok(Ok(Answer::Done)) => {
+            let state = cluster.state();
+            if takes_writes(&state, tenant)? {
+                return Ok(state);
+            }
+            "the tenant's route has just changed".to_owned()
+        }
         Ok(Ok(Answer::Refused(text))) => text,
         Ok(Err(error)) => error.to_string(),
         Err(_) => "the cluster did not agree in time to use it".to_owned(),

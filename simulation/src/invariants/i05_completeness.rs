@@ -1,10 +1,11 @@
 //! I5: answers are complete while fewer than W replicas are missing, and say so when they are not.
 //!
-//! An answer is complete if, and only if, fewer than W replicas of every hashring gave no complete
-//! answer, the queried node held its lease, and the bucket could be read. If one of these changed
-//! during the query, the answer may be complete or not.
+//! An answer is complete if, and only if, fewer than W replicas of every hashring of its tenants
+//! gave no complete answer, the queried node held its lease, and the bucket could be read. If one
+//! of these changed during the query, the answer may be complete or not.
 //!
-//! A node that holds a lease asks all replicas that take writes.
+//! A node that holds a lease asks all replicas that take writes, and relies on the hashring to
+//! which a tenant writes.
 
 use std::collections::BTreeSet;
 
@@ -57,6 +58,12 @@ pub fn check_known(
     let Some(unknown) = unknown else { return Ok(()) };
     let text = format!("{node} has a lease, and does not know that {unknown} takes writes");
     Err(Violation::new("I5", format!("at {at_ms}: {text} of hashring {ring:?}")))
+}
+
+/// Checks that a node with a lease relies on the hashring to which a tenant writes.
+pub fn check_route(at_ms: i64, node: &str, tenant: &str, is_known: bool) -> Result<(), Violation> {
+    let text = format!("at {at_ms}: {node} has a lease, and does not know where {tenant} writes");
+    if is_known { Ok(()) } else { Err(Violation::new("I5", text)) }
 }
 
 fn mistake(conditions: &QueryConditions, is_complete: bool) -> Option<String> {

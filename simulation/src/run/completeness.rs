@@ -10,6 +10,7 @@ use tokio::time::sleep;
 
 use super::{SharedCell, SharedState};
 use crate::invariants::i05_completeness::{QueryConditions, RingDuring, check};
+use crate::workload::{DEFAULT_RING, TenantPlan};
 use crate::world::clock::true_ms;
 
 /// How long a host must be healthy until the others surely use it again, milliseconds.
@@ -28,6 +29,8 @@ pub struct View {
     /// The queried node's start and the cluster's state as it knew it; `None` if no node ran.
     node: Option<(u64, Arc<ClusterState>)>,
     lease_until_ms: i64,
+    /// The one tenant that the query selects; `None` for all.
+    pub tenant: Option<TenantPlan>,
 }
 
 impl View {
@@ -36,7 +39,7 @@ impl View {
         let running = shared.borrow().hosts[host].running();
         let lease_until_ms = running.as_ref().map_or(i64::MIN, |running| running.lease_until_ms());
         let node = running.map(|running| (running.start, running.cluster.state()));
-        View { host, started_ms: true_ms(), node, lease_until_ms }
+        View { host, started_ms: true_ms(), node, lease_until_ms, tenant: None }
     }
 
     fn has_asked(&self, start: u64) -> bool {
@@ -86,7 +89,13 @@ fn conditions(view: &View, ended_ms: i64, shared: &SharedState) -> Option<QueryC
     let is_healthy = shared.health.hosts.get(view.host)?.is_healthy_since(healthy_since_ms);
     let able = if is_healthy { able(shared, healthy_since_ms) } else { BTreeSet::new() };
     let unable = unable(shared, view.started_ms);
-    let rings = state.hashrings.values().map(|ring| RingDuring {
+    if view.tenant.as_ref().is_some_and(|tenant| shared.moved.contains(&tenant.name)) {
+        // I2 checks its samples. Which rings matter depends on the times.
+        return None;
+    }
+    let own = view.tenant.as_ref().map(|plan| plan.hard_ring.as_deref().unwrap_or(DEFAULT_RING));
+    let rings = state.hashrings.values().filter(|ring| own.is_none_or(|own| own == ring.name));
+    let rings = rings.map(|ring| RingDuring {
         name: ring.name.clone(),
         copies_needed: ring.read_copies() as usize,
         replicas: names(&ring.nodes),

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use http_body_util::Full;
 use hyper::Request;
-use proto::{MatchOp, Matcher};
+use proto::{MatchOp, Matcher, TenantName};
 
 use super::completeness::{self, View};
 use super::durable::BLOCKS;
@@ -37,11 +37,18 @@ const PAST_MS: i64 = 14 * 60 * 60 * 1000;
 /// After blocks were damaged, it queries all samples until the damaged host has answered: only then
 /// does a damaged value show as such, and not as a wrong sum.
 pub async fn query(host: usize, shared: &SharedCell, random: &mut Random) {
-    let view = View::of(host, shared);
+    let mut view = View::of(host, shared);
     let is_unread = shared.borrow().health.hosts.iter().any(|health| health.has_unread_damage);
-    let is_complete = match random.percent(50) || is_unread {
-        true => query_all(host, shared).await,
-        false => query_model(host, shared, random).await,
+    let is_complete = if is_unread || random.percent(40) {
+        query_all(host, shared).await
+    } else if random.percent(30) {
+        let tenants = shared.borrow().workload.tenants().to_vec();
+        let tenant = tenants[random.index(tenants.len())].clone();
+        let is_complete = query_tenant(host, &tenant.name, shared, random).await;
+        view.tenant = Some(tenant);
+        is_complete
+    } else {
+        query_model(host, shared, random).await
     };
     match is_complete {
         Some(is_complete) => completeness::check_answer(view, is_complete, shared).await,
@@ -58,6 +65,26 @@ async fn query_all(host: usize, shared: &SharedCell) -> Option<bool> {
     let judged = shared.history.judge(&question, &answer);
     shared.checked("I2");
     shared.checked("I3");
+    shared.keep_violation(judged);
+    Some(answer.is_complete)
+}
+
+/// Queries all samples of one tenant, or its newest ones: those of a tenant that has moved need
+/// only its new hashring.
+async fn query_tenant(
+    host: usize,
+    tenant: &TenantName,
+    shared: &SharedCell,
+    random: &mut Random,
+) -> Option<bool> {
+    shared.borrow().hosts[host].running()?;
+    let mut question = question_for_all(shared, host);
+    question.tenants = Some([tenant.clone()].into());
+    question.from_ms = random.pick([question.from_ms, question.started_ms - 10_000]);
+    let answer = answer_of(host, shared, &question).await?;
+    let mut shared = shared.borrow_mut();
+    let judged = shared.history.judge(&question, &answer);
+    shared.checked("I2");
     shared.keep_violation(judged);
     Some(answer.is_complete)
 }
@@ -155,7 +182,9 @@ fn question_for_all(shared: &SharedCell, host: usize) -> Question {
 /// A node's answer to a question for all samples; `None` if the query failed.
 async fn answer_of(host: usize, shared: &SharedCell, question: &Question) -> Option<Answer> {
     let range_ms = question.to_ms - question.from_ms + 1;
-    let query = format!("{{__name__=~\".+\"}}[{range_ms}ms]");
+    let tenants = question.tenants.iter().flatten();
+    let of_tenant: String = tenants.map(|name| format!(",{TENANT_LABEL}=\"{name}\"")).collect();
+    let query = format!("{{__name__=~\".+\"{of_tenant}}}[{range_ms}ms]");
     let body = get(host, shared, &query, question.to_ms).await?;
     let reply = Reply::parse(&body).ok()?;
     let answer = reply.answer(TENANT_LABEL, true_ms()).ok()?;

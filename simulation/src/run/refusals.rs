@@ -32,6 +32,9 @@ fn refusal(
     let state = running.cluster.state();
     // The very first write waits for a barrier, which every node that crashes prolongs.
     let ring = state.ring_of(tenant).filter(|ring| ring.is_open())?;
+    if state.is_moving(tenant.as_str()) {
+        return None;
+    }
     let able = completeness::able(shared, sent_ms - completeness::HEALTHY_MS);
     able.contains(&running.cluster.node_id()).then(|| Refusal {
         about: format!("push {} to {}, sent at {sent_ms},", push.number, shared.hosts[host].name),

@@ -70,6 +70,7 @@ impl ClusterState {
         let last_ms = ring.removed_ms.first().copied();
         self.hashrings.remove(name);
         self.accepted.remove(name);
+        self.moves.forget_ring(name);
         for other in self.hashrings.values_mut() {
             for last_ms in last_ms.iter().cycle().take(other.read_copies() as usize) {
                 other.record_removal(*last_ms);

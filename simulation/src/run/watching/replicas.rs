@@ -1,7 +1,7 @@
 //! Checks that nodes with a lease know all replicas that take writes (I5).
 
 use crate::fleet::Fleet;
-use crate::invariants::i05_completeness::check_known;
+use crate::invariants::i05_completeness::{check_known, check_route};
 use crate::run::SharedState;
 use crate::violation::Violation;
 
@@ -36,6 +36,12 @@ impl ReplicaWatch {
                 let writable = newest.writable(ring);
                 let unknown = writable.iter().find(|id| !asked.is_some_and(|ids| ids.contains(id)));
                 check_known(now_ms, &host.name, &ring.name, unknown.map(|id| id.to_string()))?;
+            }
+            for tenant in shared.moved.iter().filter(|name| !newest.is_moving(name.as_str())) {
+                let ring = newest.ring_of(tenant).filter(|ring| ring.is_open());
+                let is_known =
+                    ring.is_none_or(|ring| known.may_have(&ring.name, tenant.as_str(), i64::MAX));
+                check_route(now_ms, &host.name, tenant.as_str(), is_known)?;
             }
             shared.checked("I5");
         }

@@ -149,3 +149,33 @@ fn no_command_looks_healthy_while_a_hashring_takes_no_writes() {
         if live == 1 { Ok(()) } else { Err(status.to_string()) }
     });
 }
+
+#[test]
+fn the_trouble_of_one_hashring_flags_only_its_tenants() {
+    let mut cluster =
+        ClusterPlan::of(3).ring("hard", 1).flag("--receive.replication-factor=1").start();
+    cluster.route("a", "hard");
+    write_aged(&cluster.nodes[0], 0);
+    let series = [(write::labels(&[("__name__", "m")]), vec![(now_ms(), 1.0)])];
+    wait_for("a write", LIMIT, || {
+        let response = write::write(cluster.nodes[0].at.write, Some("a"), &series)?;
+        if response.is_success() { Ok(()) } else { Err(response.body) }
+    });
+    let http = cluster.nodes[0].at.http;
+    let count = |tenants: &str| {
+        let answer = query::instant(http, &format!("count(m{{{tenants}}})"), None)?.complete()?;
+        Ok(answer.series()[0].points[0].1.clone())
+    };
+    let soft = r#"tenant_id="default-tenant""#;
+    let hard = r#"tenant_id="a""#;
+    for (down, spared, series, flagged) in [(3, soft, SERIES, hard), (1, hard, 1, soft)] {
+        cluster.nodes[down].kill();
+        assert_eq!(wait_for("a complete answer", LIMIT, || count(spared)), series.to_string());
+        for tenants in [flagged, "", r#"tenant_id=~"a|default-tenant""#, r#"tenant_id!="b""#] {
+            let answer: Result<String, String> = count(tenants);
+            assert!(answer.is_err_and(|why| why.contains("incomplete")), "{tenants}");
+        }
+        cluster.nodes[down].start();
+        cluster.wait_ready();
+    }
+}
