@@ -486,3 +486,24 @@ fn retention_ms(config: &NodeConfig) -> i64 {
 fn millis(duration: Duration) -> i64 {
     i64::try_from(duration.as_millis()).unwrap_or(i64::MAX)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_election_timeout_scales_raft_and_leaves_the_leases() {
+        let mut config = NodeConfig::default();
+        assert_eq!(timings(&config), Timings::default());
+        config.cluster.election_timeout = Duration::from_secs(4);
+        let expected = Timings {
+            // An append gets three quarters of this.
+            raft_heartbeat: Duration::from_secs(1),
+            election_min: Duration::from_secs(4),
+            election_max: Duration::from_secs(8),
+            ..Timings::default()
+        };
+        assert_eq!(timings(&config), expected);
+        assert!(expected.election_max < expected.lease, "an election must end within a lease");
+    }
+}

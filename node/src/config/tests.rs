@@ -395,6 +395,18 @@ fn budgets_for_writes_shrink_with_the_memory_and_go_together() {
 }
 
 #[test]
+fn the_election_timeout_is_between_one_and_four_seconds() {
+    for (text, seconds) in [("1s", 1), ("4s", 4)] {
+        let config = flags(&[("cluster.election-timeout", text)]).expect("valid");
+        assert_eq!(config.cluster.election_timeout, Duration::from_secs(seconds));
+    }
+    for text in ["999ms", "5s"] {
+        let error = message(flags(&[("cluster.election-timeout", text)]));
+        assert!(error.contains("is not between 1s and 4s"), "{error}");
+    }
+}
+
+#[test]
 fn a_cluster_keeps_two_copies_unless_told_otherwise() {
     for (given, copies) in [
         (&[SECRET, ("cluster.seeds", "a:1")][..], 2),
