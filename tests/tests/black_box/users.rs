@@ -3,6 +3,7 @@
 
 mod audit;
 mod endpoints;
+mod enforced_tenancy;
 mod tls;
 
 use std::net::SocketAddr;
