@@ -341,6 +341,16 @@ mod tests {
     }
 
     #[test]
+    fn the_label_of_the_prometheus_operator_names_a_tenant() {
+        let mut meta = BlockMeta::parse("m", THANOS.as_bytes()).unwrap();
+        meta.thanos.as_mut().unwrap().labels =
+            [("prometheus".to_owned(), "monitoring/eu".to_owned())].into();
+        let tenant = ForeignTenant::OfLabel("prometheus".to_owned());
+        let rule = ForeignBlocks { tenant, without: BTreeSet::new() };
+        assert_eq!(meta.tenant("tenant_id", Some(&rule)).unwrap().as_str(), "monitoring:eu");
+    }
+
+    #[test]
     fn json_is_indented_with_tabs_and_leaves_out_what_is_empty() {
         let meta = BlockMeta { version: 1, ..BlockMeta::default() };
         let text = String::from_utf8(meta.to_json()).unwrap();

@@ -80,7 +80,9 @@ fn a_tenant_at_its_limit_keeps_its_series() {
         let response = write_series(node, "a", first..first + 100);
         if response.status == 400 { Ok(response) } else { Err(format!("{}", response.status)) }
     });
-    assert!(refused.body.contains("head_series_limit"), "{}", refused.body);
+    // Prometheus 2 logs only the first line.
+    let line = refused.body.lines().next().unwrap_or_default();
+    assert!(line.contains("head_series_limit"), "{}", refused.body);
     assert_eq!(write_series(node, "a", 0..20).status, 204, "known series go on");
     let counts = cluster.nodes.iter().map(series_of_a);
     let series: u64 = counts.sum();
