@@ -24,6 +24,8 @@ const QUICK: [&str; 4] = [
 ];
 const SHORT_RETENTION: &str = "--tsdb.retention=1m";
 const OLD_MS: i64 = 10 * 60_000;
+/// Nodes always ask the bucket for times before their first seconds. This age is after those.
+const FUTURE_MS: i64 = -12_000;
 
 fn plan(nodes: usize) -> ClusterPlan {
     let copies = format!("--receive.replication-factor={}", nodes.min(2));
@@ -57,8 +59,8 @@ fn restart(node: &mut Node) {
     node.start();
 }
 
-/// Writes one sample of each of [`SERIES`] series.
-fn write_aged(node: &Node, age_ms: i64) {
+/// Writes one sample of each of [`SERIES`] series, and returns their time.
+fn write_aged(node: &Node, age_ms: i64) -> i64 {
     let time_ms = now_ms() - age_ms;
     let series: Vec<_> = (0..SERIES)
         .map(|n| (write::labels(&[("__name__", "m"), ("n", &n.to_string())]), vec![(time_ms, 1.0)]))
@@ -67,6 +69,7 @@ fn write_aged(node: &Node, age_ms: i64) {
         let response = write::write(node.at.write, None, &series)?;
         if response.is_success() { Ok(()) } else { Err(response.body) }
     });
+    time_ms
 }
 
 /// The number of samples; an error if the answer says that it may be incomplete.
@@ -80,9 +83,12 @@ fn assert_samples(node: &Node, expected: usize) {
     assert_eq!(wait_for("a complete answer", LIMIT, || samples(node)), expected);
 }
 
+/// Waits for a warning with this text. The answers before it must have a warning, too.
 fn assert_flagged(node: &Node, text: &str) {
-    let answer = samples(node);
-    assert!(answer.as_ref().is_err_and(|why| why.contains(text)), "{answer:?}");
+    wait_for(&format!("a warning with {text:?}"), LIMIT, || {
+        let why = samples(node).expect_err("the answer must not pass for complete");
+        if why.contains(text) { Ok(()) } else { Err(why) }
+    });
 }
 
 fn local_blocks(node: &Node) -> usize {

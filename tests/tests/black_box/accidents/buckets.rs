@@ -80,7 +80,8 @@ fn nodes_upload_again_to_a_bucket_that_was_made_anew() {
         node.wait_log("block uploaded", LIMIT);
     }
     fs::rename(cluster.bucket(), cluster.folder().join("old")).unwrap();
-    fs::create_dir(cluster.bucket()).unwrap();
+    // A running node may have made it already.
+    fs::create_dir_all(cluster.bucket()).unwrap();
     run(&cluster.nodes[0], &["bucket", "claim"]);
     wait_blocks(&cluster.bucket(), 3);
 }
@@ -111,7 +112,7 @@ fn the_marker_of_the_bucket_is_renewed_before_a_lifecycle_rule_removes_it() {
     let file = wait_for("the marker", LIMIT, || fs::File::open(&marker).map_err(|e| e.to_string()));
     let old = SystemTime::UNIX_EPOCH + Duration::from_millis(now_ms() as u64 - 13 * 3_600_000);
     file.set_modified(old).unwrap();
-    wait_for("a new marker", Duration::from_secs(15), || {
+    wait_for("a new marker", LIMIT, || {
         let written = fs::metadata(&marker).unwrap().modified().unwrap();
         if written > old { Ok(()) } else { Err("it is 13 hours old".to_owned()) }
     });

@@ -52,6 +52,11 @@ fn a_node_whose_clock_is_ahead_answers_at_cluster_time() {
     let node = &mut cluster.nodes[2];
     restart_ahead(node, &faketime, "+1h");
     wait_unready(node, "clock");
-    let answer = query::instant(node.at.http, "m", None).unwrap();
-    assert_eq!(answer.series().len(), SERIES);
+    wait_for("all series", LIMIT, || {
+        let answer = query::instant(node.at.http, "m", None)?;
+        if answer.series().len() == SERIES {
+            return Ok(());
+        }
+        Err(answer.complete().expect_err("an answer that lacks series has a warning"))
+    });
 }

@@ -15,8 +15,7 @@ fn remove_blocks(node: &mut Node) {
 #[test]
 fn blocks_that_were_removed_by_hand_come_from_the_bucket() {
     let mut cluster = plan(3).start();
-    // Nodes always ask the bucket for times before their first seconds.
-    write_aged(&cluster.nodes[0], -12_000);
+    write_aged(&cluster.nodes[0], FUTURE_MS);
     wait_blocks(&cluster.bucket(), 3);
     cluster.nodes.iter_mut().for_each(remove_blocks);
     assert_samples(&cluster.nodes[0], SERIES);
@@ -32,7 +31,9 @@ fn without_a_bucket_a_removed_block_flags_the_answers_over_its_time() {
     remove_blocks(node);
     assert_flagged(node, "its folder is gone");
     write_aged(node, 0);
-    let recent = query::instant(node.at.http, "m", None).unwrap().complete().unwrap();
+    let recent = wait_for("a complete answer", LIMIT, || {
+        query::instant(node.at.http, "m", None)?.complete()
+    });
     assert_eq!(recent.series().len(), SERIES);
 }
 

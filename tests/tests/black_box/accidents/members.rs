@@ -6,10 +6,21 @@ fn ring(node: &Node) -> serde_json::Value {
     node.ask_json(&["ring", "show"])["hashrings"][0].take()
 }
 
+/// A drain needs live nodes. A ready node learns of them only with the leader's next heartbeat.
+fn wait_three_live(node: &Node) {
+    wait_for("three nodes to be active and live", LIMIT, || {
+        let ring = ring(node);
+        let nodes = ring["nodes"].as_array().expect("a list").iter();
+        let live = nodes.filter(|node| node["live"] == true && node["state"] == "active").count();
+        if live == 3 { Ok(()) } else { Err(ring.to_string()) }
+    });
+}
+
 #[test]
 fn without_a_bucket_a_drain_names_its_end_and_can_be_cancelled() {
     let mut cluster = start_without_bucket(plan(3));
     write_aged(&cluster.nodes[0], 0);
+    wait_three_live(&cluster.nodes[0]);
     let text = run(&cluster.nodes[0], &["ring", "drain", "default-2"]);
     assert!(text.contains("is removed at 2") && text.contains("ring undrain default-2"), "{text}");
     let end_ms = ring(&cluster.nodes[0])["nodes"]
@@ -45,10 +56,11 @@ fn without_a_bucket_lost_disks_count_for_their_time_until_the_loss_is_accepted()
     }
     let node = &cluster.nodes[2];
     assert_flagged(node, "accept-loss");
-    let later = query::instant(node.at.http, "m", Some(now_ms() + 3_600_000)).unwrap();
-    later.complete().expect("the disks had no samples of that time");
+    wait_for("a complete answer for a time of which the disks had no samples", LIMIT, || {
+        query::instant(node.at.http, "m", Some(now_ms() + 3_600_000))?.complete()
+    });
     run(node, &["ring", "accept-loss", "default"]);
-    assert!(samples(node).unwrap() >= SERIES / 2);
+    assert!(wait_for("a complete answer", LIMIT, || samples(node)) >= SERIES / 2);
     wait_for("the lost nodes to go", LIMIT, || {
         match ring(node)["nodes"].as_array().unwrap().len() {
             3 => Ok(()),
@@ -67,6 +79,7 @@ fn without_a_bucket_lost_disks_count_for_their_time_until_the_loss_is_accepted()
 fn a_node_that_restarts_during_its_drain_finishes_it_and_joins_again() {
     let mut cluster = plan(3).start();
     write_aged(&cluster.nodes[0], 0);
+    wait_three_live(&cluster.nodes[0]);
     let path = "/api/v1/granary/nodes/default-2/drain";
     assert!(tests::http::post_form(cluster.nodes[0].at.http, path, "").unwrap().is_success());
     wait_unready(&cluster.nodes[2], "drained");
@@ -74,6 +87,7 @@ fn a_node_that_restarts_during_its_drain_finishes_it_and_joins_again() {
     cluster.nodes[2].wait_ready();
     assert_samples(&cluster.nodes[2], SERIES);
 
+    wait_three_live(&cluster.nodes[2]);
     // Asked at the drained node, the command ends only when the others have removed it.
     run(&cluster.nodes[2], &["ring", "drain", "default-2"]);
     let others =
@@ -85,8 +99,7 @@ fn a_node_that_restarts_during_its_drain_finishes_it_and_joins_again() {
 #[test]
 fn a_node_that_joins_does_not_make_queries_need_the_bucket() {
     let cluster = plan(3).start();
-    let time_ms = now_ms() + 5_000;
-    write_aged(&cluster.nodes[0], -5_000);
+    let time_ms = write_aged(&cluster.nodes[0], FUTURE_MS);
     wait_blocks(&cluster.bucket(), 3);
     let mut fourth = joiner(&cluster, "default-3");
     fourth.start();
@@ -94,7 +107,7 @@ fn a_node_that_joins_does_not_make_queries_need_the_bucket() {
     for block in blocks(&cluster.bucket()) {
         std::fs::write(block.folder.join("index"), "unreadable").unwrap();
     }
-    let found = wait_for("an answer without the bucket", Duration::from_secs(15), || {
+    let found = wait_for("an answer without the bucket", LIMIT, || {
         query::instant(fourth.at.http, "m[2s]", Some(time_ms + 1_000))?.complete()
     });
     assert_eq!(found.series().len(), SERIES);
@@ -110,9 +123,12 @@ fn query_nodes_do_not_take_the_majority_with_them() {
     cluster.nodes[1..].iter_mut().for_each(|node| node.flags.push("--role=query".to_owned()));
     cluster.nodes.iter_mut().for_each(Node::start);
     cluster.wait_ready();
-    wait_for("the receiver to vote alone", Duration::from_secs(15), || {
+    wait_for("the receiver to vote alone", LIMIT, || {
         let page = tests::http::get(cluster.nodes[0].at.http, "/metrics")?.body;
-        if page.contains("granary_voters{live=\"true\"} 1") { Ok(()) } else { Err(page) }
+        // Before the first heartbeats the other voters only seem to be silent.
+        let is_alone = page.contains("granary_voters{live=\"true\"} 1")
+            && page.contains("granary_voters{live=\"false\"} 0");
+        if is_alone { Ok(()) } else { Err(page) }
     });
     for node in &mut cluster.nodes[1..] {
         node.kill();
@@ -133,12 +149,19 @@ fn no_command_looks_healthy_while_a_hashring_takes_no_writes() {
         let status = run(node, &["status"]);
         if status.contains("hashring hard takes no writes") { Ok(()) } else { Err(status) }
     });
-    let shown = run(node, &["ring", "show"]);
-    let hard = shown.split("hashring hard").nth(1).unwrap();
-    assert!(hard.contains("no disk may be lost") && hard.contains("1 of 2 can write"), "{shown}");
-    let page = tests::http::get(node.at.http, "/metrics").unwrap().body;
-    assert!(page.contains("granary_ring_writable{hashring=\"hard\"} 0"), "{page}");
-    assert!(page.contains("granary_ring_writable{hashring=\"default\"} 1"), "{page}");
+    // If the killed node was the leader, the next one must first hear from the others.
+    wait_for("the ring to say so", LIMIT, || {
+        let shown = run(node, &["ring", "show"]);
+        let hard = shown.split("hashring hard").nth(1).unwrap();
+        let is_said = hard.contains("no disk may be lost") && hard.contains("1 of 2 can write");
+        if is_said { Ok(()) } else { Err(shown) }
+    });
+    wait_for("the metrics to say so", LIMIT, || {
+        let page = tests::http::get(node.at.http, "/metrics")?.body;
+        let is_said = page.contains("granary_ring_writable{hashring=\"hard\"} 0")
+            && page.contains("granary_ring_writable{hashring=\"default\"} 1");
+        if is_said { Ok(()) } else { Err(page) }
+    });
 
     // No leader is left who could say that they are down.
     cluster.nodes[1..4].iter_mut().for_each(Node::kill);
