@@ -3,21 +3,36 @@
 mod merged_blocks;
 mod metadata;
 
+use std::time::Duration;
+
 use serde_json::json;
-use tests::clock::now_ms;
+use tests::clock::{now_ms, wait_for};
+use tests::http::Response;
 use tests::query::{ask_by_get, instant, range};
 use tests::{ClusterPlan, Node, write};
 
+const LIMIT: Duration = Duration::from_secs(90);
+
 fn send(node: &Node, tenant: &str, labels: &[(&str, &str)], samples: Vec<(i64, f64)>) {
     let series = [(write::labels(labels), samples)];
-    let response = write::write(node.at.write, Some(tenant), &series).expect("an answer");
+    wait_written(|| write::write(node.at.write, Some(tenant), &series));
+}
+
+/// Repeats a write after 503, as a sender does: a new node may not know its peers yet.
+fn wait_written(write: impl Fn() -> Result<Response, String>) {
+    let response = wait_for("a write", LIMIT, || {
+        let response = write()?;
+        if response.status == 503 { Err(response.body) } else { Ok(response) }
+    });
     assert!(response.is_success(), "{response:?}");
 }
 
 /// The value of a query with one series; "" if it has none.
 fn value(node: &Node, query: &str, time_ms: i64) -> String {
-    let answer = instant(node.at.http, query, Some(time_ms)).and_then(|answer| answer.complete());
-    let series = answer.expect("a complete answer").series();
+    let answer = wait_for("a complete answer", LIMIT, || {
+        instant(node.at.http, query, Some(time_ms))?.complete()
+    });
+    let series = answer.series();
     assert!(series.len() <= 1, "{query}: {series:?}");
     series.first().map(|series| series.points[0].1.clone()).unwrap_or_default()
 }

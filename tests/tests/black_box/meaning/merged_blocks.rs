@@ -1,16 +1,14 @@
 //! Blocks as Thanos' compactor makes them: with granary's extensions, whatever their sources.
 
 use std::path::Path;
-use std::time::Duration;
 
 use serde_json::json;
 use tests::bucket::{Block, blocks};
 use tests::clock::{now_ms, wait_for};
 use tests::{ClusterPlan, Node};
 
-use super::{send, value};
+use super::{LIMIT, send, value};
 
-const LIMIT: Duration = Duration::from_secs(90);
 const OF_THANOS: &str = "01HZ0000000000000000000000";
 
 /// Puts a copy of a block into the bucket, as one that was made of `sources`.

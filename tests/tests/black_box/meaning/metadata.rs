@@ -2,10 +2,12 @@
 
 use proto::record::{MetadataEntry, MetricType};
 use proto::remote_write::RequestWriter;
-use tests::clock::beside;
+use tests::clock::{beside, wait_for};
 use tests::http::{self, Framing};
 use tests::query::ask_by_get;
 use tests::{ClusterPlan, Node, write};
+
+use super::{LIMIT, wait_written};
 
 const PATH: &str = "/api/v1/metadata";
 
@@ -22,8 +24,7 @@ fn send(node: &Node, tenant: &str, thousands: usize) {
             });
         }
         let body = write::compressed(request.as_bytes());
-        let response = write::post(node.at.write, Some(tenant), &body, Framing::Length);
-        assert!(response.as_ref().is_ok_and(http::Response::is_success), "{response:?}");
+        wait_written(|| write::post(node.at.write, Some(tenant), &body, Framing::Length));
     }
 }
 
@@ -35,8 +36,10 @@ fn a_peer_gives_all_its_metadata_in_pages() {
     }
     for node in &cluster.nodes {
         for (form, families) in [(vec![], 18_000), (vec![("metric", "b_5_7".to_owned())], 1)] {
-            let answer = ask_by_get(node.at.http, PATH, &form, &[]).and_then(|all| all.complete());
-            let data = answer.expect("a complete answer").data;
+            let answer = wait_for("a complete answer", LIMIT, || {
+                ask_by_get(node.at.http, PATH, &form, &[])?.complete()
+            });
+            let data = answer.data;
             assert_eq!(data.as_object().map(serde_json::Map::len), Some(families));
             assert_eq!(data["b_5_7"][0]["type"], "counter");
         }
@@ -56,7 +59,11 @@ fn many_calls_for_all_metadata_stay_within_the_memory_limit() {
         let response = call.join().expect("no panic").expect("an answer");
         assert!([200, 503].contains(&response.status), "{response:?}");
     }
-    assert_eq!(http::get(address, PATH).expect("an answer").status, 200, "alone it is answered");
+    // A call may free its memory after its client has the answer.
+    wait_for("an answer to a single call", LIMIT, || {
+        let response = http::get(address, PATH)?;
+        if response.status == 200 { Ok(()) } else { Err(response.body) }
+    });
     let status = std::fs::read_to_string(format!("/proc/{}/status", node.process().pid()));
     let status = status.expect("the node runs");
     let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).expect("a peak");

@@ -29,8 +29,8 @@ const PATTERNS: [&str; 8] = [
 /// The label `new` of each series by its label `v`; `None` if the pattern is refused.
 type Outcome = Option<BTreeMap<String, String>>;
 
-fn outcome(server: SocketAddr, expression: &str) -> Outcome {
-    let answer = query::instant(server, expression, None);
+fn outcome(server: SocketAddr, expression: &str, time_ms: i64) -> Outcome {
+    let answer = query::instant(server, expression, Some(time_ms));
     if let Err(error) = &answer {
         assert!(error.contains("regexp") || error.contains("regular expression"), "{error}");
     }
@@ -85,6 +85,8 @@ fn patterns_mean_what_they_mean_in_prometheus() {
     let cluster = ClusterPlan::of(1).start();
     let node = &cluster.nodes[0].at;
     let series = series();
+    // A long run would outlast the lookback of a query without a time.
+    let time_ms = now_ms();
     prometheus.write(&series);
     assert!(write::write(node.write, None, &series).expect("an answer").is_success());
 
@@ -101,8 +103,8 @@ fn patterns_mean_what_they_mean_in_prometheus() {
         // In Prometheus 3 `.` matches a newline.
         let as_in_version_3 = expressions(&format!("(?s){pattern}"), template);
         for (ours, theirs) in expressions(pattern, template).iter().zip(as_in_version_3) {
-            let expected = outcome(prometheus.address, &theirs);
-            let found = outcome(node.http, ours);
+            let expected = outcome(prometheus.address, &theirs, time_ms);
+            let found = outcome(node.http, ours, time_ms);
             refused += usize::from(expected.is_none());
             matching += usize::from(expected.as_ref().is_some_and(|series| series.len() > 1));
             if found != expected {

@@ -1,11 +1,13 @@
 //! Large queries, four at once, leave a node within `--memory.limit`.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
-use tests::clock::{beside, now_ms};
+use tests::clock::{beside, now_ms, wait_for};
 use tests::promql::random::Random;
 use tests::{ClusterPlan, Node, query, write};
 
+const LIMIT: Duration = Duration::from_secs(60);
 const LIMIT_MIB: u64 = 512;
 const SERIES: usize = 10_000;
 
@@ -26,6 +28,11 @@ fn hosts() -> Vec<String> {
 
 fn value_of(http: SocketAddr, expression: &str) -> Result<String, String> {
     Ok(query::instant(http, expression, None)?.by_label("")[""].clone())
+}
+
+/// Earlier queries may free their memory after their clients have the answers.
+fn value_alone(http: SocketAddr, expression: &str) -> String {
+    wait_for("an answer to a single query", LIMIT, || value_of(http, expression))
 }
 
 fn four_at_once(http: SocketAddr, expression: &str) -> Vec<Result<String, String>> {
@@ -71,7 +78,7 @@ fn large_queries_are_answered_or_refused_within_the_memory_limit() {
         format!(r#"count(m{{i=~"({all}):.*"}})"#),
         format!(r#"sum(count by (a) (label_replace(m, "a", "$1", "i", "({all}):.*")) == 1)"#),
     ] {
-        assert_eq!(value_of(node.at.http, &expression).as_deref(), Ok("4000"));
+        assert_eq!(value_alone(node.at.http, &expression), "4000");
         for answer in four_at_once(node.at.http, &expression) {
             match answer {
                 Ok(count) => assert_eq!(count, "4000"),
@@ -79,7 +86,7 @@ fn large_queries_are_answered_or_refused_within_the_memory_limit() {
             }
         }
     }
-    assert_eq!(value_of(node.at.http, "count_over_time(vector(1)[1d:1s])").as_deref(), Ok("86400"));
+    assert_eq!(value_alone(node.at.http, "count_over_time(vector(1)[1d:1s])"), "86400");
     let peak_mib = peak_mib(node);
     println!("{peak_mib} MiB at most");
     assert!(peak_mib < LIMIT_MIB, "the node took {peak_mib} MiB");

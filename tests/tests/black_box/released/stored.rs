@@ -47,9 +47,11 @@ fn write_on(node: &Node, time_ms: i64) {
 }
 
 fn assert_written_on(node: &Node, time_ms: i64) {
-    let answer = query::instant(node.at.http, "up", Some(time_ms)).and_then(Answer::complete);
+    let answer = wait_for("an answer without warnings", LIMIT, || {
+        query::instant(node.at.http, "up", Some(time_ms))?.complete()
+    });
     let expected = TENANTS.map(|tenant| (tenant.to_owned(), "7".to_owned()));
-    assert_eq!(answer.expect("a complete answer").by_label("tenant_id"), expected.into());
+    assert_eq!(answer.by_label("tenant_id"), expected.into());
 }
 
 fn assert_route_and_metadata(node: &Node) {
