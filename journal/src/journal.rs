@@ -101,6 +101,13 @@ impl Journal {
         })
     }
 
+    /// Calls `record` with a durable position of each new segment, before that is reported durable.
+    /// If it returns `false`, the next commit calls it again. With that position as
+    /// [`Options::position_floor`], a replay notices that the segment is gone.
+    pub fn witness(&self, record: impl Fn(Position) -> bool + Send + 'static) {
+        self.writer.lock().witness.record = Some(Box::new(record));
+    }
+
     /// Copies a frame into the staging buffer and returns its position. The frame is durable once
     /// [`Journal::durable`] reaches that position.
     ///

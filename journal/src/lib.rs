@@ -47,6 +47,7 @@ mod recovery;
 mod segment;
 mod spares;
 mod staging;
+mod witness;
 mod writer;
 
 pub use blocking::Blocking;

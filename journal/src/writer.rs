@@ -15,6 +15,7 @@ use crate::options::Options;
 use crate::segment::{DATA_OFFSET, SegmentHeader, SegmentName};
 use crate::spares::{Spare, SpareFiles};
 use crate::staging::Group;
+use crate::witness::Witness;
 
 /// A segment with frames.
 #[derive(Debug, Clone, Copy)]
@@ -31,6 +32,7 @@ pub(crate) struct Live {
 #[derive(Debug)]
 struct Active {
     file: Arc<dyn File>,
+    sequence: u64,
     salt: u64,
     offset: u64,
     bytes: u64,
@@ -47,6 +49,7 @@ pub(crate) struct Writer {
     active: Option<Active>,
     spares: Arc<SpareFiles>,
     live: Arc<Mutex<VecDeque<Live>>>,
+    pub witness: Witness,
 }
 
 impl Writer {
@@ -65,6 +68,7 @@ impl Writer {
             active: None,
             spares,
             live,
+            witness: Witness::default(),
         }
     }
 
@@ -82,7 +86,11 @@ impl Writer {
                 let spare = self.spares.take().map_err(spares_error)?;
                 self.begin(spare, group, group.first, synced)
             }
+        }?;
+        if let Some(active) = self.active.as_ref().filter(|_| self.sync) {
+            self.witness.written(active.sequence, group.last);
         }
+        Ok(())
     }
 
     /// Ends the current segment: the next group begins a new one.
@@ -156,7 +164,14 @@ impl Writer {
         self.rename(&idle, &SegmentName::Live(spare.sequence).path(&self.dir))?;
         let offset = DATA_OFFSET + group.bytes.len() as u64;
         let is_for_starts = spare.is_for_starts;
-        Ok(Active { file, salt: header.salt, offset, bytes, is_for_starts })
+        Ok(Active {
+            file,
+            sequence: spare.sequence,
+            salt: header.salt,
+            offset,
+            bytes,
+            is_for_starts,
+        })
     }
 
     /// Gives a spare file the name of a segment, durably.

@@ -44,7 +44,7 @@ pub fn record_lost_head(files: Arc<dyn Files>, dir: &Path, now_ms: i64) -> io::R
     if Head::exists(&*files, dir)? {
         return Ok(());
     }
-    tracing::error!("the directory \"head\" is gone, with the newest samples");
+    tracing::error!("the directory \"head\" or its head.state is gone: samples may be missing");
     files.create_dir_durable(dir)?;
     let any = Position(1);
     let all =

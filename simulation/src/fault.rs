@@ -89,7 +89,7 @@ pub enum Mistake {
 }
 
 /// Every kind of fault, as runs count it, in the order of [`Fault`].
-pub const KINDS: [&str; 45] = [
+pub const KINDS: [&str; 46] = [
     "partition",
     "one-way partition",
     "clients cut off",
@@ -135,6 +135,7 @@ pub const KINDS: [&str; 45] = [
     "start with another tenant label",
     "start with a clock far ahead",
     "block removed by hand",
+    "journal removed by hand",
 ];
 
 impl Fault {
@@ -161,6 +162,7 @@ impl Fault {
             Fault::FailingSync { .. } => "failing fsync",
             Fault::FullDisk { .. } => "full disk",
             Fault::Damage { area: Area::BlockFolder, .. } => "block removed by hand",
+            Fault::Damage { area: Area::JournalFolder, .. } => "journal removed by hand",
             Fault::Damage { .. } => "damage at rest",
             Fault::LoseDisk { .. } => "lost disk",
             Fault::LoseDisks { .. } => "disks lost in turn",

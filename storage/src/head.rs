@@ -92,7 +92,7 @@ pub struct Head {
     metadata: Mutex<Metadata>,
     files: Arc<dyn Files>,
     dir: PathBuf,
-    state: Mutex<HeadState>,
+    state: Arc<Mutex<HeadState>>,
     recovery: Recovery,
     replay_stats: ReplayStats,
     window_ms: i64,
@@ -123,7 +123,7 @@ impl Head {
         progress: ReplayProgress,
     ) -> Result<Head, StorageError> {
         options.check()?;
-        let state = HeadState::open(&*files, dir, &options)?;
+        let mut state = HeadState::open(&*files, dir, &options)?;
         let shared = Shared {
             memory: Memory::new(options.bytes_max),
             now_ms: AtomicI64::new(i64::MIN),
@@ -144,6 +144,15 @@ impl Head {
             &mut |position, frame| replay.take(position, frame),
         )?;
         let (partitions, metadata, replay_stats) = replay.finish();
+        // Without the lost frames a part may get its number a second time, and a cut would take
+        // the old block for that of the new samples.
+        if recovery.damaged.iter().any(|damage| !damage.maybe_unsynced) {
+            state.incarnation = state.incarnation.wrapping_add(1);
+            state.write(&*files, dir)?;
+        }
+        let window_ms = state.window_ms;
+        let state = Arc::new(Mutex::new(state));
+        journal.witness(state_file::floor_recorder(state.clone(), files.clone(), dir.to_owned()));
         Ok(Head {
             partitions: partitions.into_iter().map(GuardedPartition::new).collect(),
             shared,
@@ -151,10 +160,10 @@ impl Head {
             metadata: Mutex::new(metadata),
             files,
             dir: dir.to_owned(),
-            state: Mutex::new(state),
+            state,
             recovery,
             replay_stats,
-            window_ms: state.window_ms,
+            window_ms,
             segment_bytes,
             checkpointed_bytes: AtomicU64::new(0),
         })
@@ -170,7 +179,7 @@ impl Head {
         self.window_ms
     }
 
-    /// Random number that was drawn when the data directory was created.
+    /// Random number that was drawn when the data directory was created. Damage changes it.
     pub fn incarnation(&self) -> u64 {
         self.state.lock().incarnation
     }

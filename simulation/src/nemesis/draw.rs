@@ -323,6 +323,7 @@ impl Drawing<'_> {
             _ => {
                 let area = self.random.weighted([
                     (5, Area::Journal),
+                    (1, Area::JournalFolder),
                     (2, Area::Chunks),
                     (1, Area::Index),
                     (1, Area::Meta),

@@ -263,3 +263,18 @@ fn what_was_cut_is_read_back_from_the_blocks() {
     assert!(head.select(&selection).unwrap().is_empty());
     assert_eq!(decoded(blocks.select(&selection).unwrap()), before);
 }
+
+#[test]
+fn a_removed_journal_is_damage_and_later_samples_get_a_block_of_their_own() {
+    let files = MemoryFiles::default();
+    let mut ulids = 0u128;
+    for time_ms in [1, 2] {
+        let (head, blocks) = open(&files, 1);
+        let lost = head.recovery().damaged.iter().filter(|damage| !damage.maybe_unsynced);
+        assert_eq!(lost.count() as i64, time_ms - 1);
+        append(&head, "a", &[(time_ms, 1.0)]);
+        let metas = cut(&files, &head, &blocks, head.parts()[0].id, &mut ulids);
+        assert_eq!(metas.iter().map(|meta| meta.min_time).collect::<Vec<_>>(), [time_ms]);
+        files.remove_dir_all(Path::new("/data/head/journal")).unwrap();
+    }
+}

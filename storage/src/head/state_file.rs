@@ -6,10 +6,12 @@
 //! when that was written, u32 CRC32C of all before.
 
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use journal::Position;
 use journal::files::{Files, OpenMode};
+use parking_lot::Mutex;
 
 use super::HeadOptions;
 use super::options::PARTITIONS_MAX;
@@ -125,6 +127,20 @@ impl HeadState {
             checkpoint: Position(u64_at(body, 32)?),
             position_floor: Position(u64_at(body, 40)?),
         })
+    }
+}
+
+/// Raises the stored floor of positions, so that a journal that was removed counts as damage.
+pub fn floor_recorder(
+    state: Arc<Mutex<HeadState>>,
+    files: Arc<dyn Files>,
+    dir: PathBuf,
+) -> impl Fn(Position) -> bool + Send {
+    move |durable| {
+        let mut state = state.lock();
+        state.position_floor = state.position_floor.max(durable);
+        let written = state.write(&*files, &dir);
+        written.inspect_err(|error| tracing::warn!(%error, "a segment is not recorded")).is_ok()
     }
 }
 

@@ -13,6 +13,8 @@ use crate::random::Random;
 pub enum Area {
     /// The head's journal.
     Journal,
+    /// The whole folder of that journal.
+    JournalFolder,
     /// Chunks of a local block.
     Chunks,
     /// The index of a local block.
@@ -45,6 +47,7 @@ impl Area {
         let is_spare = path.extension().is_some_and(|extension| extension == "free");
         match self {
             Area::Journal => is_within(path, "head") && !is_spare,
+            Area::JournalFolder => is_within(path, "head") && is_within(path, "journal"),
             Area::Chunks => is_within(path, "blocks") && is_within(path, "chunks"),
             Area::Index => is_within(path, "blocks") && path.ends_with("index"),
             Area::Meta | Area::BlockFolder => {
@@ -75,7 +78,7 @@ impl Disk {
             return None;
         }
         let (path, bytes) = &files[random.index(files.len())];
-        if area == Area::BlockFolder {
+        if matches!(area, Area::BlockFolder | Area::JournalFolder) {
             let folder = parent(path);
             self.memory.remove_dir_all(folder).ok()?;
             self.memory.sync_dir(parent(folder)).ok()?;

@@ -76,3 +76,20 @@ fn without_a_bucket_a_node_keeps_blocks_as_long_as_the_other_replicas() {
     }
     wait_blocks(&cluster.nodes[0].data.join("blocks"), 0);
 }
+
+#[test]
+fn a_journal_that_was_removed_or_emptied_flags_the_answers() {
+    for is_emptied in [false, true] {
+        let mut cluster = start_without_bucket(ClusterPlan::of(1));
+        let node = &mut cluster.nodes[0];
+        write_aged(node, 0);
+        node.kill();
+        for entry in std::fs::read_dir(node.data.join("head/journal")).unwrap() {
+            let path = entry.unwrap().path();
+            if is_emptied { std::fs::write(path, "") } else { std::fs::remove_file(path) }.unwrap();
+        }
+        node.start();
+        node.wait_ready();
+        assert_flagged(node, "journal");
+    }
+}
