@@ -197,6 +197,8 @@ impl Plan {
         function: &'static str,
         found: &mut Vec<(usize, SelectRequest)>,
     ) {
+        // Through a subquery and a sum, a rate still reads counters.
+        let is_of_counters = Aggregate::of(function) == Aggregate::Counter;
         match &expr.kind {
             ExprKind::Selector(selector) => {
                 let request = self.request(selector, times, None, step_ms, function);
@@ -212,11 +214,15 @@ impl Plan {
                 let step = step_ms.unwrap_or(self.options.subquery_step_ms);
                 let needed_ms = resolution::of_range(function, *range_ms);
                 let resolution_max_ms = times.resolution_max_ms.min(needed_ms);
-                self.collect(expr, Times { start, end, resolution_max_ms }, step, "", found);
+                let inner = if is_of_counters { function } else { "" };
+                self.collect(expr, Times { start, end, resolution_max_ms }, step, inner, found);
             }
             _ => {
                 let inner = match &expr.kind {
                     ExprKind::Call { function, .. } => function.name,
+                    ExprKind::Aggregate { op, .. } if is_of_counters && op.name() == "sum" => {
+                        function
+                    }
                     ExprKind::Aggregate { op, .. } => op.name(),
                     ExprKind::Paren(_) => function,
                     _ => "",
@@ -335,6 +341,14 @@ mod tests {
         let plan = Plan::new(query, QueryTimes::Instant(0), EngineOptions::default()).unwrap();
         let expected = [Aggregate::Counter, Aggregate::Max, Aggregate::Average];
         assert_eq!(plan.aggregates, expected);
+    }
+
+    #[test]
+    fn a_rate_reads_counters_through_subqueries_and_sums() {
+        let query = "rate(x[5m:]) + rate(sum(x)[5m:]) + rate((x * 2)[5m:]) + max_over_time(x[5m:])";
+        let plan = Plan::new(query, QueryTimes::Instant(0), EngineOptions::default()).unwrap();
+        let counters = plan.aggregates.iter().map(|found| *found == Aggregate::Counter);
+        assert_eq!(counters.collect::<Vec<_>>(), [true, true, false, false]);
     }
 
     #[test]

@@ -129,6 +129,9 @@ fn successor<'c>(own: Cursor<'_>, other: Cursor<'c>, wanted: &Wanted) -> Option<
     // The sample before it keeps the distances within an interval, unless both servers have a gap.
     let is_bridge = instead_ms > due_ms.saturating_add(jitter_ms)
         && instead_ms.saturating_sub(other_ms) <= interval_ms.saturating_add(interval_ms / 2);
+    // A rate needs two samples in its range, and one more does not change it.
+    let is_bridge = is_bridge
+        || wanted.aggregate == Aggregate::Counter && instead_ms > due_ms.saturating_add(jitter_ms);
     Some(if is_bridge { other } else { instead })
 }
 

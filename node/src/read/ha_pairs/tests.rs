@@ -181,3 +181,10 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_counter_keeps_the_last_sample_before_a_gap_of_both_servers() {
+    let a = [every(60, 34, 274, |t| t as f64), every(60, 394, 454, |t| t as f64)].concat();
+    let b = every(60, 18, 258, |t| t as f64);
+    assert_eq!(times(&counter(&a, &b)), [18, 78, 138, 198, 258, 274, 394, 454]);
+}
