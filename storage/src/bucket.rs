@@ -11,11 +11,13 @@ mod listing;
 mod origin;
 mod owner;
 pub(crate) mod pages;
+mod private_list;
 mod readable;
 mod resolution;
 mod retention;
 mod saved;
 mod upload;
+mod vanished;
 mod verify;
 
 use std::path::PathBuf;
@@ -33,6 +35,7 @@ pub use index::{BucketIndex, Refreshed};
 pub use listing::{ListedBlock, Listing};
 pub use owner::{Marker, belongs_to, owners, take_over};
 pub use pages::disk::DiskPages;
+pub use private_list::PrivateList;
 pub use retention::{LocalBlock, deletable};
 pub use saved::{ListKey, SavedLists};
 pub use upload::{

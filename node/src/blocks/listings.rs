@@ -11,10 +11,11 @@ use parking_lot::Mutex;
 use proto::TenantName;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
-use serde::Serialize;
 use storage::StorageError;
 use storage::block::{ForeignBlocks, ForeignTenant};
-use storage::bucket::{BucketIndex, CacheDir, ListKey, Listing, Refreshed, SavedLists};
+use storage::bucket::{
+    BucketIndex, CacheDir, ListKey, Listing, PrivateList, Refreshed, SavedLists,
+};
 use tokio::sync::watch;
 use tokio::time::{Duration, Instant};
 use ulid::Ulid;
@@ -22,6 +23,9 @@ use ulid::Ulid;
 use crate::env::Env;
 
 mod owner;
+mod status;
+
+pub use status::BucketStatus;
 
 /// Pause after a failed attempt.
 const RETRY: Duration = Duration::from_secs(5);
@@ -113,27 +117,6 @@ impl Known {
             Standing::Behind
         }
     }
-}
-
-/// The bucket as this node knows it.
-#[derive(Debug, Serialize)]
-pub struct BucketStatus {
-    /// Its name.
-    pub bucket: String,
-    /// Blocks that can be read.
-    pub blocks: usize,
-    /// Blocks that are left out, because they name no tenant.
-    pub left_out: usize,
-    /// Damaged blocks, and why they cannot be read.
-    pub damaged: Vec<(String, String)>,
-    /// Unfinished uploads.
-    pub partial: usize,
-    /// Blocks that are marked for deletion.
-    pub marked: usize,
-    /// Age of the last list; `None` before the first.
-    pub listed_seconds_ago: Option<u64>,
-    /// Why the last attempt to list it failed.
-    pub error: Option<String>,
 }
 
 /// The rule that the nodes agreed on, for reading blocks.
@@ -377,7 +360,8 @@ impl Listings {
         let first = (!is_full).then(|| Ulid::from_parts(new_ms, 0));
         self.leave_foreign_bucket().await?;
         let saved = self.shared();
-        let listing = self.index.make_list(first, saved).await?;
+        let mut listing = self.index.make_list(first, saved).await?;
+        self.find_vanished(&mut listing).await;
         self.has_listed_all.fetch_or(is_full, Ordering::Relaxed);
         let list = BucketList { key: String::new(), crc32c: 0, applied, listed_ms, full_ms };
         self.record(self.index.adopt(listing.clone(), listed_ms), &list, None);
@@ -385,6 +369,19 @@ impl Listings {
             self.share(saved, &listing, list).await?;
         }
         Ok(true)
+    }
+
+    async fn find_vanished(&self, listing: &mut Listing) {
+        let private = self.is_private.then(|| PrivateList(self.copies.clone()));
+        let is_first = self.known.borrow().at.is_none();
+        let earlier = match &private {
+            Some(private) if is_first => Arc::new(private.load().await),
+            _ => self.index.listing(),
+        };
+        listing.find_vanished(&earlier, self.cluster.state().settings.bucket_claim);
+        if let Some(private) = private.filter(|_| *listing != *earlier) {
+            private.save(listing.clone()).await;
+        }
     }
 
     async fn share(
@@ -425,59 +422,6 @@ impl Listings {
         if !self.is_private {
             self.cluster.record_listing(applied);
         }
-    }
-
-    /// Age of the list, or time since the start without one.
-    pub fn age(&self) -> Duration {
-        let known = self.known.borrow();
-        if known.at.is_some() { self.age_of(&known) } else { self.began.elapsed() }
-    }
-
-    /// Why a node that has just started should not serve yet, as far as the bucket matters.
-    pub fn obstacle(&self) -> Option<String> {
-        let known = self.known.borrow();
-        let is_first = known.at.is_none() && known.error.is_none();
-        let waits = is_first && self.began.elapsed() < FIRST_LIST;
-        let text = || "it waits for a list of the bucket's blocks".to_owned();
-        known.stranger.clone().or_else(|| waits.then(text))
-    }
-
-    /// What this node knows of the bucket.
-    pub fn status(&self) -> BucketStatus {
-        let known = self.known.borrow();
-        let damaged = self.index.damaged().into_iter();
-        BucketStatus {
-            bucket: self.index.bucket().name().to_owned(),
-            blocks: known.found.blocks,
-            left_out: known.found.foreign,
-            damaged: damaged.map(|(ulid, why)| (ulid.to_string(), why)).collect(),
-            partial: known.found.partial,
-            marked: known.found.marked,
-            listed_seconds_ago: known.at.map(|_| self.age_of(&known).as_secs()),
-            error: known.error.as_ref().map(|(_, error)| error.clone()),
-        }
-    }
-
-    /// Why the list is stale, if it is. A single failed attempt does not make it stale: blocks stay
-    /// on the disks for longer than a list may be used after they are in the bucket.
-    pub fn why_stale(&self) -> Option<String> {
-        let known = self.known.borrow();
-        let age = self.age_of(&known);
-        let why = if known.at.is_none() {
-            "it was not listed yet".to_owned()
-        } else if self.is_outdated(&known) {
-            "it was not listed since the cluster needs it for lost disks".to_owned()
-        } else if self.is_from_future(&known) {
-            "it was not listed since the clocks were set back".to_owned()
-        } else if age > self.age_max || self.cluster.lease().cluster_time_ms().is_none() {
-            format!("it was last listed {} s ago", age.as_secs())
-        } else {
-            return None;
-        };
-        Some(match &known.error {
-            Some((_, error)) => format!("{why}: {error}"),
-            None => why,
-        })
     }
 }
 

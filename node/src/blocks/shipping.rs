@@ -169,12 +169,13 @@ impl Shipping {
     }
 
     /// Asks the bucket for the uploaded blocks that its list lacks, if a repair is about to rely on
-    /// them: for all during a flush, and always for damaged ones.
+    /// them: for all during a flush, and always for damaged and vanished ones.
     async fn verify_uploads(&self) {
         let is_flushing = self.cluster.state().flush_wanted(self.cluster.node_id()).is_some();
         let mut blocks = self.unlisted();
         if !is_flushing {
             let damaged = self.local.damaged().into_iter().map(|(ulid, _)| ulid);
+            let damaged = damaged.chain(self.index.vanished());
             blocks = damaged.filter(|ulid| blocks.contains(ulid)).collect();
         }
         for ulid in blocks.into_iter().filter(|ulid| self.is_uploaded(*ulid)) {

@@ -149,7 +149,20 @@ impl BucketIndex {
 
     /// Blocks that are damaged, and why. Selections skip them.
     pub fn damaged(&self) -> Vec<(Ulid, String)> {
-        self.state.lock().damaged.list()
+        let state = self.state.lock();
+        let mut damaged = state.damaged.list();
+        damaged.extend(state.vanished.iter().map(vanished_damage));
+        damaged
+    }
+
+    /// Blocks that have left the bucket without a deletion mark.
+    pub fn vanished(&self) -> BTreeSet<Ulid> {
+        self.state.lock().vanished.iter().map(|gone| gone.block.ulid).collect()
+    }
+
+    /// The list that was adopted last.
+    pub fn listing(&self) -> Arc<Listing> {
+        self.listed.lock().0.clone()
     }
 
     /// Damaged blocks that are `wanted` and may have samples of a selection. If there are any, an
@@ -162,6 +175,9 @@ impl BucketIndex {
     ) -> Vec<(Ulid, String)> {
         let state = self.state.lock();
         let mut damaged = state.damaged.list_for(selection);
+        let vanished = state.vanished.iter();
+        let vanished = vanished.filter(|gone| gone.may_have(selection) && wanted(&gone.block));
+        damaged.extend(vanished.map(vanished_damage));
         if damaged.is_empty() {
             return damaged;
         }
@@ -250,10 +266,11 @@ impl BucketIndex {
             partial: listing.partial.len(),
             marked: marked.count(),
             foreign: next.foreign,
-            damaged: next.damaged.len(),
+            damaged: next.damaged.len() + next.vanished.len(),
         };
         let is_reopened = state.options != next.options;
-        let is_repaired = state.damaged.list().iter().any(|(ulid, _)| !next.damaged.has(*ulid));
+        let is_repaired = state.damaged.list().iter().any(|(ulid, _)| !next.damaged.has(*ulid))
+            || next.vanished.len() < state.vanished.len();
         next.repairs = state.repairs + u64::from(is_repaired);
         next.version = state.version + u64::from(report.added + report.removed > 0);
         let before = std::mem::replace(&mut *state, next);
@@ -436,6 +453,10 @@ impl BucketIndex {
         }
         Ok(block)
     }
+}
+
+fn vanished_damage(gone: &Readable) -> (Ulid, String) {
+    (gone.block.ulid, super::vanished::WHY.to_owned())
 }
 
 /// How many of these blocks fit into [`BLOCK_READS_BYTES_MAX`], if `bytes` of each are read.

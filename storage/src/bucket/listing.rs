@@ -13,6 +13,7 @@ use super::origin::Origin;
 use super::owner::FOLDER;
 use super::parse_object_path;
 use super::upload::{DELETION_MARK_FILE, fetch_mark, fetch_meta};
+use super::vanished::Vanished;
 use crate::StorageError;
 use crate::block::format::{INDEX_FILE, segment_path};
 use crate::block::{
@@ -154,6 +155,7 @@ pub struct Listing {
     pub(super) blocks: BTreeMap<Ulid, Arc<ListedBlock>>,
     /// Unfinished uploads: blocks without a meta.
     pub(super) partial: BTreeSet<Ulid>,
+    pub(super) vanished: Vanished,
 }
 
 /// Keeps one copy of equal labels.

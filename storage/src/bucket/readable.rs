@@ -25,7 +25,7 @@ pub(super) struct Readable {
 }
 
 impl Readable {
-    fn may_have(&self, selection: &Selection) -> bool {
+    pub(super) fn may_have(&self, selection: &Selection) -> bool {
         let start_ms = selection.start_ms.saturating_sub(self.block.resolution_ms);
         self.block.overlaps(start_ms, selection.end_ms) && selection.takes_tenant(&self.tenant)
     }
@@ -47,6 +47,8 @@ pub(super) struct ReadableBlocks {
     pub(super) merged: BTreeMap<Ulid, Ulid>,
     /// Raw blocks that may have samples of the nodes, and give them external labels.
     pub(super) mixed: Vec<Readable>,
+    /// Blocks that have left the bucket by accident.
+    pub(super) vanished: Vec<Readable>,
     /// Number of blocks that are left out: no external label gives them a tenant.
     pub(super) foreign: usize,
     pub(super) damaged: DamagedBlocks,
@@ -97,6 +99,11 @@ impl ReadableBlocks {
                 all.mixed.push(readable.clone());
             }
             all.blocks.insert(*ulid, readable);
+        }
+        for gone in &listing.vanished.blocks {
+            let block = Arc::new(gone.block.clone());
+            let tenant = tenant_of(&block, &all.options);
+            all.vanished.extend(tenant.map(|tenant| Readable { block, tenant }));
         }
         all.find_merged();
         all

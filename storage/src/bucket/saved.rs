@@ -18,6 +18,7 @@ use ulid::Ulid;
 use super::listing::{KnownLabels, ListedBlock, Listing, ulid_texts};
 use super::owner::path_of;
 use super::upload::put;
+use super::vanished::Vanished;
 use super::{CacheDir, failed, unless_gone};
 use crate::StorageError;
 use crate::block::damage::is_damage;
@@ -50,6 +51,8 @@ struct Root {
     parts: Vec<ListKey>,
     #[serde(with = "ulid_texts")]
     partial: BTreeSet<Ulid>,
+    #[serde(default, skip_serializing_if = "Vanished::is_default")]
+    vanished: Vanished,
 }
 
 /// A part that this node has saved or loaded.
@@ -63,6 +66,7 @@ struct Part {
 struct Last {
     root: Option<ListKey>,
     partial: BTreeSet<Ulid>,
+    vanished: Vanished,
     parts: Vec<Arc<Part>>,
 }
 
@@ -106,16 +110,23 @@ impl SavedLists {
         }
         let is_same = written.is_empty()
             && parts.len() == last.parts.len()
-            && listing.partial == last.partial;
+            && listing.partial == last.partial
+            && listing.vanished == last.vanished;
         if let Some(root) = last.root.filter(|_| is_same) {
             return Ok(root);
         }
         let keys = parts.iter().map(|part| part.key).collect();
-        let root = serde_json::to_vec(&Root { parts: keys, partial: listing.partial.clone() });
-        let root = root.map_err(|error| StorageError::Invalid(error.to_string()))?;
-        let (key, bytes) = self.write(draw(), root.into()).await?;
+        let root = Root {
+            parts: keys,
+            partial: listing.partial.clone(),
+            vanished: listing.vanished.clone(),
+        };
+        let json = serde_json::to_vec(&root);
+        let json = json.map_err(|error| StorageError::Invalid(error.to_string()))?;
+        let (key, bytes) = self.write(draw(), json.into()).await?;
+        let Root { partial, vanished, .. } = root;
         written.push((key.ulid, bytes));
-        self.keep(Last { root: Some(key), partial: listing.partial.clone(), parts }, written).await;
+        self.keep(Last { root: Some(key), partial, vanished, parts }, written).await;
         Ok(key)
     }
 
@@ -139,7 +150,8 @@ impl SavedLists {
             let root_of = |error: serde_json::Error| {
                 StorageError::corrupt(self.path(key.ulid).as_ref(), error.to_string())
             };
-            let Root { parts: keys, partial } = serde_json::from_slice(&root).map_err(root_of)?;
+            let Root { parts: keys, partial, vanished } =
+                serde_json::from_slice(&root).map_err(root_of)?;
             let mut written = Vec::from_iter(is_new.then_some((key.ulid, root)));
             let mut known = BTreeMap::new();
             for part in &last.parts {
@@ -156,12 +168,12 @@ impl SavedLists {
                 parts.push(part);
             }
             drop(reads);
-            self.keep(Last { root: Some(key), partial, parts }, written).await;
+            self.keep(Last { root: Some(key), partial, vanished, parts }, written).await;
         }
         let last = self.last.lock().clone();
         let blocks = last.parts.iter().flat_map(|part| &part.blocks);
         let blocks = blocks.map(|block| (block.ulid, block.clone())).collect();
-        Ok(Listing { blocks, partial: last.partial.clone() })
+        Ok(Listing { blocks, partial: last.partial.clone(), vanished: last.vanished.clone() })
     }
 
     /// A part, and its bytes if this disk has no copy yet.
@@ -318,7 +330,7 @@ mod tests {
             let block = ListedBlock { ulid, sources, labels, has_meta, ..ListedBlock::default() };
             (ulid, Arc::new(block))
         });
-        Listing { blocks: blocks.collect(), partial: [Ulid(7)].into() }
+        Listing { blocks: blocks.collect(), partial: [Ulid(7)].into(), ..Listing::default() }
     }
 
     fn drawer() -> impl Fn() -> Ulid {

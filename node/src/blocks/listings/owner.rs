@@ -145,7 +145,8 @@ impl Listings {
         let Some(own) = self.marking_cluster() else {
             return Err(StorageError::Invalid("the cluster is not founded yet".to_owned()));
         };
-        if self.is_private && self.why_foreign().await?.is_none() {
+        let has_losses = !self.index.vanished().is_empty();
+        if self.is_private && !has_losses && self.why_foreign().await?.is_none() {
             let text = "the bucket is a directory of this node, and there is nothing to claim";
             return Err(StorageError::Invalid(text.to_owned()));
         }

@@ -117,3 +117,37 @@ fn the_marker_of_the_bucket_is_renewed_before_a_lifecycle_rule_removes_it() {
         if written > old { Ok(()) } else { Err("it is 13 hours old".to_owned()) }
     });
 }
+
+#[test]
+fn a_block_that_vanishes_from_the_bucket_flags_the_answers_until_the_loss_is_accepted() {
+    for is_shared in [true, false] {
+        let mut cluster = plan(1).flag(SHORT_RETENTION).make();
+        let bucket = cluster.bucket();
+        let node = &mut cluster.nodes[0];
+        if !is_shared {
+            drop_flags(node, "--objstore.shared-directory");
+        }
+        node.start();
+        node.wait_ready();
+        write_aged(node, OLD_MS);
+        wait_blocks(&bucket, 1);
+        wait_blocks(&node.data.join("blocks"), 0);
+        node.kill();
+        fs::remove_file(blocks(&bucket)[0].folder.join("meta.json")).unwrap();
+        node.start();
+        node.wait_ready();
+        assert_flagged(node, "vanished");
+        run(node, &["bucket", "claim"]);
+        assert_samples(node, 0);
+    }
+}
+
+#[test]
+fn a_node_uploads_a_block_again_that_vanishes_from_the_bucket() {
+    let mut cluster = plan(1).start();
+    write_aged(&cluster.nodes[0], OLD_MS);
+    cluster.nodes[0].wait_log("bucket listed", LIMIT);
+    let folder = blocks(&cluster.bucket()).remove(0).folder;
+    fs::rename(folder, cluster.folder().join("away")).unwrap();
+    wait_blocks(&cluster.bucket(), 1);
+}

@@ -1,0 +1,50 @@
+//! Keeps the last list of a bucket that is one node's own directory. No list is saved in such a
+//! bucket, and after a restart nothing else would show that blocks have vanished.
+
+use std::io;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::CacheDir;
+use super::listing::{ListedBlock, Listing};
+use super::vanished::Vanished;
+
+const NAME: &str = "private.json";
+
+#[derive(Serialize, Deserialize)]
+struct Stored {
+    blocks: Vec<ListedBlock>,
+    vanished: Vanished,
+}
+
+/// The file with the list.
+pub struct PrivateList(pub CacheDir);
+
+impl PrivateList {
+    /// The saved list; an empty one if it is missing or damaged.
+    pub async fn load(&self) -> Listing {
+        let CacheDir { files, dir, blocking } = self.0.clone();
+        let read = blocking.run(move || {
+            let Stored { blocks, vanished } =
+                serde_json::from_slice(&files.read(&dir.join(NAME)).ok()?).ok()?;
+            let blocks = blocks.into_iter().map(|block| (block.ulid, Arc::new(block))).collect();
+            Some(Listing { blocks, vanished, ..Listing::default() })
+        });
+        read.await.flatten().unwrap_or_default()
+    }
+
+    /// Replaces the saved list.
+    pub async fn save(&self, listing: Listing) {
+        let CacheDir { files, dir, blocking } = self.0.clone();
+        let written = blocking.run(move || -> io::Result<()> {
+            let blocks = listing.blocks.into_values().map(Arc::unwrap_or_clone).collect();
+            let bytes = serde_json::to_vec(&Stored { blocks, vanished: listing.vanished })?;
+            files.create_dir_all(&dir)?;
+            files.write_atomic(&dir.join(NAME), &bytes)
+        });
+        if let Some(Err(error)) = written.await {
+            tracing::warn!(%error, "the list of the bucket's blocks is not saved");
+        }
+    }
+}

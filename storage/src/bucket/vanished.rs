@@ -1,0 +1,150 @@
+//! Remembers blocks that have left the bucket without a deletion mark, so that answers over their
+//! time say that they may be incomplete.
+//!
+//! The oldest blocks may go, as a lifecycle rule removes them: history then begins later. Anything
+//! else is an accident.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use ulid::Ulid;
+
+use super::listing::{ListedBlock, Listing};
+
+/// Why answers are flagged.
+pub(super) const WHY: &str = "it has vanished from the bucket without a deletion mark; restore it, \
+    or accept the loss with `granary bucket claim`";
+/// A lifecycle rule leaves blocks that are so much newer than those that it removes, milliseconds.
+const RULE_SPARES_MS: u64 = 12 * 60 * 60 * 1_000;
+/// More blocks are remembered as one for each set of labels.
+const BLOCKS_MAX: usize = 1_000;
+
+/// The vanished blocks of a list.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct Vanished {
+    /// The claim of the bucket when the list was made.
+    claim: Option<u64>,
+    pub(super) blocks: Vec<VanishedBlock>,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(super) struct VanishedBlock {
+    pub(super) block: ListedBlock,
+    /// Whether a lifecycle rule may be the cause. Such a rule keeps no exact order.
+    may_be_expired: bool,
+}
+
+impl Vanished {
+    pub(super) fn is_default(&self) -> bool {
+        *self == Vanished::default()
+    }
+}
+
+impl Listing {
+    /// Finds the blocks of an earlier list whose samples this one lacks. A new `claim` of the bucket
+    /// accepts all losses.
+    pub fn find_vanished(&mut self, earlier: &Listing, claim: Option<u64>) {
+        self.vanished = Vanished { claim, blocks: Vec::new() };
+        if earlier.vanished.claim != claim {
+            return;
+        }
+        let newest_kept = earlier.blocks.keys().rfind(|ulid| self.blocks.contains_key(ulid));
+        let newest_kept_ms = newest_kept.map_or(0, Ulid::timestamp_ms);
+        let new = earlier.blocks.values().filter(|block| {
+            !self.blocks.contains_key(&block.ulid) && block.has_meta && block.marked_s.is_none()
+        });
+        let new = new.map(|block| VanishedBlock {
+            may_be_expired: block.ulid.timestamp_ms() + RULE_SPARES_MS <= newest_kept_ms,
+            block: (**block).clone(),
+        });
+        let mut all: Vec<_> = earlier.vanished.blocks.iter().cloned().chain(new).collect();
+        if all.is_empty() {
+            return;
+        }
+        let origins = self.blocks.values().flat_map(|block| block.origins());
+        let sources: BTreeSet<Ulid> = origins.map(|(_, source)| source).collect();
+        let oldest = self.blocks.keys().next();
+        all.retain(|VanishedBlock { block, may_be_expired }| {
+            let is_expired = *may_be_expired && oldest.is_some_and(|oldest| block.ulid < *oldest);
+            !is_expired && !block.origins().all(|(_, source)| sources.contains(&source))
+        });
+        self.vanished.blocks = if all.len() > BLOCKS_MAX { joined(all) } else { all };
+    }
+}
+
+/// One block for each set of labels, over all their times. No real block has its source.
+fn joined(all: Vec<VanishedBlock>) -> Vec<VanishedBlock> {
+    let mut by_labels: BTreeMap<_, VanishedBlock> = BTreeMap::new();
+    for next in all {
+        let first = by_labels.entry(Arc::clone(&next.block.labels)).or_insert_with(|| next.clone());
+        first.may_be_expired &= next.may_be_expired;
+        first.block.ulid = first.block.ulid.max(next.block.ulid);
+        first.block.min_time = first.block.min_time.min(next.block.min_time);
+        first.block.max_time = first.block.max_time.max(next.block.max_time);
+        first.block.sources = vec![Ulid::nil()];
+    }
+    by_labels.into_values().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A block that was made on this day.
+    fn block(day: u64) -> ListedBlock {
+        let ulid = Ulid::from_parts(day * 2 * RULE_SPARES_MS, 1);
+        let min_time = day as i64;
+        ListedBlock { ulid, min_time, max_time: min_time + 1, has_meta: true, ..Default::default() }
+    }
+
+    fn listing(blocks: impl IntoIterator<Item = ListedBlock>) -> Listing {
+        let blocks = blocks.into_iter().map(|block| (block.ulid, Arc::new(block))).collect();
+        Listing { blocks, ..Listing::default() }
+    }
+
+    fn days(listing: &Listing) -> Vec<i64> {
+        listing.vanished.blocks.iter().map(|gone| gone.block.min_time).collect()
+    }
+
+    #[test]
+    fn only_the_oldest_blocks_may_go_without_a_mark() {
+        // The days of three lists in a row; what the last one misses.
+        let table: [([&[u64]; 3], &[i64]); 6] = [
+            ([&[1, 2, 3], &[2, 3], &[3]], &[]),
+            ([&[1, 2, 3], &[1, 3], &[1, 3]], &[2]),
+            ([&[1, 2, 3], &[1, 3], &[3]], &[]),
+            ([&[1, 2, 3], &[1, 2], &[1, 2, 4]], &[3]),
+            ([&[1, 2, 3], &[], &[4]], &[1, 2, 3]),
+            ([&[1, 2, 3], &[], &[1, 3]], &[2]),
+        ];
+        for (lists, missed) in table {
+            let last = lists.iter().fold(Listing::default(), |earlier, days| {
+                let mut next = listing(days.iter().copied().map(block));
+                next.find_vanished(&earlier, None);
+                next
+            });
+            assert_eq!(days(&last), missed, "{lists:?}");
+        }
+    }
+
+    #[test]
+    fn marks_merges_and_claims_explain_a_block_that_is_gone() {
+        let marked = ListedBlock { marked_s: Some(1), ..block(2) };
+        let earlier = listing([block(1), marked, block(3), block(4)]);
+        let merged = ListedBlock { sources: vec![block(3).ulid], ..block(5) };
+        let mut next = listing([block(1), merged]);
+        next.find_vanished(&earlier, None);
+        assert_eq!(days(&next), [4]);
+        next.find_vanished(&earlier, Some(7));
+        assert!(days(&next).is_empty());
+    }
+
+    #[test]
+    fn many_blocks_are_remembered_as_one() {
+        let mut next = Listing::default();
+        next.find_vanished(&listing((1..=2_000).map(block)), None);
+        let times = next.vanished.blocks.iter().map(|v| (v.block.min_time, v.block.max_time));
+        assert_eq!(times.collect::<Vec<_>>(), [(1, 2_001)]);
+    }
+}
