@@ -167,6 +167,9 @@ impl State {
             let status = cluster.status();
             let damage = match status.is_log_recovering {
                 true => "; the Raft log is damaged, a leader has to send again what it lost",
+                false if cluster.state().cluster_id.is_some() => {
+                    "; if most voters are gone for good, see `granary cluster recover`"
+                }
                 false => "",
             };
             let phase = status.phase.as_str();

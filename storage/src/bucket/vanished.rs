@@ -42,8 +42,8 @@ impl Vanished {
 }
 
 impl Listing {
-    /// Finds the blocks of an earlier list whose samples this one lacks. A new `claim` of the bucket
-    /// accepts all losses.
+    /// Finds the blocks of an earlier list whose samples this one lacks. A new `claim` of the
+    /// bucket accepts all losses.
     pub fn find_vanished(&mut self, earlier: &Listing, claim: Option<u64>) {
         self.vanished = Vanished { claim, blocks: Vec::new() };
         if earlier.vanished.claim != claim {

@@ -151,6 +151,8 @@ impl S3Config {
             "config.endpoint is host:port without a scheme; insecure: true selects plain HTTP"
         } else if !is_url(&self.url()) {
             "config.endpoint is no host:port"
+        } else if self.bucket.contains("://") {
+            "config.bucket is the name of the bucket alone, without s3://"
         } else if !is_url(&self.bucket_url()) {
             "config.bucket has a character that the name of a bucket cannot have"
         } else if self.access_key.is_empty() != self.secret_key.reveal().is_empty() {

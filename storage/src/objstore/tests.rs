@@ -97,6 +97,7 @@ fn what_cannot_be_honoured_is_refused_by_name() {
         ("key_file: \"\"", "key_file: /x", "config.http_config.tls_config.cert_file"),
         ("s3.example.com:9000", "s3 example", "config.endpoint"),
         ("\"metrics\"", "my metrics", "config.bucket"),
+        ("\"metrics\"", "s3://metrics", "without s3://"),
         ("\"key\"", "\"key\\n\"", "config.access_key"),
         ("list_objects_version: \"\"", "list_objects_version: v3", "list_objects_version"),
         ("bucket_lookup_type: auto", "bucket_lookup_type: odd", "bucket_lookup_type"),

@@ -2,7 +2,7 @@
 
 use proto::record::{MetadataEntry, MetricType};
 use proto::remote_write::RequestWriter;
-use tests::clock::{beside, wait_for};
+use tests::clock::{beside, now_ms, wait_for};
 use tests::http::{self, Framing};
 use tests::query::ask_by_get;
 use tests::{ClusterPlan, Node, write};
@@ -54,11 +54,13 @@ fn many_calls_for_all_metadata_stay_within_the_memory_limit() {
         send(node, tenant, 20);
     }
     let address = node.at.http;
+    let began_ms = now_ms();
     let calls: Vec<_> = (0..12).map(|_| beside(move || http::get(address, PATH))).collect();
     for call in calls {
         let response = call.join().expect("no panic").expect("an answer");
         assert!([200, 503].contains(&response.status), "{response:?}");
     }
+    println!("{} ms for 12 calls", now_ms() - began_ms);
     // A call may free its memory after its client has the answer.
     wait_for("an answer to a single call", LIMIT, || {
         let response = http::get(address, PATH)?;
