@@ -136,7 +136,14 @@ fn a_block_that_vanishes_from_the_bucket_flags_the_answers_until_the_loss_is_acc
         fs::remove_file(blocks(&bucket)[0].folder.join("meta.json")).unwrap();
         node.start();
         node.wait_ready();
-        assert_flagged(node, "vanished");
+        wait_for("a flagged answer", LIMIT, || match samples(node) {
+            Err(why) if why.contains("vanished") => Ok(()),
+            // Until its next list the node reads the files that are left.
+            other => {
+                assert!(other.is_err() || other == Ok(SERIES), "{other:?}");
+                Err(format!("{other:?}"))
+            }
+        });
         run(node, &["bucket", "claim"]);
         assert_samples(node, 0);
     }
