@@ -57,6 +57,8 @@ struct Active {
 pub struct HostRecord {
     /// How often durable data was taken from it or damaged.
     pub damages: usize,
+    /// The value of `damages` after its journal was last removed.
+    pub journal_removed: usize,
     /// How often that happened since it got an empty disk.
     pub damages_since_empty: usize,
     /// Its blocks with damaged chunks.

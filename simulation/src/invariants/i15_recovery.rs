@@ -1,8 +1,10 @@
 //! I15: a restarted node has the samples that it had before, and none that were never sent.
 //!
 //! Samples that were durable when a node went down are in its head or in a block when it is up
-//! again. Damage may only take the few frames of the journal that it touches, and the node must
-//! report it. The last group of a journal is an exception: nothing on the disk says that it was
+//! again. Damage may only take the few frames of the journal that it touches, or all if it is
+//! removed, and the node must report it.
+//!
+//! The last group of a journal is an exception: nothing on the disk says that it was
 //! synced, so that damage there looks like a torn write. No node refuses an undamaged disk for
 //! good.
 

@@ -81,7 +81,11 @@ impl Nemesis {
         let Some(damaged) = disk.damage(area, &mut self.random) else { return };
         self.record_damage(host, &damaged.words, fleet);
         self.record_block(host, &damaged);
-        self.hosts.entry(host).or_default().is_forgetful = true;
+        let record = self.hosts.entry(host).or_default();
+        record.is_forgetful = true;
+        if area == Area::JournalFolder {
+            record.journal_removed = record.damages;
+        }
         // A copy of the random numbers: the later faults of a seed do not depend on this block.
         let mut random = self.random.clone();
         if random.percent(BLOCK_TOO_PERCENT)

@@ -67,12 +67,16 @@ impl StartWatch {
                 add_contents(&mut after, &block.contents, &ALWAYS);
             }
             count_damage(&running, shared);
-            let recovery = Recovery {
+            let mut recovery = Recovery {
                 node: host.name.clone(),
                 at_ms: now_ms,
                 after,
                 ..recovery(&left, &running, record.damages)
             };
+            if record.journal_removed > left.damages {
+                // Any number of frames may be gone, and none of them looks like a torn write.
+                recovery.frames_before = 0;
+            }
             check(&recovery, &shared.history)?;
             if recovery.looks_torn() {
                 // Nothing on the disk says that these samples were there. While the other copy is
