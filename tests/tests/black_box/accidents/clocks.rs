@@ -35,7 +35,8 @@ fn starts_with_a_clock_a_month_ahead_delete_no_history() {
         node.wait_ready();
         let time_ms = node.status().unwrap()["cluster"]["cluster_time_ms"].as_i64().unwrap();
         assert!(time_ms > now_ms() + 29 * 86_400_000, "the clock is not ahead");
-        pause(Duration::from_secs(4));
+        // Retention first runs 5 s after a start.
+        pause(Duration::from_secs(8));
     }
     node.program = None;
     restart(node);
