@@ -143,6 +143,7 @@ impl Head {
             journal_options,
             &mut |position, frame| replay.take(position, frame),
         )?;
+        let without_checkpoint = replay.without_checkpoint();
         let (partitions, metadata, replay_stats) = replay.finish();
         // Without the lost frames a part may get its number a second time, and a cut would take
         // the old block for that of the new samples.
@@ -153,7 +154,7 @@ impl Head {
         let window_ms = state.window_ms;
         let state = Arc::new(Mutex::new(state));
         journal.witness(state_file::floor_recorder(state.clone(), files.clone(), dir.to_owned()));
-        Ok(Head {
+        let head = Head {
             partitions: partitions.into_iter().map(GuardedPartition::new).collect(),
             shared,
             journal: Arc::new(journal),
@@ -166,7 +167,12 @@ impl Head {
             window_ms,
             segment_bytes,
             checkpointed_bytes: AtomicU64::new(0),
-        })
+        };
+        // Else the next replay would wait for the lost checkpoint, and skip all new frames.
+        for number in without_checkpoint {
+            head.end_checkpoint(number)?;
+        }
+        Ok(head)
     }
 
     /// Number of partitions; [`proto::SeriesId::partition`] maps a series to one of them.

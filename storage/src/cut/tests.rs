@@ -278,3 +278,26 @@ fn a_removed_journal_is_damage_and_later_samples_get_a_block_of_their_own() {
         files.remove_dir_all(Path::new("/data/head/journal")).unwrap();
     }
 }
+
+#[tokio::test]
+async fn samples_that_follow_a_lost_checkpoint_are_replayed() {
+    let files = MemoryFiles::default();
+    let (head, _) = open(&files, 1);
+    append(&head, "a", &[(1, 1.0)]);
+    let driver = async {
+        while head.journal().wait_staged().await {
+            commit(&head);
+        }
+    };
+    tokio::select! {
+        done = head.checkpoint() => head.finish_checkpoint(done.unwrap()).unwrap(),
+        () = driver => panic!("the journal has ended"),
+    }
+    files.remove_dir_all(Path::new("/data/head/journal")).unwrap();
+    let (head, _) = open(&files, 1);
+    append(&head, "b", &[(2, 1.0)]);
+    commit(&head);
+    let (head, _) = open(&files, 1);
+    let tenants = head.parts().into_iter().flat_map(|part| head.tenants_of_part(part.id));
+    assert_eq!(tenants.collect::<Vec<_>>(), [TenantName::new("b").unwrap()]);
+}

@@ -135,7 +135,7 @@ impl Head {
         Ok((staged, next))
     }
 
-    fn end_checkpoint(&self, number: usize) -> Result<Position, StorageError> {
+    pub(super) fn end_checkpoint(&self, number: usize) -> Result<Position, StorageError> {
         let partition = self.partition(number).lock();
         self.stage(number, &Frame::CheckpointEnd(partition.parts.closed_windows()))
     }

@@ -67,6 +67,11 @@ impl<'a> Replay<'a> {
         Replay { partitions, phases, shared, metadata, from, stats }
     }
 
+    /// The partitions of which no frame of the checkpoint was left. They are empty.
+    pub fn without_checkpoint(&self) -> Vec<usize> {
+        (0..self.phases.len()).filter(|number| self.phases[*number] == Phase::Waiting).collect()
+    }
+
     pub fn finish(mut self) -> (Vec<Partition>, Metadata, ReplayStats) {
         for partition in &mut self.partitions {
             self.stats.orphan_samples += partition.counters.orphans;
