@@ -242,6 +242,40 @@ groups:
             have warnings. `granary bucket show` has the reason.
           runbook_url: https://example.org/granary/runbooks#granarybucketnotlisted
 
+      # A backlog that is large but falls, as after the first start with --compact, is no fault.
+      - alert: GranaryCompactionBehind
+        expr: |
+          min_over_time(granary_compaction_backlog_jobs[6h])
+            >= (min_over_time(granary_compaction_backlog_jobs[6h] offset 6h) > 0)
+        for: 6h
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            {{ $value }} jobs in the bucket wait for {{ $labels.instance }}, and their number does not
+            fall. `granary bucket compact` shows them.
+          runbook_url: https://example.org/granary/runbooks#granarycompactionbehind
+
+      # A job that keeps failing runs once an hour.
+      - alert: GranaryCompactionFails
+        expr: increase(granary_compaction_jobs_total{result="failure"}[2h]) > 0
+        for: 3h
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            Jobs of the kind {{ $labels.kind }} keep failing on {{ $labels.instance }}. Read the
+            reason in its log.
+          runbook_url: https://example.org/granary/runbooks#granarycompactionfails
+
+      - alert: GranaryBlocksSetAside
+        expr: max by (namespace, job) (granary_compaction_blocks_set_aside) > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            Jobs could not read {{ $value }} blocks in the bucket. `granary bucket compact` names
+            them.
+          runbook_url: https://example.org/granary/runbooks#granaryblockssetaside
+
       - alert: GranaryWritesSlow
         expr: |
           histogram_quantile(0.99, sum by (namespace, job, le) (

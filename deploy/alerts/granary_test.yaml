@@ -411,6 +411,60 @@ tests:
               instance="0"}
             value: 1
 
+  - name: GranaryCompactionBehind
+    interval: 5m
+    input_series:
+      - {series: 'granary_ready{instance="0"}', values: '1x300'}
+      # One is stuck, one catches up, and one has work for two hours.
+      - {series: 'granary_compaction_backlog_jobs{instance="0"}', values: '0x11 7x288'}
+      - {series: 'granary_compaction_backlog_jobs{instance="1"}', values: '0x11 900-1x288'}
+      - {series: 'granary_compaction_backlog_jobs{instance="2"}', values: '0x200 9x24 0x74'}
+    promql_expr_test:
+      - {expr: 'max_over_time(ALERTS{alertstate="firing"}[18h])', eval_time: 18h}
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 20h
+        exp_samples:
+          - labels: >-
+              ALERTS{alertname="GranaryCompactionBehind",alertstate="firing",severity="warning",
+              instance="0"}
+            value: 1
+
+  - name: GranaryCompactionFails
+    interval: 1m
+    input_series:
+      - {series: 'granary_ready{instance="0"}', values: '1x300'}
+      - series: granary_compaction_jobs_total{instance="0",kind="compact",result="failure"}
+        values: 1x9 2x59 3x59 4x59 5x59
+      - series: granary_compaction_jobs_total{instance="0",kind="mark",result="failure"}
+        values: 1x9 3x290
+      - series: granary_compaction_jobs_total{instance="0",kind="mark",result="success"}
+        values: 0+1x300
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 3h}
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 195m
+        exp_samples:
+          - labels: >-
+              ALERTS{alertname="GranaryCompactionFails",alertstate="firing",severity="warning",
+              instance="0",kind="compact",result="failure"}
+            value: 1
+
+  - name: GranaryBlocksSetAside
+    interval: 1m
+    input_series:
+      - {series: 'granary_ready{job="granary",instance="0"}', values: '1x90'}
+      - {series: 'granary_compaction_blocks_set_aside{job="granary",instance="0"}', values: '0x10 1x80'}
+      - {series: 'granary_compaction_blocks_set_aside{job="granary",instance="1"}', values: '0x11 1x79'}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 70m}
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 72m
+        exp_samples:
+          - labels: >-
+              ALERTS{alertname="GranaryBlocksSetAside",alertstate="firing",severity="warning",
+              job="granary"}
+            value: 1
+
   - name: GranaryWritesSlow
     interval: 1m
     input_series:

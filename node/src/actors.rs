@@ -26,6 +26,7 @@ mod healing;
 mod ingest;
 pub mod journal;
 pub mod membership;
+mod merge;
 mod replication;
 pub mod retention;
 pub mod root;

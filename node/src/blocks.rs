@@ -21,9 +21,11 @@ use crate::config::NodeConfig;
 use crate::env::{Env, Threads, run_blocking};
 use crate::error::NodeError;
 use crate::metrics::Metrics;
+use compactor::Compactor;
 use expiry::ExpiryClock;
 use shipping::{OpenBucket, Shipping};
 
+pub(crate) mod compactor;
 mod expiry;
 pub mod listings;
 mod retention;
@@ -45,6 +47,7 @@ pub struct Blocks {
     cluster: Cluster,
     local: Arc<LocalBlocks>,
     shipping: Option<Arc<Shipping>>,
+    compactor: Option<Arc<Compactor>>,
     pages: Arc<DiskPages>,
     labels: BTreeMap<String, String>,
     tenant_label: String,
@@ -86,12 +89,16 @@ impl Blocks {
         let pages = run_blocking(&*env.threads, move || DiskPages::open(cache, bytes_max)).await?;
         let shipping = bucket
             .map(|bucket| Shipping::new(config, env, cluster, &local, read, pages.clone(), bucket));
+        let shipping = shipping.map(Arc::new);
+        let compactor =
+            shipping.clone().map(|shipping| Compactor::new(config, env, cluster, shipping));
         Ok(Arc::new(Blocks {
             files: env.files.clone(),
             threads: env.threads.clone(),
             cluster: cluster.clone(),
             local,
-            shipping: shipping.map(Arc::new),
+            shipping,
+            compactor: compactor.map(Arc::new),
             pages,
             labels: config.external_labels.clone(),
             tenant_label: config.receive.tenant_label.clone(),
@@ -111,6 +118,11 @@ impl Blocks {
     /// Uploads and listings of the bucket, if there is one.
     pub fn shipping(&self) -> Option<&Arc<Shipping>> {
         self.shipping.as_ref()
+    }
+
+    /// The jobs in the bucket, if there is one.
+    pub(crate) fn compactor(&self) -> Option<&Arc<Compactor>> {
+        self.compactor.as_ref()
     }
 
     /// Waits until no other worker cuts. Hold the lock from the choice of parts to the last cut: a

@@ -11,6 +11,7 @@ mod bucket;
 mod check;
 mod cluster;
 mod command;
+mod compact;
 mod completions;
 mod error;
 mod flags;

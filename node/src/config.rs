@@ -6,6 +6,7 @@
 
 mod bucket;
 mod cluster;
+mod compact;
 mod debug;
 mod error;
 mod file;
@@ -26,6 +27,7 @@ pub(crate) mod yaml;
 
 pub use self::bucket::{BucketConfig, StoreConfig, TimeBound};
 pub use self::cluster::{ClusterConfig, PeerPki, PeerTrust};
+pub use self::compact::{CompactConfig, CompactMode};
 pub use self::debug::DebugConfig;
 pub use self::error::{ConfigError, Origin};
 pub(crate) use self::file::{read_bytes, read_file};

@@ -45,6 +45,15 @@ pub struct ResultLabels {
     pub result: &'static str,
 }
 
+/// Labels of a job in the bucket.
+#[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
+pub struct JobLabels {
+    /// `compact`, `grow`, `downsample`, `mark`, `unmark`, `delete`, `clean`.
+    pub kind: &'static str,
+    /// `success`, `failure`.
+    pub result: &'static str,
+}
+
 /// Labels of a hashring.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 pub struct RingLabels {
@@ -210,6 +219,14 @@ metrics! {
         "granary_blocks_unreadable_in_bucket",
         "Local blocks past their retention that stay, as they cannot be read from the bucket"
     );
+    compaction_jobs: Family<JobLabels, Counter> =
+        plain("granary_compaction_jobs", "Jobs in the bucket, by kind and result");
+    compaction_backlog: Gauge =
+        plain("granary_compaction_backlog_jobs", "Jobs in the bucket that wait for this node");
+    compaction_set_aside: Gauge =
+        plain("granary_compaction_blocks_set_aside", "Blocks that jobs could not read");
+    compaction_written: Counter =
+        plain("granary_compaction_written_bytes", "Bytes of the blocks that jobs have written");
     disk_cache_bytes: Gauge =
         plain("granary_bucket_disk_cache_bytes", "Most disk space that cached pages take now");
     bucket_list_age: Gauge = whole_seconds(

@@ -463,6 +463,8 @@ fn node_settings(config: &NodeConfig) -> NodeSettings {
         retention_ms: retention_ms(config),
         late_ms: millis(config.receive.accept_age),
         ahead_ms: millis(config.receive.accept_ahead),
+        compacts: config.roles.compact && config.compact.mode != crate::config::CompactMode::Off,
+        bucket_retention: 0,
     }
 }
 

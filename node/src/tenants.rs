@@ -7,5 +7,6 @@ pub mod limits;
 pub mod limits_file;
 pub mod query_limits;
 pub mod quota;
+mod retention;
 pub mod users;
 pub mod web_config;

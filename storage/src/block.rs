@@ -5,6 +5,7 @@
 //! [`LocalBlocks`] manages those of a data directory. [`crate::bucket`] reads blocks in the bucket
 //! by the same [`reader::BlockReader`].
 
+pub(crate) mod ahead;
 pub(crate) mod cache;
 pub(crate) mod damage;
 mod foreign;
@@ -49,6 +50,7 @@ pub use plan::{SELECT_CHUNK_BYTES_MAX, SELECT_SERIES_MAX};
 pub use source::{FileSource, MemorySource, READ_BYTES_MAX, ReadAt};
 pub use time_file::TimeFile;
 pub use writer::{BlockSpec, BlockWriter, CREATION_SUFFIX, write_block};
+pub(crate) use writer::{MergedSymbols, MergedWriter, samples_of};
 
 /// Most chunk segments of a block.
 pub const SEGMENTS_MAX: usize = 100_000;

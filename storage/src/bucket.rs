@@ -5,9 +5,11 @@
 //! counts as deleted.
 
 mod access;
+pub mod compaction;
 mod contents;
 mod index;
 mod listing;
+mod marks;
 mod origin;
 mod owner;
 pub(crate) mod pages;
@@ -16,7 +18,7 @@ mod readable;
 mod resolution;
 mod retention;
 mod saved;
-mod upload;
+pub(crate) mod upload;
 mod vanished;
 mod verify;
 
@@ -55,7 +57,7 @@ pub struct CacheDir {
 }
 
 /// Path of a block's file.
-fn object_path(ulid: Ulid, name: &str) -> ObjectPath {
+pub(crate) fn object_path(ulid: Ulid, name: &str) -> ObjectPath {
     ObjectPath::from(format!("{ulid}/{name}"))
 }
 
@@ -65,7 +67,11 @@ fn parse_object_path(path: &ObjectPath) -> Option<(Ulid, &str)> {
     Some((Ulid::from_string(ulid).ok()?, name))
 }
 
-fn failed(operation: &str, path: &ObjectPath, error: object_store::Error) -> StorageError {
+pub(crate) fn failed(
+    operation: &str,
+    path: &ObjectPath,
+    error: object_store::Error,
+) -> StorageError {
     StorageError::bucket(format!("{operation} {path} in the bucket"), error)
 }
 

@@ -1,8 +1,9 @@
 //! Chunks: encoded samples of a series, in Prometheus' format.
 //!
-//! Floats are written and read as XOR chunks (encoding 1). Histogram chunks (2, 3), XOR2 chunks (4)
-//! and the chunks of Thanos' downsampled blocks (0xff) are only read. The experimental encodings (5
-//! and 6) are an error, which names them; they are never skipped.
+//! Floats are written and read as XOR chunks (encoding 1). Merges also write float histogram chunks
+//! (3) and the chunks of Thanos' downsampled blocks (0xff). Integer histogram chunks (2) and XOR2
+//! chunks (4) are only read. The experimental encodings (5 and 6) are an error, which names them;
+//! they are never skipped.
 //!
 //! ```
 //! let mut chunk = storage::chunk::XorEncoder::default();
@@ -19,6 +20,7 @@
 mod aggregates;
 mod bits;
 mod histogram;
+mod samples;
 mod xor;
 mod xor2;
 
@@ -28,7 +30,11 @@ use proto::histogram::HistogramError;
 use crate::series::{Chunk, ChunkView, ENCODING_XOR};
 
 pub use aggregates::{Aggregates, ENCODING_AGGREGATES};
+pub(crate) use histogram::encoder::{
+    CHUNK_BUCKETS_MAX, bucket_count, encode_histograms, may_follow,
+};
 pub use histogram::{ENCODING_FLOAT_HISTOGRAM, ENCODING_HISTOGRAM, HistogramIter};
+pub(crate) use samples::{Value, for_each_sample};
 pub use xor::{ChunkFull, XOR_HEADER_BYTES, XOR_SAMPLE_BYTES_MAX, XOR_SAMPLES_MAX, XorState};
 pub use xor2::{ENCODING_XOR2, Xor2Iter};
 

@@ -1,4 +1,4 @@
-//! promtool reads a block of granary and dumps the samples that were written.
+//! promtool reads blocks of granary and dumps the samples that were written.
 
 use std::fmt::Write as _;
 use std::io::Write as _;
@@ -7,10 +7,12 @@ use std::process::Command;
 use std::sync::Arc;
 
 use journal::files::OsFiles;
+use object_store::local::LocalFileSystem;
 use proto::Labels;
 use storage::Chunk;
 use storage::block::{BlockSpec, write_block};
 use storage::chunk::encode;
+use storage::merge::{MergeJob, Workplace, merge};
 use ulid::Ulid;
 
 type Samples = Vec<(i64, f64)>;
@@ -115,6 +117,44 @@ fn promtool_reads_our_blocks() {
     check_analyze(&run(promtool, &["tsdb", "analyze", path]));
     check_dump(&run(promtool, &["tsdb", "dump", path]), &all);
     assert!(Path::new(path).join(meta.ulid.to_string()).join("meta.json").exists());
+}
+
+#[tokio::test]
+async fn promtool_reads_the_result_of_a_merge() {
+    let Some(promtool) = promtool() else { return };
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let bucket = dir.path().join("bucket");
+    let all = series();
+    // The inputs overlap, and one of them lacks half of the series.
+    for (number, times, step) in [(1, 0..300, 2), (2, 0..200, 1), (3, 150..300, 1)] {
+        let some = all.iter().step_by(step);
+        let written = some.map(|(labels, all)| (labels.clone(), chunks(&all[times.clone()])));
+        write_block(Arc::new(OsFiles), &bucket, spec(number), written).expect("an input");
+    }
+    let job = MergeJob {
+        inputs: [1, 2, 3].map(|number| spec(number).ulid).into(),
+        ulid: spec(4).ulid,
+        labels: spec(4).labels,
+        is_of_nodes: true,
+        resolution_ms: 0,
+        repaired: Vec::new(),
+    };
+    let place = Workplace {
+        store: Arc::new(LocalFileSystem::new_with_prefix(&bucket).expect("the folder is there")),
+        files: Arc::new(OsFiles),
+        staging: dir.path().join("staging"),
+        local_blocks: dir.path().join("blocks"),
+        memory_bytes: 1 << 20,
+        part_bytes: 1 << 20,
+    };
+    merge(&job, &place).await.expect("the blocks are merged");
+    for input in &job.inputs {
+        std::fs::remove_dir_all(bucket.join(input.to_string())).expect("the input is there");
+    }
+    std::fs::create_dir(bucket.join("wal")).expect("promtool wants a wal directory");
+    let path = bucket.to_str().expect("temporary paths are UTF-8");
+    check_analyze(&run(promtool, &["tsdb", "analyze", path]));
+    check_dump(&run(promtool, &["tsdb", "dump", path]), &all);
 }
 
 fn check_list(list: &str, ulid: &str) {

@@ -26,6 +26,26 @@ impl Block {
         (self.time("minTime"), self.time("maxTime"))
     }
 
+    /// Milliseconds that a value stands for; 0 for raw samples.
+    pub fn resolution_ms(&self) -> i64 {
+        self.meta["thanos"]["downsample"]["resolution"].as_i64().unwrap_or(0)
+    }
+
+    /// Number of its samples.
+    pub fn samples(&self) -> u64 {
+        self.meta["stats"]["numSamples"].as_u64().unwrap_or(0)
+    }
+
+    /// Whether it has the checksum that jobs of granary add.
+    pub fn is_result(&self) -> bool {
+        self.meta["thanos"]["extensions"]["granary_result_crc32c"].is_u64()
+    }
+
+    /// Whether it is marked for deletion now.
+    pub fn is_marked(&self) -> bool {
+        self.folder.join("deletion-mark.json").exists()
+    }
+
     fn time(&self, name: &str) -> i64 {
         self.meta[name].as_i64().unwrap_or(i64::MIN)
     }

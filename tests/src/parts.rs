@@ -40,6 +40,11 @@ pub fn program(name: &str) -> Option<PathBuf> {
     found_or_skipped(name, found)
 }
 
+/// The folder of test data that a variable names; `None`, with a message, when it is not set.
+pub fn data(variable: &str) -> Option<PathBuf> {
+    found_or_skipped(variable, std::env::var_os(variable).map(PathBuf::from))
+}
+
 /// Prints that a part is missing, or panics if [`REQUIRE_PARTS`] is set.
 pub(crate) fn found_or_skipped<T>(name: &str, found: Option<T>) -> Option<T> {
     if found.is_none() {

@@ -131,6 +131,8 @@ impl ClusterState {
             Command::SetForeignBlocks { foreign } => {
                 foreign.iter().try_for_each(ForeignBlocks::check)?;
                 self.foreign_blocks.clone_from(foreign);
+                // The blocks may now fall under the retention of another tenant.
+                self.settings.owns_foreign = false;
                 Ok(())
             }
             Command::ListBucket { list } => self.list_bucket(list),
@@ -138,12 +140,17 @@ impl ClusterState {
             Command::UseBucket { node, kind } => self.use_bucket(*node, *kind),
             Command::ClaimBucket => {
                 self.settings.bucket_claim = Some(index);
+                self.settings.owns_foreign = false;
                 self.rely_on_bucket(Some(index));
                 Ok(())
             }
             Command::ForgetBucket => {
                 self.settings.bucket = None;
                 self.settings.bucket_users.clear();
+                Ok(())
+            }
+            Command::OwnBucket => {
+                self.settings.owns_foreign = true;
                 Ok(())
             }
             Command::SettleMoves { applied, last_ms } => {

@@ -184,6 +184,8 @@ pub enum Command {
         /// Last time of a sample that the former rings may have taken, milliseconds since 1970.
         last_ms: i64,
     },
+    /// An operator hands the blocks of others over to the cluster's jobs.
+    OwnBucket,
 }
 
 impl Command {
@@ -215,7 +217,8 @@ impl Command {
             | Command::ReportSettings { .. }
             | Command::UseBucket { .. }
             | Command::ClaimBucket
-            | Command::ForgetBucket => false,
+            | Command::ForgetBucket
+            | Command::OwnBucket => false,
         }
     }
 
@@ -253,7 +256,8 @@ impl Command {
             | Command::UseBucket { .. }
             | Command::ClaimBucket
             | Command::ForgetBucket
-            | Command::SettleMoves { .. } => 5,
+            | Command::SettleMoves { .. }
+            | Command::OwnBucket => 5,
         }
     }
 }

@@ -20,6 +20,12 @@ pub struct NodeSettings {
     pub late_ms: i64,
     /// `--receive.accept-ahead`, milliseconds.
     pub ahead_ms: i64,
+    /// Whether it runs jobs in the bucket.
+    #[serde(default)]
+    pub compacts: bool,
+    /// A checksum of its `--retention.*` and of those of tenants.
+    #[serde(default)]
+    pub bucket_retention: u64,
 }
 
 /// Who sees a bucket.
@@ -46,6 +52,8 @@ pub struct Settings {
     pub bucket_users: BTreeSet<NodeId>,
     /// The entry with the last claim of the bucket. Earlier uploads prove nothing.
     pub bucket_claim: Option<u64>,
+    /// Whether jobs may change the blocks of others, too.
+    pub owns_foreign: bool,
 }
 
 impl Settings {
@@ -106,6 +114,19 @@ impl ClusterState {
             has_bucket,
         });
         Keeping { has_bucket, ..longest.unwrap_or(own) }
+    }
+
+    /// Whether all members that may come back have reported this retention of the bucket.
+    pub fn agrees_on_retention(&self, checksum: u64) -> bool {
+        self.members.keys().filter(|id| !self.is_lost(**id)).all(|id| {
+            self.settings.of_nodes.get(id).is_some_and(|node| node.bucket_retention == checksum)
+        })
+    }
+
+    /// The members that run jobs in the bucket.
+    pub fn compactors(&self) -> impl Iterator<Item = NodeId> {
+        let nodes = self.settings.of_nodes.iter().filter(|(_, node)| node.compacts);
+        nodes.map(|(id, _)| *id).filter(|id| self.members.contains_key(id) && !self.is_lost(*id))
     }
 
     /// The longest retention that a replica of a ring has reported, milliseconds.

@@ -1,8 +1,9 @@
 //! The compaction actor owns the cuts of the head into blocks, with the checkpoints that shorten
-//! the journal, and the retention of local blocks.
+//! the journal; the retention of local blocks; and the jobs in the bucket.
 
 use super::Services;
 use super::cut::{self, CutActor};
+use super::merge::MergeActor;
 use super::supervisor::{Policy, Supervisor};
 use super::ticking::{Job, TickingActor};
 use super::upload::Upload;
@@ -24,6 +25,8 @@ impl Compaction {
         let arguments = cut::Arguments::new(services, upload);
         supervisor.add("cut", move || (CutActor, arguments.clone())).await?;
         supervisor.add("retention", TickingActor::maker(Job::Retire, services)).await?;
+        let services = services.clone();
+        supervisor.add("merge", move || (MergeActor(services.clone()), ())).await?;
         Ok(Compaction { supervisor })
     }
 

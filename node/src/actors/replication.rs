@@ -38,8 +38,8 @@ impl Replication {
         supervisor.add("flush", move || (FlushActor, arguments.clone())).await?;
         let (links, own) = links.unzip();
         if let Some(own) = own {
-            let Services { cluster, fatal, .. } = services.clone();
-            let worker = SettingsActor { cluster, own, fatal };
+            let Services { cluster, blocks, fatal, .. } = services.clone();
+            let worker = SettingsActor { cluster, blocks, own, fatal };
             supervisor.add("settings", move || (worker.clone(), ())).await?;
         }
         Ok(Replication { supervisor, links })

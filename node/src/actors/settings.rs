@@ -1,6 +1,7 @@
 //! Replication's worker: reports this node's flags to the cluster, and holds them against the
 //! cluster's settings.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::state::{BucketKind, NodeSettings};
@@ -16,6 +17,7 @@ const CHECK_EVERY: Duration = Duration::from_millis(500);
 #[derive(Clone)]
 pub(super) struct SettingsActor {
     pub cluster: Cluster,
+    pub blocks: Arc<Blocks>,
     pub own: NodeSettings,
     pub fatal: mpsc::UnboundedSender<String>,
 }
@@ -43,8 +45,15 @@ impl Actor for SettingsActor {
             return Ok(());
         }
         let may_report = state.shares_settings() && self.cluster.lease().valid();
-        if may_report && state.settings.of_nodes.get(&node) != Some(&self.own) {
-            let report = Command::ReportSettings { node, settings: self.own.clone() };
+        // The limits file may change at any time.
+        let compactor = self.blocks.compactor();
+        let settings = NodeSettings {
+            compacts: self.own.compacts && compactor.is_some(),
+            bucket_retention: compactor.map_or(0, |compactor| compactor.retention_checksum()),
+            ..self.own.clone()
+        };
+        if may_report && state.settings.of_nodes.get(&node) != Some(&settings) {
+            let report = Command::ReportSettings { node, settings };
             if let Err(error) = self.cluster.propose(report).await {
                 tracing::debug!(%error, "the settings were not reported");
             }

@@ -181,6 +181,12 @@ impl Listings {
         self.lost_list.lock().is_some_and(|at| at.elapsed() < within)
     }
 
+    /// Whether blocks of others are read as the cluster has agreed last.
+    pub(super) fn has_agreed_rule(&self) -> bool {
+        let agreed = self.cluster.state().foreign_blocks.as_ref().and_then(foreign_blocks);
+        self.index.options().foreign == agreed
+    }
+
     /// Waits for the first list. Returns whether there is one; `false` after a failed attempt.
     pub async fn first(&self) -> bool {
         let mut known = self.known.subscribe();

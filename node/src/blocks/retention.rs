@@ -47,6 +47,9 @@ impl Blocks {
             tracing::error!(%error, "damaged blocks cannot be set aside");
         }
         let expired = match &self.shipping {
+            Some(_) if self.compactor.as_ref().is_some_and(|jobs| !jobs.find_expired()) => {
+                Vec::new()
+            }
             Some(shipping) => {
                 let mut old = self.local.list();
                 old.retain(|meta| meta.max_time <= now_ms.saturating_sub(retention_ms));

@@ -54,6 +54,8 @@ pub struct Shipping {
     shipped: Mutex<BTreeMap<Ulid, Instant>>,
     /// Uploaded blocks that the bucket has marked for deletion.
     marked: Mutex<BTreeSet<Ulid>>,
+    /// Local blocks that have expired in the bucket. They need no copy there.
+    expired: Mutex<BTreeSet<Ulid>>,
     /// Blocks past their retention that cannot be read from the bucket, with the reason. Each is
     /// logged once.
     kept: Mutex<BTreeMap<Ulid, String>>,
@@ -88,6 +90,7 @@ impl Shipping {
             is_private,
             shipped: Mutex::default(),
             marked: Mutex::default(),
+            expired: Mutex::default(),
             kept: Mutex::default(),
             kept_min: kept_min(config),
             part_bytes: config.store.part_bytes,
@@ -105,6 +108,18 @@ impl Shipping {
         local.filter(|ulid| self.index.why_unreadable(*ulid).is_some()).collect()
     }
 
+    pub(super) fn local(&self) -> &LocalBlocks {
+        &self.local
+    }
+
+    pub(super) fn set_expired(&self, blocks: BTreeSet<Ulid>) {
+        *self.expired.lock() = blocks;
+    }
+
+    fn has_expired(&self, ulid: Ulid) -> bool {
+        self.expired.lock().contains(&ulid)
+    }
+
     /// Lists of the bucket.
     pub fn listings(&self) -> &Listings {
         &self.listings
@@ -117,7 +132,8 @@ impl Shipping {
         let blocks = self.local.list().into_iter().map(|meta| meta.ulid).chain(damaged);
         // The bucket's own retention may remove a block, which must not hold up a flush.
         let is_dropped = |ulid| self.marked.lock().contains(&ulid) && self.is_known_to_all(ulid);
-        blocks.filter(|ulid| !self.is_in_list(*ulid) && !is_dropped(*ulid)).collect()
+        let wanted = blocks.filter(|ulid| !self.has_expired(*ulid));
+        wanted.filter(|ulid| !self.is_in_list(*ulid) && !is_dropped(*ulid)).collect()
     }
 
     /// Whether the last listing has a block, or the one that a compactor merged it into.
@@ -190,7 +206,8 @@ impl Shipping {
     pub fn waiting(&self) -> Vec<Ulid> {
         let damaged: BTreeSet<Ulid> = self.local.damaged().into_iter().map(|(id, _)| id).collect();
         let blocks = self.local.list().into_iter().map(|meta| meta.ulid);
-        blocks.filter(|ulid| !damaged.contains(ulid) && !self.is_uploaded(*ulid)).collect()
+        let wanted = blocks.filter(|ulid| !self.has_expired(*ulid));
+        wanted.filter(|ulid| !damaged.contains(ulid) && !self.is_uploaded(*ulid)).collect()
     }
 
     /// Whether a block was uploaded. A compactor may have merged it since, or the bucket's
@@ -280,6 +297,12 @@ impl Shipping {
         let mut blocks = Vec::new();
         let mut kept = BTreeMap::new();
         for meta in old {
+            if self.has_expired(meta.ulid) {
+                // Other nodes must have listed the downsampled blocks that stand in for it.
+                let may_leave = self.record_shipped(meta.ulid) > self.kept_min;
+                blocks.push(LocalBlock { ulid: meta.ulid, max_time: meta.max_time, may_leave });
+                continue;
+            }
             let is_readable = self.index.contains(meta.ulid);
             kept.extend(self.index.why_unreadable(meta.ulid).map(|why| (meta.ulid, why)));
             let in_bucket = self.find(meta.ulid).await.unwrap_or_else(|error| {

@@ -21,6 +21,8 @@ use super::{CliError, chosen};
 struct Shown {
     bucket: Option<ShownBucket>,
     adopted: Option<serde_json::Value>,
+    #[serde(default)]
+    owned: bool,
 }
 
 #[derive(Deserialize)]
@@ -40,6 +42,15 @@ pub(super) fn text_of(arguments: &ArgMatches) -> Result<String, CliError> {
     match chosen(arguments) {
         ("show", arguments) => Question::get(arguments, &["bucket"])?.ask(text),
         ("adopt", arguments) => adopt(arguments),
+        ("compact", arguments) => super::compact::text_of(arguments),
+        ("own", arguments) => {
+            let question = Question::post(arguments, &["bucket", "own"])?;
+            question.ask(|_: &serde_json::Value| {
+                "the nodes now merge, downsample and expire the blocks of others, too: see \
+                 `granary bucket compact`\n"
+                    .to_owned()
+            })
+        }
         ("release", arguments) => {
             let question = Question::post(arguments, &["bucket", "release"])?;
             question.ask(|_: &serde_json::Value| {
@@ -118,6 +129,7 @@ fn text(shown: &Shown) -> String {
         ));
     }
     lines.extend(shown.adopted.as_ref().map(|rule| format!("adopted: {rule}")));
+    lines.extend(shown.owned.then(|| "jobs may change the blocks of others".to_owned()));
     for (count, what) in [
         (bucket.partial, "uploads have not ended, or were given up"),
         (bucket.marked, "blocks are marked for deletion"),

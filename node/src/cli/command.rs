@@ -258,6 +258,17 @@ fn bucket() -> Command {
     let forget = asks_a_node(Command::new("forget"))
         .about("Let nodes start without a bucket again; queries then lack its history")
         .after_long_help(example("  granary bucket forget"));
+    let now = Arg::new("now")
+        .long("now")
+        .action(ArgAction::SetTrue)
+        .help("List the bucket at once, and wait until no job is due");
+    let compact = asks_a_node(Command::new("compact"))
+        .about("Show the jobs that are due in the bucket, and blocks that they could not read")
+        .arg(now)
+        .after_long_help(example("  granary bucket compact --now"));
+    let own = asks_a_node(Command::new("own"))
+        .about("Let the nodes merge, downsample and expire the blocks of others, too")
+        .after_long_help(example("  granary bucket own"));
     let config = Arg::new("objstore.config-file")
         .long("objstore.config-file")
         .value_name("PATH")
@@ -278,7 +289,7 @@ fn bucket() -> Command {
         .arg(config)
         .after_long_help(example("  granary bucket verify --objstore.config-file=bucket.yml"));
     group("bucket", "Look at the bucket, and read blocks of others there", "  granary bucket show")
-        .subcommands([show, ls, inspect, adopt, release, claim, forget, verify])
+        .subcommands([show, ls, inspect, compact, adopt, own, release, claim, forget, verify])
 }
 
 fn status() -> Command {

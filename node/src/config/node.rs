@@ -13,8 +13,8 @@ use super::value::{
     path_text, size, size_text, switch,
 };
 use super::{
-    BucketConfig, ClusterConfig, DebugConfig, HeadConfig, LogConfig, QueryConfig, ReceiveConfig,
-    StoreConfig, TsdbConfig,
+    BucketConfig, ClusterConfig, CompactConfig, DebugConfig, HeadConfig, LogConfig, QueryConfig,
+    ReceiveConfig, StoreConfig, TsdbConfig,
 };
 
 /// The default external label, whose value is the node's name.
@@ -57,6 +57,8 @@ pub struct NodeConfig {
     pub store: StoreConfig,
     /// Where blocks are uploaded to.
     pub bucket: BucketConfig,
+    /// Jobs in the bucket.
+    pub compact: CompactConfig,
     /// The other nodes.
     pub cluster: ClusterConfig,
     /// The query edge.
@@ -76,7 +78,7 @@ pub struct Roles {
     pub store: bool,
     /// Announced to the cluster only: every node answers queries.
     pub query: bool,
-    /// Compacts blocks in the bucket. Not built yet.
+    /// Runs jobs in the bucket.
     pub compact: bool,
 }
 
@@ -102,6 +104,7 @@ impl NodeConfig {
             head: HeadConfig::default(),
             store: StoreConfig::default(),
             bucket: BucketConfig::default(),
+            compact: CompactConfig::default(),
             cluster: ClusterConfig::default(),
             query: QueryConfig::default(),
             log: LogConfig::default(),
@@ -165,12 +168,12 @@ pub(super) const NODE: Section = Section {
         Setting {
             name: "role",
             kind: Kind::Names,
-            default: Text("receive,query"),
+            default: Text("receive,query,compact"),
             example: "query",
-            help: "What this node does: receive, query.",
+            help: "What this node does: receive, query, compact.",
             more: "Without receive it takes no writes and owns no shards. Every node answers \
                 queries, from the bucket too, whatever its role. store is taken and changes \
-                nothing; compact is not built yet and refused.",
+                nothing. Without compact it leaves the jobs of --compact to other nodes.",
             hidden: false,
             set: set_roles,
             get: |config| config.roles.names(),
@@ -381,23 +384,24 @@ fn set_roles(config: &mut NodeConfig, values: &Values<'_>) -> Result<(), ConfigE
     let mut names = Vec::new();
     values.put_list(&mut names, role_names)?;
     if names.is_empty() {
-        return refuse("role is an empty list: leave it out for all that are built");
+        return refuse("role is an empty list: leave it out for the default");
     }
     for name in names {
         match name {
             Role::Receive => config.roles.receive = true,
             Role::Store => config.roles.store = true,
             Role::Query => config.roles.query = true,
+            Role::Compact => config.roles.compact = true,
         }
     }
     Ok(())
 }
 
-/// The roles that are built.
 enum Role {
     Receive,
     Store,
     Query,
+    Compact,
 }
 
 fn role_names(text: &str) -> Result<Vec<Role>, Reason> {
@@ -409,8 +413,10 @@ fn role(name: &str) -> Result<Role, Reason> {
         "receive" => Ok(Role::Receive),
         "store" => Ok(Role::Store),
         "query" => Ok(Role::Query),
-        "compact" => Err("names the role compact, which is not built yet".to_owned()),
-        _ => Err(format!("names the unknown role {name:?}; known are receive, store, query")),
+        "compact" => Ok(Role::Compact),
+        _ => Err(format!(
+            "names the unknown role {name:?}; known are receive, store, query, compact"
+        )),
     }
 }
 

@@ -8,19 +8,20 @@
 use super::error::{ConfigError, Origin};
 use super::layers::{Given, Inputs, Layer};
 use super::value::Reason;
-use super::{NodeConfig, bucket, cluster, debug, log, node, query, receive, tsdb};
+use super::{NodeConfig, bucket, cluster, compact, debug, log, node, query, receive, tsdb};
 
 /// What every environment variable of granary begins with.
 pub const ENV_PREFIX: &str = "GRANARY_";
 
 /// The table, in the order of the help. A computed default may depend on settings further up.
-pub static SECTIONS: [Section; 8] = [
+pub static SECTIONS: [Section; 9] = [
     node::NODE,
     node::LISTENERS,
     cluster::CLUSTER,
     receive::RECEIVE,
     tsdb::STORAGE,
     bucket::BUCKET,
+    compact::COMPACT,
     query::QUERY,
     log::LOG,
 ];

@@ -91,7 +91,7 @@ fn nothing_given_is_one_node_on_loopback() {
     assert_eq!(config.receive.request_bytes_max, 16 << 20);
     assert_eq!(config.query.samples_max, 50_000_000);
     assert_eq!(config.query.replica_labels, ["receive_replica", "prometheus_replica"]);
-    assert_eq!(config.roles, Roles { receive: true, store: false, query: true, compact: false });
+    assert_eq!(config.roles, Roles { receive: true, store: false, query: true, compact: true });
     assert!(config.query.partial_response && !config.query.enforce_tenancy);
 }
 
@@ -219,7 +219,7 @@ fn every_kind_of_value_is_checked() {
         ("query.max-concurrent", "many", "no whole number"),
         ("query.replica-label", "a,,b", "label name"),
         ("label", "a", "name="),
-        ("role", "receive,compact", "compact, which is not built yet"),
+        ("compact", "yes", "none of off, auto and on"),
         ("role", "reader", "unknown role \"reader\""),
         ("min-time", "soon", "a number is missing"),
         ("node.name", "a b", "character ' '"),

@@ -76,6 +76,9 @@ pub fn configure(config: &mut web::ServiceConfig) {
         .route("/api/v1/granary/bucket", web::get().to(bucket::show))
         .route("/api/v1/granary/bucket/adopt", web::post().to(bucket::adopt))
         .route("/api/v1/granary/bucket/claim", web::post().to(bucket::claim))
+        .route("/api/v1/granary/bucket/compact", web::post().to(bucket::compact))
+        .route("/api/v1/granary/bucket/own", web::post().to(bucket::own))
+        .route("/api/v1/granary/bucket/plan", web::get().to(bucket::plan))
         .route("/api/v1/granary/bucket/forget", web::post().to(bucket::forget))
         .route("/api/v1/granary/bucket/release", web::post().to(bucket::release))
         .route("/api/v1/granary/status", web::get().to(status));

@@ -1,7 +1,8 @@
 //! Reads a series of which some copies are downsampled.
 //!
 //! A downsampled value stands for a window of time: 5 minutes or an hour. Each window comes from
-//! one copy: that with the best resolution, and of equal ones that with the most raw samples.
+//! one copy: that with the most raw samples, and of equal ones that with the best resolution. Where
+//! the query clips a window, the resolution decides first.
 
 use std::cmp::Reverse;
 use std::ops::Range;
@@ -24,12 +25,16 @@ pub struct Downsampled<'c> {
 }
 
 /// The values of one copy, strictly ascending.
+#[derive(Default)]
 struct Source {
     resolution_ms: i64,
     values: Columns,
     /// For [`Aggregate::Counter`]: the counter at each value. It may start again, and `values` do
     /// not.
     counters: Vec<f64>,
+    /// Times, each with the number of raw samples that it stands for. Aggregates leave out stale
+    /// markers and NaN, so these never count.
+    counts: Vec<(i64, f64)>,
 }
 
 /// The values of a source in one window.
@@ -66,11 +71,15 @@ pub fn read_downsampled(
         read_copies(replica.raw.iter().copied(), times, slot, &mut raw)?;
         sources.push(Source::of_raw(raw, aggregate));
     }
-    let mut shares = shares(&sources, window_ms, aggregate);
+    let mut shares = shares(&sources, window_ms);
+    let first_whole = start_ms.saturating_sub(1).div_euclid(window_ms).saturating_add(1);
+    let whole_windows = first_whole..end_ms.saturating_add(1).div_euclid(window_ms);
     shares.sort_by_key(|share| {
         let resolution_ms = sources[share.source].resolution_ms;
         let rank = resolution_rank(resolution_ms, resolution_max_ms);
-        (share.window, rank, Reverse(share.count))
+        // Chunks outside of the query were not fetched, so a finer copy may only seem to have less.
+        let comparable = if whole_windows.contains(&share.window) { share.count } else { 0 };
+        (share.window, Reverse(comparable), rank, Reverse(share.count))
     });
     shares.dedup_by_key(|share| share.window);
     let mut joint = Joint::default();
@@ -91,21 +100,19 @@ pub fn read_downsampled(
 }
 
 /// Cuts the values of all sources into windows.
-fn shares(sources: &[Source], window_ms: i64, aggregate: Aggregate) -> Vec<Share> {
+fn shares(sources: &[Source], window_ms: i64) -> Vec<Share> {
     let mut shares = Vec::new();
-    for (source, Source { values, .. }) in sources.iter().enumerate() {
+    for (source, Source { values, counts, .. }) in sources.iter().enumerate() {
         let mut end = 0;
         let windows =
             values.timestamps.chunk_by(|a, b| a.div_euclid(window_ms) == b.div_euclid(window_ms));
         for times in windows {
             let start = end;
             end += times.len();
-            let count = match aggregate {
-                // Counters do not tell it, and the first window of a chunk has one value more.
-                Aggregate::Counter => 1,
-                _ => (start..end).map(|at| values.count(at)).sum::<f64>() as u64,
-            };
             let window = times[0].div_euclid(window_ms);
+            let later = &counts[counts.partition_point(|c| c.0.div_euclid(window_ms) < window)..];
+            let within = later.iter().take_while(|c| c.0.div_euclid(window_ms) == window);
+            let count = within.map(|c| c.1).sum::<f64>() as u64;
             shares.push(Share { window, source, values: start..end, count });
         }
     }
@@ -175,8 +182,8 @@ impl Source {
     }
 
     fn of_raw(samples: Columns, aggregate: Aggregate) -> Source {
-        let mut source =
-            Source { resolution_ms: 0, values: Columns::default(), counters: Vec::new() };
+        let mut source = Source::default();
+        source.count_raw(&samples);
         match aggregate {
             Aggregate::Counter => source.add_counter(&samples),
             _ => source.values = samples,
@@ -190,7 +197,7 @@ impl Source {
         slot: &QuerySlot,
     ) -> Result<Source, ReadError> {
         let resolution_ms = copy.resolution_ms;
-        let mut source = Source { resolution_ms, values: Columns::default(), counters: Vec::new() };
+        let mut source = Source { resolution_ms, ..Source::default() };
         for chunk in &copy.chunks {
             slot.check()?;
             if chunk.encoding != ENCODING_AGGREGATES {
@@ -199,9 +206,11 @@ impl Source {
                 continue;
             }
             let parts = Aggregates::of(*chunk)?;
+            let counts = whole(parts.count, "count")?;
+            source.counts.extend(counts.timestamps.iter().copied().zip(counts.values.clone()));
             match aggregate {
                 Aggregate::Counter => source.add_counter(&whole(parts.counter, "counter")?),
-                _ => source.add_windows(&parts, aggregate)?,
+                _ => source.add_windows(&parts, &counts, aggregate)?,
             }
             slot.hold_decoded(source.values.samples())?;
         }
@@ -213,7 +222,13 @@ impl Source {
         self.values.timestamps.last().is_none_or(|last| *last < time_ms)
     }
 
+    fn count_raw(&mut self, samples: &Columns) {
+        let all = samples.timestamps.iter().zip(&samples.values);
+        self.counts.extend(all.filter(|(_, value)| !value.is_nan()).map(|(time, _)| (*time, 1.0)));
+    }
+
     fn add_raw(&mut self, samples: &Columns, aggregate: Aggregate) {
+        self.count_raw(samples);
         if aggregate == Aggregate::Counter {
             return self.add_counter(samples);
         }
@@ -228,9 +243,9 @@ impl Source {
     fn add_windows(
         &mut self,
         parts: &Aggregates<'_>,
+        counts: &Columns,
         aggregate: Aggregate,
     ) -> Result<(), ReadError> {
-        let counts = whole(parts.count, "count")?;
         let (part, is_mean) = match aggregate {
             Aggregate::Min if parts.min.is_some() => (parts.min, false),
             Aggregate::Max if parts.max.is_some() => (parts.max, false),

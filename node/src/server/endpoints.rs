@@ -58,6 +58,7 @@ const ENDPOINTS: &[(&str, Need)] = &[
     ("/api/v1/granary/status", Need::Cluster),
     ("/api/v1/granary/ring", Need::Cluster),
     ("/api/v1/granary/bucket", Need::Cluster),
+    ("/api/v1/granary/bucket/plan", Need::Cluster),
     ("/api/v1/stores", Need::Cluster),
     ("/metrics", Need::Cluster),
 ];

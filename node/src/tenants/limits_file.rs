@@ -9,9 +9,11 @@ use parking_lot::RwLock;
 use proto::TenantName;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
+use storage::bucket::compaction::{Retention, Retentions};
 
 use super::limits::{LABEL_LIMITS, LabelLimits, TenantLimits};
 use super::query_limits::QueryLimits;
+use super::retention::{RetentionSection, TenantRetentions};
 use crate::config::read_file;
 use crate::config::yaml::{self, by_name, count, or_default};
 
@@ -35,6 +37,7 @@ struct Table {
     tenants: BTreeMap<TenantName, TenantLimits>,
     read_default: QueryLimits,
     read_tenants: BTreeMap<TenantName, QueryLimits>,
+    retentions: TenantRetentions,
 }
 
 #[derive(Default, Deserialize)]
@@ -44,6 +47,8 @@ struct File {
     write: WriteLimits,
     #[serde(deserialize_with = "or_default")]
     read: ReadLimits,
+    #[serde(deserialize_with = "or_default")]
+    retention: RetentionSection,
 }
 
 #[derive(Default, Deserialize)]
@@ -215,6 +220,17 @@ impl Limits {
         *current.tenants.get(tenant).unwrap_or(&current.default)
     }
 
+    /// How long the bucket keeps blocks, with the flags' `default`; and a checksum of that.
+    pub(crate) fn retentions(&self, default: Retention) -> (Retentions, u64) {
+        let current = self.current.read();
+        (current.retentions.over(default), current.retentions.checksum(default))
+    }
+
+    /// That checksum alone.
+    pub(crate) fn retention_checksum(&self, default: Retention) -> u64 {
+        self.current.read().retentions.checksum(default)
+    }
+
     /// The limits of a tenant's queries.
     pub fn of_queries(&self, tenant: &TenantName) -> QueryLimits {
         let current = self.current.read();
@@ -254,7 +270,8 @@ fn parse(text: String) -> Result<Table, String> {
         read_tenants.insert(name, limits.over(read_default));
     }
     let max_tenants = global.max_tenants;
-    Ok(Table { text, max_tenants, default, tenants, read_default, read_tenants })
+    let retentions = file.retention.parse()?;
+    Ok(Table { text, max_tenants, default, tenants, read_default, read_tenants, retentions })
 }
 
 #[cfg(test)]

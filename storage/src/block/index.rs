@@ -1,5 +1,6 @@
 //! Reads an index file (versions 1 and 2) by ranges. Every byte is checked with a CRC32C.
 
+mod scan;
 mod verify;
 
 use std::ops::Range;
@@ -20,6 +21,8 @@ use super::tables::PostingsTable;
 use crate::StorageError;
 use crate::budget::ENTRY_BYTES;
 use crate::series::Selection;
+
+pub(crate) use scan::SeriesScan;
 
 /// Longest series entry that is accepted: 256 labels of the greatest length fit.
 pub(crate) const SERIES_ENTRY_BYTES_MAX: u64 = 64 << 20;
@@ -67,6 +70,7 @@ impl ChunkLocation {
 pub(crate) type LabelReference = (u32, u32);
 
 /// A series as the index has it.
+#[derive(Default)]
 pub(crate) struct SeriesEntry {
     /// Sorted by name.
     pub(crate) labels: Vec<LabelReference>,
@@ -338,7 +342,9 @@ impl Index {
             }
             labels.push((name, value));
         }
-        Ok(SeriesEntry { labels, chunks: parse_chunks(&mut fields)? })
+        let mut chunks = Vec::new();
+        parse_chunks(&mut fields, &mut chunks)?;
+        Ok(SeriesEntry { labels, chunks })
     }
 
     /// Reads the texts of the labels of series.
@@ -431,9 +437,13 @@ fn put_label(out: &mut Vec<u8>, name: &str, value: &str) {
     }
 }
 
-fn parse_chunks(fields: &mut Fields<'_>) -> Result<Vec<ChunkLocation>, StorageError> {
+/// Appends the chunks of a series. Returns their number, with the empty ones that it leaves out.
+fn parse_chunks(
+    fields: &mut Fields<'_>,
+    chunks: &mut Vec<ChunkLocation>,
+) -> Result<u64, StorageError> {
     let count = fields.uvarint()? as usize;
-    let mut chunks: Vec<ChunkLocation> = Vec::with_capacity(count.min(fields.rest.len() / 3 + 1));
+    chunks.reserve_exact(count.min(fields.rest.len() / 3 + 1));
     let mut previous: Option<ChunkLocation> = None;
     for _ in 0..count {
         let min_ms = match previous {
@@ -452,7 +462,7 @@ fn parse_chunks(fields: &mut Fields<'_>) -> Result<Vec<ChunkLocation>, StorageEr
             chunks.push(chunk);
         }
     }
-    Ok(chunks)
+    Ok(count as u64)
 }
 
 fn parse_version(head: &[u8], origin: Origin<'_>) -> Result<u8, StorageError> {

@@ -22,6 +22,9 @@ pub const EXTENSION: &str = "granary";
 /// Key of the checksum in `thanos.extensions`; see [`BlockMeta::seal`].
 pub const EXTENSION_CRC: &str = "granary_crc32c";
 
+/// Key of another one; see [`BlockMeta::seal_result`].
+const EXTENSION_RESULT_CRC: &str = "granary_result_crc32c";
+
 /// The first 25 of the 80 random bits in the ULIDs of granary's blocks: `GRANA` in their text.
 const TAG: u128 = 0b10000_11000_01010_10101_01010 << 55;
 const TAG_MASK: u128 = ((1 << 25) - 1) << 55;
@@ -245,6 +248,31 @@ impl BlockMeta {
         if let Some(sections) = extensions.as_object_mut() {
             sections.insert(EXTENSION_CRC.to_owned(), crc.into());
         }
+    }
+
+    /// Adds a checksum that shows this very block to be the result of a job of granary. Thanos
+    /// copies it onto other blocks, where it is wrong.
+    pub fn seal_result(&mut self) {
+        let crc = self.result_crc();
+        let thanos = self.thanos.get_or_insert_default();
+        let extensions = thanos.extensions.get_or_insert_with(|| serde_json::json!({}));
+        if let Some(sections) = extensions.as_object_mut() {
+            sections.insert(EXTENSION_RESULT_CRC.to_owned(), crc.into());
+        }
+    }
+
+    /// Whether a job of granary wrote the block.
+    pub fn is_result(&self) -> bool {
+        let extensions = self.thanos.as_ref().and_then(|thanos| thanos.extensions.as_ref());
+        let stored = extensions.and_then(|sections| sections.get(EXTENSION_RESULT_CRC)?.as_u64());
+        stored.is_some_and(|stored| stored == u64::from(self.result_crc()))
+    }
+
+    fn result_crc(&self) -> u32 {
+        let labels = self.thanos.as_ref().map(|thanos| &thanos.labels);
+        let relied =
+            (self.ulid.to_string(), &self.compaction.sources, self.resolution_ms(), labels);
+        crc32c::crc32c(&serde_json::to_vec(&relied).expect("plain fields can be written"))
     }
 
     fn check_seal(&self, what: &str) -> Result<(), StorageError> {

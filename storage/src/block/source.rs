@@ -6,8 +6,11 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use journal::files::{File, Files, OpenMode};
+use object_store::path::Path as ObjectPath;
+use object_store::{ObjectStore, ObjectStoreExt};
 
 use crate::StorageError;
+use crate::bucket::failed;
 use crate::bucket::pages::PagedFile;
 
 /// Longest single read.
@@ -24,6 +27,35 @@ pub(crate) enum Source {
     Local(Box<dyn ReadAt>),
     /// In the bucket.
     Paged(PagedFile),
+    /// In the bucket, without a cache. Each range takes a request, so ranges should be long.
+    Object(ObjectFile),
+}
+
+/// An object of the bucket.
+pub(crate) struct ObjectFile {
+    pub(crate) store: Arc<dyn ObjectStore>,
+    pub(crate) path: ObjectPath,
+    pub(crate) size: u64,
+}
+
+impl ObjectFile {
+    async fn read_all(&self, ranges: &[Range<u64>]) -> Result<Vec<Bytes>, StorageError> {
+        let mut all = Vec::with_capacity(ranges.len());
+        for range in ranges {
+            all.push(if range.is_empty() { Bytes::new() } else { self.read(range).await? });
+        }
+        Ok(all)
+    }
+
+    async fn read(&self, range: &Range<u64>) -> Result<Bytes, StorageError> {
+        let read = self.store.get_range(&self.path, range.clone()).await;
+        let bytes = read.map_err(|error| failed("read", &self.path, error))?;
+        if bytes.len() as u64 != range.end - range.start {
+            let reason = format!("the bucket gave {} bytes for the range {range:?}", bytes.len());
+            return Err(StorageError::corrupt(self.path.as_ref(), reason));
+        }
+        Ok(bytes)
+    }
 }
 
 impl Source {
@@ -32,6 +64,7 @@ impl Source {
         match self {
             Source::Local(file) => file.name(),
             Source::Paged(file) => file.name(),
+            Source::Object(file) => file.path.as_ref(),
         }
     }
 
@@ -40,6 +73,7 @@ impl Source {
         match self {
             Source::Local(file) => file.size(),
             Source::Paged(file) => file.size(),
+            Source::Object(file) => file.size,
         }
     }
 
@@ -48,7 +82,7 @@ impl Source {
     pub(crate) fn entries_at_once(&self) -> usize {
         match self {
             Source::Local(_) => 256,
-            Source::Paged(_) => 4_096,
+            Source::Paged(_) | Source::Object(_) => 4_096,
         }
     }
 
@@ -72,6 +106,7 @@ impl Source {
         match self {
             Source::Local(file) => read_joined(file.as_ref(), ranges),
             Source::Paged(file) => file.read_all(ranges).await,
+            Source::Object(file) => file.read_all(ranges).await,
         }
     }
 }

@@ -160,6 +160,6 @@ fn reference(version1_base: Option<u64>, number: u32, offset: u32) -> Option<u32
     version1_base.map_or(Some(number), |base| u32::try_from(base + u64::from(offset)).ok())
 }
 
-fn text_of<'a>(bytes: &'a [u8], origin: Origin<'_>) -> Result<&'a str, StorageError> {
+pub(super) fn text_of<'a>(bytes: &'a [u8], origin: Origin<'_>) -> Result<&'a str, StorageError> {
     std::str::from_utf8(bytes).map_err(|_| origin.damaged("a text is not UTF-8"))
 }

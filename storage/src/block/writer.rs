@@ -4,6 +4,7 @@
 //! whose name is a ULID is always whole.
 
 mod index;
+mod merged;
 mod overlap;
 mod segments;
 mod sink;
@@ -17,7 +18,7 @@ use journal::files::{Files, OpenMode};
 use proto::Labels;
 use ulid::Ulid;
 
-use super::format::{CHUNKS_DIR, INDEX_FILE};
+use super::format::{CHUNKS_DIR, INDEX_FILE, SEGMENT_BYTES_MAX};
 use super::index::ChunkLocation;
 use super::meta::{
     BlockFile, BlockMeta, BlockStats, Compaction, EXTENSION, IndexStats, META_FILE, SOURCE,
@@ -28,6 +29,8 @@ use crate::chunk::sample_count;
 use crate::series::{Chunk, ENCODING_XOR};
 use index::IndexBuilder;
 use segments::Segments;
+
+pub(crate) use merged::{MergedSymbols, MergedWriter, samples_of};
 
 /// Suffix of a directory that is being written.
 pub const CREATION_SUFFIX: &str = ".tmp-for-creation";
@@ -70,7 +73,7 @@ impl BlockWriter {
         let chunks = building.join(CHUNKS_DIR);
         files.create_dir_all(&chunks).map_err(StorageError::failed("create", chunks.display()))?;
         Ok(BlockWriter {
-            segments: Segments::new(files.clone(), &building),
+            segments: Segments::new(files.clone(), &building, SEGMENT_BYTES_MAX),
             index: IndexBuilder::new(files.clone(), &building),
             files,
             dir: dir.to_owned(),

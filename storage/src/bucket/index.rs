@@ -160,6 +160,11 @@ impl BucketIndex {
         self.state.lock().vanished.iter().map(|gone| gone.block.ulid).collect()
     }
 
+    /// How the blocks are read.
+    pub fn options(&self) -> Arc<ReadOptions> {
+        self.state.lock().options.clone()
+    }
+
     /// The list that was adopted last.
     pub fn listing(&self) -> Arc<Listing> {
         self.listed.lock().0.clone()

@@ -9,10 +9,11 @@ use serde::{Deserialize, Serialize};
 use ulid::Ulid;
 
 use super::access::{is_refusal, is_refused};
+use super::marks::{NO_COMPACT_FILE, NoCompact, Reason, deletion_mark, no_compact};
 use super::origin::Origin;
 use super::owner::FOLDER;
 use super::parse_object_path;
-use super::upload::{DELETION_MARK_FILE, fetch_mark, fetch_meta};
+use super::upload::{DELETION_MARK_FILE, fetch_meta};
 use super::vanished::Vanished;
 use crate::StorageError;
 use crate::block::format::{INDEX_FILE, segment_path};
@@ -63,6 +64,14 @@ pub struct ListedBlock {
     /// When it was marked for deletion, in seconds since 1970.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) marked_s: Option<i64>,
+    /// Why it was marked, if granary did that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) own_mark: Option<Reason>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) no_compact: Option<NoCompact>,
+    /// See [`BlockMeta::is_result`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_result: bool,
     /// Why it cannot be read. If its meta cannot, nothing else is known of it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) damage: Option<String>,
@@ -86,6 +95,9 @@ impl ListedBlock {
             index_bytes: sizes.get(INDEX_FILE).copied().unwrap_or_default(),
             segments: segments.collect(),
             marked_s: None,
+            own_mark: None,
+            no_compact: None,
+            is_result: meta.is_result(),
             damage: wrong_file(meta, sizes),
             has_meta: true,
         }
@@ -129,6 +141,13 @@ impl ListedBlock {
     pub(super) fn origins(&self) -> impl Iterator<Item = (i64, Ulid)> {
         let own = (self.has_meta && self.sources.is_empty()).then_some(self.ulid);
         self.sources.iter().copied().chain(own).map(|source| (self.resolution_ms, source))
+    }
+
+    /// Whether the block may stand in for its sources.
+    pub(super) fn is_reliable(&self) -> bool {
+        self.marked_s.is_none()
+            && self.damage.is_none()
+            && self.no_compact != Some(NoCompact::Damaged)
     }
 
     /// Whether the block may have samples of `start_ms..=end_ms`.
@@ -183,9 +202,13 @@ impl Listing {
         for (ulid, sizes) in objects {
             let known = known.blocks.get(&ulid).filter(|block| block.damage.is_none());
             let is_marked = sizes.contains_key(DELETION_MARK_FILE);
+            let has_same_marks = |known: &ListedBlock| {
+                is_marked == known.marked_s.is_some()
+                    && sizes.contains_key(NO_COMPACT_FILE) == known.no_compact.is_some()
+            };
             match known {
                 _ if !sizes.contains_key(META_FILE) => drop(listing.partial.insert(ulid)),
-                Some(known) if is_marked == known.marked_s.is_some() => {
+                Some(known) if has_same_marks(known) => {
                     listing.blocks.insert(ulid, known.clone());
                 }
                 known => unread.push(Unread { ulid, sizes, known: known.cloned() }),
@@ -240,7 +263,10 @@ impl Listing {
 }
 
 /// Names and sizes of a block's files.
-async fn files_of(bucket: &Bucket, ulid: Ulid) -> Result<BTreeMap<String, u64>, StorageError> {
+pub(super) async fn files_of(
+    bucket: &Bucket,
+    ulid: Ulid,
+) -> Result<BTreeMap<String, u64>, StorageError> {
     let mut objects = bucket.store().list(Some(&ObjectPath::from(ulid.to_string())));
     let mut files = BTreeMap::new();
     while let Some(object) = objects.try_next().await.map_err(|error| bucket.explain(error))? {
@@ -270,14 +296,23 @@ async fn read(bucket: &Bucket, unread: Unread) -> Result<Option<ListedBlock>, St
             None => return Ok(None),
         },
     };
-    block.marked_s = None;
+    let mut mark = None;
     if sizes.contains_key(DELETION_MARK_FILE) {
-        block.marked_s = match fetch_mark(store, ulid).await {
-            Err(error) if is_refused(store, ulid, &error).await => fetch_mark(store, ulid)
+        mark = match deletion_mark(store, ulid).await {
+            Err(error) if is_refused(store, ulid, &error).await => deletion_mark(store, ulid)
                 .await
                 .or_else(|error| if is_refusal(&error) { Ok(None) } else { Err(error) })?,
             marked => marked?,
         };
+    }
+    block.marked_s = mark.map(|mark| mark.time_s);
+    block.own_mark = mark.and_then(|mark| mark.reason);
+    block.no_compact = None;
+    if sizes.contains_key(NO_COMPACT_FILE) {
+        block.no_compact = Some(match no_compact(store, ulid).await {
+            Err(error) if is_refusal(&error) => NoCompact::ByOthers,
+            found => found?,
+        });
     }
     Ok(Some(block))
 }

@@ -31,7 +31,7 @@ impl ListedBlock {
         self.is_of_nodes && (!self.is_merged() || self.origin == Some(Origin::Nodes))
     }
 
-    fn is_merged(&self) -> bool {
+    pub(super) fn is_merged(&self) -> bool {
         self.sources.iter().any(|source| *source != self.ulid)
     }
 }
@@ -61,6 +61,9 @@ impl Evidence {
     }
 
     fn origin_of(&self, block: &ListedBlock) -> Option<Origin> {
+        if block.is_result && block.is_of_nodes {
+            return Some(Origin::Nodes);
+        }
         let mut rest = block.sources.clone();
         rest.retain(|source| !is_tagged(*source) && !self.of_nodes.contains(source));
         if !block.is_of_nodes {

@@ -7,6 +7,7 @@ use proto::TenantName;
 use ulid::Ulid;
 
 use super::listing::{ListedBlock, Listing};
+use super::marks::Reason;
 use super::origin::Origin;
 use super::resolution::needed;
 use crate::block::damage::{Damage, DamagedBlocks};
@@ -69,7 +70,12 @@ impl ReadableBlocks {
         let mut tenants = BTreeMap::new();
         for (ulid, block) in &listing.blocks {
             if let Some(marked_s) = block.marked_s {
-                let is_expired = marked_s.saturating_mul(1_000) < listed_ms - MARKED_MS_MAX;
+                let is_expired = match block.own_mark {
+                    Some(Reason::Expired) => true,
+                    // If its replacement is lost, the mark is taken back.
+                    Some(Reason::Replaced) => false,
+                    None => marked_s.saturating_mul(1_000) < listed_ms - MARKED_MS_MAX,
+                };
                 let mut is_replaced = block.origins().all(|source| replaced.contains(&source));
                 if journal::planted!("drop-marked-blocks") {
                     is_replaced = true;
@@ -154,7 +160,7 @@ impl ReadableBlocks {
     fn find_merged(&mut self) {
         // Aggregates do not replace the samples.
         let blocks = self.blocks.iter().map(|(ulid, readable)| (*ulid, &readable.block));
-        let raw = blocks.filter(|(_, block)| block.resolution_ms == 0 && block.marked_s.is_none());
+        let raw = blocks.filter(|(_, block)| block.resolution_ms == 0 && block.is_reliable());
         for (ulid, block) in raw {
             let sources = block.sources.iter().filter(|source| **source != ulid);
             self.merged.extend(sources.map(|source| (*source, ulid)));
@@ -178,6 +184,6 @@ fn replaced(listing: &Listing) -> BTreeSet<(i64, Ulid)> {
     if !blocks.clone().any(|block| block.marked_s.is_some()) {
         return BTreeSet::new();
     }
-    let whole = blocks.filter(|block| block.marked_s.is_none() && block.damage.is_none());
+    let whole = blocks.filter(|block| block.is_reliable());
     whole.flat_map(|block| block.origins()).collect()
 }

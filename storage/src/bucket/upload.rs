@@ -9,7 +9,6 @@ use futures::TryStreamExt;
 use journal::files::{File, Files, OpenMode};
 use object_store::path::Path as ObjectPath;
 use object_store::{MultipartUpload, ObjectStore, ObjectStoreExt, PutPayload};
-use serde_json::Value;
 use ulid::Ulid;
 
 use super::{failed, object_path, parse_object_path, unless_gone};
@@ -110,17 +109,29 @@ impl Upload<'_> {
             self.uploaded.objects_there += 1;
             return Ok(());
         }
-        if length <= self.part_bytes {
-            let bytes = read_part(file.as_ref(), 0, length).map_err(&failed)?;
-            put(self.store, &path, bytes).await?;
-        } else {
-            send_parts(self.store, &path, file.as_ref(), length, self.part_bytes).await?;
-        }
-        verify_size(self.store, &path, length).await?;
+        put_file(self.store, &path, file.as_ref(), length, self.part_bytes).await?;
         self.uploaded.objects += 1;
         self.uploaded.bytes += length;
         Ok(())
     }
+}
+
+/// Sends a file of `length` bytes, and checks the size of the object.
+pub(crate) async fn put_file(
+    store: &dyn ObjectStore,
+    path: &ObjectPath,
+    file: &dyn File,
+    length: u64,
+    part_bytes: u64,
+) -> Result<(), StorageError> {
+    if length <= part_bytes {
+        let bytes =
+            read_part(file, 0, length).map_err(StorageError::failed("read what goes to", path))?;
+        put(store, path, bytes).await?;
+    } else {
+        send_parts(store, path, file, length, part_bytes).await?;
+    }
+    verify_size(store, path, length).await
 }
 
 fn read_part(file: &dyn File, offset: u64, length: u64) -> std::io::Result<Bytes> {
@@ -129,7 +140,7 @@ fn read_part(file: &dyn File, offset: u64, length: u64) -> std::io::Result<Bytes
     Ok(buffer.freeze())
 }
 
-pub(super) async fn put(
+pub(crate) async fn put(
     store: &dyn ObjectStore,
     path: &ObjectPath,
     bytes: Bytes,
@@ -174,7 +185,7 @@ async fn put_parts(
 }
 
 /// Size of an object; `None` if it is not there.
-pub(super) async fn size_of(
+pub(crate) async fn size_of(
     store: &dyn ObjectStore,
     path: &ObjectPath,
 ) -> Result<Option<u64>, StorageError> {
@@ -185,7 +196,7 @@ pub(super) async fn size_of(
     }
 }
 
-async fn verify_size(
+pub(crate) async fn verify_size(
     store: &dyn ObjectStore,
     path: &ObjectPath,
     length: u64,
@@ -220,7 +231,7 @@ pub async fn is_shipped(store: &dyn ObjectStore, ulid: Ulid) -> Result<bool, Sto
 }
 
 /// Fetches and checks the `meta.json` of a block.
-pub(super) async fn fetch_meta(
+pub(crate) async fn fetch_meta(
     store: &dyn ObjectStore,
     ulid: Ulid,
 ) -> Result<BlockMeta, StorageError> {
@@ -249,25 +260,6 @@ pub async fn mark_for_deletion(
         "id": ulid.to_string(), "version": 1, "details": details, "deletion_time": now_s,
     });
     put(store, &object_path(ulid, DELETION_MARK_FILE), Bytes::from(mark.to_string())).await
-}
-
-/// When a block was marked for deletion, in seconds since 1970. `None` if its mark is gone, or
-/// cannot be understood.
-pub(super) async fn fetch_mark(
-    store: &dyn ObjectStore,
-    ulid: Ulid,
-) -> Result<Option<i64>, StorageError> {
-    let path = object_path(ulid, DELETION_MARK_FILE);
-    let object = match store.get(&path).await {
-        Err(object_store::Error::NotFound { .. }) => return Ok(None),
-        object => object.map_err(|e| failed("read", &path, e))?,
-    };
-    if object.meta.size > META_BYTES_MAX {
-        return Ok(None);
-    }
-    let bytes = object.bytes().await.map_err(|e| failed("read", &path, e))?;
-    let mark: Result<Value, _> = serde_json::from_slice(&bytes);
-    Ok(mark.ok().and_then(|mark| mark.get("deletion_time")?.as_i64()))
 }
 
 /// Deletes a block: first `meta.json`, so that nobody reads the rest, and the deletion mark last.

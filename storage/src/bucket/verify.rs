@@ -6,7 +6,7 @@ use std::sync::Arc;
 use ulid::Ulid;
 
 use super::access::is_refused;
-use super::listing::Objects;
+use super::listing::{Objects, files_of};
 use super::pages::Pages;
 use super::upload::{DELETION_MARK_FILE, fetch_meta};
 use crate::StorageError;
@@ -61,6 +61,12 @@ pub async fn verify_bucket(
     }
     faults.extend(overlaps(&metas));
     Ok(faults)
+}
+
+/// Reads one block anew from the bucket, with every checksum.
+pub(super) async fn verify_one(bucket: &Bucket, block: Ulid) -> Result<(), StorageError> {
+    let pages = Arc::new(Pages::new(bucket.store().clone(), CACHE_BYTES));
+    verify_block(bucket, &pages, block, &files_of(bucket, block).await?).await.map(drop)
 }
 
 async fn verify_block(

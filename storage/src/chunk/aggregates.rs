@@ -4,7 +4,7 @@
 //! uvarint length, encoding, and that many bytes of an ordinary chunk. Length 0 means that there is
 //! no such chunk, and no encoding either.
 
-use proto::varint::take_uvarint;
+use proto::varint::{put_uvarint, take_uvarint};
 
 use super::ChunkError;
 use crate::series::ChunkView;
@@ -28,7 +28,7 @@ pub struct Aggregates<'a> {
     pub max: Option<ChunkView<'a>>,
     /// The last of them, plus what earlier resets in this chunk took away. For floats there are two
     /// more samples: the first raw one is in front, and the last raw value follows with the time of
-    /// the last window.
+    /// the last window. For histograms granary writes the first raw one, too, and Thanos neither.
     pub counter: Option<ChunkView<'a>>,
 }
 
@@ -43,6 +43,19 @@ impl<'a> Aggregates<'a> {
             max: take_entry(&mut rest, chunk).ok_or(ChunkError::Aggregate("max"))?,
             counter: take_entry(&mut rest, chunk).ok_or(ChunkError::Aggregate("counter"))?,
         })
+    }
+
+    /// The data of a chunk with these aggregates.
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        let mut data = Vec::new();
+        for entry in [self.count, self.sum, self.min, self.max, self.counter] {
+            put_uvarint(&mut data, entry.map_or(0, |entry| entry.data.len() as u64));
+            if let Some(entry) = entry {
+                data.push(entry.encoding);
+                data.extend_from_slice(entry.data);
+            }
+        }
+        data
     }
 }
 
@@ -78,6 +91,7 @@ mod tests {
         let expected =
             Aggregates { count: Some(count), sum: Some(sum), min: None, max: None, counter: None };
         assert_eq!(found, expected);
+        assert_eq!(found.encode(), data);
     }
 
     #[test]

@@ -3,6 +3,9 @@
 /// Enough bytes for the bits of any sample, behind a partly filled first byte.
 pub(super) const SCRATCH_BYTES: usize = 32;
 
+/// Bits of a varbit number, by the count of ones in front of it.
+const VARBIT_WIDTHS: [u32; 9] = [0, 3, 6, 9, 12, 18, 25, 56, 64];
+
 /// Collects the bits of a sample. The previous sample may have filled a part of the first byte.
 pub(super) struct BitWriter {
     bytes: [u8; SCRATCH_BYTES],
@@ -37,6 +40,32 @@ impl BitWriter {
         self.filled = over;
     }
 
+    /// Appends an unsigned varbit number.
+    pub(super) fn push_varbit_uint(&mut self, value: u64) {
+        self.push_varbit(value, |width| value >> width == 0);
+    }
+
+    /// Appends a signed varbit number; see [`BitReader::take_varbit_int`].
+    pub(super) fn push_varbit_int(&mut self, value: i64) {
+        self.push_varbit(value as u64, |width| {
+            let half = 1i64 << (width - 1);
+            -half < value && value <= half
+        });
+    }
+
+    fn push_varbit(&mut self, value: u64, fits: impl Fn(u32) -> bool) {
+        if value == 0 {
+            return self.push(0, 1);
+        }
+        let Some(ones) = (1..8).find(|ones| fits(VARBIT_WIDTHS[*ones])) else {
+            self.push(0xff, 8);
+            return self.push(value, 64);
+        };
+        let width = VARBIT_WIDTHS[ones];
+        self.push((2 << ones) - 2, ones as u32 + 1);
+        self.push(value & ((1 << width) - 1), width);
+    }
+
     #[inline]
     fn flush(&mut self, word: u64) {
         self.bytes[self.flushed..self.flushed + 8].copy_from_slice(&word.to_be_bytes());
@@ -49,6 +78,27 @@ impl BitWriter {
         let bits = self.flushed as u32 * 8 + self.filled;
         self.flush(self.word);
         (self.bytes, bits)
+    }
+}
+
+/// A stream of any length.
+#[derive(Default)]
+pub(super) struct BitStream {
+    pub(super) bytes: Vec<u8>,
+    /// Bits in the last byte; 0 if it is full.
+    filled: u32,
+}
+
+impl BitStream {
+    /// Appends the bits that `write` pushes: at most 184, to fit into [`SCRATCH_BYTES`].
+    pub(super) fn append<T>(&mut self, write: impl FnOnce(&mut BitWriter) -> T) -> T {
+        let partial = if self.filled == 0 { None } else { self.bytes.pop() };
+        let mut writer = BitWriter::behind(partial.unwrap_or(0), self.filled);
+        let result = write(&mut writer);
+        let (bytes, bits) = writer.finish();
+        self.bytes.extend_from_slice(&bytes[..bits.div_ceil(8) as usize]);
+        self.filled = bits % 8;
+        result
     }
 }
 
@@ -144,7 +194,7 @@ impl<'a> BitReader<'a> {
         self.refill();
         let ones = self.peek().leading_ones().min(8);
         self.skip((ones + 1).min(8))?;
-        match [0, 3, 6, 9, 12, 18, 25, 56, 64][ones as usize] {
+        match VARBIT_WIDTHS[ones as usize] {
             0 => Ok((0, 0)),
             width => Ok((self.take_long(width)?, width)),
         }

@@ -6,6 +6,8 @@
 //! Integers are stored as the change of their change, in varbit; floats as in XOR chunks. A stale
 //! marker ends after its sum.
 
+pub(super) mod encoder;
+
 use std::sync::Arc;
 
 use proto::histogram::{

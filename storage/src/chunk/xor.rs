@@ -135,22 +135,28 @@ impl XorState {
     #[inline]
     fn push_value(&mut self, writer: &mut BitWriter, value_bits: u64) {
         let change = value_bits ^ self.last_value_bits;
-        if change == 0 {
-            return writer.push(0, 1);
-        }
-        let leading = (change.leading_zeros() as u8).min(31);
-        let trailing = change.trailing_zeros() as u8;
-        if self.leading != NO_WINDOW && leading >= self.leading && trailing >= self.trailing {
-            writer.push(0b10, 2);
-            let length = 64 - u32::from(self.leading) - u32::from(self.trailing);
-            return writer.push(change >> self.trailing, length);
-        }
-        self.leading = leading;
-        self.trailing = trailing;
-        let length = 64 - u64::from(leading) - u64::from(trailing);
-        writer.push(0b11 << 11 | u64::from(leading) << 6 | (length & 63), 13);
-        writer.push(change >> trailing, length as u32);
+        push_xored(writer, change, &mut self.leading, &mut self.trailing);
     }
+}
+
+/// Writes a value that was XORed with the one before. `leading` and `trailing` are the window.
+#[inline(always)]
+fn push_xored(writer: &mut BitWriter, change: u64, leading: &mut u8, trailing: &mut u8) {
+    if change == 0 {
+        return writer.push(0, 1);
+    }
+    let high_zeros = (change.leading_zeros() as u8).min(31);
+    let low_zeros = change.trailing_zeros() as u8;
+    if *leading != NO_WINDOW && high_zeros >= *leading && low_zeros >= *trailing {
+        writer.push(0b10, 2);
+        let length = 64 - u32::from(*leading) - u32::from(*trailing);
+        return writer.push(change >> *trailing, length);
+    }
+    *leading = high_zeros;
+    *trailing = low_zeros;
+    let length = 64 - u64::from(high_zeros) - u64::from(low_zeros);
+    writer.push(0b11 << 11 | u64::from(high_zeros) << 6 | (length & 63), 13);
+    writer.push(change >> low_zeros, length as u32);
 }
 
 fn push_uvarint(writer: &mut BitWriter, mut value: u64) {
@@ -332,6 +338,16 @@ impl XoredFloat {
 
     pub(super) fn advance(&mut self, reader: &mut BitReader<'_>) -> Result<(), Ended> {
         read_xored(reader, &mut self.bits, &mut self.leading, &mut self.trailing)
+    }
+
+    pub(super) fn push_first(writer: &mut BitWriter, value: f64) -> XoredFloat {
+        writer.push(value.to_bits(), 64);
+        XoredFloat { bits: value.to_bits(), leading: NO_WINDOW, trailing: 0 }
+    }
+
+    pub(super) fn push_next(&mut self, writer: &mut BitWriter, value: f64) {
+        push_xored(writer, self.bits ^ value.to_bits(), &mut self.leading, &mut self.trailing);
+        self.bits = value.to_bits();
     }
 
     /// A first value; its window is the whole word.

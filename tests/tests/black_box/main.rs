@@ -8,6 +8,7 @@ mod bad_input;
 mod blocks;
 mod canceled_queries;
 mod changes;
+mod compaction;
 mod compressed_queries;
 mod damage;
 mod demo;

@@ -7,15 +7,21 @@ use cluster::Command;
 use cluster::state::{ForeignBlocks, ForeignTenant};
 use serde_json::json;
 use storage::StorageError;
+use storage::bucket::compaction::blocks_set_aside;
 
 use super::ring::{answer, refusal};
 use super::{AdminEdge, failed};
 
+/// Most jobs that an answer lists.
+const JOBS_SHOWN_MAX: usize = 100;
+
 /// Answers with what this node knows of the bucket.
 pub async fn show(edge: web::Data<AdminEdge>) -> HttpResponse {
     let state = edge.cluster.state();
+    let owned = state.settings.owns_foreign;
     let status = edge.blocks.shipping().map(|shipping| shipping.listings().status());
-    HttpResponse::Ok().json(json!({ "bucket": status, "adopted": state.foreign_blocks }))
+    HttpResponse::Ok()
+        .json(json!({ "bucket": status, "adopted": state.foreign_blocks, "owned": owned }))
 }
 
 /// Lets queries read the blocks that name no tenant.
@@ -56,6 +62,59 @@ pub async fn claim(
         Err(StorageError::Invalid(text)) => failed(409, &text),
         Err(error) => failed(503, &error.to_string()),
     }
+}
+
+/// Answers with the jobs that are due in the whole cluster, by this node's list.
+pub async fn plan(edge: web::Data<AdminEdge>) -> HttpResponse {
+    let Some((shipping, compactor)) = edge.blocks.shipping().zip(edge.blocks.compactor()) else {
+        return no_bucket();
+    };
+    let listed_ms = shipping.listings().full_list_ms();
+    let compactor = compactor.clone();
+    let Some(planned) = edge.replica.blocking().run(move || compactor.plan()).await else {
+        return failed(503, "the node is stopping");
+    };
+    let jobs = planned.as_ref().map_or(&[][..], |plan| &plan.jobs);
+    let next = jobs.iter().take(JOBS_SHOWN_MAX).map(|job| {
+        json!({
+            "kind": job.kind(),
+            "tenant": job.tenant,
+            "start_ms": job.start_ms,
+            "blocks": job.blocks.len(),
+        })
+    });
+    let set_aside = blocks_set_aside(&shipping.index().listing());
+    HttpResponse::Ok().json(json!({
+        "idle": planned.as_ref().err(),
+        "jobs": jobs.len(),
+        "next": next.collect::<Vec<_>>(),
+        "set_aside": set_aside.iter().map(ToString::to_string).collect::<Vec<_>>(),
+        "retention_agreed": planned.as_ref().ok().map(|plan| plan.rules.is_retention_agreed),
+        "listed_ms": listed_ms,
+    }))
+}
+
+/// Lists all of the bucket now, so that the next plans know every block.
+pub async fn compact(request: HttpRequest, edge: web::Data<AdminEdge>) -> HttpResponse {
+    if let Some(refusal) = refusal(&request, &edge) {
+        return refusal;
+    }
+    let Some(shipping) = edge.blocks.shipping() else { return no_bucket() };
+    let since_ms = edge.cluster.lease().cluster_time_ms();
+    shipping.listings().want();
+    HttpResponse::Ok().json(json!({ "since_ms": since_ms }))
+}
+
+/// Hands the blocks of others over to the cluster's jobs.
+pub async fn own(request: HttpRequest, edge: web::Data<AdminEdge>) -> HttpResponse {
+    if let Some(refusal) = refusal(&request, &edge) {
+        return refusal;
+    }
+    let Some(compactor) = edge.blocks.compactor() else { return no_bucket() };
+    if let Some(why) = compactor.why_not_own() {
+        return failed(409, &why);
+    }
+    answer(edge.cluster.propose(Command::OwnBucket).await, json!({ "owned": true }))
 }
 
 /// Lets nodes start without a bucket again.

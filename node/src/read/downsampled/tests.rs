@@ -63,6 +63,11 @@ fn copy(samples: &[(i64, f64)], resolution_ms: i64) -> Stored {
 }
 
 fn read(copies: &[Stored], aggregate: Aggregate, resolution_max_ms: i64, start_ms: i64) -> Columns {
+    let times = TimeRange { start_ms, end_ms: 100 * HOUR_MS };
+    read_wanted(copies, Wanted { times, aggregate, resolution_max_ms })
+}
+
+fn read_wanted(copies: &[Stored], wanted: Wanted) -> Columns {
     let mut replica = Replica::default();
     for (resolution_ms, chunks) in copies {
         let chunks = chunks.iter().map(Chunk::view);
@@ -73,8 +78,6 @@ fn read(copies: &[Stored], aggregate: Aggregate, resolution_max_ms: i64, start_m
                 .push(Downsampled { resolution_ms: *resolution_ms, chunks: chunks.collect() }),
         }
     }
-    let times = TimeRange { start_ms, end_ms: 100 * HOUR_MS };
-    let wanted = Wanted { times, aggregate, resolution_max_ms };
     let mut columns = Columns::default();
     read_downsampled(&replica, &wanted, &QuerySlot::default(), &mut columns).unwrap();
     assert!(columns.timestamps.is_sorted_by(|a, b| a < b));
@@ -159,6 +162,37 @@ fn each_window_comes_from_the_best_resolution_that_is_there() {
     let copies = [copy(&gap, FIVE_MINUTES_MS), copy(&raw, FIVE_MINUTES_MS)];
     let found = read(&copies, Aggregate::Sum, FIVE_MINUTES_MS, 0);
     assert_eq!(found.counts.iter().sum::<f64>(), raw.len() as f64);
+}
+
+#[test]
+fn a_few_late_raw_samples_hide_no_aggregates() {
+    let raw = raw(0, 4 * HOUR_MS);
+    let minutes = copy(&raw, FIVE_MINUTES_MS);
+    // More stale markers than the window has samples.
+    let stale = f64::from_bits(proto::STALE_NAN_BITS);
+    let markers: Samples = (0..30).map(|n| (HOUR_MS + n, stale)).collect();
+    for late in [&raw[..3], &raw[105..130], &markers[..]] {
+        let copies = [minutes.clone(), copy(late, 0)];
+        for aggregate in [Aggregate::Sum, Aggregate::Counter] {
+            let found = read(&copies, aggregate, 0, 0);
+            let expected = read(&copies[..1], aggregate, 0, 0);
+            assert_eq!((found.timestamps, found.values), (expected.timestamps, expected.values));
+        }
+    }
+}
+
+#[test]
+fn of_copies_with_the_same_samples_the_best_resolution_wins_in_clipped_windows_too() {
+    let raw = raw(0, 4 * HOUR_MS);
+    let times = TimeRange { start_ms: raw[110].0, end_ms: raw[309].0 };
+    // No raw chunk outside of the query is fetched.
+    let fetched = &raw[110..310];
+    let copies = [copy(&raw, FIVE_MINUTES_MS), copy(fetched, 0)];
+    for aggregate in [Aggregate::Sum, Aggregate::Counter] {
+        let mut found = read_wanted(&copies, Wanted { times, aggregate, resolution_max_ms: 0 });
+        found.timestamps.retain(|time| *time >= times.start_ms);
+        assert_eq!(found.timestamps, fetched.iter().map(|s| s.0).collect::<Vec<_>>());
+    }
 }
 
 #[test]

@@ -15,23 +15,31 @@ use super::sink::{Records, Sink, Window};
 use super::symbols::{SymbolBuilder, Symbols};
 use crate::StorageError;
 use crate::block::format::{INDEX_FILE, INDEX_HEADER_BYTES, INDEX_MAGIC, SERIES_ALIGN};
-use crate::block::index::ChunkLocation;
+use crate::block::index::{ChunkLocation, LabelReference};
 use crate::head::table::{Table, spread};
 
 /// Postings that are collected in one pass over the series, or as many as there are series.
 const PASS_POSTINGS_MIN: usize = if cfg!(test) { 10 } else { 1 << 20 };
 /// No place in the pass.
 const NONE: u32 = u32::MAX;
+/// The temporary file of a [`SymbolBuilder`].
+pub(super) const SYMBOLS_FILE: &str = "symbols.tmp";
 
 /// The series of the new index.
 pub(super) struct IndexBuilder {
     files: Arc<dyn Files>,
     symbols: SymbolBuilder,
+    series: SeriesSpool,
+    labels: Vec<LabelReference>,
+}
+
+/// Series that wait in a temporary file until the index is written.
+pub(super) struct SeriesSpool {
     pairs: Pairs,
     /// For each series the numbers of its pairs, then its chunks as they are in the index.
     spool: Sink,
-    series: u64,
-    chunks: u64,
+    pub(super) series: u64,
+    pub(super) chunks: u64,
     entry: Vec<u8>,
 }
 
@@ -96,24 +104,21 @@ impl IndexBuilder {
     /// An index in the directory `dir`.
     pub(super) fn new(files: Arc<dyn Files>, dir: &Path) -> IndexBuilder {
         IndexBuilder {
-            symbols: SymbolBuilder::new(files.clone(), &dir.join("symbols.tmp")),
-            pairs: Pairs::default(),
-            spool: Sink::new(files.clone(), &dir.join("series.tmp")),
+            symbols: SymbolBuilder::new(files.clone(), &dir.join(SYMBOLS_FILE)),
+            series: SeriesSpool::new(files.clone(), dir),
             files,
-            series: 0,
-            chunks: 0,
-            entry: Vec::new(),
+            labels: Vec::new(),
         }
     }
 
     /// Series so far.
     pub(super) fn series(&self) -> u64 {
-        self.series
+        self.series.series
     }
 
     /// Chunks so far.
     pub(super) fn chunks(&self) -> u64 {
-        self.chunks
+        self.series.chunks
     }
 
     /// Adds a series, whose labels must be greater than those of the one before.
@@ -122,12 +127,55 @@ impl IndexBuilder {
         labels: &Labels,
         chunks: &[ChunkLocation],
     ) -> Result<(), StorageError> {
-        self.entry.clear();
-        put_uvarint(&mut self.entry, labels.iter().count() as u64);
+        self.labels.clear();
         for (name, value) in labels {
-            let name = self.symbols.number_of(name)?;
-            let value = self.symbols.number_of(value)?;
-            put_uvarint(&mut self.entry, self.pairs.add(name, value).into());
+            self.labels.push((self.symbols.number_of(name)?, self.symbols.number_of(value)?));
+        }
+        self.series.add(&self.labels, chunks)
+    }
+
+    /// Writes the file durably.
+    pub(super) fn write(self, dir: &Path) -> Result<IndexSummary, StorageError> {
+        let IndexBuilder { files, symbols, mut series, .. } = self;
+        let (sink, symbols) = begin_index(files, dir, symbols)?;
+        for (name, value) in &mut series.pairs.symbols {
+            *name = symbols.ranks[*name as usize];
+            *value = symbols.ranks[*value as usize];
+        }
+        series.write(sink, symbols)
+    }
+}
+
+/// Writes the header and the symbols of the index in `dir`.
+pub(super) fn begin_index(
+    files: Arc<dyn Files>,
+    dir: &Path,
+    symbols: SymbolBuilder,
+) -> Result<(Sink, Symbols), StorageError> {
+    let mut sink = Sink::new(files, &dir.join(INDEX_FILE));
+    sink.write(&INDEX_MAGIC.to_be_bytes())?;
+    sink.write(&[2])?;
+    debug_assert_eq!(sink.position(), INDEX_HEADER_BYTES);
+    let symbols = symbols.write(&mut sink)?;
+    Ok((sink, symbols))
+}
+
+impl SeriesSpool {
+    pub(super) fn new(files: Arc<dyn Files>, dir: &Path) -> SeriesSpool {
+        let spool = Sink::new(files, &dir.join("series.tmp"));
+        SeriesSpool { pairs: Pairs::default(), spool, series: 0, chunks: 0, entry: Vec::new() }
+    }
+
+    /// Adds a series, whose labels must be greater than those of the one before.
+    pub(super) fn add(
+        &mut self,
+        labels: &[LabelReference],
+        chunks: &[ChunkLocation],
+    ) -> Result<(), StorageError> {
+        self.entry.clear();
+        put_uvarint(&mut self.entry, labels.len() as u64);
+        for (name, value) in labels {
+            put_uvarint(&mut self.entry, self.pairs.add(*name, *value).into());
         }
         put_chunks(&mut self.entry, chunks);
         self.series += 1;
@@ -135,19 +183,10 @@ impl IndexBuilder {
         self.spool.record(&self.entry)
     }
 
-    /// Writes the file durably.
-    pub(super) fn write(self, dir: &Path) -> Result<IndexSummary, StorageError> {
-        let IndexBuilder { files, symbols, mut pairs, spool, .. } = self;
-        let mut sink = Sink::new(files, &dir.join(INDEX_FILE));
-        sink.write(&INDEX_MAGIC.to_be_bytes())?;
-        sink.write(&[2])?;
-        debug_assert_eq!(sink.position(), INDEX_HEADER_BYTES);
-        let symbols = symbols.write(&mut sink)?;
+    /// Writes all that follows [`begin_index`], durably. The labels must be ranks by now.
+    pub(super) fn write(self, sink: Sink, symbols: Symbols) -> Result<IndexSummary, StorageError> {
+        let SeriesSpool { mut pairs, spool, .. } = self;
         pairs.table = Table::default();
-        for (name, value) in &mut pairs.symbols {
-            *name = symbols.ranks[*name as usize];
-            *value = symbols.ranks[*value as usize];
-        }
         let mut order: Vec<u32> = (0..pairs.symbols.len() as u32).collect();
         order.sort_unstable_by_key(|pair| pairs.symbols[*pair as usize]);
         IndexWriter { sink, symbols, pairs, order, spool }.write()

@@ -8,7 +8,7 @@ use proto::varint::put_uvarint;
 
 use super::sink::Sink;
 use crate::StorageError;
-use crate::block::format::{SEGMENT_BYTES_MAX, SEGMENT_HEADER_BYTES, SEGMENT_MAGIC, segment_path};
+use crate::block::format::{SEGMENT_HEADER_BYTES, SEGMENT_MAGIC, segment_path};
 use crate::block::meta::BlockFile;
 use crate::series::Chunk;
 
@@ -16,6 +16,7 @@ use crate::series::Chunk;
 pub(super) struct Segments {
     files: Arc<dyn Files>,
     dir: PathBuf,
+    segment_bytes_max: u64,
     open: Option<Sink>,
     done: Vec<BlockFile>,
     entry: Vec<u8>,
@@ -24,9 +25,17 @@ pub(super) struct Segments {
 }
 
 impl Segments {
-    pub(super) fn new(files: Arc<dyn Files>, dir: &Path) -> Segments {
+    pub(super) fn new(files: Arc<dyn Files>, dir: &Path, segment_bytes_max: u64) -> Segments {
         let dir = dir.to_owned();
-        Segments { files, dir, open: None, done: vec![], entry: vec![], entry_bytes_max: 0 }
+        Segments {
+            files,
+            dir,
+            segment_bytes_max,
+            open: None,
+            done: vec![],
+            entry: vec![],
+            entry_bytes_max: 0,
+        }
     }
 
     /// Appends a chunk. Returns its reference: segment number from 0, then offset.
@@ -47,8 +56,8 @@ impl Segments {
     }
 
     /// Begins a segment if none is open, or if the open one has no room for `bytes` more.
-    fn make_room(&mut self, bytes: u64) -> Result<(), StorageError> {
-        if self.open.as_ref().is_some_and(|sink| sink.position() + bytes > SEGMENT_BYTES_MAX) {
+    pub(super) fn make_room(&mut self, bytes: u64) -> Result<(), StorageError> {
+        if self.open.as_ref().is_some_and(|sink| sink.position() + bytes > self.segment_bytes_max) {
             self.close()?;
         }
         if self.open.is_none() {
@@ -68,6 +77,11 @@ impl Segments {
         let rel_path = segment_path(self.done.len() as u32);
         self.done.push(BlockFile { rel_path, size_bytes });
         Ok(())
+    }
+
+    /// The segments that are complete.
+    pub(super) fn closed(&self) -> &[BlockFile] {
+        &self.done
     }
 
     /// Makes the last segment durable. Returns all segments.

@@ -4,11 +4,12 @@
 //! and are merged into the index. A hash of 128 bits stays, which tells whether a text is new.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
 use journal::files::Files;
-use proto::varint::put_uvarint;
+use proto::varint::{put_uvarint, uvarint_len};
 use proto::{HashKey, SeriesId};
 
 use super::sink::{Records, Sink, Window};
@@ -151,8 +152,17 @@ impl Symbols {
         sink: &Sink,
         window: &'a mut Window,
     ) -> Result<&'a [u8], StorageError> {
+        let place = self.place(rank);
+        window.get(sink, self.first + u64::from(place.start), place.len())
+    }
+
+    /// Whether the text with this rank has 1 to `bytes_max` bytes.
+    pub(super) fn fits(&self, rank: u32, bytes_max: usize) -> bool {
+        (2..=uvarint_len(bytes_max as u64) + bytes_max).contains(&self.place(rank).len())
+    }
+
+    fn place(&self, rank: u32) -> Range<u32> {
         let start = rank.checked_sub(1).map_or(0, |before| self.ends[before as usize]);
-        let length = self.ends[rank as usize] - start;
-        window.get(sink, self.first + u64::from(start), length as usize)
+        start..self.ends[rank as usize]
     }
 }

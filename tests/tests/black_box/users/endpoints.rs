@@ -79,11 +79,15 @@ const ENDPOINTS: &[(&str, Kind, u16)] = &[
     ("/api/v1/granary/status", Kind::Cluster, 200),
     ("/api/v1/granary/ring", Kind::Cluster, 200),
     ("/api/v1/granary/bucket", Kind::Cluster, 200),
+    ("/api/v1/granary/bucket/plan", Kind::Cluster, 200),
     ("/api/v1/stores", Kind::Cluster, 200),
     ("/metrics", Kind::Cluster, 200),
     ("/api/v1/granary/tenants/x/unroute", Kind::Change, 200),
     ("/api/v1/granary/nodes/x/undrain", Kind::Change, 404),
     ("/api/v1/granary/bucket/forget", Kind::Change, 200),
+    ("/api/v1/granary/bucket/compact", Kind::Change, 200),
+    // No node runs jobs.
+    ("/api/v1/granary/bucket/own", Kind::Change, 409),
     ("/unknown", Kind::Unknown, 404),
 ];
 

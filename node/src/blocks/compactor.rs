@@ -1,0 +1,193 @@
+//! Plans the jobs in the bucket from this node's list, flags and clock.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use cluster::Cluster;
+use journal::files::Files;
+use parking_lot::Mutex;
+use rand::SeedableRng;
+use rand::rngs::StdRng;
+use storage::block::TimeFile;
+use storage::bucket::compaction::{
+    Job, Retention, Rules, expired_local_blocks, other_compactor, plan,
+};
+
+use super::expiry::ExpiryClock;
+use super::shipping::{Shipping, kept_min};
+use crate::config::{CompactMode, NodeConfig};
+use crate::env::{Env, Threads};
+use crate::tenants::limits_file::Limits;
+
+mod rounds;
+
+pub(crate) use rounds::Rounds;
+
+/// File with the time by which blocks in the bucket expire.
+const EXPIRY_FILE: &str = "bucket-expiry-time";
+/// Folder of the block that a job writes.
+const STAGING_DIRECTORY: &str = "compaction";
+/// A job has this share of `--memory.limit`, up to [`MEMORY_BYTES_MAX`].
+const MEMORY_SHARE: u64 = 16;
+const MEMORY_BYTES_MAX: u64 = 512 << 20;
+
+/// The jobs in a node's bucket.
+pub(crate) struct Compactor {
+    cluster: Cluster,
+    shipping: Arc<Shipping>,
+    limits: Arc<Limits>,
+    files: Arc<dyn Files>,
+    threads: Arc<dyn Threads>,
+    mode: CompactMode,
+    retention: Retention,
+    delete_delay: Duration,
+    replica_labels: Vec<String>,
+    staging: PathBuf,
+    memory_bytes: u64,
+    part_bytes: u64,
+    clock: Mutex<ExpiryClock>,
+    random: Mutex<StdRng>,
+}
+
+/// The jobs that are due in the whole cluster.
+pub(crate) struct Plan {
+    pub jobs: Vec<Job>,
+    pub rules: Rules,
+    /// Of the retentions in `rules`.
+    checksum: u64,
+}
+
+fn millis(time: Duration) -> i64 {
+    i64::try_from(time.as_millis()).unwrap_or(i64::MAX)
+}
+
+impl Compactor {
+    pub(super) fn new(
+        config: &NodeConfig,
+        env: &Env,
+        cluster: &Cluster,
+        shipping: Arc<Shipping>,
+    ) -> Compactor {
+        let compact = config.compact;
+        let time = TimeFile::new(env.files.clone(), config.tsdb.path.join(EXPIRY_FILE));
+        Compactor {
+            cluster: cluster.clone(),
+            shipping,
+            limits: env.limits.clone(),
+            files: env.files.clone(),
+            threads: env.threads.clone(),
+            mode: compact.mode,
+            retention: Retention {
+                raw_ms: millis(compact.retention_raw),
+                five_minutes_ms: millis(compact.retention_5m),
+                hour_ms: millis(compact.retention_1h),
+            },
+            delete_delay: compact.delete_delay.max(kept_min(config)),
+            replica_labels: config.query.replica_labels.clone(),
+            staging: config.tsdb.path.join(STAGING_DIRECTORY),
+            memory_bytes: (config.memory_bytes / MEMORY_SHARE).min(MEMORY_BYTES_MAX),
+            part_bytes: config.store.part_bytes,
+            clock: Mutex::new(ExpiryClock::open(time, None)),
+            random: Mutex::new(StdRng::seed_from_u64(env.seed ^ 0x6a6f_6273)),
+        }
+    }
+
+    /// What this node reports to the others.
+    pub(crate) fn retention_checksum(&self) -> u64 {
+        self.limits.retention_checksum(self.retention)
+    }
+
+    /// Why the blocks of others cannot be handed over now.
+    pub(crate) fn why_not_own(&self) -> Option<String> {
+        self.now_ms().and_then(|now_ms| self.check_others(true, now_ms)).err()
+    }
+
+    /// Cluster time, if the list can be relied on.
+    fn now_ms(&self) -> Result<i64, String> {
+        let state = self.cluster.state();
+        if !state.shares_settings() {
+            return Err("some nodes run an earlier release".to_owned());
+        }
+        if state.compactors().next().is_none() {
+            return Err("no node has --compact=auto and the role compact".to_owned());
+        }
+        if let Some(why) = self.shipping.listings().why_stale() {
+            return Err(format!("the list of the bucket is stale: {why}"));
+        }
+        let lease = self.cluster.lease();
+        let now_ms = lease.cluster_time_ms().filter(|_| lease.valid());
+        now_ms.ok_or_else(|| "this node has no lease".to_owned())
+    }
+
+    fn check_others(&self, of_any: bool, now_ms: i64) -> Result<(), String> {
+        let other = other_compactor(&self.shipping.index().listing(), of_any, now_ms);
+        other.filter(|_| self.mode != CompactMode::On).map_or(Ok(()), |block| {
+            Err(format!(
+                "another compactor made the block {block} within three days; if it has stopped, \
+                 wait or set --compact=on"
+            ))
+        })
+    }
+
+    /// Plans from the current list. The call blocks.
+    ///
+    /// # Errors
+    /// Why no job may run.
+    pub(crate) fn plan(&self) -> Result<Plan, String> {
+        let (rules, checksum) = self.rules()?;
+        Ok(Plan { jobs: plan(&self.shipping.index().listing(), &rules), rules, checksum })
+    }
+
+    /// Tells the uploads which local blocks the bucket no longer wants. Returns whether that is
+    /// known: if not, an expired block would look like one that the bucket has lost.
+    pub(super) fn find_expired(&self) -> bool {
+        let shipping = &self.shipping;
+        if self.cluster.state().compactors().next().is_some() && self.now_ms().is_err() {
+            return false;
+        }
+        let expired = self.rules().map(|(rules, _)| {
+            expired_local_blocks(&shipping.local().list(), &shipping.index().listing(), &rules)
+        });
+        shipping.set_expired(expired.unwrap_or_default());
+        true
+    }
+
+    /// The rules of now, and the checksum of their retentions.
+    fn rules(&self) -> Result<(Rules, u64), String> {
+        let now_ms = self.now_ms()?;
+        let state = self.cluster.state();
+        self.check_others(state.settings.owns_foreign, now_ms)?;
+        let (retentions, checksum) = self.limits.retentions(self.retention);
+        let index = self.shipping.index();
+        let rules = Rules {
+            options: Arc::unwrap_or_clone(index.options()),
+            replica_labels: self.replica_labels.clone(),
+            owns_foreign: state.settings.owns_foreign && self.shipping.listings().has_agreed_rule(),
+            retentions,
+            is_retention_agreed: state.agrees_on_retention(checksum),
+            delete_delay_ms: millis(self.delete_delay),
+            now_ms,
+            guarded_ms: self.clock.lock().advance(now_ms),
+        };
+        Ok((rules, checksum))
+    }
+
+    /// Whether the settings behind a plan still hold.
+    fn holds(&self, plan: &Plan) -> bool {
+        let state = self.cluster.state();
+        self.retention_checksum() == plan.checksum
+            && state.agrees_on_retention(plan.checksum) == plan.rules.is_retention_agreed
+            && state.settings.owns_foreign == plan.rules.owns_foreign
+    }
+
+    /// Only the cost depends on the choice: a job that runs twice does no harm.
+    fn is_own(&self, job: &Job) -> bool {
+        let own = self.cluster.node_id();
+        let live = self.cluster.lease().live();
+        let state = self.cluster.state();
+        let shares = !self.shipping.is_private();
+        let able = state.compactors().filter(|id| *id == own || shares && live.contains(id));
+        able.max_by_key(|id| job.weight(id.0)) == Some(own)
+    }
+}

@@ -1,0 +1,88 @@
+//! `granary bucket compact`.
+
+use std::time::Duration;
+
+use clap::ArgMatches;
+use query::functions::rfc3339;
+use serde::Deserialize;
+
+use super::CliError;
+use super::admin::Question;
+use super::grid::{Grid, printable};
+
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+
+/// Answer of `/api/v1/granary/bucket/plan`.
+#[derive(Deserialize)]
+struct Plan {
+    idle: Option<String>,
+    jobs: usize,
+    next: Vec<Job>,
+    set_aside: Vec<String>,
+    retention_agreed: Option<bool>,
+    listed_ms: i64,
+}
+
+#[derive(Deserialize)]
+struct Job {
+    kind: String,
+    tenant: String,
+    start_ms: i64,
+    blocks: usize,
+}
+
+/// Answer of `/api/v1/granary/bucket/compact`.
+#[derive(Deserialize)]
+struct Asked {
+    since_ms: Option<i64>,
+}
+
+pub(super) fn text_of(arguments: &ArgMatches) -> Result<String, CliError> {
+    let question = Question::get(arguments, &["bucket", "plan"])?;
+    if arguments.get_flag("now") {
+        let asked: Asked = Question::post(arguments, &["bucket", "compact"])?.answer_of()?;
+        wait(&question, asked.since_ms.unwrap_or(0))?;
+    }
+    question.ask(text)
+}
+
+/// Waits until a list that began after the question leaves nothing to do.
+fn wait(question: &Question, since_ms: i64) -> Result<(), CliError> {
+    let mut last = String::new();
+    loop {
+        let plan: Plan = question.answer_of()?;
+        let progress = match plan.idle {
+            Some(why) => return Err(CliError::Failed(format!("no job runs: {}", printable(&why)))),
+            None if plan.listed_ms < since_ms => "waits for a list of the bucket".to_owned(),
+            None if plan.jobs == 0 => return Ok(()),
+            None => format!("waits for {} jobs; the nodes' logs name those that fail", plan.jobs),
+        };
+        if progress != last {
+            eprintln!("{progress}. Ctrl-C stops only this message");
+            last = progress;
+        }
+        std::thread::sleep(LOOK_EVERY);
+    }
+}
+
+fn text(plan: &Plan) -> String {
+    let mut text = match &plan.idle {
+        Some(why) => format!("no job runs: {}\n", printable(why)),
+        None => format!("{} jobs are due\n", plan.jobs),
+    };
+    if plan.retention_agreed == Some(false) {
+        text += "nothing expires: the nodes differ in their retention flags or limits files\n";
+    }
+    for block in &plan.set_aside {
+        text += &format!("block {} is set aside: jobs could not read it\n", printable(block));
+    }
+    if plan.next.is_empty() {
+        return text;
+    }
+    let mut grid = Grid::new(&["JOB", "TENANT", "FROM", "BLOCKS"]);
+    for Job { kind, tenant, start_ms, blocks } in &plan.next {
+        let from = rfc3339(start_ms.div_euclid(1000));
+        grid.row(vec![kind.clone(), tenant.clone(), from, blocks.to_string()]);
+    }
+    text + "\n" + &grid.render()
+}

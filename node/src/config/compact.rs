@@ -1,0 +1,121 @@
+//! Settings of the jobs in the bucket.
+
+use std::time::Duration;
+
+use super::NodeConfig;
+use super::error::{ConfigError, refuse};
+use super::table::DefaultValue::Text;
+use super::table::{Kind, Section, Setting};
+use super::value::{duration, duration_text};
+
+/// Compaction, downsampling and retention of the bucket.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct CompactConfig {
+    /// When jobs run.
+    pub mode: CompactMode,
+    /// How long raw blocks stay; zero for ever.
+    pub retention_raw: Duration,
+    /// The same for windows of 5 minutes.
+    pub retention_5m: Duration,
+    /// The same for windows of an hour.
+    pub retention_1h: Duration,
+    /// How long a block stays after it was marked for deletion.
+    pub delete_delay: Duration,
+}
+
+/// When jobs run.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum CompactMode {
+    /// Never.
+    #[default]
+    Off,
+    /// Unless another compactor works in the bucket.
+    Auto,
+    /// Also beside another one.
+    On,
+}
+
+const MODES: [(&str, CompactMode); 3] =
+    [("off", CompactMode::Off), ("auto", CompactMode::Auto), ("on", CompactMode::On)];
+
+fn mode(text: &str) -> Result<CompactMode, String> {
+    let found = MODES.iter().find(|(name, _)| *name == text);
+    found.map(|(_, mode)| *mode).ok_or_else(|| "is none of off, auto and on".to_owned())
+}
+
+pub(super) const COMPACT: Section = Section {
+    heading: "Compaction",
+    check,
+    settings: &[
+        Setting {
+            name: "compact",
+            kind: Kind::Text,
+            default: Text("off"),
+            example: "auto",
+            help: "Whether nodes merge, downsample and expire the bucket's blocks: off, auto, on.",
+            more: "auto leaves the bucket to another compactor that has merged granary's blocks \
+                within three days.",
+            hidden: false,
+            set: |config, values| values.put(&mut config.compact.mode, mode),
+            get: |config| {
+                let modes = MODES.iter().filter(|(_, mode)| *mode == config.compact.mode);
+                modes.map(|(name, _)| (*name).to_owned()).collect()
+            },
+        },
+        Setting {
+            name: "retention.resolution-raw",
+            kind: Kind::Duration,
+            default: Text("0d"),
+            example: "90d",
+            help: "How long the bucket keeps raw samples; 0d is for ever.",
+            more: "They stay until the resolutions that are kept for longer have them. Nothing \
+                expires while nodes differ in their retentions.",
+            hidden: false,
+            set: |config, values| values.put(&mut config.compact.retention_raw, duration),
+            get: |config| vec![duration_text(config.compact.retention_raw)],
+        },
+        Setting {
+            name: "retention.resolution-5m",
+            kind: Kind::Duration,
+            default: Text("0d"),
+            example: "1y",
+            help: "How long the bucket keeps windows of 5 minutes; 0d is for ever.",
+            more: "",
+            hidden: false,
+            set: |config, values| values.put(&mut config.compact.retention_5m, duration),
+            get: |config| vec![duration_text(config.compact.retention_5m)],
+        },
+        Setting {
+            name: "retention.resolution-1h",
+            kind: Kind::Duration,
+            default: Text("0d"),
+            example: "5y",
+            help: "How long the bucket keeps windows of an hour; 0d is for ever.",
+            more: "",
+            hidden: false,
+            set: |config, values| values.put(&mut config.compact.retention_1h, duration),
+            get: |config| vec![duration_text(config.compact.retention_1h)],
+        },
+        Setting {
+            name: "delete-delay",
+            kind: Kind::Duration,
+            default: Text("2d"),
+            example: "12h",
+            help: "How long a block stays in the bucket after it was marked for deletion.",
+            more: "Within this time a longer retention brings it back. It stays at least until all \
+                nodes have listed the bucket: ten times --sync-block-duration, and 20s.",
+            hidden: false,
+            set: |config, values| values.put(&mut config.compact.delete_delay, duration),
+            get: |config| vec![duration_text(config.compact.delete_delay)],
+        },
+    ],
+};
+
+fn check(config: &NodeConfig) -> Result<(), ConfigError> {
+    let CompactConfig { mode, retention_raw, retention_5m, retention_1h, .. } = config.compact;
+    let has_retention = [retention_raw, retention_5m, retention_1h].iter().any(|t| !t.is_zero());
+    if has_retention && mode == CompactMode::Off {
+        return refuse("the bucket's retention would not be applied: set --compact=auto, too");
+    }
+    Ok(())
+}

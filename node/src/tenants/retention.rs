@@ -1,0 +1,104 @@
+//! The section `retention` of the limits file: how long the bucket keeps a tenant's blocks.
+
+use std::collections::BTreeMap;
+
+use proto::TenantName;
+use serde::Deserialize;
+use storage::bucket::compaction::{Retention, Retentions};
+
+use crate::config::value::duration;
+use crate::config::yaml::by_name;
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(super) struct RetentionSection {
+    #[serde(deserialize_with = "by_name")]
+    tenants: BTreeMap<String, Entry>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct Entry {
+    resolution_raw: Option<String>,
+    resolution_5m: Option<String>,
+    resolution_1h: Option<String>,
+}
+
+/// What the file says of raw, 5m and 1h blocks, in milliseconds.
+#[derive(Debug, Default)]
+pub(super) struct TenantRetentions {
+    tenants: BTreeMap<TenantName, [Option<i64>; 3]>,
+    checksum: u64,
+}
+
+impl RetentionSection {
+    pub(super) fn parse(self) -> Result<TenantRetentions, String> {
+        let mut tenants = BTreeMap::new();
+        for (name, entry) in self.tenants {
+            let texts = [entry.resolution_raw, entry.resolution_5m, entry.resolution_1h];
+            let mut times = [None; 3];
+            for (time_ms, text) in times.iter_mut().zip(texts) {
+                let Some(text) = text else { continue };
+                let parsed = duration(&text)
+                    .map_err(|why| format!("the retention {text:?} of tenant {name:?} {why}"))?;
+                *time_ms = Some(i64::try_from(parsed.as_millis()).unwrap_or(0));
+            }
+            tenants.insert(TenantName::new(&name).map_err(|error| error.to_string())?, times);
+        }
+        let each = tenants.iter().map(|(name, times)| checksum_of(name.as_str(), *times));
+        Ok(TenantRetentions { checksum: each.fold(0, u64::wrapping_add), tenants })
+    }
+}
+
+impl TenantRetentions {
+    /// With the flags' `default` where the file is silent.
+    pub(super) fn over(&self, default: Retention) -> Retentions {
+        let tenants = self.tenants.iter().map(|(name, [raw, five_minutes, hour])| {
+            let own = Retention {
+                raw_ms: raw.unwrap_or(default.raw_ms),
+                five_minutes_ms: five_minutes.unwrap_or(default.five_minutes_ms),
+                hour_ms: hour.unwrap_or(default.hour_ms),
+            };
+            (name.clone(), own)
+        });
+        Retentions { default, tenants: tenants.collect() }
+    }
+
+    /// Nodes compare it, so it must not change between releases.
+    pub(super) fn checksum(&self, default: Retention) -> u64 {
+        let times = [default.raw_ms, default.five_minutes_ms, default.hour_ms].map(Some);
+        self.checksum.wrapping_add(checksum_of("", times))
+    }
+}
+
+fn checksum_of(name: &str, times: [Option<i64>; 3]) -> u64 {
+    let mut bytes = name.as_bytes().to_vec();
+    bytes.extend(times.iter().flat_map(|time_ms| time_ms.unwrap_or(-1).to_le_bytes()));
+    proto::SeriesId::of(&bytes, 0).0 as u64
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tenants::limits_file::Limits;
+
+    const FLAGS: Retention = Retention { raw_ms: 7, five_minutes_ms: 8, hour_ms: 9 };
+
+    #[test]
+    fn the_file_overrides_the_flags_for_a_tenant() {
+        let text = "retention: {tenants: {01: {resolution_raw: 1s, resolution_1h: 0}}}";
+        let limits = Limits::fixed(text).unwrap();
+        let (retentions, checksum) = limits.retentions(FLAGS);
+        let own = retentions.tenants[&TenantName::new("01").unwrap()];
+        assert_eq!(own, Retention { raw_ms: 1_000, five_minutes_ms: 8, hour_ms: 0 });
+        assert_eq!(checksum, limits.retention_checksum(FLAGS));
+        assert_ne!(checksum, Limits::default().retention_checksum(FLAGS));
+        assert_ne!(checksum, limits.retention_checksum(Retention::default()));
+    }
+
+    #[test]
+    fn a_retention_without_a_unit_is_refused() {
+        let error = Limits::fixed("retention: {tenants: {a: {resolution_raw: 30}}}").unwrap_err();
+        assert!(error.contains(r#""30" of tenant "a""#), "{error}");
+    }
+}

@@ -1,0 +1,115 @@
+//! Merges, downsamples and expires the blocks of a bucket.
+//!
+//! [`plan`] is a pure function of a list. [`run`] trusts no list: it marks or deletes a block only
+//! after it has read back the blocks that make up for it. So any node may run any job at any time,
+//! also twice, and no lock is needed. See docs/adr/0019.
+
+mod family;
+mod plan;
+mod retention;
+mod run;
+
+use std::collections::BTreeMap;
+
+use proto::{SeriesId, TenantName};
+use ulid::Ulid;
+
+use super::marks::Reason;
+use crate::block::ReadOptions;
+
+pub use super::marks::set_aside;
+pub use plan::{blocks_set_aside, other_compactor, plan};
+pub use retention::{Retention, Retentions, expired_local_blocks};
+pub use run::{JobContext, JobError, run};
+
+/// The resolutions of downsampled blocks, milliseconds.
+const DOWNSAMPLED_MS: [i64; 2] = [300_000, 3_600_000];
+const HOUR_MS: i64 = 3_600_000;
+
+/// What a plan depends on beside the list.
+#[derive(Clone, Debug)]
+pub struct Rules {
+    /// How blocks are read.
+    pub options: ReadOptions,
+    /// External labels that tell nodes apart.
+    pub replica_labels: Vec<String>,
+    /// Whether blocks of others were handed over.
+    pub owns_foreign: bool,
+    /// How long blocks are kept.
+    pub retentions: Retentions,
+    /// Whether all nodes have these retentions. If not, nothing expires.
+    pub is_retention_agreed: bool,
+    /// How long a marked block stays, milliseconds.
+    pub delete_delay_ms: i64,
+    /// Cluster time, milliseconds since 1970.
+    pub now_ms: i64,
+    /// The same, but it never jumps ahead. Blocks expire and are deleted by this time.
+    pub guarded_ms: i64,
+}
+
+/// A piece of work on the blocks of one tenant.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Job {
+    /// The tenant; empty for an unfinished upload.
+    pub tenant: String,
+    /// First time of its blocks, milliseconds since 1970.
+    pub start_ms: i64,
+    /// The blocks that it reads, marks or deletes.
+    pub blocks: Vec<Ulid>,
+    work: Work,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Work {
+    Write(Output),
+    /// `proofs` make up for the blocks.
+    Mark {
+        reason: Reason,
+        proofs: Vec<Ulid>,
+    },
+    Delete {
+        proofs: Vec<Ulid>,
+    },
+    Unmark,
+    Clean,
+}
+
+/// The block that a job writes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Output {
+    kind: &'static str,
+    resolution_ms: i64,
+    labels: BTreeMap<String, String>,
+    is_of_nodes: bool,
+    /// Damaged results that it replaces.
+    repaired: Vec<Ulid>,
+}
+
+impl Job {
+    /// `compact`, `grow`, `downsample`, `mark`, `unmark`, `delete` or `clean`.
+    pub fn kind(&self) -> &'static str {
+        match &self.work {
+            Work::Write(output) => output.kind,
+            Work::Mark { .. } => "mark",
+            Work::Delete { .. } => "delete",
+            Work::Unmark => "unmark",
+            Work::Clean => "clean",
+        }
+    }
+
+    /// A node's claim to the job: the node with the highest one does it.
+    pub fn weight(&self, node: u64) -> u128 {
+        let range = self.start_ms.div_euclid(plan::SHORT_RANGE_MS);
+        let key = [self.tenant.as_bytes(), &range.to_le_bytes()].concat();
+        SeriesId::of(&key, node).0
+    }
+}
+
+impl Rules {
+    fn retention_of(&self, tenant: &TenantName) -> Retention {
+        self.retentions.tenants.get(tenant).copied().unwrap_or(self.retentions.default)
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,87 @@
+//! How long the bucket keeps blocks.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use proto::TenantName;
+use ulid::Ulid;
+
+use super::{DOWNSAMPLED_MS, Rules};
+use crate::block::BlockMeta;
+use crate::bucket::Listing;
+
+/// For each resolution how long blocks are kept, in milliseconds; 0 is for ever.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Retention {
+    /// Raw samples.
+    pub raw_ms: i64,
+    /// Windows of 5 minutes.
+    pub five_minutes_ms: i64,
+    /// Windows of an hour.
+    pub hour_ms: i64,
+}
+
+/// The retention of all tenants.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Retentions {
+    /// Of those that have none of their own.
+    pub default: Retention,
+    /// Of the others.
+    pub tenants: BTreeMap<TenantName, Retention>,
+}
+
+impl Retention {
+    /// `i64::MAX` for ever.
+    pub(super) fn of(self, resolution_ms: i64) -> i64 {
+        let kept_ms = match resolution_ms {
+            0 => self.raw_ms,
+            _ if resolution_ms == DOWNSAMPLED_MS[0] => self.five_minutes_ms,
+            _ if resolution_ms == DOWNSAMPLED_MS[1] => self.hour_ms,
+            _ => 0,
+        };
+        if kept_ms > 0 { kept_ms } else { i64::MAX }
+    }
+
+    pub(super) fn has_expired(self, resolution_ms: i64, max_time: i64, now_ms: i64) -> bool {
+        let kept_ms = self.of(resolution_ms);
+        kept_ms < i64::MAX && max_time.saturating_add(kept_ms) <= now_ms
+    }
+
+    /// The coarser resolutions in which the samples of a block must still be kept.
+    pub(super) fn still_kept(
+        self,
+        resolution_ms: i64,
+        max_time: i64,
+        now_ms: i64,
+    ) -> impl Iterator<Item = i64> {
+        DOWNSAMPLED_MS.into_iter().filter(move |coarser_ms| {
+            *coarser_ms > resolution_ms && !self.has_expired(*coarser_ms, max_time, now_ms)
+        })
+    }
+}
+
+/// The blocks of a node's disk that the bucket no longer wants: they have expired, and it has them
+/// in each resolution that is kept for longer.
+pub fn expired_local_blocks(
+    metas: &[Arc<BlockMeta>],
+    listing: &Listing,
+    rules: &Rules,
+) -> BTreeSet<Ulid> {
+    let mut expired = BTreeSet::new();
+    let mut lacking = BTreeSet::new();
+    for meta in metas.iter().filter(|_| rules.is_retention_agreed) {
+        let Ok(tenant) = meta.tenant(&rules.options.tenant_label, None) else { continue };
+        let retention = rules.retention_of(&tenant);
+        if retention.has_expired(0, meta.max_time, rules.guarded_ms) {
+            expired.insert(meta.ulid);
+            let kept = retention.still_kept(0, meta.max_time, rules.guarded_ms);
+            lacking.extend(kept.map(|resolution_ms| (resolution_ms, meta.ulid)));
+        }
+    }
+    for block in listing.blocks.values().filter(|block| block.is_reliable()) {
+        if !lacking.is_empty() {
+            block.origins().for_each(|origin| _ = lacking.remove(&origin));
+        }
+    }
+    &expired - &lacking.into_iter().map(|(_, ulid)| ulid).collect()
+}

@@ -1,0 +1,150 @@
+//! Runs a job. The list behind it may be old, so each step that loses something asks the bucket.
+
+use futures::TryStreamExt;
+use object_store::path::Path as ObjectPath;
+use ulid::Ulid;
+
+use super::plan::UPLOAD_MS_MAX;
+use super::{Job, Output, Rules, Work};
+use crate::StorageError;
+use crate::block::damage::is_damage;
+use crate::block::format::INDEX_FILE;
+use crate::block::{META_FILE, tagged};
+use crate::bucket::listing::files_of;
+use crate::bucket::marks::{deletion_mark, mark, unmark};
+use crate::bucket::verify::verify_one;
+use crate::bucket::{delete_block, is_marked};
+use crate::merge::{MergeError, MergeJob, Workplace, merge};
+use crate::objstore::Bucket;
+
+/// What a job needs.
+pub struct JobContext {
+    /// The bucket.
+    pub bucket: Bucket,
+    /// Disk and memory for a merge.
+    pub place: Workplace,
+    /// The rules of its plan, with the times of now.
+    pub rules: Rules,
+    /// For the block that it may write.
+    pub ulid: Ulid,
+}
+
+/// Why a job failed.
+#[derive(Debug)]
+pub struct JobError {
+    /// The block whose content is the cause, if any.
+    pub block: Option<Ulid>,
+    /// The cause.
+    pub error: StorageError,
+}
+
+impl From<StorageError> for JobError {
+    fn from(error: StorageError) -> JobError {
+        JobError { block: None, error }
+    }
+}
+
+/// Runs a job, and returns the bytes of the block that it wrote. It may be canceled at any await.
+pub async fn run(job: &Job, context: &JobContext) -> Result<u64, JobError> {
+    let store = context.bucket.store().as_ref();
+    match &job.work {
+        Work::Write(output) => return write(job, output, context).await,
+        Work::Mark { reason, proofs } => {
+            prove(&context.bucket, proofs).await?;
+            for ulid in &job.blocks {
+                // A mark must not make a folder for a block that another node has deleted.
+                if files_of(&context.bucket, *ulid).await?.contains_key(META_FILE) {
+                    mark(store, *ulid, *reason, context.rules.now_ms).await?;
+                }
+            }
+        }
+        Work::Delete { proofs } => delete(job, proofs, context).await?,
+        Work::Unmark => {
+            for ulid in &job.blocks {
+                unmark(store, *ulid).await?;
+            }
+        }
+        Work::Clean => {
+            for ulid in &job.blocks {
+                clean(*ulid, context).await?;
+            }
+        }
+    }
+    Ok(0)
+}
+
+async fn write(job: &Job, output: &Output, context: &JobContext) -> Result<u64, JobError> {
+    let merge_job = MergeJob {
+        inputs: job.blocks.clone(),
+        // A repair names it as a source, where the tag stands for samples of nodes.
+        ulid: if output.is_of_nodes { tagged(context.ulid) } else { context.ulid },
+        labels: output.labels.clone(),
+        is_of_nodes: output.is_of_nodes,
+        resolution_ms: output.resolution_ms,
+        repaired: output.repaired.clone(),
+    };
+    match merge(&merge_job, &context.place).await {
+        Ok(meta) => Ok(meta.file_bytes().values().sum()),
+        Err(MergeError { input, error }) => Err(blame(&context.bucket, input, error).await),
+    }
+}
+
+/// Checks that blocks are whole and stay.
+async fn prove(bucket: &Bucket, proofs: &[Ulid]) -> Result<(), JobError> {
+    for ulid in proofs {
+        if let Err(error) = verify_one(bucket, *ulid).await {
+            return Err(blame(bucket, is_damage(&error).then_some(*ulid), error).await);
+        }
+    }
+    for ulid in proofs {
+        if is_marked(bucket.store().as_ref(), *ulid).await? {
+            let text = format!("the block {ulid} has been marked for deletion since the last list");
+            return Err(StorageError::Invalid(text).into());
+        }
+    }
+    Ok(())
+}
+
+/// A block that was deleted since the list is not damaged.
+async fn blame(bucket: &Bucket, block: Option<Ulid>, error: StorageError) -> JobError {
+    let Some(ulid) = block else { return error.into() };
+    let is_there = files_of(bucket, ulid).await.is_ok_and(|files| files.contains_key(META_FILE));
+    JobError { block: block.filter(|_| is_there), error }
+}
+
+async fn delete(job: &Job, proofs: &[Ulid], context: &JobContext) -> Result<(), JobError> {
+    let store = context.bucket.store().as_ref();
+    if let Err(failure) = prove(&context.bucket, proofs).await {
+        // Queries must read these blocks again, and no other compactor may delete them.
+        for ulid in job.blocks.iter().filter(|_| failure.block.is_some()) {
+            unmark(store, *ulid).await?;
+        }
+        return Err(failure);
+    }
+    for ulid in &job.blocks {
+        let mark = deletion_mark(store, *ulid).await?;
+        if mark.is_some_and(|mark| context.rules.is_due(mark.time_s)) {
+            delete_block(store, *ulid).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Deletes what an upload or a deletion has left.
+async fn clean(ulid: Ulid, context: &JobContext) -> Result<(), StorageError> {
+    let bucket = &context.bucket;
+    let store = bucket.store().as_ref();
+    let listed = store.list(Some(&ObjectPath::from(ulid.to_string()))).try_collect().await;
+    let objects: Vec<_> = listed.map_err(|error| bucket.explain(error))?;
+    let has = |name| objects.iter().any(|object| object.location.filename() == Some(name));
+    let touched_ms = objects.iter().map(|object| object.last_modified.timestamp_millis()).max();
+    let is_old = touched_ms.is_some_and(|at_ms| at_ms + UPLOAD_MS_MAX < context.rules.guarded_ms);
+    if has(META_FILE) || !is_old {
+        return Ok(());
+    }
+    // With its index the block is whole but for its meta, which somebody may have removed.
+    if !has(INDEX_FILE) || deletion_mark(store, ulid).await?.is_some() {
+        delete_block(store, ulid).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,130 @@
+//! Thanos' marks in a block's folder. granary knows its own by their `details`.
+
+use bytes::Bytes;
+use object_store::{ObjectStore, ObjectStoreExt};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use ulid::Ulid;
+
+use super::upload::{DELETION_MARK_FILE, mark_for_deletion, put};
+use super::{failed, object_path, unless_gone};
+use crate::StorageError;
+use crate::block::META_BYTES_MAX;
+
+/// Name of the file that keeps a block out of merges.
+pub(super) const NO_COMPACT_FILE: &str = "no-compact-mark.json";
+const OWN_PREFIX: &str = "granary: ";
+
+/// Why granary has marked a block for deletion.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Reason {
+    Replaced,
+    Expired,
+}
+
+impl Reason {
+    fn details(self) -> &'static str {
+        match self {
+            Reason::Replaced => "granary: replaced",
+            Reason::Expired => "granary: expired",
+        }
+    }
+}
+
+/// Why a block is not merged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum NoCompact {
+    /// granary could not read it.
+    Damaged,
+    /// An operator or Thanos wants it so.
+    ByOthers,
+}
+
+/// A deletion mark.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Mark {
+    /// Seconds since 1970.
+    pub(super) time_s: i64,
+    /// `None` if it is not granary's.
+    pub(super) reason: Option<Reason>,
+}
+
+/// `None` if the file is gone, or is no JSON.
+async fn fetch(
+    store: &dyn ObjectStore,
+    ulid: Ulid,
+    name: &str,
+) -> Result<Option<Value>, StorageError> {
+    let path = object_path(ulid, name);
+    let object = match store.get(&path).await {
+        Err(object_store::Error::NotFound { .. }) => return Ok(None),
+        object => object.map_err(|e| failed("read", &path, e))?,
+    };
+    if object.meta.size > META_BYTES_MAX {
+        return Ok(None);
+    }
+    let bytes = object.bytes().await.map_err(|e| failed("read", &path, e))?;
+    Ok(serde_json::from_slice(&bytes).ok())
+}
+
+/// The deletion mark of a block; `None` if it has none that can be understood.
+pub(super) async fn deletion_mark(
+    store: &dyn ObjectStore,
+    ulid: Ulid,
+) -> Result<Option<Mark>, StorageError> {
+    let Some(mark) = fetch(store, ulid, DELETION_MARK_FILE).await? else { return Ok(None) };
+    let mut reasons = [Reason::Replaced, Reason::Expired].into_iter();
+    let reason = reasons.find(|reason| mark["details"] == reason.details());
+    Ok(mark["deletion_time"].as_i64().map(|time_s| Mark { time_s, reason }))
+}
+
+/// Marks a block for deletion, unless it has a mark: a second one would begin the delay anew.
+pub(super) async fn mark(
+    store: &dyn ObjectStore,
+    ulid: Ulid,
+    reason: Reason,
+    now_ms: i64,
+) -> Result<(), StorageError> {
+    if deletion_mark(store, ulid).await?.is_some() {
+        return Ok(());
+    }
+    mark_for_deletion(store, ulid, reason.details(), now_ms.div_euclid(1_000)).await
+}
+
+/// Takes a deletion mark back, if it is granary's.
+pub(super) async fn unmark(store: &dyn ObjectStore, ulid: Ulid) -> Result<(), StorageError> {
+    if deletion_mark(store, ulid).await?.is_none_or(|mark| mark.reason.is_none()) {
+        return Ok(());
+    }
+    let path = object_path(ulid, DELETION_MARK_FILE);
+    unless_gone(store.delete(&path).await).map_err(|error| failed("delete", &path, error))
+}
+
+/// Who has written the [`NO_COMPACT_FILE`] of a block.
+pub(super) async fn no_compact(
+    store: &dyn ObjectStore,
+    ulid: Ulid,
+) -> Result<NoCompact, StorageError> {
+    let mark = fetch(store, ulid, NO_COMPACT_FILE).await?.unwrap_or_default();
+    let is_own = mark["details"].as_str().is_some_and(|text| text.starts_with(OWN_PREFIX));
+    Ok(if is_own { NoCompact::Damaged } else { NoCompact::ByOthers })
+}
+
+/// Keeps a block that cannot be read out of all jobs.
+pub async fn set_aside(
+    store: &dyn ObjectStore,
+    ulid: Ulid,
+    why: &str,
+    now_ms: i64,
+) -> Result<(), StorageError> {
+    let mark = serde_json::json!({
+        "id": ulid.to_string(),
+        "version": 1,
+        "details": format!("{OWN_PREFIX}{why}"),
+        "no_compact_time": now_ms.div_euclid(1_000),
+        "reason": "manual",
+    });
+    put(store, &object_path(ulid, NO_COMPACT_FILE), Bytes::from(mark.to_string())).await
+}

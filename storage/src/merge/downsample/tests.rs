@@ -1,0 +1,103 @@
+//! Compares aggregates with the raw samples.
+
+use rand::SeedableRng;
+use rand::rngs::StdRng;
+
+use super::*;
+use crate::merge::chunks::tests::{Samples, decoded, encoded, series};
+use crate::series::ChunkView;
+
+fn entry(view: Option<ChunkView<'_>>) -> Samples {
+    let Some(ChunkView { min_ms, max_ms, encoding, data }) = view else { return Vec::new() };
+    decoded(&Chunk { min_ms, max_ms, encoding, data: data.to_vec().into() })
+}
+
+/// A float, or the observations in the buckets of a histogram.
+fn number(value: &Value) -> f64 {
+    match value {
+        Value::Float(value) => *value,
+        Value::Histogram(histogram) => histogram.positive.counts().iter().sum(),
+    }
+}
+
+fn numbers(view: Option<ChunkView<'_>>) -> Vec<(i64, f64)> {
+    entry(view).iter().map(|(time_ms, value)| (*time_ms, number(value))).collect()
+}
+
+/// Chains counters as Thanos does: a second sample of one time only tells the raw value.
+fn increase(samples: &[(i64, Value)]) -> f64 {
+    let steps = samples.windows(2).filter(|two| two[0].0 < two[1].0);
+    let increases = steps.map(|two| {
+        let is_reset = match (&two[0].1, &two[1].1) {
+            (Value::Float(a), Value::Float(b)) => b < a,
+            (Value::Histogram(a), Value::Histogram(b)) => {
+                b.counter_reset_hint != CounterResetHint::Gauge && b.is_reset_after(a)
+            }
+            _ => true,
+        };
+        number(&two[1].1) - if is_reset { 0.0 } else { number(&two[0].1) }
+    });
+    increases.sum()
+}
+
+/// Compares each window of a chunk with the next samples of `raw`, and takes them.
+fn assert_windows(chunk: &Chunk, raw: &mut &[(i64, Value)], resolution_ms: i64) {
+    let parts = Aggregates::of(chunk.view()).expect("it is valid");
+    let [counts, sums, mins, maxes] = [parts.count, parts.sum, parts.min, parts.max].map(numbers);
+    assert!(counts.len() <= CHUNK_WINDOWS_MAX);
+    assert_eq!((chunk.min_ms, chunk.max_ms), (counts[0].0, counts[counts.len() - 1].0));
+    for (at, (time_ms, count)) in counts.into_iter().enumerate() {
+        let (window, rest) = raw.split_at(raw.partition_point(|sample| sample.0 <= time_ms));
+        *raw = rest;
+        let end_ms = (window[0].0.div_euclid(resolution_ms) + 1) * resolution_ms - 1;
+        assert_eq!(time_ms, end_ms.min(chunk.max_ms));
+        assert!(time_ms < chunk.max_ms || time_ms == window[window.len() - 1].0);
+        let values = window.iter().map(|(_, value)| number(value));
+        assert_eq!(count, window.len() as f64);
+        assert_eq!(sums[at], (time_ms, values.clone().sum()));
+        if matches!(window[0].1, Value::Float(_)) {
+            assert_eq!(mins[at], (time_ms, values.clone().fold(f64::MAX, f64::min)));
+            assert_eq!(maxes[at], (time_ms, values.fold(f64::MIN, f64::max)));
+        } else {
+            assert_eq!((parts.min, parts.max), (None, None));
+            assert_eq!(parts.sum.map(|sum| sum.data[2]), Some(0b1100_0000), "a gauge");
+        }
+    }
+}
+
+#[test]
+fn aggregates_and_the_increase_are_those_of_the_raw_samples() {
+    for seed in 0..120 {
+        let resolution_ms = if seed % 3 == 0 { 3_600_000 } else { 300_000 };
+        let mut raw = series(&mut StdRng::seed_from_u64(seed), if seed % 2 == 0 { 1 } else { 6 });
+        // Two blocks, whose counters know nothing of each other.
+        let (early, late) = raw.split_at(raw.len() / 9);
+        let blocks = [early, late].map(|part| downsample(&encoded(part), resolution_ms).unwrap());
+        let chunks = blocks.concat();
+        assert!(chunks.is_sorted_by(|a, b| a.max_ms < b.min_ms), "seed {seed}");
+        raw.retain(|(_, value)| !number(value).is_nan());
+        let mut rest = &raw[..];
+        let mut counters = Vec::new();
+        for chunk in &chunks {
+            assert_windows(chunk, &mut rest, resolution_ms);
+            counters.extend(entry(Aggregates::of(chunk.view()).unwrap().counter));
+        }
+        assert!(rest.is_empty(), "seed {seed}");
+        assert_eq!(increase(&counters), increase(&raw), "seed {seed}");
+    }
+}
+
+#[test]
+fn a_counter_has_the_first_and_the_last_raw_value() {
+    let raw = chunk::encode([(1, 5.0), (4, 7.0), (3, 9.0), (12, 2.0), (15, 3.0)]).unwrap().unwrap();
+    let chunks = downsample(&[raw], 10).unwrap();
+    let parts = Aggregates::of(chunks[0].view()).unwrap();
+    assert_eq!(numbers(parts.count), [(9, 2.0), (15, 2.0)]);
+    assert_eq!(numbers(parts.counter), [(1, 5.0), (9, 7.0), (15, 10.0), (15, 3.0)]);
+}
+
+#[test]
+fn a_series_without_numbers_has_no_chunks() {
+    let raw = chunk::encode([(1, f64::NAN), (2, f64::from_bits(proto::STALE_NAN_BITS))]);
+    assert_eq!(downsample(&[raw.unwrap().unwrap()], 300_000).unwrap(), []);
+}

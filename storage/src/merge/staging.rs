@@ -1,0 +1,82 @@
+//! The folder in which the files of a result wait for their upload.
+
+use std::io::{self, ErrorKind};
+
+use journal::files::OpenMode;
+use ulid::Ulid;
+
+use super::Workplace;
+use crate::StorageError;
+use crate::block::BlockFile;
+use crate::bucket::upload::put_file;
+use crate::bucket::{delete_block, object_path};
+
+/// Removes the folder when it is dropped, so also when the job is cancelled.
+pub(super) struct Staging<'a> {
+    place: &'a Workplace,
+    ulid: Ulid,
+    /// Files whose upload has begun.
+    uploads: usize,
+}
+
+impl<'a> Staging<'a> {
+    pub(super) fn new(place: &'a Workplace, ulid: Ulid) -> Staging<'a> {
+        Staging { place, ulid, uploads: 0 }
+    }
+
+    /// Makes the folder empty. The disk must have room for twice `needed_bytes`, so that a job
+    /// never takes the last room from the journal.
+    pub(super) fn prepare(&self, needed_bytes: u64) -> Result<(), StorageError> {
+        let Workplace { files, staging, .. } = self.place;
+        let failed = StorageError::failed("prepare a merge in", staging.display());
+        self.remove().map_err(&failed)?;
+        files.create_dir_all(staging).map_err(&failed)?;
+        let wanted_bytes = needed_bytes.saturating_mul(2);
+        if let Some(free_bytes) = files.free_bytes(staging).filter(|free| *free < wanted_bytes) {
+            let text = format!("it needs {wanted_bytes} free bytes, the disk has {free_bytes}");
+            return Err(failed(io::Error::new(ErrorKind::StorageFull, text)));
+        }
+        Ok(())
+    }
+
+    /// Moves files to the bucket. `finished` begins with the files of the call before, and the
+    /// meta, which has no size, is left out.
+    pub(super) async fn upload(&mut self, finished: &[BlockFile]) -> Result<(), StorageError> {
+        let Workplace { store, files, staging, part_bytes, .. } = self.place;
+        while let Some(BlockFile { rel_path, size_bytes: Some(bytes) }) = finished.get(self.uploads)
+        {
+            self.uploads += 1;
+            let local = staging.join(rel_path);
+            let file = files.open(&local, OpenMode::READ);
+            let file = file.map_err(StorageError::failed("open", local.display()))?;
+            let path = object_path(self.ulid, rel_path);
+            put_file(store.as_ref(), &path, file.as_ref(), *bytes, *part_bytes).await?;
+            files.remove_file(&local).map_err(StorageError::failed("remove", local.display()))?;
+        }
+        Ok(())
+    }
+
+    /// Tries to delete what was uploaded. What stays has no meta, so readers ignore it.
+    pub(super) async fn discard_uploads(&mut self) {
+        if std::mem::take(&mut self.uploads) > 0
+            && let Err(error) = delete_block(self.place.store.as_ref(), self.ulid).await
+        {
+            tracing::warn!(block = %self.ulid, %error, "a failed merge leaves files in the bucket");
+        }
+    }
+
+    fn remove(&self) -> io::Result<()> {
+        match self.place.files.remove_dir_all(&self.place.staging) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+            removed => removed,
+        }
+    }
+}
+
+impl Drop for Staging<'_> {
+    fn drop(&mut self) {
+        if let Err(error) = self.remove() {
+            tracing::warn!(%error, "the folder of a merge stays on the disk");
+        }
+    }
+}

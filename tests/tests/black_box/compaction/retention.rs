@@ -1,0 +1,112 @@
+//! Jobs delete only what has expired, and go on beside a damaged block.
+
+use std::collections::BTreeSet;
+
+use serde_json::{Value, json};
+use tests::Cluster;
+use tests::bucket::{Block, blocks};
+use tests::clock::wait_for;
+
+use super::{DAY_MS, History, LIMIT, RESOLUTIONS_MS, compact_now, plan, raw_samples, summary};
+
+const LIMITS: &str = "retention: {tenants: {short: {resolution_raw: 10d}}}";
+
+fn wait_uploaded(cluster: &Cluster, history: &History) {
+    wait_for(&format!("the blocks of {}", history.tenant), LIMIT, || {
+        let found = history.blocks_in(&cluster.bucket());
+        (raw_samples(&found) == history.count()).then_some(()).ok_or(summary(&found))
+    });
+}
+
+fn has_left_disk(cluster: &Cluster, history: &History) -> Result<(), String> {
+    let found = history.blocks_in(&cluster.nodes[0].data.join("blocks"));
+    found.is_empty().then_some(()).ok_or(summary(&found))
+}
+
+/// Flips a byte of the last chunk, whose checksum ends the file.
+fn damage(block: &Block) {
+    let path = block.folder.join("chunks/000001");
+    let mut bytes = std::fs::read(&path).expect("a block has a segment");
+    let at = bytes.len() - 6;
+    bytes[at] ^= 0xff;
+    std::fs::write(&path, bytes).expect("a temporary directory is writable");
+}
+
+fn restart(cluster: &mut Cluster, change: impl FnOnce(&mut Vec<String>)) {
+    let node = &mut cluster.nodes[0];
+    node.terminate();
+    node.wait_end();
+    change(&mut node.flags);
+    node.start();
+    node.wait_ready();
+}
+
+fn ulids(cluster: &Cluster) -> BTreeSet<String> {
+    blocks(&cluster.bucket()).into_iter().map(|block| block.ulid).collect()
+}
+
+#[test]
+fn one_tenant_loses_its_raw_samples_and_a_damaged_block_is_set_aside() {
+    let mut cluster = plan(1).flag("--tsdb.retention=45d").start();
+    // These two stay on the disk, from where the node could upload them again.
+    let short = History::new("short", 2, 4);
+    let kept = History::new("kept", 2, 4);
+    // This one leaves it, so jobs must read the bucket.
+    let broken = History::new("broken", 4, 4);
+    let all = [&short, &kept, &broken];
+    all.iter().for_each(|history| history.send(&cluster.nodes[0]));
+    all.iter().for_each(|history| wait_uploaded(&cluster, history));
+    wait_for("old blocks to leave the disk", LIMIT, || has_left_disk(&cluster, &broken));
+    assert!(!blocks(&cluster.bucket()).iter().any(Block::is_result), "jobs are off by default");
+    let damaged = broken.blocks_in(&cluster.bucket()).remove(0);
+    damage(&damaged);
+    let sources = ulids(&cluster);
+    let limits = cluster.folder().join("limits.yml");
+    std::fs::write(&limits, LIMITS).unwrap();
+    restart(&mut cluster, |flags| {
+        flags.push("--compact=auto".to_owned());
+        flags.push(format!("--receive.limits-config-file={}", limits.display()));
+    });
+
+    let mut deleted = BTreeSet::new();
+    wait_for("all sources but the damaged one to be deleted", LIMIT, || {
+        let present = ulids(&cluster);
+        assert!(present.is_disjoint(&deleted), "uploaded again: {:?}", &present & &deleted);
+        deleted = &sources - &present;
+        short.has_only(&cluster, &RESOLUTIONS_MS[1..])?;
+        kept.has_only(&cluster, &RESOLUTIONS_MS)?;
+        let found = broken.blocks_in(&cluster.bucket());
+        let others = found.iter().filter(|block| block.ulid != damaged.ulid);
+        let is_done = others.filter(|block| block.is_result() && !block.is_marked()).count() == 3;
+        (is_done && found.len() == 4).then_some(()).ok_or(summary(&found))
+    });
+
+    // Neither a start nor the removal from the disk may upload what has expired.
+    restart(&mut cluster, |flags| {
+        flags.retain(|flag| !flag.starts_with("--tsdb.retention"));
+        flags.push("--tsdb.retention=1d".to_owned());
+    });
+    wait_for("expired blocks to leave the disk", LIMIT, || {
+        assert_eq!(short.has_only(&cluster, &RESOLUTIONS_MS[1..]), Ok(()));
+        has_left_disk(&cluster, &short)
+    });
+    let plan = compact_now(&cluster);
+    assert_eq!(plan["jobs"], 0, "{plan}");
+    assert_eq!(short.has_only(&cluster, &RESOLUTIONS_MS[1..]), Ok(()));
+
+    let node = &cluster.nodes[0];
+    for resolution_ms in &RESOLUTIONS_MS[1..] {
+        short.assert_downsampled_answers(node, *resolution_ms);
+    }
+    kept.assert_raw_answer(node);
+    assert_eq!(raw_samples(&kept.blocks_in(&cluster.bucket())), kept.count());
+
+    assert_eq!(plan["set_aside"], json!([damaged.ulid]));
+    let mark = std::fs::read(damaged.folder.join("no-compact-mark.json")).unwrap();
+    let mark: Value = serde_json::from_slice(&mark).unwrap();
+    assert!(mark["details"].as_str().unwrap().starts_with("granary: "), "{mark}");
+    assert!(!damaged.is_marked());
+    assert_eq!(raw_samples(&broken.blocks_in(&cluster.bucket())), broken.count());
+    let times_ms = broken.times_ms.start + DAY_MS..broken.times_ms.end;
+    History { tenant: broken.tenant, times_ms }.assert_raw_answer(node);
+}
