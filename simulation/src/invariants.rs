@@ -14,6 +14,7 @@
 //! | I9 | blocks of the bucket are whole | `i09_bucket_whole` |
 //! | I10 | the list of the bucket's blocks is whole | `i10_bucket_list` |
 //! | I12 | local blocks are deleted only when they are in the bucket | `i12_local_after_bucket` |
+//! | I13 | a merge keeps all samples | `i13_merges` |
 //! | I14 | retention uses cluster time | `i14_retention` |
 //! | I15 | a start loses nothing and invents nothing | `i15_recovery` |
 //! | I16 | damage is noticed | `i16_corruption` |
@@ -33,6 +34,7 @@ pub(crate) mod i08_epochs;
 pub(crate) mod i09_bucket_whole;
 pub(crate) mod i10_bucket_list;
 pub(crate) mod i12_local_after_bucket;
+pub(crate) mod i13_merges;
 pub(crate) mod i14_retention;
 pub(crate) mod i15_recovery;
 pub(crate) mod i16_corruption;

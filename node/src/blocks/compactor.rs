@@ -11,7 +11,7 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 use storage::block::TimeFile;
 use storage::bucket::compaction::{
-    Job, Retention, Rules, expired_local_blocks, other_compactor, plan,
+    Job, RANGE_MS, Retention, Rules, expired_local_blocks, other_compactor, plan,
 };
 
 use super::expiry::ExpiryClock;
@@ -41,6 +41,7 @@ pub(crate) struct Compactor {
     threads: Arc<dyn Threads>,
     mode: CompactMode,
     retention: Retention,
+    range_ms: i64,
     delete_delay: Duration,
     replica_labels: Vec<String>,
     staging: PathBuf,
@@ -83,6 +84,7 @@ impl Compactor {
                 five_minutes_ms: millis(compact.retention_5m),
                 hour_ms: millis(compact.retention_1h),
             },
+            range_ms: config.debug.compact_range.map_or(RANGE_MS, millis),
             delete_delay: compact.delete_delay.max(kept_min(config)),
             replica_labels: config.query.replica_labels.clone(),
             staging: config.tsdb.path.join(STAGING_DIRECTORY),
@@ -166,6 +168,7 @@ impl Compactor {
             owns_foreign: state.settings.owns_foreign && self.shipping.listings().has_agreed_rule(),
             retentions,
             is_retention_agreed: state.agrees_on_retention(checksum),
+            range_ms: self.range_ms,
             delete_delay_ms: millis(self.delete_delay),
             now_ms,
             guarded_ms: self.clock.lock().advance(now_ms),

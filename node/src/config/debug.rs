@@ -17,11 +17,13 @@ pub struct DebugConfig {
     pub reload_interval: Duration,
     /// Divisor of the cluster's timings; at least 1.
     pub speed_up: u32,
+    /// The range of merged blocks in place of 2 days. Only the simulator sets it.
+    pub compact_range: Option<Duration>,
 }
 
 impl Default for DebugConfig {
     fn default() -> DebugConfig {
-        DebugConfig { reload_interval: RELOAD_INTERVAL, speed_up: 1 }
+        DebugConfig { reload_interval: RELOAD_INTERVAL, speed_up: 1, compact_range: None }
     }
 }
 

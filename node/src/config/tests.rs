@@ -310,9 +310,12 @@ fn what_only_thanos_needs_is_taken_and_named() {
 #[test]
 fn settings_for_tests_work_and_are_in_no_document() {
     let default = NodeConfig::default().debug;
-    assert_eq!(default, DebugConfig { reload_interval: Duration::from_secs(10), speed_up: 1 });
+    assert_eq!(
+        default,
+        DebugConfig { reload_interval: Duration::from_secs(10), speed_up: 1, compact_range: None }
+    );
     let config = flags(&[("debug.reload-interval", "1m"), ("debug.speed-up", "4")]).expect("valid");
-    assert_eq!(config.debug, DebugConfig { reload_interval: minutes(1), speed_up: 4 });
+    assert_eq!(config.debug, DebugConfig { reload_interval: minutes(1), speed_up: 4, ..default });
     assert!(flags(&[("debug.speed-up", "0")]).is_err());
     assert!(!flags_page().contains("--debug."));
 }

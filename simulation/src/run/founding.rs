@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use node::config::NodeConfig;
+use node::config::{CompactConfig, CompactMode, NodeConfig};
 use node::tenants::limits_file::Limits;
 use proto::TenantName;
 
@@ -81,12 +81,23 @@ fn config_of(plan: &Plan, index: usize, ring: usize) -> NodeConfig {
     config.receive.accept_ahead = ACCEPT_AHEAD;
     config.receive.decoded_bytes_max = DECODED_BYTES_MAX;
     config.receive.default_tenant = tenant("cluster");
+    config.debug.compact_range = Some(2 * plan.window);
     config
 }
 
+/// Blocks are deleted as early as nodes allow. None is downsampled, since it would have expired:
+/// the checks read only raw samples.
+fn compact_config(mode: CompactMode) -> CompactConfig {
+    let at_once = Duration::from_millis(1);
+    CompactConfig { mode, retention_5m: at_once, retention_1h: at_once, ..CompactConfig::default() }
+}
+
 fn host_maker(plan: Rc<Plan>, store: Store, trace: SharedTrace, seed: u64) -> MakeHost {
+    let modes = [CompactMode::Off, CompactMode::Auto, CompactMode::On, CompactMode::On];
+    let mode = Random::new(seed ^ 0x6a6f_6273).pick(modes);
     Box::new(move |index: usize, ring: usize| {
-        let config = config_of(&plan, index, ring);
+        let mut config = config_of(&plan, index, ring);
+        config.compact = compact_config(mode);
         let seed = seed ^ (index as u64).rotate_left(48);
         let machine = Machine { cores: plan.cores, disk: plan.disk, cold_disk: plan.cold_disk };
         let bucket = Arc::new(store.clone());

@@ -19,9 +19,10 @@ const URGENT_ACKS_PERCENT: u64 = 4;
 const FAULT_FRESH_MS: i64 = 5_000;
 
 /// States that some runs should reach.
-pub const SOMETIMES: [&str; 23] = [
+pub const SOMETIMES: [&str; 24] = [
     "answer of PromQL exact",
     "blocks merged",
+    "blocks merged by a node",
     "conflict answered 400",
     "damaged block healed",
     "late part cut",

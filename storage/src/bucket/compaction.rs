@@ -25,6 +25,8 @@ pub use run::{JobContext, JobError, run};
 /// The resolutions of downsampled blocks, milliseconds.
 const DOWNSAMPLED_MS: [i64; 2] = [300_000, 3_600_000];
 const HOUR_MS: i64 = 3_600_000;
+/// [`Rules::range_ms`] outside of tests, as in Thanos.
+pub const RANGE_MS: i64 = 48 * HOUR_MS;
 
 /// What a plan depends on beside the list.
 #[derive(Clone, Debug)]
@@ -39,6 +41,8 @@ pub struct Rules {
     pub retentions: Retentions,
     /// Whether all nodes have these retentions. If not, nothing expires.
     pub is_retention_agreed: bool,
+    /// The range of a merged block, aligned to 1970. Seven of them grow into one.
+    pub range_ms: i64,
     /// How long a marked block stays, milliseconds.
     pub delete_delay_ms: i64,
     /// Cluster time, milliseconds since 1970.
@@ -99,7 +103,7 @@ impl Job {
 
     /// A node's claim to the job: the node with the highest one does it.
     pub fn weight(&self, node: u64) -> u128 {
-        let range = self.start_ms.div_euclid(plan::SHORT_RANGE_MS);
+        let range = self.start_ms.div_euclid(RANGE_MS);
         let key = [self.tenant.as_bytes(), &range.to_le_bytes()].concat();
         SeriesId::of(&key, node).0
     }

@@ -18,6 +18,7 @@ use crate::host::Host;
 use crate::invariants::i04_tenants_apart::check_values;
 use crate::invariants::i09_bucket_whole::{Bucket, read_bucket};
 use crate::invariants::i12_local_after_bucket::{self, RemovedBlock};
+use crate::invariants::i13_merges::check_merged;
 use crate::invariants::i14_retention;
 use crate::run::SharedState;
 use crate::run::durable::{BLOCKS, SeenBlock, read_block};
@@ -265,7 +266,13 @@ fn check_new(
     store: &Store,
 ) -> Result<(), Violation> {
     let Some(options) = &seen.options else { return Ok(()) };
-    read_bucket(&objects(&store.truth(), Some(ulid)), options)?;
+    let bucket = read_bucket(&objects(&store.truth(), Some(ulid)), options)?;
+    for result in bucket.blocks.values().filter(|meta| meta.is_result()) {
+        shared.sometimes("blocks merged by a node");
+        let sources = result.compaction.sources.iter().cloned().collect();
+        check_merged(result, &bucket.contents, &seen.bucket_with(store, &sources)?)?;
+        shared.checked("I13");
+    }
     shared.checked("I9");
     Ok(())
 }

@@ -10,11 +10,6 @@ use crate::block::is_tagged;
 use crate::bucket::Listing;
 use crate::bucket::marks::{NoCompact, Reason};
 
-/// The ranges of results, aligned to 1970 as in Thanos.
-pub(super) const SHORT_RANGE_MS: i64 = 48 * HOUR_MS;
-const LONG_RANGE_MS: i64 = 7 * SHORT_RANGE_MS;
-/// A range is closed so long after its end. By default nodes take samples for 12 hours.
-const LATE_MS: i64 = 14 * HOUR_MS;
 /// Larger raw blocks stay short, or queries over a short time read too much.
 const GROWN_RAW_BYTES_MAX: u64 = 2 << 30;
 /// The index of a result is at most as large as those of its inputs together.
@@ -148,17 +143,18 @@ impl<'p, 'a> Planner<'p, 'a> {
 
     /// Plans merges, of short ranges first. Returns the blocks that wait for none.
     fn merge(&mut self, mut blocks: Vec<&'p Member<'a>>) -> Vec<&'p Member<'a>> {
+        let long_ms = 7 * self.rules.range_ms;
         let mut busy = BTreeSet::new();
-        for ((resolution_ms, start_ms), members) in self.ranges(&blocks, SHORT_RANGE_MS) {
+        for ((resolution_ms, start_ms), members) in self.ranges(&blocks, self.rules.range_ms) {
             if resolution_ms == 0 && self.write("compact", &members, 0) {
-                busy.insert(start_ms.div_euclid(LONG_RANGE_MS));
+                busy.insert(start_ms.div_euclid(long_ms));
             }
         }
-        let long = self.ranges(&blocks, LONG_RANGE_MS);
+        let long = self.ranges(&blocks, long_ms);
         for (&(resolution_ms, start_ms), members) in &long {
-            let number = start_ms.div_euclid(LONG_RANGE_MS);
+            let number = start_ms.div_euclid(long_ms);
             // A block expires whole, so a long one would stay for much too long.
-            if busy.contains(&number) || self.retention.of(resolution_ms) < 2 * LONG_RANGE_MS {
+            if busy.contains(&number) || self.retention.of(resolution_ms) < 2 * long_ms {
                 continue;
             }
             let raw = long.get(&(0, start_ms)).map_or(&[][..], Vec::as_slice);
@@ -166,7 +162,7 @@ impl<'p, 'a> Planner<'p, 'a> {
                 busy.insert(number);
             }
         }
-        blocks.retain(|member| !busy.contains(&member.block.min_time.div_euclid(LONG_RANGE_MS)));
+        blocks.retain(|member| !busy.contains(&member.block.min_time.div_euclid(long_ms)));
         blocks
     }
 
@@ -188,7 +184,9 @@ impl<'p, 'a> Planner<'p, 'a> {
     }
 
     fn is_closed(&self, end_ms: i64) -> bool {
-        end_ms.saturating_add(LATE_MS) <= self.rules.now_ms
+        // That is 14 hours. By default nodes take samples for 12.
+        let late_ms = self.rules.range_ms * 14 / 48;
+        end_ms.saturating_add(late_ms) <= self.rules.now_ms
     }
 
     /// Makes one block of those of a long range and one resolution.
@@ -213,8 +211,8 @@ impl<'p, 'a> Planner<'p, 'a> {
     fn downsample(&mut self, blocks: &[&Member<'_>]) {
         for member in blocks.iter().filter(|member| member.block.resolution_ms == 0) {
             let max_time = member.block.max_time;
-            let range = max_time.saturating_sub(1).div_euclid(SHORT_RANGE_MS);
-            if !self.is_closed((range + 1).saturating_mul(SHORT_RANGE_MS)) {
+            let range = max_time.saturating_sub(1).div_euclid(self.rules.range_ms);
+            if !self.is_closed((range + 1).saturating_mul(self.rules.range_ms)) {
                 continue;
             }
             for resolution_ms in self.retention.still_kept(0, max_time, self.rules.guarded_ms) {

@@ -42,6 +42,7 @@ impl World {
             owns_foreign: false,
             retentions: Retentions::default(),
             is_retention_agreed: true,
+            range_ms: RANGE_MS,
             delete_delay_ms: 2 * DAY_MS,
             now_ms,
             guarded_ms: now_ms,
