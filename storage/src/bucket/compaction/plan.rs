@@ -215,7 +215,8 @@ impl<'p, 'a> Planner<'p, 'a> {
             if !self.is_closed((range + 1).saturating_mul(self.rules.range_ms)) {
                 continue;
             }
-            for resolution_ms in self.retention.still_kept(0, max_time, self.rules.guarded_ms) {
+            // By the guarded clock, a node would make again what another one lets expire.
+            for resolution_ms in self.retention.still_kept(0, max_time, self.rules.now_ms) {
                 if self.family.cover(member, resolution_ms).is_none() {
                     self.write("downsample", &[member], resolution_ms);
                 }

@@ -292,6 +292,16 @@ async fn expiry_needs_agreement_and_the_guarded_clock_and_can_be_taken_back() {
 }
 
 #[tokio::test]
+async fn a_node_whose_guarded_clock_lags_makes_no_block_that_has_expired() {
+    let mut world = World::new();
+    world.fill("a", 2).await;
+    world.rules.guarded_ms = START_MS;
+    world.rules.retentions.default.five_minutes_ms = DAY_MS;
+    world.settle().await;
+    assert_eq!(world.counts("a").await[1..], [0, 1]);
+}
+
+#[tokio::test]
 async fn blocks_of_others_change_only_when_they_are_owned() {
     let mut world = World::new();
     for hour in [0, 12] {
