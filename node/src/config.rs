@@ -27,6 +27,7 @@ pub(crate) mod yaml;
 
 pub use self::bucket::{BucketConfig, StoreConfig, TimeBound};
 pub use self::cluster::{ClusterConfig, PeerPki, PeerTrust};
+pub(crate) use self::compact::retention;
 pub use self::compact::{CompactConfig, CompactMode};
 pub use self::debug::DebugConfig;
 pub use self::error::{ConfigError, Origin};

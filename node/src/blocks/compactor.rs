@@ -112,7 +112,7 @@ impl Compactor {
             return Err("some nodes run an earlier release".to_owned());
         }
         if state.compactors().next().is_none() {
-            return Err("no node has --compact=auto and the role compact".to_owned());
+            return Err("no node has the role compact and --compact=auto or on".to_owned());
         }
         if let Some(why) = self.shipping.listings().why_stale() {
             return Err(format!("the list of the bucket is stale: {why}"));

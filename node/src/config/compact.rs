@@ -43,6 +43,15 @@ fn mode(text: &str) -> Result<CompactMode, String> {
     found.map(|(_, mode)| *mode).ok_or_else(|| "is none of off, auto and on".to_owned())
 }
 
+/// Reads a retention of the bucket. People write `6m` for six months.
+pub(crate) fn retention(text: &str) -> Result<Duration, String> {
+    let time = duration(text)?;
+    if !time.is_zero() && time < Duration::from_secs(24 * 60 * 60) {
+        return Err("is less than 1d; m means minutes, and 0d for ever".to_owned());
+    }
+    Ok(time)
+}
+
 pub(super) const COMPACT: Section = Section {
     heading: "Compaction",
     check,
@@ -71,7 +80,7 @@ pub(super) const COMPACT: Section = Section {
             more: "They stay until the resolutions that are kept for longer have them. Nothing \
                 expires while nodes differ in their retentions.",
             hidden: false,
-            set: |config, values| values.put(&mut config.compact.retention_raw, duration),
+            set: |config, values| values.put(&mut config.compact.retention_raw, retention),
             get: |config| vec![duration_text(config.compact.retention_raw)],
         },
         Setting {
@@ -82,7 +91,7 @@ pub(super) const COMPACT: Section = Section {
             help: "How long the bucket keeps windows of 5 minutes; 0d is for ever.",
             more: "",
             hidden: false,
-            set: |config, values| values.put(&mut config.compact.retention_5m, duration),
+            set: |config, values| values.put(&mut config.compact.retention_5m, retention),
             get: |config| vec![duration_text(config.compact.retention_5m)],
         },
         Setting {
@@ -93,7 +102,7 @@ pub(super) const COMPACT: Section = Section {
             help: "How long the bucket keeps windows of an hour; 0d is for ever.",
             more: "",
             hidden: false,
-            set: |config, values| values.put(&mut config.compact.retention_1h, duration),
+            set: |config, values| values.put(&mut config.compact.retention_1h, retention),
             get: |config| vec![duration_text(config.compact.retention_1h)],
         },
         Setting {

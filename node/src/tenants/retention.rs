@@ -6,7 +6,7 @@ use proto::TenantName;
 use serde::Deserialize;
 use storage::bucket::compaction::{Retention, Retentions};
 
-use crate::config::value::duration;
+use crate::config::retention;
 use crate::config::yaml::by_name;
 
 #[derive(Default, Deserialize)]
@@ -39,7 +39,7 @@ impl RetentionSection {
             let mut times = [None; 3];
             for (time_ms, text) in times.iter_mut().zip(texts) {
                 let Some(text) = text else { continue };
-                let parsed = duration(&text)
+                let parsed = retention(&text)
                     .map_err(|why| format!("the retention {text:?} of tenant {name:?} {why}"))?;
                 *time_ms = Some(i64::try_from(parsed.as_millis()).unwrap_or(0));
             }
@@ -86,18 +86,20 @@ mod tests {
 
     #[test]
     fn the_file_overrides_the_flags_for_a_tenant() {
-        let text = "retention: {tenants: {01: {resolution_raw: 1s, resolution_1h: 0}}}";
+        let text = "retention: {tenants: {01: {resolution_raw: 1d, resolution_1h: 0}}}";
         let limits = Limits::fixed(text).unwrap();
         let (retentions, checksum) = limits.retentions(FLAGS);
         let own = retentions.tenants[&TenantName::new("01").unwrap()];
-        assert_eq!(own, Retention { raw_ms: 1_000, five_minutes_ms: 8, hour_ms: 0 });
+        assert_eq!(own, Retention { raw_ms: 86_400_000, five_minutes_ms: 8, hour_ms: 0 });
         assert_eq!(checksum, limits.retention_checksum(FLAGS));
         assert_ne!(checksum, Limits::default().retention_checksum(FLAGS));
         assert_ne!(checksum, limits.retention_checksum(Retention::default()));
     }
 
     #[test]
-    fn a_retention_without_a_unit_is_refused() {
+    fn a_retention_without_a_unit_or_of_minutes_is_refused() {
+        let error = Limits::fixed("retention: {tenants: {a: {resolution_5m: 6m}}}").unwrap_err();
+        assert!(error.contains("m means minutes"), "{error}");
         let error = Limits::fixed("retention: {tenants: {a: {resolution_raw: 30}}}").unwrap_err();
         assert!(error.contains(r#""30" of tenant "a""#), "{error}");
     }

@@ -9,7 +9,9 @@ use serde::{Deserialize, Serialize};
 use ulid::Ulid;
 
 use super::access::{is_refusal, is_refused};
-use super::marks::{NO_COMPACT_FILE, NoCompact, Reason, deletion_mark, no_compact};
+use super::marks::{
+    NO_COMPACT_FILE, NO_DOWNSAMPLE_FILE, NoCompact, Reason, deletion_mark, no_compact,
+};
 use super::origin::Origin;
 use super::owner::FOLDER;
 use super::parse_object_path;
@@ -69,6 +71,8 @@ pub struct ListedBlock {
     pub(super) own_mark: Option<Reason>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) no_compact: Option<NoCompact>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) no_downsample: bool,
     /// See [`BlockMeta::is_result`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_result: bool,
@@ -97,6 +101,7 @@ impl ListedBlock {
             marked_s: None,
             own_mark: None,
             no_compact: None,
+            no_downsample: false,
             is_result: meta.is_result(),
             damage: wrong_file(meta, sizes),
             has_meta: true,
@@ -205,6 +210,7 @@ impl Listing {
             let has_same_marks = |known: &ListedBlock| {
                 is_marked == known.marked_s.is_some()
                     && sizes.contains_key(NO_COMPACT_FILE) == known.no_compact.is_some()
+                    && sizes.contains_key(NO_DOWNSAMPLE_FILE) == known.no_downsample
             };
             match known {
                 _ if !sizes.contains_key(META_FILE) => drop(listing.partial.insert(ulid)),
@@ -307,6 +313,7 @@ async fn read(bucket: &Bucket, unread: Unread) -> Result<Option<ListedBlock>, St
     }
     block.marked_s = mark.map(|mark| mark.time_s);
     block.own_mark = mark.and_then(|mark| mark.reason);
+    block.no_downsample = sizes.contains_key(NO_DOWNSAMPLE_FILE);
     block.no_compact = None;
     if sizes.contains_key(NO_COMPACT_FILE) {
         block.no_compact = Some(match no_compact(store, ulid).await {

@@ -13,6 +13,8 @@ use crate::block::META_BYTES_MAX;
 
 /// Name of the file that keeps a block out of merges.
 pub(super) const NO_COMPACT_FILE: &str = "no-compact-mark.json";
+/// Name of the file that keeps a block from being downsampled.
+pub(super) const NO_DOWNSAMPLE_FILE: &str = "no-downsample-mark.json";
 const OWN_PREFIX: &str = "granary: ";
 
 /// Why granary has marked a block for deletion.

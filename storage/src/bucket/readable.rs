@@ -177,13 +177,14 @@ fn tenant_of(block: &ListedBlock, options: &ReadOptions) -> Option<TenantName> {
     tenant.ok()
 }
 
-/// The sources that whole blocks without a mark have, with their resolutions. Only a marked block
-/// needs them.
+/// The sources of reliable and of expired blocks, with their resolutions. Only a marked block needs
+/// them.
 fn replaced(listing: &Listing) -> BTreeSet<(i64, Ulid)> {
     let blocks = listing.blocks.values();
     if !blocks.clone().any(|block| block.marked_s.is_some()) {
         return BTreeSet::new();
     }
-    let whole = blocks.filter(|block| block.is_reliable());
+    let whole =
+        blocks.filter(|block| block.is_reliable() || block.own_mark == Some(Reason::Expired));
     whole.flat_map(|block| block.origins()).collect()
 }

@@ -227,6 +227,9 @@ impl<'p, 'a> Planner<'p, 'a> {
     /// Plans a result of as many blocks as fit one. Returns whether there is such a job.
     fn write(&mut self, kind: &'static str, blocks: &[&Member<'_>], resolution_ms: i64) -> bool {
         let is_merge = blocks[0].block.resolution_ms == resolution_ms;
+        if !is_merge && blocks.iter().any(|member| member.block.no_downsample) {
+            return false;
+        }
         let mut runs = (0..blocks.len()).map(|first| fitting(&blocks[first..]));
         let Some(inputs) = runs.find(|run| run.len() > usize::from(is_merge)) else { return false };
         let sources = sources_of(inputs);

@@ -302,6 +302,32 @@ async fn a_node_whose_guarded_clock_lags_makes_no_block_that_has_expired() {
 }
 
 #[tokio::test]
+async fn the_sources_of_an_expired_result_are_not_read_again() {
+    let mut world = World::new();
+    world.fill("a", 2).await;
+    world.settle().await;
+    world.rules.retentions.default = Retention { raw_ms: 1, five_minutes_ms: 1, hour_ms: 1 };
+    world.settle().await;
+    assert!(world.read().await.is_empty());
+    world.rules.retentions = Retentions::default();
+    world.settle().await;
+    world.assert_each_sample_once().await;
+}
+
+#[tokio::test]
+async fn marks_of_an_operator_keep_a_block_out_of_jobs() {
+    let mut world = World::new();
+    let block = world.fill("a", 1).await[0];
+    for name in ["no-compact-mark.json", "no-downsample-mark.json"] {
+        world.bucket.store().put(&object_path(block, name), "{}".into()).await.unwrap();
+    }
+    world.settle_and_delete().await;
+    let listing = world.list().await;
+    let having = listing.blocks.values().filter(|other| other.sources.contains(&block));
+    assert_eq!((having.count(), world.counts("a").await), (1, [2, 1, 1]));
+}
+
+#[tokio::test]
 async fn blocks_of_others_change_only_when_they_are_owned() {
     let mut world = World::new();
     for hour in [0, 12] {
