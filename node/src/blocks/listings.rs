@@ -67,6 +67,8 @@ pub struct Listings {
     has_reported_use: AtomicBool,
     /// When a list of another node was last missing in the bucket.
     lost_list: Mutex<Option<Instant>>,
+    /// The last list before the bucket became foreign. It shows what is missing when it is back.
+    dropped: Mutex<Option<Arc<Listing>>>,
     /// The last list of all blocks that was [`Standing::Overtaken`] here.
     overtaken_ms: AtomicI64,
     random: Mutex<StdRng>,
@@ -159,6 +161,7 @@ impl Listings {
             knows_owner: AtomicBool::new(false),
             has_reported_use: AtomicBool::new(false),
             lost_list: Mutex::default(),
+            dropped: Mutex::default(),
             overtaken_ms: AtomicI64::new(0),
             random: Mutex::new(StdRng::seed_from_u64(env.seed ^ 0x6c69_7374)),
         }
@@ -380,9 +383,10 @@ impl Listings {
     async fn find_vanished(&self, listing: &mut Listing) {
         let private = self.is_private.then(|| PrivateList(self.copies.clone()));
         let is_first = self.known.borrow().at.is_none();
+        let dropped = self.dropped.lock().take().filter(|_| is_first);
         let earlier = match &private {
             Some(private) if is_first => Arc::new(private.load().await),
-            _ => self.index.listing(),
+            _ => dropped.unwrap_or_else(|| self.index.listing()),
         };
         listing.find_vanished(&earlier, self.cluster.state().settings.bucket_claim);
         if let Some(private) = private.filter(|_| *listing != *earlier) {

@@ -64,13 +64,18 @@ impl Listing {
         }
         let origins = self.blocks.values().flat_map(|block| block.origins());
         let sources: BTreeSet<Ulid> = origins.map(|(_, source)| source).collect();
-        let oldest = self.blocks.keys().next();
+        // A merged block is young, and its samples may be old.
+        let oldest = sources.first();
         all.retain(|VanishedBlock { block, may_be_expired }| {
-            let is_expired = *may_be_expired && oldest.is_some_and(|oldest| block.ulid < *oldest);
+            let is_expired = *may_be_expired && oldest.is_some_and(|oldest| first_source(block) < *oldest);
             !is_expired && !block.origins().all(|(_, source)| sources.contains(&source))
         });
         self.vanished.blocks = if all.len() > BLOCKS_MAX { joined(all) } else { all };
     }
+}
+
+fn first_source(block: &ListedBlock) -> Ulid {
+    block.origins().map(|(_, source)| source).min().unwrap_or(block.ulid)
 }
 
 /// One block for each set of labels, over all their times. No real block has its source.
@@ -79,10 +84,10 @@ fn joined(all: Vec<VanishedBlock>) -> Vec<VanishedBlock> {
     for next in all {
         let first = by_labels.entry(Arc::clone(&next.block.labels)).or_insert_with(|| next.clone());
         first.may_be_expired &= next.may_be_expired;
-        first.block.ulid = first.block.ulid.max(next.block.ulid);
+        let newest = first_source(&first.block).max(first_source(&next.block));
         first.block.min_time = first.block.min_time.min(next.block.min_time);
         first.block.max_time = first.block.max_time.max(next.block.max_time);
-        first.block.sources = vec![Ulid::nil()];
+        first.block.sources = vec![Ulid::from_parts(newest.timestamp_ms(), 0)];
     }
     by_labels.into_values().collect()
 }
@@ -138,6 +143,19 @@ mod tests {
         assert_eq!(days(&next), [4]);
         next.find_vanished(&earlier, Some(7));
         assert!(days(&next).is_empty());
+    }
+
+    #[test]
+    fn a_gap_stays_when_the_blocks_before_it_are_merged() {
+        let mut second = listing([block(1), block(3)]);
+        second.find_vanished(&listing([1, 2, 3].map(block)), None);
+        let merged = ListedBlock { sources: vec![block(1).ulid, block(3).ulid], ..block(4) };
+        let mut third = listing([merged, block(5)]);
+        third.find_vanished(&second, None);
+        assert_eq!(days(&third), [2]);
+        let mut fourth = listing([block(5)]);
+        fourth.find_vanished(&third, None);
+        assert!(days(&fourth).is_empty(), "history begins later now");
     }
 
     #[test]

@@ -35,6 +35,9 @@ impl Listings {
         let why = self.why_foreign().await?;
         self.knows_owner.store(is_shared, Ordering::Relaxed);
         let Some(why) = why else { return Ok(()) };
+        if self.known.borrow().at.is_some() {
+            *self.dropped.lock() = Some(self.index.listing());
+        }
         self.known.send_replace(Known { stranger: Some(why.clone()), ..Known::default() });
         self.index.adopt(Listing::default(), 0);
         Err(StorageError::Invalid(why))

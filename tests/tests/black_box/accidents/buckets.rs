@@ -144,6 +144,14 @@ fn a_block_that_vanishes_from_the_bucket_flags_the_answers_until_the_loss_is_acc
                 Err(format!("{other:?}"))
             }
         });
+        // The node drops its list while the bucket is not mounted, but not the loss.
+        let away = bucket.with_extension("away");
+        fs::rename(&bucket, &away).unwrap();
+        assert_flagged(node, "not mounted");
+        // A request that was under way may have made the directory anew.
+        let _ = fs::remove_dir_all(&bucket);
+        fs::rename(&away, &bucket).unwrap();
+        assert_flagged(node, "vanished");
         run(node, &["bucket", "claim"]);
         assert_samples(node, 0);
     }
