@@ -100,6 +100,12 @@ impl Compactor {
         self.limits.retention_checksum(self.retention)
     }
 
+    /// Whether flags or limits file ask for jobs.
+    fn expects_jobs(&self) -> bool {
+        let (retentions, _) = self.limits.retentions(self.retention);
+        self.mode != CompactMode::Off || !retentions.tenants.is_empty()
+    }
+
     /// Why the blocks of others cannot be handed over now.
     pub(crate) fn why_not_own(&self) -> Option<String> {
         self.now_ms().and_then(|now_ms| self.check_others(true, now_ms)).err()

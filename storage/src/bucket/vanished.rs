@@ -67,7 +67,8 @@ impl Listing {
         // A merged block is young, and its samples may be old.
         let oldest = sources.first();
         all.retain(|VanishedBlock { block, may_be_expired }| {
-            let is_expired = *may_be_expired && oldest.is_some_and(|oldest| first_source(block) < *oldest);
+            let is_expired =
+                *may_be_expired && oldest.is_some_and(|oldest| first_source(block) < *oldest);
             !is_expired && !block.origins().all(|(_, source)| sources.contains(&source))
         });
         self.vanished.blocks = if all.len() > BLOCKS_MAX { joined(all) } else { all };

@@ -31,6 +31,8 @@ const FAILURES_MAX: u32 = 3;
 pub(crate) struct Rounds {
     /// When the last round that changed the bucket ended, in cluster time.
     changed_ms: Option<i64>,
+    /// Why no job runs, as it was logged last.
+    idle: Option<String>,
     /// By kind and first block: how often a job has failed, and when it may run again.
     retries: BTreeMap<(&'static str, Ulid), (u32, Instant)>,
     /// How often blocks have failed for their content.
@@ -50,9 +52,6 @@ impl Rounds {
         retry: Duration,
         metrics: &Metrics,
     ) {
-        if compactor.cluster.state().compactors().next().is_none() {
-            return;
-        }
         let listings = compactor.shipping.listings();
         let now_ms = compactor.cluster.lease().cluster_time_ms();
         // If cluster time was set back, no list would do for a long time.
@@ -60,7 +59,18 @@ impl Rounds {
         if changed_ms.is_some_and(|at_ms| !listings.has_full_list(at_ms)) {
             return;
         }
-        let Some(plan) = prepare(compactor, metrics).await else { return };
+        let plan = match prepare(compactor, metrics).await {
+            Ok(plan) => plan,
+            Err(why) => {
+                metrics.compaction_backlog.set(0);
+                if compactor.expects_jobs() && self.idle.as_ref() != Some(&why) {
+                    tracing::warn!(why, "no job runs in the bucket, so nothing expires there");
+                    self.idle = Some(why);
+                }
+                return;
+            }
+        };
+        self.idle = None;
         let own: Vec<&Job> = plan.jobs.iter().filter(|job| compactor.is_own(job)).collect();
         metrics.compaction_backlog.set(own.len() as i64);
         let mut before = std::mem::take(&mut self.retries);
@@ -125,16 +135,13 @@ impl Rounds {
     }
 }
 
-async fn prepare(compactor: &Arc<Compactor>, metrics: &Metrics) -> Option<Plan> {
+async fn prepare(compactor: &Arc<Compactor>, metrics: &Metrics) -> Result<Plan, String> {
     let planning = compactor.clone();
     let planned = run_blocking(&*compactor.threads, move || {
-        (planning.plan().ok(), blocks_set_aside(&planning.shipping.index().listing()).len())
+        (planning.plan(), blocks_set_aside(&planning.shipping.index().listing()).len())
     });
-    let (plan, set_aside) = planned.await.ok()?;
+    let (plan, set_aside) = planned.await.map_err(|error| error.to_string())?;
     metrics.compaction_set_aside.set(set_aside as i64);
-    if plan.is_none() {
-        metrics.compaction_backlog.set(0);
-    }
     plan
 }
 

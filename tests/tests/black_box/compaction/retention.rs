@@ -11,6 +11,17 @@ use super::{DAY_MS, History, LIMIT, RESOLUTIONS_MS, compact_now, plan, raw_sampl
 
 const LIMITS: &str = "retention: {tenants: {short: {resolution_raw: 10d}}}";
 
+#[test]
+fn a_retention_in_the_limits_file_without_jobs_gets_a_warning() {
+    let mut cluster = plan(1).make();
+    let limits = cluster.folder().join("limits.yml");
+    std::fs::write(&limits, LIMITS).unwrap();
+    let node = &mut cluster.nodes[0];
+    node.flags.push(format!("--receive.limits-config-file={}", limits.display()));
+    node.start();
+    node.wait_log("no node has the role compact and --compact", LIMIT);
+}
+
 fn wait_uploaded(cluster: &Cluster, history: &History) {
     wait_for(&format!("the blocks of {}", history.tenant), LIMIT, || {
         let found = history.blocks_in(&cluster.bucket());
