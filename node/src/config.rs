@@ -49,6 +49,11 @@ const MASK: &str = "<hidden>";
 /// The name of a setting and its values.
 pub type Effective = (&'static str, Vec<String>);
 
+/// A setting's duration in milliseconds.
+pub(crate) fn millis(duration: std::time::Duration) -> i64 {
+    i64::try_from(duration.as_millis()).unwrap_or(i64::MAX)
+}
+
 /// Reads and checks the settings that file, environment and flags give.
 pub fn load(inputs: &Inputs<'_>) -> Result<NodeConfig, ConfigError> {
     let surroundings = Surroundings { given: &layers::merge(inputs)?, inputs };

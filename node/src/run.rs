@@ -4,8 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::state::NodeSettings;
-use cluster::{Cluster, ClusterDeps, ClusterOptions, Keeping, Timings};
+use cluster::{Cluster, ClusterDeps};
 use storage::StorageError;
 use storage::cut::CutPolicy;
 use storage::head::{Head, HeadOptions, ReplayProgress};
@@ -15,7 +14,7 @@ use crate::actors::root::Actors;
 use crate::actors::{Services, Times, cut, settings};
 use crate::blocks::Blocks;
 use crate::blocks::shipping::{OpenBucket, open_bucket};
-use crate::config::NodeConfig;
+use crate::config::{NodeConfig, millis};
 use crate::damage::{self, JournalDamage, Kept};
 use crate::env::{Env, GrpcListener, Incoming, LoadedFiles, run_blocking};
 use crate::error::NodeError;
@@ -35,9 +34,11 @@ use crate::write::Ingester;
 use crate::write::lanes::{LaneReader, Lanes};
 
 mod edges;
+mod options;
 mod reading;
 
 use edges::{Edges, stop_all};
+use options::{cluster_options, node_settings, retention_ms};
 
 /// Directory of the newest samples.
 const HEAD: &str = "head";
@@ -287,28 +288,8 @@ impl Start {
             path: config.tsdb.path.display().to_string(),
             reason: format!("the cached cluster state: {error}"),
         })?;
-        let options = ClusterOptions {
-            data_dir,
-            name: config.node_name.clone(),
-            address: advertised(&config.cluster.advertise_address, grpc),
-            http_address: Some(http.to_string()),
-            seeds: config.cluster.seeds.clone(),
-            bootstrap_expect: config.cluster.bootstrap_expect,
-            hashring: config.hashring.clone(),
-            replication_factor: config.receive.replication_factor,
-            ack_copies: None,
-            shards: cluster::state::SHARDS_DEFAULT,
-            roles: roles(config),
-            zone: config.node_zone.clone(),
-            timings: timings(config),
-            keeping: Keeping {
-                retention_ms: retention_ms(config),
-                late_ms: millis(config.receive.accept_age),
-                ahead_ms: millis(config.receive.accept_ahead),
-                has_bucket: bucket.is_some_and(|bucket| !bucket.is_private),
-            },
-            snapshot_entries: config.cluster.snapshot_entries,
-        };
+        let is_shared = bucket.is_some_and(|bucket| !bucket.is_private);
+        let options = cluster_options(config, data_dir, grpc, http, is_shared);
         let deps = ClusterDeps {
             files: self.env.files.clone(),
             kv,
@@ -436,76 +417,5 @@ impl Start {
             accept_ahead_ms: millis(self.config.receive.accept_ahead),
             fatal,
         }
-    }
-}
-
-/// The address told to others; port 0 stands for the port that the listener got.
-fn advertised(address: &str, grpc: SocketAddr) -> String {
-    match address.strip_suffix(":0") {
-        Some(host) => format!("{host}:{}", grpc.port()),
-        None => address.to_owned(),
-    }
-}
-
-fn roles(config: &NodeConfig) -> std::collections::BTreeSet<cluster::Role> {
-    let roles = config.roles;
-    let all = [
-        (roles.receive, cluster::Role::Receive),
-        (roles.query, cluster::Role::Query),
-        (roles.compact, cluster::Role::Compact),
-    ];
-    all.into_iter().filter(|(on, _)| *on).map(|(_, role)| role).collect()
-}
-
-fn node_settings(config: &NodeConfig) -> NodeSettings {
-    NodeSettings {
-        tenant_label: config.receive.tenant_label.clone(),
-        retention_ms: retention_ms(config),
-        late_ms: millis(config.receive.accept_age),
-        ahead_ms: millis(config.receive.accept_ahead),
-        compacts: config.roles.compact && config.compact.mode != crate::config::CompactMode::Off,
-        bucket_retention: 0,
-    }
-}
-
-fn timings(config: &NodeConfig) -> Timings {
-    let whole = Timings::faster(config.debug.speed_up);
-    let election_min = config.cluster.election_timeout / config.debug.speed_up;
-    Timings {
-        raft_heartbeat: election_min / 4,
-        election_min,
-        election_max: election_min * 2,
-        replace_after: config.cluster.replace_after,
-        ..whole
-    }
-}
-
-/// A retention of 0 means for ever.
-fn retention_ms(config: &NodeConfig) -> i64 {
-    if config.tsdb.retention.is_zero() { i64::MAX } else { millis(config.tsdb.retention) }
-}
-
-fn millis(duration: Duration) -> i64 {
-    i64::try_from(duration.as_millis()).unwrap_or(i64::MAX)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_election_timeout_scales_raft_and_leaves_the_leases() {
-        let mut config = NodeConfig::default();
-        assert_eq!(timings(&config), Timings::default());
-        config.cluster.election_timeout = Duration::from_secs(4);
-        let expected = Timings {
-            // An append gets three quarters of this.
-            raft_heartbeat: Duration::from_secs(1),
-            election_min: Duration::from_secs(4),
-            election_max: Duration::from_secs(8),
-            ..Timings::default()
-        };
-        assert_eq!(timings(&config), expected);
-        assert!(expected.election_max < expected.lease, "an election must end within a lease");
     }
 }

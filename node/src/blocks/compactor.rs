@@ -16,7 +16,7 @@ use storage::bucket::compaction::{
 
 use super::expiry::ExpiryClock;
 use super::shipping::{Shipping, kept_min};
-use crate::config::{CompactMode, NodeConfig};
+use crate::config::{CompactMode, NodeConfig, millis};
 use crate::env::{Env, Threads};
 use crate::tenants::limits_file::Limits;
 
@@ -57,10 +57,6 @@ pub(crate) struct Plan {
     pub rules: Rules,
     /// Of the retentions in `rules`.
     checksum: u64,
-}
-
-fn millis(time: Duration) -> i64 {
-    i64::try_from(time.as_millis()).unwrap_or(i64::MAX)
 }
 
 impl Compactor {

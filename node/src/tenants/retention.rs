@@ -6,8 +6,8 @@ use proto::TenantName;
 use serde::Deserialize;
 use storage::bucket::compaction::{Retention, Retentions};
 
-use crate::config::retention;
 use crate::config::yaml::by_name;
+use crate::config::{millis, retention};
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -41,7 +41,7 @@ impl RetentionSection {
                 let Some(text) = text else { continue };
                 let parsed = retention(&text)
                     .map_err(|why| format!("the retention {text:?} of tenant {name:?} {why}"))?;
-                *time_ms = Some(i64::try_from(parsed.as_millis()).unwrap_or(0));
+                *time_ms = Some(millis(parsed));
             }
             tenants.insert(TenantName::new(&name).map_err(|error| error.to_string())?, times);
         }
