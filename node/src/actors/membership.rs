@@ -205,8 +205,13 @@ impl State {
         if let Some(reason) = shipping.and_then(|shipping| shipping.listings().obstacle()) {
             return Some(reason);
         }
-        let ring = self.arguments.hashring.as_ref()?;
         let state = cluster.state();
+        // At version 0 the successor of a lost node would be active, and so ready, while the lost
+        // one still votes and counts as a copy.
+        if state.version == 0 && state.is_complete() {
+            return Some("the nodes agree on their version in a moment".to_owned());
+        }
+        let ring = self.arguments.hashring.as_ref()?;
         let table = state.hashrings.get(ring).is_some_and(|r| r.has_table());
         (!table).then(|| format!("hashring {ring:?} has no shard table yet"))
     }

@@ -36,6 +36,17 @@ fn without_a_bucket_a_drain_names_its_end_and_can_be_cancelled() {
 }
 
 #[test]
+fn a_new_cluster_is_ready_only_when_it_takes_all_commands() {
+    // Without a bucket no list delays readiness. The gap lasted less than half a second.
+    for _ in 0..3 {
+        let cluster = start_without_bucket(plan(3));
+        let path = "/api/v1/granary/bucket/forget";
+        let response = tests::http::post_form(cluster.nodes[0].at.http, path, "").unwrap();
+        assert!(response.is_success(), "{response:?}");
+    }
+}
+
+#[test]
 fn without_a_bucket_lost_disks_count_for_their_time_until_the_loss_is_accepted() {
     let mut cluster = start_without_bucket(plan(3));
     write_aged(&cluster.nodes[0], 0);
