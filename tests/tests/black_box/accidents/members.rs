@@ -40,9 +40,8 @@ fn a_new_cluster_is_ready_only_when_it_takes_all_commands() {
     // Without a bucket no list delays readiness. The gap lasted less than half a second.
     for _ in 0..3 {
         let cluster = start_without_bucket(plan(3));
-        let path = "/api/v1/granary/bucket/forget";
-        let response = tests::http::post_form(cluster.nodes[0].at.http, path, "").unwrap();
-        assert!(response.is_success(), "{response:?}");
+        let logs: String = cluster.nodes.iter().map(|node| node.log_text()).collect();
+        assert!(logs.contains("RaiseVersion"), "{logs}");
     }
 }
 
