@@ -19,7 +19,7 @@ pub const FLAG_PENDING: u8 = 4;
 pub const FLAG_NEW: u8 = 8;
 /// The sample at `last_ms` was in a part that is dropped; `last_bits` means nothing.
 pub const FLAG_FORGOTTEN: u8 = 16;
-/// A side sample at `last_ms` has a greater value than `last_bits`.
+/// A side sample or another chunk may have a greater value at `last_ms` than `last_bits`.
 pub const FLAG_OVERLAID: u8 = 32;
 
 /// The fields that an append needs, in one cache line.

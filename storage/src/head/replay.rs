@@ -12,7 +12,7 @@ use proto::{SampleBatch, SeriesId, TenantName, greater_value, same_value};
 
 use super::chunks::{AppliedFrame, Closed};
 use super::frame::{Frame, SavedChunk, SavedSeries};
-use super::lines::{FLAG_FORGOTTEN, FLAG_NEW};
+use super::lines::{FLAG_FORGOTTEN, FLAG_NEW, FLAG_OVERLAID};
 use super::metadata::Metadata;
 use super::options::CHUNK_SAMPLES_MAX;
 use super::partition::{Partition, Shared};
@@ -279,8 +279,10 @@ impl Partition {
         if newest {
             self.close_tail(slot);
             let hot = self.hot.at_mut(slot);
-            hot.flags &= !(FLAG_NEW | FLAG_FORGOTTEN);
+            hot.flags &= !(FLAG_NEW | FLAG_FORGOTTEN | FLAG_OVERLAID);
             hot.set_xor_state(&state);
+        } else if state.last_ms == self.hot.at(slot).last_ms {
+            self.hot.at_mut(slot).flags |= FLAG_OVERLAID;
         }
         if newest && chunk.is_tail {
             let hot = self.hot.at_mut(slot);
