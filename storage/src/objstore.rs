@@ -16,10 +16,20 @@
 //! not support are errors if ignoring them could cost data or secrecy; otherwise
 //! [`ObjstoreConfig::warnings`] names them. docs/bucket-file.md lists all keys.
 
+mod azure;
+mod connector;
+mod counted;
 mod directory;
+mod gcs;
+mod http;
 mod keys;
+mod link;
+mod lists;
 mod prefix;
 mod s3;
+mod tls;
+mod variables;
+mod xml;
 mod yaml;
 
 use std::fmt;
@@ -32,11 +42,16 @@ use object_store::prefix::PrefixStore;
 
 use crate::StorageError;
 use crate::error::with_causes;
+use azure::AzureOptions;
+use counted::{CountedStore, Counter};
 use directory::Directory;
+use gcs::GcsOptions;
 use keys::Section;
 use prefix::{TwoPrefixes, folder_of};
-use s3::{S3Options, Variables};
+use s3::S3Options;
+use variables::Variables;
 
+pub use counted::{CountedRequest, RequestCounter};
 pub use s3::S3Config;
 
 /// Longest configuration that is read, bytes.
@@ -69,12 +84,12 @@ pub enum Provider {
         /// Its path; created if missing.
         directory: PathBuf,
     },
-    /// Google Cloud Storage. Its configuration is checked, but it cannot be opened yet.
+    /// Google Cloud Storage.
     Gcs {
         /// Name of the bucket.
         bucket: String,
     },
-    /// Azure Blob Storage. Its configuration is checked, but it cannot be opened yet.
+    /// Azure Blob Storage.
     Azure {
         /// Name of the container.
         container: String,
@@ -89,6 +104,8 @@ pub struct ObjstoreConfig {
     /// Path in the bucket for all objects; may be empty.
     pub prefix: String,
     s3: S3Options,
+    gcs: GcsOptions,
+    azure: AzureOptions,
     /// Prefix and directory as typed, each with the number that earlier releases made of it.
     misread_prefix: Option<(String, String)>,
     misread_directory: Option<(String, String)>,
@@ -129,21 +146,44 @@ impl ObjstoreConfig {
         let mut config = root.section("config")?;
         root.finish()?;
         let mut misread_directory = None;
-        let (provider, s3) = match kind.to_ascii_uppercase().as_str() {
+        let mut s3 = S3Options::default();
+        let mut gcs = GcsOptions::default();
+        let mut azure = AzureOptions::default();
+        let provider = match kind.to_ascii_uppercase().as_str() {
             "S3" => {
-                let (s3, options) = S3Config::parse(config, &mut warnings)?;
-                (Provider::S3(s3), options)
+                let parsed;
+                (parsed, s3) = S3Config::parse(config, &mut warnings)?;
+                Provider::S3(parsed)
+            }
+            "GCS" => {
+                let bucket;
+                (bucket, gcs) = GcsOptions::parse(config, &mut warnings)?;
+                Provider::Gcs { bucket }
+            }
+            "AZURE" => {
+                let container;
+                (container, azure) = AzureOptions::parse(config, &mut warnings)?;
+                Provider::Azure { container }
             }
             "FILESYSTEM" => {
                 let typed = config.required("directory")?;
                 misread_directory =
                     config.misread("directory").map(|number| (typed.clone(), number));
                 config.finish()?;
-                (Provider::Filesystem { directory: typed.into() }, S3Options::default())
+                Provider::Filesystem { directory: typed.into() }
             }
-            _ => (parse_unbuilt(&kind, config)?, S3Options::default()),
+            _ => return Err(unknown_type(&kind)),
         };
-        Ok(ObjstoreConfig { provider, prefix, s3, misread_prefix, misread_directory, warnings })
+        Ok(ObjstoreConfig {
+            provider,
+            prefix,
+            s3,
+            gcs,
+            azure,
+            misread_prefix,
+            misread_directory,
+            warnings,
+        })
     }
 
     /// A sentence for each key that is set and has no effect in granary.
@@ -170,11 +210,8 @@ impl ObjstoreConfig {
                 let bucket = Bucket::from_store(Arc::new(Directory::open(directory)?), name);
                 Bucket { secret_key_name: "directory", ..bucket }
             }
-            Provider::Gcs { .. } => {
-                let remedy = "take type S3 with the endpoint storage.googleapis.com and HMAC keys";
-                return Err(not_built("GCS", remedy));
-            }
-            Provider::Azure { .. } => return Err(not_built("AZURE", "take S3 or FILESYSTEM")),
+            Provider::Gcs { bucket } => self.gcs.open(bucket, variables)?,
+            Provider::Azure { container } => self.azure.open(container, variables)?,
         };
         Ok(if self.prefix.is_empty() { bucket } else { self.below_prefix(bucket) })
     }
@@ -213,6 +250,13 @@ impl Bucket {
         Bucket { store, name: name.into(), secret_key_name, misread: None }
     }
 
+    /// Tells `counter` of each request from now on.
+    #[must_use]
+    pub fn counted(self, counter: RequestCounter) -> Bucket {
+        let store = CountedStore { store: self.store, counter: Counter(counter) };
+        Bucket { store: Arc::new(store), ..self }
+    }
+
     /// The store. Its paths are relative to the configured prefix.
     pub fn store(&self) -> &Arc<dyn ObjectStore> {
         &self.store
@@ -243,9 +287,10 @@ impl Bucket {
                 "{name} refuses the credentials: check {keys} of the objstore configuration: {text}"
             ));
         }
-        if matches!(error, object_store::Error::NotFound { .. }) || text.contains("NoSuchBucket") {
+        let is_missing = ["NoSuchBucket", "ContainerNotFound"].iter().any(|c| text.contains(c));
+        if is_missing || matches!(error, object_store::Error::NotFound { .. }) {
             return StorageError::Invalid(format!(
-                "{name} does not exist: check bucket and endpoint of the objstore configuration"
+                "{name} does not exist: check its name and endpoint in the objstore configuration"
             ));
         }
         StorageError::bucket(format!("{name} cannot be listed"), error)
@@ -256,7 +301,13 @@ impl Bucket {
 fn is_denied(error: &object_store::Error) -> bool {
     use object_store::Error;
     let text = error.to_string();
-    let codes = ["AccessDenied", "SignatureDoesNotMatch", "InvalidAccessKeyId", "403 Forbidden"];
+    let codes = [
+        "AccessDenied",
+        "SignatureDoesNotMatch",
+        "InvalidAccessKeyId",
+        "401 Unauthorized",
+        "403 Forbidden",
+    ];
     matches!(error, Error::PermissionDenied { .. } | Error::Unauthenticated { .. })
         || codes.iter().any(|code| text.contains(code))
 }
@@ -265,57 +316,31 @@ fn invalid(message: String) -> StorageError {
     StorageError::Invalid(format!("objstore configuration: {message}"))
 }
 
-fn not_built(kind: &str, remedy: &str) -> StorageError {
-    invalid(format!("type {kind} is parsed but not built into this binary; {remedy}"))
+fn unknown_type(kind: &str) -> StorageError {
+    if kind.is_empty() {
+        return invalid("the key type is missing".to_owned());
+    }
+    let hint = match keys::suggestion(kind, &["S3", "GCS", "AZURE", "FILESYSTEM"]) {
+        hint if hint.is_empty() => "; take S3, GCS, AZURE or FILESYSTEM".to_owned(),
+        hint => hint,
+    };
+    invalid(format!("type {kind:?} is not supported{hint}"))
 }
 
-/// Checks the keys of a type that cannot be opened.
-fn parse_unbuilt(kind: &str, mut config: Section<'_>) -> Result<Provider, StorageError> {
-    let provider = match kind.to_ascii_uppercase().as_str() {
-        "GCS" => {
-            let keys = [
-                "service_account",
-                "use_grpc",
-                "grpc_conn_pool_size",
-                "http_config",
-                "chunk_size_bytes",
-                "max_retries",
-            ];
-            keys.iter().for_each(|key| config.skip(key));
-            Provider::Gcs { bucket: config.required("bucket")? }
-        }
-        "AZURE" => {
-            let keys = [
-                "storage_account",
-                "storage_account_key",
-                "storage_connection_string",
-                "storage_create_container",
-                "endpoint",
-                "user_assigned_id",
-                "max_retries",
-                "reader_config",
-                "pipeline_config",
-                "http_config",
-                "msi_resource",
-                "az_tenant_id",
-                "client_id",
-                "client_secret",
-            ];
-            keys.iter().for_each(|key| config.skip(key));
-            Provider::Azure { container: config.required("container")? }
-        }
-        "" => return Err(invalid("the key type is missing".to_owned())),
-        _ => {
-            let known = ["S3", "GCS", "AZURE", "FILESYSTEM"];
-            let hint = match keys::suggestion(kind, &known) {
-                hint if hint.is_empty() => "; take S3 or FILESYSTEM".to_owned(),
-                hint => hint,
-            };
-            return Err(invalid(format!("type {kind:?} is not supported{hint}")));
-        }
-    };
-    config.finish()?;
-    Ok(provider)
+/// Reads the file that a key or a variable names.
+fn read_named(key: &str, path: &str) -> Result<Vec<u8>, StorageError> {
+    read_file(path).map_err(|error| invalid(format!("{key}: cannot read {path}: {error}")))
+}
+
+fn read_file(path: &str) -> std::io::Result<Vec<u8>> {
+    use std::io::Read;
+
+    const BYTES_MAX: u64 = 4 << 20;
+    let mut bytes = Vec::new();
+    if std::fs::File::open(path)?.take(BYTES_MAX).read_to_end(&mut bytes)? as u64 == BYTES_MAX {
+        return Err(std::io::Error::other("it has 4 MiB or more"));
+    }
+    Ok(bytes)
 }
 
 #[cfg(test)]

@@ -49,11 +49,6 @@ impl<'a> Section<'a> {
         }
     }
 
-    /// Accepts a key with any value.
-    pub(super) fn skip(&mut self, key: &str) {
-        self.take(key);
-    }
-
     /// A scalar as it was typed; "" if it is missing.
     pub(super) fn text(&mut self, key: &str) -> Result<String, StorageError> {
         match self.take(key).map(|node| &node.value) {

@@ -2,36 +2,24 @@
 
 mod credentials;
 mod encryption;
-mod link;
-mod lists;
 mod region;
-mod tls;
 mod transport;
-mod xml;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use object_store::aws::AmazonS3Builder;
 use object_store::{ObjectStore, RetryConfig};
 
+use super::http::{HttpOptions, is_url, parse_retries, retry};
 use super::keys::Section;
-use super::{Secret, invalid};
+use super::tls::Server;
+use super::variables::Variables;
+use super::{Secret, invalid, read_file, read_named};
 use crate::StorageError;
 use credentials::Chain;
-pub(super) use credentials::Variables;
 use encryption::Encryption;
-use link::{Link, TimeLimits};
 use region::Region;
-use tls::TlsFiles;
 use transport::Transport;
-
-/// Retries of a request if `max_retries` is not set.
-const RETRIES: usize = 3;
-/// Greatest `max_retries`.
-const RETRIES_MAX: u64 = 100;
-/// After this time a request is not retried.
-const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The keys of Thanos' S3 configuration that say where the bucket is, and who asks.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -63,10 +51,9 @@ pub struct S3Config {
 pub(super) struct S3Options {
     chain: Chain,
     encryption: Encryption,
-    tls: TlsFiles,
+    http: HttpOptions,
     omits_md5: bool,
     lists_v1: bool,
-    limits: TimeLimits,
 }
 
 impl S3Config {
@@ -89,15 +76,15 @@ impl S3Config {
         let options = S3Options {
             chain: Chain::parse(&mut keys, &config)?,
             encryption: Encryption::parse(keys.section("sse_config")?, warnings)?,
-            tls: config.parse_http(keys.section("http_config")?, warnings)?,
+            http: HttpOptions::parse(keys.section("http_config")?, &config.url(), warnings)?,
             omits_md5: !keys.flag_or("send_content_md5", true)?,
             lists_v1: match keys.text("list_objects_version")?.as_str() {
                 "" | "v2" => false,
                 "v1" => true,
                 _ => return Err(keys.fault("list_objects_version", "is neither v1 nor v2")),
             },
-            limits: TimeLimits::default(),
         };
+        config.insecure_skip_verify = options.http.skips_verify;
         if keys.flag("signature_version2")? {
             let fault = "is not supported: granary signs with version 4. Remove the key if the \
                          store accepts that version";
@@ -121,29 +108,6 @@ impl S3Config {
             "virtual-hosted" => Ok(true),
             _ => Err(keys.fault("bucket_lookup_type", "is none of auto, path and virtual-hosted")),
         }
-    }
-
-    fn parse_http(
-        &mut self,
-        mut keys: Section<'_>,
-        warnings: &mut Vec<String>,
-    ) -> Result<TlsFiles, StorageError> {
-        let no_effect = [
-            "idle_conn_timeout",
-            "response_header_timeout",
-            "tls_handshake_timeout",
-            "expect_continue_timeout",
-            "max_idle_conns",
-            "max_idle_conns_per_host",
-            "max_conns_per_host",
-            "disable_compression",
-        ];
-        no_effect.iter().for_each(|key| keys.ignore(key, warnings));
-        let mut tls = keys.section("tls_config")?;
-        self.insecure_skip_verify =
-            keys.flag("insecure_skip_verify")? | tls.flag("insecure_skip_verify")?;
-        keys.finish()?;
-        TlsFiles::parse(tls, self)
     }
 
     fn check(&self) -> Result<(), StorageError> {
@@ -193,13 +157,13 @@ impl S3Config {
         options: &S3Options,
         variables: &Variables,
     ) -> Result<Arc<dyn ObjectStore>, StorageError> {
-        // An error means that the process has a provider already, which is fine.
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        let server = Server { url: &self.url(), skips_verify: self.insecure_skip_verify };
+        let link = options.http.link(server)?;
         let profile = options.chain.profile(self, variables)?;
         let region = Region::new(self, variables.region().or(profile.region()));
         let credentials = options.chain.credentials(self, variables, &profile, &region.name())?;
         let transport = Transport {
-            link: Link::new(options.tls.client(self)?, options.limits)?,
+            link,
             credentials: credentials.clone(),
             region: Arc::new(region),
             bucket_url: self.bucket_url(),
@@ -226,40 +190,8 @@ impl S3Config {
     }
 
     fn retry(&self) -> RetryConfig {
-        let max_retries = self.max_retries.unwrap_or(RETRIES);
-        RetryConfig { max_retries, retry_timeout: RETRY_TIMEOUT, ..RetryConfig::default() }
+        retry(self.max_retries)
     }
-}
-
-/// object_store panics at its first request unless both parsers take the URL.
-fn is_url(text: &str) -> bool {
-    text.parse::<hyper::Uri>().is_ok()
-        && text.parse::<reqwest::Url>().is_ok()
-        && !text.contains(['?', '#'])
-}
-
-fn parse_retries(keys: &mut Section<'_>) -> Result<Option<usize>, StorageError> {
-    match keys.number("max_retries")? {
-        None | Some(0) => Ok(None),
-        Some(retries) if retries <= RETRIES_MAX => Ok(Some(retries as usize)),
-        Some(_) => Err(keys.fault("max_retries", &format!("is more than {RETRIES_MAX}"))),
-    }
-}
-
-/// Reads the file that a key or a variable names.
-fn read_named(key: &str, path: &str) -> Result<Vec<u8>, StorageError> {
-    read_file(path).map_err(|error| invalid(format!("{key}: cannot read {path}: {error}")))
-}
-
-fn read_file(path: &str) -> std::io::Result<Vec<u8>> {
-    use std::io::Read;
-
-    const BYTES_MAX: u64 = 4 << 20;
-    let mut bytes = Vec::new();
-    if std::fs::File::open(path)?.take(BYTES_MAX).read_to_end(&mut bytes)? as u64 == BYTES_MAX {
-        return Err(std::io::Error::other("it has 4 MiB or more"));
-    }
-    Ok(bytes)
 }
 
 #[cfg(test)]

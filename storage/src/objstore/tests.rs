@@ -1,5 +1,6 @@
 //! Configurations of Thanos' users, and common mistakes.
 
+mod clouds;
 mod typed;
 
 use super::*;
@@ -115,12 +116,7 @@ fn what_cannot_be_honoured_is_refused_by_name() {
 
 #[test]
 fn other_types() {
-    let gcs = ObjstoreConfig::parse("type: GCS\nconfig: {bucket: b, service_account: x}").unwrap();
-    assert!(gcs.open().unwrap_err().to_string().contains("GCS is parsed but not built"));
-    let azure = "type: AZURE\nconfig: {container: c, storage_account_key: hush}";
-    let azure = ObjstoreConfig::parse(azure).unwrap();
-    assert!(azure.open().unwrap_err().to_string().contains("AZURE is parsed but not built"));
-    assert!(!format!("{azure:?}").contains("hush"));
+    assert!(message("type: SWIFT").contains("take S3, GCS, AZURE or FILESYSTEM"));
     assert!(message("").contains("type is missing"));
     assert!(message("type: S3\n---\ntype: S3\n").contains("not one valid YAML document"));
     assert!(message("- a").contains("no mapping"));

@@ -42,7 +42,7 @@ fn config_check_and_print_end_with_the_error_of_a_start() {
     for (flags, text, part) in [
         ("--objstore.config-file=file", "not: [yaml", "--objstore.config"),
         ("--objstore.config-file=file", "{type: nonsense}", "--objstore.config"),
-        ("--objstore.config-file=file", "{type: GCS, config: {bucket: b}}", "GCS"),
+        ("--objstore.config-file=file", "{type: GCS, config: {bucket: gs://b}}", "without gs://"),
         ("--receive.limits-config-file=file", "write: {defualt: {}}", "defualt"),
         ("--receive.limits-config-file=missing", "", "No such file"),
         ("--http.config=file", "basic_auth_users: {a: plain}", "no bcrypt hash"),

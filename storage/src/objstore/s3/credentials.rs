@@ -12,42 +12,22 @@ use super::{S3Config, is_url, read_file};
 use crate::StorageError;
 use crate::objstore::invalid;
 use crate::objstore::keys::Section;
-
-/// The variables of the environment that concern S3, without empty ones.
-#[derive(Default)]
-pub(in crate::objstore) struct Variables(BTreeMap<String, String>);
+use crate::objstore::variables::Variables;
 
 impl Variables {
-    pub(in crate::objstore) fn of_process() -> Variables {
-        let all = std::env::vars_os();
-        Variables::of(all.filter_map(|(name, value)| {
-            Some((name.into_string().ok()?, value.into_string().ok()?))
-        }))
-    }
-
-    pub(super) fn of(all: impl Iterator<Item = (String, String)>) -> Variables {
-        let ours = all.filter(|(name, _)| name.starts_with("AWS_") || name == "HOME");
-        // A secret that `echo` wrote ends in a line break.
-        let trimmed = ours.map(|(name, value)| (name, value.trim().to_owned()));
-        Variables(trimmed.filter(|(_, value)| !value.is_empty()).collect())
-    }
-
-    fn get(&self, name: &str) -> Option<&str> {
-        self.0.get(name).map(String::as_str)
-    }
-
     pub(super) fn region(&self) -> Option<&str> {
         self.get("AWS_REGION").or(self.get("AWS_DEFAULT_REGION"))
     }
 
     /// A builder with all variables that object_store knows.
     pub(super) fn builder(&self) -> AmazonS3Builder {
-        self.0.iter().fold(AmazonS3Builder::new(), |builder, (name, value)| {
-            match name.to_ascii_lowercase().parse() {
+        self.beginning_with("AWS_").fold(
+            AmazonS3Builder::new(),
+            |builder, (name, value)| match name.to_ascii_lowercase().parse() {
                 Ok(key) => builder.with_config(key, value),
                 Err(_) => builder,
-            }
-        })
+            },
+        )
     }
 
     /// The path that a variable names, or else a file in `~/.aws`.

@@ -8,7 +8,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use object_store::HeaderMap;
 use parking_lot::Mutex;
 
-use super::{S3Config, xml};
+use super::S3Config;
+use crate::objstore::xml;
 
 /// Region of stores that have none. Every store tells a bucket's region to requests for this one.
 pub(super) const DEFAULT: &str = "us-east-1";

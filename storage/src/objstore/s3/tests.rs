@@ -2,6 +2,8 @@
 
 mod store;
 
+use std::time::Duration;
+
 use futures::TryStreamExt;
 use object_store::ObjectStoreExt;
 use object_store::path::Path;
@@ -10,7 +12,8 @@ use proptest::test_runner::RngSeed;
 
 use super::*;
 use crate::bucket::{list_blocks, owners};
-use crate::objstore::{Bucket, ObjstoreConfig, Provider};
+use crate::objstore::link::TimeLimits;
+use crate::objstore::{Bucket, ObjstoreConfig, Provider, lists, xml};
 use store::{Reply, Seen, Store};
 
 const KEYS: &str = "access_key: id, secret_key: hush";
@@ -279,7 +282,7 @@ async fn errors_name_their_cause_and_no_secret() {
 fn impatient(store: &Store, answer: Duration) -> Bucket {
     let mut config = config_of(store, KEYS);
     let repeats = [Duration::from_millis(100), Duration::from_millis(300)];
-    config.s3.limits = TimeLimits { repeats, answer, pause: Duration::from_secs(1) };
+    config.s3.http.limits = TimeLimits { repeats, answer, pause: Duration::from_secs(1) };
     config.open().unwrap()
 }
 

@@ -7,25 +7,20 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use futures::TryStreamExt;
 use md5::{Digest, Md5};
 use object_store::aws::{AwsAuthorizer, AwsCredentialProvider};
 use object_store::client::{
-    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody,
-    HttpResponse, HttpResponseBody, HttpService,
+    HttpClient, HttpConnector, HttpError, HttpRequest, HttpRequestBody, HttpResponse, HttpService,
 };
 use object_store::{ClientOptions, HeaderValue};
 use reqwest::header::AUTHORIZATION;
 use reqwest::{Method, Url};
 
-use super::link::{Link, bytes_of};
 use super::region::{self, Region};
-use super::{lists, xml};
+use crate::objstore::http::{failure, has_parameter, reason, text_of};
+use crate::objstore::link::{Link, bytes_of};
+use crate::objstore::{lists, xml};
 
-/// Longest list or refusal that is read. A page has 1,000 keys of up to 1 KiB.
-const TEXT_BYTES_MAX: usize = 64 << 20;
-/// Most characters of a refusal that an error shows.
-const REASON_CHARS_MAX: usize = 300;
 /// Most unfinished uploads of one object that are aborted at a time.
 const ABORTS_MAX: usize = 16;
 
@@ -178,41 +173,7 @@ fn beside(cause: &HttpRequest, method: Method, url: &str) -> Result<HttpRequest,
     request.body(HttpRequestBody::empty()).map_err(failure)
 }
 
-fn has_parameter(request: &HttpRequest, name: &str) -> bool {
-    let mut pairs = request.uri().query().unwrap_or_default().split('&');
-    pairs.any(|pair| pair.split('=').next() == Some(name))
-}
-
-async fn text_of(body: HttpResponseBody) -> Result<String, HttpError> {
-    let mut pieces = body.bytes_stream();
-    let mut bytes = Vec::new();
-    while let Some(piece) = pieces.try_next().await? {
-        if bytes.len() + piece.len() > TEXT_BYTES_MAX {
-            return Err(failure(format!("the answer has more than {TEXT_BYTES_MAX} bytes")));
-        }
-        bytes.extend_from_slice(&piece);
-    }
-    Ok(String::from_utf8_lossy(&bytes).into_owned())
-}
-
-/// Code and message of a refusal, in one line. The rest may repeat the request with its secrets.
-fn reason(body: &str) -> String {
-    let text = match xml::first(body, "Code") {
-        Some(code) => {
-            let message = xml::first(body, "Message").and_then(xml::unescape);
-            format!("{code}: {}", message.unwrap_or_default())
-        }
-        None => body.to_owned(),
-    };
-    let text: String = text.chars().take(REASON_CHARS_MAX).collect();
-    text.split_whitespace().collect::<Vec<_>>().join(" ")
-}
-
 fn from_hex(digits: &str) -> Option<Vec<u8>> {
     let starts = (0..digits.len()).step_by(2);
     starts.map(|at| u8::from_str_radix(digits.get(at..at + 2)?, 16).ok()).collect()
-}
-
-fn failure(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> HttpError {
-    HttpError::new_boxed(HttpErrorKind::Unknown, error.into())
 }

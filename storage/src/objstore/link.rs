@@ -15,9 +15,9 @@ use reqwest::{Body, Client, ClientBuilder, RequestBuilder, Response};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
+use super::invalid;
 use crate::StorageError;
 use crate::error::with_causes;
-use crate::objstore::invalid;
 
 /// Time limit for a connection, DNS included. The system asks its second name server after 5 s.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -61,7 +61,9 @@ impl Link {
             .http1_only()
             .connect_timeout(CONNECT_TIMEOUT)
             .build()
-            .map_err(|error| invalid(format!("no client for S3: {}", with_causes(&error))))?;
+            .map_err(|error| {
+                invalid(format!("no client for the bucket: {}", with_causes(&error)))
+            })?;
         Ok(Link { client, limits })
     }
 

@@ -12,12 +12,30 @@ use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
 };
 
-use super::{S3Config, read_named};
+use super::keys::Section;
+use super::{invalid, read_named};
 use crate::StorageError;
-use crate::objstore::invalid;
-use crate::objstore::keys::Section;
 
 const SECTION: &str = "config.http_config.tls_config";
+
+/// The store at the other end.
+#[derive(Clone, Copy)]
+pub(super) struct Server<'a> {
+    pub(super) url: &'a str,
+    /// Whether any certificate is accepted.
+    pub(super) skips_verify: bool,
+}
+
+impl Server<'_> {
+    fn is_plain(&self) -> bool {
+        self.url.starts_with("http://")
+    }
+
+    fn host(&self) -> &str {
+        let rest = self.url.split_once("://").map_or(self.url, |(_, rest)| rest);
+        rest.split([':', '/']).next().unwrap_or_default()
+    }
+}
 
 /// Paths; each may be empty.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -30,7 +48,10 @@ pub(super) struct TlsFiles {
 }
 
 impl TlsFiles {
-    pub(super) fn parse(mut keys: Section<'_>, s3: &S3Config) -> Result<TlsFiles, StorageError> {
+    pub(super) fn parse(
+        mut keys: Section<'_>,
+        server: Server<'_>,
+    ) -> Result<TlsFiles, StorageError> {
         let mut files = TlsFiles {
             ca_file: keys.text("ca_file")?,
             cert_file: keys.text("cert_file")?,
@@ -41,7 +62,7 @@ impl TlsFiles {
             return Err(keys.fault("cert_file", "and key_file come together"));
         }
         let name = keys.text("server_name")?;
-        if !name.is_empty() && name != s3.host() && !s3.insecure && !s3.insecure_skip_verify {
+        if !name.is_empty() && name != server.host() && !server.is_plain() && !server.skips_verify {
             if files.ca_file.is_empty() {
                 let fault = "needs ca_file, which may name the system's bundle of certificates";
                 return Err(keys.fault("server_name", fault));
@@ -54,12 +75,12 @@ impl TlsFiles {
     }
 
     /// Reads the files.
-    pub(super) fn client(&self, s3: &S3Config) -> Result<ClientBuilder, StorageError> {
-        let client = ClientBuilder::new().https_only(!s3.insecure);
+    pub(super) fn client(&self, server: Server<'_>) -> Result<ClientBuilder, StorageError> {
+        let client = ClientBuilder::new().https_only(!server.is_plain());
         let own = self.own_certificate()?;
         let verifier = (!self.ca_file.is_empty()).then(|| self.verifier()).transpose()?;
-        let Some(verifier) = verifier.filter(|_| !s3.insecure_skip_verify) else {
-            let client = client.tls_danger_accept_invalid_certs(s3.insecure_skip_verify);
+        let Some(verifier) = verifier.filter(|_| !server.skips_verify) else {
+            let client = client.tls_danger_accept_invalid_certs(server.skips_verify);
             let Some(own) = own else { return Ok(client) };
             let identity =
                 Identity::from_pem(&own.pem).map_err(|error| fault("key_file", error))?;

@@ -8,18 +8,29 @@ use super::xml;
 /// A page without the keys for which object_store would fail the whole list, or which it would take
 /// for other keys. No block has such a file.
 pub(super) fn without_odd_keys(page: &str) -> String {
-    let page = xml::retain(page, "Contents", |object| {
-        xml::first(object, "Key").and_then(xml::unescape).is_none_or(|key| is_plain(&key))
-    });
-    xml::retain(&page, "CommonPrefixes", |folder| {
-        let name = xml::first(folder, "Prefix").and_then(xml::unescape);
-        name.is_none_or(|name| is_plain(name.strip_suffix('/').unwrap_or(&name)))
-    })
+    let page = xml::retain(page, "Contents", |object| name_in(object, "Key").is_none_or(is_plain));
+    xml::retain(&page, "CommonPrefixes", |folder| name_in(folder, "Prefix").is_none_or(is_folder))
 }
 
-fn is_plain(key: &str) -> bool {
+/// The same for Azure. It gives a name with a control character an attribute.
+pub(super) fn without_odd_blobs(page: &str) -> String {
+    let page = xml::retain(page, "Blob", |blob| name_in(blob, "Name").is_some_and(is_plain));
+    xml::retain(&page, "BlobPrefix", |folder| name_in(folder, "Name").is_some_and(is_folder))
+}
+
+fn name_in(entry: &str, element: &str) -> Option<String> {
+    xml::first(entry, element).and_then(xml::unescape)
+}
+
+fn is_folder(name: String) -> bool {
+    is_plain(name.strip_suffix('/').unwrap_or(&name).to_owned())
+}
+
+fn is_plain(key: String) -> bool {
     // A reader of XML may trim the text.
-    [key, key.trim()].iter().all(|key| Path::parse(key).is_ok_and(|path| path.as_ref() == *key))
+    [key.as_str(), key.trim()]
+        .iter()
+        .all(|key| Path::parse(key).is_ok_and(|path| path.as_ref() == *key))
 }
 
 /// The request for a page in version 1, which has a marker for both the start and the next page.

@@ -1,4 +1,4 @@
-//! Finds elements in the XML of S3. Texts have `<` escaped, so a search for tags is enough.
+//! Finds elements in the XML of a store. Texts have `<` escaped, so a search for tags is enough.
 
 /// The contents of all elements of this name that have no attributes.
 pub(super) fn all<'a>(xml: &'a str, name: &str) -> Vec<&'a str> {

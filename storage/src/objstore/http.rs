@@ -1,0 +1,119 @@
+//! What S3, GCS and Azure have in common: `http_config`, retries, and the texts of refusals.
+
+use std::time::Duration;
+
+use futures::TryStreamExt;
+use object_store::RetryConfig;
+use object_store::client::{HttpError, HttpErrorKind, HttpRequest, HttpResponseBody};
+
+use super::keys::Section;
+use super::link::{Link, TimeLimits};
+use super::tls::{Server, TlsFiles};
+use super::xml;
+use crate::StorageError;
+
+/// Retries of a request if `max_retries` is not set.
+const RETRIES: usize = 3;
+/// Greatest `max_retries`.
+const RETRIES_MAX: u64 = 100;
+/// After this time a request is not retried.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
+/// Longest list or refusal that is read. A page has some thousand keys of up to 1 KiB.
+const TEXT_BYTES_MAX: usize = 64 << 20;
+/// Most characters of a refusal that an error shows.
+const REASON_CHARS_MAX: usize = 300;
+
+/// The keys of `http_config`.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(super) struct HttpOptions {
+    pub(super) skips_verify: bool,
+    tls: TlsFiles,
+    pub(super) limits: TimeLimits,
+}
+
+impl HttpOptions {
+    /// `url` is the store's.
+    pub(super) fn parse(
+        mut keys: Section<'_>,
+        url: &str,
+        warnings: &mut Vec<String>,
+    ) -> Result<HttpOptions, StorageError> {
+        let no_effect = [
+            "idle_conn_timeout",
+            "response_header_timeout",
+            "tls_handshake_timeout",
+            "expect_continue_timeout",
+            "max_idle_conns",
+            "max_idle_conns_per_host",
+            "max_conns_per_host",
+            "disable_compression",
+        ];
+        no_effect.iter().for_each(|key| keys.ignore(key, warnings));
+        let mut tls = keys.section("tls_config")?;
+        let skips_verify = keys.flag("insecure_skip_verify")? | tls.flag("insecure_skip_verify")?;
+        keys.finish()?;
+        let tls = TlsFiles::parse(tls, Server { url, skips_verify })?;
+        Ok(HttpOptions { skips_verify, tls, limits: TimeLimits::default() })
+    }
+
+    /// Reads the files of `tls_config`.
+    pub(super) fn link(&self, server: Server<'_>) -> Result<Link, StorageError> {
+        // An error means that the process has a provider already, which is fine.
+        let _ = rustls::crypto::ring::default_provider().install_default();
+        Link::new(self.tls.client(server)?, self.limits)
+    }
+}
+
+pub(super) fn parse_retries(keys: &mut Section<'_>) -> Result<Option<usize>, StorageError> {
+    match keys.number("max_retries")? {
+        None | Some(0) => Ok(None),
+        Some(retries) if retries <= RETRIES_MAX => Ok(Some(retries as usize)),
+        Some(_) => Err(keys.fault("max_retries", &format!("is more than {RETRIES_MAX}"))),
+    }
+}
+
+pub(super) fn retry(retries: Option<usize>) -> RetryConfig {
+    let max_retries = retries.unwrap_or(RETRIES);
+    RetryConfig { max_retries, retry_timeout: RETRY_TIMEOUT, ..RetryConfig::default() }
+}
+
+/// object_store panics at its first request unless both parsers take the URL.
+pub(super) fn is_url(text: &str) -> bool {
+    text.parse::<hyper::Uri>().is_ok()
+        && text.parse::<reqwest::Url>().is_ok()
+        && !text.contains(['?', '#'])
+}
+
+pub(super) fn has_parameter(request: &HttpRequest, name: &str) -> bool {
+    let mut pairs = request.uri().query().unwrap_or_default().split('&');
+    pairs.any(|pair| pair.split('=').next() == Some(name))
+}
+
+pub(super) async fn text_of(body: HttpResponseBody) -> Result<String, HttpError> {
+    let mut pieces = body.bytes_stream();
+    let mut bytes = Vec::new();
+    while let Some(piece) = pieces.try_next().await? {
+        if bytes.len() + piece.len() > TEXT_BYTES_MAX {
+            return Err(failure(format!("the answer has more than {TEXT_BYTES_MAX} bytes")));
+        }
+        bytes.extend_from_slice(&piece);
+    }
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
+}
+
+/// Code and message of a refusal, in one line. The rest may repeat the request with its secrets.
+pub(super) fn reason(body: &str) -> String {
+    let text = match xml::first(body, "Code") {
+        Some(code) => {
+            let message = xml::first(body, "Message").and_then(xml::unescape);
+            format!("{code}: {}", message.unwrap_or_default())
+        }
+        None => body.to_owned(),
+    };
+    let text: String = text.chars().take(REASON_CHARS_MAX).collect();
+    text.split_whitespace().collect::<Vec<_>>().join(" ")
+}
+
+pub(super) fn failure(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> HttpError {
+    HttpError::new_boxed(HttpErrorKind::Unknown, error.into())
+}
