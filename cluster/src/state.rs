@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 mod apply;
 mod bucket;
 mod command;
+mod deletions;
 mod hashring;
 mod member;
 mod moves;
@@ -19,6 +20,7 @@ mod settings;
 pub(crate) use apply::check_spec;
 pub use bucket::{BucketList, ForeignBlocks, ForeignTenant};
 pub use command::{Answer, Command, HashringSpec, Registration};
+pub use deletions::Deletion;
 pub use hashring::{CopiesChange, Hashring, Loss, Times};
 pub use member::{Member, MemberState, Role};
 pub use settings::{BucketKind, LostDisk, NodeSettings, Settings};
@@ -79,7 +81,8 @@ pub struct ClusterState {
     /// them, so that nodes can be updated one after the other. From version 1 on, members go
     /// through the states of `steps`; from version 2 on, damage heals and copies can change; from
     /// version 3 on, blocks of others can be adopted; from version 4 on, they share lists of the
-    /// bucket; from version 5 on, they share settings and record changes of routes.
+    /// bucket; from version 5 on, they share settings, record changes of routes and delete
+    /// tenants.
     #[serde(default)]
     pub version: u32,
     /// How blocks of others are read; `None` leaves out those that name no tenant.
@@ -101,6 +104,9 @@ pub struct ClusterState {
     /// See [`ClusterState::may_have`].
     #[serde(default, skip_serializing_if = "moves::Moves::is_empty")]
     moves: moves::Moves,
+    /// See [`ClusterState::deletions`].
+    #[serde(default, skip_serializing_if = "deletions::Deletions::is_empty")]
+    deletions: deletions::Deletions,
     /// The highest epoch of a removed ring. A new ring of its name goes on from there, so that
     /// nobody takes an old table for the new one.
     #[serde(default)]

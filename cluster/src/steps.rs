@@ -2,7 +2,7 @@
 //!
 //! | state | next step of the leader |
 //! |---|---|
-//! | joining | active, once every node with a lease knows that queries must ask it |
+//! | joining | active, once it has no deleted tenant, and all know that queries must ask it |
 //! | active | lost, if it is silent and a younger node has its name, or if it is silent for long |
 //! | active, but damaged | healed, once the bucket has what all other replicas have |
 //! | leaving | removed, once the bucket has its samples |
@@ -55,7 +55,8 @@ impl Known<'_> {
         let of_rings = rings.filter_map(|ring| self.next_of_ring(ring));
         let members = self.state.members.iter();
         let of_members = members.filter_map(|(id, member)| self.next_of(*id, member));
-        let mut due = of_rings.chain(of_members).chain(self.next_of_moves());
+        let of_deletions = self.state.next_of_deletions(self.progress.applied, self.now_ms);
+        let mut due = of_rings.chain(of_members).chain(self.next_of_moves()).chain(of_deletions);
         // Some nodes may not be updated yet.
         due.find(|command| command.version() <= self.state.version)
     }
@@ -110,8 +111,9 @@ impl Known<'_> {
         if planted!("active-without-barrier") {
             is_known = true;
         }
+        let may_join = !is_silent && is_known && self.state.tenants_to_clear(id).next().is_none();
         match member.state {
-            MemberState::Joining if !is_silent && is_known && !self.awaits_loss(id) => {
+            MemberState::Joining if may_join && !self.awaits_loss(id) => {
                 Some(self.step(id, member, MemberState::Active))
             }
             MemberState::Joining | MemberState::Active if self.is_newly_lost(id) => {

@@ -20,6 +20,7 @@ use crate::readiness::Readiness;
 
 mod compaction;
 pub mod cut;
+mod deletion;
 mod early_cut;
 mod flush;
 mod healing;

@@ -1,8 +1,8 @@
-//! The node's blocks: cuts them from the head and removes them from the local disk after their
-//! retention. [`shipping`] uploads them to the bucket.
+//! The node's blocks: cuts them from the head, merges them, and removes them from the local disk
+//! after their retention. [`shipping`] uploads them to the bucket.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use cluster::Cluster;
 use journal::files::Files;
@@ -21,13 +21,20 @@ use crate::config::NodeConfig;
 use crate::env::{Env, Threads, run_blocking};
 use crate::error::NodeError;
 use crate::metrics::Metrics;
+use crate::read::Admission;
 use compactor::Compactor;
+use deleting::deleted_tenants;
 use expiry::ExpiryClock;
+use jobs::Resources;
+use merging::DiskMerges;
 use shipping::{OpenBucket, Shipping};
 
 pub(crate) mod compactor;
+mod deleting;
 mod expiry;
+pub(crate) mod jobs;
 pub mod listings;
+mod merging;
 mod retention;
 pub mod shipping;
 
@@ -48,6 +55,10 @@ pub struct Blocks {
     local: Arc<LocalBlocks>,
     shipping: Option<Arc<Shipping>>,
     compactor: Option<Arc<Compactor>>,
+    disk_merges: Option<DiskMerges>,
+    resources: Resources,
+    /// The reads whose memory the lists of blocks take.
+    reads: OnceLock<Admission>,
     pages: Arc<DiskPages>,
     labels: BTreeMap<String, String>,
     tenant_label: String,
@@ -99,6 +110,9 @@ impl Blocks {
             local,
             shipping,
             compactor: compactor.map(Arc::new),
+            disk_merges: DiskMerges::of(config),
+            resources: Resources::new(config, env),
+            reads: OnceLock::new(),
             pages,
             labels: config.external_labels.clone(),
             tenant_label: config.receive.tenant_label.clone(),
@@ -185,14 +199,37 @@ impl Blocks {
     }
 
     fn draw_ulid(&self, now_ms: i64) -> Ulid {
+        // So no block is taken for an old one of a deleted tenant, whatever the clocks do.
+        let now_ms = now_ms.max(deleted_tenants(&self.cluster.state()).new_blocks_from_ms());
         let random: u128 = self.random.lock().random();
         tagged(Ulid::from_parts(u64::try_from(now_ms).unwrap_or(0), random))
+    }
+
+    /// From now on the lists of blocks count against the memory of these reads.
+    pub(crate) fn charge_lists_to(&self, reads: Admission) {
+        self.reads.get_or_init(|| reads);
+    }
+
+    fn charge_lists(&self, metrics: &Metrics) {
+        let listing = self.shipping.as_ref().map(|shipping| shipping.index().listing());
+        let bytes = self.local.held_bytes() + listing.as_ref().map_or(0, |list| list.held_bytes());
+        metrics.lists_bytes.set(bytes as i64);
+        metrics.bucket_blocks.set(listing.map_or(0, |list| list.ulids().count()) as i64);
+        let fits = self.reads.get().is_none_or(|reads| reads.make_room_for_lists(bytes));
+        if !fits && metrics.is_log_due("lists of blocks") {
+            tracing::warn!(
+                bytes,
+                "the lists of blocks outgrow --query.max-bytes, so the node may pass \
+                 --memory.limit: raise it, lower --tsdb.retention, or let --compact merge blocks"
+            );
+        }
     }
 
     /// Uploads local blocks to the bucket, if there is one.
     pub async fn upload(&self, metrics: &Metrics) {
         metrics.blocks_local.set(self.local.list().len() as i64);
         metrics.blocks_damaged.set(self.local.damaged().len() as i64);
+        self.charge_lists(metrics);
         if let Some(shipping) = &self.shipping {
             shipping.upload_all(metrics).await;
         }

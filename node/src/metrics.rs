@@ -13,6 +13,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Metric, Registry, Unit};
 use proto::TenantName;
+use storage::objstore::CountedRequest;
 use tokio::time::Instant;
 
 /// Labels of a counted HTTP request.
@@ -45,11 +46,20 @@ pub struct ResultLabels {
     pub result: &'static str,
 }
 
-/// Labels of a job in the bucket.
+/// Labels of a job.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 pub struct JobLabels {
-    /// `compact`, `grow`, `downsample`, `mark`, `unmark`, `delete`, `clean`.
+    /// `compact`, `grow`, `downsample`, `mark`, `unmark`, `delete`, `clean`, `disk`.
     pub kind: &'static str,
+    /// `success`, `failure`.
+    pub result: &'static str,
+}
+
+/// Labels of a request to the bucket.
+#[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
+pub struct BucketRequestLabels {
+    /// `get`, `head`, `put`, `list`, `delete`.
+    pub operation: &'static str,
     /// `success`, `failure`.
     pub result: &'static str,
 }
@@ -220,13 +230,21 @@ metrics! {
         "Local blocks past their retention that stay, as they cannot be read from the bucket"
     );
     compaction_jobs: Family<JobLabels, Counter> =
-        plain("granary_compaction_jobs", "Jobs in the bucket, by kind and result");
+        plain("granary_compaction_jobs", "Jobs in the bucket and on disk, by kind and result");
     compaction_backlog: Gauge =
         plain("granary_compaction_backlog_jobs", "Jobs in the bucket that wait for this node");
     compaction_set_aside: Gauge =
         plain("granary_compaction_blocks_set_aside", "Blocks that jobs could not read");
     compaction_written: Counter =
         plain("granary_compaction_written_bytes", "Bytes of the blocks that jobs have written");
+    bucket_requests: Family<BucketRequestLabels, Counter> =
+        plain("granary_bucket_requests", "Requests to the bucket, by operation and result");
+    bucket_read: Counter = bytes("granary_bucket_read", "Objects read from the bucket");
+    bucket_written: Counter = bytes("granary_bucket_written", "Objects written to the bucket");
+    bucket_blocks: Gauge = plain("granary_bucket_blocks", "Blocks in the bucket, also marked ones");
+    lists_bytes: Gauge =
+        bytes("granary_block_lists", "Memory for the lists of local blocks and of the bucket");
+    tenants_deleting: Gauge = plain("granary_tenants_deleting", "Tenants that are being deleted");
     disk_cache_bytes: Gauge =
         plain("granary_bucket_disk_cache_bytes", "Most disk space that cached pages take now");
     bucket_list_age: Gauge = whole_seconds(
@@ -315,6 +333,30 @@ impl Metrics {
             tenants.insert(tenant.clone());
         }
         TenantLabels { tenant: tenant.to_string() }
+    }
+
+    /// Removes the series of a deleted tenant, which makes room for those of another one.
+    pub(crate) fn forget_tenant(&self, tenant: &TenantName) {
+        self.tenants.lock().remove(tenant);
+        let labels = TenantLabels { tenant: tenant.to_string() };
+        for family in [&self.tenant_samples, &self.tenant_rejected_samples, &self.tenant_queries] {
+            family.remove(&labels);
+        }
+        self.tenant_series.remove(&labels);
+        self.tenant_query_seconds.remove(&labels);
+        self.tenant_query_cpu_seconds.remove(&labels);
+    }
+
+    pub(crate) fn count_job(&self, kind: &'static str, is_done: bool) {
+        let result = if is_done { "success" } else { "failure" };
+        self.compaction_jobs.get_or_create(&JobLabels { kind, result }).inc();
+    }
+
+    pub(crate) fn count_bucket_request(&self, request: CountedRequest) {
+        let CountedRequest { operation, has_failed, bytes } = request;
+        let result = if has_failed { "failure" } else { "success" };
+        self.bucket_requests.get_or_create(&BucketRequestLabels { operation, result }).inc();
+        if operation == "put" { &self.bucket_written } else { &self.bucket_read }.inc_by(bytes);
     }
 
     /// Counts samples that a limit refused.

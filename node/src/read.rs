@@ -10,6 +10,7 @@
 pub mod admission;
 pub mod completeness;
 pub(crate) mod convert;
+mod deleted;
 mod downsampled;
 mod error;
 mod fanout;

@@ -199,6 +199,7 @@ impl Start {
         let http_address = self.listeners.http.address();
         let write_address = self.listeners.write.address();
         let bucket = open_bucket(&self.config, &self.env)?;
+        let bucket = bucket.map(|bucket| bucket.counted(self.metrics.clone()));
         let cluster = self.open_cluster(grpc_address, http_address, bucket.as_ref()).await?;
         let own = node_settings(&self.config);
         settings::check_start(&cluster, &own, self.config.roles.receive)
@@ -237,6 +238,7 @@ impl Start {
         let admission = Admission::of_queries(query.concurrent_max, query.bytes_max, workers);
         let (limits, threads) = (self.env.limits.clone(), self.env.threads.clone());
         let admission = admission.with_cpu(CpuQuotas::new(limits, threads, self.metrics.clone()));
+        blocks.charge_lists_to(admission.clone());
         let peer_parts = PeerParts {
             lanes: lanes.clone(),
             replica: replica.clone(),

@@ -27,6 +27,8 @@ pub trait Threads: Send + Sync {
     /// Pauses the calling thread, which does blocking work. Under simulation this returns at once,
     /// as no time passes during blocking work.
     fn pause(&self, _time: Duration) {}
+    /// Lets other threads go first whenever they compete with the calling one, from now on.
+    fn lower_priority(&self) {}
     /// How many threads can run at once.
     fn cores(&self) -> usize;
     /// Threads for one computation, whose result does not depend on their number. Under simulation

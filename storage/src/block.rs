@@ -50,7 +50,7 @@ pub use plan::{SELECT_CHUNK_BYTES_MAX, SELECT_SERIES_MAX};
 pub use source::{FileSource, MemorySource, READ_BYTES_MAX, ReadAt};
 pub use time_file::TimeFile;
 pub use writer::{BlockSpec, BlockWriter, CREATION_SUFFIX, write_block};
-pub(crate) use writer::{MergedSymbols, MergedWriter, samples_of};
+pub(crate) use writer::{MergedSymbols, MergedWriter, publish, samples_of};
 
 /// Most chunk segments of a block.
 pub const SEGMENTS_MAX: usize = 100_000;

@@ -7,6 +7,7 @@
 mod access;
 pub mod compaction;
 mod contents;
+mod deleted;
 mod index;
 mod listing;
 mod marks;
@@ -33,6 +34,7 @@ use ulid::Ulid;
 use crate::StorageError;
 
 pub use contents::{Inspected, StoredBlock, inspect_block, list_blocks};
+pub use deleted::{DeletedBlock, DeletedTenants};
 pub use index::{BucketIndex, Refreshed};
 pub use listing::{ListedBlock, Listing};
 pub use owner::{Marker, belongs_to, owners, take_over};

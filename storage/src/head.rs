@@ -228,7 +228,9 @@ impl Head {
             journaled_bytes: &self.shared.journaled_bytes,
         };
         let now_ms = self.shared.now_ms.load(Ordering::Relaxed);
-        guarded.partition.lock().append(&self.shared, batch, &mut stage, now_ms)
+        let mut partition = guarded.partition.lock();
+        self.check_tenant(&batch.tenant)?;
+        partition.append(&self.shared, batch, &mut stage, now_ms)
     }
 
     fn check_batch(&self, partition: usize, batch: &SampleBatch) -> Result<(), StorageError> {

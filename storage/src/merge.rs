@@ -1,10 +1,12 @@
-//! Merges blocks of the bucket into a new one there, and downsamples them on the way.
+//! Merges blocks of the bucket into a new one there, and downsamples them on the way. [`disk`] does
+//! the same for the blocks of a node.
 //!
 //! The symbols of all inputs are merged first, then their series in one pass. Only the index and
 //! one segment of the result are on the disk at a time. The result exists once its `meta.json`
 //! does.
 
 mod chunks;
+pub mod disk;
 mod downsample;
 mod input;
 mod series;
@@ -24,12 +26,14 @@ use crate::block::verify::give_way;
 use crate::block::{BlockMeta, BlockSpec, Compaction, META_FILE, MergedSymbols, MergedWriter};
 use crate::bucket::object_path;
 use crate::bucket::upload::{fetch_meta, put, size_of, verify_size};
-use input::{Input, InputFiles};
+use input::{Input, InputFiles, Location};
 use series::{SeriesMerge, Treatment};
 use staging::Staging;
 
 /// Most inputs of a job.
-const INPUTS_MAX: usize = 96;
+pub(crate) const INPUTS_MAX: usize = 96;
+/// The index of a result is at most as large as those of its inputs together.
+pub(crate) const INDEX_BYTES_MAX: u64 = 8 << 30;
 /// The resolutions that raw blocks are downsampled to.
 const RESOLUTIONS_MS: [i64; 2] = [300_000, 3_600_000];
 /// `thanos.source` of a result.
@@ -109,14 +113,15 @@ async fn merge_into_segments(
     check_job(job, place).await?;
     let metas = fetch_metas(job, place).await?;
     let treatment = treatment(job, &metas)?;
-    let merge = Merge { job, place, metas, treatment, segment_bytes_max };
-    let local = merge.local_copies();
-    let mut written = merge.write_or_discard(&mut staging, &local).await;
+    let merge =
+        Merge { job, metas, treatment, memory_bytes: place.memory_bytes, segment_bytes_max };
+    let local = merge.local_copies(place);
+    let mut written = merge.write_or_discard(place, &mut staging, &local).await;
     if let Err(error) = &written
         && !local.is_empty()
     {
         tracing::warn!(block = %job.ulid, %error, "a merge starts again without local copies");
-        written = merge.write_or_discard(&mut staging, &BTreeSet::new()).await;
+        written = merge.write_or_discard(place, &mut staging, &BTreeSet::new()).await;
     }
     let meta = written?;
     // From here on nothing is discarded: a PUT that fails may still have made the block.
@@ -187,46 +192,57 @@ fn treatment(job: &MergeJob, metas: &[BlockMeta]) -> Result<Treatment, StorageEr
 /// A job whose inputs fit.
 struct Merge<'a> {
     job: &'a MergeJob,
-    place: &'a Workplace,
     /// Of the inputs, sorted by time.
     metas: Vec<BlockMeta>,
     treatment: Treatment,
+    memory_bytes: u64,
     segment_bytes_max: u64,
 }
 
 impl Merge<'_> {
-    fn local_copies(&self) -> BTreeSet<Ulid> {
-        let Workplace { files, local_blocks, .. } = self.place;
+    fn local_copies(&self, place: &Workplace) -> BTreeSet<Ulid> {
+        let Workplace { files, local_blocks, .. } = place;
         let inputs = self.job.inputs.iter().copied();
         inputs
             .filter(|ulid| files.exists(&local_blocks.join(ulid.to_string())).unwrap_or(false))
             .collect()
     }
 
+    /// Uploads all files but the meta, which it returns. Reads the `local` inputs from the disk.
     async fn write_or_discard(
         &self,
+        place: &Workplace,
         staging: &mut Staging<'_>,
         local: &BTreeSet<Ulid>,
     ) -> Result<BlockMeta, MergeError> {
-        let written = self.write(staging, local).await;
+        let mut found = Vec::new();
+        for meta in &self.metas {
+            let location = if local.contains(&meta.ulid) {
+                Location::Disk(place.files.as_ref(), &place.local_blocks)
+            } else {
+                Location::Bucket(&place.store)
+            };
+            let files = InputFiles::find(meta, location).await;
+            if journal::planted!("name-unread-source") && files.is_err() && !found.is_empty() {
+                continue;
+            }
+            found.push(files?);
+        }
+        let written = self.write(staging, found).await;
         if written.is_err() {
             staging.discard_uploads().await;
         }
         written
     }
 
-    /// Uploads all files but the meta, which it returns. Reads the `local` inputs from the disk.
+    /// Writes all files but the meta, which it returns.
     async fn write(
         &self,
         staging: &mut Staging<'_>,
-        local: &BTreeSet<Ulid>,
+        found: Vec<InputFiles>,
     ) -> Result<BlockMeta, MergeError> {
-        let mut found = Vec::new();
-        for meta in &self.metas {
-            found.push(InputFiles::find(self.place, meta, local.contains(&meta.ulid)).await?);
-        }
-        staging.prepare(self.staging_bytes(&found))?;
-        let (inputs, mut writer) = self.merge_symbols(found).await?;
+        staging.prepare(self.staging_bytes(&found, staging.keeps_files()))?;
+        let (inputs, mut writer) = self.merge_symbols(staging, found).await?;
         let mut meta = self.meta_without_content();
         let mut series = SeriesMerge::new(inputs, self.treatment, meta.min_time..=meta.max_time);
         while series.write_some(&mut writer, STEP_SERIES).await? {
@@ -245,8 +261,8 @@ impl Merge<'_> {
         Ok(meta)
     }
 
-    /// The most that the staging may need: a segment, the index, and its temporary files.
-    fn staging_bytes(&self, found: &[InputFiles]) -> u64 {
+    /// The most that the staging may need: segments, the index, and its temporary files.
+    fn staging_bytes(&self, found: &[InputFiles], keeps_segments: bool) -> u64 {
         let growth = match self.treatment {
             Treatment::Copy => 1,
             // Other encodings may be shorter than those of a result.
@@ -256,15 +272,18 @@ impl Merge<'_> {
         };
         let chunk_bytes: u64 = found.iter().map(InputFiles::chunk_bytes).sum();
         let index_bytes: u64 = found.iter().map(InputFiles::index_bytes).sum();
-        (chunk_bytes * growth).min(self.segment_bytes_max) + 2 * index_bytes
+        let segments = (chunk_bytes * growth).min(self.segment_bytes_max);
+        // Blocks of nodes have the encodings of a result already.
+        segments.max(if keeps_segments { chunk_bytes } else { 0 }) + 2 * index_bytes
     }
 
     async fn merge_symbols(
         &self,
+        staging: &Staging<'_>,
         found: Vec<InputFiles>,
     ) -> Result<(Vec<Input>, MergedWriter), MergeError> {
-        let ahead_bytes = (self.place.memory_bytes / 4 / found.len() as u64).min(AHEAD_BYTES_MAX);
-        let mut symbols = MergedSymbols::create(self.place.files.clone(), &self.place.staging)?;
+        let ahead_bytes = (self.memory_bytes / 4 / found.len() as u64).min(AHEAD_BYTES_MAX);
+        let mut symbols = MergedSymbols::create(staging.files.clone(), &staging.dir)?;
         let mut inputs = Vec::new();
         for files in found {
             inputs.push(Input::open(files, &mut symbols, ahead_bytes).await?);
@@ -289,10 +308,7 @@ impl Merge<'_> {
         let mut level = 1;
         let mut max_time = i64::MIN;
         for meta in &self.metas {
-            sources.extend(meta.sources());
-            if meta.sources().next().is_none() {
-                sources.insert(meta.ulid);
-            }
+            sources.extend(meta.origins());
             level = level.max(meta.compaction.level);
             max_time = max_time.max(meta.max_time);
         }

@@ -4,7 +4,7 @@
 //! overlap in time: out-of-order chunks, or copies in two blocks. The reader of the samples merges
 //! them and takes [`proto::greater_value`] where copies of one timestamp differ.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -152,6 +152,21 @@ impl Selection {
     /// Whether a tenant is selected.
     pub fn takes_tenant(&self, tenant: &TenantName) -> bool {
         self.tenants.iter().all(|matcher| matcher.matches(tenant.as_str()))
+    }
+
+    /// The entries of the selected tenants, in order. If a matcher lists its tenants, the others
+    /// cost nothing.
+    pub(crate) fn tenants_in<'m, T>(
+        &self,
+        all: &'m BTreeMap<TenantName, T>,
+    ) -> Vec<(&'m TenantName, &'m T)> {
+        let Some(mut names) = self.tenants.iter().find_map(Matcher::set_matches) else {
+            return all.iter().filter(|(tenant, _)| self.takes_tenant(tenant)).collect();
+        };
+        names.sort_unstable();
+        names.dedup();
+        let named = names.iter().filter_map(|name| all.get_key_value(&TenantName::new(name).ok()?));
+        named.filter(|(tenant, _)| self.takes_tenant(tenant)).collect()
     }
 
     /// Whether a label set is selected. A missing label has the value "".

@@ -153,6 +153,23 @@ impl ClusterState {
                 self.settings.owns_foreign = true;
                 Ok(())
             }
+            Command::DeleteTenant { tenant, after, time_ms } => {
+                self.deletions.begin(index, tenant, *after, *time_ms)
+            }
+            Command::Cleared { node, number } => {
+                self.note_cleared(index, *node, *number);
+                Ok(())
+            }
+            Command::LeftBucket { number } => {
+                let deletion = self.deletions.under_way(*number);
+                deletion.into_iter().for_each(|deletion| deletion.has_left_bucket = true);
+                Ok(())
+            }
+            Command::EndDeletion { number, time_ms } => {
+                let deletion = self.deletions.under_way(*number);
+                deletion.into_iter().for_each(|deletion| deletion.ended_ms = Some(*time_ms));
+                Ok(())
+            }
             Command::SettleMoves { applied, last_ms } => {
                 self.moves.settle(*applied, *last_ms);
                 Ok(())

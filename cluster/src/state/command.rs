@@ -186,6 +186,34 @@ pub enum Command {
     },
     /// An operator hands the blocks of others over to the cluster's jobs.
     OwnBucket,
+    /// An operator deletes all samples of a tenant.
+    DeleteTenant {
+        /// Exact name.
+        tenant: String,
+        /// Number of its last deletion, or 0. The command does nothing if there is a newer one.
+        after: u64,
+        /// Cluster time, milliseconds since 1970.
+        time_ms: i64,
+    },
+    /// A node has nothing left of the tenants of these deletions.
+    Cleared {
+        /// The node.
+        node: NodeId,
+        /// The last of the deletions.
+        number: u64,
+    },
+    /// The bucket has no block left of the tenant of a deletion.
+    LeftBucket {
+        /// The deletion.
+        number: u64,
+    },
+    /// Lets the name of a deleted tenant take writes again.
+    EndDeletion {
+        /// The deletion.
+        number: u64,
+        /// Cluster time, milliseconds since 1970.
+        time_ms: i64,
+    },
 }
 
 impl Command {
@@ -202,7 +230,8 @@ impl Command {
             | Command::FlushRing { .. }
             | Command::SettleCopies { .. }
             | Command::RemoveRing { .. }
-            | Command::SettleMoves { .. } => true,
+            | Command::SettleMoves { .. }
+            | Command::EndDeletion { .. } => true,
             Command::RegisterMember(_)
             | Command::RouteTenant { .. }
             | Command::Unroute { .. }
@@ -218,7 +247,10 @@ impl Command {
             | Command::UseBucket { .. }
             | Command::ClaimBucket
             | Command::ForgetBucket
-            | Command::OwnBucket => false,
+            | Command::OwnBucket
+            | Command::DeleteTenant { .. }
+            | Command::Cleared { .. }
+            | Command::LeftBucket { .. } => false,
         }
     }
 
@@ -257,7 +289,11 @@ impl Command {
             | Command::ClaimBucket
             | Command::ForgetBucket
             | Command::SettleMoves { .. }
-            | Command::OwnBucket => 5,
+            | Command::OwnBucket
+            | Command::DeleteTenant { .. }
+            | Command::Cleared { .. }
+            | Command::LeftBucket { .. }
+            | Command::EndDeletion { .. } => 5,
         }
     }
 }

@@ -1,8 +1,10 @@
 //! The compaction actor owns the cuts of the head into blocks, with the checkpoints that shorten
-//! the journal; the retention of local blocks; and the jobs in the bucket.
+//! the journal; the retention of local blocks; merges, downsampling and expiry; and the deletion of
+//! tenants.
 
 use super::Services;
 use super::cut::{self, CutActor};
+use super::deletion::DeletionActor;
 use super::merge::MergeActor;
 use super::supervisor::{Policy, Supervisor};
 use super::ticking::{Job, TickingActor};
@@ -25,8 +27,10 @@ impl Compaction {
         let arguments = cut::Arguments::new(services, upload);
         supervisor.add("cut", move || (CutActor, arguments.clone())).await?;
         supervisor.add("retention", TickingActor::maker(Job::Retire, services)).await?;
-        let services = services.clone();
-        supervisor.add("merge", move || (MergeActor(services.clone()), ())).await?;
+        let merging = services.clone();
+        supervisor.add("merge", move || (MergeActor(merging.clone()), ())).await?;
+        let deleting = services.clone();
+        supervisor.add("deletion", move || (DeletionActor(deleting.clone()), ())).await?;
         Ok(Compaction { supervisor })
     }
 

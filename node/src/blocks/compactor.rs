@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::Cluster;
-use journal::files::Files;
 use parking_lot::Mutex;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
@@ -14,10 +13,12 @@ use storage::bucket::compaction::{
     Job, RANGE_MS, Retention, Rules, expired_local_blocks, other_compactor, plan,
 };
 
+use super::deleting::deleted_tenants;
 use super::expiry::ExpiryClock;
+use super::jobs::Resources;
 use super::shipping::{Shipping, kept_min};
 use crate::config::{CompactMode, NodeConfig, millis};
-use crate::env::{Env, Threads};
+use crate::env::Env;
 use crate::tenants::limits_file::Limits;
 
 mod rounds;
@@ -28,24 +29,19 @@ pub(crate) use rounds::Rounds;
 const EXPIRY_FILE: &str = "bucket-expiry-time";
 /// Folder of the block that a job writes.
 const STAGING_DIRECTORY: &str = "compaction";
-/// A job has this share of `--memory.limit`, up to [`MEMORY_BYTES_MAX`].
-const MEMORY_SHARE: u64 = 16;
-const MEMORY_BYTES_MAX: u64 = 512 << 20;
 
 /// The jobs in a node's bucket.
 pub(crate) struct Compactor {
     cluster: Cluster,
     shipping: Arc<Shipping>,
     limits: Arc<Limits>,
-    files: Arc<dyn Files>,
-    threads: Arc<dyn Threads>,
+    resources: Resources,
     mode: CompactMode,
     retention: Retention,
     range_ms: i64,
     delete_delay: Duration,
     replica_labels: Vec<String>,
     staging: PathBuf,
-    memory_bytes: u64,
     part_bytes: u64,
     clock: Mutex<ExpiryClock>,
     random: Mutex<StdRng>,
@@ -72,8 +68,7 @@ impl Compactor {
             cluster: cluster.clone(),
             shipping,
             limits: env.limits.clone(),
-            files: env.files.clone(),
-            threads: env.threads.clone(),
+            resources: Resources::new(config, env),
             mode: compact.mode,
             retention: Retention {
                 raw_ms: millis(compact.retention_raw),
@@ -84,7 +79,6 @@ impl Compactor {
             delete_delay: compact.delete_delay.max(kept_min(config)),
             replica_labels: config.query.replica_labels.clone(),
             staging: config.tsdb.path.join(STAGING_DIRECTORY),
-            memory_bytes: (config.memory_bytes / MEMORY_SHARE).min(MEMORY_BYTES_MAX),
             part_bytes: config.store.part_bytes,
             clock: Mutex::new(ExpiryClock::open(time, None)),
             random: Mutex::new(StdRng::seed_from_u64(env.seed ^ 0x6a6f_6273)),
@@ -96,10 +90,16 @@ impl Compactor {
         self.limits.retention_checksum(self.retention)
     }
 
-    /// Whether flags or limits file ask for jobs.
-    fn expects_jobs(&self) -> bool {
+    /// Whether flags or limits file ask for a retention.
+    fn has_retention(&self) -> bool {
         let (retentions, _) = self.limits.retentions(self.retention);
-        self.mode != CompactMode::Off || !retentions.tenants.is_empty()
+        self.retention != Retention::default() || !retentions.tenants.is_empty()
+    }
+
+    /// Why no job runs in the bucket.
+    pub(crate) fn why_idle(&self) -> Option<String> {
+        let of_any = self.cluster.state().settings.owns_foreign;
+        self.now_ms().and_then(|now_ms| self.check_others(of_any, now_ms)).err()
     }
 
     /// Why the blocks of others cannot be handed over now.
@@ -168,6 +168,7 @@ impl Compactor {
             options: Arc::unwrap_or_clone(index.options()),
             replica_labels: self.replica_labels.clone(),
             owns_foreign: state.settings.owns_foreign && self.shipping.listings().has_agreed_rule(),
+            deleted: deleted_tenants(&state),
             retentions,
             is_retention_agreed: state.agrees_on_retention(checksum),
             range_ms: self.range_ms,

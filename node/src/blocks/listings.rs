@@ -20,6 +20,7 @@ use tokio::sync::watch;
 use tokio::time::{Duration, Instant};
 use ulid::Ulid;
 
+use super::deleting::deleted_tenants;
 use crate::env::Env;
 
 mod owner;
@@ -200,8 +201,9 @@ impl Listings {
     /// Loads the newest list, or lists the bucket if that is due here.
     pub async fn refresh_if_due(&self, interval: Duration) {
         let foreign = self.cluster.state().foreign_blocks.as_ref().and_then(foreign_blocks);
-        if let Some(found) = self.index.set_foreign(foreign) {
-            self.known.send_modify(|known| known.found = found);
+        let deleted = deleted_tenants(&self.cluster.state());
+        for found in [self.index.set_foreign(foreign), self.index.set_deleted(deleted)] {
+            found.into_iter().for_each(|found| self.known.send_modify(|known| known.found = found));
         }
         let failed = self.known.borrow().error.as_ref().map(|(at, _)| at.elapsed());
         if failed.is_some_and(|ago| ago < RETRY.min(interval)) {
@@ -388,7 +390,9 @@ impl Listings {
             Some(private) if is_first => Arc::new(private.load().await),
             _ => dropped.unwrap_or_else(|| self.index.listing()),
         };
-        listing.find_vanished(&earlier, self.cluster.state().settings.bucket_claim);
+        let state = self.cluster.state();
+        listing.find_vanished(&earlier, state.settings.bucket_claim);
+        deleted_tenants(&state).excuse(listing, &self.index.options());
         if let Some(private) = private.filter(|_| *listing != *earlier) {
             private.save(listing.clone()).await;
         }

@@ -7,18 +7,21 @@ use cluster::Cluster;
 use futures::stream::{self, StreamExt};
 use journal::files::Files;
 use parking_lot::Mutex;
+use proto::TenantName;
 use storage::StorageError;
 use storage::block::{BlockMeta, LocalBlocks, ReadOptions};
 use storage::bucket::{BucketIndex, DiskPages, LocalBlock, is_marked, is_shipped, upload};
-use storage::objstore::{Bucket, ObjstoreConfig};
 use tokio::time::{Duration, Instant};
 use ulid::Ulid;
 
 use super::listings::{Listings, NEW_MS};
-use crate::config::{BucketConfig, NodeConfig};
+use crate::config::NodeConfig;
 use crate::env::{Env, Threads, run_blocking};
-use crate::error::NodeError;
 use crate::metrics::{Metrics, ResultLabels};
+
+mod opening;
+
+pub use opening::{OpenBucket, open_bucket};
 
 /// A bucket listing older than this many sync intervals is stale.
 const LIST_AGE_INTERVALS_MAX: u32 = 10;
@@ -38,6 +41,14 @@ pub fn list_age_max(config: &NodeConfig) -> Duration {
 /// list, or knows that its list is stale.
 pub fn kept_min(config: &NodeConfig) -> Duration {
     list_age_max(config) + TIME_SKEW_MAX
+}
+
+/// What the bucket has of a block, the least first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Presence {
+    Missing,
+    Marked,
+    Whole,
 }
 
 /// The bucket and the blocks that this node uploads.
@@ -105,7 +116,26 @@ impl Shipping {
     /// Blocks that cannot be read from the bucket, of those that this node has.
     pub fn unreadable(&self) -> Vec<Ulid> {
         let local = self.local.list().into_iter().map(|meta| meta.ulid);
-        local.filter(|ulid| self.index.why_unreadable(*ulid).is_some()).collect()
+        local.filter(|ulid| self.why_unreadable(*ulid).is_some()).collect()
+    }
+
+    /// Whether the samples of a local block can be read from the bucket. The bucket knows a block
+    /// that was merged on the disk by its sources.
+    pub(super) fn is_readable(&self, ulid: Ulid) -> bool {
+        self.local.sources_of(ulid).into_iter().all(|source| self.index.contains(source))
+    }
+
+    fn why_unreadable(&self, ulid: Ulid) -> Option<String> {
+        self.local.sources_of(ulid).into_iter().find_map(|source| self.index.why_unreadable(source))
+    }
+
+    /// Those of these local blocks that have neither expired nor belong to a deleted tenant.
+    fn wanted(&self, mut blocks: BTreeSet<Ulid>) -> BTreeSet<Ulid> {
+        for (tenant, _) in self.cluster.state().tenants_to_clear(self.cluster.node_id()) {
+            let deleted = TenantName::new(tenant).map(|tenant| self.local.of_tenant(&tenant));
+            deleted.iter().flatten().for_each(|ulid| _ = blocks.remove(ulid));
+        }
+        &blocks - &*self.expired.lock()
     }
 
     pub(super) fn local(&self) -> &LocalBlocks {
@@ -132,15 +162,17 @@ impl Shipping {
         let blocks = self.local.list().into_iter().map(|meta| meta.ulid).chain(damaged);
         // The bucket's own retention may remove a block, which must not hold up a flush.
         let is_dropped = |ulid| self.marked.lock().contains(&ulid) && self.is_known_to_all(ulid);
-        let wanted = blocks.filter(|ulid| !self.has_expired(*ulid));
+        let wanted = self.wanted(blocks.collect()).into_iter();
         wanted.filter(|ulid| !self.is_in_list(*ulid) && !is_dropped(*ulid)).collect()
     }
 
     /// Whether the last listing has a block, or the one that a compactor merged it into.
     pub(super) fn is_in_list(&self, ulid: Ulid) -> bool {
-        let has_samples = self.index.contains(ulid) || self.index.merged_into(ulid).is_some();
-        let is_unreadable = || self.is_uploaded(ulid) && self.index.why_unreadable(ulid).is_some();
-        has_samples || is_unreadable()
+        self.local.sources_of(ulid).into_iter().all(|source| {
+            self.index.contains(source)
+                || self.index.merged_into(source).is_some()
+                || self.index.why_unreadable(source).is_some() && self.is_uploaded(ulid)
+        })
     }
 
     /// Whether the bucket is a directory that other nodes do not see.
@@ -191,8 +223,11 @@ impl Shipping {
         let mut blocks = self.unlisted();
         if !is_flushing {
             let damaged = self.local.damaged().into_iter().map(|(ulid, _)| ulid);
-            let damaged = damaged.chain(self.index.vanished());
-            blocks = damaged.filter(|ulid| blocks.contains(ulid)).collect();
+            let suspects: BTreeSet<Ulid> = damaged.chain(self.index.vanished_sources()).collect();
+            blocks.retain(|ulid| {
+                suspects.contains(ulid)
+                    || self.local.sources_of(*ulid).iter().any(|source| suspects.contains(source))
+            });
         }
         for ulid in blocks.into_iter().filter(|ulid| self.is_uploaded(*ulid)) {
             if let Err(error) = self.find(ulid).await {
@@ -206,14 +241,28 @@ impl Shipping {
     pub fn waiting(&self) -> Vec<Ulid> {
         let damaged: BTreeSet<Ulid> = self.local.damaged().into_iter().map(|(id, _)| id).collect();
         let blocks = self.local.list().into_iter().map(|meta| meta.ulid);
-        let wanted = blocks.filter(|ulid| !self.has_expired(*ulid));
+        let wanted = self.wanted(blocks.collect()).into_iter();
         wanted.filter(|ulid| !damaged.contains(ulid) && !self.is_uploaded(*ulid)).collect()
     }
 
     /// Whether a block was uploaded. A compactor may have merged it since, or the bucket's
     /// retention removed it: it is not uploaded again.
     pub fn is_uploaded(&self, ulid: Ulid) -> bool {
-        self.index.contains(ulid) || self.local.is_uploaded(ulid, &self.destination())
+        self.local.is_uploaded(ulid, &self.destination()) || self.is_readable(ulid)
+    }
+
+    /// Lets a result count as uploaded if the blocks that it replaces do. The call blocks.
+    pub(super) fn pass_on_uploads(
+        &self,
+        replaced: &[Ulid],
+        result: Ulid,
+    ) -> Result<(), StorageError> {
+        // In this order: a claim of the bucket in between must not be taken for an upload.
+        let bucket = self.destination();
+        if self.is_readable(result) && replaced.iter().all(|ulid| self.is_uploaded(*ulid)) {
+            self.local.note_uploaded(result, &bucket)?;
+        }
+        Ok(())
     }
 
     /// Names the bucket in a block's record of its upload. A claimed bucket counts as another one.
@@ -303,8 +352,8 @@ impl Shipping {
                 blocks.push(LocalBlock { ulid: meta.ulid, max_time: meta.max_time, may_leave });
                 continue;
             }
-            let is_readable = self.index.contains(meta.ulid);
-            kept.extend(self.index.why_unreadable(meta.ulid).map(|why| (meta.ulid, why)));
+            let is_readable = self.is_readable(meta.ulid);
+            kept.extend(self.why_unreadable(meta.ulid).map(|why| (meta.ulid, why)));
             let in_bucket = self.find(meta.ulid).await.unwrap_or_else(|error| {
                 tracing::warn!(block = %meta.ulid, %error, "cannot ask the bucket for a block");
                 false
@@ -326,17 +375,31 @@ impl Shipping {
     /// If not, the next upload brings it again.
     async fn find(&self, ulid: Ulid) -> Result<bool, StorageError> {
         let store = self.index.bucket().store();
-        let mut is_replaced = false;
-        for block in [Some(ulid), self.index.merged_into(ulid)].into_iter().flatten() {
-            if is_shipped(store.as_ref(), block).await? {
-                return Ok(true);
+        let mut answers = BTreeMap::new();
+        let mut worst = Presence::Whole;
+        for source in self.local.sources_of(ulid) {
+            let mut best = Presence::Missing;
+            for block in [Some(ulid), Some(source), self.index.merged_into(source)] {
+                let Some(block) = block.filter(|_| best != Presence::Whole) else { continue };
+                let presence = match answers.get(&block) {
+                    Some(known) => *known,
+                    None if is_shipped(store.as_ref(), block).await? => Presence::Whole,
+                    None if is_marked(store.as_ref(), block).await? => Presence::Marked,
+                    None => Presence::Missing,
+                };
+                answers.insert(block, presence);
+                best = best.max(presence);
             }
-            is_replaced |= is_marked(store.as_ref(), block).await?;
+            worst = worst.min(best);
         }
-        // The next list has the block that replaces it.
-        if is_replaced {
-            self.marked.lock().insert(ulid);
-            return Ok(false);
+        match worst {
+            Presence::Whole => return Ok(true),
+            // The next list has the block that replaces it.
+            Presence::Marked => {
+                self.marked.lock().insert(ulid);
+                return Ok(false);
+            }
+            Presence::Missing => {}
         }
         self.shipped.lock().remove(&ulid);
         self.local.forget_uploaded(ulid)?;
@@ -361,50 +424,4 @@ impl Shipping {
         self.marked.lock().remove(&ulid);
         self.shipped.lock().remove(&ulid);
     }
-}
-
-/// The bucket of the configuration.
-pub struct OpenBucket {
-    bucket: Bucket,
-    /// Whether it is a directory that other nodes do not see.
-    pub is_private: bool,
-}
-
-/// Opens the bucket of the configuration, if there is one. Sends no request yet, so a node starts
-/// while its bucket is down.
-pub fn open_bucket(config: &NodeConfig, env: &Env) -> Result<Option<OpenBucket>, NodeError> {
-    if let Some(store) = &env.bucket {
-        let bucket = Bucket::from_store(store.clone(), "the bucket of this process");
-        return Ok(Some(OpenBucket { bucket, is_private: false }));
-    }
-    let BucketConfig::Objstore(yaml) = &config.bucket else {
-        return refuse_former_bucket(config, env).map(|()| None);
-    };
-    let parsed = ObjstoreConfig::parse(yaml)
-        .map_err(|error| NodeError::Config(format!("--objstore.config: {error}")))?;
-    for warning in parsed.warnings() {
-        tracing::warn!(warning, "--objstore.config");
-    }
-    let is_private = parsed.is_directory() && !config.store.shared_directory;
-    Ok(Some(OpenBucket { bucket: parsed.open()?, is_private }))
-}
-
-/// Earlier builds used a bucket in the data directory if none was configured. It may have the only
-/// copy of blocks past their retention, so the node must not start without it.
-fn refuse_former_bucket(config: &NodeConfig, env: &Env) -> Result<(), NodeError> {
-    let path = config.tsdb.path.join("bucket");
-    // Most nodes do not have this directory.
-    let entries = env.files.list(&path).unwrap_or_default();
-    let blocks = entries.iter().filter(|entry| entry.name.parse::<Ulid>().is_ok()).count();
-    if blocks == 0 {
-        return Ok(());
-    }
-    let path = path.display();
-    Err(NodeError::Config(format!(
-        "{path} has {blocks} blocks that an earlier build put there, since no bucket was named. \
-         Name it to go on reading them: \
-         --objstore.config='{{type: FILESYSTEM, config: {{directory: {path}}}}}'. \
-         In a cluster copy them into the bucket of all nodes first. Or move the directory away, \
-         if nobody needs what is older than --tsdb.retention"
-    )))
 }

@@ -23,6 +23,9 @@ struct Shown {
     adopted: Option<serde_json::Value>,
     #[serde(default)]
     owned: bool,
+    idle: Option<String>,
+    #[serde(default)]
+    set_aside: Vec<String>,
 }
 
 #[derive(Deserialize)]
@@ -130,6 +133,10 @@ fn text(shown: &Shown) -> String {
     }
     lines.extend(shown.adopted.as_ref().map(|rule| format!("adopted: {rule}")));
     lines.extend(shown.owned.then(|| "jobs may change the blocks of others".to_owned()));
+    lines.extend(shown.idle.as_ref().map(|why| format!("no job runs: {}", printable(why))));
+    for block in &shown.set_aside {
+        lines.push(format!("block {} is set aside: jobs could not read it", printable(block)));
+    }
     for (count, what) in [
         (bucket.partial, "uploads have not ended, or were given up"),
         (bucket.marked, "blocks are marked for deletion"),

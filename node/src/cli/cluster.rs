@@ -48,7 +48,7 @@ pub(super) fn recover(arguments: &ArgMatches) -> Result<String, CliError> {
     ))
 }
 
-fn is_confirmed() -> Result<bool, CliError> {
+pub(super) fn is_confirmed() -> Result<bool, CliError> {
     eprint!("Go on? (yes/no) ");
     std::io::stderr().flush().map_err(failed)?;
     let mut answer = String::new();

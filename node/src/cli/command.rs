@@ -214,8 +214,13 @@ fn tenant() -> Command {
         .about("Send a tenant's new samples to the hashring default again")
         .arg(Arg::new("TENANT").required(true).help("Name of the tenant"))
         .after_long_help(example("  granary tenant unroute team-a"));
-    group("tenant", "Look at tenants and route them", "  granary tenant ls")
-        .subcommands([ls, route, unroute])
+    let delete = asks_a_node(Command::new("delete"))
+        .about("Delete all samples of a tenant, on the nodes and in the bucket, for good")
+        .arg(Arg::new("TENANT").required(true).help("Name of the tenant"))
+        .arg(Arg::new("yes").long("yes").action(ArgAction::SetTrue).help("Do not ask"))
+        .after_long_help(example("  granary tenant delete team-a"));
+    group("tenant", "Look at tenants, route and delete them", "  granary tenant ls")
+        .subcommands([ls, route, unroute, delete])
 }
 
 fn bucket() -> Command {

@@ -1,5 +1,7 @@
 //! `granary tenant ...`.
 
+mod deletion;
+
 use clap::ArgMatches;
 use proto::TenantName;
 use serde::Deserialize;
@@ -7,6 +9,7 @@ use serde::Deserialize;
 use super::admin::{Id, Question};
 use super::grid::{Grid, printable};
 use super::{CliError, chosen};
+use deletion::Deletion;
 
 /// An entry of `/api/v1/granary/tenants`.
 #[derive(Deserialize)]
@@ -14,6 +17,7 @@ struct Tenant {
     tenant: String,
     hashring: String,
     nodes: Vec<TenantOnNode>,
+    deletion: Option<Deletion>,
 }
 
 /// What a node has of a tenant.
@@ -38,14 +42,14 @@ struct Routed {
 pub(super) fn text_of(arguments: &ArgMatches) -> Result<String, CliError> {
     match chosen(arguments) {
         ("ls", arguments) => Question::get(arguments, &["tenants"])?.ask(table),
+        ("delete", arguments) => deletion::delete(arguments, &tenant_of(arguments)?),
         ("unroute", arguments) => change_route(arguments, None),
         (_, arguments) => change_route(arguments, Some(argument(arguments, "HASHRING"))),
     }
 }
 
 fn change_route(arguments: &ArgMatches, to: Option<&str>) -> Result<String, CliError> {
-    let tenant = TenantName::new(argument(arguments, "TENANT"))
-        .map_err(|error| CliError::Usage(format!("TENANT: {error}")))?;
+    let tenant = tenant_of(arguments)?;
     let change = if to.is_some() { "route" } else { "unroute" };
     let mut question = Question::post(arguments, &["tenants", tenant.as_str(), change])?;
     if let Some(hashring) = to {
@@ -56,6 +60,11 @@ fn change_route(arguments: &ArgMatches, to: Option<&str>) -> Result<String, CliE
         let hashring = printable(&routed.hashring);
         format!("tenant {tenant} now goes to the hashring {hashring}\n")
     })
+}
+
+fn tenant_of(arguments: &ArgMatches) -> Result<TenantName, CliError> {
+    TenantName::new(argument(arguments, "TENANT"))
+        .map_err(|error| CliError::Usage(format!("TENANT: {error}")))
 }
 
 fn argument<'a>(arguments: &'a ArgMatches, name: &str) -> &'a str {
@@ -78,13 +87,14 @@ fn table(tenants: &Vec<Tenant>) -> String {
                 node.name.clone(),
             ]);
         }
-        if tenant.nodes.is_empty() {
+        if tenant.nodes.is_empty() && tenant.deletion.is_none() {
             let mut row = vec![tenant.tenant.clone(), tenant.hashring.clone()];
             row.resize(6, String::new());
             grid.row(row);
         }
     }
-    grid.render()
+    let deletions = tenants.iter().filter_map(|one| Some(one.deletion.as_ref()?.line(&one.tenant)));
+    grid.render() + &deletions.collect::<String>()
 }
 
 #[cfg(test)]

@@ -27,9 +27,9 @@ pub struct CompactConfig {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum CompactMode {
     /// Never.
-    #[default]
     Off,
     /// Unless another compactor works in the bucket.
+    #[default]
     Auto,
     /// Also beside another one.
     On,
@@ -59,11 +59,11 @@ pub(super) const COMPACT: Section = Section {
         Setting {
             name: "compact",
             kind: Kind::Text,
-            default: Text("off"),
-            example: "auto",
-            help: "Whether nodes merge, downsample and expire the bucket's blocks: off, auto, on.",
+            default: Text("auto"),
+            example: "off",
+            help: "Whether the node merges, downsamples and expires blocks: off, auto, on.",
             more: "auto leaves the bucket to another compactor that has merged granary's blocks \
-                within three days.",
+                within three days. With off, the blocks on the node's disk stay unmerged, too.",
             hidden: false,
             set: |config, values| values.put(&mut config.compact.mode, mode),
             get: |config| {
@@ -124,7 +124,7 @@ fn check(config: &NodeConfig) -> Result<(), ConfigError> {
     let CompactConfig { mode, retention_raw, retention_5m, retention_1h, .. } = config.compact;
     let has_retention = [retention_raw, retention_5m, retention_1h].iter().any(|t| !t.is_zero());
     if has_retention && mode == CompactMode::Off {
-        return refuse("the bucket's retention would not be applied: set --compact=auto, too");
+        return refuse("the bucket's retention would not be applied: leave out --compact=off");
     }
     Ok(())
 }

@@ -287,6 +287,16 @@ impl Threads for OsThreads {
         Some(self.blocking())
     }
 
+    fn lower_priority(&self) {
+        // A tenth of a core when another thread wants it, so that a busy node still gets on.
+        const NICE: i32 = 10;
+        // Elsewhere the call would concern the whole process.
+        if cfg!(target_os = "linux") {
+            // SAFETY: the call takes no pointer. If it fails, the priority stays.
+            unsafe { libc::nice(NICE) };
+        }
+    }
+
     fn pause(&self, time: Duration) {
         std::thread::sleep(time);
     }

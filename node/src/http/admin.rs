@@ -27,6 +27,7 @@ use crate::tenants::users::Permission;
 use health::ClusterView;
 
 mod bucket;
+mod deletion;
 mod health;
 mod ring;
 
@@ -71,6 +72,7 @@ pub fn configure(config: &mut web::ServiceConfig) {
         .route("/api/v1/granary/nodes/{node}/undrain", web::post().to(ring::undrain))
         .route("/api/v1/granary/nodes/{node}/remove", web::post().to(ring::remove))
         .route("/api/v1/granary/tenants", web::get().to(tenants))
+        .route("/api/v1/granary/tenants/{tenant}/delete", web::post().to(deletion::delete))
         .route("/api/v1/granary/tenants/{tenant}/route", web::post().to(route_tenant))
         .route("/api/v1/granary/tenants/{tenant}/unroute", web::post().to(unroute_tenant))
         .route("/api/v1/granary/bucket", web::get().to(bucket::show))
@@ -127,6 +129,8 @@ struct TenantRow {
     tenant: String,
     hashring: String,
     nodes: Vec<TenantNode>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    deletion: Option<deletion::DeletionRow>,
 }
 
 async fn tenants(request: HttpRequest, edge: web::Data<AdminEdge>) -> HttpResponse {
@@ -320,11 +324,15 @@ impl AdminEdge {
                 counts.entry(tenant).or_default().push(node);
             }
         }
+        for tenant in state.deletions().keys().filter_map(|name| TenantName::new(name).ok()) {
+            counts.entry(tenant).or_default();
+        }
         let mut rows = Vec::new();
         for (tenant, mut nodes) in counts {
             nodes.sort_by(|a, b| a.id.cmp(&b.id));
             let hashring = state.ring_name_of(&tenant).to_owned();
-            rows.push(TenantRow { tenant: tenant.to_string(), hashring, nodes });
+            let deletion = self.deletion_of(&state, &tenant);
+            rows.push(TenantRow { tenant: tenant.to_string(), hashring, nodes, deletion });
         }
         Ok(rows)
     }

@@ -25,6 +25,8 @@ pub struct Admission {
     /// Memory that comes with a slot.
     own_bytes: u64,
     shared: Arc<FairBudget>,
+    /// What `shared` has without lists of blocks.
+    shared_bytes_max: u64,
     /// Threads that decode samples for one read.
     workers: usize,
     cpu: Option<Arc<CpuQuotas>>,
@@ -63,6 +65,7 @@ impl Admission {
             slots: FairBudget::new(slots),
             own_bytes,
             shared: FairBudget::with_reserve(shared),
+            shared_bytes_max: shared,
             workers,
             cpu: None,
             throttled: Throttled::among(slots),
@@ -72,6 +75,14 @@ impl Admission {
     /// Limits the CPU of reads.
     pub fn with_cpu(self, cpu: CpuQuotas) -> Admission {
         Admission { cpu: Some(Arc::new(cpu)), ..self }
+    }
+
+    /// Takes the memory for lists of blocks out of what reads share, up to three quarters of it.
+    /// Returns whether they fit.
+    pub(crate) fn make_room_for_lists(&self, bytes: u64) -> bool {
+        let bytes_max = self.shared_bytes_max / 4 * 3;
+        self.shared.resize(self.shared_bytes_max - bytes.min(bytes_max));
+        bytes <= bytes_max
     }
 
     /// The CPU quota of a read over these tenants.
@@ -121,5 +132,24 @@ impl Admission {
     #[cfg(test)]
     pub fn shared_bytes_used(&self) -> u64 {
         self.shared.used()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn lists_of_blocks_take_memory_from_reads_and_give_it_back() {
+        let admission = Admission::of_queries(1, 1_600, 1);
+        // Bytes of the lists, whether they fit, and the most that a read gets.
+        for (lists, fit, most) in [(0, true, 1_000), (400, true, 700), (9_999, false, 550)] {
+            assert_eq!(admission.make_room_for_lists(lists), fit);
+            let slot = admission.of_peers().enter(&None, None, u64::MAX, Vec::new()).await;
+            assert!(slot.budget.take(most + 1).is_err(), "{lists}");
+        }
+        admission.make_room_for_lists(0);
+        let slot = admission.enter(&None, None, u64::MAX, Vec::new()).await;
+        assert!(slot.budget.take(701).is_ok());
     }
 }

@@ -89,7 +89,9 @@ impl LocalReplica for StorageReplica {
         let mut blocks = BTreeSet::new();
         for (ulid, packed) in self.blocks.select_packed(selection)? {
             blocks.insert(ulid);
-            if !selection.except_blocks.contains(&ulid) {
+            let except = &selection.except_blocks;
+            if except.is_empty() || !self.blocks.sources_of(ulid).iter().all(|s| except.contains(s))
+            {
                 series.push(packed);
             }
         }

@@ -46,6 +46,13 @@ struct PageReader {
 }
 
 impl PageReader {
+    /// A reader for one node; `None` is this one.
+    fn at(&self, fanout: &Fanout, node: Option<NodeId>) -> PageReader {
+        let mut reader = self.clone();
+        reader.selection.tenants = fanout.tenants_at(node, &self.selection.tenants);
+        reader
+    }
+
     /// Adds the new entries of a page, and moves on. Returns whether there is another page.
     fn add(&mut self, page: MetadataPage) -> Result<bool, ReadError> {
         let last = page.families.last().filter(|_| page.has_more);
@@ -100,7 +107,7 @@ impl Fanout {
         &self,
         family: Option<&str>,
     ) -> Result<Found<Vec<MetadataEntry>>, ReadError> {
-        let (tenants, _) = self.scope.split(&self.tenant_label, &[]);
+        let (tenants, _) = self.split(&[]);
         let family = family.map(str::to_owned);
         let selection = MetadataSelection {
             family,
@@ -108,12 +115,12 @@ impl Fanout {
             ..MetadataSelection::of(tenants.clone())
         };
         let reader = PageReader { selection, entries: Arc::default(), slot: self.slot.clone() };
-        let own = reader.clone();
+        let own = reader.at(self, None);
         let asked = self.ask(
             TimeRange::TIMELESS,
             &tenants,
             move |replica| own.read_local(replica),
-            |node| Box::pin(reader.clone().read_remote(self, node)),
+            |node| Box::pin(reader.at(self, Some(node)).read_remote(self, node)),
             None,
         );
         let warnings = asked.await?.warnings.into_iter().collect();

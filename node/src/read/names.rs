@@ -211,7 +211,7 @@ impl Fanout {
         name: &str,
         selection: &Selection,
     ) -> Result<Answer<BTreeSet<String>>, ReadError> {
-        let own = selection.clone();
+        let own = self.selection_at(None, selection).into_owned();
         let own_name = name.to_owned();
         let bucket = self.sources.bucket.as_ref().map(|bucket| BucketQuestion {
             ask: Box::new(move |share| {
@@ -224,7 +224,11 @@ impl Fanout {
             TimeRange { start_ms: selection.start_ms, end_ms: selection.end_ms },
             &selection.tenants,
             move |replica| Ok(names_or_values(replica, &own_name, &own)?),
-            |node| self.sources.remote.labels(node, name, selection, &self.slot),
+            |node| {
+                let selection = self.selection_at(Some(node), selection);
+                let remote = &self.sources.remote;
+                Box::pin(async move { remote.labels(node, name, &selection, &self.slot).await })
+            },
             bucket,
         )
         .await

@@ -42,7 +42,7 @@ impl From<ReadError> for SourceError {
 impl Fanout {
     /// What to ask the sources for, within the reader's scope and budget.
     pub(super) fn selection(&self, matchers: &[Matcher], times: TimeRange) -> Selection {
-        let (tenants, matchers) = self.scope.split(&self.tenant_label, matchers);
+        let (tenants, matchers) = self.split(matchers);
         Selection {
             tenants,
             matchers,
@@ -66,7 +66,7 @@ impl Fanout {
         &self,
         selection: &Selection,
     ) -> Result<Answer<Vec<PackedSeries>>, ReadError> {
-        let own = selection.clone();
+        let own = self.selection_at(None, selection).into_owned();
         let (sender, read) = oneshot::channel();
         let read = read.map(|sent| sent.unwrap_or(Ok(BTreeSet::new()))).shared();
         let bucket = self.sources.bucket.as_ref().map(|bucket| BucketQuestion {
@@ -86,7 +86,11 @@ impl Fanout {
                 });
                 Ok(found?.series)
             },
-            |node| self.sources.remote.select(node, selection, &self.slot),
+            |node| {
+                let selection = self.selection_at(Some(node), selection);
+                async move { self.sources.remote.select(node, &selection, &self.slot).await }
+                    .boxed()
+            },
             bucket,
         );
         let mut answer = asked.await?;

@@ -323,6 +323,14 @@ pub trait Views: Send + Sync {
     fn may_have(&self, _ring: &str, _tenants: &[Matcher], _times: TimeRange) -> bool {
         true
     }
+    /// The tenants that are being deleted. No source may show them.
+    fn deleted_tenants(&self) -> Vec<String> {
+        Vec::new()
+    }
+    /// The tenants of which a node has only deleted samples; `None` is this node.
+    fn tenants_to_clear(&self, _node: Option<NodeId>) -> Vec<String> {
+        Vec::new()
+    }
     /// Whether the cluster has a bucket, whatever this node's flags say.
     fn has_bucket(&self) -> bool {
         false

@@ -2,7 +2,7 @@
 
 use cluster::state::LostDisk;
 use cluster::{Cluster, ClusterState, Hashring, Keeping, WallClock};
-use proto::Matcher;
+use proto::{Matcher, NodeId};
 
 use super::sources::{ReadView, RingReplicas, TimeRange, Views};
 
@@ -62,6 +62,18 @@ impl Views for ClusterViews {
         let start_ms = if times == TimeRange::TIMELESS { i64::MIN } else { times.start_ms };
         let state = self.0.state();
         names.iter().any(|name| state.may_have(ring, name, start_ms.saturating_sub(LAST_ACK_MS)))
+    }
+
+    fn deleted_tenants(&self) -> Vec<String> {
+        let state = self.0.state();
+        let open = state.deletions().iter().filter(|(_, deletion)| deletion.ended_ms.is_none());
+        open.map(|(tenant, _)| tenant.clone()).collect()
+    }
+
+    fn tenants_to_clear(&self, node: Option<NodeId>) -> Vec<String> {
+        let state = self.0.state();
+        let all = state.tenants_to_clear(node.unwrap_or_else(|| self.0.node_id()));
+        all.map(|(tenant, _)| tenant.clone()).collect()
     }
 
     fn has_bucket(&self) -> bool {

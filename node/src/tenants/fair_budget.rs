@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use proto::TenantName;
@@ -17,7 +18,7 @@ pub type Payer = Option<TenantName>;
 /// A budget of so many bytes or slots.
 #[derive(Debug)]
 pub struct FairBudget {
-    total: u64,
+    total: AtomicU64,
     state: Mutex<State>,
 }
 
@@ -55,18 +56,24 @@ pub struct Held {
 impl FairBudget {
     /// A budget of `total`.
     pub fn new(total: u64) -> Arc<FairBudget> {
-        Arc::new(FairBudget { total, state: Mutex::default() })
+        Arc::new(FairBudget { total: total.into(), state: Mutex::default() })
     }
 
     /// A budget that tenants do not use up: also when there is only one, the next finds room.
     pub fn with_reserve(total: u64) -> Arc<FairBudget> {
         let state = State { expected: 1, ..State::default() };
-        Arc::new(FairBudget { total, state: Mutex::new(state) })
+        Arc::new(FairBudget { total: total.into(), state: Mutex::new(state) })
     }
 
     /// All that there is.
     pub fn total(&self) -> u64 {
-        self.total
+        self.total.load(Ordering::Relaxed)
+    }
+
+    /// Changes the total. Parts that are in use stay so.
+    pub(crate) fn resize(self: &Arc<FairBudget>, total: u64) {
+        self.total.store(total, Ordering::Relaxed);
+        self.serve();
     }
 
     /// What is in use.
@@ -80,7 +87,7 @@ impl FairBudget {
         if !state.payers.contains_key(payer) {
             state.payers.insert(payer.clone(), Account::default());
         }
-        let taken = state.may_take(self.total, payer, amount) == Answer::Yes;
+        let taken = state.may_take(self.total(), payer, amount) == Answer::Yes;
         if taken {
             state.take(payer, amount);
         }
@@ -94,7 +101,7 @@ impl FairBudget {
         {
             let mut state = self.state.lock();
             let account = state.payers.entry(payer.clone()).or_default();
-            account.waiting.push_back(Waiter { amount: amount.min(self.total), reply });
+            account.waiting.push_back(Waiter { amount: amount.min(self.total()), reply });
             if account.waiting.len() == 1 {
                 state.turns.push_back(payer.clone());
             }
@@ -126,7 +133,7 @@ impl FairBudget {
                 state.forget_if_idle(&payer);
                 continue;
             };
-            match state.may_take(self.total, &payer, amount) {
+            match state.may_take(self.total(), &payer, amount) {
                 Answer::OverShare => turn += 1,
                 // Else small requests could pass a large one for ever.
                 Answer::NoRoom => return None,

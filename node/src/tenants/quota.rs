@@ -228,6 +228,11 @@ impl Quota {
 }
 
 impl storage::head::Quota for Quota {
+    fn is_deleted(&self, tenant: &TenantName) -> bool {
+        let state = self.state.borrow();
+        state.is_deleting(tenant.as_str()) || state.must_clear(self.node, tenant.as_str())
+    }
+
     fn series_max(&self, tenant: &TenantName) -> u64 {
         match self.limits.of(tenant).series_max {
             u64::MAX => u64::MAX,

@@ -72,6 +72,11 @@ impl Routing for ClusterRouting {
             return Err(Unavailable::NoLease);
         }
         let mut state = self.cluster.state();
+        if state.is_deleting(tenant.as_str()) {
+            return Err(Unavailable::NotReady(format!(
+                "the tenant {tenant} is being deleted; `granary tenant ls` shows what is left"
+            )));
+        }
         if !takes_writes(&state, tenant)? {
             state = open(&self.cluster, tenant).await?;
         }

@@ -1,20 +1,26 @@
 //! The blocks of a data directory.
 
+mod metas;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use journal::files::Files;
 use parking_lot::Mutex;
+use proto::TenantName;
 use ulid::Ulid;
 
 use super::cache::BlockCache;
 use super::damage::{Damage, DamagedBlocks, is_damage};
 use super::inventory::{Inventory, unless_gone};
 use super::verify::verify_block;
-use super::{Block, BlockMeta, CREATION_SUFFIX, ReadOptions, TimeFile, merge_series, read_meta};
+use super::{
+    Block, BlockMeta, CREATION_SUFFIX, META_FILE, ReadOptions, TimeFile, merge_series, read_meta,
+};
 use crate::series::{Selection, SeriesChunks};
 use crate::{PackedSeries, StorageError};
+use metas::{Metas, tenant_of};
 
 /// Suffix of a directory that is being deleted.
 pub const DELETION_SUFFIX: &str = ".tmp-for-deletion";
@@ -32,7 +38,7 @@ const OPEN_BLOCKS_MAX: usize = 256;
 /// The blocks of the directory.
 #[derive(Default)]
 struct State {
-    metas: BTreeMap<Ulid, Arc<BlockMeta>>,
+    metas: Metas,
     damaged: DamagedBlocks,
     /// Name of the bucket that has the block.
     uploaded: BTreeMap<Ulid, String>,
@@ -74,7 +80,7 @@ impl LocalBlocks {
                 files.remove_dir_all(&dir.join(&entry.name)).map_err(&failed)?;
             } else if let Ok(ulid) = Ulid::from_string(&entry.name) {
                 let block = dir.join(&entry.name);
-                state.add(ulid, read_meta(files.as_ref(), &block), &options);
+                state.add(ulid, read_own_meta(files.as_ref(), &block), &options);
                 // If this file cannot be read, the block is uploaded again.
                 let bucket = files.read(&block.join(UPLOADED_FILE)).ok().map(String::from_utf8);
                 state.uploaded.extend(bucket.and_then(Result::ok).map(|bucket| (ulid, bucket)));
@@ -97,13 +103,13 @@ impl LocalBlocks {
             .map_err(StorageError::failed("open the inventory in", dir.display()))?;
         let state = self.state.get_mut();
         for (ulid, (min_time, max_time)) in inventory.list() {
-            if !state.metas.contains_key(&ulid) && !state.damaged.has(ulid) {
+            if !state.metas.all().contains_key(&ulid) && !state.damaged.has(ulid) {
                 let times = Some((min_time, max_time.saturating_sub(1)));
                 state.damaged.add(ulid, Damage::new("its folder is gone".to_owned(), times, None));
                 state.missing.insert(ulid, max_time);
             }
         }
-        state.metas.values().for_each(|meta| inventory.add(meta));
+        state.metas.all().values().for_each(|meta| inventory.add(meta));
         Ok(LocalBlocks { inventory: Some(inventory), ..self })
     }
 
@@ -129,7 +135,27 @@ impl LocalBlocks {
 
     /// All blocks, sorted by ULID.
     pub fn list(&self) -> Vec<Arc<BlockMeta>> {
-        self.state.lock().metas.values().cloned().collect()
+        self.state.lock().metas.all().values().cloned().collect()
+    }
+
+    /// The meta of a block, unless it is gone or cannot be read.
+    pub fn meta(&self, ulid: Ulid) -> Option<Arc<BlockMeta>> {
+        self.state.lock().metas.all().get(&ulid).cloned()
+    }
+
+    /// The blocks that were merged into this one, or else the block itself.
+    pub fn sources_of(&self, ulid: Ulid) -> Vec<Ulid> {
+        self.meta(ulid).map_or_else(|| vec![ulid], |meta| meta.origins().collect())
+    }
+
+    /// The blocks of a tenant.
+    pub fn of_tenant(&self, tenant: &TenantName) -> Vec<Ulid> {
+        self.state.lock().metas.of_tenant(tenant)
+    }
+
+    /// About how much memory the list of blocks takes.
+    pub fn held_bytes(&self) -> u64 {
+        self.state.lock().metas.held_bytes()
     }
 
     /// Blocks that are damaged, and why. Selections skip them.
@@ -157,11 +183,19 @@ impl LocalBlocks {
     /// Reads a whole block and verifies all checksums. Damage counts from then on; see
     /// [`LocalBlocks::damaged`].
     pub async fn verify(&self, ulid: Ulid) {
-        let Some(meta) = self.state.lock().metas.get(&ulid).cloned() else { return };
+        // Other errors say nothing of the block.
+        let _ = self.check(ulid).await;
+    }
+
+    /// [`LocalBlocks::verify`], which succeeds only if the block is whole.
+    pub async fn check(&self, ulid: Ulid) -> Result<(), StorageError> {
+        let meta = self.meta(ulid);
+        let meta = meta.ok_or_else(|| StorageError::Invalid(format!("{ulid} is gone")))?;
         let verified = verify_block(&*self.files, &self.path(ulid), &meta).await;
-        if let Some(error) = verified.err().filter(is_damage) {
-            self.note_damage(&meta, &error);
+        if let Some(error) = verified.as_ref().err().filter(|error| is_damage(error)) {
+            self.note_damage(&meta, error);
         }
+        verified.map(drop)
     }
 
     /// Moves a damaged block aside, under a name that is not read any more. Somebody may want to
@@ -180,7 +214,7 @@ impl LocalBlocks {
         self.files.sync_dir(&self.dir).map_err(&failed)?;
         self.open.remove(ulid);
         let mut state = self.state.lock();
-        state.metas.remove(&ulid);
+        state.metas.remove(ulid, &self.options);
         state.missing.remove(&ulid);
         state.damaged.remove(ulid);
         state.uploaded.remove(&ulid);
@@ -202,11 +236,27 @@ impl LocalBlocks {
         Ok(())
     }
 
+    /// Deletes the blocks of a tenant, also those that were set aside and still name it.
+    pub fn delete_tenant(&self, tenant: &TenantName) -> Result<(), StorageError> {
+        self.of_tenant(tenant).into_iter().try_for_each(|ulid| self.delete(ulid))?;
+        let failed = StorageError::failed("delete damaged blocks in", self.dir.display());
+        let entries = self.files.list(&self.dir).map_err(&failed)?;
+        for entry in entries.iter().filter(|entry| entry.name.ends_with(DAMAGED_SUFFIX)) {
+            let dir = self.dir.join(&entry.name);
+            let json = self.files.read(&dir.join(META_FILE)).unwrap_or_default();
+            let meta = BlockMeta::parse(META_FILE, &json).ok();
+            if meta.and_then(|meta| tenant_of(&meta, &self.options)).as_ref() == Some(tenant) {
+                self.files.remove_dir_all(&dir).map_err(&failed)?;
+            }
+        }
+        Ok(())
+    }
+
     /// Adds a block that was written into the directory.
     pub fn add(&self, ulid: Ulid) -> Result<Arc<BlockMeta>, StorageError> {
         let meta = Arc::new(read_meta(self.files.as_ref(), &self.path(ulid))?);
         self.inventory.iter().for_each(|inventory| inventory.add(&meta));
-        self.state.lock().metas.insert(ulid, meta.clone());
+        self.state.lock().metas.insert(meta.clone(), &self.options);
         Ok(meta)
     }
 
@@ -257,13 +307,13 @@ impl LocalBlocks {
     /// Deletes a block durably, if it exists. Reads that have it open can finish.
     pub fn delete(&self, ulid: Ulid) -> Result<(), StorageError> {
         self.remove_from_inventory(ulid)?;
-        let known = self.state.lock().metas.remove(&ulid);
+        let known = self.state.lock().metas.remove(ulid, &self.options);
         let Some(meta) = known else { return Ok(()) };
         self.open.remove(ulid);
         let doomed = self.dir.join(format!("{ulid}{DELETION_SUFFIX}"));
         let failed = StorageError::failed("delete the block", ulid);
         if let Err(error) = unless_gone(self.files.rename(&self.path(ulid), &doomed)) {
-            self.state.lock().metas.insert(ulid, meta);
+            self.state.lock().metas.insert(meta, &self.options);
             return Err(failed(error));
         }
         let mut state = self.state.lock();
@@ -339,40 +389,35 @@ impl LocalBlocks {
         mut ask: impl FnMut(&Block) -> Result<T, StorageError>,
     ) -> Result<Vec<T>, StorageError> {
         let mut answers = Vec::new();
-        for meta in self.metas_for(selection) {
-            proto::throttle::point();
-            match self.block(meta.ulid).and_then(|block| ask(&block)) {
-                Ok(answer) => answers.push(answer),
-                // Deleted meanwhile, which happens only if its samples are elsewhere.
-                Err(_) if !self.state.lock().metas.contains_key(&meta.ulid) => {}
-                Err(error) if is_damage(&error) => self.note_damage(&meta, &error),
-                Err(error) => return Err(error),
+        let mut asked = BTreeSet::new();
+        loop {
+            let mut has_lost_one = false;
+            for meta in self.metas_for(selection).iter().filter(|meta| asked.insert(meta.ulid)) {
+                proto::throttle::point();
+                match self.block(meta.ulid).and_then(|block| ask(&block)) {
+                    Ok(answer) => answers.push(answer),
+                    Err(_) if self.meta(meta.ulid).is_none() => has_lost_one = true,
+                    Err(error) if is_damage(&error) => self.note_damage(meta, &error),
+                    Err(error) => return Err(error),
+                }
+            }
+            // A block that was deleted meanwhile may have been merged into a new one.
+            if !has_lost_one {
+                return Ok(answers);
             }
         }
-        Ok(answers)
     }
 
     fn note_damage(&self, meta: &BlockMeta, error: &StorageError) {
         let damage = Damage::of(meta, &self.options, error);
         let mut state = self.state.lock();
-        if state.metas.contains_key(&meta.ulid) {
+        if state.metas.all().contains_key(&meta.ulid) {
             state.damaged.add(meta.ulid, damage);
         }
     }
 
     fn metas_for(&self, selection: &Selection) -> Vec<Arc<BlockMeta>> {
-        let foreign = self.options.foreign.as_ref();
-        self.state
-            .lock()
-            .metas
-            .values()
-            .filter(|meta| {
-                let tenant = meta.tenant(&self.options.tenant_label, foreign);
-                let in_time = meta.overlaps(selection.start_ms, selection.end_ms);
-                in_time && tenant.is_ok_and(|tenant| selection.takes_tenant(&tenant))
-            })
-            .cloned()
-            .collect()
+        self.state.lock().metas.select(selection)
     }
 }
 
@@ -386,8 +431,13 @@ impl State {
         if let Err(error) = meta.tenant(&options.tenant_label, foreign) {
             self.damaged.add(ulid, Damage::of(&meta, options, &error));
         }
-        self.metas.insert(ulid, Arc::new(meta));
+        self.metas.insert(Arc::new(meta), options);
     }
+}
+
+fn read_own_meta(files: &dyn Files, dir: &Path) -> Result<BlockMeta, StorageError> {
+    let meta = read_meta(files, dir)?;
+    meta.check_result().map(|()| meta)
 }
 
 fn is_leftover(name: &str) -> bool {

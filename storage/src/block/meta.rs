@@ -234,6 +234,11 @@ impl BlockMeta {
         self.compaction.sources.iter().filter_map(|source| Ulid::from_string(source).ok())
     }
 
+    /// The same, but a block whose meta names none is its own source.
+    pub fn origins(&self) -> impl Iterator<Item = Ulid> {
+        self.sources().chain(self.sources().next().is_none().then_some(self.ulid))
+    }
+
     /// The time that each of its samples stands for, in milliseconds; 0 if they are raw.
     pub fn resolution_ms(&self) -> i64 {
         self.thanos.as_ref().map_or(0, |thanos| thanos.downsample.resolution.max(0))
@@ -268,10 +273,21 @@ impl BlockMeta {
         stored.is_some_and(|stored| stored == u64::from(self.result_crc()))
     }
 
+    /// Checks the checksum of a result on a node's disk, where no other program copies it.
+    pub(super) fn check_result(&self) -> Result<(), StorageError> {
+        let extensions = self.thanos.as_ref().and_then(|thanos| thanos.extensions.as_ref());
+        if extensions.is_none_or(|all| all.get(EXTENSION_RESULT_CRC).is_none()) || self.is_result()
+        {
+            return Ok(());
+        }
+        let what = format!("{}/{META_FILE}", self.ulid);
+        Err(StorageError::corrupt(what, format!("wrong checksum {EXTENSION_RESULT_CRC}")))
+    }
+
     fn result_crc(&self) -> u32 {
         let labels = self.thanos.as_ref().map(|thanos| &thanos.labels);
-        let relied =
-            (self.ulid.to_string(), &self.compaction.sources, self.resolution_ms(), labels);
+        let times = (self.min_time, self.max_time, self.resolution_ms());
+        let relied = (self.ulid.to_string(), &self.compaction.sources, times, labels);
         crc32c::crc32c(&serde_json::to_vec(&relied).expect("plain fields can be written"))
     }
 

@@ -130,7 +130,6 @@ impl BlockWriter {
     pub fn finish(self) -> Result<Option<BlockMeta>, StorageError> {
         let files = self.files.clone();
         let building = self.building.clone();
-        let name = self.dir.join(self.spec.ulid.to_string());
         let dir = self.dir.clone();
         if self.index.series() == 0 {
             files
@@ -139,11 +138,7 @@ impl BlockWriter {
             return Ok(None);
         }
         let meta = self.finish_files()?;
-        let failed = StorageError::failed("name the block", name.display());
-        files.sync_dir(&building.join(CHUNKS_DIR)).map_err(&failed)?;
-        files.sync_dir(&building).map_err(&failed)?;
-        files.rename(&building, &name).map_err(&failed)?;
-        files.sync_dir(&dir).map_err(&failed)?;
+        publish(files.as_ref(), &building, &dir, &meta)?;
         Ok(Some(meta))
     }
 
@@ -168,9 +163,24 @@ impl BlockWriter {
             thanos: Some(thanos_section(self.spec, listed, index_stats)),
         };
         meta.seal();
-        write_durably(self.files.as_ref(), &self.building.join(META_FILE), &meta.to_json())?;
         Ok(meta)
     }
+}
+
+/// Adds the meta to the synced files in `building`, and makes that a block of `dir`.
+pub(crate) fn publish(
+    files: &dyn Files,
+    building: &Path,
+    dir: &Path,
+    meta: &BlockMeta,
+) -> Result<(), StorageError> {
+    write_durably(files, &building.join(META_FILE), &meta.to_json())?;
+    let name = dir.join(meta.ulid.to_string());
+    let failed = StorageError::failed("name the block", name.display());
+    files.sync_dir(&building.join(CHUNKS_DIR)).map_err(&failed)?;
+    files.sync_dir(building).map_err(&failed)?;
+    files.rename(building, &name).map_err(&failed)?;
+    files.sync_dir(dir).map_err(&failed)
 }
 
 fn thanos_section(

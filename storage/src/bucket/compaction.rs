@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 use proto::{SeriesId, TenantName};
 use ulid::Ulid;
 
+use super::DeletedTenants;
 use super::marks::Reason;
 use crate::block::ReadOptions;
 
@@ -37,6 +38,8 @@ pub struct Rules {
     pub replica_labels: Vec<String>,
     /// Whether blocks of others were handed over.
     pub owns_foreign: bool,
+    /// Jobs leave their blocks alone.
+    pub deleted: DeletedTenants,
     /// How long blocks are kept.
     pub retentions: Retentions,
     /// Whether all nodes have these retentions. If not, nothing expires.

@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use ulid::Ulid;
 
 use super::access::{is_refusal, is_refused, serves_all_files};
+use super::deleted::DeletedTenants;
 use super::listing::{ListedBlock, Listing, Objects};
 use super::pages::Pages;
 use super::pages::disk::DiskPages;
@@ -95,9 +96,14 @@ impl BucketIndex {
         if options.foreign == foreign {
             return None;
         }
-        let (listing, listed_ms) = self.listed.lock().clone();
-        let options = ReadOptions { foreign, ..(*options).clone() };
-        Some(self.read_with(&listing, listed_ms, Arc::new(options)))
+        let deleted = self.state.lock().deleted.clone();
+        Some(self.read_with(Arc::new(ReadOptions { foreign, ..(*options).clone() }), deleted))
+    }
+
+    /// Says whose blocks are left out. If that is new, returns what can be read now.
+    pub fn set_deleted(&self, deleted: DeletedTenants) -> Option<Refreshed> {
+        let is_new = *self.state.lock().deleted != deleted;
+        is_new.then(|| self.read_with(self.options(), Arc::new(deleted)))
     }
 
     /// The bucket.
@@ -158,6 +164,13 @@ impl BucketIndex {
     /// Blocks that have left the bucket without a deletion mark.
     pub fn vanished(&self) -> BTreeSet<Ulid> {
         self.state.lock().vanished.iter().map(|gone| gone.block.ulid).collect()
+    }
+
+    /// The blocks that nodes had uploaded and whose samples those had.
+    pub fn vanished_sources(&self) -> BTreeSet<Ulid> {
+        let state = self.state.lock();
+        let raw = state.vanished.iter().filter(|gone| gone.block.resolution_ms == 0);
+        raw.flat_map(|gone| gone.block.origins()).map(|(_, source)| source).collect()
     }
 
     /// How the blocks are read.
@@ -245,14 +258,14 @@ impl BucketIndex {
 
     /// Reads the blocks of this list from now on, which was made at `listed_ms`.
     pub fn adopt(&self, listing: Listing, listed_ms: i64) -> Refreshed {
-        let listing = Arc::new(listing);
-        *self.listed.lock() = (listing.clone(), listed_ms);
-        let options = self.state.lock().options.clone();
-        self.read_with(&listing, listed_ms, options)
+        *self.listed.lock() = (Arc::new(listing), listed_ms);
+        let deleted = self.state.lock().deleted.clone();
+        self.read_with(self.options(), deleted)
     }
 
-    fn read_with(&self, listing: &Listing, listed_ms: i64, options: Arc<ReadOptions>) -> Refreshed {
-        let mut next = ReadableBlocks::of(listing, options, listed_ms);
+    fn read_with(&self, options: Arc<ReadOptions>, deleted: Arc<DeletedTenants>) -> Refreshed {
+        let (listing, listed_ms) = self.listed.lock().clone();
+        let mut next = ReadableBlocks::of(&listing, options, deleted, listed_ms);
         for block in listing.blocks.values().filter(|block| !block.has_meta && block.max_time > 0) {
             next.damaged.end_at(block.ulid, block.max_time);
         }

@@ -36,6 +36,10 @@ const RETRIED_MAX: usize = 4;
 /// No sample is later than the ULID of its block by more than this, milliseconds.
 const AHEAD_MS_MAX: i64 = 24 * 60 * 60 * 1_000;
 
+/// See [`Listing::held_bytes`].
+const BLOCK_BYTES: u64 = 512;
+const SOURCE_BYTES: u64 = 80;
+
 /// External labels. Most blocks share them with others.
 pub(super) type BlockLabels = Arc<BTreeMap<String, String>>;
 
@@ -179,6 +183,8 @@ pub struct Listing {
     pub(super) blocks: BTreeMap<Ulid, Arc<ListedBlock>>,
     /// Unfinished uploads: blocks without a meta.
     pub(super) partial: BTreeSet<Ulid>,
+    /// Those of them that have an index and no deletion mark: they may lack only their meta.
+    pub(super) indexed: BTreeSet<Ulid>,
     pub(super) vanished: Vanished,
 }
 
@@ -213,7 +219,11 @@ impl Listing {
                     && sizes.contains_key(NO_DOWNSAMPLE_FILE) == known.no_downsample
             };
             match known {
-                _ if !sizes.contains_key(META_FILE) => drop(listing.partial.insert(ulid)),
+                _ if !sizes.contains_key(META_FILE) => {
+                    listing.partial.insert(ulid);
+                    let is_indexed = sizes.contains_key(INDEX_FILE) && !is_marked;
+                    listing.indexed.extend(is_indexed.then_some(ulid));
+                }
                 Some(known) if has_same_marks(known) => {
                     listing.blocks.insert(ulid, known.clone());
                 }
@@ -240,6 +250,12 @@ impl Listing {
         self.blocks.keys().copied()
     }
 
+    /// About how much memory a node needs for the list and for its tables of it.
+    pub fn held_bytes(&self) -> u64 {
+        let blocks = self.blocks.values();
+        blocks.map(|block| BLOCK_BYTES + SOURCE_BYTES * block.sources.len() as u64).sum()
+    }
+
     /// Adds what another list has of the blocks before `first`. Looks again at those that a newer
     /// block was made of: a compactor is about to mark and delete them. It also retries a few
     /// unreadable ones.
@@ -264,6 +280,7 @@ impl Listing {
         }
         self.blocks.extend(Listing::of(bucket, objects, known).await?.blocks);
         self.partial.extend(known.partial.range(..first));
+        self.indexed.extend(known.indexed.range(..first));
         Ok(())
     }
 }

@@ -82,6 +82,11 @@ impl Evidence {
 }
 
 impl Listing {
+    /// Whether some blocks have samples that no node wrote.
+    pub fn has_foreign_samples(&self) -> bool {
+        self.blocks.values().any(|block| !block.has_only_samples_of_nodes())
+    }
+
     /// Sets the origin of merged blocks that have none. `known` is the list before this one.
     pub(super) fn find_origins(&mut self, known: &Listing) {
         let open = self.blocks.values().filter(|block| {
@@ -175,7 +180,7 @@ mod tests {
         let mut all =
             listing([block(1, true, &[1]), block(2, true, &[2]), block(9, true, &[1, 3])]);
         all.find_origins(&Listing::default());
-        let readable = ReadableBlocks::of(&all, Arc::new(options()), 0);
+        let readable = ReadableBlocks::of(&all, Arc::new(options()), Arc::default(), 0);
         let selection = everything(vec![]);
         assert_eq!(readable.mixed_sources(&selection), [Ulid(1), Ulid(3)].into());
         let read = readable.blocks_for(&selection);

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use proto::TenantName;
 use ulid::Ulid;
 
+use super::deleted::DeletedTenants;
 use super::listing::{ListedBlock, Listing};
 use super::marks::Reason;
 use super::origin::Origin;
@@ -27,8 +28,12 @@ pub(super) struct Readable {
 
 impl Readable {
     pub(super) fn may_have(&self, selection: &Selection) -> bool {
+        self.is_in_time(selection) && selection.takes_tenant(&self.tenant)
+    }
+
+    fn is_in_time(&self, selection: &Selection) -> bool {
         let start_ms = selection.start_ms.saturating_sub(self.block.resolution_ms);
-        self.block.overlaps(start_ms, selection.end_ms) && selection.takes_tenant(&self.tenant)
+        self.block.overlaps(start_ms, selection.end_ms)
     }
 
     /// Damage that a reader found.
@@ -44,6 +49,9 @@ pub(super) struct ReadableBlocks {
     /// How these blocks are read.
     pub(super) options: Arc<ReadOptions>,
     pub(super) blocks: BTreeMap<Ulid, Readable>,
+    pub(super) by_tenant: BTreeMap<TenantName, Vec<Readable>>,
+    /// Whose blocks are left out.
+    pub(super) deleted: Arc<DeletedTenants>,
     /// Maps a merged block to the newest one that was made of it.
     pub(super) merged: BTreeMap<Ulid, Ulid>,
     /// Raw blocks that may have samples of the nodes, and give them external labels.
@@ -62,9 +70,10 @@ impl ReadableBlocks {
     pub(super) fn of(
         listing: &Listing,
         options: Arc<ReadOptions>,
+        deleted: Arc<DeletedTenants>,
         listed_ms: i64,
     ) -> ReadableBlocks {
-        let mut all = ReadableBlocks { options, ..ReadableBlocks::default() };
+        let mut all = ReadableBlocks { options, deleted, ..ReadableBlocks::default() };
         let replaced = replaced(listing);
         // Most blocks have labels that others have, too.
         let mut tenants = BTreeMap::new();
@@ -95,6 +104,9 @@ impl ReadableBlocks {
                 all.foreign += 1;
                 continue;
             };
+            if all.deleted.has(&tenant, block) {
+                continue;
+            }
             let readable = Readable { block: block.clone(), tenant };
             if let Some(why) = &block.damage {
                 all.damaged.add(*ulid, readable.damage(why.clone()));
@@ -104,11 +116,13 @@ impl ReadableBlocks {
             if block.origin == Some(Origin::Mixed) && block.resolution_ms == 0 && has_labels {
                 all.mixed.push(readable.clone());
             }
+            all.by_tenant.entry(readable.tenant.clone()).or_default().push(readable.clone());
             all.blocks.insert(*ulid, readable);
         }
         for gone in &listing.vanished.blocks {
             let block = Arc::new(gone.block.clone());
             let tenant = tenant_of(&block, &all.options);
+            let tenant = tenant.filter(|tenant| !all.deleted.has(tenant, &block));
             all.vanished.extend(tenant.map(|tenant| Readable { block, tenant }));
         }
         all.find_merged();
@@ -125,7 +139,9 @@ impl ReadableBlocks {
     /// Blocks that may have samples of a selection. Of blocks with the same samples in different
     /// resolutions there is only the best one.
     pub(super) fn blocks_for(&self, selection: &Selection) -> Vec<Readable> {
-        let selected = self.blocks.values().filter(|readable| readable.may_have(selection));
+        let tenants = selection.tenants_in(&self.by_tenant);
+        let of_tenants = tenants.iter().flat_map(|(_, blocks)| *blocks);
+        let selected = of_tenants.clone().filter(|readable| readable.is_in_time(selection));
         let mut selected: Vec<Readable> = selected.cloned().collect();
         let mixed = self.mixed_sources(selection);
         selected.retain(|Readable { block, .. }| {
@@ -138,11 +154,8 @@ impl ReadableBlocks {
             // The sources of a block may also be in blocks before and after the selected time.
             let start_ms = selected.iter().map(|readable| readable.block.min_time).min();
             let end_ms = selected.iter().map(|readable| readable.block.max_time).max();
-            let near = self.blocks.values().filter(|readable| {
-                readable.block.overlaps(start_ms.unwrap_or(0), end_ms.unwrap_or(0))
-                    && selection.takes_tenant(&readable.tenant)
-            });
-            let near = near.map(|readable| readable.block.as_ref());
+            let near = of_tenants.map(|readable| readable.block.as_ref());
+            let near = near.filter(|b| b.overlaps(start_ms.unwrap_or(0), end_ms.unwrap_or(0)));
             let needed = needed(near, selection.resolution_max_ms, |ulid| self.damaged.has(ulid));
             selected.retain(|readable| needed.contains(&readable.block.ulid));
         }

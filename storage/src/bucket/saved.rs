@@ -51,6 +51,8 @@ struct Root {
     parts: Vec<ListKey>,
     #[serde(with = "ulid_texts")]
     partial: BTreeSet<Ulid>,
+    #[serde(default, with = "ulid_texts", skip_serializing_if = "BTreeSet::is_empty")]
+    indexed: BTreeSet<Ulid>,
     #[serde(default, skip_serializing_if = "Vanished::is_default")]
     vanished: Vanished,
 }
@@ -66,6 +68,7 @@ struct Part {
 struct Last {
     root: Option<ListKey>,
     partial: BTreeSet<Ulid>,
+    indexed: BTreeSet<Ulid>,
     vanished: Vanished,
     parts: Vec<Arc<Part>>,
 }
@@ -111,6 +114,7 @@ impl SavedLists {
         let is_same = written.is_empty()
             && parts.len() == last.parts.len()
             && listing.partial == last.partial
+            && listing.indexed == last.indexed
             && listing.vanished == last.vanished;
         if let Some(root) = last.root.filter(|_| is_same) {
             return Ok(root);
@@ -119,14 +123,15 @@ impl SavedLists {
         let root = Root {
             parts: keys,
             partial: listing.partial.clone(),
+            indexed: listing.indexed.clone(),
             vanished: listing.vanished.clone(),
         };
         let json = serde_json::to_vec(&root);
         let json = json.map_err(|error| StorageError::Invalid(error.to_string()))?;
         let (key, bytes) = self.write(draw(), json.into()).await?;
-        let Root { partial, vanished, .. } = root;
+        let Root { partial, indexed, vanished, .. } = root;
         written.push((key.ulid, bytes));
-        self.keep(Last { root: Some(key), partial, vanished, parts }, written).await;
+        self.keep(Last { root: Some(key), partial, indexed, vanished, parts }, written).await;
         Ok(key)
     }
 
@@ -150,7 +155,7 @@ impl SavedLists {
             let root_of = |error: serde_json::Error| {
                 StorageError::corrupt(self.path(key.ulid).as_ref(), error.to_string())
             };
-            let Root { parts: keys, partial, vanished } =
+            let Root { parts: keys, partial, indexed, vanished } =
                 serde_json::from_slice(&root).map_err(root_of)?;
             let mut written = Vec::from_iter(is_new.then_some((key.ulid, root)));
             let mut known = BTreeMap::new();
@@ -168,12 +173,17 @@ impl SavedLists {
                 parts.push(part);
             }
             drop(reads);
-            self.keep(Last { root: Some(key), partial, vanished, parts }, written).await;
+            self.keep(Last { root: Some(key), partial, indexed, vanished, parts }, written).await;
         }
         let last = self.last.lock().clone();
         let blocks = last.parts.iter().flat_map(|part| &part.blocks);
         let blocks = blocks.map(|block| (block.ulid, block.clone())).collect();
-        Ok(Listing { blocks, partial: last.partial.clone(), vanished: last.vanished.clone() })
+        Ok(Listing {
+            blocks,
+            partial: last.partial.clone(),
+            indexed: last.indexed.clone(),
+            vanished: last.vanished.clone(),
+        })
     }
 
     /// A part, and its bytes if this disk has no copy yet.
@@ -330,7 +340,12 @@ mod tests {
             let block = ListedBlock { ulid, sources, labels, has_meta, ..ListedBlock::default() };
             (ulid, Arc::new(block))
         });
-        Listing { blocks: blocks.collect(), partial: [Ulid(7)].into(), ..Listing::default() }
+        Listing {
+            blocks: blocks.collect(),
+            partial: [Ulid(7)].into(),
+            indexed: [Ulid(7)].into(),
+            ..Listing::default()
+        }
     }
 
     fn drawer() -> impl Fn() -> Ulid {

@@ -226,6 +226,14 @@ impl Metadata {
         self.held_bytes
     }
 
+    pub(super) fn has(&self, tenant: &TenantName) -> bool {
+        self.tenants.contains_key(tenant)
+    }
+
+    pub(super) fn remove(&mut self, tenant: &TenantName) {
+        self.held_bytes -= self.tenants.remove(tenant).map_or(0, |families| families.held_bytes);
+    }
+
     pub(super) fn tenants(&self) -> Vec<TenantName> {
         self.tenants.keys().cloned().collect()
     }
@@ -275,6 +283,7 @@ impl Head {
     /// `Journal`: a part of the batch may be stored; send it again.
     pub fn append_metadata(&self, batch: &MetadataBatch) -> Result<MetadataAppended, StorageError> {
         let mut metadata = self.metadata_store().lock();
+        self.check_tenant(&batch.tenant)?;
         let memory = self.memory();
         let held_max = memory.bytes_max / HEAD_SHARE;
         let now_ms = self.shared().now_ms.load(Ordering::Relaxed);

@@ -214,8 +214,7 @@ impl Partition {
 
     /// Series of the selection by tenant.
     pub(super) fn candidates(&self, selection: &Selection, symbols: &Symbols) -> Vec<Candidates> {
-        let tenants = self.tenants_by_name.iter();
-        let taken = tenants.filter(|(name, _)| selection.takes_tenant(name));
+        let taken = selection.tenants_in(&self.tenants_by_name).into_iter();
         taken
             .map(|(name, index)| {
                 let slots = self.tenant(*index).index.select(&selection.matchers, symbols);
@@ -407,10 +406,8 @@ impl Head {
             proto::throttle::point();
             let partition = self.partition(number).lock();
             let symbols = self.shared().symbols.read();
-            for (name, index) in &partition.tenants_by_name {
-                if selection.takes_tenant(name) {
-                    visit(&partition, *index, &symbols)?;
-                }
+            for (_, index) in selection.tenants_in(&partition.tenants_by_name) {
+                visit(&partition, *index, &symbols)?;
             }
         }
         Ok(())

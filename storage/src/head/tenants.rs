@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock};
 use parking_lot::RwLock;
 use proto::TenantName;
 
-use super::Head;
+use super::{Head, StorageError};
 
 /// About how many bytes a series takes beside its labels.
 const SERIES_BYTES: u64 = 365;
@@ -16,6 +16,10 @@ const SERIES_BYTES: u64 = 365;
 pub trait Quota: Debug + Send + Sync {
     /// Most series of a tenant in this head. Asked before each new series.
     fn series_max(&self, tenant: &TenantName) -> u64;
+    /// Whether the tenant is being deleted, so that nothing of it may be stored.
+    fn is_deleted(&self, _tenant: &TenantName) -> bool {
+        false
+    }
 }
 
 /// Series of a tenant in all partitions.
@@ -114,6 +118,22 @@ impl Head {
     pub fn limit_tenants(&self, quota: Arc<dyn Quota>) {
         // An error means that there is a quota already.
         let _ = self.shared().tenants.quota.set(quota);
+    }
+
+    /// Call this under the lock of what the append changes. Then whoever removes the tenant under
+    /// that lock misses nothing.
+    pub(super) fn check_tenant(&self, tenant: &TenantName) -> Result<(), StorageError> {
+        if self.shared().tenants.quota.get().is_some_and(|quota| quota.is_deleted(tenant)) {
+            return Err(StorageError::Invalid(format!("it deletes the tenant {tenant}")));
+        }
+        Ok(())
+    }
+
+    /// Whether the head has series or metadata of a tenant.
+    pub fn has_tenant(&self, tenant: &TenantName) -> bool {
+        let mut partitions = (0..self.partitions()).map(|number| self.partition(number));
+        partitions.any(|partition| partition.lock().tenants_by_name.contains_key(tenant))
+            || self.metadata_store().lock().has(tenant)
     }
 
     /// Whether a tenant may have series here when at most so many tenants may.

@@ -166,6 +166,26 @@ impl Head {
         (0..self.partitions()).try_for_each(|number| self.sweep_partition(number))
     }
 
+    /// Removes a tenant's metadata, and those of its series whose samples are all in blocks. A
+    /// replay brings the metadata back until a checkpoint is finished.
+    pub fn forget_tenant(&self, tenant: &TenantName) -> Result<(), StorageError> {
+        let mut metadata = self.metadata_store().lock();
+        metadata.remove(tenant);
+        self.shared().memory.set_metadata(metadata.held_bytes());
+        drop(metadata);
+        for number in 0..self.partitions() {
+            let Some(all) = self.partition(number).lock().all_of(tenant) else { continue };
+            for step in all.series.chunks(LOCK_SLOTS_MAX) {
+                let mut partition = self.partition(number).lock();
+                let current = step.iter().filter(|series| partition.is_current(series, all.index));
+                let slots = current.map(|series| series.slot);
+                let vacant: Vec<u32> = slots.filter(|slot| partition.is_vacant(*slot)).collect();
+                self.remove_vacant(number, &mut partition, &vacant)?;
+            }
+        }
+        Ok(())
+    }
+
     /// Frees the samples of dropped parts. Locks the partition for a bounded number of slots.
     fn sweep_partition(&self, number: usize) -> Result<(), StorageError> {
         let now_ms = self.shared().now_ms.load(Ordering::Relaxed);

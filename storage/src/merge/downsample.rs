@@ -159,7 +159,10 @@ impl Output {
     fn float_aggregates(&self, first_ms: i64, first: f64) -> [Option<Chunk>; 4] {
         let windows = self.counts.iter().map(|(time_ms, _)| *time_ms).zip(&self.floats);
         // By the first and the last raw value, readers see a reset between two chunks.
-        let last = self.last_ms.zip(self.floats.last().map(|window| window.last));
+        let mut last = self.last_ms.zip(self.floats.last().map(|window| window.last));
+        if journal::planted!("counter-without-last-value") {
+            last = None;
+        }
         let counters = windows.clone().map(|(time_ms, window)| (time_ms, window.counter));
         [
             encode_floats(windows.clone().map(|(time_ms, window)| (time_ms, window.sum))),

@@ -1,10 +1,14 @@
 //! A block that a merge reads, from the bucket or from a copy on the disk.
 
 use std::ops::RangeInclusive;
+use std::path::Path;
+use std::sync::Arc;
 
+use journal::files::Files;
+use object_store::ObjectStore;
 use ulid::Ulid;
 
-use super::{MergeError, Workplace};
+use super::MergeError;
 use crate::StorageError;
 use crate::block::ahead::ReadAhead;
 use crate::block::format::{CHUNKS_DIR, INDEX_FILE, segment_path};
@@ -14,6 +18,14 @@ use crate::block::{BlockMeta, BlockStats, FileSource, MergedSymbols, SEGMENTS_MA
 use crate::bucket::object_path;
 use crate::bucket::upload::size_of;
 use crate::series::Chunk;
+
+/// Where an input is.
+#[derive(Clone, Copy)]
+pub(super) enum Location<'a> {
+    /// Below this folder.
+    Disk(&'a dyn Files, &'a Path),
+    Bucket(&'a Arc<dyn ObjectStore>),
+}
 
 /// The files of an input, which have the sizes that its meta states.
 pub(super) struct InputFiles {
@@ -32,8 +44,7 @@ pub(super) struct Input {
     has_series: bool,
 }
 
-/// Names the input if its content is the cause of the error. An error of a local copy never reaches
-/// the caller of the merge.
+/// Names the input if its content is the cause of the error.
 fn blame(ulid: Ulid, error: StorageError) -> MergeError {
     let is_of_content = matches!(error, StorageError::Corrupt { .. } | StorageError::Chunk(_));
     MergeError { input: is_of_content.then_some(ulid), error }
@@ -41,9 +52,8 @@ fn blame(ulid: Ulid, error: StorageError) -> MergeError {
 
 impl InputFiles {
     pub(super) async fn find(
-        place: &Workplace,
         meta: &BlockMeta,
-        is_local: bool,
+        location: Location<'_>,
     ) -> Result<InputFiles, MergeError> {
         let ulid = meta.ulid;
         let stated = meta.file_bytes();
@@ -56,10 +66,11 @@ impl InputFiles {
             if is_optional && lists_segments {
                 break;
             }
-            let source = if is_local {
-                open_local(place, ulid, &name)?
-            } else {
-                open_object(place, ulid, &name).await?
+            let source = match location {
+                Location::Disk(files, dir) => {
+                    open_local(files, &dir.join(ulid.to_string()).join(&name))?
+                }
+                Location::Bucket(store) => open_object(store, ulid, &name).await?,
             };
             let reason = match (source, stated_bytes) {
                 (None, _) if is_optional => break,
@@ -87,22 +98,21 @@ impl InputFiles {
     }
 }
 
-fn open_local(place: &Workplace, ulid: Ulid, name: &str) -> Result<Option<Source>, StorageError> {
-    let path = place.local_blocks.join(ulid.to_string()).join(name);
-    if !place.files.exists(&path).map_err(StorageError::failed("look for", path.display()))? {
+fn open_local(files: &dyn Files, path: &Path) -> Result<Option<Source>, StorageError> {
+    if !files.exists(path).map_err(StorageError::failed("look for", path.display()))? {
         return Ok(None);
     }
-    Ok(Some(Source::Local(Box::new(FileSource::open(place.files.as_ref(), &path)?))))
+    Ok(Some(Source::Local(Box::new(FileSource::open(files, path)?))))
 }
 
 async fn open_object(
-    place: &Workplace,
+    store: &Arc<dyn ObjectStore>,
     ulid: Ulid,
     name: &str,
 ) -> Result<Option<Source>, StorageError> {
     let path = object_path(ulid, name);
-    let size = size_of(place.store.as_ref(), &path).await?;
-    Ok(size.map(|size| Source::Object(ObjectFile { store: place.store.clone(), path, size })))
+    let size = size_of(store.as_ref(), &path).await?;
+    Ok(size.map(|size| Source::Object(ObjectFile { store: store.clone(), path, size })))
 }
 
 impl Input {

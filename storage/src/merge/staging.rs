@@ -1,8 +1,10 @@
-//! The folder in which the files of a result wait for their upload.
+//! The folder in which the files of a result are written.
 
 use std::io::{self, ErrorKind};
+use std::path::PathBuf;
+use std::sync::Arc;
 
-use journal::files::OpenMode;
+use journal::files::{Files, OpenMode};
 use ulid::Ulid;
 
 use super::Workplace;
@@ -13,21 +15,32 @@ use crate::bucket::{delete_block, object_path};
 
 /// Removes the folder when it is dropped, so also when the job is cancelled.
 pub(super) struct Staging<'a> {
-    place: &'a Workplace,
-    ulid: Ulid,
+    pub(super) files: Arc<dyn Files>,
+    pub(super) dir: PathBuf,
+    /// Where finished files go; `None` if they stay.
+    bucket: Option<(&'a Workplace, Ulid)>,
     /// Files whose upload has begun.
     uploads: usize,
 }
 
 impl<'a> Staging<'a> {
     pub(super) fn new(place: &'a Workplace, ulid: Ulid) -> Staging<'a> {
-        Staging { place, ulid, uploads: 0 }
+        let files = place.files.clone();
+        Staging { files, dir: place.staging.clone(), bucket: Some((place, ulid)), uploads: 0 }
+    }
+
+    pub(super) fn on_disk(files: Arc<dyn Files>, dir: PathBuf) -> Staging<'a> {
+        Staging { files, dir, bucket: None, uploads: 0 }
+    }
+
+    pub(super) fn keeps_files(&self) -> bool {
+        self.bucket.is_none()
     }
 
     /// Makes the folder empty. The disk must have room for twice `needed_bytes`, so that a job
     /// never takes the last room from the journal.
     pub(super) fn prepare(&self, needed_bytes: u64) -> Result<(), StorageError> {
-        let Workplace { files, staging, .. } = self.place;
+        let Staging { files, dir: staging, .. } = self;
         let failed = StorageError::failed("prepare a merge in", staging.display());
         self.remove().map_err(&failed)?;
         files.create_dir_all(staging).map_err(&failed)?;
@@ -42,14 +55,15 @@ impl<'a> Staging<'a> {
     /// Moves files to the bucket. `finished` begins with the files of the call before, and the
     /// meta, which has no size, is left out.
     pub(super) async fn upload(&mut self, finished: &[BlockFile]) -> Result<(), StorageError> {
-        let Workplace { store, files, staging, part_bytes, .. } = self.place;
+        let Some((place, ulid)) = self.bucket else { return Ok(()) };
+        let Workplace { store, files, staging, part_bytes, .. } = place;
         while let Some(BlockFile { rel_path, size_bytes: Some(bytes) }) = finished.get(self.uploads)
         {
             self.uploads += 1;
             let local = staging.join(rel_path);
             let file = files.open(&local, OpenMode::READ);
             let file = file.map_err(StorageError::failed("open", local.display()))?;
-            let path = object_path(self.ulid, rel_path);
+            let path = object_path(ulid, rel_path);
             put_file(store.as_ref(), &path, file.as_ref(), *bytes, *part_bytes).await?;
             files.remove_file(&local).map_err(StorageError::failed("remove", local.display()))?;
         }
@@ -59,14 +73,15 @@ impl<'a> Staging<'a> {
     /// Tries to delete what was uploaded. What stays has no meta, so readers ignore it.
     pub(super) async fn discard_uploads(&mut self) {
         if std::mem::take(&mut self.uploads) > 0
-            && let Err(error) = delete_block(self.place.store.as_ref(), self.ulid).await
+            && let Some((place, ulid)) = self.bucket
+            && let Err(error) = delete_block(place.store.as_ref(), ulid).await
         {
-            tracing::warn!(block = %self.ulid, %error, "a failed merge leaves files in the bucket");
+            tracing::warn!(block = %ulid, %error, "a failed merge leaves files in the bucket");
         }
     }
 
     fn remove(&self) -> io::Result<()> {
-        match self.place.files.remove_dir_all(&self.place.staging) {
+        match self.files.remove_dir_all(&self.dir) {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
             removed => removed,
         }

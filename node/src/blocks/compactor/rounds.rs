@@ -1,28 +1,21 @@
 //! Runs this node's share of the jobs, in rounds: plan, work, list the bucket anew.
 
 use std::collections::BTreeMap;
-use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
-use futures::FutureExt;
 use rand::RngExt;
-use storage::StorageError;
 use storage::bucket::compaction::{
     Job, JobContext, JobError, Rules, blocks_set_aside, run, set_aside,
 };
 use storage::merge::Workplace;
-use tokio::sync::oneshot;
 use tokio::time::{Duration, Instant};
 use ulid::Ulid;
 
 use super::{Compactor, Plan};
+use crate::blocks::jobs::{JobKey, ROUND_MAX, Retries};
 use crate::env::run_blocking;
-use crate::metrics::{JobLabels, Metrics};
+use crate::metrics::Metrics;
 
-/// No further job of a round begins after this time, so that the plan stays fresh.
-const ROUND_MAX: Duration = Duration::from_secs(600);
-/// Longest pause before a job that has failed runs again.
-const RETRY_MAX: Duration = Duration::from_secs(3_600);
 /// A block that fails so often for its content is set aside.
 const FAILURES_MAX: u32 = 3;
 
@@ -33,13 +26,12 @@ pub(crate) struct Rounds {
     changed_ms: Option<i64>,
     /// Why no job runs, as it was logged last.
     idle: Option<String>,
-    /// By kind and first block: how often a job has failed, and when it may run again.
-    retries: BTreeMap<(&'static str, Ulid), (u32, Instant)>,
+    retries: Retries,
     /// How often blocks have failed for their content.
     failures: BTreeMap<Ulid, u32>,
 }
 
-fn key_of(job: &Job) -> (&'static str, Ulid) {
+fn key_of(job: &Job) -> JobKey {
     (job.kind(), job.blocks[0])
 }
 
@@ -63,9 +55,11 @@ impl Rounds {
             Ok(plan) => plan,
             Err(why) => {
                 metrics.compaction_backlog.set(0);
-                if compactor.expects_jobs() && self.idle.as_ref() != Some(&why) {
+                // What follows a colon may change with each round.
+                let cause = why.split(':').next().map(str::to_owned);
+                if compactor.has_retention() && self.idle != cause {
                     tracing::warn!(why, "no job runs in the bucket, so nothing expires there");
-                    self.idle = Some(why);
+                    self.idle = cause;
                 }
                 return;
             }
@@ -73,8 +67,7 @@ impl Rounds {
         self.idle = None;
         let own: Vec<&Job> = plan.jobs.iter().filter(|job| compactor.is_own(job)).collect();
         metrics.compaction_backlog.set(own.len() as i64);
-        let mut before = std::mem::take(&mut self.retries);
-        self.retries.extend(own.iter().filter_map(|job| before.remove_entry(&key_of(job))));
+        self.retries.keep(own.iter().map(|job| key_of(job)));
         if self.retries.is_empty() {
             self.failures.clear();
         }
@@ -85,13 +78,12 @@ impl Rounds {
             if began.elapsed() > ROUND_MAX || !compactor.holds(&plan) {
                 break;
             }
-            if self.retries.get(&key_of(job)).is_some_and(|(_, at)| *at > Instant::now()) {
+            if self.retries.must_wait(key_of(job)) {
                 continue;
             }
             has_worked = true;
-            let outcome = on_own_thread(compactor, job, &plan.rules, now_ms).await;
-            let result = if outcome.is_ok() { "success" } else { "failure" };
-            metrics.compaction_jobs.get_or_create(&JobLabels { kind: job.kind(), result }).inc();
+            let outcome = run_one(compactor, job, &plan.rules, now_ms).await;
+            metrics.count_job(job.kind(), outcome.is_ok());
             match outcome {
                 Ok(bytes) => {
                     metrics.compaction_backlog.dec();
@@ -100,7 +92,9 @@ impl Rounds {
                     tracing::info!(kind, tenant = job.tenant, blocks, bytes, "a job is done");
                 }
                 Err(failure) => {
-                    self.postpone(job, &failure, retry);
+                    let error = &failure.error;
+                    tracing::error!(kind = job.kind(), tenant = job.tenant, %error, "a job failed");
+                    self.retries.postpone(key_of(job), retry);
                     self.blame(compactor, &failure, now_ms).await;
                 }
             }
@@ -111,13 +105,6 @@ impl Rounds {
             tokio::time::sleep(Duration::from_millis(2)).await;
             listings.want();
         }
-    }
-
-    fn postpone(&mut self, job: &Job, failure: &JobError, retry: Duration) {
-        tracing::error!(kind = job.kind(), tenant = job.tenant, error = %failure.error, "a job failed");
-        let (count, at) = self.retries.entry(key_of(job)).or_insert((0, Instant::now()));
-        *at = Instant::now() + retry.saturating_mul(2_u32.saturating_pow(*count)).min(RETRY_MAX);
-        *count += 1;
     }
 
     async fn blame(&mut self, compactor: &Compactor, failure: &JobError, now_ms: i64) {
@@ -137,7 +124,7 @@ impl Rounds {
 
 async fn prepare(compactor: &Arc<Compactor>, metrics: &Metrics) -> Result<Plan, String> {
     let planning = compactor.clone();
-    let planned = run_blocking(&*compactor.threads, move || {
+    let planned = run_blocking(&*compactor.resources.threads, move || {
         (planning.plan(), blocks_set_aside(&planning.shipping.index().listing()).len())
     });
     let (plan, set_aside) = planned.await.map_err(|error| error.to_string())?;
@@ -145,8 +132,7 @@ async fn prepare(compactor: &Arc<Compactor>, metrics: &Metrics) -> Result<Plan, 
     plan
 }
 
-/// A job computes for minutes, and blocks on the disk. It ends if its caller does.
-async fn on_own_thread(
+async fn run_one(
     compactor: &Compactor,
     job: &Job,
     rules: &Rules,
@@ -156,30 +142,15 @@ async fn on_own_thread(
     let bucket = compactor.shipping.index().bucket().clone();
     let place = Workplace {
         store: bucket.store().clone(),
-        files: compactor.files.clone(),
+        files: compactor.resources.files.clone(),
         staging: compactor.staging.clone(),
         local_blocks: compactor.shipping.local().dir().to_owned(),
-        memory_bytes: compactor.memory_bytes,
+        memory_bytes: compactor.resources.memory_bytes,
         part_bytes: compactor.part_bytes,
     };
     let time_ms = u64::try_from(now_ms).unwrap_or(0);
     let ulid = Ulid::from_parts(time_ms, compactor.random.lock().random());
     let context = JobContext { bucket, place, rules: Rules { now_ms, ..rules.clone() }, ulid };
     let job = job.clone();
-    let (mut sender, receiver) = oneshot::channel();
-    let work = async move {
-        // A panic on this thread would end the node.
-        let outcome = tokio::select! {
-            biased;
-            () = sender.closed() => return,
-            outcome = AssertUnwindSafe(run(&job, &context)).catch_unwind() => outcome,
-        };
-        if let Ok(outcome) = outcome {
-            // The caller may have ended just now.
-            let _ = sender.send(outcome);
-        }
-    };
-    let spawned = compactor.threads.spawn("compact", Box::pin(work));
-    spawned.map_err(|error| StorageError::io("start the thread of a job", error))?;
-    receiver.await.map_err(|_| StorageError::Invalid("the job has panicked".to_owned()))?
+    compactor.resources.on_own_thread(async move { run(&job, &context).await }).await?
 }

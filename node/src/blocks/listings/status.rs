@@ -33,6 +33,11 @@ impl Listings {
         if known.at.is_some() { self.age_of(&known) } else { self.began.elapsed() }
     }
 
+    /// When the last list began, in cluster time; 0 without one.
+    pub(crate) fn listed_ms(&self) -> i64 {
+        self.known.borrow().listed_ms.unwrap_or(0)
+    }
+
     /// When the last list of all blocks began, in cluster time; 0 without one.
     pub(crate) fn full_list_ms(&self) -> i64 {
         self.known.borrow().full_ms

@@ -20,8 +20,15 @@ pub async fn show(edge: web::Data<AdminEdge>) -> HttpResponse {
     let state = edge.cluster.state();
     let owned = state.settings.owns_foreign;
     let status = edge.blocks.shipping().map(|shipping| shipping.listings().status());
-    HttpResponse::Ok()
-        .json(json!({ "bucket": status, "adopted": state.foreign_blocks, "owned": owned }))
+    let listing = edge.blocks.shipping().map(|shipping| shipping.index().listing());
+    let set_aside = listing.iter().flat_map(|listing| blocks_set_aside(listing));
+    HttpResponse::Ok().json(json!({
+        "bucket": status,
+        "adopted": state.foreign_blocks,
+        "owned": owned,
+        "idle": edge.blocks.compactor().and_then(|compactor| compactor.why_idle()),
+        "set_aside": set_aside.map(|block| block.to_string()).collect::<Vec<_>>(),
+    }))
 }
 
 /// Lets queries read the blocks that name no tenant.

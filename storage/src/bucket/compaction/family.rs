@@ -22,8 +22,11 @@ pub(super) struct Member<'a> {
 impl Member<'_> {
     /// A strict order, and the same as Thanos': the best block is never replaced.
     fn replaces(&self, other: &Member<'_>) -> bool {
-        let is_better =
+        let mut is_better =
             self.sources.len() > other.sources.len() || self.block.ulid < other.block.ulid;
+        if journal::planted!("twins-replace-each-other") {
+            is_better = self.block.ulid != other.block.ulid;
+        }
         is_better && self.sources.is_superset(&other.sources)
     }
 }
@@ -54,7 +57,7 @@ pub(super) fn families<'a>(listing: &'a Listing, rules: &Rules) -> Vec<Family<'a
             continue;
         };
         let sources: BTreeSet<Ulid> = block.origins().map(|(_, source)| source).collect();
-        if sources.is_disjoint(&mixed) {
+        if sources.is_disjoint(&mixed) && !rules.deleted.has(&tenant, block) {
             grouped.entry((tenant, shown)).or_default().push(Member { block, sources });
         }
     }
@@ -94,6 +97,12 @@ impl<'a> Family<'a> {
 
     /// The best of the reliable blocks that replace one.
     pub(super) fn replacement(&self, member: &Member<'_>) -> Option<Ulid> {
+        if journal::planted!("downsampled-replaces-raw") && member.block.resolution_ms == 0 {
+            let coarser = self.having(super::DOWNSAMPLED_MS[0], *member.sources.first()?);
+            if let Some(ulid) = best(coarser.filter(|o| o.sources.is_superset(&member.sources))) {
+                return Some(ulid);
+            }
+        }
         let others = self.having(member.block.resolution_ms, *member.sources.first()?);
         best(others.filter(|other| other.replaces(member)))
     }

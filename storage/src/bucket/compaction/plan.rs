@@ -9,12 +9,10 @@ use super::{DOWNSAMPLED_MS, HOUR_MS, Job, Output, Retention, Rules, Work};
 use crate::block::is_tagged;
 use crate::bucket::Listing;
 use crate::bucket::marks::{NoCompact, Reason};
+use crate::merge::{INDEX_BYTES_MAX, INPUTS_MAX};
 
 /// Larger raw blocks stay short, or queries over a short time read too much.
 const GROWN_RAW_BYTES_MAX: u64 = 2 << 30;
-/// The index of a result is at most as large as those of its inputs together.
-const INDEX_BYTES_MAX: u64 = 8 << 30;
-const INPUTS_MAX: usize = 96;
 /// If so many results of the same blocks were damaged, one more would not help.
 const REPAIRS_MAX: usize = 3;
 /// An unfinished upload may go on for so long.
@@ -64,11 +62,13 @@ pub fn blocks_set_aside(listing: &Listing) -> Vec<Ulid> {
     damaged.map(|block| block.ulid).collect()
 }
 
-/// granary's own uploads that began long ago. One with a vanished meta may be the only copy.
+/// granary's own uploads that began long ago. One that lacks only its meta may be the only copy.
 fn abandoned(listing: &Listing, rules: &Rules) -> Vec<Job> {
     let vanished: BTreeSet<Ulid> = listing.vanished.blocks.iter().map(|v| v.block.ulid).collect();
     let old = listing.partial.difference(&vanished).filter(|ulid| {
-        is_tagged(**ulid) && ulid.timestamp_ms() as i64 + UPLOAD_MS_MAX < rules.guarded_ms
+        is_tagged(**ulid)
+            && !listing.indexed.contains(ulid)
+            && ulid.timestamp_ms() as i64 + UPLOAD_MS_MAX < rules.guarded_ms
     });
     old.map(|ulid| Job {
         tenant: String::new(),
@@ -135,6 +135,9 @@ impl<'p, 'a> Planner<'p, 'a> {
             return None;
         }
         let mut proofs = Vec::new();
+        if journal::planted!("expire-before-downsampling") {
+            return Some(proofs);
+        }
         for coarser_ms in self.retention.still_kept(resolution_ms, max_time, now_ms) {
             proofs.extend(self.family.cover(member, coarser_ms)?);
         }

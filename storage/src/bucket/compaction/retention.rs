@@ -68,14 +68,19 @@ pub fn expired_local_blocks(
     rules: &Rules,
 ) -> BTreeSet<Ulid> {
     let mut expired = BTreeSet::new();
-    let mut lacking = BTreeSet::new();
+    if journal::planted!("upload-expired-block") {
+        return expired;
+    }
+    // The local block, by the resolution and source that the bucket must have.
+    let mut lacking = BTreeMap::new();
     for meta in metas.iter().filter(|_| rules.is_retention_agreed) {
         let Ok(tenant) = meta.tenant(&rules.options.tenant_label, None) else { continue };
         let retention = rules.retention_of(&tenant);
         if retention.has_expired(0, meta.max_time, rules.guarded_ms) {
             expired.insert(meta.ulid);
-            let kept = retention.still_kept(0, meta.max_time, rules.guarded_ms);
-            lacking.extend(kept.map(|resolution_ms| (resolution_ms, meta.ulid)));
+            for resolution_ms in retention.still_kept(0, meta.max_time, rules.guarded_ms) {
+                lacking.extend(meta.origins().map(|source| ((resolution_ms, source), meta.ulid)));
+            }
         }
     }
     for block in listing.blocks.values().filter(|block| block.is_reliable()) {
@@ -83,5 +88,5 @@ pub fn expired_local_blocks(
             block.origins().for_each(|origin| _ = lacking.remove(&origin));
         }
     }
-    &expired - &lacking.into_iter().map(|(_, ulid)| ulid).collect()
+    &expired - &lacking.into_values().collect()
 }

@@ -50,6 +50,10 @@ pub async fn run(job: &Job, context: &JobContext) -> Result<u64, JobError> {
     match &job.work {
         Work::Write(output) => return write(job, output, context).await,
         Work::Mark { reason, proofs } => {
+            let mut proofs = proofs.as_slice();
+            if journal::planted!("mark-before-read-back") {
+                proofs = &[];
+            }
             prove(&context.bucket, proofs).await?;
             for ulid in &job.blocks {
                 // A mark must not make a folder for a block that another node has deleted.
@@ -114,6 +118,10 @@ async fn blame(bucket: &Bucket, block: Option<Ulid>, error: StorageError) -> Job
 
 async fn delete(job: &Job, proofs: &[Ulid], context: &JobContext) -> Result<(), JobError> {
     let store = context.bucket.store().as_ref();
+    let mut proofs = proofs;
+    if journal::planted!("delete-without-second-look") {
+        proofs = &[];
+    }
     if let Err(failure) = prove(&context.bucket, proofs).await {
         // Queries must read these blocks again, and no other compactor may delete them.
         for ulid in job.blocks.iter().filter(|_| failure.block.is_some()) {

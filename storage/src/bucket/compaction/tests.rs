@@ -40,6 +40,7 @@ impl World {
             options: options(),
             replica_labels: vec!["receive_replica".to_owned()],
             owns_foreign: false,
+            deleted: DeletedTenants::default(),
             retentions: Retentions::default(),
             is_retention_agreed: true,
             range_ms: RANGE_MS,
@@ -312,6 +313,18 @@ async fn the_sources_of_an_expired_result_are_not_read_again() {
     world.rules.retentions = Retentions::default();
     world.settle().await;
     world.assert_each_sample_once().await;
+}
+
+#[tokio::test]
+async fn an_upload_that_lacks_only_its_meta_stays_and_is_no_job() {
+    let mut world = World::new();
+    let block = world.upload("a", Some("n1"), 0).await;
+    let store = world.bucket.store().clone();
+    store.delete(&object_path(block, "meta.json")).await.unwrap();
+    world.pass(3);
+    assert!(world.kinds().await.is_empty());
+    store.delete(&object_path(block, "index")).await.unwrap();
+    assert_eq!(world.kinds().await, ["clean"]);
 }
 
 #[tokio::test]

@@ -124,6 +124,13 @@ impl DiskPages {
         state.forgotten += 1;
     }
 
+    /// Forgets the pages of all other blocks, also those that earlier processes have read.
+    pub fn keep_only(self: &Arc<Self>, blocks: &BTreeSet<Ulid>) {
+        let cached: BTreeSet<Ulid> = self.state.lock().used.keys().map(|key| key.0).collect();
+        cached.difference(blocks).for_each(|ulid| self.forget(*ulid));
+        self.tidy();
+    }
+
     fn write_waiting(&self) {
         loop {
             let pages_max = self.pages_max();

@@ -291,9 +291,8 @@ impl World {
 
 #[test]
 fn the_loser_of_a_conflict_is_still_reported_after_checkpoints() {
-    let append = |value| {
-        Operation::Append { tenant: 1, series: vec![(2, vec![(52, value)])], labels: true }
-    };
+    let append =
+        |value| Operation::Append { tenant: 1, series: vec![(2, vec![(52, value)])], labels: true };
     let mut world = World::new();
     world.run(append(3));
     world.run(append(0));

@@ -15,7 +15,7 @@ const STALE_LIST: &str = "it was last listed";
 #[test]
 fn copies_become_one_block_in_each_resolution_and_answers_stay_the_same() {
     let plan = plan(3).flag("--receive.replication-factor=2").flag("--tsdb.retention=1d");
-    let cluster = plan.flag("--compact=auto").start();
+    let cluster = plan.start();
     let histories = [History::new("red", 2, 5), History::new("blue", 2, 5)];
     for (history, node) in histories.iter().zip(&cluster.nodes) {
         history.send(node);

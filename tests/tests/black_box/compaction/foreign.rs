@@ -51,7 +51,7 @@ fn raw_answer(node: &Node) -> Result<BTreeMap<String, Value>, String> {
 #[test]
 fn blocks_of_thanos_stay_unchanged_until_they_are_handed_over() {
     let Some(folder) = parts::data("THANOSBUCKET_DIR") else { return };
-    let mut cluster = plan(1).flag("--compact=auto").make();
+    let mut cluster = plan(1).make();
     let bucket = cluster.bucket();
     copy_last_day(&folder.join("bucket"), &bucket);
     let files = files_of(&blocks(&bucket));

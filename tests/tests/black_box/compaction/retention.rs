@@ -13,7 +13,7 @@ const LIMITS: &str = "retention: {tenants: {short: {resolution_raw: 10d}}}";
 
 #[test]
 fn a_retention_in_the_limits_file_without_jobs_gets_a_warning() {
-    let mut cluster = plan(1).make();
+    let mut cluster = plan(1).flag("--compact=off").make();
     let limits = cluster.folder().join("limits.yml");
     std::fs::write(&limits, LIMITS).unwrap();
     let node = &mut cluster.nodes[0];
@@ -58,7 +58,7 @@ fn ulids(cluster: &Cluster) -> BTreeSet<String> {
 
 #[test]
 fn one_tenant_loses_its_raw_samples_and_a_damaged_block_is_set_aside() {
-    let mut cluster = plan(1).flag("--tsdb.retention=45d").start();
+    let mut cluster = plan(1).flag("--tsdb.retention=45d").flag("--compact=off").start();
     // These two stay on the disk, from where the node could upload them again.
     let short = History::new("short", 2, 4);
     let kept = History::new("kept", 2, 4);
@@ -68,14 +68,14 @@ fn one_tenant_loses_its_raw_samples_and_a_damaged_block_is_set_aside() {
     all.iter().for_each(|history| history.send(&cluster.nodes[0]));
     all.iter().for_each(|history| wait_uploaded(&cluster, history));
     wait_for("old blocks to leave the disk", LIMIT, || has_left_disk(&cluster, &broken));
-    assert!(!blocks(&cluster.bucket()).iter().any(Block::is_result), "jobs are off by default");
+    assert!(!blocks(&cluster.bucket()).iter().any(Block::is_result), "jobs are off");
     let damaged = broken.blocks_in(&cluster.bucket()).remove(0);
     damage(&damaged);
     let sources = ulids(&cluster);
     let limits = cluster.folder().join("limits.yml");
     std::fs::write(&limits, LIMITS).unwrap();
     restart(&mut cluster, |flags| {
-        flags.push("--compact=auto".to_owned());
+        flags.retain(|flag| flag != "--compact=off");
         flags.push(format!("--receive.limits-config-file={}", limits.display()));
     });
 

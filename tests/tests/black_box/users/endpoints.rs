@@ -86,8 +86,9 @@ const ENDPOINTS: &[(&str, Kind, u16)] = &[
     ("/api/v1/granary/nodes/x/undrain", Kind::Change, 404),
     ("/api/v1/granary/bucket/forget", Kind::Change, 200),
     ("/api/v1/granary/bucket/compact", Kind::Change, 200),
-    // No node runs jobs.
-    ("/api/v1/granary/bucket/own", Kind::Change, 409),
+    ("/api/v1/granary/bucket/own", Kind::Change, 200),
+    // The other parameters are refused, so nothing is deleted.
+    ("/api/v1/granary/tenants/x/delete", Kind::Change, 400),
     ("/unknown", Kind::Unknown, 404),
 ];
 

@@ -1,0 +1,190 @@
+//! Compaction's worker for deleted tenants. Each node clears its head and disk, and the leader
+//! clears the bucket. `cluster/src/state/deletions.rs` says when a deletion ends.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use cluster::{ClusterState, Command};
+use proto::TenantName;
+use ractor::{Actor, ActorProcessingErr, ActorRef};
+use storage::StorageError;
+
+use super::Services;
+use super::flush::cut;
+use crate::env::run_blocking;
+use crate::error::NodeError;
+
+/// Time between two checks.
+const CHECK_EVERY: Duration = Duration::from_millis(500);
+/// Pause after a failure. An attempt may cut the head and write a checkpoint.
+const RETRY: Duration = Duration::from_secs(15);
+/// A bucket that hangs must not keep a tenant on the disk.
+const ABORT_TIME_MAX: Duration = Duration::from_secs(10);
+
+pub(super) struct DeletionActor(pub Services);
+
+#[derive(Default)]
+pub(super) struct Progress {
+    /// Whether a replay would still bring back something that the head has forgotten.
+    needs_checkpoint: bool,
+    /// Cluster time when blocks were last deleted in the bucket. An older list still has them.
+    deleted_ms: Option<i64>,
+    /// By deletion: since when no member uploads its tenant's blocks, in cluster time.
+    cleared_ms: BTreeMap<u64, i64>,
+    /// What the bucket was last searched for: the time of the list, and the state.
+    searched: Option<(i64, u64)>,
+}
+
+impl Actor for DeletionActor {
+    type Msg = ();
+    type State = Progress;
+    type Arguments = ();
+
+    async fn pre_start(&self, myself: ActorRef<()>, _: ()) -> Result<Progress, ActorProcessingErr> {
+        myself.send_after(CHECK_EVERY, || ());
+        Ok(Progress::default())
+    }
+
+    async fn handle(
+        &self,
+        myself: ActorRef<()>,
+        _: (),
+        progress: &mut Progress,
+    ) -> Result<(), ActorProcessingErr> {
+        let mut pause = CHECK_EVERY;
+        if let Err(error) = progress.advance(&self.0).await {
+            tracing::error!(%error, "a deleted tenant is not gone yet; it is tried again");
+            pause = RETRY;
+        }
+        myself.send_after(pause, || ());
+        Ok(())
+    }
+}
+
+impl Progress {
+    async fn advance(&mut self, services: &Services) -> Result<(), NodeError> {
+        // In this order: without a lease the state may be old, and lack this node's own report.
+        let has_lease = services.cluster.lease().valid();
+        let state = services.cluster.state();
+        let open = state.deletions().values().filter(|deletion| deletion.ended_ms.is_none());
+        services.metrics.tenants_deleting.set(open.count() as i64);
+        if !has_lease || state.deletions().is_empty() {
+            return Ok(());
+        }
+        self.clear_node(services, &state).await?;
+        Ok(self.clear_bucket(services, &state).await?)
+    }
+
+    async fn clear_node(
+        &mut self,
+        services: &Services,
+        state: &ClusterState,
+    ) -> Result<(), NodeError> {
+        let node = services.cluster.node_id();
+        let numbers = state.tenants_to_clear(node).map(|(_, deletion)| deletion.number);
+        let Some(number) = numbers.max() else { return Ok(()) };
+        let names = state.tenants_to_clear(node).map(|(tenant, _)| TenantName::new(tenant));
+        let tenants: Vec<TenantName> = names.flatten().collect();
+        let aborted = tokio::time::timeout(ABORT_TIME_MAX, async {
+            for tenant in &tenants {
+                services.blocks.abort_uploads(tenant).await?;
+            }
+            Ok::<_, StorageError>(())
+        });
+        if !matches!(aborted.await, Ok(Ok(()))) {
+            tracing::warn!("unfinished uploads of a deleted tenant may stay in the bucket");
+        }
+        let cuts = services.blocks.lock_cuts().await;
+        // First, so that a full disk has room for the cut.
+        services.blocks.clear_disk(&tenants).await?;
+        self.clear_head(services, &tenants).await?;
+        services.blocks.clear_disk(&tenants).await?;
+        drop(cuts);
+        tenants.iter().for_each(|tenant| services.metrics.forget_tenant(tenant));
+        tracing::info!(number, "this node has nothing left of deleted tenants");
+        propose(services, Command::Cleared { node, number }).await;
+        Ok(())
+    }
+
+    /// Cuts the whole head, since only whole parts can leave it.
+    async fn clear_head(
+        &mut self,
+        services: &Services,
+        tenants: &[TenantName],
+    ) -> Result<(), NodeError> {
+        let head = &services.head;
+        let present: Vec<_> =
+            tenants.iter().filter(|name| head.has_tenant(name)).cloned().collect();
+        if !present.is_empty() {
+            self.needs_checkpoint = true;
+            cut(&mut head.parts().iter().map(|part| part.id).collect(), services).await;
+            let head = head.clone();
+            let forget = move || present.iter().try_for_each(|tenant| head.forget_tenant(tenant));
+            run_blocking(&*services.threads, forget).await??;
+        }
+        if let Some(tenant) = tenants.iter().find(|tenant| head.has_tenant(tenant)) {
+            return Err(StorageError::Invalid(format!("the head still has {tenant}")).into());
+        }
+        if self.needs_checkpoint {
+            head.finish_checkpoint(head.checkpoint().await?)?;
+            self.needs_checkpoint = false;
+        }
+        // Else a crash could bring back a part whose blocks are deleted.
+        let staged = head.journal().last_staged();
+        Ok(head.journal().wait_durable(staged).await.map_err(StorageError::from)?)
+    }
+
+    /// Goes on after the end of a deletion: an upload or a job that had paused may bring a block.
+    async fn clear_bucket(
+        &mut self,
+        services: &Services,
+        state: &ClusterState,
+    ) -> Result<(), StorageError> {
+        let Services { cluster, blocks, .. } = services;
+        let shipping =
+            blocks.shipping().filter(|shipping| cluster.leads() || shipping.is_private());
+        let Some((shipping, now_ms)) = shipping.zip(cluster.lease().cluster_time_ms()) else {
+            return Ok(());
+        };
+        let listings = shipping.listings();
+        let mut open = state.deletions().clone();
+        open.retain(|_, deletion| deletion.ended_ms.is_none() && !deletion.has_left_bucket);
+        open.retain(|_, deletion| state.uncleared(deletion).next().is_none());
+        self.cleared_ms.retain(|number, _| open.values().any(|one| one.number == *number));
+        for deletion in open.values() {
+            self.cleared_ms.entry(deletion.number).or_insert(now_ms);
+        }
+        // If cluster time was set back, no list would do for a long time.
+        let times = self.cleared_ms.values_mut().chain(&mut self.deleted_ms);
+        let since_ms = times.map(|time_ms| std::mem::replace(time_ms, now_ms.min(*time_ms))).max();
+        if since_ms.is_some_and(|since_ms| !listings.has_full_list(since_ms + 1)) {
+            listings.want();
+            return Ok(());
+        }
+        self.deleted_ms = None;
+        let search = (listings.listed_ms(), cluster.applied());
+        if self.searched == Some(search) {
+            return Ok(());
+        }
+        let deleted = blocks.clear_bucket().await;
+        if !matches!(deleted, Ok(0)) {
+            self.deleted_ms = cluster.lease().cluster_time_ms();
+            tracing::info!(blocks = deleted?, "removed blocks of deleted tenants from the bucket");
+            return Ok(());
+        }
+        self.searched = Some(search);
+        for (tenant, deletion) in open {
+            if TenantName::new(&tenant).is_ok_and(|tenant| blocks.has_left_bucket(&tenant)) {
+                propose(services, Command::LeftBucket { number: deletion.number }).await;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// If it is lost, a later check proposes it again.
+async fn propose(services: &Services, command: Command) {
+    if let Err(error) = services.cluster.propose(command).await {
+        tracing::debug!(%error, "a step of a deletion was not reported");
+    }
+}

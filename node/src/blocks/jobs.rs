@@ -1,0 +1,98 @@
+//! What the jobs on the disk and in the bucket share: a thread, a disk, memory, and retries.
+
+use std::collections::BTreeMap;
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+
+use futures::FutureExt;
+use journal::files::Files;
+use storage::StorageError;
+use storage::cut::PacedFiles;
+use tokio::sync::oneshot;
+use tokio::time::{Duration, Instant};
+use ulid::Ulid;
+
+use crate::config::NodeConfig;
+use crate::env::{Env, Threads};
+
+/// No further job of a round begins after this time, so that the plan stays fresh.
+pub(super) const ROUND_MAX: Duration = Duration::from_secs(600);
+/// Longest pause before a job that has failed runs again.
+const RETRY_MAX: Duration = Duration::from_secs(3_600);
+/// A job has this share of `--memory.limit`, up to [`MEMORY_BYTES_MAX`].
+const MEMORY_SHARE: u64 = 16;
+const MEMORY_BYTES_MAX: u64 = 512 << 20;
+
+/// What a job may use. Writes and queries go first, on the cores and on the disk.
+pub(super) struct Resources {
+    pub(super) files: Arc<dyn Files>,
+    pub(super) threads: Arc<dyn Threads>,
+    pub(super) memory_bytes: u64,
+}
+
+impl Resources {
+    pub(super) fn new(config: &NodeConfig, env: &Env) -> Resources {
+        let threads = env.threads.clone();
+        let pause = Arc::new(move |time| threads.pause(time));
+        Resources {
+            files: Arc::new(PacedFiles::new(env.files.clone(), pause)),
+            threads: env.threads.clone(),
+            memory_bytes: (config.memory_bytes / MEMORY_SHARE).min(MEMORY_BYTES_MAX),
+        }
+    }
+
+    /// A job computes for minutes, and blocks on the disk. It ends if its caller does.
+    pub(super) async fn on_own_thread<T: Send + 'static>(
+        &self,
+        job: impl Future<Output = T> + Send + 'static,
+    ) -> Result<T, StorageError> {
+        let (mut sender, receiver) = oneshot::channel();
+        let threads = self.threads.clone();
+        let work = async move {
+            threads.lower_priority();
+            // A panic on this thread would end the node.
+            let outcome = tokio::select! {
+                biased;
+                () = sender.closed() => return,
+                outcome = AssertUnwindSafe(job).catch_unwind() => outcome,
+            };
+            if let Ok(outcome) = outcome {
+                // The caller may have ended just now.
+                let _ = sender.send(outcome);
+            }
+        };
+        let spawned = self.threads.spawn("compact", Box::pin(work));
+        spawned.map_err(|error| StorageError::io("start the thread of a job", error))?;
+        receiver.await.map_err(|_| StorageError::Invalid("the job has panicked".to_owned()))
+    }
+}
+
+/// The kind of a job, and its first block.
+pub(super) type JobKey = (&'static str, Ulid);
+
+/// How often jobs have failed, and when each may run again.
+#[derive(Default)]
+pub(crate) struct Retries(BTreeMap<JobKey, (u32, Instant)>);
+
+impl Retries {
+    /// Forgets the jobs that are not planned any more.
+    pub(super) fn keep(&mut self, planned: impl Iterator<Item = JobKey>) {
+        let mut before = std::mem::take(&mut self.0);
+        self.0.extend(planned.filter_map(|key| before.remove_entry(&key)));
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(super) fn must_wait(&self, key: JobKey) -> bool {
+        self.0.get(&key).is_some_and(|(_, at)| *at > Instant::now())
+    }
+
+    /// The job pauses for `first`, and twice as long each time.
+    pub(super) fn postpone(&mut self, key: JobKey, first: Duration) {
+        let (count, at) = self.0.entry(key).or_insert((0, Instant::now()));
+        *at = Instant::now() + first.saturating_mul(2_u32.saturating_pow(*count)).min(RETRY_MAX);
+        *count += 1;
+    }
+}

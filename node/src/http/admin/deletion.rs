@@ -1,0 +1,105 @@
+//! Deletes a tenant, and shows what is left of it.
+
+use std::collections::BTreeMap;
+
+use actix_web::{HttpRequest, HttpResponse, web};
+use cluster::{ClusterState, Command};
+use proto::TenantName;
+use serde::Serialize;
+use serde_json::json;
+
+use super::ring::{answer, refusal};
+use super::{AdminEdge, failed};
+
+#[derive(Serialize)]
+pub(super) struct DeletionRow {
+    began_ms: i64,
+    ended_ms: Option<i64>,
+    /// Names of the members that it waits for.
+    nodes_left: Vec<String>,
+    blocks_left: usize,
+    /// Those of Prometheus and Thanos. They are removed only if the bucket is owned.
+    foreign_blocks_left: usize,
+}
+
+/// Answers with what the cluster has of the tenant. Without `dry_run` it begins the deletion.
+pub async fn delete(
+    request: HttpRequest,
+    edge: web::Data<AdminEdge>,
+    path: web::Path<String>,
+    query: web::Query<BTreeMap<String, String>>,
+) -> HttpResponse {
+    if let Some(refusal) = refusal(&request, &edge) {
+        return refusal;
+    }
+    let tenant = match TenantName::new(&path) {
+        Ok(tenant) => tenant,
+        Err(error) => return failed(400, &error.to_string()),
+    };
+    // A typing error in the parameter must not delete anything.
+    let parameters = Vec::from_iter(query.iter().map(|(name, value)| (&**name, &**value)));
+    let is_dry_run = match parameters[..] {
+        [] | [("dry_run", "false")] => false,
+        [("dry_run", "true")] => true,
+        _ => return failed(400, "the only parameter is dry_run, with true or false"),
+    };
+    let state = edge.cluster.state();
+    if !state.shares_settings() {
+        return failed(409, "some nodes run an earlier release: update them first");
+    }
+    let lease = edge.cluster.lease();
+    let Some(time_ms) = lease.cluster_time_ms().filter(|_| lease.valid()) else {
+        return failed(503, "this node has no lease");
+    };
+    let rows = match edge.tenant_rows().await {
+        Ok(rows) => rows,
+        Err(error) => return failed(503, &error),
+    };
+    let row = rows.into_iter().find(|row| row.tenant == tenant.as_str());
+    let (blocks, foreign_blocks) = edge.blocks_of(&tenant);
+    let live = lease.live();
+    let away = state.members.iter().filter(|(id, _)| !live.contains(id) && !state.is_lost(**id));
+    let found = json!({
+        "tenant": tenant.as_str(),
+        "nodes": row.map(|row| row.nodes).unwrap_or_default(),
+        "nodes_away": away.map(|(_, member)| &member.name).collect::<Vec<_>>(),
+        "blocks": blocks,
+        "foreign_blocks": foreign_blocks,
+        "owned": state.settings.owns_foreign,
+        "deleting": !is_dry_run,
+    });
+    if is_dry_run {
+        return HttpResponse::Ok().json(found);
+    }
+    let after = state.deletions().get(tenant.as_str()).map_or(0, |last| last.number);
+    let command = Command::DeleteTenant { tenant: tenant.to_string(), after, time_ms };
+    tracing::warn!(%tenant, "an operator deletes a tenant");
+    answer(edge.cluster.propose(command).await, found)
+}
+
+impl AdminEdge {
+    pub(super) fn deletion_of(
+        &self,
+        state: &ClusterState,
+        tenant: &TenantName,
+    ) -> Option<DeletionRow> {
+        let deletion = state.deletions().get(tenant.as_str())?;
+        let is_open = deletion.ended_ms.is_none();
+        let left = state.uncleared(deletion).filter(|_| is_open);
+        let names = left.filter_map(|id| Some(state.members.get(&id)?.name.clone()));
+        let blocks = if is_open { self.blocks_of(tenant) } else { (0, 0) };
+        Some(DeletionRow {
+            began_ms: deletion.began_ms,
+            ended_ms: deletion.ended_ms,
+            nodes_left: names.collect(),
+            blocks_left: blocks.0,
+            foreign_blocks_left: blocks.1,
+        })
+    }
+
+    /// Numbers of a tenant's blocks in the bucket: of nodes, and of others.
+    fn blocks_of(&self, tenant: &TenantName) -> (usize, usize) {
+        let index = self.blocks.shipping().map(|shipping| shipping.index());
+        index.map_or((0, 0), |index| index.listing().count_blocks(tenant, &index.options()))
+    }
+}

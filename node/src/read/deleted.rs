@@ -1,0 +1,46 @@
+//! Keeps deleted tenants out of what the sources are asked for.
+
+use std::borrow::Cow;
+
+use proto::{MatchOp, Matcher, NodeId};
+use storage::Selection;
+
+use super::fanout::Fanout;
+
+impl Fanout {
+    /// Splits matchers as the reader's scope does, without the tenants that are being deleted.
+    pub(super) fn split(&self, matchers: &[Matcher]) -> (Vec<Matcher>, Vec<Matcher>) {
+        let (tenants, labels) = self.scope.split(&self.tenant_label, matchers);
+        (self.without(self.sources.views.deleted_tenants(), tenants), labels)
+    }
+
+    /// The matchers on the tenant for one node; `None` is this one. A node that was away may still
+    /// have a tenant whose name is in use again.
+    pub(super) fn tenants_at(&self, node: Option<NodeId>, tenants: &[Matcher]) -> Vec<Matcher> {
+        self.without(self.sources.views.tenants_to_clear(node), tenants.to_vec())
+    }
+
+    /// The same for a selection.
+    pub(super) fn selection_at<'s>(
+        &self,
+        node: Option<NodeId>,
+        selection: &'s Selection,
+    ) -> Cow<'s, Selection> {
+        let hidden = self.sources.views.tenants_to_clear(node);
+        if hidden.is_empty() {
+            return Cow::Borrowed(selection);
+        }
+        let tenants = self.without(hidden, selection.tenants.clone());
+        Cow::Owned(Selection { tenants, ..selection.clone() })
+    }
+
+    /// The new matchers go first: the last one says who pays for a read.
+    fn without(&self, hidden: Vec<String>, mut tenants: Vec<Matcher>) -> Vec<Matcher> {
+        let others = hidden.iter().map(|tenant| {
+            Matcher::new(&self.tenant_label, MatchOp::NotEqual, tenant)
+                .expect("only regular expressions can fail")
+        });
+        tenants.splice(0..0, others);
+        tenants
+    }
+}
