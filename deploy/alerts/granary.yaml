@@ -242,7 +242,7 @@ groups:
             have warnings. `granary bucket show` has the reason.
           runbook_url: https://example.org/granary/runbooks#granarybucketnotlisted
 
-      # A backlog that is large but falls, as after the first start with --compact, is no fault.
+      # A backlog that is large but falls, as after an update, is no fault.
       - alert: GranaryCompactionBehind
         expr: |
           min_over_time(granary_compaction_backlog_jobs[6h])
@@ -272,9 +272,31 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: >-
-            Jobs could not read {{ $value }} blocks in the bucket. `granary bucket compact` names
+            Jobs could not read {{ $value }} blocks in the bucket. `granary bucket show` names
             them.
           runbook_url: https://example.org/granary/runbooks#granaryblockssetaside
+
+      - alert: GranaryBucketRequestsFail
+        expr: |
+          rate(granary_bucket_requests_total{result="failure"}[30m])
+            / ignoring (result) sum without (result) (rate(granary_bucket_requests_total[30m]))
+            > 0.1
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            {{ $value | humanizePercentage }} of the requests of {{ $labels.instance }} to
+            {{ $labels.operation }} objects fail. Read the reason in its log.
+          runbook_url: https://example.org/granary/runbooks#granarybucketrequestsfail
+
+      - alert: GranaryTenantDeletionStuck
+        expr: max by (namespace, job) (granary_tenants_deleting) > 0
+        for: 6h
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            The deletion of {{ $value }} tenants does not end. `granary tenant ls` says why.
+          runbook_url: https://example.org/granary/runbooks#granarytenantdeletionstuck
 
       - alert: GranaryWritesSlow
         expr: |

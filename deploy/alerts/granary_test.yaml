@@ -465,6 +465,41 @@ tests:
               job="granary"}
             value: 1
 
+  - name: GranaryBucketRequestsFail
+    interval: 1m
+    input_series:
+      - {series: 'granary_ready{job="granary",instance="0"}', values: '1x90'}
+      - series: granary_bucket_requests_total{instance="0",operation="get",result="success"}
+        values: 0+100x90
+      - series: granary_bucket_requests_total{instance="0",operation="get",result="failure"}
+        values: 0+5x90
+      - series: granary_bucket_requests_total{instance="0",operation="delete",result="failure"}
+        values: 0x10 1+1x79
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 70m}
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 75m
+        exp_samples:
+          - labels: >-
+              ALERTS{alertname="GranaryBucketRequestsFail",alertstate="firing",severity="warning",
+              instance="0",operation="delete"}
+            value: 1
+
+  - name: GranaryTenantDeletionStuck
+    interval: 1m
+    input_series:
+      - {series: 'granary_ready{job="granary",instance="0"}', values: '1x390'}
+      - {series: 'granary_tenants_deleting{job="granary",instance="0"}', values: '0x10 1x380'}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 370m}
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 372m
+        exp_samples:
+          - labels: >-
+              ALERTS{alertname="GranaryTenantDeletionStuck",alertstate="firing",severity="warning",
+              job="granary"}
+            value: 1
+
   - name: GranaryWritesSlow
     interval: 1m
     input_series:
