@@ -34,6 +34,8 @@ pub enum Profile {
     BeyondBudget,
     /// The storage engine of one node alone.
     Engine,
+    /// Two weeks of the jobs in a bucket alone.
+    Bucket,
 }
 
 impl fmt::Display for Profile {
@@ -45,6 +47,7 @@ impl fmt::Display for Profile {
             Profile::Changes => "changes",
             Profile::BeyondBudget => "beyond-budget",
             Profile::Engine => "engine",
+            Profile::Bucket => "bucket",
         })
     }
 }

@@ -9,7 +9,7 @@ use clap::Parser;
 use crate::arguments::{Arguments, Profile};
 use crate::error::SimulationError;
 use crate::report::Failure;
-use crate::{campaign, engine, minimise, planted, run};
+use crate::{bucket, campaign, engine, minimise, planted, run};
 
 /// Runs what the command line asks for.
 pub fn main() -> ExitCode {
@@ -58,6 +58,7 @@ fn start_log(filter: &str) {
 fn run_one(seed: u64, arguments: &Arguments) -> bool {
     let ending = match arguments.profile {
         Profile::Engine => engine::run(seed, arguments.operations, !arguments.without_syncs),
+        Profile::Bucket => bucket::run(seed),
         Profile::Default
         | Profile::Race
         | Profile::LongHaul

@@ -13,18 +13,23 @@
 //! | I8 | an epoch has one table | `i08_epochs` |
 //! | I9 | blocks of the bucket are whole | `i09_bucket_whole` |
 //! | I10 | the list of the bucket's blocks is whole | `i10_bucket_list` |
+//! | I11 | at rest a sample of a closed range is in one raw block | `bucket::watch` |
 //! | I12 | local blocks are deleted only when they are in the bucket | `i12_local_after_bucket` |
-//! | I13 | a merge keeps all samples | `i13_merges` |
+//! | I13 | a merge keeps all samples | `i13_merges`, `bucket::watch` |
 //! | I14 | retention uses cluster time | `i14_retention` |
 //! | I15 | a start loses nothing and invents nothing | `i15_recovery` |
 //! | I16 | damage is noticed | `i16_corruption` |
 //! | I17 | a node survives a full disk | `i17_bounds` |
 //! | I18 | a cluster recovers after the faults | `i18_liveness` |
 //! | I19 | the cluster has what a removed replica had | `i19_removed_replicas` |
+//! | I21 | answers equal the model while jobs run | `bucket::reading` |
+//! | I22 | nothing is deleted within its retention; what is deleted stays so | `bucket::watch` |
+//! | I23 | no block of others changes unless it is owned | `bucket::watch` |
+//! | I24 | aggregates are those of the raw samples | `i24_downsampling` |
+//! | I25 | the backlog of jobs falls to 0, also with a damaged block | `bucket::run` |
 //! | I33 | a tenant at its limit gets no new series anywhere | `i33_limits` |
 //!
-//! I11 and I13 concern what does not exist yet (shipping once, compaction of our own). I20,
-//! determinism, is checked over whole runs.
+//! I20, determinism, is checked over whole runs.
 
 pub(crate) mod i01_acked_durable;
 pub(crate) mod i04_tenants_apart;
@@ -41,6 +46,7 @@ pub(crate) mod i16_corruption;
 pub(crate) mod i17_bounds;
 pub(crate) mod i18_liveness;
 pub(crate) mod i19_removed_replicas;
+pub(crate) mod i24_downsampling;
 pub(crate) mod i33_limits;
 
 use std::collections::BTreeMap;

@@ -6,13 +6,15 @@
 //! query over HTTP. The [`history`] records what was sent, acknowledged and read, and
 //! [`invariants`] check it. `docs/simulation.md` says what is and what is not simulated.
 //!
-//! An *engine run* has only the storage engine of one node and is much faster.
+//! An *engine run* has only the storage engine of one node, and a *bucket run* only the jobs in
+//! the bucket. Both are much faster.
 //!
 //! The same seed gives the same run, message by message and file operation by file operation. The
 //! trace hash over all of them shows that. Nothing here reads a clock, asks the system for random
 //! numbers or starts a thread.
 
 mod arguments;
+mod bucket;
 mod campaign;
 mod client;
 pub mod command;

@@ -106,7 +106,8 @@ impl Plan {
                 | Profile::LongHaul
                 | Profile::Changes
                 | Profile::BeyondBudget
-                | Profile::Engine => SNAPSHOT_ENTRIES,
+                | Profile::Engine
+                | Profile::Bucket => SNAPSHOT_ENTRIES,
             },
             faults: Vec::new(),
             hosts,
@@ -191,7 +192,11 @@ fn draw_network(random: &mut Random, profile: Profile) -> NetworkKnobs {
     let tick_ms = match profile {
         Profile::Race => 1,
         Profile::LongHaul => 100,
-        Profile::Default | Profile::Changes | Profile::BeyondBudget | Profile::Engine => 5,
+        Profile::Default
+        | Profile::Changes
+        | Profile::BeyondBudget
+        | Profile::Engine
+        | Profile::Bucket => 5,
     };
     let tick = Duration::from_millis(tick_ms);
     NetworkKnobs { tick, latency_min: Duration::ZERO, latency_max }

@@ -29,6 +29,8 @@ mod shared;
 mod summary;
 mod watching;
 
+pub use compactor::merged_meta;
+
 use shared::SharedState;
 
 type Result<T> = std::result::Result<T, SimulationError>;

@@ -55,14 +55,7 @@ fn read_block(
         return Err(format!("its meta.json is of {}", meta.ulid));
     }
     check_files(objects, ulid, &meta)?;
-    let index = objects.get(&format!("{ulid}/index")).ok_or("it has no index")?;
-    let index = MemorySource::new("index", index.clone());
-    let segments = (1..).map_while(|number| {
-        let name = format!("chunks/{number:06}");
-        let segment = objects.get(&format!("{ulid}/{name}"))?.clone();
-        Some(Box::new(MemorySource::new(name, segment)) as Box<dyn ReadAt>)
-    });
-    let block = Block::open(meta.clone(), options, index, segments.collect()).map_err(text)?;
+    let block = open_block(objects, ulid, &meta, options)?;
     let all = block.select(&everything()).map_err(text)?;
     check_postings(&block, &all)?;
     let mut samples = 0;
@@ -75,7 +68,24 @@ fn read_block(
     Ok(meta)
 }
 
-fn check_files(
+/// Opens a block whose files are among the objects.
+pub(crate) fn open_block(
+    objects: &BTreeMap<String, Bytes>,
+    ulid: &str,
+    meta: &BlockMeta,
+    options: &ReadOptions,
+) -> Result<Block, String> {
+    let index = objects.get(&format!("{ulid}/index")).ok_or("it has no index")?;
+    let index = MemorySource::new("index", index.clone());
+    let segments = (1..).map_while(|number| {
+        let name = format!("chunks/{number:06}");
+        let segment = objects.get(&format!("{ulid}/{name}"))?.clone();
+        Some(Box::new(MemorySource::new(name, segment)) as Box<dyn ReadAt>)
+    });
+    Block::open(meta.clone(), options, index, segments.collect()).map_err(text)
+}
+
+pub(crate) fn check_files(
     objects: &BTreeMap<String, Bytes>,
     ulid: &str,
     meta: &BlockMeta,
@@ -108,7 +118,7 @@ fn check_postings(block: &Block, all: &[SeriesChunks]) -> Result<(), String> {
     Ok(())
 }
 
-fn everything() -> Selection {
+pub(crate) fn everything() -> Selection {
     Selection { start_ms: i64::MIN, end_ms: i64::MAX, ..Selection::default() }
 }
 

@@ -107,9 +107,11 @@ pub fn draw_faults(random: &mut Random, plan: &Plan) -> Vec<Planned> {
     let number = match plan.profile {
         Profile::LongHaul => minutes / 60,
         Profile::Race => minutes * per_minute * 2,
-        Profile::Default | Profile::Changes | Profile::BeyondBudget | Profile::Engine => {
-            minutes * per_minute
-        }
+        Profile::Default
+        | Profile::Changes
+        | Profile::BeyondBudget
+        | Profile::Engine
+        | Profile::Bucket => minutes * per_minute,
     };
     let mut drawing = Drawing { random, plan, victims };
     let mut faults: Vec<Planned> = (0..number).map(|_| drawing.planned(&groups)).collect();

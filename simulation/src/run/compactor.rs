@@ -118,7 +118,7 @@ fn choose(metas: &BTreeMap<String, BlockMeta>) -> Option<Vec<BlockMeta>> {
 }
 
 /// The meta as Thanos writes it: with the extensions of the first source.
-fn merged_meta(mut meta: BlockMeta, sources: &[BlockMeta]) -> BlockMeta {
+pub fn merged_meta(mut meta: BlockMeta, sources: &[BlockMeta]) -> BlockMeta {
     let all: BTreeSet<Ulid> = sources.iter().flat_map(BlockMeta::sources).collect();
     let level = sources.iter().map(|meta| meta.compaction.level).max().unwrap_or(1) + 1;
     let sources_of_all = all.iter().map(Ulid::to_string).collect();

@@ -19,10 +19,11 @@ const URGENT_ACKS_PERCENT: u64 = 4;
 const FAULT_FRESH_MS: i64 = 5_000;
 
 /// States that some runs should reach.
-pub const SOMETIMES: [&str; 24] = [
+pub const SOMETIMES: [&str; 25] = [
     "answer of PromQL exact",
     "blocks merged",
     "blocks merged by a node",
+    "blocks merged on a disk",
     "conflict answered 400",
     "damaged block healed",
     "late part cut",

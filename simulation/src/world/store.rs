@@ -5,6 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures::stream::{self, BoxStream};
 use futures::{FutureExt, StreamExt, TryStreamExt};
 use object_store::memory::InMemory;
@@ -79,6 +80,8 @@ struct State {
     late: BTreeSet<Path>,
     /// ULIDs of blocks whose meta was written since the last [`Store::take_new_blocks`].
     new_blocks: BTreeSet<String>,
+    /// Blocks whose objects requests have written or deleted, in a [`Store::stepped`] bucket.
+    changed: BTreeSet<Ulid>,
 }
 
 /// See the module. Clones are the same bucket.
@@ -87,6 +90,7 @@ pub struct Store {
     memory: Arc<InMemory>,
     state: Arc<Mutex<State>>,
     trace: SharedTrace,
+    is_stepped: bool,
 }
 
 impl Store {
@@ -99,9 +103,20 @@ impl Store {
             created_ms: BTreeMap::new(),
             late: BTreeSet::new(),
             new_blocks: BTreeSet::new(),
+            changed: BTreeSet::new(),
         };
         let memory = Arc::new(InMemory::new());
-        Store { memory, state: Arc::new(Mutex::new(state)), trace }
+        Store { memory, state: Arc::new(Mutex::new(state)), trace, is_stepped: false }
+    }
+
+    /// The same for a run without hosts and their time. Each request first lets other tasks run.
+    pub fn stepped(seed: u64, trace: SharedTrace) -> Store {
+        Store { is_stepped: true, ..Store::new(seed, trace) }
+    }
+
+    /// Blocks that requests may have changed since the last call.
+    pub fn take_changed(&self) -> BTreeSet<Ulid> {
+        std::mem::take(&mut self.state.lock().changed)
     }
 
     /// Begins a fault that strikes this percentage of requests.
@@ -129,6 +144,21 @@ impl Store {
     /// The real contents of the bucket, for checks.
     pub fn truth(&self) -> Arc<InMemory> {
         self.memory.clone()
+    }
+
+    /// All objects, or those of one block.
+    pub fn objects(&self, ulid: Option<&str>) -> BTreeMap<String, Bytes> {
+        let all = async {
+            let prefix = ulid.map(Path::from);
+            let listed: Vec<_> = self.memory.list(prefix.as_ref()).try_collect().await?;
+            let mut objects = BTreeMap::new();
+            for meta in listed {
+                let bytes = self.memory.get(&meta.location).await?.bytes().await?;
+                objects.insert(meta.location.to_string(), bytes);
+            }
+            Ok::<_, Error>(objects)
+        };
+        all.now_or_never().expect("a store in memory never waits").expect("it never fails")
     }
 
     /// ULIDs of blocks whose `meta.json` was written since the last call.
@@ -178,6 +208,12 @@ impl Store {
     /// Applies the faults that come before a request is carried out. Returns whether its answer
     /// gets lost.
     async fn before(&self, operation: &'static str, path: &Path) -> Result<bool> {
+        if self.is_stepped {
+            tokio::task::yield_now().await;
+            let block = path.parts().next().and_then(|name| name.as_ref().parse::<Ulid>().ok());
+            let changed = block.filter(|_| !["get", "list"].contains(&operation));
+            self.state.lock().changed.extend(changed);
+        }
         self.trace.event(format!("bucket {operation} {path}"));
         if self.strikes(BucketFault::Slow) {
             let ms = self.state.lock().random.below(SLOW_MS_MAX);
@@ -197,8 +233,7 @@ impl Store {
             if self.state.lock().random.percent(50) {
                 return Ok(true);
             }
-            tokio::time::sleep(TIMEOUT).await;
-            return Err(failure("timed out"));
+            return Err(self.time_out().await);
         }
         Ok(false)
     }
@@ -206,10 +241,16 @@ impl Store {
     /// The answer to a request that was carried out, unless it gets lost.
     async fn after<T>(&self, is_lost: bool, answer: Result<T>) -> Result<T> {
         if is_lost {
-            tokio::time::sleep(TIMEOUT).await;
-            return Err(failure("timed out"));
+            return Err(self.time_out().await);
         }
         answer
+    }
+
+    async fn time_out(&self) -> Error {
+        if !self.is_stepped {
+            tokio::time::sleep(TIMEOUT).await;
+        }
+        failure("timed out")
     }
 
     fn record_created(&self, path: &Path) {

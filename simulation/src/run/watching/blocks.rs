@@ -6,9 +6,6 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::{FutureExt, TryStreamExt};
-use object_store::memory::InMemory;
-use object_store::{ObjectStore, ObjectStoreExt};
 use proto::NodeId;
 use storage::block::{BlockMeta, META_FILE, ReadOptions};
 
@@ -19,7 +16,7 @@ use crate::invariants::i04_tenants_apart::check_values;
 use crate::invariants::i09_bucket_whole::{Bucket, read_bucket};
 use crate::invariants::i12_local_after_bucket::{self, RemovedBlock};
 use crate::invariants::i13_merges::check_merged;
-use crate::invariants::i14_retention;
+use crate::invariants::{i14_retention, missing_from};
 use crate::run::SharedState;
 use crate::run::durable::{BLOCKS, SeenBlock, read_block};
 use crate::violation::Violation;
@@ -82,15 +79,21 @@ impl SeenBlocks {
         Some(block)
     }
 
+    /// Whether another durable block of a host has all samples of one.
+    fn has_merged(&mut self, index: usize, host: &Host, block: &SeenBlock) -> bool {
+        let others = self.blocks_of(index, host);
+        others.iter().any(|other| missing_from(&block.contents, &[&other.contents]).is_empty())
+    }
+
     /// Reads and checks the whole bucket.
     pub fn bucket(&self, store: &Store) -> Result<Bucket, Violation> {
         let Some(options) = &self.options else { return Ok(Bucket::default()) };
-        read_bucket(&objects(&store.truth(), None), options)
+        read_bucket(&store.objects(None), options)
     }
 
     /// The metas of all blocks of the bucket, by ULID.
     pub fn metas(&self, store: &Store) -> BTreeMap<String, BlockMeta> {
-        let objects = objects(&store.truth(), None).into_iter();
+        let objects = store.objects(None).into_iter();
         let metas = objects.filter_map(|(path, bytes)| {
             let (ulid, _) = path.split_once('/').filter(|(_, name)| *name == META_FILE)?;
             Some((ulid.to_owned(), BlockMeta::parse(META_FILE, &bytes).ok()?))
@@ -105,7 +108,7 @@ impl SeenBlocks {
         ulids: &BTreeSet<String>,
     ) -> Result<Bucket, Violation> {
         let Some(options) = &self.options else { return Ok(Bucket::default()) };
-        let mut objects = objects(&store.truth(), None);
+        let mut objects = store.objects(None);
         objects.retain(|path, _| path.split_once('/').is_some_and(|(id, _)| ulids.contains(id)));
         read_bucket(&objects, options)
     }
@@ -113,7 +116,7 @@ impl SeenBlocks {
     /// Reads and checks the blocks of the bucket that these nodes uploaded.
     pub fn bucket_of(&self, store: &Store, nodes: &BTreeSet<NodeId>) -> Result<Bucket, Violation> {
         let mut own = BTreeSet::new();
-        for (path, bytes) in &objects(&store.truth(), None) {
+        for (path, bytes) in &store.objects(None) {
             let Some((ulid, META_FILE)) = path.split_once('/') else { continue };
             if writer_of(bytes).is_some_and(|id| nodes.iter().any(|node| node.to_string() == id)) {
                 own.insert(ulid.to_owned());
@@ -173,6 +176,8 @@ impl BlockWatch {
                 let Some(block) = seen.blocks.remove(&(index, ulid.clone())) else { continue };
                 if has_set_aside(host, ulid) {
                     shared.sometimes("damaged block healed");
+                } else if seen.has_merged(index, host, &block) {
+                    shared.sometimes("blocks merged on a disk");
                 } else if !is_damaged {
                     let removed = RemovedBlock {
                         node: host.name.clone(),
@@ -233,7 +238,7 @@ impl BlockWatch {
         shared.checked("I14");
         shared.checked("I12");
         let Some(options) = &seen.options else { return Ok(()) };
-        let own = objects(&store.truth(), Some(&removed.ulid));
+        let own = store.objects(Some(&removed.ulid));
         let own = read_bucket(&own, options)?;
         if i12_local_after_bucket::check(removed, &own.contents).is_ok() {
             return Ok(());
@@ -266,7 +271,7 @@ fn check_new(
     store: &Store,
 ) -> Result<(), Violation> {
     let Some(options) = &seen.options else { return Ok(()) };
-    let bucket = read_bucket(&objects(&store.truth(), Some(ulid)), options)?;
+    let bucket = read_bucket(&store.objects(Some(ulid)), options)?;
     for result in bucket.blocks.values().filter(|meta| meta.is_result()) {
         shared.sometimes("blocks merged by a node");
         let sources = result.compaction.sources.iter().cloned().collect();
@@ -275,20 +280,4 @@ fn check_new(
     }
     shared.checked("I9");
     Ok(())
-}
-
-/// All objects of the bucket, or those of one block.
-fn objects(store: &InMemory, ulid: Option<&str>) -> BTreeMap<String, Bytes> {
-    let all = async {
-        let prefix = ulid.map(object_store::path::Path::from);
-        let listed: Vec<_> = store.list(prefix.as_ref()).try_collect().await?;
-        let mut objects = BTreeMap::new();
-        for meta in listed {
-            let bytes = store.get(&meta.location).await?.bytes().await?;
-            objects.insert(meta.location.to_string(), bytes);
-        }
-        Ok::<_, object_store::Error>(objects)
-    };
-    let all = all.now_or_never().expect("a store in memory never waits");
-    all.expect("a store in memory never fails")
 }
