@@ -46,6 +46,8 @@ pub struct Node {
     pub data: PathBuf,
     /// Flags besides name, ring, addresses and data directory.
     pub flags: Vec<String>,
+    /// Variables of its environment.
+    pub variables: Vec<(String, String)>,
     /// Another build of granary than the one under test.
     pub program: Option<PathBuf>,
     /// Limit of open files; `None` for the test's own.
@@ -63,6 +65,7 @@ impl Node {
             at: Addresses::free(),
             data: folder.join(name),
             flags,
+            variables: Vec::new(),
             program: None,
             open_files_max: None,
             log: folder.join(format!("{name}.log")),
@@ -85,7 +88,8 @@ impl Node {
             .arg(format!("--grpc-address={}", self.at.grpc))
             .arg(format!("--remote-write.address={}", self.at.write))
             .arg(format!("--tsdb.path={}", self.data.display()))
-            .args(&self.flags);
+            .args(&self.flags)
+            .envs(self.variables.clone());
         // A new node writes its first segments with zeros.
         command.args(self.unless_set("--tsdb.wal-segment-size=", "4MiB"));
         // Earlier releases lack this flag.

@@ -1,7 +1,10 @@
 //! Jobs merge, downsample and expire the blocks of a bucket, and answers stay the same.
 
 mod copies;
+mod deletion;
+mod disk;
 mod foreign;
+mod kinds;
 mod retention;
 
 use std::collections::BTreeMap;
@@ -33,6 +36,7 @@ fn plan(nodes: usize) -> ClusterPlan {
     ClusterPlan::of(nodes)
         .flag("--receive.accept-age=75d")
         .flag("--tsdb.min-block-duration=24h")
+        .flag("--tsdb.window-grace=4s")
         .flag("--tsdb.late-part-interval=1s")
         .flag("--sync-block-duration=500ms")
         .flag("--delete-delay=1s")
