@@ -78,14 +78,23 @@ pub async fn run(job: &Job, context: &JobContext) -> Result<u64, JobError> {
 }
 
 async fn write(job: &Job, output: &Output, context: &JobContext) -> Result<u64, JobError> {
+    let mut ulid = context.ulid;
+    let mut repaired = output.repaired.clone();
+    // A downsampled block with a source that no other resolution has could never expire. So it
+    // replaces the damaged ones by the lower ULID.
+    if output.resolution_ms > 0
+        && let Some(oldest) = repaired.drain(..).min()
+    {
+        ulid = Ulid::from_parts(oldest.timestamp_ms().saturating_sub(1), ulid.random());
+    }
     let merge_job = MergeJob {
         inputs: job.blocks.clone(),
         // A repair names it as a source, where the tag stands for samples of nodes.
-        ulid: if output.is_of_nodes { tagged(context.ulid) } else { context.ulid },
+        ulid: if output.is_of_nodes { tagged(ulid) } else { ulid },
         labels: output.labels.clone(),
         is_of_nodes: output.is_of_nodes,
         resolution_ms: output.resolution_ms,
-        repaired: output.repaired.clone(),
+        repaired,
     };
     match merge(&merge_job, &context.place).await {
         Ok(meta) => Ok(meta.file_bytes().values().sum()),

@@ -270,6 +270,22 @@ async fn raw_blocks_expire_only_when_whole_downsampled_ones_have_their_samples()
 }
 
 #[tokio::test]
+async fn a_downsampled_block_that_was_made_again_expires() {
+    let mut world = World::new();
+    world.fill("a", 2).await;
+    world.settle_and_delete().await;
+    let damaged = world.results(DOWNSAMPLED_MS[0]).await[0];
+    world.damage(damaged).await;
+    set_aside(world.bucket.store().as_ref(), damaged, "", 0).await.unwrap();
+    world.settle_and_delete().await;
+    assert!(blocks_set_aside(&*world.list().await).is_empty());
+    assert_eq!(world.counts("a").await, [1, 1, 1]);
+    world.rules.retentions.default.five_minutes_ms = DAY_MS;
+    world.settle_and_delete().await;
+    assert_eq!(world.counts("a").await, [1, 0, 1]);
+}
+
+#[tokio::test]
 async fn expiry_needs_agreement_and_the_guarded_clock_and_can_be_taken_back() {
     let mut world = World::new();
     let blocks = world.fill("a", 1).await;
