@@ -201,6 +201,13 @@ impl ObjstoreConfig {
         self.open_with(&Variables::of_process())
     }
 
+    /// The same for a look at the bucket: it creates no container.
+    pub fn open_existing(&self) -> Result<Bucket, StorageError> {
+        let mut config = self.clone();
+        config.azure.creates_container = false;
+        config.open()
+    }
+
     fn open_with(&self, variables: &Variables) -> Result<Bucket, StorageError> {
         let bucket = match &self.provider {
             Provider::S3(s3) => Bucket::from_store(s3.open(&self.s3, variables)?, s3.name()),

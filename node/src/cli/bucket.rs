@@ -227,7 +227,7 @@ fn open_bucket(arguments: &ArgMatches) -> Result<(Bucket, Runtime), CliError> {
     let usage = |error: String| CliError::Usage(format!("{flag}: {error}"));
     let yaml = read_file(Path::new(path)).map_err(|error| usage(error.to_string()))?;
     let config = ObjstoreConfig::parse(&yaml).map_err(|error| usage(error.to_string()))?;
-    let bucket = config.open().map_err(|error| usage(error.to_string()))?;
+    let bucket = config.open_existing().map_err(|error| usage(error.to_string()))?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| CliError::Failed(error.to_string()))?;
     Ok((bucket, runtime))

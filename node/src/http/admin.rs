@@ -324,7 +324,9 @@ impl AdminEdge {
                 counts.entry(tenant).or_default().push(node);
             }
         }
-        for tenant in state.deletions().keys().filter_map(|name| TenantName::new(name).ok()) {
+        let deleted = state.deletions().keys().filter_map(|name| TenantName::new(name).ok());
+        let in_bucket = self.blocks.shipping().map(|shipping| shipping.index().tenants());
+        for tenant in deleted.chain(in_bucket.unwrap_or_default()) {
             counts.entry(tenant).or_default();
         }
         let mut rows = Vec::new();

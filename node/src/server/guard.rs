@@ -114,7 +114,8 @@ impl Guard {
         let user = caller.name.clone();
         if let Some((method, uri, address)) = &change {
             // The answer may never come, and the change be made all the same.
-            tracing::info!(audit = true, user, ?address, %method, %uri, "a change is asked for");
+            let address = address.map(tracing::field::display);
+            tracing::info!(audit = true, user, address, %method, %uri, "a change is asked for");
         }
         request.extensions_mut().insert(caller);
         let response = next.call(request).await?;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use futures::future::{BoxFuture, FutureExt};
 use futures::stream::{self, StreamExt, TryStreamExt};
 use parking_lot::Mutex;
+use proto::TenantName;
 use ulid::Ulid;
 
 use super::access::{is_refusal, is_refused, serves_all_files};
@@ -125,6 +126,11 @@ impl BucketIndex {
     /// All blocks that can be read, sorted.
     pub fn list(&self) -> Vec<Ulid> {
         self.state.lock().blocks.keys().copied().collect()
+    }
+
+    /// The tenants of those blocks.
+    pub fn tenants(&self) -> Vec<TenantName> {
+        self.state.lock().by_tenant.keys().cloned().collect()
     }
 
     /// Whether the block's samples can be read here. The last refresh must have found the block, or

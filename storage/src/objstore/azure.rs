@@ -34,7 +34,7 @@ pub(super) struct AzureOptions {
     /// Of the account, without a slash at its end.
     url: String,
     login: Login,
-    creates_container: bool,
+    pub(super) creates_container: bool,
     retries: Option<usize>,
     http: HttpOptions,
 }
@@ -61,8 +61,8 @@ impl AzureOptions {
         warnings: &mut Vec<String>,
     ) -> Result<(String, AzureOptions), StorageError> {
         let container = keys.required("container")?;
-        if !container.chars().all(|c| c.is_ascii_alphanumeric() || "-$".contains(c)) {
-            return Err(keys.fault("container", "has only letters, digits and dashes"));
+        if !container.chars().all(|c| matches!(c, 'a'..='z' | '0'..='9' | '-' | '$')) {
+            return Err(keys.fault("container", "has only small letters, digits and dashes"));
         }
         let mut options = AzureOptions {
             account: keys.line("storage_account")?,
@@ -87,7 +87,9 @@ impl AzureOptions {
         if !options.account.chars().all(|c| c.is_ascii_alphanumeric()) {
             return Err(keys.fault("storage_account", "is the name alone: letters and digits"));
         }
-        if connection.is_empty() && (endpoint.contains("://") || !is_url(&options.url)) {
+        let has_account = endpoint.starts_with(&format!("{}.blob.", options.account));
+        let is_wrong = has_account || endpoint.contains("://") || !is_url(&options.url);
+        if connection.is_empty() && is_wrong {
             let fault = "is what follows the account in the host, such as blob.core.windows.net";
             return Err(keys.fault("endpoint", fault));
         }

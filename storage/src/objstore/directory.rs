@@ -47,7 +47,8 @@ impl Directory {
         let root = root.map_err(StorageError::failed("create the bucket", &name))?;
         let files = LocalFileSystem::new_with_prefix(&root)
             .map_err(|error| StorageError::bucket(format!("open the bucket {name}"), error))?;
-        Ok(Directory { root, files: files.with_fsync(true) })
+        // Thanos takes an empty folder for an unfinished upload.
+        Ok(Directory { root, files: files.with_fsync(true).with_automatic_cleanup(true) })
     }
 
     fn walk(&self, below: Option<&Path>, offset: Path) -> Walk {

@@ -11,7 +11,7 @@ use crate::cli::admin::Question;
 use crate::cli::cluster::is_confirmed;
 use crate::cli::grid::printable;
 
-const FOREIGN: &str = "remove them, or run `granary bucket own`";
+const FOREIGN: &str = "remove them, or hand over those of all tenants with `granary bucket own`";
 
 /// Answer of `/api/v1/granary/tenants/NAME/delete`.
 #[derive(Deserialize)]
@@ -36,6 +36,11 @@ pub(super) struct Deletion {
 pub(super) fn delete(arguments: &ArgMatches, tenant: &TenantName) -> Result<String, CliError> {
     let path = ["tenants", tenant.as_str(), "delete"];
     let found: Found = Question::post(arguments, &path)?.with("dry_run", "true").answer_of()?;
+    let has_none = found.nodes.is_empty() && found.blocks + found.foreign_blocks == 0;
+    if has_none && found.nodes_away.is_empty() {
+        let text = format!("no samples of {tenant} were found: see `granary tenant ls`");
+        return Err(CliError::Failed(text));
+    }
     eprint!("{}", found.text());
     if !arguments.get_flag("yes") && !is_confirmed()? {
         return Err(CliError::Failed("nothing was deleted; --yes skips the question".to_owned()));
@@ -60,12 +65,9 @@ impl Found {
             text += &format!("- {foreign} blocks of Prometheus or Thanos\n");
         } else if foreign > 0 {
             text += &format!(
-                "- not {foreign} blocks of Prometheus or Thanos. They are hidden, and the deletion \
+                "- {foreign} blocks of Prometheus or Thanos are only hidden, and the deletion \
                  waits for them: {FOREIGN}\n"
             );
-        }
-        if self.nodes.is_empty() && self.blocks + foreign == 0 {
-            text += "- no samples were found; is the name right?\n";
         }
         for name in &self.nodes_away {
             text += &format!("- whatever {} has; the deletion waits for it\n", printable(name));

@@ -147,6 +147,12 @@ async fn change(
     if edge.blocks.shipping().is_none() {
         return no_bucket();
     }
+    // Under another rule the deletion would end, and the blocks stay.
+    if let Some(tenant) = edge.deletion_with_foreign_blocks() {
+        let text =
+            format!("the deletion of {tenant} waits for blocks of others: see `granary tenant ls`");
+        return failed(409, &text);
+    }
     let adopted = json!({ "adopted": foreign });
     answer(edge.cluster.propose(Command::SetForeignBlocks { foreign }).await, adopted)
 }

@@ -97,6 +97,14 @@ impl AdminEdge {
         })
     }
 
+    /// A tenant whose deletion waits for blocks of others.
+    pub(super) fn deletion_with_foreign_blocks(&self) -> Option<TenantName> {
+        let state = self.cluster.state();
+        let open = state.deletions().keys().filter(|name| state.is_deleting(name));
+        let mut tenants = open.filter_map(|name| TenantName::new(name).ok());
+        tenants.find(|tenant| self.blocks_of(tenant).1 > 0)
+    }
+
     /// Numbers of a tenant's blocks in the bucket: of nodes, and of others.
     fn blocks_of(&self, tenant: &TenantName) -> (usize, usize) {
         let index = self.blocks.shipping().map(|shipping| shipping.index());

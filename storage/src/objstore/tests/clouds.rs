@@ -57,6 +57,8 @@ fn mistakes_name_their_key_and_no_secret() {
         (azure("storage_account: a.blob.core.windows.net"), "is the name alone"),
         (account("storage_account_key: hush!"), "storage_account_key is not base64"),
         (account("endpoint: 'https://a.blob.core.windows.net'"), "config.endpoint is what follows"),
+        (azure("storage_account: a, endpoint: a.blob.core.windows.net"), "is what follows"),
+        (azure("").replace("metrics", "Metrics"), "only small letters"),
         (account("client_id: c, client_secret: hush"), "comes together with az_tenant_id"),
         (account("user_assigned_id: u, storage_account_key: hush"), "user_assigned_id names"),
         (account("storage_connection_string: hush"), "is no list of Name=value"),

@@ -90,3 +90,31 @@ fn blocks_of_thanos_stay_unchanged_until_they_are_handed_over() {
     }
     assert_bucket_is_whole(&cluster);
 }
+
+#[test]
+fn a_deletion_waits_for_adopted_blocks_until_they_are_handed_over() {
+    let Some(folder) = parts::data("THANOSBUCKET_DIR") else { return };
+    let mut cluster = plan(1).flag("--compact=on").make();
+    let bucket = cluster.bucket();
+    copy_last_day(&folder.join("bucket"), &bucket);
+    let count = blocks(&bucket).len();
+    cluster.nodes[0].start();
+    cluster.wait_ready();
+    let node = &cluster.nodes[0];
+    node.ask_json(&["bucket", "adopt", "--tenant=infra"]);
+    wait_for("the deletion to begin", LIMIT, || {
+        let output = node.ask(&["tenant", "delete", "infra", "--yes"]);
+        output.status.success().then_some(()).ok_or(format!("{output:?}"))
+    });
+    let error = String::from_utf8(node.ask(&["bucket", "release"]).stderr).unwrap();
+    assert!(error.contains("the deletion of infra waits"), "{error}");
+    assert_eq!(blocks(&bucket).len(), count);
+
+    node.ask_json(&["bucket", "own"]);
+    wait_for("the end", LIMIT, || {
+        let text = String::from_utf8(node.ask(&["tenant", "ls"]).stdout).unwrap();
+        text.contains("infra was deleted").then_some(()).ok_or(text)
+    });
+    let left = blocks(&bucket);
+    assert!(!left.is_empty() && left.iter().all(|block| !block.label("tenant_id").is_empty()));
+}

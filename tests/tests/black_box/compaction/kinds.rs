@@ -86,6 +86,8 @@ impl Store {
         });
         assert_eq!(answer.series()[0].points[0].1, (LARGE_SERIES * LARGE_SAMPLES).to_string());
 
+        assert_eq!(node.ask_json(&["tenant", "ls"])[0]["tenant"], "large");
+        assert!(!node.ask(&["tenant", "delete", "lage", "--yes"]).status.success());
         node.ask_json(&["tenant", "delete", "large", "--yes"]);
         self.wait_whole(RESOLUTIONS_MS.len());
         history.assert_raw_answer(node);
@@ -118,6 +120,8 @@ fn send_large(node: &Node, start_ms: i64) {
 fn a_directory_passes() {
     let folder = tempfile::tempdir().unwrap();
     Store { yaml: tests::cluster::bucket_yaml(folder.path()), ..Store::default() }.pass_suite();
+    let entries = std::fs::read_dir(folder.path()).unwrap().count();
+    assert_eq!(entries, RESOLUTIONS_MS.len() + 1, "deleted blocks leave no folder");
 }
 
 #[test]
@@ -139,7 +143,7 @@ fn azure_passes() {
     store.pass_suite();
     let error = store.error_with(azurite::KEY, "d3Jvbmc=");
     assert!(error.contains("storage_account_key") && !error.contains("d3Jvbmc="), "{error}");
-    let error = store.error_with("metrics", "other, storage_create_container: false");
+    let error = store.error_with("metrics", "other");
     assert!(error.contains("does not exist"), "{error}");
 }
 
