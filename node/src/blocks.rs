@@ -210,7 +210,7 @@ impl Blocks {
         self.reads.get_or_init(|| reads);
     }
 
-    fn charge_lists(&self, metrics: &Metrics) {
+    pub(crate) fn charge_lists(&self, metrics: &Metrics) {
         let listing = self.shipping.as_ref().map(|shipping| shipping.index().listing());
         let bytes = self.local.held_bytes() + listing.as_ref().map_or(0, |list| list.held_bytes());
         metrics.lists_bytes.set(bytes as i64);

@@ -110,7 +110,11 @@ impl State {
         match self.job {
             Job::List => {
                 if let Some(shipping) = services.blocks.shipping() {
+                    let before = shipping.index().version();
                     shipping.listings().refresh_if_due(services.sync_interval).await;
+                    if shipping.index().version() != before {
+                        services.blocks.charge_lists(&services.metrics);
+                    }
                 }
             }
             Job::Upload => services.blocks.upload(&services.metrics).await,

@@ -92,9 +92,11 @@ impl Store {
         self.wait_whole(RESOLUTIONS_MS.len());
         history.assert_raw_answer(node);
         let metrics = tests::http::get(node.at.http, "/metrics").expect("an answer").body;
-        for operation in ["get", "put", "list", "delete"] {
+        let requests = ["get", "put", "list", "delete"].map(|operation| {
             let name = "granary_bucket_requests_total";
-            let series = format!("{name}{{operation=\"{operation}\",result=\"success\"}} ");
+            format!("{name}{{operation=\"{operation}\",result=\"success\"}} ")
+        });
+        for series in requests.into_iter().chain(["granary_block_lists_bytes ".to_owned()]) {
             let count = metrics.lines().find_map(|line| line.strip_prefix(&series));
             assert!(count.is_some_and(|count| count != "0"), "{series}{count:?}");
         }
