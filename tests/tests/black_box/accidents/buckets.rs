@@ -101,6 +101,8 @@ fn a_repair_uploads_the_blocks_that_the_bucket_has_lost() {
         node.start();
         node.wait_ready();
     }
+    // If a list had the block of the first lost disk, answers say that it has vanished.
+    run(&cluster.nodes[0], &["bucket", "claim"]);
     assert_samples(&cluster.nodes[0], SERIES);
 }
 
