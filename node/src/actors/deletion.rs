@@ -91,8 +91,12 @@ impl Progress {
             }
             Ok::<_, StorageError>(())
         });
-        if !matches!(aborted.await, Ok(Ok(()))) {
-            tracing::warn!("unfinished uploads of a deleted tenant may stay in the bucket");
+        let failure = match aborted.await {
+            Ok(done) => done.err().map(|error| error.to_string()),
+            Err(elapsed) => Some(elapsed.to_string()),
+        };
+        if let Some(error) = failure {
+            tracing::warn!(error, "unfinished uploads of a deleted tenant may stay in the bucket");
         }
         let cuts = services.blocks.lock_cuts().await;
         // First, so that a full disk has room for the cut.
