@@ -154,6 +154,21 @@ groups:
             next disk. `granary ring show` says why.
           runbook_url: https://example.org/granary/runbooks#granarynodisktospare
 
+      # A pod that is scaled away has 15 minutes for its drain. A leaving node that is silent
+      # turns `lost` after --cluster.replace-after, so both states count.
+      - alert: GranaryDrainStuck
+        expr: |
+          max by (namespace, job, hashring) (
+            sum without (state) (granary_ring_replicas{state=~"leaving|lost"})
+          ) > 0
+        for: 20m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            {{ $value }} leaving or lost nodes of hashring {{ $labels.hashring }} are not removed. If
+            they have stopped, answers may lack samples. `granary ring show` names them.
+          runbook_url: https://example.org/granary/runbooks#granarydrainstuck
+
       - alert: GranaryOneCopy
         expr: |
           max by (namespace, job, hashring) (granary_ring_replication_factor) == 1

@@ -286,6 +286,27 @@ tests:
               job="granary"}
             value: 1
 
+  - name: GranaryDrainStuck
+    interval: 1m
+    input_series:
+      - {series: 'granary_ready{job="granary",instance="0"}', values: '1x90'}
+      # The first drain takes the whole grace period and ends. In the second the nodes go silent.
+      - series: granary_ring_replicas{job="granary",instance="0",hashring="default",state="leaving"}
+        values: 2x15 stale _x13 2x10 stale
+      - series: granary_ring_replicas{job="granary",instance="0",hashring="default",state="lost"}
+        values: _x41 2x40
+      - series: granary_ring_replicas{job="granary",instance="0",hashring="other",state="active"}
+        values: 3x90
+    promql_expr_test:
+      - {expr: 'max_over_time(ALERTS{alertstate="firing"}[1h])', eval_time: 49m}
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 52m
+        exp_samples:
+          - labels: >-
+              ALERTS{alertname="GranaryDrainStuck",alertstate="firing",severity="warning",
+              job="granary",hashring="default"}
+            value: 1
+
   - name: GranaryNotReady
     interval: 1m
     input_series:
