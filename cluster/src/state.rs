@@ -5,16 +5,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use proto::{ClusterId, NodeId, TenantName};
+use proto::{ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
 
 mod apply;
 mod bucket;
 mod command;
 mod deletions;
+mod glob;
 mod hashring;
 mod member;
 mod moves;
+mod routes;
 mod settings;
 
 pub(crate) use apply::check_spec;
@@ -23,6 +25,7 @@ pub use command::{Answer, Command, HashringSpec, Registration};
 pub use deletions::Deletion;
 pub use hashring::{CopiesChange, Hashring, Loss, Times};
 pub use member::{Member, MemberState, Role};
+pub use routes::{FileRoutes, GLOBS_MAX, GlobRoute, RouteSource};
 pub use settings::{BucketKind, LostDisk, NodeSettings, Settings};
 
 /// Ring of every tenant without a route.
@@ -75,14 +78,17 @@ pub struct ClusterState {
     pub members: BTreeMap<NodeId, Member>,
     /// Every hashring by name.
     pub hashrings: BTreeMap<String, Hashring>,
-    /// The ring of each hard tenant, by the tenant's name.
+    /// The routes that commands have set, by the tenant's name.
     pub routes: BTreeMap<String, String>,
+    /// The routes of the hashrings file that is in effect.
+    #[serde(default, skip_serializing_if = "FileRoutes::is_empty")]
+    pub file_routes: FileRoutes,
     /// Which commands and member states are in use. The leader raises it once every node can apply
     /// them, so that nodes can be updated one after the other. From version 1 on, members go
     /// through the states of `steps`; from version 2 on, damage heals and copies can change; from
     /// version 3 on, blocks of others can be adopted; from version 4 on, they share lists of the
-    /// bucket; from version 5 on, they share settings, record changes of routes and delete
-    /// tenants.
+    /// bucket; from version 5 on, they share settings, record changes of routes, take routes
+    /// from a file and delete tenants.
     #[serde(default)]
     pub version: u32,
     /// How blocks of others are read; `None` leaves out those that name no tenant.
@@ -117,23 +123,6 @@ pub struct ClusterState {
 }
 
 impl ClusterState {
-    /// The ring that takes a tenant's writes: that of its route, else the default ring. `None` if
-    /// the ring does not exist (yet).
-    pub fn ring_of(&self, tenant: &TenantName) -> Option<&Hashring> {
-        self.hashrings.get(self.ring_name_of(tenant))
-    }
-
-    /// Name of the ring of a tenant, existing or not.
-    pub fn ring_name_of(&self, tenant: &TenantName) -> &str {
-        self.routes.get(tenant.as_str()).map_or(DEFAULT_HASHRING, String::as_str)
-    }
-
-    /// Names of the hard tenants of a ring, sorted.
-    pub fn hard_tenants(&self, ring: &str) -> Vec<&str> {
-        let routes = self.routes.iter().filter(|(_, to)| *to == ring);
-        routes.map(|(name, _)| name.as_str()).collect()
-    }
-
     /// The replicas of a ring: all members that may have samples of it, with their ids.
     pub fn replicas<'a>(
         &'a self,

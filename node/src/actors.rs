@@ -17,6 +17,7 @@ use crate::damage::JournalDamage;
 use crate::env::Threads;
 use crate::metrics::Metrics;
 use crate::readiness::Readiness;
+use crate::tenants::hashrings_file::HashringsFile;
 
 mod compaction;
 pub mod cut;
@@ -31,6 +32,7 @@ mod merge;
 mod replication;
 pub mod retention;
 pub mod root;
+mod routes;
 pub(crate) mod settings;
 mod supervisor;
 pub mod ticking;
@@ -55,6 +57,8 @@ pub struct Services {
     pub metrics: Arc<Metrics>,
     /// The ring that this node receives for; `None` if it does not take writes.
     pub hashring: Option<String>,
+    /// The routes that this node's file asks for.
+    pub hashrings_file: Arc<HashringsFile>,
     /// Times of windows and blocks.
     pub times: Times,
     /// Time between two listings of the bucket, and between two attempts to upload.

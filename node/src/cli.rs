@@ -16,8 +16,10 @@ mod completions;
 mod error;
 mod flags;
 mod grid;
+mod kubernetes;
 mod memory;
 mod node;
+mod pre_stop;
 mod ring;
 mod settings;
 mod status;
@@ -93,6 +95,7 @@ fn text_of(name: &str, arguments: &ArgMatches) -> Result<String, CliError> {
         "status" => status::show(arguments),
         "config" => settings::text_of(arguments),
         "cluster" => cluster::recover(chosen(arguments).1),
+        "pre-stop" => pre_stop::run(arguments),
         "ring" => ring::text_of(arguments),
         "bucket" => bucket::text_of(arguments),
         "tenant" => tenant::text_of(arguments),

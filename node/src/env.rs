@@ -13,6 +13,7 @@ use tokio::sync::watch;
 
 use crate::NodeError;
 use crate::server::serving::HttpListener;
+use crate::tenants::hashrings_file::HashringsFile;
 use crate::tenants::limits_file::Limits;
 use crate::tenants::users::Users;
 
@@ -65,6 +66,8 @@ pub struct Env {
     pub users: Arc<Users>,
     /// What tenants may send.
     pub limits: Arc<Limits>,
+    /// The routes that this node's file asks for.
+    pub hashrings: Arc<HashringsFile>,
     /// What to show of the files that were read.
     pub loaded: watch::Receiver<LoadedFiles>,
     /// Threads and blocking work.

@@ -12,6 +12,7 @@ use crate::config::NodeConfig;
 use crate::env::{Clients, Env, LoadedFiles, PeerTls};
 use crate::error::NodeError;
 use crate::run::Node;
+use crate::tenants::hashrings_file::HashringsFile;
 use crate::tenants::limits_file::Limits;
 
 /// Runs a node until it is told to stop: the whole of `granary node`.
@@ -25,11 +26,14 @@ pub async fn run_node(config: NodeConfig) -> Result<(), NodeError> {
     config.check_logins(!clients.users.is_empty()).map_err(NodeError::Config)?;
     let limits = Limits::open(&config.receive.limits_file).map_err(NodeError::Config)?;
     let limits = Arc::new(limits);
-    let (loaded, shown) = watch::channel(LoadedFiles::of(&tls, &clients, &limits));
-    let env = Env::production(&tls, &clients, limits.clone(), shown)?;
+    let hashrings = Arc::new(HashringsFile::open(&config.receive).map_err(NodeError::Config)?);
+    let files =
+        OperatorFiles { tls, clients, limits: limits.clone(), hashrings: hashrings.clone() };
+    let (loaded, shown) = watch::channel(files.loaded());
+    let env = Env { hashrings, ..Env::production(&files.tls, &files.clients, limits, shown)? };
     let _lock = lock_directory(&config.tsdb.path)?;
     let interval = config.debug.reload_interval;
-    let reloading = tokio::spawn(keep_current(tls, clients, limits, loaded, interval, hangup));
+    let reloading = tokio::spawn(keep_current(files, loaded, interval, hangup));
     let grace = config.http_grace_period;
     let mut node = tokio::select! {
         biased;
@@ -60,38 +64,56 @@ async fn told_to_stop(signals: &mut [Signal; 2]) {
     tracing::info!("told to stop");
 }
 
-/// Reads secrets, certificates, users and limits again and again, and on SIGHUP: operators change
-/// them while nodes run.
-async fn keep_current(
+/// Secrets, certificates, users, limits and routes: operators change them while nodes run.
+struct OperatorFiles {
     tls: PeerTls,
     clients: Clients,
     limits: Arc<Limits>,
+    hashrings: Arc<HashringsFile>,
+}
+
+impl OperatorFiles {
+    fn loaded(&self) -> LoadedFiles {
+        LoadedFiles::of(&self.tls, &self.clients, &self.limits).with_routes(&self.hashrings)
+    }
+
+    /// Returns the errors.
+    fn reload(&self) -> Vec<String> {
+        let mut errors = Vec::from_iter(self.tls.reload().err());
+        for (reloaded, change) in [
+            (self.clients.reload(), "users or certificates of the HTTP ports have changed"),
+            (self.limits.reload(), "the limits of tenants have changed"),
+            (self.hashrings.reload(), "the hashrings file has changed"),
+        ] {
+            match reloaded {
+                Ok(true) => tracing::info!(audit = true, "{change}"),
+                Ok(false) => {}
+                Err(error) => errors.push(error),
+            }
+        }
+        errors
+    }
+}
+
+/// Reads the files again and again, and on SIGHUP.
+async fn keep_current(
+    files: OperatorFiles,
     loaded: watch::Sender<LoadedFiles>,
     interval: Duration,
     mut hangup: Signal,
 ) {
-    let mut last = [None, None, None];
+    let mut last = Vec::new();
     loop {
         tokio::select! {
             () = tokio::time::sleep(interval) => {}
             Some(()) = hangup.recv() => tracing::info!("SIGHUP: reading the files again"),
         }
-        let reloaded = clients.reload();
-        if reloaded == Ok(true) {
-            tracing::info!(audit = true, "users or certificates of the HTTP ports have changed");
+        let errors = files.reload();
+        for error in errors.iter().filter(|error| !last.contains(*error)) {
+            tracing::error!(error, "a file is not taken; what it said before still counts");
         }
-        let limited = limits.reload();
-        if limited == Ok(true) {
-            tracing::info!(audit = true, "the limits of tenants have changed");
-        }
-        let failed = [tls.reload().err(), reloaded.err(), limited.err()];
-        for (error, last) in failed.iter().zip(&last) {
-            if let Some(error) = error.as_ref().filter(|_| error != last) {
-                tracing::error!(error, "a file is not taken; what it said before still counts");
-            }
-        }
-        last = failed;
-        loaded.send_replace(LoadedFiles::of(&tls, &clients, &limits));
+        last = errors;
+        loaded.send_replace(files.loaded());
     }
 }
 

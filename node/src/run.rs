@@ -405,6 +405,7 @@ impl Start {
             readiness: self.readiness.clone(),
             metrics: self.metrics.clone(),
             hashring: self.config.roles.receive.then(|| self.config.hashring.clone()),
+            hashrings_file: self.env.hashrings.clone(),
             times: Times {
                 cut: CutPolicy {
                     window_ms: head.window_ms(),

@@ -4,6 +4,7 @@ mod cors;
 pub(crate) mod counting;
 pub(crate) mod endpoints;
 pub mod guard;
+pub(crate) mod prefix;
 pub mod serving;
 mod tcp;
 pub(crate) mod urls;

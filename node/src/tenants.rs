@@ -3,6 +3,7 @@
 pub mod certificate;
 pub mod cpu_quota;
 pub mod fair_budget;
+pub mod hashrings_file;
 pub mod limits;
 pub mod limits_file;
 pub mod query_limits;

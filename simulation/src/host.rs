@@ -12,6 +12,7 @@ use node::damage::JournalDamage;
 use node::env::{Env, LoadedFiles};
 use node::readiness::Readiness;
 use node::run::Node;
+use node::tenants::hashrings_file::HashringsFile;
 use node::tenants::limits_file::Limits;
 use object_store::ObjectStore;
 use parking_lot::Mutex;
@@ -135,6 +136,7 @@ pub struct Host {
     pub config: NodeConfig,
     /// What tenants may send.
     pub limits: Arc<Limits>,
+    pub hashrings: Arc<HashringsFile>,
     pub disk: Disk,
     pub key_value: kv::Store,
     pub clock: Clock,
@@ -170,6 +172,7 @@ impl Host {
             name: config.node_name.clone(),
             config,
             limits,
+            hashrings: Arc::default(),
             disk: Disk::new(seed, trace.clone()),
             key_value: kv::Store::default(),
             clock: Clock::default(),
@@ -330,6 +333,7 @@ impl Host {
             bucket: Some(self.bucket.clone()),
             users: Arc::default(),
             limits: self.limits.clone(),
+            hashrings: self.hashrings.clone(),
             loaded: tokio::sync::watch::channel(LoadedFiles::default()).1,
             threads: Arc::new(Tasks { cores: self.cores, slowness: self.slowness.clone() }),
             seed,

@@ -28,6 +28,7 @@
 //! | I24 | aggregates are those of the raw samples | `i24_downsampling` |
 //! | I25 | the backlog of jobs falls to 0, also with a damaged block | `bucket::run` |
 //! | I33 | a tenant at its limit gets no new series anywhere | `i33_limits` |
+//! | I34 | routes never flap | `i34_routes` |
 //!
 //! I20, determinism, is checked over whole runs.
 
@@ -48,6 +49,7 @@ pub(crate) mod i18_liveness;
 pub(crate) mod i19_removed_replicas;
 pub(crate) mod i24_downsampling;
 pub(crate) mod i33_limits;
+pub(crate) mod i34_routes;
 
 use std::collections::BTreeMap;
 

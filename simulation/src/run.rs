@@ -25,6 +25,7 @@ mod health;
 mod raft_disk;
 mod reading;
 mod refusals;
+mod routes;
 mod shared;
 mod summary;
 mod watching;
@@ -71,7 +72,7 @@ impl Run {
         trace.event(format!("{plan:?}"));
         let plan = Rc::new(plan);
         let mut run = founding::found(seed, plan, random, trace);
-        clients::start(&mut run.fleet.sim, &run.shared, &run.plan);
+        clients::start(&mut run.fleet.sim, &run.shared, &run.plan, run.seed);
         run
     }
 

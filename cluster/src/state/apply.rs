@@ -50,6 +50,7 @@ impl ClusterState {
                 self.set_route(index, tenant, None);
                 Ok(())
             }
+            Command::SetFileRoutes { routes } => self.set_file_routes(index, routes),
             Command::MarkRingUsed { hashring } => {
                 self.mark_used(index, hashring)?;
                 self.fix_tenant_label();
@@ -279,7 +280,7 @@ impl ClusterState {
     /// nodes is removed, so that a typing error in `--hashring` leaves nothing behind.
     fn leave_unused_ring(&mut self, node: NodeId, stays_in: &str) {
         let Some(name) = self.members.get(&node).map(|m| m.hashring.clone()) else { return };
-        let is_routed = self.routes.values().any(|to| *to == name);
+        let is_routed = self.is_routed_to(&name);
         let Some(ring) = self.hashrings.get_mut(&name) else { return };
         if ring.used || name == stays_in {
             return;

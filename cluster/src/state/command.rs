@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 #[cfg(doc)]
 use super::ClusterState;
 use super::{
-    BucketKind, BucketList, ForeignBlocks, ForeignTenant, MemberState, NodeSettings, Role, Secret,
-    Times,
+    BucketKind, BucketList, FileRoutes, ForeignBlocks, ForeignTenant, MemberState, NodeSettings,
+    Role, Secret, Times,
 };
 
 /// A change of the agreed state. New kinds may be added at the end; fields never change their
@@ -214,6 +214,12 @@ pub enum Command {
         /// Cluster time, milliseconds since 1970.
         time_ms: i64,
     },
+    /// Puts the routes of a hashrings file into effect, unless they
+    /// [must wait](ClusterState::why_routes_wait).
+    SetFileRoutes {
+        /// The routes.
+        routes: FileRoutes,
+    },
 }
 
 impl Command {
@@ -250,6 +256,7 @@ impl Command {
             | Command::OwnBucket
             | Command::DeleteTenant { .. }
             | Command::Cleared { .. }
+            | Command::SetFileRoutes { .. }
             | Command::LeftBucket { .. } => false,
         }
     }
@@ -293,6 +300,7 @@ impl Command {
             | Command::DeleteTenant { .. }
             | Command::Cleared { .. }
             | Command::LeftBucket { .. }
+            | Command::SetFileRoutes { .. }
             | Command::EndDeletion { .. } => 5,
         }
     }

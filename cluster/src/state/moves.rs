@@ -8,7 +8,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{ClusterState, DEFAULT_HASHRING, ROUTES_MAX};
+use super::routes::ring_by_globs;
+use super::{ClusterState, DEFAULT_HASHRING, GLOBS_MAX, GlobRoute, ROUTES_MAX, glob};
 
 /// Stands for all tenants, where it is unknown which of them a ring had. No tenant has this name.
 const ANY_TENANT: &str = "";
@@ -21,11 +22,21 @@ pub(super) struct Moves {
     /// By ring and tenant, the last time of a sample that the ring may have from before a change,
     /// milliseconds since 1970; `i64::MAX` while the change is pending.
     left: BTreeMap<String, BTreeMap<String, i64>>,
+    /// The same by ring and glob: the state does not know which tenants match one.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    left_by_glob: BTreeMap<String, BTreeMap<String, i64>>,
+    /// The globs before a change that some nodes may not know yet.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    former_globs: Option<Vec<GlobRoute>>,
 }
 
 impl Moves {
     pub(super) fn is_empty(&self) -> bool {
-        self.pending.is_empty() && self.left.is_empty()
+        *self == Moves::default()
+    }
+
+    pub(super) fn has_pending_globs(&self) -> bool {
+        self.former_globs.is_some()
     }
 
     fn record(&mut self, index: u64, tenant: &str, ring: &str) {
@@ -35,23 +46,38 @@ impl Moves {
         self.pending.insert(tenant.to_owned(), index);
     }
 
+    fn record_glob(&mut self, glob: &str, ring: &str) {
+        let globs = self.left_by_glob.entry(ring.to_owned()).or_default();
+        let glob = if globs.len() < GLOBS_MAX { glob } else { GlobRoute::ALL };
+        globs.insert(glob.to_owned(), i64::MAX);
+    }
+
     /// Ends the changes up to a log entry.
     pub(super) fn settle(&mut self, applied: u64, last_ms: i64) {
         for (tenant, _) in self.pending.extract_if(.., |_, index| *index <= applied) {
             let times = self.left.values_mut().filter_map(|tenants| tenants.get_mut(&tenant));
             times.filter(|time_ms| **time_ms == i64::MAX).for_each(|time_ms| *time_ms = last_ms);
         }
+        if !self.pending.contains_key(ANY_TENANT) && self.former_globs.take().is_some() {
+            let times = self.left_by_glob.values_mut().flat_map(BTreeMap::values_mut);
+            times.filter(|time_ms| **time_ms == i64::MAX).for_each(|time_ms| *time_ms = last_ms);
+        }
     }
 
     pub(super) fn forget_ring(&mut self, ring: &str) {
         self.left.remove(ring);
+        self.left_by_glob.remove(ring);
     }
 }
 
 impl ClusterState {
     /// Whether a ring may have samples of a tenant of this time or a later one.
     pub fn may_have(&self, ring: &str, tenant: &str, time_ms: i64) -> bool {
-        if !self.records_moves() || self.route_of(tenant) == ring {
+        if !self.records_moves() || self.route_of(tenant).0 == ring {
+            return true;
+        }
+        let mut globs = self.moves.left_by_glob.get(ring).into_iter().flatten();
+        if globs.any(|(pattern, t)| time_ms <= *t && glob::matches(pattern, tenant)) {
             return true;
         }
         let Some(tenants) = self.moves.left.get(ring) else { return false };
@@ -61,6 +87,9 @@ impl ClusterState {
     /// Whether a tenant's writes must wait until all nodes know its route.
     pub fn is_moving(&self, tenant: &str) -> bool {
         self.moves.pending.contains_key(tenant)
+            || self.moves.former_globs.as_deref().is_some_and(|former| {
+                ring_by_globs(former, tenant) != ring_by_globs(&self.file_routes.globs, tenant)
+            })
     }
 
     /// The oldest log entry of a change that is pending.
@@ -68,21 +97,45 @@ impl ClusterState {
         self.moves.pending.values().copied().min()
     }
 
-    /// Routes a tenant to a ring, or without one to the default ring.
+    /// Routes a tenant to a ring, or without one removes the command's route.
     pub(super) fn set_route(&mut self, index: u64, tenant: &str, ring: Option<&str>) {
-        let former = self.route_of(tenant).to_owned();
+        let former = self.route_of(tenant).0.to_owned();
         match ring {
             Some(ring) => self.routes.insert(tenant.to_owned(), ring.to_owned()),
             None => self.routes.remove(tenant),
         };
-        if !self.records_moves() || former == self.route_of(tenant) {
+        self.note_move(index, tenant, &former);
+    }
+
+    /// Records that a tenant wrote to `former` until this entry, if its ring is another one now.
+    pub(super) fn note_move(&mut self, index: u64, tenant: &str, former: &str) {
+        if !self.records_moves() || former == self.route_of(tenant).0 {
             return;
         }
         self.moves.pending.insert(tenant.to_owned(), index);
-        // A node writes to an unused ring only after it has applied a later entry than this one.
-        if self.hashrings.get(&former).is_some_and(|ring| ring.used) {
-            self.moves.record(index, tenant, &former);
+        if self.is_used(former) {
+            self.moves.record(index, tenant, former);
         }
+    }
+
+    /// A tenant may have left the ring of a former glob, or the default ring for a new one.
+    pub(super) fn note_other_globs(&mut self, index: u64, former: Vec<GlobRoute>) {
+        let now = &self.file_routes.globs;
+        let unchanged = former.iter().zip(now).take_while(|(old, new)| old == new).count();
+        let of_former = former[unchanged..].iter().map(|old| (&old.glob, old.hashring.as_str()));
+        let of_new = now[unchanged..].iter().map(|new| (&new.glob, DEFAULT_HASHRING));
+        for (glob, ring) in of_former.chain(of_new) {
+            if self.is_used(ring) {
+                self.moves.record_glob(glob, ring);
+            }
+        }
+        self.moves.pending.insert(ANY_TENANT.to_owned(), index);
+        self.moves.former_globs = Some(former);
+    }
+
+    /// A node writes to an unused ring only after it has applied a later entry than this one.
+    fn is_used(&self, ring: &str) -> bool {
+        self.hashrings.get(ring).is_some_and(|ring| ring.used)
     }
 
     /// Earlier versions did not record which tenants a ring had.
@@ -94,9 +147,5 @@ impl ClusterState {
 
     pub(super) fn records_moves(&self) -> bool {
         self.version >= 5
-    }
-
-    fn route_of(&self, tenant: &str) -> &str {
-        self.routes.get(tenant).map_or(DEFAULT_HASHRING, String::as_str)
     }
 }

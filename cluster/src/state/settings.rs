@@ -26,6 +26,9 @@ pub struct NodeSettings {
     /// A checksum of its `--retention.*` and of those of tenants.
     #[serde(default)]
     pub bucket_retention: u64,
+    /// The checksum of the routes of its hashrings file, if it has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hashrings_file: Option<u64>,
 }
 
 /// Who sees a bucket.

@@ -11,6 +11,7 @@ use ractor::{Actor, ActorProcessingErr, ActorRef};
 
 use crate::blocks::Blocks;
 use crate::readiness::Readiness;
+use crate::tenants::hashrings_file::HashringsFile;
 
 /// Time between two checks.
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
@@ -33,6 +34,8 @@ pub struct Arguments {
     pub readiness: Arc<Readiness>,
     /// The ring that this node receives for; `None` if it does not take writes.
     pub hashring: Option<String>,
+    /// The routes that this node's file asks for.
+    pub hashrings_file: Arc<HashringsFile>,
 }
 
 /// State of the membership actor.
@@ -198,6 +201,11 @@ impl State {
         // A running node stays ready, so that a bucket can be added by a rolling restart.
         if !self.has_been_ready
             && let Some(reason) = super::settings::obstacle(cluster, &self.arguments.blocks)
+        {
+            return Some(reason);
+        }
+        if !self.has_been_ready
+            && let Some(reason) = super::routes::obstacle(cluster, &self.arguments.hashrings_file)
         {
             return Some(reason);
         }

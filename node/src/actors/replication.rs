@@ -7,6 +7,7 @@ use cluster::state::NodeSettings;
 
 use super::flush::FlushActor;
 use super::membership::{self, MembershipActor};
+use super::routes::RoutesActor;
 use super::settings::SettingsActor;
 use super::supervisor::{Policy, Supervisor};
 use super::upload::Upload;
@@ -31,15 +32,19 @@ impl Replication {
         upload: &Upload,
     ) -> Result<Replication, NodeError> {
         let supervisor = Supervisor::start(POLICY, &services.metrics, &services.fatal).await?;
-        let Services { cluster, blocks, readiness, hashring, .. } = services.clone();
-        let arguments = membership::Arguments { cluster, blocks, readiness, hashring };
+        let Services { cluster, blocks, readiness, hashring, hashrings_file, .. } =
+            services.clone();
+        let arguments =
+            membership::Arguments { cluster, blocks, readiness, hashring, hashrings_file };
         supervisor.add("membership", move || (MembershipActor, arguments.clone())).await?;
         let arguments = cut::Arguments::new(services, upload);
         supervisor.add("flush", move || (FlushActor, arguments.clone())).await?;
         let (links, own) = links.unzip();
         if let Some(own) = own {
-            let Services { cluster, blocks, fatal, .. } = services.clone();
-            let worker = SettingsActor { cluster, blocks, own, fatal };
+            let Services { cluster, blocks, fatal, hashrings_file, .. } = services.clone();
+            let worker = RoutesActor { cluster: cluster.clone(), file: hashrings_file.clone() };
+            supervisor.add("routes", move || (worker.clone(), ())).await?;
+            let worker = SettingsActor { cluster, blocks, own, hashrings_file, fatal };
             supervisor.add("settings", move || (worker.clone(), ())).await?;
         }
         Ok(Replication { supervisor, links })

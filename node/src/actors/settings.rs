@@ -10,6 +10,7 @@ use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::sync::mpsc;
 
 use crate::blocks::Blocks;
+use crate::tenants::hashrings_file::HashringsFile;
 
 /// Time between two checks.
 const CHECK_EVERY: Duration = Duration::from_millis(500);
@@ -19,6 +20,7 @@ pub(super) struct SettingsActor {
     pub cluster: Cluster,
     pub blocks: Arc<Blocks>,
     pub own: NodeSettings,
+    pub hashrings_file: Arc<HashringsFile>,
     pub fatal: mpsc::UnboundedSender<String>,
 }
 
@@ -45,11 +47,12 @@ impl Actor for SettingsActor {
             return Ok(());
         }
         let may_report = state.shares_settings() && self.cluster.lease().valid();
-        // The limits file may change at any time.
+        // Files may change at any time.
         let compactor = self.blocks.compactor();
         let settings = NodeSettings {
             compacts: self.own.compacts && compactor.is_some(),
             bucket_retention: compactor.map_or(0, |compactor| compactor.retention_checksum()),
+            hashrings_file: self.hashrings_file.routes().map(|routes| routes.checksum),
             ..self.own.clone()
         };
         if may_report && state.settings.of_nodes.get(&node) != Some(&settings) {

@@ -5,6 +5,7 @@ use storage::objstore::ObjstoreConfig;
 use super::node::chain;
 use crate::config::{BucketConfig, NodeConfig};
 use crate::env::{Clients, PeerTls};
+use crate::tenants::hashrings_file::HashringsFile;
 use crate::tenants::limits_file::Limits;
 
 /// Calls the loaders of [`crate::run_node`] in its order. Opens no connection and creates nothing.
@@ -16,6 +17,7 @@ pub(super) fn files(config: &NodeConfig) -> Result<(), String> {
     let clients = Clients::open(&config.http_config, config.receive.tenant_certificate_field)?;
     config.check_logins(!clients.users.is_empty())?;
     Limits::open(&config.receive.limits_file)?;
+    HashringsFile::open(&config.receive)?;
     match &config.bucket {
         BucketConfig::Objstore(yaml) => bucket(yaml),
         BucketConfig::Absent => Ok(()),

@@ -38,7 +38,7 @@ pub fn granary() -> Command {
         .arg_required_else_help(true)
         .disable_help_subcommand(true)
         .subcommands([node(), demo(), bench(), ring(), tenant(), bucket(), status(), cluster()])
-        .subcommands([config(), completions(), version()])
+        .subcommands([pre_stop(), config(), completions(), version()])
 }
 
 fn example(lines: &str) -> String {
@@ -211,7 +211,7 @@ fn tenant() -> Command {
         .arg(Arg::new("HASHRING").required(true).help("Name of the hashring"))
         .after_long_help(example("  granary tenant route team-a hashring-0"));
     let unroute = asks_a_node(Command::new("unroute"))
-        .about("Send a tenant's new samples to the hashring default again")
+        .about("Undo `route`: the hashrings file counts again, else the hashring default")
         .arg(Arg::new("TENANT").required(true).help("Name of the tenant"))
         .after_long_help(example("  granary tenant unroute team-a"));
     let delete = asks_a_node(Command::new("delete"))
@@ -301,6 +301,24 @@ fn status() -> Command {
     asks_a_node(Command::new("status"))
         .about("Show how a node and its cluster are")
         .after_long_help(example("  granary status --node=http://10.0.0.1:10902"))
+}
+
+fn pre_stop() -> Command {
+    let pod = Arg::new("pod")
+        .long("pod")
+        .value_name("NAME")
+        .help("Name of this pod [default: $POD_NAME, else $HOSTNAME]");
+    let delay = Arg::new("delay")
+        .long("delay")
+        .value_name("DURATION")
+        .default_value("5s")
+        .help("Time until Services no longer send requests to the pod");
+    asks_a_node(Command::new("pre-stop"))
+        .about("For the preStop hook of a StatefulSet: drain this pod's node if it is scaled away")
+        .mut_arg("node", |node| node.help("HTTP address of this pod's node"))
+        .mut_arg("output", |output| output.hide(true))
+        .args([pod, delay, Arg::new("service-account").long("service-account").hide(true)])
+        .after_long_help(example("  granary pre-stop --http.config.file=/etc/granary/login.yml"))
 }
 
 fn cluster() -> Command {

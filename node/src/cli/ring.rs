@@ -44,6 +44,10 @@ struct Hashring {
     problems: Vec<String>,
     loss: Option<Loss>,
     tenants: Vec<String>,
+    #[serde(default)]
+    tenant_globs: Vec<String>,
+    /// Earlier builds do not say.
+    has_tenants: Option<bool>,
     nodes: Vec<Node>,
     /// Ids of the owners of each shard, the primary first.
     shards: Vec<Vec<Id>>,
@@ -272,9 +276,11 @@ fn table(rings: &Rings) -> String {
 }
 
 fn ring(ring: &Hashring) -> String {
-    let tenants = match ring.tenants.is_empty() {
-        true => "every tenant that is not routed elsewhere".to_owned(),
-        false => ring.tenants.join(", "),
+    let routed = [&ring.tenants[..], &ring.tenant_globs].concat();
+    let tenants = match (routed.is_empty(), ring.has_tenants) {
+        (true, Some(false)) => "none".to_owned(),
+        (true, _) => "every tenant that is not routed elsewhere".to_owned(),
+        (false, _) => routed.join(", "),
     };
     let spare = match ring.disks_spare {
         0 => "no disk may be lost now".to_owned(),

@@ -22,6 +22,12 @@ struct Status {
     bucket: Option<Bucket>,
     #[serde(default)]
     hashrings: BTreeMap<String, RingHealth>,
+    routes: Option<Routes>,
+}
+
+#[derive(Deserialize)]
+struct Routes {
+    waits: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -111,7 +117,7 @@ fn table(status: &Status) -> String {
     format!("{}\n{}", facts(status), members(&status.cluster))
 }
 
-fn facts(Status { node, cluster, head, blocks, bucket, hashrings }: &Status) -> String {
+fn facts(Status { node, cluster, head, blocks, bucket, hashrings, routes }: &Status) -> String {
     let leader = cluster.leader.as_ref().map_or("none", Id::as_str);
     let lease = if cluster.lease_valid { "valid" } else { "not valid: writes are refused" };
     let mut state =
@@ -140,7 +146,8 @@ fn facts(Status { node, cluster, head, blocks, bucket, hashrings }: &Status) -> 
             .iter()
             .map(move |problem| ("warning", format!("hashring {name}: {problem}")))
     });
-    let lines = facts.into_iter().chain(warnings);
+    let of_routes = routes.as_ref().and_then(|routes| Some(("warning", routes.waits.clone()?)));
+    let lines = facts.into_iter().chain(warnings).chain(of_routes);
     lines.map(|(name, value)| format!("{name:14}{}\n", printable(&value))).collect()
 }
 

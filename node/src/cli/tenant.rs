@@ -16,6 +16,9 @@ use deletion::Deletion;
 struct Tenant {
     tenant: String,
     hashring: String,
+    /// Earlier builds do not say.
+    #[serde(default)]
+    route: String,
     nodes: Vec<TenantOnNode>,
     deletion: Option<Deletion>,
 }
@@ -75,7 +78,7 @@ fn table(tenants: &Vec<Tenant>) -> String {
     if tenants.is_empty() {
         return "no tenants yet\n".to_owned();
     }
-    let mut grid = Grid::new(&["TENANT", "HASHRING", "NODE", "SERIES", "SAMPLES", "NAME"]);
+    let mut grid = Grid::new(&["TENANT", "HASHRING", "NODE", "SERIES", "SAMPLES", "NAME", "ROUTE"]);
     for tenant in tenants {
         for node in &tenant.nodes {
             grid.row(vec![
@@ -85,11 +88,13 @@ fn table(tenants: &Vec<Tenant>) -> String {
                 node.series.to_string(),
                 node.samples.to_string(),
                 node.name.clone(),
+                tenant.route.clone(),
             ]);
         }
         if tenant.nodes.is_empty() && tenant.deletion.is_none() {
             let mut row = vec![tenant.tenant.clone(), tenant.hashring.clone()];
             row.resize(6, String::new());
+            row.push(tenant.route.clone());
             grid.row(row);
         }
     }
@@ -105,15 +110,16 @@ mod tests {
     fn each_node_that_holds_a_tenant_has_a_row() {
         let tenants: Vec<Tenant> = serde_json::from_str(
             r#"[{"tenant":"a","hashring":"h0","nodes":[{"id":"n1","name":"x","series":5,"samples":70},
-            {"id":"n2","series":5,"samples":69}]},{"tenant":"new","hashring":"h0","nodes":[]}]"#,
+            {"id":"n2","series":5,"samples":69}]},
+            {"tenant":"new","hashring":"h0","route":"file","nodes":[]}]"#,
         )
         .expect("valid");
         assert_eq!(
             table(&tenants),
-            "TENANT  HASHRING  NODE  SERIES  SAMPLES  NAME\n\
-             a       h0        n1    5       70       x\n\
-             a       h0        n2    5       69       -\n\
-             new     h0        -     -       -        -\n"
+            "TENANT  HASHRING  NODE  SERIES  SAMPLES  NAME  ROUTE\n\
+             a       h0        n1    5       70       x     -\n\
+             a       h0        n2    5       69       -     -\n\
+             new     h0        -     -       -        -     file\n"
         );
         assert_eq!(table(&Vec::new()), "no tenants yet\n");
     }

@@ -42,6 +42,10 @@ pub struct QueryConfig {
     pub external_labels: bool,
     /// Pattern of the origins whose pages may read answers.
     pub cors_origin: Option<String>,
+    /// Start of the paths of the page and the query API, such as `/granary`; empty for none.
+    pub route_prefix: String,
+    /// The same as browsers see it.
+    pub external_prefix: String,
 }
 
 pub(super) const QUERY: Section = Section {
@@ -187,8 +191,54 @@ pub(super) const QUERY: Section = Section {
             set: |config, values| values.put(&mut config.query.cors_origin, pattern),
             get: |config| config.query.cors_origin.iter().cloned().collect(),
         },
+        Setting {
+            name: "web.external-prefix",
+            kind: Kind::Text,
+            default: Text("/"),
+            example: "/granary",
+            help: "Path below which browsers find the page.",
+            more: "If the proxy strips it, add --web.route-prefix=/.",
+            hidden: false,
+            set: |config, values| values.put(&mut config.query.external_prefix, prefix),
+            get: |config| vec![prefix_text(&config.query.external_prefix)],
+        },
+        Setting {
+            name: "web.route-prefix",
+            kind: Kind::Text,
+            default: Computed("that of --web.external-prefix", |config, _| {
+                config.query.route_prefix.clone_from(&config.query.external_prefix);
+                Ok(())
+            }),
+            example: "/granary",
+            help: "Path below which --http-address serves the page and the query API.",
+            more: "Health, metrics and the admin API answer without it too. Remote write has no \
+                prefix.",
+            hidden: false,
+            set: |config, values| values.put(&mut config.query.route_prefix, prefix),
+            get: |config| vec![prefix_text(&config.query.route_prefix)],
+        },
     ],
 };
+
+/// A path with a slash before each part, and none at its end. Users of Thanos write `.` for none.
+fn prefix(text: &str) -> Result<String, String> {
+    let mut path = String::new();
+    for part in text.split('/').filter(|part| !["", "."].contains(part)) {
+        let is_plain =
+            part.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._~".contains(&byte));
+        if !is_plain || part == ".." {
+            return Err(
+                "is no path such as /granary: it may have letters, digits and - . _ ~".into()
+            );
+        }
+        path.extend(["/", part]);
+    }
+    Ok(path)
+}
+
+fn prefix_text(path: &str) -> String {
+    if path.is_empty() { "/".to_owned() } else { path.to_owned() }
+}
 
 fn pattern(text: &str) -> Result<Option<String>, String> {
     Matcher::new("origin", MatchOp::Regex, text).map_err(|error| error.to_string())?;

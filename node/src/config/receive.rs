@@ -36,6 +36,10 @@ pub struct ReceiveConfig {
     pub tenant_certificate_field: Option<TenantField>,
     /// File with the limits of tenants; empty for none.
     pub limits_file: PathBuf,
+    /// File with the routes of tenants; empty for none.
+    pub hashrings_file: PathBuf,
+    /// The text of such a file, in place of it.
+    pub hashrings: Option<String>,
     /// Copies of each sample, at least 1. A hashring keeps the number that it was created with.
     pub replication_factor: u32,
     /// Oldest sample that is accepted, back from cluster time.
@@ -126,6 +130,31 @@ pub(super) const RECEIVE: Section = Section {
             hidden: false,
             set: |config, values| values.put(&mut config.receive.limits_file, path),
             get: |config| path_text(&config.receive.limits_file),
+        },
+        Setting {
+            name: "receive.hashrings-file",
+            kind: Kind::Path,
+            default: Unset,
+            example: "/etc/granary/hashrings.json",
+            help: "The hashring of each tenant: the file that Thanos takes.",
+            more: "Its endpoints are ignored. Nodes read it again when it changes, and it takes \
+                effect when all of them have the same routes. `granary tenant route` overrides it.",
+            hidden: false,
+            set: |config, values| values.put(&mut config.receive.hashrings_file, path),
+            get: |config| path_text(&config.receive.hashrings_file),
+        },
+        Setting {
+            name: "receive.hashrings",
+            kind: Kind::Text,
+            default: Unset,
+            example: r#"[{"hashring":"hashring-0","tenants":["a"]}]"#,
+            help: "The text of --receive.hashrings-file, in place of the file.",
+            more: "",
+            hidden: false,
+            set: |config, values| {
+                values.put(&mut config.receive.hashrings, |text| Ok(Some(text.to_owned())))
+            },
+            get: |config| config.receive.hashrings.iter().cloned().collect(),
         },
         Setting {
             name: "receive.default-tenant-id",
@@ -300,6 +329,10 @@ fn check(config: &NodeConfig) -> Result<(), ConfigError> {
         ));
     }
     check_budgets(receive)?;
+    if receive.hashrings.is_some() && !receive.hashrings_file.as_os_str().is_empty() {
+        let text = "--receive.hashrings and --receive.hashrings-file are both given: keep one";
+        return refuse(text.to_owned());
+    }
     if receive.fallback_after >= receive.request_timeout {
         return refuse(format!(
             "--receive.fallback-after={} leaves no time before --receive.request-timeout={}: \

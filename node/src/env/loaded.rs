@@ -8,6 +8,7 @@ use rustls::pki_types::CertificateDer;
 
 use super::{Clients, PeerTls};
 use crate::tenants::certificate::ends_at;
+use crate::tenants::hashrings_file::HashringsFile;
 use crate::tenants::limits_file::Limits;
 
 /// Bytes of a short hash. A secret has 16 random bytes or more, and this much of a hash tells
@@ -38,6 +39,14 @@ impl LoadedFiles {
         let ends = [("http", clients.certificate_ends_at()), ("grpc", tls.certificate_ends_at())];
         let ends = ends.into_iter().filter_map(|(listener, end)| Some((listener, end?)));
         LoadedFiles { hashes: hashes.into(), certificate_ends: ends.collect() }
+    }
+
+    /// Adds the hashrings file. A node without one differs from no other.
+    pub(crate) fn with_routes(mut self, file: &HashringsFile) -> LoadedFiles {
+        if let Some(routes) = file.routes() {
+            self.hashes.insert("hashrings".to_owned(), short_hash(&routes.checksum.to_string()));
+        }
+        self
     }
 }
 

@@ -86,6 +86,7 @@ pub(super) fn production(
         bucket: None,
         users: clients.users.clone(),
         limits,
+        hashrings: Arc::default(),
         loaded,
         threads: Arc::new(OsThreads { handle }),
         seed,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use actix_web::{HttpRequest, HttpResponse, web};
-use cluster::state::DEFAULT_HASHRING;
+use cluster::state::RouteSource;
 use cluster::{Answer, Cluster, ClusterError, Command};
 use futures::future::join_all;
 use proto::rpc::TenantsRequest;
@@ -23,6 +23,7 @@ use crate::metrics::{FileLabels, ListenerLabels, LiveLabels, Metrics, ReplicaLab
 use crate::peer::client::client_of;
 use crate::read::sources::LocalReplica;
 use crate::readiness::Readiness;
+use crate::tenants::hashrings_file::HashringsFile;
 use crate::tenants::users::Permission;
 use health::ClusterView;
 
@@ -50,6 +51,8 @@ pub struct AdminEdge {
     pub metrics: Arc<Metrics>,
     /// What to show of the files that this node has read.
     pub loaded: watch::Receiver<LoadedFiles>,
+    /// The routes that this node's file asks for.
+    pub hashrings_file: Arc<HashringsFile>,
     /// Name of this node.
     pub node_name: String,
     /// Its ring.
@@ -128,6 +131,7 @@ struct TenantNode {
 struct TenantRow {
     tenant: String,
     hashring: String,
+    route: RouteSource,
     nodes: Vec<TenantNode>,
     #[serde(skip_serializing_if = "Option::is_none")]
     deletion: Option<deletion::DeletionRow>,
@@ -199,6 +203,9 @@ async fn status(edge: web::Data<AdminEdge>) -> HttpResponse {
     let rings: BTreeMap<_, _> = rings.map(|ring| (&ring.name, view.health(ring))).collect();
     HttpResponse::Ok().json(json!({
         "hashrings": rings,
+        "routes": edge.hashrings_file.routes().map(|_| {
+            json!({"waits": edge.hashrings_file.problem(&state)})
+        }),
         "node": {
             "id": edge.cluster.node_id().to_string(), "name": edge.node_name,
             "version": env!("CARGO_PKG_VERSION"), "ready": edge.readiness.check().is_ok(),
@@ -332,9 +339,10 @@ impl AdminEdge {
         let mut rows = Vec::new();
         for (tenant, mut nodes) in counts {
             nodes.sort_by(|a, b| a.id.cmp(&b.id));
-            let hashring = state.ring_name_of(&tenant).to_owned();
+            let (hashring, route) = state.route_of(tenant.as_str());
+            let hashring = hashring.to_owned();
             let deletion = self.deletion_of(&state, &tenant);
-            rows.push(TenantRow { tenant: tenant.to_string(), hashring, nodes, deletion });
+            rows.push(TenantRow { tenant: tenant.to_string(), hashring, route, nodes, deletion });
         }
         Ok(rows)
     }
@@ -360,7 +368,7 @@ impl AdminEdge {
         (id, tenants)
     }
 
-    /// Sends a tenant's new samples to a ring, or again to the default one. Older ones stay where
+    /// Sends a tenant's new samples to a ring, or removes that route. Older ones stay where
     /// they are: queries ask all rings.
     async fn change_route(
         &self,
@@ -376,7 +384,6 @@ impl AdminEdge {
         }
         let tenant = tenant.to_owned();
         let known = self.cluster.state().routes.get(&tenant).cloned();
-        let hashring = to.clone().unwrap_or_else(|| DEFAULT_HASHRING.to_owned());
         let proposed = match to {
             _ if known == to => Ok(Answer::Done),
             Some(hashring) => {
@@ -387,7 +394,10 @@ impl AdminEdge {
         };
         match proposed {
             Ok(Answer::Done) => {
-                HttpResponse::Ok().json(json!({"tenant": tenant, "hashring": hashring}))
+                let state = self.cluster.state();
+                let (hashring, route) = state.route_of(&tenant);
+                HttpResponse::Ok()
+                    .json(json!({"tenant": tenant, "hashring": hashring, "route": route}))
             }
             Ok(Answer::Refused(text)) | Err(ClusterError::Refused(text)) => failed(409, &text),
             Err(error) => failed(503, &error.to_string()),

@@ -18,6 +18,7 @@ use crate::http::{admin, assets, query_api, receive, starting};
 use crate::peer::replicas::ClusterReplicas;
 use crate::read::sources::LocalReplica;
 use crate::read::{Admission, Querier};
+use crate::server::prefix::Prefixes;
 use crate::tenants::fair_budget::FairBudget;
 use crate::tenants::quota::Quota;
 use crate::write::Ingester;
@@ -59,8 +60,13 @@ impl Start {
         progress: &ReplayProgress,
     ) -> Result<Vec<Box<dyn HttpServing>>, NodeError> {
         let app = starting::app(self.guard.clone(), progress.clone()).counted(self.metrics.clone());
-        let http = self.listeners.http.serve(app.clone().shared_with(self.origins()?))?;
+        let http = app.clone().shared_with(self.origins()?).below(self.prefixes());
+        let http = self.listeners.http.serve(http)?;
         Ok(vec![http, self.listeners.write.serve(app.for_writes())?])
+    }
+
+    fn prefixes(&self) -> Prefixes {
+        Prefixes::new(&self.config.query.route_prefix, &self.config.query.external_prefix)
     }
 
     fn origins(&self) -> Result<Option<Matcher>, NodeError> {
@@ -95,6 +101,8 @@ impl Start {
             }),
             None => HttpApp::new(self.guard.clone(), receive::configure_without_role).workers(1),
         };
+        let http = http.below(self.prefixes()).kept_alive_while(self.readiness.clone());
+        let write = write.kept_alive_while(self.readiness.clone());
         Ok(vec![
             self.listeners.http.serve(http.counted(self.metrics.clone()))?,
             self.listeners.write.serve(write.for_writes().counted(self.metrics.clone()))?,
@@ -149,6 +157,7 @@ impl Start {
             readiness: self.readiness.clone(),
             metrics: self.metrics.clone(),
             loaded: self.env.loaded.clone(),
+            hashrings_file: self.env.hashrings.clone(),
             node_name: self.config.node_name.clone(),
             hashring: self.config.hashring.clone(),
             enforced_header: self.config.query.enforce_tenancy.then_some(header),

@@ -67,6 +67,7 @@ pub(super) fn node_settings(config: &NodeConfig) -> NodeSettings {
         ahead_ms: millis(config.receive.accept_ahead),
         compacts: config.roles.compact && config.compact.mode != CompactMode::Off,
         bucket_retention: 0,
+        hashrings_file: None,
     }
 }
 

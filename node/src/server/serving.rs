@@ -7,16 +7,19 @@ use std::time::Duration;
 
 use actix_web::body::MessageBody;
 use actix_web::dev::{ServiceFactory, ServiceRequest, ServiceResponse};
-use actix_web::middleware::{Compress, Condition, from_fn};
+use actix_web::http::ConnectionType;
+use actix_web::middleware::{Compress, Condition, Next, from_fn};
 use actix_web::{App, Error, web};
 use futures::future::LocalBoxFuture;
 use proto::Matcher;
 
 use super::guard::Guard;
+use super::prefix::{self, Prefixes};
 pub(crate) use super::tcp::TcpHttp;
 use super::{cors, counting};
 use crate::error::NodeError;
 use crate::metrics::Metrics;
+use crate::readiness::Readiness;
 
 /// Time limit for the head of a request. A later one gets a 408, on which Prometheus drops the
 /// samples. So this must be longer than Prometheus' own timeout, 30 s by default, after which it
@@ -36,6 +39,8 @@ pub struct HttpApp {
     metrics: Arc<Metrics>,
     pub(super) is_write_port: bool,
     origins: Option<Arc<Matcher>>,
+    prefixes: Arc<Prefixes>,
+    readiness: Option<Arc<Readiness>>,
 }
 
 impl HttpApp {
@@ -52,6 +57,8 @@ impl HttpApp {
             metrics: Arc::default(),
             is_write_port: false,
             origins: None,
+            prefixes: Arc::default(),
+            readiness: None,
         }
     }
 
@@ -69,6 +76,17 @@ impl HttpApp {
     /// Lets pages of these origins read the query API.
     pub(crate) fn shared_with(self, origins: Option<Matcher>) -> HttpApp {
         HttpApp { origins: origins.map(Arc::new), ..self }
+    }
+
+    /// Serves the routes below a path.
+    pub(crate) fn below(self, prefixes: Prefixes) -> HttpApp {
+        HttpApp { prefixes: Arc::new(prefixes), ..self }
+    }
+
+    /// Keeps connections open only while the node is ready. A load balancer moves none that is
+    /// open, so its client would stay with a node that leaves.
+    pub(crate) fn kept_alive_while(self, readiness: Arc<Readiness>) -> HttpApp {
+        HttpApp { readiness: Some(readiness), ..self }
     }
 
     /// Sets the number of workers.
@@ -98,6 +116,8 @@ impl HttpApp {
         let origins = self.origins.clone();
         let metrics = self.metrics.clone();
         let is_write_port = self.is_write_port;
+        let prefixes = self.prefixes.clone();
+        let readiness = self.readiness.clone();
         // A request passes these from the last to the first.
         App::new()
             .wrap(Condition::new(self.compress, Compress::default()))
@@ -106,8 +126,22 @@ impl HttpApp {
             .wrap(from_fn(move |request, next| {
                 counting::count(metrics.clone(), is_write_port, request, next)
             }))
+            .wrap(from_fn(move |request, next| prefix::strip(prefixes.clone(), request, next)))
+            .wrap(from_fn(move |request, next| close_if_unready(readiness.clone(), request, next)))
             .configure(move |config| configure(config))
     }
+}
+
+async fn close_if_unready<B: MessageBody>(
+    readiness: Option<Arc<Readiness>>,
+    request: ServiceRequest,
+    next: Next<B>,
+) -> Result<ServiceResponse<B>, Error> {
+    let mut response = next.call(request).await?;
+    if readiness.is_some_and(|readiness| readiness.check().is_err()) {
+        response.response_mut().head_mut().set_connection_type(ConnectionType::Close);
+    }
+    Ok(response)
 }
 
 /// A listener that runs one app at a time. The next one may start once `stop` of the last was

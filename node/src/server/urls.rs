@@ -106,7 +106,7 @@ impl Rewriter {
         let url = escaped(url);
         // Only the query API looks for the header.
         let long = url.split_once('?').filter(|(path, _)| {
-            let is_query_api = path.starts_with("/api/v1/") && !path.contains("/granary/");
+            let is_query_api = path.contains("/api/v1/") && !path.contains("/v1/granary/");
             url.len() > URL_BYTES_MAX && is_query_api && !path.contains("//")
         });
         let target = long.map_or(url.as_str(), |(path, _)| path);

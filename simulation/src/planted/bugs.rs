@@ -16,7 +16,7 @@ const fn bug(
 /// samples and I6 for results of PromQL; clients query both equally often. If a bug takes
 /// acknowledged samples from disks, it breaks I1, and also I19, which states the same for the time
 /// when a replica is removed.
-pub const BUGS: [Bug; 62] = [
+pub const BUGS: [Bug; 64] = [
     bug(
         "M1",
         "ack-after-one-copy",
@@ -452,5 +452,19 @@ pub const BUGS: [Bug; 62] = [
         "blocks of a deleted tenant count again when the deletion has ended",
         &["I22"],
         "an upload or a job that had paused brings the tenant back",
+    ),
+    bug(
+        "G74",
+        "routes-of-any-file",
+        "a hashrings file takes effect while other nodes have another one",
+        &["I34"],
+        "the nodes with the older file put it back",
+    ),
+    bug(
+        "G75",
+        "globs-move-at-once",
+        "a tenant that a glob moves does not wait until all nodes know its route",
+        &["I2", "I5", "I6"],
+        "queries do not rely on the hashring that has its samples",
     ),
 ];

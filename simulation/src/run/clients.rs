@@ -9,7 +9,7 @@ use hyper::Request;
 use tokio::time::{Instant, sleep};
 use turmoil::Sim;
 
-use super::{SharedCell, SharedState, reading, refusals};
+use super::{SharedCell, SharedState, reading, refusals, routes};
 use crate::client::{self, SendError};
 use crate::host::{HTTP_PORT, WRITE_PORT};
 use crate::plan::Plan;
@@ -31,7 +31,7 @@ const STARTS_EVERY: Duration = Duration::from_millis(20);
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 /// Adds the clients to the network. They wait for [`SharedState::start_clients`].
-pub fn start(sim: &mut Sim<'static>, shared: &SharedCell, plan: &Rc<Plan>) {
+pub fn start(sim: &mut Sim<'static>, shared: &SharedCell, plan: &Rc<Plan>, seed: u64) {
     let shared = shared.clone();
     let plan = plan.clone();
     sim.client(CLIENTS, async move {
@@ -43,6 +43,10 @@ pub fn start(sim: &mut Sim<'static>, shared: &SharedCell, plan: &Rc<Plan>) {
             tokio::task::spawn_local(query_on(number, shared.clone(), plan.clone()));
         }
         tokio::task::spawn_local(operate(shared.clone(), plan.clone()));
+        // Only in some runs, since several checks leave out a tenant that has moved.
+        if seed % 3 == 1 {
+            tokio::task::spawn_local(routes::edit(shared.clone(), plan.clone(), Random::new(seed)));
+        }
         std::future::pending().await
     });
 }

@@ -35,6 +35,9 @@ impl Run {
         if !self.step_until(IDLE_MS_MAX, |run| run.shared.borrow().is_idle())? {
             return Err(Violation::new("I18", "requests that were begun never end").into());
         }
+        if !self.step_until(IDLE_MS_MAX, |run| super::routes::is_settled(&run.fleet))? {
+            return Err(Violation::new("I34", "the newest hashrings file is not in effect").into());
+        }
         self.trace.event(format!("healed at {} ms", self.fleet.elapsed_ms()));
         Ok(())
     }

@@ -1,7 +1,7 @@
 //! Changes of the copies that a ring keeps.
 
 use super::{Outcome, check_replication_factor};
-use crate::state::{ClusterState, CopiesChange, DEFAULT_HASHRING, Hashring};
+use crate::state::{ClusterState, CopiesChange, Hashring};
 
 impl ClusterState {
     pub(super) fn set_copies(
@@ -34,11 +34,6 @@ impl ClusterState {
         }
         self.change_table(name);
         Ok(())
-    }
-
-    /// Whether tenants may write to a ring.
-    pub fn has_tenants(&self, ring: &Hashring) -> bool {
-        ring.name == DEFAULT_HASHRING || self.routes.values().any(|to| *to == ring.name)
     }
 
     /// Whether a ring has neither nodes nor tenants, and lost no samples.

@@ -14,7 +14,7 @@ const THANOS: [(&str, &[&str]); 5] = [
         "receive --log.level=info --grpc-address=0.0.0.0:10901 --tsdb.path /var/thanos \
          --label=receive=\"true\" --receive.local-endpoint=r-0.r:10901 --tsdb.retention=1d \
          --receive.hashrings-file=/etc/rings.json --receive.hashrings-algorithm=ketama",
-        &["granary node", "--cluster.advertise-address", "--cluster.seeds", "not needed"],
+        &["granary node", "--cluster.advertise-address", "not needed"],
     ),
     (
         "query --query.replica-label=replica --endpoint=dnssrv+_grpc._tcp.r --endpoint s:10901 \

@@ -36,6 +36,15 @@ pub(super) const SAME: &[(&str, &str)] = &[
         "receive.tenant-certificate-field",
         "counts for queries too, and needs client_ca_file in --http.config",
     ),
+    (
+        "receive.hashrings-file receive.hashrings",
+        "only routes count: nodes find each other by --cluster.seeds, and name their hashring in \
+         --hashring. See docs/how-to/add-a-tenant.md",
+    ),
+    (
+        "web.route-prefix web.external-prefix",
+        "the admin API answers without the prefix too, as health and metrics do",
+    ),
     ("receive.limits-config-file", "has more keys: docs/how-to/limit-tenants.md"),
     ("tsdb.min-block-duration tsdb.max-block-duration", "must be equal, and divide a day"),
     ("sync-block-duration", "the default is 30s"),
@@ -97,14 +106,10 @@ pub(super) const FLAGS: &[(&str, &str)] = &[
         "not needed: nodes have a protocol of their own, on --grpc-address",
     ),
     (
-        "receive.hashrings-file receive.hashrings",
-        "use --cluster.seeds to find the nodes, --hashring for the hashring of this one, and \
-         `granary tenant route` for tenants",
-    ),
-    (
-        "receive.hashrings-algorithm receive.hashrings-file-refresh-interval",
+        "receive.hashrings-algorithm",
         "not needed: the nodes agree on their hashrings, and spread copies over --node.zone",
     ),
+    ("receive.hashrings-file-refresh-interval", "not needed: nodes read the file every 10 s"),
     ("receive.local-endpoint", "use --cluster.advertise-address"),
     ("receive-forward-timeout", "use --receive.request-timeout"),
     ("receive.limits-config", "put the text into a file, and use --receive.limits-config-file"),
@@ -225,10 +230,7 @@ pub(super) const FLAGS: &[(&str, &str)] = &[
         "leave it out: every node reads all blocks of the bucket. Users in --http.config \
          restrict who sees which tenant",
     ),
-    (
-        "web.route-prefix web.external-prefix web.prefix-header",
-        "let the proxy strip the prefix: the page works below any path",
-    ),
+    ("web.prefix-header", "let the proxy strip the prefix: the page works below any path"),
     ("web.disable-cors", "not needed: only the sites of --web.cors.origin may read answers"),
     (
         "web.disable bucket-web-label",

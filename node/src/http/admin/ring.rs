@@ -50,11 +50,9 @@ pub async fn show(request: HttpRequest, edge: web::Data<AdminEdge>) -> HttpRespo
             }),
         });
         let nodes: Vec<RingNode> = nodes.collect();
-        let tenants = if edge.enforced_header(&request).is_none() {
-            state.hard_tenants(&ring.name)
-        } else {
-            Vec::new()
-        };
+        let sees_tenants = edge.enforced_header(&request).is_none();
+        let tenants = if sees_tenants { state.hard_tenants(&ring.name) } else { Vec::new() };
+        let globs = if sees_tenants { state.tenant_globs(&ring.name) } else { Vec::new() };
         let shards: Vec<Vec<String>> =
             ring.shards.iter().map(|shard| shard.iter().map(NodeId::to_string).collect()).collect();
         let health = view.health(ring);
@@ -71,6 +69,8 @@ pub async fn show(request: HttpRequest, edge: web::Data<AdminEdge>) -> HttpRespo
             "problems": health.problems,
             "loss": ring.loss,
             "tenants": tenants,
+            "tenant_globs": globs,
+            "has_tenants": state.has_tenants(ring),
             "nodes": nodes,
             "shards": shards,
         }));

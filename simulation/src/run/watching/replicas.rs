@@ -2,7 +2,9 @@
 
 use crate::fleet::Fleet;
 use crate::invariants::i05_completeness::{check_known, check_route};
+use crate::invariants::i34_routes::check_order;
 use crate::run::SharedState;
+use crate::run::routes::in_effect;
 use crate::violation::Violation;
 
 /// Time between two checks, milliseconds.
@@ -12,6 +14,8 @@ const LOOK_MS: i64 = 250;
 #[derive(Default)]
 pub struct ReplicaWatch {
     looked_ms: i64,
+    /// The last entry that any node was seen to apply, and the hashrings file in effect then.
+    newest_file: (u64, u64),
 }
 
 impl ReplicaWatch {
@@ -25,7 +29,14 @@ impl ReplicaWatch {
         let running = fleet.hosts.iter().filter_map(|host| Some((host, host.running()?)));
         let running: Vec<_> = running.collect();
         let newest = running.iter().max_by_key(|(_, node)| node.cluster.applied());
-        let Some(newest) = newest.map(|(_, node)| node.cluster.state()) else { return Ok(()) };
+        let Some((_, leading)) = newest else { return Ok(()) };
+        let newest = leading.cluster.state();
+        let (applied, file) = self.newest_file;
+        if leading.cluster.applied() > applied && in_effect(&newest) > 0 {
+            check_order(now_ms, file, in_effect(&newest))?;
+            shared.checked("I34");
+            self.newest_file = (leading.cluster.applied(), in_effect(&newest));
+        }
         for (host, node) in running.iter().filter(|(_, node)| node.lease_until_ms() > now_ms) {
             let known = node.cluster.state();
             if known.cluster_id != newest.cluster_id {

@@ -1,0 +1,79 @@
+//! Replication's worker: puts the routes of the hashrings file into effect once all nodes have them.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use cluster::state::FileRoutes;
+use cluster::{Answer, Cluster, ClusterState, Command};
+use ractor::{Actor, ActorProcessingErr, ActorRef};
+
+use crate::tenants::hashrings_file::HashringsFile;
+
+/// Time between two checks.
+const CHECK_EVERY: Duration = Duration::from_millis(500);
+
+#[derive(Clone)]
+pub(super) struct RoutesActor {
+    pub cluster: Cluster,
+    pub file: Arc<HashringsFile>,
+}
+
+impl Actor for RoutesActor {
+    type Msg = ();
+    /// The problem that was logged last.
+    type State = Option<String>;
+    type Arguments = ();
+
+    async fn pre_start(
+        &self,
+        myself: ActorRef<()>,
+        _: (),
+    ) -> Result<Option<String>, ActorProcessingErr> {
+        myself.cast(())?;
+        Ok(None)
+    }
+
+    async fn handle(
+        &self,
+        myself: ActorRef<()>,
+        _: (),
+        logged: &mut Option<String>,
+    ) -> Result<(), ActorProcessingErr> {
+        let state = self.cluster.state();
+        let may_act = self.cluster.lease().valid() && is_reported(&self.cluster, &self.file);
+        if may_act {
+            let problem = self.file.problem(&state);
+            if let Some(problem) = problem.as_ref().filter(|_| problem != *logged) {
+                tracing::warn!("{problem}");
+            }
+            *logged = problem;
+        }
+        if let Some(routes) = due(&state, &self.file).filter(|_| may_act) {
+            let routes = FileRoutes::clone(&routes);
+            match self.cluster.propose(Command::SetFileRoutes { routes }).await {
+                Ok(Answer::Done) => tracing::info!(audit = true, "the hashrings file is in effect"),
+                other => tracing::debug!(?other, "the hashrings file is not in effect"),
+            }
+        }
+        myself.send_after(CHECK_EVERY, || ());
+        Ok(())
+    }
+}
+
+/// Whether the cluster knows which file this node has.
+fn is_reported(cluster: &Cluster, file: &HashringsFile) -> bool {
+    let state = cluster.state();
+    let reported = state.settings.of_nodes.get(&cluster.node_id());
+    reported.and_then(|node| node.hashrings_file) == file.routes().map(|routes| routes.checksum)
+}
+
+/// The routes of the file, if they may replace those in effect.
+fn due(state: &ClusterState, file: &HashringsFile) -> Option<Arc<FileRoutes>> {
+    let own = file.routes().filter(|own| own.checksum != state.file_routes.checksum)?;
+    state.why_routes_wait(&own).is_none().then_some(own)
+}
+
+/// Why a node that has just started must not take writes: they would go to the wrong hashring.
+pub(super) fn obstacle(cluster: &Cluster, file: &HashringsFile) -> Option<String> {
+    due(&cluster.state(), file).map(|_| "its hashrings file takes effect in a moment".to_owned())
+}

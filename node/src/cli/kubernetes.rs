@@ -1,0 +1,159 @@
+//! Asks Kubernetes, from inside a pod, how many replicas the pod's StatefulSet has.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use reqwest::{Certificate, Client, StatusCode};
+use serde::Deserialize;
+
+use crate::client::{describe, read_body};
+use crate::config::{read_bytes, read_file};
+
+/// Where Kubernetes mounts the files of the pod's service account.
+pub(super) const SERVICE_ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
+/// Time limit of one request.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
+/// Requests until it gives up. Each restart of a pod waits for them while the API server is down.
+const ATTEMPTS_MAX: u32 = 6;
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+const ANSWER_BYTES_MAX: usize = 1 << 20;
+
+/// A pod of a StatefulSet.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Pod {
+    pub stateful_set: String,
+    pub ordinal: u32,
+}
+
+#[derive(Deserialize)]
+struct Scale {
+    spec: ScaleSpec,
+}
+
+#[derive(Deserialize)]
+struct ScaleSpec {
+    /// Absent at 0.
+    #[serde(default)]
+    replicas: u32,
+}
+
+impl Pod {
+    pub fn of_name(name: &str) -> Option<Pod> {
+        let (stateful_set, ordinal) = name.rsplit_once('-').filter(|(set, _)| is_name(set))?;
+        Some(Pod { stateful_set: stateful_set.to_owned(), ordinal: ordinal.parse().ok()? })
+    }
+
+    /// Without any replica the StatefulSet only pauses, or is deleted: no node could take over.
+    pub fn is_scaled_away(&self, replicas: u32) -> bool {
+        (1..=self.ordinal).contains(&replicas)
+    }
+
+    /// The replicas of its StatefulSet; 0 if that is deleted.
+    pub async fn replicas(&self, account: &Path) -> Result<u32, String> {
+        let server = ApiServer::of_pod(account)?;
+        let mut attempts = 1;
+        loop {
+            match server.replicas(&self.stateful_set).await {
+                Err(Failure::Transient(_)) if attempts < ATTEMPTS_MAX => attempts += 1,
+                Err(Failure::Transient(text) | Failure::Permanent(text)) => return Err(text),
+                Ok(replicas) => return Ok(replicas),
+            }
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+    }
+}
+
+/// Whether a text is safe as a part of a path.
+fn is_name(text: &str) -> bool {
+    text.starts_with(|first: char| first.is_ascii_alphanumeric())
+        && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-.".contains(&byte))
+}
+
+enum Failure {
+    Transient(String),
+    Permanent(String),
+}
+
+struct ApiServer {
+    client: Client,
+    /// The URL of the namespace's StatefulSets.
+    stateful_sets: String,
+    token: String,
+}
+
+impl ApiServer {
+    fn of_pod(account: &Path) -> Result<ApiServer, String> {
+        let host = variable("KUBERNETES_SERVICE_HOST")?;
+        let host = if host.contains(':') { format!("[{host}]") } else { host };
+        let port = variable("KUBERNETES_SERVICE_PORT")?;
+        let token = account_file(account.join("token"), read_file)?;
+        let namespace = account_file(account.join("namespace"), read_file)?;
+        let certificates = account_file(account.join("ca.crt"), read_bytes)?;
+        let certificates = Certificate::from_pem_bundle(&certificates)
+            .map_err(|error| format!("ca.crt of the service account: {}", describe(&error)))?;
+        let client = Client::builder()
+            .no_proxy()
+            .redirect(reqwest::redirect::Policy::none())
+            .timeout(ANSWER_TIMEOUT)
+            .tls_certs_only(certificates)
+            .build();
+        let namespace = namespace.trim();
+        Ok(ApiServer {
+            client: client.map_err(|error| describe(&error))?,
+            stateful_sets: format!(
+                "https://{host}:{port}/apis/apps/v1/namespaces/{namespace}/statefulsets"
+            ),
+            token: token.trim().to_owned(),
+        })
+    }
+
+    async fn replicas(&self, name: &str) -> Result<u32, Failure> {
+        let request = self.client.get(format!("{}/{name}/scale", self.stateful_sets));
+        let sent = request.bearer_auth(&self.token).send().await;
+        let response = sent.map_err(|error| Failure::Transient(describe(&error)))?;
+        match response.status() {
+            StatusCode::OK => {}
+            StatusCode::NOT_FOUND => return Ok(0),
+            status @ (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) => {
+                return Err(Failure::Permanent(format!(
+                    "the API server answers {status}: the pod's service account needs a Role with \
+                     get on statefulsets/scale of {name}"
+                )));
+            }
+            status => return Err(Failure::Transient(format!("the API server answers {status}"))),
+        }
+        let body = read_body(response, ANSWER_BYTES_MAX).await;
+        let body = body.map_err(|error| Failure::Transient(error.to_string()))?;
+        let scale = serde_json::from_slice::<Scale>(&body);
+        let scale = scale.map_err(|error| Failure::Permanent(format!("its answer: {error}")))?;
+        Ok(scale.spec.replicas)
+    }
+}
+
+fn variable(name: &str) -> Result<String, String> {
+    std::env::var(name).map_err(|_| format!("{name} is not set: this command runs only in a pod"))
+}
+
+fn account_file<T>(path: PathBuf, read: fn(&Path) -> std::io::Result<T>) -> Result<T, String> {
+    read(&path).map_err(|error| {
+        format!("{}: {error}; the pod needs automountServiceAccountToken: true", path.display())
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pod_is_scaled_away_if_fewer_stay_than_its_ordinal_needs() {
+        let pod = Pod::of_name("granary-hashring-0-3").unwrap();
+        assert_eq!(pod, Pod { stateful_set: "granary-hashring-0".to_owned(), ordinal: 3 });
+        assert_eq!(
+            [0, 1, 3, 4].map(|replicas| pod.is_scaled_away(replicas)),
+            [false, true, true, false]
+        );
+        for name in ["granary", "granary-7d9f8-x2v4k", "-1", "../a-1", "a/b-1"] {
+            assert_eq!(Pod::of_name(name), None, "{name}");
+        }
+    }
+}
