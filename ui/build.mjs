@@ -3,6 +3,7 @@ import { copyFile, mkdir, readFile, rm, writeFile } from 'node:fs/promises';
 import { fileURLToPath } from 'node:url';
 import path from 'node:path';
 import { build } from 'esbuild';
+import { minify } from 'terser';
 
 const ROOT = path.dirname(fileURLToPath(import.meta.url));
 const DIST = path.join(ROOT, 'dist');
@@ -49,7 +50,12 @@ async function licences(names) {
 
 await rm(DIST, { recursive: true, force: true });
 await mkdir(DIST, { recursive: true });
-for (const file of result.outputFiles) await writeFile(file.path, file.contents);
+for (const file of result.outputFiles) {
+  // Terser's names compress better than those of esbuild, and the page has a budget.
+  const isScript = file.path.endsWith('.js');
+  const text = isScript ? (await minify(file.text, { compress: false })).code : file.text;
+  await writeFile(file.path, text);
+}
 for (const name of ['index.html', 'favicon.svg']) {
   await copyFile(path.join(ROOT, 'src', name), path.join(DIST, name));
 }

@@ -98,6 +98,16 @@ export async function nodeState(signal: AbortSignal): Promise<NodeState> {
   return response.headers.get('x-granary-writable') === 'false' ? 'no writes' : 'ready';
 }
 
+/** The JSON object at a path, in the form that the caller expects of that route. */
+export async function getJson<T>(path: string, signal: AbortSignal): Promise<T> {
+  const { response, text } = await send(path, { signal, cache: 'no-store' });
+  const body = parseObject(text);
+  if (response.ok && body !== null) return body as T;
+  const said = body?.['error'];
+  const message = typeof said === 'string' ? said : text.trim().slice(0, FOREIGN_TEXT_MAX);
+  throw new ApiError(`HTTP ${response.status}`, message || 'no reason was given');
+}
+
 function seconds(ms: number): string {
   return (ms / 1000).toFixed(3);
 }

@@ -1,4 +1,4 @@
-/** The top of the page: name, state of the node, links, time zone and theme. */
+/** The top of the page: name, views, state of the node, time zone and theme. */
 
 import { signal } from '@preact/signals';
 import { useEffect } from 'preact/hooks';
@@ -26,19 +26,27 @@ async function checkReady(): Promise<void> {
 }
 
 /** The bar at the top. */
-export function Header() {
+export function Header(props: { views: string[]; current: string }) {
   return (
     <header>
       <a class="brand" href="graph" aria-label="granary: new query">
         <Logo />
         <span>granary</span>
       </a>
-      <Readiness />
-      <nav aria-label="Node">
-        <a href="api/v1/granary/status">Status</a>
-        <a href="metrics">Metrics</a>
+      <nav aria-label="Views">
+        {props.views.map((name) => (
+          <a
+            key={name}
+            href={name.toLowerCase()}
+            aria-current={name === props.current || undefined}
+          >
+            {name}
+          </a>
+        ))}
       </nav>
+      <Readiness />
       <div class="choices">
+        <a href="metrics">Metrics</a>
         <label class="switch">
           <input
             type="checkbox"
@@ -61,7 +69,7 @@ function Readiness() {
     return () => clearInterval(timer);
   }, []);
   const state = readiness.value;
-  const title = state === 'no writes' ? 'A hashring takes no writes: see Status' : 'This node';
+  const title = state === 'no writes' ? 'A hashring takes no writes: see Cluster' : 'This node';
   return (
     <span class={`readiness ${state.replace(' ', '-')}`} role="status" title={title}>
       <span class="dot" aria-hidden="true" />

@@ -2,14 +2,18 @@
 
 import { render } from 'preact';
 import './app.css';
-import { Page } from './page';
+import { current, Page } from './page';
 import { loadAddress } from './panels';
 
 function start(): void {
   const root = document.getElementById('app');
   if (root === null) return;
-  loadAddress();
-  addEventListener('popstate', loadAddress);
+  if (current === 'Graph') {
+    loadAddress();
+    addEventListener('popstate', loadAddress);
+  } else {
+    document.title = `${current} · granary`;
+  }
   render(<Page />, root);
 }
 

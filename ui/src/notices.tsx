@@ -82,7 +82,8 @@ export function ErrorNotice(props: { error: ApiError; expr: string; onGo(offset:
   );
 }
 
-function Notice(props: { kind: string; title: string; children: ComponentChildren }) {
+/** A coloured box; `kind` is `error`, `incomplete`, `warning` or `info`. */
+export function Notice(props: { kind: string; title: string; children: ComponentChildren }) {
   return (
     <div class={`notice ${props.kind}`} role={props.kind === 'error' ? 'alert' : 'status'}>
       <strong>{props.title}</strong>

@@ -109,7 +109,8 @@ async function ask(options: PanelOptions, signal: AbortSignal): Promise<Outcome 
   }
 }
 
-function asApiError(error: unknown): ApiError {
+/** Any failure as an error that the page can show. */
+export function asApiError(error: unknown): ApiError {
   return error instanceof ApiError ? error : new ApiError('page', String(error));
 }
 

@@ -25,7 +25,10 @@ export function needChromium() {
   process.exit(process.env.CI_REQUIRE_PARTS ? 1 : 0);
 }
 
-/** Runs steps on a fresh page, then checks that it asked no other host and never stumbled. */
+/**
+ * Runs steps on a fresh page, then checks that it never stumbled and asked no other host than
+ * `base`, which may be a list.
+ */
 export async function withPage(base, options, steps) {
   const browser = await chromium.launch({ executablePath: EXECUTABLE, args: FLAGS });
   try {
@@ -41,8 +44,8 @@ export async function withPage(base, options, steps) {
       if (/Content.Security.Policy/i.test(message.text())) seen.errors.push(message.text());
     });
     await steps(page);
-    const { origin } = new URL(base);
-    const foreign = seen.urls.filter((url) => new URL(url).origin !== origin);
+    const origins = [base].flat().map((url) => new URL(url).origin);
+    const foreign = seen.urls.filter((url) => !origins.includes(new URL(url).origin));
     assert.deepEqual(foreign, [], 'the page asked another host');
     assert.deepEqual(seen.errors, [], 'the page stumbled');
     assert.ok(seen.urls.length > 0);

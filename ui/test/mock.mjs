@@ -4,7 +4,7 @@ import { readFile } from 'node:fs/promises';
 
 const DIST = new URL('../dist/', import.meta.url);
 const CSP = "default-src 'self'; style-src 'self' 'unsafe-inline'";
-const PAGES = { '/graph': 'index.html', '/query': 'index.html' };
+const PAGES = ['/graph', '/query', '/cluster', '/tenants', '/cardinality', '/blocks'];
 const TYPES = {
   html: 'text/html; charset=utf-8',
   js: 'text/javascript',
@@ -21,7 +21,8 @@ const UP = [
 /** Starts on a free port; `prefix` is a path before all routes, as behind a proxy. */
 export async function startMock(prefix = '') {
   // `asked` keeps the API requests; `clockAhead` is how many milliseconds the node is fast.
-  const mock = { asked: [], clockAhead: 0, writable: true };
+  // `routes` has further answers by path: functions from the parameters to [status, JSON].
+  const mock = { asked: [], clockAhead: 0, writable: true, routes: {} };
   const server = createServer((request, response) => {
     handle(request, response, prefix, mock).catch((error) => response.destroy(error));
   });
@@ -40,8 +41,8 @@ async function handle(request, response, prefix, mock) {
   if (!url.pathname.startsWith(prefix)) return reply(response, 404, 'text/plain', 'not here');
   const path = url.pathname.slice(prefix.length);
   if (path === '/') return response.writeHead(302, { location: `${prefix}/graph` }).end();
-  const file = PAGES[path] ?? (path.startsWith('/assets/') ? path.slice(8) : null);
-  if (file !== null) return sendFile(response, file);
+  if (PAGES.includes(path)) return sendFile(response, 'index.html');
+  if (path.startsWith('/assets/')) return sendFile(response, path.slice(8));
   if (path === '/-/ready') {
     response.setHeader('x-granary-writable', String(mock.writable));
     return reply(response, 200, 'text/plain', 'ready');
@@ -49,6 +50,7 @@ async function handle(request, response, prefix, mock) {
   const params = new URLSearchParams(await body(request));
   for (const [key, value] of url.searchParams) params.append(key, value);
   mock.asked.push({ path, params });
+  if (path in mock.routes) return json(response, ...(await mock.routes[path](params)));
   return api(path, params, response);
 }
 

@@ -1,0 +1,34 @@
+/** Counts, sizes and ages as the views write them. */
+
+const GROUPED = new Intl.NumberFormat('en', { maximumFractionDigits: 1 });
+
+/** A number with its thousands apart; small rates keep one decimal. */
+export function count(value: number): string {
+  if (value > 0 && value < 0.1) return '<0.1';
+  return GROUPED.format(value < 100 ? value : Math.round(value));
+}
+
+/** A count and its noun: `1 node`, `2 nodes`. */
+export function plural(value: number, noun: string): string {
+  return `${count(value)} ${value === 1 ? noun : `${noun.replace(/y$/, 'ie')}s`}`;
+}
+
+/** Bytes in binary units. */
+export function size(bytes: number): string {
+  const power = Math.min(5, Math.floor(Math.log2(Math.max(1, bytes)) / 10));
+  return `${count(bytes / 1024 ** power)} ${power > 0 ? `${' KMGTP'[power]}i` : ''}B`;
+}
+
+/** How long ago something was, in one unit. */
+export function ago(ms: number): string {
+  const seconds = Math.max(0, Math.round(ms / 1000));
+  if (seconds < 120) return `${seconds} s ago`;
+  return seconds < 7200
+    ? `${Math.floor(seconds / 60)} min ago`
+    : `${Math.floor(seconds / 3600)} h ago`;
+}
+
+/** The sum of one figure of each item. */
+export function sum<T>(items: T[], figure: (item: T) => number): number {
+  return items.reduce((total, item) => total + figure(item), 0);
+}

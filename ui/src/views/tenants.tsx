@@ -1,0 +1,189 @@
+/** The view of tenants: use against limits, and refusals. */
+
+import { getJson } from '../api';
+import { change, href, param } from './address';
+import { ago, count, plural, sum } from './figures';
+import { Choice, chosen, firstRow, Frame, Grid, Meter, Missing } from './parts';
+import { Onward, Pager, Search, Tile, type Coverage } from './parts';
+import { usePoll } from './poll';
+import { fullness, NEAR, severity, urgency, type Refusal, type Usage } from './usage';
+
+const REFRESH_MS = 10_000;
+const ROWS = 50;
+
+/** Refusals of a tenant in a list of several; its own page has all. */
+const REFUSALS_SHOWN = 2;
+
+const SORTS = {
+  worst: 'worst first',
+  name: 'name',
+  series: 'series',
+  samples_per_second: 'samples/s',
+  queries_per_second: 'queries/s',
+};
+
+/** For each kind of refusal: what it counts, and what became of it. */
+const KINDS: Record<string, [string, string]> = {
+  rejected: ['sample', 'rejected'],
+  dropped: ['write', 'dropped'],
+  retried: ['write', 'to be retried'],
+  query: ['query', 'refused'],
+};
+
+interface Answer extends Coverage {
+  time_ms: number;
+  tenants: Usage[];
+}
+
+/** All tenants that the user may see, or the one in the address. */
+export function Tenants() {
+  const tenant = param('tenant');
+  const hashring = param('hashring');
+  return (
+    <Frame
+      title="Tenants"
+      tenant={tenant}
+      poll={usePoll(href('api/v1/granary/usage', { tenant }), REFRESH_MS, getJson<Answer>)}
+      controls={
+        !tenant && (
+          <>
+            <Search />
+            <Choice label="Sort" name="sort" options={SORTS} />
+            {hashring && (
+              <button type="button" class="pill" onClick={() => change({ hashring: '' })}>
+                hashring {hashring} ×
+              </button>
+            )}
+          </>
+        )
+      }
+      body={(answer) => <List answer={answer} />}
+    />
+  );
+}
+
+function matching(answer: Answer): Usage[] {
+  const search = param('search');
+  const hashring = param('hashring');
+  const sort = chosen('sort', SORTS);
+  const found = answer.tenants.filter(
+    (usage) => usage.tenant.includes(search) && (!hashring || usage.hashring === hashring),
+  );
+  // The node sorts by name.
+  if (sort === 'name') return found;
+  const key = (usage: Usage) => (sort === 'worst' ? urgency(usage, answer.time_ms) : usage[sort]);
+  return found.sort((a, b) => key(b) - key(a) || b.series - a.series);
+}
+
+function List(props: { answer: Answer }) {
+  const { answer } = props;
+  const nowMs = answer.time_ms;
+  const found = matching(answer);
+  const first = firstRow(found.length, ROWS);
+  const refused = found.filter((usage) => urgency(usage, nowMs) >= 2).length;
+  const near = found.filter((usage) => fullness(usage) >= NEAR).length;
+  const total = (key: 'series' | 'samples_per_second') => count(sum(found, (usage) => usage[key]));
+  return (
+    <>
+      <Missing of={answer} figures="all figures" />
+      <dl class="tiles">
+        <Tile
+          name="Tenants with refusals"
+          value={`${count(refused)} of ${count(found.length)}`}
+          tone={refused > 0 ? 'bad' : ''}
+          note="in the last 5 minutes"
+        />
+        <Tile
+          name="Near a limit"
+          value={count(near)}
+          tone={near > 0 ? 'warn' : ''}
+          note={`at ${NEAR * 100}% or more`}
+        />
+        <Tile name="Series in memory" value={total('series')} note="each copy counts" />
+        <Tile name="Samples/s" value={total('samples_per_second')} />
+      </dl>
+      <section class="panel usage">
+        <Grid headings={['Tenant', 'Series, with copies', 'Samples/s', 'Running queries', '']}>
+          {found.slice(first, first + ROWS).map((usage) => (
+            <Row key={usage.tenant} usage={usage} nowMs={nowMs} isAlone={found.length === 1} />
+          ))}
+        </Grid>
+        {found.length === 0 && <p class="nothing">No such tenant has written lately.</p>}
+        <Pager total={found.length} rows={ROWS} />
+      </section>
+    </>
+  );
+}
+
+function Row(props: { usage: Usage; nowMs: number; isAlone: boolean }) {
+  const { usage, nowMs } = props;
+  const { tenant, limits } = usage;
+  const own = href('tenants', { tenant });
+  const refusals = [...usage.refusals].sort((a, b) => severity(b, nowMs) - severity(a, nowMs));
+  const shown = props.isAlone ? refusals : refusals.slice(0, REFUSALS_SHOWN);
+  return (
+    <tbody>
+      <tr>
+        <td>
+          <a class="tenant" href={own}>
+            {tenant}
+          </a>
+          <div class="faint">{usage.hashring}</div>
+        </td>
+        <Use name="Series" used={usage.series} limit={limits.head_series_limit} />
+        <Use name="Samples/s" used={usage.samples_per_second} limit={limits.ingestion_rate} />
+        <Use
+          name="Queries"
+          used={usage.queries_running}
+          limit={limits.max_concurrent_queries}
+          note={` (${count(usage.queries_per_second)}/s)`}
+        />
+        <td class="value">
+          <Onward tenant={tenant} except="Tenants" />
+        </td>
+      </tr>
+      {shown.length > 0 && (
+        <tr>
+          <td colSpan={5}>
+            {shown.map((refusal) => (
+              <RefusalLine refusal={refusal} nowMs={nowMs} />
+            ))}
+            {shown.length < refusals.length && (
+              <a href={own}>{plural(refusals.length - shown.length, 'more reason')}</a>
+            )}
+          </td>
+        </tr>
+      )}
+    </tbody>
+  );
+}
+
+function Use(props: { name: string; used: number; limit: number | null; note?: string }) {
+  const { used, limit } = props;
+  const share = limit ? used / limit : 0;
+  const tone = share >= 1 ? 'bad' : share >= NEAR ? 'warn' : '';
+  return (
+    <td data-name={props.name}>
+      <span class={tone}>{count(used)}</span>
+      <span class="faint">
+        {limit && ` of ${count(limit)}`}
+        {props.note}
+      </span>
+      {limit && <Meter share={share} tone={tone} />}
+    </td>
+  );
+}
+
+function RefusalLine(props: { refusal: Refusal; nowMs: number }) {
+  const { refusal, nowMs } = props;
+  const [noun, fate] = KINDS[refusal.kind] ?? ['request', refusal.kind];
+  return (
+    <p class={`problem ${['faint', 'warn', 'bad'][severity(refusal, nowMs) - 1]}`}>
+      <b>
+        {plural(refusal.count, noun)} {fate}: {refusal.reason}
+      </b>
+      , most recently {ago(nowMs - refusal.last_ms)}
+      <span class="message faint">{refusal.message}</span>
+    </p>
+  );
+}

@@ -1,0 +1,113 @@
+// The views below a prefix, with sizes and troubles that real nodes take too long to get into.
+import assert from 'node:assert/strict';
+import { needChromium, withPage } from './browser.mjs';
+import { viewRoutes } from './mock-views.mjs';
+import { startMock } from './mock.mjs';
+import { look, MARKUP, open, shown, tenantNames, tiles, VIEWS } from './views.mjs';
+
+const lastAsked = (mock, route) => mock.asked.findLast(({ path }) => path.endsWith(route)).params;
+const addressOf = async (link) => new URL(await link.evaluate((a) => a.href)).searchParams;
+
+const cases = {
+  async 'large views open, and markup stays text'(page, { base }) {
+    // The first page of a browser also pays for its start.
+    await page.goto(`${base}/graph`);
+    for (const view of [...VIEWS, 'blocks?tenant=team-0001']) {
+      await page.goto(`${base}/${view}`);
+      const ms = await page.evaluate(async () => {
+        const frame = () => new Promise(requestAnimationFrame);
+        while (!document.querySelector('.tile')) await frame();
+        await frame();
+        return performance.now();
+      });
+      console.log(`${view}: painted after ${Math.round(ms)} ms (2,000 tenants, 100,000 blocks)`);
+      assert.ok((await shown(page)).includes(MARKUP));
+      await look(page, `large-${view.replace(/\W.*/, '-of-tenant')}`);
+    }
+  },
+
+  async 'the cluster shows its troubles, the worst first'(page, { base }) {
+    const text = await open(page, `${base}/cluster`);
+    const { Writes, 'Live nodes': live, 'Disks that may be lost': spare } = await tiles(page);
+    assert.deepEqual([Writes, live, spare], ['refused', '6 of 8', '0']);
+    assert.match(text, /hashrings file is not in effect yet\ngranary-2 has another file/);
+    assert.match(text, /limits file differs\n.*77aa01 on granary-2/);
+    assert.doesNotMatch(text, /users file/);
+    assert.match(text, /17 blocks left to upload/);
+    assert.match(text, /hashring-0 takes no writes[^]*accept-loss hashring-0[^]*default takes/);
+    assert.match(text, /draining\nstep 1 of 2: waits for the uploads of granary-3/);
+    assert.match(text, /in no hashring[^]*query-0/);
+  },
+
+  async 'the worst tenant is on top, and the address keeps the list'(page, { base }) {
+    await open(page, `${base}/tenants`);
+    const worst = ['team-1500', 'team-0700', 'team-0900', 'team-0003', 'team-1999'];
+    assert.deepEqual((await tenantNames(page)).slice(0, 5), worst);
+    await page.getByLabel('Sort').selectOption('name');
+    await page.getByLabel('Find tenants').fill('team-15');
+    await page.getByRole('button', { name: 'Next' }).click();
+    assert.match(page.url(), /tenants\?sort=name&search=team-15&page=2$/);
+    await page.reload();
+    assert.match(await shown(page), /51–100 of 100/);
+    assert.equal((await tenantNames(page))[0], 'team-1550');
+    await page.goBack();
+    await page.getByRole('link', { name: '1 more reason' }).click();
+    assert.match(await shown(page), /head_series_limit[^]*timeout[^]*too_old/);
+  },
+
+  async 'cardinality links to queries'(page, { base }) {
+    await open(page, `${base}/cardinality?tenant=a`);
+    const metric = await addressOf(page.getByRole('link', { name: 'my.metric' }));
+    assert.equal(metric.get('g0.expr'), 'count by (job) ({"my.metric"})');
+    assert.equal(metric.get('g0.tenant'), 'a');
+    const pair = await addressOf(page.getByRole('link', { name: 'path=' }));
+    assert.ok(pair.get('g0.expr').includes(`{path="a=\\"b\\"${MARKUP}"}`));
+  },
+
+  async 'a span leads to its blocks'(page, mock) {
+    await open(page, `${mock.base}/blocks?page=2&range=30d`);
+    assert.equal((await tenantNames(page))[0], 'team-0025');
+    const days = (Date.now() - lastAsked(mock, 'blocks').get('from_ms')) / 86_400_000;
+    assert.equal(Math.round(days), 30);
+    await page.locator('.lane').first().click();
+    assert.match(await shown(page), /100,000 blocks\s+These are the newest 1,000/);
+    const asked = lastAsked(mock, 'blocks');
+    assert.equal(asked.get('tenant'), 'team-0025');
+    assert.equal(asked.get('to_ms') - asked.get('from_ms'), 40 * 3_600_000);
+    await open(page, `${mock.base}/blocks?page=999`);
+    await page.getByText('1,976–2,000 of 2,000').waitFor();
+  },
+
+  async 'old data is marked as stale, and never stands for another tenant'(page, mock) {
+    const route = '/api/v1/status/tsdb';
+    const good = mock.routes[route];
+    await open(page, `${mock.base}/cardinality?tenant=a`);
+    mock.routes[route] = () => [503, { error: MARKUP }];
+    await page.getByRole('button', { name: 'Refresh' }).click();
+    await page.getByText('Stale: as of').waitFor();
+    assert.equal((await tiles(page))['Series in memory'], '4,000,000');
+    await page.getByLabel('Tenant').fill('b');
+    await page.keyboard.press('Enter');
+    await page.getByText('Error (HTTP 503)').waitFor();
+    assert.ok((await shown(page)).includes(MARKUP));
+    assert.deepEqual(await tiles(page), {});
+    mock.routes[route] = good;
+    await page.getByRole('button', { name: 'Refresh' }).click();
+    await page.locator('.notice.error').waitFor({ state: 'detached' });
+    assert.equal(lastAsked(mock, 'tsdb').get('tenant'), 'b');
+  },
+};
+
+needChromium();
+const mock = await startMock('/metrics/granary');
+mock.routes = viewRoutes();
+try {
+  await withPage(mock.base, { colorScheme: 'light' }, async (page) => {
+    for (const [name, steps] of Object.entries(cases)) {
+      await steps(page, mock);
+      console.log(`ok: ${name}`);
+    }
+  });
+} finally {
+  await mock.stop();
+}

@@ -1,0 +1,166 @@
+// The views of three real nodes, healthy and with two dead, for an operator and a tenant's user:
+// node test/views-on-nodes.mjs path/to/granary
+import assert from 'node:assert/strict';
+import { needChromium, rows, withPage } from './browser.mjs';
+import { ask, PASSWORD, until, withNodes, write } from './nodes.mjs';
+import { look, MARKUP, open, shown, tenantNames, tiles, VIEWS } from './views.mjs';
+
+const HOUR_MS = 3_600_000;
+const FLAGS = ['--tsdb.late-part-interval=1s', '--sync-block-duration=1s'];
+const CLUSTER = {
+  specs: [
+    { name: 'granary-1', flags: FLAGS },
+    { name: 'granary-2', flags: FLAGS },
+    // The survivor, so that each view is tested with and without a prefix.
+    { name: 'granary-3', flags: FLAGS, prefix: '/metrics/granary' },
+  ],
+  limits: `write:
+  tenants:
+    team-a: {head_series_limit: 1000, ingestion_rate: 5000}
+    team-b: {head_series_limit: 1000, max_label_value_length: 40}
+`,
+};
+
+function series(metric, count) {
+  return Array.from({ length: count }, (_, at) => ({ __name__: metric, job: 'web', pod: `${at}` }));
+}
+
+/** Gives both tenants blocks and series in memory, and `team-b` a refusal. */
+async function fill(node) {
+  for (const tenant of ['team-a', 'team-b']) {
+    assert.equal(await write(node, tenant, series('old', 1), Date.now() - 7 * HOUR_MS), 200);
+  }
+  const marked = series('up', 9).map((labels) => ({ ...labels, path: MARKUP }));
+  assert.equal(await write(node, 'team-a', [...series('requests_total', 20), ...marked]), 200);
+  assert.equal(await write(node, 'team-b', series('secret_of_b', 5)), 200);
+  assert.equal(await write(node, 'team-b', [{ __name__: 'up', path: MARKUP.repeat(2) }]), 400);
+  await until('the bucket has both copies of the old samples', async () => {
+    return (await ask(node, 'api/v1/granary/blocks')).totals.blocks === 4;
+  });
+}
+
+async function healthyForOperator(page, base) {
+  await page.goto(`${base}/`);
+  const go = async (view) => {
+    await page.getByRole('navigation').getByRole('link', { name: view }).click();
+    const text = await shown(page);
+    assert.equal(await page.locator('.notice').count(), 0, text);
+    await look(page, `healthy-${view.toLowerCase()}`);
+    return text;
+  };
+
+  assert.match(await go('Cluster'), /granary-1 \(this node\)[^]*granary-2[^]*granary-3/);
+  const cluster = await tiles(page);
+  assert.equal(cluster['Writes'], 'work');
+  assert.equal(cluster['Live nodes'], '3 of 3');
+  assert.equal(cluster['Disks that may be lost'], '1');
+
+  const tenants = await go('Tenants');
+  assert.deepEqual(await tenantNames(page), ['team-b', 'team-a']);
+  assert.match(tenants, /1 sample rejected: max_label_value_length[^]*team-a[^]*\d+ of 1,000/);
+
+  assert.match(await go('Blocks'), /team-a\n2 blocks[^]*team-b\n2 blocks/);
+  assert.equal((await tiles(page))['Blocks in the bucket'], '4');
+  await page
+    .locator('.lane')
+    .first()
+    .click({ position: { x: 5, y: 5 } });
+  await shown(page);
+  assert.equal(await page.locator('.singles tr').count(), 2);
+  await look(page, 'healthy-blocks-of-tenant');
+
+  assert.match(await go('Cardinality'), /requests_total\s+20\s[^]*secret_of_b\s+5\s/);
+  await page.getByRole('link', { name: 'team-a' }).click();
+  assert.doesNotMatch(await shown(page), /secret_of_b/);
+  await page.getByRole('link', { name: `path=${MARKUP}` }).click();
+  assert.deepEqual(await rows(page), [['up', '9']]);
+}
+
+async function onlyOwn(page, base, state) {
+  const texts = {};
+  for (const view of VIEWS) {
+    texts[view] = await open(page, `${base}/${view}`);
+    assert.doesNotMatch(texts[view], /team-b|secret_of_b/);
+    assert.equal(await page.locator('.notice.error').count(), 0, texts[view]);
+    await look(page, `${state}-user-${view}`);
+  }
+  assert.match(texts.cluster, /Only operators see nodes/);
+  assert.match(texts.tenants, /team-a[^]*of 1,000/);
+  assert.match(texts.cardinality, /requests_total/);
+  assert.match(texts.blocks, /team-a\n2 blocks/);
+  assert.doesNotMatch(texts.cluster + texts.tenants + texts.blocks, /granary-\d/);
+  return texts;
+}
+
+async function healthyForUser(page, base) {
+  const texts = await onlyOwn(page, base, 'healthy');
+  assert.match(texts.cluster, /Writes\nwork/);
+  for (const view of VIEWS.slice(1)) {
+    assert.match(await open(page, `${base}/${view}?tenant=team-b`), /Error \(HTTP 403\)/);
+  }
+}
+
+async function brokenForOperator(page, base) {
+  // This view was open while the nodes died.
+  await page.getByText('granary-3 does not know which nodes are live').waitFor();
+  const cluster = await tiles(page);
+  assert.equal(cluster['Writes'], 'refused');
+  assert.equal(cluster['Live nodes'], '? of 3');
+  assert.equal(await page.getByText('unknown', { exact: true }).count(), 2);
+  await look(page, 'broken-cluster');
+  for (const view of VIEWS.slice(1)) {
+    const text = await open(page, `${base}/${view}`);
+    assert.match(text, /incomplete[^]*team-a/);
+    if (view !== 'cardinality') assert.match(text, /lacks 2 nodes \(granary-\d, granary-\d\)/);
+    await look(page, `broken-${view}`);
+  }
+}
+
+async function brokenForUser(page, base) {
+  const texts = await onlyOwn(page, base, 'broken');
+  assert.match(texts.cluster, /Writes\nmay be refused/);
+  for (const view of VIEWS.slice(1)) assert.match(texts[view], /incomplete/);
+}
+
+async function scenario(nodes, operator, user) {
+  const [first, second, survivor] = nodes;
+  await fill(first);
+  await healthyForOperator(operator, first.base);
+  await healthyForUser(user, second.base);
+  console.log('ok: the views of a healthy cluster');
+  await open(operator, `${survivor.base}/cluster`);
+  await open(user, `${first.base}/tenants`);
+
+  await Promise.all([first.kill(), second.kill()]);
+  await user.getByRole('button', { name: 'Refresh' }).click();
+  await user.getByText('Stale: as of').waitFor();
+  assert.match(await shown(user), /The node did not answer[^]*team-a/);
+  await look(user, 'unreachable-tenants');
+  await brokenForOperator(operator, survivor.base);
+  await brokenForUser(user, survivor.base);
+  console.log('ok: the views with two nodes dead, below a prefix');
+}
+
+function withLogin(nodes, username, steps) {
+  const options = { colorScheme: 'light', httpCredentials: { username, password: PASSWORD } };
+  const bases = nodes.map((node) => node.base);
+  return withPage(bases, options, async (page) => {
+    if (process.env.FRESH_PAGE) await serveDist(page);
+    await steps(page);
+  });
+}
+
+/** Shows dist/ in place of the page in the program, which saves a build of the node. */
+function serveDist(page) {
+  return page.route(/\/assets\/app\.\w+$/, (route) => {
+    const name = route.request().url().split('/').at(-1);
+    return route.fulfill({ path: new URL(`../dist/${name}`, import.meta.url).pathname });
+  });
+}
+
+needChromium();
+await withNodes(process.argv[2], CLUSTER, (nodes) =>
+  withLogin(nodes, 'ops', (operator) =>
+    withLogin(nodes, 'team-a', (user) => scenario(nodes, operator, user)),
+  ),
+);
