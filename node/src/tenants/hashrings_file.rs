@@ -41,7 +41,7 @@ struct Entry {
     #[serde(deserialize_with = "or_default")]
     tenants: Vec<String>,
     #[serde(deserialize_with = "or_default")]
-    tenant_matcher_type: MatcherType,
+    tenant_matcher_type: String,
     external_labels: Option<serde_json::Map<String, serde_json::Value>>,
     #[serde(rename = "endpoints")]
     _endpoints: Option<IgnoredAny>,
@@ -49,15 +49,6 @@ struct Entry {
     _algorithm: Option<IgnoredAny>,
     #[serde(rename = "shuffle_sharding_config")]
     _shuffle_sharding_config: Option<IgnoredAny>,
-}
-
-#[derive(Clone, Copy, Default, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "lowercase")]
-enum MatcherType {
-    #[default]
-    #[serde(alias = "")]
-    Exact,
-    Glob,
 }
 
 impl HashringsFile {
@@ -199,16 +190,20 @@ impl Parsed {
         if entry.external_labels.as_ref().is_some_and(|labels| !labels.is_empty()) {
             self.warn(format!("external_labels of {ring:?} are ignored: give its nodes --label"));
         }
+        let has_globs = match entry.tenant_matcher_type.as_str() {
+            "" | "exact" => false,
+            "glob" => true,
+            other => return Err(format!("tenant_matcher_type is {other:?}, not exact or glob")),
+        };
         for tenant in &entry.tenants {
-            let is_pattern = tenant.contains(['*', '?', '[', '\\']);
-            match entry.tenant_matcher_type {
-                MatcherType::Glob if is_pattern => self.add_glob(tenant, ring)?,
-                MatcherType::Exact if is_pattern => {
-                    let hint = r#"a glob needs "tenant_matcher_type":"glob""#;
-                    self.add_name(tenant, ring).map_err(|error| format!("{error}; {hint}"))?;
-                    self.warn(format!("{tenant:?} is the name of one tenant: {hint}"));
-                }
-                MatcherType::Exact | MatcherType::Glob => self.add_name(tenant, ring)?,
+            if !tenant.contains(['*', '?', '[', '\\']) {
+                self.add_name(tenant, ring)?;
+            } else if has_globs {
+                self.add_glob(tenant, ring)?;
+            } else {
+                let hint = r#"a glob needs "tenant_matcher_type":"glob""#;
+                self.add_name(tenant, ring).map_err(|error| format!("{error}; {hint}"))?;
+                self.warn(format!("{tenant:?} is the name of one tenant: {hint}"));
             }
         }
         Ok(())

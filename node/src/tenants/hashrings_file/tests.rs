@@ -57,7 +57,7 @@ fn errors_name_the_place_and_the_remedy() {
         (r#"[{"hashring":"h","tenants":["a,b"]}]"#, "has the character ','"),
         (r#"[{"hashring":"h","tenants":["a?"]}]"#, "tenant_matcher_type"),
         (r#"[{"hashring":"h","tenants":["a["],"tenant_matcher_type":"glob"}]"#, "is no glob"),
-        (r#"[{"hashring":"h","tenant_matcher_type":"regex"}]"#, "`glob`"),
+        (r#"[{"hashring":"h","tenant_matcher_type":"regex"}]"#, "not exact or glob"),
         (&many.to_string(), "more than 1000 globs"),
     ] {
         let error = parse(text).unwrap_err();
