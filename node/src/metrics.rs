@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -15,6 +16,15 @@ use prometheus_client::registry::{Metric, Registry, Unit};
 use proto::TenantName;
 use storage::objstore::CountedRequest;
 use tokio::time::Instant;
+
+use crate::tenants::limits_file::Limits;
+use activity::Activity;
+
+mod activity;
+mod tenants;
+
+pub(crate) use activity::Reason;
+pub use tenants::RefusalLabels;
 
 /// Labels of a counted HTTP request.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
@@ -134,6 +144,10 @@ macro_rules! metrics {
             tenants: Mutex<BTreeSet<TenantName>>,
             /// When each kind of event was logged last.
             logged: Mutex<BTreeMap<&'static str, Instant>>,
+            activity: Mutex<Activity>,
+            /// The reasons of all refusals so far.
+            reasons: Mutex<BTreeSet<Reason>>,
+            limits: OnceLock<Arc<Limits>>,
             $(#[doc = $help] pub $field: $kind,)*
         }
 
@@ -141,8 +155,15 @@ macro_rules! metrics {
             fn default() -> Metrics {
                 let mut registry = Registry::default();
                 $(let $field = $register(&mut registry, $name, $help);)*
-                let logged = Mutex::default();
-                Metrics { registry, tenants: Mutex::default(), logged, $($field,)* }
+                Metrics {
+                    registry,
+                    tenants: Mutex::default(),
+                    logged: Mutex::default(),
+                    activity: Mutex::default(),
+                    reasons: Mutex::default(),
+                    limits: OnceLock::new(),
+                    $($field,)*
+                }
             }
         }
     };
@@ -177,6 +198,14 @@ metrics! {
     );
     tenant_series: Family<TenantLabels, Gauge> =
         plain("granary_tenant_series", "Series in this node's memory, by tenant");
+    tenant_series_limit: Family<TenantLabels, Gauge> =
+        plain("granary_tenant_series_limit", "head_series_limit over all nodes, by tenant");
+    tenant_rate_limit: Family<TenantLabels, Gauge> =
+        plain("granary_tenant_ingestion_rate_limit", "ingestion_rate over all nodes, by tenant");
+    tenant_refusals: Family<RefusalLabels, Counter> = plain(
+        "granary_tenant_refusals",
+        "Rejected samples and refused requests, by tenant, kind and reason"
+    );
     tenant_queries: Family<TenantLabels, Counter> =
         plain("granary_tenant_queries", "Queries that ran, by tenant");
     tenant_query_seconds: Family<TenantLabels, Counter<f64, AtomicU64>> =
@@ -342,7 +371,10 @@ impl Metrics {
         for family in [&self.tenant_samples, &self.tenant_rejected_samples, &self.tenant_queries] {
             family.remove(&labels);
         }
-        self.tenant_series.remove(&labels);
+        for family in [&self.tenant_series, &self.tenant_series_limit, &self.tenant_rate_limit] {
+            family.remove(&labels);
+        }
+        self.forget_refusals(tenant);
         self.tenant_query_seconds.remove(&labels);
         self.tenant_query_cpu_seconds.remove(&labels);
     }
@@ -371,6 +403,9 @@ impl Metrics {
             Some(tenant) => self.tenant_labels(tenant),
             None => TenantLabels { tenant: OTHER_TENANTS.to_owned() },
         };
+        if let Some(tenant) = payer {
+            self.activity.lock().end_query(tenant);
+        }
         self.tenant_queries.get_or_create(&labels).inc();
         self.tenant_query_seconds.get_or_create(&labels).inc_by(time.as_secs_f64());
     }
@@ -413,6 +448,7 @@ impl Metrics {
 
     /// The page of `/metrics` in the OpenMetrics text format.
     pub fn page(&self) -> Result<String, std::fmt::Error> {
+        self.refresh_limits();
         let mut page = String::new();
         encode(&mut page, &self.registry)?;
         Ok(page)

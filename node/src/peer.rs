@@ -3,4 +3,5 @@
 pub mod client;
 pub(crate) mod links;
 pub mod replicas;
+pub(crate) mod reports;
 pub mod service;

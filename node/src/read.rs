@@ -8,6 +8,7 @@
 //! of peers.
 
 pub mod admission;
+pub mod cardinality;
 pub mod completeness;
 pub(crate) mod convert;
 mod deleted;
@@ -15,6 +16,7 @@ mod downsampled;
 mod error;
 mod fanout;
 mod ha_pairs;
+mod head_pages;
 pub(crate) mod labeled;
 pub mod local;
 mod merge;

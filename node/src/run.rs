@@ -219,6 +219,7 @@ impl Start {
         let damage = Arc::new(self.open_damage(&head, &blocks).await?);
         let quota = Arc::new(Quota::new(self.env.limits.clone(), &cluster));
         head.limit_tenants(quota.clone());
+        self.metrics.show_limits(self.env.limits.clone());
         let (lanes, readers) = self.lanes(&head).unzip();
         if lanes.is_some() {
             cluster.share_limits(Arc::new(Usage { quota: quota.clone(), head: head.clone() }));
@@ -250,10 +251,12 @@ impl Start {
         let querier = Arc::new(self.querier(&edges));
         let actors =
             Actors::start(&services, readers.unwrap_or_default(), Some((links, own))).await?;
+        let reporter = self.reporter(&edges);
+        peer_service.report_with(reporter.clone());
         peer_service.open(peer_parts);
         // First, or a node that is ready could still refuse a request. Connections wait meanwhile.
         stop_all(early).await;
-        let servers = self.serve_http(&edges, ingester.clone(), querier.clone())?;
+        let servers = self.serve_http(&edges, ingester.clone(), querier.clone(), reporter)?;
         tracing::info!(
             http = %http_address, grpc = %grpc_address, remote_write = %write_address,
             node = %edges.cluster.node_id(), name = self.config.node_name, "granary is up"

@@ -19,6 +19,7 @@ mod readable;
 mod resolution;
 mod retention;
 mod saved;
+mod summary;
 pub(crate) mod upload;
 mod vanished;
 mod verify;

@@ -31,6 +31,7 @@ mod parts;
 mod postings;
 mod prefetch;
 mod replay;
+mod scan;
 mod select;
 mod slab;
 mod stage;
@@ -69,6 +70,7 @@ pub use options::{
 };
 pub use parts::PartId;
 pub use replay::ReplayStats;
+pub use scan::{ScanPosition, ScannedSeries};
 pub use stats::{HeadStats, PartitionStats, TenantStats};
 pub use tenants::Quota;
 pub use windows::PartInfo;

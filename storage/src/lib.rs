@@ -12,6 +12,7 @@ pub mod merge;
 pub mod objstore;
 pub mod packed;
 pub mod series;
+pub mod timeline;
 
 pub use budget::{Budget, SharedMemory};
 pub use error::StorageError;

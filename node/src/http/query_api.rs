@@ -9,6 +9,7 @@ pub use crate::read::QueryParts;
 use crate::server::endpoints::unrouted;
 
 mod answer;
+mod cardinality;
 mod evaluate;
 mod form;
 mod labels;
@@ -65,6 +66,7 @@ pub fn configure(config: &mut web::ServiceConfig) {
         .route("/status/buildinfo", web::get().to(status::build_info))
         .route("/status/runtimeinfo", web::get().to(status::runtime_info))
         .route("/status/walreplay", web::get().to(status::replayed))
+        .route("/status/tsdb", web::get().to(cardinality::tsdb))
         .route("/status/config", web::get().to(status::config))
         .route("/status/flags", web::get().to(status::flags))
         .default_service(web::to(unrouted));

@@ -8,15 +8,16 @@ use futures::Stream;
 use proto::record::Record;
 use proto::rpc::peer_server::Peer;
 use proto::rpc::{
-    AppendOutcome, AppendRequest, AppendResponse, Conflict, LabelsRequest, LabelsResponse,
-    MetadataRequest, MetadataResponse, SelectRequest, SelectResponse, TenantsRequest,
-    TenantsResponse,
+    AppendOutcome, AppendRequest, AppendResponse, BlocksResponse, Conflict, HeadSeriesRequest,
+    HeadSeriesResponse, LabelsRequest, LabelsResponse, MetadataRequest, MetadataResponse,
+    ReportRequest, SelectRequest, SelectResponse, TenantsRequest, TenantsResponse, UsageResponse,
 };
 use proto::{SampleBatch, TenantName};
 use tokio::sync::SetOnce;
 use tokio::time::{Duration, Instant, timeout_at};
 use tonic::{Request, Response, Status};
 
+use super::reports::{Reporter, scope_of};
 pub use crate::config::DECODED_FACTOR;
 use crate::read::sources::LocalReplica;
 use crate::read::{Admission, server as read_server};
@@ -44,6 +45,7 @@ pub struct PeerParts {
 pub struct PeerService {
     cluster: Cluster,
     parts: SetOnce<PeerParts>,
+    reporter: SetOnce<Arc<Reporter>>,
     /// Until when reads wait for the parts.
     awaited_until: Option<Instant>,
 }
@@ -53,12 +55,21 @@ impl PeerService {
     pub fn new(cluster: Cluster) -> PeerService {
         let is_new = !cluster.state().members.contains_key(&cluster.node_id());
         let awaited_until = is_new.then(|| Instant::now() + FIRST_OPEN_MAX);
-        PeerService { cluster, parts: SetOnce::new(), awaited_until }
+        PeerService { cluster, parts: SetOnce::new(), reporter: SetOnce::new(), awaited_until }
     }
 
     /// Starts serving. Only the first call counts.
     pub fn open(&self, parts: PeerParts) {
         let _ = self.parts.set(parts);
+    }
+
+    /// Starts to answer with reports.
+    pub(crate) fn report_with(&self, reporter: Arc<Reporter>) {
+        let _ = self.reporter.set(reporter);
+    }
+
+    fn reporter(&self) -> Result<&Arc<Reporter>, Status> {
+        self.reporter.get().ok_or_else(|| Status::unavailable("this node is starting"))
     }
 
     fn parts(&self) -> Result<&PeerParts, Status> {
@@ -196,6 +207,36 @@ impl Peer for PeerService {
         let PeerParts { replica, admission, .. } = self.parts_for_read().await?;
         let answer = read_server::metadata(replica.clone(), admission, request);
         Ok(Response::new(answer.await?))
+    }
+
+    async fn head_series(
+        &self,
+        request: Request<HeadSeriesRequest>,
+    ) -> Result<Response<HeadSeriesResponse>, Status> {
+        let request = request.into_inner();
+        self.check(request.header.as_ref())?;
+        let PeerParts { replica, admission, .. } = self.parts_for_read().await?;
+        let answer = read_server::head_series(replica.clone(), admission, request);
+        Ok(Response::new(answer.await?))
+    }
+
+    async fn usage(
+        &self,
+        request: Request<ReportRequest>,
+    ) -> Result<Response<UsageResponse>, Status> {
+        let request = request.into_inner();
+        self.check(request.header.as_ref())?;
+        Ok(Response::new(self.reporter()?.usage(&scope_of(&request))))
+    }
+
+    async fn blocks(
+        &self,
+        request: Request<ReportRequest>,
+    ) -> Result<Response<BlocksResponse>, Status> {
+        let request = request.into_inner();
+        self.check(request.header.as_ref())?;
+        let report = self.reporter()?.blocks(scope_of(&request)).await;
+        report.map(Response::new).ok_or_else(|| Status::unavailable("this node is stopping"))
     }
 
     async fn tenants(

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use journal::Blocking;
 use proto::Matcher;
+use proto::rpc::{HeadPage, HeadPosition};
 use query::Workers;
 use storage::head::TenantStats;
 use storage::{Selection, StorageError};
@@ -77,6 +78,14 @@ impl LocalReplica for LabeledReplica {
 
     fn completeness(&self, times: TimeRange) -> Completeness {
         self.replica.completeness(times)
+    }
+
+    fn head_page(
+        &self,
+        tenants: &[Matcher],
+        from: &HeadPosition,
+    ) -> Result<HeadPage, StorageError> {
+        self.replica.head_page(tenants, from)
     }
 
     fn blocking(&self) -> Blocking {

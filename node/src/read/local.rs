@@ -5,6 +5,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use journal::Blocking;
+use proto::rpc::{HeadPage, HeadPosition};
 use proto::{Matcher, TenantName};
 use query::{Workers, in_order};
 use storage::block::LocalBlocks;
@@ -13,6 +14,7 @@ use storage::{PackedSeries, Selection, StorageError};
 
 use ulid::Ulid;
 
+use super::head_pages::page_of;
 use super::metadata::held_bytes;
 use super::sources::{
     Completeness, FamilyMetadata, LocalReplica, LocalSeries, MetadataPage, MetadataSelection,
@@ -184,6 +186,14 @@ impl LocalReplica for StorageReplica {
                 ..Completeness::complete()
             },
         }
+    }
+
+    fn head_page(
+        &self,
+        tenants: &[Matcher],
+        from: &HeadPosition,
+    ) -> Result<HeadPage, StorageError> {
+        Ok(page_of(&self.head, tenants, from))
     }
 
     fn blocking(&self) -> Blocking {

@@ -135,7 +135,7 @@ impl RunningQuery<'_> {
         &self,
         family: Option<&str>,
     ) -> Result<Found<Vec<MetadataEntry>>, QuerierError> {
-        Ok(self.fanout.metadata_entries(family).await?)
+        self.fanout.metadata_entries(family).await.map_err(|error| self.counted(error.into()))
     }
 }
 

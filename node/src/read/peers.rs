@@ -8,14 +8,14 @@ use bytes::Bytes;
 use cluster::{Channel, Cluster};
 use journal::Blocking;
 use proto::rpc::peer_client::PeerClient;
-use proto::rpc::{LabelsRequest, MetadataRequest, SelectRequest};
+use proto::rpc::{HeadPosition, HeadSeriesRequest, LabelsRequest, MetadataRequest, SelectRequest};
 use proto::{Matcher, NodeId};
 use storage::{PackedSeries, Selection, StorageError};
 use ulid::Ulid;
 
 use super::convert::{completeness_in, matchers_out, metadata_in, series_in};
 use super::sources::{
-    Completeness, FamilyMetadata, MetadataPage, MetadataSelection, RemoteReplicas,
+    Completeness, FamilyMetadata, MetadataPage, MetadataSelection, NO_HEAD_PAGES, RemoteReplicas,
 };
 use super::{Budget, QuerySlot, ReadError};
 
@@ -149,6 +149,33 @@ impl RemoteReplicas for PeerReplicas {
         let families = answer.tenants.into_iter().map(metadata_in).collect::<Result<_, _>>()?;
         let page = MetadataPage { families, has_more: answer.has_more };
         Ok((page, completeness_in(answer.completeness)))
+    }
+
+    async fn head_page(
+        &self,
+        node: NodeId,
+        tenants: &[Matcher],
+        from: HeadPosition,
+        slot: &QuerySlot,
+    ) -> Result<(Bytes, Completeness), ReadError> {
+        let request = HeadSeriesRequest {
+            header: None,
+            tenants: matchers_out(tenants),
+            from: Some(from),
+            cpu_payer: slot.cpu_payer(),
+        };
+        let client = self.client(node)?;
+        let call = self.cluster.call(node, |header| {
+            let mut client = client.clone();
+            let request = HeadSeriesRequest { header: Some(header), ..request.clone() };
+            async move { client.head_series(request).await }
+        });
+        let answer = call.await.map_err(|status| match status.code() {
+            tonic::Code::Unimplemented => ReadError::Unavailable(NO_HEAD_PAGES.to_owned()),
+            _ => ReadError::from(status),
+        });
+        let answer = answer?.into_inner();
+        Ok((answer.page, completeness_in(answer.completeness)))
     }
 }
 

@@ -2,6 +2,7 @@
 //! behind it, so they hold for every protocol.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use cluster::WallClock;
@@ -11,7 +12,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::{Admission, Fanout, QuerierError, QuerySlot, RunningQuery, Sources, TenantScope};
 use crate::config::QueryConfig;
-use crate::metrics::Metrics;
+use crate::metrics::{Metrics, Reason};
 use crate::tenants::limits_file::Limits;
 use crate::tenants::query_limits::{QueryLimits, TenantSlots};
 
@@ -101,7 +102,10 @@ impl Querier {
             deadline,
             slot,
         };
-        Ok(RunningQuery { parts: &self.parts, fanout, engine, arrived, began: Instant::now() })
+        self.parts.metrics.begin_query(&fanout.scope.payer());
+        let began = Instant::now();
+        let is_refused = AtomicBool::new(false);
+        Ok(RunningQuery { parts: &self.parts, fanout, engine, arrived, began, is_refused })
     }
 
     /// Waits for a slot among the queries of the tenants, and then among all that run.
@@ -114,18 +118,27 @@ impl Querier {
         let own = self.tenant_slots.take(scope.named(), limits);
         let own = timeout_at(deadline, own).await.map_err(|_| {
             let limit = "the tenant runs as many queries as it may (max_concurrent_queries)";
-            QuerierError::NoSlot(limit.to_owned())
+            self.no_slot(scope, "max_concurrent_queries", limit.to_owned())
         })?;
         let payer = scope.payer();
         let cpu = admission.cpu_of(scope.named());
         let entered = admission.enter(&payer, cpu.clone(), self.bytes_max(scope), own);
         let limit = settings.concurrent_max;
-        timeout_at(deadline, entered).await.map_err(|_| {
-            QuerierError::NoSlot(match &cpu {
-                Some(cpu) => cpu.to_string(),
-                None => format!("{limit} queries run already (--query.max-concurrent)"),
-            })
+        timeout_at(deadline, entered).await.map_err(|_| match &cpu {
+            Some(cpu) => self.no_slot(scope, "max_query_cores", cpu.to_string()),
+            None => {
+                let why = format!("{limit} queries run already (--query.max-concurrent)");
+                self.no_slot(scope, "overloaded", why)
+            }
         })
+    }
+
+    fn no_slot(&self, scope: &TenantScope, reason: &'static str, why: String) -> QuerierError {
+        let error = QuerierError::NoSlot(why);
+        if let Some(tenant) = scope.payer() {
+            self.parts.metrics.count_refusal(&tenant, Reason::Query(reason), 1, &error.to_string());
+        }
+        error
     }
 
     /// Most bytes that a query may hold: as many as each of its tenants may.

@@ -2,15 +2,18 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use proto::Labels;
-use query::{Engine, EngineOptions, QueryError, QueryResult, QueryTimes, Timings};
+use query::{Engine, EngineOptions, QueryError, QueryResult, QueryTimes, SourceError, Timings};
 use tokio::time::{Instant, timeout_at};
 
+use super::cardinality::Cardinality;
 use super::names::{Families, Found, Selectors};
 use super::sources::TimeRange;
 use super::{Fanout, QueryParts, QuerySlot, ReadError};
+use crate::metrics::Reason;
 
 /// Sources that are silent at the timeout are left out. The answer of the others comes this much
 /// later at most.
@@ -40,6 +43,29 @@ pub enum QuerierError {
     Panicked,
 }
 
+impl QuerierError {
+    /// Why a running query was refused; `None` if its text or a defect is the cause.
+    fn reason(&self, has_cpu_quota: bool) -> Option<&'static str> {
+        match self {
+            QuerierError::Timeout(_) if has_cpu_quota => Some("max_query_cores"),
+            QuerierError::Timeout(_) => Some("timeout"),
+            QuerierError::Read(ReadError::Limit(_))
+            | QuerierError::Engine(
+                QueryError::Limit(_) | QueryError::Source(SourceError::Limit(_)),
+            ) => Some("too_large"),
+            QuerierError::Read(ReadError::Busy(_) | ReadError::Unavailable(_))
+            | QuerierError::Engine(QueryError::Source(SourceError::Unavailable(_))) => {
+                Some("unavailable")
+            }
+            QuerierError::NoSlot(_)
+            | QuerierError::Invalid(_)
+            | QuerierError::Engine(_)
+            | QuerierError::Read(_)
+            | QuerierError::Panicked => None,
+        }
+    }
+}
+
 /// A query that has a slot. Dropping it cancels the work that still runs for it.
 pub struct RunningQuery<'a> {
     pub(super) parts: &'a QueryParts,
@@ -48,6 +74,8 @@ pub struct RunningQuery<'a> {
     pub(super) arrived: Instant,
     /// When the query got its slot.
     pub(super) began: Instant,
+    /// Whether it was counted as refused.
+    pub(super) is_refused: AtomicBool,
 }
 
 impl Drop for RunningQuery<'_> {
@@ -72,8 +100,8 @@ impl RunningQuery<'_> {
     ) -> Result<T, QuerierError> {
         let engine = Engine::new(self.engine);
         let plan = self.compute(move || engine.prepare(&text, times)).await?;
-        let plan = plan.map_err(prepare_error)?;
-        let selected = self.in_time(query::select(&plan, &self.fanout)).await??;
+        let plan = plan.map_err(|error| self.counted(prepare_error(error)))?;
+        let selected = self.read(query::select(&plan, &self.fanout)).await?;
         let queue = (self.began - self.arrived).as_secs_f64();
         let preparation = self.began.elapsed().as_secs_f64();
         let has_stats = self.engine.count_samples;
@@ -85,7 +113,7 @@ impl RunningQuery<'_> {
             result.timings = has_stats.then_some(Timings { queue, preparation, evaluation });
             Ok(encode(result))
         });
-        encoded.await?
+        encoded.await?.map_err(|error| self.counted(error))
     }
 
     /// The labels of the series that match any selector.
@@ -94,7 +122,7 @@ impl RunningQuery<'_> {
         selectors: &Selectors,
         times: TimeRange,
     ) -> Result<Found<Vec<Labels>>, QuerierError> {
-        Ok(self.in_time(self.fanout.label_sets(selectors, times)).await??)
+        self.read(self.fanout.label_sets(selectors, times)).await
     }
 
     /// The label names of the series that match any selector, or of all if there is none.
@@ -103,7 +131,7 @@ impl RunningQuery<'_> {
         selectors: &Selectors,
         times: TimeRange,
     ) -> Result<Found<BTreeSet<String>>, QuerierError> {
-        Ok(self.in_time(self.fanout.label_names(selectors, times)).await??)
+        self.read(self.fanout.label_names(selectors, times)).await
     }
 
     /// The values of a label, for the same series as [`RunningQuery::label_names`].
@@ -113,12 +141,17 @@ impl RunningQuery<'_> {
         selectors: &Selectors,
         times: TimeRange,
     ) -> Result<Found<BTreeSet<String>>, QuerierError> {
-        Ok(self.in_time(self.fanout.label_values(name, selectors, times)).await??)
+        self.read(self.fanout.label_values(name, selectors, times)).await
     }
 
     /// The metadata of one metric family, or of all.
     pub async fn metadata(&self, family: Option<&str>) -> Result<Found<Families>, QuerierError> {
-        Ok(self.in_time(self.fanout.metadata(family)).await??)
+        self.read(self.fanout.metadata(family)).await
+    }
+
+    /// The series in the memory of all nodes, with lists of at most `limit` entries.
+    pub async fn cardinality(&self, limit: usize) -> Result<Found<Cardinality>, QuerierError> {
+        self.read(self.fanout.cardinality(limit)).await
     }
 
     /// Runs a computation that may take long on the pool, under the tenant's CPU limit.
@@ -130,12 +163,33 @@ impl RunningQuery<'_> {
         self.in_time(computed).await?.ok_or(QuerierError::Panicked)
     }
 
+    async fn read<T>(
+        &self,
+        step: impl Future<Output = Result<T, impl Into<QuerierError>>>,
+    ) -> Result<T, QuerierError> {
+        self.in_time(step).await?.map_err(|error| self.counted(error.into()))
+    }
+
+    /// Counts the query as refused for its tenant, once.
+    pub(super) fn counted(&self, error: QuerierError) -> QuerierError {
+        if let Some(reason) = error.reason(self.slot().cpu.is_some())
+            && let Some(tenant) = self.fanout.scope.payer()
+            && !self.is_refused.swap(true, Ordering::Relaxed)
+        {
+            let why = error.to_string();
+            self.parts.metrics.count_refusal(&tenant, Reason::Query(reason), 1, &why);
+        }
+        error
+    }
+
     async fn in_time<T>(&self, step: impl Future<Output = T>) -> Result<T, QuerierError> {
         let ended = timeout_at(self.fanout.deadline + PARTIAL_ANSWER_TIME, step).await;
         let text = "query timed out in expression evaluation";
-        ended.map_err(|_| match &self.slot().cpu {
-            Some(cpu) => QuerierError::Timeout(format!("{text}: {cpu}")),
-            None => QuerierError::Timeout(text.to_owned()),
+        ended.map_err(|_| {
+            self.counted(match &self.slot().cpu {
+                Some(cpu) => QuerierError::Timeout(format!("{text}: {cpu}")),
+                None => QuerierError::Timeout(text.to_owned()),
+            })
         })
     }
 }

@@ -26,6 +26,14 @@ impl TenantScope {
         named.into_iter().flatten()
     }
 
+    /// Whether the reader may see a tenant.
+    pub fn has(&self, tenant: &TenantName) -> bool {
+        match self {
+            TenantScope::All => true,
+            TenantScope::Only(tenants) => tenants.contains(tenant),
+        }
+    }
+
     /// Who pays for the reads.
     pub fn payer(&self) -> Payer {
         let mut named = self.named();

@@ -5,9 +5,11 @@ use std::sync::Arc;
 
 use futures::stream::{self, Stream, StreamExt};
 use journal::Blocking;
+use prost::Message;
 use proto::rpc::{
-    LabelMatcher, LabelsRequest, LabelsResponse, MetadataRequest, MetadataResponse, SelectRequest,
-    SelectResponse, TenantStats, TenantsRequest, TenantsResponse,
+    HeadSeriesRequest, HeadSeriesResponse, LabelMatcher, LabelsRequest, LabelsResponse,
+    MetadataRequest, MetadataResponse, SelectRequest, SelectResponse, TenantStats, TenantsRequest,
+    TenantsResponse,
 };
 use proto::{Regexes, TenantName};
 use storage::{PackedSeries, Selection, StorageError};
@@ -129,6 +131,22 @@ pub async fn metadata(
     });
     let ((tenants, has_more), completeness) = read.await?;
     Ok(MetadataResponse { tenants, has_more, completeness: Some(completeness_out(completeness)) })
+}
+
+/// A page of the series in the head. It is small enough for the memory that comes with a slot.
+pub async fn head_series(
+    replica: Arc<dyn LocalReplica>,
+    admission: &Admission,
+    request: HeadSeriesRequest,
+) -> Result<HeadSeriesResponse, Status> {
+    let slot = enter(admission, &request.tenants, &request.cpu_payer, 0).await;
+    let read = local(replica, slot, TimeRange::TIMELESS, move |replica: &dyn LocalReplica| {
+        let tenants = matchers_in(&request.tenants, &mut Regexes::default())?;
+        let page = replica.head_page(&tenants, &request.from.unwrap_or_default());
+        Ok(page.map_err(status_of)?.encode_to_vec().into())
+    });
+    let (page, completeness) = read.await?;
+    Ok(HeadSeriesResponse { page, completeness: Some(completeness_out(completeness)) })
 }
 
 /// Series and samples of each tenant.

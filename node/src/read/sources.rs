@@ -5,8 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use bytes::Bytes;
 use cluster::Loss;
 use journal::Blocking;
+use proto::rpc::{HeadPage, HeadPosition};
 use proto::{Matcher, MetadataEntry, NodeId, TenantName};
 use query::Workers;
 use storage::bucket::ListedBlock;
@@ -16,6 +18,8 @@ use ulid::Ulid;
 
 pub use super::views::ClusterViews;
 use super::{Budget, QuerySlot, ReadError};
+
+pub(super) const NO_HEAD_PAGES: &str = "its build cannot list the series in memory";
 
 /// A range of times, milliseconds since the Unix epoch, both ends inclusive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -163,6 +167,14 @@ pub trait LocalReplica: Send + Sync {
         }
         Ok(MetadataPage { families, has_more: false })
     }
+    /// A page of the series in the head, of the tenants that match.
+    fn head_page(
+        &self,
+        _tenants: &[Matcher],
+        _from: &HeadPosition,
+    ) -> Result<HeadPage, StorageError> {
+        Err(StorageError::Invalid(NO_HEAD_PAGES.to_owned()))
+    }
     /// The labels of this node that its answers show on all series, those of peers included.
     fn external_labels(&self) -> BTreeMap<String, String> {
         BTreeMap::new()
@@ -210,6 +222,16 @@ pub trait RemoteReplicas: Send + Sync {
     ) -> Result<(MetadataPage, Completeness), ReadError> {
         let (families, completeness) = self.metadata(node, &selection.tenants).await?;
         Ok((MetadataPage { families, has_more: false }, completeness))
+    }
+    /// An encoded [`HeadPage`] of a node.
+    async fn head_page(
+        &self,
+        _node: NodeId,
+        _tenants: &[Matcher],
+        _from: HeadPosition,
+        _slot: &QuerySlot,
+    ) -> Result<(Bytes, Completeness), ReadError> {
+        Err(ReadError::Unavailable(NO_HEAD_PAGES.to_owned()))
     }
 }
 

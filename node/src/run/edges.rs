@@ -12,10 +12,12 @@ use super::{Start, millis};
 use crate::blocks::Blocks;
 use crate::error::NodeError;
 use crate::http::admin::AdminEdge;
+use crate::http::overview::OverviewEdge;
 use crate::http::query_api::QueryApi;
 use crate::http::serving::{HttpApp, HttpServing};
-use crate::http::{admin, assets, query_api, receive, starting};
+use crate::http::{admin, assets, overview, query_api, receive, starting};
 use crate::peer::replicas::ClusterReplicas;
+use crate::peer::reports::Reporter;
 use crate::read::sources::LocalReplica;
 use crate::read::{Admission, Querier};
 use crate::server::prefix::Prefixes;
@@ -83,14 +85,23 @@ impl Start {
         edges: &Edges,
         ingester: Option<Arc<Ingester>>,
         querier: Arc<Querier>,
+        reporter: Arc<Reporter>,
     ) -> Result<Vec<Box<dyn HttpServing>>, NodeError> {
         let query = web::Data::new(QueryApi::over(querier));
         let admin_edge = web::Data::new(self.admin_edge(edges));
+        let overview = web::Data::new(OverviewEdge::new(
+            reporter,
+            self.env.limits.clone(),
+            self.env.clock.clone(),
+            admin_edge.enforced_header.clone(),
+        ));
         let http = HttpApp::new(self.guard.clone(), move |config| {
             config
                 .app_data(query.clone())
                 .app_data(admin_edge.clone())
+                .app_data(overview.clone())
                 .configure(admin::configure)
+                .configure(overview::configure)
                 .configure(assets::configure)
                 .configure(query_api::configure);
         });
@@ -107,6 +118,17 @@ impl Start {
             self.listeners.http.serve(http.counted(self.metrics.clone()))?,
             self.listeners.write.serve(write.for_writes().counted(self.metrics.clone()))?,
         ])
+    }
+
+    pub(super) fn reporter(&self, edges: &Edges) -> Arc<Reporter> {
+        Arc::new(Reporter {
+            cluster: edges.cluster.clone(),
+            head: edges.head.clone(),
+            blocks: edges.blocks.clone(),
+            metrics: self.metrics.clone(),
+            blocking: edges.blocking.clone(),
+            tenant_label: self.config.receive.tenant_label.clone(),
+        })
     }
 
     pub(super) fn ingester(&self, edges: &Edges) -> Option<Ingester> {

@@ -108,6 +108,18 @@ pub enum OverLimit {
     },
 }
 
+impl OverLimit {
+    /// The key of the limit.
+    pub fn key(self) -> &'static str {
+        match self {
+            OverLimit::Names { .. } => "max_label_names_per_series",
+            OverLimit::Name { .. } => "max_label_name_length",
+            OverLimit::Value { .. } => "max_label_value_length",
+            OverLimit::Bytes { .. } => "max_labels_size_bytes",
+        }
+    }
+}
+
 impl LabelLimits {
     /// Checks the encoded label entries of a series without an allocation. The check ends at an
     /// invalid entry, which the parser of the labels refuses later.

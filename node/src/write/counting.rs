@@ -2,9 +2,10 @@
 
 use proto::TenantName;
 
-use super::outcome::{LeftOut, WriteOutcome};
+use super::WriteError;
+use super::outcome::{LeftOut, Rejected, Unavailable, WriteOutcome};
 use super::replica::{ReplicaError, ReplicaOutcome};
-use crate::metrics::{KindLabels, Metrics, ResultLabels};
+use crate::metrics::{KindLabels, Metrics, Reason, ResultLabels};
 
 impl Metrics {
     /// Counts what a replica answered.
@@ -23,9 +24,12 @@ impl Metrics {
         if written.copies == 1 {
             self.single_copy_acks.inc();
         }
-        let labels = self.tenant_labels(tenant);
-        self.tenant_samples.get_or_create(&labels).inc_by(written.samples);
+        self.count_samples(tenant, written.samples);
+        for Rejected { reason, count, text } in written.rejections.by_reason() {
+            self.count_refusal(tenant, Reason::Rejected(reason), *count, text);
+        }
         if written.rejections.count > 0 {
+            let labels = self.tenant_labels(tenant);
             self.tenant_rejected_samples.get_or_create(&labels).inc_by(written.rejections.count);
             if self.is_log_due("rejected samples") {
                 let count = written.rejections.count;
@@ -37,11 +41,38 @@ impl Metrics {
         self.count_left_out(tenant, "metadata", &written.rejections.metadata);
     }
 
+    /// Counts a write request of which nothing was acknowledged.
+    pub(super) fn count_failed_write(&self, tenant: &TenantName, error: &WriteError) {
+        self.count_refusal(tenant, reason_of(error), 1, &error.to_string());
+    }
+
     fn count_left_out(&self, tenant: &TenantName, kind: &'static str, left_out: &LeftOut) {
         let LeftOut { count, reason: Some(reason) } = left_out else { return };
         self.left_out.get_or_create(&KindLabels { kind }).inc_by(*count);
         if self.is_log_due(kind) {
             tracing::warn!(%tenant, kind, count, reason, "a part of a write was left out");
         }
+    }
+}
+
+fn reason_of(error: &WriteError) -> Reason {
+    match error {
+        WriteError::Invalid(_) => Reason::Dropped("invalid_request"),
+        WriteError::TooLarge(text) => {
+            // The text ends with its limit in brackets.
+            let mut limits = ["size_bytes_limit", "series_limit", "samples_limit"].into_iter();
+            let limit = limits.find(|limit| text.trim_end_matches(')').ends_with(limit));
+            Reason::Dropped(limit.unwrap_or("too_large"))
+        }
+        WriteError::SlowBody => Reason::Retried("slow_body"),
+        WriteError::Unavailable(unavailable) => Reason::Retried(match unavailable {
+            Unavailable::TooFast { .. } => "ingestion_rate",
+            Unavailable::ShareTooSmall(_) => "head_series_limit",
+            Unavailable::HeadFull { .. } => "head_full",
+            Unavailable::Overloaded(_) => "overloaded",
+            Unavailable::TooFewNodes { .. } | Unavailable::Exhausted { .. } => "too_few_nodes",
+            Unavailable::Deadline { .. } => "timeout",
+            Unavailable::NoLease | Unavailable::NotReady(_) => "not_ready",
+        }),
     }
 }

@@ -79,12 +79,25 @@ impl Ingester {
         tenant: &TenantName,
         fill: impl FnOnce(&mut RequestBuilder<'_>) -> Result<(), WriteError>,
     ) -> Result<WriteOutcome, WriteError> {
-        self.commit(tenant, self.accepted()?, Instant::now() + BODY_DEADLINE, fill).await
+        let deadline = Instant::now() + BODY_DEADLINE;
+        let written = async { self.commit(tenant, self.accepted()?, deadline, fill).await };
+        written.await.inspect_err(|error| self.metrics.count_failed_write(tenant, error))
     }
 
     /// Reads a body within the memory budget, and writes the series that `decode` finds in it.
     /// `length` is the size that the sender announced.
     pub async fn write_body(
+        &self,
+        tenant: &TenantName,
+        length: Option<usize>,
+        chunks: impl Stream<Item = Result<Bytes, impl Display>> + Unpin,
+        decode: impl FnOnce(&mut RequestBuilder<'_>, &[u8]) -> Result<(), WriteError>,
+    ) -> Result<WriteOutcome, WriteError> {
+        let written = self.read_and_commit(tenant, length, chunks, decode).await;
+        written.inspect_err(|error| self.metrics.count_failed_write(tenant, error))
+    }
+
+    async fn read_and_commit(
         &self,
         tenant: &TenantName,
         length: Option<usize>,

@@ -19,10 +19,21 @@ pub struct Rejections {
     texts: usize,
     /// How many of the samples met another value at their timestamp. They may have replaced it.
     conflicts: u64,
+    by_reason: Vec<Rejected>,
     /// Exemplars that were not stored.
     pub exemplars: LeftOut,
     /// Metadata entries that were not stored.
     pub metadata: LeftOut,
+}
+
+/// The samples of a request that are rejected for one reason.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Rejected {
+    /// The key of a limit, or a fixed word.
+    pub reason: &'static str,
+    pub count: u64,
+    /// The first of them, in words.
+    pub text: String,
 }
 
 /// Parts of a request that are no samples and were not stored. They do not fail the request: its
@@ -60,10 +71,35 @@ impl Rejections {
         }
     }
 
+    /// The same, and counts them for a reason.
+    pub(super) fn add_for(
+        &mut self,
+        reason: &'static str,
+        count: u64,
+        why: impl FnOnce() -> String,
+    ) {
+        match self.by_reason.iter_mut().find(|known| known.reason == reason) {
+            _ if count == 0 => {}
+            Some(known) => {
+                known.count += count;
+                self.add(count, why);
+            }
+            None => {
+                let text = why();
+                self.add(count, || text.clone());
+                self.by_reason.push(Rejected { reason, count, text });
+            }
+        }
+    }
+
+    pub(super) fn by_reason(&self) -> &[Rejected] {
+        &self.by_reason
+    }
+
     /// Counts a sample whose timestamp had another value.
     pub(super) fn add_conflict(&mut self, timestamp_ms: i64, series: impl FnOnce() -> String) {
         self.conflicts += 1;
-        self.add(1, || {
+        self.add_for("conflict", 1, || {
             format!(
                 "{}: another value is stored at timestamp {timestamp_ms}, unless the sent one has \
                  replaced it: the value with the greater bits stays, so 9 beats 5, and NaN and \
@@ -79,6 +115,12 @@ impl Rejections {
         self.conflicts += other.conflicts;
         self.exemplars.merge(other.exemplars);
         self.metadata.merge(other.metadata);
+        for new in other.by_reason {
+            match self.by_reason.iter_mut().find(|known| known.reason == new.reason) {
+                Some(known) => known.count += new.count,
+                None => self.by_reason.push(new),
+            }
+        }
         for text in other.named {
             self.name(text);
         }

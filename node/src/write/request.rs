@@ -166,7 +166,8 @@ impl Request {
                     Value::Sample(..) | Value::Histogram => count += 1,
                 }
             }
-            self.rejections.add(count, || format!("{}: {over}", short_name_of(labels)));
+            self.rejections
+                .add_for(over.key(), count, || format!("{}: {over}", short_name_of(labels)));
             return Ok(());
         }
         let before = self.timestamps.len();
@@ -189,7 +190,7 @@ impl Request {
             self.reject_ages(labels, accepted, &too_old, &too_new);
         }
         if histograms > 0 {
-            self.rejections.add(histograms, || {
+            self.rejections.add_for("native_histogram", histograms, || {
                 format!("{}: native histograms are not supported yet", name_of(labels))
             });
         }
@@ -229,7 +230,7 @@ impl Request {
     ) {
         let from = accepted.from_ms;
         let to = accepted.to_ms;
-        self.rejections.add(too_old.count, || {
+        self.rejections.add_for("too_old", too_old.count, || {
             let name = name_of(labels);
             let t = too_old.first_ms;
             format!(
@@ -237,7 +238,7 @@ impl Request {
                  (--receive.accept-age)"
             )
         });
-        self.rejections.add(too_new.count, || {
+        self.rejections.add_for("too_new", too_new.count, || {
             let name = name_of(labels);
             let t = too_new.first_ms;
             format!(
@@ -306,7 +307,9 @@ impl Request {
                 Ok(labels) => labels,
                 Err(invalid) => {
                     let count = timestamps.len() as u64;
-                    request.rejections.add(count, || why_invalid(&self.spans[index], &invalid));
+                    request.rejections.add_for("invalid_labels", count, || {
+                        why_invalid(&self.spans[index], &invalid)
+                    });
                     continue;
                 }
             };

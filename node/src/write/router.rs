@@ -392,7 +392,8 @@ impl Progress<'_> {
             let samples = request.samples_of(*series as usize).0.len() as u64;
             let tenant = &request.tenant;
             rejected_samples += samples;
-            rejections.add(samples, || match !self.full_heads.is_empty() {
+            let reason = if self.full_heads.is_empty() { "head_series_limit" } else { "head_full" };
+            rejections.add_for(reason, samples, || match !self.full_heads.is_empty() {
                 true => format!(
                     "{tenant} has its share of the memory for series, which is nearly full \
                      (--head.bytes-max={}): new ones are refused",

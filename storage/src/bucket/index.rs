@@ -107,6 +107,10 @@ impl BucketIndex {
         is_new.then(|| self.read_with(self.options(), Arc::new(deleted)))
     }
 
+    pub(super) fn deleted(&self) -> Arc<DeletedTenants> {
+        self.state.lock().deleted.clone()
+    }
+
     /// The bucket.
     pub fn bucket(&self) -> &Bucket {
         &self.bucket

@@ -64,6 +64,9 @@ pub struct ListedBlock {
     pub is_of_nodes: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) origin: Option<Origin>,
+    /// Its compaction level. Lists of earlier builds have none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) level: Option<u32>,
     pub(super) chunk_bytes_max: u64,
     pub(super) index_bytes: u64,
     pub(super) segments: Vec<u64>,
@@ -99,6 +102,7 @@ impl ListedBlock {
             labels: Arc::new(thanos.map(|thanos| thanos.labels.clone()).unwrap_or_default()),
             is_of_nodes: meta.is_of_nodes(),
             origin: None,
+            level: Some(meta.compaction.level),
             chunk_bytes_max: thanos.map_or(0, |thanos| thanos.index_stats.chunk_max_size),
             index_bytes: sizes.get(INDEX_FILE).copied().unwrap_or_default(),
             segments: segments.collect(),

@@ -22,7 +22,7 @@ use crate::packed::{GroupBuilder, PackedSeries, PairNumbers};
 use crate::series::{ChunkView, ENCODING_XOR, Selection, SeriesChunks};
 
 /// Series that a query reads in one step: about 0.2 ms for which writes wait.
-const READ_SERIES_MAX: usize = LOCK_SLOTS_MAX.div_ceil(4);
+pub(super) const READ_SERIES_MAX: usize = LOCK_SLOTS_MAX.div_ceil(4);
 
 /// Bytes that a read copies before it takes them out of the budget.
 const CHARGE_BYTES: usize = 1 << 20;

@@ -1,0 +1,172 @@
+//! The routes of the admin API that sum up tenants over all nodes, and who sees which tenants.
+
+use std::collections::BTreeMap;
+use std::str::FromStr;
+use std::sync::Arc;
+
+use actix_web::http::StatusCode;
+use actix_web::{HttpRequest, HttpResponse, ResponseError, web};
+use cluster::WallClock;
+use proto::TenantName;
+use serde::Serialize;
+use serde_json::json;
+
+use super::guard::caller_of;
+use super::tenant::tenant_of;
+use crate::peer::reports::Reporter;
+use crate::read::TenantScope;
+use crate::tenants::fair_budget::{FairBudget, Held};
+use crate::tenants::limits_file::Limits;
+use crate::tenants::users::{Caller, Permission, Tenants};
+
+mod blocks;
+mod jobs;
+mod usage;
+
+/// Answers that are made at the same time. Each holds the reports of all nodes.
+const ANSWERS_MAX: u64 = 4;
+
+/// The parts of the node that these routes need.
+pub(crate) struct OverviewEdge {
+    reporter: Arc<Reporter>,
+    limits: Arc<Limits>,
+    clock: Arc<dyn WallClock>,
+    /// As in [`super::admin::AdminEdge`].
+    enforced_header: Option<String>,
+    slots: Arc<FairBudget>,
+    jobs: jobs::DueJobs,
+}
+
+pub(crate) fn configure(config: &mut web::ServiceConfig) {
+    config
+        .route("/api/v1/granary/usage", web::get().to(usage::show))
+        .route("/api/v1/granary/blocks", web::get().to(blocks::show));
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("{1}")]
+struct Failure(StatusCode, String);
+
+impl ResponseError for Failure {
+    fn error_response(&self) -> HttpResponse {
+        HttpResponse::build(self.0).json(json!({ "error": self.1 }))
+    }
+}
+
+fn bad_request(text: impl ToString) -> Failure {
+    Failure(StatusCode::BAD_REQUEST, text.to_string())
+}
+
+/// What a request asks for, and may see.
+struct Asked {
+    scope: TenantScope,
+    /// Whether the caller may see all tenants, and so the cluster.
+    sees_all: bool,
+    params: BTreeMap<String, String>,
+}
+
+impl Asked {
+    /// A parameter; an empty one counts as absent.
+    fn get(&self, name: &str) -> Option<&str> {
+        self.params.get(name).map(String::as_str).filter(|value| !value.is_empty())
+    }
+
+    fn number<T: FromStr>(&self, name: &str, default: T) -> Result<T, Failure> {
+        let number = self.get(name).map_or(Ok(default), str::parse);
+        number.map_err(|_| bad_request(format!("the parameter {name} must be a whole number")))
+    }
+}
+
+/// The keys that both answers have.
+#[derive(Serialize)]
+struct Coverage {
+    time_ms: i64,
+    nodes_missing: usize,
+    nodes_missing_names: Option<Vec<String>>,
+}
+
+impl OverviewEdge {
+    pub(crate) fn new(
+        reporter: Arc<Reporter>,
+        limits: Arc<Limits>,
+        clock: Arc<dyn WallClock>,
+        enforced_header: Option<String>,
+    ) -> OverviewEdge {
+        let slots = FairBudget::new(ANSWERS_MAX);
+        let jobs = jobs::DueJobs::default();
+        OverviewEdge { reporter, limits, clock, enforced_header, slots, jobs }
+    }
+
+    fn asked(&self, request: &HttpRequest) -> Result<Asked, Failure> {
+        let params = web::Query::from_query(request.query_string()).map_err(bad_request)?.0;
+        let caller = caller_of(request);
+        let scope = self.scope(request, &caller)?;
+        let mut asked = Asked { sees_all: scope == TenantScope::All, scope, params };
+        if let Some(name) = asked.get("tenant") {
+            asked.scope = narrowed(&asked.scope, TenantName::new(name).map_err(bad_request)?)?;
+        }
+        Ok(asked)
+    }
+
+    fn scope(&self, request: &HttpRequest, caller: &Caller) -> Result<TenantScope, Failure> {
+        let is_admin = caller.may(Permission::Admin);
+        let own = match &caller.tenants {
+            Tenants::Some(own) if !is_admin => TenantScope::Only(own.clone()),
+            Tenants::Some(_) | Tenants::All => TenantScope::All,
+        };
+        let is_exempt = is_admin && !caller.name.is_empty();
+        let Some(header) = self.enforced_header.as_ref().filter(|_| !is_exempt) else {
+            return Ok(own);
+        };
+        match tenant_of(request.headers(), header).map_err(bad_request)? {
+            Some(tenant) => narrowed(&own, tenant),
+            None if own.payer().is_some() => Ok(own),
+            None => {
+                let text = format!("the header {header} must name a tenant");
+                Err(Failure(StatusCode::UNAUTHORIZED, text))
+            }
+        }
+    }
+
+    /// Waits for a slot. Tenants take turns.
+    async fn slot(&self, asked: &Asked) -> Held {
+        self.slots.take(&asked.scope.payer(), 1).await
+    }
+
+    /// Makes the answer on the pool, where it keeps its slot.
+    async fn respond<T: Serialize>(
+        self: Arc<Self>,
+        slot: Held,
+        make: impl FnOnce(&OverviewEdge) -> T + Send + 'static,
+    ) -> Result<HttpResponse, Failure> {
+        let blocking = self.reporter.blocking.clone();
+        let body = blocking.run(move || {
+            let _slot = slot;
+            serde_json::to_vec(&make(&self)).ok()
+        });
+        let body = body.await.flatten().ok_or_else(|| {
+            Failure(StatusCode::SERVICE_UNAVAILABLE, "the node is stopping".to_owned())
+        })?;
+        Ok(HttpResponse::Ok().content_type("application/json").body(body))
+    }
+
+    fn coverage(&self, asked: &Asked, missing: Vec<String>) -> Coverage {
+        Coverage {
+            time_ms: self.clock.now_ms(),
+            nodes_missing: missing.len(),
+            nodes_missing_names: asked.sees_all.then_some(missing),
+        }
+    }
+}
+
+fn narrowed(scope: &TenantScope, tenant: TenantName) -> Result<TenantScope, Failure> {
+    if !scope.has(&tenant) {
+        return Err(Failure(StatusCode::FORBIDDEN, format!("the request may not see {tenant}")));
+    }
+    Ok(TenantScope::Only([tenant].into()))
+}
+
+/// The tenant of a row in a report, if the request may see it.
+fn seen(scope: &TenantScope, name: &str) -> Option<TenantName> {
+    TenantName::new(name).ok().filter(|tenant| scope.has(tenant))
+}

@@ -1,0 +1,173 @@
+//! What a node reports of its tenants' use and blocks, and how one node gathers all reports.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use cluster::{Channel, Cluster};
+use futures::future::join_all;
+use journal::Blocking;
+use proto::rpc::peer_client::PeerClient;
+use proto::rpc::{
+    BlocksResponse, LocalBlock, ReportRequest, TenantBlocks, TenantUsage, UsageResponse,
+};
+use proto::{NodeId, TenantName};
+use storage::head::Head;
+use storage::timeline::{BlockState, BlockSummary, Span};
+use tokio::time::timeout;
+use tonic::{Response, Status};
+use ulid::Ulid;
+
+use super::client::client_of;
+use crate::blocks::Blocks;
+use crate::metrics::Metrics;
+use crate::read::TenantScope;
+
+/// Time limit for the report of a peer.
+const PEER_DEADLINE: Duration = Duration::from_secs(2);
+
+/// Makes this node's reports, and asks for those of the others.
+pub(crate) struct Reporter {
+    pub cluster: Cluster,
+    pub head: Arc<Head>,
+    pub blocks: Arc<Blocks>,
+    pub metrics: Arc<Metrics>,
+    pub blocking: Blocking,
+    /// The external label that names a block's tenant.
+    pub tenant_label: String,
+}
+
+/// The reports of the nodes.
+pub(crate) struct Gathered<T> {
+    pub reports: Vec<(NodeId, T)>,
+    /// Names of the members without a report, sorted.
+    pub missing: Vec<String>,
+}
+
+impl Reporter {
+    pub(crate) async fn gather_usage(&self, scope: &TenantScope) -> Gathered<UsageResponse> {
+        let own = async { Some(self.usage(scope)) };
+        self.gather(scope, own, |mut client, asked| async move { client.usage(asked).await }).await
+    }
+
+    pub(crate) async fn gather_blocks(
+        self: &Arc<Self>,
+        scope: &TenantScope,
+    ) -> Gathered<BlocksResponse> {
+        let own = self.blocks(scope.clone());
+        self.gather(scope, own, |mut client, asked| async move { client.blocks(asked).await }).await
+    }
+
+    /// Asks only live nodes, so that dead ones cost no time. Without a lease no other is known to
+    /// be live.
+    async fn gather<T, F: Future<Output = Result<Response<T>, Status>>>(
+        &self,
+        scope: &TenantScope,
+        own: impl Future<Output = Option<T>>,
+        send: impl Fn(PeerClient<Channel>, ReportRequest) -> F,
+    ) -> Gathered<T> {
+        let id = self.cluster.node_id();
+        let lease = self.cluster.lease();
+        let live = if lease.valid() { lease.live() } else { Arc::default() };
+        let others = live.iter().filter(|node| **node != id);
+        let others = join_all(others.map(|node| self.ask(*node, scope, &send)));
+        let (others, own) = futures::join!(others, own);
+        let reports: Vec<_> =
+            others.into_iter().flatten().chain(own.map(|own| (id, own))).collect();
+        let state = self.cluster.state();
+        let silent = state.members.iter().filter(|(id, _)| reports.iter().all(|(of, _)| of != *id));
+        let mut missing: Vec<String> = silent.map(|(_, member)| member.name.clone()).collect();
+        missing.sort();
+        Gathered { reports, missing }
+    }
+
+    async fn ask<T, F: Future<Output = Result<Response<T>, Status>>>(
+        &self,
+        node: NodeId,
+        scope: &TenantScope,
+        send: impl Fn(PeerClient<Channel>, ReportRequest) -> F,
+    ) -> Option<(NodeId, T)> {
+        let client = client_of(&self.cluster, node)?;
+        let call = self.cluster.call(node, |header| {
+            let tenants = scope.named().map(ToString::to_string).collect();
+            let all_tenants = *scope == TenantScope::All;
+            send(client.clone(), ReportRequest { header: Some(header), all_tenants, tenants })
+        });
+        Some((node, timeout(PEER_DEADLINE, call).await.ok()?.ok()?.into_inner()))
+    }
+
+    /// Whether a report has a tenant. What is left of a deleted one must not show under a name that
+    /// is in use again.
+    fn wanted<'s>(&self, scope: &'s TenantScope) -> impl Fn(&TenantName) -> bool + use<'s> {
+        let state = self.cluster.state();
+        let own = self.cluster.node_id();
+        move |tenant| scope.has(tenant) && !state.must_clear(own, tenant.as_str())
+    }
+
+    pub(super) fn usage(&self, scope: &TenantScope) -> UsageResponse {
+        let wanted = self.wanted(scope);
+        let mut all = self.metrics.usage(&wanted);
+        for (tenant, series) in self.head.tenant_series() {
+            if wanted(&tenant) {
+                all.entry(tenant).or_default().series = series;
+            }
+        }
+        let named =
+            all.into_iter().map(|(name, of)| TenantUsage { tenant: name.to_string(), ..of });
+        UsageResponse { tenants: named.collect() }
+    }
+
+    /// `None` if the node is stopping.
+    pub(super) async fn blocks(self: &Arc<Self>, scope: TenantScope) -> Option<BlocksResponse> {
+        let reporter = self.clone();
+        self.blocking.run(move || reporter.list_blocks(&scope)).await
+    }
+
+    fn list_blocks(&self, scope: &TenantScope) -> BlocksResponse {
+        let local = self.blocks.local();
+        let waiting = self.blocks.shipping().map(|shipping| shipping.waiting());
+        let metas = match &waiting {
+            Some(waiting) => waiting.iter().filter_map(|ulid| local.meta(*ulid)).collect(),
+            None => local.list(),
+        };
+        let damaged: BTreeSet<Ulid> = local.damaged().into_iter().map(|(ulid, _)| ulid).collect();
+        let wanted = self.wanted(scope);
+        let mut all: BTreeMap<TenantName, TenantBlocks> = BTreeMap::new();
+        for meta in metas {
+            let tenant = meta.tenant(&self.tenant_label, None).ok();
+            let Some(tenant) = tenant.filter(&wanted) else { continue };
+            let of = all.entry(tenant).or_default();
+            if waiting.is_some() {
+                of.uploads += 1;
+                continue;
+            }
+            let state =
+                if damaged.contains(&meta.ulid) { BlockState::Damaged } else { BlockState::Ok };
+            of.blocks.push(block_out(BlockSummary::of(&meta, state)));
+        }
+        let named =
+            all.into_iter().map(|(name, of)| TenantBlocks { tenant: name.to_string(), ..of });
+        BlocksResponse { tenants: named.collect() }
+    }
+}
+
+pub(super) fn scope_of(request: &ReportRequest) -> TenantScope {
+    let named = request.tenants.iter().filter_map(|name| TenantName::new(name).ok());
+    if request.all_tenants { TenantScope::All } else { TenantScope::Only(named.collect()) }
+}
+
+fn block_out(block: BlockSummary) -> LocalBlock {
+    let Span { resolution_ms, from_ms, to_ms, bytes, level, .. } = block.span;
+    let (ulid_high, ulid_low) = block.ulid.into();
+    let damaged = block.state == BlockState::Damaged;
+    LocalBlock { ulid_high, ulid_low, from_ms, to_ms, resolution_ms, level, bytes, damaged }
+}
+
+pub(crate) fn block_in(block: &LocalBlock) -> BlockSummary {
+    let LocalBlock { from_ms, to_ms, resolution_ms, level, bytes, .. } = *block;
+    BlockSummary {
+        ulid: (block.ulid_high, block.ulid_low).into(),
+        span: Span { resolution_ms, from_ms, to_ms, blocks: 1, bytes, level },
+        state: if block.damaged { BlockState::Damaged } else { BlockState::Ok },
+    }
+}

@@ -1,0 +1,311 @@
+//! Counts the series in the memory of all nodes by tenant and label.
+//!
+//! Owners alone cannot count: a series may be on fallbacks or former owners. So all nodes send the
+//! ids and labels of their series in small pages, and a query keeps only the ids and the counts.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use prost::Message;
+use proto::labels::METRIC_NAME;
+use proto::rpc::{HeadGroup, HeadPage, HeadPosition};
+use proto::{KeyedMap, Labels, Matcher, NodeId};
+
+use super::fanout::Fanout;
+use super::names::Found;
+use super::sources::{Completeness, LocalReplica, TimeRange};
+use super::{Budget, QuerySlot, ReadError};
+
+/// Memory of an id, and of a label or tenant beside its text, in tables that are growing.
+const ID_BYTES: usize = 56;
+const ENTRY_BYTES: usize = 192;
+
+/// A name with its count.
+pub type Count = (String, u64);
+
+/// The series in memory. Each list has the greatest counts first.
+#[derive(Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Cardinality {
+    /// Number of series.
+    pub series: u64,
+    /// Number of different labels.
+    pub pairs: u64,
+    /// Chunks of one copy of each series.
+    pub chunks: u64,
+    /// First and last time of a sample.
+    pub times: Option<TimeRange>,
+    /// Series of each metric.
+    pub series_by_metric: Vec<Count>,
+    /// Different values of each label name.
+    pub values_by_name: Vec<Count>,
+    /// Bytes that each label name and its values take in all series, as Prometheus 3 stores them.
+    pub bytes_by_name: Vec<Count>,
+    /// Series of each `name=value`.
+    pub series_by_pair: Vec<Count>,
+    /// Series of each tenant.
+    pub series_by_tenant: Vec<Count>,
+}
+
+#[derive(Default)]
+struct Tally {
+    ids: KeyedMap<u128, ()>,
+    /// Series of each label.
+    pairs: KeyedMap<Labels, u64>,
+    tenants: BTreeMap<String, u64>,
+    chunks: u64,
+    times: Option<TimeRange>,
+}
+
+/// What a page adds to a tally.
+#[derive(Default)]
+struct Addition<'p> {
+    ids: Vec<u128>,
+    /// Series of each label of the page.
+    pairs: Vec<u64>,
+    tenants: Vec<(&'p str, u64)>,
+    chunks: u64,
+}
+
+fn invalid_page() -> ReadError {
+    ReadError::Damaged("a page of series in the answer is invalid".to_owned())
+}
+
+impl Tally {
+    /// Counts the new series of a page. After an error the tally is as it was: another node may
+    /// bring the same series.
+    fn add(&mut self, page: &HeadPage, budget: &Budget) -> Result<(), ReadError> {
+        let mut new = Addition { pairs: vec![0; page.pairs.len()], ..Addition::default() };
+        for group in &page.groups {
+            self.find_new(group, &mut new).ok_or_else(invalid_page)?;
+        }
+        let mut bytes = new.ids.len() * ID_BYTES;
+        let mut pairs = Vec::new();
+        for (pair, series) in page.pairs.iter().zip(new.pairs).filter(|(_, series)| *series > 0) {
+            // A copy, so that the page is freed.
+            let pair = Labels::from_canonical(Bytes::copy_from_slice(pair));
+            let pair = pair.map_err(|_| invalid_page())?;
+            if !self.pairs.contains_key(&pair) {
+                bytes += ENTRY_BYTES + pair.as_bytes().len();
+            }
+            pairs.push((pair, series));
+        }
+        let unknown = new.tenants.iter().filter(|(name, _)| !self.tenants.contains_key(*name));
+        bytes += unknown.map(|(name, _)| ENTRY_BYTES + name.len()).sum::<usize>();
+        budget.take(bytes as u64)?;
+        self.ids.extend(new.ids.into_iter().map(|id| (id, ())));
+        for (pair, series) in pairs {
+            *self.pairs.entry(pair).or_default() += series;
+        }
+        for (tenant, series) in new.tenants {
+            *self.tenants.entry(tenant.to_owned()).or_default() += series;
+        }
+        self.chunks += new.chunks;
+        for group in &page.groups {
+            let start_ms = self.times.map_or(group.min_ms, |all| all.start_ms.min(group.min_ms));
+            let end_ms = self.times.map_or(group.max_ms, |all| all.end_ms.max(group.max_ms));
+            self.times = Some(TimeRange { start_ms, end_ms });
+        }
+        Ok(())
+    }
+
+    /// `None` if the columns of the group do not fit together.
+    fn find_new<'p>(&self, group: &'p HeadGroup, new: &mut Addition<'p>) -> Option<()> {
+        let before = new.ids.len();
+        let mut rest = group.pairs.as_slice();
+        for (index, [low, high]) in group.ids.as_chunks().0.iter().enumerate() {
+            let pairs = rest.split_off(..*group.lengths.get(index)? as usize)?;
+            let id = u128::from(*high) << 64 | u128::from(*low);
+            if self.ids.contains_key(&id) {
+                continue;
+            }
+            new.ids.push(id);
+            new.chunks += u64::from(*group.chunks.get(index)?);
+            for number in pairs {
+                *new.pairs.get_mut(*number as usize)? += 1;
+            }
+        }
+        new.tenants.push((&group.tenant, (new.ids.len() - before) as u64));
+        Some(())
+    }
+
+    fn top(&self, limit: usize, budget: &Budget) -> Result<Cardinality, ReadError> {
+        let mut pairs = Vec::with_capacity(self.pairs.len());
+        let mut names: KeyedMap<&str, (u64, u64)> = KeyedMap::default();
+        for (pair, series) in &self.pairs {
+            proto::throttle::point();
+            let Some((name, value)) = pair.iter().next() else { continue };
+            let (values, bytes) = names.entry(name).or_default();
+            *values += 1;
+            *bytes += series * (stored_bytes(name) + stored_bytes(value));
+            pairs.push(([name, "=", value], *series));
+        }
+        let metrics = pairs.iter().filter(|([name, ..], _)| *name == METRIC_NAME);
+        let metrics = metrics.map(|([.., metric], series)| ([*metric], *series));
+        let values = names.iter().map(|(name, (values, _))| ([*name], *values));
+        let bytes = names.iter().map(|(name, (_, bytes))| ([*name], *bytes));
+        let tenants = self.tenants.iter().map(|(name, series)| ([name.as_str()], *series));
+        Ok(Cardinality {
+            series: self.ids.len() as u64,
+            pairs: self.pairs.len() as u64,
+            chunks: self.chunks,
+            times: self.times,
+            series_by_metric: greatest(metrics.collect(), limit, budget)?,
+            values_by_name: greatest(values.collect(), limit, budget)?,
+            bytes_by_name: greatest(bytes.collect(), limit, budget)?,
+            series_by_tenant: greatest(tenants.collect(), limit, budget)?,
+            series_by_pair: greatest(pairs, limit, budget)?,
+        })
+    }
+}
+
+/// Prometheus stores a text after its length, which takes one byte or four.
+fn stored_bytes(text: &str) -> u64 {
+    text.len() as u64 + if text.len() < 255 { 1 } else { 4 }
+}
+
+/// The greatest counts, equal ones in order of their names. A name comes in parts.
+fn greatest<const N: usize>(
+    mut counts: Vec<([&str; N], u64)>,
+    limit: usize,
+    budget: &Budget,
+) -> Result<Vec<Count>, ReadError> {
+    if counts.len() > limit {
+        counts.select_nth_unstable_by_key(limit, |(name, count)| (u64::MAX - count, *name));
+        counts.truncate(limit);
+    }
+    counts.sort_unstable_by_key(|(name, count)| (u64::MAX - count, *name));
+    let texts = counts.iter().flat_map(|(name, _)| name).map(|part| part.len());
+    // Once here, and once in the answer.
+    budget.take(2 * (texts.sum::<usize>() + counts.len() * size_of::<Count>()) as u64)?;
+    Ok(counts.into_iter().map(|(name, count)| (name.concat(), count)).collect())
+}
+
+/// Reads the pages of one source into the tally of all.
+#[derive(Clone)]
+struct PageReader {
+    tenants: Vec<Matcher>,
+    tally: Arc<Mutex<Tally>>,
+    slot: Arc<QuerySlot>,
+}
+
+impl PageReader {
+    /// Returns where the next page begins.
+    fn add(&self, mut page: HeadPage) -> Result<Option<HeadPosition>, ReadError> {
+        self.slot.check()?;
+        // A source that ignores the selection must not show another tenant's series.
+        page.groups.retain(|group| self.tenants.iter().all(|only| only.matches(&group.tenant)));
+        self.tally.lock().add(&page, &self.slot.budget)?;
+        Ok(page.next)
+    }
+
+    fn read_local(self, replica: &dyn LocalReplica) -> Result<(), ReadError> {
+        let mut next = Some(HeadPosition::default());
+        while let Some(from) = next {
+            next = self.add(replica.head_page(&self.tenants, &from)?)?;
+        }
+        Ok(())
+    }
+
+    async fn read_remote(
+        self,
+        fanout: &Fanout,
+        node: NodeId,
+    ) -> Result<((), Completeness), ReadError> {
+        let mut all = Completeness::complete();
+        let mut next = Some(HeadPosition::default());
+        while let Some(from) = next {
+            let asked = fanout.sources.remote.head_page(node, &self.tenants, from, &self.slot);
+            let (page, completeness) = asked.await?;
+            all = all.and(completeness);
+            let reader = self.clone();
+            let add = move || reader.add(HeadPage::decode(page).map_err(|_| invalid_page())?);
+            next = fanout.compute(add).await??;
+        }
+        Ok(((), all))
+    }
+}
+
+impl Fanout {
+    /// The series in memory of the reader's tenants, with lists of at most `limit` entries.
+    pub async fn cardinality(&self, limit: usize) -> Result<Found<Cardinality>, ReadError> {
+        let (tenants, _) = self.split(&[]);
+        let tally: Arc<Mutex<Tally>> = Arc::default();
+        let own = self.page_reader(None, &tenants, &tally);
+        let asked = self.ask(
+            TimeRange::TIMELESS,
+            &tenants,
+            move |replica| own.read_local(replica),
+            |node| Box::pin(self.page_reader(Some(node), &tenants, &tally).read_remote(self, node)),
+            None,
+        );
+        let warnings = asked.await?.warnings.into_iter().collect();
+        let budget = self.slot.budget.clone();
+        let items = self.compute(move || tally.lock().top(limit, &budget)).await??;
+        Ok(Found { items, warnings })
+    }
+
+    /// A reader for one node; `None` is this one.
+    fn page_reader(
+        &self,
+        node: Option<NodeId>,
+        tenants: &[Matcher],
+        tally: &Arc<Mutex<Tally>>,
+    ) -> PageReader {
+        let tenants = self.tenants_at(node, tenants);
+        PageReader { tenants, tally: tally.clone(), slot: self.slot.clone() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Series `up{job=…}` of one tenant, by id and job.
+    fn page(series: &[(u64, &str)]) -> HeadPage {
+        let pair = |name, value| Labels::from_pairs([(name, value)]).unwrap().to_bytes();
+        let jobs = series.iter().map(|(_, job)| pair("job", *job));
+        let group = HeadGroup {
+            tenant: "a".to_owned(),
+            ids: series.iter().flat_map(|(id, _)| [*id, 7]).collect(),
+            chunks: vec![2; series.len()],
+            lengths: vec![2; series.len()],
+            pairs: (1..=series.len() as u32).flat_map(|job| [0, job]).collect(),
+            min_ms: series[0].0 as i64,
+            max_ms: series[0].0 as i64,
+        };
+        let pairs = [pair(METRIC_NAME, "up")].into_iter().chain(jobs).collect();
+        HeadPage { pairs, groups: vec![group], next: None }
+    }
+
+    fn counts(counts: &[(&str, u64)]) -> Vec<Count> {
+        counts.iter().map(|(name, count)| ((*name).to_owned(), *count)).collect()
+    }
+
+    #[test]
+    fn copies_count_once_and_a_failed_page_counts_nothing() {
+        let budget = Budget::new(u64::MAX);
+        let mut tally = Tally::default();
+        tally.add(&page(&[(1, "x"), (2, "y")]), &budget).unwrap();
+        let second = page(&[(2, "y"), (3, "y"), (4, "w")]);
+        assert!(matches!(tally.add(&second, &Budget::new(9)), Err(ReadError::Limit(_))));
+        let mut broken = second.clone();
+        broken.groups[0].pairs[5] = 99;
+        assert!(matches!(tally.add(&broken, &budget), Err(ReadError::Damaged(_))));
+        tally.add(&second, &budget).unwrap();
+        let expected = Cardinality {
+            series: 4,
+            pairs: 4,
+            chunks: 8,
+            times: Some(TimeRange { start_ms: 1, end_ms: 2 }),
+            series_by_metric: counts(&[("up", 4)]),
+            values_by_name: counts(&[("job", 3), ("__name__", 1)]),
+            bytes_by_name: counts(&[("__name__", 48), ("job", 24)]),
+            series_by_pair: counts(&[("__name__=up", 4), ("job=y", 2), ("job=w", 1)]),
+            series_by_tenant: counts(&[("a", 4)]),
+        };
+        assert_eq!(tally.top(3, &budget).unwrap(), expected);
+    }
+}

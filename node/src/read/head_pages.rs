@@ -1,0 +1,69 @@
+//! The labels of the series in a head, in small pages that have each label once.
+
+use bytes::Bytes;
+use proto::rpc::{HeadGroup, HeadPage, HeadPosition};
+use proto::{KeyedMap, Matcher};
+use storage::Selection;
+use storage::head::{Head, ScanPosition, ScannedSeries};
+
+/// A page ends once it takes so much memory.
+const PAGE_BYTES: usize = 1 << 20;
+/// Memory of a series, and of a label or group beside its text.
+const SERIES_BYTES: usize = 24;
+const ENTRY_BYTES: usize = 128;
+
+#[derive(Default)]
+struct PageBuilder {
+    page: HeadPage,
+    numbers: KeyedMap<Bytes, u32>,
+    bytes: usize,
+}
+
+impl PageBuilder {
+    fn add(&mut self, series: ScannedSeries<'_>) {
+        let tenant = series.tenant.as_str();
+        let last = self.page.groups.pop_if(|group| group.tenant == tenant);
+        let mut group = last.unwrap_or_else(|| {
+            self.bytes += ENTRY_BYTES + tenant.len();
+            let ScannedSeries { min_ms, max_ms, .. } = series;
+            HeadGroup { tenant: tenant.to_owned(), min_ms, max_ms, ..HeadGroup::default() }
+        });
+        group.ids.extend([series.id.0 as u64, (series.id.0 >> 64) as u64]);
+        group.chunks.push(series.chunks);
+        group.lengths.push(series.pairs.len() as u32);
+        group.pairs.extend(series.pairs.iter().map(|pair| self.number_of(pair)));
+        group.min_ms = group.min_ms.min(series.min_ms);
+        group.max_ms = group.max_ms.max(series.max_ms);
+        self.page.groups.push(group);
+        self.bytes += SERIES_BYTES + series.pairs.len() * size_of::<u32>();
+    }
+
+    fn number_of(&mut self, pair: &[u8]) -> u32 {
+        if let Some(number) = self.numbers.get(pair) {
+            return *number;
+        }
+        let number = self.page.pairs.len() as u32;
+        let pair = Bytes::copy_from_slice(pair);
+        self.bytes += ENTRY_BYTES + pair.len();
+        self.numbers.insert(pair.clone(), number);
+        self.page.pairs.push(pair);
+        number
+    }
+}
+
+/// The page that begins at `from`, with the series of the tenants that match.
+pub(super) fn page_of(head: &Head, tenants: &[Matcher], from: &HeadPosition) -> HeadPage {
+    let selection = Selection { tenants: tenants.to_vec(), ..Selection::default() };
+    let HeadPosition { partition, tenant, slot } = from.clone();
+    let mut builder = PageBuilder::default();
+    let next = head.scan(&selection, &ScanPosition { partition, tenant, slot }, &mut |series| {
+        builder.add(series);
+        builder.bytes < PAGE_BYTES
+    });
+    let next = next.map(|ScanPosition { partition, tenant, slot }| HeadPosition {
+        partition,
+        tenant,
+        slot,
+    });
+    HeadPage { next, ..builder.page }
+}
