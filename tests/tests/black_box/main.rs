@@ -39,4 +39,5 @@ mod series_id;
 mod settings;
 mod silent_connections;
 mod users;
+mod views;
 mod years;

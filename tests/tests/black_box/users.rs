@@ -52,7 +52,7 @@ users:
 const OPS: &str = "Basic b3BzOnNlY3JldA==";
 
 /// The value of `bearer_token_sha256` for a token.
-fn digest_of(token: &str) -> String {
+pub fn digest_of(token: &str) -> String {
     let digest = ring::digest::digest(&ring::digest::SHA256, token.as_bytes());
     digest.as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
 }

@@ -54,6 +54,10 @@ const ENDPOINTS: &[(&str, Kind, u16)] = &[
     ("/-/ready", Kind::Open, 200),
     ("/graph", Kind::Open, 200),
     ("/query", Kind::Open, 200),
+    ("/cluster", Kind::Open, 200),
+    ("/tenants", Kind::Open, 200),
+    ("/cardinality", Kind::Open, 200),
+    ("/blocks", Kind::Open, 200),
     ("/assets/favicon.svg", Kind::Open, 200),
     ("/api/v1/receive", Kind::Write, 204),
     ("/api/v1/write", Kind::Write, 204),
@@ -65,6 +69,7 @@ const ENDPOINTS: &[(&str, Kind, u16)] = &[
     ("/api/v1/label/job/values", Kind::Data, 200),
     ("/api/v1/label/tenant_id/values", Kind::Data, 200),
     ("/api/v1/metadata", Kind::Data, 200),
+    ("/api/v1/status/tsdb", Kind::Data, 200),
     ("/api/v1/query_exemplars", Kind::Language, 200),
     ("/api/v1/format_query", Kind::Language, 200),
     ("/api/v1/parse_query", Kind::Language, 200),
@@ -76,6 +81,8 @@ const ENDPOINTS: &[(&str, Kind, u16)] = &[
     ("/api/v1/alertmanagers", Kind::Fixed, 200),
     ("/api/v1/status/runtimeinfo", Kind::Fixed, 200),
     ("/api/v1/granary/tenants", Kind::Tenants, 200),
+    ("/api/v1/granary/usage", Kind::Tenants, 200),
+    ("/api/v1/granary/blocks", Kind::Tenants, 200),
     ("/api/v1/granary/status", Kind::Cluster, 200),
     ("/api/v1/granary/ring", Kind::Cluster, 200),
     ("/api/v1/granary/bucket", Kind::Cluster, 200),
@@ -228,7 +235,9 @@ fn each_user_gets_only_its_tenants_from_each_endpoint() {
                     continue;
                 }
                 for tenant in TENANTS {
-                    let sees = user.sees(tenant, kind, named);
+                    // No tenant has a block here.
+                    let is_empty = path == "/api/v1/granary/blocks";
+                    let sees = user.sees(tenant, kind, named).map(|sees| sees && !is_empty);
                     let is_shown = shown.contains(&tenant);
                     assert!(sees.is_none_or(|sees| sees == is_shown), "{tenant} for {what}");
                 }
