@@ -1,23 +1,128 @@
-# Three nodes of granary, for Kubernetes 1.30 and later. How to use it and what to change:
-# docs/how-to/run-on-kubernetes.md
+# Three nodes of granary, for Kubernetes 1.30 and later: docs/how-to/run-on-kubernetes.md.
+# Written by deploy/helm/generate from the chart; change a copy of it, or the chart.
+---
+# Users log in. This keeps everybody else away from the ports in the first place.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: granary
+  labels:
+    app.kubernetes.io/name: granary
+    app.kubernetes.io/instance: "granary"
+spec:
+  podSelector:
+    matchLabels:
+      app.kubernetes.io/instance: "granary"
+    matchExpressions:
+      - {key: app.kubernetes.io/name, operator: In, values: [granary, granary-query]}
+  policyTypes: [Ingress]
+  ingress:
+    - from:
+        - podSelector:
+            matchLabels:
+              app.kubernetes.io/instance: "granary"
+            matchExpressions:
+              - {key: app.kubernetes.io/name, operator: In, values: [granary, granary-query]}
+      ports:
+        - {port: grpc}
+    - from:
+        - namespaceSelector:
+            matchLabels:
+              granary/write: "true"
+      ports:
+        - {port: remote-write}
+    - from:
+        - namespaceSelector:
+            matchLabels:
+              granary/query: "true"
+      ports:
+        - {port: http}
+---
+# One budget for all pods: the Raft voters are spread over the hashrings.
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: granary
+  labels:
+    app.kubernetes.io/name: granary
+    app.kubernetes.io/instance: "granary"
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels:
+      app.kubernetes.io/instance: "granary"
+    matchExpressions:
+      - {key: app.kubernetes.io/name, operator: In, values: [granary, granary-query]}
+---
 apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: granary
-  labels: {app.kubernetes.io/name: granary, app.kubernetes.io/instance: granary}
+  labels:
+    app.kubernetes.io/name: granary
+    app.kubernetes.io/instance: "granary"
 automountServiceAccountToken: false
+---
+# The nodes read these files again when they change.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: granary-config
+  labels:
+    app.kubernetes.io/name: granary
+    app.kubernetes.io/instance: "granary"
+data:
+  hashrings.json: |
+    [
+      {
+        "hashring": "default"
+      }
+    ]
+  limits.yml: |
+    {
+      "write": {}
+    }
+---
+# A pod that stops asks whether it is scaled away.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: granary
+  labels:
+    app.kubernetes.io/name: granary
+    app.kubernetes.io/instance: "granary"
+rules:
+  - apiGroups: [apps]
+    resources: [statefulsets/scale]
+    resourceNames: ["granary"]
+    verbs: [get]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: granary
+  labels:
+    app.kubernetes.io/name: granary
+    app.kubernetes.io/instance: "granary"
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: granary}
+subjects:
+  - {kind: ServiceAccount, name: granary}
 ---
 # The nodes find each other by these names.
 apiVersion: v1
 kind: Service
 metadata:
   name: granary-headless
-  labels: {app.kubernetes.io/name: granary, app.kubernetes.io/instance: granary}
+  labels:
+    app.kubernetes.io/name: granary
+    app.kubernetes.io/instance: "granary"
 spec:
   clusterIP: None
   # A node is ready only when it has found the others.
   publishNotReadyAddresses: true
-  selector: {app.kubernetes.io/name: granary, app.kubernetes.io/instance: granary}
+  selector:
+    app.kubernetes.io/name: granary
+    app.kubernetes.io/instance: "granary"
   ports:
     - {name: grpc, port: 10901, targetPort: grpc}
 ---
@@ -26,53 +131,26 @@ apiVersion: v1
 kind: Service
 metadata:
   name: granary
-  labels: {app.kubernetes.io/name: granary, app.kubernetes.io/instance: granary}
+  labels:
+    app.kubernetes.io/name: granary
+    app.kubernetes.io/instance: "granary"
 spec:
-  selector: {app.kubernetes.io/name: granary, app.kubernetes.io/instance: granary}
+  selector:
+    app.kubernetes.io/name: granary
+    app.kubernetes.io/instance: "granary"
   ports:
     - {name: http, port: 10902, targetPort: http}
     - {name: remote-write, port: 19291, targetPort: remote-write}
----
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata:
-  name: granary
-  labels: {app.kubernetes.io/name: granary, app.kubernetes.io/instance: granary}
-spec:
-  maxUnavailable: 1
-  selector:
-    matchLabels: {app.kubernetes.io/name: granary, app.kubernetes.io/instance: granary}
----
-# Users log in. This keeps everybody else away from the ports in the first place.
-apiVersion: networking.k8s.io/v1
-kind: NetworkPolicy
-metadata:
-  name: granary
-  labels: {app.kubernetes.io/name: granary, app.kubernetes.io/instance: granary}
-spec:
-  podSelector:
-    matchLabels: {app.kubernetes.io/name: granary, app.kubernetes.io/instance: granary}
-  policyTypes: [Ingress]
-  ingress:
-    - from:
-        - podSelector:
-            matchLabels: {app.kubernetes.io/name: granary, app.kubernetes.io/instance: granary}
-      ports:
-        - {port: grpc}
-    - from:
-        - namespaceSelector: {matchLabels: {granary/write: "true"}}
-      ports:
-        - {port: remote-write}
-    - from:
-        - namespaceSelector: {matchLabels: {granary/query: "true"}}
-      ports:
-        - {port: http}
 ---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: granary
-  labels: {app.kubernetes.io/name: granary, app.kubernetes.io/instance: granary}
+  labels:
+    app.kubernetes.io/name: granary
+    app.kubernetes.io/instance: "granary"
+  annotations:
+    granary/replication-factor: "2"
 spec:
   serviceName: granary-headless
   replicas: 3
@@ -80,38 +158,53 @@ spec:
   podManagementPolicy: Parallel
   persistentVolumeClaimRetentionPolicy: {whenDeleted: Retain, whenScaled: Retain}
   selector:
-    matchLabels: {app.kubernetes.io/name: granary, app.kubernetes.io/instance: granary}
+    matchLabels:
+      app.kubernetes.io/name: granary
+      app.kubernetes.io/instance: "granary"
   template:
     metadata:
-      labels: {app.kubernetes.io/name: granary, app.kubernetes.io/instance: granary}
+      labels:
+        app.kubernetes.io/name: granary
+        app.kubernetes.io/instance: "granary"
+        granary/hashring: "default"
     spec:
       serviceAccountName: granary
-      automountServiceAccountToken: false
+      automountServiceAccountToken: true
       enableServiceLinks: false
-      # preStop, then --http-grace-period (2 min) for requests in flight, then a reserve.
-      terminationGracePeriodSeconds: 150
+      # A drain in preStop, then --http-grace-period (2 min) for requests in flight.
+      terminationGracePeriodSeconds: 900
       securityContext:
-        runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
         fsGroup: 65532
         fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: {type: RuntimeDefault}
+        runAsGroup: 65532
+        runAsNonRoot: true
+        runAsUser: 65532
+        seccompProfile:
+          type: RuntimeDefault
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
           whenUnsatisfiable: DoNotSchedule
+          nodeTaintsPolicy: Honor
           labelSelector:
-            matchLabels: {app.kubernetes.io/name: granary, app.kubernetes.io/instance: granary}
+            matchLabels:
+              app.kubernetes.io/name: granary
+              app.kubernetes.io/instance: "granary"
+              granary/hashring: "default"
         - maxSkew: 1
           topologyKey: topology.kubernetes.io/zone
           whenUnsatisfiable: ScheduleAnyway
+          nodeTaintsPolicy: Honor
           labelSelector:
-            matchLabels: {app.kubernetes.io/name: granary, app.kubernetes.io/instance: granary}
+            matchLabels:
+              app.kubernetes.io/name: granary
+              app.kubernetes.io/instance: "granary"
+              granary/hashring: "default"
       containers:
         - name: granary
-          image: granary:0.1.0
-          args: [node]
+          image: "granary:0.1.0"
+          imagePullPolicy: IfNotPresent
+          args: ["node"]
           env:
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
@@ -119,25 +212,35 @@ spec:
             - name: GRANARY_NODE_ZONE
               valueFrom:
                 fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}
+            - {name: GRANARY_HASHRING, value: "default"}
+            - {name: GRANARY_RECEIVE_REPLICATION_FACTOR, value: "2"}
             - {name: GRANARY_TSDB_PATH, value: /var/lib/granary}
             - {name: GRANARY_GRPC_ADDRESS, value: ":10901"}
             - {name: GRANARY_HTTP_ADDRESS, value: ":10902"}
             - {name: GRANARY_REMOTE_WRITE_ADDRESS, value: ":19291"}
             - name: GRANARY_CLUSTER_ADVERTISE_ADDRESS
               value: $(POD_NAME).granary-headless:10901
-            # The nodes that found the cluster. Both values stay as they are when you scale up.
+            # The nodes that found the cluster. They stay the same when you scale.
             - name: GRANARY_CLUSTER_SEEDS
               value: "granary-0.granary-headless:10901,\
                 granary-1.granary-headless:10901,\
                 granary-2.granary-headless:10901"
             - {name: GRANARY_CLUSTER_BOOTSTRAP_EXPECT, value: "3"}
-            # The secret of the nodes, and the users. make-secret, beside this file, makes both.
             - {name: GRANARY_CLUSTER_SECRET_FILE, value: /etc/granary/secret}
             - {name: GRANARY_HTTP_CONFIG, value: /etc/granary/web.yml}
+            - {name: GRANARY_RECEIVE_HASHRINGS_FILE, value: /etc/granary-config/hashrings.json}
+            - {name: GRANARY_RECEIVE_LIMITS_CONFIG_FILE, value: /etc/granary-config/limits.yml}
+            - {name: GRANARY_TSDB_RETENTION, value: 15d}
+            - {name: GRANARY_RETENTION_RESOLUTION_RAW, value: 0d}
+            - {name: GRANARY_RETENTION_RESOLUTION_5M, value: 0d}
+            - {name: GRANARY_RETENTION_RESOLUTION_1H, value: 0d}
             # Without this Secret there is no bucket: blocks stay on the volumes.
             - name: GRANARY_OBJSTORE_CONFIG
               valueFrom:
-                secretKeyRef: {name: granary-bucket, key: bucket.yml, optional: true}
+                secretKeyRef:
+                  name: "granary-bucket"
+                  key: "bucket.yml"
+                  optional: true
           ports:
             - {name: grpc, containerPort: 10901}
             - {name: http, containerPort: 10902}
@@ -154,11 +257,17 @@ spec:
             timeoutSeconds: 5
             failureThreshold: 6
           lifecycle:
-            # Writes still arrive for a moment after the pod has left the Service.
-            preStop: {sleep: {seconds: 5}}
+            # Drains the node if the pod is scaled away. Else it waits for the last writes, which
+            # still arrive for a moment after the pod has left the Service.
+            preStop:
+              exec:
+                command: [granary, pre-stop, --http.config.file=/etc/granary/login.yml]
           resources:
-            requests: {cpu: 500m, memory: 4Gi}
-            limits: {memory: 4Gi}
+            limits:
+              memory: 4Gi
+            requests:
+              cpu: 500m
+              memory: 4Gi
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
@@ -166,9 +275,12 @@ spec:
           volumeMounts:
             - {name: data, mountPath: /var/lib/granary}
             - {name: cluster, mountPath: /etc/granary, readOnly: true}
+            - {name: config, mountPath: /etc/granary-config, readOnly: true}
       volumes:
         - name: cluster
-          secret: {secretName: granary-cluster}
+          secret: {secretName: "granary-cluster"}
+        - name: config
+          configMap: {name: granary-config}
   volumeClaimTemplates:
     - metadata: {name: data}
       spec:

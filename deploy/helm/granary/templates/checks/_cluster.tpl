@@ -1,0 +1,126 @@
+{{/* Values that do not fit what the cluster has. Under `helm template`, lookup finds nothing. */}}
+
+{{- define "granary.checkCluster" -}}
+{{- if include "granary.isOnline" . -}}
+  {{- if .Values.verifySecrets }}{{ include "granary.checkSecrets" . }}{{ end -}}
+  {{- $sets := include "granary.sets" . | fromJson -}}
+  {{- range (lookup "apps/v1" "StatefulSet" .Release.Namespace "").items -}}
+    {{- $labels := .metadata.labels | default dict -}}
+    {{- if and (eq (get $labels "app.kubernetes.io/name") "granary") (eq (get $labels "app.kubernetes.io/instance") $.Release.Name) -}}
+      {{- $context := dict "root" $ "old" . "set" (get $sets .metadata.name) -}}
+      {{- include "granary.checkKept" $context -}}
+      {{- include "granary.checkVolumes" $context -}}
+      {{- include "granary.checkState" $context -}}
+      {{- include "granary.checkScaleDown" $context -}}
+    {{- end -}}
+  {{- end -}}
+{{- else if not (or .Values.credentials.existingSecret .Values.credentials.offline) -}}
+  {{- include "granary.fail" (list `Helm cannot look for the present credentials, as under helm template, Argo CD or a dry run on the client.
+Each run would replace all tokens and split the cluster. Make a Secret with deploy/kubernetes/make-secret,
+and name it in credentials.existingSecret. Only to read the output, set credentials.offline=true.`) -}}
+{{- end -}}
+{{- end -}}
+
+{{- define "granary.checkSecrets" -}}
+{{- with .Values.bucket.existingSecret -}}
+  {{- $data := (lookup "v1" "Secret" $.Release.Namespace .).data | default dict -}}
+  {{- if not $data -}}
+    {{- include "granary.fail" (list "bucket.existingSecret names %s, which does not exist. Create it first:\n  kubectl create secret generic -n %s %s --from-file=%s"
+      . $.Release.Namespace . $.Values.bucket.key) -}}
+  {{- else if not (hasKey $data $.Values.bucket.key) -}}
+    {{- include "granary.fail" (list "The Secret %s has no key %s. Set bucket.key to one of: %s." . $.Values.bucket.key (keys $data | sortAlpha | join ", ")) -}}
+  {{- end -}}
+{{- end -}}
+{{- with $name := .Values.credentials.existingSecret -}}
+  {{- $data := (lookup "v1" "Secret" $.Release.Namespace $name).data | default dict -}}
+  {{- $keys := list "secret" "web.yml" "login.yml" -}}
+  {{- if or $.Values.podMonitor.enabled $.Values.grafana.dataSources.enabled -}}
+    {{- $keys = append $keys "grafana-token" -}}
+  {{- end -}}
+  {{- range $keys -}}
+    {{- if not (hasKey $data .) -}}
+      {{- include "granary.fail" (list "credentials.existingSecret names %s, which is missing or has no key %s. Create it first:\ndeploy/kubernetes/make-secret prints one with all keys." $name .) -}}
+    {{- end -}}
+  {{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{- define "granary.checkKept" -}}
+{{- $old := .old.metadata -}}
+{{- $hashring := dig "labels" "granary/hashring" "default" .old.spec.template.metadata -}}
+{{- if and (not .set) (hasKey .root.Values.hashrings $hashring) (not (kindIs "invalid" (get .root.Values.hashrings $hashring))) -}}
+  {{- include "granary.fail" (list "The StatefulSet %s would get another name, and lose its volumes. Set fullnameOverride back." $old.name) -}}
+{{- else if not .set -}}
+  {{- $pods := list -}}
+  {{- range until (int .old.spec.replicas) }}{{ $pods = append $pods (printf "%s-%d" $old.name .) }}{{ end -}}
+  {{- include "granary.fail" (list `The values lack the hashring %s, whose pods may have samples that the bucket does not.
+To remove it, first upgrade with hashrings.%s.tenants=[], and wait until "tenant ls" shows no route to it. Then:
+  %s ring drain %s %s
+  kubectl delete statefulset -n %s %s
+Then upgrade without the hashring.`
+    $hashring $hashring (include "granary.exec" .root) (join " " $pods) (include "granary.login" .root) $old.namespace $old.name) -}}
+{{- end -}}
+{{- end -}}
+
+{{- define "granary.checkVolumes" -}}
+{{- $old := .old.metadata -}}
+{{- $new := .set.persistence -}}
+{{- $claim := .old.spec.volumeClaimTemplates | default list | first -}}
+{{- $orphan := printf "kubectl delete statefulset -n %s %s --cascade=orphan" $old.namespace $old.name -}}
+{{- if ne (empty $claim) (not $new.enabled) -}}
+  {{- include "granary.fail" (list "Kubernetes cannot change persistence.enabled of %s in place. Set it back, or run this and upgrade again; the pods then get empty disks one by one:\n  %s"
+    .set.path $orphan) -}}
+{{- else if $claim -}}
+  {{- $size := $claim.spec.resources.requests.storage -}}
+  {{- $class := $claim.spec.storageClassName | default "" -}}
+  {{- if ne (include "granary.bytes" $size) (include "granary.bytes" $new.size) -}}
+    {{- include "granary.fail" (list `Kubernetes cannot change persistence.size of %s from %s to %s in place. Set it back, or grow the
+claim of each pod, delete the StatefulSet without its pods, and upgrade again:
+  kubectl patch pvc -n %s data-%s-0 -p '{"spec": {"resources": {"requests": {"storage": "%s"}}}}'
+  %s` .set.path $size $new.size $old.namespace $old.name $new.size $orphan) -}}
+  {{- else if ne $class ($new.storageClass | default "") -}}
+    {{- include "granary.fail" (list "Kubernetes cannot change persistence.storageClass of %s in place. Set it back to %s, or run this and upgrade again; only new claims get the new class:\n  %s"
+      .set.path (quote $class) $orphan) -}}
+  {{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{/* The cluster remembers its copies and its bucket. Annotations say what the chart gave it. */}}
+{{- define "granary.checkState" -}}
+{{- $old := .old.metadata -}}
+{{- $exec := include "granary.exec" .root -}}
+{{- $login := include "granary.login" .root -}}
+{{- $annotate := printf "kubectl annotate statefulset -n %s %s --overwrite" $old.namespace $old.name -}}
+{{- $copies := int .set.replicationFactor | toString -}}
+{{- $before := dig "annotations" "granary/replication-factor" $copies $old -}}
+{{- if ne $before $copies -}}
+  {{- include "granary.fail" (list `%s keeps %s copies, and replicationFactor counts only for a new hashring. Set it back, or run this and upgrade again:
+  %s ring set %s --replication-factor=%s %s
+  %s granary/replication-factor=%s` .set.path $before $exec .set.hashring $copies $login $annotate $copies) -}}
+{{- else if and .root.Values.bucket.none (eq (dig "annotations" "granary/bucket" "" $old) "true") -}}
+  {{- include "granary.fail" (list `The cluster has a bucket, and a node without it does not get ready. Set the bucket again. To give up its history, run this and upgrade again:
+  %s bucket forget %s
+  %s granary/bucket=false` $exec $login $annotate) -}}
+{{- end -}}
+{{- end -}}
+
+{{- define "granary.checkScaleDown" -}}
+{{- $old := .old.metadata -}}
+{{- $replicas := int .set.replicas -}}
+{{- range untilStep $replicas (int .old.spec.replicas) 1 -}}
+  {{- $name := printf "%s-%d" $old.name . -}}
+  {{- $status := (lookup "v1" "Pod" $old.namespace $name).status | default dict -}}
+  {{- $isReady := false -}}
+  {{- range $status.conditions -}}
+    {{- if eq .type "Ready" }}{{ $isReady = eq .status "True" }}{{ end -}}
+  {{- end -}}
+  {{- if $.root.Values.bucket.none -}}
+    {{- include "granary.fail" (list "Without a bucket, %s cannot hand over its samples. Set %s.replicas back to %s, or upgrade with a bucket first."
+      $name $.set.path $.old.spec.replicas) -}}
+  {{- else if and (eq ($status.phase | default "") "Running") (not $isReady) -}}
+    {{- include "granary.fail" (list `%s is not ready, so it may fail to hand over its samples. Wait until it is, and upgrade again.
+If it is drained already or lost for good, remove it yourself:
+  kubectl scale statefulset -n %s %s --replicas=%s` $name $old.namespace $old.name $replicas) -}}
+  {{- end -}}
+{{- end -}}
+{{- end -}}

@@ -1,0 +1,238 @@
+{{/* Mistakes in the values that values.schema.json cannot see, or cannot name a remedy for. */}}
+
+{{- define "granary.checkValues" -}}
+{{- include "granary.checkBucket" . -}}
+{{- include "granary.checkTenants" . -}}
+{{- include "granary.checkHashringNames" . -}}
+{{- include "granary.checkRoutes" . -}}
+{{- range $name, $set := include "granary.sets" . | fromJson -}}
+  {{- $context := dict "root" $ "name" $name "set" $set -}}
+  {{- include "granary.checkPods" $context -}}
+  {{- if $set.hashring }}{{ include "granary.checkHashring" $context }}{{ end -}}
+{{- end -}}
+{{- include "granary.checkUsers" . -}}
+{{- include "granary.checkRetention" . -}}
+{{- include "granary.checkAddOns" . -}}
+{{- end -}}
+
+{{/* Takes a list: a format, and its arguments as texts. */}}
+{{- define "granary.fail" -}}
+{{- $text := first . -}}
+{{- range rest . -}}
+  {{- $parts := splitn "%s" 2 $text -}}
+  {{- $text = print $parts._0 (toString .) $parts._1 -}}
+{{- end -}}
+{{- fail (print "\n\n" $text) -}}
+{{- end -}}
+
+{{- define "granary.bytes" -}}
+{{- $units := dict "" 1 "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12
+  "Ki" 1024 "Mi" 1048576 "Gi" 1073741824 "Ti" 1099511627776 "m" 0.001 -}}
+{{- $text := kindIs "string" . | ternary . (toJson .) -}}
+{{ mulf (regexFind "^[0-9.]+" $text) (get $units (regexFind "[A-Za-z]*$" $text)) | int64 }}
+{{- end -}}
+
+{{- define "granary.checkBucket" -}}
+{{- $bucket := .Values.bucket -}}
+{{- $given := compact (list $bucket.existingSecret $bucket.config $bucket.none) -}}
+{{- if not $given -}}
+  {{- include "granary.fail" (list `There is no bucket. Put Thanos' objstore file into a Secret, as bucket.yml, and name it in
+bucket.existingSecret; or put its content into bucket.config. To go without a bucket, set bucket.none=true:
+then history ends after retention.local, and a lost volume is not repaired.`) -}}
+{{- else if gt (len $given) 1 -}}
+  {{- include "granary.fail" (list "Set only one of bucket.existingSecret, bucket.config and bucket.none.") -}}
+{{- else if and $bucket.config (not (and $bucket.config.type $bucket.config.config)) -}}
+  {{- include "granary.fail" (list `bucket.config is a whole objstore file. Write it as {type: S3, config: {bucket: ..., endpoint: ...}}.`) -}}
+{{- end -}}
+{{- end -}}
+
+{{/* Takes a list: a tenant's name, and its place in the values. */}}
+{{- define "granary.checkIsText" -}}
+{{- if not (kindIs "string" (first .)) -}}
+  {{- include "granary.fail" (list `%s has %s, which YAML does not read as text. Put the name in quotes, or use --set-string.`
+    (last .) (toJson (first .))) -}}
+{{- end -}}
+{{- end -}}
+
+{{- define "granary.checkTenants" -}}
+{{- $seen := dict -}}
+{{- range .Values.tenants -}}
+  {{- include "granary.checkIsText" (list . "tenants") -}}
+  {{- if or (not (regexMatch "^[A-Za-z0-9._-]{1,150}$" .)) (has . (list "." "..")) -}}
+    {{- include "granary.fail" (list `tenants has %s. Use up to 150 letters, digits, '.', '_' and '-'. Globs belong in a hashring's tenants.` (quote .)) -}}
+  {{- else if hasKey $seen . -}}
+    {{- include "granary.fail" (list "tenants has %s twice. Remove one." .) -}}
+  {{- end -}}
+  {{- $_ := set $seen . true -}}
+{{- end -}}
+{{- range $section, $limits := .Values.limits -}}
+  {{- range $tenant, $_ := ($limits).tenants -}}
+    {{- if not (regexMatch "^[A-Za-z0-9!_.'():@+~-]{1,150}$" $tenant) -}}
+      {{- include "granary.fail" (list "limits.%s.tenants has %s. Name one tenant: limits take no globs." $section (quote $tenant)) -}}
+    {{- end -}}
+  {{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{- define "granary.checkHashringNames" -}}
+{{- if not (regexMatch "^[a-z]([a-z0-9-]{0,38}[a-z0-9])?$" (include "granary.name" .)) -}}
+  {{- include "granary.fail" (list `%s cannot begin the names of Services and pods. Set fullnameOverride to a name of up to 40
+lower-case letters, digits and '-' that starts with a letter.` (include "granary.name" . | quote)) -}}
+{{- end -}}
+{{- if kindIs "slice" .Values.hashrings -}}
+  {{- include "granary.fail" (list "hashrings is a list. Write it as a map by name: {default: {replicas: 3}, hashring-0: {tenants: [a, b]}}.") -}}
+{{- else if kindIs "invalid" (.Values.hashrings).default -}}
+  {{- include "granary.fail" (list "The hashring default founds the cluster. Set hashrings.default.replicas=3.") -}}
+{{- end -}}
+{{- range $hashring, $_ := .Values.hashrings -}}
+  {{- if or (eq $hashring "query") (not (regexMatch "^[a-z]([a-z0-9-]*[a-z0-9])?$" $hashring)) -}}
+    {{- include "granary.fail" (list `The hashring %s names pods. Rename it: use lower-case letters, digits and '-', start with a letter,
+and do not call it query.` (quote $hashring)) -}}
+  {{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{- define "granary.checkRoutes" -}}
+{{- $routes := dict -}}
+{{- range include "granary.sets" . | fromJson -}}
+  {{- $set := . -}}
+  {{- range .tenants -}}
+    {{- include "granary.checkIsText" (list . (print $set.path ".tenants")) -}}
+    {{- if or (not (regexMatch `^([A-Za-z0-9!_.'():@+~*?-]|\[\^?[A-Za-z0-9._-]+\]){1,150}$` .)) (has . (list "." "..")) -}}
+      {{- include "granary.fail" (list `%s.tenants has %s. Give each tenant or glob its own item, such as [a, "team-*"].` $set.path (quote .)) -}}
+    {{- else if hasKey $routes . -}}
+      {{- include "granary.fail" (list "The tenant %s is in %s.tenants and again in %s.tenants. Remove one of them." . (get $routes .) $set.path) -}}
+    {{- else if and (regexMatch "^[A-Za-z0-9._-]+$" .) (not $.Values.credentials.existingSecret) (not (has . $.Values.tenants)) -}}
+      {{- include "granary.fail" (list "%s.tenants has %s, which has no token. Correct the name, or add it to the list tenants." $set.path .) -}}
+    {{- end -}}
+    {{- $_ := set $routes . $set.path -}}
+  {{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{- define "granary.checkHashring" -}}
+{{- $set := .set -}}
+{{- $replicas := int $set.replicas -}}
+{{- $copies := int $set.replicationFactor -}}
+{{- if and (eq $set.hashring "default") (lt $replicas 3) -}}
+  {{- include "granary.fail" (list "hashrings.default.replicas is %s, but three nodes found the cluster. Set it to 3 or more." $replicas) -}}
+{{- else if lt $replicas $copies -}}
+  {{- include "granary.fail" (list "%s.replicas is %s, too few for %s copies of each sample. Set it to %s or more, or lower replicationFactor."
+    $set.path $replicas $copies $copies) -}}
+{{- else if and .root.Values.bucket.none (gt $replicas 3) -}}
+  {{- include "granary.fail" (list "%s.replicas is %s, but without a bucket no pod can be removed again. Set bucket.existingSecret in place of bucket.none, or keep 3 replicas."
+    $set.path $replicas) -}}
+{{- else if and (not $set.persistence.enabled) .root.Values.bucket.none -}}
+  {{- include "granary.fail" (list "%s has emptyDir and no bucket, so each update would lose samples. Set persistence.enabled=true, or set a bucket." $set.path) -}}
+{{- else if and (not $set.persistence.enabled) (eq $copies 1) -}}
+  {{- include "granary.fail" (list "%s has emptyDir and one copy, so each update would lose samples. Set persistence.enabled=true, or replicationFactor=2." $set.path) -}}
+{{- else if and $set.persistence.enabled (not (regexMatch "^[0-9.]+[MGT]i?$" (toString $set.persistence.size))) -}}
+  {{- include "granary.fail" (list "persistence.size of %s is %s. Give it a unit of Kubernetes, such as 50Gi." $set.path (toJson $set.persistence.size)) -}}
+{{- else if and $set.persistence.enabled (lt (include "granary.bytes" $set.persistence.size | int64) 1073741824) -}}
+  {{- include "granary.fail" (list "persistence.size of %s is %s, too small for the journal. Set it to 1Gi or more." $set.path $set.persistence.size) -}}
+{{- end -}}
+{{- end -}}
+
+{{- define "granary.checkPods" -}}
+{{- $set := .set -}}
+{{- /* A label of each pod has the StatefulSet's name and 11 more characters. */ -}}
+{{- if gt (len .name) 52 -}}
+  {{- include "granary.fail" (list "The StatefulSet %s has more than 52 characters. Shorten the hashring's name, or set fullnameOverride." .name) -}}
+{{- end -}}
+{{- with (($set.resources).limits).memory -}}
+  {{- $request := ($set.resources.requests).memory | default . -}}
+  {{- if lt (include "granary.bytes" . | int64) 134217728 -}}
+    {{- include "granary.fail" (list "resources.limits.memory of %s is %s. Set it to 128Mi or more, with a unit such as Mi or Gi." $set.path (toJson .)) -}}
+  {{- else if gt (include "granary.bytes" $request | int64) (include "granary.bytes" . | int64) -}}
+    {{- include "granary.fail" (list "%s requests %s of memory, above its limit of %s. Set resources.requests.memory and resources.limits.memory to the same value." $set.path $request .) -}}
+  {{- end -}}
+{{- end -}}
+{{- range $label, $_ := $set.podLabels -}}
+  {{- if has $label (list "app.kubernetes.io/name" "app.kubernetes.io/instance" "granary/hashring") -}}
+    {{- include "granary.fail" (list "podLabels of %s has %s, by which the chart selects pods. Remove it." $set.path $label) -}}
+  {{- end -}}
+{{- end -}}
+{{- $ours := dict "hashring" "hashrings" "role" "query.replicas" "tsdb.path" "persistence"
+  "receive.replication-factor" "replicationFactor" "receive.hashrings-file" "hashrings"
+  "receive.limits-config-file" "limits" "objstore.config" "bucket" "objstore.config-file" "bucket"
+  "http.config" "users" "http.anonymous" "users" "cluster.secret-file" "credentials"
+  "cluster.bootstrap-expect" "hashrings" "node.name" "fullnameOverride" "tsdb.retention" "retention"
+  "web.route-prefix" "web" "web.external-prefix" "web" -}}
+{{- range $set.extraArgs -}}
+  {{- with get $ours (splitList "=" . | first | trimPrefix "--") -}}
+    {{- include "granary.fail" (list "extraArgs of %s has a flag that the chart sets. Remove it, and use the value %s." $set.path .) -}}
+  {{- end -}}
+{{- end -}}
+{{- $isDirectory := eq (dig "type" "" .root.Values.bucket.config | toString | upper) "FILESYSTEM" -}}
+{{- if and $isDirectory (not (and $set.extraVolumeMounts (has "--objstore.shared-directory" $set.extraArgs))) -}}
+  {{- include "granary.fail" (list `A bucket of the type FILESYSTEM must be one directory for all pods. Mount it by extraVolumes and
+extraVolumeMounts, and add --objstore.shared-directory to extraArgs.`) -}}
+{{- end -}}
+{{- end -}}
+
+{{- define "granary.checkUsers" -}}
+{{- if and .Values.users .Values.credentials.existingSecret -}}
+  {{- include "granary.fail" (list "users has no effect beside credentials.existingSecret. Remove it, and add the users to web.yml in that Secret.") -}}
+{{- end -}}
+{{- range $name, $user := .Values.users -}}
+  {{- if or (has $name (list "admin" "ops" "prometheus" "grafana")) (hasPrefix "tenant-" $name) -}}
+    {{- include "granary.fail" (list "users.%s has a name that the chart uses: admin, ops, prometheus, grafana and tenant-*. Rename the user." $name) -}}
+  {{- else if not (regexMatch "^[A-Za-z0-9][A-Za-z0-9._-]{0,99}$" $name) -}}
+    {{- include "granary.fail" (list "users has %s. Rename the user: use letters, digits, '.', '_' and '-'." (quote $name)) -}}
+  {{- end -}}
+  {{- range ($user).tenants -}}
+    {{- include "granary.checkIsText" (list . (printf "users.%s.tenants" $name)) -}}
+    {{- if not (regexMatch `^(\*|[A-Za-z0-9!_.'():@+~-]{1,150})$` .) -}}
+      {{- include "granary.fail" (list `users.%s.tenants has %s. Name each tenant, or write "*" for all.` $name (quote .)) -}}
+    {{- end -}}
+  {{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{/* Takes a list: a retention, its place in the values, and the fewest hours. */}}
+{{- define "granary.checkDuration" -}}
+{{- $text := toString (first .) -}}
+{{- $hours := mul (regexFind "^[0-9]+" $text | atoi) (get (dict "h" 1 "d" 24 "w" 168 "y" 8760) (regexFind ".$" $text)) -}}
+{{- if or (not (regexMatch "^[0-9]+[hdwy]$" $text)) (and $hours (lt $hours (last .))) -}}
+  {{- include "granary.fail" (list "%s is %s. Write at least %sh with one of the units h, d, w and y, such as 90d; or 0d for ever."
+    (index . 1) $text (last .)) -}}
+{{- end -}}
+{{- end -}}
+
+{{- define "granary.checkRetention" -}}
+{{- include "granary.checkDuration" (list .Values.retention.local "retention.local" 2) -}}
+{{- range $key, $time := omit .Values.retention "local" -}}
+  {{- include "granary.checkDuration" (list $time (print "retention." $key) 24) -}}
+  {{- if and $.Values.bucket.none (not (hasPrefix "0" $time)) -}}
+    {{- include "granary.fail" (list "retention.%s is for the bucket, and there is none. Set retention.local instead." $key) -}}
+  {{- end -}}
+{{- end -}}
+{{- range $tenant, $times := ((.Values.limits).retention).tenants -}}
+  {{- range $key, $time := $times -}}
+    {{- include "granary.checkDuration" (list $time (printf "limits.retention.tenants.%s.%s" $tenant $key) 24) -}}
+  {{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{- define "granary.checkAddOns" -}}
+{{- range $key, $kind := dict "podMonitor" "PodMonitor" "alerts" "PrometheusRule" -}}
+  {{- $api := print "monitoring.coreos.com/v1/" $kind -}}
+  {{- if and (get $.Values $key).enabled (not ($.Capabilities.APIVersions.Has $api)) -}}
+    {{- include "granary.fail" (list `The cluster has no kind %s. Install Prometheus' operator first, or set %s.enabled=false.
+Give helm template the flag --api-versions=%s.` $kind $key $api) -}}
+  {{- end -}}
+{{- end -}}
+{{- range $key, $prefix := .Values.web -}}
+  {{- if not (regexMatch "^(/[A-Za-z0-9._~-]+)*/?$" $prefix) -}}
+    {{- include "granary.fail" (list "web.%s is %s. Write a path such as /granary." $key (quote $prefix)) -}}
+  {{- end -}}
+{{- end -}}
+{{- if and .Values.ingress.enabled (not (regexMatch `^(\*\.)?[a-z0-9.-]+$` .Values.ingress.host)) -}}
+  {{- include "granary.fail" (list "ingress.host is %s. Set it to a host name such as granary.example.org." (quote .Values.ingress.host)) -}}
+{{- end -}}
+{{- if regexMatch "[:@][^/]*$" (trimSuffix "@sha256" .Values.image.repository) -}}
+  {{- include "granary.fail" (list "image.repository is %s. Move the part after the colon to image.tag." .Values.image.repository) -}}
+{{- else if not (kindIs "string" .Values.image.tag) -}}
+  {{- include "granary.checkIsText" (list .Values.image.tag "image.tag") -}}
+{{- end -}}
+{{- end -}}

@@ -1,0 +1,3 @@
+{{- /* Helm renders deeper files first, so no other template meets wrong values. */ -}}
+{{- include "granary.checkValues" . -}}
+{{- include "granary.checkCluster" . -}}

@@ -1,0 +1,28 @@
+{{- if .Values.ingress.enabled -}}
+{{- $ingress := .Values.ingress -}}
+apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata:
+  name: {{ include "granary.name" . }}
+  labels: {{- include "granary.labels" . | nindent 4 }}
+  {{- with $ingress.annotations }}
+  annotations: {{- toYaml . | nindent 4 }}
+  {{- end }}
+spec:
+  {{- with $ingress.className }}
+  ingressClassName: {{ quote . }}
+  {{- end }}
+  {{- with $ingress.tlsSecret }}
+  tls: [{hosts: [{{ quote $ingress.host }}], secretName: {{ quote . }}}]
+  {{- end }}
+  rules:
+    - host: {{ quote $ingress.host }}
+      http:
+        paths:
+          - path: /api/v1/receive
+            pathType: Exact
+            backend: {service: {name: {{ include "granary.name" . }}, port: {name: remote-write}}}
+          - path: {{ include "granary.routePrefix" . | default "/" }}
+            pathType: Prefix
+            backend: {service: {name: {{ include "granary.queryService" . }}, port: {name: http}}}
+{{- end }}

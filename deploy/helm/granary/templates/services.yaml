@@ -1,0 +1,50 @@
+{{- $name := include "granary.name" . -}}
+# The nodes find each other by these names.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $name }}-headless
+  labels: {{- include "granary.labels" . | nindent 4 }}
+spec:
+  clusterIP: None
+  # A node is ready only when it has found the others.
+  publishNotReadyAddresses: true
+  selector: {{- include "granary.labels" . | nindent 4 }}
+  ports:
+    - {name: grpc, port: 10901, targetPort: grpc}
+---
+# Prometheus and Grafana use this one: ready nodes only.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $name }}
+  labels: {{- include "granary.labels" . | nindent 4 }}
+spec:
+  selector: {{- include "granary.labels" . | nindent 4 }}
+  ports:
+    - {name: http, port: 10902, targetPort: http}
+    - {name: remote-write, port: 19291, targetPort: remote-write}
+{{- if .Values.query.replicas }}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $name }}-query-headless
+  labels: {{- include "granary.queryLabels" . | nindent 4 }}
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector: {{- include "granary.queryLabels" . | nindent 4 }}
+  ports:
+    - {name: grpc, port: 10901, targetPort: grpc}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $name }}-query
+  labels: {{- include "granary.queryLabels" . | nindent 4 }}
+spec:
+  selector: {{- include "granary.queryLabels" . | nindent 4 }}
+  ports:
+    - {name: http, port: 10902, targetPort: http}
+{{- end }}
