@@ -1,65 +1,104 @@
-"""Steady writes through a Service, and what became of them."""
+"""`granary bench write --verify` through the Services, while something happens to the pods."""
 
+import contextlib
 import itertools
+import json
+import subprocess
 import threading
 import time
+from collections.abc import Iterator
 
-import client
+from plane.system import FOLDER, background, wait
+from release import Release, is_ready
 
-METRIC = "load"
-TENANT = "load"
-WRITERS = 3
-PAUSE_SECONDS = 0.02
+TENANTS = ["bench-0", "bench-1"]
+SERIES = 200
+# Each of the generator's workers has a connection, so that every pod gets some of the requests.
+WORKERS = 10
+INTERVAL_MS = 500
+READ_SECONDS_MAX = 180
+ASK_PAUSE_SECONDS = 0.25
+# It needs every hashring, the bucket, and all times since the install.
+PROBE = 'count(count_over_time({__name__="up"}[1h]))'
 
 
-class Load:
-    def __init__(self, pods):
-        self.ready = list(pods)
-        self.refused = []
-        self.acknowledged = {str(writer): [] for writer in range(WRITERS)}
-        self.is_over = threading.Event()
-        self.threads = [
-            threading.Thread(target=self.write, args=(writer,), daemon=True)
-            for writer in self.acknowledged
-        ]
-        for thread in self.threads:
-            thread.start()
+@contextlib.contextmanager
+def under_load(release: Release, reader: str = "granary") -> Iterator[None]:
+    """Meanwhile no write is refused and no answer warns; afterwards no sample is missing.
 
-    def remove(self, pod):
-        self.ready = [other for other in self.ready if other is not pod]
+    `reader` is the Service that answers the generator's queries.
+    """
+    began = time.time()
+    generator = start(release, reader)
+    is_over = threading.Event()
+    warnings: list[str] = []
+    try:
+        wait("the load has begun", lambda: has_begun(release, began))
+        asker = background(ask_in_turn, release, is_over, warnings)
+        yield
+        # Nodes that have just changed get writes, too.
+        changed = time.time()
+        wait("the load goes on", lambda: has_begun(release, changed))
+    finally:
+        is_over.set()
+        generator.terminate()
+        output, errors = generator.communicate(timeout=READ_SECONDS_MAX)
+    asker.join()
+    assert generator.returncode == 0, f"{output}{errors}"
+    for name, pod in release.pods().items():
+        answer = release.ask(pod["status"]["podIP"], PROBE)
+        warnings += [f"{name}, afterwards: {text}" for text in answer.get("warnings", [])]
+    assert not warnings, f"{len(warnings)} warnings: {warnings[0]} ... {warnings[-1]}"
+    print(f"   {summary(output)}")
 
-    def add(self, pod):
-        self.ready = [*self.ready, pod]
 
-    def write(self, writer):
-        for turn in itertools.count():
-            if self.is_over.wait(PAUSE_SECONDS):
-                return
-            pods = self.ready
-            pod = pods[turn % len(pods)]
-            time_ms = time.time_ns() // 1_000_000
-            labels = {"__name__": METRIC, "writer": writer}
-            try:
-                pod.write(TENANT, [labels], time_ms, turn)
-                self.acknowledged[writer].append((time_ms, turn))
-            except (OSError, client.Refused) as error:
-                self.refused.append(f"{pod.name}: {error}")
+def start(release: Release, reader: str) -> subprocess.Popen[str]:
+    login = FOLDER / "bench-login.yml"
+    token = release.credentials()["prometheus-token"]
+    login.write_text(json.dumps({"authorization": {"credentials": token}}))
+    flags = f"""--url=http://{release.address()}:19291/api/v1/receive --http.config.file={login}
+        --verify=http://{release.address(reader)}:10902{release.prefix} --real-time --duration=1h
+        --tenants={len(TENANTS)} --series={SERIES} --interval-ms={INTERVAL_MS} --output=json
+        --concurrency={WORKERS} --samples-per-request={SERIES * len(TENANTS) // WORKERS}"""
+    command = [release.program, "bench", "write", *flags.split()]
+    return subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
 
-    def finish(self):
-        self.is_over.set()
-        for thread in self.threads:
-            thread.join()
 
-    def missing_on(self, pod):
-        """Acknowledged samples that this pod does not find."""
-        found = {
-            (series["metric"]["writer"], round(float(seconds) * 1000), float(value))
-            for series in pod.query(f'{METRIC}{{tenant_id="{TENANT}"}}[1h]')
-            for seconds, value in series["values"]
-        }
-        return [
-            (writer, time_ms)
-            for writer, samples in self.acknowledged.items()
-            for time_ms, value in samples
-            if (writer, time_ms, value) not in found
-        ]
+def has_begun(release: Release, since: float) -> bool:
+    """Whether each tenant has a sample after this time."""
+    selector = '{tenant_id=~"bench-.*"}'
+    query = f"min by (tenant_id) (timestamp({{__name__='{metric(release, selector)}'}}))"
+    times = release.by_tenant(query)
+    return all(times.get(tenant, 0) > since for tenant in TENANTS)
+
+
+def metric(release: Release, selector: str) -> str:
+    rows = release.ask(release.address(), f"topk(1, {selector})")["data"]["result"]
+    assert rows, "there are no samples"
+    return rows[0]["metric"]["__name__"]
+
+
+def ask_in_turn(release: Release, is_over: threading.Event, warnings: list[str]) -> None:
+    """The generator's queries stay with one pod. These go to all ready ones."""
+    for turn in itertools.count():
+        if is_over.wait(ASK_PAUSE_SECONDS):
+            return
+        ready = [pod for pod in release.pods().values() if is_ready(pod)]
+        pod = ready[turn % len(ready)]
+        name = f"{pod['metadata']['name']} at {time.strftime('%T', time.gmtime())}"
+        try:
+            answer = release.ask(pod["status"]["podIP"], PROBE)
+            warnings += [f"{name}: {text}" for text in answer.get("warnings", [])]
+        except OSError as error:
+            warnings.append(f"{name}: {error}")
+
+
+def summary(output: str) -> str:
+    report = json.loads(output)
+    queries = report["verified"]["queries"]
+    return (
+        f"{report['acked_samples']} samples acknowledged and read back;"
+        f" attempts by status: {report['attempts_by_status']};"
+        f" slowest write {report['latency_ms']['max']:.0f} ms;"
+        f" {queries['answered']} queries answered, {queries['unanswered']} not"
+    )

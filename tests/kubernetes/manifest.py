@@ -1,62 +1,62 @@
-"""The StatefulSet of a manifest, as its pods see it, and the Services that lead to them."""
+"""The check of the plain manifest: it updates the one of the last release."""
 
-import re
+import json
 
 import yaml
 
+from load import under_load
+from plane.system import shell, wait
+from release import Release
 
-class Manifest:
-    def __init__(self, path):
-        with open(path, encoding="utf-8") as file:
-            objects = [item for item in yaml.safe_load_all(file) if item]
-        [stateful_set] = [item for item in objects if item["kind"] == "StatefulSet"]
-        spec = stateful_set["spec"]
-        template = spec["template"]
-        labels = template["metadata"]["labels"].items()
-        self.services = {
-            item["metadata"]["name"]: item["spec"]
-            for item in objects
-            if item["kind"] == "Service" and item["spec"]["selector"].items() <= labels
-        }
-        self.name = stateful_set["metadata"]["name"]
-        self.headless_service = spec["serviceName"]
-        self.replicas = spec["replicas"]
-        [self.container] = template["spec"]["containers"]
-        mounts = {mount["name"]: mount["mountPath"] for mount in self.container["volumeMounts"]}
-        self.mount_path = mounts["data"]
-        [secret] = template["spec"]["volumes"]
-        assert "secret" in secret, "the nodes share a secret"
-        self.secret_path = mounts[secret["name"]]
-        headless = self.services[self.headless_service]
-        assert headless["publishNotReadyAddresses"], "no node gets ready before it finds others"
+RELEASE = "a5d9c77"
+IMAGE_BEFORE = "granary:before"
+MANIFEST = "deploy/kubernetes/granary.yaml"
+# The guide says to look at these. The test's machine is small.
+SMALL = "s/cpu: 500m/cpu: 50m/; s/memory: 4Gi/memory: 512Mi/"
 
-    def container_port(self, name):
-        [port] = [port for port in self.container["ports"] if port["name"] == name]
-        return port["containerPort"]
 
-    def port_behind(self, service, number):
-        """The pods' port to which a Service sends what comes to its port `number`."""
-        [port] = [port for port in self.services[service]["ports"] if port["port"] == number]
-        return self.container_port(port["targetPort"])
+def update(example: Release) -> None:
+    release = Release(example.api, example.program, "plain")
+    shell(
+        f"""kubectl create namespace plain
+        kubectl label namespace plain pod-security.kubernetes.io/enforce=restricted
+        git show {RELEASE}:deploy/kubernetes/make-secret | bash | kubectl create -n plain -f -"""
+    )
+    add_bucket(release)
+    old = shell(f"git show {RELEASE}:{MANIFEST}").replace("granary:0.1.0", IMAGE_BEFORE)
+    apply(release, old)
+    uids = set(release.uids().values())
+    with under_load(release):
+        apply(release, shell(f"cat {MANIFEST}"))
+    assert not uids & set(release.uids().values()), "a pod was not replaced"
+    for number in 4, 3:
+        with under_load(release):
+            release.kubectl(f"scale statefulset/granary --replicas={number}")
+            release.settle()
+    release.check_members()
+    new_credentials(release)
 
-    def environment(self, pod, zone, secret):
-        """The container's variables; `secret` has the values of the optional Secret."""
-        fields = {
-            "metadata.name": pod,
-            "metadata.labels['topology.kubernetes.io/zone']": zone,
-        }
-        values = {}
-        for variable in self.container["env"]:
-            source = variable.get("valueFrom", {})
-            if "secretKeyRef" in source:
-                assert source["secretKeyRef"]["optional"], "the manifest brings no Secret"
-                value = secret[source["secretKeyRef"]["key"]]
-            elif source:
-                value = fields[source["fieldRef"]["fieldPath"]]
-            else:
-                value = variable["value"]
-            # Kubernetes leaves $(NAME) as it is unless NAME was defined before.
-            values[variable["name"]] = re.sub(
-                r"\$\((\w+)\)", lambda match: values.get(match[1], match[0]), value
-            )
-        return values
+
+def new_credentials(release: Release) -> None:
+    """Today's make-secret has a password for the page. The nodes' secret must stay."""
+    made = yaml.safe_load(shell("deploy/kubernetes/make-secret a"))["stringData"]
+    change = json.dumps({"stringData": {**made, "secret": release.credentials()["secret"]}})
+    shell("kubectl patch -n plain secret/granary-cluster --patch-file=/dev/stdin", change)
+    page = f"curl -sSf -u ops:{made['ops-password']} http://{release.address()}:10902/graph"
+    wait("the page opens", lambda: "<html" in shell(page), pause_seconds=1)
+
+
+def add_bucket(release: Release) -> None:
+    """The example's bucket, under a prefix of its own."""
+    password = (release.api.data("secrets", "granary", "minio") or {})["password"]
+    config = {"bucket": "granary", "endpoint": "minio.granary:9000", "insecure": True}
+    config |= {"access_key": "granary", "secret_key": password}
+    shell(
+        "kubectl create secret generic -n plain granary-bucket --from-file=bucket.yml=/dev/stdin",
+        json.dumps({"type": "S3", "config": config, "prefix": "plain"}),
+    )
+
+
+def apply(release: Release, manifest: str) -> None:
+    shell(f"sed '{SMALL}' | kubectl apply -n plain -f -", manifest)
+    release.settle()

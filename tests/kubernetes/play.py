@@ -1,148 +1,138 @@
-"""What happens to the pods, and what must hold. `pods` starts this in namespaces of its own."""
+"""The checks in their order. `pods` starts this in namespaces of its own."""
 
-import contextlib
-import pathlib
+import argparse
+import os
 import shutil
+import subprocess
 import sys
 import time
+import traceback
+from collections.abc import Callable
+from typing import NamedTuple
 
-import client
-import load
-import network
-from manifest import Manifest
+import changes
+import example
+import manifest
+from plane import control, dns, network, prometheus_operator
+from plane.kubelet import Kubelet
+from plane.system import FOLDER, LOGS, background, crashes, shell
+from release import Release
 
-MANIFEST = pathlib.Path(__file__).parents[2] / "deploy/kubernetes/granary.yaml"
-DIRECTORY = pathlib.Path("/media")
-# Stands for preStop: a pod that is deleted gets no new writes, and ends when the old ones are done.
-LEAVE_SECONDS = 1
-TARGETS = {"cluster": 3, "a": 1, "b": 1}
-# Pods beyond those of the manifest.
-ADDED = 2
-
-
-def founding(nodes):
-    for node in nodes:
-        node.start()
-    for node in nodes:
-        node.wait_ready()
+LOG_LINES_SHOWN = 8
 
 
-def tenants(nodes):
-    now_ms = time.time_ns() // 1_000_000
-    for tenant, targets in TARGETS.items():
-        up = [{"__name__": "up", "instance": str(target)} for target in range(targets)]
-        nodes[0].write(tenant, up, now_ms, 1)
-    check_counts(nodes[-1])
+class Check(NamedTuple):
+    claim: str
+    run: Callable[[Release], None]
+    is_long: bool = False
 
 
-def check_counts(node):
-    answer = node.query("count (up) by (tenant_id)")
-    counts = {series["metric"]["tenant_id"]: int(series["value"][1]) for series in answer}
-    assert counts == TARGETS, f"{node.name} counts {counts} instead of {TARGETS}"
+# Each check starts from what the ones before it left.
+CHECKS = [
+    Check("the example installs, and prints its three tenants", example.install),
+    Check("pods reach only the ports and the objects that they need", example.policies),
+    Check("upgrades that cannot work fail with their remedy", changes.refusals),
+    Check("tenants write through an nginx each", example.nginx, is_long=True),
+    Check("the values move a tenant, and restart no pod", changes.move_tenant),
+    Check("an upgrade replaces all pods", changes.upgrade),
+    Check("3 -> 7 -> 3 by helm upgrade", changes.scale_by_helm, is_long=True),
+    Check("3 -> 5 -> 3 by kubectl scale", changes.scale_by_kubectl),
+    Check("one pod at a time is evicted, and gets an empty volume", changes.evict),
+    Check("an upgrade scales down at the same time", changes.upgrade_and_scale, is_long=True),
+    Check("query nodes come and go", changes.query_nodes, is_long=True),
+    Check("two tenants swap their hashrings", changes.move_back, is_long=True),
+    Check("credentials and samples outlast helm uninstall", changes.reinstall, is_long=True),
+    Check("a rollout on emptyDir", changes.empty_dir, is_long=True),
+    Check("a hashring gets more copies as the error says", changes.more_copies, is_long=True),
+    Check("a hashring is removed as the error says", changes.remove_hashring, is_long=True),
+    Check("a prefix, an Ingress, Grafana's objects and the notes", changes.add_ons, is_long=True),
+    Check("the plain manifest updates that of the last release", manifest.update, is_long=True),
+    Check("pods join by dns+, dnssrv+ and dnssrvnoa+", changes.discovery),
+]
 
 
-def rolling_update(nodes):
-    with under_load(nodes) as writes:
-        for node in reversed(nodes):
-            leave(node, writes)
-            node.start()
-            node.wait_ready()
-            writes.add(node)
+def start_cluster(program: str) -> Kubelet:
+    # Nothing here has a route out, and a proxy would take the requests for pods.
+    for name in [name for name in os.environ if name.lower().endswith("_proxy")]:
+        del os.environ[name]
+    shell(f"mount -t tmpfs -o mode=700 tmpfs {FOLDER}; mkdir {LOGS}")
+    network.make_bridge()
+    api = control.start()
+    shell('kubectl create -f "$KUBE_PROMETHEUS_DIR/crds"; kubectl wait crd --all --for=condition=Established')
+    programs = {
+        "granary": program,
+        manifest.IMAGE_BEFORE: os.path.realpath(os.environ.get("GRANARY_BEFORE", program)),
+        "quay.io/minio/minio": str(shutil.which("minio")),
+        "nginx": str(shutil.which("nginx")),
+        prometheus_operator.IMAGE: str(shutil.which("prometheus")),
+    }
+    kubelet = Kubelet(api, programs)
+    background(kubelet.run)
+    for serve in dns.serve, network.serve_services, prometheus_operator.run:
+        background(serve, api)
+    return kubelet
 
 
-def lost_volume(nodes):
-    with under_load(nodes) as writes:
-        leave(nodes[0], writes)
-        shutil.rmtree(nodes[0].volume)
-        nodes[0].start()
-        nodes[0].wait_ready()
+def show_state() -> None:
+    for log in sorted(LOGS.glob("*.*")):
+        lines = log.read_text(errors="replace").splitlines()[-LOG_LINES_SHOWN:]
+        print(f"-- the last lines of {log.name}", *lines, sep="\n", file=sys.stderr)
+    events = "kubectl get events -A --field-selector=type=Warning"
+    print(shell(f"kubectl get pods -A; {events} | tail"), *crashes, sep="\n", file=sys.stderr)
 
 
-def scaling(nodes):
-    added = [nodes[0].sibling(len(nodes) + number) for number in range(ADDED)]
-    with under_load(nodes) as writes:
-        for node in added:
-            node.start()
-        for node in added:
-            node.wait_ready()
-            writes.add(node)
-        time.sleep(LEAVE_SECONDS)
-        # Kubernetes removes the pods with the highest numbers.
-        for node in reversed(added):
-            writes.remove(node)
-            nodes[0].drain(node.name)
-            node.stop()
+def main() -> int:
+    parser = argparse.ArgumentParser(prog="pods")
+    parser.add_argument("--long", action="store_true", help="run all checks")
+    parser.add_argument("--logs", metavar="FOLDER", help="keep the logs of all programs there")
+    parser.add_argument("granary", type=os.path.realpath)
+    parser.add_argument("words", nargs="*", help="run the checks with one of these in their name")
+    options = parser.parse_args()
+    checks = [check for check in CHECKS[1:] if options.long or not check.is_long]
+    if options.words:
+        checks = [check for check in CHECKS[1:] if any(w in check.claim for w in options.words)]
+    try:
+        return play([CHECKS[0], *checks], options.granary)
+    finally:
+        if options.logs:
+            shutil.copytree(LOGS, options.logs, dirs_exist_ok=True)
 
 
-def discovery(nodes):
-    service = nodes[0].manifest.headless_service
-    seeds = [
-        f"dns+{service}:{nodes[0].manifest.container_port('grpc')}",
-        f"dnssrv+_grpc._tcp.{service}.{network.NAMESPACE}",
-        f"dnssrvnoa+_grpc._tcp.absent,dnssrvnoa+_grpc._tcp.{service}",
-    ]
-    tenants(nodes)
-    for ordinal, seed in enumerate(seeds, len(nodes) + ADDED):
-        node = nodes[0].sibling(ordinal)
-        nodes.append(node)
-        node.start(seed)
-        node.wait_ready()
-        check_counts(node)
-    assert "seed dnssrvnoa+_grpc._tcp.absent names no node" in nodes[-1].log.read_text()
+def play(checks: list[Check], program: str) -> int:
+    began = time.monotonic()
+    kubelet = start_cluster(program)
+    print(f"the control plane is ready ({time.monotonic() - began:.1f} s)")
+    release = Release(kubelet.api, program, "granary")
+    outcomes = []
+    for check in checks:
+        outcomes.append(passes(check, release, kubelet))
+        if not outcomes[-1] and not can_go_on(release):
+            break
+    print(f"{outcomes.count(True)} passed, {outcomes.count(False)} failed")
+    return 0 if all(outcomes) else 1
 
 
-def leave(node, writes):
-    writes.remove(node)
-    time.sleep(LEAVE_SECONDS)
-    node.stop()
+def passes(check: Check, release: Release, kubelet: Kubelet) -> bool:
+    began = time.monotonic()
+    kubelet.warnings.clear()
+    try:
+        check.run(release)
+        assert not kubelet.warnings, "pods have warnings"
+        assert not crashes, "a part of the test has crashed"
+    except (AssertionError, OSError, subprocess.TimeoutExpired):
+        show_state()
+        print(f"FAILED: {check.claim}", traceback.format_exc(), *kubelet.warnings, sep="\n")
+        return False
+    print(f"ok {check.claim} ({time.monotonic() - began:.1f} s)")
+    return True
 
 
-@contextlib.contextmanager
-def under_load(nodes):
-    """Meanwhile no write is refused, and in the end no acknowledged sample is missing."""
-    writes = load.Load(nodes)
-    yield writes
-    time.sleep(LEAVE_SECONDS)
-    writes.finish()
-    samples = sum(map(len, writes.acknowledged.values()))
-    print(f"   {samples} writes acknowledged, {len(writes.refused)} refused")
-    assert not writes.refused, f"refused: {writes.refused[:3]}"
-    for node in nodes:
-        missing = writes.missing_on(node)
-        assert not missing, f"{node.name} lacks {len(missing)} of {samples}: {missing[:3]}"
+def can_go_on(release: Release) -> bool:
+    try:
+        return bool(release.pods()) and release.is_settled() and not crashes
+    except AssertionError:
+        return False
 
 
-CHECKS = {
-    "three pods found a cluster": founding,
-    "another pod counts what three tenants wrote": tenants,
-    "a rolling update with new addresses refuses no write": rolling_update,
-    "an empty volume takes the place of a lost one": lost_volume,
-    "two pods are added, drained and removed": scaling,
-    "pods join by dns+, dnssrv+ and dnssrvnoa+": discovery,
-}
-
-
-def main():
-    network.run(f"mount -t tmpfs tmpfs {DIRECTORY}")
-    manifest = Manifest(MANIFEST)
-    cluster = network.Network(DIRECTORY, manifest)
-    nodes = [
-        network.Pod(cluster, manifest, ordinal, sys.argv[1])
-        for ordinal in range(manifest.replicas)
-    ]
-    for passed, (name, check) in enumerate(CHECKS.items()):
-        began = time.monotonic()
-        try:
-            check(nodes)
-        except (AssertionError, OSError, client.Refused) as error:
-            for node in nodes:
-                node.show_log()
-            print(f"FAILED: {name}: {error}", file=sys.stderr)
-            # The checks after it build on this one.
-            print(f"{passed} passed, 1 failed")
-            sys.exit(1)
-        print(f"ok {name} ({time.monotonic() - began:.1f} s)", flush=True)
-    print(f"{len(CHECKS)} passed, 0 failed")
-
-
-main()
+if __name__ == "__main__":
+    sys.exit(main())

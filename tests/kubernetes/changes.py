@@ -1,0 +1,247 @@
+"""Checks that change the example's release, most of them under load."""
+
+import json
+import re
+import urllib.error
+
+from load import under_load
+from plane.api import Object, path
+from plane.system import attempt, shell, wait
+from release import Release, is_ready
+
+LARGE_LIMIT = 123_456_789_012
+LOGIN = "--http.config.file=/etc/granary/login.yml"
+
+
+def replicas(number: int, hashring: str = "default") -> Object:
+    return {"hashrings": {hashring: {"replicas": number}}}
+
+
+def move_tenant(release: Release) -> None:
+    """Also adds a tenant, a user and a limit. From here on the load goes to both hashrings."""
+    before = release.credentials()
+    uids = release.uids()
+    with under_load(release):
+        assert release.routes()["bench-1"] == "default"
+        release.upgrade(
+            {
+                "tenants": ["cluster", "a", "b", "bench-0"],
+                "hashrings": {"hashring-0": {"tenants": ["a", "b", "bench-[1-9]"]}},
+                "users": {"ann": {"login": "password", "tenants": ["a"], "permissions": ["read"]}},
+                "limits": {"write": {"tenants": {"a": {"head_series_limit": LARGE_LIMIT}}}},
+            }
+        )
+        wait("bench-1 has moved", lambda: release.routes()["bench-1"] == "hashring-0", 1)
+    after = release.credentials()
+    assert [key for key in before if before[key] != after[key]] == ["web.yml"]
+    query = 'count by (tenant_id) ({__name__=~".+"})'
+    seen = wait("the new token works", lambda: release.by_tenant(query, "tenant-bench-0-token"))
+    assert list(seen) == ["bench-0"], seen
+    config = release.api.data("configmaps", release.namespace, "granary-config") or {}
+    assert f'"head_series_limit": {LARGE_LIMIT}\n' in config["limits.yml"], config
+    assert release.uids() == uids, "pods have restarted"
+
+
+def move_back(release: Release) -> None:
+    with under_load(release):
+        release.upgrade({"hashrings": {"hashring-0": {"tenants": ["a", "b", "bench-0"]}}})
+        wanted = {"bench-0": "hashring-0", "bench-1": "default"}
+        wait("the tenants have swapped", lambda: wanted.items() <= release.routes().items(), 1)
+
+
+def scale_by_helm(release: Release) -> None:
+    for number in 7, 3:
+        with under_load(release):
+            release.upgrade(replicas(number))
+        release.check_members()
+
+
+def scale_by_kubectl(release: Release) -> None:
+    for number in 5, 3:
+        with under_load(release):
+            release.kubectl(f"scale statefulset/granary --replicas={number}")
+            release.settle()
+        release.check_members()
+
+
+def evict(release: Release) -> None:
+    """The evicted pod also loses its volume."""
+    uids = release.uids()
+    wait("the budget allows an eviction", lambda: try_eviction(release, "granary-1", "All"))
+    with under_load(release):
+        release.kubectl("delete pvc data-granary-1 --wait=false")
+        assert try_eviction(release, "granary-1")
+        for other in "granary-2", "granary-hashring-0-0":
+            assert not try_eviction(release, other), f"{other} is evicted, too"
+        wait("the pod is replaced", lambda: release.uids() != uids)
+        release.settle()
+    release.check_members()
+
+
+def try_eviction(release: Release, pod: str, dry_run: str = "") -> bool:
+    target = f"{path('pods', release.namespace, pod)}/eviction{dry_run and '?dryRun='}{dry_run}"
+    eviction = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": pod}}
+    try:
+        release.api.call("POST", target, eviction)
+    except urllib.error.HTTPError as error:
+        assert error.code == 429, error
+        return False
+    return True
+
+
+def roll(release: Release, change: Object, flags: str = "") -> None:
+    """An upgrade that must replace every pod."""
+    old = set(release.uids().values())
+    before = release.credentials()
+    with under_load(release):
+        release.upgrade(change, flags)
+    assert not old & set(release.uids().values()), "a pod was not replaced"
+    assert release.credentials() == before
+    release.check_members()
+
+
+def upgrade(release: Release) -> None:
+    roll(release, {"image": {"tag": "next"}})
+
+
+def upgrade_and_scale(release: Release) -> None:
+    # `kubectl scale` has made itself the owner of the number.
+    release.upgrade(replicas(5), "--force-conflicts")
+    roll(release, {**replicas(3), "retention": {"resolutionRaw": "90d"}})
+
+
+def query_nodes(release: Release) -> None:
+    with under_load(release):
+        release.upgrade({"query": {"replicas": 3}})
+    with under_load(release, "granary-query"):
+        release.upgrade({"query": {"replicas": 1}})
+    release.check_members()
+    with under_load(release):
+        release.upgrade({"query": {"replicas": 0}})
+
+
+def discovery(release: Release) -> None:
+    """Each hashring of one node finds the cluster by another kind of DNS name."""
+    service = f"_grpc._tcp.granary-headless.{release.namespace}.svc.cluster.local"
+    seeds = {
+        "a": "dns+granary-headless:10901",
+        "srv": f"dnssrv+{service}",
+        "noa": "dnssrvnoa+_grpc._tcp.absent,dnssrvnoa+_grpc._tcp.granary-headless",
+    }
+    spec = release.pods()["granary-hashring-0-0"]["spec"]
+    [container] = spec["containers"]
+    for name, seed in seeds.items():
+        flags = ["--role=query", "--hashring=default", f"--cluster.seeds={seed}"]
+        flags += ["--cluster.advertise-address=$(POD_IP):10901"]
+        address = {"name": "POD_IP", "valueFrom": {"fieldRef": {"fieldPath": "status.podIP"}}}
+        own = {**container, "args": ["node", *flags], "env": [*container["env"], address]}
+        volumes = [volume for volume in spec["volumes"] if volume["name"] != "data"]
+        volumes += [{"name": "data", "emptyDir": {}}]
+        pod = {"metadata": {"name": name}, "spec": {**spec, "containers": [own], "volumes": volumes}}
+        release.api.call("POST", path("pods", release.namespace), pod)
+    for name in seeds:
+        pod = wait(f"{name} is ready", lambda name=name: ready_pod(release, name))
+        answer = release.ask(pod["status"]["podIP"], "count(count by (tenant_id) (up))")
+        assert "warnings" not in answer, answer
+        assert answer["data"]["result"][0]["value"][1] == "3", answer
+
+
+def ready_pod(release: Release, name: str) -> Object | None:
+    pod = release.api.get("pods", release.namespace, name)
+    return pod if pod and is_ready(pod) else None
+
+
+def refusals(release: Release) -> None:
+    cases: list[tuple[Object, str]] = [
+        ({"persistence": {"size": "3Gi"}}, "kubectl patch pvc"),
+        ({"persistence": {"storageClass": "fast"}}, 'Set it back to ""'),
+        ({"persistence": {"enabled": False}}, "--cascade=orphan"),
+        ({"hashrings": {"hashring-0": None}}, "ring drain granary-hashring-0-0 granary-hashring"),
+        ({"replicationFactor": 3}, "ring set default --replication-factor=3"),
+        ({"bucket": {"existingSecret": "", "none": True}}, "bucket forget"),
+        ({"bucket": {"existingSecret": "absent"}}, "kubectl create secret generic"),
+        ({"bucket": {"key": "thanos.yaml"}}, "Set bucket.key to one of: bucket.yml"),
+        ({"credentials": {"existingSecret": "minio"}, "users": None}, "make-secret"),
+        ({"fullnameOverride": "other"}, "Set fullnameOverride back"),
+    ]
+    for change, remedy in cases:
+        error = release.refusal(change)
+        assert remedy in error, f"{change}: {error}"
+
+
+def follow_remedy(release: Release, change: Object, without: str = "\0") -> None:
+    """Runs the commands in the error of an upgrade, but those with the text `without`."""
+    commands = re.findall(r"^  (kubectl .*)", release.refusal(change), re.MULTILINE)
+    assert commands, f"the error for {change} has no commands"
+    shell("\n".join(command for command in commands if without not in command))
+
+
+def more_copies(release: Release) -> None:
+    change = {"hashrings": {"hashring-0": {"replicationFactor": 3}}}
+    with under_load(release):
+        follow_remedy(release, change)
+        release.upgrade(change)
+    copies = {ring["name"]: ring["replication_factor"] for ring in release.admin("ring")["hashrings"]}
+    assert copies == {"default": 2, "hashring-0": 3}, copies
+
+
+def empty_dir(release: Release) -> None:
+    """First from claims to emptyDir, then a rollout on emptyDir."""
+    change = {"persistence": {"enabled": False}}
+    # The error names one StatefulSet at a time.
+    follow_remedy(release, change)
+    follow_remedy(release, change)
+    roll(release, change)
+    roll(release, {"podAnnotations": {"restart": "1"}})
+
+
+def remove_hashring(release: Release) -> None:
+    removal = {"hashrings": {"hashring-0": None}}
+    with under_load(release):
+        release.upgrade({"hashrings": {"hashring-0": {"tenants": []}}})
+        wait("all tenants have moved", lambda: set(release.routes().values()) == {"default"}, 1)
+    # A drained pod stays in the Service until its probe fails, so the load starts after it.
+    with under_load(release):
+        follow_remedy(release, removal)
+        release.upgrade(removal)
+    release.check_members()
+    release.wait_for_samples(["a", "b"])
+
+
+def reinstall(release: Release) -> None:
+    before = release.credentials()
+    query = 'sum by (tenant_id) (count_over_time(up{tenant_id="a"}[1h]))'
+    samples = release.by_tenant(query)["a"]
+    shell(f"helm uninstall granary -n {release.namespace}")
+    wait("the pods are gone", lambda: not release.pods())
+    release.upgrade({})
+    assert release.credentials() == before
+    assert wait("answers are complete", lambda: release.by_tenant(query))["a"] >= samples
+    release.check_members()
+
+
+def add_ons(release: Release) -> None:
+    """The API server takes the other objects, and the notes' commands work."""
+    notes = release.upgrade(
+        {
+            "web": {"externalPrefix": "/metrics-store"},
+            "ingress": {"enabled": True, "host": "granary.example.org", "tlsSecret": "tls"},
+            "grafana": {"dashboards": {"enabled": True}, "dataSources": {"enabled": True}},
+        }
+    )
+    release.prefix = "/metrics-store"
+    shell("kubectl create namespace monitoring")
+    commands = re.findall(r"^  (kubectl (?!port-forward).*(?:\n    kubectl.*)?)", notes, re.MULTILINE)
+    assert release.credentials()["ops-password"] in shell("\n".join(commands))
+    copied = wait("it is copied", lambda: release.api.data("secrets", "monitoring", "granary-token"))
+    assert copied == {"token": release.credentials()["tenant-cluster-token"]}
+    sources = release.api.data("secrets", release.namespace, "granary-data-sources") or {}
+    assert f"Bearer {release.credentials()['tenant-a-token']}" in sources["granary.yaml"]
+    dashboards = json.loads(release.kubectl("get configmaps -l grafana_dashboard -o json"))
+    assert dashboards["items"], "there are no dashboards"
+    # preStop must find the API under the prefix.
+    for number in 4, 3:
+        with under_load(release):
+            release.upgrade(replicas(number))
+    release.check_members()
+    assert attempt(f"kubectl get ingress -n {release.namespace} granary").returncode == 0

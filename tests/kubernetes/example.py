@@ -1,0 +1,85 @@
+"""Checks that run the commands of the guide for KIND."""
+
+import json
+import re
+import urllib.request
+
+from plane import control, network
+from plane.system import REPOSITORY, attempt, shell, wait
+from release import Release, is_ready
+
+GUIDE = REPOSITORY / "docs/how-to/try-on-kind.md"
+TENANTS = ["a", "b", "cluster"]
+
+
+def block(heading: str, language: str = "sh") -> str:
+    """The one block of code in a section of the guide."""
+    sections = GUIDE.read_text().split("\n## ")
+    [section] = [text for text in sections if text.startswith(f"{heading}\n")]
+    [code] = re.findall(f"```{language}\n(.*?)```", section, re.DOTALL)
+    return code
+
+
+def install(release: Release) -> None:
+    shell(block("Start MinIO"))
+    shell(block("Install granary"))
+    shell(block("Start a Prometheus for each tenant"))
+    network.forward(release.api, ("127.0.0.1", 10902), release.service(), "http")
+    check_table()
+    assert release.routes() == {"a": "hashring-0", "b": "hashring-0", "cluster": "default"}
+    rings = release.admin("ring")["hashrings"]
+    shapes = {ring["name"]: (len(ring["nodes"]), ring["replication_factor"]) for ring in rings}
+    assert shapes == {"default": (3, 2), "hashring-0": (3, 2)}, shapes
+    assert {node["zone"] for ring in rings for node in ring["nodes"]} == {control.ZONE}
+    assert release.admin("bucket")["bucket"]["error"] is None
+    assert release.by_tenant("min by (tenant_id) (up)") == dict.fromkeys(TENANTS, 1)
+    assert release.by_tenant("count by (tenant_id) (up)", "tenant-a-token") == {"a": 1}
+    check_alerts(release)
+
+
+def check_table() -> None:
+    def is_printed() -> bool:
+        done = attempt(block("Ask"))
+        assert done.stdout == block("Ask", "text"), done.stdout + done.stderr
+        return True
+
+    wait("the guide's query prints its table", is_printed, pause_seconds=1)
+
+
+def check_alerts(release: Release) -> None:
+    [pod] = release.api.all("pods", "tenant-cluster")
+    with urllib.request.urlopen(f"http://{pod['status']['podIP']}:9090/api/v1/rules") as response:
+        groups = json.load(response)["data"]["groups"]
+    loaded = [rule["name"] for group in groups for rule in group["rules"]]
+    source = (REPOSITORY / "deploy/alerts/granary.yaml").read_text()
+    assert sorted(loaded) == sorted(re.findall(r"- (?:alert|record): (\S+)", source)), loaded
+
+
+def policies(release: Release) -> None:
+    api = release.api
+    node = release.pods()["granary-hashring-0-0"]
+    [team] = [pod for pod in api.all("pods", "tenant-a") if "prometheus" in pod["metadata"]["name"]]
+    [minio] = [pod for pod in api.all("pods", "granary") if pod["metadata"]["name"] == "minio-0"]
+    peer = release.pods()["granary-0"]
+    for source, expected in (team, [19291]), (minio, []), (peer, [10901]):
+        ports = [port for port in (10901, 10902, 19291) if network.allows(api, source, node, port)]
+        assert ports == expected, f"{source['metadata']['name']} reaches {ports}"
+    account = "--as=system:serviceaccount:granary:granary -n granary"
+    for request in "get secrets", "get statefulsets/minio --subresource=scale":
+        assert attempt(f"kubectl auth can-i {account} {request}").stdout == "no\n", request
+
+
+def nginx(release: Release) -> None:
+    old = {pod["metadata"]["uid"] for pod in release.api.all("pods")}
+    shell(block("Variant: an nginx for each tenant"))
+
+    def are_replaced() -> bool:
+        pods = [pod for name in TENANTS for pod in release.api.all("pods", f"tenant-{name}")]
+        new = [pod for pod in pods if pod["metadata"]["uid"] not in old and is_ready(pod)]
+        return len(new) == 2 * len(TENANTS)
+
+    wait("each tenant has an nginx and a new Prometheus", are_replaced)
+    release.wait_for_samples(TENANTS)
+    # A Prometheus that starts empty does not mark the series of its old address as stale.
+    counts = release.by_tenant("count by (tenant_id) (count by (tenant_id, pod) (up))")
+    assert counts == {"a": 1, "b": 1, "cluster": 7}, counts

@@ -1,0 +1,115 @@
+"""A client of the API server, with a copy of the objects that it watches."""
+
+import base64
+import json
+import ssl
+import threading
+import urllib.request
+from http.client import HTTPResponse
+from typing import Any
+
+from .system import background
+
+Object = dict[str, Any]
+
+GROUPS = {
+    "endpointslices": "discovery.k8s.io/v1",
+    "networkpolicies": "networking.k8s.io/v1",
+    "podmonitors": "monitoring.coreos.com/v1",
+    "prometheuses": "monitoring.coreos.com/v1",
+    "prometheusrules": "monitoring.coreos.com/v1",
+    "servicemonitors": "monitoring.coreos.com/v1",
+    "statefulsets": "apps/v1",
+    "subjectaccessreviews": "authorization.k8s.io/v1",
+}
+
+
+def path(kind: str, namespace: str = "", name: str = "") -> str:
+    group = f"/apis/{GROUPS[kind]}" if kind in GROUPS else "/api/v1"
+    return "/".join(filter(None, [group, namespace and f"namespaces/{namespace}", kind, name]))
+
+
+def selects(selector: Object, item: Object) -> bool:
+    labels = item["metadata"].get("labels", {})
+    for term in selector.get("matchExpressions", []):
+        assert term["operator"] == "In", f"{term} is not played"
+        if labels.get(term["key"]) not in term["values"]:
+            return False
+    return selector.get("matchLabels", {}).items() <= labels.items()
+
+
+def port_number(pod: Object, port: str | int) -> int | None:
+    """A pod's port, given by its name or its number."""
+    ports = pod["spec"]["containers"][0].get("ports", [])
+    numbers = {entry["name"]: entry["containerPort"] for entry in ports}
+    return port if isinstance(port, int) else numbers.get(port)
+
+
+class Api:
+    def __init__(self, url: str, ca_file: str, token: str) -> None:
+        self.url = url
+        self.tls = ssl.create_default_context(cafile=ca_file)
+        self.token = token
+        self.lock = threading.Lock()
+        self.watched: dict[str, dict[tuple[str, str], Object]] = {}
+
+    def open(self, method: str, target: str, body: Object | None = None) -> HTTPResponse:
+        kind = "application/json"
+        if method == "PATCH":
+            is_apply = "fieldManager=" in target
+            kind = "application/apply-patch+yaml" if is_apply else "application/merge-patch+json"
+        headers = {"Authorization": f"Bearer {self.token}", "Content-Type": kind}
+        data = None if body is None else json.dumps(body).encode()
+        request = urllib.request.Request(self.url + target, data, headers, method=method)
+        return urllib.request.urlopen(request, context=self.tls)
+
+    def call(self, method: str, target: str, body: Object | None = None) -> Object:
+        with self.open(method, target, body) as response:
+            return json.load(response)
+
+    def apply(self, kind: str, item: Object) -> None:
+        target = path(kind, item["metadata"].get("namespace", ""), item["metadata"]["name"])
+        self.call("PATCH", f"{target}?fieldManager=test&force=true", item)
+
+    def all(self, kind: str, namespace: str = "") -> list[Object]:
+        """The objects of a kind, by name. They may lag behind the API server for a moment."""
+        items = sorted(self.copy_of(kind).items())
+        return [item for (space, _), item in items if namespace in ("", space)]
+
+    def get(self, kind: str, namespace: str, name: str) -> Object | None:
+        return self.copy_of(kind).get((namespace, name))
+
+    def data(self, kind: str, namespace: str, name: str) -> dict[str, str] | None:
+        """The content of a Secret or a ConfigMap."""
+        if not (item := self.get(kind, namespace, name)):
+            return None
+        data = item.get("data", {})
+        if kind == "configmaps":
+            return data
+        return {key: base64.b64decode(value).decode() for key, value in data.items()}
+
+    def copy_of(self, kind: str) -> dict[tuple[str, str], Object]:
+        with self.lock:
+            if kind not in self.watched:
+                listed = self.call("GET", path(kind))
+                self.watched[kind] = {key_of(item): item for item in listed["items"]}
+                background(self.watch, kind, listed["metadata"]["resourceVersion"])
+            return self.watched[kind]
+
+    def watch(self, kind: str, version: str) -> None:
+        # The API server ends a watch now and then.
+        while True:
+            for line in self.open("GET", f"{path(kind)}?watch=true&resourceVersion={version}"):
+                event = json.loads(line)
+                assert event["type"] != "ERROR", event
+                item = event["object"]
+                version = item["metadata"]["resourceVersion"]
+                # Readers keep the dictionary that they got, so it must not change.
+                items = {**self.watched[kind], key_of(item): item}
+                if event["type"] == "DELETED":
+                    del items[key_of(item)]
+                self.watched[kind] = items
+
+
+def key_of(item: Object) -> tuple[str, str]:
+    return item["metadata"].get("namespace", ""), item["metadata"]["name"]

@@ -1,0 +1,75 @@
+"""Commands, background threads and waiting."""
+
+import pathlib
+import subprocess
+import threading
+import time
+import traceback
+from collections.abc import Callable
+from typing import TypeVar
+
+REPOSITORY = pathlib.Path(__file__).resolve().parents[3]
+# A file system in memory covers this folder, in the test's own mount namespace.
+FOLDER = pathlib.Path("/media")
+LOGS = FOLDER / "logs"
+COMMAND_SECONDS_MAX = 300
+WAIT_SECONDS_MAX = 120
+
+Result = TypeVar("Result")
+
+# What background threads died of. Any entry fails the test.
+crashes: list[str] = []
+
+
+def attempt(script: str, text: str | None = None) -> subprocess.CompletedProcess[str]:
+    """Runs shell commands in the repository, with `text` as their input."""
+    return subprocess.run(
+        ["bash", "-euo", "pipefail", "-c", script],
+        cwd=REPOSITORY,
+        input=text or "",
+        capture_output=True,
+        text=True,
+        timeout=COMMAND_SECONDS_MAX,
+        check=False,
+    )
+
+
+def shell(script: str, text: str | None = None) -> str:
+    """The output of commands that must succeed."""
+    done = attempt(script, text)
+    assert done.returncode == 0, f"{script}\n{done.stdout}{done.stderr}"
+    return done.stdout
+
+
+def background(work: Callable[..., object], *arguments: object) -> threading.Thread:
+    def run() -> None:
+        try:
+            work(*arguments)
+        except Exception:  # noqa: BLE001 - the main thread reports it
+            crashes.append(traceback.format_exc())
+
+    thread = threading.Thread(target=run, daemon=True)
+    thread.start()
+    return thread
+
+
+def wait(what: str, probe: Callable[[], Result | None], pause_seconds: float = 0.2) -> Result:
+    """The first true result of `probe`. It may fail an assertion or a connection until then."""
+    deadline = time.monotonic() + WAIT_SECONDS_MAX
+    reason = ""
+    while time.monotonic() < deadline and not crashes:
+        try:
+            if result := probe():
+                return result
+        except (AssertionError, OSError) as error:
+            reason = f": {error}"
+        time.sleep(pause_seconds)
+    raise AssertionError(f"waited in vain until {what}{reason}")
+
+
+def put(path: pathlib.Path, text: str) -> None:
+    """Replaces a file at once, so that no reader sees half of it."""
+    path.parent.mkdir(parents=True, exist_ok=True)
+    new = path.with_name(f".{path.name}.new")
+    new.write_text(text)
+    new.replace(path)

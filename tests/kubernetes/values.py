@@ -1,0 +1,184 @@
+"""The chart without a cluster: wrong values name their remedy, and right ones render well."""
+
+import base64
+import concurrent.futures
+import json
+import subprocess
+import unittest
+
+import yaml
+
+from plane.system import REPOSITORY
+
+CHART = REPOSITORY / "deploy/helm/granary"
+BASE = "bucket.existingSecret=bucket,credentials.offline=true"
+NONE = "bucket.existingSecret=,bucket.none=true"
+
+# Values for `--set` beyond BASE, and a part of the error.
+WRONG = {
+    "bucket.existingSecret=": "set bucket.none=true",
+    "bucket.none=true": "Set only one of",
+    "bucket.existingSecret=,bucket.config.type=S3": "Write it as {type: S3, config:",
+    "bucket.existingSecret=,bucket.config.bucket=metrics": "one of 'type', 'config', 'prefix'",
+    "bucket.existingSecret=,bucket.config.type=FILESYSTEM,bucket.config.config.directory=/b": (
+        "add --objstore.shared-directory"
+    ),
+    "credentials.offline=false": "name it in credentials.existingSecret",
+    "hashrings.default.replicas=2": "Set it to 3 or more",
+    "hashrings.default=null": "Set hashrings.default.replicas=3",
+    "hashrings[0].name=default": "Write it as a map",
+    "hashrings.hard.replicas=1": "Set it to 2 or more, or lower replicationFactor",
+    "replicationFactor=4": "Set it to 4 or more",
+    "hashrings.Hard_1.replicas=3": "Rename it",
+    "hashrings.query.replicas=3": "do not call it query",
+    f"hashrings.{'h' * 45}.replicas=3": "Shorten the hashring's name",
+    "fullnameOverride=my.granary": "Set fullnameOverride to a name",
+    f"{NONE},hashrings.default.replicas=4": "or keep 3 replicas",
+    f"{NONE},persistence.enabled=false": "Set persistence.enabled=true, or set a bucket",
+    f"{NONE},hashrings.hard.persistence.enabled=false": "hashrings.hard has emptyDir",
+    f"{NONE},retention.resolutionRaw=30d": "Set retention.local instead",
+    "persistence.enabled=false,replicationFactor=1": "or replicationFactor=2",
+    "persistence.size=50": "such as 50Gi",
+    "persistence.size=50GB": "such as 50Gi",
+    "persistence.size=100Mi": "Set it to 1Gi or more",
+    "resources.limits.memory=512m": "Set it to 128Mi or more",
+    "resources.limits.memory=1Gi": "to the same value",
+    "tenants={a},hashrings.x.tenants={a},hashrings.y.tenants={a}": (
+        "in hashrings.x.tenants and again in hashrings.y.tenants. Remove one"
+    ),
+    "hashrings.hard.tenants={a}": "add it to the list tenants",
+    "hashrings.hard.tenants={a b}": "Give each tenant or glob its own item",
+    "hashrings.hard.tenants={a[}": "Give each tenant or glob its own item",
+    "hashrings.hard.tenants={7}": "Put the name in quotes",
+    "tenants={123}": "Put the name in quotes",
+    "tenants={true}": "Put the name in quotes",
+    "tenants={a,a}": "twice. Remove one",
+    "tenants={team-*}": "Globs belong in a hashring's tenants",
+    "tenant={a}": "must be one of 'image', 'bucket', 'tenants'",
+    "hashrings.default.replica=5": "must be one of 'replicas'",
+    "limits.write.default.head_series=5": "must be one of 'head_series_limit'",
+    "limits.write.default.head_series_limit=-1": "want 0",
+    "limits.write.tenants.team-*.head_series_limit=5": "limits take no globs",
+    "limits.retention.tenants.a.resolution_raw=2h": "Write at least 24h",
+    "retention.local=1h": "Write at least 2h",
+    "retention.resolution5m=6m": "such as 90d",
+    "retention.resolutionRaw=30": "such as 90d",
+    "users.ops.tenants={a},users.ops.permissions={read}": "Rename the user",
+    "users.ann.tenants={team-*},users.ann.permissions={read}": 'write "*" for all',
+    "users.ann.tenants={a},users.ann.permissions={query}": "one of 'write', 'read', 'admin'",
+    "users.ann.tenants={a},users.ann.permissions={read},credentials.existingSecret=s": (
+        "add the users to web.yml"
+    ),
+    "grafana.dataSources.enabled=true,credentials.existingSecret=s": "write the data sources",
+    "podMonitor.enabled=true": "Install Prometheus' operator first",
+    "alerts.enabled=true": "or set alerts.enabled=false",
+    "ingress.enabled=true": "Set it to a host name",
+    "web.routePrefix=granary": "Write a path",
+    "image.repository=registry:5000/granary:1": "Move the part after the colon to image.tag",
+    "extraArgs={--hashring=x}": "use the value hashrings",
+    "podLabels.granary/hashring=x": "Remove it",
+}
+
+RIGHT = """
+tenants: [a, "007", b.c]
+hashrings:
+  default: {tenants: [a]}
+  hard:
+    replicas: 4
+    tenants: ["007", "*"]
+    persistence: {enabled: false}
+    resources: {limits: {memory: 8Gi}}
+query: {replicas: 2, podLabels: {tier: query}}
+limits: {write: {default: {head_series_limit: 10000000, ingestion_rate: 9007199254740991}}}
+grafana: {namespace: grafana, dashboards: {enabled: true}, dataSources: {enabled: true}}
+"""
+
+
+def template(settings, values=""):
+    command = ["helm", "template", "metrics", CHART, f"--set={BASE}", f"--set={settings}", "-f", "-"]
+    return subprocess.run(command, input=values, capture_output=True, text=True, check=False)
+
+
+def objects_of(schema):
+    if isinstance(schema, dict):
+        if "properties" in schema:
+            yield schema
+        for part in schema.values():
+            yield from objects_of(part)
+
+
+class Wrong(unittest.TestCase):
+    def test_each_error_names_its_remedy(self):
+        with concurrent.futures.ThreadPoolExecutor(2) as pool:
+            for settings, done in zip(WRONG, pool.map(template, WRONG), strict=True):
+                with self.subTest(settings):
+                    self.assertNotEqual(done.returncode, 0)
+                    self.assertIn(WRONG[settings], done.stderr)
+
+    def test_the_schema_refuses_all_unknown_keys(self):
+        for item in objects_of(json.loads((CHART / "values.schema.json").read_text())):
+            self.assertEqual(item["propertyNames"]["enum"], list(item["properties"]))
+
+
+class Right(unittest.TestCase):
+    @classmethod
+    def setUpClass(cls):
+        done = template("verifySecrets=true", RIGHT)
+        assert done.returncode == 0, done.stderr
+        items = filter(None, yaml.safe_load_all(done.stdout))
+        cls.objects = {(item["kind"], item["metadata"]["name"]): item for item in items}
+
+    def find(self, kind, suffix):
+        return self.objects[kind, f"metrics-granary{suffix}"]
+
+    def test_names_are_routed_before_globs(self):
+        routes = json.loads(self.find("ConfigMap", "-config")["data"]["hashrings.json"])
+        expected = [
+            {"hashring": "default", "tenants": ["a"]},
+            {"hashring": "hard", "tenants": ["007"]},
+            {"hashring": "hard", "tenants": ["*"], "tenant_matcher_type": "glob"},
+            {"hashring": "default"},
+        ]
+        self.assertEqual(routes, expected)
+
+    def test_large_limits_stay_whole_numbers(self):
+        limits = self.find("ConfigMap", "-config")["data"]["limits.yml"]
+        self.assertIn('"head_series_limit": 10000000,', limits)
+        self.assertIn('"ingestion_rate": 9007199254740991\n', limits)
+
+    def test_a_hashring_overrides_only_its_own_settings(self):
+        found = {}
+        for suffix in "", "-hard", "-query":
+            spec = self.find("StatefulSet", suffix)["spec"]
+            [container] = spec["template"]["spec"]["containers"]
+            memory = container["resources"]["limits"]["memory"]
+            found[suffix] = (spec["replicas"], memory, "volumeClaimTemplates" in spec)
+        expected = {"": (3, "4Gi", True), "-hard": (4, "8Gi", False), "-query": (2, "4Gi", False)}
+        self.assertEqual(found, expected)
+
+    def test_each_data_source_has_the_token_of_its_tenant(self):
+        tokens = self.find("Secret", "-cluster")["data"]
+        [file] = self.find("Secret", "-data-sources")["data"].values()
+        sources = yaml.safe_load(base64.b64decode(file))["datasources"]
+        found = {item["name"]: item["secureJsonData"]["httpHeaderValue1"] for item in sources}
+        users = {"": "grafana", "-a": "tenant-a", "-007": "tenant-007", "-b.c": "tenant-b.c"}
+        expected = {
+            f"metrics-granary{end}": f"Bearer {base64.b64decode(tokens[f'{user}-token']).decode()}"
+            for end, user in users.items()
+        }
+        self.assertEqual(found, expected)
+        urls = {item["url"] for item in sources}
+        self.assertEqual(urls, {"http://metrics-granary-query.default.svc:10902"})
+
+    def test_dashboards_are_shipped_unchanged(self):
+        files = list(CHART.glob("dashboards/*.json"))
+        self.assertTrue(files)
+        for file in files:
+            config = self.find("ConfigMap", f"-dashboard-{file.stem}")
+            self.assertEqual(list(config["data"].values()), [file.read_text()])
+            self.assertEqual(config["metadata"]["labels"]["grafana_dashboard"], "1")
+            self.assertEqual(config["metadata"]["namespace"], "grafana")
+
+
+if __name__ == "__main__":
+    unittest.main()
