@@ -2,8 +2,8 @@
 //! the unit.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::OnceLock;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -17,14 +17,15 @@ use proto::TenantName;
 use storage::objstore::CountedRequest;
 use tokio::time::Instant;
 
-use crate::tenants::limits_file::Limits;
 use activity::Activity;
+use tenants::LimitsOf;
 
 mod activity;
 mod tenants;
 
 pub(crate) use activity::Reason;
 pub use tenants::RefusalLabels;
+pub(crate) use tenants::ShownLimits;
 
 /// Labels of a counted HTTP request.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
@@ -147,7 +148,7 @@ macro_rules! metrics {
             activity: Mutex<Activity>,
             /// The reasons of all refusals so far.
             reasons: Mutex<BTreeSet<Reason>>,
-            limits: OnceLock<Arc<Limits>>,
+            limits: OnceLock<LimitsOf>,
             $(#[doc = $help] pub $field: $kind,)*
         }
 

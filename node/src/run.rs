@@ -219,7 +219,7 @@ impl Start {
         let damage = Arc::new(self.open_damage(&head, &blocks).await?);
         let quota = Arc::new(Quota::new(self.env.limits.clone(), &cluster));
         head.limit_tenants(quota.clone());
-        self.metrics.show_limits(self.env.limits.clone());
+        self.show_limits();
         let (lanes, readers) = self.lanes(&head).unzip();
         if lanes.is_some() {
             cluster.share_limits(Arc::new(Usage { quota: quota.clone(), head: head.clone() }));

@@ -13,6 +13,7 @@ use serde_json::json;
 
 use super::guard::caller_of;
 use super::tenant::tenant_of;
+use crate::blocks::Blocks;
 use crate::peer::reports::Reporter;
 use crate::read::TenantScope;
 use crate::tenants::fair_budget::{FairBudget, Held};
@@ -29,6 +30,7 @@ const ANSWERS_MAX: u64 = 4;
 /// The parts of the node that these routes need.
 pub(crate) struct OverviewEdge {
     reporter: Arc<Reporter>,
+    blocks: Arc<Blocks>,
     limits: Arc<Limits>,
     clock: Arc<dyn WallClock>,
     /// As in [`super::admin::AdminEdge`].
@@ -88,13 +90,14 @@ struct Coverage {
 impl OverviewEdge {
     pub(crate) fn new(
         reporter: Arc<Reporter>,
+        blocks: Arc<Blocks>,
         limits: Arc<Limits>,
         clock: Arc<dyn WallClock>,
         enforced_header: Option<String>,
     ) -> OverviewEdge {
         let slots = FairBudget::new(ANSWERS_MAX);
         let jobs = jobs::DueJobs::default();
-        OverviewEdge { reporter, limits, clock, enforced_header, slots, jobs }
+        OverviewEdge { reporter, blocks, limits, clock, enforced_header, slots, jobs }
     }
 
     fn asked(&self, request: &HttpRequest) -> Result<Asked, Failure> {

@@ -1,14 +1,20 @@
 //! Counts the use and the refusals of tenants, for `/metrics` and for the admin API.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use prometheus_client::encoding::EncodeLabelSet;
 use proto::TenantName;
 use proto::rpc::TenantUsage;
 
 use super::{Metrics, Reason, TenantLabels};
-use crate::tenants::limits_file::Limits;
+
+/// The limits of a tenant that have a gauge; `u64::MAX` for none.
+pub(crate) struct ShownLimits {
+    pub series_max: u64,
+    pub rate_max: u64,
+}
+
+pub(super) type LimitsOf = Box<dyn Fn(&TenantName) -> ShownLimits + Send + Sync>;
 
 /// Labels of a refusal.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
@@ -58,14 +64,14 @@ impl Metrics {
     }
 
     /// From now on the page has the limits of the tenants that have a label.
-    pub(crate) fn show_limits(&self, limits: Arc<Limits>) {
-        self.limits.get_or_init(|| limits);
+    pub(crate) fn show_limits(&self, limits_of: LimitsOf) {
+        self.limits.get_or_init(|| limits_of);
     }
 
     pub(super) fn refresh_limits(&self) {
-        let Some(all) = self.limits.get() else { return };
+        let Some(limits_of) = self.limits.get() else { return };
         for tenant in self.tenants.lock().iter() {
-            let limits = all.of(tenant);
+            let limits = limits_of(tenant);
             let labels = TenantLabels { tenant: tenant.to_string() };
             for (family, limit) in [
                 (&self.tenant_series_limit, limits.series_max),
@@ -94,8 +100,7 @@ mod tests {
     #[test]
     fn limits_and_refusals_show_until_their_tenant_is_deleted() {
         let metrics = Metrics::default();
-        let limits = Limits::fixed("write: {tenants: {a: {head_series_limit: 7}}}").unwrap();
-        metrics.show_limits(Arc::new(limits));
+        metrics.show_limits(Box::new(|_| ShownLimits { series_max: 7, rate_max: u64::MAX }));
         let tenant = TenantName::new("a").unwrap();
         metrics.count_refusal(&tenant, Reason::Rejected("too_old"), 3, "why");
         let page = metrics.page().unwrap();

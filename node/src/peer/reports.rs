@@ -12,6 +12,7 @@ use proto::rpc::{
     BlocksResponse, LocalBlock, ReportRequest, TenantBlocks, TenantUsage, UsageResponse,
 };
 use proto::{NodeId, TenantName};
+use storage::block::LocalBlocks;
 use storage::head::Head;
 use storage::timeline::{BlockState, BlockSummary, Span};
 use tokio::time::timeout;
@@ -19,7 +20,6 @@ use tonic::{Response, Status};
 use ulid::Ulid;
 
 use super::client::client_of;
-use crate::blocks::Blocks;
 use crate::metrics::Metrics;
 use crate::read::TenantScope;
 
@@ -30,7 +30,9 @@ const PEER_DEADLINE: Duration = Duration::from_secs(2);
 pub(crate) struct Reporter {
     pub cluster: Cluster,
     pub head: Arc<Head>,
-    pub blocks: Arc<Blocks>,
+    pub local: Arc<LocalBlocks>,
+    /// The local blocks that wait for their upload; `None` without a bucket.
+    pub waiting: Box<dyn Fn() -> Option<Vec<Ulid>> + Send + Sync>,
     pub metrics: Arc<Metrics>,
     pub blocking: Blocking,
     /// The external label that names a block's tenant.
@@ -124,8 +126,8 @@ impl Reporter {
     }
 
     fn list_blocks(&self, scope: &TenantScope) -> BlocksResponse {
-        let local = self.blocks.local();
-        let waiting = self.blocks.shipping().map(|shipping| shipping.waiting());
+        let local = &self.local;
+        let waiting = (self.waiting)();
         let metas = match &waiting {
             Some(waiting) => waiting.iter().filter_map(|ulid| local.meta(*ulid)).collect(),
             None => local.list(),

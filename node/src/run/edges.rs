@@ -16,12 +16,14 @@ use crate::http::overview::OverviewEdge;
 use crate::http::query_api::QueryApi;
 use crate::http::serving::{HttpApp, HttpServing};
 use crate::http::{admin, assets, overview, query_api, receive, starting};
+use crate::metrics::ShownLimits;
 use crate::peer::replicas::ClusterReplicas;
 use crate::peer::reports::Reporter;
 use crate::read::sources::LocalReplica;
 use crate::read::{Admission, Querier};
 use crate::server::prefix::Prefixes;
 use crate::tenants::fair_budget::FairBudget;
+use crate::tenants::limits::TenantLimits;
 use crate::tenants::quota::Quota;
 use crate::write::Ingester;
 use crate::write::alias::Aliases;
@@ -91,6 +93,7 @@ impl Start {
         let admin_edge = web::Data::new(self.admin_edge(edges));
         let overview = web::Data::new(OverviewEdge::new(
             reporter,
+            edges.blocks.clone(),
             self.env.limits.clone(),
             self.env.clock.clone(),
             admin_edge.enforced_header.clone(),
@@ -120,11 +123,21 @@ impl Start {
         ])
     }
 
+    pub(super) fn show_limits(&self) {
+        let limits = self.env.limits.clone();
+        self.metrics.show_limits(Box::new(move |tenant| {
+            let TenantLimits { series_max, rate_max, .. } = limits.of(tenant);
+            ShownLimits { series_max, rate_max }
+        }));
+    }
+
     pub(super) fn reporter(&self, edges: &Edges) -> Arc<Reporter> {
+        let shipping = edges.blocks.shipping().cloned();
         Arc::new(Reporter {
             cluster: edges.cluster.clone(),
             head: edges.head.clone(),
-            blocks: edges.blocks.clone(),
+            local: edges.blocks.local().clone(),
+            waiting: Box::new(move || Some(shipping.as_ref()?.waiting())),
             metrics: self.metrics.clone(),
             blocking: edges.blocking.clone(),
             tenant_label: self.config.receive.tenant_label.clone(),

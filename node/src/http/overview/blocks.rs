@@ -124,8 +124,8 @@ fn answer(
     gathered: Gathered<BlocksResponse>,
 ) -> Answer {
     let tenants = tenants_of(edge, &asked.scope, gathered.reports);
-    let listings = edge.reporter.blocks.shipping().map(|shipping| shipping.listings());
-    let compactor = edge.reporter.blocks.compactor().zip(listings);
+    let listings = edge.blocks.shipping().map(|shipping| shipping.listings());
+    let compactor = edge.blocks.compactor().zip(listings);
     let planned = compactor.map(|(compactor, list)| edge.jobs.count(compactor, list.listed_ms()));
     let jobs = planned.as_ref().and_then(|planned| planned.as_ref().ok());
     let (tenants_matched, rows) = page.rows(&tenants, asked.get("search").unwrap_or(""), jobs);
@@ -158,7 +158,7 @@ fn tenants_of(
     reports: Vec<(NodeId, BlocksResponse)>,
 ) -> BTreeMap<TenantName, Tenant> {
     let mut tenants: BTreeMap<TenantName, Tenant> = BTreeMap::new();
-    let shipping = edge.reporter.blocks.shipping();
+    let shipping = edge.blocks.shipping();
     let stored = shipping.map(|shipping| shipping.index().timeline(|tenant| scope.has(tenant)));
     for (tenant, blocks) in stored.unwrap_or_default() {
         let blocks = blocks.into_iter().map(|block| (block, None)).collect();

@@ -59,7 +59,8 @@ pub(super) async fn show(
 
 fn answer(edge: &OverviewEdge, asked: &Asked, gathered: Gathered<UsageResponse>) -> Answer {
     let state = edge.reporter.cluster.state();
-    let routed = state.routes.keys().filter_map(|name| seen(&asked.scope, name));
+    let routed = state.routes.keys().chain(state.file_routes.names.values().flatten());
+    let routed = routed.filter_map(|name| seen(&asked.scope, name));
     let known = routed.chain(asked.scope.named().cloned());
     let mut sums: BTreeMap<_, _> = known.map(|tenant| (tenant, TenantUsage::default())).collect();
     for (node, report) in gathered.reports {
