@@ -50,6 +50,11 @@ impl Prometheus {
         server
     }
 
+    /// Starts `program` with this text as its `prometheus.yml`.
+    pub fn configured(program: &Path, folder: &Path, configuration: &str) -> Prometheus {
+        launch(program, folder, "configured", ports::free(), configuration, &[])
+    }
+
     /// Writes series to a [`Prometheus::receiver`].
     pub fn write(&self, series: &[Written]) {
         let path = "/api/v1/write";

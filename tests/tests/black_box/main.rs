@@ -11,6 +11,7 @@ mod changes;
 mod compaction;
 mod compressed_queries;
 mod damage;
+mod dashboards;
 mod demo;
 mod drain;
 mod edges;
