@@ -16,7 +16,8 @@ type Readiness = 'checking' | NodeState | 'unreachable';
 
 const readiness = signal<Readiness>('checking');
 
-async function checkReady(): Promise<void> {
+/** Brings the state in the header up to date. */
+export async function checkReady(): Promise<void> {
   if (document.hidden) return;
   try {
     readiness.value = await nodeState(AbortSignal.timeout(READY_TIMEOUT_MS));

@@ -25,13 +25,26 @@ export function needChromium() {
   process.exit(process.env.CI_REQUIRE_PARTS ? 1 : 0);
 }
 
+let shared = null;
+
+/** Runs steps whose pages share one Chromium, which saves its start for each. */
+export async function withBrowser(steps) {
+  if (shared) return steps(shared);
+  shared = await chromium.launch({ executablePath: EXECUTABLE, args: FLAGS });
+  try {
+    return await steps(shared);
+  } finally {
+    await shared.close();
+    shared = null;
+  }
+}
+
 /**
  * Runs steps on a fresh page, then checks that it never stumbled and asked no other host than
  * `base`, which may be a list.
  */
-export async function withPage(base, options, steps) {
-  const browser = await chromium.launch({ executablePath: EXECUTABLE, args: FLAGS });
-  try {
+export function withPage(base, options, steps) {
+  return withBrowser(async (browser) => {
     const context = await browser.newContext({
       viewport: { width: 1280, height: 860 },
       ...options,
@@ -49,9 +62,8 @@ export async function withPage(base, options, steps) {
     assert.deepEqual(foreign, [], 'the page asked another host');
     assert.deepEqual(seen.errors, [], 'the page stumbled');
     assert.ok(seen.urls.length > 0);
-  } finally {
-    await browser.close();
-  }
+    await context.close();
+  });
 }
 
 /** The rows of the first panel's table, as [series, value]. */

@@ -1,7 +1,14 @@
 // What the page does beside the acceptance query, against the mock.
 import assert from 'node:assert/strict';
 import path from 'node:path';
-import { execute, needChromium, rows, screenshotFolder, withPage } from './browser.mjs';
+import {
+  execute,
+  needChromium,
+  rows,
+  screenshotFolder,
+  withBrowser,
+  withPage,
+} from './browser.mjs';
 import { startMock } from './mock.mjs';
 
 needChromium();
@@ -214,14 +221,16 @@ const cases = {
   },
 };
 
-for (const prefix of ['', '/metrics/granary']) {
-  for (const [name, steps] of Object.entries(cases)) {
-    const mock = await startMock(prefix);
-    try {
-      await withPage(mock.base, { colorScheme: 'light' }, (page) => steps(page, mock.base, mock));
-      console.log(`ok: ${name}${prefix && ` (under ${prefix})`}`);
-    } finally {
-      await mock.stop();
+await withBrowser(async () => {
+  for (const prefix of ['', '/metrics/granary']) {
+    for (const [name, steps] of Object.entries(cases)) {
+      const mock = await startMock(prefix);
+      try {
+        await withPage(mock.base, { colorScheme: 'light' }, (page) => steps(page, mock.base, mock));
+        console.log(`ok: ${name}${prefix && ` (under ${prefix})`}`);
+      } finally {
+        await mock.stop();
+      }
     }
   }
-}
+});

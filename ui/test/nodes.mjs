@@ -77,13 +77,17 @@ export async function withNodes(program, { specs, limits }, steps) {
       log,
       base: `http://${address(index, 1)}${prefix}`,
       receive: `http://${address(index, 2)}/api/v1/receive`,
+      hasEnded: () => child.exitCode !== null,
       kill: () => (child.kill('SIGKILL'), ended),
     };
   });
   try {
     for (const node of nodes) {
-      await until(`${node.name} is ready`, async () => (await fetch(`${node.base}/-/ready`)).ok);
+      await until(`${node.name} is ready`, async () => {
+        return nodes.some((one) => one.hasEnded()) || (await fetch(`${node.base}/-/ready`)).ok;
+      });
     }
+    assert.ok(!nodes.some((node) => node.hasEnded()), 'a node ended at its start');
     await steps(nodes);
   } catch (error) {
     for (const { name, log } of nodes) {
@@ -115,19 +119,19 @@ function field(number, ...parts) {
   return Buffer.concat([varint(number * 8 + 2), varint(content.length), content]);
 }
 
-function encodeSeries(labels, timeMs) {
+function encodeSeries(labels, timesMs) {
   const pairs = Object.entries(labels).sort(([a], [b]) => (a < b ? -1 : 1));
   const one = Buffer.from(new Float64Array([1]).buffer);
   return field(
     1,
     ...pairs.map(([name, value]) => field(1, field(1, name), field(2, value))),
-    field(2, [0x09], one, [0x10], varint(timeMs)),
+    ...timesMs.map((ms) => field(2, [0x09], one, [0x10], varint(ms))),
   );
 }
 
-/** Writes a sample for each label set, again after a 503, and returns the last status. */
-export async function write(node, tenant, labelSets, timeMs = Date.now()) {
-  const message = Buffer.concat(labelSets.map((labels) => encodeSeries(labels, timeMs)));
+/** Writes a 1 for each label set and time, again after a 503, and returns the last status. */
+export async function write(node, tenant, labelSets, timesMs = [Date.now()]) {
+  const message = Buffer.concat(labelSets.map((labels) => encodeSeries(labels, timesMs)));
   // Snappy without compression: the length, and one literal whose length takes four bytes.
   const literal = Buffer.from([63 << 2, 0, 0, 0, 0]);
   literal.writeUInt32LE(message.length - 1, 1);

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { needChromium, withPage } from './browser.mjs';
 import { viewRoutes } from './mock-views.mjs';
 import { startMock } from './mock.mjs';
-import { look, MARKUP, open, shown, tenantNames, tiles, VIEWS } from './views.mjs';
+import { follow, look, MARKUP, open, shown, tenantNames, tiles, VIEWS } from './views.mjs';
 
 const lastAsked = (mock, route) => mock.asked.findLast(({ path }) => path.endsWith(route)).params;
 const addressOf = async (link) => new URL(await link.evaluate((a) => a.href)).searchParams;
@@ -28,8 +28,8 @@ const cases = {
 
   async 'the cluster shows its troubles, the worst first'(page, { base }) {
     const text = await open(page, `${base}/cluster`);
-    const { Writes, 'Live nodes': live, 'Disks that may be lost': spare } = await tiles(page);
-    assert.deepEqual([Writes, live, spare], ['refused', '6 of 8', '0']);
+    const { Writes, 'Live nodes': live, 'Can lose': spare } = await tiles(page);
+    assert.deepEqual([Writes, live, spare], ['refused', '6 of 8', '0 disks']);
     assert.match(text, /hashrings file is not in effect yet\ngranary-2 has another file/);
     assert.match(text, /limits file differs\n.*77aa01 on granary-2/);
     assert.doesNotMatch(text, /users file/);
@@ -51,8 +51,8 @@ const cases = {
     assert.match(await shown(page), /51–100 of 100/);
     assert.equal((await tenantNames(page))[0], 'team-1550');
     await page.goBack();
-    await page.getByRole('link', { name: '1 more reason' }).click();
-    assert.match(await shown(page), /head_series_limit[^]*timeout[^]*too_old/);
+    const own = await follow(page, page.getByRole('link', { name: '1 more reason' }));
+    assert.match(own, /head_series_limit[^]*timeout[^]*too_old/);
   },
 
   async 'cardinality links to queries'(page, { base }) {
@@ -69,8 +69,8 @@ const cases = {
     assert.equal((await tenantNames(page))[0], 'team-0025');
     const days = (Date.now() - lastAsked(mock, 'blocks').get('from_ms')) / 86_400_000;
     assert.equal(Math.round(days), 30);
-    await page.locator('.lane').first().click();
-    assert.match(await shown(page), /100,000 blocks\s+These are the newest 1,000/);
+    const text = await follow(page, page.locator('.lane').first());
+    assert.match(text, /100,000 blocks\s+These are the newest 1,000/);
     const asked = lastAsked(mock, 'blocks');
     assert.equal(asked.get('tenant'), 'team-0025');
     assert.equal(asked.get('to_ms') - asked.get('from_ms'), 40 * 3_600_000);

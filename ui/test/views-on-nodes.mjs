@@ -3,10 +3,15 @@
 import assert from 'node:assert/strict';
 import { needChromium, rows, withPage } from './browser.mjs';
 import { ask, PASSWORD, until, withNodes, write } from './nodes.mjs';
-import { look, MARKUP, open, shown, tenantNames, tiles, VIEWS } from './views.mjs';
+import { follow, look, MARKUP, open, shown, tenantNames, tiles, VIEWS } from './views.mjs';
 
 const HOUR_MS = 3_600_000;
-const FLAGS = ['--tsdb.late-part-interval=1s', '--sync-block-duration=1s'];
+// So that old samples are in the bucket within seconds.
+const FLAGS = [
+  '--tsdb.window-grace=2s',
+  '--tsdb.late-part-interval=1s',
+  '--sync-block-duration=1s',
+];
 const CLUSTER = {
   specs: [
     { name: 'granary-1', flags: FLAGS },
@@ -27,23 +32,29 @@ function series(metric, count) {
 
 /** Gives both tenants blocks and series in memory, and `team-b` a refusal. */
 async function fill(node) {
+  const now = Date.now();
+  const window = now - (now % (2 * HOUR_MS)) - 6 * HOUR_MS;
   for (const tenant of ['team-a', 'team-b']) {
-    assert.equal(await write(node, tenant, series('old', 1), Date.now() - 7 * HOUR_MS), 200);
+    assert.equal(await write(node, tenant, series('old', 1), [window, window + HOUR_MS]), 204);
   }
+  // The later sample keeps the series in memory if a window ends during the test.
+  const times = [now, now + 300_000];
   const marked = series('up', 9).map((labels) => ({ ...labels, path: MARKUP }));
-  assert.equal(await write(node, 'team-a', [...series('requests_total', 20), ...marked]), 200);
-  assert.equal(await write(node, 'team-b', series('secret_of_b', 5)), 200);
+  assert.equal(
+    await write(node, 'team-a', [...series('requests_total', 20), ...marked], times),
+    204,
+  );
+  assert.equal(await write(node, 'team-b', series('secret_of_b', 5), times), 204);
   assert.equal(await write(node, 'team-b', [{ __name__: 'up', path: MARKUP.repeat(2) }]), 400);
   await until('the bucket has both copies of the old samples', async () => {
-    return (await ask(node, 'api/v1/granary/blocks')).totals.blocks === 4;
+    return (await ask(node, 'api/v1/granary/blocks')).totals.blocks >= 4;
   });
 }
 
 async function healthyForOperator(page, base) {
   await page.goto(`${base}/`);
   const go = async (view) => {
-    await page.getByRole('navigation').getByRole('link', { name: view }).click();
-    const text = await shown(page);
+    const text = await follow(page, page.getByRole('navigation').getByRole('link', { name: view }));
     assert.equal(await page.locator('.notice').count(), 0, text);
     await look(page, `healthy-${view.toLowerCase()}`);
     return text;
@@ -53,25 +64,22 @@ async function healthyForOperator(page, base) {
   const cluster = await tiles(page);
   assert.equal(cluster['Writes'], 'work');
   assert.equal(cluster['Live nodes'], '3 of 3');
-  assert.equal(cluster['Disks that may be lost'], '1');
+  assert.equal(cluster['Can lose'], '1 disk');
 
   const tenants = await go('Tenants');
   assert.deepEqual(await tenantNames(page), ['team-b', 'team-a']);
   assert.match(tenants, /1 sample rejected: max_label_value_length[^]*team-a[^]*\d+ of 1,000/);
 
-  assert.match(await go('Blocks'), /team-a\n2 blocks[^]*team-b\n2 blocks/);
-  assert.equal((await tiles(page))['Blocks in the bucket'], '4');
-  await page
-    .locator('.lane')
-    .first()
-    .click({ position: { x: 5, y: 5 } });
-  await shown(page);
+  await go('Blocks');
+  assert.deepEqual((await tenantNames(page)).sort(), ['team-a', 'team-b']);
+  assert.ok((await tiles(page))['Blocks in the bucket'] >= 4);
+  await follow(page, page.locator('.lane').first(), { position: { x: 5, y: 5 } });
   assert.equal(await page.locator('.singles tr').count(), 2);
   await look(page, 'healthy-blocks-of-tenant');
 
   assert.match(await go('Cardinality'), /requests_total\s+20\s[^]*secret_of_b\s+5\s/);
-  await page.getByRole('link', { name: 'team-a' }).click();
-  assert.doesNotMatch(await shown(page), /secret_of_b/);
+  const ofTenant = await follow(page, page.getByRole('link', { name: 'team-a' }));
+  assert.doesNotMatch(ofTenant, /secret_of_b/);
   await page.getByRole('link', { name: `path=${MARKUP}` }).click();
   assert.deepEqual(await rows(page), [['up', '9']]);
 }
@@ -87,7 +95,7 @@ async function onlyOwn(page, base, state) {
   assert.match(texts.cluster, /Only operators see nodes/);
   assert.match(texts.tenants, /team-a[^]*of 1,000/);
   assert.match(texts.cardinality, /requests_total/);
-  assert.match(texts.blocks, /team-a\n2 blocks/);
+  assert.match(texts.blocks, /team-a\n[2-9] blocks/);
   assert.doesNotMatch(texts.cluster + texts.tenants + texts.blocks, /granary-\d/);
   return texts;
 }
@@ -107,6 +115,7 @@ async function brokenForOperator(page, base) {
   assert.equal(cluster['Writes'], 'refused');
   assert.equal(cluster['Live nodes'], '? of 3');
   assert.equal(await page.getByText('unknown', { exact: true }).count(), 2);
+  await page.locator('.readiness.not-ready').waitFor();
   await look(page, 'broken-cluster');
   for (const view of VIEWS.slice(1)) {
     const text = await open(page, `${base}/${view}`);

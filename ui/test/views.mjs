@@ -20,6 +20,14 @@ export async function open(page, address) {
   return shown(page);
 }
 
+/** Clicks a link to a view and returns the text of that view. */
+export async function follow(page, link, options) {
+  const before = page.url();
+  await link.click(options);
+  await page.waitForURL((url) => url.href !== before);
+  return shown(page);
+}
+
 /** The headline figures by their names. */
 export async function tiles(page) {
   const pairs = await page
@@ -42,6 +50,7 @@ export async function look(page, name) {
     await page.screenshot({
       path: path.join(process.env.SCREENSHOTS, `${name}-${how}.png`),
       fullPage: true,
+      animations: 'disabled',
     });
   };
   await save('light');

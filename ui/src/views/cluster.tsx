@@ -174,8 +174,8 @@ function Summary(props: Whole & Known) {
         tone={knows && silent === 0 ? 'good' : 'warn'}
       />
       <Tile
-        name="Disks that may be lost"
-        value={knows ? count(spare) : '?'}
+        name="Can lose"
+        value={knows ? plural(spare, 'disk') : '? disks'}
         tone={knows && spare > 0 ? 'good' : 'warn'}
         note={used.length > 1 ? 'in the weakest hashring' : ''}
       />
@@ -191,7 +191,8 @@ function Summary(props: Whole & Known) {
 
 function Hashring(props: { ring: Ring } & Known) {
   const { ring, status, knows } = props;
-  const { name, loss, tenants } = ring;
+  const { name, loss } = ring;
+  const tenants = [...(ring.tenant_globs ?? []), ...ring.tenants];
   const more = tenants.length - TENANTS_SHOWN;
   return (
     <section class="panel">
@@ -206,7 +207,7 @@ function Hashring(props: { ring: Ring } & Known) {
       <p class="faint">
         {plural(ring.replication_factor, 'copy')} of each sample, {ring.ack_copies} for an ack
         {ring.read_copies !== ring.ack_copies && `, ${ring.read_copies} that queries rely on`}
-        {knows && ` · ${plural(ring.disks_spare, 'disk')} may be lost`}
+        {knows && ` · can lose ${plural(ring.disks_spare, 'disk')}`}
         <br />
         <a href={href('tenants', { hashring: name })}>Its tenants</a>
         {tenants.length > 0 && `: ${tenants.slice(0, TENANTS_SHOWN).join(', ')}`}

@@ -31,6 +31,7 @@ export interface Ring {
   problems: string[];
   loss: { times: { from_ms: number; to_ms: number }; nodes: string[] } | null;
   tenants: string[];
+  tenant_globs?: string[];
   shards: string[][];
   nodes: RingNode[];
 }

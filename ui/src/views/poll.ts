@@ -2,6 +2,7 @@
 
 import { useLayoutEffect, useState } from 'preact/hooks';
 import type { ApiError } from '../api';
+import { checkReady } from '../header';
 import { asApiError } from '../panels';
 
 /** The least time that a node gets for an answer. A view that refreshes seldom waits longer. */
@@ -46,6 +47,8 @@ export function usePoll<T>(
       clearTimeout(timer);
       // The answer to another request must not pass for a stale answer to this one.
       setLast((old) => ({ ...(outcome.error && old.path === path && old), ...outcome, path }));
+      // The header must not say "ready" above a view that knows better.
+      if (round > 0) void checkReady();
       // Each further 401 would open the browser's login dialog again.
       if (outcome.error?.kind !== 'HTTP 401') timer = setTimeout(again, everyMs);
     }

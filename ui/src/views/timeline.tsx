@@ -11,8 +11,11 @@ import { when } from './parts';
 /** Labels of the axis, at most. */
 const TICKS_MAX = 6;
 
-/** A shorter span is drawn this wide, so that it can be seen and hit. */
+/** A shorter span is drawn this wide, so that it can be seen. */
 const SPAN_PERCENT_MIN = 0.3;
+
+/** How far the pointer may miss a span. */
+const REACH_PERCENT = 2;
 
 /** The levels that have a colour; higher ones share the last. */
 export const LEVELS = [1, 2, 3, 4];
@@ -94,13 +97,11 @@ function Lane(props: LaneProps & { name: string }) {
   function point(event: TargetedPointerEvent<HTMLElement>): void {
     const { left, width } = event.currentTarget.getBoundingClientRect();
     const x = ((event.clientX - left) / width) * 100;
-    const near = spans.filter(
-      (span) =>
-        x > percent(span.from_ms, times) - SPAN_PERCENT_MIN &&
-        x < percent(span.to_ms, times) + SPAN_PERCENT_MIN,
-    );
+    const distance = (span: Span) =>
+      Math.max(0, percent(span.from_ms, times) - x, x - percent(span.to_ms, times));
+    const near = spans.filter((span) => distance(span) < REACH_PERCENT);
     // Low levels are drawn on top.
-    setPointed(near.sort((a, b) => a.level - b.level)[0]);
+    setPointed(near.sort((a, b) => distance(a) - distance(b) || a.level - b.level)[0]);
   }
 
   return (
