@@ -113,6 +113,9 @@ pub struct ClusterState {
     /// See [`ClusterState::deletions`].
     #[serde(default, skip_serializing_if = "deletions::Deletions::is_empty")]
     deletions: deletions::Deletions,
+    /// Members that were removed after a drain, from version 5 on.
+    #[serde(default)]
+    pub drained: u64,
     /// The highest epoch of a removed ring. A new ring of its name goes on from there, so that
     /// nobody takes an old table for the new one.
     #[serde(default)]

@@ -12,6 +12,7 @@ tests:
       - {series: 'granary_lease_valid{instance="0"}', values: '1x300'}
       - {series: 'granary_lease_valid{instance="1"}', values: '1x60 0x4 1x235'}
       - {series: 'granary_members_live{instance="0"}', values: '3x60 2x4 3x235'}
+      - {series: 'granary_members_drained{instance="0"}', values: '0x300'}
       - {series: 'granary_raft_log_recovering{instance="1"}', values: '0x60 1x4 0x235'}
       - {series: 'granary_journal_damaged_frames{instance="0"}', values: '0x300'}
       - {series: 'granary_blocks_damaged{instance="0"}', values: '0x300'}
@@ -274,8 +275,13 @@ tests:
     input_series:
       - {series: 'granary_ready{job="granary",instance="0"}', values: '1x300'}
       - {series: 'granary_members_live{job="granary",instance="0"}', values: '3x60 2x240'}
+      - {series: 'granary_members_drained{job="granary",instance="0"}', values: '0x300'}
+      # This cluster has scaled down.
+      - {series: 'granary_members_live{job="scaled",instance="0"}', values: '5x30 3x270'}
+      - {series: 'granary_members_drained{job="scaled",instance="0"}', values: '0x29 2x271'}
       # The missing node's last number does not count.
       - {series: 'granary_members_live{job="granary",instance="1"}', values: '3x60 stale'}
+      - {series: 'granary_members_drained{job="granary",instance="1"}', values: '0x60 stale'}
     promql_expr_test:
       - {expr: 'ALERTS{alertstate="firing"}', eval_time: 75m}
       - expr: ALERTS{alertstate="firing"}

@@ -292,6 +292,8 @@ metrics! {
     lease_valid: Gauge = plain("granary_lease_valid", "1 if this node holds a lease");
     ready: Gauge = plain("granary_ready", "1 if this node is ready");
     members_live: Gauge = plain("granary_members_live", "Members that are alive");
+    members_drained: Gauge =
+        plain("granary_members_drained", "Members that the cluster has removed after a drain");
     voters: Family<LiveLabels, Gauge> =
         plain("granary_voters", "Members that vote in Raft, by whether they are alive");
     raft_log_recovering: Gauge = plain(

@@ -388,12 +388,12 @@ fn defined_flags(text: &str) -> Vec<String> {
 
 #[test]
 fn every_flag_that_is_named_exists() {
-    // Of clap itself, cargo, curl, perf, kubectl, bench/figures, Prometheus and Thanos.
+    // Of clap itself, cargo, curl, perf, kubectl, helm, bench/figures, Prometheus and Thanos.
     let others = "help version release workspace features bin test data-urlencode call-graph \
         rounds web.enable-remote-write-receiver web.listen-address wait data-dir \
         debug.max-compaction-level deduplication.func deduplication.replica-label delete-delay \
         downsampling.disable retention.resolution-raw current namespace from-file previous patch \
-        locked git lib";
+        locked git lib api-versions force-conflicts install patch-file set show-only type";
     let mut known: Vec<String> = others.split_whitespace().map(str::to_owned).collect();
     let sources = files(&[""]);
     for source in &sources {

@@ -90,6 +90,7 @@ impl ClusterState {
                 if self.is_in(*node, *from) {
                     self.rely_on_bucket(self.flush_ended(*node));
                     self.remove(*node, *last_ms);
+                    self.drained += u64::from(self.version >= 5 && *from == MemberState::Leaving);
                 }
                 Ok(())
             }

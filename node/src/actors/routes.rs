@@ -1,4 +1,4 @@
-//! Replication's worker: puts the routes of the hashrings file into effect once all nodes have them.
+//! Replication's worker: proposes the routes of the hashrings file once all nodes have them.
 
 use std::sync::Arc;
 use std::time::Duration;

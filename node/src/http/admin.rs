@@ -259,6 +259,7 @@ impl AdminEdge {
         self.metrics.raft_log_recovering_deprecated.set(self.metrics.raft_log_recovering.get());
         let view = ClusterView::of(&self.cluster);
         self.metrics.members_live.set(view.live.len() as i64);
+        self.metrics.members_drained.set(view.state.drained as i64);
         for live in [true, false] {
             let count = view.voters.iter().filter(|id| view.live.contains(id) == live).count();
             self.metrics.voters.get_or_create(&LiveLabels { live }).set(count as i64);
@@ -331,9 +332,12 @@ impl AdminEdge {
                 counts.entry(tenant).or_default().push(node);
             }
         }
-        let deleted = state.deletions().keys().filter_map(|name| TenantName::new(name).ok());
+        // A routed name without samples is often a misspelt one.
+        let routed = state.routes.keys().chain(state.file_routes.names.values().flatten());
+        let named = routed.chain(state.deletions().keys());
+        let named = named.filter_map(|name| TenantName::new(name).ok());
         let in_bucket = self.blocks.shipping().map(|shipping| shipping.index().tenants());
-        for tenant in deleted.chain(in_bucket.unwrap_or_default()) {
+        for tenant in named.chain(in_bucket.unwrap_or_default()) {
             counts.entry(tenant).or_default();
         }
         let mut rows = Vec::new();

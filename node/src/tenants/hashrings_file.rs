@@ -1,4 +1,4 @@
-//! The file of `--receive.hashrings-file`: Thanos' `hashrings.json`, of which only the routes count.
+//! The file of `--receive.hashrings-file`: Thanos' `hashrings.json`. Only its routes count.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;

@@ -14,12 +14,13 @@ use tests::clock::wait_for;
 use tests::node::granary;
 use tests::tls::Ca;
 use tests::workload::Workload;
-use tests::{ClusterPlan, Node};
+use tests::{ClusterPlan, Node, http};
 
 const THREE: (u16, &str) = (200, r#"{"spec":{"replicas":3}}"#);
 const LIMIT: Duration = Duration::from_secs(30);
 
 /// Writes the files of a service account, and gives these answers in turn. Returns the port.
+#[allow(clippy::disallowed_methods, reason = "the mock stands outside of the product's seams")]
 fn serve(folder: &Path, answers: Vec<(u16, &'static str)>) -> u16 {
     Ca::create(folder).sign("127.0.0.1").save(folder, "api");
     for file in ["token", "namespace"] {
@@ -88,6 +89,10 @@ fn only_a_pod_that_is_surely_scaled_away_drains() {
     assert!(succeeded && text.contains("is removed"), "{text}");
     assert!(closes_connections(last), "senders must find another node");
     assert!(pre_stop(last, "default-3", vec![THREE]).0, "it is drained already");
+    wait_for("the drain to be counted", LIMIT, || {
+        let page = http::get(cluster.nodes[0].at.http, "/metrics")?.body;
+        if page.contains("granary_members_drained 1\n") { Ok(()) } else { Err(page) }
+    });
     let history = workload.finish();
     assert_eq!(history.refused, Vec::<String>::new());
     wait_for("every acknowledged sample", LIMIT, || history.is_read_by(cluster.nodes[0].at.http));
