@@ -137,7 +137,10 @@ def discovery(release: Release) -> None:
         own = {**container, "args": ["node", *flags], "env": [*container["env"], address]}
         volumes = [volume for volume in spec["volumes"] if volume["name"] != "data"]
         volumes += [{"name": "data", "emptyDir": {}}]
-        pod = {"metadata": {"name": name}, "spec": {**spec, "containers": [own], "volumes": volumes}}
+        pod = {
+            "metadata": {"name": name},
+            "spec": {**spec, "containers": [own], "volumes": volumes},
+        }
         release.api.call("POST", path("pods", release.namespace), pod)
     for name in seeds:
         pod = wait(f"{name} is ready", lambda name=name: ready_pod(release, name))
@@ -181,7 +184,9 @@ def more_copies(release: Release) -> None:
     with under_load(release):
         follow_remedy(release, change)
         release.upgrade(change)
-    copies = {ring["name"]: ring["replication_factor"] for ring in release.admin("ring")["hashrings"]}
+    copies = {
+        ring["name"]: ring["replication_factor"] for ring in release.admin("ring")["hashrings"]
+    }
     assert copies == {"default": 2, "hashring-0": 3}, copies
 
 
@@ -231,9 +236,13 @@ def add_ons(release: Release) -> None:
     )
     release.prefix = "/metrics-store"
     shell("kubectl create namespace monitoring")
-    commands = re.findall(r"^  (kubectl (?!port-forward).*(?:\n    kubectl.*)?)", notes, re.MULTILINE)
+    commands = re.findall(
+        r"^  (kubectl (?!port-forward).*(?:\n    kubectl.*)?)", notes, re.MULTILINE
+    )
     assert release.credentials()["ops-password"] in shell("\n".join(commands))
-    copied = wait("it is copied", lambda: release.api.data("secrets", "monitoring", "granary-token"))
+    copied = wait(
+        "it is copied", lambda: release.api.data("secrets", "monitoring", "granary-token")
+    )
     assert copied == {"token": release.credentials()["tenant-cluster-token"]}
     sources = release.api.data("secrets", release.namespace, "granary-data-sources") or {}
     assert f"Bearer {release.credentials()['tenant-a-token']}" in sources["granary.yaml"]

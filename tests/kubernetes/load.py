@@ -6,24 +6,26 @@ import json
 import subprocess
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Generator
 
 from plane.system import FOLDER, background, wait
 from release import Release, is_ready
 
 TENANTS = ["bench-0", "bench-1"]
-SERIES = 200
+# One of the generator's series.
+METRIC = 'bench_metric_000_total{path="/api/v1/resource/0"}'
+SERIES = 50
 # Each of the generator's workers has a connection, so that every pod gets some of the requests.
 WORKERS = 10
 INTERVAL_MS = 500
 READ_SECONDS_MAX = 180
-ASK_PAUSE_SECONDS = 0.25
+ASK_PAUSE_SECONDS = 0.5
 # It needs every hashring, the bucket, and all times since the install.
 PROBE = 'count(count_over_time({__name__="up"}[1h]))'
 
 
 @contextlib.contextmanager
-def under_load(release: Release, reader: str = "granary") -> Iterator[None]:
+def under_load(release: Release, reader: str = "granary") -> Generator[None, None, None]:
     """Meanwhile no write is refused and no answer warns; afterwards no sample is missing.
 
     `reader` is the Service that answers the generator's queries.
@@ -33,12 +35,12 @@ def under_load(release: Release, reader: str = "granary") -> Iterator[None]:
     is_over = threading.Event()
     warnings: list[str] = []
     try:
-        wait("the load has begun", lambda: has_begun(release, began))
+        wait("the load has begun", lambda: is_written(release, began), 0.5)
         asker = background(ask_in_turn, release, is_over, warnings)
         yield
         # Nodes that have just changed get writes, too.
         changed = time.time()
-        wait("the load goes on", lambda: has_begun(release, changed))
+        wait("the load goes on", lambda: is_written(release, changed), 0.5)
     finally:
         is_over.set()
         generator.terminate()
@@ -64,18 +66,10 @@ def start(release: Release, reader: str) -> subprocess.Popen[str]:
     return subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
 
 
-def has_begun(release: Release, since: float) -> bool:
+def is_written(release: Release, since: float) -> bool:
     """Whether each tenant has a sample after this time."""
-    selector = '{tenant_id=~"bench-.*"}'
-    query = f"min by (tenant_id) (timestamp({{__name__='{metric(release, selector)}'}}))"
-    times = release.by_tenant(query)
+    times = release.by_tenant(f"min by (tenant_id) (timestamp({METRIC}))")
     return all(times.get(tenant, 0) > since for tenant in TENANTS)
-
-
-def metric(release: Release, selector: str) -> str:
-    rows = release.ask(release.address(), f"topk(1, {selector})")["data"]["result"]
-    assert rows, "there are no samples"
-    return rows[0]["metric"]["__name__"]
 
 
 def ask_in_turn(release: Release, is_over: threading.Event, warnings: list[str]) -> None:

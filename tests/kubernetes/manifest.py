@@ -35,6 +35,7 @@ def update(example: Release) -> None:
             release.settle()
     release.check_members()
     new_credentials(release)
+    hand_over(release)
 
 
 def new_credentials(release: Release) -> None:
@@ -60,3 +61,17 @@ def add_bucket(release: Release) -> None:
 def apply(release: Release, manifest: str) -> None:
     shell(f"sed '{SMALL}' | kubectl apply -n plain -f -", manifest)
     release.settle()
+
+
+def hand_over(release: Release) -> None:
+    release.values = {"persistence": {"size": "50Gi"}, "hashrings": {"hashring-0": None}}
+    assert "Set credentials.existingSecret=granary-cluster" in release.refusal({})
+    before = release.credentials()
+    with under_load(release):
+        change = {"credentials": {"existingSecret": "granary-cluster"}}
+        release.upgrade(change, "--take-ownership --force-conflicts")
+    assert release.credentials() == before
+    shell(
+        "deploy/kubernetes/make-secret | sed s/granary-cluster/new/ | kubectl create -n plain -f -"
+    )
+    assert "Copy the key secret" in release.refusal({"credentials": {"existingSecret": "new"}})

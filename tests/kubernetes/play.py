@@ -58,7 +58,8 @@ def start_cluster(program: str) -> Kubelet:
     shell(f"mount -t tmpfs -o mode=700 tmpfs {FOLDER}; mkdir {LOGS}")
     network.make_bridge()
     api = control.start()
-    shell('kubectl create -f "$KUBE_PROMETHEUS_DIR/crds"; kubectl wait crd --all --for=condition=Established')
+    shell('kubectl create -f "$KUBE_PROMETHEUS_DIR/crds"')
+    shell("kubectl wait crd --all --for=condition=Established")
     programs = {
         "granary": program,
         manifest.IMAGE_BEFORE: os.path.realpath(os.environ.get("GRANARY_BEFORE", program)),

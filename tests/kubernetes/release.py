@@ -87,7 +87,9 @@ class Release:
 
     def get(self, address: str, path: str, token: str = "grafana-token") -> Any:  # noqa: ANN401
         headers = {"Authorization": f"Bearer {self.credentials()[token]}"}
-        request = urllib.request.Request(f"http://{address}:10902{self.prefix}{path}", None, headers)
+        request = urllib.request.Request(
+            f"http://{address}:10902{self.prefix}{path}", None, headers
+        )
         with urllib.request.urlopen(request, timeout=REQUEST_SECONDS_MAX) as response:
             return json.load(response)
 
@@ -95,7 +97,9 @@ class Release:
         return self.get(self.address(), f"/api/v1/granary/{route}")
 
     def ask(self, address: str, promql: str, token: str = "grafana-token") -> Object:
-        return self.get(address, f"/api/v1/query?{urllib.parse.urlencode({'query': promql})}", token)
+        return self.get(
+            address, f"/api/v1/query?{urllib.parse.urlencode({'query': promql})}", token
+        )
 
     def by_tenant(self, promql: str, token: str = "grafana-token") -> dict[str, float]:
         answer = self.ask(self.address(), promql, token)

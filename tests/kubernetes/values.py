@@ -54,7 +54,7 @@ WRONG = {
     "tenants={true}": "Put the name in quotes",
     "tenants={a,a}": "twice. Remove one",
     "tenants={team-*}": "Globs belong in a hashring's tenants",
-    "tenant={a}": "must be one of 'image', 'bucket', 'tenants'",
+    "tenant={a}": "must be one of 'bucket', 'tenants'",
     "hashrings.default.replica=5": "must be one of 'replicas'",
     "limits.write.default.head_series=5": "must be one of 'head_series_limit'",
     "limits.write.default.head_series_limit=-1": "want 0",
@@ -85,6 +85,7 @@ hashrings:
   default: {tenants: [a]}
   hard:
     replicas: 4
+    image: {tag: next}
     tenants: ["007", "*"]
     persistence: {enabled: false}
     resources: {limits: {memory: 8Gi}}
@@ -95,7 +96,16 @@ grafana: {namespace: grafana, dashboards: {enabled: true}, dataSources: {enabled
 
 
 def template(settings, values=""):
-    command = ["helm", "template", "metrics", CHART, f"--set={BASE}", f"--set={settings}", "-f", "-"]
+    command = [
+        "helm",
+        "template",
+        "metrics",
+        CHART,
+        f"--set={BASE}",
+        f"--set={settings}",
+        "-f",
+        "-",
+    ]
     return subprocess.run(command, input=values, capture_output=True, text=True, check=False)
 
 
@@ -155,6 +165,8 @@ class Right(unittest.TestCase):
             found[suffix] = (spec["replicas"], memory, "volumeClaimTemplates" in spec)
         expected = {"": (3, "4Gi", True), "-hard": (4, "8Gi", False), "-query": (2, "4Gi", False)}
         self.assertEqual(found, expected)
+        self.assertIn('"granary:next"', json.dumps(self.find("StatefulSet", "-hard")))
+        self.assertNotIn('"granary:next"', json.dumps(self.find("StatefulSet", "")))
 
     def test_each_data_source_has_the_token_of_its_tenant(self):
         tokens = self.find("Secret", "-cluster")["data"]

@@ -1,13 +1,5 @@
 # The guide is docs/how-to/run-on-kubernetes.md.
 
-image:
-  repository: granary
-  # The default is the chart's appVersion.
-  tag: ""
-  pullPolicy: IfNotPresent
-  # Names of Secrets.
-  pullSecrets: []
-
 # Where blocks go. Set one of `existingSecret`, `config` and `none`.
 bucket:
   # A Secret that has Thanos' objstore file under `key`.
@@ -142,6 +134,13 @@ fullnameOverride: ""
 
 # Pods
 
+image:
+  repository: granary
+  # The default is the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+  # Names of Secrets.
+  pullSecrets: []
 # A node sizes its budgets by the memory limit.
 resources:
   requests: {cpu: 500m, memory: 4Gi}

@@ -91,24 +91,29 @@ class Api:
     def copy_of(self, kind: str) -> dict[tuple[str, str], Object]:
         with self.lock:
             if kind not in self.watched:
-                listed = self.call("GET", path(kind))
-                self.watched[kind] = {key_of(item): item for item in listed["items"]}
-                background(self.watch, kind, listed["metadata"]["resourceVersion"])
+                background(self.watch, kind, self.fetch(kind))
             return self.watched[kind]
 
+    def fetch(self, kind: str) -> str:
+        """Copies all objects of a kind, and returns their version."""
+        listed = self.call("GET", path(kind))
+        self.watched[kind] = {key_of(item): item for item in listed["items"]}
+        return listed["metadata"]["resourceVersion"]
+
     def watch(self, kind: str, version: str) -> None:
-        # The API server ends a watch now and then.
         while True:
-            for line in self.open("GET", f"{path(kind)}?watch=true&resourceVersion={version}"):
-                event = json.loads(line)
-                assert event["type"] != "ERROR", event
-                item = event["object"]
-                version = item["metadata"]["resourceVersion"]
-                # Readers keep the dictionary that they got, so it must not change.
-                items = {**self.watched[kind], key_of(item): item}
-                if event["type"] == "DELETED":
-                    del items[key_of(item)]
-                self.watched[kind] = items
+            with self.open("GET", f"{path(kind)}?watch=true&resourceVersion={version}") as lines:
+                for event in map(json.loads, lines):
+                    if event["type"] == "ERROR":
+                        break
+                    item = event["object"]
+                    # Readers keep the dictionary that they got, so it must not change.
+                    items = {**self.watched[kind], key_of(item): item}
+                    if event["type"] == "DELETED":
+                        del items[key_of(item)]
+                    self.watched[kind] = items
+            # The API server ends a watch now and then, or finds its version too old.
+            version = self.fetch(kind)
 
 
 def key_of(item: Object) -> tuple[str, str]:

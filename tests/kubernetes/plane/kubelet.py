@@ -175,7 +175,9 @@ class Pod:
         }
         if phase == "Running":
             name = self.container.spec["name"]
-            status["containerStatuses"] = [{"name": name, "ready": is_ready, "state": {"running": {}}}]
+            status["containerStatuses"] = [
+                {"name": name, "ready": is_ready, "state": {"running": {}}}
+            ]
         # The pod may be gone. With the uid, the change cannot hit its successor.
         with contextlib.suppress(urllib.error.HTTPError):
             change = {"metadata": {"uid": self.uid}, "status": status}

@@ -14,7 +14,11 @@ from .network import allows
 
 IMAGE = "quay.io/prometheus/prometheus"
 MOUNT = "/etc/prometheus"
-KINDS = {"serviceMonitor": "servicemonitors", "podMonitor": "podmonitors", "rule": "prometheusrules"}
+KINDS = {
+    "serviceMonitor": "servicemonitors",
+    "podMonitor": "podmonitors",
+    "rule": "prometheusrules",
+}
 # The last four have defaults in the resource definition.
 PLAYED = {
     *(f"{kind}{end}" for kind in KINDS for end in ("Selector", "NamespaceSelector")),

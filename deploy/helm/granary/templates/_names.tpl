@@ -70,7 +70,7 @@ filled in, `hashring` (empty for query nodes), and `path`, its place in the valu
 */}}
 {{- define "granary.sets" -}}
 {{- $name := include "granary.name" . -}}
-{{- $defaults := pick .Values "replicationFactor" "resources" "persistence"
+{{- $defaults := pick .Values "replicationFactor" "image" "resources" "persistence"
   "terminationGracePeriodSeconds" "extraArgs" "extraEnv" "extraVolumes" "extraVolumeMounts"
   "podLabels" "podAnnotations" "nodeSelector" "tolerations" "affinity" "priorityClassName"
   "podSecurityContext" -}}

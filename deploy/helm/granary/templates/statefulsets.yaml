@@ -45,7 +45,7 @@ spec:
       enableServiceLinks: false
       # A drain in preStop, then --http-grace-period (2 min) for requests in flight.
       terminationGracePeriodSeconds: {{ int $set.terminationGracePeriodSeconds }}
-      {{- with $.Values.image.pullSecrets }}
+      {{- with $set.image.pullSecrets }}
       imagePullSecrets:
         {{- range . }}
         - name: {{ quote . }}
@@ -70,8 +70,8 @@ spec:
             matchLabels: {{- $ownLabels | nindent 14 }}
       containers:
         - name: granary
-          image: {{ print $.Values.image.repository ":" ($.Values.image.tag | default $.Chart.AppVersion) | quote }}
-          imagePullPolicy: {{ $.Values.image.pullPolicy }}
+          image: {{ print $set.image.repository ":" ($set.image.tag | default $.Chart.AppVersion) | quote }}
+          imagePullPolicy: {{ $set.image.pullPolicy }}
           args: {{ prepend ($set.extraArgs | default list) "node" | toJson }}
           env:
             - name: POD_NAME

@@ -3,6 +3,7 @@
 {{- define "granary.checkCluster" -}}
 {{- if include "granary.isOnline" . -}}
   {{- if .Values.verifySecrets }}{{ include "granary.checkSecrets" . }}{{ end -}}
+  {{- include "granary.checkOwners" . -}}
   {{- $sets := include "granary.sets" . | fromJson -}}
   {{- range (lookup "apps/v1" "StatefulSet" .Release.Namespace "").items -}}
     {{- $labels := .metadata.labels | default dict -}}
@@ -11,6 +12,7 @@
       {{- include "granary.checkKept" $context -}}
       {{- include "granary.checkVolumes" $context -}}
       {{- include "granary.checkState" $context -}}
+      {{- include "granary.checkClusterSecret" $context -}}
       {{- include "granary.checkScaleDown" $context -}}
     {{- end -}}
   {{- end -}}
@@ -40,6 +42,38 @@ and name it in credentials.existingSecret. Only to read the output, set credenti
   {{- range $keys -}}
     {{- if not (hasKey $data .) -}}
       {{- include "granary.fail" (list "credentials.existingSecret names %s, which is missing or has no key %s. Create it first:\ndeploy/kubernetes/make-secret prints one with all keys." $name .) -}}
+    {{- end -}}
+  {{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{/* Helm overwrites or deletes a Secret that it takes for its own. */}}
+{{- define "granary.checkOwners" -}}
+{{- $owner := "meta.helm.sh/release-name" -}}
+{{- $secret := lookup "v1" "Secret" .Release.Namespace (include "granary.credentialsSecret" .) -}}
+{{- if and $secret (not .Values.credentials.existingSecret) (not (dig "annotations" $owner "" $secret.metadata)) -}}
+  {{- include "granary.fail" (list "The Secret %s exists, and the chart did not make it. Set credentials.existingSecret=%s to keep its users."
+    $secret.metadata.name $secret.metadata.name) -}}
+{{- end -}}
+{{- $name := print (include "granary.name" .) "-bucket" -}}
+{{- if eq .Values.bucket.existingSecret $name -}}
+  {{- if eq (dig "metadata" "annotations" $owner "" (lookup "v1" "Secret" .Release.Namespace $name)) .Release.Name -}}
+    {{- include "granary.fail" (list "The Secret %s was made from bucket.config, so this upgrade would delete it. Create one with another name for bucket.existingSecret." $name) -}}
+  {{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{/* Pods with different secrets do not trust each other. */}}
+{{- define "granary.checkClusterSecret" -}}
+{{- $namespace := .old.metadata.namespace -}}
+{{- $name := include "granary.credentialsSecret" .root -}}
+{{- range .old.spec.template.spec.volumes -}}
+  {{- if and (eq .name "cluster") (ne .secret.secretName $name) -}}
+    {{- $before := dig "data" "secret" "" (lookup "v1" "Secret" $namespace .secret.secretName) | b64dec | trim -}}
+    {{- $after := dig "data" "secret" "" (lookup "v1" "Secret" $namespace $name) | b64dec | trim -}}
+    {{- if and $before (ne $before $after) -}}
+      {{- include "granary.fail" (list "Pods with the Secret %s could not join the running ones. Copy the key secret from %s into it, or set credentials.existingSecret=%s."
+        $name .secret.secretName .secret.secretName) -}}
     {{- end -}}
   {{- end -}}
 {{- end -}}

@@ -139,6 +139,11 @@ and do not call it query.` (quote $hashring)) -}}
 {{- if gt (len .name) 52 -}}
   {{- include "granary.fail" (list "The StatefulSet %s has more than 52 characters. Shorten the hashring's name, or set fullnameOverride." .name) -}}
 {{- end -}}
+{{- if regexMatch "[:@][^/]*$" (trimSuffix "@sha256" $set.image.repository) -}}
+  {{- include "granary.fail" (list "image.repository is %s. Move the part after the colon to image.tag." $set.image.repository) -}}
+{{- else if not (kindIs "string" $set.image.tag) -}}
+  {{- include "granary.checkIsText" (list $set.image.tag "image.tag") -}}
+{{- end -}}
 {{- with (($set.resources).limits).memory -}}
   {{- $request := ($set.resources.requests).memory | default . -}}
   {{- if lt (include "granary.bytes" . | int64) 134217728 -}}
@@ -229,10 +234,5 @@ Give helm template the flag --api-versions=%s.` $kind $key $api) -}}
 {{- end -}}
 {{- if and .Values.ingress.enabled (not (regexMatch `^(\*\.)?[a-z0-9.-]+$` .Values.ingress.host)) -}}
   {{- include "granary.fail" (list "ingress.host is %s. Set it to a host name such as granary.example.org." (quote .Values.ingress.host)) -}}
-{{- end -}}
-{{- if regexMatch "[:@][^/]*$" (trimSuffix "@sha256" .Values.image.repository) -}}
-  {{- include "granary.fail" (list "image.repository is %s. Move the part after the colon to image.tag." .Values.image.repository) -}}
-{{- else if not (kindIs "string" .Values.image.tag) -}}
-  {{- include "granary.checkIsText" (list .Values.image.tag "image.tag") -}}
 {{- end -}}
 {{- end -}}
