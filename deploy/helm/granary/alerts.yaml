@@ -131,14 +131,17 @@ groups:
           runbook_url: https://example.org/granary/runbooks#granarydiskfillsup
 
       - alert: GranaryMemberMissing
+        # For a moment a node may count twice: with its successor, or as live and drained.
         expr: |
-          max by (namespace, job) (granary_members_live)
-            < max by (namespace, job) (max_over_time(granary_members_live[1d]))
+          max_over_time(min_over_time(
+            max by (namespace, job) (granary_members_live + granary_members_drained)[5m:1m]
+          )[1d:10m])
+            - max by (namespace, job) (granary_members_live + granary_members_drained) > 0
         for: 15m
         labels: {severity: warning}
         annotations:
           summary: >-
-            Only {{ $value }} nodes are up, fewer than within the last day. Start the missing one
+            {{ $value }} fewer nodes are up than within the last day, without a drain. Start them
             before another one stops.
           runbook_url: https://example.org/granary/runbooks#granarymembermissing
 
