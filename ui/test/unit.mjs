@@ -181,3 +181,39 @@ test('candidates: exact first, then prefixes, then parts', () => {
     ['rate', 'rated', 'xrate'],
   );
 });
+
+const figures = await load('views/figures');
+const health = await load('views/health');
+
+test('figures of the views', () => {
+  assert.deepEqual([0, 0.04, 2.66, 1234.5].map(figures.count), ['0', '<0.1', '2.7', '1,235']);
+  assert.deepEqual([0, 1023, 1536, 2 ** 40].map(figures.size), [
+    '0 B',
+    '1,023 B',
+    '1.5 KiB',
+    '1 TiB',
+  ]);
+  assert.deepEqual([-900, 150_000, 7_200_000].map(figures.ago), [
+    '0 s ago',
+    '2 min ago',
+    '2 h ago',
+  ]);
+  assert.deepEqual([figures.plural(1, 'copy'), figures.plural(2, 'copy')], ['1 copy', '2 copies']);
+});
+
+test('what a node that goes waits for', () => {
+  const other = { name: 'b', state: 'active', uploads: true };
+  const table = [
+    [{ state: 'active' }, /^$/],
+    [{ state: 'lost' }, /^step 1 of 2: .* uploads of b$/],
+    [{ state: 'leaving', uploaded: true }, /^step 2 of 2/],
+    [{ state: 'leaving', removal_ms: 5 }, /expire: at 5$/],
+    [{ state: 'leaving', removal_ms: 2 ** 63 }, /until there is a bucket$/],
+  ];
+  for (const [node, expected] of table) {
+    assert.match(
+      health.progress(node, [node, other], (ms) => `at ${ms}`),
+      expected,
+    );
+  }
+});

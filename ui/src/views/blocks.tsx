@@ -132,7 +132,7 @@ function Summary(props: { answer: Answer }) {
         <Tile name="Waiting uploads" value={list ? count(backlog.uploads) : 'no bucket'} />
         <Tile
           name="Due jobs"
-          value={backlog.jobs === null ? 'none run' : count(backlog.jobs)}
+          value={!list ? 'no bucket' : backlog.jobs === null ? 'none run' : count(backlog.jobs)}
           note={backlog.idle ?? 'merge, downsample, expire'}
         />
         <Tile

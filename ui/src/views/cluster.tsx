@@ -157,6 +157,9 @@ function Summary(props: Whole & Known) {
   const used = props.rings.hashrings.filter((ring) => Object.hasOwn(status.hashrings, ring.name));
   const refusing = used.filter((ring) => !ring.takes_writes).map((ring) => ring.name);
   const works = knows && used.length > 0 && refusing.length === 0;
+  // Tenants get 503 while the file routes them to a hashring that has no nodes.
+  const waits = status.routes?.waits;
+  const all = waits ? 'the hashrings below, but routes wait' : 'all hashrings';
   const silent = members.filter((member) => !member.live).length;
   const spare = used.length > 0 ? Math.min(...used.map((ring) => ring.disks_spare)) : 0;
   const damaged = bucket?.damaged.length ?? 0;
@@ -165,8 +168,8 @@ function Summary(props: Whole & Known) {
       <Tile
         name="Writes"
         value={works ? 'work' : 'refused'}
-        tone={works ? 'good' : 'bad'}
-        note={knows ? `in ${refusing.join(', ') || 'all hashrings'}` : 'by this node'}
+        tone={works ? (waits ? 'warn' : 'good') : 'bad'}
+        note={knows ? `in ${refusing.join(', ') || all}` : 'by this node'}
       />
       <Tile
         name="Live nodes"

@@ -71,8 +71,13 @@ function matching(answer: Answer): Usage[] {
   );
   // The node sorts by name.
   if (sort === 'name') return found;
-  const key = (usage: Usage) => (sort === 'worst' ? urgency(usage, answer.time_ms) : usage[sort]);
-  return found.sort((a, b) => key(b) - key(a) || b.series - a.series);
+  return found
+    .map((usage) => ({
+      usage,
+      key: sort === 'worst' ? urgency(usage, answer.time_ms) : usage[sort],
+    }))
+    .sort((a, b) => b.key - a.key || b.usage.series - a.usage.series)
+    .map(({ usage }) => usage);
 }
 
 function List(props: { answer: Answer }) {
