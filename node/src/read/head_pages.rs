@@ -30,8 +30,14 @@ impl PageBuilder {
         });
         group.ids.extend([series.id.0 as u64, (series.id.0 >> 64) as u64]);
         group.chunks.push(series.chunks);
+        // Neighbours share most labels, so the one at the same position saves most lookups.
+        let previous = group.lengths.last().map_or(0, |length| *length as usize);
+        for pair in series.pairs {
+            let near = group.pairs.get(group.pairs.len() - previous).copied();
+            let near = near.filter(|near| self.page.pairs[*near as usize] == **pair);
+            group.pairs.push(near.unwrap_or_else(|| self.number_of(pair)));
+        }
         group.lengths.push(series.pairs.len() as u32);
-        group.pairs.extend(series.pairs.iter().map(|pair| self.number_of(pair)));
         group.min_ms = group.min_ms.min(series.min_ms);
         group.max_ms = group.max_ms.max(series.max_ms);
         self.page.groups.push(group);

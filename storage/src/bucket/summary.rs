@@ -1,9 +1,9 @@
 //! Sums up the listed blocks of each tenant.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use proto::TenantName;
+use proto::{KeyedMap, TenantName};
 use ulid::Ulid;
 
 use super::BucketIndex;
@@ -11,14 +11,14 @@ use super::listing::ListedBlock;
 use crate::timeline::{BlockState, BlockSummary, Span, Timeline};
 
 impl BucketIndex {
-    /// The blocks of the tenants that are `wanted`, also marked and damaged ones.
+    /// The blocks of the tenants that are `wanted`, also marked and damaged ones, in any order.
     pub fn timeline(&self, wanted: impl Fn(&TenantName) -> bool) -> Timeline {
         let listing = self.listing();
         let options = self.options();
         let deleted = self.deleted();
         let damaged: BTreeSet<Ulid> = self.damaged().into_iter().map(|(ulid, _)| ulid).collect();
         // Most blocks share their labels with others.
-        let mut by_labels = BTreeMap::new();
+        let mut by_labels = KeyedMap::default();
         for block in listing.blocks.values().filter(|block| block.has_meta) {
             let (tenant, blocks) =
                 by_labels.entry(Arc::as_ptr(&block.labels)).or_insert_with(|| {

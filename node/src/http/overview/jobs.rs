@@ -27,9 +27,6 @@ pub(super) struct DueJobs(Mutex<Option<Planned>>);
 impl DueJobs {
     /// The jobs by the list that was made at `listed_ms`, or why none may run. The call blocks.
     pub(super) fn count(&self, compactor: &Compactor, listed_ms: i64) -> Result<JobCounts, String> {
-        if let Some(why) = compactor.why_idle() {
-            return Err(why);
-        }
         let mut last = self.0.lock();
         if let Some(last) = &*last
             && last.listed_ms == listed_ms
