@@ -76,7 +76,11 @@ pub(super) fn production(
         files: Arc::new(OsFiles),
         key_value: Arc::new(open_sled),
         clock: Arc::new(SystemClock),
-        dial: Arc::new(TlsDial { tls: tls.clone(), hosts: Hosts::of_system() }),
+        dial: Arc::new(TlsDial {
+            tls: tls.clone(),
+            hosts: Hosts::of_system(),
+            handle: handle.clone(),
+        }),
         listen: Arc::new(TcpListen {
             http_connections_max: files_max / HTTP_PORT_SHARE,
             peer_connections_max: files_max / PEER_PORT_SHARE,
@@ -129,6 +133,7 @@ pub fn wall_clock_ms() -> i64 {
 struct TlsDial {
     tls: PeerTls,
     hosts: Arc<Hosts>,
+    handle: tokio::runtime::Handle,
 }
 
 #[async_trait]
@@ -142,6 +147,8 @@ impl Dial for TlsDial {
             .map_err(|error| ClusterError::Options(format!("address {address:?}: {error}")))?;
         let tls = self.tls.clone();
         let hosts = self.hosts.clone();
+        // All threads share a channel, so its tasks must not end with an HTTP worker's runtime.
+        let _runtime = self.handle.enter();
         let channel = endpoint
             .http2_keep_alive_interval(Duration::from_secs(5))
             .keep_alive_timeout(Duration::from_secs(5))
