@@ -94,7 +94,7 @@ metadata:
 rules:
   - apiGroups: [apps]
     resources: [statefulsets/scale]
-    resourceNames: ["granary"]
+    resourceNames: ["granary","granary-query"]
     verbs: [get]
 ---
 apiVersion: rbac.authorization.k8s.io/v1

@@ -6,11 +6,10 @@ import urllib.error
 
 from load import under_load
 from plane.api import Object, path
-from plane.system import attempt, shell, wait
+from plane.system import shell, wait
 from release import Release, is_ready
 
 LARGE_LIMIT = 123_456_789_012
-LOGIN = "--http.config.file=/etc/granary/login.yml"
 
 
 def replicas(number: int, hashring: str = "default") -> Object:
@@ -65,17 +64,26 @@ def scale_by_kubectl(release: Release) -> None:
 
 
 def evict(release: Release) -> None:
-    """The evicted pod also loses its volume."""
     uids = release.uids()
     wait("the budget allows an eviction", lambda: try_eviction(release, "granary-1", "All"))
     with under_load(release):
-        release.kubectl("delete pvc data-granary-1 --wait=false")
         assert try_eviction(release, "granary-1")
         for other in "granary-2", "granary-hashring-0-0":
             assert not try_eviction(release, other), f"{other} is evicted, too"
         wait("the pod is replaced", lambda: release.uids() != uids)
         release.settle()
     release.check_members()
+
+
+def lose_volume(release: Release) -> None:
+    nodes = release.admin("status")["cluster"]["members"]
+    with under_load(release):
+        release.kubectl("delete pvc data-granary-1 --wait=false")
+        release.kubectl("delete pod granary-1")
+        release.settle()
+    release.check_members()
+    ids = {node["id"] for node in release.admin("status")["cluster"]["members"]}
+    assert [node["name"] for node in nodes if node["id"] not in ids] == ["granary-1"]
 
 
 def try_eviction(release: Release, pod: str, dry_run: str = "") -> bool:
@@ -117,7 +125,11 @@ def query_nodes(release: Release) -> None:
         release.upgrade({"query": {"replicas": 1}})
     release.check_members()
     with under_load(release):
-        release.upgrade({"query": {"replicas": 0}})
+        notes = release.upgrade({"query": {"replicas": 0}})
+        [command] = re.findall(r"kubectl .* ring remove .*", notes)
+        # It is refused while the node still has its lease.
+        wait("the last query node is removed", lambda: shell(command), pause_seconds=1)
+    release.check_members()
 
 
 def discovery(release: Release) -> None:
@@ -134,7 +146,7 @@ def discovery(release: Release) -> None:
         flags = ["--role=query", "--hashring=default", f"--cluster.seeds={seed}"]
         flags += ["--cluster.advertise-address=$(POD_IP):10901"]
         address = {"name": "POD_IP", "valueFrom": {"fieldRef": {"fieldPath": "status.podIP"}}}
-        own = {**container, "args": ["node", *flags], "env": [*container["env"], address]}
+        own = {**container, "args": container["args"] + flags, "env": [*container["env"], address]}
         volumes = [volume for volume in spec["volumes"] if volume["name"] != "data"]
         volumes += [{"name": "data", "emptyDir": {}}]
         pod = {
@@ -172,11 +184,11 @@ def refusals(release: Release) -> None:
         assert remedy in error, f"{change}: {error}"
 
 
-def follow_remedy(release: Release, change: Object, without: str = "\0") -> None:
-    """Runs the commands in the error of an upgrade, but those with the text `without`."""
+def follow_remedy(release: Release, change: Object) -> None:
+    """Runs the commands in the error of an upgrade."""
     commands = re.findall(r"^  (kubectl .*)", release.refusal(change), re.MULTILINE)
     assert commands, f"the error for {change} has no commands"
-    shell("\n".join(command for command in commands if without not in command))
+    shell("\n".join(commands))
 
 
 def more_copies(release: Release) -> None:
@@ -205,8 +217,6 @@ def remove_hashring(release: Release) -> None:
     with under_load(release):
         release.upgrade({"hashrings": {"hashring-0": {"tenants": []}}})
         wait("all tenants have moved", lambda: set(release.routes().values()) == {"default"}, 1)
-    # A drained pod stays in the Service until its probe fails, so the load starts after it.
-    with under_load(release):
         follow_remedy(release, removal)
         release.upgrade(removal)
     release.check_members()
@@ -248,9 +258,10 @@ def add_ons(release: Release) -> None:
     assert f"Bearer {release.credentials()['tenant-a-token']}" in sources["granary.yaml"]
     dashboards = json.loads(release.kubectl("get configmaps -l grafana_dashboard -o json"))
     assert dashboards["items"], "there are no dashboards"
-    # preStop must find the API under the prefix.
+    # preStop must work with a prefix.
     for number in 4, 3:
         with under_load(release):
             release.upgrade(replicas(number))
     release.check_members()
-    assert attempt(f"kubectl get ingress -n {release.namespace} granary").returncode == 0
+    [rule] = json.loads(release.kubectl("get ingress/granary -o json"))["spec"]["rules"]
+    assert [entry["path"] for entry in rule["http"]["paths"]] == ["/api/v1/receive", release.prefix]

@@ -46,7 +46,7 @@ def under_load(release: Release, reader: str = "granary") -> Generator[None, Non
         generator.terminate()
         output, errors = generator.communicate(timeout=READ_SECONDS_MAX)
     asker.join()
-    assert generator.returncode == 0, f"{output}{errors}"
+    assert generator.returncode == 0, " ".join(f"{output}{errors}".split())
     for name, pod in release.pods().items():
         answer = release.ask(pod["status"]["podIP"], PROBE)
         warnings += [f"{name}, afterwards: {text}" for text in answer.get("warnings", [])]

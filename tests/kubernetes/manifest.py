@@ -13,6 +13,7 @@ IMAGE_BEFORE = "granary:before"
 MANIFEST = "deploy/kubernetes/granary.yaml"
 # The guide says to look at these. The test's machine is small.
 SMALL = "s/cpu: 500m/cpu: 50m/; s/memory: 4Gi/memory: 512Mi/"
+SEGMENTS = "s/args: .*/args: [node, --tsdb.wal-segment-size=4MiB]/"
 
 
 def update(example: Release) -> None:
@@ -59,7 +60,7 @@ def add_bucket(release: Release) -> None:
 
 
 def apply(release: Release, manifest: str) -> None:
-    shell(f"sed '{SMALL}' | kubectl apply -n plain -f -", manifest)
+    shell(f"sed '{SMALL}; {SEGMENTS}' | kubectl apply -n plain -f -", manifest)
     release.settle()
 
 

@@ -25,6 +25,8 @@ class Check(NamedTuple):
     claim: str
     run: Callable[[Release], None]
     is_long: bool = False
+    # Without its Role, a preStop cannot ask the API server, and says so.
+    deletes_role: bool = False
 
 
 # Each check starts from what the ones before it left.
@@ -37,11 +39,17 @@ CHECKS = [
     Check("an upgrade replaces all pods", changes.upgrade),
     Check("3 -> 7 -> 3 by helm upgrade", changes.scale_by_helm, is_long=True),
     Check("3 -> 5 -> 3 by kubectl scale", changes.scale_by_kubectl),
-    Check("one pod at a time is evicted, and gets an empty volume", changes.evict),
+    Check("one pod at a time is evicted", changes.evict),
+    Check("an empty volume takes the place of a lost one", changes.lose_volume, is_long=True),
     Check("an upgrade scales down at the same time", changes.upgrade_and_scale, is_long=True),
     Check("query nodes come and go", changes.query_nodes, is_long=True),
     Check("two tenants swap their hashrings", changes.move_back, is_long=True),
-    Check("credentials and samples outlast helm uninstall", changes.reinstall, is_long=True),
+    Check(
+        "credentials and samples outlast helm uninstall",
+        changes.reinstall,
+        is_long=True,
+        deletes_role=True,
+    ),
     Check("a rollout on emptyDir", changes.empty_dir, is_long=True),
     Check("a hashring gets more copies as the error says", changes.more_copies, is_long=True),
     Check("a hashring is removed as the error says", changes.remove_hashring, is_long=True),
@@ -118,7 +126,8 @@ def passes(check: Check, release: Release, kubelet: Kubelet) -> bool:
     kubelet.warnings.clear()
     try:
         check.run(release)
-        assert not kubelet.warnings, "pods have warnings"
+        expected = [text for text in kubelet.warnings if check.deletes_role and "preStop" in text]
+        assert kubelet.warnings == expected, "pods have warnings"
         assert not crashes, "a part of the test has crashed"
     except (AssertionError, OSError, subprocess.TimeoutExpired):
         show_state()

@@ -30,3 +30,4 @@ resources:
   limits: {memory: 1Gi}
 persistence:
   size: 2Gi
+extraArgs: [--tsdb.wal-segment-size=4MiB]

@@ -35,7 +35,8 @@ def answer(api: Api, query: bytes) -> bytes:
         labels.append(query[end + 1 : end + 1 + length].decode().lower())
         end += 1 + length
     [wanted] = struct.unpack_from("!H", query, end + 1)
-    known = [(kind, data) for name, kind, data in records(api) if name == ".".join(labels)]
+    asked = ".".join(labels)
+    known = [(kind, data) for name, kind, data in records(api, asked) if name == asked]
     found = [data for kind, data in known if kind == wanted]
     flags = ANSWER if known else ANSWER | NO_SUCH_NAME
     message = query[:2] + struct.pack("!5H", flags, 1, len(found), 0, 0)
@@ -46,11 +47,14 @@ def answer(api: Api, query: bytes) -> bytes:
     return message
 
 
-def records(api: Api) -> Iterator[tuple[str, int, bytes]]:
+def records(api: Api, asked: str) -> Iterator[tuple[str, int, bytes]]:
+    """The records of the Service that the name belongs to."""
     for service in api.all("services"):
         name = service["metadata"]["name"]
         namespace = service["metadata"]["namespace"]
         domain = f"{name}.{namespace}.{DOMAIN}"
+        if not asked.endswith(domain):
+            continue
         if service["spec"]["clusterIP"] != "None":
             yield domain, A, socket.inet_aton(service["spec"]["clusterIP"])
             continue

@@ -18,7 +18,9 @@ metadata:
 rules:
   - apiGroups: [apps]
     resources: [statefulsets/scale]
-    resourceNames: {{ include "granary.sets" . | fromJson | keys | sortAlpha | toJson }}
+    {{- /* The last query nodes ask after their StatefulSet is deleted. */}}
+    {{- $names := include "granary.sets" . | fromJson | keys }}
+    resourceNames: {{ append $names (print $name "-query") | uniq | sortAlpha | toJson }}
     verbs: [get]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
