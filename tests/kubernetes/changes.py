@@ -133,20 +133,21 @@ def query_nodes(release: Release) -> None:
 
 
 def discovery(release: Release) -> None:
-    """Each hashring of one node finds the cluster by another kind of DNS name."""
+    """Three more pods find the cluster, each by another kind of DNS name."""
     service = f"_grpc._tcp.granary-headless.{release.namespace}.svc.cluster.local"
     seeds = {
         "a": "dns+granary-headless:10901",
         "srv": f"dnssrv+{service}",
         "noa": "dnssrvnoa+_grpc._tcp.absent,dnssrvnoa+_grpc._tcp.granary-headless",
     }
-    spec = release.pods()["granary-hashring-0-0"]["spec"]
+    spec = release.pods()["granary-0"]["spec"]
     [container] = spec["containers"]
+    variables = [entry for entry in container["env"] if "BOOTSTRAP" not in entry["name"]]
     for name, seed in seeds.items():
-        flags = ["--role=query", "--hashring=default", f"--cluster.seeds={seed}"]
+        flags = ["--role=query", f"--cluster.seeds={seed}"]
         flags += ["--cluster.advertise-address=$(POD_IP):10901"]
         address = {"name": "POD_IP", "valueFrom": {"fieldRef": {"fieldPath": "status.podIP"}}}
-        own = {**container, "args": container["args"] + flags, "env": [*container["env"], address]}
+        own = {**container, "args": container["args"] + flags, "env": [*variables, address]}
         volumes = [volume for volume in spec["volumes"] if volume["name"] != "data"]
         volumes += [{"name": "data", "emptyDir": {}}]
         pod = {

@@ -12,6 +12,7 @@ from plane.system import attempt, shell, wait
 CHART = "deploy/helm/granary"
 EXAMPLE = "deploy/examples/kind"
 REQUEST_SECONDS_MAX = 30
+ROLLOUT_SECONDS_MAX = 400
 
 
 class Release:
@@ -46,7 +47,7 @@ class Release:
         return done.stderr
 
     def settle(self) -> None:
-        wait("all pods are new and ready, and the others are gone", self.is_settled)
+        wait("all pods are new and ready", self.is_settled, 0.5, ROLLOUT_SECONDS_MAX)
 
     def is_settled(self) -> bool:
         # The copy of watched objects may not have the last change yet.

@@ -53,9 +53,14 @@ def background(work: Callable[..., object], *arguments: object) -> threading.Thr
     return thread
 
 
-def wait(what: str, probe: Callable[[], Result | None], pause_seconds: float = 0.2) -> Result:
+def wait(
+    what: str,
+    probe: Callable[[], Result | None],
+    pause_seconds: float = 0.2,
+    seconds_max: float = WAIT_SECONDS_MAX,
+) -> Result:
     """The first true result of `probe`. It may fail an assertion or a connection until then."""
-    deadline = time.monotonic() + WAIT_SECONDS_MAX
+    deadline = time.monotonic() + seconds_max
     reason = ""
     while time.monotonic() < deadline and not crashes:
         try:
