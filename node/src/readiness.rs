@@ -10,13 +10,14 @@ pub struct Readiness {
     /// Why the node is not ready; `None` if it is.
     reason: RwLock<Option<String>>,
     stopping: AtomicBool,
+    closed: AtomicBool,
 }
 
 impl Readiness {
     /// Not ready, for this reason.
     pub fn starting(reason: &str) -> Readiness {
         let reason = RwLock::new(Some(reason.to_owned()));
-        Readiness { reason, stopping: AtomicBool::new(false) }
+        Readiness { reason, stopping: AtomicBool::new(false), closed: AtomicBool::new(false) }
     }
 
     /// Makes the node unready for good, since it is stopping.
@@ -28,6 +29,15 @@ impl Readiness {
     /// Whether [`Readiness::stop`] was called.
     pub fn is_stopping(&self) -> bool {
         self.stopping.load(Ordering::SeqCst)
+    }
+
+    /// Records that the edges have stopped: no more write may begin.
+    pub(crate) fn close(&self) {
+        self.closed.store(true, Ordering::SeqCst);
+    }
+
+    pub(crate) fn is_closed(&self) -> bool {
+        self.closed.load(Ordering::SeqCst)
     }
 
     /// Makes the node ready.

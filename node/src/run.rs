@@ -149,6 +149,7 @@ impl Node {
         if tokio::time::timeout(grace, edges).await.is_err() {
             tracing::warn!("requests were still in flight after --http-grace-period");
         }
+        self.readiness.close();
         self.actors.stop(grace).await;
         tracing::info!("stopped");
     }

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use proto::{NodeId, TenantName};
 use serde::{Deserialize, Serialize};
 
-use super::{ClusterState, DEFAULT_HASHRING, Hashring, glob};
+use super::{ClusterState, DEFAULT_HASHRING, Hashring, Role, glob};
 
 /// Most globs of a file. Each write may try all of them.
 pub const GLOBS_MAX: usize = 1_000;
@@ -164,11 +164,17 @@ impl ClusterState {
         (!is_able).then(|| format!("hashring {name:?} has too few nodes for writes"))
     }
 
+    /// Whether the file of a member counts. Nodes that take no writes come and go without a drain.
+    pub fn decides_routes(&self, id: NodeId) -> bool {
+        let receives = self.members.get(&id).is_some_and(|m| m.roles.contains(&Role::Receive));
+        receives && !self.is_lost(id)
+    }
+
     /// Silent members count, or routes would change with who is up.
     fn with_other_file(&self, checksum: u64) -> impl Iterator<Item = NodeId> {
         self.members.keys().copied().filter(move |id| {
             let reported = self.settings.of_nodes.get(id).and_then(|node| node.hashrings_file);
-            reported.is_some_and(|other| other != checksum) && !self.is_lost(*id)
+            reported.is_some_and(|other| other != checksum) && self.decides_routes(*id)
         })
     }
 

@@ -1,6 +1,6 @@
 //! The state under commands.
 
-use proto::{Epoch, Incarnation};
+use proto::{Epoch, Incarnation, TenantName};
 
 use super::*;
 

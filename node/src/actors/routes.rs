@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::state::FileRoutes;
-use cluster::{Answer, Cluster, ClusterState, Command};
+use cluster::{Answer, Cluster, Command};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 
 use crate::tenants::hashrings_file::HashringsFile;
@@ -48,7 +48,7 @@ impl Actor for RoutesActor {
             }
             *logged = problem;
         }
-        if let Some(routes) = due(&state, &self.file).filter(|_| may_act) {
+        if let Some(routes) = due(&self.cluster, &self.file).filter(|_| may_act) {
             let routes = FileRoutes::clone(&routes);
             match self.cluster.propose(Command::SetFileRoutes { routes }).await {
                 Ok(Answer::Done) => tracing::info!(audit = true, "the hashrings file is in effect"),
@@ -68,12 +68,14 @@ fn is_reported(cluster: &Cluster, file: &HashringsFile) -> bool {
 }
 
 /// The routes of the file, if they may replace those in effect.
-fn due(state: &ClusterState, file: &HashringsFile) -> Option<Arc<FileRoutes>> {
+fn due(cluster: &Cluster, file: &HashringsFile) -> Option<Arc<FileRoutes>> {
+    let state = cluster.state();
     let own = file.routes().filter(|own| own.checksum != state.file_routes.checksum)?;
-    state.why_routes_wait(&own).is_none().then_some(own)
+    let is_due = state.decides_routes(cluster.node_id()) && state.why_routes_wait(&own).is_none();
+    is_due.then_some(own)
 }
 
 /// Why a node that has just started must not take writes: they would go to the wrong hashring.
 pub(super) fn obstacle(cluster: &Cluster, file: &HashringsFile) -> Option<String> {
-    due(&cluster.state(), file).map(|_| "its hashrings file takes effect in a moment".to_owned())
+    due(cluster, file).map(|_| "its hashrings file takes effect in a moment".to_owned())
 }

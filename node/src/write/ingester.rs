@@ -117,9 +117,9 @@ impl Ingester {
     }
 
     fn accepted(&self) -> Result<AcceptedTime, Unavailable> {
-        // A node that is not ready for other reasons can still send samples to those that are: a
-        // proxy may need a while to leave it out.
-        if self.readiness.is_stopping() {
+        // A node that is not ready can still send samples to those that are: a proxy may need a
+        // while to leave it out, and open connections stay.
+        if self.readiness.is_closed() {
             return Err(Unavailable::NotReady("the node is stopping".to_owned()));
         }
         self.routing.accepted()

@@ -96,3 +96,15 @@ async fn limits_and_scopes_hold_without_http() {
     assert!(node.querier().admit(options).await.is_ok());
     node.stop(Duration::from_secs(5)).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_is_told_to_stop_takes_writes_until_its_edges_have_stopped() {
+    let data = tempfile::tempdir().unwrap();
+    let node = start(&data).await;
+    node.readiness().stop();
+    assert_eq!(write(&node, "a", 1, &[(wall_clock_ms(), 1.0)]).await.unwrap().samples, 1);
+    let ingester = node.ingester().unwrap().clone();
+    node.stop(Duration::from_secs(5)).await;
+    let refused = ingester.write(&tenant("a"), |_| Ok(())).await;
+    assert!(refused.is_err_and(|error| error.to_string().contains("stopping")));
+}
