@@ -35,8 +35,8 @@ def update(example: Release) -> None:
             release.kubectl(f"scale statefulset/granary --replicas={number}")
             release.settle()
     release.check_members()
-    new_credentials(release)
     hand_over(release)
+    new_credentials(release)
 
 
 def new_credentials(release: Release) -> None:
