@@ -11,6 +11,8 @@ DOMAIN = "svc.cluster.local"
 A = 1
 SRV = 33
 HEADER_BYTES = 12
+# More would not fit into the 512 bytes of an answer, and TCP is not played.
+RECORDS_MAX = 4
 ANSWER = 0x8580
 NO_SUCH_NAME = 3
 
@@ -37,7 +39,7 @@ def answer(api: Api, query: bytes) -> bytes:
     [wanted] = struct.unpack_from("!H", query, end + 1)
     asked = ".".join(labels)
     known = [(kind, data) for name, kind, data in records(api, asked) if name == asked]
-    found = [data for kind, data in known if kind == wanted]
+    found = [data for kind, data in known if kind == wanted][:RECORDS_MAX]
     flags = ANSWER if known else ANSWER | NO_SUCH_NAME
     message = query[:2] + struct.pack("!5H", flags, 1, len(found), 0, 0)
     message += query[HEADER_BYTES : end + 5]
