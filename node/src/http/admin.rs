@@ -98,7 +98,9 @@ async fn ready(edge: web::Data<AdminEdge>) -> HttpResponse {
         Ok(()) => {
             let view = ClusterView::of(&edge.cluster);
             let mut rings = view.state.hashrings.values().filter(|r| view.state.has_tenants(r));
-            let is_writable = rings.all(|ring| view.health(ring).takes_writes);
+            let mut routed = view.state.file_routes.rings();
+            let is_writable = rings.all(|ring| view.health(ring).takes_writes)
+                && routed.all(|name| view.state.hashrings.contains_key(name));
             HttpResponse::Ok()
                 .insert_header(("X-Granary-Writable", is_writable.to_string()))
                 .body("granary is ready.\n")

@@ -15,7 +15,7 @@ const REFRESH_MS = 15_000;
 const TENANT_ROWS = 25;
 const BLOCK_ROWS = 100;
 
-const SORTS = { bytes: 'size', blocks: 'blocks', name: 'name' };
+const SORTS = { backlog: 'worst first', bytes: 'size', blocks: 'blocks', name: 'name' };
 const RANGES = { '': 'all time', '1d': '1 day', '7d': '7 days', '30d': '30 days', '1y': '1 year' };
 
 interface Totals {

@@ -22,12 +22,14 @@ const LIMIT_MAX: usize = 200;
 /// Most single blocks of an answer.
 const BLOCKS_MAX: usize = 1_000;
 
+type Rank = fn(&Sums, u64) -> [u64; 3];
+
 /// The parameters that choose tenants and blocks.
 struct Page {
     from_ms: i64,
     to_ms: i64,
-    /// The greatest comes first.
-    rank: fn(&Sums) -> u64,
+    /// Gets the sums of a tenant, and its uploads and jobs that wait. The greatest comes first.
+    rank: Rank,
     offset: usize,
     limit: usize,
 }
@@ -223,11 +225,16 @@ impl Sums {
 
 impl Page {
     fn of(asked: &Asked) -> Result<Page, Failure> {
-        let rank: fn(&Sums) -> u64 = match asked.get("sort") {
-            None | Some("name") => |_| 0,
-            Some("bytes") => |sums| sums.bytes,
-            Some("blocks") => |sums| sums.blocks,
-            Some(_) => return Err(bad_request("the parameter sort must be name, bytes or blocks")),
+        let rank: Rank = match asked.get("sort") {
+            None | Some("name") => |_, _| [0; 3],
+            Some("bytes") => |sums, _| [sums.bytes, 0, 0],
+            Some("blocks") => |sums, _| [sums.blocks, 0, 0],
+            Some("backlog") => |sums, waiting| [sums.damaged, waiting, sums.bytes],
+            Some(_) => {
+                return Err(bad_request(
+                    "the parameter sort must be name, bytes, blocks or backlog",
+                ));
+            }
         };
         let page = Page {
             from_ms: asked.number("from_ms", i64::MIN)?,
@@ -259,7 +266,10 @@ impl Page {
     ) -> (usize, Vec<Row>) {
         let found = tenants.iter().filter(|(name, _)| name.as_str().contains(search));
         let mut found: Vec<_> = found.map(|(name, of)| (name, of, Sums::of(&of.blocks))).collect();
-        found.sort_by_key(|(.., sums)| Reverse((self.rank)(sums)));
+        found.sort_by_cached_key(|(name, of, sums)| {
+            let due = jobs.and_then(|jobs| jobs.get(name.as_str())).unwrap_or(&0);
+            Reverse((self.rank)(sums, of.uploads + due))
+        });
         let matched = found.len();
         let rows = found.into_iter().skip(self.offset).take(self.limit).map(|(name, of, sums)| {
             let whole = of.blocks.iter().filter(|(block, _)| block.state == BlockState::Ok);
