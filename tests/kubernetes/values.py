@@ -25,6 +25,14 @@ WRONG = {
     ),
     "credentials.offline=false": "name it in credentials.existingSecret",
     "hashrings.default.replicas=2": "Set it to 3 or more",
+    "replicaCount=3": "Use hashrings.default.replicas",
+    "objstoreConfig=type: S3": "Use bucket.config",
+    "bucket.existingSecret=,bucket.config=type: S3": "Write it as a map",
+    "image=granary:0.1.0": "Set image.repository and image.tag",
+    "hashrings.hard.image=granary": "Set image.repository and image.tag",
+    "image.tag=sha256:abcd": "Put a tag before it",
+    "extraArgs={--log.level debug}": "Join the flag and its value",
+    "extraArgs={--receive.local-endpoint=a}": "docs/thanos-flags.md",
     "hashrings.default=null": "Set hashrings.default.replicas=3",
     "hashrings[0].name=default": "Write it as a map",
     "hashrings.hard.replicas=1": "Set it to 2 or more, or lower replicationFactor",
@@ -89,7 +97,7 @@ hashrings:
     tenants: ["007", "*"]
     persistence: {enabled: false}
     resources: {limits: {memory: 8Gi}}
-query: {replicas: 2, podLabels: {tier: query}}
+query: {replicas: 2, podLabels: {tier: query}, extraArgs: [--no-query.partial-response]}
 limits: {write: {default: {head_series_limit: 10000000, ingestion_rate: 9007199254740991}}}
 grafana: {namespace: grafana, dashboards: {enabled: true}, dataSources: {enabled: true}}
 """
@@ -127,7 +135,8 @@ class Wrong(unittest.TestCase):
 
     def test_the_schema_refuses_all_unknown_keys(self):
         for item in objects_of(json.loads((CHART / "values.schema.json").read_text())):
-            self.assertEqual(item["propertyNames"]["enum"], list(item["properties"]))
+            names = item["propertyNames"]
+            self.assertEqual(names.get("else", names)["enum"], list(item["properties"]))
 
 
 class Right(unittest.TestCase):

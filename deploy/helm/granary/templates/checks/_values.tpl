@@ -1,6 +1,7 @@
 {{/* Mistakes in the values that values.schema.json cannot see, or cannot name a remedy for. */}}
 
 {{- define "granary.checkValues" -}}
+{{- include "granary.checkHabits" . -}}
 {{- include "granary.checkBucket" . -}}
 {{- include "granary.checkTenants" . -}}
 {{- include "granary.checkHashringNames" . -}}
@@ -32,6 +33,27 @@
 {{ mulf (regexFind "^[0-9.]+" $text) (get $units (regexFind "[A-Za-z]*$" $text)) | int64 }}
 {{- end -}}
 
+{{/* What users of Thanos' charts write. */}}
+{{- define "granary.checkHabits" -}}
+{{- $ours := dict "replicaCount" "hashrings.default.replicas" "replicas" "hashrings.default.replicas"
+  "objstoreConfig" "bucket.config" "existingObjstoreSecret" "bucket.existingSecret"
+  "receive" "hashrings" "extraFlags" "extraArgs" -}}
+{{- range $theirs, $own := $ours -}}
+  {{- if hasKey $.Values $theirs -}}
+    {{- include "granary.fail" (list "This chart has no value %s. Use %s." $theirs $own) -}}
+  {{- end -}}
+{{- end -}}
+{{- if kindIs "string" .Values.bucket.config -}}
+  {{- include "granary.fail" (list "bucket.config is a text. Write it as a map: remove the | after config.") -}}
+{{- end -}}
+{{- $hashrings := kindIs "map" .Values.hashrings | ternary .Values.hashrings dict | values -}}
+{{- range concat (list .Values .Values.query) $hashrings -}}
+  {{- if kindIs "string" (.).image -}}
+    {{- include "granary.fail" (list "image is %s. Set image.repository and image.tag instead." (quote .image)) -}}
+  {{- end -}}
+{{- end -}}
+{{- end -}}
+
 {{- define "granary.checkBucket" -}}
 {{- $bucket := .Values.bucket -}}
 {{- $given := compact (list $bucket.existingSecret $bucket.config $bucket.none) -}}
@@ -59,7 +81,8 @@ then history ends after retention.local, and a lost volume is not repaired.`) -}
 {{- range .Values.tenants -}}
   {{- include "granary.checkIsText" (list . "tenants") -}}
   {{- if or (not (regexMatch "^[A-Za-z0-9._-]{1,150}$" .)) (has . (list "." "..")) -}}
-    {{- include "granary.fail" (list `tenants has %s. Use up to 150 letters, digits, '.', '_' and '-'. Globs belong in a hashring's tenants.` (quote .)) -}}
+    {{- include "granary.fail" (list `tenants has %s. Use up to 150 letters, digits, '.', '_' and '-'. Globs belong in a hashring's tenants.
+A tenant with other characters gets its token by an entry in users.` (quote .)) -}}
   {{- else if hasKey $seen . -}}
     {{- include "granary.fail" (list "tenants has %s twice. Remove one." .) -}}
   {{- end -}}
@@ -143,6 +166,8 @@ and do not call it query.` (quote $hashring)) -}}
   {{- include "granary.fail" (list "image.repository is %s. Move the part after the colon to image.tag." $set.image.repository) -}}
 {{- else if not (kindIs "string" $set.image.tag) -}}
   {{- include "granary.checkIsText" (list $set.image.tag "image.tag") -}}
+{{- else if and (hasPrefix "sha256:" $set.image.tag) (not (hasSuffix "@sha256" $set.image.repository)) -}}
+  {{- include "granary.fail" (list "image.tag is a digest. Put a tag before it, such as 0.1.0@%s." $set.image.tag) -}}
 {{- end -}}
 {{- with (($set.resources).limits).memory -}}
   {{- $request := ($set.resources.requests).memory | default . -}}
@@ -159,13 +184,22 @@ and do not call it query.` (quote $hashring)) -}}
 {{- end -}}
 {{- $ours := dict "hashring" "hashrings" "role" "query.replicas" "tsdb.path" "persistence"
   "receive.replication-factor" "replicationFactor" "receive.hashrings-file" "hashrings"
+  "receive.hashrings" "hashrings"
   "receive.limits-config-file" "limits" "objstore.config" "bucket" "objstore.config-file" "bucket"
   "http.config" "users" "http.anonymous" "users" "cluster.secret-file" "credentials"
   "cluster.bootstrap-expect" "hashrings" "node.name" "fullnameOverride" "tsdb.retention" "retention"
   "web.route-prefix" "web" "web.external-prefix" "web" -}}
+{{- $known := .root.Files.Lines "flags.txt" -}}
 {{- range $set.extraArgs -}}
-  {{- with get $ours (splitList "=" . | first | trimPrefix "--") -}}
+  {{- $flag := splitList "=" . | first | trimPrefix "--" -}}
+  {{- with get $ours $flag -}}
     {{- include "granary.fail" (list "extraArgs of %s has a flag that the chart sets. Remove it, and use the value %s." $set.path .) -}}
+  {{- end -}}
+  {{- if contains " " $flag -}}
+    {{- include "granary.fail" (list "extraArgs of %s has %s. Join the flag and its value with =." $set.path (quote .)) -}}
+  {{- else if not (has (trimPrefix "no-" $flag) $known) -}}
+    {{- include "granary.fail" (list `extraArgs of %s has %s, which granary %s lacks. See docs/flags.md and docs/thanos-flags.md.
+Give a flag of another version as a variable in extraEnv.` $set.path (quote .) $.root.Chart.AppVersion) -}}
   {{- end -}}
 {{- end -}}
 {{- $isDirectory := eq (dig "type" "" .root.Values.bucket.config | toString | upper) "FILESYSTEM" -}}
