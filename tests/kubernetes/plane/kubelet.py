@@ -3,6 +3,7 @@
 import contextlib
 import itertools
 import shutil
+import signal
 import subprocess
 import time
 import urllib.error
@@ -137,7 +138,8 @@ class Pod:
                 self.warn("failed its liveness probe")
                 process.kill()
             time.sleep(TICK_SECONDS)
-        if process.returncode != 0 or not stopper:
+        # A program that has only just started has no handler for the signal yet.
+        if process.returncode not in (0, -signal.SIGTERM) or not stopper:
             self.warn(f"ended with status {process.returncode}")
         if stopper:
             stopper.join()
