@@ -140,8 +140,11 @@ impl ClusterState {
             return Some("not all nodes are updated to a release that reads it".to_owned());
         }
         let others = self.with_other_file(routes.checksum);
-        let names: Vec<&str> = others.map(|id| self.members[&id].name.as_str()).collect();
-        if !names.is_empty() && !journal::planted!("routes-of-any-file") {
+        let mut names: Vec<&str> = others.map(|id| self.members[&id].name.as_str()).collect();
+        if journal::planted!("routes-of-any-file") {
+            names.clear();
+        }
+        if !names.is_empty() {
             return Some(format!("these nodes last reported another one: {}", names.join(", ")));
         }
         if self.moves.has_pending_globs() {
@@ -191,7 +194,10 @@ impl ClusterState {
                 self.note_move(index, tenant, old.ring_of(tenant).unwrap_or(DEFAULT_HASHRING));
             }
         }
-        if old.globs != new.globs && !journal::planted!("globs-move-at-once") {
+        if journal::planted!("globs-move-at-once") {
+            return Ok(());
+        }
+        if old.globs != new.globs {
             self.note_other_globs(index, old.globs);
         }
         Ok(())
