@@ -203,6 +203,10 @@ impl KnownLabels {
             None => drop(self.0.insert(block.labels.clone())),
         }
     }
+
+    pub(super) fn forget_unused(&mut self) {
+        self.0.retain(|labels| Arc::strong_count(labels) > 1);
+    }
 }
 
 impl Listing {

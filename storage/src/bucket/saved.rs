@@ -79,6 +79,8 @@ pub struct SavedLists {
     cluster: String,
     copies: CacheDir,
     last: Mutex<Arc<Last>>,
+    /// Of all loaded parts: among thousands of tenants, few blocks of one part have equal labels.
+    labels: Arc<Mutex<KnownLabels>>,
     /// Since when this node knows that no list names an object, in seconds since 1970.
     unused: Mutex<BTreeMap<ObjectPath, i64>>,
 }
@@ -86,7 +88,14 @@ pub struct SavedLists {
 impl SavedLists {
     /// The lists of a cluster.
     pub fn new(store: Arc<dyn ObjectStore>, cluster: String, copies: CacheDir) -> SavedLists {
-        SavedLists { store, cluster, copies, last: Mutex::default(), unused: Mutex::default() }
+        SavedLists {
+            store,
+            cluster,
+            copies,
+            last: Mutex::default(),
+            labels: Arc::default(),
+            unused: Mutex::default(),
+        }
     }
 
     /// Saves a list. `draw` gives new ULIDs.
@@ -198,7 +207,9 @@ impl SavedLists {
         let (bytes, is_new) = self.read(key).await?;
         let path = self.path(key.ulid);
         let encoded = bytes.clone();
-        let decoded = self.copies.blocking.run(move || decode(path.as_ref(), &encoded)).await;
+        let labels = self.labels.clone();
+        let decoded =
+            self.copies.blocking.run(move || decode(path.as_ref(), &encoded, &labels)).await;
         let blocks = decoded.ok_or_else(|| StorageError::Invalid("no thread".to_owned()))??;
         Ok((Arc::new(Part { key, blocks }), is_new.then_some(bytes)))
     }
@@ -259,6 +270,7 @@ impl SavedLists {
         let keys = last.parts.iter().map(|part| part.key).chain(last.root);
         let used: BTreeSet<String> = keys.map(|key| key.ulid.to_string()).collect();
         *self.last.lock() = Arc::new(last);
+        self.labels.lock().forget_unused();
         let CacheDir { files, dir, .. } = self.copies.clone();
         let kept = self.copies.blocking.run(move || {
             files.create_dir_all(&dir)?;
@@ -301,15 +313,18 @@ fn encode(blocks: &[Arc<ListedBlock>]) -> Result<Bytes, StorageError> {
 }
 
 /// The checksum was right, so the length at the front is, too.
-fn decode(name: &str, bytes: &[u8]) -> Result<Vec<Arc<ListedBlock>>, StorageError> {
+fn decode(
+    name: &str,
+    bytes: &[u8],
+    labels: &Mutex<KnownLabels>,
+) -> Result<Vec<Arc<ListedBlock>>, StorageError> {
     let lines = lz4_flex::decompress_size_prepended(bytes);
     let lines = lines.map_err(|error| StorageError::corrupt(name, error.to_string()))?;
-    let mut labels = KnownLabels::default();
     let mut blocks = Vec::new();
     for line in lines.split(|byte| *byte == b'\n').filter(|line| !line.is_empty()) {
         let mut block: ListedBlock = serde_json::from_slice(line)
             .map_err(|error| StorageError::corrupt(name, error.to_string()))?;
-        labels.share(&mut block);
+        labels.lock().share(&mut block);
         blocks.push(Arc::new(block));
     }
     Ok(blocks)
