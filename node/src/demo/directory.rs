@@ -77,6 +77,8 @@ mod tests {
     fn a_temporary_directory_goes_away_and_a_given_one_stays() {
         let path = {
             let directory = DataDir::make(None).unwrap();
+            // In this test, since one that runs beside it could take the name that gets free.
+            assert_ne!(DataDir::make(None).unwrap().path(), directory.path());
             std::fs::write(directory.path().join("file"), "x").unwrap();
             directory.path().to_owned()
         };
@@ -84,12 +86,5 @@ mod tests {
         let kept = tempfile::tempdir().unwrap();
         drop(DataDir::make(Some(&kept.path().join("sub"))).unwrap());
         assert!(kept.path().join("sub").is_dir());
-    }
-
-    #[test]
-    fn two_temporary_directories_are_not_one() {
-        let one = DataDir::make(None).unwrap();
-        let two = DataDir::make(None).unwrap();
-        assert_ne!(one.path(), two.path());
     }
 }

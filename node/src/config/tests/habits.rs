@@ -22,8 +22,8 @@ fn all_unknown_keys_are_named_at_once() {
     for part in ["3 keys", "use --tsdb.path", "use --cluster.seeds", "mean tsdb.retention?"] {
         assert!(error.contains(part), "{part}: {error}");
     }
-    let error = message(environment(&[("GRANARY_RECEIVE_HASHRINGS_FILE", "a")]));
-    assert!(error.contains("use --cluster.seeds"), "{error}");
+    let error = message(environment(&[("GRANARY_RECEIVE_LOCAL_ENDPOINT", "a")]));
+    assert!(error.contains("use --cluster.advertise-address"), "{error}");
 }
 
 #[test]
