@@ -14,6 +14,10 @@ use crate::varint::{put_uvarint, take_bytes, uvarint_len};
 
 /// Name of the label with the metric's name.
 pub const METRIC_NAME: &str = "__name__";
+/// Name of the label that marks a series of deltas.
+pub const TEMPORALITY_LABEL: &str = "__temporality__";
+/// Value of [`TEMPORALITY_LABEL`]: each sample is the increase since the previous one.
+pub const DELTA: &str = "delta";
 
 /// Most labels in a set.
 pub const LABELS_MAX: usize = 256;
