@@ -7,6 +7,7 @@ pub mod kahan;
 pub mod labels;
 pub mod maps;
 pub mod matcher;
+pub mod read_request;
 pub mod record;
 pub mod remote_write;
 pub mod sample;
@@ -27,4 +28,26 @@ pub use tenant::{TenantName, TenantNameError};
 #[allow(missing_docs, clippy::all)]
 pub mod rpc {
     tonic::include_proto!("granary.rpc.v1");
+}
+
+/// Generated messages and services of Thanos' StoreAPI.
+#[allow(missing_docs, clippy::all)]
+pub mod thanos {
+    tonic::include_proto!("thanos");
+
+    pub mod info {
+        tonic::include_proto!("thanos.info");
+    }
+}
+
+/// Generated messages of remote read.
+#[allow(missing_docs, clippy::all)]
+pub mod remote_read {
+    tonic::include_proto!("prometheus");
+}
+
+/// Generated messages of scrapes.
+#[allow(missing_docs, clippy::all)]
+pub mod exposition {
+    tonic::include_proto!("io.prometheus.client");
 }
