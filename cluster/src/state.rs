@@ -47,7 +47,7 @@ pub const NAME_BYTES_MAX: usize = 253;
 /// Most copies of a sample.
 pub const REPLICATION_FACTOR_MAX: u32 = 9;
 /// The [version](ClusterState::version) that this build can apply.
-pub const VERSION: u32 = 5;
+pub const VERSION: u32 = 6;
 
 /// A number that must not appear in a log.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -88,7 +88,7 @@ pub struct ClusterState {
     /// through the states of `steps`; from version 2 on, damage heals and copies can change; from
     /// version 3 on, blocks of others can be adopted; from version 4 on, they share lists of the
     /// bucket; from version 5 on, they share settings, record changes of routes, take routes
-    /// from a file and delete tenants.
+    /// from a file and delete tenants; from version 6 on, they store histograms and exemplars.
     #[serde(default)]
     pub version: u32,
     /// How blocks of others are read; `None` leaves out those that name no tenant.
@@ -242,6 +242,11 @@ impl ClusterState {
     /// Whether all nodes can read lists of the bucket that one of them made.
     pub fn shares_lists(&self) -> bool {
         self.version >= 4
+    }
+
+    /// Whether all nodes can read records with native histograms, and those of exemplars.
+    pub fn stores_histograms(&self) -> bool {
+        self.version >= 6
     }
 
     /// Whether as many nodes have registered as founded the cluster, so that rings may have tables.

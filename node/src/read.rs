@@ -14,6 +14,7 @@ pub(crate) mod convert;
 mod deleted;
 mod downsampled;
 mod error;
+mod exemplars;
 mod fanout;
 mod ha_pairs;
 mod head_pages;
@@ -37,6 +38,7 @@ pub(crate) mod views;
 
 pub use admission::Admission;
 pub use error::ReadError;
+pub use exemplars::{SeriesExemplars, selectors_of};
 pub use fanout::{Answer, Fanout, Sources};
 pub use querier::{Querier, QueryOptions, QueryParts};
 pub use running::{QuerierError, RunningQuery};

@@ -13,7 +13,9 @@ mod counting;
 mod ingester;
 pub mod lanes;
 pub mod membership;
+mod metadata;
 pub mod outcome;
+mod remote_write;
 pub mod replica;
 pub mod request;
 pub mod router;
@@ -23,3 +25,6 @@ pub mod tally;
 
 pub use builder::RequestBuilder;
 pub use ingester::{Ingester, WriteError};
+pub use metadata::SentMetadata;
+pub use proto::Times;
+pub use request::SeriesWriter;

@@ -14,6 +14,7 @@ mod add;
 mod bounds;
 mod buckets;
 mod compensation;
+pub(crate) mod flat;
 pub mod integer;
 mod resets;
 mod resolution;
@@ -23,6 +24,7 @@ mod validity;
 pub use add::{CompensatedHistogram, Incompatible, Merged};
 pub use bounds::Bucket;
 pub use buckets::{Buckets, Span};
+pub use flat::{BUCKETS_MAX, FlatHistogram, InvalidHistogram};
 pub use trim::Trim;
 pub use validity::HistogramError;
 
@@ -143,11 +145,14 @@ impl FloatHistogram {
         self.count.total_cmp(&other.count).then_with(|| self.bits().cmp(other.bits()))
     }
 
-    /// The bits of all numbers but the count.
+    /// The bits of all numbers but the count. Copies in different chunks have other empty buckets.
     fn bits(&self) -> impl Iterator<Item = u64> + '_ {
         let totals = [f64::from(self.schema), self.sum, self.zero_count, self.zero_threshold];
-        let buckets = self.positive.iter().chain(self.negative.iter());
-        let buckets = buckets.flat_map(|(index, count)| [f64::from(index), count]);
+        let buckets = [&self.positive, &self.negative].into_iter().flat_map(|side| {
+            let filled = side.iter().filter(|(_, count)| *count != 0.0);
+            // The end of a side is no index, so that buckets of different sides never compare.
+            filled.flat_map(|(index, count)| [f64::from(index), count]).chain([f64::INFINITY])
+        });
         let bounds = self.custom_values.iter().copied();
         totals.into_iter().chain(buckets).chain(bounds).map(f64::to_bits)
     }

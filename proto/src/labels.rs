@@ -263,6 +263,12 @@ fn check_pair_limits(name: &str, value: &str) -> Result<(), LabelsError> {
 }
 
 fn encode_pair(out: &mut Vec<u8>, name: &str, value: &str) {
+    put_label(out, name.as_bytes(), value.as_bytes());
+}
+
+/// Appends one label. A canonical set is its labels in order of their names, none of them empty.
+#[inline]
+pub fn put_label(out: &mut Vec<u8>, name: &[u8], value: &[u8]) {
     let n = name.len() as u64;
     let v = value.len() as u64;
     let inner = 2 + uvarint_len(n) + name.len() + uvarint_len(v) + value.len();
@@ -270,10 +276,10 @@ fn encode_pair(out: &mut Vec<u8>, name: &str, value: &str) {
     put_uvarint(out, inner as u64);
     out.push(0x0a);
     put_uvarint(out, n);
-    out.extend_from_slice(name.as_bytes());
+    out.extend_from_slice(name);
     out.push(0x12);
     put_uvarint(out, v);
-    out.extend_from_slice(value.as_bytes());
+    out.extend_from_slice(value);
 }
 
 /// Whether `bytes` are a canonical label set.

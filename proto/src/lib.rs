@@ -1,6 +1,7 @@
 //! The types and wire formats that crates and nodes share: label sets, samples, matchers, ids, the
 //! columnar record and the messages of the node-to-node RPCs. This crate does no I/O.
 
+pub mod exemplar;
 pub mod histogram;
 pub mod ids;
 pub mod kahan;
@@ -14,14 +15,16 @@ pub mod sample;
 pub mod tenant;
 pub mod throttle;
 pub mod varint;
+pub mod wire;
 
+pub use exemplar::Exemplar;
 pub use histogram::FloatHistogram;
 pub use ids::{ClusterId, Epoch, Incarnation, NodeId, SeriesId};
 pub use labels::{Labels, LabelsBuilder, LabelsError};
 pub use maps::{FixedMap, FixedSet, HashKey, KeyedMap};
 pub use matcher::{MatchOp, Matcher, MatcherError, Regexes};
 pub use record::{MetadataEntry, MetricType, SampleBatch};
-pub use sample::{STALE_NAN_BITS, Sample, cmp_values, greater_value, is_stale, same_value};
+pub use sample::{STALE_NAN_BITS, Sample, Times, cmp_values, greater_value, is_stale, same_value};
 pub use tenant::{TenantName, TenantNameError};
 
 /// Generated messages and services of `proto/*.proto`.

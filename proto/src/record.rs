@@ -1,11 +1,17 @@
 //! The columnar record: one tenant's samples of one request, as columns. Partitions write it to the
 //! journal, and nodes send it to their peers. Byte layout: `docs/formats/record.md`.
 
+mod exemplars;
+mod histograms;
+
 use bytes::Bytes;
 
 use crate::labels::{Labels, LabelsError};
 use crate::varint::{put_uvarint, put_varint, take_bytes, take_uvarint, take_varint};
 use crate::{Epoch, SeriesId, TenantName};
+
+pub use exemplars::ExemplarBatch;
+pub use histograms::HistogramColumns;
 
 /// Version byte of the layout that this module writes.
 pub const RECORD_VERSION: u8 = 1;
@@ -16,6 +22,7 @@ pub const RECORD_SERIES_MAX: usize = 1 << 20;
 
 const KIND_SAMPLES: u8 = 1;
 const KIND_METADATA: u8 = 2;
+const KIND_EXEMPLARS: u8 = 3;
 
 /// Why bytes are not a valid record.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
@@ -47,7 +54,7 @@ pub struct SampleBatch {
     pub epoch: Epoch,
     /// One id for each series; an id may occur more than once.
     pub ids: Vec<SeriesId>,
-    /// Number of samples of each series, parallel to `ids`, at least 1.
+    /// Number of floats of each series, parallel to `ids`; at least 1 unless it has histograms.
     pub counts: Vec<u32>,
     /// Milliseconds since the Unix epoch.
     pub timestamps: Vec<i64>,
@@ -59,6 +66,8 @@ pub struct SampleBatch {
     /// Whether the receiver takes its new series also beyond its share of the tenant's limit,
     /// because another replica has them. This is not encoded.
     pub beyond_quota: bool,
+    /// Native histograms of some of the series.
+    pub histograms: HistogramColumns,
 }
 
 impl SampleBatch {
@@ -73,6 +82,7 @@ impl SampleBatch {
             values: Vec::new(),
             labels: Vec::new(),
             beyond_quota: false,
+            histograms: HistogramColumns::default(),
         }
     }
 
@@ -83,6 +93,7 @@ impl SampleBatch {
         self.timestamps.clear();
         self.values.clear();
         self.labels.clear();
+        self.histograms.clear();
     }
 
     /// Adds a series; [`SampleBatch::push_sample`] then adds its samples.
@@ -107,7 +118,7 @@ impl SampleBatch {
         self.ids.len()
     }
 
-    /// Number of samples.
+    /// Number of float samples.
     pub fn samples(&self) -> usize {
         self.timestamps.len()
     }
@@ -137,6 +148,9 @@ impl SampleBatch {
             previous = u64::from(*index);
             put_slice(&mut plain, labels.as_bytes());
         }
+        if !self.histograms.is_empty() {
+            self.histograms.encode(&mut plain);
+        }
         seal(out, KIND_SAMPLES, &plain);
     }
 
@@ -164,6 +178,7 @@ impl SampleBatch {
         match Record::decode(bytes)? {
             Record::Samples(batch) => Ok(batch),
             Record::Metadata(_) => Err(RecordError::Malformed("metadata where samples belong")),
+            Record::Exemplars(_) => Err(RecordError::Malformed("exemplars where samples belong")),
         }
     }
 }
@@ -246,17 +261,37 @@ impl MetadataBatch {
     }
 }
 
-/// A record of either kind.
+/// A record of any kind.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Record {
     /// Samples.
     Samples(SampleBatch),
     /// Metadata.
     Metadata(MetadataBatch),
+    /// Exemplars.
+    Exemplars(ExemplarBatch),
 }
 
 impl Record {
-    /// Reads a record that [`SampleBatch::encode`] or [`MetadataBatch::encode`] wrote.
+    /// The tenant, and the epoch of its ring when the request was routed.
+    pub fn origin(&self) -> (&TenantName, Epoch) {
+        match self {
+            Record::Samples(SampleBatch { tenant, epoch, .. })
+            | Record::Metadata(MetadataBatch { tenant, epoch, .. })
+            | Record::Exemplars(ExemplarBatch { tenant, epoch, .. }) => (tenant, *epoch),
+        }
+    }
+
+    /// Appends the record to `out`.
+    pub fn encode(&self, out: &mut Vec<u8>) {
+        match self {
+            Record::Samples(batch) => batch.encode(out),
+            Record::Metadata(batch) => batch.encode(out),
+            Record::Exemplars(batch) => batch.encode(out),
+        }
+    }
+
+    /// Reads a record that [`Record::encode`] wrote.
     pub fn decode(bytes: &[u8]) -> Result<Record, RecordError> {
         let [version, kind, body @ ..] = bytes else {
             return Err(RecordError::Malformed("no header"));
@@ -269,6 +304,7 @@ impl Record {
         let record = match *kind {
             KIND_SAMPLES => Record::Samples(decode_samples(&mut rest)?),
             KIND_METADATA => Record::Metadata(decode_metadata(&mut rest)?),
+            KIND_EXEMPLARS => Record::Exemplars(ExemplarBatch::decode(&mut rest)?),
             _ => return Err(RecordError::Malformed("unknown kind")),
         };
         if rest.is_empty() { Ok(record) } else { Err(RecordError::Malformed("trailing bytes")) }
@@ -345,6 +381,13 @@ fn decode_samples(rest: &mut &[u8]) -> Result<SampleBatch, RecordError> {
     let bits = values.as_chunks::<8>().0.iter().map(|b| u64::from_le_bytes(*b));
     batch.values = bits.map(f64::from_bits).collect();
     decode_labels(rest, series, &mut batch.labels)?;
+    if !rest.is_empty() {
+        batch.histograms = HistogramColumns::decode(rest, series)?;
+    }
+    let mut without_floats = (0..series).filter(|index| batch.counts[*index] == 0);
+    if without_floats.any(|index| batch.histograms.of_series(index).is_empty()) {
+        return Err(RecordError::Malformed("sample count"));
+    }
     Ok(batch)
 }
 
@@ -357,7 +400,7 @@ fn decode_counts(
     counts.reserve(series);
     for _ in 0..series {
         let count = take_uvarint(rest).and_then(|n| u32::try_from(n).ok());
-        let count = count.filter(|n| *n > 0).ok_or(RecordError::Malformed("sample count"))?;
+        let count = count.ok_or(RecordError::Malformed("sample count"))?;
         samples += count as usize;
         counts.push(count);
     }
@@ -413,72 +456,4 @@ fn decode_metadata(rest: &mut &[u8]) -> Result<MetadataBatch, RecordError> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use proptest::prelude::*;
-
-    fn batch(series: &[(u128, Vec<(i64, f64)>)]) -> SampleBatch {
-        let mut batch = SampleBatch::new(TenantName::new("a").unwrap(), Epoch(7));
-        for (i, (id, samples)) in series.iter().enumerate() {
-            batch.push_series(SeriesId(*id));
-            for (t, v) in samples {
-                batch.push_sample(*t, *v);
-            }
-            if i % 2 == 0 {
-                let labels = Labels::from_pairs([("i", i.to_string())]).unwrap();
-                batch.labels.push((i as u32, labels));
-            }
-        }
-        batch
-    }
-
-    proptest! {
-        #[test]
-        fn samples_round_trip(
-            series in prop::collection::vec(
-                (any::<u128>(), prop::collection::vec((any::<i64>(), -1e9..1e9), 1..5)), 0..40)
-        ) {
-            let batch = batch(&series);
-            let mut bytes = Vec::new();
-            batch.encode(&mut bytes);
-            prop_assert_eq!(SampleBatch::decode(&bytes), Ok(batch));
-        }
-
-        #[test]
-        fn damaged_records_are_errors_or_records_but_no_panics(
-            at in 0usize..200, flip in 1u8.., cut in 0usize..200
-        ) {
-            let mut bytes = Vec::new();
-            batch(&[(1, vec![(1, 2.0), (2, 2.5)]), (9, vec![(1, 0.5)])]).encode(&mut bytes);
-            let length = bytes.len();
-            prop_assert!(Record::decode(&bytes[..cut % length]).is_err());
-            bytes[at % length] ^= flip;
-            let _ = Record::decode(&bytes);
-            let _ = Record::decode(&bytes[..cut % length]);
-            prop_assert!(Record::decode(&bytes[..cut % 6]).is_err());
-        }
-
-        #[test]
-        fn any_bytes_decode_without_a_panic(mut bytes: Vec<u8>, kind in 1u8..3) {
-            let plain = bytes.clone();
-            bytes.clear();
-            seal(&mut bytes, kind, &plain);
-            let _ = Record::decode(&bytes);
-        }
-    }
-
-    #[test]
-    fn metadata_round_trips() {
-        let entry = MetadataEntry {
-            family: "up".into(),
-            metric_type: MetricType::Gauge,
-            help: "Whether.".into(),
-            unit: String::new(),
-        };
-        let tenant = TenantName::new("b").unwrap();
-        let batch = MetadataBatch { tenant, epoch: Epoch(1), entries: vec![entry] };
-        let mut bytes = Vec::new();
-        batch.encode(&mut bytes);
-        assert_eq!(Record::decode(&bytes), Ok(Record::Metadata(batch)));
-    }
-}
+mod tests;

@@ -4,11 +4,19 @@
 //! encoding of [`crate::Labels`], which can be hashed as it is; only the labels of new series are
 //! parsed. Spec: Prometheus remote write 1.0, `prompb/remote.proto`.
 
+mod histogram;
+pub mod v2;
+
 use std::borrow::Cow;
 
+use crate::histogram::FlatHistogram;
 use crate::labels::{Labels, LabelsBuilder, LabelsError};
 use crate::record::{MetadataEntry, MetricType};
-use crate::varint::{put_uvarint, take_bytes, take_uvarint};
+use crate::varint::{put_uvarint, take_bytes};
+use crate::wire::{Field, put_bytes_field, put_double_field, put_varint_field, take_field};
+use crate::{Exemplar, Times};
+
+pub use histogram::{put_histogram, read_histogram};
 
 /// The body is no `WriteRequest`.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
@@ -48,6 +56,17 @@ pub enum Value {
     Exemplar,
     /// A native histogram, not decoded.
     Histogram,
+}
+
+/// A value of a series, in either version of the protocol.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Entry<'a> {
+    /// A float sample.
+    Sample(Times, f64),
+    /// The message of a native histogram, for [`read_histogram`].
+    Histogram(&'a [u8]),
+    /// The message of an exemplar, for [`read_exemplar`] or [`v2::Symbols::read_exemplar`].
+    Exemplar(&'a [u8]),
 }
 
 /// Walks over an uncompressed body.
@@ -104,7 +123,12 @@ impl<'a> RawSeries<'a> {
     /// The samples, exemplars and histograms, in the order of the wire. Label entries between them
     /// are skipped.
     pub fn values(&self) -> Values<'a> {
-        Values { rest: self.fields, offset: self.offset }
+        Values(self.entries())
+    }
+
+    /// The same, with the messages of exemplars and histograms.
+    pub fn entries(&self) -> Entries<'a> {
+        Entries { rest: self.fields, offset: self.offset }
     }
 
     /// Parses, sorts and checks the labels, in any order and encoding.
@@ -161,26 +185,44 @@ fn utf8(bytes: &[u8]) -> Result<&str, LabelsError> {
 }
 
 /// Iterator of [`RawSeries::values`]. It ends after the first error.
-pub struct Values<'a> {
-    rest: &'a [u8],
-    offset: usize,
-}
+pub struct Values<'a>(Entries<'a>);
 
 impl Iterator for Values<'_> {
     type Item = Result<Value, WalkError>;
 
     #[inline]
     fn next(&mut self) -> Option<Self::Item> {
+        Some(self.0.next()?.map(|entry| match entry {
+            Entry::Sample(times, value) => Value::Sample(times.time_ms, value),
+            Entry::Histogram(_) => Value::Histogram,
+            Entry::Exemplar(_) => Value::Exemplar,
+        }))
+    }
+}
+
+/// Iterator of [`RawSeries::entries`]. It ends after the first error.
+pub struct Entries<'a> {
+    rest: &'a [u8],
+    offset: usize,
+}
+
+impl<'a> Iterator for Entries<'a> {
+    type Item = Result<Entry<'a>, WalkError>;
+
+    #[inline]
+    fn next(&mut self) -> Option<Self::Item> {
         while !self.rest.is_empty() {
-            let value = match take_field(&mut self.rest) {
-                Some((2, Field::Bytes(sample))) => sample_value(sample),
-                Some((3, Field::Bytes(_))) => Some(Value::Exemplar),
-                Some((4, Field::Bytes(_))) => Some(Value::Histogram),
+            let entry = match take_field(&mut self.rest) {
+                Some((2, Field::Bytes(sample))) => read_sample(sample)
+                    // Only 2.0 has start timestamps.
+                    .map(|(times, value)| Entry::Sample(Times::at(times.time_ms), value)),
+                Some((3, Field::Bytes(exemplar))) => Some(Entry::Exemplar(exemplar)),
+                Some((4, Field::Bytes(histogram))) => Some(Entry::Histogram(histogram)),
                 Some((1, Field::Bytes(_))) => continue,
                 Some((1..=4, _)) | None => None,
                 Some(_) => continue,
             };
-            return Some(value.ok_or_else(|| {
+            return Some(entry.ok_or_else(|| {
                 self.rest = &[];
                 WalkError { what: "a broken sample", offset: self.offset }
             }));
@@ -190,18 +232,51 @@ impl Iterator for Values<'_> {
 }
 
 #[inline]
-fn sample_value(mut sample: &[u8]) -> Option<Value> {
-    let mut timestamp = 0;
+fn read_sample(mut sample: &[u8]) -> Option<(Times, f64)> {
+    let mut times = Times::default();
     let mut value = 0.0;
     while !sample.is_empty() {
         match take_field(&mut sample)? {
             (1, Field::Fixed64(bits)) => value = f64::from_bits(bits),
-            (2, Field::Varint(raw)) => timestamp = raw as i64,
+            (2, Field::Varint(raw)) => times.time_ms = raw as i64,
+            (3, Field::Varint(raw)) => times.start_ms = raw as i64,
             (1 | 2, _) => return None,
             _ => {}
         }
     }
-    Some(Value::Sample(timestamp, value))
+    Some((times, value))
+}
+
+/// Reads an exemplar of 1.0: its timestamp and value. `labels` gets its label entries. `None` if
+/// it is malformed.
+pub fn read_exemplar(message: &[u8], labels: &mut Vec<u8>) -> Option<(i64, f64)> {
+    labels.clear();
+    read_exemplar_with(message, |field| match field {
+        Field::Bytes(label) => {
+            put_bytes_field(labels, 1, label);
+            Some(())
+        }
+        _ => None,
+    })
+}
+
+/// Only the field of the labels differs between the versions.
+fn read_exemplar_with(
+    mut message: &[u8],
+    mut labels: impl FnMut(Field<'_>) -> Option<()>,
+) -> Option<(i64, f64)> {
+    let mut time_ms = 0;
+    let mut value = 0.0;
+    while !message.is_empty() {
+        match take_field(&mut message)? {
+            (1, field) => labels(field)?,
+            (2, Field::Fixed64(bits)) => value = f64::from_bits(bits),
+            (3, Field::Varint(raw)) => time_ms = raw as i64,
+            (2 | 3, _) => return None,
+            _ => {}
+        }
+    }
+    Some((time_ms, value))
 }
 
 /// Splits a `TimeSeries` into its label entries and the rest.
@@ -270,35 +345,6 @@ fn owned_text(bytes: &[u8]) -> String {
     std::str::from_utf8(bytes).unwrap_or_default().to_owned()
 }
 
-/// A protobuf field of any wire type.
-enum Field<'a> {
-    Varint(u64),
-    Fixed64(u64),
-    Bytes(&'a [u8]),
-    Fixed32,
-}
-
-/// Takes one field off the front: its number and content.
-#[inline]
-fn take_field<'a>(input: &mut &'a [u8]) -> Option<(u64, Field<'a>)> {
-    let key = take_uvarint(input)?;
-    let field = match key & 7 {
-        0 => Field::Varint(take_uvarint(input)?),
-        1 => {
-            let (bits, rest) = input.split_first_chunk::<8>()?;
-            *input = rest;
-            Field::Fixed64(u64::from_le_bytes(*bits))
-        }
-        2 => Field::Bytes(take_bytes(input)?),
-        5 => {
-            *input = input.split_first_chunk::<4>()?.1;
-            Field::Fixed32
-        }
-        _ => return None,
-    };
-    (key >> 3 != 0).then_some((key >> 3, field))
-}
-
 /// Writes `WriteRequest` bodies (uncompressed): for senders, tests and benches.
 #[derive(Default, Debug, Clone)]
 pub struct RequestWriter {
@@ -317,6 +363,29 @@ impl RequestWriter {
             put_entry(&mut series, 0x12, &sample);
         }
         put_entry(&mut self.out, 0x0a, &series);
+    }
+
+    /// Appends a series with native histograms.
+    pub fn histograms(&mut self, labels: &Labels, samples: &[(i64, FlatHistogram)]) {
+        let mut series = labels.as_bytes().to_vec();
+        for (time_ms, histogram) in samples {
+            let mut message = Vec::new();
+            put_histogram(&mut message, Times::at(*time_ms), histogram);
+            put_bytes_field(&mut series, 4, &message);
+        }
+        put_bytes_field(&mut self.out, 1, &series);
+    }
+
+    /// Appends a series with exemplars.
+    pub fn exemplars(&mut self, labels: &Labels, exemplars: &[Exemplar]) {
+        let mut series = labels.as_bytes().to_vec();
+        for exemplar in exemplars {
+            let mut message = exemplar.labels.as_bytes().to_vec();
+            put_double_field(&mut message, 2, exemplar.value);
+            put_varint_field(&mut message, 3, exemplar.timestamp_ms as u64);
+            put_bytes_field(&mut series, 3, &message);
+        }
+        put_bytes_field(&mut self.out, 1, &series);
     }
 
     /// Appends metadata of a metric family.

@@ -14,6 +14,23 @@ pub struct Sample {
     pub value: f64,
 }
 
+/// The times that a sender gives a sample, in milliseconds since the Unix epoch.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Times {
+    /// When it was taken.
+    pub time_ms: i64,
+    /// When its counter began; 0 if that is not known.
+    pub start_ms: i64,
+}
+
+impl Times {
+    /// A time without a start.
+    #[inline]
+    pub fn at(time_ms: i64) -> Times {
+        Times { time_ms, start_ms: 0 }
+    }
+}
+
 impl PartialEq for Sample {
     /// Bitwise: two NaNs with the same bits are the same sample.
     fn eq(&self, other: &Sample) -> bool {

@@ -146,6 +146,13 @@ pub fn write_texts(texts: &[String], out: &mut Vec<u8>) {
     out.push(b']');
 }
 
+/// A value as the API writes it, without quotes.
+pub fn sample_text(value: f64) -> String {
+    let mut text = Vec::new();
+    crate::numbers::write_sample(&mut text, value);
+    String::from_utf8_lossy(&text).into_owned()
+}
+
 /// Writes time and value of a scalar or string.
 fn write_pair(result: &QueryResult, out: &mut Vec<u8>) {
     if let Some((time, value)) = result.scalar() {

@@ -1,9 +1,9 @@
 //! Chunks: encoded samples of a series, in Prometheus' format.
 //!
-//! Floats are written and read as XOR chunks (encoding 1). Merges also write float histogram chunks
-//! (3) and the chunks of Thanos' downsampled blocks (0xff). Integer histogram chunks (2) and XOR2
-//! chunks (4) are only read. The experimental encodings (5 and 6) are an error, which names them;
-//! they are never skipped.
+//! Floats are written and read as XOR chunks (encoding 1), native histograms with integer (2) or
+//! float counts (3). Merges also write the chunks of Thanos' downsampled blocks (0xff). XOR2 chunks
+//! (4) are only read. The experimental encodings (5 and 6) are an error, which names them; they are
+//! never skipped.
 //!
 //! ```
 //! let mut chunk = storage::chunk::XorEncoder::default();
@@ -20,7 +20,9 @@
 mod aggregates;
 mod bits;
 mod histogram;
+pub(crate) mod merge;
 mod samples;
+mod writer;
 mod xor;
 mod xor2;
 
@@ -31,10 +33,12 @@ use crate::series::{Chunk, ChunkView, ENCODING_XOR};
 
 pub use aggregates::{Aggregates, ENCODING_AGGREGATES};
 pub(crate) use histogram::encoder::{
-    CHUNK_BUCKETS_MAX, bucket_count, encode_histograms, may_follow,
+    CHUNK_BUCKETS_MAX, HistogramEncoder, bucket_count, encode_histograms, may_follow,
 };
 pub use histogram::{ENCODING_FLOAT_HISTOGRAM, ENCODING_HISTOGRAM, HistogramIter};
-pub(crate) use samples::{Value, for_each_sample};
+pub use merge::merge_chunks;
+pub use samples::{Value, for_each_sample};
+pub use writer::ChunkWriter;
 pub use xor::{ChunkFull, XOR_HEADER_BYTES, XOR_SAMPLE_BYTES_MAX, XOR_SAMPLES_MAX, XorState};
 pub use xor2::{ENCODING_XOR2, Xor2Iter};
 

@@ -9,7 +9,7 @@
 //!   replay makes the same series, samples and parts.
 //! - When [`journal::Journal::wait_durable`] returns for [`Appended::position`], the samples of the
 //!   batch are durable, and so are the earlier copies that they duplicate.
-//! - After its chunks are merged with [`proto::greater_value`], a series has at most one value for
+//! - After its chunks are [merged](crate::chunk::merge_chunks), a series has at most one value for
 //!   a timestamp.
 //! - Locks are taken in the order partition, symbols; never two partitions at once. A lock is held
 //!   for one batch, one selection of candidates or [`options::LOCK_SLOTS_MAX`] slots.
@@ -20,7 +20,9 @@ mod append;
 mod checkpoint;
 mod chunks;
 mod cut;
+mod exemplars;
 mod frame;
+mod histograms;
 mod index;
 mod lines;
 mod memory;
@@ -52,16 +54,18 @@ use parking_lot::Mutex;
 use proto::SampleBatch;
 
 use crate::StorageError;
+use exemplars::Exemplars;
 use memory::Memory;
 use metadata::Metadata;
 use partition::{Partition, Shared};
-use replay::Replay;
+use replay::{Replay, Restored};
 use stage::JournalStage;
 use state_file::HeadState;
 
 pub use append::Appended;
 pub use checkpoint::Checkpointed;
 pub use cut::PartSeries;
+pub use exemplars::{ENCODING_EXEMPLARS, exemplars_in};
 pub use memory::{CUT_PERCENT, MemoryUse};
 pub use metadata::MetadataAppended;
 pub use options::{
@@ -92,6 +96,7 @@ pub struct Head {
     shared: Shared,
     journal: Arc<Journal>,
     metadata: Mutex<Metadata>,
+    exemplars: Mutex<Exemplars>,
     files: Arc<dyn Files>,
     dir: PathBuf,
     state: Arc<Mutex<HeadState>>,
@@ -146,7 +151,7 @@ impl Head {
             &mut |position, frame| replay.take(position, frame),
         )?;
         let without_checkpoint = replay.without_checkpoint();
-        let (partitions, metadata, replay_stats) = replay.finish();
+        let Restored { partitions, metadata, exemplars, stats: replay_stats } = replay.finish();
         // Without the lost frames a part may get its number a second time, and a cut would take
         // the old block for that of the new samples.
         if recovery.damaged.iter().any(|damage| !damage.maybe_unsynced) {
@@ -161,6 +166,7 @@ impl Head {
             shared,
             journal: Arc::new(journal),
             metadata: Mutex::new(metadata),
+            exemplars: Mutex::new(exemplars),
             files,
             dir: dir.to_owned(),
             state,
@@ -240,7 +246,9 @@ impl Head {
         let samples: usize = batch.counts.iter().map(|count| *count as usize).sum();
         let columns = batch.ids.len() == batch.counts.len()
             && samples == batch.timestamps.len()
-            && samples == batch.values.len();
+            && samples == batch.values.len()
+            && (batch.histograms.len().checked_sub(1))
+                .is_none_or(|last| batch.histograms.series(last) < batch.ids.len());
         if !columns || partition >= count {
             return Err(StorageError::Invalid("the columns of a batch do not fit".into()));
         }
@@ -267,6 +275,8 @@ impl Head {
                 piece.labels.push((piece.ids.len() as u32, set.clone()));
             }
             origins.push(index as u32);
+            let histograms = batch.histograms.of_series(index);
+            piece.histograms.extend(piece.ids.len(), &batch.histograms, histograms);
             piece.ids.push(id);
             piece.counts.push(timestamps.len() as u32);
             piece.timestamps.extend_from_slice(timestamps);
@@ -288,7 +298,7 @@ impl Head {
         &self.metadata
     }
 
-    /// Stream of metadata frames: one above that of the last partition.
+    /// Stream of the frames of metadata and exemplars: one above that of the last partition.
     fn metadata_stream(&self) -> u32 {
         self.partitions.len() as u32
     }

@@ -5,7 +5,6 @@
 //! one segment of the result are on the disk at a time. The result exists once its `meta.json`
 //! does.
 
-mod chunks;
 pub mod disk;
 mod downsample;
 mod input;

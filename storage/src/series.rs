@@ -99,6 +99,9 @@ pub struct Selection {
     /// Only the latest sample of each series within the time is needed. Sources may leave out
     /// earlier ones.
     pub latest_only: bool,
+    /// Asks for the exemplars of the series in place of their samples. Only heads have them; see
+    /// [`Head::select_exemplars`](crate::head::Head::select_exemplars).
+    pub exemplars: bool,
     /// Data may be downsampled to this resolution, in milliseconds; 0 asks for raw samples. Data
     /// that exists only in a coarser one is read as well.
     pub resolution_max_ms: i64,

@@ -12,7 +12,7 @@ use super::table::DefaultValue::{Computed, Text, Unset};
 use super::table::{Kind, Section, Setting};
 use super::value::{
     Reason, duration, duration_text, header_name, label_name, lasting, path, path_text, size,
-    size_text, tenant, within,
+    size_text, switch, tenant, within,
 };
 use super::{NodeConfig, PeerTrust};
 
@@ -46,6 +46,8 @@ pub struct ReceiveConfig {
     pub accept_age: Duration,
     /// Newest sample that is accepted, ahead of cluster time.
     pub accept_ahead: Duration,
+    /// Whether a start timestamp becomes a sample of value 0.
+    pub start_timestamps: bool,
     /// Largest request body before decompression.
     pub request_bytes_max: u64,
     /// Largest request body after decompression.
@@ -219,6 +221,18 @@ pub(super) const RECEIVE: Section = Section {
             hidden: false,
             set: |config, values| values.put(&mut config.receive.accept_ahead, duration),
             get: |config| vec![duration_text(config.receive.accept_ahead)],
+        },
+        Setting {
+            name: "receive.start-timestamps",
+            kind: Kind::Bool,
+            default: Text("true"),
+            example: "false",
+            help: "Store a 0 at the time when a new counter began, if its sender says when.",
+            more: "Then rate counts its first increase. Turn it off for senders whose starts are \
+                   wrong.",
+            hidden: false,
+            set: |config, values| values.put(&mut config.receive.start_timestamps, switch),
+            get: |config| vec![config.receive.start_timestamps.to_string()],
         },
         Setting {
             name: "receive.request-timeout",

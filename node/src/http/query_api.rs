@@ -11,6 +11,7 @@ use crate::server::endpoints::unrouted;
 mod answer;
 mod cardinality;
 mod evaluate;
+mod exemplars;
 mod form;
 mod labels;
 mod language;
@@ -51,9 +52,7 @@ pub fn configure(config: &mut web::ServiceConfig) {
         .service(web::resource("/labels").get(labels::names).post(labels::names))
         .route("/label/{name}/values", web::get().to(labels::values))
         .route("/metadata", web::get().to(labels::metadata))
-        .service(
-            web::resource("/query_exemplars").get(language::exemplars).post(language::exemplars),
-        )
+        .service(web::resource("/query_exemplars").get(exemplars::query).post(exemplars::query))
         .service(web::resource("/format_query").get(language::format).post(language::format))
         .service(web::resource("/parse_query").get(language::tree).post(language::tree))
         .route("/rules", web::get().to(status::no_rules))

@@ -18,13 +18,20 @@ use crate::write::{Ingester, WriteError};
 /// Seconds that a client should wait before it sends a refused request again.
 const RETRY_AFTER_SECONDS: u32 = 1;
 
+/// The headers that count floats, histograms and exemplars.
+const WRITTEN_HEADERS: [HeaderName; 3] = [
+    HeaderName::from_static("x-prometheus-remote-write-samples-written"),
+    HeaderName::from_static("x-prometheus-remote-write-histograms-written"),
+    HeaderName::from_static("x-prometheus-remote-write-exemplars-written"),
+];
+
 /// The former name of [`Ingester`].
 #[deprecated(note = "use node::write::Ingester")]
 pub type WriteEdge = Ingester;
 
 /// Why nothing was acknowledged.
 #[derive(Debug, thiserror::Error)]
-enum Refusal {
+pub(super) enum Refusal {
     #[error("{0}")]
     Bad(String),
     #[error("{0}")]
@@ -35,6 +42,13 @@ enum Refusal {
     OtherTenant(String, TenantName),
     #[error(transparent)]
     Write(#[from] WriteError),
+}
+
+/// The versions of remote write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Version {
+    One,
+    Two,
 }
 
 /// Mounts the write paths.
@@ -59,18 +73,29 @@ async fn receive(
     ingester: web::Data<Ingester>,
 ) -> HttpResponse {
     let started = Instant::now();
-    let response = match write(&ingester, &request, payload).await {
-        Ok(outcome) => respond(&outcome),
-        Err(refusal) => {
-            if ingester.metrics.is_log_due("refused write") {
-                let address = request.peer_addr();
-                tracing::warn!(?address, "a write was refused: {refusal}");
-            }
-            refuse(&refusal)
-        }
-    };
-    ingester.metrics.write_seconds.observe(started.elapsed().as_secs_f64());
+    let written = write(&ingester, &request, payload).await;
+    observe(&ingester, &request, started, written.as_ref().err());
+    let mut response = written.as_ref().map_or_else(refuse, respond);
+    if matches!(version_of(request.headers()), Ok(Version::Two)) {
+        insert_counts(response.headers_mut(), written.as_ref().ok());
+    }
     response
+}
+
+/// Times a write, and logs some of those that are refused.
+pub(super) fn observe(
+    ingester: &Ingester,
+    request: &HttpRequest,
+    started: Instant,
+    refusal: Option<&Refusal>,
+) {
+    if let Some(refusal) = refusal
+        && ingester.metrics.is_log_due("refused write")
+    {
+        let address = request.peer_addr();
+        tracing::warn!(?address, "a write was refused: {refusal}");
+    }
+    ingester.metrics.write_seconds.observe(started.elapsed().as_secs_f64());
 }
 
 async fn write(
@@ -78,19 +103,34 @@ async fn write(
     request: &HttpRequest,
     payload: web::Payload,
 ) -> Result<WriteOutcome, Refusal> {
-    let headers = request.headers();
-    // As the header Content-Type may be missing, a browser would send a page's request without a
-    // preflight. Senders of metrics have no Origin.
-    if headers.contains_key(ORIGIN) {
-        return Err(Refusal::WebPage);
-    }
-    check_types(headers)?;
+    check_origin(request)?;
+    let version = version_of(request.headers())?;
+    let tenant = writer_of(ingester, request)?;
+    let written =
+        ingester.write_body(&tenant, length_of(request), payload, |builder, body| match version {
+            Version::One => builder.remote_write(body),
+            Version::Two => builder.remote_write_2(body),
+        });
+    Ok(written.await?)
+}
+
+/// As the header Content-Type may be missing, a browser would send a page's request without a
+/// preflight. Senders of metrics have no Origin.
+fn check_origin(request: &HttpRequest) -> Result<(), Refusal> {
+    if request.headers().contains_key(ORIGIN) { Err(Refusal::WebPage) } else { Ok(()) }
+}
+
+/// The tenant that a request may write as.
+pub(super) fn writer_of(ingester: &Ingester, request: &HttpRequest) -> Result<TenantName, Refusal> {
+    check_origin(request)?;
     let tenant = tenant(ingester, request)?;
     report_ignored(request, &ingester.tenant_header, &[&tenant], &ingester.metrics);
-    let length = headers.get(CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse().ok());
-    let written =
-        ingester.write_body(&tenant, length, payload, |builder, body| builder.remote_write(body));
-    Ok(written.await?)
+    Ok(tenant)
+}
+
+/// The size of the body that the sender announced.
+pub(super) fn length_of(request: &HttpRequest) -> Option<usize> {
+    request.headers().get(CONTENT_LENGTH)?.to_str().ok()?.parse().ok()
 }
 
 /// The tenant that the header names. Without it the user's only one, or the default one.
@@ -116,61 +156,95 @@ fn tenant(ingester: &Ingester, request: &HttpRequest) -> Result<TenantName, Refu
     }
 }
 
+/// The header that says what an ack rests on.
+pub(super) fn durable_header(outcome: &WriteOutcome) -> (&'static str, String) {
+    ("X-Granary-Durable", format!("copies={}; epoch={}", outcome.copies, outcome.epoch))
+}
+
 fn respond(outcome: &WriteOutcome) -> HttpResponse {
     let rejections = &outcome.rejections;
-    let durable = format!("copies={}; epoch={}", outcome.copies, outcome.epoch);
     if rejections.is_empty() {
-        return HttpResponse::NoContent().insert_header(("X-Granary-Durable", durable)).finish();
+        return HttpResponse::NoContent().insert_header(durable_header(outcome)).finish();
     }
     HttpResponse::BadRequest()
-        .insert_header(("X-Granary-Durable", durable))
+        .insert_header(durable_header(outcome))
         .content_type("text/plain; charset=utf-8")
         .body(rejection_text(rejections))
 }
 
-/// A write that may succeed later gets 503 and never 429: Prometheus drops the samples of a 429.
-fn refuse(refusal: &Refusal) -> HttpResponse {
-    let status = match refusal {
-        Refusal::Bad(_) | Refusal::Write(WriteError::Invalid(_)) => StatusCode::BAD_REQUEST,
-        Refusal::WebPage | Refusal::OtherTenant(..) => StatusCode::FORBIDDEN,
-        Refusal::Write(WriteError::TooLarge(_)) => StatusCode::PAYLOAD_TOO_LARGE,
-        Refusal::Unsupported(_) => StatusCode::UNSUPPORTED_MEDIA_TYPE,
-        Refusal::Write(WriteError::Unavailable(_) | WriteError::SlowBody) => {
-            StatusCode::SERVICE_UNAVAILABLE
+/// Tells a sender of 2.0 what is durable. Without an outcome nothing counts.
+fn insert_counts(headers: &mut HeaderMap, outcome: Option<&WriteOutcome>) {
+    let counts = outcome.map_or([0; 3], |outcome| {
+        [outcome.samples.saturating_sub(outcome.histograms), outcome.histograms, outcome.exemplars]
+    });
+    for (name, count) in WRITTEN_HEADERS.into_iter().zip(counts) {
+        headers.insert(name, count.into());
+    }
+}
+
+impl Refusal {
+    /// A write that may succeed later gets 503 and never 429: Prometheus drops the samples of a 429.
+    pub(super) fn status(&self) -> StatusCode {
+        match self {
+            Refusal::Bad(_) | Refusal::Write(WriteError::Invalid(_)) => StatusCode::BAD_REQUEST,
+            Refusal::WebPage | Refusal::OtherTenant(..) => StatusCode::FORBIDDEN,
+            Refusal::Write(WriteError::TooLarge(_)) => StatusCode::PAYLOAD_TOO_LARGE,
+            Refusal::Unsupported(_) => StatusCode::UNSUPPORTED_MEDIA_TYPE,
+            Refusal::Write(WriteError::Unavailable(_) | WriteError::SlowBody) => {
+                StatusCode::SERVICE_UNAVAILABLE
+            }
         }
-    };
-    let mut response = HttpResponse::build(status);
-    // Prometheus takes the time in place of its own backoff, which spares an overloaded node more.
-    let is_overloaded = matches!(
-        refusal,
-        Refusal::Write(WriteError::Unavailable(
-            Unavailable::Overloaded(_) | Unavailable::Deadline { .. }
-        ))
-    );
-    if status == StatusCode::SERVICE_UNAVAILABLE && !is_overloaded {
-        response.insert_header((RETRY_AFTER, RETRY_AFTER_SECONDS));
+    }
+
+    /// Seconds until the sender should try again. Prometheus takes them in place of its own
+    /// backoff, which spares an overloaded node more.
+    pub(super) fn retry_after(&self) -> Option<u32> {
+        let is_overloaded = matches!(
+            self,
+            Refusal::Write(WriteError::Unavailable(
+                Unavailable::Overloaded(_) | Unavailable::Deadline { .. }
+            ))
+        );
+        let may_succeed = self.status() == StatusCode::SERVICE_UNAVAILABLE;
+        (may_succeed && !is_overloaded).then_some(RETRY_AFTER_SECONDS)
+    }
+}
+
+fn refuse(refusal: &Refusal) -> HttpResponse {
+    let mut response = HttpResponse::build(refusal.status());
+    if let Some(seconds) = refusal.retry_after() {
+        response.insert_header((RETRY_AFTER, seconds));
     }
     response.content_type("text/plain; charset=utf-8").body(format!("{refusal}\n"))
 }
 
-/// Accepts remote write 1.0 with snappy; a missing header means the same.
-fn check_types(headers: &HeaderMap) -> Result<(), Refusal> {
-    if let Some(kind) = lowercase_of(headers, &CONTENT_TYPE) {
-        let mut parts = kind.split(';').map(str::trim);
-        let protobuf = parts.next() == Some("application/x-protobuf");
-        let message = parts.find_map(|part| part.strip_prefix("proto="));
-        if !protobuf || message.is_some_and(|m| m != "prometheus.writerequest") {
-            return Err(Refusal::Unsupported(format!(
-                "the content type {kind:?} is not supported; send application/x-protobuf \
-                 (remote write 1.0, prometheus.WriteRequest)"
-            )));
-        }
-    }
+/// Accepts remote write with snappy. Missing headers mean 1.0 and snappy.
+fn version_of(headers: &HeaderMap) -> Result<Version, Refusal> {
+    let version = match lowercase_of(headers, &CONTENT_TYPE) {
+        None => Version::One,
+        Some(kind) => version_named(&kind).ok_or_else(|| {
+            Refusal::Unsupported(format!(
+                "the content type {kind:?} is not supported; send application/x-protobuf for \
+                 remote write 1.0, with ;proto=io.prometheus.write.v2.Request for 2.0"
+            ))
+        })?,
+    };
     match lowercase_of(headers, &CONTENT_ENCODING) {
         Some(encoding) if encoding != "snappy" => Err(Refusal::Unsupported(format!(
             "the content encoding {encoding:?} is not supported; send snappy (block format)"
         ))),
-        _ => Ok(()),
+        _ => Ok(version),
+    }
+}
+
+fn version_named(content_type: &str) -> Option<Version> {
+    let mut parts = content_type.split(';').map(str::trim);
+    parts.next().filter(|kind| *kind == "application/x-protobuf")?;
+    let message = parts.find_map(|part| part.strip_prefix("proto="));
+    match message.map(|message| message.trim_matches('"')) {
+        None | Some("prometheus.writerequest") => Some(Version::One),
+        Some("io.prometheus.write.v2.request") => Some(Version::Two),
+        Some(_) => None,
     }
 }
 
@@ -182,6 +256,8 @@ fn lowercase_of(headers: &HeaderMap, name: &HeaderName) -> Option<String> {
 mod tests {
     use super::*;
     use actix_web::http::header::HeaderValue;
+
+    const V2: &str = "application/x-protobuf;proto=io.prometheus.write.v2.Request";
 
     fn headers(kind: &'static str, encoding: &'static str) -> HeaderMap {
         let mut headers = HeaderMap::new();
@@ -212,16 +288,19 @@ mod tests {
     }
 
     #[test]
-    fn only_remote_write_1_with_snappy_is_taken() {
-        assert!(check_types(&headers("application/x-protobuf", "snappy")).is_ok());
-        let v1 = "application/x-protobuf; proto=prometheus.WriteRequest";
-        assert!(check_types(&headers(v1, "snappy")).is_ok());
-        let v2 = "application/x-protobuf;proto=io.prometheus.write.v2.Request";
-        assert!(matches!(check_types(&headers(v2, "snappy")), Err(Refusal::Unsupported(_))));
-        let json = headers("application/json", "snappy");
-        assert!(matches!(check_types(&json), Err(Refusal::Unsupported(_))));
-        let gzip = headers("application/x-protobuf", "gzip");
-        assert!(matches!(check_types(&gzip), Err(Refusal::Unsupported(_))));
-        assert!(check_types(&HeaderMap::new()).is_ok());
+    fn the_content_type_names_the_version_and_only_snappy_is_taken() {
+        for (kind, encoding, version) in [
+            ("application/x-protobuf", "snappy", Some(Version::One)),
+            ("application/x-protobuf; proto=prometheus.WriteRequest", "snappy", Some(Version::One)),
+            (V2, "snappy", Some(Version::Two)),
+            (V2, "zstd", None),
+            ("application/x-protobuf;proto=io.prometheus.write.v3.Request", "snappy", None),
+            ("application/json", "snappy", None),
+            ("application/x-protobuf", "gzip", None),
+        ] {
+            let found = version_of(&headers(kind, encoding)).map_err(|refusal| refusal.status());
+            assert_eq!(found, version.ok_or(StatusCode::UNSUPPORTED_MEDIA_TYPE), "{kind}");
+        }
+        assert_eq!(version_of(&HeaderMap::new()).unwrap(), Version::One);
     }
 }

@@ -60,18 +60,9 @@ impl ClusterReplicas {
             return Err(ReplicaError(text.to_owned()));
         };
         let mut encoded = Vec::new();
-        let mut beyond_quota = false;
-        let (tenant, epoch) = match &record {
-            Record::Samples(batch) => {
-                beyond_quota = batch.beyond_quota;
-                batch.encode(&mut encoded);
-                (&batch.tenant, batch.epoch)
-            }
-            Record::Metadata(batch) => {
-                batch.encode(&mut encoded);
-                (&batch.tenant, batch.epoch)
-            }
-        };
+        record.encode(&mut encoded);
+        let beyond_quota = matches!(&record, Record::Samples(batch) if batch.beyond_quota);
+        let (tenant, epoch) = record.origin();
         let encoded = Bytes::from(encoded);
         let call = self.cluster.call(node, |header| {
             let request = AppendRequest {

@@ -69,6 +69,10 @@ impl StorageReplica {
 impl LocalReplica for StorageReplica {
     /// Reads the head first. Samples that are cut meanwhile are then found twice, and never missed.
     fn select(&self, selection: &Selection) -> Result<LocalSeries, StorageError> {
+        if selection.exemplars {
+            let series = vec![self.head.select_exemplars(selection)?];
+            return Ok(LocalSeries { series, ..LocalSeries::default() });
+        }
         let partitions = self.head.partitions();
         let mut series: Vec<PackedSeries> = Vec::with_capacity(partitions);
         let mut found = 0;

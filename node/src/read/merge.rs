@@ -111,6 +111,13 @@ impl Merged {
         read_replicas(&replicas, wanted, &self.slot, columns)
     }
 
+    /// The chunks of all copies of series `index`.
+    pub(super) fn all_chunks(&self, index: usize) -> impl Iterator<Item = ChunkView<'_>> {
+        let Series { first, further, .. } = &self.series[index];
+        let further = &self.further[further.start as usize..further.end as usize];
+        std::iter::once(first).chain(further).flat_map(|copy| self.chunks(*copy))
+    }
+
     fn chunks(&self, copy: Copy) -> impl Iterator<Item = ChunkView<'_>> {
         self.group(copy).chunks(copy.index as usize)
     }

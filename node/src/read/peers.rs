@@ -64,6 +64,7 @@ impl RemoteReplicas for PeerReplicas {
             end_ms: selection.end_ms,
             labels_only: selection.labels_only,
             latest_only: selection.latest_only,
+            exemplars: selection.exemplars,
             bytes_max: budget.map_or(0, |budget| budget.left().max(1)),
             cpu_payer: slot.cpu_payer(),
             except_blocks: selection.except_blocks.iter().flat_map(Ulid::to_bytes).collect(),

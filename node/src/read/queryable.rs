@@ -69,11 +69,12 @@ impl Fanout {
         let own = self.selection_at(None, selection).into_owned();
         let (sender, read) = oneshot::channel();
         let read = read.map(|sent| sent.unwrap_or(Ok(BTreeSet::new()))).shared();
-        let bucket = self.sources.bucket.as_ref().map(|bucket| BucketQuestion {
+        let bucket = self.sources.bucket.as_ref().filter(|_| !selection.exemplars);
+        let bucket = bucket.map(|bucket| BucketQuestion {
             ask: Box::new(move |share| self.select_stored(bucket, selection, share, read.clone())),
         });
         let asked = self.ask(
-            TimeRange { start_ms: selection.start_ms, end_ms: selection.end_ms },
+            TimeRange::of_samples(selection),
             &selection.tenants,
             move |replica| {
                 let found = replica.select(&own).map_err(ReadError::from);

@@ -163,7 +163,7 @@ impl RunningQuery<'_> {
         self.in_time(computed).await?.ok_or(QuerierError::Panicked)
     }
 
-    async fn read<T>(
+    pub(super) async fn read<T>(
         &self,
         step: impl Future<Output = Result<T, impl Into<QuerierError>>>,
     ) -> Result<T, QuerierError> {

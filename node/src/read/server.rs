@@ -34,7 +34,10 @@ pub async fn select(
     admission: &Admission,
     request: SelectRequest,
 ) -> Result<SelectStream, Status> {
-    let times = TimeRange { start_ms: request.start_ms, end_ms: request.end_ms };
+    let times = match request.exemplars {
+        true => TimeRange::TIMELESS,
+        false => TimeRange { start_ms: request.start_ms, end_ms: request.end_ms },
+    };
     let slot = enter(admission, &request.tenants, &request.cpu_payer, request.bytes_max).await;
     let budget = slot.budget.clone();
     let blocking = replica.blocking();
@@ -43,6 +46,7 @@ pub async fn select(
         let mut selection = selection_in(matchers, tenants, *start_ms, *end_ms)?;
         selection.labels_only = request.labels_only;
         selection.latest_only = request.latest_only;
+        selection.exemplars = request.exemplars;
         let (except, _) = request.except_blocks.as_chunks();
         selection.except_blocks = except.iter().copied().map(Ulid::from_bytes).collect();
         selection.budget = Some(budget);

@@ -35,6 +35,12 @@ impl TimeRange {
     pub const ALWAYS: TimeRange = TimeRange { start_ms: i64::MIN, end_ms: i64::MAX };
     /// For metadata, which has no time and is in no block.
     pub const TIMELESS: TimeRange = TimeRange { start_ms: i64::MAX, end_ms: i64::MAX };
+
+    /// The times whose samples a selection needs. Exemplars, like metadata, need none.
+    pub(super) fn of_samples(selection: &Selection) -> TimeRange {
+        let Selection { start_ms, end_ms, exemplars, .. } = *selection;
+        if exemplars { TimeRange::TIMELESS } else { TimeRange { start_ms, end_ms } }
+    }
 }
 
 /// Whether a replica's answer counts towards completeness.
@@ -352,6 +358,10 @@ pub trait Views: Send + Sync {
     /// The tenants of which a node has only deleted samples; `None` is this node.
     fn tenants_to_clear(&self, _node: Option<NodeId>) -> Vec<String> {
         Vec::new()
+    }
+    /// Whether all nodes can be asked for exemplars. Until then none are stored.
+    fn stores_exemplars(&self) -> bool {
+        true
     }
     /// Whether the cluster has a bucket, whatever this node's flags say.
     fn has_bucket(&self) -> bool {

@@ -76,6 +76,10 @@ impl Views for ClusterViews {
         all.map(|(tenant, _)| tenant.clone()).collect()
     }
 
+    fn stores_exemplars(&self) -> bool {
+        self.0.state().stores_histograms()
+    }
+
     fn has_bucket(&self) -> bool {
         self.0.state().bucket().is_some()
     }

@@ -25,11 +25,11 @@ use crate::server::prefix::Prefixes;
 use crate::tenants::fair_budget::FairBudget;
 use crate::tenants::limits::TenantLimits;
 use crate::tenants::quota::Quota;
-use crate::write::Ingester;
 use crate::write::alias::Aliases;
 use crate::write::lanes::Lanes;
 use crate::write::membership::ClusterRouting;
 use crate::write::router::{Router, RouterOptions};
+use crate::write::{Ingester, SentMetadata};
 
 /// HTTP workers of the query and admin edge.
 const ADMIN_WORKERS: usize = 2;
@@ -170,6 +170,8 @@ impl Start {
             router,
             routing,
             aliases,
+            sent_metadata: SentMetadata::default(),
+            adds_start_zeros: receive.start_timestamps,
             quota: edges.quota.clone(),
             tenant_header: receive.tenant_header.clone(),
             default_tenant: receive.default_tenant.clone(),

@@ -33,6 +33,10 @@ pub struct TenantLimits {
     pub request_series_max: usize,
     /// `samples_limit` of a request.
     pub request_samples_max: usize,
+    /// `max_native_histogram_buckets` of one sample, without empty ones.
+    pub histogram_buckets_max: usize,
+    /// `max_exemplars` that are kept.
+    pub exemplars_max: u64,
 }
 
 impl Default for TenantLimits {
@@ -45,6 +49,8 @@ impl Default for TenantLimits {
             request_bytes_max: usize::MAX,
             request_series_max: usize::MAX,
             request_samples_max: usize::MAX,
+            histogram_buckets_max: 1024,
+            exemplars_max: 100_000,
         }
     }
 }

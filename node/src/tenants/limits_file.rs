@@ -102,6 +102,11 @@ struct Entry {
     max_label_value_length: Option<usize>,
     #[serde(deserialize_with = "count")]
     max_labels_size_bytes: Option<usize>,
+    #[serde(deserialize_with = "count")]
+    max_native_histogram_buckets: Option<usize>,
+    /// Here 0 means "none", as in Prometheus, Thanos and Mimir.
+    #[serde(deserialize_with = "count")]
+    max_exemplars: Option<u64>,
     #[serde(deserialize_with = "or_default")]
     request: RequestEntry,
 }
@@ -137,6 +142,11 @@ impl Entry {
             request_bytes_max: limit(self.request.size_bytes_limit, others.request_bytes_max),
             request_series_max: limit(self.request.series_limit, others.request_series_max),
             request_samples_max: limit(self.request.samples_limit, others.request_samples_max),
+            histogram_buckets_max: limit(
+                self.max_native_histogram_buckets,
+                others.histogram_buckets_max,
+            ),
+            exemplars_max: self.max_exemplars.unwrap_or(others.exemplars_max),
             labels: LabelLimits {
                 names_max: limit(self.max_label_names_per_series, labels.names_max),
                 name_bytes_max: limit(self.max_label_name_length, labels.name_bytes_max),

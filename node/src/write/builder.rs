@@ -1,67 +1,159 @@
 //! Collects the series of one write, within the size limits of its tenant and the memory budget.
 
-use bytes::Bytes;
-use proto::remote_write::Value;
-use proto::{Labels, TenantName};
+use bytes::BytesMut;
+use proto::{KeyedMap, Labels, MetadataEntry, MetricType, TenantName, Times};
+use tokio::time::Instant;
 
+use super::SeriesWriter;
 use super::ingester::{Ingester, WriteError, no_room};
-use super::request::{REQUEST_SERIES_MAX, Request, SeriesRules};
+use super::metadata::{MetadataKey, key_of};
+use super::request::{
+    AcceptedTime, METADATA_ENTRIES_MAX, METADATA_ENTRY_BYTES_MAX, REQUEST_SERIES_MAX, Request,
+    SeriesRules,
+};
 use crate::tenants::fair_budget::Held;
 use crate::tenants::limits::TenantLimits;
+
+/// Labels are kept in buffers of this size, and small amounts of memory are reserved in such steps.
+const STEP_BYTES: usize = 64 << 10;
 
 /// A write that is being decoded. Samples that can never be accepted are no error here: the outcome
 /// of the write names them.
 pub struct RequestBuilder<'a> {
     ingester: &'a Ingester,
-    limits: &'a TenantLimits,
-    rules: SeriesRules<'a>,
-    request: Request,
+    pub(super) rules: SeriesRules<'a>,
+    pub(super) request: Request,
     /// Memory of the decoded request.
     permit: Option<Held>,
+    /// Bytes of the decompressed body.
+    body_bytes: usize,
+    /// These, and what is written out from them.
     decoded_bytes: usize,
+    /// How many of [`Request::rich_bytes`] are among them.
+    rich_bytes: usize,
+    /// The rest of the buffer for labels.
+    labels: BytesMut,
+    /// The entries that [`RequestBuilder::metadata`] added.
+    metadata: KeyedMap<MetadataKey, ()>,
+    began: Instant,
+}
+
+/// A write that is decoded.
+pub(super) struct Built {
+    pub request: Request,
+    pub permit: Option<Held>,
+    /// The metadata to remember once it is durable.
+    pub metadata: Vec<MetadataKey>,
 }
 
 impl<'a> RequestBuilder<'a> {
     pub(super) fn new(
         ingester: &'a Ingester,
         tenant: &TenantName,
-        limits: &'a TenantLimits,
         rules: SeriesRules<'a>,
     ) -> RequestBuilder<'a> {
-        let request = Request::empty(tenant.clone());
-        RequestBuilder { ingester, limits, rules, request, permit: None, decoded_bytes: 0 }
+        RequestBuilder {
+            ingester,
+            rules,
+            request: Request::empty(tenant.clone()),
+            permit: None,
+            body_bytes: 0,
+            decoded_bytes: 0,
+            rich_bytes: 0,
+            labels: BytesMut::new(),
+            metadata: KeyedMap::default(),
+            began: Instant::now(),
+        }
+    }
+
+    /// The time in which samples are accepted.
+    pub fn accepted(&self) -> AcceptedTime {
+        self.rules.accepted
     }
 
     /// Adds timestamps and values of one series.
     pub fn series(&mut self, labels: &Labels, samples: &[(i64, f64)]) -> Result<(), WriteError> {
-        check_count("series", self.request.series() + 1, REQUEST_SERIES_MAX, "a fixed limit")?;
-        self.reserve(labels.as_bytes().len() + size_of_val(samples))?;
-        let values = samples.iter().map(|(time, value)| Ok(Value::Sample(*time, *value)));
-        self.request.take_series(labels.as_bytes(), || labels.to_bytes(), values, &self.rules)
+        self.check_series()?;
+        self.reserve_body(labels.as_bytes().len() + size_of_val(samples))?;
+        let mut writer = SeriesWriter::new(&mut self.request, &self.rules, labels.as_bytes());
+        samples.iter().for_each(|(time_ms, value)| writer.sample(Times::at(*time_ms), *value));
+        writer.finish(|| labels.to_bytes());
+        Ok(())
     }
 
-    /// Adds the series and metadata of a remote write 1.0 body in snappy's block format.
-    pub fn remote_write(&mut self, body: &[u8]) -> Result<(), WriteError> {
-        let length = snap::raw::decompress_len(body).map_err(not_snappy)?;
-        self.reserve(length)?;
-        let mut decoded = vec![0; length];
-        let written =
-            snap::raw::Decoder::new().decompress(body, &mut decoded).map_err(not_snappy)?;
-        decoded.truncate(written);
-        let taken = self.request.take_body(&Bytes::from(decoded), &self.rules);
-        taken.map_err(|error| WriteError::Invalid(error.to_string()))
+    /// Adds what `fill` writes of one series. `labels` are entries as in remote write 1.0, at best
+    /// [canonical](proto::labels::put_label).
+    #[inline]
+    pub fn series_with(
+        &mut self,
+        labels: &[u8],
+        fill: impl FnOnce(&mut SeriesWriter<'_>),
+    ) -> Result<(), WriteError> {
+        self.check_series()?;
+        let mut writer = SeriesWriter::new(&mut self.request, &self.rules, labels);
+        fill(&mut writer);
+        writer.finish(|| {
+            if self.labels.capacity() < labels.len() {
+                self.labels = BytesMut::with_capacity(labels.len().max(STEP_BYTES));
+            }
+            self.labels.extend_from_slice(labels);
+            self.labels.split().freeze()
+        });
+        let grown = self.take_rich_bytes();
+        self.reserve(labels.len() + grown)
     }
 
-    /// Charges decoded bytes, before they are allocated.
-    fn reserve(&mut self, bytes: usize) -> Result<(), WriteError> {
-        self.decoded_bytes = self.decoded_bytes.saturating_add(bytes);
-        let total = self.decoded_bytes;
-        check_count(
-            "bytes decompressed",
-            total,
-            self.limits.request_bytes_max,
-            "size_bytes_limit",
-        )?;
+    #[inline]
+    fn check_series(&self) -> Result<(), WriteError> {
+        check_count("series", self.request.series() + 1, REQUEST_SERIES_MAX, "a fixed limit")
+    }
+
+    #[inline]
+    fn take_rich_bytes(&mut self) -> usize {
+        let now = self.request.rich_bytes();
+        now - std::mem::replace(&mut self.rich_bytes, now)
+    }
+
+    /// Adds the metadata of a metric family, unless this node has lately stored the same.
+    pub fn metadata(&mut self, family: &str, metric_type: MetricType, help: &str, unit: &str) {
+        self.raw_metadata(metric_type, [family, help, unit].map(str::as_bytes));
+    }
+
+    /// `texts` are family, help and unit.
+    pub(super) fn raw_metadata(&mut self, metric_type: MetricType, texts: [&[u8]; 3]) {
+        // Many families may share one long text. So much of it is enough to leave them out.
+        let texts = texts.map(|text| &text[..text.len().min(METADATA_ENTRY_BYTES_MAX + 1)]);
+        // Each counts, also if it is left out, so that the work is bounded. The others come with a
+        // later request, when these are remembered.
+        if self.metadata.len() >= METADATA_ENTRIES_MAX {
+            return;
+        }
+        let key = key_of(self.rules.seed, metric_type, texts);
+        if self.ingester.sent_metadata.has(key, self.began) || self.metadata.contains_key(&key) {
+            return;
+        }
+        let bytes = texts.iter().map(|text| text.len()).sum();
+        if self.reserve(bytes).is_err() {
+            // Metadata fails no write.
+            self.decoded_bytes -= bytes;
+            return;
+        }
+        self.metadata.insert(key, ());
+        let [family, help, unit] = texts.map(|text| String::from_utf8_lossy(text).into_owned());
+        self.request.take_metadata(MetadataEntry { family, metric_type, help, unit });
+    }
+
+    /// Counts samples that can never be accepted. `reason` is the key of a limit or a fixed word.
+    pub fn reject(&mut self, reason: &'static str, count: u64, why: impl FnOnce() -> String) {
+        self.request.rejections.add_for(reason, count, why);
+    }
+
+    /// Charges bytes of the decompressed body, before they are allocated.
+    pub fn reserve_body(&mut self, bytes: usize) -> Result<(), WriteError> {
+        self.body_bytes = self.body_bytes.saturating_add(bytes);
+        let total = self.body_bytes;
+        let own_max = self.rules.limits.request_bytes_max;
+        check_count("bytes decompressed", total, own_max, "size_bytes_limit")?;
         let limit = self.ingester.decoded_bytes_max;
         if total > limit {
             return Err(WriteError::TooLarge(format!(
@@ -69,36 +161,68 @@ impl<'a> RequestBuilder<'a> {
                  (--receive.decoded-bytes-max)"
             )));
         }
-        let Some(permit) = &mut self.permit else {
-            self.permit = Some(self.ingester.reserve(&self.request.tenant, bytes)?);
-            return Ok(());
-        };
-        if permit.try_grow(bytes as u64) { Ok(()) } else { Err(no_room()) }
+        self.decoded_bytes = self.decoded_bytes.saturating_add(bytes);
+        self.hold(0)
     }
 
-    pub(super) fn finish(self) -> Result<(Request, Option<Held>), WriteError> {
-        let RequestBuilder { ingester, limits, mut request, permit, .. } = self;
-        check_size(&request, limits)
-            .inspect_err(|_| ingester.metrics.count_refused(&request.tenant, request.samples()))?;
+    /// Charges other memory of the request.
+    #[inline]
+    pub fn reserve(&mut self, bytes: usize) -> Result<(), WriteError> {
+        self.decoded_bytes = self.decoded_bytes.saturating_add(bytes);
+        if self.decoded_bytes <= self.held_bytes() { Ok(()) } else { self.hold(STEP_BYTES) }
+    }
+
+    #[inline]
+    fn held_bytes(&self) -> usize {
+        self.permit.as_ref().map_or(0, |permit| permit.amount() as usize)
+    }
+
+    /// Takes the decoded bytes, and so many more, from the budget.
+    fn hold(&mut self, ahead: usize) -> Result<(), WriteError> {
+        let limit = self.ingester.decoded_bytes_max;
+        if self.decoded_bytes > limit {
+            return Err(WriteError::TooLarge(format!(
+                "the request has over {limit} bytes with its labels and histograms written out \
+                 (--receive.decoded-bytes-max)"
+            )));
+        }
+        let more = (self.decoded_bytes + ahead).min(limit).saturating_sub(self.held_bytes());
+        let Some(permit) = &mut self.permit else {
+            self.permit = Some(self.ingester.reserve(&self.request.tenant, more)?);
+            return Ok(());
+        };
+        if permit.try_grow(more as u64) { Ok(()) } else { Err(no_room()) }
+    }
+
+    pub(super) fn finish(mut self) -> Result<Built, WriteError> {
+        let grown = self.take_rich_bytes();
+        self.reserve(grown)?;
+        let RequestBuilder { ingester, rules, mut request, permit, metadata, .. } = self;
         request.resolve(&ingester.aliases);
-        Ok((request, permit))
+        check_size(&request, rules.limits)
+            .inspect_err(|_| ingester.metrics.count_refused(&request.tenant, request.samples()))?;
+        Ok(Built { request, permit, metadata: metadata.into_keys().collect() })
     }
 }
 
 fn check_size(request: &Request, limits: &TenantLimits) -> Result<(), WriteError> {
     check_count("series", request.series(), limits.request_series_max, "series_limit")?;
-    check_count("samples", request.samples(), limits.request_samples_max, "samples_limit")
+    check_count("histograms", request.histograms(), REQUEST_SERIES_MAX, "a fixed limit")?;
+    let samples = request.sent().samples as usize;
+    check_count("samples", samples, limits.request_samples_max, "samples_limit")
 }
 
-fn check_count(what: &str, found: usize, max: usize, limit: &str) -> Result<(), WriteError> {
+#[inline]
+pub(super) fn check_count(
+    what: &str,
+    found: usize,
+    max: usize,
+    limit: &str,
+) -> Result<(), WriteError> {
     if found <= max {
         return Ok(());
     }
     Err(WriteError::TooLarge(format!(
         "the request has {found} {what}; at most {max} are allowed ({limit})"
     )))
-}
-
-fn not_snappy(error: snap::Error) -> WriteError {
-    WriteError::Invalid(format!("the body is not snappy (block format): {error}"))
 }

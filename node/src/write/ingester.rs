@@ -10,10 +10,11 @@ use proto::TenantName;
 use tokio::time::{Duration, Instant, timeout_at};
 
 use super::alias::Aliases;
-use super::builder::RequestBuilder;
+use super::builder::{Built, RequestBuilder};
 use super::membership::ClusterRouting;
+use super::metadata::SentMetadata;
 use super::outcome::{Unavailable, WriteOutcome};
-use super::request::{AcceptedTime, SeriesRules};
+use super::request::{AcceptedTime, Deferred, SeriesRules};
 use super::router::Router;
 use crate::metrics::Metrics;
 use crate::readiness::Readiness;
@@ -34,6 +35,10 @@ pub struct Ingester {
     pub routing: Arc<ClusterRouting>,
     /// Aliases of series of senders that encode labels differently.
     pub aliases: Arc<Aliases>,
+    /// Metadata that need not be sent to its owners again.
+    pub sent_metadata: SentMetadata,
+    /// Whether a start timestamp becomes a sample of value 0.
+    pub adds_start_zeros: bool,
     /// What each tenant may send.
     pub quota: Arc<Quota>,
     /// Header that names the tenant.
@@ -139,16 +144,29 @@ impl Ingester {
         let slot = timeout_at(deadline, self.parsing.take(&Some(tenant.clone()), 1)).await;
         let slot =
             slot.map_err(|_| overloaded("too many writes of this tenant wait to be parsed"))?;
-        let rules =
-            SeriesRules { seed: self.routing.seed(tenant), accepted, labels: &limits.labels };
-        let mut builder = RequestBuilder::new(self, tenant, &limits, rules);
+        let rules = SeriesRules {
+            seed: self.routing.seed(tenant),
+            accepted,
+            limits: &limits,
+            adds_zeros: self.adds_start_zeros,
+            is_updated: self.routing.stores_histograms(),
+            histogram_bytes_max: self.decoded_bytes_max,
+        };
+        let mut builder = RequestBuilder::new(self, tenant, rules);
         fill(&mut builder)?;
-        let (request, permit) = builder.finish()?;
+        let Built { request, permit, metadata } = builder.finish()?;
+        let Deferred { histograms, exemplars } = request.deferred;
         if !self.quota.may_send(tenant, &limits, request.samples()) {
             return Err(too_fast(tenant, &limits));
         }
         drop(slot);
         let written = self.router.write(request, permit).await?;
+        self.sent_metadata.add(&metadata);
+        if histograms + exemplars > 0 {
+            let why = "native histograms and exemplars are stored once all nodes of the cluster \
+                       are updated; the floats of this request are durable";
+            return Err(Unavailable::NotReady(why.to_owned()).into());
+        }
         self.metrics.count_written(tenant, &written);
         Ok(written)
     }

@@ -78,6 +78,10 @@ impl Lanes {
                 self.wait_durable(appended.position).await?;
                 Ok(ReplicaOutcome { refused: appended.refused, ..ReplicaOutcome::default() })
             }
+            Record::Exemplars(batch) => {
+                self.wait_durable(self.head.append_exemplars(batch)?).await?;
+                Ok(ReplicaOutcome::default())
+            }
         }
     }
 

@@ -39,6 +39,11 @@ impl ClusterRouting {
         tenant_seed(tenant, self.cluster.state().cluster_seed.0)
     }
 
+    /// Whether all nodes can store native histograms and exemplars.
+    pub(super) fn stores_histograms(&self) -> bool {
+        self.cluster.state().stores_histograms()
+    }
+
     /// The time in which samples are accepted now; needs a lease.
     pub fn accepted(&self) -> Result<AcceptedTime, Unavailable> {
         let now_ms = self.cluster.lease().cluster_time_ms().ok_or(Unavailable::NoLease)?;

@@ -217,8 +217,12 @@ pub struct WriteOutcome {
     pub copies: usize,
     /// Epoch of the ring that was written to.
     pub epoch: u64,
-    /// Samples that are durable and were not rejected.
+    /// Samples that are durable and were not rejected, native histograms included.
     pub samples: u64,
+    /// How many of them are native histograms.
+    pub histograms: u64,
+    /// Exemplars that are durable.
+    pub exemplars: u64,
     /// What can never be accepted.
     pub rejections: Rejections,
 }

@@ -1,16 +1,24 @@
-//! One walk over the body of a remote write request: ids, samples, and what is rejected for good.
+//! A write request as columns: ids, samples, and what is rejected for good.
+
+mod names;
+mod series;
 
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use proto::labels::METRIC_NAME;
-use proto::record::MetadataBatch;
-use proto::remote_write::{Part, RawSeries, Value, WalkError, parse_labels, raw_labels, walk};
-use proto::{Epoch, Labels, LabelsError, MetadataEntry, SampleBatch, SeriesId, TenantName};
+use proto::record::{ExemplarBatch, HistogramColumns, MetadataBatch};
+use proto::remote_write::WalkError;
+use proto::{
+    Epoch, Exemplar, Labels, LabelsError, MetadataEntry, SampleBatch, SeriesId, TenantName,
+};
 
 use super::alias::Aliases;
 use super::outcome::Rejections;
-use crate::tenants::limits::LabelLimits;
+use crate::tenants::limits::{LabelLimits, TenantLimits};
+pub(super) use names::short_name_of;
+use names::{check_name, name_of, shown, valid_labels, why_invalid};
+pub use series::SeriesWriter;
+pub(super) use series::is_young;
 
 /// Most series in one request: what peers take in one record, with room.
 pub const REQUEST_SERIES_MAX: usize = 1 << 19;
@@ -18,10 +26,6 @@ pub const REQUEST_SERIES_MAX: usize = 1 << 19;
 pub const METADATA_ENTRIES_MAX: usize = 10_000;
 /// Most bytes of one family's metadata.
 pub const METADATA_ENTRY_BYTES_MAX: usize = 4 << 10;
-/// Most bytes of a name in a message about what is too long.
-const SHOWN_NAME_BYTES_MAX: usize = 128;
-/// Most bytes of a series in a message. The reason follows it, and Prometheus logs only 1 KiB.
-const SHOWN_SERIES_BYTES_MAX: usize = 512;
 
 /// Samples outside of this time are rejected. Only the node that takes the request checks their
 /// age, against cluster time.
@@ -34,10 +38,17 @@ pub struct AcceptedTime {
 }
 
 /// How the series of one tenant are checked and hashed.
+#[derive(Clone, Copy)]
 pub(super) struct SeriesRules<'a> {
     pub seed: u64,
     pub accepted: AcceptedTime,
-    pub labels: &'a LabelLimits,
+    pub limits: &'a TenantLimits,
+    /// Whether a start timestamp becomes a sample of value 0.
+    pub adds_zeros: bool,
+    /// Whether all nodes can store histograms and exemplars.
+    pub is_updated: bool,
+    /// Most bytes of histograms that are kept. A request with more is too large.
+    pub histogram_bytes_max: usize,
 }
 
 /// The series of a request as columns, with their labels still in the body.
@@ -55,6 +66,15 @@ pub struct Request {
     first: Vec<u32>,
     timestamps: Vec<i64>,
     values: Vec<f64>,
+    histograms: HistogramColumns,
+    /// Sorted once the ids are set.
+    marks: Vec<Mark>,
+    exemplars: Vec<(Labels, Exemplar)>,
+    exemplar_bytes: usize,
+    /// How many exemplars the tenant may keep.
+    exemplars_kept_max: u64,
+    /// What must be sent again when all nodes are updated.
+    pub(super) deferred: Deferred,
     /// Metadata of the request.
     pub metadata: Vec<MetadataEntry>,
     /// Samples and metadata that can never be accepted; they are in no column.
@@ -75,25 +95,65 @@ pub enum InvalidSeries {
     Labels(#[from] LabelsError),
 }
 
-/// Samples of one series that are rejected for one reason.
-#[derive(Default)]
-struct Rejected {
-    count: u64,
-    /// Timestamp of the first of them.
-    first_ms: i64,
+/// A sample that was not sent as it is stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Mark {
+    series: u32,
+    time_ms: i64,
+    kind: MarkKind,
 }
 
-impl Rejected {
-    fn add(&mut self, timestamp_ms: i64) {
-        if self.count == 0 {
-            self.first_ms = timestamp_ms;
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum MarkKind {
+    /// Added at the start of a counter.
+    Zero,
+    /// Added at the start of a histogram.
+    EmptyHistogram,
+    /// Sent as a histogram, and stored as a float.
+    StaleHistogram,
+}
+
+/// Numbers of what the cluster cannot store yet.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Deferred {
+    pub histograms: u64,
+    pub exemplars: u64,
+}
+
+/// Numbers of samples as their sender counts them: without added zeros.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Sent {
+    /// Floats and histograms.
+    pub samples: u64,
+    pub histograms: u64,
+}
+
+impl Sent {
+    pub fn add(&mut self, other: Sent) {
+        self.samples += other.samples;
+        self.histograms += other.histograms;
+    }
+
+    fn of(floats: usize, histograms: usize, marks: &[Mark]) -> Sent {
+        let mut sent =
+            Sent { samples: (floats + histograms) as u64, histograms: histograms as u64 };
+        for mark in marks {
+            match mark.kind {
+                MarkKind::Zero => sent.samples -= 1,
+                MarkKind::EmptyHistogram => {
+                    sent.samples -= 1;
+                    sent.histograms -= 1;
+                }
+                MarkKind::StaleHistogram => sent.histograms += 1,
+            }
         }
-        self.count += 1;
+        sent
     }
 }
 
 impl Request {
-    /// Walks an uncompressed body. Fails only when the body as a whole cannot be understood.
+    /// Walks an uncompressed body of remote write 1.0. Fails only when the body as a whole cannot
+    /// be understood.
     pub fn parse(
         tenant: TenantName,
         seed: u64,
@@ -103,36 +163,24 @@ impl Request {
         aliases: &Aliases,
     ) -> Result<Request, WalkError> {
         let mut request = Request::empty(tenant);
-        request.take_body(body, &SeriesRules { seed, accepted, labels: limits })?;
+        let rules = SeriesRules {
+            seed,
+            accepted,
+            limits: &TenantLimits { labels: *limits, ..TenantLimits::default() },
+            adds_zeros: true,
+            is_updated: true,
+            histogram_bytes_max: usize::MAX,
+        };
+        request.take_version_1(body, &rules)?;
         request.resolve(aliases);
         Ok(request)
-    }
-
-    pub(super) fn take_body(
-        &mut self,
-        body: &Bytes,
-        rules: &SeriesRules<'_>,
-    ) -> Result<(), WalkError> {
-        for part in walk(body) {
-            match part? {
-                Part::Series(series) if self.series() >= REQUEST_SERIES_MAX => {
-                    let what = "more series than one request may have (524288)";
-                    return Err(WalkError { what, offset: series.offset() });
-                }
-                Part::Series(series) => {
-                    let values = series.values();
-                    self.take_series(&series.labels, || span_of(&series, body), values, rules)?;
-                }
-                Part::Metadata(entry) => self.take_metadata(entry),
-            }
-        }
-        Ok(())
     }
 
     /// Sets the ids, after the last series.
     pub(super) fn resolve(&mut self, aliases: &Aliases) {
         self.ids.clone_from(&self.raw_ids);
         aliases.resolve_all(&mut self.ids);
+        self.marks.sort_unstable();
     }
 
     pub(super) fn empty(tenant: TenantName) -> Request {
@@ -144,66 +192,19 @@ impl Request {
             first: vec![0],
             timestamps: Vec::new(),
             values: Vec::new(),
+            histograms: HistogramColumns::default(),
+            marks: Vec::new(),
+            exemplars: Vec::new(),
+            exemplar_bytes: 0,
+            exemplars_kept_max: 0,
+            deferred: Deferred::default(),
             metadata: Vec::new(),
             rejections: Rejections::default(),
         }
     }
 
-    /// Checks a series and keeps its accepted samples. `span` shares the bytes of `labels`.
-    pub(super) fn take_series<E>(
-        &mut self,
-        labels: &[u8],
-        span: impl FnOnce() -> Bytes,
-        values: impl Iterator<Item = Result<Value, E>>,
-        rules: &SeriesRules<'_>,
-    ) -> Result<(), E> {
-        let accepted = rules.accepted;
-        if let Err(over) = rules.labels.check(labels) {
-            let mut count = 0;
-            for value in values {
-                match value? {
-                    Value::Exemplar => self.leave_out_exemplar(labels),
-                    Value::Sample(..) | Value::Histogram => count += 1,
-                }
-            }
-            self.rejections
-                .add_for(over.key(), count, || format!("{}: {over}", short_name_of(labels)));
-            return Ok(());
-        }
-        let before = self.timestamps.len();
-        let mut too_old = Rejected::default();
-        let mut too_new = Rejected::default();
-        let mut histograms = 0;
-        for value in values {
-            match value? {
-                Value::Sample(t, _) if t < accepted.from_ms => too_old.add(t),
-                Value::Sample(t, _) if t > accepted.to_ms => too_new.add(t),
-                Value::Sample(t, v) => {
-                    self.timestamps.push(t);
-                    self.values.push(v);
-                }
-                Value::Exemplar => self.leave_out_exemplar(labels),
-                Value::Histogram => histograms += 1,
-            }
-        }
-        if too_old.count + too_new.count > 0 {
-            self.reject_ages(labels, accepted, &too_old, &too_new);
-        }
-        if histograms > 0 {
-            self.rejections.add_for("native_histogram", histograms, || {
-                format!("{}: native histograms are not supported yet", name_of(labels))
-            });
-        }
-        if self.timestamps.len() > before {
-            self.raw_ids.push(SeriesId::of(labels, rules.seed));
-            self.spans.push(span());
-            self.first.push(self.timestamps.len() as u32);
-        }
-        Ok(())
-    }
-
     /// Keeps an entry within the limits and leaves out others.
-    fn take_metadata(&mut self, entry: MetadataEntry) {
+    pub(super) fn take_metadata(&mut self, entry: MetadataEntry) {
         let bytes = entry.family.len() + entry.help.len() + entry.unit.len();
         if self.metadata.len() >= METADATA_ENTRIES_MAX {
             let limit = METADATA_ENTRIES_MAX;
@@ -221,50 +222,56 @@ impl Request {
         }
     }
 
-    fn reject_ages(
-        &mut self,
-        labels: &[u8],
-        accepted: AcceptedTime,
-        too_old: &Rejected,
-        too_new: &Rejected,
-    ) {
-        let from = accepted.from_ms;
-        let to = accepted.to_ms;
-        self.rejections.add_for("too_old", too_old.count, || {
-            let name = name_of(labels);
-            let t = too_old.first_ms;
-            format!(
-                "{name}: timestamp {t} is too old; from {from} on is accepted \
-                 (--receive.accept-age)"
-            )
-        });
-        self.rejections.add_for("too_new", too_new.count, || {
-            let name = name_of(labels);
-            let t = too_new.first_ms;
-            format!(
-                "{name}: timestamp {t} is too far ahead; up to {to} is accepted \
-                 (--receive.accept-ahead)"
-            )
-        });
-    }
-
-    #[cold]
-    fn leave_out_exemplar(&mut self, labels: &[u8]) {
-        let exemplars = &mut self.rejections.exemplars;
-        exemplars.add(1, || format!("{}: exemplars are not stored", short_name_of(labels)));
-    }
-
     /// Number of series with at least one sample that may be accepted.
     pub fn series(&self) -> usize {
         self.raw_ids.len()
     }
 
-    /// Number of samples of all series.
+    /// Number of samples of all series, histograms included.
     pub fn samples(&self) -> usize {
-        self.timestamps.len()
+        self.timestamps.len() + self.histograms.len()
     }
 
-    /// Timestamps and values of a series.
+    /// Number of exemplars.
+    pub(super) fn exemplars(&self) -> usize {
+        self.exemplars.len()
+    }
+
+    /// Number of histograms.
+    pub(super) fn histograms(&self) -> usize {
+        self.histograms.len()
+    }
+
+    /// Bytes of memory for histograms and exemplars, which may be larger than in the body.
+    pub(super) fn rich_bytes(&self) -> usize {
+        self.histograms.bytes() + self.exemplar_bytes
+    }
+
+    /// The samples of all series.
+    pub(super) fn sent(&self) -> Sent {
+        Sent::of(self.timestamps.len(), self.histograms.len(), &self.marks)
+    }
+
+    /// The samples of one series.
+    pub(super) fn sent_of(&self, series: usize) -> Sent {
+        let histograms = self.histograms.of_series(series).len();
+        Sent::of(self.samples_of(series).0.len(), histograms, self.marks_of(series))
+    }
+
+    /// Whether the sample of a series at this time stands for its start.
+    pub(super) fn is_added(&self, series: u32, time_ms: i64) -> bool {
+        let kinds = [MarkKind::Zero, MarkKind::EmptyHistogram];
+        kinds
+            .iter()
+            .any(|kind| self.marks.binary_search(&Mark { series, time_ms, kind: *kind }).is_ok())
+    }
+
+    fn marks_of(&self, series: usize) -> &[Mark] {
+        let start = self.marks.partition_point(|mark| (mark.series as usize) < series);
+        &self.marks[start..self.marks.partition_point(|mark| mark.series as usize <= series)]
+    }
+
+    /// Timestamps and values of the floats of a series.
     pub fn samples_of(&self, series: usize) -> (&[i64], &[f64]) {
         let range = self.first[series] as usize..self.first[series + 1] as usize;
         (&self.timestamps[range.clone()], &self.values[range])
@@ -288,6 +295,8 @@ impl Request {
         for index in series {
             let index = *index as usize;
             let (timestamps, values) = self.samples_of(index);
+            let histograms = self.histograms.of_series(index);
+            batch.histograms.extend(batch.ids.len(), &self.histograms, histograms);
             batch.ids.push(self.ids[index]);
             batch.counts.push(timestamps.len() as u32);
             batch.timestamps.extend_from_slice(timestamps);
@@ -306,7 +315,7 @@ impl Request {
             let labels = match valid_labels(&self.spans[index]) {
                 Ok(labels) => labels,
                 Err(invalid) => {
-                    let count = timestamps.len() as u64;
+                    let count = self.sent_of(index).samples;
                     request.rejections.add_for("invalid_labels", count, || {
                         why_invalid(&self.spans[index], &invalid)
                     });
@@ -315,6 +324,10 @@ impl Request {
             };
             let id = SeriesId::of(labels.as_bytes(), seed);
             aliases.insert(self.raw_ids[index], id);
+            let series = request.series();
+            request.histograms.extend(series, &self.histograms, self.histograms.of_series(index));
+            let marks = self.marks_of(index).iter();
+            request.marks.extend(marks.map(|mark| Mark { series: series as u32, ..*mark }));
             request.ids.push(id);
             request.raw_ids.push(id);
             request.spans.push(labels.to_bytes());
@@ -329,68 +342,13 @@ impl Request {
     pub fn metadata_batch(&self, epoch: Epoch) -> MetadataBatch {
         MetadataBatch { tenant: self.tenant.clone(), epoch, entries: self.metadata.clone() }
     }
-}
 
-fn span_of(series: &RawSeries<'_>, body: &Bytes) -> Bytes {
-    match &series.labels {
-        std::borrow::Cow::Borrowed(span) => body.slice_ref(span),
-        std::borrow::Cow::Owned(span) => Bytes::copy_from_slice(span),
+    /// The exemplars as a batch for the owners of the metadata.
+    pub(super) fn exemplar_batch(&self, epoch: Epoch) -> ExemplarBatch {
+        let tenant = self.tenant.clone();
+        let kept_max = self.exemplars_kept_max;
+        ExemplarBatch { tenant, epoch, kept_max, entries: self.exemplars.clone() }
     }
-}
-
-/// Parses labels in any encoding.
-fn valid_labels(entries: &[u8]) -> Result<Labels, InvalidSeries> {
-    let labels = parse_labels(entries)?;
-    check_name(&labels)?;
-    Ok(labels)
-}
-
-fn check_name(labels: &Labels) -> Result<(), InvalidSeries> {
-    if labels.is_empty() {
-        return Err(InvalidSeries::NoLabels);
-    }
-    if labels.get(METRIC_NAME).is_none() {
-        return Err(InvalidSeries::NoName(labels.clone()));
-    }
-    Ok(())
-}
-
-fn name_of(entries: &[u8]) -> String {
-    match parse_labels(entries) {
-        Ok(labels) => shortened(labels.to_string()),
-        Err(error) => why_invalid(entries, &error.into()),
-    }
-}
-
-fn why_invalid(entries: &[u8], invalid: &InvalidSeries) -> String {
-    match invalid {
-        InvalidSeries::NoLabels => invalid.to_string(),
-        InvalidSeries::NoName(_) => format!("{}: the label __name__ is missing", name_of(entries)),
-        InvalidSeries::Labels(_) => {
-            format!("{}: {}", short_name_of(entries), shortened(invalid.to_string()))
-        }
-    }
-}
-
-fn shortened(mut text: String) -> String {
-    if text.len() > SHOWN_SERIES_BYTES_MAX {
-        text.truncate(text.floor_char_boundary(SHOWN_SERIES_BYTES_MAX));
-        text.push_str("...");
-    }
-    text
-}
-
-/// The metric of a series whose labels are not fit for a message.
-fn short_name_of(entries: &[u8]) -> String {
-    let mut labels = raw_labels(entries).map_while(Result::ok);
-    let name = labels.find(|(name, _)| *name == METRIC_NAME.as_bytes());
-    format!("a series of the metric {}", shown(name.map_or(&[], |(_, value)| value)))
-}
-
-/// The beginning of a name of any length.
-fn shown(name: &[u8]) -> String {
-    let start = &name[..name.len().min(SHOWN_NAME_BYTES_MAX)];
-    format!("{:?}", String::from_utf8_lossy(start))
 }
 
 #[cfg(test)]

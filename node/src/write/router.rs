@@ -29,7 +29,7 @@ use tokio::time::{Instant, sleep_until};
 use super::alias::Aliases;
 use super::outcome::{Rejections, Unavailable, WriteOutcome};
 use super::replica::{ReplicaOutcome, Replicas};
-use super::request::Request;
+use super::request::{Request, Sent};
 use super::slow::SlowNodes;
 use super::split::RingView;
 use super::tally::Decision;
@@ -132,10 +132,13 @@ impl Router {
     ) -> Result<WriteOutcome, Unavailable> {
         let deadline = Instant::now() + self.options.request_timeout;
         let permit = permit.map(Arc::new);
+        let Sent { samples, histograms } = request.sent();
         let mut outcome = WriteOutcome {
             copies: usize::MAX,
             epoch: 0,
-            samples: request.samples() as u64,
+            samples,
+            histograms,
+            exemplars: request.exemplars() as u64,
             rejections: std::mem::take(&mut request.rejections),
         };
         let mut next = Some(request);
@@ -375,8 +378,21 @@ impl Progress<'_> {
             self.conflicts.clear();
         }
         let mut rejections = Rejections::default();
-        for (series, timestamp) in &*self.conflicts {
-            rejections.add_conflict(*timestamp, || request.name_of(*series as usize));
+        let mut lost = Sent::default();
+        let mut last: Option<(u32, Sent)> = None;
+        for (series, timestamp) in self.conflicts.iter().copied() {
+            // Any sent value beats an added zero, and its sender did nothing wrong.
+            let mut is_added = request.is_added(series, timestamp);
+            if planted!("added-zero-conflicts") {
+                is_added = false;
+            }
+            if is_added {
+                continue;
+            }
+            rejections.add_conflict(timestamp, || request.name_of(series as usize));
+            last.take_if(|(of, _)| *of != series);
+            let (_, sent) = last.get_or_insert_with(|| (series, request.sent_of(series as usize)));
+            lost.add(Sent { samples: 1, histograms: u64::from(sent.histograms == sent.samples) });
         }
         if self.refused > 0 {
             let count = self.refused;
@@ -387,13 +403,12 @@ impl Progress<'_> {
                 )
             });
         }
-        let mut rejected_samples = self.conflicts.len() as u64;
         for series in &self.rejected {
-            let samples = request.samples_of(*series as usize).0.len() as u64;
+            let sent = request.sent_of(*series as usize);
             let tenant = &request.tenant;
-            rejected_samples += samples;
+            lost.add(sent);
             let reason = if self.full_heads.is_empty() { "head_series_limit" } else { "head_full" };
-            rejections.add_for(reason, samples, || match !self.full_heads.is_empty() {
+            rejections.add_for(reason, sent.samples, || match !self.full_heads.is_empty() {
                 true => format!(
                     "{tenant} has its share of the memory for series, which is nearly full \
                      (--head.bytes-max={}): new ones are refused",
@@ -410,11 +425,14 @@ impl Progress<'_> {
             let seed = self.attempt.view.seed;
             let mut found = request.reencoded(&self.unknown, seed, &self.router.aliases);
             let invalid = std::mem::take(&mut found.rejections);
-            rejected_samples += invalid.count;
+            let all = self.unknown.iter().map(|series| request.sent_of(*series as usize));
+            let histograms = all.map(|sent| sent.histograms).sum::<u64>() - found.sent().histograms;
+            lost.add(Sent { samples: invalid.count, histograms });
             rejections.merge(invalid);
             reencoded = Some(found).filter(|found| found.series() > 0);
         }
-        outcome.samples = outcome.samples.saturating_sub(rejected_samples);
+        outcome.samples = outcome.samples.saturating_sub(lost.samples);
+        outcome.histograms = outcome.histograms.saturating_sub(lost.histograms);
         outcome.rejections.merge(rejections);
         reencoded
     }

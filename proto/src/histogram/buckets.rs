@@ -53,6 +53,12 @@ impl Buckets {
         Buckets::from_spans(&[Span { offset: first, length }], counts)
     }
 
+    /// Buckets from their indices, which ascend, and counts.
+    pub(super) fn of(buckets: &[(i32, f64)]) -> Buckets {
+        let indices = buckets.iter().map(|(index, _)| *index).collect();
+        Buckets { indices, counts: buckets.iter().map(|(_, count)| *count).collect() }
+    }
+
     /// The same buckets, which are shared, with other counts. There must be one for each bucket.
     pub fn with_counts(&self, counts: Vec<f64>) -> Buckets {
         assert_eq!(counts.len(), self.len(), "each bucket has one count");

@@ -16,7 +16,7 @@ const fn bug(
 /// samples and I6 for results of PromQL; clients query both equally often. If a bug takes
 /// acknowledged samples from disks, it breaks I1, and also I19, which states the same for the time
 /// when a replica is removed.
-pub const BUGS: [Bug; 64] = [
+pub const BUGS: [Bug; 66] = [
     bug(
         "M1",
         "ack-after-one-copy",
@@ -445,6 +445,20 @@ pub const BUGS: [Bug; 64] = [
         "a local block that has expired in the bucket is uploaded again",
         &["I22"],
         "what was deleted comes back",
+    ),
+    bug(
+        "G62",
+        "added-zero-conflicts",
+        "the zero of a start timestamp conflicts with a sample that was sent for that time",
+        &["I20"],
+        "a sender gets 400 although it sent nothing wrong",
+    ),
+    bug(
+        "G64",
+        "histogram-chunk-over-reset",
+        "a chunk of histograms goes on over a counter reset",
+        &["I9"],
+        "Prometheus and Thanos look for resets only between chunks",
     ),
     bug(
         "G73",

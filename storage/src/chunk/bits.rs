@@ -82,7 +82,7 @@ impl BitWriter {
 }
 
 /// A stream of any length.
-#[derive(Default)]
+#[derive(Debug, Default)]
 pub(super) struct BitStream {
     pub(super) bytes: Vec<u8>,
     /// Bits in the last byte; 0 if it is full.
@@ -99,6 +99,18 @@ impl BitStream {
         self.bytes.extend_from_slice(&bytes[..bits.div_ceil(8) as usize]);
         self.filled = bits % 8;
         result
+    }
+
+    /// Appends a signed varbit number. In chunks of histograms most of them are 0.
+    #[inline]
+    pub(super) fn append_varbit_int(&mut self, value: i64) {
+        if value != 0 {
+            return self.append(|bits| bits.push_varbit_int(value));
+        }
+        if self.filled == 0 {
+            self.bytes.push(0);
+        }
+        self.filled = (self.filled + 1) % 8;
     }
 }
 

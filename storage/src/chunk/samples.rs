@@ -14,14 +14,16 @@ use crate::series::Chunk;
 
 /// The value of a sample. A stale marker is a float, also in a chunk of histograms.
 #[derive(Clone, Debug)]
-pub(crate) enum Value {
+pub enum Value {
+    /// A float.
     Float(f64),
+    /// A native histogram.
     Histogram(Arc<FloatHistogram>),
 }
 
 impl Value {
     /// Of two copies of a sample the greater one wins. Queries decide in the same way.
-    pub(crate) fn cmp_copies(&self, other: &Value) -> Ordering {
+    pub fn cmp_copies(&self, other: &Value) -> Ordering {
         match (self, other) {
             (Value::Float(a), Value::Float(b)) => cmp_values(*a, *b),
             (Value::Float(_), Value::Histogram(_)) => Ordering::Less,
@@ -32,10 +34,7 @@ impl Value {
 }
 
 /// Calls `visit` with the time and the value of each sample.
-pub(crate) fn for_each_sample(
-    chunk: &Chunk,
-    mut visit: impl FnMut(i64, Value),
-) -> Result<(), ChunkError> {
+pub fn for_each_sample(chunk: &Chunk, mut visit: impl FnMut(i64, Value)) -> Result<(), ChunkError> {
     let stale = Value::Float(f64::from_bits(STALE_NAN_BITS));
     match chunk.encoding {
         ENCODING_HISTOGRAM | ENCODING_FLOAT_HISTOGRAM => {

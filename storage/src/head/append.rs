@@ -2,13 +2,16 @@
 //! apply them. Samples that the journal refused are never applied: a later copy of them would be
 //! taken for a duplicate of a durable sample.
 
+mod histograms;
+
 use journal::Position;
+use proto::histogram::FlatHistogram;
 use proto::{Labels, SampleBatch, SeriesId, greater_value};
 
 #[cfg(doc)]
 use super::Head;
 use super::chunks::AppliedFrame;
-use super::lines::{FLAG_NEW, FLAG_PENDING};
+use super::lines::{FLAG_HISTOGRAMS, FLAG_NEW, FLAG_PENDING};
 use super::options::{FRAME_LABEL_BYTES_MAX, FRAME_SAMPLES_MAX, SERIES_CLOSED_CHUNKS_MAX};
 use super::partition::{Partition, Shared, TenantIndex};
 use super::prefetch::prefetch;
@@ -60,6 +63,9 @@ pub struct Scratch {
     slots: Vec<u32>,
     sorted: Vec<(i64, u64)>,
     created: Vec<u32>,
+    histogram: FlatHistogram,
+    /// Positions of histograms in a batch, in order of time.
+    order: Vec<usize>,
 }
 
 /// One call of [`Partition::append`].
@@ -142,9 +148,10 @@ impl<S: Stage> Append<'_, S> {
                 self.partition.resolve(tenant_known, &batch.ids[index..], previous, &mut slots);
             }
             let resolved = slots[index % RESOLVE_SERIES];
+            let histograms = batch.histograms.of_series(index);
             let index = index as u32;
             while labels.next_if(|(at, _)| *at < index).is_some() {}
-            if timestamps.is_empty() {
+            if timestamps.is_empty() && histograms.is_empty() {
                 continue;
             }
             let known = if resolved == NONE {
@@ -161,6 +168,9 @@ impl<S: Stage> Append<'_, S> {
                 tenant_known = Some(self.partition.hot.at(slot).tenant);
             }
             self.take_series(index, slot, id, timestamps, values)?;
+            if !histograms.is_empty() {
+                self.take_histograms(index, slot, &batch.histograms, histograms)?;
+            }
         }
         self.flush()?;
         if journal::planted!("acknowledge-duplicate-early") {
@@ -234,6 +244,9 @@ impl<S: Stage> Append<'_, S> {
                 // Earlier samples of this series must be applied before new ones are compared.
                 self.flush()?;
             }
+            if self.partition.hot.at(slot).flags & FLAG_HISTOGRAMS != 0 {
+                self.report_covered(index, slot, timestamps);
+            }
             let before = self.record.samples();
             if timestamps.is_sorted_by(|a, b| a < b) {
                 for (t, value) in timestamps.iter().zip(values) {
@@ -278,8 +291,7 @@ impl<S: Stage> Append<'_, S> {
             return self.classify_twin(index, t, bits);
         }
         let hot = self.partition.hot.at(slot);
-        let has_most = hot.closed_chunks >= SERIES_CLOSED_CHUNKS_MAX;
-        let full = self.is_full || (has_most && self.stage.limits_series());
+        let full = self.is_full_for(slot);
         if t > hot.last_ms || hot.flags & FLAG_NEW != 0 {
             if full {
                 return self.refuse(index);
@@ -308,6 +320,13 @@ impl<S: Stage> Append<'_, S> {
         }
     }
 
+    /// Whether a series may get no new samples.
+    #[inline]
+    fn is_full_for(&self, slot: u32) -> bool {
+        let has_most = self.partition.hot.at(slot).closed_chunks >= SERIES_CLOSED_CHUNKS_MAX;
+        self.is_full || (has_most && self.stage.limits_series())
+    }
+
     /// Reports the series as over its limit.
     #[cold]
     fn refuse(&mut self, index: u32) {
@@ -331,11 +350,16 @@ impl<S: Stage> Append<'_, S> {
     #[inline]
     fn take(&mut self, slot: u32, id: SeriesId, before: usize, t: i64, bits: u64) {
         if self.record.samples() == before {
-            self.record.push_series(id);
-            self.partition.scratch.slots.push(slot);
-            self.partition.hot.at_mut(slot).flags |= FLAG_PENDING;
+            self.begin_series(slot, id);
         }
         self.record.push_sample(t, f64::from_bits(bits));
+    }
+
+    #[inline]
+    fn begin_series(&mut self, slot: u32, id: SeriesId) {
+        self.record.push_series(id);
+        self.partition.scratch.slots.push(slot);
+        self.partition.hot.at_mut(slot).flags |= FLAG_PENDING;
     }
 
     /// Stages the record and applies it.
@@ -366,6 +390,7 @@ impl<S: Stage> Append<'_, S> {
                 self.partition.apply(*slot, *t, value.to_bits(), frame);
             }
         }
+        self.apply_histograms(&slots, frame);
         if let Some(slot) = slots.first() {
             let tenant = self.partition.hot.at(*slot).tenant;
             let applied = std::mem::take(&mut self.partition.scratch.applied);
@@ -374,8 +399,9 @@ impl<S: Stage> Append<'_, S> {
         self.partition.scratch.slots = slots;
         self.partition.count_bytes(self.shared);
         self.out.position = self.out.position.max(position);
-        self.out.stored += self.record.samples() as u64;
-        self.partition.counters.appended += self.record.samples() as u64;
+        let stored = (self.record.samples() + self.record.histograms.len()) as u64;
+        self.out.stored += stored;
+        self.partition.counters.appended += stored;
     }
 
     /// Removes the series that were created for a refused frame.

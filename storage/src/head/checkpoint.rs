@@ -59,12 +59,12 @@ impl Head {
 
     /// About how many bytes a checkpoint would write.
     fn checkpoint_bytes(&self) -> u64 {
-        (0..self.partitions())
-            .map(|number| {
-                let partition = self.partition(number).lock();
-                partition.slab.live_bytes() + u64::from(partition.series) * SERIES_BYTES
-            })
-            .sum()
+        let partitions = (0..self.partitions()).map(|number| {
+            let partition = self.partition(number).lock();
+            let chunks = partition.slab.live_bytes() + partition.histograms.held_bytes();
+            chunks + u64::from(partition.series) * SERIES_BYTES
+        });
+        partitions.sum::<u64>() + self.exemplars.lock().journal_bytes()
     }
 
     /// Journals everything that the head holds again. Each step locks a partition for a bounded
@@ -78,6 +78,7 @@ impl Head {
             let begin = self.checkpoint_partition(number).await?;
             first.get_or_insert(begin);
         }
+        self.checkpoint_exemplars().await?;
         let last = self.checkpoint_metadata().await?;
         Ok(Checkpointed { first: first.unwrap_or(last), last, journaled_bytes })
     }
@@ -258,9 +259,10 @@ impl Partition {
                 part: part.id,
                 part_open: part.open,
                 is_tail: chunk.is_tail,
-                min_ms: chunk.min_ms,
-                max_ms: chunk.max_ms,
-                data: Bytes::copy_from_slice(chunk.data),
+                min_ms: chunk.view.min_ms,
+                max_ms: chunk.view.max_ms,
+                encoding: chunk.view.encoding,
+                data: Bytes::copy_from_slice(chunk.view.data),
             });
         });
         chunks.sort_by_key(|chunk| (chunk.is_tail, chunk.min_ms));

@@ -6,8 +6,8 @@ use super::options::{CHUNK_SAMPLES_MAX, SIDE_SAMPLES_MAX};
 use super::partition::Partition;
 use super::parts::{NO_PART, PartIndex};
 use super::slab::NONE;
-use crate::chunk::{ChunkIter, XOR_SAMPLE_BYTES_MAX, XorState};
-use crate::series::ENCODING_XOR;
+use crate::chunk::{ChunkIter, XOR_SAMPLE_BYTES_MAX, XorState, sample_count};
+use crate::series::{ChunkView, ENCODING_XOR};
 use proto::greater_value;
 
 /// Enough bytes for any chunk of [`CHUNK_SAMPLES_MAX`] samples.
@@ -27,8 +27,9 @@ pub struct Closed {
     /// Its bytes in the slab.
     pub data: u32,
     /// Length of the bytes.
-    pub bytes: u16,
+    pub bytes: u32,
     pub samples: u16,
+    pub encoding: u8,
 }
 
 impl Closed {
@@ -125,9 +126,43 @@ impl Partition {
         let min_ms = self.cold.at(slot).min_ms;
         let max_ms = hot.last_ms;
         let span_ms = max_ms.abs_diff(min_ms) as u32;
-        let line =
-            Closed { min_ms, span_ms, next: NONE, part, data: tail, bytes: bytes as u16, samples };
+        let line = Closed {
+            min_ms,
+            span_ms,
+            next: NONE,
+            part,
+            data: tail,
+            bytes: bytes as u32,
+            samples,
+            encoding: ENCODING_XOR,
+        };
         self.link_closed(slot, line);
+    }
+
+    /// Copies a chunk to the slab, as a closed one of a series.
+    pub(super) fn store_closed(&mut self, slot: u32, part: PartIndex, chunk: ChunkView<'_>) {
+        let line = Closed {
+            min_ms: chunk.min_ms,
+            span_ms: chunk.max_ms.abs_diff(chunk.min_ms) as u32,
+            next: NONE,
+            part,
+            data: self.slab.store(chunk.data),
+            bytes: chunk.data.len() as u32,
+            samples: sample_count(chunk.data).unwrap_or(0),
+            encoding: chunk.encoding,
+        };
+        self.link_closed(slot, line);
+    }
+
+    pub(super) fn view_of(&self, line: &Closed) -> ChunkView<'_> {
+        let data = &self.slab.get(line.data)[..line.bytes as usize];
+        ChunkView { min_ms: line.min_ms, max_ms: line.max_ms(), encoding: line.encoding, data }
+    }
+
+    /// The closed chunks of a series that may have a sample at `t`.
+    pub(super) fn closed_at(&self, slot: u32, t: i64) -> impl Iterator<Item = &Closed> {
+        let ends_later = self.closed_of(slot).take_while(move |line| line.max_ms() >= t);
+        ends_later.filter(move |line| line.min_ms <= t)
     }
 
     /// Adds a closed chunk to a series, behind those that end later. A chunk that was open until
@@ -212,16 +247,9 @@ impl Partition {
         for run in samples.chunk_by(|a, b| a.0 == b.0) {
             let mut bytes = [0u8; CHUNK_BYTES];
             let (length, min_ms, max_ms) = encode_run(run, &mut bytes);
-            let line = Closed {
-                min_ms,
-                span_ms: max_ms.abs_diff(min_ms) as u32,
-                next: NONE,
-                part: run[0].0,
-                data: self.slab.store(&bytes[..length]),
-                bytes: length as u16,
-                samples: run.len() as u16,
-            };
-            self.link_closed(slot, line);
+            let data = &bytes[..length];
+            let chunk = ChunkView { min_ms, max_ms, encoding: ENCODING_XOR, data };
+            self.store_closed(slot, run[0].0, chunk);
         }
         for (part, t, _) in &samples {
             self.side.remove(&(slot, *part, *t));
@@ -237,7 +265,7 @@ impl Partition {
         found.into_iter().flatten().map(|((_, part, t), bits)| (*part, *t, *bits))
     }
 
-    /// The value stored for a timestamp of a series, the greatest if there are several. It decodes
+    /// The float stored for a timestamp of a series, the greatest if there are several. It decodes
     /// chunks, so it is only for re-sent and out-of-order samples.
     pub(super) fn stored(&self, slot: u32, t: i64) -> Option<u64> {
         let hot = self.hot.at(slot);
@@ -252,9 +280,8 @@ impl Partition {
         } else if hot.tail != NONE && t >= self.cold.at(slot).min_ms && t < hot.last_ms {
             self.scan(hot.tail, hot.tail_bytes(), t, &mut offer);
         }
-        let ends_later = self.closed_of(slot).take_while(|line| line.max_ms() >= t);
-        for line in ends_later.filter(|line| line.min_ms <= t) {
-            self.scan(line.data, usize::from(line.bytes), t, &mut offer);
+        for line in self.closed_at(slot, t).filter(|line| line.encoding == ENCODING_XOR) {
+            self.scan(line.data, line.bytes as usize, t, &mut offer);
         }
         self.side_of(slot).filter(|(_, at, _)| *at == t).for_each(|(.., bits)| offer(bits));
         best
@@ -283,6 +310,8 @@ impl Partition {
             line.flags |= FLAG_FORGOTTEN;
         }
         self.sweep_closed(slot, hot.tenant);
+        let histograms = self.sweep_histograms(slot);
+        self.count_swept(hot.tenant, histograms);
         let gone: Vec<_> =
             self.side_of(slot).filter(|(part, ..)| self.parts.at(*part).dropped).collect();
         self.count_swept(hot.tenant, gone.len() as u64);

@@ -123,6 +123,7 @@ impl Partition {
         (hot.tail != NONE && hot.part == part)
             || self.closed_of(slot).any(|chunk| chunk.part == part)
             || self.side_of(slot).any(|(of, ..)| of == part)
+            || self.histograms_of(slot).is_some_and(|series| series.parts().any(|of| of == part))
     }
 
     /// How many series, from the last one on, are read at once if there are so many partitions.
@@ -131,7 +132,7 @@ impl Partition {
         let next = rest.series.iter().rev().take(AHEAD_SERIES / partitions);
         let fitting = next.take_while(|series| {
             let chunks = self.closed_of(series.slot).filter(|chunk| chunk.part == part);
-            bytes += chunks.map(|chunk| usize::from(chunk.bytes)).sum::<usize>();
+            bytes += chunks.map(|chunk| chunk.bytes as usize).sum::<usize>();
             bytes <= AHEAD_BYTES / partitions
         });
         fitting.count().max(1)

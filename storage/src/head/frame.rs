@@ -7,6 +7,7 @@ use proto::{Labels, SeriesId, TenantName};
 
 use super::parts::{ClosedWindows, PartId};
 use crate::StorageError;
+use crate::series::{ChunkView, ENCODING_XOR};
 
 /// Kind of a frame with a [`proto::record`].
 pub const KIND_RECORD: u8 = 1;
@@ -27,7 +28,15 @@ pub struct SavedChunk {
     pub is_tail: bool,
     pub min_ms: i64,
     pub max_ms: i64,
+    pub encoding: u8,
     pub data: Bytes,
+}
+
+impl SavedChunk {
+    pub fn view(&self) -> ChunkView<'_> {
+        let SavedChunk { min_ms, max_ms, encoding, ref data, .. } = *self;
+        ChunkView { min_ms, max_ms, encoding, data }
+    }
 }
 
 /// A series in a checkpoint.
@@ -43,7 +52,7 @@ pub struct SavedSeries {
 /// A frame of a partition.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Frame<'a> {
-    /// Samples or metadata.
+    /// Samples, metadata or exemplars.
     Record(&'a [u8]),
     /// Closes the parts of a window up to this one.
     Close(PartId),
@@ -173,7 +182,8 @@ fn put_saved(out: &mut Vec<u8>, series: &SavedSeries) {
     put_name(out, &series.tenant, series.id);
     put_slice(out, series.labels.as_bytes());
     put_list(out, &series.chunks, |out, chunk| {
-        out.push(u8::from(chunk.part_open) | u8::from(chunk.is_tail) << 1);
+        let encoding = chunk.encoding - ENCODING_XOR;
+        out.push(u8::from(chunk.part_open) | u8::from(chunk.is_tail) << 1 | encoding << 2);
         put_part(out, &chunk.part);
         put_varint(out, chunk.min_ms);
         put_varint(out, chunk.max_ms);
@@ -198,6 +208,7 @@ fn take_chunk(rest: &mut &[u8]) -> Option<SavedChunk> {
         is_tail: flags & 2 != 0,
         min_ms: take_varint(rest)?,
         max_ms: take_varint(rest)?,
+        encoding: ENCODING_XOR + (flags >> 2 & 7),
         data: Bytes::copy_from_slice(take_bytes(rest)?),
     })
 }
@@ -220,6 +231,7 @@ mod tests {
             is_tail: false,
             min_ms: -5,
             max_ms: 9,
+            encoding: 3,
             data: Bytes::from_static(b"xyz"),
         };
         let labels = Labels::from_pairs([("a", "b")]).unwrap();

@@ -21,6 +21,8 @@ pub const FLAG_NEW: u8 = 8;
 pub const FLAG_FORGOTTEN: u8 = 16;
 /// A side sample or another chunk may have a greater value at `last_ms` than `last_bits`.
 pub const FLAG_OVERLAID: u8 = 32;
+/// The series has had native histograms. All other fields and flags are about its floats.
+pub const FLAG_HISTOGRAMS: u8 = 64;
 
 /// The fields that an append needs, in one cache line.
 #[repr(C, align(64))]

@@ -19,6 +19,7 @@ pub struct Memory {
     partitions: AtomicU64,
     symbols: AtomicU64,
     metadata: AtomicU64,
+    exemplars: AtomicU64,
 }
 
 /// How much memory a head uses.
@@ -58,7 +59,7 @@ impl Memory {
     }
 
     pub fn in_use(&self) -> MemoryUse {
-        let parts = [&self.partitions, &self.symbols, &self.metadata];
+        let parts = [&self.partitions, &self.symbols, &self.metadata, &self.exemplars];
         let bytes = parts.iter().map(|part| part.load(Ordering::Relaxed)).sum();
         MemoryUse { bytes, bytes_max: self.bytes_max }
     }
@@ -75,6 +76,10 @@ impl Memory {
 
     pub fn set_metadata(&self, bytes: u64) {
         self.metadata.store(bytes, Ordering::Relaxed);
+    }
+
+    pub fn set_exemplars(&self, bytes: u64) {
+        self.exemplars.store(bytes, Ordering::Relaxed);
     }
 }
 

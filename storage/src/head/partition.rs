@@ -10,6 +10,7 @@ use proto::{Labels, SampleBatch, SeriesId, TenantName};
 
 use super::append::Scratch;
 use super::chunks::Closed;
+use super::histograms::Histograms;
 use super::index::Index;
 use super::lines::{Cold, FLAG_LIVE, FLAG_NEW, Hot, Lines};
 use super::memory::Memory;
@@ -89,6 +90,7 @@ pub struct Partition {
     pub(super) parts: Parts,
     /// Side samples by slot, part and timestamp; see [`super::chunks`].
     pub(super) side: BTreeMap<(u32, PartIndex, i64), u64>,
+    pub(super) histograms: Histograms,
     pub(super) counters: Counters,
     pub(super) scratch: Scratch,
     /// Bytes of the tenants' indexes.
@@ -114,6 +116,7 @@ impl Partition {
             tenants_by_name: BTreeMap::new(),
             parts: Parts::new(window_ms),
             side: BTreeMap::new(),
+            histograms: Histograms::default(),
             counters: Counters::default(),
             scratch: Scratch::default(),
             index_bytes: 0,
@@ -250,6 +253,7 @@ impl Partition {
         let hot = *self.hot.at(slot);
         self.table.remove(spread(hot.id.0 as u64), slot);
         self.slab.free(self.cold.at(slot).labels);
+        self.histograms.remove(slot);
         let tenant = self.tenant_mut(hot.tenant);
         shared.tenants.remove(&tenant.series, label_bytes);
         let grown = tenant.index.remove(slot, &pairs);
@@ -289,7 +293,10 @@ impl Partition {
     pub(super) fn is_vacant(&self, slot: u32) -> bool {
         let hot = self.hot.at(slot);
         let cold = self.cold.at(slot);
-        hot.tail == NONE && cold.closed == NONE && hot.side == 0
+        hot.tail == NONE
+            && cold.closed == NONE
+            && hot.side == 0
+            && self.histograms_of(slot).is_none_or(|series| series.parts().next().is_none())
     }
 
     /// Bytes of memory for this partition's series, without symbols. Room for an open chunk of each
@@ -301,7 +308,8 @@ impl Partition {
         let free = self.free_slots.capacity() as u64 * 4;
         let tenants = self.tenants_by_name.len() as u64 * TENANT_BYTES;
         let slab = self.slab.held_bytes().max(u64::from(self.series) * SERIES_SLAB_BYTES);
-        lines + closed + side + free + tenants + self.table.held_bytes() + slab + self.index_bytes
+        let indexes = self.table.held_bytes() + self.index_bytes;
+        lines + closed + side + free + tenants + indexes + slab + self.histograms.held_bytes()
     }
 
     /// The scratch record, emptied, for this batch's tenant and epoch.

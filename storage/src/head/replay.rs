@@ -11,6 +11,7 @@ use proto::record::Record;
 use proto::{SampleBatch, SeriesId, TenantName, greater_value, same_value};
 
 use super::chunks::{AppliedFrame, Closed};
+use super::exemplars::Exemplars;
 use super::frame::{Frame, SavedChunk, SavedSeries};
 use super::lines::{FLAG_FORGOTTEN, FLAG_NEW, FLAG_OVERLAID};
 use super::metadata::Metadata;
@@ -53,8 +54,17 @@ pub(super) struct Replay<'a> {
     phases: Vec<Phase>,
     shared: &'a Shared,
     metadata: Metadata,
+    exemplars: Exemplars,
     from: Position,
     stats: ReplayStats,
+}
+
+/// What a replay has made.
+pub(super) struct Restored {
+    pub partitions: Vec<Partition>,
+    pub metadata: Metadata,
+    pub exemplars: Exemplars,
+    pub stats: ReplayStats,
 }
 
 impl<'a> Replay<'a> {
@@ -64,7 +74,8 @@ impl<'a> Replay<'a> {
         let phases = vec![phase; partitions.len()];
         let metadata = Metadata::default();
         let stats = ReplayStats::default();
-        Replay { partitions, phases, shared, metadata, from, stats }
+        let exemplars = Exemplars::default();
+        Replay { partitions, phases, shared, metadata, exemplars, from, stats }
     }
 
     /// The partitions of which no frame of the checkpoint was left. They are empty.
@@ -72,7 +83,7 @@ impl<'a> Replay<'a> {
         (0..self.phases.len()).filter(|number| self.phases[*number] == Phase::Waiting).collect()
     }
 
-    pub fn finish(mut self) -> (Vec<Partition>, Metadata, ReplayStats) {
+    pub fn finish(mut self) -> Restored {
         for partition in &mut self.partitions {
             self.stats.orphan_samples += partition.counters.orphans;
             let orphans = partition.counters.orphans;
@@ -81,7 +92,8 @@ impl<'a> Replay<'a> {
             partition.count_bytes(self.shared);
         }
         self.shared.memory.set_metadata(self.metadata.held_bytes());
-        (self.partitions, self.metadata, self.stats)
+        let Replay { partitions, metadata, exemplars, stats, .. } = self;
+        Restored { partitions, metadata, exemplars, stats }
     }
 
     /// Applies a frame. A malformed one is counted and skipped, so that the rest can be replayed.
@@ -109,6 +121,10 @@ impl<'a> Replay<'a> {
     fn take_metadata(&mut self, payload: &[u8]) -> Result<(), StorageError> {
         match decode_record(payload)? {
             Record::Metadata(batch) => self.metadata.replay(batch, self.shared.memory.bytes_max),
+            Record::Exemplars(batch) => {
+                self.shared.journaled_bytes.fetch_add(payload.len() as u64, Ordering::Relaxed);
+                self.exemplars.apply(batch, &self.shared.memory);
+            }
             Record::Samples(_) => return Err(misplaced("samples in the stream of metadata")),
         }
         Ok(())
@@ -202,7 +218,10 @@ impl Partition {
             self.counters.orphans += out
                 .unknown
                 .iter()
-                .map(|index| u64::from(record.counts[*index as usize]))
+                .map(|index| {
+                    let histograms = record.histograms.of_series(*index as usize).len();
+                    u64::from(record.counts[*index as usize]) + histograms as u64
+                })
                 .sum::<u64>();
         }
         Ok(())
@@ -245,7 +264,9 @@ impl Partition {
         }
         for chunk in &saved.chunks {
             let part = self.parts.ensure(chunk.part, chunk.part_open, i64::MIN, position);
-            if known.is_none() || self.is_behind(slot, chunk) {
+            if chunk.encoding != ENCODING_XOR {
+                self.restore_histograms(slot, part, chunk.view());
+            } else if known.is_none() || self.is_behind(slot, chunk) {
                 self.restore_chunk(slot, part, chunk);
             } else {
                 self.merge_chunk(slot, part, chunk);
@@ -301,8 +322,9 @@ impl Partition {
             next: NONE,
             part,
             data,
-            bytes: chunk.data.len() as u16,
+            bytes: chunk.data.len() as u32,
             samples: state.samples,
+            encoding: ENCODING_XOR,
         };
         self.link_closed(slot, line);
     }

@@ -94,8 +94,8 @@ impl Head {
             };
             partition.visit_chunks(series.slot, ALL_CHUNKS, &mut |chunk| {
                 scanned.chunks += 1;
-                scanned.min_ms = scanned.min_ms.min(chunk.min_ms);
-                scanned.max_ms = scanned.max_ms.max(chunk.max_ms);
+                scanned.min_ms = scanned.min_ms.min(chunk.view.min_ms);
+                scanned.max_ms = scanned.max_ms.max(chunk.view.max_ms);
             });
             if scanned.chunks > 0 && !visit(scanned) {
                 return Some(series.slot);

@@ -77,18 +77,15 @@ struct Packer<'s> {
 /// A chunk with borrowed bytes.
 pub(super) struct ChunkRef<'a> {
     pub part: PartIndex,
-    /// Whether samples may be appended to it.
+    /// Whether it is the open chunk of floats.
     pub is_tail: bool,
-    pub min_ms: i64,
-    pub max_ms: i64,
-    pub data: &'a [u8],
+    pub view: ChunkView<'a>,
 }
 
 impl<'a> ChunkRef<'a> {
-    fn view(&self) -> ChunkView<'a> {
-        let min_ms = self.min_ms;
-        let max_ms = self.max_ms;
-        ChunkView { min_ms, max_ms, encoding: ENCODING_XOR, data: self.data }
+    fn floats(part: PartIndex, min_ms: i64, max_ms: i64, data: &'a [u8]) -> ChunkRef<'a> {
+        let view = ChunkView { min_ms, max_ms, encoding: ENCODING_XOR, data };
+        ChunkRef { part, is_tail: false, view }
     }
 }
 
@@ -153,23 +150,25 @@ impl Partition {
         }
         for line in self.closed_of(slot) {
             if self.wants(wanted, line.part, line.min_ms, line.max_ms()) {
-                let data = &self.slab.get(line.data)[..usize::from(line.bytes)];
-                let part = line.part;
-                let min_ms = line.min_ms;
-                let max_ms = line.max_ms();
-                visit(ChunkRef { part, is_tail: false, min_ms, max_ms, data });
+                visit(ChunkRef { part: line.part, is_tail: false, view: self.view_of(line) });
             }
         }
         let hot = self.hot.at(slot);
         let min_ms = self.cold.at(slot).min_ms;
         if hot.tail != NONE && self.wants(wanted, hot.part, min_ms, hot.last_ms) {
             let data = &self.slab.get(hot.tail)[..hot.tail_bytes()];
-            let part = hot.part;
-            let max_ms = hot.last_ms;
-            visit(ChunkRef { part, is_tail: true, min_ms, max_ms, data });
+            let chunk = ChunkRef::floats(hot.part, min_ms, hot.last_ms, data);
+            visit(ChunkRef { is_tail: true, ..chunk });
         }
         if hot.side > 0 {
             self.visit_side(slot, wanted, visit);
+        }
+        if let Some(histograms) = self.histograms_of(slot) {
+            histograms.visit(|part, view| {
+                if self.wants(wanted, part, view.min_ms, view.max_ms) {
+                    visit(ChunkRef { part, is_tail: false, view });
+                }
+            });
         }
     }
 
@@ -185,15 +184,13 @@ impl Partition {
         let part = hot.part;
         let last_ms = hot.last_ms;
         let is_alone = hot.tail != NONE && hot.side == 0 && hot.is_last(last_ms, hot.last_bits);
-        if !is_alone || !self.wants(wanted, part, last_ms, last_ms) {
+        let has_histograms = self.histograms_of(slot).is_some();
+        if !is_alone || has_histograms || !self.wants(wanted, part, last_ms, last_ms) {
             return false;
         }
         let mut bytes = [0u8; XOR_HEADER_BYTES + XOR_SAMPLE_BYTES_MAX];
         let (length, ..) = encode_run(&[(part, last_ms, hot.last_bits)], &mut bytes);
-        let min_ms = last_ms;
-        let max_ms = last_ms;
-        let data = &bytes[..length];
-        visit(ChunkRef { part, is_tail: false, min_ms, max_ms, data });
+        visit(ChunkRef::floats(part, last_ms, last_ms, &bytes[..length]));
         true
     }
 
@@ -207,7 +204,7 @@ impl Partition {
             if self.wants(wanted, part, min_ms, max_ms) {
                 let mut bytes = [0u8; CHUNK_BYTES];
                 let (length, ..) = encode_run(run, &mut bytes);
-                visit(ChunkRef { part, is_tail: false, min_ms, max_ms, data: &bytes[..length] });
+                visit(ChunkRef::floats(part, min_ms, max_ms, &bytes[..length]));
             }
         }
     }
@@ -262,7 +259,7 @@ impl Partition {
             self.visit_chunks(slot, wanted, &mut |chunk| {
                 any = true;
                 if !labels_only {
-                    group.push_chunk(chunk.view());
+                    group.push_chunk(chunk.view);
                 }
             });
             if !any {

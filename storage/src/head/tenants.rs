@@ -129,11 +129,12 @@ impl Head {
         Ok(())
     }
 
-    /// Whether the head has series or metadata of a tenant.
+    /// Whether the head has series, metadata or exemplars of a tenant.
     pub fn has_tenant(&self, tenant: &TenantName) -> bool {
         let mut partitions = (0..self.partitions()).map(|number| self.partition(number));
         partitions.any(|partition| partition.lock().tenants_by_name.contains_key(tenant))
             || self.metadata_store().lock().has(tenant)
+            || self.exemplars.lock().has(tenant)
     }
 
     /// Whether a tenant may have series here when at most so many tenants may.

@@ -2,6 +2,8 @@
 
 mod bounds;
 mod closing;
+mod exemplars;
+mod histograms;
 mod model;
 
 use std::future::Future;

@@ -7,7 +7,7 @@ use journal::Position;
 use proto::TenantName;
 
 use super::frame::Frame;
-use super::lines::{FLAG_NEW, Hot};
+use super::lines::FLAG_NEW;
 use super::options::{LOCK_SLOTS_MAX, SERIES_KEPT_MS};
 use super::partition::Partition;
 use super::parts::PartId;
@@ -52,11 +52,12 @@ impl PartInfo {
 
 impl Head {
     /// Sets the cluster time. The head needs it for [`PartInfo::opened_ms`], to know which
-    /// series are recent when a part is dropped, and to let metadata expire.
+    /// series are recent when a part is dropped, and to let metadata and exemplars expire.
     pub fn observe_time(&self, cluster_time_ms: i64) {
         self.shared().now_ms.store(cluster_time_ms, Ordering::Relaxed);
         self.shared().started_ms.fetch_min(cluster_time_ms, Ordering::Relaxed);
         self.expire_metadata(cluster_time_ms);
+        self.exemplars.lock().expire(cluster_time_ms, &self.shared().memory);
     }
 
     /// All parts with samples, sorted by window and number.
@@ -166,13 +167,14 @@ impl Head {
         (0..self.partitions()).try_for_each(|number| self.sweep_partition(number))
     }
 
-    /// Removes a tenant's metadata, and those of its series whose samples are all in blocks. A
-    /// replay brings the metadata back until a checkpoint is finished.
+    /// Removes a tenant's metadata and exemplars, and those of its series whose samples are all in
+    /// blocks. A replay brings the first two back until a checkpoint is finished.
     pub fn forget_tenant(&self, tenant: &TenantName) -> Result<(), StorageError> {
         let mut metadata = self.metadata_store().lock();
         metadata.remove(tenant);
         self.shared().memory.set_metadata(metadata.held_bytes());
         drop(metadata);
+        self.exemplars.lock().remove(tenant, &self.shared().memory);
         for number in 0..self.partitions() {
             let Some(all) = self.partition(number).lock().all_of(tenant) else { continue };
             for step in all.series.chunks(LOCK_SLOTS_MAX) {
@@ -244,9 +246,11 @@ struct Kept {
 }
 
 impl Kept {
-    fn takes(self, hot: &Hot) -> bool {
-        let last_ms = if hot.flags & FLAG_NEW == 0 { hot.last_ms } else { self.started_ms };
-        last_ms >= self.since_ms
+    fn takes(self, partition: &Partition, slot: u32) -> bool {
+        let hot = partition.hot.at(slot);
+        let float_ms = (hot.flags & FLAG_NEW == 0).then_some(hot.last_ms);
+        let histogram_ms = partition.histograms_of(slot).and_then(|series| series.last_ms);
+        float_ms.max(histogram_ms).unwrap_or(self.started_ms) >= self.since_ms
     }
 }
 
@@ -259,7 +263,7 @@ impl Partition {
                 continue;
             }
             self.sweep(slot);
-            if self.is_vacant(slot) && !kept.takes(self.hot.at(slot)) {
+            if self.is_vacant(slot) && !kept.takes(self, slot) {
                 vacant.push(slot);
             }
         }

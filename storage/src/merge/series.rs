@@ -4,13 +4,12 @@ use std::cmp::Ordering;
 use std::ops::RangeInclusive;
 
 use super::MergeError;
-use super::chunks::merge_chunks;
 use super::downsample::downsample;
 use super::input::Input;
 use crate::StorageError;
 use crate::block::MergedWriter;
 use crate::block::index::LabelReference;
-use crate::chunk::for_each_sample;
+use crate::chunk::{for_each_sample, merge_chunks};
 use crate::series::Chunk;
 
 /// What happens to the chunks of a series.

@@ -142,7 +142,7 @@ pub(super) const FLAGS: &[(&str, &str)] = &[
         "not needed: granary has a journal of its own",
     ),
     ("tsdb.no-lockfile", "not needed: the lock of --tsdb.path ends with the process"),
-    ("tsdb.max-exemplars", "leave it out: granary stores no exemplars"),
+    ("tsdb.max-exemplars", "set max_exemplars in --receive.limits-config-file"),
     (
         "tsdb.enable-native-histograms",
         "leave it out: granary reads native histograms in Thanos' blocks, but stores no new \

@@ -196,7 +196,7 @@ impl io::Write for Length {
 }
 
 /// A label set as an object of JSON.
-struct LabelObject<'l>(&'l Labels);
+pub(super) struct LabelObject<'l>(pub &'l Labels);
 
 impl Serialize for LabelObject<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {

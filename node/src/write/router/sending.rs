@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use futures::future::{try_join, try_join_all};
 use proto::NodeId;
 use proto::record::Record;
 
@@ -14,7 +15,7 @@ use crate::write::tally::Ask;
 pub(super) struct Contents {
     /// Series (indexes of the request) of each group.
     pub(super) series: Vec<Vec<u32>>,
-    /// Whether the request's metadata goes with the first group.
+    /// Whether the request's metadata and exemplars go with the first group.
     pub(super) metadata: bool,
     /// Series that some node has: the others take them also beyond their shares of the limit.
     pub(super) known: BTreeSet<u32>,
@@ -28,12 +29,31 @@ pub(super) async fn send(
     contents: &Contents,
     ask: &Ask,
 ) -> Result<ReplicaOutcome, ReplicaError> {
+    if !contents.metadata || !ask.groups.contains(&0) {
+        return send_samples(replicas, attempt, contents, ask).await;
+    }
+    let Attempt { request, view, .. } = attempt;
+    let epoch = view.ring.epoch;
+    let metadata = (!request.metadata.is_empty()).then(|| request.metadata_batch(epoch));
+    let exemplars = (request.exemplars() > 0).then(|| request.exemplar_batch(epoch));
+    let records =
+        metadata.map(Record::Metadata).into_iter().chain(exemplars.map(Record::Exemplars));
+    let others = try_join_all(records.map(|one| replicas.append(ask.node, &view.ring.name, one)));
+    // At once, so that they can share an fsync.
+    let (others, mut outcome) =
+        try_join(others, send_samples(replicas, attempt, contents, ask)).await?;
+    outcome.refused = others.iter().map(|other| other.refused).sum();
+    Ok(outcome)
+}
+
+async fn send_samples(
+    replicas: &dyn Replicas,
+    attempt: &Attempt,
+    contents: &Contents,
+    ask: &Ask,
+) -> Result<ReplicaOutcome, ReplicaError> {
     let ring = &attempt.view.ring;
     let mut outcome = ReplicaOutcome::default();
-    if contents.metadata && ask.groups.contains(&0) {
-        let record = Record::Metadata(attempt.request.metadata_batch(ring.epoch));
-        outcome.refused = replicas.append(ask.node, &ring.name, record).await?.refused;
-    }
     let series: Vec<u32> =
         ask.groups.iter().flat_map(|group| &contents.series[*group]).copied().collect();
     if series.is_empty() {

@@ -47,7 +47,7 @@ impl Stage {
         let View { ring, seed, width, .. } = &attempt.view;
         let start = proto::ids::tenant_start(*seed);
         let mut split = ring.split(&attempt.request.ids, start, *width);
-        let metadata = !attempt.request.metadata.is_empty();
+        let metadata = !attempt.request.metadata.is_empty() || attempt.request.exemplars() > 0;
         if metadata {
             let group = ring.group_of(metadata_id(*seed), start, *width);
             match split.iter().position(|(g, _)| *g == group) {
@@ -148,7 +148,7 @@ impl Stage {
     }
 }
 
-/// The metadata of a tenant belongs to the owners of this id.
+/// Metadata and exemplars of a tenant belong to the owners of this id.
 fn metadata_id(seed: u64) -> SeriesId {
     SeriesId::of(b"metadata", seed)
 }

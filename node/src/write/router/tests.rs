@@ -101,7 +101,7 @@ impl Replicas for Scripted {
         }
         match record {
             Record::Samples(batch) => Ok(self.append_samples(node, &batch, &behaviour)),
-            Record::Metadata(_) => Ok(ReplicaOutcome::default()),
+            Record::Metadata(_) | Record::Exemplars(_) => Ok(ReplicaOutcome::default()),
         }
     }
 }
@@ -200,7 +200,14 @@ fn parse(body: &[u8]) -> Request {
 
 /// Everything of [`request`] is durable.
 fn done(copies: usize, epoch: u64) -> Result<WriteOutcome, Unavailable> {
-    Ok(WriteOutcome { copies, epoch, samples: 40, rejections: Rejections::default() })
+    Ok(WriteOutcome {
+        copies,
+        epoch,
+        samples: 40,
+        histograms: 0,
+        exemplars: 0,
+        rejections: Rejections::default(),
+    })
 }
 
 #[tokio::test(start_paused = true)]

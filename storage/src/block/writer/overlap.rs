@@ -1,15 +1,8 @@
 //! Sorts the chunks of a series, and merges those that overlap: a block may have no such chunks.
 
-use std::collections::BTreeMap;
-
-use proto::greater_value;
-
 use crate::StorageError;
-use crate::chunk::{self, ChunkIter};
+use crate::chunk::merge_chunks;
 use crate::series::Chunk;
-
-/// Samples of a merged chunk.
-const MERGED_CHUNK_SAMPLES: usize = 120;
 
 /// Sorts chunks by time and merges those that overlap. Where two copies of a sample differ, the
 /// greater value wins. Chunks without overlap are not changed.
@@ -38,25 +31,14 @@ fn merge_into(ordered: &mut Vec<Chunk>, mut run: Vec<Chunk>) -> Result<(), Stora
         ordered.append(&mut run);
         return Ok(());
     }
-    let mut samples: BTreeMap<i64, f64> = BTreeMap::new();
-    for chunk in &run {
-        for sample in ChunkIter::new(chunk.encoding, &chunk.data)? {
-            let (timestamp_ms, value) = sample?;
-            let kept = samples.entry(timestamp_ms).or_insert(value);
-            *kept = greater_value(*kept, value);
-        }
-    }
-    let samples: Vec<(i64, f64)> = samples.into_iter().collect();
-    for piece in samples.chunks(MERGED_CHUNK_SAMPLES) {
-        let chunk = chunk::encode(piece.iter().copied()).expect("a chunk holds 120 samples");
-        ordered.extend(chunk);
-    }
+    ordered.append(&mut merge_chunks(run)?);
     Ok(())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::chunk::{self, ChunkIter};
 
     fn chunk(samples: &[(i64, f64)]) -> Chunk {
         chunk::encode(samples.iter().copied()).unwrap().unwrap()

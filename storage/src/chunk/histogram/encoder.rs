@@ -1,16 +1,21 @@
-//! Writes chunks of float histograms (encoding 3).
+//! Writes chunks of histograms with integer counts (encoding 2) and float counts (3).
 
 use std::iter;
 use std::sync::Arc;
 
-use proto::histogram::{Buckets, CounterResetHint, FloatHistogram};
+use proto::histogram::{CUSTOM_SCHEMA, CounterResetHint, FlatHistogram, FloatHistogram};
 use proto::{STALE_NAN_BITS, same_value};
 
-use super::{ENCODING_FLOAT_HISTOGRAM, GAUGE};
+use super::{ENCODING_FLOAT_HISTOGRAM, ENCODING_HISTOGRAM, GAUGE, HistogramIter};
 use crate::chunk::bits::{BitStream, BitWriter};
+use crate::chunk::writer::CHUNK_SAMPLES_MAX;
 use crate::chunk::xor::XoredFloat;
-use crate::series::Chunk;
+use crate::series::{Chunk, ChunkView};
 
+/// A chunk ends at this size, as in Prometheus: a new bucket rewrites it, and a read decodes it.
+const FULL_BYTES: usize = 1 << 10;
+/// Before it has so many samples it does not, or large histograms would compress badly.
+const FULL_SAMPLES_MIN: u16 = 10;
 /// A chunk ends when its samples have so many buckets together. A bucket takes at most 60 bytes,
 /// so the chunk stays below [`CHUNK_BYTES_MAX`](crate::chunk::CHUNK_BYTES_MAX).
 pub(crate) const CHUNK_BUCKETS_MAX: usize = 1 << 14;
@@ -35,104 +40,345 @@ fn is_gauge(histogram: &FloatHistogram) -> bool {
     histogram.counter_reset_hint == CounterResetHint::Gauge
 }
 
-/// Encodes histograms and the stale markers after them, or returns `None` without histograms. Each
-/// one must satisfy [`may_follow`]. A histogram gets the buckets of the others as empty ones.
+/// Encodes histograms and the stale markers after them with float counts, or returns `None` without
+/// histograms. Each one must satisfy [`may_follow`]. A histogram gets the buckets of the others as
+/// empty ones.
 pub(crate) fn encode_histograms(
     samples: &[(i64, Arc<FloatHistogram>)],
     stale_times_ms: &[i64],
 ) -> Option<Chunk> {
-    let (min_ms, first) = samples.first()?;
-    let count = u16::try_from(samples.len() + stale_times_ms.len());
-    let count = count.expect("callers end a chunk after some hundred samples");
-    let positive = all_indices(samples.iter().map(|(_, histogram)| &histogram.positive));
-    let negative = all_indices(samples.iter().map(|(_, histogram)| &histogram.negative));
-    let mut encoder = Encoder::default();
-    encoder.stream.bytes.extend(count.to_be_bytes());
-    // 0 says that a reset before the chunk is unknown. That stays true when late samples come.
-    encoder.stream.bytes.push(if is_gauge(first) { GAUGE << 6 } else { 0 });
-    encoder.push_layout(first, [&positive, &negative]);
+    let mut flat = FlatHistogram::default();
+    flat.set(&samples.first()?.1);
+    let mut layout = Layout { is_whole: false, ..Layout::of(&flat) };
+    for (_, histogram) in samples {
+        add_indices(&mut layout.positive, histogram.positive.indices().iter().copied());
+        add_indices(&mut layout.negative, histogram.negative.indices().iter().copied());
+    }
+    let mut encoder = HistogramEncoder::new(layout);
     for (time_ms, histogram) in samples {
-        let totals = [histogram.count, histogram.zero_count, histogram.sum].into_iter();
-        let numbers = totals.chain(counts_at(&histogram.positive, &positive));
-        encoder.push_sample(*time_ms, numbers.chain(counts_at(&histogram.negative, &negative)));
+        flat.set(histogram);
+        encoder.push(*time_ms, &flat);
     }
-    for time_ms in stale_times_ms {
-        encoder.push_sample(*time_ms, [0.0, 0.0, f64::from_bits(STALE_NAN_BITS)].into_iter());
-    }
-    let data = encoder.stream.bytes.into();
-    let max_ms = encoder.last_ms;
-    Some(Chunk { min_ms: *min_ms, max_ms, encoding: ENCODING_FLOAT_HISTOGRAM, data })
+    stale_times_ms.iter().for_each(|time_ms| encoder.push_stale(*time_ms));
+    Some(encoder.finish())
 }
 
-fn all_indices<'b>(sides: impl Iterator<Item = &'b Buckets>) -> Vec<i32> {
-    let mut all = Vec::new();
-    for side in sides {
-        if all != side.indices() {
-            all.extend_from_slice(side.indices());
-            all.sort();
-            all.dedup();
-        }
+fn add_indices(all: &mut Vec<i32>, indices: impl Iterator<Item = i32> + Clone) {
+    if !indices.clone().eq(all.iter().copied()) {
+        all.extend(indices);
+        all.sort();
+        all.dedup();
     }
-    all
 }
 
-/// The count of each of `indices`, which include all of `buckets`.
-fn counts_at(buckets: &Buckets, indices: &[i32]) -> impl Iterator<Item = f64> {
-    let mut own = buckets.iter().peekable();
+fn indices_of(side: &[(i32, f64)]) -> impl Iterator<Item = i32> + Clone {
+    side.iter().map(|(index, _)| *index)
+}
+
+/// The count of each of `indices`, which include all of `side`.
+#[inline]
+fn counts_at(side: &[(i32, f64)], indices: &[i32]) -> impl Iterator<Item = f64> {
+    let mut own = side.iter().peekable();
     indices.iter().map(move |index| own.next_if(|own| own.0 == *index).map_or(0.0, |own| own.1))
 }
 
-#[derive(Default)]
-struct Encoder {
-    stream: BitStream,
-    last_ms: i64,
-    last_delta: i64,
-    /// Count, zero bucket, sum and buckets of the last sample; empty before the first one.
-    numbers: Vec<XoredFloat>,
+/// What all samples of a chunk share.
+#[derive(Clone, Debug)]
+struct Layout {
+    /// Whether counts are stored as integers.
+    is_whole: bool,
+    is_gauge: bool,
+    schema: i32,
+    zero_threshold: f64,
+    bounds: Vec<f64>,
+    positive: Vec<i32>,
+    negative: Vec<i32>,
 }
 
-impl Encoder {
-    fn push_layout(&mut self, histogram: &FloatHistogram, sides: [&[i32]; 2]) {
-        self.stream.append(|bits| push_threshold(bits, histogram.zero_threshold));
-        self.stream.append(|bits| bits.push_varbit_int(histogram.schema.into()));
-        for indices in sides {
-            self.push_spans(indices);
+impl Layout {
+    fn of(histogram: &FlatHistogram) -> Layout {
+        Layout {
+            is_whole: histogram.is_whole(),
+            is_gauge: histogram.is_gauge(),
+            schema: histogram.schema,
+            zero_threshold: histogram.zero_threshold,
+            bounds: histogram.custom_values.clone(),
+            positive: indices_of(&histogram.positive).collect(),
+            negative: indices_of(&histogram.negative).collect(),
         }
-        if histogram.is_custom() {
-            self.stream.append(|bits| bits.push_varbit_uint(histogram.custom_values.len() as u64));
-            for bound in histogram.custom_values.iter() {
-                self.stream.append(|bits| push_bound(bits, *bound));
+    }
+
+    /// Whether a histogram is of this kind, whichever buckets it has.
+    fn suits(&self, histogram: &FlatHistogram) -> bool {
+        self.schema == histogram.schema
+            && self.is_gauge == histogram.is_gauge()
+            && same_value(self.zero_threshold, histogram.zero_threshold)
+            && self.bounds == histogram.custom_values
+            && (!self.is_whole || histogram.is_whole())
+    }
+
+    fn buckets(&self) -> usize {
+        self.positive.len() + self.negative.len()
+    }
+
+    fn write(&self, stream: &mut BitStream) {
+        stream.append(|bits| push_threshold(bits, self.zero_threshold));
+        stream.append_varbit_int(self.schema.into());
+        for indices in [&self.positive, &self.negative] {
+            let spans = indices.chunk_by(|a, b| a + 1 == *b);
+            stream.append(|bits| bits.push_varbit_uint(spans.clone().count() as u64));
+            let mut next = 0;
+            for span in spans {
+                let start = i64::from(span[0]);
+                stream.append(|bits| bits.push_varbit_uint(span.len() as u64));
+                stream.append_varbit_int(start - next);
+                next = start + span.len() as i64;
             }
         }
+        if self.schema == CUSTOM_SCHEMA {
+            stream.append(|bits| bits.push_varbit_uint(self.bounds.len() as u64));
+            self.bounds.iter().for_each(|bound| stream.append(|bits| push_bound(bits, *bound)));
+        }
+    }
+}
+
+/// A chunk of histograms that takes one after the other, and can be read meanwhile.
+#[derive(Debug)]
+pub(crate) struct HistogramEncoder {
+    layout: Layout,
+    stream: BitStream,
+    samples: u16,
+    min_ms: i64,
+    last_ms: i64,
+    last_delta: i64,
+    sum: XoredFloat,
+    /// Count, zero bucket, positive and negative buckets of the last histogram.
+    last: Vec<f64>,
+    /// With integer counts, the last change of each stored number.
+    changes: Vec<i64>,
+    /// With float counts, the state of each.
+    floats: Vec<XoredFloat>,
+}
+
+/// Positions in [`HistogramEncoder::last`] before the buckets.
+const TOTALS: usize = 2;
+
+impl HistogramEncoder {
+    /// A chunk with this first histogram.
+    pub(crate) fn of(time_ms: i64, histogram: &FlatHistogram) -> HistogramEncoder {
+        let mut encoder = HistogramEncoder::new(Layout::of(histogram));
+        encoder.push(time_ms, histogram);
+        encoder
     }
 
-    fn push_spans(&mut self, indices: &[i32]) {
-        let spans: Vec<&[i32]> = indices.chunk_by(|a, b| a + 1 == *b).collect();
-        self.stream.append(|bits| bits.push_varbit_uint(spans.len() as u64));
-        let mut next = 0;
-        for span in spans {
-            let start = i64::from(span[0]);
-            self.stream.append(|bits| bits.push_varbit_uint(span.len() as u64));
-            self.stream.append(|bits| bits.push_varbit_int(start - next));
-            next = start + span.len() as i64;
+    fn new(layout: Layout) -> HistogramEncoder {
+        let mut stream = BitStream::default();
+        // 0 says that a reset before the chunk is unknown. That stays true when late samples come.
+        stream.bytes.extend([0, 0, if layout.is_gauge { GAUGE << 6 } else { 0 }]);
+        layout.write(&mut stream);
+        let numbers = TOTALS + layout.buckets();
+        HistogramEncoder {
+            stream,
+            samples: 0,
+            min_ms: 0,
+            last_ms: 0,
+            last_delta: 0,
+            sum: XoredFloat::of(0.0),
+            last: vec![0.0; numbers],
+            changes: vec![0; if layout.is_whole { numbers } else { 0 }],
+            floats: vec![XoredFloat::of(0.0); if layout.is_whole { 0 } else { numbers }],
+            layout,
         }
     }
 
-    fn push_sample(&mut self, time_ms: i64, values: impl Iterator<Item = f64>) {
-        let Encoder { stream, last_ms, last_delta, numbers } = self;
-        if numbers.is_empty() {
-            stream.append(|bits| bits.push_varbit_int(time_ms));
-            numbers.extend(values.map(|v| stream.append(|bits| XoredFloat::push_first(bits, v))));
+    /// Adds a later histogram, unless it must begin a new chunk. Prometheus takes for granted that
+    /// no counter is reset within one.
+    pub(crate) fn try_push(&mut self, time_ms: i64, histogram: &FlatHistogram) -> bool {
+        let is_full = usize::from(self.samples) >= CHUNK_SAMPLES_MAX
+            || self.samples >= FULL_SAMPLES_MIN && self.stream.bytes.len() >= FULL_BYTES;
+        if is_full || proto::is_stale(self.sum.value()) || !self.layout.suits(histogram) {
+            return false;
+        }
+        let (totals, buckets) = self.last.split_at(TOTALS);
+        let (positive, negative) = buckets.split_at(self.layout.positive.len());
+        let positive = Comparison::of(&histogram.positive, &self.layout.positive, positive);
+        let negative = Comparison::of(&histogram.negative, &self.layout.negative, negative);
+        let mut is_reset = histogram.counter_reset_hint == CounterResetHint::Reset
+            || histogram.count < totals[0]
+            || histogram.zero_count < totals[1]
+            || positive.fell
+            || negative.fell;
+        if journal::planted!("histogram-chunk-over-reset") {
+            is_reset = false;
+        }
+        let new = positive.new + negative.new;
+        let buckets = usize::from(self.samples + 1) * (self.layout.buckets() + new);
+        if is_reset && !self.layout.is_gauge || buckets > CHUNK_BUCKETS_MAX {
+            return false;
+        }
+        if new > 0 {
+            *self = self.with_buckets_of(histogram);
+        }
+        self.push(time_ms, histogram);
+        true
+    }
+
+    #[cold]
+    fn with_buckets_of(&self, histogram: &FlatHistogram) -> HistogramEncoder {
+        let mut layout = self.layout.clone();
+        add_indices(&mut layout.positive, indices_of(&histogram.positive));
+        add_indices(&mut layout.negative, indices_of(&histogram.negative));
+        let mut wider = HistogramEncoder::new(layout);
+        let mut flat = FlatHistogram::default();
+        let ChunkView { encoding, data, .. } = self.view();
+        for sample in HistogramIter::new(encoding, data).expect("the encoder wrote the chunk") {
+            let (time_ms, histogram) = sample.expect("the encoder wrote the chunk");
+            flat.set(&histogram.expect("no histogram follows a stale marker"));
+            wider.push(time_ms, &flat);
+        }
+        wider
+    }
+
+    /// Adds a histogram whose buckets the layout has.
+    fn push(&mut self, time_ms: i64, histogram: &FlatHistogram) {
+        self.push_time(time_ms);
+        self.push_totals([histogram.count, histogram.zero_count], histogram.sum);
+        let HistogramEncoder { layout, stream, last, changes, floats, .. } = self;
+        let is_first = self.samples == 0;
+        let mut start = TOTALS;
+        for (side, indices) in
+            [(&histogram.positive, &layout.positive), (&histogram.negative, &layout.negative)]
+        {
+            let own = start..start + indices.len();
+            start = own.end;
+            let counts = iter::zip(counts_at(side, indices), &mut last[own.clone()]);
+            if layout.is_whole {
+                push_integers(stream, counts, &mut changes[own], is_first);
+                continue;
+            }
+            for ((count, last), state) in counts.zip(&mut floats[own]) {
+                push_float(stream, state, count, is_first);
+                *last = count;
+            }
+        }
+        self.count_sample();
+    }
+
+    /// Adds a stale marker. Only more of them can follow.
+    pub(crate) fn push_stale(&mut self, time_ms: i64) {
+        self.push_time(time_ms);
+        self.push_totals([0.0; TOTALS], f64::from_bits(STALE_NAN_BITS));
+        self.count_sample();
+    }
+
+    fn push_time(&mut self, time_ms: i64) {
+        if self.samples == 0 {
+            self.min_ms = time_ms;
+            self.stream.append_varbit_int(time_ms);
         } else {
-            let delta = time_ms.wrapping_sub(*last_ms);
-            stream.append(|bits| bits.push_varbit_int(delta.wrapping_sub(*last_delta)));
-            *last_delta = delta;
-            for (number, value) in iter::zip(numbers, values) {
-                stream.append(|bits| number.push_next(bits, value));
-            }
+            let delta = time_ms.wrapping_sub(self.last_ms);
+            self.stream.append_varbit_int(delta.wrapping_sub(self.last_delta));
+            self.last_delta = delta;
         }
-        *last_ms = time_ms;
+        self.last_ms = time_ms;
     }
+
+    fn push_totals(&mut self, totals: [f64; TOTALS], sum: f64) {
+        let is_first = self.samples == 0;
+        for (at, total) in totals.into_iter().enumerate() {
+            if !self.layout.is_whole {
+                push_float(&mut self.stream, &mut self.floats[at], total, is_first);
+            } else if is_first {
+                self.stream.append(|bits| bits.push_varbit_uint(total as u64));
+            } else {
+                let change = total as i64 - self.last[at] as i64;
+                self.stream.append_varbit_int(change - self.changes[at]);
+                self.changes[at] = change;
+            }
+            self.last[at] = total;
+        }
+        push_float(&mut self.stream, &mut self.sum, sum, is_first);
+    }
+
+    fn count_sample(&mut self) {
+        self.samples += 1;
+        self.stream.bytes[..2].copy_from_slice(&self.samples.to_be_bytes());
+    }
+
+    pub(crate) fn samples(&self) -> u16 {
+        self.samples
+    }
+
+    /// The chunk so far.
+    pub(crate) fn view(&self) -> ChunkView<'_> {
+        let encoding =
+            if self.layout.is_whole { ENCODING_HISTOGRAM } else { ENCODING_FLOAT_HISTOGRAM };
+        ChunkView { min_ms: self.min_ms, max_ms: self.last_ms, encoding, data: &self.stream.bytes }
+    }
+
+    pub(crate) fn finish(self) -> Chunk {
+        let ChunkView { min_ms, max_ms, encoding, .. } = self.view();
+        Chunk { min_ms, max_ms, encoding, data: self.stream.bytes.into() }
+    }
+
+    /// Bytes of memory, beside those of the struct.
+    pub(crate) fn held_bytes(&self) -> usize {
+        self.stream.bytes.capacity()
+            + size_of_val(&*self.layout.bounds)
+            + self.layout.buckets() * size_of::<i32>()
+            + size_of_val(&*self.last)
+            + size_of_val(&*self.changes)
+            + size_of_val(&*self.floats)
+    }
+}
+
+/// How a side of a histogram differs from that of the last one.
+struct Comparison {
+    /// Whether a count is lower.
+    fell: bool,
+    /// Number of buckets that the chunk lacks.
+    new: usize,
+}
+
+impl Comparison {
+    #[inline]
+    fn of(side: &[(i32, f64)], indices: &[i32], last: &[f64]) -> Comparison {
+        let mut comparison = Comparison { fell: false, new: side.len() };
+        let mut own = side.iter().peekable();
+        for (index, last) in iter::zip(indices, last) {
+            while own.next_if(|own| own.0 < *index).is_some() {}
+            let found = own.next_if(|own| own.0 == *index);
+            comparison.new -= usize::from(found.is_some());
+            comparison.fell |= found.map_or(0.0, |own| own.1) < *last;
+        }
+        comparison
+    }
+}
+
+/// Stores each bucket as the difference to its neighbour, and of that the change of the change.
+#[inline]
+fn push_integers<'l>(
+    stream: &mut BitStream,
+    counts: impl Iterator<Item = (f64, &'l mut f64)>,
+    changes: &mut [i64],
+    is_first: bool,
+) {
+    let mut neighbour_growth = 0;
+    for ((count, last), last_change) in counts.zip(changes) {
+        let growth = count as i64 - *last as i64;
+        let change = growth - neighbour_growth;
+        stream.append_varbit_int(change - *last_change);
+        *last_change = if is_first { 0 } else { change };
+        *last = count;
+        neighbour_growth = growth;
+    }
+}
+
+fn push_float(stream: &mut BitStream, state: &mut XoredFloat, value: f64, is_first: bool) {
+    stream.append(|bits| match is_first {
+        true => *state = XoredFloat::push_first(bits, value),
+        false => state.push_next(bits, value),
+    });
 }
 
 /// The inverse of [`super::read_threshold`].
@@ -157,80 +403,4 @@ fn push_bound(bits: &mut BitWriter, bound: f64) {
 }
 
 #[cfg(test)]
-mod tests {
-    use proptest::collection::{btree_map, vec};
-    use proptest::prelude::*;
-    use proptest::test_runner::RngSeed;
-    use proto::histogram::{CUSTOM_SCHEMA, Span};
-
-    use super::*;
-    use crate::chunk::HistogramIter;
-
-    fn buckets() -> impl Strategy<Value = Buckets> {
-        let index = prop_oneof![0..6i32, -70_000..70_000i32];
-        btree_map(index, prop_oneof![Just(1.0), 0.1..1e18f64], 0..6).prop_map(|counts| {
-            let mut next = 0;
-            let spans = counts.keys().map(|index: &i32| Span {
-                offset: index - std::mem::replace(&mut next, index + 1),
-                length: 1,
-            });
-            let spans: Vec<Span> = spans.collect();
-            Buckets::from_spans(&spans, counts.into_values().collect()).expect("they ascend")
-        })
-    }
-
-    fn time() -> impl Strategy<Value = i64> {
-        (any::<i64>(), 0..64u32).prop_map(|(time, shift)| time >> shift)
-    }
-
-    proptest! {
-        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..Default::default() })]
-
-        #[test]
-        fn the_decoder_returns_what_was_encoded(
-            schema in -4..=8i32,
-            zero_threshold in prop_oneof![
-                Just(0.0), 0.0..9f64, (-250..20i32).prop_map(|exponent| 2f64.powi(exponent))
-            ],
-            numbers in vec((time(), any::<[f64; 3]>(), buckets(), buckets()), 1..20),
-            stale_times_ms in vec(time(), 0..3),
-        ) {
-            let mut samples = Vec::new();
-            for (time_ms, [count, zero_count, sum], positive, negative) in numbers {
-                let histogram = FloatHistogram {
-                    counter_reset_hint: CounterResetHint::Gauge,
-                    schema, zero_threshold, zero_count, count, sum, positive, negative,
-                    custom_values: Arc::default(),
-                };
-                samples.push((time_ms, Arc::new(histogram)));
-            }
-            let chunk = encode_histograms(&samples, &stale_times_ms).unwrap();
-            let mut found = HistogramIter::new(chunk.encoding, &chunk.data).unwrap();
-            for (time_ms, expected) in &samples {
-                let (found_ms, histogram) = found.next().unwrap().unwrap();
-                let mut histogram = Arc::unwrap_or_clone(histogram.unwrap());
-                histogram.compact();
-                prop_assert!(found_ms == *time_ms && histogram.same(expected), "{histogram:?}");
-                prop_assert!(is_gauge(&histogram));
-            }
-            let rest: Vec<_> = found.map(Result::unwrap).collect();
-            prop_assert!(rest.iter().all(|(_, histogram)| histogram.is_none()));
-            prop_assert!(rest.iter().map(|(time_ms, _)| time_ms).eq(&stale_times_ms));
-        }
-    }
-
-    #[test]
-    fn custom_bounds_stay_exact() {
-        let histogram = Arc::new(FloatHistogram {
-            schema: CUSTOM_SCHEMA,
-            custom_values: [-1.0, -0.0, 0.0005, 0.005, 1.0 / 3.0, 33_554.43, 33_554.431, 1e300]
-                .into(),
-            positive: Buckets::contiguous(7, vec![1.0, 2.0]).unwrap(),
-            ..FloatHistogram::default()
-        });
-        let chunk = encode_histograms(&[(4, Arc::clone(&histogram))], &[]).unwrap();
-        assert_eq!(chunk.data[..3], [0, 1, 0]);
-        let mut samples = HistogramIter::new(chunk.encoding, &chunk.data).unwrap();
-        assert!(samples.next().unwrap().unwrap().1.unwrap().cmp_copies(&histogram).is_eq());
-    }
-}
+mod tests;

@@ -4,7 +4,7 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 
 use super::*;
-use crate::merge::chunks::tests::{Samples, decoded, encoded, series};
+use crate::chunk::merge::tests::{Samples, decoded, encoded, series};
 use crate::series::ChunkView;
 
 fn entry(view: Option<ChunkView<'_>>) -> Samples {

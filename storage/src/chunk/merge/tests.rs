@@ -1,19 +1,20 @@
 //! Compares merged chunks with a map of their samples.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use proto::STALE_NAN_BITS;
-use proto::histogram::{Buckets, CUSTOM_SCHEMA, CounterResetHint};
+use proto::histogram::{Buckets, CUSTOM_SCHEMA, CounterResetHint, FloatHistogram};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use super::*;
-use crate::chunk::ENCODING_XOR2;
+use crate::chunk::{self, ENCODING_XOR2};
 
-pub(in crate::merge) type Samples = Vec<(i64, Value)>;
+pub(crate) type Samples = Vec<(i64, Value)>;
 
 /// A counter with resets, gaps, NaN and stale markers. Of `kinds` kinds, the first is the float.
-pub(in crate::merge) fn series(rng: &mut StdRng, kinds: u32) -> Samples {
+pub(crate) fn series(rng: &mut StdRng, kinds: u32) -> Samples {
     let mut samples = Vec::new();
     let mut time_ms = rng.random_range(-99..99) * 15_000 - 1;
     let mut kind = rng.random_range(0..kinds);
@@ -50,14 +51,13 @@ fn value(kind: u32, count: f64) -> Value {
     Value::Histogram(Arc::new(histogram))
 }
 
-pub(in crate::merge) fn encoded(samples: &[(i64, Value)]) -> Vec<Chunk> {
-    let mut output = Output::default();
-    samples.iter().for_each(|(time_ms, value)| output.push(*time_ms, value.clone()));
-    output.end_chunk();
-    output.chunks
+pub(crate) fn encoded(samples: &[(i64, Value)]) -> Vec<Chunk> {
+    let mut writer = ChunkWriter::default();
+    samples.iter().for_each(|(time_ms, value)| writer.push(*time_ms, value));
+    writer.finish()
 }
 
-pub(in crate::merge) fn decoded(chunk: &Chunk) -> Samples {
+pub(crate) fn decoded(chunk: &Chunk) -> Samples {
     let mut samples = Vec::new();
     for_each_sample(chunk, |time_ms, value| samples.push((time_ms, value))).expect("it is valid");
     samples

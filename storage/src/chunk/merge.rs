@@ -1,28 +1,21 @@
 //! Merges the raw chunks of one series.
 
-use std::sync::Arc;
-
-use proto::histogram::FloatHistogram;
-use proto::is_stale;
-
-use crate::StorageError;
-use crate::chunk::{
-    self, CHUNK_BUCKETS_MAX, ENCODING_FLOAT_HISTOGRAM, ENCODING_HISTOGRAM, Value, bucket_count,
-    encode_histograms, for_each_sample, may_follow, sample_count,
+use super::writer::CHUNK_SAMPLES_MAX;
+use super::{
+    ChunkWriter, ENCODING_FLOAT_HISTOGRAM, ENCODING_HISTOGRAM, Value, for_each_sample, sample_count,
 };
+use crate::StorageError;
 use crate::series::{Chunk, ENCODING_XOR};
 
-/// Samples of a chunk that is encoded anew.
-const CHUNK_SAMPLES_MAX: usize = 120;
 /// Prometheus ends a chunk of histograms at about twice this size, however few samples it has.
 const SMALL_HISTOGRAM_BYTES_MAX: usize = 512;
 
 /// Returns the samples of `chunks`, each once, in sorted chunks of the encodings 1 to 3 that do not
 /// touch. [`Value::cmp_copies`] decides between copies that differ.
-pub(super) fn merge_chunks(mut chunks: Vec<Chunk>) -> Result<Vec<Chunk>, StorageError> {
+pub fn merge_chunks(mut chunks: Vec<Chunk>) -> Result<Vec<Chunk>, StorageError> {
     chunks.sort_unstable_by(|a, b| sort_key(a).cmp(&sort_key(b)));
     chunks.dedup();
-    let mut output = Output::default();
+    let mut output = ChunkWriter::default();
     // Only samples that a later chunk may overlap wait here, so a long series is never held whole.
     let mut pending = Vec::new();
     let mut reached_ms = None;
@@ -34,18 +27,16 @@ pub(super) fn merge_chunks(mut chunks: Vec<Chunk>) -> Result<Vec<Chunk>, Storage
         reached_ms = reached_ms.max(Some(chunk.max_ms));
         let is_joined = is_small(&chunk) && (output.is_open() || next.is_some_and(is_small));
         if !overlaps && !is_joined && may_be_copied(&chunk) {
-            output.end_chunk();
-            output.chunks.push(chunk);
+            output.push_chunk(chunk);
             continue;
         }
         add_samples(&chunk, &mut pending)?;
         let settled = pending.partition_point(|s| next.is_none_or(|next| s.0 < next.min_ms));
         for (time_ms, value) in pending.drain(..settled) {
-            output.push(time_ms, value);
+            output.push(time_ms, &value);
         }
     }
-    output.end_chunk();
-    Ok(output.chunks)
+    Ok(output.finish())
 }
 
 fn sort_key(chunk: &Chunk) -> (i64, i64, u8, &[u8]) {
@@ -80,58 +71,5 @@ fn add_samples(chunk: &Chunk, samples: &mut Vec<(i64, Value)>) -> Result<(), Sto
     Ok(())
 }
 
-/// Finished chunks, and the samples of the next one: floats, or histograms and then stale markers.
-#[derive(Default)]
-struct Output {
-    chunks: Vec<Chunk>,
-    floats: Vec<(i64, f64)>,
-    histograms: Vec<(i64, Arc<FloatHistogram>)>,
-    stale_times_ms: Vec<i64>,
-}
-
-impl Output {
-    fn is_open(&self) -> bool {
-        !self.floats.is_empty() || !self.histograms.is_empty()
-    }
-
-    fn push(&mut self, time_ms: i64, value: Value) {
-        if !self.takes(&value) {
-            self.end_chunk();
-        }
-        match value {
-            Value::Histogram(histogram) => self.histograms.push((time_ms, histogram)),
-            Value::Float(value) if self.histograms.is_empty() => self.floats.push((time_ms, value)),
-            Value::Float(_) => self.stale_times_ms.push(time_ms),
-        }
-    }
-
-    fn takes(&self, value: &Value) -> bool {
-        let samples = self.floats.len() + self.histograms.len() + self.stale_times_ms.len();
-        if samples >= CHUNK_SAMPLES_MAX {
-            return false;
-        }
-        match (self.histograms.last(), value) {
-            (None, Value::Float(_)) => true,
-            (None, Value::Histogram(_)) => false,
-            (Some(_), Value::Float(value)) => is_stale(*value),
-            (Some((_, last)), Value::Histogram(next)) => {
-                self.stale_times_ms.is_empty()
-                    && samples * bucket_count(next) < CHUNK_BUCKETS_MAX
-                    && last.positive.indices() == next.positive.indices()
-                    && last.negative.indices() == next.negative.indices()
-                    && may_follow(last, next)
-            }
-        }
-    }
-
-    fn end_chunk(&mut self) {
-        let floats = chunk::encode(self.floats.drain(..)).expect("a chunk holds 120 samples");
-        self.chunks.extend(floats);
-        self.chunks.extend(encode_histograms(&self.histograms, &self.stale_times_ms));
-        self.histograms.clear();
-        self.stale_times_ms.clear();
-    }
-}
-
 #[cfg(test)]
-pub(super) mod tests;
+pub(crate) mod tests;

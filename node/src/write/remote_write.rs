@@ -1,0 +1,269 @@
+//! Hands the series of both versions of remote write to a request.
+
+use std::borrow::Cow;
+
+use bytes::Bytes;
+use proto::histogram::{FlatHistogram, InvalidHistogram};
+use proto::labels::{DELTA, TEMPORALITY_LABEL};
+use proto::remote_write::v2::{self, RawMetadata, ReferenceError, SYMBOL_BYTES, SYMBOLS_MAX};
+use proto::remote_write::{
+    Entry, Part, WalkError, raw_labels, read_exemplar, read_histogram, walk,
+};
+use proto::{MetricType, Times};
+
+use super::builder::check_count;
+use super::request::{REQUEST_SERIES_MAX, Request, SeriesRules, is_young, short_name_of};
+use super::{RequestBuilder, SeriesWriter, WriteError};
+
+const BROKEN_EXEMPLAR: &str = "an exemplar is not validly encoded";
+
+/// Buffers that serve one value after the other.
+#[derive(Default)]
+struct Scratch {
+    histogram: FlatHistogram,
+    exemplar_labels: Vec<u8>,
+}
+
+impl Request {
+    /// Walks an uncompressed body of 1.0.
+    pub(super) fn take_version_1(
+        &mut self,
+        body: &Bytes,
+        rules: &SeriesRules<'_>,
+    ) -> Result<(), WalkError> {
+        let mut scratch = Scratch::default();
+        for part in walk(body) {
+            let series = match part? {
+                Part::Series(series) if self.series() >= REQUEST_SERIES_MAX => {
+                    let what = "more series than one request may have (524288)";
+                    return Err(WalkError { what, offset: series.offset() });
+                }
+                Part::Series(series) => series,
+                Part::Metadata(entry) => {
+                    self.take_metadata(entry);
+                    continue;
+                }
+            };
+            let mut writer = SeriesWriter::new(self, rules, &series.labels);
+            for entry in series.entries() {
+                match entry? {
+                    Entry::Sample(times, value) => writer.sample(times, value),
+                    Entry::Histogram(message) => {
+                        let times = read_histogram(message, &mut scratch.histogram);
+                        let times = times.map(|times| Times::at(times.time_ms));
+                        scratch.add_histogram(times, &mut writer);
+                    }
+                    Entry::Exemplar(message) => {
+                        let found = read_exemplar(message, &mut scratch.exemplar_labels);
+                        scratch.add_exemplar(found, &mut writer);
+                    }
+                }
+            }
+            writer.finish(|| match &series.labels {
+                Cow::Borrowed(span) => body.slice_ref(span),
+                Cow::Owned(span) => Bytes::copy_from_slice(span),
+            });
+        }
+        // A sender of 1.0 cannot tell that only exemplars are missing, and would hold back all its
+        // samples until the update has ended.
+        let exemplars = std::mem::take(&mut self.deferred.exemplars);
+        self.rejections.exemplars.add(exemplars, || {
+            "exemplars are stored once all nodes of the cluster are updated".to_owned()
+        });
+        Ok(())
+    }
+}
+
+impl Scratch {
+    fn add_histogram(
+        &mut self,
+        times: Result<Times, InvalidHistogram>,
+        writer: &mut SeriesWriter<'_>,
+    ) {
+        match times {
+            Ok(times) => writer.histogram(times, &mut self.histogram),
+            Err(invalid) => writer.reject_histogram(&invalid),
+        }
+    }
+
+    fn add_exemplar(&self, found: Option<(i64, f64)>, writer: &mut SeriesWriter<'_>) {
+        match found {
+            Some((time_ms, value)) => writer.exemplar(time_ms, value, &self.exemplar_labels),
+            None => writer.leave_out_exemplar(BROKEN_EXEMPLAR),
+        }
+    }
+
+    #[inline]
+    fn add_entries(
+        &mut self,
+        series: &v2::RawSeries<'_>,
+        symbols: &v2::Symbols<'_>,
+        labels: &[u8],
+        writer: &mut SeriesWriter<'_>,
+    ) -> Result<(), v2::BodyError> {
+        let mut starts = Starts { series, labels, counts_up: None };
+        for entry in series.entries() {
+            match entry? {
+                Entry::Sample(times, value) => writer.sample(starts.of(times), value),
+                Entry::Histogram(message) => {
+                    let times = read_histogram(message, &mut self.histogram);
+                    self.add_histogram(times.map(|times| starts.of(times)), writer);
+                }
+                Entry::Exemplar(message) => {
+                    let found = symbols.read_exemplar(message, &mut self.exemplar_labels);
+                    self.add_exemplar(found, writer);
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Gives the samples of a series their starts. Only what counts up from zero has one.
+struct Starts<'a> {
+    series: &'a v2::RawSeries<'a>,
+    labels: &'a [u8],
+    counts_up: Option<bool>,
+}
+
+impl Starts<'_> {
+    #[inline]
+    fn of(&mut self, times: Times) -> Times {
+        let start_ms = if times.start_ms == 0 { self.series.start_ms } else { times.start_ms };
+        if start_ms == 0 || !is_young(Times { start_ms, ..times }) {
+            return Times::at(times.time_ms);
+        }
+        let metric_type = self.series.metadata.metric_type();
+        let counts_up = *self.counts_up.get_or_insert_with(|| counts_up(metric_type, self.labels));
+        Times { start_ms: if counts_up { start_ms } else { 0 }, ..times }
+    }
+}
+
+fn counts_up(metric_type: MetricType, labels: &[u8]) -> bool {
+    let may_fall = |(name, value): (&[u8], &[u8])| {
+        name == b"quantile" && metric_type != MetricType::Counter
+            || name == TEMPORALITY_LABEL.as_bytes() && value == DELTA.as_bytes()
+    };
+    match metric_type {
+        MetricType::Unknown | MetricType::Counter | MetricType::Histogram | MetricType::Summary => {
+            !raw_labels(labels).map_while(Result::ok).any(may_fall)
+        }
+        MetricType::Gauge
+        | MetricType::GaugeHistogram
+        | MetricType::Info
+        | MetricType::StateSet => false,
+    }
+}
+
+impl RequestBuilder<'_> {
+    /// Adds the series and metadata of a remote write 1.0 body in snappy's block format.
+    pub fn remote_write(&mut self, body: &[u8]) -> Result<(), WriteError> {
+        let decoded = Bytes::from(self.decompress(body)?);
+        let taken = self.request.take_version_1(&decoded, &self.rules);
+        taken.map_err(|error| WriteError::Invalid(error.to_string()))
+    }
+
+    /// The same for remote write 2.0.
+    pub fn remote_write_2(&mut self, body: &[u8]) -> Result<(), WriteError> {
+        let decoded = self.decompress(body)?;
+        let request = v2::Request::parse(&decoded).map_err(invalid)?;
+        check_count("symbols", request.symbol_count, SYMBOLS_MAX, "a fixed limit")?;
+        self.reserve(request.symbol_count * (SYMBOL_BYTES + 1))?;
+        let symbols = request.symbols();
+        let mut is_described = vec![false; request.symbol_count];
+        let mut scratch = Scratch::default();
+        let mut labels = Vec::new();
+        for series in request.series() {
+            let series = series.map_err(invalid)?;
+            let name = match symbols.write_labels(&series, &mut labels) {
+                Ok(name) => name,
+                Err(error) => {
+                    self.reject_references(&series, &labels, error)?;
+                    continue;
+                }
+            };
+            let mut walked = Ok(());
+            self.series_with(&labels, |writer| {
+                walked = scratch.add_entries(&series, &symbols, &labels, writer);
+            })?;
+            walked.map_err(invalid)?;
+            if let Some(name) = name.filter(|_| series.metadata != RawMetadata::default())
+                && !std::mem::replace(&mut is_described[name as usize], true)
+            {
+                self.describe(&symbols, name, series.metadata);
+            }
+        }
+        Ok(())
+    }
+
+    fn decompress(&mut self, body: &[u8]) -> Result<Vec<u8>, WriteError> {
+        let length = snap::raw::decompress_len(body).map_err(not_snappy)?;
+        self.reserve_body(length)?;
+        let mut decoded = vec![0; length];
+        let written =
+            snap::raw::Decoder::new().decompress(body, &mut decoded).map_err(not_snappy)?;
+        decoded.truncate(written);
+        Ok(decoded)
+    }
+
+    /// Rejects a series of which only the first `labels` could be written out.
+    #[cold]
+    fn reject_references(
+        &mut self,
+        series: &v2::RawSeries<'_>,
+        labels: &[u8],
+        error: ReferenceError,
+    ) -> Result<(), WriteError> {
+        // Else a small body could have long labels written out again and again.
+        self.reserve(labels.len())?;
+        let reason = match error {
+            ReferenceError::TooLong => "max_labels_size_bytes",
+            ReferenceError::Odd | ReferenceError::Unknown(_) | ReferenceError::Encoding => {
+                "invalid_labels"
+            }
+        };
+        let why = || format!("{}: {error}", short_name_of(labels));
+        for entry in series.entries() {
+            match entry.map_err(invalid)? {
+                Entry::Sample(..) | Entry::Histogram(_) => self.reject(reason, 1, why),
+                Entry::Exemplar(_) => self.request.rejections.exemplars.add(1, why),
+            }
+        }
+        Ok(())
+    }
+
+    fn describe(&mut self, symbols: &v2::Symbols<'_>, name: u64, metadata: RawMetadata) {
+        let metric_type = metadata.metric_type();
+        match [name, metadata.help, metadata.unit].map(|symbol| symbols.get(symbol)) {
+            [Ok(name), Ok(help), Ok(unit)] => {
+                self.raw_metadata(metric_type, [family_of(name, metric_type), help, unit]);
+            }
+            [Err(error), ..] | [_, Err(error), _] | [.., Err(error)] => {
+                self.request.rejections.metadata.add(1, || format!("metadata: {error}"));
+            }
+        }
+    }
+}
+
+/// 2.0 describes each series, and metadata is stored by family.
+fn family_of(name: &[u8], metric_type: MetricType) -> &[u8] {
+    let suffixes: &[&str] = match metric_type {
+        MetricType::Histogram => &["_bucket", "_sum", "_count", "_created"],
+        MetricType::GaugeHistogram => &["_bucket", "_gsum", "_gcount"],
+        MetricType::Summary => &["_sum", "_count", "_created"],
+        MetricType::Unknown
+        | MetricType::Counter
+        | MetricType::Gauge
+        | MetricType::Info
+        | MetricType::StateSet => &[],
+    };
+    suffixes.iter().find_map(|suffix| name.strip_suffix(suffix.as_bytes())).unwrap_or(name)
+}
+
+fn invalid(error: v2::BodyError) -> WriteError {
+    WriteError::Invalid(error.to_string())
+}
+
+fn not_snappy(error: snap::Error) -> WriteError {
+    WriteError::Invalid(format!("the body is not snappy (block format): {error}"))
+}
