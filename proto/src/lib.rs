@@ -8,6 +8,7 @@ pub mod kahan;
 pub mod labels;
 pub mod maps;
 pub mod matcher;
+pub mod openmetrics;
 pub mod read_request;
 pub mod record;
 pub mod remote_write;
