@@ -8,6 +8,7 @@ mod access;
 pub mod compaction;
 mod contents;
 mod deleted;
+pub(crate) mod imported;
 mod index;
 mod listing;
 mod marks;

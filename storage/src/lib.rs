@@ -8,6 +8,7 @@ pub mod chunk;
 pub mod cut;
 mod error;
 pub mod head;
+pub mod import;
 pub mod merge;
 pub mod objstore;
 pub mod packed;

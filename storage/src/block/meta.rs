@@ -27,6 +27,8 @@ const EXTENSION_RESULT_CRC: &str = "granary_result_crc32c";
 
 /// The first 25 of the 80 random bits in the ULIDs of granary's blocks: `GRANA` in their text.
 const TAG: u128 = 0b10000_11000_01010_10101_01010 << 55;
+/// The same bits in the ULIDs of imported blocks and of their sources: `1MPRT`.
+const IMPORT_TAG: u128 = 0b00001_10100_10110_11000_11010 << 55;
 const TAG_MASK: u128 = ((1 << 25) - 1) << 55;
 
 /// A ULID that shows its block to be granary's. Of its sources a merged block keeps only the ULIDs.
@@ -36,6 +38,15 @@ pub fn tagged(ulid: Ulid) -> Ulid {
 
 pub(crate) fn is_tagged(ulid: Ulid) -> bool {
     ulid.0 & TAG_MASK == TAG
+}
+
+/// A ULID that shows the samples of its block to be imported.
+pub(crate) fn tagged_as_import(ulid: Ulid) -> Ulid {
+    Ulid(ulid.0 & !TAG_MASK | IMPORT_TAG)
+}
+
+pub(crate) fn is_tagged_as_import(ulid: Ulid) -> bool {
+    ulid.0 & TAG_MASK == IMPORT_TAG
 }
 
 /// The content of `meta.json`. Unknown fields are dropped, since granary rewrites no block.
@@ -432,6 +443,7 @@ mod tests {
         let drawn = Ulid::from_string("01HZ000000ZZZZZZZZZZZZZZZZ").unwrap();
         assert_eq!(tagged(drawn).to_string(), "01HZ000000GRANAZZZZZZZZZZZ");
         assert!(is_tagged(tagged(drawn)) && !is_tagged(drawn));
+        assert_eq!(tagged_as_import(drawn).to_string(), "01HZ0000001MPRTZZZZZZZZZZZ");
     }
 
     #[test]

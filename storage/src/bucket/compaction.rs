@@ -88,6 +88,7 @@ struct Output {
     resolution_ms: i64,
     labels: BTreeMap<String, String>,
     is_of_nodes: bool,
+    is_imported: bool,
     /// Damaged results that it replaces.
     repaired: Vec<Ulid>,
 }

@@ -55,7 +55,7 @@ impl DeletedTenants {
     pub fn blocks_in(&self, listing: &Listing, options: &ReadOptions) -> Vec<DeletedBlock> {
         let found = listing.blocks.values().filter_map(|block| {
             let tenant = self.tenant_of(block, options)?;
-            let is_foreign = !block.has_only_samples_of_nodes();
+            let is_foreign = !block.has_only_samples_of_nodes() && !block.is_imported();
             Some(DeletedBlock { ulid: block.ulid, tenant, is_foreign })
         });
         found.collect()
@@ -78,7 +78,7 @@ impl DeletedTenants {
 }
 
 impl Listing {
-    /// Numbers of a tenant's blocks: of nodes, and of others.
+    /// Numbers of a tenant's blocks: the cluster's own, and those of others.
     pub fn count_blocks(&self, tenant: &TenantName, options: &ReadOptions) -> (usize, usize) {
         let blocks = DeletedTenants([(tenant.clone(), None)].into()).blocks_in(self, options);
         let foreign = blocks.iter().filter(|block| block.is_foreign).count();

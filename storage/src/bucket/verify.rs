@@ -13,7 +13,7 @@ use crate::StorageError;
 use crate::block::damage::is_damage;
 use crate::block::format::{CHUNKS_DIR, INDEX_FILE};
 use crate::block::verify::verify_file;
-use crate::block::{BlockMeta, META_FILE};
+use crate::block::{BlockMeta, META_FILE, is_tagged_as_import};
 use crate::objstore::Bucket;
 
 /// Memory for what was read last.
@@ -106,10 +106,11 @@ async fn verify_block(
 }
 
 /// Blocks whose times overlap although they have equal labels and resolutions. Blocks that nodes of
-/// granary have uploaded may do so.
+/// granary have uploaded may do so, and imported ones.
 fn overlaps(metas: &[BlockMeta]) -> Vec<Fault> {
     let mut groups: BTreeMap<_, Vec<&BlockMeta>> = BTreeMap::new();
-    for meta in metas.iter().filter(|meta| !meta.is_of_nodes() || meta.compaction.level > 1) {
+    let metas = metas.iter().filter(|meta| !is_tagged_as_import(meta.ulid));
+    for meta in metas.filter(|meta| !meta.is_of_nodes() || meta.compaction.level > 1) {
         let labels = meta.thanos.as_ref().map(|thanos| &thanos.labels);
         groups.entry((labels, meta.resolution_ms())).or_default().push(meta);
     }

@@ -53,6 +53,9 @@ pub(super) fn families<'a>(listing: &'a Listing, rules: &Rules) -> Vec<Family<'a
             None
         } else if rules.owns_foreign && !block.is_of_nodes {
             Some(shown_labels(block, rules))
+        } else if block.is_imported() {
+            // With all labels: the rule that hides some may still be taken back.
+            Some(Labels::clone(&block.labels))
         } else {
             continue;
         };

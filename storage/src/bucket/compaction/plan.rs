@@ -6,7 +6,7 @@ use ulid::Ulid;
 
 use super::family::{Family, Member, families};
 use super::{DOWNSAMPLED_MS, HOUR_MS, Job, Output, Retention, Rules, Work};
-use crate::block::is_tagged;
+use crate::block::{is_tagged, is_tagged_as_import};
 use crate::bucket::Listing;
 use crate::bucket::marks::{NoCompact, Reason};
 use crate::merge::{INDEX_BYTES_MAX, INPUTS_MAX};
@@ -50,7 +50,8 @@ pub fn other_compactor(listing: &Listing, of_any: bool, now_ms: i64) -> Option<U
     let found = recent.find(|block| {
         block.is_merged()
             && !block.is_result
-            && (of_any || block.is_of_nodes || block.origin.is_some())
+            && !is_tagged_as_import(block.ulid)
+            && (of_any || block.is_of_nodes || block.origin.is_some() || block.is_imported())
     });
     found.map(|block| block.ulid)
 }
@@ -66,7 +67,7 @@ pub fn blocks_set_aside(listing: &Listing) -> Vec<Ulid> {
 fn abandoned(listing: &Listing, rules: &Rules) -> Vec<Job> {
     let vanished: BTreeSet<Ulid> = listing.vanished.blocks.iter().map(|v| v.block.ulid).collect();
     let old = listing.partial.difference(&vanished).filter(|ulid| {
-        is_tagged(**ulid)
+        (is_tagged(**ulid) || is_tagged_as_import(**ulid))
             && !listing.indexed.contains(ulid)
             && ulid.timestamp_ms() as i64 + UPLOAD_MS_MAX < rules.guarded_ms
     });
@@ -257,6 +258,7 @@ impl<'p, 'a> Planner<'p, 'a> {
             resolution_ms,
             labels: self.family.labels_of(inputs, self.rules),
             is_of_nodes: self.family.is_of_nodes,
+            is_imported: inputs.iter().all(|member| member.block.is_imported()),
             repaired: damaged.iter().map(|member| member.block.ulid).collect(),
         };
         self.add(inputs, Work::Write(output));

@@ -9,7 +9,7 @@ use super::{Job, Output, Rules, Work};
 use crate::StorageError;
 use crate::block::damage::is_damage;
 use crate::block::format::INDEX_FILE;
-use crate::block::{META_FILE, tagged};
+use crate::block::{META_FILE, tagged, tagged_as_import};
 use crate::bucket::listing::files_of;
 use crate::bucket::marks::{deletion_mark, mark, unmark};
 use crate::bucket::verify::verify_one;
@@ -87,10 +87,15 @@ async fn write(job: &Job, output: &Output, context: &JobContext) -> Result<u64, 
     {
         ulid = Ulid::from_parts(oldest.timestamp_ms().saturating_sub(1), ulid.random());
     }
+    // A repair names it as a source, where the tag says whose samples it has.
+    if output.is_of_nodes {
+        ulid = tagged(ulid);
+    } else if output.is_imported {
+        ulid = tagged_as_import(ulid);
+    }
     let merge_job = MergeJob {
         inputs: job.blocks.clone(),
-        // A repair names it as a source, where the tag stands for samples of nodes.
-        ulid: if output.is_of_nodes { tagged(ulid) } else { ulid },
+        ulid,
         labels: output.labels.clone(),
         is_of_nodes: output.is_of_nodes,
         resolution_ms: output.resolution_ms,

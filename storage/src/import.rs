@@ -1,0 +1,205 @@
+//! Brings blocks of Prometheus and samples in text into the bucket, for one tenant.
+//!
+//! The sources of an imported block follow from its own sources, or its samples, and from its
+//! external labels. So the bucket itself shows what is done, also after merges, and an import with
+//! other labels shares nothing with it. See docs/adr/0026.
+
+mod directory;
+mod local;
+mod runs;
+mod text;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use journal::files::Files;
+use proto::{SeriesId, TenantName};
+use ulid::Ulid;
+
+use crate::StorageError;
+use crate::block::{BlockMeta, Downsample, META_FILE, ThanosMeta, tagged_as_import};
+use crate::bucket::imported::Inventory;
+use crate::bucket::object_path;
+use crate::bucket::upload::{put, put_file, size_of, verify_size};
+use crate::objstore::Bucket;
+use local::OpenBlock;
+
+pub use text::{SORT_BYTES, TextOptions};
+
+/// `thanos.source` of an imported block.
+const SOURCE: &str = "import";
+const PART_BYTES: u64 = 16 << 20;
+/// An older unfinished upload is not resumed: jobs remove it after two days, and nodes look for
+/// blocks of that age only once an hour.
+const RESUMED_MS_MAX: u64 = 24 * 3_600_000;
+
+/// Whose samples are imported.
+#[derive(Clone, Debug)]
+pub struct Target {
+    /// The tenant.
+    pub tenant: TenantName,
+    /// Name of the external label that holds it.
+    pub tenant_label: String,
+    /// Labels that all series get. They replace a block's external labels of the same name.
+    pub labels: BTreeMap<String, String>,
+    /// External labels of a block that are dropped.
+    pub without: Vec<String>,
+}
+
+/// What an import reports while it runs.
+#[derive(Debug)]
+pub enum Progress<'a> {
+    /// So many lines of a text are read.
+    Lines(u64),
+    /// So many more blocks were found.
+    Found(usize),
+    /// A block is verified and uploaded next.
+    Begun(&'a BlockMeta),
+    /// So many bytes of that block are in the bucket, of so many.
+    Sent(u64, u64),
+    /// That block is in the bucket now, with this meta.
+    Imported(&'a BlockMeta),
+    /// The bucket had the samples of this block already.
+    Present(&'a BlockMeta),
+    /// A block cannot be imported, for this reason. The import goes on.
+    Refused(String),
+    /// The blocks end at this time, and Prometheus has later samples in its write-ahead log.
+    LeftInWal(i64),
+    /// Something else that the operator should know.
+    Warning(String),
+}
+
+/// An import under way. Its calls block between awaits.
+pub struct Importer<'a> {
+    bucket: &'a Bucket,
+    files: Arc<dyn Files>,
+    target: Target,
+    inventory: Inventory,
+    now_ms: fn() -> i64,
+    report: &'a mut dyn FnMut(Progress<'_>),
+}
+
+impl<'a> Importer<'a> {
+    /// Lists the bucket. `now_ms` gives milliseconds since 1970.
+    ///
+    /// # Errors
+    /// Also if the nodes name their tenants by another label.
+    pub async fn open(
+        bucket: &'a Bucket,
+        files: Arc<dyn Files>,
+        target: Target,
+        now_ms: fn() -> i64,
+        report: &'a mut dyn FnMut(Progress<'_>),
+    ) -> Result<Importer<'a>, StorageError> {
+        let inventory = Inventory::of(bucket).await?;
+        let names = &inventory.label_names_of_nodes;
+        if !names.is_empty() && !names.contains(&target.tenant_label) {
+            return Err(StorageError::Invalid(format!(
+                "the blocks of the nodes have no label {:?}, but {names:?}: give \
+                 --receive.tenant-label-name as the nodes have it",
+                target.tenant_label
+            )));
+        }
+        if !inventory.is_used {
+            let name = bucket.name();
+            report(Progress::Warning(format!(
+                "no cluster has used {name} yet; is it the right one?"
+            )));
+        }
+        Ok(Importer { bucket, files, target, inventory, now_ms, report })
+    }
+
+    /// The meta that a block gets in the bucket, but for its files and the time in its ULID.
+    ///
+    /// # Errors
+    /// The block names another tenant.
+    fn meta_for(&self, local: &BlockMeta) -> Result<BlockMeta, StorageError> {
+        let labels = self.labels_for(local)?;
+        let key = serde_json::to_vec(&labels).expect("a map of texts can be written");
+        let mut meta = local.clone();
+        meta.ulid = derived(local.ulid, &key);
+        meta.compaction.sources = local.origins().map(|s| derived(s, &key).to_string()).collect();
+        meta.thanos = Some(ThanosMeta {
+            version: 1,
+            labels,
+            downsample: Downsample { resolution: local.resolution_ms() },
+            source: SOURCE.to_owned(),
+            index_stats: local.thanos.clone().unwrap_or_default().index_stats,
+            ..ThanosMeta::default()
+        });
+        Ok(meta)
+    }
+
+    fn labels_for(&self, local: &BlockMeta) -> Result<BTreeMap<String, String>, StorageError> {
+        let Target { tenant, tenant_label, labels: given, without } = &self.target;
+        let mut labels = local.thanos.clone().unwrap_or_default().labels;
+        labels.retain(|name, value| !without.contains(name) && !value.is_empty());
+        // A copy of a bucket has the blocks of many tenants.
+        if let Some(named) = labels.get(tenant_label)
+            && TenantName::of_label(named).as_ref() != Ok(tenant)
+        {
+            return Err(StorageError::Invalid(format!(
+                "it belongs to the tenant {named:?}; --without-label={tenant_label} gives it to \
+                 {tenant}"
+            )));
+        }
+        if local.is_of_nodes() {
+            // They only tell nodes apart.
+            labels.clear();
+        }
+        labels.extend(given.clone());
+        labels.insert(tenant_label.clone(), tenant.to_string());
+        Ok(labels)
+    }
+
+    /// Whether the bucket has all sources of a block.
+    fn has(&self, meta: &BlockMeta) -> bool {
+        let origins = &self.inventory.origins;
+        meta.origins().all(|source| origins.contains(&(meta.resolution_ms(), source)))
+    }
+
+    /// Uploads the files of a verified block, then `meta`, which [`Importer::meta_for`] made.
+    async fn upload(&mut self, block: &OpenBlock, mut meta: BlockMeta) -> Result<(), StorageError> {
+        let store = self.bucket.store().as_ref();
+        meta.ulid = self.dated(meta.ulid);
+        block.describe(meta.thanos.get_or_insert_default());
+        let all_bytes = meta.file_bytes().values().sum();
+        let mut sent_bytes = 0;
+        for file in &block.files {
+            (self.report)(Progress::Sent(sent_bytes, all_bytes));
+            let path = object_path(meta.ulid, &file.name);
+            if size_of(store, &path).await? != Some(file.bytes) {
+                put_file(store, &path, file.file.as_ref(), file.bytes, PART_BYTES).await?;
+            }
+            sent_bytes += file.bytes;
+        }
+        let path = object_path(meta.ulid, META_FILE);
+        let json = meta.to_json();
+        let length = json.len() as u64;
+        put(store, &path, json.into()).await?;
+        verify_size(store, &path, length).await?;
+        self.inventory.origins.extend(meta.origins().map(|source| (meta.resolution_ms(), source)));
+        (self.report)(Progress::Imported(&meta));
+        Ok(())
+    }
+
+    /// The ULID of an unfinished upload of this block, or else a new one. Most lists of the nodes
+    /// look only at ULIDs of the last days.
+    fn dated(&self, ulid: Ulid) -> Ulid {
+        let now_ms = u64::try_from((self.now_ms)()).unwrap_or(0);
+        let first = Ulid::from_parts(now_ms.saturating_sub(RESUMED_MS_MAX), 0);
+        let mut recent = self.inventory.partial.range(first..).copied();
+        let begun = recent.find(|partial| partial.random() == ulid.random());
+        begun.unwrap_or(Ulid::from_parts(now_ms, ulid.random()))
+    }
+}
+
+/// The name of a block under the external labels in `key`. A change of this function would make
+/// the next run import everything again.
+fn derived(ulid: Ulid, key: &[u8]) -> Ulid {
+    let hash = SeriesId::of(&[&ulid.to_bytes(), key].concat(), 0).0;
+    tagged_as_import(Ulid::from_parts(ulid.timestamp_ms(), hash))
+}
+
+#[cfg(test)]
+mod tests;

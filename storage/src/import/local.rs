@@ -1,0 +1,65 @@
+//! A block on the disk that is imported. Its files stay open, so Prometheus may delete it meanwhile.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use journal::files::{File, Files, OpenMode};
+
+use crate::StorageError;
+use crate::block::format::{CHUNKS_DIR, INDEX_FILE, segment_path};
+use crate::block::source::Source;
+use crate::block::verify::verify_file;
+use crate::block::{BlockFile, BlockMeta, FileSource, META_FILE, SEGMENTS_MAX, ThanosMeta};
+
+/// The segments of a block in order, then its index.
+pub(super) struct OpenBlock {
+    pub(super) files: Vec<OpenFile>,
+}
+
+pub(super) struct OpenFile {
+    /// Path below the block's directory.
+    pub(super) name: String,
+    pub(super) file: Arc<dyn File>,
+    pub(super) bytes: u64,
+}
+
+impl OpenBlock {
+    /// Opens all files of a block, and then verifies every checksum.
+    pub(super) async fn verified(
+        files: &dyn Files,
+        dir: &Path,
+        meta: &BlockMeta,
+    ) -> Result<OpenBlock, StorageError> {
+        let segments = (0..SEGMENTS_MAX as u32).map(segment_path);
+        let segments = segments.take_while(|name| files.exists(&dir.join(name)).unwrap_or(true));
+        let mut block = OpenBlock { files: Vec::new() };
+        let mut sources = Vec::new();
+        for name in segments.chain([INDEX_FILE.to_owned()]) {
+            let path = dir.join(&name);
+            let failed = StorageError::failed("read", path.display());
+            let file = files.open(&path, OpenMode::READ).map_err(&failed)?;
+            let bytes = file.len().map_err(&failed)?;
+            block.files.push(OpenFile { name, file, bytes });
+            sources.push(Source::Local(Box::new(FileSource::open(files, &path)?)));
+        }
+        let mut chunks = 0;
+        for (source, file) in sources.into_iter().zip(&block.files) {
+            chunks += verify_file(source, &file.name, meta).await?;
+        }
+        if chunks != meta.stats.num_chunks {
+            let reason = format!("it has {chunks} chunks, the meta says {}", meta.stats.num_chunks);
+            return Err(StorageError::corrupt(dir.display().to_string(), reason));
+        }
+        Ok(block)
+    }
+
+    /// Names its files in a meta.
+    pub(super) fn describe(&self, thanos: &mut ThanosMeta) {
+        for OpenFile { name, bytes, .. } in &self.files {
+            let segment = name.strip_prefix(CHUNKS_DIR).and_then(|rest| rest.strip_prefix('/'));
+            thanos.segment_files.extend(segment.map(str::to_owned));
+            thanos.files.push(BlockFile { rel_path: name.clone(), size_bytes: Some(*bytes) });
+        }
+        thanos.files.push(BlockFile { rel_path: META_FILE.to_owned(), size_bytes: None });
+    }
+}

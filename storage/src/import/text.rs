@@ -1,0 +1,199 @@
+//! Imports samples in text as blocks of two days. It reads the whole text before it uploads
+//! anything, so that a wrong line leaves nothing to undo.
+
+use std::collections::BTreeMap;
+use std::io::{self, BufRead, Read};
+use std::path::{Path, PathBuf};
+
+use journal::files::OpenMode;
+use proto::SeriesId;
+use proto::openmetrics::{LINE_BYTES_MAX, Parser, TimeOptions, TimeUnit};
+use ulid::Ulid;
+
+use super::local::OpenBlock;
+use super::runs::{Sorted, Sorter};
+use super::{Importer, Progress};
+use crate::block::{BlockMeta, BlockSpec, BlockWriter};
+use crate::{Chunk, StorageError, chunk};
+
+/// [`TextOptions::sort_bytes`] outside of tests.
+pub const SORT_BYTES: usize = 96 << 20;
+
+/// Reading stops after so many wrong lines.
+const ERRORS_MAX: usize = 10;
+const REPORT_EVERY_LINES: u64 = 1 << 16;
+const CHUNK_SAMPLES: usize = 120;
+/// Names the block that is being written. Its real name follows from its content.
+const UNNAMED: Ulid = Ulid(0);
+
+/// How a text is imported.
+#[derive(Clone, Debug)]
+pub struct TextOptions {
+    /// How its timestamps are read.
+    pub times: TimeOptions,
+    /// An empty folder for sorted samples and for one block. The caller removes it.
+    pub scratch: PathBuf,
+    /// Memory for the samples that are sorted at once.
+    pub sort_bytes: usize,
+}
+
+impl Importer<'_> {
+    /// Imports a text in a format of [`proto::openmetrics`]. `name` stands for it in errors.
+    ///
+    /// # Errors
+    /// `Invalid` with the first wrong lines.
+    pub async fn text(
+        &mut self,
+        name: &str,
+        input: &mut dyn BufRead,
+        options: &TextOptions,
+    ) -> Result<(), StorageError> {
+        let mut sorted = self.sort(name, input, options)?;
+        if sorted.ranges.is_empty() {
+            return Err(StorageError::Invalid(format!("{name} has no samples")));
+        }
+        (self.report)(Progress::Found(sorted.ranges.len()));
+        let dir = options.scratch.join(UNNAMED.to_string());
+        for range in sorted.ranges.clone() {
+            let local = self.write_block(&mut sorted, range, &options.scratch)?;
+            let meta = self.meta_for(&local)?;
+            if self.has(&meta) {
+                (self.report)(Progress::Present(&local));
+            } else {
+                (self.report)(Progress::Begun(&local));
+                let block = OpenBlock::verified(self.files.as_ref(), &dir, &local).await?;
+                self.upload(&block, meta).await?;
+            }
+            self.files
+                .remove_dir_all(&dir)
+                .map_err(StorageError::failed("remove", dir.display()))?;
+        }
+        if sorted.conflicts > 0 {
+            (self.report)(Progress::Warning(format!(
+                "{} samples differ from another one with their series and millisecond; one value \
+                 is kept, of positive ones the greatest",
+                sorted.conflicts
+            )));
+        }
+        Ok(())
+    }
+
+    fn sort(
+        &mut self,
+        name: &str,
+        input: &mut dyn BufRead,
+        options: &TextOptions,
+    ) -> Result<Sorted, StorageError> {
+        let path = options.scratch.join("runs");
+        let failed = StorageError::failed("sort the samples in", path.display());
+        let file = self.files.open(&path, OpenMode::CREATE_NEW).map_err(&failed)?;
+        // Without a name it is gone with the process, even after Ctrl-C.
+        self.files.remove_file(&path).map_err(&failed)?;
+        let mut sorter = Sorter::new(file, options.sort_bytes);
+        let mut parser = Parser::new(options.times);
+        let mut errors = Vec::new();
+        let mut exemplars = 0;
+        let mut line = Vec::new();
+        let mut number = 0;
+        while errors.len() < ERRORS_MAX {
+            number += 1;
+            let read = read_line(input, &mut line);
+            read.map_err(|error| StorageError::io(format!("read line {number} of {name}"), error))?;
+            if line.is_empty() {
+                break;
+            }
+            let added = parser.line(&line).and_then(|found| {
+                let Some(found) = found else { return Ok(()) };
+                exemplars += u64::from(found.has_exemplar);
+                sorter.add(found.series, found.sample)
+            });
+            if let Err(error) = added {
+                errors.push(format!("{name}:{number}: {error}"));
+            }
+            // The rest of that line may never end.
+            if line.len() > LINE_BYTES_MAX {
+                break;
+            }
+            sorter.make_room().map_err(&failed)?;
+            if number % REPORT_EVERY_LINES == 0 {
+                (self.report)(Progress::Lines(number));
+            }
+        }
+        if !errors.is_empty() {
+            let lines = errors.join("\n");
+            let text = format!("nothing of {name} is imported; its first wrong lines:\n{lines}");
+            return Err(StorageError::Invalid(text));
+        }
+        if let Some(unit) = parser.guessed_unit().filter(|unit| *unit != TimeUnit::Seconds) {
+            (self.report)(Progress::Warning(format!("the timestamps are read as {unit}")));
+        }
+        if exemplars > 0 {
+            let text = format!("{exemplars} exemplars are left out: blocks hold none");
+            (self.report)(Progress::Warning(text));
+        }
+        sorter.finish().map_err(&failed)
+    }
+
+    /// Writes the block of a range. Returns its meta, with a hash of its samples as the ULID.
+    fn write_block(
+        &self,
+        sorted: &mut Sorted,
+        range: i64,
+        scratch: &Path,
+    ) -> Result<BlockMeta, StorageError> {
+        let spec = BlockSpec {
+            ulid: UNNAMED,
+            labels: BTreeMap::new(),
+            extension: serde_json::Value::Null,
+        };
+        let mut writer = BlockWriter::create(self.files.clone(), scratch, spec)?;
+        let mut content = Content::default();
+        while let Some(labels) = sorted
+            .next_series(range, |sample| content.push(sample.timestamp_ms, sample.value))
+            .map_err(StorageError::failed("read sorted samples in", scratch.display()))?
+        {
+            content.end_chunk();
+            content.mix(labels.as_bytes());
+            writer.add(&labels, std::mem::take(&mut content.chunks))?;
+        }
+        let mut meta = writer.finish()?.expect("only ranges with samples are written");
+        meta.ulid = Ulid::from_parts(u64::try_from(meta.min_time).unwrap_or(0), content.hash);
+        meta.compaction.sources = vec![meta.ulid.to_string()];
+        Ok(meta)
+    }
+}
+
+/// Reads a line with its break, or one byte more than a line may have. It is empty at the end.
+fn read_line(input: &mut dyn BufRead, line: &mut Vec<u8>) -> io::Result<usize> {
+    line.clear();
+    input.take(LINE_BYTES_MAX as u64 + 1).read_until(b'\n', line)
+}
+
+/// The chunks of a series, and a hash of the block so far.
+#[derive(Default)]
+struct Content {
+    samples: Vec<(i64, f64)>,
+    chunks: Vec<Chunk>,
+    hash: u128,
+}
+
+impl Content {
+    fn push(&mut self, timestamp_ms: i64, value: f64) {
+        self.samples.push((timestamp_ms, value));
+        if self.samples.len() == CHUNK_SAMPLES {
+            self.end_chunk();
+        }
+    }
+
+    fn end_chunk(&mut self) {
+        let encoded = chunk::encode(self.samples.drain(..)).expect("a chunk holds 120 samples");
+        if let Some(chunk) = encoded {
+            self.mix(&chunk.data);
+            self.chunks.push(chunk);
+        }
+    }
+
+    fn mix(&mut self, bytes: &[u8]) {
+        self.hash = SeriesId::of(bytes, self.hash as u64).0;
+    }
+}
