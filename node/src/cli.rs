@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! arguments -> command (the tree of commands; its flags come from the table of settings)
-//!           -> node | demo | bench | settings (config ...) | admin (ring, tenant, status)
+//!           -> node | demo | bench | import | settings (config ...) | admin (ring, tenant, status)
 //!           -> text on stdout, a line on stderr for each error, exit status
 //! ```
 
@@ -16,6 +16,7 @@ mod completions;
 mod error;
 mod flags;
 mod grid;
+mod import;
 mod kubernetes;
 mod memory;
 mod node;
@@ -73,6 +74,7 @@ fn run(arguments: impl IntoIterator<Item = OsString>, process: &Process) -> Exit
             (_, rest) => bench::main(passed_on(rest), process.wall_clock_ms),
         },
         ("node", arguments) => finish(node::run(arguments, process.run_node)),
+        ("import", arguments) => finish(import::run(arguments, process.wall_clock_ms)),
         (name, arguments) => finish(text_of(name, arguments).and_then(|text| print(&text))),
     }
 }

@@ -394,7 +394,7 @@ fn every_flag_that_is_named_exists() {
         debug.max-compaction-level deduplication.func deduplication.replica-label delete-delay \
         downsampling.disable retention.resolution-raw current namespace from-file previous patch \
         locked git lib api-versions force-conflicts install patch-file set show-only type \
-        cascade overwrite replicas set-string take-ownership";
+        cascade overwrite replicas set-string take-ownership web.enable-admin-api";
     let mut known: Vec<String> = others.split_whitespace().map(str::to_owned).collect();
     let sources = files(&[""]);
     for source in &sources {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use cluster::Cluster;
 use parking_lot::Mutex;
+use proto::TenantName;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use storage::block::TimeFile;
@@ -88,6 +89,12 @@ impl Compactor {
     /// What this node reports to the others.
     pub(crate) fn retention_checksum(&self) -> u64 {
         self.limits.retention_checksum(self.retention)
+    }
+
+    /// How long the bucket keeps the blocks of a tenant.
+    pub(crate) fn retention_of(&self, tenant: &TenantName) -> Retention {
+        let (retentions, _) = self.limits.retentions(self.retention);
+        retentions.tenants.get(tenant).copied().unwrap_or(retentions.default)
     }
 
     /// Whether flags or limits file ask for a retention.

@@ -221,7 +221,7 @@ fn cells(meta: &BlockMeta) -> [String; 7] {
 }
 
 /// Opens the bucket that the flag's file names.
-fn open_bucket(arguments: &ArgMatches) -> Result<(Bucket, Runtime), CliError> {
+pub(super) fn open_bucket(arguments: &ArgMatches) -> Result<(Bucket, Runtime), CliError> {
     let path = arguments.get_one::<String>("objstore.config-file").map_or("", String::as_str);
     let flag = format!("--objstore.config-file={path}");
     let usage = |error: String| CliError::Usage(format!("{flag}: {error}"));
@@ -234,7 +234,7 @@ fn open_bucket(arguments: &ArgMatches) -> Result<(Bucket, Runtime), CliError> {
 }
 
 /// Commands have no log.
-fn warn(bucket: &Bucket) {
+pub(super) fn warn(bucket: &Bucket) {
     if let Some(warning) = bucket.warning() {
         eprintln!("warning: {warning}");
     }

@@ -38,10 +38,10 @@ pub fn granary() -> Command {
         .arg_required_else_help(true)
         .disable_help_subcommand(true)
         .subcommands([node(), demo(), bench(), ring(), tenant(), bucket(), status(), cluster()])
-        .subcommands([pre_stop(), config(), completions(), version()])
+        .subcommands([super::import::command(), pre_stop(), config(), completions(), version()])
 }
 
-fn example(lines: &str) -> String {
+pub(super) fn example(lines: &str) -> String {
     format!("Example:\n{lines}\n\n{EXIT_STATUS}")
 }
 
@@ -399,7 +399,7 @@ fn group(name: &'static str, about: &'static str, lines: &str) -> Command {
 }
 
 /// Adds the flags that all commands have which ask a running node.
-fn asks_a_node(command: Command) -> Command {
+pub(super) fn asks_a_node(command: Command) -> Command {
     let node = Arg::new("node")
         .long("node")
         .value_name("URL")

@@ -1,4 +1,4 @@
-//! A block on the disk that is imported. Its files stay open, so Prometheus may delete it meanwhile.
+//! A block on the disk that is imported. Its files stay open, because Prometheus may delete it.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -19,6 +19,7 @@ mod full_disk;
 mod grafana;
 mod hashrings_file;
 mod idle_connections;
+mod import;
 mod kill_node;
 mod large_answers;
 mod lose_disks;

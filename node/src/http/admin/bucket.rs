@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use actix_web::{HttpRequest, HttpResponse, web};
 use cluster::Command;
 use cluster::state::{ForeignBlocks, ForeignTenant};
+use proto::TenantName;
 use serde_json::json;
 use storage::StorageError;
 use storage::bucket::compaction::blocks_set_aside;
@@ -15,15 +16,28 @@ use super::{AdminEdge, failed};
 /// Most jobs that an answer lists.
 const JOBS_SHOWN_MAX: usize = 100;
 
-/// Answers with what this node knows of the bucket.
-pub async fn show(edge: web::Data<AdminEdge>) -> HttpResponse {
+/// Answers with what this node knows of the bucket, and with the parameter `tenant` what an import
+/// must know.
+pub async fn show(request: HttpRequest, edge: web::Data<AdminEdge>) -> HttpResponse {
+    let query = web::Query::<BTreeMap<String, String>>::from_query(request.query_string());
+    let tenant = query.ok().and_then(|query| TenantName::new(query.get("tenant")?).ok());
     let state = edge.cluster.state();
     let owned = state.settings.owns_foreign;
     let status = edge.blocks.shipping().map(|shipping| shipping.listings().status());
     let listing = edge.blocks.shipping().map(|shipping| shipping.index().listing());
     let set_aside = listing.iter().flat_map(|listing| blocks_set_aside(listing));
+    let import = tenant.zip(edge.blocks.compactor()).map(|(tenant, compactor)| {
+        let kept = compactor.retention_of(&tenant);
+        json!({
+            "cluster": state.cluster_id.map(|id| id.to_string()),
+            "tenant_label": edge.blocks.shipping().map(|s| s.index().options().tenant_label.clone()),
+            "deleting": state.is_deleting(tenant.as_str()),
+            "retention_ms": [kept.raw_ms, kept.five_minutes_ms, kept.hour_ms],
+        })
+    });
     HttpResponse::Ok().json(json!({
         "bucket": status,
+        "import": import,
         "adopted": state.foreign_blocks,
         "owned": owned,
         "idle": edge.blocks.compactor().and_then(|compactor| compactor.why_idle()),

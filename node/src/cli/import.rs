@@ -1,0 +1,220 @@
+//! `granary import`.
+
+mod input;
+mod report;
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
+use journal::files::OsFiles;
+use proto::TenantName;
+use proto::openmetrics::{TimeOptions, TimeUnit};
+use serde::Deserialize;
+use storage::StorageError;
+use storage::bucket::Marker;
+use storage::import::{Importer, SORT_BYTES, Target, TextOptions};
+use storage::objstore::Bucket;
+
+use super::admin::Question;
+use super::bucket::{open_bucket, warn};
+use super::command::{asks_a_node, example};
+use super::{CliError, print};
+use crate::config::value::{label_name, labels};
+use input::Scratch;
+use report::Report;
+
+/// A later sample has a wrong timestamp. It would never expire.
+const AHEAD_MS_MAX: i64 = 24 * 3_600_000;
+const UNITS: [(&str, TimeUnit); 4] = [
+    ("s", TimeUnit::Seconds),
+    ("ms", TimeUnit::Milliseconds),
+    ("us", TimeUnit::Microseconds),
+    ("ns", TimeUnit::Nanoseconds),
+];
+
+/// Answer of `/api/v1/granary/bucket?tenant=NAME`.
+#[derive(Deserialize)]
+struct Shown {
+    import: Option<ClusterRules>,
+}
+
+#[derive(Deserialize)]
+struct ClusterRules {
+    cluster: Option<String>,
+    tenant_label: String,
+    deleting: bool,
+    /// Raw, 5 minutes and 1 hour; 0 is for ever.
+    retention_ms: [i64; 3],
+}
+
+pub(super) fn command() -> Command {
+    let arguments = [
+        Arg::new("PATH").required(true).num_args(1..).value_parser(value_parser!(PathBuf)).help(
+            "A data directory, snapshot or block of Prometheus; a text file, also gzip; - for stdin",
+        ),
+        Arg::new("objstore.config-file")
+            .long("objstore.config-file")
+            .value_name("PATH")
+            .env("GRANARY_OBJSTORE_CONFIG_FILE")
+            .required(true)
+            .help("File with Thanos' objstore YAML: the bucket of the nodes"),
+        Arg::new("tenant").long("tenant").value_name("NAME").required(true).help("Their tenant"),
+        Arg::new("label")
+            .long("label")
+            .value_name("NAME=VALUE")
+            .action(ArgAction::Append)
+            .help("A label that all series get; may be given again"),
+        Arg::new("without-label")
+            .long("without-label")
+            .value_name("LABEL")
+            .action(ArgAction::Append)
+            .help("An external label of Thanos' blocks that is dropped; may be given again"),
+        Arg::new("receive.tenant-label-name")
+            .long("receive.tenant-label-name")
+            .value_name("LABEL")
+            .env("GRANARY_RECEIVE_TENANT_LABEL_NAME")
+            .help("As the nodes have it [default: that of --node, else tenant_id]"),
+        Arg::new("timestamp-unit")
+            .long("timestamp-unit")
+            .value_name("UNIT")
+            .value_parser(UNITS.map(|(name, _)| name))
+            .help("Unit of the timestamps in a file [default: by their size]"),
+        Arg::new("default-timestamp")
+            .long("default-timestamp")
+            .value_name("SECONDS")
+            .value_parser(value_parser!(u32))
+            .help("Time of the samples that have none in a file, in seconds since 1970"),
+        Arg::new("tmp-dir")
+            .long("tmp-dir")
+            .value_name("PATH")
+            .value_parser(value_parser!(PathBuf))
+            .help("Where the samples of a file are sorted [default: $TMPDIR, else /tmp]"),
+    ];
+    asks_a_node(Command::new("import").args(arguments))
+        .about("Bring the history of a Prometheus, or an OpenMetrics file, into the bucket")
+        .long_about(
+            "Bring the history of a Prometheus, or an OpenMetrics file, into the bucket.\n\n\
+             The nodes find it there. Prometheus may go on running. A second run with the same\n\
+             tenant and labels uploads only what the bucket lacks.",
+        )
+        .mut_arg("node", |node| {
+            node.default_value(None::<&str>).help("A node to ask about bucket and retention first")
+        })
+        .mut_arg("output", |output| output.hide(true))
+        .after_long_help(example(
+            "  granary import --objstore.config-file=bucket.yml --tenant=team-a \\\n    \
+             --label=cluster=eu /var/lib/prometheus/data",
+        ))
+}
+
+pub(super) fn run(arguments: &ArgMatches, now_ms: fn() -> i64) -> Result<(), CliError> {
+    let name = arguments.get_one::<String>("tenant").map_or("", String::as_str);
+    let tenant = TenantName::new(name).map_err(|e| CliError::Usage(format!("--tenant: {e}")))?;
+    let paths: Vec<&PathBuf> = arguments.get_many("PATH").into_iter().flatten().collect();
+    for path in paths.iter().filter(|path| !input::is_stdin(path)) {
+        path.metadata().map_err(|e| CliError::Usage(format!("{}: {e}", path.display())))?;
+    }
+    let rules = ask_node(arguments, &tenant)?;
+    let target = target(arguments, tenant, rules.as_ref())?;
+    let (bucket, runtime) = open_bucket(arguments)?;
+    let mut report = Report::new(now_ms(), rules.as_ref().map(|rules| rules.retention_ms));
+    let imported = runtime.block_on(async {
+        if let Some(cluster) = rules.as_ref().and_then(|rules| rules.cluster.as_deref()) {
+            check_bucket(&bucket, cluster).await?;
+        }
+        let tell = &mut |progress: storage::import::Progress<'_>| report.tell(progress);
+        let mut importer = Importer::open(&bucket, Arc::new(OsFiles), target, now_ms, tell).await?;
+        for path in paths {
+            import(&mut importer, path, arguments, now_ms()).await?;
+        }
+        Ok::<(), StorageError>(())
+    });
+    report.end_line();
+    warn(&bucket);
+    if imported.is_ok() || report.has_blocks() {
+        print(&report.summary())?;
+    }
+    imported.map_err(|error| match error {
+        StorageError::Bucket { .. } => {
+            CliError::Failed(format!("{error}; a second run goes on here"))
+        }
+        _ => CliError::Failed(error.to_string()),
+    })?;
+    report.outcome()
+}
+
+async fn import(
+    importer: &mut Importer<'_>,
+    path: &Path,
+    arguments: &ArgMatches,
+    now_ms: i64,
+) -> Result<(), StorageError> {
+    if !input::is_stdin(path) && path.is_dir() {
+        return importer.directory(path).await;
+    }
+    let unit = arguments.get_one::<String>("timestamp-unit");
+    let default_s = arguments.get_one::<u32>("default-timestamp");
+    let times = TimeOptions {
+        unit: unit.and_then(|unit| UNITS.iter().find(|(name, _)| name == unit)).map(|row| row.1),
+        default_ms: default_s.map(|seconds| i64::from(*seconds) * 1_000),
+        latest_ms: now_ms + AHEAD_MS_MAX,
+    };
+    if times.default_ms > Some(times.latest_ms) {
+        return Err(StorageError::Invalid("--default-timestamp is in the future".to_owned()));
+    }
+    let parent = arguments.get_one::<PathBuf>("tmp-dir").cloned();
+    let scratch = Scratch::create(&parent.unwrap_or_else(std::env::temp_dir), now_ms)?;
+    let options = TextOptions { times, scratch: scratch.path().to_owned(), sort_bytes: SORT_BYTES };
+    let name = if input::is_stdin(path) { "stdin".to_owned() } else { path.display().to_string() };
+    importer.text(&name, &mut input::open(path, &name)?, &options).await
+}
+
+fn ask_node(arguments: &ArgMatches, tenant: &TenantName) -> Result<Option<ClusterRules>, CliError> {
+    if !arguments.contains_id("node") {
+        return Ok(None);
+    }
+    let question = Question::get(arguments, &["bucket"])?.with("tenant", tenant.as_str());
+    let why = match question.answer_of::<Shown>()?.import {
+        Some(rules) if !rules.deleting => return Ok(Some(rules)),
+        Some(_) => format!("{tenant} is being deleted: wait for the end in `granary tenant ls`"),
+        None => "the node of --node has no bucket, or runs an earlier release".to_owned(),
+    };
+    Err(CliError::Failed(why))
+}
+
+async fn check_bucket(bucket: &Bucket, cluster: &str) -> Result<(), StorageError> {
+    for marker in [Marker::Owner, Marker::Private] {
+        if marker.written_ms(bucket.store().as_ref(), cluster).await?.is_some() {
+            return Ok(());
+        }
+    }
+    Err(StorageError::Invalid(format!(
+        "the cluster of --node does not use {}: give the nodes' --objstore.config-file",
+        bucket.name()
+    )))
+}
+
+fn target(
+    arguments: &ArgMatches,
+    tenant: TenantName,
+    rules: Option<&ClusterRules>,
+) -> Result<Target, CliError> {
+    let given = arguments.get_one::<String>("receive.tenant-label-name");
+    let of_nodes = rules.map(|rules| &rules.tenant_label);
+    let tenant_label = label_name(of_nodes.or(given).map_or("tenant_id", String::as_str))
+        .map_err(|why| CliError::Usage(format!("--receive.tenant-label-name {why}")))?;
+    let mut all = BTreeMap::new();
+    for text in arguments.get_many::<String>("label").into_iter().flatten() {
+        let pairs = labels(text).map_err(|why| CliError::Usage(format!("--label={text} {why}")))?;
+        for (name, value) in pairs {
+            if name == tenant_label || all.insert(name.clone(), value).is_some() {
+                let text = format!("the label {name} is set twice, by --label or --tenant");
+                return Err(CliError::Usage(text));
+            }
+        }
+    }
+    let without = arguments.get_many::<String>("without-label").into_iter().flatten();
+    Ok(Target { tenant, tenant_label, labels: all, without: without.cloned().collect() })
+}
