@@ -6,6 +6,7 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, TryLockError};
 
+use proto::labels::{DELTA, TEMPORALITY_LABEL};
 use proto::{KeyedMap, Labels, LabelsError};
 
 /// About what a pair takes in memory beside its value.
@@ -102,6 +103,11 @@ impl Interner {
     /// The id of a pair, if it has one.
     pub(crate) fn find_value(&self, name: NameId, value: &str) -> Option<PairId> {
         self.pair_ids[name as usize].get(value).copied()
+    }
+
+    /// The id of the label that marks a series of deltas, if it has one.
+    pub fn delta_pair(&self) -> Option<PairId> {
+        self.find_value(*self.name_ids.get(TEMPORALITY_LABEL)?, DELTA)
     }
 
     /// About how much memory the pairs take.

@@ -10,6 +10,7 @@ mod aggregate;
 mod anchored_smoothed;
 mod binary;
 mod calls;
+mod deltas;
 mod each_series;
 mod groups;
 mod histogram;
@@ -30,6 +31,8 @@ mod windows;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use proto::labels::TEMPORALITY_LABEL;
+
 use crate::annotations::{Annotations, NoteSet};
 use crate::dictionary::{Interner, NameId, PAIR_BYTES, PairId};
 use crate::engine::Selected;
@@ -49,7 +52,7 @@ use scalars::Scalar;
 use windows::SAMPLES_PER_LOOK;
 
 /// Labels that describe the metric. Operations whose result is a new metric drop them.
-const METADATA_LABELS: [&str; 3] = ["__name__", "__type__", "__unit__"];
+const METADATA_LABELS: [&str; 4] = ["__name__", "__type__", "__unit__", TEMPORALITY_LABEL];
 
 const SAME_LABELSET: &str = "vector cannot contain metrics with the same labelset";
 
@@ -77,7 +80,9 @@ struct Run<'q> {
     unchecked: usize,
     counts: SampleCounts,
     /// Ids of [`METADATA_LABELS`].
-    metadata: [NameId; 3],
+    metadata: [NameId; METADATA_LABELS.len()],
+    /// The label of deltas, if any selected series has it.
+    delta: Option<PairId>,
 }
 
 /// Evaluates a plan over the selected series.
@@ -90,6 +95,7 @@ pub(crate) fn evaluate(
     let account = &Account::new(memory);
     let mut names = dictionary.into_interner();
     let metadata = METADATA_LABELS.map(|name| names.intern_name(name));
+    let delta = names.delta_pair();
     let notes = Annotations::default();
     let counts = SampleCounts::default();
     let mut run = Run {
@@ -104,6 +110,7 @@ pub(crate) fn evaluate(
         unchecked: 0,
         counts,
         metadata,
+        delta,
     };
     for warning in sets.iter().flat_map(|set| &set.warnings) {
         run.notes.add_source_warning(warning);

@@ -1,6 +1,8 @@
 //! A matrix of values: `[series][step]`. Each series has its own allocation, so that growing and
 //! sorting copy no values.
 
+use std::sync::Arc;
+
 use proto::KeyedMap;
 
 use crate::dictionary::{Interner, PairId};
@@ -181,6 +183,15 @@ impl Matrix {
 
     /// Merges the series that have equal labels.
     pub(crate) fn merge_equal_labels(self) -> Result<Matrix, Overlap> {
+        self.join_equal_labels(false)
+    }
+
+    /// The same, and adds their values at one step if both are of one kind.
+    pub(crate) fn add_equal_labels(self) -> Result<Matrix, Overlap> {
+        self.join_equal_labels(true)
+    }
+
+    fn join_equal_labels(self, adds: bool) -> Result<Matrix, Overlap> {
         let mut first_of: KeyedMap<&[PairId], usize> = KeyedMap::default();
         let mut target = Vec::with_capacity(self.len());
         let mut doubles = false;
@@ -193,20 +204,31 @@ impl Matrix {
         if !doubles {
             return Ok(self);
         }
-        self.merge_into(&target)
+        self.merge_into(&target, adds)
     }
 
     /// Moves the values of each series into the series `target[index]`.
-    fn merge_into(mut self, target: &[usize]) -> Result<Matrix, Overlap> {
+    fn merge_into(mut self, target: &[usize], adds: bool) -> Result<Matrix, Overlap> {
         for (index, first) in target.iter().enumerate().filter(|(i, first)| i != *first) {
             let moved = std::mem::take(&mut self.values[index]);
             for (step, value) in present(&moved) {
                 let slot = &mut self.values[*first][step];
-                if is_present(*slot) {
+                let mut histogram = self.histograms[index].take(step);
+                if !is_present(*slot) {
+                    *slot = value;
+                } else if !adds {
                     return Err(Overlap);
+                } else {
+                    *slot += value;
+                    match (&mut histogram, self.histograms[*first].get(step)) {
+                        (Some(one), Some(other)) => {
+                            Arc::make_mut(one).add(other).map_err(|_| Overlap)?;
+                        }
+                        (None, None) => {}
+                        (Some(_), None) | (None, Some(_)) => return Err(Overlap),
+                    }
                 }
-                *slot = value;
-                if let Some(histogram) = self.histograms[index].take(step) {
+                if let Some(histogram) = histogram {
                     self.histograms[*first].set(step, histogram);
                 }
             }

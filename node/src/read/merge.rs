@@ -8,7 +8,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use hashbrown::HashTable;
-use query::{Columns, Interner, PairId, Workers};
+use query::{Aggregate, Columns, Interner, PairId, Workers};
 use storage::packed::PackedGroup;
 use storage::{ChunkView, PackedSeries};
 
@@ -31,6 +31,8 @@ pub struct Merged {
     series: Vec<Series>,
     /// Additional copies, grouped by series.
     further: Vec<Copy>,
+    /// The label of deltas, if any series has it.
+    delta: Option<PairId>,
 }
 
 struct Series {
@@ -91,10 +93,17 @@ impl Merged {
             return read_copies(self.chunks(series.first), wanted.times, &self.slot, columns);
         }
         let further = &self.further[series.further.start as usize..series.further.end as usize];
+        let is_delta = self.delta.is_some_and(|delta| self.pairs(index).contains(&delta));
+        let mut wanted = *wanted;
+        if is_delta && wanted.aggregate == Aggregate::Counter {
+            wanted.aggregate = Aggregate::Sum;
+        }
         let mut replicas = vec![Replica::default()];
         let mut dropped = series.first.dropped;
         for copy in std::iter::once(&series.first).chain(further) {
-            if copy.dropped != dropped {
+            // To follow one of an HA pair would lose the deltas that only the other one got. As
+            // copies of one replica, each timestamp counts once.
+            if copy.dropped != dropped && !is_delta {
                 dropped = copy.dropped;
                 replicas.push(Replica::default());
             }
@@ -108,7 +117,7 @@ impl Merged {
             }
         }
         replicas.iter_mut().for_each(|replica| in_order(&mut replica.raw));
-        read_replicas(&replicas, wanted, &self.slot, columns)
+        read_replicas(&replicas, &wanted, &self.slot, columns)
     }
 
     /// The chunks of all copies of series `index`.
@@ -185,6 +194,7 @@ pub fn merge(
     let ranks = ranks(&dropped, names);
     merged.put_further(further, &ranks);
     merged.parts = parts;
+    merged.delta = names.delta_pair();
     merged.slot = slot.clone();
     Ok(merged)
 }

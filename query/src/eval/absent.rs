@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use proto::MatchOp;
-use proto::labels::METRIC_NAME;
+use proto::labels::{METRIC_NAME, TEMPORALITY_LABEL};
 
 use super::{ABSENT, Row, RowLabels, Run, Sink, any_present, present};
 use crate::error::QueryError;
@@ -63,7 +63,8 @@ impl Run<'_> {
             _ => return RowLabels::new(),
         };
         let mut required: BTreeMap<&str, &str> = BTreeMap::new();
-        for matcher in selector.matchers.iter().filter(|matcher| matcher.name() != METRIC_NAME) {
+        let of_metric = [METRIC_NAME, TEMPORALITY_LABEL];
+        for matcher in selector.matchers.iter().filter(|m| !of_metric.contains(&m.name())) {
             if required.contains_key(matcher.name()) {
                 // The name stays in the map, so that no further `=` matcher adds it again.
                 required.insert(matcher.name(), "");

@@ -5,7 +5,10 @@ use super::each_series::Seen;
 use super::kernels::{self, Call, Scratch, seconds};
 use super::mixed::Output;
 use super::ranges::RangeRow;
-use super::{ABSENT, Row, Run, Scalar, Sink, Values, any_present, mixed, present, present_mut};
+use super::{
+    ABSENT, Matrix, Row, Run, Scalar, Sink, Values, any_present, deltas, mixed, present,
+    present_mut,
+};
 use crate::annotations::NoteSet;
 use crate::error::QueryError;
 use crate::functions::{Function, Kind, Window};
@@ -13,10 +16,12 @@ use crate::histogram_column::HistogramColumn;
 use crate::numbers::{go_float, go_max, go_min};
 use crate::plan::Grid;
 use crate::queryable::Columns;
-use crate::syntax::{Expr, ExprKind, quote};
+use crate::syntax::{Expr, ExprKind, Selector, quote};
 
 /// Suffixes of the names of counters.
 const COUNTER_SUFFIXES: [&str; 4] = ["_total", "_sum", "_count", "_bucket"];
+const DELTAS_IN_SUBQUERY: &str = "a subquery repeats and skips deltas, so the result is wrong: \
+    apply the function to a range selector";
 
 impl Run<'_> {
     pub(super) fn call_rows(
@@ -89,13 +94,7 @@ impl Run<'_> {
             params: self.window_params(function, args, grid)?,
         };
         if let ExprKind::Range { selector, .. } = &range.without_parens().kind {
-            return self.each_series(
-                selector,
-                &call.windows,
-                Seen::All,
-                &|columns, scratch, out| compute_window(&call, columns, scratch, out),
-                &mut |run, row, notes| run.emit_window(&call, args, row, notes, sink),
-            );
+            return self.window_of_selector(&call, args, selector, sink);
         }
         let mut scratch = Scratch::default();
         let mut values = vec![ABSENT; grid.count];
@@ -108,10 +107,48 @@ impl Run<'_> {
                 Output { values: &mut values, histograms: &mut histograms, notes: &mut notes };
             compute_window(&call, row.columns, &mut scratch, out);
             let RangeRow { labels, drop_name, .. } = row;
+            if deltas::concerns(function) && run.is_delta(labels) {
+                run.notes.warn(&run.plan.query, args[0].span.start, DELTAS_IN_SUBQUERY);
+            }
             let values = Values::Borrowed(&mut values);
             let row = Row { labels, drop_name, values, histograms };
             run.emit_window(&call, args, row, notes, sink)
         })
+    }
+
+    fn window_of_selector(
+        &mut self,
+        call: &Call,
+        args: &[Expr],
+        selector: &Selector,
+        sink: &mut Sink<'_>,
+    ) -> Result<(), QueryError> {
+        let delta = self.delta.filter(|_| deltas::concerns(call.function));
+        let adds = matches!(call.function, Window::Rate | Window::Increase)
+            && self.mixes_temporalities(selector);
+        let mut to_add = Matrix::new(call.grid.count);
+        self.each_series(
+            selector,
+            &call.windows,
+            Seen::All,
+            &|labels, columns, scratch, out| {
+                if !delta.is_some_and(|delta| labels.contains(&delta)) {
+                    return compute_window(call, columns, scratch, out);
+                }
+                let Output { values, histograms, notes } = out;
+                deltas::compute(call, columns, scratch, Output { values, histograms, notes });
+                any_present(values)
+            },
+            &mut |run, row, notes| {
+                if !adds {
+                    return run.emit_window(call, args, row, notes, sink);
+                }
+                run.add_notes(args[0].span.start, notes, row.labels);
+                run.annotate_window(call, args, &row);
+                run.keep_unmarked(&mut to_add, row)
+            },
+        )?;
+        if adds { self.emit_added(to_add, sink) } else { Ok(()) }
     }
 
     /// Passes on a row that a window function has computed.
@@ -163,7 +200,7 @@ impl Run<'_> {
             Window::Rate | Window::Increase => {
                 let name = self.metric_name(row.labels);
                 let known = COUNTER_SUFFIXES.iter().any(|suffix| name.ends_with(suffix));
-                if name.is_empty() || known || !row.has_floats() {
+                if name.is_empty() || known || self.is_delta(row.labels) || !row.has_floats() {
                     return;
                 }
                 let text = format!(
@@ -271,7 +308,12 @@ impl Run<'_> {
 }
 
 /// Computes a window function of one series. Returns whether there is any value.
-fn compute_window(call: &Call, columns: &Columns, scratch: &mut Scratch, out: Output<'_>) -> bool {
+pub(super) fn compute_window(
+    call: &Call,
+    columns: &Columns,
+    scratch: &mut Scratch,
+    out: Output<'_>,
+) -> bool {
     let Output { values, histograms, notes } = out;
     match mixed::concerns(call.function, columns) {
         true => mixed::compute(call, columns, scratch, Output { values, histograms, notes }),

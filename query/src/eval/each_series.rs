@@ -31,9 +31,10 @@ pub(super) fn item_length(steps: usize) -> usize {
     (ITEM_VALUES_MAX / steps.max(1)).clamp(1, ITEM_SERIES_MAX)
 }
 
-/// Computes the values of a series from its samples. All values are absent before. Returns whether
-/// there is any.
-pub(super) type Compute<'c> = dyn Fn(&Columns, &mut Scratch, Output<'_>) -> bool + Sync + 'c;
+/// Computes the values of a series from its labels and samples. All values are absent before.
+/// Returns whether there is any.
+pub(super) type Compute<'c> =
+    dyn Fn(&[PairId], &Columns, &mut Scratch, Output<'_>) -> bool + Sync + 'c;
 
 /// Receives the rows in order of the series, with their notes. A row without values comes only if
 /// it has notes.
@@ -213,14 +214,15 @@ impl Reader<'_> {
             let mut notes = NoteSet::default();
             let output =
                 Output { values: &mut values, histograms: &mut histograms, notes: &mut notes };
+            let labels = batch.labels(index);
             let at_most = self.account.reserve(self.new_histogram_bytes(&columns))?;
-            let any = compute(&columns, &mut scratch, output);
+            let any = compute(labels, &columns, &mut scratch, output);
             drop(at_most);
             if any || !notes.is_empty() {
                 let samples = histograms.samples();
                 self.account.grow(&mut item.memory, samples * SAMPLE_BYTES)?;
                 item.histogram_samples += samples;
-                item.push(batch.labels(index), &values, histograms, notes);
+                item.push(labels, &values, histograms, notes);
             }
         }
         Ok(())

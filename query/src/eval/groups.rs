@@ -1,7 +1,7 @@
 //! Groups series by some of their labels. Only label ids are compared, not strings.
 
 use proto::KeyedMap;
-use proto::labels::METRIC_NAME;
+use proto::labels::{METRIC_NAME, TEMPORALITY_LABEL};
 
 use super::{LabelTable, METADATA_LABELS, RowLabels, Run};
 use crate::dictionary::{NameId, PairId};
@@ -43,9 +43,10 @@ impl Keying {
         Keying::new(run, labels.iter().map(String::as_str).chain(metric.iter().copied()), without)
     }
 
-    /// Keys of a vector match. `ignoring` also leaves out the metric's name, but not its type.
+    /// Keys of a vector match. `ignoring` also leaves out the metric's name and temporality, but
+    /// not its type.
     pub(super) fn matching(run: &mut Run<'_>, matching: &Matching) -> Keying {
-        let metric: &[&str] = if matching.on { &[] } else { &[METRIC_NAME] };
+        let metric: &[&str] = if matching.on { &[] } else { &[METRIC_NAME, TEMPORALITY_LABEL] };
         let labels = matching.labels.iter().map(String::as_str);
         Keying::new(run, labels.chain(metric.iter().copied()), !matching.on)
     }

@@ -115,7 +115,7 @@ impl Run<'_> {
         sink(self, Row { labels: &labels, drop_name: false, ..row })
     }
 
-    /// The labels without the metric's name, type and unit.
+    /// The labels without the metric's name, type, unit and temporality.
     pub(super) fn without_metadata(&self, labels: &[PairId]) -> RowLabels {
         let kept = labels.iter().copied();
         kept.filter(|pair| !self.is_metadata(self.names.name_of(*pair))).collect()

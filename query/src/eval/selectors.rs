@@ -60,7 +60,7 @@ impl<'q> Run<'q> {
             selector,
             &windows,
             Seen::Latest,
-            &|columns, _, out| latest(columns, &windows, number, out),
+            &|_, columns, _, out| latest(columns, &windows, number, out),
             &mut |run, row, _| sink(run, row),
         )
     }

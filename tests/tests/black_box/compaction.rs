@@ -26,6 +26,8 @@ const DAY_MS: i64 = 86_400_000;
 const RANGE_MS: i64 = 14 * DAY_MS;
 const RESOLUTIONS_MS: [i64; 3] = [0, 300_000, 3_600_000];
 const SERIES: i64 = 4;
+/// This one is a series of deltas.
+const DELTA_SERIES: i64 = 3;
 const INTERVAL_MS: i64 = 150_000;
 
 /// The points of an answer by the label `series`.
@@ -71,7 +73,9 @@ impl History {
     fn send(&self, node: &Node) {
         let series: Vec<_> = (0..SERIES)
             .map(|n| {
-                (write::labels(&[("__name__", "m"), ("series", &n.to_string())]), self.samples(n))
+                let temporality = ("__temporality__", if n == DELTA_SERIES { "delta" } else { "" });
+                let labels = [("__name__", "m"), ("series", &n.to_string()), temporality];
+                (write::labels(&labels), self.samples(n))
             })
             .collect();
         let response = wait_for("a write", LIMIT, || {
@@ -120,6 +124,7 @@ impl History {
         self.assert_days(node, resolution_ms, "max_over_time", f64::max);
         self.assert_days(node, resolution_ms, "min_over_time", f64::min);
         self.assert_days(node, resolution_ms, "sum_over_time", |a, b| a + b);
+        self.assert_days(node, resolution_ms, "increase", |a, b| a + b);
     }
 
     fn assert_days(&self, node: &Node, resolution_ms: i64, name: &str, fold: fn(f64, f64) -> f64) {
@@ -142,7 +147,12 @@ impl History {
             let times = (first_ms..self.times_ms.end).step_by(DAY_MS as usize);
             expected.insert(series.to_string(), as_text(times.zip(values).collect()));
         }
-        assert_eq!(points_of(&answer), expected, "{form:?}");
+        let mut found = points_of(&answer);
+        // Only the increase of deltas is their sum.
+        for points in [&mut found, &mut expected] {
+            points.retain(|series, _| name != "increase" || *series == DELTA_SERIES.to_string());
+        }
+        assert_eq!(found, expected, "{form:?}");
     }
 
     /// Its blocks among those of a bucket or a disk, the oldest samples first.

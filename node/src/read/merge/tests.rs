@@ -9,7 +9,6 @@ use journal::files::memory::MemoryFiles;
 use proptest::prelude::*;
 use proto::ids::tenant_seed;
 use proto::{Epoch, Labels, SampleBatch, SeriesId, TenantName};
-use query::Aggregate;
 use storage::head::{Head, HeadOptions};
 use storage::{Chunk, Selection, SeriesChunks};
 
@@ -321,4 +320,19 @@ fn last_samples(shown: Shown) -> BTreeMap<String, (i64, u64)> {
 fn series_of_a_head() -> impl Strategy<Value = Vec<(bool, u8, u8, BTreeSet<i64>)>> {
     let times = prop::collection::btree_set((0i64..40).prop_map(|t| t * 1_000), 1..12);
     prop::collection::vec((any::<bool>(), 0u8..4, 0u8..4, times), 0..12)
+}
+
+#[test]
+fn no_delta_of_an_ha_pair_is_lost_or_counts_twice() {
+    let replicas = [("1", [10, 20, 30, 40]), ("2", [10, 25, 30, 45])].map(|(replica, seconds)| {
+        let labels = [("__name__", "m"), ("__temporality__", "delta"), ("replica", replica)];
+        let encoded = storage::chunk::encode(seconds.map(|s| (s * 1000, 9.0 - s as f64 / 5.0)));
+        series("a", &labels, vec![encoded.unwrap().unwrap()])
+    });
+    let (merged, _) = merge_all(vec![PackedSeries::pack(replicas)], &["replica"]);
+    let times = TimeRange { start_ms: 0, end_ms: 99_000 };
+    let mut columns = Columns::default();
+    let wanted = Wanted { aggregate: Aggregate::Counter, ..wanted(times) };
+    merged.read(0, &wanted, &mut columns).unwrap();
+    assert_eq!(columns.values, [7.0, 5.0, 4.0, 3.0, 1.0, 0.0]);
 }
