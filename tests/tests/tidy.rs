@@ -11,14 +11,15 @@ use tests::sources::{Source, code_of, files, words_of};
 mod dependencies;
 
 /// Our crates with those of ours that each may depend on; the arrows of ARCHITECTURE.md.
-const ARROWS: [(&str, &[&str]); 9] = [
+const ARROWS: [(&str, &[&str]); 10] = [
     ("features", &[]),
     ("proto", &[]),
     ("journal", &[]),
     ("cluster", &["proto", "journal"]),
     ("storage", &["proto", "journal"]),
     ("query", &["proto"]),
-    ("node", &["proto", "journal", "cluster", "storage", "query"]),
+    ("otlp", &["proto"]),
+    ("node", &["proto", "journal", "cluster", "storage", "query", "otlp"]),
     ("simulation", &["proto", "journal", "cluster", "storage", "query", "node"]),
     ("tests", &["proto"]),
 ];
@@ -149,7 +150,8 @@ fn names(line: &str, word: &str) -> bool {
 
 #[test]
 fn crates_depend_along_the_arrows_only() {
-    let ours = ["proto", "journal", "cluster", "storage", "query", "node", "simulation", "tests"];
+    let ours = ARROWS.map(|(name, _)| name).into_iter().filter(|name| *name != "features");
+    let ours: Vec<&str> = ours.collect();
     let mut wrong = Vec::new();
     for (folder, allowed) in ARROWS {
         let path = repository().join(folder).join("Cargo.toml");

@@ -1,0 +1,132 @@
+//! OTLP, the protocol of OpenTelemetry: [`decode`] turns an export request into the series that
+//! Prometheus 3.14 makes of it, and hands them to a [`Sink`]. This crate does no I/O.
+//!
+//! The reader borrows from the body and builds no tree of messages (docs/adr/0024). JSON is first
+//! rewritten to protobuf, so both encodings have one reader. Buffers for one point have fixed
+//! limits; memory that grows with the body is charged to the sink before it is allocated.
+
+mod answer;
+mod defect;
+mod deltas;
+mod exemplars;
+mod gzip;
+mod histograms;
+mod json;
+mod labels;
+mod messages;
+mod names;
+mod point;
+mod series;
+mod settings;
+mod translate;
+mod value;
+
+use proto::histogram::FlatHistogram;
+use proto::{MetricType, Times};
+
+pub use settings::{Promotion, Settings, Strategy};
+
+/// The encoding of a request, and of its answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Encoding {
+    /// `application/x-protobuf`.
+    Protobuf,
+    /// `application/json`.
+    Json,
+}
+
+/// What the headers say of a body.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Format {
+    /// The encoding of the message.
+    pub encoding: Encoding,
+    /// Whether the message is compressed with gzip.
+    pub is_gzip: bool,
+}
+
+/// Why a sink takes no more. [`decode`] returns it unchanged.
+pub type SinkError = Box<dyn std::error::Error + Send + Sync>;
+
+/// Takes the series of a request. Labels have the encoding of [`proto::Labels`], but the sink
+/// checks their number and length. A series may come many times.
+pub trait Sink {
+    /// Charges bytes of the uncompressed body.
+    fn reserve_body(&mut self, bytes: usize) -> Result<(), SinkError>;
+
+    /// Charges other memory.
+    fn reserve(&mut self, bytes: usize) -> Result<(), SinkError>;
+
+    /// Whether a sample may have this time. Of a point with another time the sink gets one sample,
+    /// so that it rejects the point once.
+    fn accepts(&self, time_ms: i64) -> bool;
+
+    /// Takes floats of a series. Gauges, quantiles and deltas have no start.
+    fn samples(&mut self, series: &[u8], samples: &[(Times, f64)]) -> Result<(), SinkError>;
+
+    /// Takes a native histogram. The sink validates it, and may change it.
+    fn histogram(
+        &mut self,
+        series: &[u8],
+        times: Times,
+        histogram: &mut FlatHistogram,
+    ) -> Result<(), SinkError>;
+
+    /// Takes an exemplar of a series, with its own labels.
+    fn exemplar(
+        &mut self,
+        series: &[u8],
+        time_ms: i64,
+        value: f64,
+        labels: &[u8],
+    ) -> Result<(), SinkError>;
+
+    /// Takes the metadata of a metric.
+    fn metadata(&mut self, family: &str, metric_type: MetricType, help: &str, unit: &str);
+
+    /// Counts a point that can never be stored. `reason` is one of a few fixed words.
+    fn reject(&mut self, reason: &'static str, why: &dyn Fn() -> String);
+}
+
+/// What a request had.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Counts {
+    /// Data points, rejected ones included.
+    pub points: u64,
+    /// Exemplars that the sink did not get: they have no value, or their point has too many.
+    pub exemplars_left_out: u64,
+}
+
+/// Why nothing of a request may be stored.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// The body cannot be read.
+    #[error("{0}")]
+    Invalid(String),
+    /// The sink takes no more.
+    #[error("{0}")]
+    Sink(#[from] SinkError),
+}
+
+/// Translates the body of an `ExportMetricsServiceRequest`.
+///
+/// # Errors
+/// The body cannot be read, or the sink has failed. The caller must drop what the sink has got.
+pub fn decode(
+    body: &[u8],
+    format: Format,
+    settings: &Settings,
+    sink: &mut dyn Sink,
+) -> Result<Counts, Error> {
+    let inflated;
+    let message = if format.is_gzip {
+        inflated = gzip::inflate(body, sink)?;
+        &inflated
+    } else {
+        sink.reserve_body(body.len())?;
+        body
+    };
+    match format.encoding {
+        Encoding::Protobuf => translate::request(message, settings, sink),
+        Encoding::Json => translate::request(&json::to_protobuf(message, sink)?, settings, sink),
+    }
+}
