@@ -15,6 +15,7 @@ use crate::NodeError;
 use crate::server::serving::HttpListener;
 use crate::tenants::hashrings_file::HashringsFile;
 use crate::tenants::limits_file::Limits;
+use crate::tenants::otlp_file::OtlpFile;
 use crate::tenants::users::Users;
 
 mod clients;
@@ -68,6 +69,8 @@ pub struct Env {
     pub limits: Arc<Limits>,
     /// The routes that this node's file asks for.
     pub hashrings: Arc<HashringsFile>,
+    /// How OTLP is translated.
+    pub otlp: Arc<OtlpFile>,
     /// What to show of the files that were read.
     pub loaded: watch::Receiver<LoadedFiles>,
     /// Threads and blocking work.

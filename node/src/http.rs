@@ -2,6 +2,7 @@
 
 pub mod admin;
 pub mod assets;
+pub(crate) mod otlp;
 pub(crate) mod overview;
 pub mod query_api;
 pub mod receive;

@@ -14,6 +14,7 @@ use crate::error::NodeError;
 use crate::run::Node;
 use crate::tenants::hashrings_file::HashringsFile;
 use crate::tenants::limits_file::Limits;
+use crate::tenants::otlp_file::OtlpFile;
 
 /// Runs a node until it is told to stop: the whole of `granary node`.
 pub async fn run_node(config: NodeConfig) -> Result<(), NodeError> {
@@ -27,10 +28,17 @@ pub async fn run_node(config: NodeConfig) -> Result<(), NodeError> {
     let limits = Limits::open(&config.receive.limits_file).map_err(NodeError::Config)?;
     let limits = Arc::new(limits);
     let hashrings = Arc::new(HashringsFile::open(&config.receive).map_err(NodeError::Config)?);
-    let files =
-        OperatorFiles { tls, clients, limits: limits.clone(), hashrings: hashrings.clone() };
+    let otlp = Arc::new(OtlpFile::open(&config.receive.otlp_file).map_err(NodeError::Config)?);
+    let files = OperatorFiles {
+        tls,
+        clients,
+        limits: limits.clone(),
+        hashrings: hashrings.clone(),
+        otlp: otlp.clone(),
+    };
     let (loaded, shown) = watch::channel(files.loaded());
-    let env = Env { hashrings, ..Env::production(&files.tls, &files.clients, limits, shown)? };
+    let env =
+        Env { hashrings, otlp, ..Env::production(&files.tls, &files.clients, limits, shown)? };
     let _lock = lock_directory(&config.tsdb.path)?;
     let interval = config.debug.reload_interval;
     let reloading = tokio::spawn(keep_current(files, loaded, interval, hangup));
@@ -70,11 +78,14 @@ struct OperatorFiles {
     clients: Clients,
     limits: Arc<Limits>,
     hashrings: Arc<HashringsFile>,
+    otlp: Arc<OtlpFile>,
 }
 
 impl OperatorFiles {
     fn loaded(&self) -> LoadedFiles {
-        LoadedFiles::of(&self.tls, &self.clients, &self.limits).with_routes(&self.hashrings)
+        LoadedFiles::of(&self.tls, &self.clients, &self.limits)
+            .with_routes(&self.hashrings)
+            .with_otlp(&self.otlp)
     }
 
     /// Returns the errors.
@@ -84,6 +95,7 @@ impl OperatorFiles {
             (self.clients.reload(), "users or certificates of the HTTP ports have changed"),
             (self.limits.reload(), "the limits of tenants have changed"),
             (self.hashrings.reload(), "the hashrings file has changed"),
+            (self.otlp.reload(), "the OTLP file has changed"),
         ] {
             match reloaded {
                 Ok(true) => tracing::info!(audit = true, "{change}"),

@@ -6,6 +6,7 @@ pub mod fair_budget;
 pub mod hashrings_file;
 pub mod limits;
 pub mod limits_file;
+pub mod otlp_file;
 pub mod query_limits;
 pub mod quota;
 mod retention;

@@ -334,6 +334,7 @@ impl Host {
             users: Arc::default(),
             limits: self.limits.clone(),
             hashrings: self.hashrings.clone(),
+            otlp: Arc::default(),
             loaded: tokio::sync::watch::channel(LoadedFiles::default()).1,
             threads: Arc::new(Tasks { cores: self.cores, slowness: self.slowness.clone() }),
             seed,

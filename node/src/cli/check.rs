@@ -7,6 +7,7 @@ use crate::config::{BucketConfig, NodeConfig};
 use crate::env::{Clients, PeerTls};
 use crate::tenants::hashrings_file::HashringsFile;
 use crate::tenants::limits_file::Limits;
+use crate::tenants::otlp_file::OtlpFile;
 
 /// Calls the loaders of [`crate::run_node`] in its order. Opens no connection and creates nothing.
 ///
@@ -18,6 +19,7 @@ pub(super) fn files(config: &NodeConfig) -> Result<(), String> {
     config.check_logins(!clients.users.is_empty())?;
     Limits::open(&config.receive.limits_file)?;
     HashringsFile::open(&config.receive)?;
+    OtlpFile::open(&config.receive.otlp_file)?;
     match &config.bucket {
         BucketConfig::Objstore(yaml) => bucket(yaml),
         BucketConfig::Absent => Ok(()),

@@ -36,6 +36,8 @@ pub struct ReceiveConfig {
     pub tenant_certificate_field: Option<TenantField>,
     /// File with the limits of tenants; empty for none.
     pub limits_file: PathBuf,
+    /// File that says how OTLP is translated; empty for none.
+    pub otlp_file: PathBuf,
     /// File with the routes of tenants; empty for none.
     pub hashrings_file: PathBuf,
     /// The text of such a file, in place of it.
@@ -132,6 +134,18 @@ pub(super) const RECEIVE: Section = Section {
             hidden: false,
             set: |config, values| values.put(&mut config.receive.limits_file, path),
             get: |config| path_text(&config.receive.limits_file),
+        },
+        Setting {
+            name: "receive.otlp-config-file",
+            kind: Kind::Path,
+            default: Unset,
+            example: "/etc/granary/otlp.yml",
+            help: "How OTLP becomes series: the section otlp of prometheus.yml.",
+            more: "The section tenants has the same keys for single tenants. All nodes need the \
+                same file, and read it again when it changes.",
+            hidden: false,
+            set: |config, values| values.put(&mut config.receive.otlp_file, path),
+            get: |config| path_text(&config.receive.otlp_file),
         },
         Setting {
             name: "receive.hashrings-file",

@@ -10,6 +10,7 @@ use super::{Clients, PeerTls};
 use crate::tenants::certificate::ends_at;
 use crate::tenants::hashrings_file::HashringsFile;
 use crate::tenants::limits_file::Limits;
+use crate::tenants::otlp_file::OtlpFile;
 
 /// Bytes of a short hash. A secret has 16 random bytes or more, and this much of a hash tells
 /// nothing of them.
@@ -46,6 +47,12 @@ impl LoadedFiles {
         if let Some(routes) = file.routes() {
             self.hashes.insert("hashrings".to_owned(), short_hash(&routes.checksum.to_string()));
         }
+        self
+    }
+
+    /// Adds the OTLP file, in the same way.
+    pub(crate) fn with_otlp(mut self, file: &OtlpFile) -> LoadedFiles {
+        self.hashes.extend(file.text().map(|text| ("otlp".to_owned(), short_hash(&text))));
         self
     }
 }

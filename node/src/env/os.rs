@@ -91,6 +91,7 @@ pub(super) fn production(
         users: clients.users.clone(),
         limits,
         hashrings: Arc::default(),
+        otlp: Arc::default(),
         loaded,
         threads: Arc::new(OsThreads { handle }),
         seed,

@@ -15,7 +15,7 @@ use crate::http::admin::AdminEdge;
 use crate::http::overview::OverviewEdge;
 use crate::http::query_api::QueryApi;
 use crate::http::serving::{HttpApp, HttpServing};
-use crate::http::{admin, assets, overview, query_api, receive, starting};
+use crate::http::{admin, assets, otlp, overview, query_api, receive, starting};
 use crate::metrics::ShownLimits;
 use crate::peer::replicas::ClusterReplicas;
 use crate::peer::reports::Reporter;
@@ -109,9 +109,11 @@ impl Start {
                 .configure(query_api::configure);
         });
         let http = http.workers(ADMIN_WORKERS).compressed().shared_with(self.origins()?);
+        let otlp_file = web::Data::from(self.env.otlp.clone());
         let write = match ingester.map(web::Data::from) {
             Some(edge) => HttpApp::new(self.guard.clone(), move |config| {
                 config.app_data(edge.clone()).configure(receive::configure);
+                config.app_data(otlp_file.clone()).configure(otlp::configure);
             }),
             None => HttpApp::new(self.guard.clone(), receive::configure_without_role).workers(1),
         };

@@ -1,13 +1,17 @@
 //! The paths of both HTTP ports: what a caller needs for each, and its name in metrics.
 
-use actix_web::http::header::{ALLOW, LOCATION};
+use actix_web::http::header::{ALLOW, CONTENT_TYPE, HeaderValue, LOCATION};
 use actix_web::http::{Method, Uri};
 use actix_web::{HttpRequest, HttpResponse};
+use otlp::Encoding;
 
 use crate::tenants::users::{Caller, Permission, Tenants};
 
 /// The handler of writes in metrics.
 pub(crate) const RECEIVE: &str = "receive";
+/// Where Prometheus, Thanos, Mimir and the Collector take OTLP.
+pub(crate) const OTLP_PATHS: [&str; 4] =
+    ["/api/v1/otlp/v1/metrics", "/api/v1/otlp", "/otlp/v1/metrics", "/v1/metrics"];
 
 /// What a request needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,6 +46,10 @@ const ENDPOINTS: &[(&str, Need)] = &[
     ("/api/v1/receive", Need::Write),
     ("/api/v1/write", Need::Write),
     ("/api/v1/push", Need::Write),
+    (OTLP_PATHS[0], Need::Write),
+    (OTLP_PATHS[1], Need::Write),
+    (OTLP_PATHS[2], Need::Write),
+    (OTLP_PATHS[3], Need::Write),
     ("/api/v1/query", Need::Read),
     ("/api/v1/query_range", Need::Read),
     ("/api/v1/series", Need::Read),
@@ -133,6 +141,25 @@ pub(crate) async fn unrouted(request: HttpRequest) -> HttpResponse {
     let is_change = matches!(Need::of(request.path()), Need::Write | Need::Admin);
     let allowed = if is_change { "POST" } else { "GET" };
     HttpResponse::MethodNotAllowed().insert_header((ALLOW, allowed)).finish()
+}
+
+/// Gives the refusal of a write its body: for OTLP a `google.rpc.Status` in the encoding of the
+/// request, else a line of text.
+pub(crate) fn write_refusal(
+    request: &HttpRequest,
+    mut response: HttpResponse,
+    why: &str,
+) -> HttpResponse {
+    let (content_type, body) = if OTLP_PATHS.contains(&request.path()) {
+        let sent = request.headers().get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
+        // A person who has sent another type can read JSON.
+        let encoding = sent.and_then(Encoding::of).unwrap_or(Encoding::Json);
+        (encoding.content_type(), encoding.status(response.status().as_u16(), why))
+    } else {
+        ("text/plain; charset=utf-8", format!("{why}\n").into_bytes())
+    };
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
+    response.set_body(body).map_into_boxed_body()
 }
 
 /// Grafana looks for this text.

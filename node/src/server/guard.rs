@@ -19,7 +19,7 @@ use rustls::pki_types::CertificateDer;
 use serde_json::json;
 use tokio::time::{Duration, Instant};
 
-use super::endpoints::{Need, is_routed, not_found};
+use super::endpoints::{Need, is_routed, not_found, write_refusal};
 use crate::tenants::users::{Busy, Caller, Credentials, Tenants, Users};
 
 /// Least time between two log lines about failed logins.
@@ -44,7 +44,7 @@ enum Refusal {
 }
 
 impl Refusal {
-    fn response(&self, need: Need) -> HttpResponse {
+    fn response(&self, request: &HttpRequest, need: Need) -> HttpResponse {
         let (status, kind) = match self {
             Refusal::Unknown => (StatusCode::UNAUTHORIZED, "unauthorized"),
             Refusal::Forbidden(..) | Refusal::OtherSite | Refusal::Host(_) => {
@@ -63,7 +63,7 @@ impl Refusal {
         };
         let error = self.to_string();
         match need {
-            Need::Write => response.content_type("text/plain; charset=utf-8").body(error + "\n"),
+            Need::Write => write_refusal(request, response.finish(), &error),
             _ => response.json(json!({"status": "error", "errorType": kind, "error": error})),
         }
     }
@@ -106,7 +106,8 @@ impl Guard {
             }
             Err(refusal) => {
                 self.tell(&request, &refusal);
-                return Ok(request.into_response(refusal.response(need)).map_into_right_body());
+                let response = refusal.response(request.request(), need);
+                return Ok(request.into_response(response).map_into_right_body());
             }
         };
         let change = (need == Need::Admin && request.method() != Method::GET)

@@ -25,6 +25,7 @@ mod large_answers;
 mod lose_disks;
 mod meaning;
 mod minio;
+mod otlp;
 mod outage;
 mod patterns;
 mod pre_stop;
