@@ -17,8 +17,8 @@ use crate::{Sink, SinkError, histograms};
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Origin<'a> {
     message: &'a [u8],
-    /// Equal for a point that is in the request twice, as when a Collector puts a retry in the batch
-    /// of the first try. A point without a start names no interval, so it repeats no other.
+    /// Equal for a point that is in the request twice, as when a Collector puts a retry in the
+    /// batch of the first try. A point without a start names no interval, so it repeats no other.
     identity: Option<u64>,
 }
 

@@ -1,8 +1,8 @@
 //! Rewrites OTLP's JSON to protobuf, in one pass and by a table of fields.
 //!
 //! It takes all that protobuf's JSON mapping allows: names in camel case or with underscores,
-//! numbers with or without quotes, enums by number or name, and `null` for any field. Unknown fields
-//! are skipped, as OTLP demands.
+//! numbers with or without quotes, enums by number or name, and `null` for any field. Unknown
+//! fields are skipped, as OTLP demands.
 
 mod scanner;
 mod schema;

@@ -21,7 +21,8 @@ struct Usage {
 }
 
 thread_local! {
-    static USAGE: Cell<Usage> = const { Cell::new(Usage { allocations: 0, bytes: 0, peak_bytes: 0 }) };
+    static USAGE: Cell<Usage> =
+        const { Cell::new(Usage { allocations: 0, bytes: 0, peak_bytes: 0 }) };
 }
 
 fn count(allocations: usize, more_bytes: isize) {

@@ -93,7 +93,9 @@ prop_compose! {
         };
         match kind {
             0 => Data::Gauge(Gauge { data_points: vec![number] }),
-            1 => Data::Sum(Sum { data_points: vec![number], aggregation_temporality, is_monotonic: true }),
+            1 => Data::Sum(Sum {
+                data_points: vec![number], aggregation_temporality, is_monotonic: true,
+            }),
             2 => {
                 let point = HistogramDataPoint {
                     attributes, exemplars, time_unix_nano, count, sum: Some(sum), bucket_counts,
@@ -106,7 +108,9 @@ prop_compose! {
                     attributes, exemplars, time_unix_nano, count, sum: Some(sum), scale,
                     positive: Some(Buckets { offset, bucket_counts }), ..Default::default()
                 }];
-                Data::ExponentialHistogram(ExponentialHistogram { data_points, aggregation_temporality })
+                Data::ExponentialHistogram(ExponentialHistogram {
+                    data_points, aggregation_temporality,
+                })
             }
             _ => {
                 let quantile_values = explicit_bounds.iter()
@@ -128,8 +132,9 @@ prop_compose! {
 }
 
 prop_compose! {
-    fn request()(of_resource in attributes(value()), of_scope in texts(), metrics in vec(metric(), 0..4))
-    -> Request {
+    fn request()(
+        of_resource in attributes(value()), of_scope in texts(), metrics in vec(metric(), 0..4),
+    ) -> Request {
         let scope = InstrumentationScope {
             name: "s".to_owned(), attributes: of_scope, ..Default::default()
         };
@@ -212,7 +217,8 @@ proptest! {
         let data_points = points.iter().map(|attributes| HistogramDataPoint {
             attributes: attributes.to_vec(), time_unix_nano: 5_000_000, ..Default::default()
         });
-        let histogram = Histogram { data_points: data_points.collect(), aggregation_temporality: 2 };
+        let data_points = data_points.collect();
+        let histogram = Histogram { data_points, aggregation_temporality: 2 };
         let data = Some(Data::Histogram(histogram));
         let metrics = vec![Metric { name: "m".to_owned(), data, ..Metric::default() }];
         let body = request_of(resource.clone(), None, metrics).encode_to_vec();
