@@ -1,9 +1,13 @@
 //! What the fuzz targets share: valid values to start from, and checks of what a decoder gives.
 
+mod otlp_sink;
+
 use std::path::PathBuf;
 
 use proto::histogram::FlatHistogram;
 use proto::{Exemplar, Labels};
+
+pub use otlp_sink::check_otlp;
 
 /// Adds valid inputs to the corpus that `fuzz/run` names.
 pub fn seed(inputs: impl IntoIterator<Item = impl AsRef<[u8]>>) {

@@ -8,7 +8,7 @@ use prost::Message;
 use proto::read_request::{FIELDS_MAX, GRPC_PREFIX_BYTES, plain_grpc_body, thanos_matchers};
 use proto::thanos::{
     ExemplarsRequest, LabelMatcher, LabelNamesRequest, LabelValuesRequest, MetricMetadataRequest,
-    SeriesRequest,
+    SeriesRequest, TsdbStatisticsRequest,
 };
 
 fn seeds() -> [Vec<u8>; 2] {
@@ -38,6 +38,7 @@ libfuzzer_sys::fuzz_target!(init: fuzz::seed(seeds()), |bytes: &[u8]| {
             SeriesRequest::decode(message).map(|request| request.matchers),
             LabelNamesRequest::decode(message).map(|request| request.matchers),
             LabelValuesRequest::decode(message).map(|request| request.matchers),
+            TsdbStatisticsRequest::decode(message).map(|request| request.matchers),
         ];
         for sent in of_calls.into_iter().flatten() {
             assert!(sent.len() <= FIELDS_MAX);
