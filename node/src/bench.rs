@@ -1,6 +1,6 @@
-//! `granary bench write`: a load generator for remote write 1.0, for granary and any other receiver
-//! (Prometheus with `--web.enable-remote-write-receiver`, VictoriaMetrics). `granary bench query`
-//! is in [`query`].
+//! `granary bench write`: a load generator for remote write and OTLP, for granary and any other
+//! receiver (Prometheus with `--web.enable-remote-write-receiver`, VictoriaMetrics). `granary bench
+//! query` is in [`query`].
 //!
 //! ```text
 //! options -> plan (labels by seed) -> templates (requests encoded before the clock runs)
@@ -8,8 +8,10 @@
 //! ```
 //!
 //! Equal options and seeds make equal series and values, whatever the concurrency. During the
-//! measurement the generator only patches a few bytes for each sample and compresses the request.
+//! measurement the generator only patches a few bytes for each sample and compresses the request,
+//! if it sends floats by remote write 1.0.
 
+mod encoding;
 mod histogram;
 mod options;
 pub mod query;
@@ -36,7 +38,7 @@ use template::Template;
 use verify::{Reader, Verified};
 use worker::{Pace, Tally, Worker};
 
-pub use options::{Output, Parsed, WriteOptions, parse};
+pub use options::{Output, Parsed, Protocol, WriteOptions, parse};
 pub use report::{Ended, Report};
 
 /// Time limit for the response to one attempt.
@@ -121,6 +123,7 @@ async fn measure(options: &WriteOptions, now_ms: fn() -> i64) -> Result<Report, 
     let timeout = if is_verified { SILENCE_MAX } else { REQUEST_TIMEOUT };
     let http = client::http(timeout, options.login.as_deref())?;
     let writer = RemoteWriter::new(http.clone(), &options.tenant_header, worker::retry_limits())?;
+    let writer = writer.with_headers(options.protocol.headers());
     let urls: Arc<[String]> = options.urls.clone().into();
     let queries = is_verified
         .then(|| tokio::spawn(verify::watch(options.clone(), plan.clone(), http.clone(), is_over)));

@@ -22,11 +22,16 @@ pub struct Exporter {
 impl Exporter {
     /// Starts one on a free port.
     pub fn start() -> Exporter {
+        Exporter::serving("text/plain; version=0.0.4", text_page)
+    }
+
+    /// Starts one with other pages. `page` gets the number of the scrape.
+    pub fn serving(content_type: &'static str, page: fn(u64) -> Vec<u8>) -> Exporter {
         let address = ports::free();
         let listener = TcpListener::bind(address).expect("a port that was free just now");
         let stop = Arc::new(AtomicBool::new(false));
         let stopped = stop.clone();
-        beside(move || serve(&listener, &stopped));
+        beside(move || serve(&listener, &stopped, content_type, page));
         Exporter { address, stop }
     }
 }
@@ -39,7 +44,7 @@ impl Drop for Exporter {
     }
 }
 
-fn serve(listener: &TcpListener, stop: &AtomicBool) {
+fn serve(listener: &TcpListener, stop: &AtomicBool, content_type: &str, page: fn(u64) -> Vec<u8>) {
     let scrapes = AtomicU64::new(0);
     for stream in listener.incoming() {
         if stop.load(Ordering::SeqCst) {
@@ -47,12 +52,12 @@ fn serve(listener: &TcpListener, stop: &AtomicBool) {
         }
         if let Ok(stream) = stream {
             // A scraper whose connection broke tries again.
-            let _ = answer(stream, scrapes.fetch_add(1, Ordering::Relaxed));
+            let _ = answer(stream, content_type, &page(scrapes.fetch_add(1, Ordering::Relaxed)));
         }
     }
 }
 
-fn answer(mut stream: TcpStream, scrapes: u64) -> std::io::Result<()> {
+fn answer(mut stream: TcpStream, content_type: &str, page: &[u8]) -> std::io::Result<()> {
     stream.set_read_timeout(Some(READ_TIMEOUT))?;
     let mut request = Vec::new();
     let mut piece = [0; 1024];
@@ -62,6 +67,12 @@ fn answer(mut stream: TcpStream, scrapes: u64) -> std::io::Result<()> {
             read => request.extend_from_slice(&piece[..read]),
         }
     }
+    let head = format!("HTTP/1.1 200 OK\r\nContent-Type: {content_type}\r\nConnection: close");
+    write!(stream, "{head}\r\nContent-Length: {}\r\n\r\n", page.len())?;
+    stream.write_all(page)
+}
+
+fn text_page(scrapes: u64) -> Vec<u8> {
     let page = format!(
         "# HELP test_scrapes_total Scrapes answered.\n\
          # TYPE test_scrapes_total counter\n\
@@ -71,6 +82,5 @@ fn answer(mut stream: TcpStream, scrapes: u64) -> std::io::Result<()> {
          test_temperature_celsius{{room=\"cellar\"}} 11.5\n\
          test_temperature_celsius{{room=\"roof\"}} 23.25\n"
     );
-    let head = "HTTP/1.1 200 OK\r\nContent-Type: text/plain; version=0.0.4\r\nConnection: close";
-    write!(stream, "{head}\r\nContent-Length: {}\r\n\r\n{page}", page.len())
+    page.into_bytes()
 }

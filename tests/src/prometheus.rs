@@ -55,6 +55,11 @@ impl Prometheus {
         launch(program, folder, "configured", ports::free(), configuration, &[])
     }
 
+    /// The same, with further flags.
+    pub fn with_flags(program: &Path, folder: &Path, text: &str, flags: &[&str]) -> Prometheus {
+        launch(program, folder, "configured", ports::free(), text, flags)
+    }
+
     /// Writes series to a [`Prometheus::receiver`].
     pub fn write(&self, series: &[Written]) {
         let path = "/api/v1/write";

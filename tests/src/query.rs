@@ -17,6 +17,8 @@ pub struct Answer {
     pub data: Value,
     /// Warnings; an answer that is not complete has one.
     pub warnings: Vec<String>,
+    /// Infos.
+    pub infos: Vec<String>,
 }
 
 /// One series of an answer.
@@ -88,9 +90,11 @@ pub fn answer(response: Response) -> Result<Answer, String> {
     if *status != 200 || value["status"] != "success" {
         return Err(format!("no success: status {status}, {body}"));
     }
-    let warnings = value["warnings"].as_array().cloned().unwrap_or_default();
-    let warnings = warnings.iter().map(|w| w.as_str().unwrap_or_default().to_owned()).collect();
-    Ok(Answer { data: value["data"].clone(), warnings })
+    let [warnings, infos] = ["warnings", "infos"].map(|key| {
+        let texts = value[key].as_array().into_iter().flatten();
+        texts.map(|text| text.as_str().unwrap_or_default().to_owned()).collect()
+    });
+    Ok(Answer { data: value["data"].clone(), warnings, infos })
 }
 
 impl Answer {

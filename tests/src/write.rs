@@ -1,4 +1,4 @@
-//! Client of remote write 1.0.
+//! Client of remote write.
 
 use std::net::SocketAddr;
 
@@ -66,4 +66,17 @@ pub fn post_to(
     headers.extend(tenant.map(|tenant| (TENANT_HEADER, tenant)));
     let request = Request { method: "POST", path, headers: &headers, body, framing };
     http::send(address, &request)
+}
+
+/// Posts an uncompressed body of remote write 2.0 to a node.
+pub fn post_2(address: SocketAddr, tenant: &str, plain: &[u8]) -> Result<Response, String> {
+    let headers = &[
+        ("Content-Encoding", "snappy"),
+        ("Content-Type", "application/x-protobuf;proto=io.prometheus.write.v2.Request"),
+        ("X-Prometheus-Remote-Write-Version", "2.0.0"),
+        (TENANT_HEADER, tenant),
+    ];
+    let body = &compressed(plain);
+    let framing = Framing::Length;
+    http::send(address, &Request { method: "POST", path: RECEIVE, headers, body, framing })
 }

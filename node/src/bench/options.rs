@@ -19,6 +19,20 @@ pub enum Output {
     Json,
 }
 
+/// How samples are sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+#[non_exhaustive]
+pub enum Protocol {
+    /// Remote write 1.0.
+    #[value(name = "1.0")]
+    RemoteWrite1,
+    /// Remote write 2.0, with metadata.
+    #[value(name = "2.0")]
+    RemoteWrite2,
+    /// OTLP as plain protobuf; give its path in --url.
+    Otlp,
+}
+
 /// What load to make.
 #[derive(Args, Clone, Debug)]
 pub struct WriteOptions {
@@ -29,6 +43,13 @@ pub struct WriteOptions {
         default_value = "http://127.0.0.1:19291/api/v1/receive"
     )]
     pub urls: Vec<String>,
+    /// How to send.
+    #[arg(long, value_enum, default_value_t = Protocol::RemoteWrite1, conflicts_with = "verify")]
+    pub protocol: Protocol,
+    /// Send native histograms with so many buckets in place of floats.
+    #[arg(long, value_name = "N", conflicts_with = "verify",
+          value_parser = clap::value_parser!(u32).range(1..=1024))]
+    pub histogram_buckets: Option<u32>,
     /// Series of each tenant at any time.
     #[arg(long, default_value_t = 100_000, value_name = "N",
           value_parser = clap::value_parser!(u32).range(1..=SERIES_MAX))]

@@ -6,6 +6,7 @@ use proto::TenantName;
 use proto::remote_write::RequestWriter;
 
 use super::BenchError;
+use super::encoding::Encoder;
 use super::options::WriteOptions;
 use super::series::{GENERATION_DIGITS, SERIES_PER_TARGET, SeriesPlan};
 
@@ -24,6 +25,8 @@ pub(super) struct Template {
     protobuf: Vec<u8>,
     compressed: Vec<u8>,
     snappy: snap::raw::Encoder,
+    /// For requests that cannot be patched.
+    encoder: Option<Encoder>,
 }
 
 /// Offsets of the bytes of a series that change.
@@ -46,7 +49,8 @@ impl Template {
                 .map_err(|error| BenchError::Series(error.to_string()))?;
             for first in (0..options.series).step_by(options.samples_per_request as usize) {
                 let end = options.series.min(first.saturating_add(options.samples_per_request));
-                all.push(Template::new(name.clone(), plan, first..end, first_ms)?);
+                let template = Template::new(name.clone(), plan, first..end, first_ms)?;
+                all.push(Template { encoder: Encoder::of(options, first..end), ..template });
             }
         }
         Ok(all)
@@ -66,6 +70,7 @@ impl Template {
             protobuf: Vec::new(),
             compressed: Vec::new(),
             snappy: snap::raw::Encoder::new(),
+            encoder: None,
         };
         let mut request = RequestWriter::default();
         for series in series {
@@ -108,6 +113,9 @@ impl Template {
 
     /// The body of a round. `age_ms` is the sample time since the first round.
     pub(super) fn body(&mut self, round: u64, timestamp_ms: i64, age_ms: i64) -> Option<Bytes> {
+        if let Some(encoder) = &mut self.encoder {
+            return encoder.body(&self.plan, round, timestamp_ms, age_ms);
+        }
         let time = fixed_varint(timestamp_ms)?;
         let mut target = None;
         let mut digits = [b'0'; GENERATION_DIGITS];

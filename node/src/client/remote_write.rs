@@ -14,6 +14,14 @@ pub const TENANT_HEADER: &str = "THANOS-TENANT";
 /// Bytes of a good answer that are read so that the connection can be used again.
 const ACK_BODY_BYTES_MAX: usize = 64 << 10;
 
+/// The headers that say what a body is.
+pub(crate) type Headers = &'static [(&'static str, &'static str)];
+pub(crate) const VERSION_1: Headers = &[
+    ("Content-Encoding", "snappy"),
+    ("Content-Type", "application/x-protobuf"),
+    ("X-Prometheus-Remote-Write-Version", "0.1.0"),
+];
+
 /// How often and how long one request is tried.
 #[derive(Clone, Debug)]
 pub struct RetryLimits {
@@ -55,6 +63,7 @@ pub struct RemoteWriter {
     http: reqwest::Client,
     tenant_header: HeaderName,
     limits: RetryLimits,
+    headers: Headers,
 }
 
 /// Result of one attempt.
@@ -73,7 +82,12 @@ impl RemoteWriter {
     ) -> Result<RemoteWriter, ClientError> {
         let tenant_header = HeaderName::from_bytes(tenant_header.as_bytes())
             .map_err(|_| ClientError::Setup(format!("{tenant_header:?} is no header name")))?;
-        Ok(RemoteWriter { http, tenant_header, limits })
+        Ok(RemoteWriter { http, tenant_header, limits, headers: VERSION_1 })
+    }
+
+    /// The same sender for bodies of another protocol.
+    pub(crate) fn with_headers(self, headers: Headers) -> RemoteWriter {
+        RemoteWriter { headers, ..self }
     }
 
     /// Sends a snappy body to `urls[first]`; after a failure that may pass (5xx, 429, no
@@ -120,13 +134,10 @@ impl RemoteWriter {
     }
 
     async fn attempt(&self, url: &str, tenant: Option<&TenantName>, body: Bytes) -> Attempt {
-        let mut request = self
-            .http
-            .post(url)
-            .header("Content-Encoding", "snappy")
-            .header("Content-Type", "application/x-protobuf")
-            .header("X-Prometheus-Remote-Write-Version", "0.1.0")
-            .body(body);
+        let mut request = self.http.post(url).body(body);
+        for (name, value) in self.headers {
+            request = request.header(*name, *value);
+        }
         if let Some(tenant) = tenant.and_then(|t| HeaderValue::from_str(t.as_str()).ok()) {
             request = request.header(&self.tenant_header, tenant);
         }

@@ -6,9 +6,9 @@ use proto::{FloatHistogram, is_stale};
 use query::{QueryError, QueryResult, ResultSeries, ResultType};
 use regex::Regex;
 
-use crate::histogram::Literal;
-use crate::script::{Eval, Expect, Steps, Text, When};
-use crate::values::{SeriesLine, Value};
+use super::histogram::Literal;
+use super::script::{Eval, Expect, Steps, Text, When};
+use super::values::{SeriesLine, Value};
 
 type LabelPairs = Vec<(String, String)>;
 
@@ -41,7 +41,8 @@ pub fn annotations(answer: &QueryResult, expect: &Expect) -> Result<(), String> 
     kind("info", &answer.infos, &expect.infos, expect.no_infos)
 }
 
-fn kind(kind: &str, found: &[String], expected: &[Text], none: bool) -> Result<(), String> {
+/// Checks the annotations of one kind.
+pub fn kind(kind: &str, found: &[String], expected: &[Text], none: bool) -> Result<(), String> {
     if none && !found.is_empty() {
         return Err(format!("unexpected {kind}: {found:?}"));
     }
@@ -213,7 +214,8 @@ fn histograms_equal(found: &FloatHistogram, literal: &Literal) -> bool {
         && (!literal.hinted || found.counter_reset_hint == expected.counter_reset_hint)
 }
 
-fn almost_equal(a: f64, b: f64) -> bool {
+/// Compares with a tolerance.
+pub fn almost_equal(a: f64, b: f64) -> bool {
     if is_stale(a) || is_stale(b) {
         return is_stale(a) && is_stale(b);
     }

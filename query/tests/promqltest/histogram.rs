@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use proto::FloatHistogram;
 use proto::histogram::{Buckets, CounterResetHint};
 
-use crate::values::{number, repeats};
+use super::values::{number, repeats};
 
 /// A histogram literal.
 #[derive(Clone, Debug)]

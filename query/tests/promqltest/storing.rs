@@ -8,7 +8,7 @@ use proto::histogram::{Buckets, CUSTOM_SCHEMA, CounterResetHint};
 use proto::{FloatHistogram, Labels, STALE_NAN_BITS};
 use query::memory::MemoryStore;
 
-use crate::values::{SeriesLine, Value};
+use super::values::{SeriesLine, Value};
 
 /// Adds the samples of a series line.
 pub fn series(store: &mut MemoryStore, interval_ms: i64, line: &SeriesLine) -> Result<(), String> {
@@ -87,18 +87,30 @@ pub fn converted(
     interval_ms: i64,
     lines: &[SeriesLine],
 ) -> Result<(), String> {
-    let mut classics = Classics::new();
-    lines.iter().for_each(|line| collect(line, interval_ms, &mut classics));
-    for (pairs, by_time) in classics {
-        let labels = labels(&pairs)?;
+    for (labels, samples) in native(interval_ms, lines)? {
         let mut last: Option<Arc<FloatHistogram>> = None;
-        for (time, classic) in by_time {
-            let histogram = Arc::new(stored(&classic.convert()?, last.as_deref())?);
+        for (time, histogram) in samples {
+            let histogram = Arc::new(stored(&histogram, last.as_deref())?);
             store.push_histogram(&labels, time, Arc::clone(&histogram));
             last = Some(histogram);
         }
     }
     Ok(())
+}
+
+/// A series of histograms with their times.
+pub type Native = (Labels, Vec<(i64, FloatHistogram)>);
+
+/// The classic histograms among these lines, as histograms with custom buckets.
+pub fn native(interval_ms: i64, lines: &[SeriesLine]) -> Result<Vec<Native>, String> {
+    let mut classics = Classics::new();
+    lines.iter().for_each(|line| collect(line, interval_ms, &mut classics));
+    let mut all = Vec::new();
+    for (pairs, by_time) in classics {
+        let samples = by_time.into_iter().map(|(time, classic)| Ok((time, classic.convert()?)));
+        all.push((labels(&pairs)?, samples.collect::<Result<_, String>>()?));
+    }
+    Ok(all)
 }
 
 fn collect(line: &SeriesLine, interval_ms: i64, classics: &mut Classics) {

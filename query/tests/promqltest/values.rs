@@ -2,7 +2,7 @@
 
 use query::syntax::{ExprKind, parse, parse_duration_ms};
 
-use crate::histogram::{self, Literal};
+use super::histogram::{self, Literal};
 
 /// One position of a list.
 #[derive(Clone, Debug)]

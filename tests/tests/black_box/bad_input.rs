@@ -108,9 +108,9 @@ fn types_encodings_and_sizes_have_their_own_statuses() {
     let time = now_ms();
     let good = request(&[raw_labels(&[("__name__", "sized"), ("l", "x")]), sample(time, 1.0)]);
     let body = write::compressed(&good);
-    let v2 = "application/x-protobuf;proto=io.prometheus.write.v2.Request";
+    let v3 = "application/x-protobuf;proto=io.prometheus.write.v3.Request";
     for (kind, encoding) in
-        [("application/json", "snappy"), (v2, "snappy"), ("application/x-protobuf", "gzip")]
+        [("application/json", "snappy"), (v3, "snappy"), ("application/x-protobuf", "gzip")]
     {
         let headers = [("Content-Type", kind), ("Content-Encoding", encoding)];
         let path = write::RECEIVE;
@@ -204,7 +204,7 @@ fn a_bad_series_takes_nothing_from_a_good_one() {
         let found = stored(node, &format!("beside{{l=\"good-{case}\"}}"));
         assert_eq!(found, [(format!("good-{case}"), "2".to_owned())], "{case}: {}", response.body);
     }
-    // Floats are stored even if their series also has an exemplar or a histogram.
+    // Floats are stored even if their series also has a bad exemplar and a bad histogram.
     let mixed = [beside("mixed"), sample(now, 3.0), field(3, &[]), field(4, &[0x18, 0x01])];
     assert_refused(&post(node, "t", &request(&mixed)), 400, "mixed");
     assert_eq!(stored(node, "beside{l=\"mixed\"}"), [("mixed".to_owned(), "3".to_owned())]);

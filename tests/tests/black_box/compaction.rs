@@ -4,6 +4,7 @@ mod copies;
 mod deletion;
 mod disk;
 mod foreign;
+mod histograms;
 mod kinds;
 mod retention;
 

@@ -35,6 +35,7 @@ mod promql_node;
 mod queries;
 mod recover;
 mod released;
+mod remote_write;
 mod restart;
 mod s3;
 mod secrets;

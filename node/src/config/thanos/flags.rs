@@ -143,11 +143,7 @@ pub(super) const FLAGS: &[(&str, &str)] = &[
     ),
     ("tsdb.no-lockfile", "not needed: the lock of --tsdb.path ends with the process"),
     ("tsdb.max-exemplars", "set max_exemplars in --receive.limits-config-file"),
-    (
-        "tsdb.enable-native-histograms",
-        "leave it out: granary reads native histograms in Thanos' blocks, but stores no new \
-         ones",
-    ),
+    ("tsdb.enable-native-histograms", "leave it out: granary always stores them"),
     (
         "tsdb.head.expanded-postings-cache-size tsdb.block.expanded-postings-cache-size \
          matcher-cache-size",

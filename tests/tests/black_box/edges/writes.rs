@@ -33,7 +33,7 @@ fn exemplars_and_metadata_that_are_left_out_fail_no_write() {
     wait_metric(node, "granary_receive_left_out_total{kind=\"exemplar\"} 2");
     wait_metric(node, "granary_receive_left_out_total{kind=\"metadata\"} 4");
     wait_metric(node, "granary_receive_samples_rejected_total 0");
-    assert_eq!(node.log_text().matches("exemplars are not stored").count(), 1);
+    assert_eq!(node.log_text().matches("an exemplar is too old").count(), 1);
 }
 
 #[test]

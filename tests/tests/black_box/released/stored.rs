@@ -20,7 +20,10 @@ impl RecordedQuery {
         let text = read(&release.folder.join("samples.json"));
         let data: Value = serde_json::from_str(&text).expect("JSON");
         let form = ["query", "time"].map(|key| (key, data[key].as_str().expect(key).to_owned()));
-        RecordedQuery { form, series: Answer { data, warnings: Vec::new() }.series() }
+        RecordedQuery {
+            form,
+            series: Answer { data, warnings: Vec::new(), infos: Vec::new() }.series(),
+        }
     }
 
     /// The node may warn until it has listed the bucket. Its first complete answer must be right.
