@@ -35,6 +35,11 @@ impl HistogramColumn {
         self.slots.get(index).and_then(Option::as_ref)
     }
 
+    /// The same, to change it.
+    pub fn get_mut(&mut self, index: usize) -> Option<&mut Arc<FloatHistogram>> {
+        self.slots.get_mut(index).and_then(Option::as_mut)
+    }
+
     /// The first histogram.
     pub(crate) fn first(&self) -> Option<&Arc<FloatHistogram>> {
         self.slots.iter().flatten().next()

@@ -12,7 +12,7 @@ use query::{Aggregate, Columns};
 use storage::chunk::{Aggregates, ChunkError, ENCODING_AGGREGATES};
 use storage::{ChunkView, resolution_rank};
 
-use super::samples::{Replica, Wanted, decode, read_copies};
+use super::samples::{Replica, Wanted, decode, forget_hints, read_copies};
 use super::sources::TimeRange;
 use super::{QuerySlot, ReadError};
 
@@ -69,6 +69,7 @@ pub fn read_downsampled(
         let times = TimeRange { start_ms: start_ms.saturating_sub(window_ms), end_ms };
         let mut raw = Columns::default();
         read_copies(replica.raw.iter().copied(), times, slot, &mut raw)?;
+        forget_hints(&mut raw, 0);
         sources.push(Source::of_raw(raw, aggregate));
     }
     let mut shares = shares(&sources, window_ms);

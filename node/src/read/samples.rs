@@ -1,8 +1,11 @@
 //! Decodes chunks into columns and counts copies of a sample once.
 
 use std::cmp::Ordering;
+use std::ops::Range;
+use std::sync::Arc;
 
 use journal::planted;
+use proto::histogram::CounterResetHint as Hint;
 use proto::{STALE_NAN_BITS, cmp_values, greater_value};
 use query::{Aggregate, Columns};
 use storage::ChunkView;
@@ -17,7 +20,8 @@ use super::{QuerySlot, ReadError};
 
 /// Appends the samples of one series within a time range, in strictly ascending order of time. The
 /// chunks are sorted by their first timestamp and may overlap. If copies of a sample differ,
-/// [`cmp_copies`] decides.
+/// [`cmp_copies`] decides. As in Prometheus, a histogram that follows its predecessor in a chunk
+/// says that it is no reset.
 ///
 /// # Errors
 /// A chunk is damaged, the query was canceled, or it may not hold so many samples.
@@ -31,7 +35,14 @@ pub fn read_copies<'c>(
     let base = columns.len();
     for chunk in chunks.filter(|chunk| chunk.overlaps(start_ms, end_ms)) {
         slot.check()?;
+        let before = columns.len();
         decode(chunk, times, columns)?;
+        if !columns.histograms.is_empty() {
+            // Another chunk's sample may lie between the first one and its predecessor.
+            let follows = before == base && chunk.min_ms < start_ms;
+            let first = before + usize::from(!follows);
+            change_hints(columns, first..columns.len(), Hint::Unknown, Hint::NotReset);
+        }
         slot.hold_decoded(columns.samples())?;
     }
     if columns.timestamps[base..].is_sorted_by(|a, b| a < b) {
@@ -47,6 +58,23 @@ pub fn read_copies<'c>(
         merge_mixed_tail(columns, base);
     }
     Ok(())
+}
+
+fn change_hints(columns: &mut Columns, range: Range<usize>, from: Hint, to: Hint) {
+    for at in range {
+        if let Some(histogram) = columns.histograms.get_mut(at)
+            && histogram.counter_reset_hint == from
+        {
+            Arc::make_mut(histogram).counter_reset_hint = to;
+        }
+    }
+}
+
+/// For the histograms from `start` on, which get other neighbours than those in their chunks.
+pub(super) fn forget_hints(columns: &mut Columns, start: usize) {
+    if !columns.histograms.is_empty() {
+        change_hints(columns, start..columns.len(), Hint::NotReset, Hint::Unknown);
+    }
 }
 
 /// Appends the samples of a chunk within a time range.
@@ -124,6 +152,7 @@ fn read_one(
 ) -> Result<Columns, ReadError> {
     let mut samples = Columns::default();
     read_replica(replica, wanted, slot, &mut samples)?;
+    forget_hints(&mut samples, 0);
     Ok(samples)
 }
 
@@ -166,9 +195,22 @@ fn merge_mixed_tail(columns: &mut Columns, base: usize) {
     let all = columns.split_off(base);
     let mut order: Vec<usize> = (0..all.len()).collect();
     order.sort_by_key(|at| all.timestamps[*at]);
+    let mut last: Option<usize> = None;
     for copies in order.chunk_by(|a, b| all.timestamps[*a] == all.timestamps[*b]) {
-        let best = copies.iter().copied().max_by(|a, b| cmp_copies(&all, *a, *b));
-        columns.append(&all, best.map_or(0..0, |best| best..best + 1));
+        // Of equal copies the first: only it knows about a predecessor before the time range.
+        let best = copies.iter().rev().copied().max_by(|a, b| cmp_copies(&all, *a, *b));
+        let best = best.expect("a group has a member");
+        columns.append(&all, best..best + 1);
+        let follows = last.is_none_or(|last| {
+            best.checked_sub(1).is_some_and(|before| {
+                all.timestamps[before] == all.timestamps[last]
+                    && cmp_copies(&all, before, last).is_eq()
+            })
+        });
+        if !follows {
+            forget_hints(columns, columns.len() - 1);
+        }
+        last = Some(best);
     }
 }
 
@@ -185,9 +227,10 @@ fn cmp_copies(columns: &Columns, a: usize, b: usize) -> Ordering {
 mod tests {
     use super::*;
     use proptest::prelude::*;
-    use proto::STALE_NAN_BITS;
+    use proto::{FloatHistogram, STALE_NAN_BITS};
     use std::collections::BTreeMap;
     use storage::Chunk;
+    use storage::chunk::{ChunkWriter, Value};
 
     fn chunk(samples: &[(i64, f64)]) -> Chunk {
         storage::chunk::encode(samples.iter().copied()).unwrap().unwrap()
@@ -257,6 +300,34 @@ mod tests {
             assert_eq!(counts.collect::<Vec<_>>(), [Some(5.0), Some(4.0), None]);
             assert_eq!((columns.timestamps, columns.values), (vec![1, 2, 3], vec![0.0, 0.0, 5.0]));
         }
+    }
+
+    /// The hints of counters with these times and counts, each list in a chunk.
+    fn hints(chunks: &[&[(i64, f64)]], start_ms: i64) -> Vec<bool> {
+        let chunks = chunks.iter().flat_map(|samples| {
+            let mut writer = ChunkWriter::default();
+            for (time_ms, count) in samples.iter().copied() {
+                let histogram = FloatHistogram { count, zero_count: count, ..Default::default() };
+                writer.push(time_ms, &Value::Histogram(Arc::new(histogram)));
+            }
+            writer.finish()
+        });
+        let chunks: Vec<Chunk> = chunks.collect();
+        let mut columns = Columns::default();
+        read_replicas(&[raw(&chunks)], &wanted(start_ms, 99), &QuerySlot::default(), &mut columns)
+            .unwrap();
+        let all = (0..columns.len()).map(|at| columns.histograms.get(at).unwrap());
+        all.map(|histogram| histogram.counter_reset_hint == Hint::NotReset).collect()
+    }
+
+    #[test]
+    fn a_histogram_is_no_reset_only_after_its_predecessor_in_a_chunk() {
+        let rising: &[(i64, f64)] = &[(1, 1.0), (3, 2.0), (5, 3.0)];
+        assert_eq!(hints(&[rising], 0), [false, true, true]);
+        assert_eq!(hints(&[rising, rising], 2), [true, true]);
+        assert_eq!(hints(&[rising, &[(2, 9.0)]], 0), [false, false, false, true]);
+        assert_eq!(hints(&[rising, &[(3, 9.0)]], 0), [false, false, false]);
+        assert_eq!(hints(&[&[(0, 9.0), (2, 9.0)], rising], 2), [true, false, true]);
     }
 
     #[test]

@@ -23,7 +23,7 @@ use tests::{Cluster, ClusterPlan, parts};
 
 use super::*;
 use scripts::compare::{almost_equal, kind};
-use scripts::script::{Command, Eval, Steps, When};
+use scripts::script::{Command, Eval, Steps, Text, When};
 use scripts::values::{SeriesLine, Value};
 
 const FILES: [&str; 2] = ["histograms.test", "native_histograms.test"];
@@ -167,8 +167,13 @@ fn run(node: &Node, Case { tenant, eval, .. }: &Case) -> Result<(), String> {
         (answer, _) => answer?,
     };
     let expect = &eval.expect;
-    kind("warning", &plain(&answer.warnings), &expect.warnings, expect.no_warnings)?;
-    kind("info", &plain(&answer.infos), &expect.infos, expect.no_infos)?;
+    kind(
+        "warning",
+        &answer.warnings,
+        &unnamed(&expect.warnings, &answer.warnings),
+        expect.no_warnings,
+    )?;
+    kind("info", &answer.infos, &unnamed(&expect.infos, &answer.infos), expect.no_infos)?;
     let found = found_in(&answer.data);
     let expected = expected_of(eval);
     let is_equal = found.keys().eq(expected.keys())
@@ -179,10 +184,17 @@ fn run(node: &Node, Case { tenant, eval, .. }: &Case) -> Result<(), String> {
     if is_equal { Ok(()) } else { Err(format!("found {found:?}, expected {expected:?}")) }
 }
 
-/// Annotations without the position in the query, which the API adds.
-fn plain(texts: &[String]) -> Vec<String> {
-    let position = regex::Regex::new(r" \(\d+:\d+\)$").unwrap();
-    texts.iter().map(|text| position.replace(text, "").into_owned()).collect()
+/// The suite runs with the delayed removal of names, which is off by default in Prometheus and in
+/// nodes. Without it some annotations do not name their metric.
+fn unnamed(expected: &[Text], found: &[String]) -> Vec<Text> {
+    let name = regex::Regex::new(r#" for metric name "\w+""#).unwrap();
+    let texts = expected.iter().map(|text| match text {
+        Text::Exact(text) if found.contains(text) => Text::Exact(text.clone()),
+        Text::Exact(text) => Text::Exact(name.replace(text, "").into_owned()),
+        Text::Regex(text) => Text::Regex(text.clone()),
+        Text::Any => Text::Any,
+    });
+    texts.collect()
 }
 
 fn expected_of(eval: &Eval) -> Numbers {
