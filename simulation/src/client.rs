@@ -19,6 +19,7 @@ use crate::world::socket::Traced;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answer {
     pub status: u16,
+    pub headers: http::HeaderMap,
     pub body: Bytes,
 }
 
@@ -65,9 +66,9 @@ async fn exchange(stream: Traced, mut request: Request<Full<Bytes>>) -> io::Resu
     });
     let answer = async {
         let response = sender.send_request(request).await.map_err(io::Error::other)?;
-        let status = response.status().as_u16();
-        let body = response.into_body().collect().await.map_err(io::Error::other)?.to_bytes();
-        Ok(Answer { status, body })
+        let (head, body) = response.into_parts();
+        let body = body.collect().await.map_err(io::Error::other)?.to_bytes();
+        Ok(Answer { status: head.status.as_u16(), headers: head.headers, body })
     }
     .await;
     connection.abort();

@@ -6,7 +6,7 @@ use proto::{Labels, TenantName};
 use crate::history::History;
 use crate::invariants::Contents;
 use crate::workload::value::{Origin, bits_of};
-use crate::workload::{Expect, Fate, Outcome, Push, SentSample, SeriesKey};
+use crate::workload::{Expect, Fate, Outcome, Protocol, Push, SentSample, SeriesKey};
 
 pub fn labels(pairs: &[(&str, &str)]) -> Labels {
     Labels::from_pairs(pairs.iter().copied()).unwrap()
@@ -31,9 +31,7 @@ pub fn contents(samples: &[(i64, u64)]) -> Contents {
 pub fn push(number: u64, series: &SeriesKey, samples: &[(i64, u64)]) -> Push {
     let mut sent = Vec::new();
     for (t, bits) in samples {
-        let series = series.clone();
-        let fate = Fate::Kept;
-        sent.push(SentSample { series, t: *t, bits: *bits, fate, is_wellformed: true });
+        sent.push(SentSample::new(series.clone(), *t, *bits, Fate::Kept));
     }
     Push {
         number,
@@ -41,6 +39,7 @@ pub fn push(number: u64, series: &SeriesKey, samples: &[(i64, u64)]) -> Push {
         client: 0,
         client_name: format!("{}-prometheus-0", series.tenant),
         tenant_header: Some(series.tenant.to_string()),
+        protocol: Protocol::One,
         content_type: "application/x-protobuf",
         body: Bytes::new(),
         samples: sent,

@@ -13,11 +13,12 @@
 //! - A sample that only may be there stays, once it was shown, while no node is disturbed (I3).
 //! - An answer has a series and a timestamp once (I6).
 //! - No request with samples that can never be accepted gets a 2xx (I3), and no other samples are
-//!   rejected for good (I2).
+//!   rejected for good (I2). The zero that a node adds at a start is no reason to reject anything.
 
 mod answer;
 mod attempt;
 mod evidence;
+mod exemplars;
 mod judge;
 mod reply;
 mod rest;
@@ -30,8 +31,9 @@ use crate::workload::{Fate, Outcome, Push, SeriesKey};
 use attempt::Attempt;
 
 pub use answer::{Answer, Question, ReadSeries};
+pub use exemplars::{Exemplars, ShownExemplars};
 pub use judge::Allowed;
-pub use reply::{Reply, ReplyError};
+pub use reply::{Reply, ReplyError, split_tenant};
 pub use slot::{Slot, Tried, greater_bits};
 
 /// What was counted.
@@ -102,6 +104,8 @@ impl History {
         for sample in &push.samples {
             if sample.fate == Fate::Never {
                 self.counts.samples_rejected += 1;
+            } else if sample.is_added && sample.fate == Fate::Open {
+                // A start that is too old adds nothing, and the answer does not say so.
             } else if durable.contains(&sample.fate) {
                 self.counts.samples_acked += 1;
                 let slots = self.series.get_mut(&sample.series);

@@ -1,5 +1,5 @@
-//! Computes the right answers to a fixed set of PromQL queries from the history (I6, and I4 for the
-//! count by tenant).
+//! Computes the right answers to a fixed set of PromQL queries from the history (I6; I4 for the
+//! count by tenant, and I30 for deltas).
 //!
 //! If the history allows one value for every sample, one answer is right. Otherwise (unacknowledged
 //! samples, conflicting values, incomplete answers) the model gives bounds. Windows and lookback
@@ -10,11 +10,12 @@ mod expected;
 mod rate;
 mod window;
 
+use proto::labels::TEMPORALITY_LABEL;
 use proto::{Labels, LabelsBuilder, Matcher};
 
 use crate::history::{Answer, History, Question};
 use crate::random::Random;
-use crate::workload::SeriesKey;
+use crate::workload::{DELTAS, SeriesKey};
 use window::Window;
 
 pub use expected::{Bound, Expected};
@@ -32,6 +33,8 @@ pub enum Function {
     Rate,
     /// `increase(metric[range])`
     Increase,
+    /// `increase(metric[range])` of deltas: their sum.
+    DeltaIncrease,
 }
 
 /// What a query does with its series.
@@ -64,7 +67,7 @@ impl Shape {
     /// A random query over the clients' metrics, often `count (up) by (tenant_id)`.
     pub fn draw(random: &mut Random, lookback_ms: i64, range_ms_max: i64) -> Shape {
         use Aggregation::{Count, None, Sum};
-        use Function::{CountOverTime, Increase, MaxOverTime, Newest, Rate};
+        use Function::{CountOverTime, DeltaIncrease, Increase, MaxOverTime, Newest, Rate};
         let (metric, function, aggregation) = random.weighted([
             (6, ("up", Newest, Count)),
             (2, ("temperature", Newest, None)),
@@ -74,6 +77,8 @@ impl Shape {
             (3, ("temperature", MaxOverTime, None)),
             (3, ("requests_total", Rate, Sum)),
             (3, ("requests_total", Increase, Sum)),
+            (3, (DELTAS, DeltaIncrease, None)),
+            (1, (DELTAS, DeltaIncrease, Sum)),
         ]);
         let window_ms = match function {
             Newest => lookback_ms,
@@ -90,7 +95,9 @@ impl Shape {
             Function::CountOverTime => format!("count_over_time({metric}[{window_ms}ms])"),
             Function::MaxOverTime => format!("max_over_time({metric}[{window_ms}ms])"),
             Function::Rate => format!("rate({metric}[{window_ms}ms])"),
-            Function::Increase => format!("increase({metric}[{window_ms}ms])"),
+            Function::Increase | Function::DeltaIncrease => {
+                format!("increase({metric}[{window_ms}ms])")
+            }
         };
         match self.aggregation {
             Aggregation::None => inner,
@@ -108,8 +115,11 @@ impl Shape {
     /// The right answer to a `question` from [`Shape::question`]. Depends on whether `answer` is
     /// complete and when it arrived, but not on its series.
     pub fn expected(&self, history: &History, question: &Question, answer: &Answer) -> Expected {
-        let is_count = self.aggregation == Aggregation::Count;
-        let invariant = if is_count { "I4" } else { "I6" };
+        let invariant = match (self.aggregation, self.function) {
+            (Aggregation::Count, _) => "I4",
+            (_, Function::DeltaIncrease) => "I30",
+            _ => "I6",
+        };
         let about = format!("{} at {} by {}", self.promql(), question.to_ms, question.node);
         let mut expected = Expected::new(invariant, about);
         for (key, slots) in history.series() {
@@ -144,6 +154,7 @@ impl Shape {
         };
         if self.function != Function::Newest {
             builder.remove("__name__");
+            builder.remove(TEMPORALITY_LABEL);
         }
         builder.set(self.tenant_label, key.tenant.as_str());
         builder.build().expect("a label of a valid set was replaced")

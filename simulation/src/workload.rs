@@ -3,16 +3,19 @@
 //! The clients behave like Prometheus servers: they scrape, fall behind and catch up, and send
 //! again what was not acknowledged. Some are HA pairs. All tenants have the same label sets, and
 //! every value names the one sample that it belongs to ([`value`]). Some pushes must be refused
-//! ([`refused`]).
+//! ([`refused`]). A client draws the protocol of each push anew ([`seal`]).
 //!
 //! Nothing here knows a network. The caller takes a [`Push`], delivers it, and reports the outcome
 //! with [`Workload::settle`]. The same seed and the same calls give the same pushes, byte by byte.
 
 mod client;
 pub mod encode;
+pub mod histogram;
+mod otlp;
 mod push;
 mod refused;
 mod samples;
+mod seal;
 mod sent;
 mod spans;
 pub mod value;
@@ -25,7 +28,8 @@ use crate::random::Random;
 use client::{Client, clients_of};
 use sent::SentSamples;
 
-pub use push::{Expect, Fate, Outcome, Push, SentSample, SeriesKey};
+pub use client::DELTAS;
+pub use push::{Expect, Fate, Outcome, Protocol, Push, SentSample, SeriesKey};
 pub use spans::Spans;
 
 /// Name of the host that all clients run on.
@@ -68,6 +72,8 @@ pub struct WorkloadOptions {
     pub retry_percent: u64,
     /// `--receive.decoded-bytes-max` of the nodes.
     pub decoded_bytes_max: u64,
+    /// Whether clients use all protocols, and not only remote write 1.0.
+    pub has_all_protocols: bool,
 }
 
 /// See the module.
@@ -155,7 +161,7 @@ impl Workload {
             }
         }
         if matches!(push.expect, Expect::Taken | Expect::Partly) {
-            let is_partly = push.samples.iter().any(|s| s.fate == Fate::Never) || push.has_extra;
+            let is_partly = push.sent().any(|s| s.fate == Fate::Never) || push.has_extra;
             push.expect = if is_partly { Expect::Partly } else { Expect::Taken };
         }
         push

@@ -162,6 +162,15 @@ fn read_replica(
     slot: &QuerySlot,
     columns: &mut Columns,
 ) -> Result<(), ReadError> {
+    if planted!("add-copies-of-deltas") {
+        // Deltas are read as sums.
+        if wanted.aggregate == Aggregate::Sum && columns.histograms.is_empty() {
+            let base = columns.len();
+            replica.raw.iter().try_for_each(|chunk| decode(*chunk, wanted.times, columns))?;
+            merge_tail(columns, base, |one, other| one + other);
+            return Ok(());
+        }
+    }
     if replica.downsampled.is_empty() {
         return read_copies(replica.raw.iter().copied(), wanted.times, slot, columns);
     }

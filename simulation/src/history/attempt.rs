@@ -4,12 +4,13 @@ use std::fmt;
 
 use super::{History, greater_bits};
 use crate::violation::Violation;
-use crate::workload::{Expect, Fate, Outcome, Push};
+use crate::workload::{Expect, Fate, Outcome, Protocol, Push, SentSample};
 
 /// See the module.
 pub struct Attempt {
     client: String,
     kind: &'static str,
+    protocol: Protocol,
     node: String,
     first: u64,
     sent_ms: i64,
@@ -21,6 +22,7 @@ impl Attempt {
         Attempt {
             client: push.client_name.clone(),
             kind: push.kind,
+            protocol: push.protocol,
             node: node.to_owned(),
             first: push.first,
             sent_ms,
@@ -35,8 +37,9 @@ impl Attempt {
 
 impl fmt::Display for Attempt {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Attempt { client, kind, node, first, sent_ms, .. } = self;
-        write!(f, "{kind} push of {client} (first {first}) to {node}, sent at {sent_ms}")?;
+        let Attempt { client, kind, protocol, node, first, sent_ms, .. } = self;
+        write!(f, "{kind} push of {client} ({protocol:?}, first {first}) to {node}")?;
+        write!(f, ", sent at {sent_ms}")?;
         match self.settled {
             None => write!(f, ", no word yet"),
             Some((Outcome::Unknown, at_ms)) => write!(f, ", given up at {at_ms}"),
@@ -76,7 +79,7 @@ impl History {
     /// acknowledged before and is surely in the head of its owners. Call this only if there was no
     /// fault yet, because with faults the push may have gone to other nodes.
     pub fn check_conflicts(&self, push: &Push, now_ms: i64) -> Result<(), Violation> {
-        for sample in push.samples.iter().filter(|sample| sample.t > now_ms - HEAD_MS) {
+        for sample in push.sent().filter(|sample| sample.t > now_ms - HEAD_MS) {
             let slot = self.series.get(&sample.series).and_then(|slots| slots.get(&sample.t));
             let Some((slot, tried)) = slot.and_then(|slot| Some((slot, slot.get(sample.bits)?)))
             else {
@@ -95,7 +98,47 @@ impl History {
 
     /// Whether a valid push may lose samples, because of cluster time or of other values.
     fn may_reject(&self, push: &Push) -> bool {
-        let is_open = push.samples.iter().any(|sample| sample.fate == Fate::Open);
-        is_open || self.slots_of(push).any(|(_, _, slot)| slot.values() > 1)
+        push.sent().any(|sample| !self.is_surely_taken(sample))
     }
+
+    fn is_surely_taken(&self, sample: &SentSample) -> bool {
+        let slot = self.series.get(&sample.series).and_then(|slots| slots.get(&sample.t));
+        sample.fate == Fate::Kept && slot.is_none_or(|slot| slot.values() == 1)
+    }
+
+    /// Checks the floats, histograms and exemplars that an answer of remote write 2.0 counts as
+    /// written (I31). Samples that were sent before count, added zeros do not.
+    pub fn check_written(
+        &self,
+        push: &Push,
+        status: u16,
+        written: Option<[u64; 3]>,
+    ) -> Result<(), Violation> {
+        let most = counts_of(push.sent().filter(|sample| sample.fate != Fate::Never));
+        let least = counts_of(push.sent().filter(|sample| self.is_surely_taken(sample)));
+        let is_right = match status {
+            200..=299 => written == Some(most),
+            400 => written.is_some_and(|written| {
+                (0..3).all(|kind| (least[kind]..=most[kind]).contains(&written[kind]))
+            }),
+            // A node that is starting answers before it looks at the request.
+            _ => written.is_none_or(|written| written == [0; 3]),
+        };
+        if is_right {
+            return Ok(());
+        }
+        let attempt = self.describe_attempt(push.number);
+        let text = format!("{attempt}: {status} counts {written:?} of {least:?} to {most:?}");
+        Err(Violation::new("I31", text))
+    }
+}
+
+/// Numbers of floats, histograms and exemplars.
+fn counts_of<'a>(samples: impl Iterator<Item = &'a SentSample>) -> [u64; 3] {
+    let mut counts = [0; 3];
+    for sample in samples {
+        counts[usize::from(sample.is_histogram)] += 1;
+        counts[2] += u64::from(sample.has_exemplar);
+    }
+    counts
 }

@@ -6,7 +6,8 @@ use proto::{Labels, LabelsBuilder, TenantName};
 use serde::Deserialize;
 
 use super::{Answer, ReadSeries};
-use crate::workload::SeriesKey;
+use crate::workload::value::EMPTY_HISTOGRAM;
+use crate::workload::{SeriesKey, histogram};
 
 /// Why a body is no answer with series.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
@@ -42,6 +43,35 @@ struct Entry<'a> {
     #[serde(borrow)]
     value: Option<Point<'a>>,
     values: Option<Vec<Point<'a>>>,
+    #[serde(default)]
+    histograms: Vec<(f64, Histogram<'a>)>,
+}
+
+#[derive(Deserialize)]
+struct Histogram<'a> {
+    count: &'a str,
+    sum: &'a str,
+    /// Which bounds belong to the bucket, the lower and the upper bound, and the count.
+    #[serde(default)]
+    buckets: Vec<(u8, &'a str, &'a str, &'a str)>,
+}
+
+impl Histogram<'_> {
+    /// The value that stands for it.
+    fn bits(&self) -> Result<u64, ReplyError> {
+        let count = number(self.count)?;
+        let bits = if count == 0.0 { EMPTY_HISTOGRAM } else { (-count).to_bits() };
+        let Some(sent) = histogram::of(bits) else { return Ok(histogram::UNKNOWN) };
+        let mut found = vec![[number(self.sum)?; 3]];
+        for (_, lower, upper, count) in &self.buckets {
+            found.push([number(lower)?, number(upper)?, number(count)?]);
+        }
+        let sent = sent.to_float();
+        let buckets = sent.all_buckets().filter(|bucket| bucket.count != 0.0);
+        let buckets = buckets.map(|bucket| [bucket.lower, bucket.upper, bucket.count]);
+        let is_same = [[sent.sum; 3]].into_iter().chain(buckets).eq(found);
+        Ok(if is_same { bits } else { histogram::UNKNOWN })
+    }
 }
 
 /// Seconds, and the value as text.
@@ -83,7 +113,8 @@ impl Reply {
     }
 }
 
-fn split_tenant(labels: &Labels, tenant_label: &str) -> Result<SeriesKey, ReplyError> {
+/// The series that an answer shows with these labels.
+pub fn split_tenant(labels: &Labels, tenant_label: &str) -> Result<SeriesKey, ReplyError> {
     let tenant = labels.get(tenant_label).unwrap_or_default();
     let tenant = TenantName::new(tenant).map_err(|e| ReplyError(format!("{labels}: {e}")))?;
     let mut builder = LabelsBuilder::from_labels(labels);
@@ -94,18 +125,33 @@ fn split_tenant(labels: &Labels, tenant_label: &str) -> Result<SeriesKey, ReplyE
 
 fn series(entry: &Entry<'_>) -> Result<(Labels, Vec<(i64, u64)>), ReplyError> {
     let labels = Labels::from_pairs(&entry.metric).map_err(|e| ReplyError(e.to_string()))?;
-    let samples = match (&entry.value, &entry.values) {
+    let mut samples = match (&entry.value, &entry.values) {
         (Some(one), _) => vec![sample(one)?],
         (None, Some(many)) => many.iter().map(sample).collect::<Result<_, _>>()?,
+        (None, None) if !entry.histograms.is_empty() => Vec::new(),
         (None, None) => return Err(ReplyError(format!("{labels} has no value"))),
     };
+    let is_mixed = !samples.is_empty() && !entry.histograms.is_empty();
+    for (seconds, histogram) in &entry.histograms {
+        samples.push((milliseconds(*seconds), histogram.bits()?));
+    }
+    if is_mixed {
+        samples.sort_by_key(|(t, _)| *t);
+    }
     Ok((labels, samples))
 }
 
 fn sample(point: &Point<'_>) -> Result<(i64, u64), ReplyError> {
     let Point(seconds, text) = point;
-    let value: f64 = text.parse().map_err(|_| ReplyError(format!("{text:?} is no value")))?;
-    Ok(((seconds * 1e3).round() as i64, value.to_bits()))
+    Ok((milliseconds(*seconds), number(text)?.to_bits()))
+}
+
+pub(super) fn milliseconds(seconds: f64) -> i64 {
+    (seconds * 1e3).round() as i64
+}
+
+pub(super) fn number(text: &str) -> Result<f64, ReplyError> {
+    text.parse().map_err(|_| ReplyError(format!("{text:?} is no value")))
 }
 
 #[cfg(test)]

@@ -221,3 +221,18 @@ fn at_rest_all_nodes_read_the_same() {
     let flagged = [(ask("n1"), Answer { is_complete: false, ..with })];
     assert_eq!(broken(history.judge_at_rest(&flagged)), "I5");
 }
+
+#[test]
+fn an_added_zero_is_neither_counted_nor_a_conflict() {
+    let mut history = fakes::acked(&[(5, 1)]);
+    let mut push = push(2, "a", &[(5, 0), (6, bits("a", 2))]);
+    push.samples[0].is_added = true;
+    history.sent(&push, "n1", 2);
+    let table = [(204, 1, true), (204, 2, false), (400, 0, false), (503, 0, true), (503, 1, false)];
+    for (status, floats, is_right) in table {
+        let checked = history.check_written(&push, status, Some([floats, 0, 0]));
+        assert_eq!(checked.is_ok(), is_right, "{status} {floats}");
+    }
+    assert!(history.check_written(&push, 204, None).is_err());
+    assert_eq!(history.settled(&push, Outcome::Status(400), 3).unwrap_err().invariant, "I2");
+}

@@ -3,7 +3,8 @@
 //! A block exists if it has a `meta.json`, which is uploaded last and deleted first. Then all files
 //! that it names are there with their sizes, the index opens, every label finds its series, every
 //! referenced chunk is there, and every checksum is right. The samples of each series are in order
-//! and within the block's times, and there are as many as the meta says.
+//! and within the block's times, and there are as many as the meta says. No chunk of histograms goes
+//! on over a counter reset: Prometheus and Thanos look for resets only between chunks.
 
 use std::collections::BTreeMap;
 
@@ -11,12 +12,11 @@ use bytes::Bytes;
 use proto::Matcher;
 use storage::StorageError;
 use storage::block::{Block, BlockMeta, META_FILE, MemorySource, ReadAt, ReadOptions};
-use storage::chunk::decode_chunk_into;
 use storage::series::{Selection, SeriesChunks};
 
 use super::{Contents, add_samples};
 use crate::violation::Violation;
-use crate::workload::SeriesKey;
+use crate::workload::{SeriesKey, histogram};
 
 /// The contents of the bucket.
 #[derive(Clone, Debug, Default)]
@@ -129,21 +129,24 @@ fn read_series(
     contents: &mut Contents,
 ) -> Result<u64, String> {
     let key = SeriesKey { tenant: series.tenant.clone(), labels: series.labels.clone() };
-    let mut timestamps = Vec::new();
-    let mut values = Vec::new();
+    let mut samples = Vec::new();
     for chunk in &series.chunks {
-        decode_chunk_into(chunk.view(), i64::MIN, i64::MAX, &mut timestamps, &mut values)
-            .map_err(|error| format!("{key}: {error}"))?;
+        let own = histogram::samples_of(chunk).map_err(|error| format!("{key}: {error}"))?;
+        if let Some(t) = histogram::first_reset(&own) {
+            return Err(format!("a chunk of {key} goes on over the counter reset at {t}"));
+        }
+        samples.extend(own);
     }
-    if !timestamps.is_sorted_by(|a, b| a < b) {
+    if !samples.is_sorted_by(|a, b| a.0 < b.0) {
         return Err(format!("{key} has times twice or out of order"));
     }
     let times = meta.min_time..meta.max_time;
-    if let Some(t) = timestamps.iter().find(|t| !times.contains(*t)) {
+    if let Some((t, _)) = samples.iter().find(|(t, _)| !times.contains(t)) {
         return Err(format!("{key} at {t} is outside of {}..{}", meta.min_time, meta.max_time));
     }
-    add_samples(contents, &key, timestamps.iter().zip(&values).map(|(t, v)| (*t, v.to_bits())));
-    Ok(timestamps.len() as u64)
+    let count = samples.len() as u64;
+    add_samples(contents, &key, samples);
+    Ok(count)
 }
 
 fn text(error: StorageError) -> String {

@@ -50,7 +50,7 @@ impl Bound {
         if self.may_be_absent { self.high.max(0.0) } else { self.high }
     }
 
-    fn plus(self, other: Bound) -> Bound {
+    pub(super) fn plus(self, other: Bound) -> Bound {
         Bound {
             may_be_absent: self.may_be_absent && other.may_be_absent,
             low: self.least() + other.least(),

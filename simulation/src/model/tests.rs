@@ -173,5 +173,5 @@ fn queries_are_promql() {
     let texts: std::collections::BTreeSet<_> =
         (0..200).map(|_| Shape::draw(&mut random, 5, 1_000).promql()).collect();
     assert!(texts.contains("count (up) by (tenant_id)"));
-    assert_eq!(texts.len(), 8, "{texts:?}");
+    assert_eq!(texts.len(), 10, "{texts:?}");
 }

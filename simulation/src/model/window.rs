@@ -58,6 +58,7 @@ impl Window {
             Function::MaxOverTime => self.max(),
             Function::Rate => self.increases((self.end_ms - self.start_ms) as f64 / 1e3),
             Function::Increase => self.increases(1.0),
+            Function::DeltaIncrease => self.sum(),
         }
     }
 
@@ -80,6 +81,11 @@ impl Window {
         let possible = self.places.iter().filter(|place| !place.values.is_empty()).count();
         let low = sure.max(1) as f64;
         Bound::of(&[low, possible as f64], sure == 0).filter(|_| possible > 0)
+    }
+
+    fn sum(&self) -> Option<Bound> {
+        let places = self.places.iter();
+        places.filter_map(|p| Bound::of(&p.values, p.may_be_hidden())).reduce(Bound::plus)
     }
 
     fn max(&self) -> Option<Bound> {

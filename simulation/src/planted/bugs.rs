@@ -13,10 +13,10 @@ const fn bug(
 }
 
 /// All planted bugs. If a bug hides acknowledged samples from readers, it breaks I2 for single
-/// samples and I6 for results of PromQL; clients query both equally often. If a bug takes
-/// acknowledged samples from disks, it breaks I1, and also I19, which states the same for the time
-/// when a replica is removed.
-pub const BUGS: [Bug; 66] = [
+/// samples, I6 for results of PromQL and I30 for those over deltas. If a bug takes acknowledged
+/// samples from disks, it breaks I1, and also I19, which states the same for the time when a
+/// replica is removed.
+pub const BUGS: [Bug; 67] = [
     bug(
         "M1",
         "ack-after-one-copy",
@@ -63,7 +63,7 @@ pub const BUGS: [Bug; 66] = [
         "M7",
         "stop-replay-at-damage",
         "replay ends at the first damage: healthy segments behind it are dropped",
-        &["I1", "I2", "I6", "I12", "I15", "I19"],
+        &["I1", "I2", "I6", "I12", "I15", "I19", "I30"],
         "a start loses more than the damaged frames, and samples that are acknowledged behind the \
          damage cannot be read back from that disk",
     ),
@@ -78,7 +78,7 @@ pub const BUGS: [Bug; 66] = [
         "M16",
         "delete-unshipped-block",
         "a local block is deleted although the bucket may lack it",
-        &["I2", "I6", "I12"],
+        &["I2", "I6", "I12", "I30"],
         "samples are deleted that are nowhere else",
     ),
     bug(
@@ -106,7 +106,7 @@ pub const BUGS: [Bug; 66] = [
         "M23",
         "count-first-sample-twice",
         "the first sample of a range counts twice when copies overlap",
-        &["I6"],
+        &["I6", "I30"],
         "an answer has or counts a sample twice",
     ),
     bug(
@@ -141,7 +141,7 @@ pub const BUGS: [Bug; 66] = [
         "M28",
         "hide-failed-source",
         "an answer counts as complete although a source failed",
-        &["I2", "I5", "I6"],
+        &["I2", "I5", "I6", "I30"],
         "complete answers lack samples, which shows in single samples or in results of PromQL",
     ),
     bug(
@@ -155,7 +155,7 @@ pub const BUGS: [Bug; 66] = [
         "M31",
         "answer-while-replaying",
         "a node that replays its journal gives an empty answer and calls it complete",
-        &["I2", "I5", "I6"],
+        &["I2", "I5", "I6", "I30"],
         "an answer is complete although W replicas could not answer",
     ),
     bug(
@@ -198,21 +198,21 @@ pub const BUGS: [Bug; 66] = [
         "G7",
         "first-value-wins",
         "readers take the first of two values of a sample, not the greater",
-        &["I2", "I6"],
+        &["I2", "I6", "I30"],
         "a lesser value hides an acknowledged one, in single samples or in results of PromQL",
     ),
     bug(
         "G8",
         "lesser-value-wins",
         "the head keeps the lesser of two values of a sample",
-        &["I1", "I2", "I6", "I19"],
+        &["I1", "I2", "I6", "I19", "I30"],
         "the acknowledged value is on no disk",
     ),
     bug(
         "G9",
         "late-sample-into-cut-part",
         "late samples of a closed window go to the part that was cut",
-        &["I1", "I2", "I6", "I12", "I19"],
+        &["I1", "I2", "I6", "I12", "I19", "I30"],
         "they are in no block when that part is dropped",
     ),
     bug(
@@ -247,7 +247,7 @@ pub const BUGS: [Bug; 66] = [
         "G15",
         "drop-part-without-block",
         "a part leaves the head although its block could not be written",
-        &["I2", "I6", "I12"],
+        &["I2", "I6", "I12", "I30"],
         "samples leave the head that are in no block",
     ),
     bug(
@@ -268,14 +268,14 @@ pub const BUGS: [Bug; 66] = [
         "G18",
         "skip-bucket",
         "the bucket is not read, and the answer is called complete",
-        &["I2", "I5", "I6"],
+        &["I2", "I5", "I6", "I30"],
         "complete answers lack samples, which shows in single samples or in results of PromQL",
     ),
     bug(
         "G20",
         "hide-damage",
         "a node calls its answers complete although its data is damaged",
-        &["I2", "I5", "I6"],
+        &["I2", "I5", "I6", "I30"],
         "an answer is complete although W replicas lack samples",
     ),
     bug(
@@ -366,21 +366,21 @@ pub const BUGS: [Bug; 66] = [
         "G70",
         "drop-marked-blocks",
         "a block that is marked for deletion is left out before others have its samples",
-        &["I2", "I6", "I19"],
+        &["I2", "I6", "I19", "I30"],
         "an answer is called complete although its samples are only in that block",
     ),
     bug(
         "G71",
         "keep-changed-part",
         "a part of a shared list is not saved again although it has changed",
-        &["I2", "I6", "I10", "I19"],
+        &["I2", "I6", "I10", "I19", "I30"],
         "the list lacks new blocks",
     ),
     bug(
         "G72",
         "trust-old-list",
         "a node uses a list from before replicas were removed",
-        &["I2", "I5", "I6", "I19"],
+        &["I2", "I5", "I6", "I19", "I30"],
         "an answer is called complete although samples are only in blocks that the node lacks",
     ),
     bug(
@@ -450,8 +450,15 @@ pub const BUGS: [Bug; 66] = [
         "G62",
         "added-zero-conflicts",
         "the zero of a start timestamp conflicts with a sample that was sent for that time",
-        &["I20"],
-        "a sender gets 400 although it sent nothing wrong",
+        &["I2", "I31"],
+        "a sender gets 400 although it sent nothing wrong, and one sample too few is counted",
+    ),
+    bug(
+        "G63",
+        "add-copies-of-deltas",
+        "the deltas of two copies are added",
+        &["I3", "I30"],
+        "an increase is too high, and a running total has steps that nobody sent",
     ),
     bug(
         "G64",
@@ -478,7 +485,7 @@ pub const BUGS: [Bug; 66] = [
         "G75",
         "globs-move-at-once",
         "a tenant that a glob moves does not wait until all nodes know its route",
-        &["I2", "I5", "I6"],
+        &["I2", "I5", "I6", "I30"],
         "queries do not rely on the hashring that has its samples",
     ),
 ];

@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use http_body_util::Full;
 use hyper::Request;
+use proto::wire::{Field, take_field};
 use tokio::time::{Instant, sleep};
 use turmoil::Sim;
 
@@ -14,7 +15,7 @@ use crate::client::{self, SendError};
 use crate::host::{HTTP_PORT, WRITE_PORT};
 use crate::plan::Plan;
 use crate::random::Random;
-use crate::workload::{CLIENTS, Outcome, Push};
+use crate::workload::{CLIENTS, Outcome, Protocol, Push};
 use crate::world::clock::true_ms;
 
 /// How long a client waits for the answer to a push: longer than a node takes to answer 503.
@@ -115,6 +116,10 @@ async fn deliver(push: Push, host: usize, shared: SharedCell) {
             trace.event(format!("{node}: {}", String::from_utf8_lossy(&answer.body).trim()));
         }
         count_answer(answer, &push, &mut shared);
+        if push.protocol == Protocol::Two {
+            let checked = shared.history.check_written(&push, answer.status, written_of(answer));
+            shared.keep_violation(checked);
+        }
     }
     // While nodes learn their shares of a limit, they refuse what goes beyond them.
     let must_wait = answer.as_ref().is_ok_and(|answer| {
@@ -122,29 +127,56 @@ async fn deliver(push: Push, host: usize, shared: SharedCell) {
         let reasons = ["(head_series_limit)", "(ingestion_rate)"];
         reasons.iter().any(|reason| text.contains(reason))
     });
-    let outcome = answer.map_or(Outcome::Unknown, |answer| Outcome::Status(answer.status));
+    let outcome = answer.map_or(Outcome::Unknown, |answer| Outcome::Status(status_of(&answer)));
     if outcome == Outcome::Status(503) && !must_wait {
         refusals::check(&push, host, sent_ms, true_ms(), &mut shared);
     }
     shared.settled(&push, &node, outcome, true_ms());
 }
 
+/// The status, but 400 for OTLP's partial success, which means the same.
+fn status_of(answer: &client::Answer) -> u16 {
+    let rejected = match take_field(&mut &answer.body[..]) {
+        Some((1, Field::Bytes(mut partial_success))) => take_field(&mut partial_success),
+        _ => None,
+    };
+    match (answer.status, rejected) {
+        (200, Some((1, Field::Varint(1..)))) => 400,
+        (status, _) => status,
+    }
+}
+
+/// The floats, histograms and exemplars that an answer of remote write 2.0 counts as written.
+fn written_of(answer: &client::Answer) -> Option<[u64; 3]> {
+    let [samples, histograms, exemplars] = ["samples", "histograms", "exemplars"].map(|kind| {
+        let header = answer.headers.get(format!("x-prometheus-remote-write-{kind}-written"))?;
+        header.to_str().ok()?.parse().ok()
+    });
+    Some([samples?, histograms?, exemplars?])
+}
+
 /// Counts answers that some runs should have.
 fn count_answer(answer: &client::Answer, push: &Push, shared: &mut SharedState) {
     let text = String::from_utf8_lossy(&answer.body);
-    match answer.status {
+    match status_of(answer) {
         400 if text.contains("another value is stored") => {
             shared.sometimes("conflict answered 400");
         }
         503 if text.contains("no lease") => shared.sometimes("write refused for want of a lease"),
         204 if push.number != push.first => shared.sometimes("push sent again and taken"),
+        200 => shared.sometimes("push taken by OTLP"),
         _ => {}
     }
 }
 
 fn request_of(push: &Push) -> Option<Request<Full<Bytes>>> {
-    let mut request = Request::post("/api/v1/receive")
-        .header("content-encoding", "snappy")
+    let request = match push.protocol {
+        Protocol::One | Protocol::Two => {
+            Request::post("/api/v1/receive").header("content-encoding", "snappy")
+        }
+        Protocol::Otlp => Request::post("/v1/metrics"),
+    };
+    let mut request = request
         .header("content-type", push.content_type)
         .header("user-agent", push.client_name.as_str());
     if let Some(tenant) = &push.tenant_header {

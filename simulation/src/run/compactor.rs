@@ -8,13 +8,14 @@ use std::sync::Arc;
 use journal::files::Files;
 use journal::files::memory::MemoryFiles;
 use storage::block::{BlockMeta, BlockSpec, Compaction, META_FILE, write_block};
-use storage::chunk::encode;
+use storage::chunk::ChunkWriter;
 use ulid::Ulid;
 
 use super::SharedState;
 use super::watching::SeenBlocks;
 use crate::random::Random;
 use crate::violation::Violation;
+use crate::workload::histogram::value_of;
 use crate::world::store::Store;
 
 /// Pause between two merges, milliseconds.
@@ -74,9 +75,9 @@ impl Compactor {
         labels.remove(REPLICA_LABEL);
         let mut series = Vec::new();
         for (key, samples) in &bucket.contents {
-            let samples = samples.iter().map(|(t, bits)| (*t, f64::from_bits(*bits)));
-            let chunk = encode(samples).expect("samples in order");
-            series.push((key.labels.clone(), Vec::from_iter(chunk)));
+            let mut writer = ChunkWriter::default();
+            samples.iter().for_each(|(t, bits)| writer.push(*t, &value_of(*bits)));
+            series.push((key.labels.clone(), writer.finish()));
         }
         series.sort_by(|(a, _), (b, _)| a.cmp(b));
         let spec = BlockSpec { ulid, labels, extension: serde_json::Value::Null };

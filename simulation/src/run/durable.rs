@@ -1,6 +1,5 @@
 //! Reads the head and the local blocks that a node would find on a disk.
 
-use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::path::Path;
 use std::sync::Arc;
@@ -8,14 +7,14 @@ use std::sync::Arc;
 use journal::files::Files;
 use journal::files::memory::MemoryFiles;
 use node::config::NodeConfig;
+use proto::SeriesId;
 use storage::StorageError;
 use storage::block::{Block, ReadOptions};
-use storage::chunk::decode_chunk_into;
 use storage::head::{Head, HeadOptions};
 use storage::series::{Selection, SeriesChunks};
 
 use crate::invariants::{Contents, add_samples};
-use crate::workload::SeriesKey;
+use crate::workload::{SeriesKey, histogram};
 use crate::world::clock::as_ms;
 
 /// Directory of the head.
@@ -61,6 +60,12 @@ pub fn contents_of(head: &Head, times: &Times) -> Result<Contents, StorageError>
     Ok(contents)
 }
 
+/// The series of a head with their ids.
+pub fn ids_of(head: &Head) -> Result<Vec<(SeriesKey, SeriesId)>, StorageError> {
+    let all = head.select(&Selection { labels_only: true, ..selection(&ALWAYS) })?.into_iter();
+    Ok(all.map(|one| (SeriesKey { tenant: one.tenant, labels: one.labels }, one.id)).collect())
+}
+
 /// Reads a local block of a disk.
 pub fn read_block(
     files: &dyn Files,
@@ -87,20 +92,13 @@ fn selection(times: &Times) -> Selection {
 }
 
 fn add_all(contents: &mut Contents, all: &[SeriesChunks]) -> Result<(), StorageError> {
-    let mut timestamps = Vec::new();
-    let mut values = Vec::new();
     for series in all {
         let key = SeriesKey { tenant: series.tenant.clone(), labels: series.labels.clone() };
-        let samples: &mut BTreeMap<i64, u64> = contents.entry(key.clone()).or_default();
+        contents.entry(key.clone()).or_default();
         for chunk in &series.chunks {
-            timestamps.clear();
-            values.clear();
-            decode_chunk_into(chunk.view(), i64::MIN, i64::MAX, &mut timestamps, &mut values)
+            let samples = histogram::samples_of(chunk)
                 .map_err(|error| StorageError::corrupt(key.to_string(), error.to_string()))?;
-            for (t, value) in timestamps.iter().zip(&values) {
-                let kept = samples.entry(*t).or_insert(value.to_bits());
-                *kept = crate::history::greater_bits(*kept, value.to_bits());
-            }
+            add_samples(contents, &key, samples);
         }
     }
     Ok(())

@@ -127,6 +127,7 @@ fn workload_of(plan: &Plan) -> WorkloadOptions {
         refused_percent: 6,
         retry_percent: 80,
         decoded_bytes_max: DECODED_BYTES_MAX,
+        has_all_protocols: true,
     }
 }
 

@@ -12,7 +12,7 @@ use super::completeness::{self, View};
 use super::durable::BLOCKS;
 use super::{SharedCell, SharedState};
 use crate::client;
-use crate::history::{Answer, Question, Reply};
+use crate::history::{Answer, Question, Reply, ShownExemplars};
 use crate::host::HTTP_PORT;
 use crate::invariants::i16_corruption::{Damage, check_failed, check_noticed};
 use crate::model::Shape;
@@ -41,6 +41,8 @@ pub async fn query(host: usize, shared: &SharedCell, random: &mut Random) {
     let is_unread = shared.borrow().health.hosts.iter().any(|health| health.has_unread_damage);
     let is_complete = if is_unread || random.percent(40) {
         query_all(host, shared).await
+    } else if random.percent(10) {
+        return query_exemplars(host, shared).await;
     } else if random.percent(30) {
         let tenants = shared.borrow().workload.tenants().to_vec();
         let tenant = tenants[random.index(tenants.len())].clone();
@@ -67,6 +69,30 @@ async fn query_all(host: usize, shared: &SharedCell) -> Option<bool> {
     shared.checked("I3");
     shared.keep_violation(judged);
     Some(answer.is_complete)
+}
+
+/// Queries all exemplars, and checks the answer.
+pub async fn query_exemplars(host: usize, shared: &SharedCell) {
+    let started_ms = true_ms();
+    let form = format!("dedup=false&query={}", percent_encoded("{__name__=~\".+\"}"));
+    let body = post(host, shared, "/api/v1/query_exemplars", form).await;
+    let mut shared = shared.borrow_mut();
+    let Some(Ok(shown)) = body.map(|body| ShownExemplars::parse(&body, TENANT_LABEL)) else {
+        shared.queries_lost += 1;
+        return;
+    };
+    let shown = ShownExemplars {
+        started_ms,
+        damaged_ms: shared.health.hosts.iter().filter_map(|health| health.damaged_ms).max(),
+        nodes: shared.members().into_iter().reduce(|a, b| &a & &b).unwrap_or_default(),
+        moved: shared.moved.clone(),
+        ..shown
+    };
+    let judged = shared.exemplars.judge(&shared.hosts[host].name, &shown);
+    if judged.as_ref().is_ok_and(|needed| *needed > 0) {
+        shared.sometimes("exemplars had to be shown");
+    }
+    shared.keep_violation(judged.map(drop));
 }
 
 /// Queries all samples of one tenant, or its newest ones: those of a tenant that has moved need
@@ -199,16 +225,26 @@ async fn answer_of(host: usize, shared: &SharedCell, question: &Question) -> Opt
 
 /// Runs an instant query on a node. Returns the body of the answer; `None` if the query failed.
 pub async fn get(host: usize, shared: &SharedCell, query: &str, at_ms: i64) -> Option<Bytes> {
+    let time = at_ms as f64 / 1000.0;
+    let form = format!("dedup=false&time={time}&query={}", percent_encoded(query));
+    post(host, shared, "/api/v1/query", form).await
+}
+
+async fn post(host: usize, shared: &SharedCell, path: &str, form: String) -> Option<Bytes> {
+    let request = Request::post(path).header("content-type", "application/x-www-form-urlencoded");
+    send(host, shared, request.body(Full::new(Bytes::from(form))).ok()?).await
+}
+
+/// Sends a query to a node. Returns the body of the answer; `None` if the query failed.
+pub async fn send(
+    host: usize,
+    shared: &SharedCell,
+    request: Request<Full<Bytes>>,
+) -> Option<Bytes> {
     let (node, trace) = {
         let shared = shared.borrow();
         (shared.hosts[host].name.clone(), shared.trace.clone())
     };
-    let time = at_ms as f64 / 1000.0;
-    let form = format!("dedup=false&time={time}&query={}", percent_encoded(query));
-    let request = Request::post("/api/v1/query")
-        .header("content-type", "application/x-www-form-urlencoded")
-        .body(Full::new(Bytes::from(form)))
-        .ok()?;
     let answer = client::send(&node, HTTP_PORT, request, QUERY_LIMIT, &trace).await;
     match answer {
         Ok(answer) if answer.status == 200 => Some(answer.body),

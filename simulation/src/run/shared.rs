@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use proto::TenantName;
+use proto::{NodeId, TenantName};
 
 use super::health::Health;
-use crate::history::History;
+use crate::history::{Exemplars, History};
 use crate::host::Host;
 use crate::random::Random;
 use crate::trace::SharedTrace;
@@ -19,13 +19,14 @@ const URGENT_ACKS_PERCENT: u64 = 4;
 const FAULT_FRESH_MS: i64 = 5_000;
 
 /// States that some runs should reach.
-pub const SOMETIMES: [&str; 25] = [
+pub const SOMETIMES: [&str; 27] = [
     "answer of PromQL exact",
     "blocks merged",
     "blocks merged by a node",
     "blocks merged on a disk",
     "conflict answered 400",
     "damaged block healed",
+    "exemplars had to be shown",
     "late part cut",
     "leader changed",
     "local block removed",
@@ -33,6 +34,7 @@ pub const SOMETIMES: [&str; 25] = [
     "node joined",
     "other number of copies",
     "push sent again and taken",
+    "push taken by OTLP",
     "query complete with a node down",
     "query flagged incomplete",
     "query had to be complete, but for its replicas",
@@ -60,6 +62,7 @@ pub struct Acked {
 pub struct SharedState {
     pub workload: Workload,
     pub history: History,
+    pub exemplars: Exemplars,
     /// All hosts, also those that joined later.
     pub hosts: Vec<Arc<Host>>,
     pub trace: SharedTrace,
@@ -97,6 +100,7 @@ impl SharedState {
         SharedState {
             workload,
             history: History::default(),
+            exemplars: Exemplars::default(),
             hosts,
             trace,
             statuses: BTreeMap::new(),
@@ -145,6 +149,23 @@ impl SharedState {
     pub fn sent(&mut self, push: &Push, node: &str, now_ms: i64) {
         self.in_flight += 1;
         self.history.sent(push, node, now_ms);
+        self.record_exemplars(push, Outcome::Unknown, now_ms);
+    }
+
+    fn record_exemplars(&mut self, push: &Push, outcome: Outcome, now_ms: i64) {
+        if push.samples.iter().any(|sample| sample.has_exemplar) {
+            let nodes = self.members().into_iter().flatten().collect();
+            self.exemplars.record(push, outcome, &nodes, now_ms);
+        }
+    }
+
+    /// The nodes in all hashrings, as each running node knows them.
+    pub fn members(&self) -> Vec<BTreeSet<NodeId>> {
+        let running = self.hosts.iter().filter_map(|host| host.running());
+        let states = running.map(|running| running.cluster.state());
+        states
+            .map(|s| s.hashrings.values().flat_map(|ring| &ring.nodes).copied().collect())
+            .collect()
     }
 
     /// Records and checks the outcome of a push.
@@ -164,6 +185,7 @@ impl SharedState {
             let judged = self.history.check_conflicts(push, now_ms);
             self.keep_violation(judged);
         }
+        self.record_exemplars(push, outcome, now_ms);
         self.workload.settle(push, outcome);
         if matches!(outcome, Outcome::Status(200..=299 | 400)) {
             self.record_ack(push, now_ms);

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 
 use proto::Labels;
+use proto::labels::{DELTA, TEMPORALITY_LABEL};
 
 use super::push::{Push, SeriesKey};
 use super::{TenantPlan, WorkloadOptions};
@@ -15,6 +16,30 @@ pub struct Client {
     pub series: Vec<SeriesKey>,
     /// Pushes to be sent again.
     pub again: VecDeque<Push>,
+}
+
+/// The metric whose samples are deltas.
+pub const DELTAS: &str = "jobs_total";
+
+/// What the samples of a series are.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Metric {
+    Gauge,
+    Counter,
+    /// Native histograms, and a float now and then.
+    Histogram,
+    Deltas,
+}
+
+impl Metric {
+    pub fn of(key: &SeriesKey) -> Metric {
+        match key.labels.get("__name__") {
+            Some("requests_total") => Metric::Counter,
+            Some("latency") => Metric::Histogram,
+            Some(DELTAS) => Metric::Deltas,
+            _ => Metric::Gauge,
+        }
+    }
 }
 
 #[derive(Clone, Copy)]
@@ -59,12 +84,14 @@ fn place(index: usize) -> (usize, Kind) {
 }
 
 fn labels(group: usize, series: usize, kind: Kind, replica_label: &str) -> Labels {
-    let instance = format!("host-{group}-{}", series / 4);
-    let (metric, extra) = match series % 4 {
+    let instance = format!("host-{group}-{}", series / 6);
+    let (metric, extra) = match series % 6 {
         0 => ("up", None),
         1 => ("requests_total", Some(("code", "200"))),
-        2 => ("requests_total", Some(("code", "500"))),
-        _ => ("temperature", None),
+        2 => ("latency", None),
+        3 => ("temperature", None),
+        4 => (DELTAS, Some((TEMPORALITY_LABEL, DELTA))),
+        _ => ("requests_total", Some(("code", "500"))),
     };
     let mut pairs = vec![("__name__", metric), ("instance", &instance), ("job", "node")];
     pairs.extend(extra);

@@ -1,8 +1,104 @@
-//! Encodes bodies of remote write 1.0, also invalid ones.
+//! Encodes bodies of remote write 2.0 and 1.0, of the latter also invalid ones.
 
 use bytes::Bytes;
-use proto::Labels;
+use proto::histogram::FlatHistogram;
+use proto::remote_write::{put_histogram, v2};
 use proto::varint::put_uvarint;
+use proto::{Exemplar, Labels, MetadataEntry, MetricType, Times};
+
+use super::client::Metric;
+use super::{SeriesKey, histogram};
+
+/// The `Content-Type` of remote write 2.0.
+pub const VERSION_2_TYPE: &str = "application/x-protobuf;proto=io.prometheus.write.v2.Request";
+/// The one label of exemplars.
+pub const EXEMPLAR_LABEL: &str = "span";
+
+/// Samples of one series in a request: all floats, or all histograms.
+pub(super) struct Entry {
+    pub key: SeriesKey,
+    /// Timestamps and bits of values; never empty.
+    pub samples: Vec<(i64, u64)>,
+    pub is_histograms: bool,
+    /// The start of all samples; 0 for none.
+    pub start_ms: i64,
+    /// Whether each sample has an exemplar.
+    pub has_exemplars: bool,
+}
+
+impl Entry {
+    pub fn metric(&self) -> Metric {
+        Metric::of(&self.key)
+    }
+
+    fn exemplars(&self) -> Vec<Exemplar> {
+        let samples = self.samples.iter().filter(|_| self.has_exemplars);
+        samples.map(|(t, bits)| exemplar_of(*t, *bits)).collect()
+    }
+}
+
+/// The exemplar that comes with a sample.
+pub fn exemplar_of(t: i64, bits: u64) -> Exemplar {
+    let labels = Labels::from_pairs([(EXEMPLAR_LABEL, format!("{bits:x}"))]);
+    Exemplar { timestamp_ms: t, value: f64::from_bits(bits), labels: labels.expect("it is valid") }
+}
+
+/// A value in a series of histograms. A stale marker is a histogram with that sum.
+fn histogram_of(bits: u64) -> FlatHistogram {
+    let stale = FlatHistogram { sum: f64::from_bits(bits), ..FlatHistogram::default() };
+    histogram::of(bits).unwrap_or(stale)
+}
+
+/// A body of remote write 1.0.
+pub(super) fn version_1(entries: &[Entry], reverses_labels: bool) -> Bytes {
+    let mut writer = Writer::default();
+    for entry in entries {
+        let mut pairs = pairs_of(&entry.key.labels);
+        if reverses_labels {
+            pairs.reverse();
+        }
+        if entry.is_histograms {
+            let samples = entry.samples.iter().map(|(t, bits)| (*t, histogram_of(*bits)));
+            writer.histograms(&pairs, samples);
+        } else {
+            writer.series(&pairs, &entry.samples);
+        }
+        entry.exemplars().iter().for_each(|exemplar| writer.exemplar(&pairs, exemplar));
+    }
+    compress(&writer.into_bytes())
+}
+
+/// A body of remote write 2.0.
+pub(super) fn version_2(entries: &[Entry]) -> Bytes {
+    let mut writer = v2::RequestWriter::default();
+    for entry in entries {
+        let mut samples = Vec::new();
+        let mut histograms = Vec::new();
+        for (time_ms, bits) in entry.samples.iter().copied() {
+            let times = Times { time_ms, start_ms: entry.start_ms };
+            if entry.is_histograms {
+                histograms.push((times, histogram_of(bits)));
+            } else {
+                samples.push((times, f64::from_bits(bits)));
+            }
+        }
+        let metric_type = match entry.metric() {
+            Metric::Gauge => MetricType::Gauge,
+            Metric::Counter | Metric::Deltas => MetricType::Counter,
+            Metric::Histogram => MetricType::Histogram,
+        };
+        let [family, help, unit] = Default::default();
+        let metadata = MetadataEntry { family, metric_type, help, unit };
+        let series = v2::Series {
+            samples: &samples,
+            histograms: &histograms,
+            exemplars: &entry.exemplars(),
+            metadata: Some(&metadata),
+        };
+        writer.series(&entry.key.labels, series);
+    }
+    compress(&writer.to_bytes())
+}
 
 /// Names and values of labels, in the order of the wire.
 pub type Pairs = Vec<(Vec<u8>, Vec<u8>)>;
@@ -29,21 +125,29 @@ impl Writer {
     }
 
     /// Appends a series with an exemplar and no samples.
-    pub fn exemplar(&mut self, pairs: &Pairs, t: i64, bits: u64) {
-        let mut exemplar = label_entries(&vec![(b"trace_id".to_vec(), b"x".to_vec())]);
-        exemplar.push(0x11);
-        exemplar.extend_from_slice(&bits.to_le_bytes());
-        exemplar.push(0x18);
-        put_uvarint(&mut exemplar, t.cast_unsigned());
+    pub fn exemplar(&mut self, pairs: &Pairs, exemplar: &Exemplar) {
+        let mut message = exemplar.labels.as_bytes().to_vec();
+        message.push(0x11);
+        message.extend_from_slice(&exemplar.value.to_le_bytes());
+        message.push(0x18);
+        put_uvarint(&mut message, exemplar.timestamp_ms.cast_unsigned());
         let mut series = label_entries(pairs);
-        put_entry(&mut series, 0x1a, &exemplar);
+        put_entry(&mut series, 0x1a, &message);
         put_entry(&mut self.out, 0x0a, &series);
     }
 
-    /// Appends a series with an empty native histogram.
-    pub fn histogram(&mut self, pairs: &Pairs) {
+    /// Appends a series with native histograms.
+    pub fn histograms(
+        &mut self,
+        pairs: &Pairs,
+        samples: impl IntoIterator<Item = (i64, FlatHistogram)>,
+    ) {
         let mut series = label_entries(pairs);
-        put_entry(&mut series, 0x22, &[]);
+        for (t, histogram) in samples {
+            let mut message = Vec::new();
+            put_histogram(&mut message, Times::at(t), &histogram);
+            put_entry(&mut series, 0x22, &message);
+        }
         put_entry(&mut self.out, 0x0a, &series);
     }
 
@@ -115,7 +219,7 @@ mod tests {
     #[test]
     fn exemplars_are_seen_as_such() {
         let mut writer = Writer::default();
-        writer.exemplar(&vec![(b"a".to_vec(), b"1".to_vec())], 9, 0);
+        writer.exemplar(&vec![(b"a".to_vec(), b"1".to_vec())], &exemplar_of(9, 0));
         let body = writer.into_bytes();
         let Some(Ok(Part::Series(series))) = walk(&body).next() else { panic!("{body:?}") };
         assert_eq!(series.values().collect::<Vec<_>>(), [Ok(Value::Exemplar)]);

@@ -1,4 +1,4 @@
-//! A remote-write request, and what must become of its samples.
+//! A write request, and what must become of its samples.
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -76,6 +76,39 @@ pub struct SentSample {
     pub fate: Fate,
     /// Whether it is valid but for its timestamp.
     pub is_wellformed: bool,
+    /// Whether it is not in the body: a node adds it at the start of the next sample.
+    pub is_added: bool,
+    /// Whether it is sent as a histogram. A stale marker may be.
+    pub is_histogram: bool,
+    /// Whether an exemplar with its time and value comes along.
+    pub has_exemplar: bool,
+}
+
+impl SentSample {
+    /// A valid float without an exemplar.
+    pub fn new(series: SeriesKey, t: i64, bits: u64, fate: Fate) -> SentSample {
+        SentSample {
+            series,
+            t,
+            bits,
+            fate,
+            is_wellformed: true,
+            is_added: false,
+            is_histogram: false,
+            has_exemplar: false,
+        }
+    }
+}
+
+/// The protocol of a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Protocol {
+    /// Remote write 1.0.
+    One,
+    /// Remote write 2.0.
+    Two,
+    /// OTLP over HTTP, in protobuf. A partial success counts as status 400.
+    Otlp,
 }
 
 /// The outcome of a request.
@@ -112,11 +145,13 @@ pub struct Push {
     pub client_name: String,
     /// Value of the tenant header, if it has one.
     pub tenant_header: Option<String>,
+    /// Its protocol.
+    pub protocol: Protocol,
     /// Value of `Content-Type`.
     pub content_type: &'static str,
-    /// Protobuf in snappy's block format, unless it is broken on purpose.
+    /// Protobuf, for remote write in snappy's block format, unless it is broken on purpose.
     pub body: Bytes,
-    /// Every sample in the body.
+    /// Every sample in the body, and those that a node adds.
     pub samples: Vec<SentSample>,
     /// How it must be answered.
     pub expect: Expect,
@@ -124,4 +159,11 @@ pub struct Push {
     pub has_extra: bool,
     /// Its kind, for events and evidence.
     pub kind: &'static str,
+}
+
+impl Push {
+    /// The samples in the body.
+    pub fn sent(&self) -> impl Iterator<Item = &SentSample> {
+        self.samples.iter().filter(|sample| !sample.is_added)
+    }
 }

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use proto::Labels;
+use proto::histogram::FlatHistogram;
 
 use super::Workload;
 use super::encode::{Pairs, Writer, claim_length, compress, decompress, pairs_of};
@@ -32,7 +33,7 @@ impl Workload {
             (5, ("bad content type", Defect::ContentType)),
             (5, ("oversize", Defect::Length)),
             (15, ("invalid labels", Defect::Labels)),
-            (7, ("native histogram", Defect::Histogram)),
+            (7, ("invalid histogram", Defect::Histogram)),
         ]);
         match defect {
             Defect::TooOld | Defect::TooNew => self.out_of_time(client, now_ms, kind, defect),
@@ -82,15 +83,15 @@ impl Workload {
     ) -> Push {
         let mut draft = self.scrape(client, now_ms);
         draft.truncate(3);
-        let mut push = self.seal(client, now_ms, kind, draft);
+        let mut push = self.seal_version_1(client, now_ms, kind, draft);
         let mut writer = Writer::default();
         let t = now_ms;
-        let bits = self.draw_bits(client, false);
+        let bits = self.draw_bits(SeriesAt { client, series: 0 }, false);
         let key = self.clients[client].series[0].clone();
         match defect {
             Defect::Histogram => {
-                writer.exemplar(&pairs_of(&key.labels), t, bits);
-                writer.histogram(&pairs_of(&key.labels));
+                let negative = FlatHistogram { count: -1.0, ..FlatHistogram::default() };
+                writer.histograms(&pairs_of(&key.labels), [(t, negative)]);
             }
             _ => {
                 writer.series(&self.invalid_labels(&key.labels), &[(t, bits)]);
@@ -126,7 +127,7 @@ impl Workload {
         defect: Defect,
     ) -> Push {
         let draft = self.scrape(client, now_ms);
-        let mut push = self.seal(client, now_ms, kind, draft);
+        let mut push = self.seal_version_1(client, now_ms, kind, draft);
         for sample in &mut push.samples {
             *sample = never(sample.series.clone(), sample.t, sample.bits);
         }
@@ -149,7 +150,7 @@ impl Workload {
 }
 
 fn never(series: SeriesKey, t: i64, bits: u64) -> SentSample {
-    SentSample { series, t, bits, fate: Fate::Never, is_wellformed: false }
+    SentSample { is_wellformed: false, ..SentSample::new(series, t, bits, Fate::Never) }
 }
 
 fn cut_short(bytes: &[u8]) -> Bytes {

@@ -1,13 +1,18 @@
 //! Pushes that a healthy cluster accepts.
 
-use super::encode::{Writer, compress, pairs_of};
-use super::push::{Expect, Fate, Push, SentSample};
-use super::value::{Origin, bits_of};
+use super::client::Metric;
+use super::push::Push;
+use super::seal::SCRAPE;
+use super::value::{EMPTY_HISTOGRAM, Origin, ZERO, bits_of, histogram_bits_of};
 use super::{SentSamples, Workload};
 use proto::STALE_NAN_BITS;
 
 /// Most samples with which a client catches up.
 const CATCH_UP_SAMPLES_MAX: i64 = 200;
+/// The same for histograms, which cost several times as much to check.
+const CATCH_UP_HISTOGRAMS_MAX: i64 = 40;
+/// Share of floats in a series of histograms, percent.
+const FLOATS_PERCENT: u64 = 5;
 /// Most series of a push that is no scrape.
 const SERIES_MAX: u64 = 4;
 
@@ -34,7 +39,7 @@ enum Shape {
 impl Workload {
     pub(super) fn ordinary(&mut self, client: usize, now_ms: i64) -> Push {
         let (name, shape) = self.random.weighted([
-            (50, ("scrape", Shape::Scrape)),
+            (50, (SCRAPE, Shape::Scrape)),
             (8, ("run", Shape::CatchUp)),
             (16, ("scattered", Shape::Scattered)),
             (10, ("same", Shape::Same)),
@@ -49,7 +54,11 @@ impl Workload {
             Shape::Scattered => {
                 self.some_series(client, |workload, at| workload.scattered(at, now_ms))
             }
-            Shape::Same => self.some_series(client, |workload, at| workload.same(at, now_ms)),
+            Shape::Same => self.some_series(client, |workload, at| {
+                let mut samples = workload.same(at, now_ms);
+                samples.retain(|(_, bits)| ![ZERO, EMPTY_HISTOGRAM].contains(bits));
+                samples
+            }),
             Shape::Conflict => {
                 self.some_series(client, |workload, at| workload.conflicting(at, now_ms))
             }
@@ -57,7 +66,7 @@ impl Workload {
         };
         if draft.is_empty() {
             let draft = self.scrape(client, now_ms);
-            return self.seal(client, now_ms, "scrape", draft);
+            return self.seal(client, now_ms, SCRAPE, draft);
         }
         self.seal(client, now_ms, name, draft)
     }
@@ -96,7 +105,9 @@ impl Workload {
     fn catch_up(&mut self, at: SeriesAt, now_ms: i64) -> Vec<(i64, u64)> {
         let (from_ms, _) = self.reach(now_ms);
         let first = self.random.between(from_ms, now_ms);
-        let count = self.random.between(20, CATCH_UP_SAMPLES_MAX);
+        let is_histogram = self.metric(at) == Metric::Histogram;
+        let count_max = if is_histogram { CATCH_UP_HISTOGRAMS_MAX } else { CATCH_UP_SAMPLES_MAX };
+        let count = self.random.between(20, count_max);
         let step_ms = ((now_ms - first) / count).max(1);
         let mut t = first;
         let mut samples = Vec::new();
@@ -124,7 +135,7 @@ impl Workload {
         samples
     }
 
-    /// Samples that were sent before, with the same values.
+    /// Samples that were sent or added before, with the same values.
     fn same(&mut self, at: SeriesAt, now_ms: i64) -> Vec<(i64, u64)> {
         let (from_ms, to_ms) = self.reach(now_ms);
         let count = 1 + self.random.below(6);
@@ -138,10 +149,10 @@ impl Workload {
     fn conflicting(&mut self, at: SeriesAt, now_ms: i64) -> Vec<(i64, u64)> {
         let taken = self.same(at, now_ms);
         let mut samples: Vec<_> =
-            taken.iter().map(|(t, _)| (*t, self.draw_bits(at.client, true))).collect();
+            taken.iter().map(|(t, _)| (*t, self.draw_bits(at, true))).collect();
         if self.random.percent(20) {
             let twins: Vec<_> =
-                samples.iter().map(|(t, _)| (*t, self.draw_bits(at.client, true))).collect();
+                samples.iter().map(|(t, _)| (*t, self.draw_bits(at, true))).collect();
             samples.extend(twins);
         }
         samples
@@ -158,70 +169,27 @@ impl Workload {
 
     /// A sample with a new value at the first free timestamp from `t` on.
     pub(super) fn fresh(&mut self, at: SeriesAt, t: i64) -> (i64, u64) {
-        (self.sent_samples(at).free_from(t), self.draw_bits(at.client, false))
+        (self.sent_samples(at).free_from(t), self.draw_bits(at, false))
     }
 
     fn sent_samples(&mut self, at: SeriesAt) -> &SentSamples {
         self.sent.entry(self.clients[at.client].series[at.series].clone()).or_default()
     }
 
+    fn metric(&self, at: SeriesAt) -> Metric {
+        Metric::of(&self.clients[at.client].series[at.series])
+    }
+
     /// A value that no other sample has.
-    pub(super) fn draw_bits(&mut self, client: usize, may_be_negative: bool) -> u64 {
+    pub(super) fn draw_bits(&mut self, at: SeriesAt, may_be_negative: bool) -> u64 {
         self.serials += 1;
-        let origin = Origin { tenant: self.clients[client].tenant, serial: self.serials };
-        bits_of(origin, may_be_negative && self.random.percent(30))
-    }
-
-    /// Makes a push of a draft, and records its samples as sent.
-    pub(super) fn seal(
-        &mut self,
-        client: usize,
-        now_ms: i64,
-        kind: &'static str,
-        draft: Draft,
-    ) -> Push {
-        // Some senders do not sort labels. The series is the same.
-        let is_reversed = self.random.percent(4);
-        let mut writer = Writer::default();
-        let mut sent = Vec::new();
-        for (index, samples) in draft {
-            let key = self.clients[client].series[index].clone();
-            let mut pairs = pairs_of(&key.labels);
-            if is_reversed {
-                pairs.reverse();
+        let origin = Origin { tenant: self.clients[at.client].tenant, serial: self.serials };
+        match self.metric(at) {
+            Metric::Histogram if !self.random.percent(FLOATS_PERCENT) => histogram_bits_of(origin),
+            Metric::Deltas => bits_of(origin, false),
+            Metric::Gauge | Metric::Counter | Metric::Histogram => {
+                bits_of(origin, may_be_negative && self.random.percent(30))
             }
-            writer.series(&pairs, &samples);
-            let sent_samples = self.sent.entry(key.clone()).or_default();
-            for (t, bits) in samples {
-                sent_samples.record(t, bits);
-                let fate = self.options.spans.fate(t, now_ms);
-                sent.push(SentSample { series: key.clone(), t, bits, fate, is_wellformed: true });
-            }
-        }
-        let is_partly = sent.iter().any(|sample| sample.fate == Fate::Never);
-        let mut push = self.empty_push(client, kind);
-        push.body = compress(&writer.into_bytes());
-        push.samples = sent;
-        push.expect = if is_partly { Expect::Partly } else { Expect::Taken };
-        push
-    }
-
-    /// A push of a client without content.
-    pub(super) fn empty_push(&mut self, client: usize, kind: &'static str) -> Push {
-        self.pushes += 1;
-        let from = &self.clients[client];
-        Push {
-            number: self.pushes,
-            first: self.pushes,
-            client,
-            client_name: from.name.clone(),
-            tenant_header: from.tenant_header.clone(),
-            content_type: "application/x-protobuf",
-            body: bytes::Bytes::new(),
-            samples: Vec::new(),
-            expect: Expect::Taken,
-            has_extra: false,
-            kind,
         }
     }
 }

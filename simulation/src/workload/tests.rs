@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use proto::Labels;
-use proto::remote_write::{Part, Value, walk};
+use proto::histogram::FlatHistogram;
+use proto::remote_write::{Entry, Part, read_histogram, walk};
 
 use super::encode::decompress;
 use super::*;
@@ -31,6 +32,7 @@ fn options() -> WorkloadOptions {
         refused_percent: 20,
         retry_percent: 80,
         decoded_bytes_max: 1 << 20,
+        has_all_protocols: true,
     }
 }
 
@@ -50,11 +52,17 @@ fn readable(push: &Push) -> Vec<(Labels, i64, u64)> {
     for part in walk(&body) {
         let Part::Series(series) = part.unwrap() else { panic!("only series are sent") };
         let Ok(labels) = series.parse_labels() else { continue };
-        for value in series.values() {
-            if let Value::Sample(t, value) = value.unwrap()
-                && labels.get("__name__").is_some()
-            {
-                found.push((labels.clone(), t, value.to_bits()));
+        for entry in series.entries().filter(|_| labels.get("__name__").is_some()) {
+            let mut flat = FlatHistogram::default();
+            let (times, bits) = match entry.unwrap() {
+                Entry::Sample(times, value) => (times, value.to_bits()),
+                Entry::Histogram(message) => {
+                    (read_histogram(message, &mut flat).unwrap(), flat.sum.to_bits())
+                }
+                Entry::Exemplar(_) => continue,
+            };
+            if flat.count >= 0.0 {
+                found.push((labels.clone(), times.time_ms, bits));
             }
         }
     }
@@ -73,10 +81,11 @@ fn bodies(seed: u64) -> Vec<bytes::Bytes> {
 
 #[test]
 fn a_body_has_the_samples_that_are_listed() {
-    for push in pushes(1, 1_000).iter().filter(|p| !matches!(p.expect, Expect::Refused(_))) {
+    let all = pushes(1, 2_000).into_iter().filter(|push| push.protocol == Protocol::One);
+    for push in all.filter(|push| !matches!(push.expect, Expect::Refused(_))) {
         let listed = push.samples.iter().filter(|s| s.is_wellformed);
         let listed: Vec<_> = listed.map(|s| (s.series.labels.clone(), s.t, s.bits)).collect();
-        assert_eq!(readable(push), listed, "{push:?}");
+        assert_eq!(readable(&push), listed, "{push:?}");
     }
 }
 
@@ -116,6 +125,23 @@ fn every_kind_is_sent_and_values_name_their_sample() {
         }
     }
     assert_eq!(kinds.len(), 15, "{kinds:?}");
+}
+
+#[test]
+fn each_series_is_sent_in_all_protocols_and_only_counters_get_zeros() {
+    let mut protocols: BTreeMap<SeriesKey, BTreeSet<u8>> = BTreeMap::new();
+    let mut started = BTreeSet::new();
+    for push in pushes(6, 2_000) {
+        for sample in push.samples {
+            if sample.is_added {
+                assert_ne!(push.protocol, Protocol::One);
+                started.extend(sample.series.labels.get("__name__").map(str::to_owned));
+            }
+            protocols.entry(sample.series).or_default().insert(push.protocol as u8);
+        }
+    }
+    assert!(protocols.values().all(|used| used.len() == 3), "{protocols:?}");
+    assert_eq!(Vec::from_iter(started), ["latency", "requests_total"]);
 }
 
 fn label_sets(tenant: &str) -> BTreeSet<Labels> {

@@ -31,7 +31,7 @@ fn options() -> WorkloadOptions {
             .into(),
         default_tenant: Some(TenantName::new("team-a").unwrap()),
         clients_per_tenant: 5,
-        series_per_client: 4,
+        series_per_client: 5,
         replica_label: "replica",
         spans: Spans {
             window_ms: 30_000,
@@ -43,6 +43,7 @@ fn options() -> WorkloadOptions {
         refused_percent: 15,
         retry_percent: 80,
         decoded_bytes_max: 1 << 20,
+        has_all_protocols: false,
     }
 }
 
@@ -172,7 +173,7 @@ fn every_flaw_is_found() {
         let found = (0..10).find_map(|seed| run(seed, Some(flaw)).err());
         let violation = found.unwrap_or_else(|| panic!("{flaw:?} is not found"));
         // The model may notice the flaw before the history does.
-        let by_model = ["I4", "I6"].contains(&violation.invariant);
+        let by_model = ["I4", "I6", "I30"].contains(&violation.invariant);
         assert!(expected.contains(&violation.invariant) || by_model, "{flaw:?}: {violation}");
     }
 }

@@ -1,4 +1,5 @@
-//! Checks that samples leave the heads on the disks only for a block (I12).
+//! Checks that samples leave the heads on the disks only for a block (I12), and that each series
+//! has one id in them (I31).
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -7,9 +8,10 @@ use super::blocks::SeenBlocks;
 use crate::fleet::Fleet;
 use crate::invariants::Contents;
 use crate::invariants::i12_local_after_bucket::check_head;
+use crate::invariants::i31_one_id::Ids;
 use crate::nemesis::Nemesis;
 use crate::run::SharedState;
-use crate::run::durable::{ALWAYS, HEAD, contents_of, open_head};
+use crate::run::durable::{ALWAYS, HEAD, contents_of, ids_of, open_head};
 use crate::violation::Violation;
 use crate::world::store::Store;
 
@@ -28,6 +30,7 @@ pub struct HeadWatch {
     looked_ms: i64,
     /// By host.
     heads: BTreeMap<usize, SeenHead>,
+    ids: Ids,
 }
 
 impl HeadWatch {
@@ -47,8 +50,12 @@ impl HeadWatch {
         self.looked_ms = now_ms;
         for (index, host) in fleet.hosts.iter().enumerate() {
             let copy = host.disk.durable_below(Path::new(HEAD));
-            let head = open_head(&copy, &host.config);
-            let Ok(contents) = head.and_then(|head| contents_of(&head, &ALWAYS)) else { continue };
+            let Ok(head) = open_head(&copy, &host.config) else { continue };
+            let Ok(contents) = contents_of(&head, &ALWAYS) else { continue };
+            for (key, id) in ids_of(&head).unwrap_or_default() {
+                self.ids.check(&host.name, &key, id)?;
+                shared.checked("I31");
+            }
             let damages = nemesis.host(index).damages;
             let before = self.heads.remove(&index).filter(|before| before.damages == damages);
             if let Some(before) = before {

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use proto::remote_write::{Part, Value, walk};
+use proto::histogram::FlatHistogram;
+use proto::remote_write::{Entry, Part, read_histogram, walk};
 use proto::{Labels, TenantName};
 use simulation::history::greater_bits;
 use simulation::invariants::{Contents, add_samples};
@@ -109,9 +110,18 @@ impl Store {
             let Part::Series(series) = part.map_err(|_| 400u16)? else { continue };
             let labels = series.parse_labels().ok();
             let labels = labels.filter(|labels: &Labels| labels.get("__name__").is_some());
-            for value in series.values() {
-                match (value.map_err(|_| 400u16)?, &labels) {
-                    (Value::Sample(t, value), Some(labels)) if times.contains(&t) => {
+            for entry in series.entries() {
+                let mut histogram = FlatHistogram::default();
+                let (t, value) = match entry.map_err(|_| 400u16)? {
+                    Entry::Sample(times, value) => (times.time_ms, value),
+                    // The sum of a sent histogram is the value that stands for it.
+                    Entry::Histogram(message) => {
+                        (read_histogram(message, &mut histogram).unwrap().time_ms, histogram.sum)
+                    }
+                    Entry::Exemplar(_) => continue,
+                };
+                match &labels {
+                    Some(labels) if times.contains(&t) && histogram.count >= 0.0 => {
                         let series = SeriesKey { tenant: tenant.clone(), labels: labels.clone() };
                         samples.push(Sample { series, t, bits: value.to_bits() });
                     }
