@@ -18,6 +18,7 @@ use crate::tenants::limits_file::Limits;
 use crate::tenants::otlp_file::OtlpFile;
 use crate::tenants::users::Users;
 
+mod client_port;
 mod clients;
 mod connection;
 mod dns;
@@ -31,7 +32,7 @@ mod trust;
 
 pub use crate::threads::{Threads, run_blocking};
 pub use clients::{ClientTls, Clients};
-pub use connection::{Connection, GrpcListener, Incoming, Socket};
+pub use connection::{Connection, GrpcListener, Incoming, Origin, Socket};
 pub use loaded::LoadedFiles;
 pub use os::{SystemClock, wall_clock_ms};
 pub use tls::PeerTls;
@@ -41,6 +42,11 @@ pub use tls::PeerTls;
 pub trait Listen: Send + Sync {
     /// Listens for calls of other nodes.
     async fn grpc(&self, address: SocketAddr) -> std::io::Result<GrpcListener>;
+    /// Listens for calls of clients, with the TLS of the HTTP ports. The default suits a network
+    /// that has no TLS.
+    async fn client_grpc(&self, address: SocketAddr) -> std::io::Result<GrpcListener> {
+        self.grpc(address).await
+    }
     /// Listens for HTTP.
     async fn http(&self, address: SocketAddr) -> std::io::Result<Arc<dyn HttpListener>>;
 }

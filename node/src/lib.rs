@@ -20,6 +20,7 @@ pub mod run;
 mod server;
 pub mod telemetry;
 pub mod tenants;
+mod thanos;
 mod threads;
 pub mod write;
 

@@ -15,6 +15,7 @@ mod deleted;
 mod downsampled;
 mod error;
 mod exemplars;
+pub mod export;
 mod fanout;
 mod ha_pairs;
 mod head_pages;

@@ -30,6 +30,7 @@ use crate::readiness::Readiness;
 use crate::tenants::cpu_quota::CpuQuotas;
 use crate::tenants::fair_budget::FairBudget;
 use crate::tenants::quota::{Quota, Usage};
+use crate::thanos::{StoreApi, ThanosServer};
 use crate::write::Ingester;
 use crate::write::lanes::{LaneReader, Lanes};
 
@@ -54,6 +55,8 @@ pub struct Node {
     pub grpc_address: SocketAddr,
     /// Where the write edge listens.
     pub write_address: SocketAddr,
+    /// Where Thanos' StoreAPI listens, if it is on.
+    pub thanos_address: Option<SocketAddr>,
     cluster: Cluster,
     head: Arc<Head>,
     blocks: Arc<Blocks>,
@@ -63,6 +66,7 @@ pub struct Node {
     querier: Arc<Querier>,
     actors: Actors,
     servers: Vec<Box<dyn HttpServing>>,
+    thanos: Option<ThanosServer>,
     fatal: mpsc::UnboundedReceiver<String>,
 }
 
@@ -84,12 +88,17 @@ impl Node {
         let address = config.remote_write_address;
         let write =
             listen.http(address).await.map_err(refused(address, "--remote-write.address"))?;
+        let mut thanos = None;
+        if let Some(address) = config.thanos_address {
+            let listener = listen.client_grpc(address).await;
+            thanos = Some(listener.map_err(refused(address, "--thanos.address"))?);
+        }
         let GrpcListener { address: grpc_address, incoming } = grpc;
         let listeners = Listeners { http, grpc_address, write };
         let progress = ReplayProgress::default();
         let start = Start::new(config, env, listeners);
         let mut early = start.serve_starting(&progress)?;
-        let started = start.run(incoming, progress, &mut early).await;
+        let started = start.run(incoming, thanos, progress, &mut early).await;
         stop_all(&mut early).await;
         started
     }
@@ -146,6 +155,8 @@ impl Node {
     pub async fn stop(self, grace: Duration) {
         self.readiness.stop();
         let edges = futures::future::join_all(self.servers.iter().map(|s| s.stop(true)));
+        let thanos = futures::future::join_all(self.thanos.map(ThanosServer::stop));
+        let edges = futures::future::join(edges, thanos);
         if tokio::time::timeout(grace, edges).await.is_err() {
             tracing::warn!("requests were still in flight after --http-grace-period");
         }
@@ -193,6 +204,7 @@ impl Start {
     async fn run(
         self,
         incoming: Incoming,
+        thanos: Option<GrpcListener>,
         progress: ReplayProgress,
         early: &mut Vec<Box<dyn HttpServing>>,
     ) -> Result<Node, NodeError> {
@@ -258,14 +270,21 @@ impl Start {
         // First, or a node that is ready could still refuse a request. Connections wait meanwhile.
         stop_all(early).await;
         let servers = self.serve_http(&edges, ingester.clone(), querier.clone(), reporter)?;
+        let thanos_address = thanos.as_ref().map(|listener| listener.address);
+        let thanos = thanos.map(|listener| {
+            let api = StoreApi { querier: querier.clone() };
+            ThanosServer::start(listener.incoming, api, self.guard.clone(), self.readiness.clone())
+        });
         tracing::info!(
             http = %http_address, grpc = %grpc_address, remote_write = %write_address,
+            thanos = thanos_address.map(tracing::field::display),
             node = %edges.cluster.node_id(), name = self.config.node_name, "granary is up"
         );
         Ok(Node {
             http_address,
             grpc_address,
             write_address,
+            thanos_address,
             cluster: edges.cluster,
             head: edges.head,
             blocks: edges.blocks,
@@ -275,6 +294,7 @@ impl Start {
             querier,
             actors,
             servers,
+            thanos,
             fatal,
         })
     }

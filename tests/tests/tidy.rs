@@ -62,6 +62,8 @@ const DOORS: [Door; 6] = [
             "node/src/env",
             "node/src/peer",
             "node/src/read",
+            // The StoreAPI.
+            "node/src/thanos",
             // The net seam of simulated hosts.
             "simulation/src/world/",
         ],
@@ -396,7 +398,9 @@ fn every_flag_that_is_named_exists() {
         debug.max-compaction-level deduplication.func deduplication.replica-label delete-delay \
         downsampling.disable retention.resolution-raw current namespace from-file previous patch \
         locked git lib api-versions force-conflicts install patch-file set show-only type \
-        cascade overwrite replicas set-string take-ownership web.enable-admin-api";
+        cascade overwrite replicas set-string take-ownership web.enable-admin-api \
+        endpoint-strict endpoint-group-strict grpc-compression grpc-client-tls-secure \
+        grpc-client-tls-ca grpc-client-tls-cert grpc-client-tls-key";
     let mut known: Vec<String> = others.split_whitespace().map(str::to_owned).collect();
     let sources = files(&[""]);
     for source in &sources {

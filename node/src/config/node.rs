@@ -25,10 +25,12 @@ const NODE_LABEL: &str = "receive_replica";
 pub struct NodeConfig {
     /// Listener of the admin, query and UI HTTP edge. Port 0 takes a free one.
     pub http_address: SocketAddr,
-    /// Listener of the node-to-node and Thanos gRPC edge. Port 0 takes a free one.
+    /// Listener of the node-to-node gRPC edge. Port 0 takes a free one.
     pub grpc_address: SocketAddr,
     /// Listener of the remote write HTTP edge. Port 0 takes a free one.
     pub remote_write_address: SocketAddr,
+    /// Listener of Thanos' StoreAPI, if there is one. Port 0 takes a free one.
+    pub thanos_address: Option<SocketAddr>,
     /// File with the users and certificates of both HTTP ports; empty for none.
     pub http_config: PathBuf,
     /// Whether everyone may do everything who reaches the HTTP ports.
@@ -90,6 +92,7 @@ impl NodeConfig {
             http_address: no_address,
             grpc_address: no_address,
             remote_write_address: no_address,
+            thanos_address: None,
             http_config: PathBuf::new(),
             http_anonymous: false,
             http_grace_period: Duration::ZERO,
@@ -241,7 +244,7 @@ pub(super) const LISTENERS: Section = Section {
             default: Text("127.0.0.1:10901"),
             example: "0.0.0.0:10901",
             help: "gRPC for the other nodes.",
-            more: "Port 0 takes a free one.",
+            more: "Thanos Query cannot ask here: see --thanos.address. Port 0 takes a free one.",
             hidden: false,
             set: |config, values| values.put(&mut config.grpc_address, listen),
             get: |config| vec![config.grpc_address.to_string()],
@@ -258,11 +261,25 @@ pub(super) const LISTENERS: Section = Section {
             get: |config| vec![config.remote_write_address.to_string()],
         },
         Setting {
+            name: "thanos.address",
+            kind: Kind::Listen,
+            default: Unset,
+            example: "0.0.0.0:10903",
+            help: "Thanos' StoreAPI over gRPC, for Thanos Query.",
+            more: "Off unless given. It answers for the whole cluster, with the users and \
+                certificates of --http.config. Port 0 takes a free one.",
+            hidden: false,
+            set: |config, values| {
+                values.put(&mut config.thanos_address, |text| listen(text).map(Some))
+            },
+            get: |config| config.thanos_address.iter().map(SocketAddr::to_string).collect(),
+        },
+        Setting {
             name: "http.config",
             kind: Kind::Path,
             default: Unset,
             example: "/etc/granary/web.yml",
-            help: "Users and certificates of both HTTP ports.",
+            help: "Users and certificates of both HTTP ports, and of --thanos.address.",
             more: "Prometheus' web configuration file, with the key `users` for what each user may \
                 do. The node reads it again when it changes.",
             hidden: false,
@@ -275,7 +292,8 @@ pub(super) const LISTENERS: Section = Section {
             default: Text("false"),
             example: "true",
             help: "Everyone who reaches the HTTP ports may do everything.",
-            more: "Without this, a node that other machines can reach needs users.",
+            more: "Without this, a node that other machines can reach needs users. It counts for \
+                --thanos.address too.",
             hidden: false,
             set: |config, values| values.put(&mut config.http_anonymous, switch),
             get: |config| vec![config.http_anonymous.to_string()],
@@ -323,7 +341,7 @@ pub(super) fn hidden_labels(config: &NodeConfig) -> Option<String> {
 }
 
 impl NodeConfig {
-    /// Refuses an HTTP port that other machines can reach if nobody has to log in there.
+    /// Refuses a port for clients that other machines can reach if nobody has to log in there.
     ///
     /// # Errors
     /// The text says what to do.
@@ -332,7 +350,9 @@ impl NodeConfig {
             ("--http-address", self.http_address),
             ("--remote-write.address", self.remote_write_address),
         ];
-        let reachable = ports.iter().find(|(_, address)| !address.ip().is_loopback());
+        let thanos = self.thanos_address.map(|address| ("--thanos.address", address));
+        let reachable =
+            ports.into_iter().chain(thanos).find(|(_, address)| !address.ip().is_loopback());
         match reachable {
             Some((flag, address)) if !has_users && !self.http_anonymous => Err(format!(
                 "{flag}={address} can be reached from other machines, and nobody has to log in: \
@@ -347,11 +367,12 @@ fn check_listeners(config: &NodeConfig) -> Result<(), ConfigError> {
     // The file may turn out to name no users when the node starts.
     let has_file = !config.http_config.as_os_str().is_empty();
     config.check_logins(has_file).or_else(refuse)?;
-    let listeners = [
+    let mut listeners = vec![
         ("--http-address", config.http_address),
         ("--grpc-address", config.grpc_address),
         ("--remote-write.address", config.remote_write_address),
     ];
+    listeners.extend(config.thanos_address.map(|address| ("--thanos.address", address)));
     for (at, (flag, address)) in listeners.iter().enumerate() {
         for (other_flag, other) in &listeners[..at] {
             if address.port() != 0 && other == address {

@@ -6,6 +6,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use futures::Stream;
+use rustls::pki_types::CertificateDer;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tonic::transport::server::Connected;
 
@@ -15,12 +16,26 @@ pub trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Socket for S {}
 
 /// One accepted connection.
-pub struct Connection(Box<dyn Socket>);
+pub struct Connection(Box<dyn Socket>, Origin);
+
+/// Where a connection comes from, as far as its listener knows. Each call has it as an extension.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Origin {
+    /// The client's address.
+    pub address: Option<SocketAddr>,
+    /// The certificate that the client showed.
+    pub certificate: Option<CertificateDer<'static>>,
+}
 
 impl Connection {
     /// A connection over a socket.
     pub fn new(socket: impl Socket + 'static) -> Connection {
-        Connection(Box::new(socket))
+        Connection::of(Origin::default(), socket)
+    }
+
+    pub(super) fn of(origin: Origin, socket: impl Socket + 'static) -> Connection {
+        Connection(Box::new(socket), origin)
     }
 }
 
@@ -36,9 +51,11 @@ pub struct GrpcListener {
 }
 
 impl Connected for Connection {
-    type ConnectInfo = ();
+    type ConnectInfo = Origin;
 
-    fn connect_info(&self) {}
+    fn connect_info(&self) -> Origin {
+        self.1.clone()
+    }
 }
 
 impl AsyncRead for Connection {

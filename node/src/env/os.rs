@@ -46,10 +46,12 @@ const EXIT_PANIC: i32 = 70;
 const HTTP_PORT_SHARE: usize = 4;
 /// Other nodes' connections may use an eighth.
 const PEER_PORT_SHARE: usize = 8;
+/// Those of `--thanos.address` may use a sixteenth.
+const CLIENT_PORT_SHARE: usize = 16;
 /// What an operator looks at if nodes do not trust each other.
 const TRUST_FLAGS: &str = "compare the files of --cluster.secret-file, or the certificates";
 /// Time limit for a caller to begin to speak HTTP/2, the TLS handshake included.
-const PREFACE_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const PREFACE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause after a connection could not be accepted.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 /// Time limit for connecting to a node whose addresses are known.
@@ -84,6 +86,7 @@ pub(super) fn production(
         listen: Arc::new(TcpListen {
             http_connections_max: files_max / HTTP_PORT_SHARE,
             peer_connections_max: files_max / PEER_PORT_SHARE,
+            client_connections_max: files_max / CLIENT_PORT_SHARE,
             tls: tls.clone(),
             client_tls: clients.tls.clone(),
         }),
@@ -215,6 +218,8 @@ struct TcpListen {
     http_connections_max: usize,
     /// Most connections of the gRPC port.
     peer_connections_max: usize,
+    /// Most connections of the port for Thanos.
+    client_connections_max: usize,
     tls: PeerTls,
     client_tls: Option<Arc<ClientTls>>,
 }
@@ -241,6 +246,12 @@ impl Listen for TcpListen {
         Ok(GrpcListener { address, incoming: incoming.boxed() })
     }
 
+    async fn client_grpc(&self, address: SocketAddr) -> io::Result<GrpcListener> {
+        let tls = self.client_tls.as_ref().map(|tls| tls.server()).transpose();
+        let tls = tls.map_err(io::Error::other)?;
+        super::client_port::listen(address, self.client_connections_max, tls).await
+    }
+
     async fn http(&self, address: SocketAddr) -> io::Result<Arc<dyn HttpListener>> {
         let tls = self.client_tls.as_ref().map(|tls| tls.server()).transpose();
         let tls = tls.map_err(io::Error::other)?;
@@ -250,13 +261,13 @@ impl Listen for TcpListen {
 
 /// Waits for a connection. Logs errors and retries, since an error would end the server; the usual
 /// one, no free file descriptor, is temporary.
-async fn accept_one(listener: &tokio::net::TcpListener) -> (TcpStream, SocketAddr) {
+pub(super) async fn accept_one(listener: &tokio::net::TcpListener) -> (TcpStream, SocketAddr) {
     loop {
         let accepted = listener.accept().await;
         match accepted.and_then(|accepted| accepted.0.set_nodelay(true).map(|()| accepted)) {
             Ok(accepted) => return accepted,
             Err(error) => {
-                tracing::warn!(%error, "a connection of a node could not be accepted");
+                tracing::warn!(%error, "a gRPC connection could not be accepted");
                 tokio::time::sleep(ACCEPT_RETRY).await;
             }
         }

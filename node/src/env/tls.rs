@@ -92,7 +92,11 @@ impl PeerTls {
         // Whoever only looks whether the port is open closes the connection.
         if is_new && error.kind() == io::ErrorKind::InvalidData {
             *told = Some(Instant::now());
-            tracing::warn!(%caller, %error, "a caller of --grpc-address is not trusted");
+            tracing::warn!(
+                %caller, %error,
+                "a caller of --grpc-address is not trusted; if it is Thanos Query, point it to \
+                 --thanos.address"
+            );
         }
     }
 

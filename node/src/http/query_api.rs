@@ -12,11 +12,13 @@ mod answer;
 mod cardinality;
 mod evaluate;
 mod exemplars;
+mod federate;
 mod form;
 mod labels;
 mod language;
 mod multipart;
 mod params;
+mod remote_read;
 mod reply;
 mod request;
 mod status;
@@ -42,8 +44,8 @@ impl QueryApi {
     }
 }
 
-/// Mounts `/api/v1`, and a 404 or 405 for all other requests: mount other services before. Needs a
-/// `web::Data<QueryApi>`.
+/// Mounts `/api/v1`, `/federate`, and a 404 or 405 for all other requests: mount other services
+/// before. Needs a `web::Data<QueryApi>`.
 pub fn configure(config: &mut web::ServiceConfig) {
     let scope = web::scope("/api/v1")
         .service(web::resource("/query").get(evaluate::instant).post(evaluate::instant))
@@ -55,6 +57,7 @@ pub fn configure(config: &mut web::ServiceConfig) {
         .service(web::resource("/query_exemplars").get(exemplars::query).post(exemplars::query))
         .service(web::resource("/format_query").get(language::format).post(language::format))
         .service(web::resource("/parse_query").get(language::tree).post(language::tree))
+        .route("/read", web::post().to(remote_read::read))
         .route("/rules", web::get().to(status::no_rules))
         .route("/alerts", web::get().to(status::no_alerts))
         .route("/targets", web::get().to(status::no_targets))
@@ -69,6 +72,7 @@ pub fn configure(config: &mut web::ServiceConfig) {
         .route("/status/config", web::get().to(status::config))
         .route("/status/flags", web::get().to(status::flags))
         .default_service(web::to(unrouted));
+    config.route("/federate", web::get().to(federate::federate));
     config.service(scope).default_service(web::to(unrouted));
 }
 

@@ -231,7 +231,16 @@ impl PageReader {
 impl Fanout {
     /// The series in memory of the reader's tenants, with lists of at most `limit` entries.
     pub async fn cardinality(&self, limit: usize) -> Result<Found<Cardinality>, ReadError> {
-        let (tenants, _) = self.split(&[]);
+        self.cardinality_of(&[], limit).await
+    }
+
+    /// The same for those tenants that match the matchers on the tenant label.
+    pub(super) async fn cardinality_of(
+        &self,
+        matchers: &[Matcher],
+        limit: usize,
+    ) -> Result<Found<Cardinality>, ReadError> {
+        let (tenants, _) = self.split(matchers);
         let tally: Arc<Mutex<Tally>> = Arc::default();
         let own = self.page_reader(None, &tenants, &tally);
         let asked = self.ask(

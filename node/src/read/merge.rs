@@ -92,12 +92,23 @@ impl Merged {
         if series.further.is_empty() && self.group(series.first).resolution_ms() == 0 {
             return read_copies(self.chunks(series.first), wanted.times, &self.slot, columns);
         }
-        let further = &self.further[series.further.start as usize..series.further.end as usize];
-        let is_delta = self.delta.is_some_and(|delta| self.pairs(index).contains(&delta));
         let mut wanted = *wanted;
-        if is_delta && wanted.aggregate == Aggregate::Counter {
+        if wanted.aggregate == Aggregate::Counter && self.is_delta(index) {
             wanted.aggregate = Aggregate::Sum;
         }
+        read_replicas(&self.replicas(index), &wanted, &self.slot, columns)
+    }
+
+    /// Whether the samples of series `index` are deltas.
+    pub fn is_delta(&self, index: usize) -> bool {
+        self.delta.is_some_and(|delta| self.pairs(index).contains(&delta))
+    }
+
+    /// The chunks of series `index`, for each server that scraped it.
+    pub fn replicas(&self, index: usize) -> Vec<Replica<'_>> {
+        let series = &self.series[index];
+        let further = &self.further[series.further.start as usize..series.further.end as usize];
+        let is_delta = self.is_delta(index);
         let mut replicas = vec![Replica::default()];
         let mut dropped = series.first.dropped;
         for copy in std::iter::once(&series.first).chain(further) {
@@ -117,7 +128,7 @@ impl Merged {
             }
         }
         replicas.iter_mut().for_each(|replica| in_order(&mut replica.raw));
-        read_replicas(&replicas, &wanted, &self.slot, columns)
+        replicas
     }
 
     /// The chunks of all copies of series `index`.

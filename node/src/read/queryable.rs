@@ -197,7 +197,7 @@ pub(super) fn is_small(parts: &[PackedSeries], slot: &QuerySlot) -> bool {
 }
 
 /// Says that samples are downsampled further than the query allows, if there are any.
-fn coarser_info(parts: &[PackedSeries], resolution_max_ms: i64) -> Option<String> {
+pub(super) fn coarser_info(parts: &[PackedSeries], resolution_max_ms: i64) -> Option<String> {
     let groups = parts.iter().flat_map(PackedSeries::groups);
     let coarsest_ms = groups.map(PackedGroup::resolution_ms).max()?;
     (coarsest_ms > resolution_max_ms).then(|| {

@@ -154,6 +154,15 @@ impl RunningQuery<'_> {
         self.read(self.fanout.cardinality(limit)).await
     }
 
+    /// The same for those tenants that match the matchers on the tenant label.
+    pub(crate) async fn cardinality_of(
+        &self,
+        matchers: &[proto::Matcher],
+        limit: usize,
+    ) -> Result<Found<Cardinality>, QuerierError> {
+        self.read(self.fanout.cardinality_of(matchers, limit)).await
+    }
+
     /// Runs a computation that may take long on the pool, under the tenant's CPU limit.
     pub async fn compute<T: Send + 'static>(
         &self,

@@ -57,6 +57,8 @@ const ENDPOINTS: &[(&str, Need)] = &[
     ("/api/v1/label/*", Need::Read),
     ("/api/v1/metadata", Need::Read),
     ("/api/v1/query_exemplars", Need::Read),
+    ("/api/v1/read", Need::Read),
+    ("/federate", Need::Read),
     ("/api/v1/format_query", Need::Read),
     ("/api/v1/parse_query", Need::Read),
     ("/api/v1/rules", Need::Read),
@@ -119,6 +121,7 @@ pub(crate) fn handler_of(method: &Method, path: &str) -> &'static str {
         Some((_, Need::Write)) if method == Method::POST => RECEIVE,
         Some(("/api/v1/label/*", _)) => "label_values",
         Some(("/api/v1/status/*", _)) => "status",
+        Some(("/federate", _)) => "federate",
         Some(("/metrics", _)) => "metrics",
         Some(("/-/healthy" | "/-/ready", _)) => "health",
         Some((_, Need::Nothing)) => "page",
@@ -139,7 +142,7 @@ pub(crate) async fn unrouted(request: HttpRequest) -> HttpResponse {
         return not_found();
     }
     let is_change = matches!(Need::of(request.path()), Need::Write | Need::Admin);
-    let allowed = if is_change { "POST" } else { "GET" };
+    let allowed = if is_change || request.path() == "/api/v1/read" { "POST" } else { "GET" };
     HttpResponse::MethodNotAllowed().insert_header((ALLOW, allowed)).finish()
 }
 

@@ -1,6 +1,6 @@
 //! Who may ask what: checked before every path of both HTTP ports.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use actix_web::body::{BoxBody, EitherBody, MessageBody};
@@ -27,7 +27,7 @@ const TELL_EVERY: Duration = Duration::from_secs(60);
 
 /// Why a request is refused before anything looks at it.
 #[derive(Debug, thiserror::Error)]
-enum Refusal {
+pub(crate) enum Refusal {
     #[error("credentials are missing or wrong")]
     Unknown,
     #[error("user {0} may not {1}")]
@@ -105,7 +105,7 @@ impl Guard {
                 return Ok(request.into_response(not_found()).map_into_right_body());
             }
             Err(refusal) => {
-                self.tell(&request, &refusal);
+                self.tell(request.peer_addr(), request.path(), &refusal);
                 let response = refusal.response(request.request(), need);
                 return Ok(request.into_response(response).map_into_right_body());
             }
@@ -130,16 +130,36 @@ impl Guard {
     async fn check(&self, request: &ServiceRequest, need: Need) -> Result<Arc<Caller>, Refusal> {
         let headers = request.headers();
         self.check_site(need, request.method(), headers)?;
+        let shown = request.conn_data::<ClientCertificate>().map(|shown| shown.0.clone());
+        let sent: Vec<_> = headers.get_all(AUTHORIZATION).map(|one| one.to_str().ok()).collect();
+        self.log_in(&sent, shown, need).await
+    }
+
+    /// The caller of a gRPC method that reads. `authorizations` are the values of that header.
+    pub(crate) async fn reader(
+        &self,
+        authorizations: &[Option<&str>],
+        shown: Option<CertificateDer<'static>>,
+    ) -> Result<Arc<Caller>, Refusal> {
+        self.log_in(authorizations, shown, Need::Read).await
+    }
+
+    /// An authorization is `None` if it is not ASCII.
+    async fn log_in(
+        &self,
+        authorizations: &[Option<&str>],
+        shown: Option<CertificateDer<'static>>,
+        need: Need,
+    ) -> Result<Arc<Caller>, Refusal> {
         if self.users.is_empty() {
             return Ok(Arc::new(Caller::anyone()));
         }
         if need == Need::Nothing {
             return Ok(Arc::new(nobody()));
         }
-        let shown = request.conn_data::<ClientCertificate>().cloned();
-        let credentials = match headers.get_all(AUTHORIZATION).collect::<Vec<_>>()[..] {
-            [] => shown.map(|shown| Credentials::Certificate(shown.0)),
-            [one] => one.to_str().ok().and_then(credentials_of),
+        let credentials = match authorizations {
+            [] => shown.map(Credentials::Certificate),
+            [one] => one.and_then(credentials_of),
             _ => None,
         };
         let credentials = credentials.ok_or(Refusal::Unknown)?;
@@ -173,15 +193,13 @@ impl Guard {
     }
 
     /// Logs a failed login, once in a while.
-    fn tell(&self, request: &ServiceRequest, refusal: &Refusal) {
+    pub(crate) fn tell(&self, address: Option<SocketAddr>, path: &str, refusal: &Refusal) {
         if !matches!(refusal, Refusal::Unknown | Refusal::Forbidden(..)) {
             return;
         }
         let mut told = self.told.lock();
         if told.is_none_or(|at| at.elapsed() >= TELL_EVERY) {
             *told = Some(Instant::now());
-            let address = request.peer_addr();
-            let path = request.path();
             tracing::warn!(audit = true, ?address, path, "a request was refused: {refusal}");
         }
     }

@@ -33,6 +33,7 @@ mod prefix;
 mod promql;
 mod promql_node;
 mod queries;
+mod readers;
 mod recover;
 mod released;
 mod remote_write;

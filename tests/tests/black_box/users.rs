@@ -2,7 +2,7 @@
 //! changes while a node runs.
 
 mod audit;
-mod endpoints;
+pub mod endpoints;
 mod enforced_tenancy;
 mod tls;
 

@@ -15,12 +15,20 @@ pub(super) const SAME: &[(&str, &str)] = &[
         "the default is loopback. Other addresses need users in --http.config, or \
          --http.anonymous",
     ),
-    ("grpc-address", "only for other nodes. With 0.0.0.0 it needs --cluster.advertise-address"),
-    ("http.config", "counts for the port of remote write too: docs/how-to/let-users-in.md"),
+    (
+        "grpc-address",
+        "only for other nodes; with 0.0.0.0 it needs --cluster.advertise-address. Thanos Query \
+         asks --thanos.address: docs/how-to/read-from-thanos-and-prometheus.md",
+    ),
+    (
+        "http.config",
+        "counts for remote write and --thanos.address too: docs/how-to/let-users-in.md",
+    ),
     (
         "grpc-server-tls-cert grpc-server-tls-key grpc-server-tls-client-ca \
          remote-write.client-server-name",
-        "all four or none; a node shows the certificate as a client too",
+        "only between nodes, and all four or none; a node shows the certificate as a client too. \
+         The StoreAPI has the certificates of --http.config",
     ),
     ("label", "series show it only with --query.external-labels"),
     ("query.replica-label", "the default is receive_replica and prometheus_replica"),
@@ -160,7 +168,8 @@ pub(super) const FLAGS: &[(&str, &str)] = &[
         "endpoint endpoint-group endpoint-strict endpoint-group-strict endpoint.sd-config \
          endpoint.sd-config-file store store-strict store.sd-files",
         "use --cluster.seeds: a node asks all nodes of its cluster and the bucket. It cannot \
-         ask sidecars or other servers of the StoreAPI",
+         ask sidecars or other servers of the StoreAPI; for those keep Thanos Query, and let it \
+         ask --thanos.address",
     ),
     (
         "endpoint.sd-config-reload-interval endpoint.info-timeout store.sd-interval \

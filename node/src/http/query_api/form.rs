@@ -48,25 +48,31 @@ impl FromRequest for Form {
                 return Ok(Form(Vec::new()));
             }
             let payload = payload.await.map_err(|error| ApiError::bad_data(error.to_string()))?;
-            read(payload, Instant::now() + FORM_DEADLINE).await.map(Form)
+            read(payload, "form", Instant::now() + FORM_DEADLINE).await.map(Form)
         })
     }
 }
 
+/// Reads a body that is no form, within the same limits.
+pub async fn read_body(payload: web::Payload) -> Result<Vec<u8>, ApiError> {
+    read(payload, "request", Instant::now() + FORM_DEADLINE).await
+}
+
 async fn read(
     mut payload: impl Stream<Item = Result<Bytes, PayloadError>> + Unpin,
+    noun: &str,
     deadline: Instant,
 ) -> Result<Vec<u8>, ApiError> {
     let mut form = Vec::new();
     loop {
         let Ok(piece) = timeout_at(deadline, payload.next()).await else {
             let seconds = FORM_DEADLINE.as_secs();
-            return Err(ApiError::slow(format!("the form did not arrive within {seconds} s")));
+            return Err(ApiError::slow(format!("the {noun} did not arrive within {seconds} s")));
         };
         let Some(piece) = piece else { return Ok(form) };
-        let piece = piece.map_err(|e| ApiError::bad_data(format!("the form broke off: {e}")))?;
+        let piece = piece.map_err(|e| ApiError::bad_data(format!("the {noun} broke off: {e}")))?;
         if form.len() + piece.len() > FORM_BYTES_MAX {
-            let why = format!("the form has more than {FORM_BYTES_MAX} bytes");
+            let why = format!("the {noun} has more than {FORM_BYTES_MAX} bytes");
             return Err(ApiError::too_large(why));
         }
         form.extend_from_slice(&piece);
@@ -79,7 +85,7 @@ mod tests {
 
     #[actix_web::test]
     async fn a_form_that_does_not_arrive_times_out() {
-        let error = read(futures::stream::pending(), Instant::now()).await.unwrap_err();
+        let error = read(futures::stream::pending(), "form", Instant::now()).await.unwrap_err();
         assert_eq!(error.response().status().as_u16(), 408);
         assert!(error.to_string().contains("15 s"), "{error}");
     }

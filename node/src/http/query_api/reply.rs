@@ -81,11 +81,21 @@ impl ApiError {
         ApiError { may_retry: true, ..ApiError::timeout(text) }
     }
 
-    pub fn response(&self) -> HttpResponse {
+    fn head(&self) -> HttpResponseBuilder {
         let mut response = HttpResponse::build(self.status);
         if self.may_retry {
             response.insert_header((RETRY_AFTER, "1"));
         }
+        response
+    }
+
+    /// The error as plain text, for the paths that do not speak JSON.
+    pub fn plain_response(&self) -> HttpResponse {
+        self.head().content_type(ContentType::plaintext()).body(format!("{}\n", self.text))
+    }
+
+    pub fn response(&self) -> HttpResponse {
+        let mut response = self.head();
         let kind = &self.kind;
         let text = &self.text;
         response.json(json!({"status": "error", "errorType": kind, "error": text}))

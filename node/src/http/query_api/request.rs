@@ -38,6 +38,25 @@ impl QueryApi {
         Ok(options)
     }
 
+    /// The options of a path that cannot carry a warning, where an incomplete answer is an error.
+    /// Also returns whether series lose the tenant label, which only those of one tenant may.
+    pub(super) fn export_options(
+        &self,
+        request: &HttpRequest,
+        params: &Params,
+    ) -> Result<(QueryOptions, bool), ApiError> {
+        let mut options = self.options(request, params)?;
+        options.partial_response = false;
+        let hides_tenant = !params.flag("tenant_label", true)?;
+        if hides_tenant && options.scope.payer().is_none() {
+            return Err(invalid(
+                "tenant_label",
+                "false needs one tenant: add the parameter tenant",
+            ));
+        }
+        Ok((options, hides_tenant))
+    }
+
     /// The tenants that the request names, or all of its user. The parameter `tenant` can only
     /// narrow the header.
     fn scope(&self, request: &HttpRequest, params: &Params) -> Result<TenantScope, ApiError> {

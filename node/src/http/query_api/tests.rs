@@ -15,6 +15,7 @@ use crate::read::sources::ReadView;
 use crate::read::{Admission, Sources};
 use crate::tenants::users::Caller;
 
+mod exports;
 mod limits;
 mod requests;
 mod users;

@@ -70,6 +70,8 @@ const ENDPOINTS: &[(&str, Kind, u16)] = &[
     ("/api/v1/label/tenant_id/values", Kind::Data, 200),
     ("/api/v1/metadata", Kind::Data, 200),
     ("/api/v1/status/tsdb", Kind::Data, 200),
+    ("/api/v1/read", Kind::Data, 200),
+    ("/federate", Kind::Data, 200),
     ("/api/v1/query_exemplars", Kind::Language, 200),
     ("/api/v1/format_query", Kind::Language, 200),
     ("/api/v1/parse_query", Kind::Language, 200),
@@ -203,9 +205,15 @@ fn ask(node: &Node, token: &str, path: &str, kind: Kind, named: &[(&str, &str)])
         let request = Request { method: "POST", path, headers: &headers, body: &body, framing };
         return http::send(node.at.write, &request).expect("an answer");
     }
+    if path == "/api/v1/read" {
+        let body = crate::readers::remote_read_of("up");
+        let request = Request { method: "POST", path, headers: &headers, body: &body, framing };
+        return http::send(node.at.http, &request).expect("an answer");
+    }
     let now = now_ms();
     let times = format!("start={}&end={}&step=60", seconds(now - 300_000), seconds(now));
-    let selector = if path == "/api/v1/series" { "match%5B%5D=up" } else { "query=up" };
+    let takes_selectors = ["/api/v1/series", "/federate"].contains(&path);
+    let selector = if takes_selectors { "match%5B%5D=up" } else { "query=up" };
     let path = format!("{path}?{selector}&{times}");
     let method = if kind == Kind::Change { "POST" } else { "GET" };
     let request = Request { method, path: &path, headers: &headers, body: &[], framing };

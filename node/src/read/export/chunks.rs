@@ -1,0 +1,162 @@
+//! The samples of an exported series as chunks that do not overlap. Stored chunks are copied where
+//! that is possible, and the others are decoded and written anew.
+
+use bytes::Bytes;
+use query::Columns;
+use storage::chunk::{
+    Aggregates, ChunkWriter, ENCODING_AGGREGATES, ENCODING_FLOAT_HISTOGRAM, ENCODING_HISTOGRAM,
+    Value,
+};
+use storage::series::ENCODING_XOR;
+use storage::{Chunk, ChunkView};
+
+use super::ExportedSeries;
+use crate::read::ReadError;
+use crate::read::samples::{Replica, read_copies};
+
+/// The encodings that all readers know.
+const PORTABLE: [u8; 3] = [ENCODING_XOR, ENCODING_HISTOGRAM, ENCODING_FLOAT_HISTOGRAM];
+
+/// The chunks that a reader takes, besides raw ones within the time of its request.
+#[derive(Clone, Copy)]
+pub enum ChunkForm<'f> {
+    /// No others.
+    Trimmed,
+    /// Those that reach beyond that time, and the downsampled ones that this function accepts.
+    Stored(&'f dyn Fn(&Aggregates<'_>) -> bool),
+}
+
+impl ExportedSeries<'_> {
+    /// The chunks in order of time. Downsampled data that the reader does not take as it is stored
+    /// becomes raw chunks with one sample for each window.
+    pub fn chunks(self, form: ChunkForm<'_>) -> Result<Vec<Chunk>, ReadError> {
+        let replicas = self.export.merged.replicas(self.entry.index);
+        if let ([only], false) = (replicas.as_slice(), self.entry.is_delta)
+            && let Some(chunks) = self.chunks_of(only, form)?
+        {
+            return Ok(chunks);
+        }
+        let mut samples = Columns::default();
+        self.read(&mut samples)?;
+        Ok(encode(&samples))
+    }
+
+    /// `None` if the windows of downsampled data must be chosen or converted one by one.
+    fn chunks_of(
+        self,
+        replica: &Replica<'_>,
+        form: ChunkForm<'_>,
+    ) -> Result<Option<Vec<Chunk>>, ReadError> {
+        let mut chunks = Vec::new();
+        if !replica.downsampled.is_empty() {
+            let ChunkForm::Stored(accepts) = form else { return Ok(None) };
+            let Some(downsampled) = disjoint_downsampled(replica) else { return Ok(None) };
+            for chunk in downsampled {
+                if !is_accepted(chunk, accepts)? {
+                    return Ok(None);
+                }
+                chunks.push(owned(chunk));
+            }
+        }
+        let times = self.export.wanted.times;
+        for run in overlapping_runs(&replica.raw) {
+            let first = run[0];
+            let is_within = times.start_ms <= first.min_ms && first.max_ms <= times.end_ms;
+            let fits = is_within || matches!(form, ChunkForm::Stored(_));
+            if run.len() == 1 && fits && PORTABLE.contains(&first.encoding) {
+                chunks.push(owned(first));
+            } else {
+                let mut samples = Columns::default();
+                read_copies(run.iter().copied(), times, &self.export.slot, &mut samples)?;
+                chunks.append(&mut encode(&samples));
+            }
+        }
+        chunks.sort_by_key(|chunk| chunk.min_ms);
+        Ok(Some(chunks))
+    }
+}
+
+/// Splits sorted chunks wherever the next one begins after all before it have ended.
+fn overlapping_runs<'r, 'c>(
+    chunks: &'r [ChunkView<'c>],
+) -> impl Iterator<Item = &'r [ChunkView<'c>]> {
+    let mut end_ms = i64::MIN;
+    chunks.chunk_by(move |last, next| {
+        end_ms = end_ms.max(last.max_ms);
+        next.min_ms <= end_ms
+    })
+}
+
+/// The downsampled chunks, unless one of their windows has samples in another chunk too.
+fn disjoint_downsampled<'c>(replica: &Replica<'c>) -> Option<Vec<ChunkView<'c>>> {
+    let mut chunks = Vec::new();
+    let mut spans = Vec::new();
+    for copy in &replica.downsampled {
+        for chunk in &copy.chunks {
+            // The first value has the time of its window's end.
+            let into_window_ms = chunk.min_ms.rem_euclid(copy.resolution_ms.max(1));
+            spans.push((chunk.min_ms.saturating_sub(into_window_ms), chunk.max_ms));
+            chunks.push(*chunk);
+        }
+    }
+    for run in overlapping_runs(&replica.raw) {
+        spans.push((run[0].min_ms, run.iter().map(|chunk| chunk.max_ms).max()?));
+    }
+    spans.sort_unstable();
+    spans.is_sorted_by(|earlier, later| earlier.1 < later.0).then_some(chunks)
+}
+
+fn is_accepted(
+    chunk: ChunkView<'_>,
+    accepts: &dyn Fn(&Aggregates<'_>) -> bool,
+) -> Result<bool, ReadError> {
+    // Thanos left raw chunks in some downsampled blocks.
+    if chunk.encoding != ENCODING_AGGREGATES {
+        return Ok(PORTABLE.contains(&chunk.encoding));
+    }
+    let parts = Aggregates::of(chunk)?;
+    let all = [parts.count, parts.sum, parts.min, parts.max, parts.counter];
+    Ok(all.iter().flatten().all(|part| PORTABLE.contains(&part.encoding)) && accepts(&parts))
+}
+
+fn owned(chunk: ChunkView<'_>) -> Chunk {
+    let ChunkView { min_ms, max_ms, encoding, data } = chunk;
+    Chunk { min_ms, max_ms, encoding, data: Bytes::copy_from_slice(data) }
+}
+
+fn encode(samples: &Columns) -> Vec<Chunk> {
+    let mut writer = ChunkWriter::default();
+    for (at, time_ms) in samples.timestamps.iter().enumerate() {
+        let histogram = samples.histograms.get(at).cloned();
+        writer
+            .push(*time_ms, &histogram.map_or(Value::Float(samples.values[at]), Value::Histogram));
+    }
+    writer.finish()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::read::downsampled::Downsampled;
+
+    fn views(spans: &[(i64, i64)]) -> Vec<ChunkView<'static>> {
+        let spans = spans.iter().copied();
+        spans.map(|(min_ms, max_ms)| ChunkView { min_ms, max_ms, encoding: 1, data: &[] }).collect()
+    }
+
+    #[test]
+    fn downsampled_chunks_are_copied_only_if_no_window_is_there_twice() {
+        for (downsampled, raw, is_disjoint) in [
+            (&[(9, 29), (39, 45)][..], &[(50, 60), (55, 70)][..], true),
+            (&[(19, 29)], &[(0, 9)], true),
+            (&[(19, 29)], &[(0, 10)], false),
+            (&[(19, 29)], &[(29, 40)], false),
+            (&[(9, 25), (29, 39)], &[], false),
+        ] {
+            let copy = Downsampled { resolution_ms: 10, chunks: views(downsampled) };
+            let replica = Replica { raw: views(raw), downsampled: vec![copy] };
+            let found = disjoint_downsampled(&replica);
+            assert_eq!(found.is_some(), is_disjoint, "{downsampled:?} {raw:?}");
+        }
+    }
+}
