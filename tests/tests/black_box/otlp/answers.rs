@@ -24,8 +24,8 @@ fn gauge(name: &str, time_ms: i64) -> Value {
 
 fn gzip(bytes: &[u8]) -> Vec<u8> {
     let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
-    encoder.write_all(bytes).unwrap();
-    encoder.finish().unwrap()
+    encoder.write_all(bytes).expect("a vector takes all bytes");
+    encoder.finish().expect("a vector takes all bytes")
 }
 
 #[test]
@@ -127,12 +127,13 @@ fn a_sender_needs_a_login_and_its_tenant_has_its_own_names() {
 
 fn post_as(token: &str, tenant: &str, address: SocketAddr, body: &[u8]) -> Response {
     let headers = [JSON, ("Authorization", &format!("Bearer {token}")), ("THANOS-TENANT", tenant)];
-    post(address, "/v1/metrics", &headers, body).unwrap()
+    post(address, "/v1/metrics", &headers, body).expect("the node answers")
 }
 
 /// The names of a tenant's metrics.
 fn names(address: SocketAddr, tenant: &str) -> Value {
     let form = [("match[]", format!(r#"{{tenant_id="{tenant}"}}"#))];
     let headers = [("Authorization", "Bearer viewer")];
-    query::ask_by_get(address, "/api/v1/label/__name__/values", &form, &headers).unwrap().data
+    let answer = query::ask_by_get(address, "/api/v1/label/__name__/values", &form, &headers);
+    answer.expect("the node answers").data
 }

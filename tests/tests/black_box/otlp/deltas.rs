@@ -47,7 +47,8 @@ fn send(nodes: &[SocketAddr], round: i64, body: &[u8]) {
     let mut turns = nodes.iter().cycle().skip(round as usize / 3 % nodes.len());
     for _ in 0..=round % 3 {
         wait_for("a node to take the deltas", LIMIT, || {
-            let answer = post(*turns.next().unwrap(), "/v1/metrics", &[JSON], body)?;
+            let node = turns.next().expect("a cycle has no end");
+            let answer = post(*node, "/v1/metrics", &[JSON], body)?;
             if answer.status == 503 {
                 return Err(answer.body);
             }
