@@ -8,7 +8,7 @@ use node::config::NodeConfig;
 use turmoil::Sim;
 
 use crate::error::SimulationError;
-use crate::host::{GRPC_PORT, HTTP_PORT, Host, WRITE_PORT};
+use crate::host::{GRPC_PORT, HTTP_PORT, Host, THANOS_PORT, WRITE_PORT};
 use crate::takeover;
 use crate::world::clock::{EPOCH_MS, as_ms};
 
@@ -37,6 +37,7 @@ pub fn base_config(name: &str, seeds: &[String], bootstrap_expect: usize) -> Nod
         http_address: on_any_address(HTTP_PORT),
         grpc_address: on_any_address(GRPC_PORT),
         remote_write_address: on_any_address(WRITE_PORT),
+        thanos_address: Some(on_any_address(THANOS_PORT)),
         ..NodeConfig::default()
     };
     config.tsdb.path = "/data".into();

@@ -37,6 +37,8 @@ use crate::world::threads::{Slowness, Tasks};
 pub const GRPC_PORT: u16 = 10901;
 /// Port for queries and administration.
 pub const HTTP_PORT: u16 = 10902;
+/// Port for Thanos' StoreAPI.
+pub const THANOS_PORT: u16 = 10903;
 /// Port for remote write.
 pub const WRITE_PORT: u16 = 19291;
 

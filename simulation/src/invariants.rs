@@ -29,6 +29,7 @@
 //! | I25 | the backlog of jobs falls to 0, also with a damaged block | `bucket::run` |
 //! | I30 | each accepted delta counts once | [`crate::model`] |
 //! | I31 | a series has one id in all protocols | `i31_one_id`, [`crate::history`] |
+//! | I32 | the StoreAPI, remote read and PromQL show equal samples | `i32_readers` |
 //! | I33 | a tenant at its limit gets no new series anywhere | `i33_limits` |
 //! | I34 | routes never flap | `i34_routes` |
 //!
@@ -51,6 +52,7 @@ pub(crate) mod i18_liveness;
 pub(crate) mod i19_removed_replicas;
 pub(crate) mod i24_downsampling;
 pub(crate) mod i31_one_id;
+pub(crate) mod i32_readers;
 pub(crate) mod i33_limits;
 pub(crate) mod i34_routes;
 

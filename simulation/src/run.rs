@@ -19,6 +19,7 @@ mod clients;
 mod compactor;
 mod completeness;
 mod durable;
+mod exports;
 mod founding;
 mod healing;
 mod health;

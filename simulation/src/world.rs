@@ -8,4 +8,5 @@ pub mod kv;
 pub mod net;
 pub mod socket;
 pub mod store;
+pub mod store_api;
 pub mod threads;

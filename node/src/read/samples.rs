@@ -167,7 +167,10 @@ fn read_replica(
         if wanted.aggregate == Aggregate::Sum && columns.histograms.is_empty() {
             let base = columns.len();
             replica.raw.iter().try_for_each(|chunk| decode(*chunk, wanted.times, columns))?;
-            merge_tail(columns, base, |one, other| one + other);
+            merge_tail(columns, base, |a, b| match (a + b).is_nan() {
+                true => greater_value(a, b),
+                false => a + b,
+            });
             return Ok(());
         }
     }

@@ -51,7 +51,10 @@ impl Store for StoreApi {
         let written = running.export(wanted, move |export| {
             Ok((writer.write(export)?, export.coarser.clone().filter(|_| takes_notes)))
         });
-        let Found { items: (series, note), warnings } = written.await.map_err(failed)?;
+        let Found { items: (series, note), mut warnings } = written.await.map_err(failed)?;
+        if journal::planted!("store-api-without-warning") {
+            warnings.clear();
+        }
         // Warnings go first: a client with a limit may not read to the end.
         let results = warnings.iter().cloned().chain(note).map(SeriesResult::Warning).chain(series);
         let messages = results.map(|result| SeriesResponse { result: Some(result) }).collect();

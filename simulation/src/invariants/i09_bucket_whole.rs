@@ -3,8 +3,8 @@
 //! A block exists if it has a `meta.json`, which is uploaded last and deleted first. Then all files
 //! that it names are there with their sizes, the index opens, every label finds its series, every
 //! referenced chunk is there, and every checksum is right. The samples of each series are in order
-//! and within the block's times, and there are as many as the meta says. No chunk of histograms goes
-//! on over a counter reset: Prometheus and Thanos look for resets only between chunks.
+//! and within the block's times, and there are as many as the meta says. No chunk of histograms
+//! goes on over a counter reset: Prometheus and Thanos look for resets only between chunks.
 
 use std::collections::BTreeMap;
 

@@ -16,7 +16,7 @@ const fn bug(
 /// samples, I6 for results of PromQL and I30 for those over deltas. If a bug takes acknowledged
 /// samples from disks, it breaks I1, and also I19, which states the same for the time when a
 /// replica is removed.
-pub const BUGS: [Bug; 67] = [
+pub const BUGS: [Bug; 68] = [
     bug(
         "M1",
         "ack-after-one-copy",
@@ -464,8 +464,15 @@ pub const BUGS: [Bug; 67] = [
         "G64",
         "histogram-chunk-over-reset",
         "a chunk of histograms goes on over a counter reset",
-        &["I9"],
+        &["I9", "I32"],
         "Prometheus and Thanos look for resets only between chunks",
+    ),
+    bug(
+        "G65",
+        "store-api-without-warning",
+        "the StoreAPI gives no warning for an incomplete answer",
+        &["I2", "I5"],
+        "Thanos takes the answer as complete",
     ),
     bug(
         "G73",

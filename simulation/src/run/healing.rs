@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use super::watching::Watch;
-use super::{Result, Run, reading};
+use super::{Result, Run, exports, reading};
 use crate::history::{Answer, Question};
 use crate::violation::Violation;
 
@@ -63,16 +63,46 @@ impl Run {
         // Nothing repairs damaged disks yet. So answers are rightly incomplete after a second
         // damage in a ring.
         let is_whole = self.plan.rings.iter().all(|ring| self.losses(&ring.hosts) < 2);
-        if is_whole && !self.has_recorded_loss() {
+        let must_be_complete = is_whole && !self.has_recorded_loss();
+        if must_be_complete {
             shared.history.judge_at_rest(&answers)?;
         }
         for (question, answer) in &answers {
             shared.history.judge(question, answer)?;
         }
+        drop(shared);
+        if must_be_complete {
+            self.check_other_readers()?;
+        }
         // The compactor may have deleted some meanwhile.
         let still = self.watch.seen().metas(&self.store);
         let listed = listed.into_iter().filter(|ulid| still.contains_key(ulid)).collect();
-        Ok(self.watch.look_last(&self.fleet, &self.store, &listed, &mut shared)?)
+        Ok(self.watch.look_last(
+            &self.fleet,
+            &self.store,
+            &listed,
+            &mut self.shared.borrow_mut(),
+        )?)
+    }
+
+    /// Checks one node's exemplars, and compares its StoreAPI and remote read with PromQL.
+    fn check_other_readers(&mut self) -> Result<()> {
+        let compared = Rc::new(RefCell::new(None));
+        let host = (self.seed % self.fleet.hosts.len() as u64) as usize;
+        let shared = self.shared.clone();
+        let outcome = compared.clone();
+        self.fleet.sim.client("reader", async move {
+            reading::query_exemplars(host, &shared).await;
+            let mut result = exports::compare(host, &shared).await;
+            if result.is_err() {
+                // As above, a slow replica may have been left out.
+                result = exports::compare(host, &shared).await;
+            }
+            outcome.replace(Some(result));
+            Ok(())
+        });
+        self.step_until(IDLE_MS_MAX, |_| compared.borrow().is_some())?;
+        Ok(compared.take().unwrap_or(Err(Violation::new("I18", "a query never ends at rest")))?)
     }
 
     /// Queries all samples on every node until all answers are complete or the time is up.

@@ -10,6 +10,7 @@ use proto::{MatchOp, Matcher, TenantName};
 
 use super::completeness::{self, View};
 use super::durable::BLOCKS;
+use super::exports::{self, READERS};
 use super::{SharedCell, SharedState};
 use crate::client;
 use crate::history::{Answer, Question, Reply, ShownExemplars};
@@ -21,8 +22,8 @@ use crate::violation::Violation;
 use crate::world::clock::{EPOCH_MS, true_ms};
 
 /// How long a client waits for an answer.
-const QUERY_LIMIT: Duration = Duration::from_secs(30);
-const TENANT_LABEL: &str = "tenant_id";
+pub const QUERY_LIMIT: Duration = Duration::from_secs(30);
+pub const TENANT_LABEL: &str = "tenant_id";
 /// `--query.lookback-delta`.
 const LOOKBACK_MS: i64 = 5 * 60 * 1000;
 /// Longest range of a query that is compared with the model, milliseconds.
@@ -32,17 +33,19 @@ const FUTURE_MS: i64 = 30 * 60 * 1000;
 /// Clients send no samples further before the start of a run, milliseconds.
 const PAST_MS: i64 = 14 * 60 * 60 * 1000;
 
-/// Queries all samples of a node, or a result of PromQL, and checks the answer.
+/// Queries samples or a result of PromQL on a node, sometimes also exemplars. Checks the answers.
 ///
 /// After blocks were damaged, it queries all samples until the damaged host has answered: only then
 /// does a damaged value show as such, and not as a wrong sum.
 pub async fn query(host: usize, shared: &SharedCell, random: &mut Random) {
     let mut view = View::of(host, shared);
     let is_unread = shared.borrow().health.hosts.iter().any(|health| health.has_unread_damage);
-    let is_complete = if is_unread || random.percent(40) {
+    let is_complete = if is_unread || random.percent(25) {
         query_all(host, shared).await
-    } else if random.percent(10) {
-        return query_exemplars(host, shared).await;
+    } else if random.percent(25) {
+        let from_ms = random.pick([i64::MIN, true_ms() - 25_000]);
+        let answer = exports::query(random.pick(READERS), host, from_ms, shared).await;
+        answer.map(|answer| answer.is_complete)
     } else if random.percent(30) {
         let tenants = shared.borrow().workload.tenants().to_vec();
         let tenant = tenants[random.index(tenants.len())].clone();
@@ -55,6 +58,9 @@ pub async fn query(host: usize, shared: &SharedCell, random: &mut Random) {
     match is_complete {
         Some(is_complete) => completeness::check_answer(view, is_complete, shared).await,
         None => shared.borrow_mut().queries_lost += 1,
+    }
+    if random.percent(15) {
+        query_exemplars(host, shared).await;
     }
 }
 
@@ -193,7 +199,7 @@ async fn query_model(host: usize, shared: &SharedCell, random: &mut Random) -> O
 }
 
 /// The question for all samples of all tenants.
-fn question_for_all(shared: &SharedCell, host: usize) -> Question {
+pub fn question_for_all(shared: &SharedCell, host: usize) -> Question {
     let now_ms = true_ms();
     let at_ms = now_ms + FUTURE_MS;
     let matcher = Matcher::new("__name__", MatchOp::Regex, ".+").expect("a valid matcher");

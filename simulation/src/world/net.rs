@@ -48,7 +48,7 @@ impl Dial for Network {
     }
 }
 
-async fn connect(uri: Uri, trace: SharedTrace) -> io::Result<TokioIo<Traced>> {
+pub(super) async fn connect(uri: Uri, trace: SharedTrace) -> io::Result<TokioIo<Traced>> {
     let host = uri.host().ok_or(io::ErrorKind::InvalidInput)?.to_owned();
     let port = uri.port_u16().ok_or(io::ErrorKind::InvalidInput)?;
     let stream = TcpStream::connect((host, port)).await?;
