@@ -88,23 +88,23 @@ async fn one_node_answers_for_the_cluster_and_says_when_it_cannot() {
 
 async fn the_form_of_an_answer_follows_the_request(channel: &Channel) {
     let asked = SeriesRequest { response_batch_size: 2, limit: 5, ..request("m") };
-    let answer = series(channel, asked).await.unwrap();
+    let answer = series(channel, asked).await.expect("an answer");
     assert_eq!((answer.series.len(), answer.batches), (5, 3));
     let mut asked = SeriesRequest { skip_chunks: true, ..request("m") };
     asked.matchers.push(equal("tenant_id", "b"));
-    let answer = series(channel, asked).await.unwrap();
+    let answer = series(channel, asked).await.expect("an answer");
     assert_eq!(answer.values_of("tenant_id"), "b b b");
     assert!(answer.series.iter().all(|series| series.chunks.is_empty()));
     let without_replica_labels = vec!["tenant_id".to_owned(), REPLICA.to_owned()];
     let answer = series(channel, SeriesRequest { without_replica_labels, ..request("m") }).await;
-    assert!(answer.unwrap().series.iter().all(|series| series.labels.len() == 2));
+    assert!(answer.expect("an answer").series.iter().all(|series| series.labels.len() == 2));
 }
 
 async fn labels_are_those_of_the_series(channel: &Channel) {
     let mut store = StoreClient::new(channel.clone());
     let without_replica_labels = vec![REPLICA.to_owned()];
     let asked = LabelNamesRequest { end: i64::MAX, without_replica_labels, ..<_>::default() };
-    let names = store.label_names(asked).await.unwrap().into_inner().names;
+    let names = store.label_names(asked).await.expect("an answer").into_inner().names;
     assert_eq!(names, ["__name__", "job", "tenant_id"]);
     for (label, matchers, limit, expected) in [
         ("tenant_id", vec![], 0, "a b"),
@@ -113,26 +113,31 @@ async fn labels_are_those_of_the_series(channel: &Channel) {
     ] {
         let label = label.to_owned();
         let asked = LabelValuesRequest { label, end: i64::MAX, matchers, limit, ..<_>::default() };
-        assert_eq!(store.label_values(asked).await.unwrap().get_ref().values.join(" "), expected);
+        assert_eq!(
+            store.label_values(asked).await.expect("an answer").get_ref().values.join(" "),
+            expected
+        );
     }
 }
 
 /// The status in the head of the answer to this message; none if the call succeeds.
 async fn status_of(channel: &Channel, encoding: &str, message: &[u8]) -> Option<tonic::Status> {
-    let length = u32::try_from(message.len()).unwrap().to_be_bytes();
+    let length = u32::try_from(message.len()).expect("a short message").to_be_bytes();
     let body = tonic::codegen::Bytes::from([&[1], &length[..], message].concat());
     let request = tonic::codegen::http::Request::post("/thanos.Store/Series")
         .header("content-type", "application/grpc")
         .header("grpc-encoding", encoding)
         .body(tonic::body::Body::new(http_body_util::Full::new(body)));
-    let response = tower::ServiceExt::oneshot(channel.clone(), request.unwrap()).await.unwrap();
+    let response = tower::ServiceExt::oneshot(channel.clone(), request.expect("a valid request"))
+        .await
+        .expect("an answer");
     tonic::Status::from_header_map(response.headers())
 }
 
 fn snappy(message: &[u8]) -> Vec<u8> {
     let mut encoder = snap::write::FrameEncoder::new(Vec::new());
-    encoder.write_all(message).unwrap();
-    encoder.into_inner().unwrap()
+    encoder.write_all(message).expect("a vector grows");
+    encoder.into_inner().expect("a vector grows")
 }
 
 async fn snappy_is_taken_and_bad_requests_are_told_the_cause(channel: &Channel) {
