@@ -145,7 +145,8 @@ proptest! {
 
     #[test]
     fn a_remote_read_arrives_as_it_was_sent(sent in matchers(), start_ms: i64, end_ms: i64) {
-        let query = Query { start_timestamp_ms: start_ms, end_timestamp_ms: end_ms, ..query(&sent) };
+        let query =
+            Query { start_timestamp_ms: start_ms, end_timestamp_ms: end_ms, ..query(&sent) };
         let found = read(&read_message(&[up(), query], vec![])).unwrap().queries.remove(1);
         prop_assert_eq!((found.start_ms, found.end_ms), (start_ms, end_ms));
         prop_assert_eq!(as_sent(&found.matchers), sent);

@@ -39,7 +39,8 @@ fn web_config() -> String {
          users:\n\
          - {{username: all, client_san: all.example, tenants: ['*'], permissions: [read]}}\n\
          - {{username: one, client_san: one.example, tenants: [team-a], permissions: [read]}}\n\
-         - {{username: two, client_san: two.example, tenants: [team-a, team-b], permissions: [read]}}\n\
+         - {{username: two, client_san: two.example, tenants: [team-a, team-b], \
+         permissions: [read]}}\n\
          - {{username: sender, client_san: sender.example, tenants: ['*'], permissions: [write]}}\n\
          - {{username: token, bearer_token_sha256: '{token}', tenants: [team-c], permissions: [read]}}\n"
     )
