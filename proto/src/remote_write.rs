@@ -231,7 +231,7 @@ impl<'a> Iterator for Entries<'a> {
     }
 }
 
-#[inline]
+#[inline(always)]
 fn read_sample(mut sample: &[u8]) -> Option<(Times, f64)> {
     let mut times = Times::default();
     let mut value = 0.0;

@@ -27,6 +27,13 @@ pub fn take_uvarint(input: &mut &[u8]) -> Option<u64> {
         *input = rest;
         return Some(u64::from(*first));
     }
+    // Most other lengths, and references to symbols, have two.
+    if let [first, second, rest @ ..] = *input
+        && *second < 0x80
+    {
+        *input = rest;
+        return Some(u64::from(*first & 0x7f) | u64::from(*second) << 7);
+    }
     take_long_uvarint(input)
 }
 

@@ -16,7 +16,7 @@ pub enum Field<'a> {
 }
 
 /// Takes one field off the front: its number and content. `None` if it is malformed.
-#[inline]
+#[inline(always)]
 pub fn take_field<'a>(input: &mut &'a [u8]) -> Option<(u64, Field<'a>)> {
     let key = take_uvarint(input)?;
     let field = match key & 7 {

@@ -65,6 +65,7 @@ impl LocalReplica for FakeReplica {
 
     fn select(&self, selection: &Selection) -> Result<LocalSeries, StorageError> {
         let mut found: Vec<SeriesChunks> = self.takes(selection).cloned().collect();
+        found.retain(|_| !selection.exemplars);
         if selection.labels_only {
             found.iter_mut().for_each(|series| series.chunks.clear());
         }

@@ -123,8 +123,7 @@ impl<'a> RequestBuilder<'a> {
     pub(super) fn raw_metadata(&mut self, metric_type: MetricType, texts: [&[u8]; 3]) {
         // Many families may share one long text. So much of it is enough to leave them out.
         let texts = texts.map(|text| &text[..text.len().min(METADATA_ENTRY_BYTES_MAX + 1)]);
-        // Each counts, also if it is left out, so that the work is bounded. The others come with a
-        // later request, when these are remembered.
+        // The others come with a later request, when these are remembered.
         if self.metadata.len() >= METADATA_ENTRIES_MAX {
             return;
         }

@@ -16,9 +16,13 @@ pub use writer::{RequestWriter, Series};
 /// Most symbols in a request.
 pub const SYMBOLS_MAX: usize = 1 << 22;
 /// Bytes of memory for each symbol of a [`Symbols`].
-pub const SYMBOL_BYTES: usize = size_of::<&[u8]>();
+pub const SYMBOL_BYTES: usize = size_of::<Symbol>();
 /// Labels are written out up to this size. A few references can repeat a long symbol.
 pub const LABELS_BYTES_MAX: usize = 128 << 10;
+
+/// Symbols up to this size are copied with the bytes behind them. A copy of a fixed size takes two
+/// instructions, where any other is a call.
+const SHORT_BYTES: usize = 32;
 
 /// The body is no request of 2.0.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
@@ -54,7 +58,17 @@ pub struct Request<'a> {
 
 /// The table of symbols.
 #[derive(Debug)]
-pub struct Symbols<'a>(Vec<&'a [u8]>);
+pub struct Symbols<'a> {
+    body: &'a [u8],
+    all: Vec<Symbol>,
+}
+
+/// Where a symbol lies in the body.
+#[derive(Clone, Copy, Debug)]
+struct Symbol {
+    start: u32,
+    length: u32,
+}
 
 /// A series in its wire format.
 #[derive(Debug, Default)]
@@ -84,6 +98,9 @@ pub struct RawMetadata {
 impl<'a> Request<'a> {
     /// Checks the outer fields of a body.
     pub fn parse(body: &'a [u8]) -> Result<Request<'a>, BodyError> {
+        if u32::try_from(body.len()).is_err() {
+            return Err(BodyError("it has 4 GiB or more"));
+        }
         let mut request = Request { body, series: &[], symbol_count: 0 };
         let mut rest = body;
         while !rest.is_empty() {
@@ -103,9 +120,13 @@ impl<'a> Request<'a> {
 
     /// The table, which takes [`SYMBOL_BYTES`] for each symbol.
     pub fn symbols(&self) -> Symbols<'a> {
-        let mut symbols = Vec::with_capacity(self.symbol_count);
-        symbols.extend(messages(self.body, 4).take(self.symbol_count));
-        Symbols(symbols)
+        let body = self.body;
+        let mut all = Vec::with_capacity(self.symbol_count);
+        all.extend(messages(body, 4).take(self.symbol_count).map(|text| Symbol {
+            start: (text.as_ptr().addr() - body.as_ptr().addr()) as u32,
+            length: text.len() as u32,
+        }));
+        Symbols { body, all }
     }
 
     /// The series, in the order of the wire.
@@ -129,7 +150,7 @@ fn messages(mut rest: &[u8], wanted: u64) -> impl Iterator<Item = &[u8]> {
 }
 
 impl<'a> RawSeries<'a> {
-    #[inline]
+    #[inline(always)]
     fn parse(message: &'a [u8]) -> Option<RawSeries<'a>> {
         let mut series = RawSeries { message, ..RawSeries::default() };
         let mut lists = 0;
@@ -200,8 +221,66 @@ impl<'a> Symbols<'a> {
     /// The symbol with this number.
     #[inline]
     pub fn get(&self, number: u64) -> Result<&'a [u8], ReferenceError> {
-        let found = usize::try_from(number).ok().and_then(|at| self.0.get(at));
-        found.copied().ok_or(ReferenceError::Unknown(number))
+        let found = usize::try_from(number).ok().and_then(|at| self.all.get(at));
+        let Symbol { start, length } = *found.ok_or(ReferenceError::Unknown(number))?;
+        Ok(&self.body[start as usize..][..length as usize])
+    }
+
+    /// A symbol with the bytes behind it; `None` if it is too long for that, or too near the end.
+    #[inline(always)]
+    fn short(&self, number: u64) -> Option<(&'a [u8; SHORT_BYTES], usize)> {
+        let Symbol { start, length } = *self.all.get(usize::try_from(number).ok()?)?;
+        let wide = self.body.get(start as usize..)?.first_chunk()?;
+        (length as usize <= SHORT_BYTES).then_some((wide, length as usize))
+    }
+
+    /// Writes out a packed list of short symbols, the name of the metric first. Returns the symbol
+    /// of that name; `None` for any other list. Nearly all series go through this loop.
+    #[inline]
+    fn write_short(&self, mut packed: &[u8], labels: &mut Vec<u8>) -> Option<u64> {
+        const ROOM: usize = 2 * SHORT_BYTES + 6;
+        let mut first = packed;
+        let name = self.get(take_uvarint(&mut first)?).ok()?;
+        let metric = take_uvarint(&mut first).filter(|_| name == METRIC_NAME.as_bytes())?;
+        // The bytes of the series before are overwritten, so only few must be zeroed.
+        labels.resize(labels.len() + ROOM, 0);
+        let mut end = 0;
+        while !packed.is_empty() {
+            let name = take_uvarint(&mut packed)?;
+            let value = take_uvarint(&mut packed)?;
+            let Some(((name, n), (value, v))) = self.short(name).zip(self.short(value)) else {
+                labels.truncate(end);
+                self.write_long(name, value, labels).ok()?;
+                end = labels.len();
+                continue;
+            };
+            if labels.len() < end + ROOM {
+                (end < LABELS_BYTES_MAX / 2).then(|| labels.resize(end + 4 * ROOM, 0))?;
+            }
+            let out: &mut [u8; ROOM] = labels[end..].first_chunk_mut()?;
+            out[..4].copy_from_slice(&[0x0a, (n + v + 4) as u8, 0x0a, n as u8]);
+            out[4..4 + SHORT_BYTES].copy_from_slice(name);
+            out[4 + n..6 + n].copy_from_slice(&[0x12, v as u8]);
+            out[6 + n..6 + n + SHORT_BYTES].copy_from_slice(value);
+            end += n + v + 6;
+        }
+        labels.truncate(end);
+        Some(metric)
+    }
+
+    fn write_long(
+        &self,
+        name: u64,
+        value: u64,
+        labels: &mut Vec<u8>,
+    ) -> Result<(), ReferenceError> {
+        let name = self.get(name)?;
+        let value = self.get(value)?;
+        if labels.len() + name.len() + value.len() > LABELS_BYTES_MAX {
+            return Err(ReferenceError::TooLong);
+        }
+        put_label(labels, name, value);
+        Ok(())
     }
 
     /// Makes `labels` the label entries of a series, as in 1.0. Returns the symbol of its name.
@@ -211,15 +290,14 @@ impl<'a> Symbols<'a> {
         series: &RawSeries<'_>,
         labels: &mut Vec<u8>,
     ) -> Result<Option<u64>, ReferenceError> {
+        if let Some(metric) = series.packed.and_then(|packed| self.write_short(packed, labels)) {
+            return Ok(Some(metric));
+        }
         let mut writer = LabelWriter::new(self, labels);
-        if let Some(packed) = series.packed {
-            writer.take(Field::Bytes(packed))?;
-        } else {
-            let mut rest = series.message;
-            while let Some((number, field)) = take_field(&mut rest) {
-                if number == 1 {
-                    writer.take(field)?;
-                }
+        let mut rest = series.message;
+        while let Some((number, field)) = take_field(&mut rest) {
+            if number == 1 {
+                writer.take(field)?;
             }
         }
         writer.finish()
@@ -239,7 +317,7 @@ struct LabelWriter<'w, 'a> {
     symbols: &'w Symbols<'a>,
     labels: &'w mut Vec<u8>,
     /// The name whose value comes next.
-    name: Option<&'a [u8]>,
+    name: Option<u64>,
     metric: Option<u64>,
 }
 
@@ -264,20 +342,15 @@ impl<'w, 'a> LabelWriter<'w, 'a> {
         }
     }
 
-    #[inline(always)]
     fn push(&mut self, number: u64) -> Result<(), ReferenceError> {
-        let symbol = self.symbols.get(number)?;
         let Some(name) = self.name.take() else {
-            self.name = Some(symbol);
+            self.name = Some(number);
             return Ok(());
         };
-        if self.labels.len() + name.len() + symbol.len() > LABELS_BYTES_MAX {
-            return Err(ReferenceError::TooLong);
-        }
-        if self.metric.is_none() && name == METRIC_NAME.as_bytes() {
+        self.symbols.write_long(name, number, self.labels)?;
+        if self.metric.is_none() && self.symbols.get(name)? == METRIC_NAME.as_bytes() {
             self.metric = Some(number);
         }
-        put_label(self.labels, name, symbol);
         Ok(())
     }
 

@@ -144,6 +144,9 @@ impl<'a> SeriesWriter<'a> {
     /// Rejects a histogram.
     #[cold]
     pub fn reject_histogram(&mut self, invalid: &InvalidHistogram) {
+        if self.over_limit.is_some() {
+            return self.reject_age(0);
+        }
         let reason = match invalid {
             InvalidHistogram::TooManyBuckets { .. } => "max_native_histogram_buckets",
             _ => "invalid_histogram",

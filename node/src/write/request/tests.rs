@@ -44,7 +44,7 @@ fn each_kind_of_rejected_samples_of_a_series_is_named_once_however_many_there_ar
         let labels = labels(&pairs);
         let old = [0x12, 0x02, 0x10, 0x01].repeat(100_000);
         let exemplars = [0x1a, 0x00].repeat(100_000);
-        let histograms = [0x22, 0x00].repeat(100_000);
+        let histograms = [0x22, 0x01, 0xff].repeat(100_000);
         let body = body_of(&[labels.as_bytes(), &old, &exemplars, &histograms]);
         let accepted = AcceptedTime { from_ms: 500, to_ms: 1_000 };
         let tenant = TenantName::new("a").unwrap();

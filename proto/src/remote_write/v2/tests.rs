@@ -8,7 +8,9 @@ use crate::wire::put_bytes_field;
 use crate::{Exemplar, Labels, Times};
 
 fn labels() -> impl Strategy<Value = Labels> {
-    btree_map("[a-c.é]{1,3}", "\\PC{1,150}", 0..5).prop_map(|all| Labels::from_pairs(all).unwrap())
+    let name = prop_oneof![Just("__name__".to_owned()), "[a-c.é]{1,3}", "[a-c]{30,34}"];
+    let value = prop_oneof!["[a-zé]{1,20}", "[a-z]{30,34}", "[a-z]{100,150}"];
+    btree_map(name, value, 0..9).prop_map(|all| Labels::from_pairs(all).unwrap())
 }
 
 /// A request with these symbols and one series of these fields.
@@ -47,9 +49,10 @@ proptest! {
         let request = Request::parse(&body).unwrap();
         let symbols = request.symbols();
         let mut found = Vec::new();
+        let mut labels = Vec::new();
         for series in request.series().map(Result::unwrap) {
-            let mut one = (Vec::new(), Vec::new(), Vec::new());
-            symbols.write_labels(&series, &mut one.0).unwrap();
+            symbols.write_labels(&series, &mut labels).unwrap();
+            let mut one = (labels.clone(), Vec::new(), Vec::new());
             for entry in series.entries() {
                 match entry.unwrap() {
                     Entry::Sample(times, value) => one.1.push((times, value)),
