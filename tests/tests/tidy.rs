@@ -400,7 +400,7 @@ fn every_flag_that_is_named_exists() {
         locked git lib api-versions force-conflicts install patch-file set show-only type \
         cascade overwrite replicas set-string take-ownership web.enable-admin-api \
         endpoint-strict endpoint-group-strict grpc-compression grpc-client-tls-secure \
-        grpc-client-tls-ca grpc-client-tls-cert grpc-client-tls-key";
+        grpc-client-tls-ca grpc-client-tls-cert grpc-client-tls-key enable-feature";
     let mut known: Vec<String> = others.split_whitespace().map(str::to_owned).collect();
     let sources = files(&[""]);
     for source in &sources {

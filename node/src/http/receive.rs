@@ -183,7 +183,7 @@ fn insert_counts(headers: &mut HeaderMap, outcome: Option<&WriteOutcome>) {
 }
 
 impl Refusal {
-    /// A write that may succeed later gets 503 and never 429: Prometheus drops the samples of a 429.
+    /// What may succeed later gets 503 and never 429: Prometheus drops the samples of a 429.
     pub(super) fn status(&self) -> StatusCode {
         match self {
             Refusal::Bad(_) | Refusal::Write(WriteError::Invalid(_)) => StatusCode::BAD_REQUEST,

@@ -133,7 +133,8 @@ pub(super) const FLAGS: &[(&str, &str)] = &[
     ),
     (
         "receive.otlp-enable-target-info receive.otlp-promote-resource-attributes",
-        "leave it out: granary takes no OTLP, only remote write",
+        "use promote_resource_attributes in --receive.otlp-config-file; target_info is always \
+         written",
     ),
     (
         "tsdb.out-of-order.time-window",

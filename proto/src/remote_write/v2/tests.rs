@@ -36,11 +36,11 @@ proptest! {
     ) {
         let mut writer = RequestWriter::default();
         let mut expected = Vec::new();
-        for (labels, samples, trace) in &sent {
-            let samples: Vec<_> = samples
-                .iter()
-                .map(|([time_ms, start_ms], v)| (Times { time_ms: *time_ms, start_ms: *start_ms }, *v))
-                .collect();
+        for (labels, values, trace) in &sent {
+            let mut samples = Vec::new();
+            for ([time_ms, start_ms], value) in values.iter().copied() {
+                samples.push((Times { time_ms, start_ms }, value));
+            }
             let exemplars = &[Exemplar { timestamp_ms: 7, value: 0.5, labels: trace.clone() }];
             writer.series(labels, Series { samples: &samples, exemplars, ..Series::default() });
             expected.push((labels.as_bytes().to_vec(), samples, trace.as_bytes().to_vec()));
@@ -68,7 +68,9 @@ proptest! {
     }
 
     #[test]
-    fn labels_of_any_bytes_stay_within_their_limit(series: Vec<u8>, references in vec(0..3u8, 0..9)) {
+    fn labels_of_any_bytes_stay_within_their_limit(
+        series: Vec<u8>, references in vec(0..3u8, 0..9)
+    ) {
         let mut fields = Vec::new();
         put_bytes_field(&mut fields, 1, &references);
         let body = body(&[b"", b"a", &[b'x'; 50_000]], &[fields, series].concat());

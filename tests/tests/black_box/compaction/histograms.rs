@@ -1,4 +1,4 @@
-//! Native histograms that nodes wrote are merged and downsampled, and Prometheus reads their chunks.
+//! Native histograms are merged and downsampled, and Prometheus reads their chunks.
 
 use proto::Times;
 use proto::histogram::FlatHistogram;
