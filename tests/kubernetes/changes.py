@@ -264,5 +264,6 @@ def add_ons(release: Release) -> None:
         with under_load(release):
             release.upgrade(replicas(number))
     release.check_members()
+    writes = ["/api/v1/receive", "/v1/metrics"]
     [rule] = json.loads(release.kubectl("get ingress/granary -o json"))["spec"]["rules"]
-    assert [entry["path"] for entry in rule["http"]["paths"]] == ["/api/v1/receive", release.prefix]
+    assert [entry["path"] for entry in rule["http"]["paths"]] == [*writes, release.prefix]

@@ -19,9 +19,11 @@ spec:
     - host: {{ quote $ingress.host }}
       http:
         paths:
-          - path: /api/v1/receive
+          {{- range list "/api/v1/receive" "/v1/metrics" }}
+          - path: {{ . }}
             pathType: Exact
-            backend: {service: {name: {{ include "granary.name" . }}, port: {name: remote-write}}}
+            backend: {service: {name: {{ include "granary.name" $ }}, port: {name: remote-write}}}
+          {{- end }}
           - path: {{ include "granary.routePrefix" . | default "/" }}
             pathType: Prefix
             backend: {service: {name: {{ include "granary.queryService" . }}, port: {name: http}}}
