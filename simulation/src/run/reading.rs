@@ -59,6 +59,14 @@ pub async fn query(host: usize, shared: &SharedCell, random: &mut Random) {
         Some(is_complete) => completeness::check_answer(view, is_complete, shared).await,
         None => shared.borrow_mut().queries_lost += 1,
     }
+    if is_complete == Some(false) && !is_unread && random.percent(50) {
+        // The cause mostly lasts, and then the other readers must report it, too.
+        let view = View::of(host, shared);
+        let answer = exports::query(random.pick(READERS), host, i64::MIN, shared).await;
+        if let Some(answer) = answer {
+            completeness::check_answer(view, answer.is_complete, shared).await;
+        }
+    }
     if random.percent(15) {
         query_exemplars(host, shared).await;
     }
