@@ -75,7 +75,7 @@ fn load(node: &Node, file: &'static str, text: &str, cases: &mut Vec<Case>) -> u
     let mut loaded = Loaded::new();
     let mut tenant = None;
     let mut samples = 0;
-    for command in scripts::script::parse(text).unwrap() {
+    for command in scripts::script::parse(text).expect("the script is valid") {
         match command {
             Command::Clear => {
                 loaded.clear();
@@ -102,12 +102,13 @@ fn load(node: &Node, file: &'static str, text: &str, cases: &mut Vec<Case>) -> u
 
 fn add(loaded: &mut Loaded, interval_ms: i64, lines: &[SeriesLine], with_nhcb: bool) {
     for line in lines {
-        let labels = Labels::from_pairs(line.labels.clone()).unwrap();
+        let labels = Labels::from_pairs(line.labels.clone()).expect("the labels are valid");
         let all = (0..).map(|at| at * interval_ms).zip(line.values.iter().cloned());
         let present = all.filter(|(_, value)| !matches!(value, Value::Missing));
         loaded.extend(present.map(|(time_ms, value)| ((labels.clone(), time_ms), value)));
     }
-    let converted = with_nhcb.then(|| scripts::storing::native(interval_ms, lines).unwrap());
+    let converted = with_nhcb
+        .then(|| scripts::storing::native(interval_ms, lines).expect("the buckets add up"));
     for (labels, samples) in converted.into_iter().flatten() {
         for (time_ms, histogram) in samples {
             let literal = scripts::histogram::Literal { histogram, hinted: false };
@@ -187,7 +188,7 @@ fn run(node: &Node, Case { tenant, eval, .. }: &Case) -> Result<(), String> {
 /// The suite runs with the delayed removal of names, which is off by default in Prometheus and in
 /// nodes. Without it some annotations do not name their metric.
 fn unnamed(expected: &[Text], found: &[String]) -> Vec<Text> {
-    let name = regex::Regex::new(r#" for metric name "\w+""#).unwrap();
+    let name = regex::Regex::new(r#" for metric name "\w+""#).expect("the pattern is valid");
     let texts = expected.iter().map(|text| match text {
         Text::Exact(text) if found.contains(text) => Text::Exact(text.clone()),
         Text::Exact(text) => Text::Exact(name.replace(text, "").into_owned()),
@@ -229,11 +230,11 @@ fn found_in(data: &Json) -> Numbers {
         return Numbers::from([((Vec::new(), time_ms), value)]);
     }
     let mut numbers = Numbers::new();
-    for series in data["result"].as_array().unwrap() {
-        let all = series["metric"].as_object().unwrap().iter();
+    for series in data["result"].as_array().expect("a list of series") {
+        let all = series["metric"].as_object().expect("an object of labels").iter();
         let labels: Vec<(String, String)> = all
             .filter(|(name, _)| *name != "tenant_id")
-            .map(|(name, value)| (name.clone(), value.as_str().unwrap().to_owned()))
+            .map(|(name, value)| (name.clone(), value.as_str().expect("a text").to_owned()))
             .collect();
         let single = ["value", "histogram"].into_iter().filter_map(|key| series.get(key));
         let lists = ["values", "histograms"].into_iter().filter_map(|key| series[key].as_array());
@@ -247,8 +248,8 @@ fn found_in(data: &Json) -> Numbers {
 fn point(point: &Json) -> (i64, Vec<f64>) {
     let value = &point[1];
     let buckets = value["buckets"].as_array().into_iter().flatten();
-    let buckets = buckets.flat_map(|bucket| &bucket.as_array().unwrap()[1..]);
+    let buckets = buckets.flat_map(|bucket| &bucket.as_array().expect("a list")[1..]);
     let texts = [value, &value["count"], &value["sum"]].into_iter().chain(buckets);
-    let numbers = texts.filter_map(Json::as_str).map(|text| text.parse().unwrap());
-    ((point[0].as_f64().unwrap() * 1000.0).round() as i64, numbers.collect())
+    let numbers = texts.filter_map(Json::as_str).map(|text| text.parse().expect("a number"));
+    ((point[0].as_f64().expect("a time") * 1000.0).round() as i64, numbers.collect())
 }

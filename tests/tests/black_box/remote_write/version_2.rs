@@ -5,7 +5,7 @@ use proto::remote_write::v2::Series;
 use proto::{Exemplar, MetadataEntry, MetricType, STALE_NAN_BITS, Times};
 use serde_json::{Value, json};
 use tests::clock::now_ms;
-use tests::query::{ask_by_get, instant};
+use tests::query::{Answer, ask_by_get, instant};
 use tests::write::labels;
 use tests::{ClusterPlan, http};
 
@@ -16,7 +16,10 @@ use crate::bad_input::field;
 fn told(response: &Response) -> (u16, [u64; 3]) {
     let counts = ["Samples", "Histograms", "Exemplars"].map(|kind| {
         let header = response.header(&format!("X-Prometheus-Remote-Write-{kind}-Written"));
-        header.unwrap_or_else(|| panic!("no count of {kind}: {response:?}")).parse().unwrap()
+        header
+            .unwrap_or_else(|| panic!("no count of {kind}: {response:?}"))
+            .parse()
+            .expect("a number")
     });
     (response.status, counts)
 }
@@ -32,12 +35,13 @@ fn exemplar(timestamp_ms: i64, trace: &str) -> Exemplar {
 
 fn data(node: &Node, path: &str, form: &[(&str, &str)]) -> Value {
     let form: Vec<_> = form.iter().map(|(name, value)| (*name, (*value).to_owned())).collect();
-    ask_by_get(node.at.http, path, &form, &[]).unwrap().complete().unwrap().data
+    ask_by_get(node.at.http, path, &form, &[]).and_then(Answer::complete).expect("an answer").data
 }
 
 /// The floats of the last minutes, by their age in seconds.
 fn floats(node: &Node, selector: &str, now: i64) -> Vec<(i64, String)> {
-    let found = instant(node.at.http, &format!("{selector}[10m]"), Some(now)).unwrap().series();
+    let found =
+        instant(node.at.http, &format!("{selector}[10m]"), Some(now)).expect("an answer").series();
     assert_eq!(found.len(), 1, "{found:?}");
     found[0].points.iter().map(|(ms, value)| ((now - ms) / 1000, value.clone())).collect()
 }
@@ -151,7 +155,7 @@ fn broken_references_and_bodies_that_grow_are_refused_within_the_memory_limit() 
         (with_table(series(&[3; 99]).repeat(999)), 413, 0, "--receive.decoded-bytes-max"),
         (field(4, &[]).repeat(400_000), 413, 0, "--receive.decoded-bytes-max"),
         (vec![0; 2 << 20], 413, 0, "--receive.decoded-bytes-max"),
-        (crate::bad_input::request(&[sample.clone()]), 400, 0, "remote write 1.0"),
+        (crate::bad_input::request(std::slice::from_ref(&sample)), 400, 0, "remote write 1.0"),
     ] {
         let response = write::post_2(node.at.write, "t", &plain).unwrap();
         assert_eq!(told(&response), (status, [written, 0, 0]), "{word}: {response:?}");
