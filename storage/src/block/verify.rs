@@ -69,20 +69,26 @@ pub(crate) async fn verify_file(
     meta: &BlockMeta,
 ) -> Result<u64, StorageError> {
     if name != INDEX_FILE {
-        return verify_segment(&source).await;
+        return verify_segment(&source, |_| Ok(())).await;
     }
     Index::open(source).await?.verify(&meta.stats).await?;
     Ok(0)
 }
 
+/// Judges the encoding of a chunk.
+type EncodingCheck = fn(u8) -> Result<(), StorageError>;
+
 /// Checks all chunks of a segment and returns their number.
-async fn verify_segment(source: &Source) -> Result<u64, StorageError> {
+pub(crate) async fn verify_segment(
+    source: &Source,
+    check: EncodingCheck,
+) -> Result<u64, StorageError> {
     let head = source.read(0..SEGMENT_HEADER_BYTES).await?;
     check_segment_head(&head, source.name())?;
     let mut offset = SEGMENT_HEADER_BYTES;
     let mut chunks = 0;
     while offset < source.size() {
-        let (bytes, more) = verify_step(source, offset).await?;
+        let (bytes, more) = verify_step(source, offset, check).await?;
         offset += bytes;
         chunks += more;
         give_way().await;
@@ -91,7 +97,11 @@ async fn verify_segment(source: &Source) -> Result<u64, StorageError> {
 }
 
 /// Checks the chunks that are whole within one step. Returns their bytes and number.
-async fn verify_step(source: &Source, offset: u64) -> Result<(u64, u64), StorageError> {
+async fn verify_step(
+    source: &Source,
+    offset: u64,
+    check: EncodingCheck,
+) -> Result<(u64, u64), StorageError> {
     let end = (offset + STEP_BYTES).min(source.size());
     let bytes = source.read(offset..end).await?;
     let mut rest = bytes.as_ref();
@@ -99,6 +109,7 @@ async fn verify_step(source: &Source, offset: u64) -> Result<(u64, u64), Storage
     while let Some((framed, after)) = take_entry(rest) {
         let offset = offset + (bytes.len() - rest.len()) as u64;
         checked(framed, Origin { file: source.name(), offset })?;
+        check(framed[0])?;
         rest = after;
         chunks += 1;
     }

@@ -135,7 +135,7 @@ impl Importer<'_> {
         if bytes > NO_TOMBSTONES_BYTES || meta.stats.num_tombstones > 0 {
             return Err(StorageError::Invalid(TOMBSTONES.to_owned()));
         }
-        OpenBlock::verified(self.files.as_ref(), dir, meta).await
+        OpenBlock::verified(self.files.as_ref(), dir, meta, &self.target.labels).await
     }
 
     fn refuse(&mut self, dir: &Path, error: &StorageError) {

@@ -1,5 +1,6 @@
 //! A block on the disk that is imported. Its files stay open, because Prometheus may delete it.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -7,9 +8,12 @@ use journal::files::{File, Files, OpenMode};
 
 use crate::StorageError;
 use crate::block::format::{CHUNKS_DIR, INDEX_FILE, segment_path};
+use crate::block::index::Index;
 use crate::block::source::Source;
-use crate::block::verify::verify_file;
+use crate::block::verify::verify_segment;
 use crate::block::{BlockFile, BlockMeta, FileSource, META_FILE, SEGMENTS_MAX, ThanosMeta};
+use crate::chunk::{ENCODING_AGGREGATES, ENCODING_XOR2};
+use crate::series::ENCODING_XOR;
 
 /// The segments of a block in order, then its index.
 pub(super) struct OpenBlock {
@@ -24,11 +28,13 @@ pub(super) struct OpenFile {
 }
 
 impl OpenBlock {
-    /// Opens all files of a block, and then verifies every checksum.
+    /// Opens all files of a block, and then verifies every checksum, and that queries can read it
+    /// with these external labels.
     pub(super) async fn verified(
         files: &dyn Files,
         dir: &Path,
         meta: &BlockMeta,
+        labels: &BTreeMap<String, String>,
     ) -> Result<OpenBlock, StorageError> {
         let segments = (0..SEGMENTS_MAX as u32).map(segment_path);
         let segments = segments.take_while(|name| files.exists(&dir.join(name)).unwrap_or(true));
@@ -42,10 +48,13 @@ impl OpenBlock {
             block.files.push(OpenFile { name, file, bytes });
             sources.push(Source::Local(Box::new(FileSource::open(files, &path)?)));
         }
+        let index = Index::open(sources.pop().expect("the index is the last file")).await?;
+        check_labels(&index, labels).await?;
         let mut chunks = 0;
-        for (source, file) in sources.into_iter().zip(&block.files) {
-            chunks += verify_file(source, &file.name, meta).await?;
+        for source in &sources {
+            chunks += verify_segment(source, check_encoding).await?;
         }
+        index.verify(&meta.stats).await?;
         if chunks != meta.stats.num_chunks {
             let reason = format!("it has {chunks} chunks, the meta says {}", meta.stats.num_chunks);
             return Err(StorageError::corrupt(dir.display().to_string(), reason));
@@ -62,4 +71,31 @@ impl OpenBlock {
         }
         thanos.files.push(BlockFile { rel_path: META_FILE.to_owned(), size_bytes: None });
     }
+}
+
+/// An external label of a block replaces a series' own, so series would fall together.
+async fn check_labels(
+    index: &Index,
+    labels: &BTreeMap<String, String>,
+) -> Result<(), StorageError> {
+    for (name, value) in labels {
+        if let Some(own) = index.label_values(name).await?.iter().find(|own| *own != value) {
+            return Err(StorageError::Invalid(format!(
+                "series have their own label {name}={own:?}, which --label={name}={value} would \
+                 replace: leave that flag out, or give the label another name"
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Each query that meets a chunk of another encoding fails.
+fn check_encoding(encoding: u8) -> Result<(), StorageError> {
+    if matches!(encoding, ENCODING_XOR..=ENCODING_XOR2 | ENCODING_AGGREGATES) {
+        return Ok(());
+    }
+    Err(StorageError::Invalid(format!(
+        "it has chunks of encoding {encoding}, which queries cannot read. Prometheus writes 5 and \
+         6 with its feature histograms-st-encoding"
+    )))
 }

@@ -287,3 +287,32 @@ proptest! {
         prop_assert_eq!(found, expected.collect());
     }
 }
+
+#[tokio::test]
+async fn a_label_that_would_replace_that_of_a_series_is_refused() {
+    let mut world = World::new().await;
+    world.target.labels.insert("cluster".to_owned(), "eu".to_owned());
+    let told = world.import_text("m{cluster=\"logs\"} 1 1700000000\n", SORT_BYTES).await;
+    assert!(told[0].contains(r#"own label cluster="logs""#), "{told:?}");
+    assert_eq!(world.samples().await, BTreeSet::new());
+
+    let mut world = World::new().await;
+    world.target.labels.insert("cluster".to_owned(), "eu".to_owned());
+    let text = "m{cluster=\"eu\"} 1 1700000000\nn 1 1700000000\n";
+    assert_eq!(world.import_text(text, SORT_BYTES).await, ["imported"]);
+}
+
+#[tokio::test]
+async fn a_block_that_queries_cannot_read_is_refused() {
+    let world = World::new().await;
+    let segment = block(world.folder.path(), 1, &[1], &[]).join("chunks/000001");
+    let mut bytes = fs::read(&segment).unwrap();
+    // Behind the header and one byte of length: encoding, data and their checksum.
+    bytes[9] = 5;
+    let end = bytes.len() - 4;
+    let checksum = crc32c::crc32c(&bytes[9..end]);
+    bytes[end..].copy_from_slice(&checksum.to_be_bytes());
+    fs::write(&segment, bytes).unwrap();
+    let told = world.import(|_| {}).await;
+    assert!(told.len() == 1 && told[0].contains("chunks of encoding 5"), "{told:?}");
+}

@@ -61,7 +61,8 @@ impl Importer<'_> {
                 (self.report)(Progress::Present(&local));
             } else {
                 (self.report)(Progress::Begun(&local));
-                let block = OpenBlock::verified(self.files.as_ref(), &dir, &local).await?;
+                let labels = &self.target.labels;
+                let block = OpenBlock::verified(self.files.as_ref(), &dir, &local, labels).await?;
                 self.upload(&block, meta).await?;
             }
             self.files
