@@ -6,7 +6,7 @@
 use std::ops::Range;
 
 use proto::histogram::{CounterResetHint, FlatHistogram};
-use proto::{HashKey, STALE_NAN_BITS, Times, is_stale};
+use proto::{HashKey, STALE_NAN_BITS, SeriesId, Times, is_stale};
 
 use crate::defect::Stop;
 use crate::messages::Kind;
@@ -23,11 +23,17 @@ pub(crate) struct Origin<'a> {
 }
 
 impl<'a> Origin<'a> {
-    pub(crate) fn of(point: &Point<'a>) -> Origin<'a> {
+    /// `stream` is a hash of the point's resource, scope and metric.
+    pub(crate) fn of(point: &Point<'a>, stream: u64) -> Origin<'a> {
         let has_start = point.scalars.start_ns != 0;
-        let identity = has_start.then(|| HashKey::default().hash_bytes(point.message));
+        let identity = has_start.then(|| mix(stream, point.message));
         Origin { message: point.message, identity }
     }
+}
+
+/// A hash of another one and some bytes.
+pub(crate) fn mix(hash: u64, bytes: &[u8]) -> u64 {
+    SeriesId::of(bytes, hash).0 as u64
 }
 
 /// One sample of a series of deltas.

@@ -144,6 +144,8 @@ impl BoundLabels {
 pub(crate) struct Output<'a, 's> {
     pub sink: &'s mut dyn Sink,
     pub deltas: Deltas<'a>,
+    /// A hash of the current resource, scope and metric. Several of them may make one series.
+    pub stream: u64,
     times: Times,
     is_stale: bool,
     /// Set for a point of deltas.
@@ -153,12 +155,12 @@ pub(crate) struct Output<'a, 's> {
 impl<'a, 's> Output<'a, 's> {
     pub(crate) fn new(sink: &'s mut dyn Sink) -> Output<'a, 's> {
         let times = Times::default();
-        Output { sink, deltas: Deltas::default(), times, is_stale: false, origin: None }
+        Output { sink, deltas: Deltas::default(), stream: 0, times, is_stale: false, origin: None }
     }
 
     fn begin(&mut self, point: &Point<'a>, family: &Family) {
         self.is_stale = point.is_stale();
-        self.origin = family.is_delta.then(|| Origin::of(point));
+        self.origin = family.is_delta.then(|| Origin::of(point, self.stream));
         let is_gauge = matches!(family.shape, Shape::Gauge | Shape::UpDown);
         let has_start = !is_gauge && !family.is_delta && !self.is_stale;
         let start_ms = if has_start { milliseconds(point.scalars.start_ns) } else { 0 };

@@ -6,6 +6,7 @@ use proto::labels::{DELTA, METRIC_NAME, TEMPORALITY_LABEL, put_label};
 use proto::{MetricType, Times};
 
 use crate::defect::{ATTRIBUTES_MAX, Defect, Stop, shown};
+use crate::deltas::mix;
 use crate::labels::{Rank, SharedLabels};
 use crate::messages::{Attribute, Metric, Resource, Scope, repeated};
 use crate::series::{Output, PointWriter};
@@ -61,15 +62,21 @@ impl<'a> Walk<'a, '_> {
     fn resource(&mut self, message: &'a [u8]) -> Result<(), Stop> {
         let resource = Resource::of(message)?;
         let of_resource = unless_broken(self.context.set_resource(resource, self.settings))?;
+        let resource_hash =
+            repeated(message, "ResourceMetrics", 1).map_while(Result::ok).fold(0, mix);
         for scope_metrics in repeated(message, "ResourceMetrics", 2) {
             let scope_metrics = scope_metrics?;
+            let scope = repeated(scope_metrics, "ScopeMetrics", 1).map_while(Result::ok);
+            let scope_hash = scope.fold(resource_hash, mix);
             let mut of_scope = None;
             if self.settings.promote_scope_metadata {
                 let scope = Scope::of(scope_metrics)?;
                 of_scope = unless_broken(self.context.set_scope(scope, self.settings))?;
             }
             for metric in repeated(scope_metrics, "ScopeMetrics", 2) {
-                self.metric(&Metric::read(metric?)?, of_resource.as_ref().or(of_scope.as_ref()))?;
+                let metric = Metric::read(metric?)?;
+                self.out.stream = mix(scope_hash, metric.name);
+                self.metric(&metric, of_resource.as_ref().or(of_scope.as_ref()))?;
             }
         }
         let Some(times_ms) = self.accepted_ms.take() else { return Ok(()) };

@@ -1,5 +1,6 @@
 //! Deltas get their label, and those of one millisecond are added.
 
+use otlp::Settings;
 use serde_json::{Value, json};
 
 use crate::recorder::*;
@@ -77,4 +78,13 @@ fn native_histograms_are_added_at_the_lower_resolution() {
         let found = of_metrics(json!([metric("exponentialHistogram", 1, &points)]));
         assert_eq!(found.samples, [expected]);
     }
+}
+
+#[test]
+fn equal_intervals_of_two_scopes_are_added() {
+    let scopes = ["one", "other"].map(|name| {
+        json!({"scope": {"name": name}, "metrics": [metric("sum", 1, &[delta(1, 5_000_000, 2.0)])]})
+    });
+    let found = of_resource(json!({"scopeMetrics": scopes}), &Settings::default());
+    assert_eq!(found.samples, [format!("{TOTAL} 4 @5")]);
 }
