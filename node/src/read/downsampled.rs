@@ -8,6 +8,7 @@ use std::cmp::Reverse;
 use std::ops::Range;
 use std::sync::Arc;
 
+use proto::histogram::{CounterResetHint, FloatHistogram};
 use query::{Aggregate, Columns};
 use storage::chunk::{Aggregates, ChunkError, ENCODING_AGGREGATES};
 use storage::{ChunkView, resolution_rank};
@@ -83,16 +84,32 @@ pub fn read_downsampled(
         (share.window, Reverse(comparable), rank, Reverse(share.count))
     });
     shares.dedup_by_key(|share| share.window);
+    let is_counter = aggregate == Aggregate::Counter;
     let mut joint = Joint::default();
+    let mut total = HistogramTotal::default();
     for Share { source, values, .. } in shares {
         let Source { resolution_ms, values: own, .. } = &sources[source];
-        for at in values {
+        for at in values.clone() {
             let time_ms = own.timestamps[at];
             if time_ms.saturating_add(*resolution_ms) < start_ms || time_ms > end_ms {
                 continue;
             }
+            if let Some(histogram) = own.histograms.get(at).filter(|_| is_counter) {
+                // A reset splits a window. Its parts would seem to be a shorter interval.
+                let is_split = *resolution_ms > 0
+                    && at + 1 < values.end
+                    && own.timestamps[at + 1].div_euclid(*resolution_ms)
+                        == time_ms.div_euclid(*resolution_ms)
+                    && total.last.is_some();
+                let histogram = total.next(histogram);
+                if !is_split {
+                    columns.append(own, at..at + 1);
+                    columns.histograms.set(columns.len() - 1, histogram);
+                }
+                continue;
+            }
             columns.append(own, at..at + 1);
-            if aggregate == Aggregate::Counter {
+            if is_counter {
                 joint.add(&sources, source, at, columns);
             }
         }
@@ -130,12 +147,9 @@ struct Joint {
 }
 
 impl Joint {
-    /// Corrects the value that was just appended, unless it is a histogram.
+    /// Corrects the float that was just appended.
     fn add(&mut self, sources: &[Source], source: usize, at: usize, columns: &mut Columns) {
         let Some(value) = columns.values.last_mut() else { return };
-        if sources[source].values.histograms.get(at).is_some() {
-            return;
-        }
         if let Some((other, before, total)) = self.last
             && other != source
         {
@@ -144,6 +158,35 @@ impl Joint {
         }
         *value += self.more;
         self.last = Some((source, at, *value));
+    }
+}
+
+/// Makes a counter of histograms go on over its resets, as one of floats does.
+#[derive(Default)]
+struct HistogramTotal {
+    /// The last histogram, and the total up to it.
+    last: Option<(Arc<FloatHistogram>, Arc<FloatHistogram>)>,
+    /// The total before the last reset.
+    before: Option<Arc<FloatHistogram>>,
+}
+
+impl HistogramTotal {
+    fn next(&mut self, histogram: &Arc<FloatHistogram>) -> Arc<FloatHistogram> {
+        if histogram.counter_reset_hint == CounterResetHint::Gauge {
+            self.before = None;
+        } else if let Some((last, total)) = self.last.take()
+            && histogram.is_reset_after(&last)
+        {
+            self.before = Some(total);
+        }
+        // Custom and exponential buckets cannot be added. Such a change stays a reset.
+        let sum = self.before.as_deref().cloned().and_then(|mut sum| {
+            sum.add(histogram).ok()?;
+            Some(Arc::new(FloatHistogram { counter_reset_hint: CounterResetHint::Unknown, ..sum }))
+        });
+        let total = sum.unwrap_or_else(|| Arc::clone(histogram));
+        self.last = Some((Arc::clone(histogram), Arc::clone(&total)));
+        total
     }
 }
 

@@ -57,9 +57,12 @@ fn merged_and_downsampled_histograms_give_the_same_answers() {
             (windows < sent.len()).then_some(()).ok_or(format!("{windows}"))
         });
         assert_eq!(ask("sum_over_time(m[5d])", *resolution_ms), total);
-        let rate = ask("histogram_count(rate(m[5d])) * 150", *resolution_ms);
-        let rate: f64 = rate["value"][1].as_str().unwrap().parse().unwrap();
-        assert!((rate - 3.0).abs() < 0.01, "{rate} observations a sample at {resolution_ms} ms");
+        // The short range has the second reset, 83 hours after the start.
+        for range in ["m[5d]", "m[3h] offset 35h10m"] {
+            let rate = ask(&format!("histogram_count(rate({range})) * 150"), *resolution_ms);
+            let rate: f64 = rate["value"][1].as_str().unwrap().parse().unwrap();
+            assert!((rate - 3.0).abs() < 0.01, "{range} at {resolution_ms} ms: {rate} a sample");
+        }
     }
 
     let Some(promtool) = parts::program("promtool3") else { return };
