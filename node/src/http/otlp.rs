@@ -103,7 +103,8 @@ impl Exported {
             warning.map_or_else(|| encoding.success(), |text| encoding.partial_success(0, &text))
         } else if outcome.samples == 0 {
             status = StatusCode::BAD_REQUEST;
-            encoding.status(status.as_u16(), rejection_text(rejections).trim_end())
+            let reasons = rejections.named.join("\n");
+            encoding.status(status.as_u16(), &format!("no point was accepted: {reasons}"))
         } else {
             // Limits and conflicts count samples, and a classic histogram's point has several.
             let points = rejections.count.min(counts.points);

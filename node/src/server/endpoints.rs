@@ -139,7 +139,7 @@ pub(super) fn is_routed(request: &HttpRequest) -> bool {
 /// Answers a request that no route takes.
 pub(crate) async fn unrouted(request: HttpRequest) -> HttpResponse {
     if !is_routed(&request) {
-        return not_found();
+        return not_found_at(request.path());
     }
     let is_change = matches!(Need::of(request.path()), Need::Write | Need::Admin);
     let allowed = if is_change || request.path() == "/api/v1/read" { "POST" } else { "GET" };
@@ -168,6 +168,17 @@ pub(crate) fn write_refusal(
 /// Grafana looks for this text.
 pub(super) fn not_found() -> HttpResponse {
     HttpResponse::NotFound().content_type("text/plain; charset=utf-8").body("404 page not found\n")
+}
+
+/// Names the port of a path that the other one has.
+fn not_found_at(path: &str) -> HttpResponse {
+    let flag = match endpoint_of(path) {
+        Some((_, Need::Write)) => "--remote-write.address",
+        Some(("/api/v1/read" | "/federate", _)) => "--http-address",
+        _ => return not_found(),
+    };
+    let text = format!("404 page not found\nthis path is on the port of {flag}\n");
+    HttpResponse::NotFound().content_type("text/plain; charset=utf-8").body(text)
 }
 
 /// Redirects a known path with doubled slashes, which come from base URLs that end with one. To

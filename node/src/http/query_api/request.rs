@@ -45,6 +45,13 @@ impl QueryApi {
         request: &HttpRequest,
         params: &Params,
     ) -> Result<(QueryOptions, bool), ApiError> {
+        // A scrape configuration has its parameters as lists.
+        if params.all("tenant").nth(1).is_some() {
+            return Err(invalid(
+                "tenant",
+                "give it once; for several tenants, match on their label",
+            ));
+        }
         let mut options = self.options(request, params)?;
         options.partial_response = false;
         let hides_tenant = !params.flag("tenant_label", true)?;

@@ -71,6 +71,7 @@ async fn a_refused_remote_read_is_told_the_cause() {
         ("", vec![0xff, 0xff, 0xff, 0xff, 0x0f], 413, "1048576 bytes"),
         ("", vec![0; (1 << 20) + 1], 413, "1048576 bytes"),
         ("?tenant_label=false", read_body(&["x"], SAMPLES), 400, "needs one tenant"),
+        ("?tenant=a&tenant=b", read_body(&["x"], SAMPLES), 400, "give it once"),
     ] {
         let found = post(parts(three(&[1, 2])), &format!("/api/v1/read{parameters}"), body).await;
         let text = String::from_utf8_lossy(&found.1);
