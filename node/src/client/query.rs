@@ -73,6 +73,8 @@ struct Element {
 #[derive(Deserialize)]
 struct Range {
     metric: BTreeMap<String, String>,
+    /// A series of native histograms has none.
+    #[serde(default)]
     values: Vec<(f64, String)>,
 }
 
@@ -167,6 +169,13 @@ mod tests {
         let (rows, warnings) = parse::<Element>(body, "vector").unwrap();
         assert_eq!(warnings, ["one node is missing"]);
         assert_eq!((rows[0].metric["tenant_id"].as_str(), rows[0].value.1.as_str()), ("a", "1"));
+    }
+
+    #[test]
+    fn a_series_of_histograms_has_no_floats() {
+        let body = br#"{"status":"success","data":{"resultType":"matrix",
+            "result":[{"metric":{},"histograms":[[1.5,{"count":"0","sum":"0"}]]}]}}"#;
+        assert_eq!(parse::<Range>(body, "matrix").unwrap().0[0].values, []);
     }
 
     #[test]
