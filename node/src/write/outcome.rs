@@ -86,7 +86,9 @@ impl Rejections {
             }
             None => {
                 let text = why();
-                self.add(count, || text.clone());
+                // Equal texts of another reason may have used up the tries of `add`.
+                self.count += count;
+                self.name(text.clone());
                 self.by_reason.push(Rejected { reason, count, text });
             }
         }
