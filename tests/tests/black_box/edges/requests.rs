@@ -23,11 +23,11 @@ fn node_with_users() -> Cluster {
 fn every_refused_write_and_failed_query_is_counted() {
     let cluster = node_with_users();
     let node = &cluster.nodes[0];
-    let version_2 = "application/x-protobuf;proto=io.prometheus.write.v2.Request";
+    let version_3 = "application/x-protobuf;proto=io.prometheus.write.v3.Request";
     for (path, headers, code) in [
         (write::RECEIVE, &[("Authorization", "Bearer old")][..], 401),
         (write::RECEIVE, &[READER], 403),
-        (write::RECEIVE, &[WRITER, ("Content-Type", version_2)], 415),
+        (write::RECEIVE, &[WRITER, ("Content-Type", version_3)], 415),
         (write::RECEIVE, &[WRITER, (write::TENANT_HEADER, "a/b")], 400),
         ("/api/v1/mistyped", &[WRITER], 404),
         (write::RECEIVE, &[WRITER], 204),
