@@ -62,7 +62,7 @@ impl Store {
         cluster
     }
 
-    fn pass_suite(&self) {
+    fn pass_suite(&self) -> Cluster {
         let cluster = self.start_node();
         let node = &cluster.nodes[0];
         let history = History::new("small", 2, 3);
@@ -100,6 +100,7 @@ impl Store {
             let count = metrics.lines().find_map(|line| line.strip_prefix(&series));
             assert!(count.is_some_and(|count| count != "0"), "{series}{count:?}");
         }
+        cluster
     }
 }
 
@@ -121,9 +122,13 @@ fn send_large(node: &Node, start_ms: i64) {
 #[test]
 fn a_directory_passes() {
     let folder = tempfile::tempdir().unwrap();
-    Store { yaml: tests::cluster::bucket_yaml(folder.path()), ..Store::default() }.pass_suite();
-    let entries = std::fs::read_dir(folder.path()).unwrap().count();
-    assert_eq!(entries, RESOLUTIONS_MS.len() + 1, "deleted blocks leave no folder");
+    let store = Store { yaml: tests::cluster::bucket_yaml(folder.path()), ..Store::default() };
+    // Its node may still be deleting.
+    let _cluster = store.pass_suite();
+    wait_for("deleted blocks to leave no folder", LIMIT, || {
+        let entries = std::fs::read_dir(folder.path()).unwrap().count();
+        (entries == RESOLUTIONS_MS.len() + 1).then_some(()).ok_or(format!("{entries} entries"))
+    });
 }
 
 #[test]
