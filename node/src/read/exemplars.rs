@@ -60,9 +60,12 @@ impl Fanout {
         selectors: &[Vec<Matcher>],
         times: TimeRange,
     ) -> Result<Found<Vec<SeriesExemplars>>, ReadError> {
+        let view = self.sources.views.view();
         // An earlier build would answer with samples.
         if !self.sources.views.stores_exemplars() {
-            return Ok(Found::default());
+            // A node that joins has an old state, too.
+            let warnings = self.warnings_of_state(view)?.into_iter().collect();
+            return Ok(Found { items: Vec::new(), warnings });
         }
         let asked = selectors.iter().map(|matchers| {
             self.shown_series(Selection { exemplars: true, ..self.selection(matchers, times) })
@@ -110,4 +113,35 @@ fn read_series(
         budget.take(std::mem::take(&mut bytes) as u64)?;
     }
     Ok(SeriesExemplars { labels, exemplars: exemplars.into_iter().collect() })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::read::fakes::{fanout, sources};
+    use crate::read::sources::{ReadView, Views};
+
+    struct OldState(ReadView);
+
+    impl Views for OldState {
+        fn view(&self) -> ReadView {
+            self.0.clone()
+        }
+
+        fn stores_exemplars(&self) -> bool {
+            false
+        }
+    }
+
+    #[tokio::test]
+    async fn only_a_node_with_a_lease_knows_that_there_are_no_exemplars_yet() {
+        for (is_lease_valid, warnings) in [(true, 0), (false, 1)] {
+            let mut sources = sources(3, 2, Vec::new());
+            sources.views = Arc::new(OldState(ReadView { is_lease_valid, ..sources.views.view() }));
+            let found = fanout(sources, u64::MAX).exemplars(&[], TimeRange::ALWAYS).await.unwrap();
+            assert_eq!((found.items.len(), found.warnings.len()), (0, warnings));
+        }
+    }
 }

@@ -144,6 +144,12 @@ impl Fanout {
         self.conclude(&view, times, replies)
     }
 
+    /// The warnings of an answer that comes from this node's state of the cluster alone.
+    pub(super) fn warnings_of_state(&self, view: ReadView) -> Result<Vec<String>, ReadError> {
+        let view = ReadView { rings: Vec::new(), ..view };
+        Ok(self.conclude::<()>(&view, TimeRange::TIMELESS, Vec::new())?.warnings)
+    }
+
     /// Takes the rings that cannot have the tenants' samples out of a view, so that their trouble
     /// neither flags nor delays the answer.
     fn take_other_rings(
