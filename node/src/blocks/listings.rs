@@ -179,6 +179,11 @@ impl Listings {
         known.at.is_some() && known.full_ms >= since_ms && !self.is_from_future(&known)
     }
 
+    /// Whether a list of all blocks has begun since this cluster time, and was overtaken.
+    pub(crate) fn was_overtaken(&self, since_ms: i64) -> bool {
+        self.overtaken_ms.load(Ordering::Relaxed) >= since_ms
+    }
+
     /// Whether a list of another node was missing lately. While the bucket is changed node by node,
     /// the others do not see what this node uploads.
     pub(super) fn has_lost_list(&self, within: Duration) -> bool {
