@@ -32,12 +32,15 @@ pub fn check(
     let state = newest_state(fleet);
     let Some(list) = &state.bucket_list else { return Ok(()) };
     let ulid = Ulid::from_string(&list.key).unwrap_or_default();
-    let cluster = state.cluster_id.map(|id| id.to_string()).unwrap_or_default();
-    let files = Arc::<MemoryFiles>::default();
-    let copies = CacheDir { files, dir: "/".into(), blocking: Blocking::inline() };
-    let lists = SavedLists::new(store.truth(), cluster, copies);
-    let loaded = lists.load(ListKey { ulid, crc32c: list.crc32c }).now_or_never();
-    let loaded = loaded.expect("a store in memory never waits").ok().flatten();
+    // After a recovery the state still names the last list of the former cluster.
+    let mut clusters = [state.cluster_id, state.former_cluster_id].into_iter().flatten();
+    let loaded = clusters.find_map(|cluster| {
+        let files = Arc::<MemoryFiles>::default();
+        let copies = CacheDir { files, dir: "/".into(), blocking: Blocking::inline() };
+        let lists = SavedLists::new(store.truth(), cluster.to_string(), copies);
+        let loaded = lists.load(ListKey { ulid, crc32c: list.crc32c }).now_or_never();
+        loaded.expect("a store in memory never waits").ok().flatten()
+    });
     let listed = loaded.map(|listing| listing.ulids().map(|ulid| ulid.to_string()).collect());
     check_whole(&list.key, listed.as_ref())?;
     shared.checked("I10");
