@@ -54,9 +54,12 @@ fn a_tenant_is_gone_also_from_a_node_that_was_away_and_its_name_works_again() {
     }
     wait_written(&cluster.nodes[0], "old");
     wait_in_bucket(&cluster, &gone);
-    let refused = cluster.nodes[0].ask(&["tenant", "delete", "gone"]);
-    let text = String::from_utf8_lossy(&refused.stderr);
-    assert!(!refused.status.success() && text.contains("blocks in the bucket"), "{text}");
+    wait_for("the node to list the bucket", LIMIT, || {
+        let refused = cluster.nodes[0].ask(&["tenant", "delete", "gone"]);
+        let text = String::from_utf8_lossy(&refused.stderr).into_owned();
+        assert!(!refused.status.success(), "{text}");
+        text.contains("blocks in the bucket").then_some(()).ok_or(text)
+    });
     assert_eq!(names(&cluster.nodes[1]), json!(["m", "old"]));
 
     cluster.nodes[2].kill();
