@@ -1,6 +1,7 @@
 //! Decoding a realistic request: 2,000 samples of as many series with 12 labels each, from the
 //! uncompressed body to series ids, and the columnar record that goes to journal and peers.
 
+use bytes::Bytes;
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use proto::remote_write::{Entry, Part, RequestWriter, Value, v2, walk};
 use proto::{Epoch, Labels, SampleBatch, SeriesId, TenantName, Times};
@@ -8,7 +9,7 @@ use proto::{Epoch, Labels, SampleBatch, SeriesId, TenantName, Times};
 const SERIES: u64 = 2_000;
 
 /// The request in 1.0 and in 2.0.
-fn bodies() -> [Vec<u8>; 2] {
+fn bodies() -> [Bytes; 2] {
     let mut writer_2 = v2::RequestWriter::default();
     let mut writer = RequestWriter::default();
     for i in 0..SERIES {
@@ -21,17 +22,17 @@ fn bodies() -> [Vec<u8>; 2] {
         let samples = &[(Times::at(1_700_000_000_000), i as f64)];
         writer_2.series(&labels, v2::Series { samples, ..v2::Series::default() });
     }
-    [writer.as_bytes().to_vec(), writer_2.to_bytes()]
+    [writer.as_bytes().to_vec(), writer_2.to_bytes()].map(Bytes::from)
 }
 
-fn decode_2(body: &[u8], batch: &mut SampleBatch) {
+fn decode_2(body: &Bytes, batch: &mut SampleBatch) {
     batch.clear();
     let request = v2::Request::parse(body).expect("the body is valid");
     let symbols = request.symbols();
-    let mut labels = Vec::new();
+    let mut labels = v2::WrittenLabels::default();
     for series in request.series().flatten() {
-        symbols.write_labels(&series, &mut labels).expect("the references are valid");
-        batch.push_series(SeriesId::of(&labels, 7));
+        labels.write(&symbols, &series).expect("the references are valid");
+        batch.push_series(SeriesId::of(labels.entries(), 7));
         for entry in series.entries() {
             if let Ok(Entry::Sample(times, value)) = entry {
                 batch.push_sample(times.time_ms, value);

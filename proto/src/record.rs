@@ -113,6 +113,29 @@ impl SampleBatch {
         }
     }
 
+    /// Adds a series with its samples.
+    #[inline]
+    pub fn push_columns(&mut self, id: SeriesId, timestamps: &[i64], values: &[f64]) {
+        self.ids.push(id);
+        self.counts.push(timestamps.len() as u32);
+        // Most series have one sample, and a copy of any length is a call.
+        if let ([timestamp_ms], [value]) = (timestamps, values) {
+            self.timestamps.push(*timestamp_ms);
+            self.values.push(*value);
+        } else if !timestamps.is_empty() {
+            self.timestamps.extend_from_slice(timestamps);
+            self.values.extend_from_slice(values);
+        }
+    }
+
+    /// Makes room for so many more series with one sample each.
+    pub fn reserve(&mut self, series: usize) {
+        self.ids.reserve(series);
+        self.counts.reserve(series);
+        self.timestamps.reserve(series);
+        self.values.reserve(series);
+    }
+
     /// Number of series entries.
     pub fn series(&self) -> usize {
         self.ids.len()
@@ -138,7 +161,7 @@ impl SampleBatch {
     pub fn encode(&self, out: &mut Vec<u8>) {
         debug_assert_eq!(self.ids.len(), self.counts.len());
         debug_assert_eq!(self.timestamps.len(), self.values.len());
-        let mut plain = Vec::with_capacity(self.ids.len() * 40 + 64);
+        let mut plain = Vec::with_capacity(self.ids.len() * 40 + self.histograms.bytes() + 64);
         put_head(&mut plain, &self.tenant, self.epoch);
         self.encode_columns(&mut plain);
         put_uvarint(&mut plain, self.labels.len() as u64);
@@ -154,23 +177,21 @@ impl SampleBatch {
         seal(out, KIND_SAMPLES, &plain);
     }
 
-    /// Ids, counts, zig-zag deltas of time, values as bits xor the value before.
+    /// Ids, counts, zig-zag deltas of time, and the bits of the values.
     fn encode_columns(&self, plain: &mut Vec<u8>) {
         put_uvarint(plain, self.ids.len() as u64);
-        for id in &self.ids {
-            plain.extend_from_slice(&id.to_bytes());
-        }
-        for count in &self.counts {
-            put_uvarint(plain, u64::from(*count));
+        plain.extend(self.ids.iter().flat_map(|id| id.to_bytes()));
+        if self.counts.iter().all(|count| *count < 0x80) {
+            plain.extend(self.counts.iter().map(|count| *count as u8));
+        } else {
+            self.counts.iter().for_each(|count| put_uvarint(plain, u64::from(*count)));
         }
         let mut previous = 0i64;
         for t in &self.timestamps {
             put_varint(plain, t.wrapping_sub(previous));
             previous = *t;
         }
-        for v in &self.values {
-            plain.extend_from_slice(&v.to_bits().to_le_bytes());
-        }
+        plain.extend(self.values.iter().flat_map(|value| value.to_le_bytes()));
     }
 
     /// Reads a record of samples. Every count and label set is checked.

@@ -13,7 +13,10 @@ use crate::histogram::FlatHistogram;
 use crate::labels::{Labels, LabelsBuilder, LabelsError};
 use crate::record::{MetadataEntry, MetricType};
 use crate::varint::{put_uvarint, take_bytes};
-use crate::wire::{Field, put_bytes_field, put_double_field, put_varint_field, take_field};
+use crate::wire::{
+    Field, put_bytes_field, put_double_field, put_varint_field, take_expected, take_field,
+    take_fixed64,
+};
 use crate::{Exemplar, Times};
 
 pub use histogram::{put_histogram, read_histogram};
@@ -83,6 +86,7 @@ pub struct Walk<'a> {
 impl<'a> Iterator for Walk<'a> {
     type Item = Result<Part<'a>, WalkError>;
 
+    #[inline]
     fn next(&mut self) -> Option<Self::Item> {
         while !self.rest.is_empty() {
             let offset = self.total - self.rest.len();
@@ -101,6 +105,7 @@ impl<'a> Iterator for Walk<'a> {
 
 impl<'a> Walk<'a> {
     /// Takes one field; `None` for a field that is not used here.
+    #[inline]
     fn step(&mut self, offset: usize) -> Result<Option<Part<'a>>, WalkError> {
         let fail = |what| WalkError { what, offset };
         match take_field(&mut self.rest).ok_or(fail("a broken field"))? {
@@ -127,6 +132,7 @@ impl<'a> RawSeries<'a> {
     }
 
     /// The same, with the messages of exemplars and histograms.
+    #[inline]
     pub fn entries(&self) -> Entries<'a> {
         Entries { rest: self.fields, offset: self.offset }
     }
@@ -212,7 +218,7 @@ impl<'a> Iterator for Entries<'a> {
     #[inline]
     fn next(&mut self) -> Option<Self::Item> {
         while !self.rest.is_empty() {
-            let entry = match take_field(&mut self.rest) {
+            let entry = match take_sample_or_field(&mut self.rest) {
                 Some((2, Field::Bytes(sample))) => read_sample(sample)
                     // Only 2.0 has start timestamps.
                     .map(|(times, value)| Entry::Sample(Times::at(times.time_ms), value)),
@@ -231,10 +237,26 @@ impl<'a> Iterator for Entries<'a> {
     }
 }
 
+/// Both versions have the same key for a sample, which most fields of a series are.
+#[inline(always)]
+fn take_sample_or_field<'a>(fields: &mut &'a [u8]) -> Option<(u64, Field<'a>)> {
+    match take_expected(fields, 0x12) {
+        Some(sample) => Some((2, Field::Bytes(sample))),
+        None => take_field(fields),
+    }
+}
+
 #[inline(always)]
 fn read_sample(mut sample: &[u8]) -> Option<(Times, f64)> {
     let mut times = Times::default();
     let mut value = 0.0;
+    if let [0x09, rest @ ..] = sample {
+        sample = rest;
+        value = f64::from_bits(take_fixed64(&mut sample)?);
+    }
+    if let Some(time_ms) = take_usual_time(&mut sample) {
+        times.time_ms = time_ms;
+    }
     while !sample.is_empty() {
         match take_field(&mut sample)? {
             (1, Field::Fixed64(bits)) => value = f64::from_bits(bits),
@@ -245,6 +267,19 @@ fn read_sample(mut sample: &[u8]) -> Option<(Times, f64)> {
         }
     }
     Some((times, value))
+}
+
+/// Takes the timestamp of a sample if its varint has six bytes, as from 1971 to 2109.
+#[inline(always)]
+fn take_usual_time(sample: &mut &[u8]) -> Option<i64> {
+    let (&[0x10, a, b, c, d, e, f], rest) = sample.split_first_chunk()? else { return None };
+    let word = u64::from_le_bytes([a, b, c, d, e, f, 0, 0]);
+    if word & 0x8080_8080_8080 != 0x0080_8080_8080 {
+        return None;
+    }
+    *sample = rest;
+    let pairs = word & 0x007f_007f_007f | (word & 0x7f00_7f00_7f00) >> 1;
+    Some((pairs & 0x3fff | pairs >> 2 & 0x3fff << 14 | pairs >> 4 & 0x3fff << 28) as i64)
 }
 
 /// Reads an exemplar of 1.0: its timestamp and value. `labels` gets its label entries. `None` if
@@ -280,6 +315,7 @@ fn read_exemplar_with(
 }
 
 /// Splits a `TimeSeries` into its label entries and the rest.
+#[inline]
 fn raw_series(series: &[u8], offset: usize) -> Result<RawSeries<'_>, WalkError> {
     let fail = |what| WalkError { what, offset };
     let mut rest = series;

@@ -34,10 +34,13 @@ pub fn take_uvarint(input: &mut &[u8]) -> Option<u64> {
         *input = rest;
         return Some(u64::from(*first & 0x7f) | u64::from(*second) << 7);
     }
-    take_long_uvarint(input)
+    let (value, length) = long_uvarint(input)?;
+    *input = &input[length..];
+    Some(value)
 }
 
-fn take_long_uvarint(input: &mut &[u8]) -> Option<u64> {
+/// Value and length. It takes no `&mut`, which would keep each caller's slice out of registers.
+fn long_uvarint(input: &[u8]) -> Option<(u64, usize)> {
     let mut value = 0u64;
     for (i, &byte) in input.iter().enumerate().take(10) {
         if i == 9 && byte > 1 {
@@ -45,27 +48,26 @@ fn take_long_uvarint(input: &mut &[u8]) -> Option<u64> {
         }
         value |= u64::from(byte & 0x7f) << (7 * i);
         if byte < 0x80 {
-            *input = &input[i + 1..];
-            return Some(value);
+            return Some((value, i + 1));
         }
     }
     None
 }
 
 /// Takes a zig-zag varint from the front of `input`; see [`take_uvarint`].
-#[inline]
+#[inline(always)]
 pub fn take_varint(input: &mut &[u8]) -> Option<i64> {
     let raw = take_uvarint(input)?;
     Some((raw >> 1) as i64 ^ -((raw & 1) as i64))
 }
 
 /// Takes a varint length and that many bytes from the front of `input`.
-#[inline]
+#[inline(always)]
 pub fn take_bytes<'a>(input: &mut &'a [u8]) -> Option<&'a [u8]> {
     let mut rest = *input;
     let length = usize::try_from(take_uvarint(&mut rest)?).ok()?;
-    let taken = rest.get(..length)?;
-    *input = &rest[length..];
+    let (taken, after) = rest.split_at_checked(length)?;
+    *input = after;
     Some(taken)
 }
 

@@ -33,6 +33,16 @@ pub fn take_field<'a>(input: &mut &'a [u8]) -> Option<(u64, Field<'a>)> {
     (key >> 3 != 0).then_some((key >> 3, field))
 }
 
+/// Takes the text or message at the front if its key is this byte. Where senders keep an order of
+/// fields, that is several times as fast as [`take_field`].
+#[inline(always)]
+pub fn take_expected<'a>(input: &mut &'a [u8], key: u8) -> Option<&'a [u8]> {
+    let mut rest = input.strip_prefix(&[key])?;
+    let bytes = take_bytes(&mut rest)?;
+    *input = rest;
+    Some(bytes)
+}
+
 /// Takes eight little-endian bytes off the front.
 #[inline]
 pub fn take_fixed64(input: &mut &[u8]) -> Option<u64> {

@@ -31,7 +31,6 @@ pub mod options;
 mod partition;
 mod parts;
 mod postings;
-mod prefetch;
 mod replay;
 mod scan;
 mod select;
@@ -144,14 +143,16 @@ impl Head {
         let needed_from = state.checkpoint.max(Position(1));
         let journal_options =
             journal::Options { progress, needed_from, position_floor, ..options.journal };
-        let (journal, recovery) = Journal::open(
+        let (journal, mut recovery) = Journal::open(
             files.clone(),
             &dir.join(JOURNAL_DIRECTORY),
             journal_options,
             &mut |position, frame| replay.take(position, frame),
         )?;
         let without_checkpoint = replay.without_checkpoint();
-        let Restored { partitions, metadata, exemplars, stats: replay_stats } = replay.finish();
+        let Restored { partitions, metadata, exemplars, stats: replay_stats, malformed } =
+            replay.finish();
+        recovery.damaged.extend(malformed);
         // Without the lost frames a part may get its number a second time, and a cut would take
         // the old block for that of the new samples.
         if recovery.damaged.iter().any(|damage| !damage.maybe_unsynced) {
@@ -263,10 +264,16 @@ impl Head {
     /// that the batch's series had in the original.
     pub fn scatter(&self, batch: &SampleBatch) -> Vec<(usize, SampleBatch, Vec<u32>)> {
         let count = self.partitions();
-        let mut pieces: Vec<_> = (0..count)
-            .map(|n| (n, SampleBatch::new(batch.tenant.clone(), batch.epoch), Vec::new()))
-            .collect();
-        pieces.iter_mut().for_each(|(_, piece, _)| piece.beyond_quota = batch.beyond_quota);
+        // Ids spread evenly, so few pieces have to grow.
+        let expected = batch.series() * 5 / (4 * count);
+        let empty_piece = |number| {
+            let mut piece = SampleBatch::new(batch.tenant.clone(), batch.epoch);
+            piece.beyond_quota = batch.beyond_quota;
+            piece.reserve(expected);
+            piece.histograms.reserve_like(&batch.histograms, expected);
+            (number, piece, Vec::with_capacity(expected))
+        };
+        let mut pieces: Vec<_> = (0..count).map(empty_piece).collect();
         let mut labels = batch.labels.iter().peekable();
         for (index, id, timestamps, values) in batch.iter() {
             let (_, piece, origins) = &mut pieces[id.partition(count)];
@@ -277,10 +284,7 @@ impl Head {
             origins.push(index as u32);
             let histograms = batch.histograms.of_series(index);
             piece.histograms.extend(piece.ids.len(), &batch.histograms, histograms);
-            piece.ids.push(id);
-            piece.counts.push(timestamps.len() as u32);
-            piece.timestamps.extend_from_slice(timestamps);
-            piece.values.extend_from_slice(values);
+            piece.push_columns(id, timestamps, values);
         }
         pieces.retain(|(_, piece, _)| !piece.ids.is_empty());
         pieces

@@ -12,6 +12,7 @@ pub mod import;
 pub mod merge;
 pub mod objstore;
 pub mod packed;
+mod prefetch;
 pub mod series;
 pub mod timeline;
 

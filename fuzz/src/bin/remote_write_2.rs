@@ -3,7 +3,7 @@
 #![no_main]
 
 use proto::histogram::FlatHistogram;
-use proto::remote_write::v2::{Request, RequestWriter, Series};
+use proto::remote_write::v2::{Request, RequestWriter, Series, WrittenLabels};
 use proto::remote_write::{Entry, parse_labels, read_histogram};
 use proto::{MetadataEntry, MetricType, Times};
 
@@ -26,14 +26,19 @@ fn body(histogram: FlatHistogram) -> Vec<u8> {
 }
 
 libfuzzer_sys::fuzz_target!(init: fuzz::seed(fuzz::histograms().map(body)), |bytes: &[u8]| {
-    let Ok(request) = Request::parse(bytes) else { return };
+    let body = bytes.to_vec().into();
+    let Ok(request) = Request::parse(&body) else { return };
     let symbols = request.symbols();
     let mut histogram = FlatHistogram::default();
     let mut labels = Vec::new();
+    let mut written = WrittenLabels::default();
     for series in request.series().flatten() {
-        if let Ok(name) = symbols.write_labels(&series, &mut labels) {
+        let mut alone = WrittenLabels::default();
+        let name = written.write(&symbols, &series);
+        assert_eq!((name, written.entries()), (alone.write(&symbols, &series), alone.entries()));
+        if let Ok(name) = name {
             assert!(name.is_none_or(|name| symbols.get(name).is_ok()));
-            parse_labels(&labels).iter().for_each(fuzz::check_labels);
+            parse_labels(written.entries()).iter().for_each(fuzz::check_labels);
         }
         for entry in series.entries().flatten() {
             match entry {

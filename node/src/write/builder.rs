@@ -1,6 +1,5 @@
 //! Collects the series of one write, within the size limits of its tenant and the memory budget.
 
-use bytes::BytesMut;
 use proto::{KeyedMap, Labels, MetadataEntry, MetricType, TenantName, Times};
 use tokio::time::Instant;
 
@@ -8,13 +7,13 @@ use super::SeriesWriter;
 use super::ingester::{Ingester, WriteError, no_room};
 use super::metadata::{MetadataKey, key_of};
 use super::request::{
-    AcceptedTime, METADATA_ENTRIES_MAX, METADATA_ENTRY_BYTES_MAX, REQUEST_SERIES_MAX, Request,
-    SeriesRules,
+    AcceptedTime, LabelSpans, METADATA_ENTRIES_MAX, METADATA_ENTRY_BYTES_MAX, REQUEST_SERIES_MAX,
+    Request, SeriesRules,
 };
 use crate::tenants::fair_budget::Held;
 use crate::tenants::limits::TenantLimits;
 
-/// Labels are kept in buffers of this size, and small amounts of memory are reserved in such steps.
+/// Small amounts of memory are reserved in such steps.
 const STEP_BYTES: usize = 64 << 10;
 
 /// A write that is being decoded. Samples that can never be accepted are no error here: the outcome
@@ -31,8 +30,6 @@ pub struct RequestBuilder<'a> {
     decoded_bytes: usize,
     /// How many of [`Request::rich_bytes`] are among them.
     rich_bytes: usize,
-    /// The rest of the buffer for labels.
-    labels: BytesMut,
     /// The entries that [`RequestBuilder::metadata`] added.
     metadata: KeyedMap<MetadataKey, ()>,
     began: Instant,
@@ -60,7 +57,6 @@ impl<'a> RequestBuilder<'a> {
             body_bytes: 0,
             decoded_bytes: 0,
             rich_bytes: 0,
-            labels: BytesMut::new(),
             metadata: KeyedMap::default(),
             began: Instant::now(),
         }
@@ -77,7 +73,7 @@ impl<'a> RequestBuilder<'a> {
         self.reserve_body(labels.as_bytes().len() + size_of_val(samples))?;
         let mut writer = SeriesWriter::new(&mut self.request, &self.rules, labels.as_bytes());
         samples.iter().for_each(|(time_ms, value)| writer.sample(Times::at(*time_ms), *value));
-        writer.finish(|| labels.to_bytes());
+        writer.finish(|spans| spans.push_copy(labels.as_bytes()));
         Ok(())
     }
 
@@ -89,16 +85,21 @@ impl<'a> RequestBuilder<'a> {
         labels: &[u8],
         fill: impl FnOnce(&mut SeriesWriter<'_>),
     ) -> Result<(), WriteError> {
+        self.series_kept_by(labels, |spans| spans.push_copy(labels), fill)
+    }
+
+    /// The same for labels that `keep` adds.
+    #[inline]
+    pub(super) fn series_kept_by(
+        &mut self,
+        labels: &[u8],
+        keep: impl FnOnce(&mut LabelSpans),
+        fill: impl FnOnce(&mut SeriesWriter<'_>),
+    ) -> Result<(), WriteError> {
         self.check_series()?;
         let mut writer = SeriesWriter::new(&mut self.request, &self.rules, labels);
         fill(&mut writer);
-        writer.finish(|| {
-            if self.labels.capacity() < labels.len() {
-                self.labels = BytesMut::with_capacity(labels.len().max(STEP_BYTES));
-            }
-            self.labels.extend_from_slice(labels);
-            self.labels.split().freeze()
-        });
+        writer.finish(keep);
         let grown = self.take_rich_bytes();
         self.reserve(labels.len() + grown)
     }

@@ -1,6 +1,7 @@
 //! Hands the series of both versions of remote write to a request.
 
 use std::borrow::Cow;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use proto::histogram::{FlatHistogram, InvalidHistogram};
@@ -12,7 +13,7 @@ use proto::remote_write::{
 use proto::{MetricType, Times};
 
 use super::builder::check_count;
-use super::request::{REQUEST_SERIES_MAX, Request, SeriesRules, is_young, short_name_of};
+use super::request::{REQUEST_SERIES_MAX, Request, SeriesRules, Source, is_young, short_name_of};
 use super::{RequestBuilder, SeriesWriter, WriteError};
 
 const BROKEN_EXEMPLAR: &str = "an exemplar is not validly encoded";
@@ -32,6 +33,7 @@ impl Request {
         rules: &SeriesRules<'_>,
     ) -> Result<(), WalkError> {
         let mut scratch = Scratch::default();
+        self.spans.begin(Source::Entries(body.clone()));
         for part in walk(body) {
             let series = match part? {
                 Part::Series(series) if self.series() >= REQUEST_SERIES_MAX => {
@@ -59,9 +61,9 @@ impl Request {
                     }
                 }
             }
-            writer.finish(|| match &series.labels {
-                Cow::Borrowed(span) => body.slice_ref(span),
-                Cow::Owned(span) => Bytes::copy_from_slice(span),
+            writer.finish(|spans| match &series.labels {
+                Cow::Borrowed(entries) => spans.push_part(body, entries),
+                Cow::Owned(entries) => spans.push_copy(entries),
             });
         }
         // A sender of 1.0 cannot tell that only exemplars are missing, and would hold back all its
@@ -97,7 +99,7 @@ impl Scratch {
     fn add_entries(
         &mut self,
         series: &v2::RawSeries<'_>,
-        symbols: &v2::Symbols<'_>,
+        symbols: &v2::Symbols,
         labels: &[u8],
         writer: &mut SeriesWriter<'_>,
     ) -> Result<(), v2::BodyError> {
@@ -158,7 +160,7 @@ fn counts_up(metric_type: MetricType, labels: &[u8]) -> bool {
 impl RequestBuilder<'_> {
     /// Adds the series and metadata of a remote write 1.0 body in snappy's block format.
     pub fn remote_write(&mut self, body: &[u8]) -> Result<(), WriteError> {
-        let decoded = Bytes::from(self.decompress(body)?);
+        let decoded = self.decompress(body)?;
         let taken = self.request.take_version_1(&decoded, &self.rules);
         taken.map_err(|error| WriteError::Invalid(error.to_string()))
     }
@@ -169,23 +171,27 @@ impl RequestBuilder<'_> {
         let request = v2::Request::parse(&decoded).map_err(invalid)?;
         check_count("symbols", request.symbol_count, SYMBOLS_MAX, "a fixed limit")?;
         self.reserve(request.symbol_count * (SYMBOL_BYTES + 1))?;
-        let symbols = request.symbols();
+        let symbols = Arc::new(request.symbols());
+        self.request.spans.begin(Source::References(symbols.clone()));
         let mut is_described = vec![false; request.symbol_count];
         let mut scratch = Scratch::default();
-        let mut labels = Vec::new();
+        let mut written = v2::WrittenLabels::default();
         for series in request.series() {
             let series = series.map_err(invalid)?;
-            let name = match symbols.write_labels(&series, &mut labels) {
+            let name = match written.write(&symbols, &series) {
                 Ok(name) => name,
                 Err(error) => {
-                    self.reject_references(&series, &labels, error)?;
+                    self.reject_references(&series, written.entries(), error)?;
                     continue;
                 }
             };
+            let labels = written.entries();
             let mut walked = Ok(());
-            self.series_with(&labels, |writer| {
-                walked = scratch.add_entries(&series, &symbols, &labels, writer);
-            })?;
+            self.series_kept_by(
+                labels,
+                |spans| spans.push_part(&decoded, series.message()),
+                |writer| walked = scratch.add_entries(&series, &symbols, labels, writer),
+            )?;
             walked.map_err(invalid)?;
             if let Some(name) = name.filter(|_| series.metadata != RawMetadata::default())
                 && !std::mem::replace(&mut is_described[name as usize], true)
@@ -196,14 +202,14 @@ impl RequestBuilder<'_> {
         Ok(())
     }
 
-    fn decompress(&mut self, body: &[u8]) -> Result<Vec<u8>, WriteError> {
+    fn decompress(&mut self, body: &[u8]) -> Result<Bytes, WriteError> {
         let length = snap::raw::decompress_len(body).map_err(not_snappy)?;
         self.reserve_body(length)?;
         let mut decoded = vec![0; length];
         let written =
             snap::raw::Decoder::new().decompress(body, &mut decoded).map_err(not_snappy)?;
         decoded.truncate(written);
-        Ok(decoded)
+        Ok(decoded.into())
     }
 
     /// Rejects a series of which only the first `labels` could be written out.
@@ -232,7 +238,7 @@ impl RequestBuilder<'_> {
         Ok(())
     }
 
-    fn describe(&mut self, symbols: &v2::Symbols<'_>, name: u64, metadata: RawMetadata) {
+    fn describe(&mut self, symbols: &v2::Symbols, name: u64, metadata: RawMetadata) {
         let metric_type = metadata.metric_type();
         match [name, metadata.help, metadata.unit].map(|symbol| symbols.get(symbol)) {
             [Ok(name), Ok(help), Ok(unit)] => {

@@ -2,6 +2,7 @@
 
 mod names;
 mod series;
+mod spans;
 
 use std::collections::BTreeSet;
 
@@ -19,6 +20,7 @@ pub(super) use names::short_name_of;
 use names::{check_name, name_of, shown, valid_labels, why_invalid};
 pub use series::SeriesWriter;
 pub(super) use series::is_young;
+pub(super) use spans::{LabelSpans, Source};
 
 /// Most series in one request: what peers take in one record, with room.
 pub const REQUEST_SERIES_MAX: usize = 1 << 19;
@@ -60,8 +62,7 @@ pub struct Request {
     pub ids: Vec<SeriesId>,
     /// Hash of the raw label bytes; equals the id for conforming senders.
     raw_ids: Vec<SeriesId>,
-    /// Raw label bytes of each series.
-    spans: Vec<Bytes>,
+    pub(super) spans: LabelSpans,
     /// First sample of each series, and one more entry at the end.
     first: Vec<u32>,
     timestamps: Vec<i64>,
@@ -188,7 +189,7 @@ impl Request {
             tenant,
             ids: Vec::new(),
             raw_ids: Vec::new(),
-            spans: Vec::new(),
+            spans: LabelSpans::default(),
             first: vec![0],
             timestamps: Vec::new(),
             values: Vec::new(),
@@ -272,6 +273,7 @@ impl Request {
     }
 
     /// Timestamps and values of the floats of a series.
+    #[inline]
     pub fn samples_of(&self, series: usize) -> (&[i64], &[f64]) {
         let range = self.first[series] as usize..self.first[series + 1] as usize;
         (&self.timestamps[range.clone()], &self.values[range])
@@ -279,28 +281,26 @@ impl Request {
 
     /// Labels of a series if they are valid and canonical: only then its id is the real one.
     pub fn canonical_labels(&self, series: usize) -> Option<Labels> {
-        let labels = Labels::from_canonical(self.spans[series].clone()).ok()?;
+        let labels = Labels::from_canonical(self.spans.entries(series)).ok()?;
         check_name(&labels).is_ok().then_some(labels)
     }
 
     /// The series in words, for messages.
     pub fn name_of(&self, series: usize) -> String {
-        name_of(&self.spans[series])
+        name_of(&self.spans.entries(series))
     }
 
     /// Some series as a batch without labels.
     pub fn batch(&self, series: &[u32], epoch: Epoch) -> SampleBatch {
         let mut batch = SampleBatch::new(self.tenant.clone(), epoch);
-        batch.ids.reserve(series.len());
+        batch.reserve(series.len());
+        batch.histograms.reserve_like(&self.histograms, series.len());
         for index in series {
             let index = *index as usize;
             let (timestamps, values) = self.samples_of(index);
             let histograms = self.histograms.of_series(index);
             batch.histograms.extend(batch.ids.len(), &self.histograms, histograms);
-            batch.ids.push(self.ids[index]);
-            batch.counts.push(timestamps.len() as u32);
-            batch.timestamps.extend_from_slice(timestamps);
-            batch.values.extend_from_slice(values);
+            batch.push_columns(self.ids[index], timestamps, values);
         }
         batch
     }
@@ -312,13 +312,14 @@ impl Request {
         for index in series {
             let index = *index as usize;
             let (timestamps, values) = self.samples_of(index);
-            let labels = match valid_labels(&self.spans[index]) {
+            let entries = self.spans.entries(index);
+            let labels = match valid_labels(&entries) {
                 Ok(labels) => labels,
                 Err(invalid) => {
                     let count = self.sent_of(index).samples;
-                    request.rejections.add_for("invalid_labels", count, || {
-                        why_invalid(&self.spans[index], &invalid)
-                    });
+                    request
+                        .rejections
+                        .add_for("invalid_labels", count, || why_invalid(&entries, &invalid));
                     continue;
                 }
             };
@@ -330,7 +331,7 @@ impl Request {
             request.marks.extend(marks.map(|mark| Mark { series: series as u32, ..*mark }));
             request.ids.push(id);
             request.raw_ids.push(id);
-            request.spans.push(labels.to_bytes());
+            request.spans.push_copy(labels.as_bytes());
             request.timestamps.extend_from_slice(timestamps);
             request.values.extend_from_slice(values);
             request.first.push(request.timestamps.len() as u32);

@@ -146,6 +146,7 @@ impl FlatHistogram {
         }
     }
 
+    #[inline]
     fn reduce_to(&mut self, schema: i32) {
         if self.schema <= schema {
             return;
@@ -165,9 +166,11 @@ impl FlatHistogram {
     pub fn is_whole(&self) -> bool {
         let mut total = self.zero_count;
         let mut all_whole = is_whole(self.count) && is_whole(self.zero_count);
-        for (_, count) in self.positive.iter().chain(&self.negative) {
-            total += count;
-            all_whole &= is_whole(*count);
+        for side in [&self.positive, &self.negative] {
+            for (_, count) in side {
+                total += count;
+                all_whole &= is_whole(*count);
+            }
         }
         // Observations of NaN are in no bucket.
         all_whole && (total == self.count || total < self.count && self.sum.is_nan())
@@ -221,8 +224,7 @@ impl FlatHistogram {
             put_uvarint(out, side.len() as u64);
             let mut previous = 0;
             for (index, count) in side {
-                put_varint(out, i64::from(*index) - previous);
-                put_count(out, *count, is_whole);
+                put_bucket(out, i64::from(*index) - previous, *count, is_whole);
                 previous = i64::from(*index);
             }
         }
@@ -250,9 +252,11 @@ impl FlatHistogram {
         self.count = take_count(rest, is_whole)?;
         for side in [&mut self.positive, &mut self.negative] {
             let mut index = 0i32;
-            for _ in 0..take_length(rest)? {
+            // Each bucket has two bytes or more.
+            side.resize(take_length(rest).filter(|length| *length <= rest.len())?, (0, 0.0));
+            for bucket in side {
                 index = index.checked_add(i32::try_from(take_varint(rest)?).ok()?)?;
-                side.push((index, take_count(rest, is_whole)?));
+                *bucket = (index, take_count(rest, is_whole)?);
             }
         }
         for _ in 0..take_length(rest)? {
@@ -262,7 +266,16 @@ impl FlatHistogram {
     }
 }
 
+#[inline]
 fn keep_filled(side: &mut Vec<(i32, f64)>) -> Result<(), InvalidHistogram> {
+    let mut previous = i64::MIN;
+    let is_filled = side.iter().all(|(index, count)| {
+        std::mem::replace(&mut previous, i64::from(*index)) < i64::from(*index) && *count > 0.0
+    });
+    if is_filled { Ok(()) } else { drop_empty(side) }
+}
+
+fn drop_empty(side: &mut Vec<(i32, f64)>) -> Result<(), InvalidHistogram> {
     if let Some(two) = side.windows(2).find(|two| two[0].0 >= two[1].0) {
         return Err(InvalidHistogram::Index(two[1].0));
     }
@@ -276,7 +289,26 @@ fn keep_filled(side: &mut Vec<(i32, f64)>) -> Result<(), InvalidHistogram> {
 /// By the bits, so that -0 stays what it is.
 #[inline]
 fn is_whole(count: f64) -> bool {
-    (0.0..=WHOLE_MAX).contains(&count) && (count as i64 as f64).to_bits() == count.to_bits()
+    // From here on a float has no fraction, so the sum is rounded to an integer.
+    const ROUNDED: f64 = WHOLE_MAX / 2.0;
+    let small = if count < ROUNDED { count } else { ROUNDED };
+    (count.to_bits() <= WHOLE_MAX.to_bits()) & (small + ROUNDED - ROUNDED == small)
+}
+
+#[inline(always)]
+fn put_bucket(out: &mut Vec<u8>, step: i64, count: f64, is_whole: bool) {
+    // Most buckets fit into one store.
+    if is_whole && (0..64).contains(&step) && count < f64::from(1 << 21) {
+        let count = count as u32;
+        let more = [count >= 1 << 7, count >= 1 << 14].map(u32::from);
+        let groups = count & 0x7f | (count << 1) & 0x7f00 | (count << 2) & 0x7f_0000;
+        let word = (groups | more[0] << 7 | more[1] << 15) << 8 | (step as u32) << 1;
+        let end = out.len() + 2 + (more[0] + more[1]) as usize;
+        out.extend_from_slice(&word.to_le_bytes());
+        return out.truncate(end);
+    }
+    put_varint(out, step);
+    put_count(out, count, is_whole);
 }
 
 #[inline]
@@ -287,7 +319,7 @@ fn put_count(out: &mut Vec<u8>, count: f64, is_whole: bool) {
     }
 }
 
-#[inline]
+#[inline(always)]
 fn take_count(rest: &mut &[u8], is_whole: bool) -> Option<f64> {
     match is_whole {
         true => take_uvarint(rest).map(|count| count as i64 as f64),
@@ -295,8 +327,9 @@ fn take_count(rest: &mut &[u8], is_whole: bool) -> Option<f64> {
     }
 }
 
-fn take_length(rest: &mut &[u8]) -> Option<u64> {
-    take_uvarint(rest).filter(|length| *length <= BUCKETS_MAX as u64)
+#[inline(always)]
+fn take_length(rest: &mut &[u8]) -> Option<usize> {
+    usize::try_from(take_uvarint(rest)?).ok().filter(|length| *length <= BUCKETS_MAX)
 }
 
 #[cfg(test)]

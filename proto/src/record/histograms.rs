@@ -43,6 +43,15 @@ impl HistogramColumns {
         self.bodies.clear();
     }
 
+    /// Makes room for up to `count` histograms of the mean size in `other`.
+    pub fn reserve_like(&mut self, other: &HistogramColumns, count: usize) {
+        let count = count.min(other.len());
+        self.series.reserve(count);
+        self.timestamps.reserve(count);
+        self.ends.reserve(count);
+        self.bodies.reserve(other.bodies.len().div_ceil(other.len().max(1)) * count);
+    }
+
     /// Adds a [normalised](FlatHistogram::normalise) histogram of the last series or a later one.
     pub fn push(&mut self, series: usize, timestamp_ms: i64, histogram: &FlatHistogram) {
         histogram.encode(&mut self.bodies);
@@ -58,6 +67,7 @@ impl HistogramColumns {
         }
     }
 
+    #[inline]
     fn end(&mut self, series: usize, timestamp_ms: i64) {
         debug_assert!(self.series.last().is_none_or(|last| *last as usize <= series));
         self.series.push(series as u32);
@@ -71,7 +81,12 @@ impl HistogramColumns {
         if self.is_empty() {
             return 0..0;
         }
-        let start = self.series.partition_point(|of| (*of as usize) < series);
+        let is_before = |of: &u32| (*of as usize) < series;
+        // No search is needed where each series has one.
+        let start = match self.series.get(series.wrapping_sub(1)..=series) {
+            Some([before, own]) if is_before(before) && !is_before(own) => series,
+            _ => self.series.partition_point(is_before),
+        };
         start..start + self.series[start..].iter().take_while(|of| **of as usize == series).count()
     }
 
@@ -90,12 +105,12 @@ impl HistogramColumns {
         histogram.decode(self.body(at)).expect("only valid histograms are added");
     }
 
+    #[inline]
     fn body(&self, at: usize) -> &[u8] {
         &self.bodies[at.checked_sub(1).map_or(0, |before| self.ends[before])..self.ends[at]]
     }
 
     pub(super) fn encode(&self, plain: &mut Vec<u8>) {
-        plain.reserve(self.bytes());
         put_uvarint(plain, self.len() as u64);
         let mut previous_series = 0;
         let mut previous_ms = 0i64;

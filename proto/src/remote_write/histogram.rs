@@ -22,16 +22,24 @@ pub fn read_histogram(
     histogram.clear();
     let mut reader = Reader::default();
     let mut rest = message;
+    // For each side, the fields from its first span to its last.
+    let mut spans = [0..0, 0..0];
     while !rest.is_empty() {
+        let start = message.len() - rest.len();
         let (number, field) = take_field(&mut rest).ok_or(InvalidHistogram::Encoding)?;
         reader.take(number, field, histogram)?;
+        if number == NEGATIVE || number == POSITIVE {
+            let own = &mut spans[usize::from(number == POSITIVE)];
+            *own = if own.end == 0 { start } else { own.start }..message.len() - rest.len();
+        }
     }
     if is_stale(histogram.sum) {
         return Ok(reader.times);
     }
     // Spans may come before or after the counts that they place.
-    place(message, NEGATIVE, &mut histogram.negative)?;
-    place(message, POSITIVE, &mut histogram.positive)?;
+    let [negative, positive] = spans.map(|own| &message[own]);
+    place(negative, NEGATIVE, &mut histogram.negative)?;
+    place(positive, POSITIVE, &mut histogram.positive)?;
     let Reader { times, count, observed: found, has_floats, .. } = reader;
     // Observations of NaN are in no bucket.
     let adds_up = found == count.into() || found < count.into() && histogram.sum.is_nan();
@@ -107,33 +115,31 @@ impl Reader {
         side: usize,
         buckets: &mut Vec<(i32, f64)>,
     ) -> Result<(), InvalidHistogram> {
+        let mut last = self.last[side];
+        let mut observed = 0;
+        let mut take = |raw| {
+            last = last.wrapping_add(signed(raw));
+            if last < 0 {
+                return Err(HistogramError::NegativeCount(last as f64).into());
+            }
+            observed += i128::from(last);
+            push(buckets, (0, last as f64))
+        };
         match field {
-            Field::Varint(raw) => self.take_delta(raw, side, buckets),
+            Field::Varint(raw) => take(raw)?,
             Field::Bytes(mut packed) => {
                 while !packed.is_empty() {
-                    let raw = take_uvarint(&mut packed).ok_or(InvalidHistogram::Encoding)?;
-                    self.take_delta(raw, side, buckets)?;
+                    let Some(raw) = take_uvarint(&mut packed) else {
+                        return Err(InvalidHistogram::Encoding);
+                    };
+                    take(raw)?;
                 }
-                Ok(())
             }
-            Field::Fixed64(_) | Field::Fixed32(_) => Err(InvalidHistogram::Encoding),
+            Field::Fixed64(_) | Field::Fixed32(_) => return Err(InvalidHistogram::Encoding),
         }
-    }
-
-    #[inline]
-    fn take_delta(
-        &mut self,
-        raw: u64,
-        side: usize,
-        buckets: &mut Vec<(i32, f64)>,
-    ) -> Result<(), InvalidHistogram> {
-        let count = self.last[side].wrapping_add(signed(raw));
-        if count < 0 {
-            return Err(HistogramError::NegativeCount(count as f64).into());
-        }
-        self.last[side] = count;
-        self.observed += i128::from(count);
-        push(buckets, (0, count as f64))
+        self.last[side] = last;
+        self.observed += observed;
+        Ok(())
     }
 }
 
@@ -163,6 +169,7 @@ fn each_double(
 }
 
 /// Gives the buckets of a side the indices that its spans say.
+#[inline]
 fn place(mut rest: &[u8], side: u64, buckets: &mut [(i32, f64)]) -> Result<(), InvalidHistogram> {
     let given = buckets.len();
     let mut unplaced = buckets.iter_mut();

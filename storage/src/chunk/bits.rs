@@ -1,30 +1,95 @@
 //! Bit streams, most significant bit first, as Prometheus' `bstream` lays them out.
 
-/// Enough bytes for the bits of any sample, behind a partly filled first byte.
-pub(super) const SCRATCH_BYTES: usize = 32;
+/// Enough bytes for the bits of any float sample, behind a partly filled first byte.
+const SCRATCH_BYTES: usize = 32;
 
 /// Bits of a varbit number, by the count of ones in front of it.
 const VARBIT_WIDTHS: [u32; 9] = [0, 3, 6, 9, 12, 18, 25, 56, 64];
+/// That count, by the bits that a number needs.
+const VARBIT_ONES: [u8; 65] = {
+    let mut ones = [0; 65];
+    let mut bits = 1;
+    while bits <= 64 {
+        let before = ones[bits - 1];
+        ones[bits] = if bits as u32 > VARBIT_WIDTHS[before as usize] { before + 1 } else { before };
+        bits += 1;
+    }
+    ones
+};
+
+/// Code and length of the signed numbers from here on. Most buckets of histograms are among them.
+const SMALL_MIN: i64 = -255;
+static SMALL_VARBITS: [(u16, u8); 512] = {
+    let mut all = [(0, 0); 512];
+    let mut at = 0;
+    while at < all.len() {
+        let value = SMALL_MIN + at as i64;
+        let (code, length) = varbit(value as u64, signed_bits(value));
+        all[at] = (code as u16, length as u8);
+        at += 1;
+    }
+    all
+};
+
+/// Bits that a signed varbit number needs.
+#[inline]
+const fn signed_bits(value: i64) -> u32 {
+    let below = value.wrapping_sub(1);
+    if value == 0 { 0 } else { 64 - ((below ^ below >> 63) << 1 | 1).leading_zeros() }
+}
+
+/// Code and length of a number that needs up to 56 bits.
+#[inline]
+const fn varbit(value: u64, bits: u32) -> (u64, u32) {
+    let ones = VARBIT_ONES[bits as usize] as u32;
+    let width = VARBIT_WIDTHS[ones as usize];
+    (((2 << ones) - 2) << width | value & ((1 << width) - 1), ones + 1 + width)
+}
+
+/// Takes the full words of a [`BitWriter`].
+pub(super) trait Words {
+    fn put(&mut self, word: u64);
+}
+
+/// The bytes of one float sample.
+#[derive(Default)]
+pub(super) struct Scratch {
+    bytes: [u8; SCRATCH_BYTES],
+    length: usize,
+}
+
+impl Words for Scratch {
+    #[inline(always)]
+    fn put(&mut self, word: u64) {
+        self.bytes[self.length..self.length + 8].copy_from_slice(&word.to_be_bytes());
+        self.length += 8;
+    }
+}
+
+impl Words for Vec<u8> {
+    #[inline(always)]
+    fn put(&mut self, word: u64) {
+        self.extend_from_slice(&word.to_be_bytes());
+    }
+}
 
 /// Collects the bits of a sample. The previous sample may have filled a part of the first byte.
-pub(super) struct BitWriter {
-    bytes: [u8; SCRATCH_BYTES],
-    flushed: usize,
+pub(super) struct BitWriter<'a, W = Vec<u8>> {
+    words: &'a mut W,
     word: u64,
     filled: u32,
 }
 
-impl BitWriter {
+impl<'a, W: Words> BitWriter<'a, W> {
     /// Begins behind the first `filled` (0 to 7) bits of `partial`.
     #[inline]
-    pub(super) fn behind(partial: u8, filled: u32) -> BitWriter {
+    pub(super) fn behind(partial: u8, filled: u32, words: &'a mut W) -> BitWriter<'a, W> {
         debug_assert!(filled < 8);
-        let word = u64::from(partial) << 56;
-        BitWriter { bytes: [0; SCRATCH_BYTES], flushed: 0, word, filled }
+        BitWriter { words, word: u64::from(partial) << 56, filled }
     }
 
     /// Appends the low `count` bits (1 to 64) of `value`; higher bits must be 0.
-    #[inline]
+    #[inline(always)]
     pub(super) fn push(&mut self, value: u64, count: u32) {
         debug_assert!((1..=64).contains(&count));
         debug_assert!(count == 64 || value >> count == 0);
@@ -35,49 +100,53 @@ impl BitWriter {
             return;
         }
         let over = count - free;
-        self.flush(self.word | value >> over);
+        self.words.put(self.word | value >> over);
         self.word = if over == 0 { 0 } else { value << (64 - over) };
         self.filled = over;
     }
 
     /// Appends an unsigned varbit number.
     pub(super) fn push_varbit_uint(&mut self, value: u64) {
-        self.push_varbit(value, |width| value >> width == 0);
+        self.push_varbit(value, 64 - value.leading_zeros());
     }
 
     /// Appends a signed varbit number; see [`BitReader::take_varbit_int`].
+    #[inline(always)]
     pub(super) fn push_varbit_int(&mut self, value: i64) {
-        self.push_varbit(value as u64, |width| {
-            let half = 1i64 << (width - 1);
-            -half < value && value <= half
-        });
+        let small = usize::try_from(value.wrapping_sub(SMALL_MIN)).ok();
+        match small.and_then(|at| SMALL_VARBITS.get(at)) {
+            Some((code, length)) => self.push(u64::from(*code), u32::from(*length)),
+            None => self.push_varbit(value as u64, signed_bits(value)),
+        }
     }
 
-    fn push_varbit(&mut self, value: u64, fits: impl Fn(u32) -> bool) {
-        if value == 0 {
-            return self.push(0, 1);
-        }
-        let Some(ones) = (1..8).find(|ones| fits(VARBIT_WIDTHS[*ones])) else {
+    #[inline(always)]
+    fn push_varbit(&mut self, value: u64, bits: u32) {
+        if bits > 56 {
             self.push(0xff, 8);
             return self.push(value, 64);
-        };
-        let width = VARBIT_WIDTHS[ones];
-        self.push((2 << ones) - 2, ones as u32 + 1);
-        self.push(value & ((1 << width) - 1), width);
+        }
+        let (code, length) = varbit(value, bits);
+        self.push(code, length);
     }
+}
 
-    #[inline]
-    fn flush(&mut self, word: u64) {
-        self.bytes[self.flushed..self.flushed + 8].copy_from_slice(&word.to_be_bytes());
-        self.flushed += 8;
-    }
-
-    /// The bytes and the number of bits in them, both with the bits that were given to `behind`.
-    #[inline]
-    pub(super) fn finish(mut self) -> ([u8; SCRATCH_BYTES], u32) {
-        let bits = self.flushed as u32 * 8 + self.filled;
-        self.flush(self.word);
-        (self.bytes, bits)
+impl BitWriter<'_, Scratch> {
+    /// Copies the bytes to the front of `out`, and may clear up to seven behind them. Returns the
+    /// number of bits, with those that were given to `behind`; `None` if `out` is too short.
+    #[inline(always)]
+    pub(super) fn finish(self, out: &mut [u8]) -> Option<u32> {
+        let BitWriter { words, word, filled } = self;
+        // Most samples fit into a word. A copy of any length would be a call.
+        if let (0, Some(front)) = (words.length, out.first_chunk_mut()) {
+            *front = word.to_be_bytes();
+            return Some(filled);
+        }
+        let bits = words.length as u32 * 8 + filled;
+        words.put(word);
+        let length = bits.div_ceil(8) as usize;
+        out.get_mut(..length)?.copy_from_slice(&words.bytes[..length]);
+        Some(bits)
     }
 }
 
@@ -90,27 +159,17 @@ pub(super) struct BitStream {
 }
 
 impl BitStream {
-    /// Appends the bits that `write` pushes: at most 184, to fit into [`SCRATCH_BYTES`].
-    pub(super) fn append<T>(&mut self, write: impl FnOnce(&mut BitWriter) -> T) -> T {
+    /// Appends the bits that `write` pushes.
+    #[inline(always)]
+    pub(super) fn append(&mut self, write: impl FnOnce(&mut BitWriter<'_>)) {
         let partial = if self.filled == 0 { None } else { self.bytes.pop() };
-        let mut writer = BitWriter::behind(partial.unwrap_or(0), self.filled);
-        let result = write(&mut writer);
-        let (bytes, bits) = writer.finish();
-        self.bytes.extend_from_slice(&bytes[..bits.div_ceil(8) as usize]);
-        self.filled = bits % 8;
-        result
-    }
-
-    /// Appends a signed varbit number. In chunks of histograms most of them are 0.
-    #[inline]
-    pub(super) fn append_varbit_int(&mut self, value: i64) {
-        if value != 0 {
-            return self.append(|bits| bits.push_varbit_int(value));
-        }
-        if self.filled == 0 {
-            self.bytes.push(0);
-        }
-        self.filled = (self.filled + 1) % 8;
+        let mut writer = BitWriter::behind(partial.unwrap_or(0), self.filled, &mut self.bytes);
+        write(&mut writer);
+        let BitWriter { word, filled, .. } = writer;
+        let end = self.bytes.len() + filled.div_ceil(8) as usize;
+        self.bytes.put(word);
+        self.bytes.truncate(end);
+        self.filled = filled % 8;
     }
 }
 

@@ -9,7 +9,7 @@
 use proto::varint::uvarint_len;
 
 use super::ChunkError;
-use super::bits::{BitReader, BitWriter, Ended};
+use super::bits::{BitReader, BitWriter, Ended, Scratch, Words};
 
 /// Bytes of the sample count in front of the bits.
 pub const XOR_HEADER_BYTES: usize = 2;
@@ -96,12 +96,10 @@ impl XorState {
         let start = (self.bits / 8) as usize;
         let filled = self.bits % 8;
         let partial = if filled == 0 { 0 } else { *out.get(start).ok_or(ChunkFull)? };
-        let mut writer = BitWriter::behind(partial, filled);
+        let mut scratch = Scratch::default();
+        let mut writer = BitWriter::behind(partial, filled, &mut scratch);
         next.encode(&mut writer, timestamp_ms, value.to_bits());
-        let (bytes, bits) = writer.finish();
-        let length = bits.div_ceil(8) as usize;
-        let target = out.get_mut(start..start + length).ok_or(ChunkFull)?;
-        target.copy_from_slice(&bytes[..length]);
+        let bits = out.get_mut(start..).and_then(|end| writer.finish(end)).ok_or(ChunkFull)?;
         next.bits = start as u32 * 8 + bits;
         next.samples += 1;
         out[..XOR_HEADER_BYTES].copy_from_slice(&next.samples.to_be_bytes());
@@ -109,8 +107,8 @@ impl XorState {
         Ok(())
     }
 
-    #[inline]
-    fn encode(&mut self, writer: &mut BitWriter, timestamp_ms: i64, value_bits: u64) {
+    #[inline(always)]
+    fn encode(&mut self, writer: &mut BitWriter<'_, Scratch>, timestamp_ms: i64, value_bits: u64) {
         let delta = timestamp_ms.wrapping_sub(self.last_ms) as u64;
         match self.samples {
             0 => {
@@ -132,8 +130,8 @@ impl XorState {
         self.last_value_bits = value_bits;
     }
 
-    #[inline]
-    fn push_value(&mut self, writer: &mut BitWriter, value_bits: u64) {
+    #[inline(always)]
+    fn push_value(&mut self, writer: &mut BitWriter<'_, Scratch>, value_bits: u64) {
         let change = value_bits ^ self.last_value_bits;
         push_xored(writer, change, &mut self.leading, &mut self.trailing);
     }
@@ -141,7 +139,12 @@ impl XorState {
 
 /// Writes a value that was XORed with the one before. `leading` and `trailing` are the window.
 #[inline(always)]
-fn push_xored(writer: &mut BitWriter, change: u64, leading: &mut u8, trailing: &mut u8) {
+fn push_xored(
+    writer: &mut BitWriter<'_, impl Words>,
+    change: u64,
+    leading: &mut u8,
+    trailing: &mut u8,
+) {
     if change == 0 {
         return writer.push(0, 1);
     }
@@ -159,7 +162,8 @@ fn push_xored(writer: &mut BitWriter, change: u64, leading: &mut u8, trailing: &
     writer.push(change >> low_zeros, length as u32);
 }
 
-fn push_uvarint(writer: &mut BitWriter, mut value: u64) {
+#[inline(always)]
+fn push_uvarint(writer: &mut BitWriter<'_, Scratch>, mut value: u64) {
     for _ in 1..uvarint_len(value) {
         writer.push(value & 0x7f | 0x80, 8);
         value >>= 7;
@@ -167,22 +171,19 @@ fn push_uvarint(writer: &mut BitWriter, mut value: u64) {
     writer.push(value, 8);
 }
 
-#[inline]
-fn push_delta_of_delta(writer: &mut BitWriter, dod: i64) {
-    let mut prefixed = |prefix: u64, prefix_bits: u32, bits: u32| {
-        let low = dod as u64 & ((1 << bits) - 1);
-        writer.push(prefix << bits | low, prefix_bits + bits);
-    };
-    match dod {
-        0 => writer.push(0, 1),
-        -0x1fff..=0x2000 => prefixed(0b10, 2, 14),
-        -0xffff..=0x1_0000 => prefixed(0b110, 3, 17),
-        -0x7_ffff..=0x8_0000 => prefixed(0b1110, 4, 20),
+#[inline(always)]
+fn push_delta_of_delta(writer: &mut BitWriter<'_, Scratch>, dod: i64) {
+    let (prefix, prefix_bits, bits) = match dod {
+        0 => return writer.push(0, 1),
+        -0x1fff..=0x2000 => (0b10, 2, 14),
+        -0xffff..=0x1_0000 => (0b110, 3, 17),
+        -0x7_ffff..=0x8_0000 => (0b1110, 4, 20),
         _ => {
             writer.push(0b1111, 4);
-            writer.push(dod as u64, 64);
+            return writer.push(dod as u64, 64);
         }
-    }
+    };
+    writer.push(prefix << bits | dod as u64 & ((1 << bits) - 1), prefix_bits + bits);
 }
 
 /// Iterator over the samples of an XOR chunk; see [`super::ChunkIter`].
@@ -340,12 +341,14 @@ impl XoredFloat {
         read_xored(reader, &mut self.bits, &mut self.leading, &mut self.trailing)
     }
 
-    pub(super) fn push_first(writer: &mut BitWriter, value: f64) -> XoredFloat {
+    #[inline(always)]
+    pub(super) fn push_first(writer: &mut BitWriter<'_>, value: f64) -> XoredFloat {
         writer.push(value.to_bits(), 64);
         XoredFloat { bits: value.to_bits(), leading: NO_WINDOW, trailing: 0 }
     }
 
-    pub(super) fn push_next(&mut self, writer: &mut BitWriter, value: f64) {
+    #[inline(always)]
+    pub(super) fn push_next(&mut self, writer: &mut BitWriter<'_>, value: f64) {
         push_xored(writer, self.bits ^ value.to_bits(), &mut self.leading, &mut self.trailing);
         self.bits = value.to_bits();
     }

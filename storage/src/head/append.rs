@@ -14,12 +14,12 @@ use super::chunks::AppliedFrame;
 use super::lines::{FLAG_HISTOGRAMS, FLAG_NEW, FLAG_PENDING};
 use super::options::{FRAME_LABEL_BYTES_MAX, FRAME_SAMPLES_MAX, SERIES_CLOSED_CHUNKS_MAX};
 use super::partition::{Partition, Shared, TenantIndex};
-use super::prefetch::prefetch;
 use super::slab::{BLOCKS_MAX, NONE};
 use super::stage::Stage;
 use super::symbols::{NameId, PairId};
 use super::tenants::Room;
 use crate::StorageError;
+use crate::prefetch::{prefetch, prefetch_whole};
 
 /// Series that are looked up together, so that the processor fetches their memory in parallel.
 const RESOLVE_SERIES: usize = 48;
@@ -102,6 +102,9 @@ impl Partition {
         }
         for slot in slots.iter().filter(|slot| **slot != NONE) {
             let hot = self.hot.at(*slot);
+            if hot.flags & FLAG_HISTOGRAMS != 0 {
+                self.histograms_of(*slot).into_iter().for_each(prefetch_whole);
+            }
             if hot.tail != NONE {
                 // The header with the count of samples, and the end, where the next one goes.
                 let block = self.slab.get(hot.tail);

@@ -1,10 +1,10 @@
 //! The native histograms of a series that are in no closed chunk yet: an open chunk, and those that
-//! came out of order. They lie beside its floats, so that series without them pay one bit.
+//! came out of order. They lie beside its floats, so that series without them pay one bit,
+//! and a pointer if a later series of their partition has some.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use proto::KeyedMap;
 use proto::histogram::{FlatHistogram, FloatHistogram};
 
 use super::chunks::AppliedFrame;
@@ -12,20 +12,18 @@ use super::lines::FLAG_HISTOGRAMS;
 use super::options::CHUNK_SAMPLES_MAX;
 use super::partition::Partition;
 use super::parts::PartIndex;
-use crate::chunk::{ChunkWriter, HistogramEncoder, HistogramIter, sample_count};
+use crate::chunk::{ChunkError, ChunkWriter, HistogramEncoder, HistogramIter, sample_count};
 use crate::series::{Chunk, ChunkView, ENCODING_XOR};
 
 /// Late histograms of a series become chunks when they have so many bytes.
 const LATE_BYTES_MAX: usize = 64 << 10;
 /// Memory of a late histogram, beside its body.
 const LATE_ENTRY_BYTES: usize = 64;
-/// Memory of a series' entry in the map, beside the struct.
-const ENTRY_BYTES: usize = 32;
 
 /// The series of a partition that have had histograms.
 #[derive(Debug, Default)]
 pub struct Histograms {
-    by_slot: KeyedMap<u32, Box<SeriesHistograms>>,
+    by_slot: Vec<Option<Box<SeriesHistograms>>>,
     held_bytes: usize,
 }
 
@@ -41,17 +39,29 @@ pub struct SeriesHistograms {
 
 impl Histograms {
     pub fn held_bytes(&self) -> u64 {
-        self.held_bytes as u64
+        (self.held_bytes + size_of_val(&*self.by_slot)) as u64
     }
 
     pub fn remove(&mut self, slot: u32) {
-        self.held_bytes -= self.by_slot.remove(&slot).map_or(0, |series| series.held_bytes());
+        let removed = self.by_slot.get_mut(slot as usize).and_then(Option::take);
+        self.held_bytes -= removed.map_or(0, |series| series.held_bytes());
+        if self.held_bytes == 0 {
+            self.by_slot = Vec::new();
+        }
+    }
+
+    #[inline]
+    pub fn get(&self, slot: u32) -> Option<&SeriesHistograms> {
+        self.by_slot.get(slot as usize)?.as_deref()
     }
 
     /// Changes a series, which is added if it is missing, and counts its memory.
     #[inline]
     fn change<T>(&mut self, slot: u32, change: impl FnOnce(&mut SeriesHistograms) -> T) -> T {
-        let series = self.by_slot.entry(slot).or_insert_with(|| {
+        if self.by_slot.len() <= slot as usize {
+            self.by_slot.resize_with(slot as usize + 1, || None);
+        }
+        let series = self.by_slot[slot as usize].get_or_insert_with(|| {
             let series = Box::<SeriesHistograms>::default();
             self.held_bytes += series.held_bytes();
             series
@@ -68,6 +78,12 @@ impl SeriesHistograms {
     #[inline]
     pub fn is_newest(&self, t: i64) -> bool {
         self.last_ms < Some(t)
+    }
+
+    /// Loads the memory that its next histogram changes, without waiting for it.
+    #[inline]
+    pub fn prefetch(&self) {
+        self.open.iter().for_each(|(_, encoder)| encoder.prefetch());
     }
 
     /// The parts in which it has samples; one may occur more than once.
@@ -91,9 +107,10 @@ impl SeriesHistograms {
         chunks.flat_map(|(part, all)| all.into_iter().map(move |chunk| (part, chunk))).collect()
     }
 
+    #[inline]
     fn held_bytes(&self) -> usize {
         let open = self.open.as_ref().map_or(0, |(_, encoder)| encoder.held_bytes());
-        size_of::<SeriesHistograms>() + ENTRY_BYTES + open + self.late_bytes
+        size_of::<SeriesHistograms>() + open + self.late_bytes
     }
 }
 
@@ -106,8 +123,7 @@ fn decoded(body: &[u8]) -> FlatHistogram {
 impl Partition {
     #[inline]
     pub(super) fn histograms_of(&self, slot: u32) -> Option<&SeriesHistograms> {
-        let has_some = self.hot.at(slot).flags & FLAG_HISTOGRAMS != 0;
-        has_some.then(|| self.histograms.by_slot.get(&slot).map(|series| &**series))?
+        self.histograms.get(slot)
     }
 
     /// Applies a histogram of a journaled frame. It is new, or beats the stored one.
@@ -185,25 +201,29 @@ impl Partition {
     }
 
     /// Restores a chunk of a checkpoint: adds the histograms that frames before it did not bring.
-    pub(super) fn restore_histograms(&mut self, slot: u32, part: PartIndex, chunk: ChunkView<'_>) {
-        let Ok(samples) = HistogramIter::new(chunk.encoding, chunk.data) else { return };
+    pub(super) fn restore_histograms(
+        &mut self,
+        slot: u32,
+        part: PartIndex,
+        chunk: ChunkView<'_>,
+    ) -> Result<(), ChunkError> {
+        let samples = HistogramIter::new(chunk.encoding, chunk.data)?;
         if self.histograms_of(slot).is_none_or(|series| series.is_newest(chunk.min_ms)) {
             self.histograms.change(slot, |series| series.last_ms = Some(chunk.max_ms));
             self.store_closed(slot, part, chunk);
-            return self.count_histograms(
-                slot,
-                part,
-                sample_count(chunk.data).map_or(0, u64::from),
-            );
+            self.count_histograms(slot, part, sample_count(chunk.data).map_or(0, u64::from));
+            return Ok(());
         }
         let mut flat = FlatHistogram::default();
-        for (t, histogram) in samples.flatten() {
+        for sample in samples {
+            let (t, histogram) = sample?;
             let Some(histogram) = histogram else { continue };
             if self.stored_histogram(slot, t).is_none_or(|old| old.cmp_copies(&histogram).is_lt()) {
                 flat.set(&histogram);
                 self.put_late(slot, part, t, &flat);
             }
         }
+        Ok(())
     }
 
     /// Frees the open and late histograms of a series that are in dropped parts, and counts them.

@@ -6,7 +6,7 @@
 
 use std::sync::atomic::Ordering;
 
-use journal::{FrameRef, Position};
+use journal::{Damage, FrameRef, Position};
 use proto::record::Record;
 use proto::{SampleBatch, SeriesId, TenantName, greater_value, same_value};
 
@@ -21,7 +21,7 @@ use super::parts::{PartId, PartIndex};
 use super::slab::NONE;
 use super::stage::Replayed;
 use crate::StorageError;
-use crate::chunk::{ChunkIter, XorState};
+use crate::chunk::{ChunkError, ChunkIter, XorState};
 use crate::series::ENCODING_XOR;
 
 /// Counters of a replay. Damaged frames are in the journal's report.
@@ -57,6 +57,7 @@ pub(super) struct Replay<'a> {
     exemplars: Exemplars,
     from: Position,
     stats: ReplayStats,
+    malformed: Vec<Damage>,
 }
 
 /// What a replay has made.
@@ -65,6 +66,8 @@ pub(super) struct Restored {
     pub metadata: Metadata,
     pub exemplars: Exemplars,
     pub stats: ReplayStats,
+    /// Frames with a right checksum that could not be applied whole. Their place is not known.
+    pub malformed: Vec<Damage>,
 }
 
 impl<'a> Replay<'a> {
@@ -75,7 +78,16 @@ impl<'a> Replay<'a> {
         let metadata = Metadata::default();
         let stats = ReplayStats::default();
         let exemplars = Exemplars::default();
-        Replay { partitions, phases, shared, metadata, exemplars, from, stats }
+        Replay {
+            partitions,
+            phases,
+            shared,
+            metadata,
+            exemplars,
+            from,
+            stats,
+            malformed: Vec::new(),
+        }
     }
 
     /// The partitions of which no frame of the checkpoint was left. They are empty.
@@ -92,11 +104,11 @@ impl<'a> Replay<'a> {
             partition.count_bytes(self.shared);
         }
         self.shared.memory.set_metadata(self.metadata.held_bytes());
-        let Replay { partitions, metadata, exemplars, stats, .. } = self;
-        Restored { partitions, metadata, exemplars, stats }
+        let Replay { partitions, metadata, exemplars, stats, malformed, .. } = self;
+        Restored { partitions, metadata, exemplars, stats, malformed }
     }
 
-    /// Applies a frame. A malformed one is counted and skipped, so that the rest can be replayed.
+    /// Applies a frame. A malformed one counts as damaged, and the rest is replayed.
     pub fn take(&mut self, position: Position, frame: FrameRef<'_>) -> Result<(), StorageError> {
         if position < self.from {
             self.stats.skipped_frames += 1;
@@ -112,6 +124,14 @@ impl<'a> Replay<'a> {
             Ok(()) => self.stats.frames += 1,
             Err(error) => {
                 self.stats.malformed_frames += 1;
+                self.malformed.push(Damage {
+                    segment: 0,
+                    offset: 0,
+                    bytes: frame.payload.len() as u64,
+                    first: position,
+                    last: position,
+                    maybe_unsynced: false,
+                });
                 tracing::error!(%position, %error, "a journal frame cannot be replayed");
             }
         }
@@ -199,7 +219,11 @@ impl Partition {
             Frame::Drop(part) => self.replay_drop(part, position),
             Frame::Gone(series) => self.replay_gone(shared, &series),
             Frame::CheckpointSeries(saved) => {
-                saved.iter().for_each(|series| self.restore_series(shared, series, position));
+                // One broken chunk must not cost the others.
+                let restored = saved.iter().map(|one| self.restore_series(shared, one, position));
+                if let Some(error) = restored.filter_map(Result::err).last() {
+                    return Err(misplaced(&error.to_string()));
+                }
             }
             Frame::Checkpoint(_) | Frame::CheckpointEnd(_) => {}
         }
@@ -250,7 +274,12 @@ impl Partition {
     }
 
     /// Restores a series of a checkpoint: adds all samples that frames before it did not bring.
-    fn restore_series(&mut self, shared: &Shared, saved: &SavedSeries, position: Position) {
+    fn restore_series(
+        &mut self,
+        shared: &Shared,
+        saved: &SavedSeries,
+        position: Position,
+    ) -> Result<(), ChunkError> {
         let known = self.find_named(&saved.tenant, saved.id);
         let slot =
             known.unwrap_or_else(|| self.create(shared, &saved.tenant, saved.id, &saved.labels));
@@ -262,19 +291,22 @@ impl Partition {
             let pairs: Vec<_> = self.pairs_of(slot).map(|p| (symbols.name_of(p), p)).collect();
             self.tenant_mut(self.hot.at(slot).tenant).index.remove(slot, &pairs);
         }
+        let mut result = Ok(());
         for chunk in &saved.chunks {
             let part = self.parts.ensure(chunk.part, chunk.part_open, i64::MIN, position);
-            if chunk.encoding != ENCODING_XOR {
-                self.restore_histograms(slot, part, chunk.view());
+            let restored = if chunk.encoding != ENCODING_XOR {
+                self.restore_histograms(slot, part, chunk.view())
             } else if known.is_none() || self.is_behind(slot, chunk) {
-                self.restore_chunk(slot, part, chunk);
+                self.restore_chunk(slot, part, chunk)
             } else {
-                self.merge_chunk(slot, part, chunk);
-            }
+                self.merge_chunk(slot, part, chunk)
+            };
+            result = result.and(restored);
         }
         let tenant = self.hot.at(slot).tenant;
         let applied = std::mem::take(&mut self.scratch.applied);
         self.tenant_mut(tenant).samples += applied;
+        result
     }
 
     /// Whether a chunk is newer than all samples of the series. So is the next piece of a series
@@ -284,8 +316,13 @@ impl Partition {
         hot.side == 0 && (hot.flags & FLAG_NEW != 0 || chunk.min_ms > hot.last_ms)
     }
 
-    fn restore_chunk(&mut self, slot: u32, part: PartIndex, chunk: &SavedChunk) {
-        let Ok(state) = XorState::resume(&chunk.data) else { return };
+    fn restore_chunk(
+        &mut self,
+        slot: u32,
+        part: PartIndex,
+        chunk: &SavedChunk,
+    ) -> Result<(), ChunkError> {
+        let state = XorState::resume(&chunk.data)?;
         let fits = state.samples <= u16::from(CHUNK_SAMPLES_MAX)
             && state.bits <= u32::from(u16::MAX)
             && state.last_delta <= u64::from(u32::MAX);
@@ -310,7 +347,7 @@ impl Partition {
             hot.tail = data;
             hot.part = part;
             self.cold.at_mut(slot).min_ms = chunk.min_ms;
-            return;
+            return Ok(());
         }
         let hot = self.hot.at_mut(slot);
         if hot.tail == NONE {
@@ -327,13 +364,20 @@ impl Partition {
             encoding: ENCODING_XOR,
         };
         self.link_closed(slot, line);
+        Ok(())
     }
 
     /// Adds the samples of a chunk that the series lacks.
-    fn merge_chunk(&mut self, slot: u32, part: PartIndex, chunk: &SavedChunk) {
-        let Ok(samples) = ChunkIter::new(ENCODING_XOR, &chunk.data) else { return };
+    fn merge_chunk(
+        &mut self,
+        slot: u32,
+        part: PartIndex,
+        chunk: &SavedChunk,
+    ) -> Result<(), ChunkError> {
+        let samples = ChunkIter::new(ENCODING_XOR, &chunk.data)?;
         let frame = AppliedFrame { position: self.parts.at(part).first_position, now_ms: i64::MIN };
-        for (t, value) in samples.flatten() {
+        for sample in samples {
+            let (t, value) = sample?;
             // A copy, or the loser of a conflict, is not stored again.
             let stored = self.stored(slot, t).map(f64::from_bits);
             if stored.is_some_and(|stored| same_value(greater_value(stored, value), stored)) {
@@ -347,5 +391,6 @@ impl Partition {
                 self.put_aside(slot, part, t, value.to_bits());
             }
         }
+        Ok(())
     }
 }

@@ -15,6 +15,7 @@ use journal::Position;
 use journal::files::memory::{Crash, MemoryFiles};
 use proto::{Epoch, Labels, MatchOp, Matcher, SampleBatch, SeriesId, TenantName};
 
+use super::frame::{Frame, SavedChunk, SavedSeries};
 use super::{Head, HeadOptions, PartId};
 use crate::StorageError;
 use crate::chunk::{decode_chunk_into, sample_count};
@@ -395,4 +396,40 @@ fn a_checkpoint_lets_the_journal_go_and_changes_nothing() {
     assert_eq!((read(&head, "a", 0), read(&head, "a", 4), parts_of(&head)), before);
     let more = head.append(0, &without_labels(batch("a", &[(0, &[(20_000, 1.0)])]))).unwrap();
     assert_eq!(more.stored, 1);
+}
+
+#[test]
+fn a_chunk_of_a_checkpoint_that_does_not_decode_is_damage_and_costs_no_other() {
+    let whole = crate::chunk::encode([(1, 2.0)]).unwrap().unwrap().data;
+    for encoding in 1..=3 {
+        let files = MemoryFiles::default();
+        let head = open(&files);
+        let saved = |id, encoding, data: &[u8]| {
+            let part = PartId { window_start_ms: 0, number: 0 };
+            let data = data.to_vec().into();
+            let chunk = SavedChunk {
+                part,
+                part_open: true,
+                is_tail: false,
+                min_ms: 1,
+                max_ms: 1,
+                encoding,
+                data,
+            };
+            SavedSeries {
+                tenant: tenant("a"),
+                id: SeriesId(id),
+                labels: labels(id),
+                chunks: vec![chunk],
+            }
+        };
+        let series = vec![saved(4, encoding, &[0]), saved(8, 1, &whole)];
+        let position = head.stage(0, &Frame::CheckpointSeries(series)).unwrap();
+        commit(&head);
+        drop(head);
+        let head = open(&files);
+        let damaged = head.recovery().damaged.iter().map(|damage| (damage.first, damage.last));
+        assert_eq!(Vec::from_iter(damaged), [(position, position)]);
+        assert_eq!(read(&head, "a", 8), [(1, 2.0)]);
+    }
 }

@@ -7,7 +7,7 @@ use proto::remote_write::parse_labels;
 use proto::{Exemplar, Labels, STALE_NAN_BITS, SeriesId, Times, is_stale};
 
 use super::names::{check_name, name_of, short_name_of, valid_labels};
-use super::{AcceptedTime, Mark, MarkKind, Request, SeriesRules};
+use super::{AcceptedTime, LabelSpans, Mark, MarkKind, Request, SeriesRules};
 use crate::tenants::limits::OverLimit;
 
 /// A sample brings the zero of its start along for so long. By then one of them has arrived.
@@ -86,7 +86,7 @@ impl<'a> SeriesWriter<'a> {
     }
 
     /// Adds a float.
-    #[inline]
+    #[inline(always)]
     pub fn sample(&mut self, times: Times, value: f64) {
         if !self.accepted.has(times.time_ms) {
             return self.reject_age(times.time_ms);
@@ -239,16 +239,16 @@ impl<'a> SeriesWriter<'a> {
         self.request.rejections.exemplars.add(1, || format!("{}: {why}", short_name_of(labels)));
     }
 
-    /// Ends the series. `span` gives the bytes of its labels to keep.
+    /// Ends the series. `keep` adds its labels, if it has samples.
     #[inline]
-    pub(in crate::write) fn finish(mut self, span: impl FnOnce() -> Bytes) {
+    pub(in crate::write) fn finish(mut self, keep: impl FnOnce(&mut LabelSpans)) {
         if self.too_old.count + self.too_new.count > 0 {
             self.name_rejected();
         }
         let request = self.request;
         if request.samples() > self.samples_before {
             request.raw_ids.push(SeriesId::of(self.labels, self.rules.seed));
-            request.spans.push(span());
+            keep(&mut request.spans);
             request.first.push(request.timestamps.len() as u32);
         }
     }

@@ -10,6 +10,7 @@ use super::{ENCODING_FLOAT_HISTOGRAM, ENCODING_HISTOGRAM, GAUGE, HistogramIter};
 use crate::chunk::bits::{BitStream, BitWriter};
 use crate::chunk::writer::CHUNK_SAMPLES_MAX;
 use crate::chunk::xor::XoredFloat;
+use crate::prefetch::{prefetch, prefetch_all};
 use crate::series::{Chunk, ChunkView};
 
 /// A chunk ends at this size, as in Prometheus: a new bucket rewrites it, and a read decodes it.
@@ -121,23 +122,23 @@ impl Layout {
         self.positive.len() + self.negative.len()
     }
 
-    fn write(&self, stream: &mut BitStream) {
-        stream.append(|bits| push_threshold(bits, self.zero_threshold));
-        stream.append_varbit_int(self.schema.into());
+    fn write(&self, bits: &mut BitWriter<'_>) {
+        push_threshold(bits, self.zero_threshold);
+        bits.push_varbit_int(self.schema.into());
         for indices in [&self.positive, &self.negative] {
             let spans = indices.chunk_by(|a, b| a + 1 == *b);
-            stream.append(|bits| bits.push_varbit_uint(spans.clone().count() as u64));
+            bits.push_varbit_uint(spans.clone().count() as u64);
             let mut next = 0;
             for span in spans {
                 let start = i64::from(span[0]);
-                stream.append(|bits| bits.push_varbit_uint(span.len() as u64));
-                stream.append_varbit_int(start - next);
+                bits.push_varbit_uint(span.len() as u64);
+                bits.push_varbit_int(start - next);
                 next = start + span.len() as i64;
             }
         }
         if self.schema == CUSTOM_SCHEMA {
-            stream.append(|bits| bits.push_varbit_uint(self.bounds.len() as u64));
-            self.bounds.iter().for_each(|bound| stream.append(|bits| push_bound(bits, *bound)));
+            bits.push_varbit_uint(self.bounds.len() as u64);
+            self.bounds.iter().for_each(|bound| push_bound(bits, *bound));
         }
     }
 }
@@ -175,7 +176,7 @@ impl HistogramEncoder {
         let mut stream = BitStream::default();
         // 0 says that a reset before the chunk is unknown. That stays true when late samples come.
         stream.bytes.extend([0, 0, if layout.is_gauge { GAUGE << 6 } else { 0 }]);
-        layout.write(&mut stream);
+        stream.append(|bits| layout.write(bits));
         let numbers = TOTALS + layout.buckets();
         HistogramEncoder {
             stream,
@@ -241,8 +242,7 @@ impl HistogramEncoder {
 
     /// Adds a histogram whose buckets the layout has.
     fn push(&mut self, time_ms: i64, histogram: &FlatHistogram) {
-        self.push_time(time_ms);
-        self.push_totals([histogram.count, histogram.zero_count], histogram.sum);
+        self.push_totals(time_ms, [histogram.count, histogram.zero_count], histogram.sum);
         let HistogramEncoder { layout, stream, last, changes, floats, .. } = self;
         let is_first = self.samples == 0;
         let mut start = TOTALS;
@@ -251,14 +251,16 @@ impl HistogramEncoder {
         {
             let own = start..start + indices.len();
             start = own.end;
-            let counts = iter::zip(counts_at(side, indices), &mut last[own.clone()]);
-            if layout.is_whole {
+            let last = &mut last[own.clone()];
+            if !layout.is_whole {
+                let counts = iter::zip(counts_at(side, indices), last);
+                push_floats(stream, counts, &mut floats[own], is_first);
+            } else if side.len() < indices.len() {
+                let counts = iter::zip(counts_at(side, indices), last);
                 push_integers(stream, counts, &mut changes[own], is_first);
-                continue;
-            }
-            for ((count, last), state) in counts.zip(&mut floats[own]) {
-                push_float(stream, state, count, is_first);
-                *last = count;
+            } else if !side.is_empty() {
+                let counts = iter::zip(side.iter().map(|(_, count)| *count), last);
+                push_integers(stream, counts, &mut changes[own], is_first);
             }
         }
         self.count_sample();
@@ -266,38 +268,47 @@ impl HistogramEncoder {
 
     /// Adds a stale marker. Only more of them can follow.
     pub(crate) fn push_stale(&mut self, time_ms: i64) {
-        self.push_time(time_ms);
-        self.push_totals([0.0; TOTALS], f64::from_bits(STALE_NAN_BITS));
+        self.push_totals(time_ms, [0.0; TOTALS], f64::from_bits(STALE_NAN_BITS));
         self.count_sample();
     }
 
-    fn push_time(&mut self, time_ms: i64) {
-        if self.samples == 0 {
+    /// Writes what a sample has before its buckets.
+    fn push_totals(&mut self, time_ms: i64, totals: [f64; TOTALS], sum: f64) {
+        let is_first = self.samples == 0;
+        let mut time = time_ms;
+        if is_first {
             self.min_ms = time_ms;
-            self.stream.append_varbit_int(time_ms);
         } else {
             let delta = time_ms.wrapping_sub(self.last_ms);
-            self.stream.append_varbit_int(delta.wrapping_sub(self.last_delta));
-            self.last_delta = delta;
+            time = delta.wrapping_sub(std::mem::replace(&mut self.last_delta, delta));
         }
         self.last_ms = time_ms;
+        self.stream.append(|bits| {
+            bits.push_varbit_int(time);
+            for (at, total) in totals.into_iter().enumerate() {
+                if !self.layout.is_whole {
+                    push_float(bits, &mut self.floats[at], total, is_first);
+                } else if is_first {
+                    bits.push_varbit_uint(total as u64);
+                } else {
+                    let change = (total - self.last[at]) as i64;
+                    bits.push_varbit_int(change - self.changes[at]);
+                    self.changes[at] = change;
+                }
+                self.last[at] = total;
+            }
+            push_float(bits, &mut self.sum, sum, is_first);
+        });
     }
 
-    fn push_totals(&mut self, totals: [f64; TOTALS], sum: f64) {
-        let is_first = self.samples == 0;
-        for (at, total) in totals.into_iter().enumerate() {
-            if !self.layout.is_whole {
-                push_float(&mut self.stream, &mut self.floats[at], total, is_first);
-            } else if is_first {
-                self.stream.append(|bits| bits.push_varbit_uint(total as u64));
-            } else {
-                let change = total as i64 - self.last[at] as i64;
-                self.stream.append_varbit_int(change - self.changes[at]);
-                self.changes[at] = change;
-            }
-            self.last[at] = total;
-        }
-        push_float(&mut self.stream, &mut self.sum, sum, is_first);
+    /// Loads the memory that the next histogram changes, without waiting for it.
+    #[inline]
+    pub(crate) fn prefetch(&self) {
+        prefetch_all(&self.layout.positive);
+        prefetch_all(&self.last);
+        prefetch_all(&self.changes);
+        let bytes = &self.stream.bytes;
+        bytes.first().into_iter().chain(bytes.last()).for_each(prefetch);
     }
 
     fn count_sample(&mut self) {
@@ -343,6 +354,13 @@ struct Comparison {
 impl Comparison {
     #[inline]
     fn of(side: &[(i32, f64)], indices: &[i32], last: &[f64]) -> Comparison {
+        let mut is_grown = side.len() == indices.len();
+        for ((own, index), last) in iter::zip(side, indices).zip(last) {
+            is_grown &= (own.0 == *index) & (own.1 >= *last);
+        }
+        if is_grown {
+            return Comparison { fell: false, new: 0 };
+        }
         let mut comparison = Comparison { fell: false, new: side.len() };
         let mut own = side.iter().peekable();
         for (index, last) in iter::zip(indices, last) {
@@ -364,25 +382,43 @@ fn push_integers<'l>(
     is_first: bool,
 ) {
     let mut neighbour_growth = 0;
-    for ((count, last), last_change) in counts.zip(changes) {
-        let growth = count as i64 - *last as i64;
-        let change = growth - neighbour_growth;
-        stream.append_varbit_int(change - *last_change);
-        *last_change = if is_first { 0 } else { change };
-        *last = count;
-        neighbour_growth = growth;
-    }
-}
-
-fn push_float(stream: &mut BitStream, state: &mut XoredFloat, value: f64, is_first: bool) {
-    stream.append(|bits| match is_first {
-        true => *state = XoredFloat::push_first(bits, value),
-        false => state.push_next(bits, value),
+    stream.append(|bits| {
+        for ((count, last), last_change) in counts.zip(changes) {
+            // Both are whole and at most 2^53, so the difference is exact.
+            let growth = (count - *last) as i64;
+            let change = growth - neighbour_growth;
+            bits.push_varbit_int(change - *last_change);
+            *last_change = if is_first { 0 } else { change };
+            *last = count;
+            neighbour_growth = growth;
+        }
     });
 }
 
+fn push_floats<'l>(
+    stream: &mut BitStream,
+    counts: impl Iterator<Item = (f64, &'l mut f64)>,
+    states: &mut [XoredFloat],
+    is_first: bool,
+) {
+    stream.append(|bits| {
+        for ((count, last), state) in counts.zip(states) {
+            push_float(bits, state, count, is_first);
+            *last = count;
+        }
+    });
+}
+
+#[inline(always)]
+fn push_float(bits: &mut BitWriter<'_>, state: &mut XoredFloat, value: f64, is_first: bool) {
+    match is_first {
+        true => *state = XoredFloat::push_first(bits, value),
+        false => state.push_next(bits, value),
+    }
+}
+
 /// The inverse of [`super::read_threshold`].
-fn push_threshold(bits: &mut BitWriter, threshold: f64) {
+fn push_threshold(bits: &mut BitWriter<'_>, threshold: f64) {
     let raw = threshold.to_bits();
     let exponent = (raw >> 52).saturating_sub(1023 - 244);
     if raw == 0 || raw << 12 == 0 && (1..255).contains(&exponent) {
@@ -393,7 +429,7 @@ fn push_threshold(bits: &mut BitWriter, threshold: f64) {
 }
 
 /// The inverse of [`super::read_bound`].
-fn push_bound(bits: &mut BitWriter, bound: f64) {
+fn push_bound(bits: &mut BitWriter<'_>, bound: f64) {
     let thousandths = (bound * 1000.0).round() as u64;
     if thousandths <= BOUND_THOUSANDTHS_MAX && same_value(thousandths as f64 / 1000.0, bound) {
         return bits.push_varbit_uint(thousandths + 1);

@@ -8,6 +8,7 @@ use proto::record::HistogramColumns;
 use super::Append;
 use crate::StorageError;
 use crate::head::chunks::AppliedFrame;
+use crate::head::histograms::SeriesHistograms;
 use crate::head::lines::{FLAG_NEW, FLAG_PENDING};
 use crate::head::options::{FRAME_BYTES, FRAME_LABEL_BYTES_MAX};
 use crate::head::stage::Stage;
@@ -25,6 +26,7 @@ impl<S: Stage> Append<'_, S> {
         order.clear();
         order.extend(range);
         order.sort_unstable_by_key(|at| (sent.timestamps()[*at], *at));
+        self.partition.histograms_of(slot).into_iter().for_each(SeriesHistograms::prefetch);
         // Time of the last one that is in the record. Those before it are earlier.
         let mut pending_ms = None;
         for at in order.iter().copied() {
