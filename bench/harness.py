@@ -1,0 +1,187 @@
+"""Starts, feeds and measures the programs of a benchmark."""
+
+import json
+import os
+import re
+import struct
+import subprocess
+import sys
+import time
+import urllib.parse
+import urllib.request
+from collections.abc import Callable, Iterable
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Any
+
+GRANARY = os.environ.get("GRANARY", "granary")
+PORT = int(os.environ.get("PORT", "29800"))
+MINIO_PORT = PORT + 39
+MINUTE_MS = 60_000
+WINDOW_MS = 120 * MINUTE_MS
+DAY_MS = 12 * WINDOW_MS
+TODAY_MS = int(time.time() * 1000) // DAY_MS * DAY_MS
+# Old samples become blocks at once, and leave the disk as soon as the bucket has them.
+BACKFILL = ("--receive.accept-age=40d", "--tsdb.late-part-interval=2s", "--tsdb.window-grace=4s",
+            "--tsdb.retention=1d")
+running = ExitStack()
+
+
+def wait(what: str, condition: Callable[[], object], pause_s: float = 0.5) -> None:
+    """Waits until a condition holds and raises no error of the network."""
+    limit = time.monotonic() + 3600
+    while time.monotonic() < limit:
+        try:
+            if condition():
+                return
+        except OSError:
+            pass
+        time.sleep(pause_s)
+    sys.exit(f"waited an hour for {what}")
+
+
+def spawn(command: list[str], log: Path, **variables: str) -> subprocess.Popen[bytes]:
+    """Starts a program that ends with this script."""
+    with log.open("ab") as file:
+        process = subprocess.Popen(command, stdout=file, stderr=file, env=os.environ | variables)
+    running.callback(process.kill)
+    return process
+
+
+def varint(number: int) -> bytes:
+    """Protobuf's and Snappy's encoding of a number."""
+    low = number & 127
+    return bytes([low]) if number < 128 else bytes([low | 128]) + varint(number >> 7)
+
+
+def field(number: int, content: bytes) -> bytes:
+    """A Protobuf field with a length."""
+    return bytes([number << 3 | 2]) + varint(len(content)) + content
+
+
+def labels(**pairs: object) -> bytes:
+    """The labels of a series in a remote-write request."""
+    encoded = (field(1, name.encode()) + field(2, str(pairs[name]).encode()) for name in sorted(pairs))
+    return b"".join(field(1, pair) for pair in encoded)
+
+
+def write_request(series: Iterable[bytes]) -> bytes:
+    """Labels and samples of each series, as one literal of Snappy."""
+    plain = b"".join(field(1, one) for one in series)
+    return varint(len(plain)) + struct.pack("<BI", 63 << 2, len(plain) - 1) + plain
+
+
+class Server:
+    """A program with Prometheus' API that runs. Its files are in `data`."""
+
+    def __init__(self, command: list[str], data: Path, port: int, write_url: str = "") -> None:
+        self.data = data
+        self.port = port
+        self.write_url = write_url
+        self.process = spawn(command, data.with_suffix(".log"))
+
+    def stop(self) -> None:
+        self.process.terminate()
+        self.process.wait()
+
+    def get(self, path: str, **form: object) -> bytes:
+        url = f"http://127.0.0.1:{self.port}{path}?{urllib.parse.urlencode(form)}"
+        with urllib.request.urlopen(url, timeout=120) as answer:
+            return bytes(answer.read())
+
+    def ask(self, path: str, **form: object) -> Any:
+        return json.loads(self.get(f"/api/v1/{path}", **form))
+
+    def wait_ready(self) -> None:
+        wait("a ready server", lambda: self.process.poll() or self.get("/-/ready"), 0.1)
+        if self.process.poll():
+            sys.exit(f"a server has ended: see {self.data}.log")
+
+    def write(self, tenant: str, series: Iterable[bytes]) -> None:
+        self.send(tenant, write_request(series))
+
+    def send(self, tenant: str, body: bytes) -> None:
+        headers = {"THANOS-TENANT": tenant, "Content-Encoding": "snappy",
+                   "Content-Type": "application/x-protobuf"}
+        request = urllib.request.Request(self.write_url, body, headers)
+        wait("an ack", lambda: urllib.request.urlopen(request, timeout=120).status < 300)
+
+    def cpu_s(self) -> float:
+        """Of all its threads, also those that have ended."""
+        # Linux' number for the CPU clock of another process.
+        return time.clock_gettime(~self.process.pid << 3 | 2)
+
+    def peak_mib(self) -> int:
+        return self.figure("status", "VmHWM:") // 1024
+
+    def written_bytes(self) -> int:
+        """What it has caused to be written to the device."""
+        return self.figure("io", "\nwrite_bytes:")
+
+    def figure(self, file: str, name: str) -> int:
+        text = Path(f"/proc/{self.process.pid}/{file}").read_text(encoding="utf-8")
+        return int(text.split(name)[1].split()[0])
+
+
+class Node(Server):
+    """A node. It uses the bucket of its directory, if there is one."""
+
+    def __init__(self, directory: Path, number: int, *flags: str) -> None:
+        first = PORT + 10 * number
+        data = directory / f"node-{number}"
+        bucket = directory / "bucket.yml"
+        edges = ("--http-address", "--grpc-address", "--remote-write.address")
+        command = [GRANARY, "node", f"--node.name=node-{number}", *flags, f"--tsdb.path={data}",
+                   *([f"--objstore.config-file={bucket}"] if bucket.exists() else []),
+                   *(f"{edge}=127.0.0.1:{port}" for port, edge in enumerate(edges, first))]
+        super().__init__(command, data, first, f"http://127.0.0.1:{first + 2}/api/v1/receive")
+
+
+def cluster_flags(directory: Path, numbers: range) -> tuple[str, ...]:
+    """Makes these nodes a cluster with two copies."""
+    secret = directory / "secret"
+    if not secret.exists():
+        secret.write_text(os.urandom(32).hex(), encoding="utf-8")
+    seeds = ",".join(f"127.0.0.1:{PORT + 10 * number + 1}" for number in numbers)
+    return ("--receive.replication-factor=2", f"--cluster.seeds={seeds}",
+            f"--cluster.bootstrap-expect={len(numbers)}", f"--cluster.secret-file={secret}")
+
+
+def use_directory(directory: Path) -> Path:
+    """Makes the bucket a directory."""
+    bucket = directory / "bucket"
+    config = {"type": "FILESYSTEM", "config": {"directory": str(bucket)}}
+    (directory / "bucket.yml").write_text(json.dumps(config), encoding="utf-8")
+    return bucket
+
+
+def use_minio(directory: Path) -> None:
+    """Starts MinIO with a bucket."""
+    (directory / "minio/metrics").mkdir(parents=True, exist_ok=True)
+    address = f"127.0.0.1:{MINIO_PORT}"
+    spawn([os.environ.get("MINIO", "minio"), "server", f"--address={address}", f"{directory}/minio"],
+          directory / "minio.log", MINIO_ROOT_USER="granary", MINIO_ROOT_PASSWORD="benchmark",
+          MINIO_UPDATE="off", MINIO_BROWSER="off")
+    wait("MinIO", lambda: urllib.request.urlopen(f"http://{address}/minio/health/cluster"))
+    use_s3(directory, address)
+
+
+def use_s3(directory: Path, address: str) -> None:
+    """Makes the bucket that of MinIO, at this address."""
+    config = {"bucket": "metrics", "endpoint": address, "insecure": True,
+              "access_key": "granary", "secret_key": "benchmark"}
+    text = json.dumps({"type": "S3", "config": config})
+    (directory / "bucket.yml").write_text(text, encoding="utf-8")
+
+
+def listed(directory: Path) -> list[dict[str, str]]:
+    """The rows of `granary bucket ls`."""
+    command = [GRANARY, "bucket", "ls", f"--objstore.config-file={directory}/bucket.yml"]
+    lines = subprocess.run(command, check=True, capture_output=True, text=True).stdout.splitlines()
+    rows = [re.split(r" {2,}", line) for line in lines]
+    return [dict(zip(rows[0], row)) for row in rows[1:] if len(row) == len(rows[0])]
+
+
+def raw_samples(directory: Path) -> int:
+    """The samples of all raw blocks."""
+    return sum(int(row["SAMPLES"]) for row in listed(directory) if row["RESOLUTION"] == "raw")
