@@ -71,6 +71,14 @@ pub struct History {
 }
 
 impl History {
+    /// How many different samples were acknowledged, and how many were sent. Attempts would say
+    /// more about how often senders retry during an outage than about what the run has tested.
+    pub fn acked_of_sent(&self) -> (usize, usize) {
+        let tried = self.series.values().flat_map(BTreeMap::values).flat_map(Slot::iter);
+        tried
+            .fold((0, 0), |(acked, sent), one| (acked + usize::from(one.acked.is_some()), sent + 1))
+    }
+
     /// Records a push before it is sent to a node.
     pub fn sent(&mut self, push: &Push, node: &str, at_ms: i64) {
         self.counts.pushes += 1;

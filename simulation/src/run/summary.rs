@@ -14,10 +14,9 @@ impl Run {
     /// Fails if the run did too little to prove anything.
     pub(super) fn check_worth(&self) -> Result<()> {
         let counts = self.shared.borrow().history.counts;
-        let sent = counts.samples_sent;
-        let acked = counts.samples_acked;
-        if acked * 4 < sent {
-            let text = format!("{acked} of {sent} attempted samples were acknowledged");
+        let (acked, sent) = self.shared.borrow().history.acked_of_sent();
+        if acked * 2 < sent {
+            let text = format!("{acked} of {sent} different samples were acknowledged");
             return Err(SimulationError::Idle(text));
         }
         if self.nemesis.fired().is_empty() {
