@@ -19,8 +19,11 @@ mod stock;
 pub(crate) use stock::Spare;
 use stock::{Pool, Stock};
 
-/// Bytes of zeros per write.
-const ZEROS_BYTES: u64 = 2 << 20;
+/// Bytes of zeros per write. Linux caches a file in pieces as large as its first writes, and each
+/// commit then counts as a write of a whole piece.
+const ZEROS_BYTES: u64 = 64 << 10;
+/// Bytes of zeros between two pauses.
+const STEP_BYTES: u64 = 2 << 20;
 const BALLAST_NAME: &str = "ballast";
 /// Name of a file until it is full of zeros. No segment has this number.
 const UNFINISHED: SegmentName = SegmentName::Spare(0);
@@ -305,10 +308,11 @@ impl SpareFiles {
         for offset in (0..bytes).step_by(ZEROS_BYTES as usize) {
             let length = ZEROS_BYTES.min(bytes - offset) as usize;
             file.write_all_at(&zeros[..length], offset)?;
-            if let Some(pause) = pause
+            let end = offset + length as u64;
+            if let Some(pause) = pause.filter(|_| end == bytes || end.is_multiple_of(STEP_BYTES))
                 && self.waiting.load(Ordering::SeqCst) == 0
             {
-                // Sync after each write, or the next commit's sync would wait for all of them.
+                // Sync after each step, or the next commit's sync would wait for all of them.
                 file.sync_data()?;
                 pause();
             }
