@@ -44,6 +44,8 @@ def spawn(command: list[str], log: Path, **variables: str) -> subprocess.Popen[b
     """Starts a program that ends with this script."""
     with log.open("ab") as file:
         process = subprocess.Popen(command, stdout=file, stderr=file, env=os.environ | variables)
+    # In reverse order. The next program may need its ports.
+    running.callback(process.wait)
     running.callback(process.kill)
     return process
 
@@ -112,15 +114,8 @@ class Server:
         return time.clock_gettime(~self.process.pid << 3 | 2)
 
     def peak_mib(self) -> int:
-        return self.figure("status", "VmHWM:") // 1024
-
-    def written_bytes(self) -> int:
-        """What it has caused to be written to the device."""
-        return self.figure("io", "\nwrite_bytes:")
-
-    def figure(self, file: str, name: str) -> int:
-        text = Path(f"/proc/{self.process.pid}/{file}").read_text(encoding="utf-8")
-        return int(text.split(name)[1].split()[0])
+        status = Path(f"/proc/{self.process.pid}/status").read_text(encoding="utf-8")
+        return int(status.split("VmHWM:")[1].split()[0]) // 1024
 
 
 class Node(Server):

@@ -30,6 +30,8 @@ from .table import Table
 
 DELAY_S = 0.03
 PODS = 20
+# Fewer blocks to upload and merge. The results are the same.
+WINDOW = "--tsdb.min-block-duration=24h"
 
 
 class SlowWay(socketserver.BaseRequestHandler):
@@ -62,8 +64,7 @@ class Proxy(socketserver.ThreadingTCPServer):
 
 def fill(directory: Path, times_ms: range) -> None:
     """Lets a node write, upload and merge the month, and empty its disk."""
-    node = Node(directory, 0, *BACKFILL, "--tsdb.min-block-duration=24h", "--sync-block-duration=1s",
-                "--delete-delay=1s")
+    node = Node(directory, 0, *BACKFILL, WINDOW, "--sync-block-duration=1s", "--delete-delay=1s")
     node.wait_ready()
     pods.load([node], PODS, times_ms)
     written = PODS * pods.SERIES_OF_POD * len(times_ms)
@@ -95,7 +96,7 @@ def month(directory: Path, programs: Programs, table: Table) -> None:
     def first_ms(query: str) -> tuple[float, float]:
         for cache in ("node-0/bucket-pages", "thanos-store"):
             shutil.rmtree(directory / cache, ignore_errors=True)
-        node = Node(directory, 0, "--compact=off")
+        node = Node(directory, 0, WINDOW, "--compact=off")
         store, thanos = programs.start_thanos(directory)
         node.wait_ready()
         wait("the store gateway", lambda: thanos.ask("stores")["data"], 0.1)

@@ -1,6 +1,7 @@
 """What a written sample costs. Each run has new servers, and creates its series."""
 
 import json
+import os
 import re
 import shutil
 import statistics
@@ -78,9 +79,17 @@ def floats(directory: Path, programs: Programs, table: Table) -> None:
     table.row("the same on three nodes with two copies", three, {"one node": one})
 
 
+def written_bytes(directory: Path) -> int:
+    """What all programs have written to the device of a directory."""
+    number = directory.stat().st_dev
+    stat = Path(f"/sys/dev/block/{os.major(number)}:{os.minor(number)}/stat")
+    return int(stat.read_text(encoding="utf-8").split()[6]) * 512
+
+
 def device(directory: Path, _: Programs, table: Table) -> None:
     """The second half of 78 million samples, when the journal uses its files again."""
     [node] = start_empty(directory, one_node)
+    os.sync()
 
     def acked() -> float:
         metrics = node.get("/metrics").decode()
@@ -90,10 +99,10 @@ def device(directory: Path, _: Programs, table: Table) -> None:
     process = sender([node], ("--series=100000", "--interval-ms=5000"))
     while process.poll() is None and acked() < 39e6:
         time.sleep(0.2)
-    samples, written = acked(), node.written_bytes()
+    samples, written = acked(), written_bytes(directory)
     process.communicate()
     table.row("bytes written to the device per sample",
-              (node.written_bytes() - written) / (acked() - samples), {})
+              (written_bytes(directory) - written) / (acked() - samples), {})
 
 
 def protocols(directory: Path, programs: Programs, table: Table) -> None:
