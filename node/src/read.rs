@@ -19,6 +19,7 @@ pub mod export;
 mod fanout;
 mod ha_pairs;
 mod head_pages;
+pub(crate) mod label_sets;
 pub(crate) mod labeled;
 pub mod local;
 mod merge;
@@ -36,6 +37,7 @@ mod slot;
 pub mod sources;
 pub mod stored;
 pub(crate) mod views;
+mod wire;
 
 pub use admission::Admission;
 pub use error::ReadError;

@@ -11,6 +11,7 @@ use std::fmt::{self, Write as _};
 use bytes::Bytes;
 
 use crate::varint::{put_uvarint, take_bytes, uvarint_len};
+use crate::wire::take_expected;
 
 /// Name of the label with the metric's name.
 pub const METRIC_NAME: &str = "__name__";
@@ -282,8 +283,24 @@ pub fn put_label(out: &mut Vec<u8>, name: &[u8], value: &[u8]) {
     out.extend_from_slice(value);
 }
 
+/// Name and value of the first label in canonical bytes, and the labels behind it.
+#[inline]
+pub fn split_label(mut bytes: &[u8]) -> Option<([&[u8]; 2], &[u8])> {
+    let mut pair = take_expected(&mut bytes, 0x0a)?;
+    Some(([take_expected(&mut pair, 0x0a)?, take_expected(&mut pair, 0x12)?], bytes))
+}
+
+/// Whether a canonical label set may have this label.
+#[inline]
+pub fn check_label(name: &str, value: &str) -> Result<(), LabelsError> {
+    if name.is_empty() || value.is_empty() {
+        return Err(LabelsError::Encoding);
+    }
+    check_pair_limits(name, value)
+}
+
 /// Whether `bytes` are a canonical label set.
-fn check_canonical(bytes: &[u8]) -> Result<(), LabelsError> {
+pub fn check_canonical(bytes: &[u8]) -> Result<(), LabelsError> {
     let mut rest = bytes;
     let mut previous: Option<&str> = None;
     let mut count = 0;
@@ -292,10 +309,10 @@ fn check_canonical(bytes: &[u8]) -> Result<(), LabelsError> {
         let name = text(take_minimal(&mut pair, 0x0a)?)?;
         let value = text(take_minimal(&mut pair, 0x12)?)?;
         let ordered = previous.is_none_or(|p| p < name);
-        if !pair.is_empty() || name.is_empty() || value.is_empty() || !ordered {
+        if !pair.is_empty() || !ordered {
             return Err(LabelsError::Encoding);
         }
-        check_pair_limits(name, value)?;
+        check_label(name, value)?;
         count += 1;
         previous = Some(name);
     }

@@ -126,12 +126,18 @@ impl Matcher {
 
     /// Whether a label with this value matches. An absent label has the value "".
     pub fn matches(&self, value: &str) -> bool {
+        self.matches_bytes(value.as_bytes())
+    }
+
+    /// The same for the bytes of a text.
+    #[inline]
+    pub fn matches_bytes(&self, value: &[u8]) -> bool {
         let hit = match &self.plan {
-            Plan::Literal(literal) => value == literal,
-            Plan::OneOf(literals) => literals.binary_search_by(|l| l.as_str().cmp(value)).is_ok(),
-            Plan::Prefix(prefix) => value.starts_with(prefix.as_str()),
+            Plan::Literal(literal) => value == literal.as_bytes(),
+            Plan::OneOf(literals) => literals.binary_search_by(|l| l.as_bytes().cmp(value)).is_ok(),
+            Plan::Prefix(prefix) => value.starts_with(prefix.as_bytes()),
             Plan::PrefixAndMore(prefix) => {
-                value.len() > prefix.len() && value.starts_with(prefix.as_str())
+                value.len() > prefix.len() && value.starts_with(prefix.as_bytes())
             }
             Plan::Regex(regex) => regex.is_match(value),
         };

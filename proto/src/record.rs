@@ -142,6 +142,7 @@ impl SampleBatch {
     }
 
     /// Number of float samples.
+    #[inline]
     pub fn samples(&self) -> usize {
         self.timestamps.len()
     }

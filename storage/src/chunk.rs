@@ -20,11 +20,14 @@
 mod aggregates;
 mod bits;
 mod histogram;
+mod join;
 pub(crate) mod merge;
 mod samples;
 mod writer;
 mod xor;
 mod xor2;
+
+use std::ops::Range;
 
 use bytes::Bytes;
 use proto::histogram::HistogramError;
@@ -36,6 +39,7 @@ pub(crate) use histogram::encoder::{
     CHUNK_BUCKETS_MAX, HistogramEncoder, bucket_count, encode_histograms, may_follow,
 };
 pub use histogram::{ENCODING_FLOAT_HISTOGRAM, ENCODING_HISTOGRAM, HistogramIter};
+pub(crate) use join::join_floats;
 pub use merge::merge_chunks;
 pub use samples::{Value, for_each_sample};
 pub use writer::ChunkWriter;
@@ -208,9 +212,21 @@ pub fn decode_into(
     let mut iter = xor::XorIter::new(data)?;
     let before = (timestamps.len(), values.len());
     // A sample has at least two bits. Without this limit a damaged count could allocate much.
-    let expected = usize::from(iter.count()).min(data.len() * 4);
-    timestamps.reserve(expected);
-    values.reserve(expected);
+    let count = usize::from(iter.count());
+    if count <= data.len() * 4 {
+        timestamps.resize(before.0 + count, 0);
+        values.resize(before.1 + count, 0.0);
+        let times = &mut timestamps[before.0..];
+        if xor::whole::decode(data, times, &mut values[before.1..]).is_some() {
+            let wanted = within(times, start_ms, end_ms);
+            keep(timestamps, before.0, wanted.clone());
+            keep(values, before.1, wanted);
+            return Ok(());
+        }
+        timestamps.truncate(before.0);
+        values.truncate(before.1);
+    }
+    // This way takes times in any order, and names the sample that is malformed.
     loop {
         match iter.next_sample() {
             Ok(Some((timestamp_ms, value))) => {
@@ -226,6 +242,23 @@ pub fn decode_into(
                 return Err(error);
             }
         }
+    }
+}
+
+/// The positions of ascending times within `start_ms..=end_ms`.
+fn within(times: &[i64], start_ms: i64, end_ms: i64) -> Range<usize> {
+    if times.first() >= Some(&start_ms) && times.last() <= Some(&end_ms) {
+        return 0..times.len();
+    }
+    let end = times.partition_point(|ms| *ms <= end_ms);
+    times[..end].partition_point(|ms| *ms < start_ms)..end
+}
+
+/// Keeps only the `wanted` ones of the items from `base` on.
+fn keep<T>(column: &mut Vec<T>, base: usize, wanted: Range<usize>) {
+    column.truncate(base + wanted.end);
+    if wanted.start > 0 {
+        column.drain(base..base + wanted.start);
     }
 }
 

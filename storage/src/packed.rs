@@ -1,13 +1,19 @@
 //! Many series in little memory: each label pair is stored once, and chunks share buffers. All
 //! sources of a query answer in this form.
 
+mod packer;
+
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use proto::{HashKey, Labels, SeriesId, TenantName};
+use proto::labels::{put_label, split_label};
+use proto::{Labels, SeriesId, TenantName};
 
 use crate::head::table::{Table, spread};
 use crate::series::{Chunk, ChunkView, SeriesChunks};
+
+pub use packer::SeriesPacker;
 
 /// What a [`PairNumbers`] takes for a pair: the key, and places in a table that is half empty.
 const NUMBER_BYTES: usize = 32;
@@ -31,20 +37,20 @@ pub struct PackedPairs {
 pub struct PackedGroup {
     tenant: TenantName,
     resolution_ms: i64,
-    data: Bytes,
+    buffers: Vec<Bytes>,
     chunks: Vec<PackedChunk>,
     numbers: Vec<u32>,
     series: Vec<Entry>,
 }
 
-/// A chunk whose bytes are in the group's data.
-#[derive(Clone, Copy, Debug)]
-struct PackedChunk {
-    min_ms: i64,
-    max_ms: i64,
-    start: usize,
-    end: usize,
-    encoding: u8,
+/// A chunk whose bytes are in a buffer of the group.
+#[derive(Clone, Debug)]
+pub(crate) struct PackedChunk {
+    pub(crate) min_ms: i64,
+    pub(crate) max_ms: i64,
+    pub(crate) buffer: u32,
+    pub(crate) bytes: Range<usize>,
+    pub(crate) encoding: u8,
 }
 
 /// A series. Its numbers and chunks end here in the group's lists, and begin where those of the
@@ -67,7 +73,10 @@ pub(crate) struct PairNumbers {
 /// Builds a [`PackedGroup`].
 #[derive(Debug, Default)]
 pub(crate) struct GroupBuilder {
+    /// Buffer 0, which has the chunks that were copied.
     data: Vec<u8>,
+    /// The other buffers.
+    shared: Vec<Bytes>,
     chunks: Vec<PackedChunk>,
     numbers: Vec<u32>,
     series: Vec<Entry>,
@@ -116,31 +125,14 @@ impl PackedSeries {
 
     /// Packs series. Those of a tenant should follow each other: each change begins a new group.
     pub fn pack(series: impl IntoIterator<Item = SeriesChunks>) -> PackedSeries {
-        let mut packed = PackedSeries::default();
-        let mut known = Table::default();
-        let mut group: Option<(TenantName, GroupBuilder)> = None;
+        let mut packer = SeriesPacker::default();
         for series in series {
             proto::throttle::point();
-            if group.as_ref().is_some_and(|(tenant, _)| *tenant != series.tenant) {
-                packed.push_open(group.take());
-            }
-            let (_, builder) =
-                group.get_or_insert_with(|| (series.tenant.clone(), GroupBuilder::default()));
-            for pair in series.labels.pairs() {
-                let number = packed.pairs.number_of(pair, builder.number_near(), &mut known);
-                builder.push_number(number);
-            }
-            series.chunks.iter().for_each(|chunk| builder.push_chunk(chunk.view()));
-            builder.push_series(series.id);
+            let chunks = series.chunks.iter().map(Chunk::view);
+            let added = packer.add(&series.tenant, series.id, series.labels.as_bytes(), chunks);
+            added.expect("a label set is canonical");
         }
-        packed.push_open(group);
-        packed
-    }
-
-    fn push_open(&mut self, group: Option<(TenantName, GroupBuilder)>) {
-        if let Some((tenant, builder)) = group {
-            self.push_group(tenant, builder);
-        }
+        packer.finish()
     }
 
     pub(crate) fn pairs_mut(&mut self) -> &mut PackedPairs {
@@ -148,11 +140,18 @@ impl PackedSeries {
     }
 
     pub(crate) fn push_group(&mut self, tenant: TenantName, builder: GroupBuilder) {
-        let GroupBuilder { data, chunks, numbers, series } = builder;
+        let GroupBuilder { data, shared, chunks, numbers, series } = builder;
         if !series.is_empty() {
-            let data = data.into();
+            let buffers = std::iter::once(data.into()).chain(shared).collect();
             let resolution_ms = 0;
-            self.groups.push(PackedGroup { tenant, resolution_ms, data, chunks, numbers, series });
+            self.groups.push(PackedGroup {
+                tenant,
+                resolution_ms,
+                buffers,
+                chunks,
+                numbers,
+                series,
+            });
         }
     }
 }
@@ -190,20 +189,35 @@ impl PackedPairs {
         (self.ends.len() - 1) as u32
     }
 
-    /// The number of a canonical pair, which is added if it is new. `near` is tried first.
-    fn number_of(&mut self, pair: &[u8], near: Option<u32>, known: &mut Table) -> u32 {
-        if let Some(near) = near.filter(|near| self.bytes_of(*near) == pair) {
-            return near;
-        }
-        let hash = spread(HashKey::default().hash_bytes(pair));
-        known.find(hash, |number| self.bytes_of(number) == pair).unwrap_or_else(|| {
-            let number = self.push(pair);
-            known.insert(hash, number);
-            number
+    /// Adds a label that a label set may have.
+    pub(crate) fn push_label(&mut self, name: &str, value: &str) -> u32 {
+        put_label(&mut self.bytes, name.as_bytes(), value.as_bytes());
+        self.push(&[])
+    }
+
+    /// Name and value of each pair, in order of their numbers.
+    pub fn texts(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.raw_texts().map(|[name, value]| (text(name), text(value)))
+    }
+
+    /// The values of the pairs with this name.
+    pub fn values_of(&self, name: &str) -> impl Iterator<Item = &str> {
+        let named = self.raw_texts().filter(move |[own, _]| *own == name.as_bytes());
+        named.map(|[_, value]| text(value))
+    }
+
+    fn raw_texts(&self) -> impl Iterator<Item = [&[u8]; 2]> {
+        let mut rest = self.bytes.as_slice();
+        std::iter::from_fn(move || {
+            let (texts, others) = split_label(rest)?;
+            rest = others;
+            Some(texts)
         })
     }
 
-    fn bytes_of(&self, number: u32) -> &[u8] {
+    /// The canonical bytes of a pair. Those of a series, one after the other, are its label set.
+    #[inline]
+    pub fn bytes_of(&self, number: u32) -> &[u8] {
         let number = number as usize;
         let start = number.checked_sub(1).map_or(0, |before| self.ends[before]);
         &self.bytes[start..self.ends[number]]
@@ -225,6 +239,10 @@ impl PackedPairs {
         numbers.iter().for_each(|number| joined.extend_from_slice(self.bytes_of(*number)));
         joined
     }
+}
+
+fn text(bytes: &[u8]) -> &str {
+    std::str::from_utf8(bytes).expect("the pairs came from a label set")
 }
 
 fn labels(canonical: Bytes) -> Labels {
@@ -253,21 +271,38 @@ impl PackedGroup {
     }
 
     /// Numbers of the label pairs of series `index`, sorted by name.
+    #[inline]
     pub fn numbers(&self, index: usize) -> &[u32] {
         let start = index.checked_sub(1).map_or(0, |before| self.series[before].numbers_end);
         &self.numbers[start..self.series[index].numbers_end]
     }
 
+    /// Id of series `index`.
+    pub fn id(&self, index: usize) -> SeriesId {
+        self.series[index].id
+    }
+
     /// Chunks of series `index`, sorted by time.
+    #[inline]
     pub fn chunks(&self, index: usize) -> impl Iterator<Item = ChunkView<'_>> {
-        let start = index.checked_sub(1).map_or(0, |before| self.series[before].chunks_end);
-        let chunks = &self.chunks[start..self.series[index].chunks_end];
-        chunks.iter().map(|chunk| ChunkView {
+        self.chunks_of(index).iter().map(|chunk| ChunkView {
             min_ms: chunk.min_ms,
             max_ms: chunk.max_ms,
             encoding: chunk.encoding,
-            data: &self.data[chunk.start..chunk.end],
+            data: &self.buffers[chunk.buffer as usize][chunk.bytes.clone()],
         })
+    }
+
+    /// Bytes of the chunks of series `index`.
+    #[inline]
+    pub fn chunk_bytes(&self, index: usize) -> usize {
+        self.chunks_of(index).iter().map(|chunk| chunk.bytes.len()).sum()
+    }
+
+    #[inline]
+    fn chunks_of(&self, index: usize) -> &[PackedChunk] {
+        let start = index.checked_sub(1).map_or(0, |before| self.series[before].chunks_end);
+        &self.chunks[start..self.series[index].chunks_end]
     }
 
     /// Series `index`. Its chunks share the group's bytes.
@@ -282,19 +317,20 @@ impl PackedGroup {
 
     /// Chunks of series `index`, sorted by time. They share the group's bytes.
     pub fn shared_chunks(&self, index: usize) -> Vec<Chunk> {
-        self.chunks(index)
-            .map(|view| Chunk {
-                min_ms: view.min_ms,
-                max_ms: view.max_ms,
-                encoding: view.encoding,
-                data: self.data.slice_ref(view.data),
+        self.chunks_of(index)
+            .iter()
+            .map(|chunk| Chunk {
+                min_ms: chunk.min_ms,
+                max_ms: chunk.max_ms,
+                encoding: chunk.encoding,
+                data: self.buffers[chunk.buffer as usize].slice(chunk.bytes.clone()),
             })
             .collect()
     }
 
     /// Bytes of memory that the group takes.
     pub fn bytes(&self) -> usize {
-        self.data.len()
+        self.buffers.iter().map(Bytes::len).sum::<usize>()
             + size_of_val(self.chunks.as_slice())
             + size_of_val(self.numbers.as_slice())
             + size_of_val(self.series.as_slice())
@@ -303,6 +339,7 @@ impl PackedGroup {
 
 impl PairNumbers {
     /// The number of a key's pair. If the key is new, `write` adds the pair. `near` is tried first.
+    #[inline]
     pub(crate) fn number<E>(
         &mut self,
         key: u64,
@@ -335,16 +372,30 @@ impl GroupBuilder {
         let start = self.data.len();
         self.data.extend_from_slice(chunk.data);
         let ChunkView { min_ms, max_ms, encoding, .. } = chunk;
-        self.chunks.push(PackedChunk { min_ms, max_ms, start, end: self.data.len(), encoding });
+        let bytes = start..self.data.len();
+        self.chunks.push(PackedChunk { min_ms, max_ms, buffer: 0, bytes, encoding });
+    }
+
+    /// Keeps a buffer with chunks, and returns its number.
+    pub(crate) fn share(&mut self, buffer: Bytes) -> u32 {
+        self.shared.push(buffer);
+        self.shared.len() as u32
+    }
+
+    /// Adds a chunk of the next series that is in a [shared](GroupBuilder::share) buffer.
+    pub(crate) fn push_shared_chunk(&mut self, chunk: PackedChunk) {
+        self.chunks.push(chunk);
     }
 
     /// Adds a label pair of the next series.
+    #[inline]
     pub(crate) fn push_number(&mut self, number: u32) {
         self.numbers.push(number);
     }
 
     /// The pair that the previous series has at the next position. Neighbours share most pairs, so
     /// it is a good guess for the next one.
+    #[inline]
     pub(crate) fn number_near(&self) -> Option<u32> {
         let start = self.series.len().checked_sub(2).map_or(0, |at| self.series[at].numbers_end);
         let end = self.series.last().map_or(0, |entry| entry.numbers_end);
@@ -364,7 +415,7 @@ impl GroupBuilder {
         self.series.push(Entry { id, numbers_end, chunks_end });
     }
 
-    /// Bytes of memory that the group takes so far.
+    /// Bytes of memory that the group takes so far, without shared buffers.
     pub(crate) fn bytes(&self) -> usize {
         self.data.len()
             + size_of_val(self.chunks.as_slice())

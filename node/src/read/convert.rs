@@ -1,11 +1,8 @@
-//! Converts selections, series and metadata to and from their wire format.
+//! Converts selections and metadata to and from their wire format.
 
-use bytes::Bytes;
-use prost::Message;
 use proto::rpc::{self, LabelMatcher};
-use proto::{Labels, Matcher, MetadataEntry, MetricType, Regexes, SeriesId, TenantName};
-use storage::chunk::CHUNK_BYTES_MAX;
-use storage::{Chunk, Selection, SeriesChunks};
+use proto::{Matcher, MetadataEntry, MetricType, Regexes, TenantName};
+use storage::Selection;
 
 use super::ReadError;
 use super::scope::{op_number, op_of};
@@ -63,55 +60,6 @@ pub(super) fn completeness_in(completeness: Option<rpc::Completeness>) -> Comple
     )
 }
 
-/// A series without its chunks.
-pub(super) fn series_out(series: &SeriesChunks) -> rpc::SeriesChunks {
-    rpc::SeriesChunks {
-        tenant: series.tenant.as_str().to_owned(),
-        id: Bytes::copy_from_slice(&series.id.to_bytes()),
-        labels: series.labels.to_bytes(),
-        chunks: Vec::new(),
-    }
-}
-
-pub(super) fn chunk_out(chunk: Chunk) -> rpc::Chunk {
-    let Chunk { min_ms, max_ms, encoding, data } = chunk;
-    rpc::Chunk { min_ms, max_ms, encoding: u32::from(encoding), data }
-}
-
-/// Checks and converts a peer's series. `last_tenant` saves an allocation for each series.
-pub(super) fn series_in(
-    encoded: Bytes,
-    last_tenant: &mut Option<TenantName>,
-) -> Result<SeriesChunks, ReadError> {
-    let series = rpc::SeriesChunks::decode(encoded).map_err(|_| damaged("a series"))?;
-    let tenant = tenant_in(&series.tenant, last_tenant)?;
-    let id: [u8; 16] = series.id.as_ref().try_into().map_err(|_| damaged("a series id"))?;
-    let labels = Labels::from_canonical(series.labels);
-    let labels = labels.map_err(|error| ReadError::Damaged(error.to_string()))?;
-    let chunks = series.chunks.into_iter().map(chunk_in).collect::<Result<_, _>>()?;
-    Ok(SeriesChunks { tenant, id: SeriesId::from_bytes(id), labels, chunks })
-}
-
-fn chunk_in(chunk: rpc::Chunk) -> Result<Chunk, ReadError> {
-    let encoding = u8::try_from(chunk.encoding).map_err(|_| damaged("a chunk encoding"))?;
-    if chunk.data.len() > CHUNK_BYTES_MAX {
-        return Err(damaged("the length of a chunk"));
-    }
-    Ok(Chunk { min_ms: chunk.min_ms, max_ms: chunk.max_ms, encoding, data: chunk.data })
-}
-
-fn tenant_in(name: &str, last: &mut Option<TenantName>) -> Result<TenantName, ReadError> {
-    if let Some(tenant) = last.as_ref().filter(|tenant| tenant.as_str() == name) {
-        return Ok(tenant.clone());
-    }
-    let tenant = TenantName::new(name).map_err(|error| ReadError::Damaged(error.to_string()))?;
-    Ok(last.insert(tenant).clone())
-}
-
-fn damaged(what: &str) -> ReadError {
-    ReadError::Damaged(format!("{what} in the peer's answer is invalid"))
-}
-
 pub(super) fn metadata_out(family: FamilyMetadata) -> rpc::TenantMetadata {
     let FamilyMetadata { tenant, entry } = family;
     rpc::TenantMetadata {
@@ -124,7 +72,8 @@ pub(super) fn metadata_out(family: FamilyMetadata) -> rpc::TenantMetadata {
 }
 
 pub(super) fn metadata_in(family: rpc::TenantMetadata) -> Result<FamilyMetadata, ReadError> {
-    let tenant = tenant_in(&family.tenant, &mut None)?;
+    let tenant = TenantName::new(&family.tenant);
+    let tenant = tenant.map_err(|error| ReadError::Damaged(error.to_string()))?;
     let entry = MetadataEntry {
         metric_type: MetricType::from_number(u64::from(family.metric_type)),
         family: family.family,

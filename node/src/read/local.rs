@@ -10,6 +10,7 @@ use proto::{Matcher, TenantName};
 use query::{Workers, in_order};
 use storage::block::LocalBlocks;
 use storage::head::{Head, TenantStats};
+use storage::packed::PackedGroup;
 use storage::{PackedSeries, Selection, StorageError};
 
 use ulid::Ulid;
@@ -25,6 +26,8 @@ use crate::damage::JournalDamage;
 /// One thread finds this many series before others help: starting a thread costs as much as reading
 /// some hundred series.
 const FOUND_ALONE_MAX: usize = 512;
+/// The same for blocks.
+const READ_ALONE_BYTES_MAX: usize = 512 << 10;
 
 /// Head and blocks of this node. It is made after the replay, so it never answers from a part of
 /// the head.
@@ -51,6 +54,42 @@ impl StorageReplica {
     ) -> StorageReplica {
         let tenant_label = tenant_label.to_owned();
         StorageReplica { head, blocks, damage, tenant_label, blocking, workers }
+    }
+
+    /// The selected series of each block that is not damaged. Other threads help once it is much.
+    fn select_blocks(
+        &self,
+        selection: &Selection,
+    ) -> Result<Vec<(Ulid, PackedSeries)>, StorageError> {
+        let all = Vec::from_iter(self.blocks.blocks_for(selection));
+        let select = |ulid: Ulid| {
+            proto::throttle::point();
+            match self.blocks.block(ulid).and_then(|block| block.select_packed(selection)) {
+                Ok(packed) => Ok(Some((ulid, packed))),
+                Err(error @ (StorageError::OverBudget { .. } | StorageError::NoMemory)) => {
+                    Err(error)
+                }
+                // The last step tells a damaged block from one that was just merged.
+                Err(_) => Ok(None),
+            }
+        };
+        let mut found: Vec<(Ulid, PackedSeries)> = Vec::new();
+        let mut rest = all.as_slice();
+        let mut bytes = 0;
+        while let ([ulid, others @ ..], ..READ_ALONE_BYTES_MAX) = (rest, bytes) {
+            let one = select(*ulid)?;
+            let groups = one.iter().flat_map(|(_, packed)| packed.groups());
+            bytes += groups.map(PackedGroup::bytes).sum::<usize>();
+            found.extend(one);
+            rest = others;
+        }
+        in_order(self.workers, rest.len(), &|at| select(rest[at]), &mut |one| {
+            found.extend(one?);
+            Ok::<_, StorageError>(())
+        })?;
+        let read = found.iter().map(|(ulid, _)| *ulid).collect();
+        found.append(&mut self.blocks.select_others(selection, read)?);
+        Ok(found)
     }
 
     /// For each tenant the series of its largest block, and the samples of all its blocks.
@@ -93,7 +132,7 @@ impl LocalReplica for StorageReplica {
             },
         )?;
         let mut blocks = BTreeSet::new();
-        for (ulid, packed) in self.blocks.select_packed(selection)? {
+        for (ulid, packed) in self.select_blocks(selection)? {
             blocks.insert(ulid);
             let except = &selection.except_blocks;
             if except.is_empty() || !self.blocks.sources_of(ulid).iter().all(|s| except.contains(s))
@@ -122,7 +161,7 @@ impl LocalReplica for StorageReplica {
     ) -> Result<BTreeSet<String>, StorageError> {
         let head = self.head.label_values(name, selection)?;
         let mut values = self.blocks.label_values(name, selection)?;
-        values.extend(head);
+        values.append(&mut head.into_iter().collect());
         Ok(values)
     }
 

@@ -154,8 +154,7 @@ impl Merged {
             let Series { first, further, .. } = &self.series[index];
             let further = &self.further[further.start as usize..further.end as usize];
             for copy in further.iter().chain([first]) {
-                let chunks = self.chunks(*copy).map(|chunk| chunk.data.len());
-                bytes += size_of_val(copy) + chunks.sum::<usize>();
+                bytes += size_of_val(copy) + self.group(*copy).chunk_bytes(copy.index as usize);
             }
         }
         bytes

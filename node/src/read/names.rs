@@ -8,7 +8,8 @@ use storage::packed::PackedGroup;
 use storage::{PackedSeries, Selection};
 
 use super::fanout::{Answer, BucketQuestion, Fanout};
-use super::merge::{Merged, merge};
+use super::label_sets::LabelSets;
+use super::merge::merge;
 use super::queryable::{MERGED_AT_ONCE_MAX, is_small};
 use super::server::names_or_values;
 use super::sources::TimeRange;
@@ -50,6 +51,20 @@ impl Fanout {
         selectors: &Selectors,
         times: TimeRange,
     ) -> Result<Found<Vec<Labels>>, ReadError> {
+        let budget = self.slot.budget.clone();
+        let encode = move |Found { items, warnings }: Found<LabelSets>| {
+            Ok(Found { items: items.to_labels(&budget)?, warnings })
+        };
+        self.encode_label_sets(selectors, times, encode).await
+    }
+
+    /// The same, for `encode` on the thread that merged them.
+    pub(super) async fn encode_label_sets<T: Send + 'static>(
+        &self,
+        selectors: &Selectors,
+        times: TimeRange,
+        encode: impl FnOnce(Found<LabelSets>) -> Result<T, ReadError> + Send + 'static,
+    ) -> Result<T, ReadError> {
         let mut warnings = BTreeSet::new();
         let mut parts: Vec<PackedSeries> = Vec::new();
         for answer in self.series_only(selectors, times).await? {
@@ -63,10 +78,9 @@ impl Fanout {
         let merge_sets = move || {
             let mut names = Interner::default();
             let merged = merge(parts, &rules, &mut names, workers, &slot)?;
-            sorted_sets(&merged, &names, &slot.budget)
+            encode(Found { items: LabelSets::sorted(merged, names), warnings })
         };
-        let items = if is_small { merge_sets()? } else { self.compute(merge_sets).await?? };
-        Ok(Found { items, warnings })
+        if is_small { merge_sets() } else { self.compute(merge_sets).await? }
     }
 
     /// Names of all labels. If there are any, the tenant label and the external ones are among
@@ -199,9 +213,12 @@ impl Fanout {
             parts.extend(answer.parts);
         }
         let budget = self.slot.budget.clone();
-        let items = match parts.iter().map(BTreeSet::len).sum::<usize>() {
-            0..=MERGED_AT_ONCE_MAX => union(parts, &budget)?,
-            _ => self.compute(move || union(parts, &budget)).await??,
+        parts.retain(|part| !part.is_empty());
+        // One part is only counted.
+        let at_once = MERGED_AT_ONCE_MAX * if parts.len() == 1 { 16 } else { 1 };
+        let items = match parts.iter().map(BTreeSet::len).sum::<usize>() <= at_once {
+            true => union(parts, &budget)?,
+            false => self.compute(move || union(parts, &budget)).await??,
         };
         Ok(Found { items, warnings })
     }
@@ -240,23 +257,6 @@ fn narrowed(selections: &[Selection], matchers: &[Matcher]) -> Vec<Selection> {
     let mut selections = selections.to_vec();
     selections.iter_mut().for_each(|selection| selection.matchers.extend_from_slice(matchers));
     selections
-}
-
-fn sorted_sets(
-    merged: &Merged,
-    names: &Interner,
-    budget: &Budget,
-) -> Result<Vec<Labels>, ReadError> {
-    let mut sets = Vec::with_capacity(merged.len());
-    for index in 0..merged.len() {
-        let set = names.labels(merged.pairs(index));
-        let set = set.map_err(|error| ReadError::Damaged(error.to_string()))?;
-        // Merged series share equal labels. These sets do not, nor does the body written from them.
-        budget.take(2 * (set.as_bytes().len() + size_of::<Labels>()) as u64)?;
-        sets.push(set);
-    }
-    sets.sort();
-    Ok(sets)
 }
 
 fn union(parts: Vec<BTreeSet<String>>, budget: &Budget) -> Result<BTreeSet<String>, ReadError> {

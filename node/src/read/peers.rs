@@ -10,14 +10,15 @@ use journal::Blocking;
 use proto::rpc::peer_client::PeerClient;
 use proto::rpc::{HeadPosition, HeadSeriesRequest, LabelsRequest, MetadataRequest, SelectRequest};
 use proto::{Matcher, NodeId};
+use storage::packed::PackedGroup;
 use storage::{PackedSeries, Selection, StorageError};
 use ulid::Ulid;
 
-use super::convert::{completeness_in, matchers_out, metadata_in, series_in};
+use super::convert::{completeness_in, matchers_out, metadata_in};
 use super::sources::{
     Completeness, FamilyMetadata, MetadataPage, MetadataSelection, NO_HEAD_PAGES, RemoteReplicas,
 };
-use super::{Budget, QuerySlot, ReadError};
+use super::{Budget, QuerySlot, ReadError, wire};
 
 /// Most bytes of series that the thread of a request decodes itself; more would hold up the other
 /// requests of that thread.
@@ -206,14 +207,10 @@ pub(super) async fn decode(
 }
 
 fn pack(encoded: Vec<Bytes>, budget: Option<&Budget>) -> Result<PackedSeries, ReadError> {
-    let mut last_tenant = None;
-    let series = encoded.into_iter().map(|one| {
-        proto::throttle::point();
-        series_in(one, &mut last_tenant)
-    });
-    let series = series.collect::<Result<Vec<_>, _>>()?;
+    let packed = wire::pack(&encoded)?;
     if let Some(budget) = budget {
-        budget.take_series(&series)?;
+        let groups = packed.groups().iter().map(PackedGroup::bytes);
+        budget.take((packed.pairs().bytes() + groups.sum::<usize>()) as u64)?;
     }
-    Ok(PackedSeries::pack(series))
+    Ok(packed)
 }

@@ -10,6 +10,7 @@ use query::{Engine, EngineOptions, QueryError, QueryResult, QueryTimes, SourceEr
 use tokio::time::{Instant, timeout_at};
 
 use super::cardinality::Cardinality;
+use super::label_sets::LabelSets;
 use super::names::{Families, Found, Selectors};
 use super::sources::TimeRange;
 use super::{Fanout, QueryParts, QuerySlot, ReadError};
@@ -18,6 +19,9 @@ use crate::metrics::Reason;
 /// Sources that are silent at the timeout are left out. The answer of the others comes this much
 /// later at most.
 const PARTIAL_ANSWER_TIME: Duration = Duration::from_millis(100);
+
+/// Most bytes of PromQL that the thread of a request parses itself.
+const PARSED_AT_ONCE_BYTES_MAX: usize = 160;
 
 /// Why a query has no answer.
 #[derive(Debug, thiserror::Error)]
@@ -99,7 +103,7 @@ impl RunningQuery<'_> {
         encode: impl FnOnce(QueryResult) -> T + Send + 'static,
     ) -> Result<T, QuerierError> {
         let engine = Engine::new(self.engine);
-        let plan = self.compute(move || engine.prepare(&text, times)).await?;
+        let plan = self.parse(vec![text], move |texts| engine.prepare(&texts[0], times)).await?;
         let plan = plan.map_err(|error| self.counted(prepare_error(error)))?;
         let selected = self.read(query::select(&plan, &self.fanout)).await?;
         let queue = (self.began - self.arrived).as_secs_f64();
@@ -123,6 +127,16 @@ impl RunningQuery<'_> {
         times: TimeRange,
     ) -> Result<Found<Vec<Labels>>, QuerierError> {
         self.read(self.fanout.label_sets(selectors, times)).await
+    }
+
+    /// The same, for `encode` under the same CPU limit.
+    pub(crate) async fn encode_label_sets<T: Send + 'static>(
+        &self,
+        selectors: &Selectors,
+        times: TimeRange,
+        encode: impl FnOnce(Found<LabelSets>) -> Result<T, ReadError> + Send + 'static,
+    ) -> Result<T, QuerierError> {
+        self.read(self.fanout.encode_label_sets(selectors, times, encode)).await
     }
 
     /// The label names of the series that match any selector, or of all if there is none.
@@ -161,6 +175,21 @@ impl RunningQuery<'_> {
         limit: usize,
     ) -> Result<Found<Cardinality>, QuerierError> {
         self.read(self.fanout.cardinality_of(matchers, limit)).await
+    }
+
+    /// Parses texts of PromQL. Short ones take less time than the way to the pool and back, unless
+    /// a matcher has a regular expression.
+    pub(crate) async fn parse<T: Send + 'static>(
+        &self,
+        texts: Vec<String>,
+        parse: impl FnOnce(Vec<String>) -> T + Send + 'static,
+    ) -> Result<T, QuerierError> {
+        let is_quick = texts.iter().map(String::len).sum::<usize>() <= PARSED_AT_ONCE_BYTES_MAX
+            && !texts.iter().any(|text| text.contains('~'));
+        if is_quick && self.slot().cpu.is_none() {
+            return Ok(parse(texts));
+        }
+        self.compute(move || parse(texts)).await
     }
 
     /// Runs a computation that may take long on the pool, under the tenant's CPU limit.

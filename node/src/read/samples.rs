@@ -45,7 +45,7 @@ pub fn read_copies<'c>(
         }
         slot.hold_decoded(columns.samples())?;
     }
-    if columns.timestamps[base..].is_sorted_by(|a, b| a < b) {
+    if is_ascending(&columns.timestamps[base..]) {
         return Ok(());
     }
     if columns.histograms.is_empty() {
@@ -58,6 +58,12 @@ pub fn read_copies<'c>(
         merge_mixed_tail(columns, base);
     }
     Ok(())
+}
+
+fn is_ascending(times: &[i64]) -> bool {
+    // Vectors can do this on each processor. Times that are not negative cannot overflow.
+    let gaps = times.array_windows().map(|[a, b]| a | b | b.wrapping_sub(*a).wrapping_sub(1));
+    gaps.fold(0, |all, gap| all | gap) >= 0 || times.is_sorted_by(|a, b| a < b)
 }
 
 fn change_hints(columns: &mut Columns, range: Range<usize>, from: Hint, to: Hint) {

@@ -12,7 +12,7 @@ use proto::rpc::{
     TenantsResponse,
 };
 use proto::{Regexes, TenantName};
-use storage::{PackedSeries, Selection, StorageError};
+use storage::{Selection, StorageError};
 use tonic::Status;
 use ulid::Ulid;
 
@@ -51,7 +51,7 @@ pub async fn select(
         selection.except_blocks = except.iter().copied().map(Ulid::from_bytes).collect();
         selection.budget = Some(budget);
         let series = replica.select(&selection).map_err(status_of)?.series;
-        let mut rest = Messages::new(series.into_iter().flat_map(PackedSeries::into_series));
+        let mut rest = Messages::of_packed(series);
         // Most answers have one message, and need no second turn on the pool.
         Ok((rest.next_series_list(), rest))
     });

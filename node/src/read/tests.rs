@@ -11,10 +11,10 @@ use proto::rpc::{LabelMatcher, LabelsRequest, MetadataRequest, SelectRequest, Te
 use storage::{PackedSeries, Selection};
 use ulid::Ulid;
 
-use super::convert::series_in;
 use super::fakes::{self, FakeReplica};
 use super::fanout::DOWN_NODE_DEADLINE;
 use super::sources::{BucketReader, BucketShare, Completeness, LocalReplica, TimeRange};
+use super::wire::pack;
 use super::{Admission, ReadError, server};
 
 fn times(start_ms: i64, end_ms: i64) -> TimeRange {
@@ -48,7 +48,7 @@ async fn a_select_travels_and_comes_back() {
     let messages: Vec<_> = stream.map(Result::unwrap).collect().await;
     let completeness = messages[0].completeness.clone().unwrap();
     assert_eq!((completeness.complete, completeness.reason.as_str()), (false, "replaying"));
-    let series = series_in(messages[0].series[0].clone(), &mut None).unwrap();
+    let series = pack(&messages[0].series).unwrap().into_series().next().unwrap();
     assert_eq!(series.labels.to_string(), "up{job=\"x\"}");
     assert_eq!((messages[0].series.len(), series.chunks.len()), (1, 1));
 }
@@ -152,14 +152,14 @@ fn invalid_series_of_a_peer_are_refused() {
         id: vec![0; 16].into(),
         ..Default::default()
     };
-    assert!(series_in(good.encode_to_vec().into(), &mut None).is_ok());
+    assert!(pack(&[good.encode_to_vec().into()]).is_ok());
     let bad = [
         proto::rpc::SeriesChunks { tenant: "../x".into(), ..good.clone() },
         proto::rpc::SeriesChunks { id: vec![0; 15].into(), ..good.clone() },
         proto::rpc::SeriesChunks { labels: vec![1].into(), ..good },
     ];
     for series in bad {
-        assert!(series_in(series.encode_to_vec().into(), &mut None).is_err());
+        assert!(pack(&[series.encode_to_vec().into()]).is_err());
     }
 }
 

@@ -97,6 +97,9 @@ impl RingView {
 
     /// Indexes of `ids` by group, without empty groups.
     pub fn split(&self, ids: &[SeriesId], start: u32, width: u32) -> Vec<(usize, Vec<u32>)> {
+        if self.groups.len() == 1 && !ids.is_empty() {
+            return vec![(0, (0..ids.len() as u32).collect())];
+        }
         let mut by_group: Vec<Vec<u32>> = vec![Vec::new(); self.groups.len()];
         for (index, id) in ids.iter().enumerate() {
             by_group[self.group_of(*id, start, width)].push(index as u32);

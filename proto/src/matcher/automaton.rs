@@ -72,7 +72,7 @@ impl Automaton {
         Ok(Automaton { dfa, caches: Pool::new(new_cache) })
     }
 
-    pub(super) fn is_match(&self, value: &str) -> bool {
+    pub(super) fn is_match(&self, value: &[u8]) -> bool {
         let input = Input::new(value).anchored(Anchored::Yes).earliest(true);
         let found = self.dfa.try_search_fwd(&mut self.caches.get(), &input);
         found.expect("the DFA has no reason to quit and no limit to give up at").is_some()

@@ -164,7 +164,11 @@ mod tests {
             let quick = Matcher { name: String::new(), op, value, plan };
             let full = Automaton::new(pattern).unwrap();
             for value in values {
-                assert_eq!(quick.matches(value), full.is_match(value), "{pattern:?} on {value:?}");
+                assert_eq!(
+                    quick.matches(value),
+                    full.is_match(value.as_bytes()),
+                    "{pattern:?} on {value:?}"
+                );
             }
         }
         for pattern in ["(a)|(b)", r"(a\)", r"a\", r"\d", "(?:a)", "a.*b", "(a|b)c"] {

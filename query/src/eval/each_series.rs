@@ -22,6 +22,8 @@ use crate::syntax::Selector;
 const ITEM_SERIES_MAX: usize = 64;
 /// Most values that a thread computes at a time, unless one series has more.
 const ITEM_VALUES_MAX: usize = 64 << 10;
+/// About the most samples that a thread reads at a time, so that few long series use all threads.
+const ITEM_SAMPLES_MAX: usize = 256 << 10;
 /// Rows of at least this many steps have an allocation of their own. Shorter rows share one: to
 /// allocate each separately would cost more than to copy those that are kept.
 const OWNED_STEPS_MIN: usize = 512;
@@ -112,11 +114,14 @@ impl<'q> Run<'q> {
         let mut length = item_length(steps);
         let mut done = 0;
         // A row of histograms weighs as much as many rows of floats. The first series shows which
-        // kind there is, and so how many rows may wait for their turn.
-        if let Some(batch) = set.batches.first().filter(|batch| steps > 1 && batch.len() > length) {
+        // kind there is, and so how many rows may wait for their turn; and how long series are.
+        if let Some(batch) = set.batches.first().filter(|batch| batch.len() > 2) {
             done = 1;
             let first = reader.item(&**batch, 0..done, compute);
-            length = item_length(steps + first.histogram_samples);
+            if steps > 1 {
+                length = item_length(steps + first.histogram_samples);
+            }
+            length = length.min(ITEM_SAMPLES_MAX.div_ceil(first.counts.read.max(1)));
             self.take_item(first, steps, take)?;
         }
         let mut items: Vec<(&dyn SeriesBatch, Range<usize>)> = Vec::new();

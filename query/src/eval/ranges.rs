@@ -205,7 +205,8 @@ impl<'q> Run<'q> {
 
 /// Removes the stale markers.
 pub(super) fn remove_stale(columns: &mut Columns) {
-    if columns.values.iter().all(|v| is_present(*v)) {
+    // Without an early end the loop is vectorised.
+    if columns.values.iter().fold(true, |all, value| all & is_present(*value)) {
         return;
     }
     let all = std::mem::take(columns);

@@ -32,6 +32,30 @@ pub(super) struct Reach {
     pub smoothed: bool,
 }
 
+/// Where the windows begin or end among the samples. It mostly moves as far as the last time.
+#[derive(Default)]
+struct Edge {
+    at: usize,
+    stride: usize,
+}
+
+impl Edge {
+    /// Moves behind all samples up to a time, which is not before that of the last call.
+    #[inline(always)]
+    fn pass(&mut self, timestamps: &[i64], time_ms: i64) -> usize {
+        let is_passed = |at: usize| timestamps.get(at).is_some_and(|ms| *ms <= time_ms);
+        let from = self.at;
+        if self.stride > 2 && is_passed(from + self.stride - 2) {
+            self.at += self.stride - 1;
+        }
+        while is_passed(self.at) {
+            self.at += 1;
+        }
+        self.stride = self.at - from;
+        self.at
+    }
+}
+
 impl Windows<'_> {
     /// The first time that any window may see.
     pub(super) fn first_seen(&self) -> i64 {
@@ -65,34 +89,25 @@ impl Windows<'_> {
     #[inline]
     pub(super) fn sweep(&self, timestamps: &[i64], mut visit: impl FnMut(usize, Range<usize>)) {
         let mut shown = 0;
-        if let Some(reach) = self.reach {
-            for index in 0..self.count {
-                let Some(range) = self.reached(reach, index, timestamps) else { continue };
-                if self.is_canceled(&mut shown, range.len()) {
-                    return;
-                }
-                visit(index, range);
-            }
-            return;
-        }
-        let mut low = 0;
-        let mut high = 0;
+        let mut starts = Edge::default();
+        let mut ends = Edge::default();
         let mut end = self.first_end;
+        // `visit` is inlined only if it is called in one place.
         for index in 0..self.count {
-            let start = end.saturating_sub(self.width);
-            while high < timestamps.len() && timestamps[high] <= end {
-                high += 1;
-            }
-            while low < high && timestamps[low] <= start {
-                low += 1;
-            }
-            if low < high {
-                if self.is_canceled(&mut shown, high - low) {
-                    return;
+            let seen = match self.reach {
+                Some(reach) => self.reached(reach, index, timestamps),
+                None => {
+                    let low = starts.pass(timestamps, end.saturating_sub(self.width));
+                    let high = ends.pass(timestamps, end);
+                    (low < high).then_some(low..high)
                 }
-                visit(index, low..high);
-            }
+            };
             end = end.saturating_add(self.step);
+            let Some(range) = seen else { continue };
+            if self.is_canceled(&mut shown, range.len()) {
+                return;
+            }
+            visit(index, range);
         }
     }
 

@@ -71,6 +71,11 @@ pub(crate) fn checked_bytes(framed: &Bytes, origin: Origin<'_>) -> Result<Bytes,
     Ok(framed.slice_ref(checked(framed, origin)?))
 }
 
+#[cold]
+fn cut_short(origin: Origin<'_>) -> StorageError {
+    origin.damaged("a field is cut short in the section")
+}
+
 /// Reads fields from the front of bytes. Errors name the origin.
 pub(crate) struct Fields<'a> {
     pub(crate) rest: &'a [u8],
@@ -82,8 +87,10 @@ impl<'a> Fields<'a> {
         Fields { rest: bytes, origin }
     }
 
+    #[inline(always)]
     fn some<T>(&self, value: Option<T>) -> Result<T, StorageError> {
-        value.ok_or_else(|| self.origin.damaged("a field is cut short in the section"))
+        let Some(value) = value else { return Err(cut_short(self.origin)) };
+        Ok(value)
     }
 
     pub(crate) fn be32(&mut self) -> Result<u32, StorageError> {
@@ -98,16 +105,19 @@ impl<'a> Fields<'a> {
         Ok(u64::from_be_bytes(*value))
     }
 
+    #[inline(always)]
     pub(crate) fn uvarint(&mut self) -> Result<u64, StorageError> {
         let value = take_uvarint(&mut self.rest);
         self.some(value)
     }
 
+    #[inline(always)]
     pub(crate) fn uvarint32(&mut self) -> Result<u32, StorageError> {
         let value = self.uvarint()?;
         self.some(u32::try_from(value).ok())
     }
 
+    #[inline(always)]
     pub(crate) fn varint(&mut self) -> Result<i64, StorageError> {
         let value = take_varint(&mut self.rest);
         self.some(value)

@@ -1,5 +1,6 @@
 //! Reads an index file (versions 1 and 2) by ranges. Every byte is checked with a CRC32C.
 
+mod in_time;
 mod scan;
 mod verify;
 
@@ -7,9 +8,9 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use futures::future::try_join_all;
-use proto::labels::LABELS_MAX;
-use proto::varint::{put_uvarint, take_uvarint, uvarint_len};
-use proto::{Labels, Matcher};
+use proto::Matcher;
+use proto::labels::{LABELS_MAX, check_label};
+use proto::varint::take_uvarint;
 
 use super::format::{
     Fields, INDEX_HEADER_BYTES, INDEX_MAGIC, Origin, SERIES_ALIGN, TOC_BYTES, checked,
@@ -120,17 +121,26 @@ impl Index {
 
     /// All values of a label, sorted.
     pub(crate) async fn label_values(&self, name: &str) -> Result<Vec<String>, StorageError> {
+        Ok(self.values_and_lists(name).await?.0)
+    }
+
+    async fn values_and_lists(
+        &self,
+        name: &str,
+    ) -> Result<(Vec<String>, Vec<Range<u64>>), StorageError> {
         let mut values = Vec::new();
+        let mut lists = Vec::new();
         if !name.is_empty() {
             let groups: Vec<usize> = self.table.groups_of(name).collect();
             let entries = self.table.read(&self.source, &groups, |entry| {
                 if entry.name == name {
                     values.push(entry.value.to_owned());
+                    lists.push(entry.list);
                 }
             });
             entries.await?;
         }
-        Ok(values)
+        Ok((values, lists))
     }
 
     /// The series that all matchers select. Matchers with long postings lists are left unchecked if
@@ -229,25 +239,18 @@ impl Index {
     /// The series of all these lists, ascending.
     async fn series_with(&self, lists: &[Range<u64>]) -> Result<Vec<u32>, StorageError> {
         let mut all = Vec::new();
-        let mut rest = lists;
-        while !rest.is_empty() {
-            let mut bytes = 0;
-            let some = rest.iter().take_while(|list| {
-                bytes += list.end.saturating_sub(list.start) + ENTRY_BYTES;
-                bytes <= LISTS_BYTES_AT_ONCE
-            });
-            let (some, others) = rest.split_at(some.count().max(1));
+        for some in batches(lists) {
             self.read_lists(some, &mut all).await?;
-            rest = others;
         }
         Ok(if lists.len() > 1 { postings::union(all) } else { all })
     }
 
+    /// Appends the ids of lists. Returns where each list is in `all`.
     async fn read_lists(
         &self,
         lists: &[Range<u64>],
         all: &mut Vec<u32>,
-    ) -> Result<(), StorageError> {
+    ) -> Result<Vec<Range<usize>>, StorageError> {
         let guesses = lists.iter().map(|list| {
             let least = list.start.saturating_add(8);
             let most = list.start.saturating_add(LIST_BYTES_GUESS);
@@ -258,11 +261,14 @@ impl Index {
             let whole = 4..4 + u64::from(length) + 4;
             (whole.end <= LIST_BYTES_MAX).then_some(whole)
         });
+        let mut places = Vec::with_capacity(lists.len());
         for (list, framed) in lists.iter().zip(read.await?) {
             let origin = Origin { file: self.source.name(), offset: list.start };
+            let start = all.len();
             parse_list(checked(&framed, origin)?, origin, all)?;
+            places.push(start..all.len());
         }
-        Ok(())
+        Ok(places)
     }
 
     /// How many series should be read at once.
@@ -270,8 +276,12 @@ impl Index {
         self.source.entries_at_once()
     }
 
-    /// Reads series, whose ids must ascend.
-    pub(crate) async fn series(&self, ids: &[u32]) -> Result<Vec<SeriesEntry>, StorageError> {
+    /// Reads series, whose ids must ascend. The chunks of each end with one that `is_enough`.
+    pub(crate) async fn series(
+        &self,
+        ids: &[u32],
+        is_enough: impl Fn(&ChunkLocation) -> bool,
+    ) -> Result<Vec<SeriesEntry>, StorageError> {
         let scale = if self.version == 1 { 1 } else { SERIES_ALIGN };
         let size = self.source.size();
         let starts = ids.iter().map(|id| u64::from(*id) * scale);
@@ -289,7 +299,7 @@ impl Index {
         let mut series = Vec::with_capacity(ids.len());
         for (offset, framed) in starts.zip(read.await?) {
             let origin = Origin { file: self.source.name(), offset };
-            series.push(self.parse_series(checked(&framed, origin)?, origin)?);
+            series.push(self.parse_series(checked(&framed, origin)?, origin, &is_enough)?);
         }
         Ok(series)
     }
@@ -327,6 +337,7 @@ impl Index {
         &self,
         content: &[u8],
         origin: Origin<'_>,
+        is_enough: impl Fn(&ChunkLocation) -> bool,
     ) -> Result<SeriesEntry, StorageError> {
         let mut fields = Fields::new(content, origin);
         let count = fields.uvarint()?;
@@ -343,13 +354,13 @@ impl Index {
             labels.push((name, value));
         }
         let mut chunks = Vec::new();
-        parse_chunks(&mut fields, &mut chunks)?;
+        parse_chunks(&mut fields, &mut chunks, is_enough)?;
         Ok(SeriesEntry { labels, chunks })
     }
 
     /// Reads the texts of the labels of series.
     pub(crate) async fn texts(&self, series: &[SeriesEntry]) -> Result<Texts, StorageError> {
-        let mut references = Vec::new();
+        let mut references = Vec::with_capacity(8 * series.len() + 32);
         let mut before: &[LabelReference] = &[];
         for SeriesEntry { labels, .. } in series {
             // Neighbours have most labels in common.
@@ -361,17 +372,17 @@ impl Index {
         self.symbols.read(&self.source, references).await
     }
 
-    /// A single label as a label set. Its texts must have been read.
-    pub(crate) fn label(
-        &self,
+    /// Name and value of a label, checked. Its texts must have been read.
+    pub(crate) fn label<'a>(
+        &'a self,
         (name, value): LabelReference,
-        texts: &Texts,
-    ) -> Result<Labels, StorageError> {
-        let mut bytes = Vec::new();
-        put_label(&mut bytes, self.symbol(name, texts)?, self.symbol(value, texts)?);
+        texts: &'a Texts,
+    ) -> Result<(&'a str, &'a str), StorageError> {
+        let (name, value) = (self.symbol(name, texts)?, self.symbol(value, texts)?);
         let origin = Origin { file: self.source.name(), offset: 0 };
-        Labels::from_canonical(bytes.into())
-            .map_err(|error| origin.damaged(format!("a series has a bad label ({error})")))
+        check_label(name, value)
+            .map_err(|error| origin.damaged(format!("a series has a bad label ({error})")))?;
+        Ok((name, value))
     }
 
     /// Whether all these matchers select a series. The texts of its labels must have been read.
@@ -405,6 +416,18 @@ impl Index {
     }
 }
 
+/// Splits postings lists into those that are read together.
+fn batches(mut rest: &[Range<u64>]) -> impl Iterator<Item = &[Range<u64>]> {
+    std::iter::from_fn(move || {
+        let mut bytes = 0;
+        let some = rest.iter().take_while(|list| {
+            bytes += list.end.saturating_sub(list.start) + ENTRY_BYTES;
+            bytes <= LISTS_BYTES_AT_ONCE
+        });
+        rest.split_off(..some.count().max(1))
+    })
+}
+
 /// Appends the ids of a postings list.
 fn parse_list(content: &[u8], origin: Origin<'_>, all: &mut Vec<u32>) -> Result<(), StorageError> {
     let mut fields = Fields::new(content, origin);
@@ -421,26 +444,11 @@ fn parse_list(content: &[u8], origin: Origin<'_>, all: &mut Vec<u32>) -> Result<
     Ok(())
 }
 
-/// Bytes of a name or value in the canonical encoding.
-fn field_bytes(text: &str) -> usize {
-    1 + uvarint_len(text.len() as u64) + text.len()
-}
-
-/// Appends a label in the canonical encoding.
-fn put_label(out: &mut Vec<u8>, name: &str, value: &str) {
-    out.push(0x0a);
-    put_uvarint(out, (field_bytes(name) + field_bytes(value)) as u64);
-    for (tag, text) in [(0x0a, name), (0x12, value)] {
-        out.push(tag);
-        put_uvarint(out, text.len() as u64);
-        out.extend_from_slice(text.as_bytes());
-    }
-}
-
 /// Appends the chunks of a series. Returns their number, with the empty ones that it leaves out.
 fn parse_chunks(
     fields: &mut Fields<'_>,
     chunks: &mut Vec<ChunkLocation>,
+    is_enough: impl Fn(&ChunkLocation) -> bool,
 ) -> Result<u64, StorageError> {
     let count = fields.uvarint()? as usize;
     chunks.reserve_exact(count.min(fields.rest.len() / 3 + 1));
@@ -460,6 +468,9 @@ fn parse_chunks(
         // Some versions of Thanos and Prometheus left empty chunks, which end before they begin.
         if min_ms <= max_ms {
             chunks.push(chunk);
+            if is_enough(&chunk) {
+                break;
+            }
         }
     }
     Ok(count as u64)

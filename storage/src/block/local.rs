@@ -352,7 +352,17 @@ impl LocalBlocks {
         &self,
         selection: &Selection,
     ) -> Result<Vec<(Ulid, PackedSeries)>, StorageError> {
-        self.ask_each(selection, |block| Ok((block.meta().ulid, block.select_packed(selection)?)))
+        self.select_others(selection, BTreeSet::new())
+    }
+
+    /// The same without the blocks that the caller has `read` itself.
+    pub fn select_others(
+        &self,
+        selection: &Selection,
+        read: BTreeSet<Ulid>,
+    ) -> Result<Vec<(Ulid, PackedSeries)>, StorageError> {
+        let select = |block: &Block| Ok((block.meta().ulid, block.select_packed(selection)?));
+        self.ask_each(selection, read, select)
     }
 
     /// The blocks of a selection's time and tenants, also damaged ones.
@@ -363,7 +373,7 @@ impl LocalBlocks {
     /// Label names of the selected series of all blocks, except damaged ones.
     pub fn label_names(&self, selection: &Selection) -> Result<BTreeSet<String>, StorageError> {
         let mut names = BTreeSet::new();
-        self.ask_each(selection, |block| {
+        self.ask_each(selection, BTreeSet::new(), |block| {
             selection.add_texts(&mut names, block.label_names(selection)?)
         })?;
         Ok(names)
@@ -376,20 +386,21 @@ impl LocalBlocks {
         selection: &Selection,
     ) -> Result<BTreeSet<String>, StorageError> {
         let mut values = BTreeSet::new();
-        self.ask_each(selection, |block| {
+        self.ask_each(selection, BTreeSet::new(), |block| {
             selection.add_texts(&mut values, block.label_values(name, selection)?)
         })?;
         Ok(values)
     }
 
-    /// Calls `ask` for each block of the selection's time and tenants, and skips damaged ones.
+    /// Calls `ask` for each block of the selection's time and tenants that was not `asked` yet, and
+    /// skips damaged ones.
     fn ask_each<T>(
         &self,
         selection: &Selection,
+        mut asked: BTreeSet<Ulid>,
         mut ask: impl FnMut(&Block) -> Result<T, StorageError>,
     ) -> Result<Vec<T>, StorageError> {
         let mut answers = Vec::new();
-        let mut asked = BTreeSet::new();
         loop {
             let mut has_lost_one = false;
             for meta in self.metas_for(selection).iter().filter(|meta| asked.insert(meta.ulid)) {

@@ -9,15 +9,15 @@ use proto::varint::take_uvarint;
 use proto::{Labels, SeriesId, TenantName};
 
 use super::META_FILE;
-use super::format::{Origin, SEGMENT_HEADER_BYTES, checked_bytes, segment_path};
+use super::format::{Origin, SEGMENT_HEADER_BYTES, checked, segment_path};
 use super::index::{ChunkLocation, Index, LabelReference, SeriesEntry};
 use super::source::{JOINED_BYTES_MAX, JOINED_GAP_BYTES_MAX};
 use super::symbols::Texts;
 use crate::StorageError;
 use crate::budget::ENTRY_BYTES;
 use crate::chunk::CHUNK_BYTES_MAX;
-use crate::packed::{GroupBuilder, PackedSeries, PairNumbers};
-use crate::series::{Chunk, Selection};
+use crate::packed::{GroupBuilder, PackedChunk, PackedSeries, PairNumbers};
+use crate::series::Selection;
 
 /// Most series that a selection may take from a block.
 pub const SELECT_SERIES_MAX: usize = 10_000_000;
@@ -74,7 +74,9 @@ pub(crate) struct Plan {
     numbers: Vec<u32>,
     /// Sorted by reference.
     wanted: Vec<Wanted>,
-    chunks: Vec<Option<Chunk>>,
+    /// What was read of them, in the buffers of `group`.
+    chunks: Vec<Option<PackedChunk>>,
+    group: GroupBuilder,
 }
 
 /// A series. Its pair numbers end at `numbers_end` and begin where those of the previous one end.
@@ -104,12 +106,14 @@ impl Plan {
             numbers: vec![],
             wanted: vec![],
             chunks: vec![],
+            group: GroupBuilder::default(),
         };
         plan.number_labels(options.labels)?;
         let found = index.select(&selection.matchers).await?;
         selection.charge(size_of_val(found.ids.as_slice()) as u64)?;
+        let is_enough = |chunk: &ChunkLocation| selection.labels_only && chunk.overlaps(selection);
         for ids in found.ids.chunks(index.entries_at_once()) {
-            let mut entries = index.series(ids).await?;
+            let mut entries = index.series(ids, is_enough).await?;
             entries.retain(|entry| entry.chunks.iter().any(|chunk| chunk.overlaps(selection)));
             let texts = index.texts(&entries).await?;
             for entry in entries {
@@ -181,7 +185,8 @@ impl Plan {
             let key = u64::from(*name) << 32 | u64::from(*value);
             let pairs = self.packed.pairs_mut();
             let number = self.known.number(key, near, || {
-                Ok::<_, StorageError>(pairs.push(index.label((*name, *value), texts)?.as_bytes()))
+                let label = index.label((*name, *value), texts);
+                label.map(|(name, value)| pairs.push_label(name, value))
             })?;
             self.numbers.push(number);
         }
@@ -250,15 +255,15 @@ impl Plan {
     ) -> Result<Vec<ChunkRead>, StorageError> {
         proto::throttle::point();
         let mut longer = Vec::new();
+        let buffer = self.group.share(bytes.clone());
         for i in read.members.clone() {
-            let location = self.wanted[i].location;
-            let (segment, offset) = split(location.reference);
-            let entry = bytes.slice((offset - read.start) as usize..);
-            match parse_entry(&entry, Origin { file, offset })? {
+            let ChunkLocation { min_ms, max_ms, reference } = self.wanted[i].location;
+            let (segment, offset) = split(reference);
+            let start = (offset - read.start) as usize;
+            match parse_entry(&bytes[start..], Origin { file, offset })? {
                 Entry::Whole { encoding, data } => {
-                    let min_ms = location.min_ms;
-                    let max_ms = location.max_ms;
-                    self.chunks[i] = Some(Chunk { min_ms, max_ms, encoding, data });
+                    let bytes = start + data.start..start + data.end;
+                    self.chunks[i] = Some(PackedChunk { min_ms, max_ms, buffer, bytes, encoding });
                 }
                 Entry::Longer(length) => {
                     let end = offset + length;
@@ -271,20 +276,19 @@ impl Plan {
 
     /// The selected series, after all reads were taken.
     pub(crate) fn finish(self) -> Result<PackedSeries, StorageError> {
-        let Plan { tenant, mut packed, series, numbers, wanted, mut chunks, .. } = self;
+        let Plan { tenant, mut packed, series, numbers, wanted, mut chunks, mut group, .. } = self;
         // The chunks are sorted by reference. That is mostly the order of their series, but other
         // writers may have written them in another one.
         let mut order: Vec<usize> = (0..wanted.len()).collect();
         order.sort_by_key(|i| wanted[*i].series);
         let mut order = order.into_iter().peekable();
-        let mut group = GroupBuilder::default();
         let mut start = 0;
         for (at, PlannedSeries { id, numbers_end }) in series.into_iter().enumerate() {
             while let Some(i) = order.next_if(|i| wanted[*i].series == at) {
                 let chunk = chunks[i].take();
                 let chunk = chunk
                     .ok_or_else(|| StorageError::corrupt("a block", "a chunk was not read"))?;
-                group.push_chunk(chunk.view());
+                group.push_shared_chunk(chunk);
             }
             numbers[start..numbers_end].iter().for_each(|number| group.push_number(*number));
             start = numbers_end;
@@ -315,15 +319,16 @@ fn split(reference: u64) -> (usize, u64) {
 enum Entry {
     Whole {
         encoding: u8,
-        data: Bytes,
+        /// Where it is in the entry.
+        data: std::ops::Range<usize>,
     },
     /// More bytes are needed, this many in all.
     Longer(u64),
 }
 
 /// Parses an entry: length of the data, encoding, data, CRC32C of encoding and data.
-fn parse_entry(bytes: &Bytes, origin: Origin<'_>) -> Result<Entry, StorageError> {
-    let mut rest = bytes.as_ref();
+fn parse_entry(bytes: &[u8], origin: Origin<'_>) -> Result<Entry, StorageError> {
+    let mut rest = bytes;
     let length = match take_uvarint(&mut rest) {
         Some(length) if length <= CHUNK_BYTES_MAX as u64 => length,
         None if bytes.len() < 10 => return Ok(Entry::Longer(bytes.len() as u64 + 10)),
@@ -334,6 +339,6 @@ fn parse_entry(bytes: &Bytes, origin: Origin<'_>) -> Result<Entry, StorageError>
     if bytes.len() < whole {
         return Ok(Entry::Longer(whole as u64));
     }
-    let content = checked_bytes(&bytes.slice(head..whole), origin)?;
-    Ok(Entry::Whole { encoding: content[0], data: content.slice(1..) })
+    let content = checked(&bytes[head..whole], origin)?;
+    Ok(Entry::Whole { encoding: content[0], data: head + 1..whole - 4 })
 }

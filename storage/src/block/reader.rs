@@ -13,11 +13,19 @@ use super::index::Index;
 use super::plan::{ChunkRead, Plan, PlanOptions, bytes_of};
 use super::source::Source;
 use super::{BlockMeta, ReadOptions};
-use crate::series::{Selection, SeriesChunks};
+use crate::series::Selection;
 use crate::{PackedSeries, StorageError};
 
 /// Segments that are read at once.
 const SEGMENTS_AT_ONCE: usize = 16;
+
+/// Which series of a block a selection takes.
+enum Share {
+    All,
+    /// All that have samples in a part of its time.
+    SomeTime,
+    Other,
+}
 
 /// An open block, on this node or in the bucket.
 pub(crate) struct BlockReader {
@@ -143,19 +151,19 @@ impl BlockReader {
         &self,
         selection: &Selection,
     ) -> Result<BTreeSet<String>, StorageError> {
-        if selection.matchers.is_empty() && self.is_within(selection) {
-            let names = self.labels.iter().map(|(name, _)| name.as_str());
-            return Ok(self.index.label_names().chain(names).map(str::to_owned).collect());
-        }
-        let mut names = BTreeSet::new();
-        for series in self.series_only(selection).await? {
-            for (name, _) in &series.labels {
-                if !names.contains(name) {
-                    names.insert(name.to_owned());
-                }
+        let found;
+        let mut names: BTreeSet<&str> = match self.share_of(selection) {
+            Share::All => self.index.label_names().collect(),
+            Share::SomeTime => self.index.label_names_in(selection).await?,
+            Share::Other => {
+                found = self.series_only(selection).await?;
+                found.pairs().texts().map(|(name, _)| name).collect()
             }
+        };
+        if !names.is_empty() {
+            names.extend(self.labels.iter().map(|(name, _)| name.as_str()));
         }
-        Ok(names)
+        Ok(names.into_iter().map(str::to_owned).collect())
     }
 
     /// Values of a label of the selected series.
@@ -164,30 +172,38 @@ impl BlockReader {
         name: &str,
         selection: &Selection,
     ) -> Result<BTreeSet<String>, StorageError> {
-        let is_of_all = self.labels.iter().any(|(known, _)| known == name);
-        if selection.matchers.is_empty() && self.is_within(selection) && !is_of_all {
-            return Ok(self.index.label_values(name).await?.into_iter().collect());
+        if let Some((_, value)) = self.labels.iter().find(|(known, _)| known == name) {
+            let has_series = !self.label_names(selection).await?.is_empty();
+            return Ok(has_series.then(|| value.clone()).into_iter().collect());
         }
-        let mut values = BTreeSet::new();
-        for series in self.series_only(selection).await? {
-            if let Some(value) = series.labels.get(name)
-                && !values.contains(value)
-            {
-                values.insert(value.to_owned());
+        Ok(match self.share_of(selection) {
+            Share::All => self.index.label_values(name).await?.into_iter().collect(),
+            Share::SomeTime => {
+                self.index.label_values_in(name, selection).await?.into_iter().collect()
             }
+            Share::Other => {
+                let found = self.series_only(selection).await?;
+                found.pairs().values_of(name).map(str::to_owned).collect()
+            }
+        })
+    }
+
+    fn share_of(&self, selection: &Selection) -> Share {
+        let Selection { start_ms, end_ms, .. } = *selection;
+        let is_wanted =
+            selection.takes_tenant(&self.tenant) && self.meta.overlaps(start_ms, end_ms);
+        if !is_wanted || !selection.matchers.is_empty() {
+            Share::Other
+        } else if start_ms <= self.meta.min_time && end_ms >= self.meta.max_time - 1 {
+            Share::All
+        } else {
+            Share::SomeTime
         }
-        Ok(values)
     }
 
-    /// Whether the selection's time and tenants include all samples of the block.
-    fn is_within(&self, selection: &Selection) -> bool {
-        let meta = &self.meta;
-        let in_time = selection.start_ms <= meta.min_time && selection.end_ms >= meta.max_time - 1;
-        in_time && selection.takes_tenant(&self.tenant)
-    }
-
-    async fn series_only(&self, selection: &Selection) -> Result<Vec<SeriesChunks>, StorageError> {
-        let selection = selection.for_texts();
-        Ok(self.select(&selection).await?.into_series().collect())
+    /// Each pair of the result belongs to a selected series.
+    async fn series_only(&self, selection: &Selection) -> Result<PackedSeries, StorageError> {
+        let found = self.select(&selection.for_texts()).await?;
+        Ok(if found.is_empty() { PackedSeries::default() } else { found })
     }
 }

@@ -20,6 +20,8 @@ pub(crate) struct Texts {
 }
 
 impl Texts {
+    pub(super) const EMPTY: Texts = Texts { bytes: String::new(), ends: Vec::new() };
+
     fn push(&mut self, reference: u32, text: &str) {
         self.bytes.push_str(text);
         self.ends.push((reference, self.bytes.len()));

@@ -204,6 +204,37 @@ fn label_names_and_values() {
     assert!(block.label_values("instance", &narrow).unwrap().len() < 10);
 }
 
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(64))]
+
+    /// Most series of a label may lie outside of the time, or all.
+    #[test]
+    fn names_and_values_within_a_time_are_those_of_its_series(
+        series in prop::collection::vec(("[a-c]", "[x-z]", 0..30i64, 1..9i64), 1..90),
+        start_ms in 0..40i64,
+        length_ms in 0..4i64,
+    ) {
+        let mut all = Vec::new();
+        for (number, (name, value, first_ms, pause_ms)) in series.iter().enumerate() {
+            let pairs = [("n", format!("{number:02}")), (name.as_str(), value.clone())];
+            let chunks = vec![chunk_of(*first_ms, 1), chunk_of(first_ms + pause_ms, 1)];
+            all.push((Labels::from_pairs(pairs).unwrap(), chunks));
+        }
+        all.sort_by(|a, b| a.0.cmp(&b.0));
+        let (files, dir, _) = written(all);
+        let block = Block::open_dir(files.as_ref(), &dir, &options()).unwrap();
+        let selection = Selection { start_ms, end_ms: start_ms + length_ms, ..everything(vec![]) };
+        let selected = block.select(&selection).unwrap();
+        let pairs = || selected.iter().flat_map(|series| series.labels.iter());
+        let names = pairs().map(|(name, _)| name.to_owned()).collect();
+        prop_assert_eq!(block.label_names(&selection).unwrap(), names);
+        for name in ["a", "b", "c", "n"] {
+            let values = pairs().filter(|pair| pair.0 == name).map(|pair| pair.1.to_owned());
+            prop_assert_eq!(block.label_values(name, &selection).unwrap(), values.collect());
+        }
+    }
+}
+
 /// Values that do not compress.
 pub(crate) fn noise(i: i64) -> f64 {
     f64::from_bits((i as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 2)

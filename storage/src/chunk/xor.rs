@@ -6,6 +6,8 @@
 //! XORed with the one before: `0` same, `10` + the bits in the window of the last one, `11` + 5
 //! bits leading zeros + 6 bits length (0 is 64) + the bits.
 
+pub(super) mod whole;
+
 use proto::varint::uvarint_len;
 
 use super::ChunkError;
@@ -172,7 +174,7 @@ fn push_uvarint(writer: &mut BitWriter<'_, Scratch>, mut value: u64) {
 }
 
 #[inline(always)]
-fn push_delta_of_delta(writer: &mut BitWriter<'_, Scratch>, dod: i64) {
+fn push_delta_of_delta(writer: &mut BitWriter<'_, impl Words>, dod: i64) {
     let (prefix, prefix_bits, bits) = match dod {
         0 => return writer.push(0, 1),
         -0x1fff..=0x2000 => (0b10, 2, 14),

@@ -57,9 +57,9 @@ impl Index {
 
     /// All label names.
     pub fn names(&self) -> Vec<NameId> {
-        let mut names: Vec<NameId> = self.pairs.keys().map(|(name, _)| *name).collect();
-        names.dedup();
-        names
+        let first_from =
+            |name| self.pairs.range((name, PairId::MIN)..).next().map(|(key, _)| key.0);
+        std::iter::successors(first_from(0), |name| first_from(name.checked_add(1)?)).collect()
     }
 
     /// All pairs with a name.
@@ -108,7 +108,8 @@ impl Index {
     fn lists_by_test(&self, matcher: &Matcher, hit: bool, symbols: &Symbols) -> Vec<&Postings> {
         let Some(name) = symbols.name(matcher.name()) else { return Vec::new() };
         let values = self.pairs_of(name);
-        let taken = values.filter(|(pair, _)| matcher.matches(symbols.value(*pair)) == hit);
+        let taken =
+            values.filter(|(pair, _)| matcher.matches_bytes(symbols.value_bytes(*pair)) == hit);
         taken.map(|(_, postings)| postings).collect()
     }
 }

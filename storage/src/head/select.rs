@@ -255,13 +255,18 @@ impl Partition {
         let labels_only = matches!(wanted, Wanted::Time { labels_only: true, .. });
         for series in step.iter().filter(|series| self.is_current(series, candidates.index)) {
             let slot = series.slot;
-            let mut any = false;
-            self.visit_chunks(slot, wanted, &mut |chunk| {
-                any = true;
-                if !labels_only {
-                    group.push_chunk(chunk.view);
-                }
-            });
+            let hot = self.hot.at(slot);
+            let mut any = labels_only
+                && hot.tail != NONE
+                && self.wants(wanted, hot.part, hot.last_ms, hot.last_ms);
+            if !any {
+                self.visit_chunks(slot, wanted, &mut |chunk| {
+                    any = true;
+                    if !labels_only {
+                        group.push_chunk(chunk.view);
+                    }
+                });
+            }
             if !any {
                 continue;
             }
@@ -355,8 +360,10 @@ impl Head {
         } else {
             for number in 0..self.partitions() {
                 let found = self.select_partition(number, &selection.for_texts())?;
-                for pair in (0..found.pairs().len() as u32).map(|pair| found.pairs().pair(pair)) {
-                    names.extend(pair.iter().map(|(name, _)| Arc::from(name)));
+                for (name, _) in found.pairs().texts() {
+                    if !names.contains(name) {
+                        names.insert(name.into());
+                    }
                 }
             }
         }
@@ -383,9 +390,8 @@ impl Head {
         } else {
             for number in 0..self.partitions() {
                 let found = self.select_partition(number, &selection.for_texts())?;
-                let pairs = (0..found.pairs().len() as u32).map(|pair| found.pairs().pair(pair));
                 let before = values.len();
-                values.extend(pairs.filter_map(|pair| pair.get(name).map(str::to_owned)));
+                values.extend(found.pairs().values_of(name).map(str::to_owned));
                 selection.charge_texts(&values[before..])?;
             }
         }

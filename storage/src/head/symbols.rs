@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use proto::varint::{take_bytes, take_uvarint};
+use proto::labels::split_label;
+use proto::varint::take_bytes;
 use proto::{HashKey, Labels};
 
 use super::lines::Lines;
@@ -135,6 +136,7 @@ impl Symbols {
     }
 
     /// Canonical bytes of a pair.
+    #[inline]
     pub fn pair(&self, id: PairId) -> &[u8] {
         let symbol = self.symbols.at(id);
         &self.slab.get(symbol.block)[..symbol.bytes as usize]
@@ -142,9 +144,14 @@ impl Symbols {
 
     /// Value of a pair.
     pub fn value(&self, id: PairId) -> &str {
-        let length = value_length(self.pair(id)).expect("symbols are canonical pairs");
-        let pair = self.pair(id);
-        std::str::from_utf8(&pair[pair.len() - length..]).expect("symbols are canonical pairs")
+        std::str::from_utf8(self.value_bytes(id)).expect("symbols are canonical pairs")
+    }
+
+    /// The same as bytes.
+    #[inline]
+    pub fn value_bytes(&self, id: PairId) -> &[u8] {
+        let ([_, value], _) = split_label(self.pair(id)).expect("symbols are canonical pairs");
+        value
     }
 
     /// Name number of a pair.
@@ -193,16 +200,6 @@ impl Symbols {
     pub fn len(&self) -> usize {
         self.symbols.len() as usize - self.free.len()
     }
-}
-
-/// Length of the value in `0a <len> 0a <len> <name> 12 <len> <value>`.
-fn value_length(pair: &[u8]) -> Option<usize> {
-    let mut rest = pair.get(1..)?;
-    take_uvarint(&mut rest)?;
-    rest = rest.get(1..)?;
-    take_bytes(&mut rest)?;
-    rest = rest.get(1..)?;
-    take_bytes(&mut rest).map(<[u8]>::len)
 }
 
 #[cfg(test)]

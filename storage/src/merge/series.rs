@@ -9,7 +9,7 @@ use super::input::Input;
 use crate::StorageError;
 use crate::block::MergedWriter;
 use crate::block::index::LabelReference;
-use crate::chunk::{for_each_sample, merge_chunks};
+use crate::chunk::{for_each_sample, join_floats, merge_chunks};
 use crate::series::Chunk;
 
 /// What happens to the chunks of a series.
@@ -26,7 +26,7 @@ pub(super) enum Treatment {
 impl Treatment {
     fn apply(self, chunks: Vec<Chunk>) -> Result<Vec<Chunk>, StorageError> {
         match self {
-            Treatment::Merge => merge_chunks(chunks),
+            Treatment::Merge => join_floats(merge_chunks(chunks)?),
             Treatment::Downsample(to_ms) => downsample(&merge_chunks(chunks)?, to_ms),
             Treatment::Copy => Ok(chunks),
         }

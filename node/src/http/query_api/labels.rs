@@ -11,11 +11,15 @@ use super::QueryApi;
 use super::answer::Answer;
 use super::form::Form;
 use super::params::{Params, parse_selectors};
-use super::reply::{ApiError, TRUNCATED, found, respond, written};
+use super::reply::{ApiError, SUCCESS, TRUNCATED, end_success, found, respond, written};
+use crate::read::label_sets::LabelSets;
 use crate::read::names::Found;
 use crate::read::queryable::MERGED_AT_ONCE_MAX;
 use crate::read::sources::TimeRange;
 use crate::read::{ReadError, RunningQuery};
+
+/// Most bytes of names or values that the thread of a request writes itself.
+const WRITTEN_AT_ONCE_BYTES_MAX: usize = 128 << 10;
 
 /// `series`.
 pub async fn series(request: HttpRequest, body: Form, api: web::Data<QueryApi>) -> HttpResponse {
@@ -52,15 +56,19 @@ impl QueryApi {
         let limit = params.limit()?;
         let Some(times) = times(&params)? else { return nothing() };
         let running = self.querier.admit(options).await?;
-        let selectors = running.compute(move || parse_selectors(&texts)).await??;
-        let found = running.label_sets(&selectors, times).await?;
-        let Found { mut items, mut warnings } = found;
-        truncate(&mut items, &mut warnings, limit);
-        self.write(&running, items, move |sets: Vec<Labels>| {
-            let objects: Vec<LabelObject> = sets.iter().map(LabelObject).collect();
-            written(&objects, warnings)
-        })
-        .await
+        let selectors = running.parse(texts, |texts| parse_selectors(&texts)).await??;
+        let budget = running.slot().budget.clone();
+        let encode = move |Found { mut items, mut warnings }: Found<LabelSets>| {
+            if limit.is_some_and(|limit| items.truncate(limit)) {
+                warnings.insert(TRUNCATED.to_owned());
+            }
+            let mut body = SUCCESS.to_vec();
+            items.write_json(&budget, &mut body)?;
+            end_success(&Vec::from_iter(warnings), &[], &mut body);
+            Ok(body)
+        };
+        let body = running.encode_label_sets(&selectors, times, encode).await?;
+        Ok(self.respond_with(&running, body))
     }
 
     async fn label_names(
@@ -73,7 +81,7 @@ impl QueryApi {
         let Some(times) = times(&params)? else { return nothing() };
         let texts = params.selector_texts()?;
         let running = self.querier.admit(options).await?;
-        let selectors = running.compute(move || parse_selectors(&texts)).await??;
+        let selectors = running.parse(texts, |texts| parse_selectors(&texts)).await??;
         let names = running.label_names(&selectors, times).await?;
         self.strings(&running, names, params.limit()?).await
     }
@@ -89,7 +97,7 @@ impl QueryApi {
         let Some(times) = times(&params)? else { return nothing() };
         let texts = params.selector_texts()?;
         let running = self.querier.admit(options).await?;
-        let selectors = running.compute(move || parse_selectors(&texts)).await??;
+        let selectors = running.parse(texts, |texts| parse_selectors(&texts)).await??;
         let values = running.label_values(&name, &selectors, times).await?;
         self.strings(&running, values, params.limit()?).await
     }
@@ -103,6 +111,9 @@ impl QueryApi {
         let Found { items, mut warnings } = found;
         let mut items: Vec<String> = items.into_iter().collect();
         truncate(&mut items, &mut warnings, limit);
+        if items.iter().map(|text| text.len() + 3).sum::<usize>() <= WRITTEN_AT_ONCE_BYTES_MAX {
+            return Ok(self.respond_with(running, written(&items, warnings)?));
+        }
         self.write(running, items, move |items| written(&items, warnings)).await
     }
 
@@ -117,8 +128,11 @@ impl QueryApi {
             true => write(entries)?,
             false => running.compute(move || write(entries)).await??,
         };
-        let answer = Answer::written(body, running.slot().clone());
-        Ok(answer.response(self.parts().blocking.clone()))
+        Ok(self.respond_with(running, body))
+    }
+
+    fn respond_with(&self, running: &RunningQuery<'_>, body: Vec<u8>) -> HttpResponse {
+        Answer::written(body, running.slot().clone()).response(self.parts().blocking.clone())
     }
 
     async fn metadata(&self, request: &HttpRequest) -> Result<HttpResponse, ApiError> {

@@ -338,8 +338,8 @@ async fn large_answers_are_written_on_the_blocking_pool() {
     for (path, series, expected) in [
         ("series?match[]=wide", 600, 2),
         ("series?match[]=wide", 6, 1),
-        ("label/number/values?match[]=wide", 600, 2),
-        ("label/number/values?match[]=wide", 6, 1),
+        ("label/number/values?match[]=wide", 20_000, 3),
+        ("label/number/values?match[]=wide", 600, 1),
     ] {
         let done = Arc::new(std::sync::atomic::AtomicUsize::new(0));
         let counted = done.clone();
@@ -347,10 +347,13 @@ async fn large_answers_are_written_on_the_blocking_pool() {
             counted.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
             work();
         });
-        let parts = QueryParts { blocking, ..parts_within(4 << 20, wide(series)) };
+        let mut replica = wide_replica(series);
+        replica.blocking = Some(blocking.clone());
+        let parts = parts_within(64 << 20, sources(1, 1, vec![(1, replica)]));
+        let parts = QueryParts { blocking, ..parts };
         let (status, _) = get_as(parts, &format!("/api/v1/{path}"), None).await;
         assert_eq!(status, StatusCode::OK);
-        // Once to parse the selector, and once to write the answer.
+        // To read, to merge, and to write. Series are merged and written in one go.
         assert_eq!(done.load(std::sync::atomic::Ordering::Relaxed), expected, "{path} {series}");
     }
 }
@@ -372,12 +375,16 @@ async fn a_request_that_ends_cancels_its_work() {
 
 #[actix_web::test]
 async fn a_merge_is_not_awaited_after_the_timeout() {
-    for uri in ["query?query=wide", "series?match[]=wide", "label/number/values?match[]=wide"] {
+    for (uri, series) in [
+        ("query?query=wide", 600),
+        ("series?match[]=wide", 600),
+        ("label/number/values?match[]=wide", 9_000),
+    ] {
         // The pool reads the series and leaves the merge undone.
         let merges = Arc::new(parking_lot::Mutex::new(Vec::new()));
         let parked = merges.clone();
         let has_read = std::sync::atomic::AtomicBool::new(false);
-        let mut replica = wide_replica(600);
+        let mut replica = wide_replica(series);
         replica.blocking = Some(Blocking::new(move |work| {
             match has_read.swap(true, std::sync::atomic::Ordering::Relaxed) {
                 false => work(),
@@ -393,19 +400,26 @@ async fn a_merge_is_not_awaited_after_the_timeout() {
 }
 
 #[actix_web::test]
-async fn queries_are_parsed_on_the_blocking_pool() {
-    for path in ["query", "format_query", "parse_query", "query_exemplars", "series", "labels"] {
+async fn long_queries_and_patterns_are_parsed_on_the_blocking_pool() {
+    let turns = async |path: &str, text: &str| {
         let done = Arc::new(std::sync::atomic::AtomicUsize::new(0));
         let counted = done.clone();
         let blocking = Blocking::new(move |work| {
             counted.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
             work();
         });
-        let uri = format!("/api/v1/{path}?query=up{{&match[]=up{{");
+        let uri = format!("/api/v1/{path}?query={text}&match[]={text}");
         let (status, _) =
             get_as(QueryParts { blocking, ..parts(three(&[1, 2, 3])) }, &uri, None).await;
         assert_eq!(status, StatusCode::BAD_REQUEST, "{path}");
-        assert_eq!(done.load(std::sync::atomic::Ordering::Relaxed), 1, "{path}");
+        done.load(std::sync::atomic::Ordering::Relaxed)
+    };
+    for path in ["query", "format_query", "parse_query", "query_exemplars", "series", "labels"] {
+        assert_eq!(turns(path, "up{a=~").await, 1, "{path}");
+        assert_eq!(turns(path, &"(".repeat(161)).await, 1, "{path}");
+    }
+    for path in ["query", "series", "labels"] {
+        assert_eq!(turns(path, &"(".repeat(160)).await, 0, "{path}");
     }
 }
 

@@ -156,10 +156,8 @@ fn translate(
     names: &mut Interner,
 ) -> Vec<Translated> {
     let mut translated = Vec::with_capacity(packed.pairs().len());
-    for number in 0..packed.pairs().len() as u32 {
+    for (name, value) in packed.pairs().texts() {
         proto::throttle::point();
-        let labels = packed.pairs().pair(number);
-        let (name, value) = labels.iter().next().expect("a pair is a label set of one");
         let added_before = added_names.partition_point(|added| *added < name);
         let role = if name == rules.tenant_label {
             Role::SentTenant

@@ -1,25 +1,30 @@
 //! Splits an answer into messages.
 
-use bytes::Bytes;
-use prost::Message;
-use storage::{Chunk, SeriesChunks};
+use std::collections::VecDeque;
 
-use crate::read::convert::{chunk_out, series_out};
+use bytes::Bytes;
+use storage::PackedSeries;
+use storage::packed::PackedGroup;
+
+use crate::read::wire::{put_chunk, put_series};
 
 /// Most series in one message.
 pub const MESSAGE_SERIES_MAX: usize = 1024;
 /// A message ends once it has this many bytes. A single chunk may exceed it. Writes share the
 /// connection, so messages are short.
 pub const MESSAGE_BYTES: usize = 512 << 10;
-/// Bytes of a series or chunk on the wire, without labels and data.
-const ENTRY_BYTES: usize = 48;
+
+/// So many groups give the expected size of a message.
+const GROUPS_COUNTED: usize = 16;
 
 /// The messages of an answer, made one by one. A series that does not fit into one message
 /// continues in the next.
 pub struct Messages {
-    series: Box<dyn Iterator<Item = SeriesChunks> + Send>,
-    /// A series whose last chunks did not fit.
-    rest: Option<(SeriesChunks, std::vec::IntoIter<Chunk>)>,
+    parts: VecDeque<PackedSeries>,
+    /// What comes next of the first part.
+    group: usize,
+    series: usize,
+    chunk: usize,
     has_ended: bool,
 }
 
@@ -32,10 +37,8 @@ pub struct SeriesList {
 
 impl Messages {
     /// Messages with these series.
-    pub fn new(
-        series: impl IntoIterator<Item = SeriesChunks, IntoIter: Send + 'static>,
-    ) -> Messages {
-        Messages { series: Box::new(series.into_iter()), rest: None, has_ended: false }
+    pub fn of_packed(parts: Vec<PackedSeries>) -> Messages {
+        Messages { parts: parts.into(), group: 0, series: 0, chunk: 0, has_ended: false }
     }
 
     /// Whether the last message was made.
@@ -43,45 +46,58 @@ impl Messages {
         self.has_ended
     }
 
-    fn next_series(&mut self) -> Option<(SeriesChunks, std::vec::IntoIter<Chunk>)> {
-        self.rest.take().or_else(|| {
-            let mut series = self.series.next()?;
-            let chunks = std::mem::take(&mut series.chunks).into_iter();
-            Some((series, chunks))
-        })
-    }
-
     /// Makes the next message.
     pub fn next_series_list(&mut self) -> SeriesList {
-        let mut message = SeriesList::default();
-        let mut bytes = 0;
-        while message.series.len() < MESSAGE_SERIES_MAX && bytes < MESSAGE_BYTES {
-            let Some((series, mut chunks)) = self.next_series() else {
-                self.has_ended = true;
-                return SeriesList { is_last: true, ..message };
-            };
+        let groups = self.parts.iter().flat_map(PackedSeries::groups);
+        let bytes = groups.take(GROUPS_COUNTED).map(PackedGroup::bytes).sum::<usize>();
+        let mut out = Vec::with_capacity(bytes.min(MESSAGE_BYTES) * 9 / 8);
+        let mut starts = vec![0];
+        while starts.len() <= MESSAGE_SERIES_MAX && out.len() < MESSAGE_BYTES && !self.has_ended {
             proto::throttle::point();
-            let mut out = series_out(&series);
-            bytes += out.labels.len() + ENTRY_BYTES;
-            while bytes < MESSAGE_BYTES
-                && let Some(chunk) = chunks.next()
-            {
-                bytes += chunk.data.len() + ENTRY_BYTES;
-                out.chunks.push(chunk_out(chunk));
-            }
-            message.series.push(out.encode_to_vec().into());
-            if chunks.len() > 0 {
-                self.rest = Some((series, chunks));
+            if self.put_next(&mut out) {
+                starts.push(out.len());
             }
         }
-        message
+        let out = Bytes::from(out);
+        let series = starts.array_windows().map(|[start, end]| out.slice(*start..*end)).collect();
+        SeriesList { series, is_last: self.has_ended }
+    }
+
+    /// Appends the next series with the chunks that fit, or else moves on to where it is.
+    fn put_next(&mut self, out: &mut Vec<u8>) -> bool {
+        let Some(part) = self.parts.front() else {
+            self.has_ended = true;
+            return false;
+        };
+        let Some(group) = part.groups().get(self.group) else {
+            self.parts.pop_front();
+            self.group = 0;
+            return false;
+        };
+        if self.series == group.len() {
+            (self.group, self.series) = (self.group + 1, 0);
+            return false;
+        }
+        put_series(out, part.pairs(), group, self.series);
+        for (number, chunk) in group.chunks(self.series).skip(self.chunk).enumerate() {
+            // One chunk at least, however long the labels are.
+            if number > 0 && out.len() >= MESSAGE_BYTES {
+                self.chunk += number;
+                return true;
+            }
+            put_chunk(out, chunk);
+        }
+        (self.series, self.chunk) = (self.series + 1, 0);
+        true
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use prost::Message;
     use proto::{Labels, SeriesId, TenantName, rpc};
+    use storage::{Chunk, SeriesChunks};
 
     fn series(name: &str, chunks: usize, bytes: usize) -> SeriesChunks {
         SeriesChunks {
@@ -100,7 +116,7 @@ mod tests {
     }
 
     fn messages_of(series: Vec<SeriesChunks>) -> Vec<SeriesList> {
-        let mut rest = Messages::new(series);
+        let mut rest = Messages::of_packed(vec![PackedSeries::pack(series)]);
         std::iter::from_fn(|| (!rest.has_ended()).then(|| rest.next_series_list())).collect()
     }
 

@@ -161,8 +161,9 @@ proptest! {
         if let (Ok(automaton), Ok(mut replacement)) = (automaton, Replacement::new(&pattern, "")) {
             let matcher = matcher(&pattern).unwrap();
             for value in values {
-                prop_assert_eq!(matcher.matches(&value), automaton.is_match(&value));
-                prop_assert_eq!(replacement.expand(&value, |_| {}), automaton.is_match(&value));
+                let is_match = automaton.is_match(value.as_bytes());
+                prop_assert_eq!(matcher.matches(&value), is_match);
+                prop_assert_eq!(replacement.expand(&value, |_| {}), is_match);
             }
         }
     }

@@ -55,7 +55,9 @@ enum Resets {
 
 /// Sets `sums` to what the resets up to each sample took away.
 fn reset_sums(values: &[f64], sums: &mut Vec<f64>) -> Resets {
-    if !values.array_windows().any(|[previous, value]| value < previous) {
+    // Without an early end the loop is vectorised.
+    let later = values.get(1..).unwrap_or_default();
+    if !values.iter().zip(later).fold(false, |any, (previous, value)| any | (value < previous)) {
         return Resets::None;
     }
     sums.clear();
@@ -129,22 +131,34 @@ impl Layout {
 }
 
 impl Placed {
-    #[inline]
+    #[inline(always)]
     fn extrapolated(&self, call: &Call, columns: &Columns, increase: f64) -> f64 {
         let first = columns.values[self.first];
-        let may_start = call.function != Window::Delta && increase > 0.0 && first >= 0.0;
-        if may_start && first <= increase * self.zero_far {
-            let extent = extent(call, &columns.timestamps, self.step, self.first, self.last);
-            let counter = Some(CounterIncrease { first, increase });
-            return increase * factor(call, &Extent { counter, ..extent });
+        // The rarest condition first: whether a counter grew at all is hard to predict.
+        if first <= increase * self.zero_far && increase > 0.0 {
+            return self.near_zero(call, columns, increase);
         }
         increase * self.factor
+    }
+
+    #[inline(never)]
+    fn near_zero(&self, call: &Call, columns: &Columns, increase: f64) -> f64 {
+        let first = columns.values[self.first];
+        if call.function == Window::Delta || first < 0.0 {
+            return increase * self.factor;
+        }
+        let extent = extent(call, &columns.timestamps, self.step, self.first, self.last);
+        let counter = Some(CounterIncrease { first, increase });
+        increase * factor(call, &Extent { counter, ..extent })
     }
 }
 
 /// Calls `take` with each window that has at least two samples.
 #[inline]
 fn place(call: &Call, timestamps: &[i64], mut take: impl FnMut(Placed)) {
+    // If the step is a multiple of the scrape interval, the samples lie alike in each window.
+    let mut shape = (0, 0, 0, 0);
+    let (mut factor, mut zero_far) = (0.0, 0.0);
     call.windows.sweep(timestamps, |step, range| {
         if range.len() < 2 {
             return;
@@ -152,12 +166,20 @@ fn place(call: &Call, timestamps: &[i64], mut take: impl FnMut(Placed)) {
         let first = range.start;
         let last = range.end - 1;
         let extent = extent(call, timestamps, step, first, last);
-        let zero_far = extent.to_ends().start / extent.sampled() * (1.0 + 1e-9);
-        let factor = factor(call, &extent);
+        if std::mem::replace(&mut shape, extent.shape()) != shape {
+            (factor, zero_far) = factors(call, &extent);
+        }
         take(Placed { step, first, last, factor, zero_far });
     });
 }
 
+/// [`Placed::factor`] and [`Placed::zero_far`].
+#[inline(never)]
+fn factors(call: &Call, extent: &Extent) -> (f64, f64) {
+    (factor(call, extent), extent.to_ends().start / extent.sampled() * (1.0 + 1e-9))
+}
+
+#[inline(always)]
 fn extent(call: &Call, timestamps: &[i64], step: usize, first: usize, last: usize) -> Extent {
     Extent {
         start_ms: call.windows.start(step),
@@ -205,6 +227,17 @@ struct ToEnds {
 }
 
 impl Extent {
+    /// All that [`Extent::factor`] depends on, if nothing is known of the counter's start.
+    #[inline(always)]
+    fn shape(&self) -> (usize, i64, i64, i64) {
+        (
+            self.samples,
+            self.first_ms.saturating_sub(self.start_ms),
+            self.last_ms.saturating_sub(self.first_ms),
+            self.end_ms.saturating_sub(self.last_ms),
+        )
+    }
+
     /// Seconds from the first to the last sample.
     fn sampled(&self) -> f64 {
         seconds(self.last_ms.saturating_sub(self.first_ms))

@@ -151,7 +151,7 @@ impl SeriesScan {
             labels.push(label);
         }
         chunks.clear();
-        self.chunks += parse_chunks(&mut fields, chunks)?;
+        self.chunks += parse_chunks(&mut fields, chunks, |_| false)?;
         Ok(())
     }
 

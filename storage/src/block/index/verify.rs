@@ -19,7 +19,7 @@ impl Index {
         let ids = self.all_series().await?;
         let mut chunks = 0u64;
         for some in ids.chunks(STEP_SERIES) {
-            let series = self.series(some).await?;
+            let series = self.series(some, |_| false).await?;
             let texts = self.texts(&series).await?;
             for entry in &series {
                 entry.labels.iter().try_for_each(|label| self.label(*label, &texts).map(drop))?;

@@ -128,7 +128,7 @@ async fn a_query_has_the_least_bytes_of_its_tenants() {
 
 #[actix_web::test]
 async fn when_others_use_the_memory_small_queries_go_on_and_large_ones_may_retry() {
-    let parts = limited("", wide(600));
+    let parts = limited("", wide(1_200));
     let other = parts.admission.enter(&Some(tenant("b")), None, u64::MAX, Vec::new()).await;
     while other.budget.take(64 << 10).is_ok() {}
     let api = web::Data::new(QueryApi::new(parts));

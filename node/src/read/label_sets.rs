@@ -1,0 +1,87 @@
+//! The labels of merged series, in Prometheus' order.
+
+use proto::Labels;
+use query::{Interner, PairId};
+
+use super::merge::Merged;
+use super::{Budget, ReadError};
+
+/// Room for the end of an answer, so that a large one is not copied for it.
+const END_BYTES: usize = 1 << 10;
+
+/// Label sets that share their pairs.
+pub(crate) struct LabelSets {
+    merged: Merged,
+    names: Interner,
+    /// Numbers of the series, sorted by their labels.
+    order: Vec<usize>,
+}
+
+impl LabelSets {
+    /// `names` is the dictionary of `merged`.
+    pub(super) fn sorted(merged: Merged, names: Interner) -> LabelSets {
+        let ranks = names.ranks();
+        let ranks_of = |index: usize| merged.pairs(index).iter().map(|pair| ranks[*pair as usize]);
+        let mut order: Vec<usize> = (0..merged.len()).collect();
+        // A block gives its series in order, and this sort is fast on such runs.
+        order.sort_by(|a, b| ranks_of(*a).cmp(ranks_of(*b)));
+        LabelSets { merged, names, order }
+    }
+
+    /// Keeps the first sets. Returns whether there were more.
+    pub(crate) fn truncate(&mut self, limit: usize) -> bool {
+        let has_more = self.order.len() > limit;
+        self.order.truncate(limit);
+        has_more
+    }
+
+    fn iter(&self) -> impl Iterator<Item = &[PairId]> {
+        self.order.iter().map(|index| self.merged.pairs(*index))
+    }
+
+    /// Each set with its own bytes.
+    pub(super) fn to_labels(&self, budget: &Budget) -> Result<Vec<Labels>, ReadError> {
+        let mut sets = Vec::with_capacity(self.order.len());
+        for pairs in self.iter() {
+            let set = self.names.labels(pairs);
+            let set = set.map_err(|error| ReadError::Damaged(error.to_string()))?;
+            // These sets share nothing, nor does a body that is written from them.
+            budget.take(2 * (set.as_bytes().len() + size_of::<Labels>()) as u64)?;
+            sets.push(set);
+        }
+        Ok(sets)
+    }
+
+    /// Appends them as an array of objects. Each pair is escaped once.
+    pub(crate) fn write_json(&self, budget: &Budget, out: &mut Vec<u8>) -> Result<(), ReadError> {
+        let mut members = Vec::new();
+        let mut starts = vec![0];
+        for pair in 0..self.names.pairs_len() as PairId {
+            proto::throttle::point();
+            let before = members.len();
+            let (name, value) = self.names.pair(pair);
+            for (text, end) in [(name, b':'), (value, b',')] {
+                serde_json::to_writer(&mut members, text).expect("a vector takes any text");
+                members.push(end);
+            }
+            budget.take((members.len() - before) as u64)?;
+            starts.push(members.len());
+        }
+        let member = |pair: &PairId| &members[starts[*pair as usize]..starts[*pair as usize + 1]];
+        let lengths = self.iter().flatten().map(|pair| member(pair).len());
+        let bytes = lengths.sum::<usize>() + 3 * self.order.len() + 2;
+        budget.take(bytes as u64)?;
+        out.reserve(bytes + END_BYTES);
+        out.push(b'[');
+        for pairs in self.iter() {
+            proto::throttle::point();
+            out.push(b'{');
+            pairs.iter().for_each(|pair| out.extend_from_slice(member(pair)));
+            out.pop_if(|last| *last == b',');
+            out.extend_from_slice(b"},");
+        }
+        out.pop_if(|last| *last == b',');
+        out.push(b']');
+        Ok(())
+    }
+}
