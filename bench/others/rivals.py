@@ -46,4 +46,5 @@ class Programs:
 
         store = start("store", PORT + 52, f"--objstore.config-file={directory}/bucket.yml",
                       f"--data-dir={directory}/thanos-store", "--consistency-delay=0s")
-        return [store, start("query", PORT + 54, f"--endpoint=127.0.0.1:{store.port + 1}")]
+        return [store, start("query", PORT + 54, f"--endpoint=127.0.0.1:{store.port + 1}",
+                             "--query.replica-label=receive_replica")]
