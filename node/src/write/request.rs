@@ -293,6 +293,14 @@ impl Request {
     /// Some series as a batch without labels.
     pub fn batch(&self, series: &[u32], epoch: Epoch) -> SampleBatch {
         let mut batch = SampleBatch::new(self.tenant.clone(), epoch);
+        if series.len() == self.series() && series.is_sorted_by(|a, b| a < b) {
+            batch.ids.clone_from(&self.ids);
+            batch.counts.extend(self.first.array_windows().map(|[start, end]| end - start));
+            batch.timestamps.clone_from(&self.timestamps);
+            batch.values.clone_from(&self.values);
+            batch.histograms.clone_from(&self.histograms);
+            return batch;
+        }
         batch.reserve(series.len());
         batch.histograms.reserve_like(&self.histograms, series.len());
         for index in series {

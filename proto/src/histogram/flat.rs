@@ -16,6 +16,9 @@ const SENT_SCHEMA_MAX: i32 = 52;
 const INDEX_MAX: u32 = 1 << 29;
 /// Up to here a float holds each integer.
 const WHOLE_MAX: f64 = (1u64 << 53) as f64;
+/// From here on a float has no fraction. Added to a smaller one, it leaves the nearest integer in
+/// the low bits.
+const ROUNDED: f64 = WHOLE_MAX / 2.0;
 
 const FLAG_RESET: u8 = 1;
 const FLAG_GAUGE: u8 = 2;
@@ -222,11 +225,7 @@ impl FlatHistogram {
         put_count(out, self.count, is_whole);
         for side in [&self.positive, &self.negative] {
             put_uvarint(out, side.len() as u64);
-            let mut previous = 0;
-            for (index, count) in side {
-                put_bucket(out, i64::from(*index) - previous, *count, is_whole);
-                previous = i64::from(*index);
-            }
+            put_buckets(out, side, is_whole);
         }
         put_uvarint(out, self.custom_values.len() as u64);
         self.custom_values.iter().for_each(|bound| out.extend_from_slice(&bound.to_le_bytes()));
@@ -235,7 +234,8 @@ impl FlatHistogram {
     /// Becomes the histogram of a body; `None` if that is malformed. Call
     /// [`FlatHistogram::normalise`] next, unless the body is known to be valid.
     pub fn decode(&mut self, mut body: &[u8]) -> Option<()> {
-        self.clear();
+        // The sides keep their length, which is mostly the right one.
+        self.custom_values.clear();
         let rest = &mut body;
         let flags = *rest.split_off_first()?;
         let is_whole = flags & FLAG_WHOLE != 0;
@@ -289,26 +289,43 @@ fn drop_empty(side: &mut Vec<(i32, f64)>) -> Result<(), InvalidHistogram> {
 /// By the bits, so that -0 stays what it is.
 #[inline]
 fn is_whole(count: f64) -> bool {
-    // From here on a float has no fraction, so the sum is rounded to an integer.
-    const ROUNDED: f64 = WHOLE_MAX / 2.0;
     let small = if count < ROUNDED { count } else { ROUNDED };
     (count.to_bits() <= WHOLE_MAX.to_bits()) & (small + ROUNDED - ROUNDED == small)
 }
 
-#[inline(always)]
-fn put_bucket(out: &mut Vec<u8>, step: i64, count: f64, is_whole: bool) {
-    // Most buckets fit into one store.
-    if is_whole && (0..64).contains(&step) && count < f64::from(1 << 21) {
-        let count = count as u32;
-        let more = [count >= 1 << 7, count >= 1 << 14].map(u32::from);
-        let groups = count & 0x7f | (count << 1) & 0x7f00 | (count << 2) & 0x7f_0000;
-        let word = (groups | more[0] << 7 | more[1] << 15) << 8 | (step as u32) << 1;
-        let end = out.len() + 2 + (more[0] + more[1]) as usize;
-        out.extend_from_slice(&word.to_le_bytes());
-        return out.truncate(end);
+#[inline]
+fn put_buckets(out: &mut Vec<u8>, side: &[(i32, f64)], is_whole: bool) {
+    const AT_ONCE: usize = 32;
+    let mut previous = 0;
+    for some in side.chunks(AT_ONCE) {
+        // On the stack, the length stays in a register.
+        let mut bytes = [0; 4 * AT_ONCE];
+        let mut length = 0;
+        for (index, count) in some {
+            let step = i64::from(*index) - std::mem::replace(&mut previous, i64::from(*index));
+            if is_whole && (0..64).contains(&step) && *count < f64::from(1 << 21) {
+                let (word, used) = small_bucket(step as u32, (count + ROUNDED).to_bits() as u32);
+                bytes[length..length + 4].copy_from_slice(&word.to_le_bytes());
+                length += used;
+                continue;
+            }
+            if length > 0 {
+                out.extend_from_slice(&bytes[..std::mem::take(&mut length)]);
+            }
+            put_varint(out, step);
+            put_count(out, *count, is_whole);
+        }
+        out.extend_from_slice(&bytes[..length]);
     }
-    put_varint(out, step);
-    put_count(out, count, is_whole);
+}
+
+/// The varints of a step below 64 and of a count below 2^21, and their length.
+#[inline(always)]
+fn small_bucket(step: u32, count: u32) -> (u32, usize) {
+    let more = [count >= 1 << 7, count >= 1 << 14].map(u32::from);
+    let groups = count & 0x7f | (count << 1) & 0x7f00 | (count << 2) & 0x7f_0000;
+    let word = (groups | more[0] << 7 | more[1] << 15) << 8 | step << 1;
+    (word, 2 + (more[0] + more[1]) as usize)
 }
 
 #[inline]

@@ -122,3 +122,20 @@ fn copies_that_differ_only_in_empty_buckets_are_equal() {
     let mirrored = FlatHistogram { count: 1.0, negative: vec![(2, 1.0)], ..of(0, &[]) };
     assert!(mirrored.to_float().cmp_copies(&plain).is_ne());
 }
+
+#[test]
+fn a_body_replaces_all_of_the_histogram_before_at_each_length_of_a_count() {
+    let counts = [7, 14, 21, 28].into_iter().flat_map(|bits| [(1 << bits) - 1, 1 << bits]);
+    let counts = counts.cycle().take(70).map(f64::from);
+    let positive: Vec<(i32, f64)> = (-3..).map(|n| n * n * n / 90 + n).zip(counts).collect();
+    let mut found = FlatHistogram { negative: vec![(1, 1.0)], ..FlatHistogram::default() };
+    for length in [70, 3, 33, 0] {
+        let positive = positive[..length].to_vec();
+        let count = positive.iter().fold(0.0, |all, (_, count)| all + count);
+        let sent = FlatHistogram { count, positive, ..FlatHistogram::default() };
+        assert!(sent.is_whole());
+        let mut body = Vec::new();
+        sent.encode(&mut body);
+        assert_eq!((found.decode(&body), &found), (Some(()), &sent));
+    }
+}
