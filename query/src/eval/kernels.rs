@@ -40,6 +40,7 @@ pub(super) struct Call<'q> {
 pub(super) struct Scratch {
     /// Prefix sums.
     sums: Vec<f64>,
+    resets: rate::Resets,
     /// The windows of the previous series.
     layout: rate::Layout,
     /// The sorted values of a window.

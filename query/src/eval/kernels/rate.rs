@@ -11,70 +11,57 @@ const LAYOUT_WINDOWS_MAX: usize = 1 << 16;
 /// rate, increase and delta: the difference between the last and the first sample, extrapolated to
 /// the ends of the window. For counters it includes what resets in between took away.
 pub(super) fn extrapolated(call: &Call, columns: &Columns, scratch: &mut Scratch, out: &mut [f64]) {
-    let Scratch { sums, layout, .. } = scratch;
+    let Scratch { resets, layout, .. } = scratch;
     let values = columns.values.as_slice();
-    if call.function == Window::Delta {
+    let later = values.get(1..).unwrap_or_default();
+    // Without an early end the loop is vectorised.
+    let falls = || values.iter().zip(later).fold(false, |any, (old, new)| any | (new < old));
+    if call.function == Window::Delta || !falls() {
         return layout.extrapolate(call, columns, |first, last| values[last] - values[first], out);
     }
-    match reset_sums(values, sums) {
-        Resets::None => {
-            layout.extrapolate(
-                call,
-                columns,
-                |first, last| values[last] - values[first] + 0.0,
-                out,
-            );
-        }
-        Resets::Summed => {
-            layout.extrapolate(
-                call,
-                columns,
-                |first, last| values[last] - values[first] + (sums[last] - sums[first]),
-                out,
-            );
-        }
-        Resets::Infinite => {
-            layout.extrapolate(
-                call,
-                columns,
-                |first, last| values[last] - values[first] + resets_within(&values[first..=last]),
-                out,
-            );
-        }
-    }
+    resets.find(values);
+    layout.extrapolate(call, columns, |first, last| resets.increase(values, first, last), out);
 }
 
 /// The resets of a counter.
-enum Resets {
-    None,
-    /// Each sample has a sum.
-    Summed,
-    /// The sum is not finite, so differences of sums mean nothing.
-    Infinite,
+#[derive(Default)]
+pub(super) struct Resets {
+    /// The last sample before each.
+    before: Vec<usize>,
+    /// What the resets before each took away, and then all.
+    sums: Vec<f64>,
+    /// Rounding has not spoilt a difference of sums that is so large.
+    trusted_min: f64,
 }
 
-/// Sets `sums` to what the resets up to each sample took away.
-fn reset_sums(values: &[f64], sums: &mut Vec<f64>) -> Resets {
-    // Without an early end the loop is vectorised.
-    let later = values.get(1..).unwrap_or_default();
-    if !values.iter().zip(later).fold(false, |any, (previous, value)| any | (value < previous)) {
-        return Resets::None;
-    }
-    sums.clear();
-    let mut sum = 0.0;
-    let mut previous = f64::NAN;
-    for value in values {
-        if *value < previous {
-            sum += previous;
+impl Resets {
+    /// So many resets of a window are always added one by one, as Prometheus does.
+    const ADDED_MAX: usize = 64;
+
+    fn find(&mut self, values: &[f64]) {
+        self.before.clear();
+        self.before
+            .extend((1..values.len()).filter(|at| values[*at] < values[at - 1]).map(|at| at - 1));
+        self.sums.clear();
+        self.sums.push(0.0);
+        let mut largest = 0.0f64;
+        for (number, at) in self.before.iter().enumerate() {
+            let sum = self.sums[number] + values[*at];
+            self.sums.push(sum);
+            largest = largest.max(sum.abs());
         }
-        previous = *value;
-        sums.push(sum);
+        self.trusted_min = largest / 1e3;
     }
-    if f64::is_finite(sum) { Resets::Summed } else { Resets::Infinite }
-}
 
-fn resets_within(values: &[f64]) -> f64 {
-    values.array_windows().filter(|[before, after]| after < before).map(|[before, _]| before).sum()
+    fn increase(&self, values: &[f64], first: usize, last: usize) -> f64 {
+        let change = values[last] - values[first];
+        let [from, to] = [first, last].map(|end| self.before.partition_point(|at| *at < end));
+        let taken = self.sums[to] - self.sums[from];
+        if to - from > Resets::ADDED_MAX && taken.is_finite() && taken.abs() >= self.trusted_min {
+            return change + taken;
+        }
+        self.before[from..to].iter().fold(change, |increase, at| increase + values[*at])
+    }
 }
 
 /// Where the windows of a call lie among the samples, and how far each is extrapolated. Series with
