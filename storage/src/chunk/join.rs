@@ -10,6 +10,10 @@ use crate::series::{Chunk, ENCODING_XOR};
 const JOINED_SAMPLES_MAX: usize = 480;
 const JOINED_BYTES_MAX: usize = 2 << 10;
 
+/// A series is listed for all the time of a chunk, so a longer gap ends one, unless the samples of
+/// the series are about as far apart.
+const GAP_MS_MAX: i64 = 5 * 60_000;
+
 /// Joins neighbours among sorted chunks that do not overlap. Others stay as they are.
 pub(crate) fn join_floats(chunks: Vec<Chunk>) -> Result<Vec<Chunk>, StorageError> {
     let mut joined = Vec::with_capacity(chunks.len());
@@ -49,10 +53,16 @@ pub(crate) fn join_floats(chunks: Vec<Chunk>) -> Result<Vec<Chunk>, StorageError
 fn joinable(chunks: &[Chunk]) -> usize {
     let mut samples = 0;
     let mut bytes = 0;
+    let mut reach_ms = i64::MAX;
     let fitting = chunks.iter().take_while(|chunk| {
-        samples += sample_count(&chunk.data).map_or(JOINED_SAMPLES_MAX + 1, usize::from);
+        let own = sample_count(&chunk.data).map_or(JOINED_SAMPLES_MAX + 1, usize::from);
+        samples += own;
         bytes += chunk.data.len();
-        chunk.encoding == ENCODING_XOR && samples <= JOINED_SAMPLES_MAX && bytes <= JOINED_BYTES_MAX
+        let follows = chunk.min_ms <= reach_ms;
+        let interval_ms = chunk.max_ms.saturating_sub(chunk.min_ms) / own.max(1) as i64;
+        reach_ms = chunk.max_ms.saturating_add(GAP_MS_MAX.max(interval_ms.saturating_mul(2)));
+        let has_room = samples <= JOINED_SAMPLES_MAX && bytes <= JOINED_BYTES_MAX;
+        chunk.encoding == ENCODING_XOR && follows && has_room
     });
     fitting.count()
 }
@@ -89,6 +99,13 @@ mod tests {
             assert_eq!((spans(&joined), samples(&joined)), (expected, samples(&chunks)));
             assert_eq!(join_floats(joined.clone()).unwrap(), joined);
         }
+    }
+
+    #[test]
+    fn a_gap_ends_a_chunk_but_a_long_interval_does_not() {
+        let hours = |all: Range<i64>| encode(all.map(|n| (n * 3_600_000, 1.0))).unwrap().unwrap();
+        let joined = join_floats(vec![hours(0..9), hours(9..20), hours(24..30)]).unwrap();
+        assert_eq!(spans(&joined), spans(&[hours(0..20), hours(24..30)]));
     }
 
     #[test]
