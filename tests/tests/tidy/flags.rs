@@ -30,7 +30,7 @@ fn defined_flags(text: &str) -> Vec<String> {
 
 #[test]
 fn every_flag_that_is_named_exists() {
-    // Of clap itself, cargo, curl, perf, kubectl, helm, bench/figures, Prometheus and Thanos.
+    // Of clap itself, cargo, curl, perf, kubectl, helm, scripts in bench, Prometheus and Thanos.
     let others = "help version release workspace features bin test data-urlencode call-graph \
         rounds web.enable-remote-write-receiver web.listen-address wait data-dir \
         debug.max-compaction-level deduplication.func deduplication.replica-label delete-delay \
@@ -38,7 +38,8 @@ fn every_flag_that_is_named_exists() {
         locked git lib api-versions force-conflicts install patch-file set show-only type \
         cascade overwrite replicas set-string take-ownership web.enable-admin-api \
         endpoint-strict endpoint-group-strict grpc-compression grpc-client-tls-secure \
-        grpc-client-tls-ca grpc-client-tls-cert grpc-client-tls-key enable-feature";
+        grpc-client-tls-ca grpc-client-tls-cert grpc-client-tls-key enable-feature \
+        victoria-metrics prometheus thanos part";
     let mut known: Vec<String> = others.split_whitespace().map(str::to_owned).collect();
     let sources = files(&[""]);
     for source in &sources {
