@@ -117,7 +117,7 @@ def protocols(directory: Path, programs: Programs, table: Table) -> None:
     # With one request at a time, a slow sender changes neither the groups of a sync nor the wake-ups.
     alone = "--concurrency=1"
     new, old = medians(run(one_node, alone, "--protocol=2.0"), run(one_node, alone))
-    table.row("remote write 2.0", new, {"1.0": old})
+    table.row("remote write 2.0", new, {"1.0:": old})
     for what, flags in (("OTLP", ("--protocol=otlp",)),
                         ("histograms of 20 buckets", ("--protocol=2.0", "--histogram-buckets=20"))):
         own, other = medians(run(one_node, *flags), run(prometheus, *flags))
