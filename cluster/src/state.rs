@@ -249,6 +249,11 @@ impl ClusterState {
         self.version >= 6
     }
 
+    /// Whether no node can go back to a release that lacks short frames in its journal.
+    pub fn writes_short_frames(&self) -> bool {
+        self.version >= 6
+    }
+
     /// Whether as many nodes have registered as founded the cluster, so that rings may have tables.
     /// A founder that loses its disk before it registers never does, but the node that replaces it
     /// counts.

@@ -4,7 +4,8 @@ use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
-use xxhash_rust::xxh3::{xxh3_64_with_seed, xxh3_128_with_seed};
+use xxhash_rust::const_xxh3::const_custom_default_secret;
+use xxhash_rust::xxh3::{xxh3_64_with_seed, xxh3_128_with_secret, xxh3_128_with_seed};
 
 use crate::TenantName;
 
@@ -88,6 +89,12 @@ impl SeriesId {
         self.0 as usize & (partitions - 1)
     }
 
+    /// 32 bits that tell nearly all series of a partition apart.
+    #[inline]
+    pub fn short(self) -> u32 {
+        self.0 as u32 ^ (self.0 >> 32) as u32
+    }
+
     /// Little-endian bytes, as written in records.
     #[inline]
     pub fn to_bytes(self) -> [u8; 16] {
@@ -98,6 +105,38 @@ impl SeriesId {
     #[inline]
     pub fn from_bytes(bytes: [u8; 16]) -> SeriesId {
         SeriesId(u128::from_le_bytes(bytes))
+    }
+}
+
+/// [`SeriesId::of`] for many series of one tenant. For long labels the hash derives a secret from
+/// the seed, which this does only once.
+#[derive(Clone, Debug)]
+pub struct SeriesHasher {
+    seed: u64,
+    secret: [u8; 192],
+}
+
+impl SeriesHasher {
+    /// The hash takes the seed itself for labels up to this length.
+    const SEEDED_BYTES_MAX: usize = 240;
+
+    /// For the seed of [`tenant_seed`].
+    pub fn new(tenant_seed: u64) -> SeriesHasher {
+        SeriesHasher { seed: tenant_seed, secret: const_custom_default_secret(tenant_seed) }
+    }
+
+    /// Id of the series with these canonical labels.
+    #[inline]
+    pub fn id_of(&self, labels: &[u8]) -> SeriesId {
+        match labels.len() <= SeriesHasher::SEEDED_BYTES_MAX {
+            true => SeriesId::of(labels, self.seed),
+            false => SeriesId(xxh3_128_with_secret(labels, &self.secret)),
+        }
+    }
+
+    /// The tenant's seed.
+    pub fn seed(&self) -> u64 {
+        self.seed
     }
 }
 
@@ -114,6 +153,17 @@ pub fn tenant_start(tenant_seed: u64) -> u32 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_hasher_gives_the_ids_of_its_seed_at_each_length() {
+        let labels: Vec<u8> = (0..2_200u32).map(|at| (at * 31 % 251) as u8).collect();
+        for seed in [0, 1, 0x9e37_79b9_7f4a_7c15, u64::MAX] {
+            let hasher = SeriesHasher::new(seed);
+            for labels in (0..labels.len()).map(|length| &labels[..length]) {
+                assert_eq!(hasher.id_of(labels), SeriesId::of(labels, seed));
+            }
+        }
+    }
 
     #[test]
     fn shards_stay_inside_the_width_of_the_tenant() {

@@ -7,6 +7,7 @@ mod automaton;
 mod regexes;
 mod replacement;
 mod syntax;
+mod wildcards;
 
 use automaton::Automaton;
 pub use regexes::{
@@ -82,7 +83,7 @@ pub struct Matcher {
 }
 
 /// The way to match a value. Most regular expressions are literals or alternatives of literals.
-#[derive(Clone)]
+#[derive(Clone, Debug)]
 enum Plan {
     /// One literal.
     Literal(String),
@@ -92,6 +93,8 @@ enum Plan {
     Prefix(String),
     /// `prefix.+`.
     PrefixAndMore(String),
+    /// Literals and wildcards: `.*a.[0-9]`.
+    Wildcards(Arc<wildcards::Wildcards>),
     /// Any other regular expression.
     Regex(Arc<Automaton>),
 }
@@ -139,6 +142,7 @@ impl Matcher {
             Plan::PrefixAndMore(prefix) => {
                 value.len() > prefix.len() && value.starts_with(prefix.as_bytes())
             }
+            Plan::Wildcards(pattern) => pattern.is_match(value),
             Plan::Regex(regex) => regex.is_match(value),
         };
         hit != self.is_negative()
@@ -161,7 +165,8 @@ impl Matcher {
             (_, true) => None,
             (Plan::Literal(literal), _) => Some(vec![literal]),
             (Plan::OneOf(literals), _) => Some(literals.iter().map(String::as_str).collect()),
-            (Plan::Prefix(_) | Plan::PrefixAndMore(_) | Plan::Regex(_), _) => None,
+            (Plan::Prefix(_) | Plan::PrefixAndMore(_), _) => None,
+            (Plan::Wildcards(_) | Plan::Regex(_), _) => None,
         }
     }
 
@@ -170,7 +175,7 @@ impl Matcher {
         match (&self.plan, self.is_negative()) {
             (_, true) => None,
             (Plan::Prefix(p) | Plan::PrefixAndMore(p) | Plan::Literal(p), _) => Some(p),
-            (Plan::OneOf(_) | Plan::Regex(_), _) => None,
+            (Plan::OneOf(_) | Plan::Wildcards(_) | Plan::Regex(_), _) => None,
         }
     }
 }

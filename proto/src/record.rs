@@ -3,6 +3,7 @@
 
 mod exemplars;
 mod histograms;
+mod short;
 
 use bytes::Bytes;
 
@@ -12,6 +13,7 @@ use crate::{Epoch, SeriesId, TenantName};
 
 pub use exemplars::ExemplarBatch;
 pub use histograms::HistogramColumns;
+pub use short::ShortRecord;
 
 /// Version byte of the layout that this module writes.
 pub const RECORD_VERSION: u8 = 1;
@@ -193,6 +195,18 @@ impl SampleBatch {
             previous = *t;
         }
         plain.extend(self.values.iter().flat_map(|value| value.to_le_bytes()));
+    }
+
+    /// Reads the histograms that follow the floats, if any do.
+    fn take_histograms(&mut self, rest: &mut &[u8]) -> Result<(), RecordError> {
+        if !rest.is_empty() {
+            self.histograms = HistogramColumns::decode(rest, self.counts.len())?;
+        }
+        let mut without_floats = (0..self.counts.len()).filter(|index| self.counts[*index] == 0);
+        if without_floats.any(|index| self.histograms.of_series(index).is_empty()) {
+            return Err(RecordError::Malformed("sample count"));
+        }
+        Ok(())
     }
 
     /// Reads a record of samples. Every count and label set is checked.
@@ -403,13 +417,7 @@ fn decode_samples(rest: &mut &[u8]) -> Result<SampleBatch, RecordError> {
     let bits = values.as_chunks::<8>().0.iter().map(|b| u64::from_le_bytes(*b));
     batch.values = bits.map(f64::from_bits).collect();
     decode_labels(rest, series, &mut batch.labels)?;
-    if !rest.is_empty() {
-        batch.histograms = HistogramColumns::decode(rest, series)?;
-    }
-    let mut without_floats = (0..series).filter(|index| batch.counts[*index] == 0);
-    if without_floats.any(|index| batch.histograms.of_series(index).is_empty()) {
-        return Err(RecordError::Malformed("sample count"));
-    }
+    batch.take_histograms(rest)?;
     Ok(batch)
 }
 

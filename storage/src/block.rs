@@ -32,6 +32,7 @@ use futures::FutureExt;
 use journal::files::Files;
 use proto::TenantName;
 
+use crate::packed::KnownSeries;
 use crate::series::{Selection, SeriesChunks};
 use crate::{PackedSeries, StorageError};
 use format::{INDEX_FILE, Origin, SEGMENT_HEADER_BYTES, SEGMENT_MAGIC, segment_path};
@@ -136,9 +137,18 @@ impl Block {
         at_once(self.reader.select(selection))
     }
 
+    /// The same, where `known` series may be missing.
+    pub fn select_beyond(
+        &self,
+        selection: &Selection,
+        known: &KnownSeries,
+    ) -> Result<PackedSeries, StorageError> {
+        at_once(self.reader.select_beyond(selection, known))
+    }
+
     /// Label names of the selected series, without external labels.
     pub fn label_names(&self, selection: &Selection) -> Result<BTreeSet<String>, StorageError> {
-        at_once(self.reader.label_names(selection))
+        at_once(self.reader.label_names(selection, &BTreeSet::new()))
     }
 
     /// Values of a label of the selected series.
@@ -147,7 +157,7 @@ impl Block {
         name: &str,
         selection: &Selection,
     ) -> Result<BTreeSet<String>, StorageError> {
-        at_once(self.reader.label_values(name, selection))
+        at_once(self.reader.label_values(name, selection, &BTreeSet::new()))
     }
 }
 

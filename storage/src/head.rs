@@ -41,6 +41,7 @@ mod stats;
 mod symbols;
 pub(crate) mod table;
 mod tenants;
+mod tested;
 mod windows;
 
 use std::path::{Path, PathBuf};
@@ -76,6 +77,7 @@ pub use replay::ReplayStats;
 pub use scan::{ScanPosition, ScannedSeries};
 pub use stats::{HeadStats, PartitionStats, TenantStats};
 pub use tenants::Quota;
+pub use tested::TestedPairs;
 pub use windows::PartInfo;
 
 /// Directory of the journal within the head's.
@@ -274,17 +276,11 @@ impl Head {
             (number, piece, Vec::with_capacity(expected))
         };
         let mut pieces: Vec<_> = (0..count).map(empty_piece).collect();
-        let mut labels = batch.labels.iter().peekable();
-        for (index, id, timestamps, values) in batch.iter() {
-            let (_, piece, origins) = &mut pieces[id.partition(count)];
-            while labels.next_if(|(at, _)| (*at as usize) < index).is_some() {}
-            if let Some((_, set)) = labels.next_if(|(at, _)| *at as usize == index) {
-                piece.labels.push((piece.ids.len() as u32, set.clone()));
-            }
-            origins.push(index as u32);
-            let histograms = batch.histograms.of_series(index);
-            piece.histograms.extend(piece.ids.len(), &batch.histograms, histograms);
-            piece.push_columns(id, timestamps, values);
+        let is_usual = batch.labels.is_empty() && batch.histograms.is_empty();
+        if is_usual && batch.counts.iter().fold(true, |all, count| all & (*count == 1)) {
+            scatter_single_floats(batch, &mut pieces);
+        } else {
+            scatter_any(batch, &mut pieces);
         }
         pieces.retain(|(_, piece, _)| !piece.ids.is_empty());
         pieces
@@ -305,6 +301,37 @@ impl Head {
     /// Stream of the frames of metadata and exemplars: one above that of the last partition.
     fn metadata_stream(&self) -> u32 {
         self.partitions.len() as u32
+    }
+}
+
+/// Number of a partition, its batch, and the indexes of its series in the whole one.
+type Piece = (usize, SampleBatch, Vec<u32>);
+
+fn scatter_any(batch: &SampleBatch, pieces: &mut [Piece]) {
+    let mut labels = batch.labels.iter().peekable();
+    for (index, id, timestamps, values) in batch.iter() {
+        let (_, piece, origins) = &mut pieces[id.partition(pieces.len())];
+        while labels.next_if(|(at, _)| (*at as usize) < index).is_some() {}
+        if let Some((_, set)) = labels.next_if(|(at, _)| *at as usize == index) {
+            piece.labels.push((piece.ids.len() as u32, set.clone()));
+        }
+        origins.push(index as u32);
+        let histograms = batch.histograms.of_series(index);
+        piece.histograms.extend(piece.ids.len(), &batch.histograms, histograms);
+        piece.push_columns(id, timestamps, values);
+    }
+}
+
+/// For a batch with one float for each series and nothing else, as nearly all are.
+fn scatter_single_floats(batch: &SampleBatch, pieces: &mut [Piece]) {
+    for (index, id) in (0..).zip(&batch.ids) {
+        pieces[id.partition(pieces.len())].2.push(index);
+    }
+    for (_, piece, origins) in pieces {
+        piece.ids.extend(origins.iter().map(|at| batch.ids[*at as usize]));
+        piece.timestamps.extend(origins.iter().map(|at| batch.timestamps[*at as usize]));
+        piece.values.extend(origins.iter().map(|at| batch.values[*at as usize]));
+        piece.counts.resize(origins.len(), 1);
     }
 }
 

@@ -1,6 +1,7 @@
 //! Many series in little memory: each label pair is stored once, and chunks share buffers. All
 //! sources of a query answer in this form.
 
+mod known;
 mod packer;
 
 use std::ops::Range;
@@ -13,6 +14,7 @@ use proto::{Labels, SeriesId, TenantName};
 use crate::head::table::{Table, spread};
 use crate::series::{Chunk, ChunkView, SeriesChunks};
 
+pub use known::KnownSeries;
 pub use packer::SeriesPacker;
 
 /// What a [`PairNumbers`] takes for a pair: the key, and places in a table that is half empty.
@@ -223,21 +225,12 @@ impl PackedPairs {
         &self.bytes[start..self.ends[number]]
     }
 
-    /// Id of the series with these pairs, which are sorted by name.
-    pub(crate) fn id_of(&self, numbers: &[u32], tenant_seed: u64) -> SeriesId {
-        SeriesId::of(self.join_bytes(numbers).as_slice(), tenant_seed)
-    }
-
     /// The label set with these pairs, which are sorted by name.
     fn join(&self, numbers: &[u32]) -> Labels {
-        labels(self.join_bytes(numbers).into())
-    }
-
-    fn join_bytes(&self, numbers: &[u32]) -> Vec<u8> {
         let bytes: usize = numbers.iter().map(|number| self.bytes_of(*number).len()).sum();
         let mut joined = Vec::with_capacity(bytes);
         numbers.iter().for_each(|number| joined.extend_from_slice(self.bytes_of(*number)));
-        joined
+        labels(joined.into())
     }
 }
 

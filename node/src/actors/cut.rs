@@ -90,6 +90,9 @@ impl Actor for CutActor {
                 myself.send_after(CHECKPOINT_EVERY, || Message::Checkpoint);
             }
             Message::Flush => {
+                if arguments.services.cluster.state().writes_short_frames() {
+                    arguments.services.head.write_short_frames();
+                }
                 if early_cut.advance(&arguments.services).await {
                     arguments.upload_now();
                 }

@@ -9,8 +9,8 @@ use proto::rpc::{HeadPage, HeadPosition};
 use proto::{Matcher, TenantName};
 use query::{Workers, in_order};
 use storage::block::LocalBlocks;
-use storage::head::{Head, TenantStats};
-use storage::packed::PackedGroup;
+use storage::head::{Head, TenantStats, TestedPairs};
+use storage::packed::{KnownSeries, PackedGroup};
 use storage::{PackedSeries, Selection, StorageError};
 
 use ulid::Ulid;
@@ -28,6 +28,8 @@ use crate::damage::JournalDamage;
 const FOUND_ALONE_MAX: usize = 512;
 /// The same for blocks.
 const READ_ALONE_BYTES_MAX: usize = 512 << 10;
+/// Each block has its own lookups, however little it gives.
+const READ_ALONE_BLOCKS_MAX: usize = 6;
 
 /// Head and blocks of this node. It is made after the replay, so it never answers from a part of
 /// the head.
@@ -57,14 +59,21 @@ impl StorageReplica {
     }
 
     /// The selected series of each block that is not damaged. Other threads help once it is much.
+    /// Without chunks, the series of the `head` and of earlier blocks may be missing.
     fn select_blocks(
         &self,
         selection: &Selection,
+        head: &[PackedSeries],
     ) -> Result<Vec<(Ulid, PackedSeries)>, StorageError> {
         let all = Vec::from_iter(self.blocks.blocks_for(selection));
-        let select = |ulid: Ulid| {
+        let mut known = KnownSeries::default();
+        let lists_once = selection.labels_only && selection.except_blocks.is_empty();
+        if lists_once && !all.is_empty() {
+            head.iter().for_each(|packed| known.add(packed));
+        }
+        let select = |ulid: Ulid, known: &KnownSeries| {
             proto::throttle::point();
-            match self.blocks.block(ulid).and_then(|block| block.select_packed(selection)) {
+            match self.blocks.block(ulid).and_then(|block| block.select_beyond(selection, known)) {
                 Ok(packed) => Ok(Some((ulid, packed))),
                 Err(error @ (StorageError::OverBudget { .. } | StorageError::NoMemory)) => {
                     Err(error)
@@ -76,14 +85,20 @@ impl StorageReplica {
         let mut found: Vec<(Ulid, PackedSeries)> = Vec::new();
         let mut rest = all.as_slice();
         let mut bytes = 0;
-        while let ([ulid, others @ ..], ..READ_ALONE_BYTES_MAX) = (rest, bytes) {
-            let one = select(*ulid)?;
-            let groups = one.iter().flat_map(|(_, packed)| packed.groups());
-            bytes += groups.map(PackedGroup::bytes).sum::<usize>();
-            found.extend(one);
+        while let [ulid, others @ ..] = rest
+            && (rest.len() == all.len() || all.len() <= READ_ALONE_BLOCKS_MAX)
+            && bytes < READ_ALONE_BYTES_MAX
+        {
+            if let Some((ulid, packed)) = select(*ulid, &known)? {
+                bytes += packed.groups().iter().map(PackedGroup::bytes).sum::<usize>();
+                if lists_once {
+                    known.add(&packed);
+                }
+                found.push((ulid, packed));
+            }
             rest = others;
         }
-        in_order(self.workers, rest.len(), &|at| select(rest[at]), &mut |one| {
+        in_order(self.workers, rest.len(), &|at| select(rest[at], &known), &mut |one| {
             found.extend(one?);
             Ok::<_, StorageError>(())
         })?;
@@ -115,8 +130,9 @@ impl LocalReplica for StorageReplica {
         let partitions = self.head.partitions();
         let mut series: Vec<PackedSeries> = Vec::with_capacity(partitions);
         let mut found = 0;
+        let mut tested = TestedPairs::default();
         while series.len() < partitions && found < FOUND_ALONE_MAX {
-            let part = self.head.select_partition(series.len(), selection)?;
+            let part = self.head.select_partition_with(series.len(), selection, &mut tested)?;
             found += part.len();
             series.push(part);
         }
@@ -125,14 +141,16 @@ impl LocalReplica for StorageReplica {
         in_order(
             self.workers,
             rest,
-            &|number: usize| self.head.select_partition(done + number, selection),
+            &|number: usize| {
+                self.head.select_partition_with(done + number, selection, &mut tested.clone())
+            },
             &mut |part| {
                 series.push(part?);
                 Ok::<_, StorageError>(())
             },
         )?;
         let mut blocks = BTreeSet::new();
-        for (ulid, packed) in self.select_blocks(selection)? {
+        for (ulid, packed) in self.select_blocks(selection, &series)? {
             blocks.insert(ulid);
             let except = &selection.except_blocks;
             if except.is_empty() || !self.blocks.sources_of(ulid).iter().all(|s| except.contains(s))

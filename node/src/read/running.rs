@@ -178,14 +178,14 @@ impl RunningQuery<'_> {
     }
 
     /// Parses texts of PromQL. Short ones take less time than the way to the pool and back, unless
-    /// a matcher has a regular expression.
+    /// a regular expression is large when compiled.
     pub(crate) async fn parse<T: Send + 'static>(
         &self,
         texts: Vec<String>,
         parse: impl FnOnce(Vec<String>) -> T + Send + 'static,
     ) -> Result<T, QuerierError> {
         let is_quick = texts.iter().map(String::len).sum::<usize>() <= PARSED_AT_ONCE_BYTES_MAX
-            && !texts.iter().any(|text| text.contains('~'));
+            && !texts.iter().any(|text| text.contains('~') && may_expand(text));
         if is_quick && self.slot().cpu.is_none() {
             return Ok(parse(texts));
         }
@@ -230,6 +230,15 @@ impl RunningQuery<'_> {
             })
         })
     }
+}
+
+/// Whether a text may have a counted repetition, or a class of Unicode by an escape or a flag.
+fn may_expand(text: &str) -> bool {
+    let is_count = |after: &str| after.starts_with(|next: char| next.is_ascii_digit());
+    !text.is_ascii()
+        || text.contains('\\')
+        || text.contains("(?")
+        || text.split('{').skip(1).any(is_count)
 }
 
 fn prepare_error(error: QueryError) -> QuerierError {

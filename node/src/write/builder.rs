@@ -104,6 +104,22 @@ impl<'a> RequestBuilder<'a> {
         self.reserve(labels.len() + grown)
     }
 
+    /// Adds a series with one float, but not its labels. `None` if that needs a check, more memory
+    /// or a rejection: then nothing was added.
+    #[inline(always)]
+    pub(super) fn add_float(&mut self, labels: &[u8], time_ms: i64, value: f64) -> Option<()> {
+        let decoded_bytes = self.decoded_bytes + labels.len();
+        let has_room =
+            decoded_bytes <= self.held_bytes() && self.request.series() < REQUEST_SERIES_MAX;
+        let rules = &self.rules;
+        if !has_room || !rules.accepted.has(time_ms) || rules.limits.labels.check(labels).is_err() {
+            return None;
+        }
+        self.decoded_bytes = decoded_bytes;
+        self.request.push_float(rules.hasher.id_of(labels), time_ms, value);
+        Some(())
+    }
+
     #[inline]
     fn check_series(&self) -> Result<(), WriteError> {
         check_count("series", self.request.series() + 1, REQUEST_SERIES_MAX, "a fixed limit")
@@ -128,7 +144,7 @@ impl<'a> RequestBuilder<'a> {
         if self.metadata.len() >= METADATA_ENTRIES_MAX {
             return;
         }
-        let key = key_of(self.rules.seed, metric_type, texts);
+        let key = key_of(self.rules.hasher.seed(), metric_type, texts);
         if self.ingester.sent_metadata.has(key, self.began) || self.metadata.contains_key(&key) {
             return;
         }

@@ -145,7 +145,7 @@ impl Ingester {
         let slot =
             slot.map_err(|_| overloaded("too many writes of this tenant wait to be parsed"))?;
         let rules = SeriesRules {
-            seed: self.routing.seed(tenant),
+            hasher: &proto::ids::SeriesHasher::new(self.routing.seed(tenant)),
             accepted,
             limits: &limits,
             adds_zeros: self.adds_start_zeros,

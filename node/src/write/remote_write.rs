@@ -25,6 +25,15 @@ struct Scratch {
     exemplar_labels: Vec<u8>,
 }
 
+/// What the series of one body of 2.0 share.
+struct Walk<'a> {
+    symbols: &'a v2::Symbols,
+    /// By the symbol of a metric's name.
+    is_described: Vec<bool>,
+    written: v2::WrittenLabels,
+    scratch: Scratch,
+}
+
 impl Request {
     /// Walks an uncompressed body of 1.0.
     pub(super) fn take_version_1(
@@ -173,31 +182,56 @@ impl RequestBuilder<'_> {
         self.reserve(request.symbol_count * (SYMBOL_BYTES + 1))?;
         let symbols = Arc::new(request.symbols());
         self.request.spans.begin(Source::References(symbols.clone()));
-        let mut is_described = vec![false; request.symbol_count];
-        let mut scratch = Scratch::default();
-        let mut written = v2::WrittenLabels::default();
-        for series in request.series() {
-            let series = series.map_err(invalid)?;
-            let name = match written.write(&symbols, &series) {
-                Ok(name) => name,
-                Err(error) => {
-                    self.reject_references(&series, written.entries(), error)?;
-                    continue;
-                }
-            };
-            let labels = written.entries();
-            let mut walked = Ok(());
-            self.series_kept_by(
-                labels,
-                |spans| spans.push_part(&decoded, series.message()),
-                |writer| walked = scratch.add_entries(&series, &symbols, labels, writer),
-            )?;
-            walked.map_err(invalid)?;
-            if let Some(name) = name.filter(|_| series.metadata != RawMetadata::default())
-                && !std::mem::replace(&mut is_described[name as usize], true)
-            {
-                self.describe(&symbols, name, series.metadata);
+        let mut walk = Walk {
+            is_described: vec![false; request.symbol_count],
+            symbols: &symbols,
+            written: v2::WrittenLabels::default(),
+            scratch: Scratch::default(),
+        };
+        for message in request.messages() {
+            if self.take_usual_series(message, &mut walk).is_none() {
+                self.take_series(message, &mut walk)?;
             }
+        }
+        Ok(())
+    }
+
+    /// Takes a series with one float that needs no further thought; `None` for any other.
+    #[inline(always)]
+    fn take_usual_series(&mut self, message: &[u8], walk: &mut Walk<'_>) -> Option<()> {
+        let series = v2::RawSeries::parse_usual(message)?;
+        let (times, value) = series.only_float().filter(|(times, _)| !is_young(*times))?;
+        let name = walk.written.write_usual(walk.symbols, &series)?;
+        let has_metadata = series.metadata != RawMetadata::default();
+        if has_metadata && !walk.is_described[name as usize] {
+            return None;
+        }
+        let labels = walk.written.entries();
+        self.add_float(labels, times.time_ms, value)?;
+        self.request.spans.push_part(walk.symbols.body(), message);
+        Some(())
+    }
+
+    #[inline(never)]
+    fn take_series(&mut self, message: &[u8], walk: &mut Walk<'_>) -> Result<(), WriteError> {
+        let Walk { symbols, is_described, written, scratch } = walk;
+        let series = v2::RawSeries::parse(message).ok_or_else(|| invalid(v2::BodyError::SERIES))?;
+        let name = match written.write(symbols, &series) {
+            Ok(name) => name,
+            Err(error) => return self.reject_references(&series, written.entries(), error),
+        };
+        let labels = written.entries();
+        let mut walked = Ok(());
+        self.series_kept_by(
+            labels,
+            |spans| spans.push_part(symbols.body(), message),
+            |writer| walked = scratch.add_entries(&series, symbols, labels, writer),
+        )?;
+        walked.map_err(invalid)?;
+        if let Some(name) = name.filter(|_| series.metadata != RawMetadata::default())
+            && !std::mem::replace(&mut is_described[name as usize], true)
+        {
+            self.describe(symbols, name, series.metadata);
         }
         Ok(())
     }

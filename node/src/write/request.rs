@@ -7,6 +7,7 @@ mod spans;
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use proto::ids::SeriesHasher;
 use proto::record::{ExemplarBatch, HistogramColumns, MetadataBatch};
 use proto::remote_write::WalkError;
 use proto::{
@@ -42,7 +43,7 @@ pub struct AcceptedTime {
 /// How the series of one tenant are checked and hashed.
 #[derive(Clone, Copy)]
 pub(super) struct SeriesRules<'a> {
-    pub seed: u64,
+    pub hasher: &'a SeriesHasher,
     pub accepted: AcceptedTime,
     pub limits: &'a TenantLimits,
     /// Whether a start timestamp becomes a sample of value 0.
@@ -165,7 +166,7 @@ impl Request {
     ) -> Result<Request, WalkError> {
         let mut request = Request::empty(tenant);
         let rules = SeriesRules {
-            seed,
+            hasher: &SeriesHasher::new(seed),
             accepted,
             limits: &TenantLimits { labels: *limits, ..TenantLimits::default() },
             adds_zeros: true,
@@ -202,6 +203,15 @@ impl Request {
             metadata: Vec::new(),
             rejections: Rejections::default(),
         }
+    }
+
+    /// Adds a series with one float. Its labels must follow.
+    #[inline(always)]
+    pub(super) fn push_float(&mut self, raw_id: SeriesId, time_ms: i64, value: f64) {
+        self.raw_ids.push(raw_id);
+        self.timestamps.push(time_ms);
+        self.values.push(value);
+        self.first.push(self.timestamps.len() as u32);
     }
 
     /// Keeps an entry within the limits and leaves out others.

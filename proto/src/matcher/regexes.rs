@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::automaton::{Automaton, matcher_tree, within_limits};
+use super::wildcards::Wildcards;
 use super::{MatchOp, Matcher, MatcherError, Plan};
 
 /// Largest compiled regular expression in bytes. A list of names takes about 45 for each letter.
@@ -22,7 +23,7 @@ pub const REGEXES_BYTES_MAX: usize = 16 << 20;
 /// all patterns together take a bounded amount of memory.
 #[derive(Clone, Debug, Default)]
 pub struct Regexes {
-    compiled: BTreeMap<String, Arc<Automaton>>,
+    compiled: BTreeMap<String, Plan>,
     bytes: usize,
 }
 
@@ -43,7 +44,7 @@ impl Regexes {
             MatchOp::Equal | MatchOp::NotEqual => Plan::Literal(value.to_owned()),
             MatchOp::Regex | MatchOp::NotRegex => match without_regex(value) {
                 Some(plan) => plan,
-                None => Plan::Regex(self.compiled(value)?),
+                None => self.compiled(value)?,
             },
         };
         Ok(Matcher { name: name.to_owned(), op, value: value.to_owned(), plan })
@@ -54,7 +55,7 @@ impl Regexes {
         self.bytes
     }
 
-    fn compiled(&mut self, pattern: &str) -> Result<Arc<Automaton>, MatcherError> {
+    fn compiled(&mut self, pattern: &str) -> Result<Plan, MatcherError> {
         if let Some(known) = self.compiled.get(pattern) {
             return Ok(known.clone());
         }
@@ -63,6 +64,15 @@ impl Regexes {
                 "a query has more than {REGEXES_MAX} different regular expressions"
             )));
         }
+        let plan = match Wildcards::parse(pattern) {
+            Some(wildcards) => Plan::Wildcards(wildcards.into()),
+            None => Plan::Regex(self.automaton(pattern)?),
+        };
+        self.compiled.insert(pattern.to_owned(), plan.clone());
+        Ok(plan)
+    }
+
+    fn automaton(&mut self, pattern: &str) -> Result<Arc<Automaton>, MatcherError> {
         let regex = Arc::new(Automaton::new(pattern)?);
         self.bytes += regex.bytes();
         if self.bytes > REGEXES_BYTES_MAX {
@@ -71,12 +81,12 @@ impl Regexes {
                  together"
             )));
         }
-        self.compiled.insert(pattern.to_owned(), regex.clone());
         Ok(regex)
     }
 }
 
-const META: &[char] = &['\\', '.', '+', '*', '?', '(', ')', '|', '[', ']', '{', '}', '^', '$'];
+pub(super) const META: &[char] =
+    &['\\', '.', '+', '*', '?', '(', ')', '|', '[', ']', '{', '}', '^', '$'];
 
 /// The plan of a pattern that needs no regex engine; `None` for other patterns.
 fn without_regex(pattern: &str) -> Option<Plan> {

@@ -9,6 +9,7 @@ mod writer;
 use bytes::Bytes;
 
 use super::{Entry, read_sample, take_sample_or_field};
+use crate::Times;
 use crate::record::MetricType;
 use crate::varint::take_uvarint;
 use crate::wire::{Field, take_expected, take_field};
@@ -22,6 +23,11 @@ pub use writer::{RequestWriter, Series};
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 #[error("the body is no valid io.prometheus.write.v2.Request: {0}")]
 pub struct BodyError(pub &'static str);
+
+impl BodyError {
+    /// The message of a series is malformed.
+    pub const SERIES: BodyError = BodyError("a broken series");
+}
 
 /// A request whose outer fields are well-formed.
 #[derive(Clone, Copy, Debug)]
@@ -86,10 +92,16 @@ impl<'a> Request<'a> {
         Symbols::new(self.body, self.symbol_count)
     }
 
+    /// The messages of the series, for [`RawSeries::parse`]. A loop over them is faster than one
+    /// over [`Request::series`], which copies each.
+    #[inline]
+    pub fn messages(&self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+        messages(self.series, 5)
+    }
+
     /// The series, in the order of the wire.
     pub fn series(&self) -> impl Iterator<Item = Result<RawSeries<'a>, BodyError>> + use<'a> {
-        let all = messages(self.series, 5);
-        all.map(|message| RawSeries::parse(message).ok_or(BodyError("a broken series")))
+        self.messages().map(|message| RawSeries::parse(message).ok_or(BodyError::SERIES))
     }
 }
 
@@ -116,9 +128,10 @@ impl<'a> RawSeries<'a> {
         RawSeries::parse_usual(message).or_else(|| RawSeries::parse_any(message))
     }
 
-    /// References, one sample or histogram, and metadata, in this order.
+    /// The same for references, one sample or histogram, and metadata, in this order. `None` for
+    /// any other message.
     #[inline(always)]
-    fn parse_usual(message: &'a [u8]) -> Option<RawSeries<'a>> {
+    pub fn parse_usual(message: &'a [u8]) -> Option<RawSeries<'a>> {
         let mut rest = message;
         let packed = Some(take_expected(&mut rest, 0x0a)?);
         let from_here = rest;
@@ -156,6 +169,14 @@ impl<'a> RawSeries<'a> {
     /// Its bytes in the body.
     pub fn message(&self) -> &'a [u8] {
         self.message
+    }
+
+    /// Its float, if it has one and nothing else. Nearly all series are such.
+    #[inline(always)]
+    pub fn only_float(&self) -> Option<(Times, f64)> {
+        let mut rest = self.values;
+        let sample = take_expected(&mut rest, 0x12)?;
+        if rest.is_empty() { read_sample(sample) } else { None }
     }
 
     /// The samples, histograms and exemplars, in the order of the wire.

@@ -1,6 +1,6 @@
 //! Reads an index file (versions 1 and 2) by ranges. Every byte is checked with a CRC32C.
 
-mod in_time;
+mod labels;
 mod scan;
 mod verify;
 
@@ -117,30 +117,6 @@ impl Index {
     /// All label names, sorted.
     pub(crate) fn label_names(&self) -> impl Iterator<Item = &str> {
         self.table.names()
-    }
-
-    /// All values of a label, sorted.
-    pub(crate) async fn label_values(&self, name: &str) -> Result<Vec<String>, StorageError> {
-        Ok(self.values_and_lists(name).await?.0)
-    }
-
-    async fn values_and_lists(
-        &self,
-        name: &str,
-    ) -> Result<(Vec<String>, Vec<Range<u64>>), StorageError> {
-        let mut values = Vec::new();
-        let mut lists = Vec::new();
-        if !name.is_empty() {
-            let groups: Vec<usize> = self.table.groups_of(name).collect();
-            let entries = self.table.read(&self.source, &groups, |entry| {
-                if entry.name == name {
-                    values.push(entry.value.to_owned());
-                    lists.push(entry.list);
-                }
-            });
-            entries.await?;
-        }
-        Ok((values, lists))
     }
 
     /// The series that all matchers select. Matchers with long postings lists are left unchecked if

@@ -16,7 +16,8 @@ use super::damage::{Damage, DamagedBlocks, is_damage};
 use super::inventory::{Inventory, unless_gone};
 use super::verify::verify_block;
 use super::{
-    Block, BlockMeta, CREATION_SUFFIX, META_FILE, ReadOptions, TimeFile, merge_series, read_meta,
+    Block, BlockMeta, CREATION_SUFFIX, META_FILE, ReadOptions, TimeFile, at_once, merge_series,
+    read_meta,
 };
 use crate::series::{Selection, SeriesChunks};
 use crate::{PackedSeries, StorageError};
@@ -374,7 +375,8 @@ impl LocalBlocks {
     pub fn label_names(&self, selection: &Selection) -> Result<BTreeSet<String>, StorageError> {
         let mut names = BTreeSet::new();
         self.ask_each(selection, BTreeSet::new(), |block| {
-            selection.add_texts(&mut names, block.label_names(selection)?)
+            let new = at_once(block.reader.label_names(selection, &names))?;
+            selection.add_texts(&mut names, new)
         })?;
         Ok(names)
     }
@@ -387,7 +389,8 @@ impl LocalBlocks {
     ) -> Result<BTreeSet<String>, StorageError> {
         let mut values = BTreeSet::new();
         self.ask_each(selection, BTreeSet::new(), |block| {
-            selection.add_texts(&mut values, block.label_values(name, selection)?)
+            let new = at_once(block.reader.label_values(name, selection, &values))?;
+            selection.add_texts(&mut values, new)
         })?;
         Ok(values)
     }

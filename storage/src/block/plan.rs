@@ -5,6 +5,9 @@
 //! [`Plan::reads`] and passes the bytes to [`Plan::take`].
 
 use bytes::Bytes;
+use proto::ids::SeriesHasher;
+use proto::labels::put_label;
+use proto::maps::KeyedMap;
 use proto::varint::take_uvarint;
 use proto::{Labels, SeriesId, TenantName};
 
@@ -57,12 +60,16 @@ pub(crate) struct PlanOptions<'a> {
     pub(crate) entry_bytes_max: u64,
     /// Labels that all series get, sorted by name. They win over those of a series.
     pub(crate) labels: &'a [(String, String)],
+    /// Series to leave out, by the ids of their labels in the index.
+    pub(crate) except: Option<&'a KeyedMap<SeriesId, ()>>,
 }
 
 /// The selected series, and the chunks that are to be read.
 pub(crate) struct Plan {
     tenant: TenantName,
-    tenant_seed: u64,
+    hasher: SeriesHasher,
+    /// The labels of the last series that got an id.
+    hashed: Vec<u8>,
     /// Assumed length of chunk entries.
     entry_bytes_guess: u64,
     packed: PackedSeries,
@@ -94,7 +101,8 @@ impl Plan {
     ) -> Result<Plan, StorageError> {
         let mut plan = Plan {
             tenant: options.tenant.clone(),
-            tenant_seed: options.tenant_seed,
+            hasher: SeriesHasher::new(options.tenant_seed),
+            hashed: vec![],
             entry_bytes_guess: match options.entry_bytes_max {
                 0 => CHUNK_ENTRY_BYTES_GUESS,
                 known => known.min(CHUNK_ENTRY_BYTES_MAX),
@@ -118,6 +126,11 @@ impl Plan {
             let texts = index.texts(&entries).await?;
             for entry in entries {
                 proto::throttle::point();
+                if let Some(except) = options.except
+                    && except.contains_key(&plan.id_of(index, &entry.labels, &texts)?)
+                {
+                    continue;
+                }
                 if index.matches(&found.unchecked, &entry.labels, &texts)? {
                     plan.add(index, selection, &entry, &texts)?;
                 }
@@ -139,6 +152,20 @@ impl Plan {
             self.labels.push((name.clone(), number?));
         }
         Ok(())
+    }
+
+    fn id_of(
+        &mut self,
+        index: &Index,
+        labels: &[LabelReference],
+        texts: &Texts,
+    ) -> Result<SeriesId, StorageError> {
+        self.hashed.clear();
+        for (name, value) in labels {
+            let name = index.symbol(*name, texts)?.as_bytes();
+            put_label(&mut self.hashed, name, index.symbol(*value, texts)?.as_bytes());
+        }
+        Ok(self.hasher.id_of(&self.hashed))
     }
 
     /// Adds a series with its chunks.
@@ -191,7 +218,11 @@ impl Plan {
             self.numbers.push(number);
         }
         self.numbers.extend(of_all.map(|(_, number)| *number));
-        let id = self.packed.pairs().id_of(&self.numbers[start..], self.tenant_seed);
+        self.hashed.clear();
+        for number in &self.numbers[start..] {
+            self.hashed.extend_from_slice(self.packed.pairs().bytes_of(*number));
+        }
+        let id = self.hasher.id_of(&self.hashed);
         self.series.push(PlannedSeries { id, numbers_end: self.numbers.len() });
         Ok(())
     }

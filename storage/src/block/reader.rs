@@ -13,6 +13,7 @@ use super::index::Index;
 use super::plan::{ChunkRead, Plan, PlanOptions, bytes_of};
 use super::source::Source;
 use super::{BlockMeta, ReadOptions};
+use crate::packed::KnownSeries;
 use crate::series::Selection;
 use crate::{PackedSeries, StorageError};
 
@@ -65,7 +66,16 @@ impl BlockReader {
 
     /// The selected series, packed, with the chunks that overlap the time.
     pub(crate) async fn select(&self, selection: &Selection) -> Result<PackedSeries, StorageError> {
-        let Some(mut plan) = self.plan(selection).await? else {
+        self.select_beyond(selection, &KnownSeries::default()).await
+    }
+
+    /// The same, where `known` series may be missing.
+    pub(crate) async fn select_beyond(
+        &self,
+        selection: &Selection,
+        known: &KnownSeries,
+    ) -> Result<PackedSeries, StorageError> {
+        let Some(mut plan) = self.plan(selection, known).await? else {
             return Ok(PackedSeries::default());
         };
         let sizes: Vec<u64> = self.segments.iter().map(Source::size).collect();
@@ -109,11 +119,11 @@ impl BlockReader {
     }
 
     /// Plans the reads for a selection; `None` if the block has another time or tenant.
-    async fn plan(&self, selection: &Selection) -> Result<Option<Plan>, StorageError> {
-        let in_time = self.meta.overlaps(selection.start_ms, selection.end_ms);
-        if !in_time || !selection.takes_tenant(&self.tenant) {
-            return Ok(None);
-        }
+    async fn plan(
+        &self,
+        selection: &Selection,
+        known: &KnownSeries,
+    ) -> Result<Option<Plan>, StorageError> {
         let Some(selection) = self.within_block(selection) else { return Ok(None) };
         let stats = self.meta.thanos.as_ref().map(|thanos| thanos.index_stats.chunk_max_size);
         let plan = PlanOptions {
@@ -121,13 +131,21 @@ impl BlockReader {
             tenant_seed: self.tenant_seed,
             entry_bytes_max: stats.unwrap_or(0),
             labels: &self.labels,
+            except: known.of(&self.tenant).filter(|_| self.labels.is_empty()),
         };
         Ok(Some(Plan::make(&self.index, &selection, plan).await?))
     }
 
     /// The selection without matchers on labels that all series of the block have; `None` if one of
-    /// them does not match.
+    /// them does not match, or if the block has another time or tenant.
     fn within_block<'a>(&self, selection: &'a Selection) -> Option<Cow<'a, Selection>> {
+        let in_time = self.meta.overlaps(selection.start_ms, selection.end_ms);
+        if !in_time || !selection.takes_tenant(&self.tenant) {
+            return None;
+        }
+        if self.labels.is_empty() {
+            return Some(Cow::Borrowed(selection));
+        }
         let value_of = |name: &str| {
             let label = self.labels.iter().find(|(known, _)| known == name);
             label.map(|(_, value)| value.as_str())
@@ -146,15 +164,20 @@ impl BlockReader {
         })
     }
 
-    /// Label names of the selected series.
+    /// Label names of the selected series. Those that are `known` may be missing.
     pub(crate) async fn label_names(
         &self,
         selection: &Selection,
+        known: &BTreeSet<String>,
     ) -> Result<BTreeSet<String>, StorageError> {
         let found;
         let mut names: BTreeSet<&str> = match self.share_of(selection) {
             Share::All => self.index.label_names().collect(),
-            Share::SomeTime => self.index.label_names_in(selection).await?,
+            Share::SomeTime if self.labels.is_empty() => {
+                self.index.label_names_in(selection, known).await?
+            }
+            // Any name shows that the labels of all series belong to the answer.
+            Share::SomeTime => self.index.label_names_in(selection, &BTreeSet::new()).await?,
             Share::Other => {
                 found = self.series_only(selection).await?;
                 found.pairs().texts().map(|(name, _)| name).collect()
@@ -163,28 +186,29 @@ impl BlockReader {
         if !names.is_empty() {
             names.extend(self.labels.iter().map(|(name, _)| name.as_str()));
         }
-        Ok(names.into_iter().map(str::to_owned).collect())
+        Ok(names.into_iter().filter(|name| !known.contains(*name)).map(str::to_owned).collect())
     }
 
-    /// Values of a label of the selected series.
+    /// Values of a label of the selected series. Those that are `known` may be missing.
     pub(crate) async fn label_values(
         &self,
         name: &str,
         selection: &Selection,
+        known: &BTreeSet<String>,
     ) -> Result<BTreeSet<String>, StorageError> {
         if let Some((_, value)) = self.labels.iter().find(|(known, _)| known == name) {
-            let has_series = !self.label_names(selection).await?.is_empty();
+            let has_series = !self.label_names(selection, &BTreeSet::new()).await?.is_empty();
             return Ok(has_series.then(|| value.clone()).into_iter().collect());
         }
         Ok(match self.share_of(selection) {
-            Share::All => self.index.label_values(name).await?.into_iter().collect(),
+            Share::All => self.index.values_and_lists(name, known).await?.0.into_iter().collect(),
             Share::SomeTime => {
-                self.index.label_values_in(name, selection).await?.into_iter().collect()
+                self.index.label_values_in(name, selection, known).await?.into_iter().collect()
             }
-            Share::Other => {
-                let found = self.series_only(selection).await?;
-                found.pairs().values_of(name).map(str::to_owned).collect()
-            }
+            Share::Other => match self.within_block(selection) {
+                Some(selection) => self.index.label_values_of(name, &selection, known).await?,
+                None => BTreeSet::new(),
+            },
         })
     }
 

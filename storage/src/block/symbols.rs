@@ -17,18 +17,44 @@ pub(crate) struct Texts {
     bytes: String,
     /// References, which ascend, and where their texts end in `bytes`.
     ends: Vec<(u32, usize)>,
+    /// For each 64 references a bit for those with a text, and the number of texts before them.
+    /// Without it, `ends` is searched.
+    ranks: Vec<(u64, usize)>,
 }
 
 impl Texts {
-    pub(super) const EMPTY: Texts = Texts { bytes: String::new(), ends: Vec::new() };
+    pub(super) const EMPTY: Texts =
+        Texts { bytes: String::new(), ends: Vec::new(), ranks: Vec::new() };
 
     fn push(&mut self, reference: u32, text: &str) {
         self.bytes.push_str(text);
         self.ends.push((reference, self.bytes.len()));
     }
 
+    /// For references that count the symbols. Offsets would need too many bits.
+    fn rank(&mut self) {
+        let last = self.ends.last().map_or(0, |(reference, _)| *reference);
+        self.ranks = vec![(0, 0); last as usize / 64 + 1];
+        for (at, (reference, _)) in self.ends.iter().enumerate().rev() {
+            let (bits, before) = &mut self.ranks[*reference as usize / 64];
+            *bits |= 1 << (reference % 64);
+            *before = at;
+        }
+    }
+
+    #[inline]
+    fn position(&self, reference: u32) -> Option<usize> {
+        if self.ranks.is_empty() {
+            return self.ends.binary_search_by_key(&reference, |(reference, _)| *reference).ok();
+        }
+        let (bits, before) = *self.ranks.get(reference as usize / 64)?;
+        let own = 1 << (reference % 64);
+        (bits & own != 0).then(|| before + (bits & (own - 1)).count_ones() as usize)
+    }
+
+    #[inline]
     fn get(&self, reference: u32) -> Option<&str> {
-        let at = self.ends.binary_search_by_key(&reference, |(reference, _)| *reference).ok()?;
+        let at = self.position(reference)?;
         let start = at.checked_sub(1).map_or(0, |before| self.ends[before].1);
         Some(&self.bytes[start..self.ends[at].1])
     }
@@ -76,12 +102,16 @@ impl Symbols {
         let groups = groups.await?;
         kept.bytes.shrink_to_fit();
         kept.ends.shrink_to_fit();
+        if version1_base.is_none() {
+            kept.rank();
+        }
         Ok(Symbols { groups, version1_base, in_order, common: kept })
     }
 
     /// Bytes of memory.
     pub(super) fn size(&self) -> usize {
-        self.groups.size() + self.common.bytes.len() + size_of_val(self.common.ends.as_slice())
+        let Texts { bytes, ends, ranks } = &self.common;
+        self.groups.size() + bytes.len() + size_of_val(&**ends) + size_of_val(&**ranks)
     }
 
     /// Whether the text of `a` is less than that of `b`. Both must be label names.
@@ -104,9 +134,9 @@ impl Symbols {
         source: &Source,
         mut references: Vec<u32>,
     ) -> Result<Texts, StorageError> {
+        references.retain(|reference| self.common.position(*reference).is_none());
         references.sort_unstable();
         references.dedup();
-        references.retain(|reference| self.common.get(*reference).is_none());
         let mut texts = Texts::default();
         for some in references.chunks(source.entries_at_once()) {
             let mut groups: Vec<usize> = some.iter().map(|r| self.group_of(*r)).collect();

@@ -369,8 +369,11 @@ impl BucketIndex {
         let at_once = fitting_reads(&blocks, |block| block.index_bytes).max(reads_min);
         let answers = blocks.into_iter().map(|readable| async move {
             let answer = self.ask(&readable, |block| match label {
-                Some(name) => async move { block.label_values(name, selection).await }.boxed(),
-                None => async move { block.label_names(selection).await }.boxed(),
+                Some(name) => {
+                    async move { block.label_values(name, selection, &BTreeSet::new()).await }
+                        .boxed()
+                }
+                None => async move { block.label_names(selection, &BTreeSet::new()).await }.boxed(),
             });
             answer.await
         });

@@ -4,6 +4,8 @@
 
 mod histograms;
 
+use std::sync::atomic::Ordering;
+
 use journal::Position;
 use proto::histogram::FlatHistogram;
 use proto::{Labels, SampleBatch, SeriesId, greater_value};
@@ -11,7 +13,7 @@ use proto::{Labels, SampleBatch, SeriesId, greater_value};
 #[cfg(doc)]
 use super::Head;
 use super::chunks::AppliedFrame;
-use super::lines::{FLAG_HISTOGRAMS, FLAG_NEW, FLAG_PENDING};
+use super::lines::{FLAG_AMBIGUOUS, FLAG_HISTOGRAMS, FLAG_NEW, FLAG_PENDING};
 use super::options::{FRAME_LABEL_BYTES_MAX, FRAME_SAMPLES_MAX, SERIES_CLOSED_CHUNKS_MAX};
 use super::partition::{Partition, Shared, TenantIndex};
 use super::slab::{BLOCKS_MAX, NONE};
@@ -58,6 +60,8 @@ pub struct Scratch {
     pub(super) record: Option<SampleBatch>,
     pub(super) pairs: Vec<(NameId, PairId)>,
     pub(super) bytes: Vec<u8>,
+    /// Timestamps and values of a chunk that a replay checks.
+    pub(super) decoded: (Vec<i64>, Vec<f64>),
     /// Samples applied since the last reading, for the tenant's count.
     pub(super) applied: u64,
     slots: Vec<u32>,
@@ -76,6 +80,8 @@ struct Append<'a, S: Stage> {
     now_ms: i64,
     record: SampleBatch,
     label_bytes: usize,
+    /// The flags of all series of the record together.
+    flags: u8,
     /// Whether the head was full when the call began.
     is_full: bool,
     out: Appended,
@@ -124,12 +130,19 @@ impl Partition {
         now_ms: i64,
     ) -> Result<Appended, StorageError> {
         let record = self.take_record(batch);
-        let out = Appended::default();
-        let label_bytes = 0;
         let has_room = !shared.memory.in_use().is_full() && self.closed_chunks < BLOCKS_MAX as u64;
         let is_full = stage.limits_series() && !has_room;
-        let mut append =
-            Append { partition: self, shared, stage, now_ms, record, label_bytes, is_full, out };
+        let mut append = Append {
+            partition: self,
+            shared,
+            stage,
+            now_ms,
+            record,
+            label_bytes: 0,
+            flags: 0,
+            is_full,
+            out: Appended::default(),
+        };
         let result = append.run(batch);
         let Append { record, out, .. } = append;
         self.scratch.record = Some(record);
@@ -152,6 +165,14 @@ impl<S: Stage> Append<'_, S> {
             }
             let resolved = slots[index % RESOLVE_SERIES];
             let histograms = batch.histograms.of_series(index);
+            if let ([t], [value]) = (timestamps, values)
+                && histograms.is_empty()
+                && self.is_usual(resolved, *t)
+            {
+                self.begin_series(resolved, id);
+                self.record.push_sample(*t, *value);
+                continue;
+            }
             let index = index as u32;
             while labels.next_if(|(at, _)| *at < index).is_some() {}
             if timestamps.is_empty() && histograms.is_empty() {
@@ -181,6 +202,17 @@ impl<S: Stage> Append<'_, S> {
         }
         self.out.position = self.out.position.max(self.stage.newest());
         Ok(())
+    }
+
+    /// Whether a sample is the newest of a known series of floats, and there is room for it. Nearly
+    /// all are, and need no other check.
+    #[inline]
+    fn is_usual(&self, slot: u32, t: i64) -> bool {
+        slot != NONE && self.record.samples() + 1 < FRAME_SAMPLES_MAX && {
+            let hot = self.partition.hot.at(slot);
+            let is_plain = hot.flags & (FLAG_PENDING | FLAG_HISTOGRAMS) == 0;
+            is_plain && t > hot.last_ms && !self.is_full_for(slot)
+        }
     }
 
     /// Creates a series, or reports it as unknown or over a limit.
@@ -358,11 +390,13 @@ impl<S: Stage> Append<'_, S> {
         self.record.push_sample(t, f64::from_bits(bits));
     }
 
-    #[inline]
+    #[inline(always)]
     fn begin_series(&mut self, slot: u32, id: SeriesId) {
         self.record.push_series(id);
         self.partition.scratch.slots.push(slot);
-        self.partition.hot.at_mut(slot).flags |= FLAG_PENDING;
+        let hot = self.partition.hot.at_mut(slot);
+        hot.flags |= FLAG_PENDING;
+        self.flags |= hot.flags;
     }
 
     /// Stages the record and applies it.
@@ -370,7 +404,10 @@ impl<S: Stage> Append<'_, S> {
         if self.record.ids.is_empty() {
             return Ok(());
         }
-        match self.stage.stage(&self.record) {
+        let is_short = self.shared.writes_short_frames.load(Ordering::Relaxed)
+            && self.record.labels.is_empty()
+            && self.flags & FLAG_AMBIGUOUS == 0;
+        match self.stage.stage(&self.record, is_short) {
             Ok(position) => self.apply(position),
             Err(error) => {
                 self.undo();
@@ -379,6 +416,7 @@ impl<S: Stage> Append<'_, S> {
         }
         self.record.clear();
         self.label_bytes = 0;
+        self.flags = 0;
         self.partition.scratch.slots.clear();
         self.partition.scratch.created.clear();
         Ok(())

@@ -17,6 +17,8 @@ const KIND_GONE: u8 = 4;
 const KIND_CHECKPOINT: u8 = 5;
 const KIND_CHECKPOINT_SERIES: u8 = 6;
 const KIND_CHECKPOINT_END: u8 = 7;
+/// Kind of a frame with a [`proto::record::ShortRecord`].
+pub const KIND_SHORT_RECORD: u8 = 8;
 
 /// A chunk in a checkpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,6 +56,8 @@ pub struct SavedSeries {
 pub enum Frame<'a> {
     /// Samples, metadata or exemplars.
     Record(&'a [u8]),
+    /// Samples of series that earlier frames have declared.
+    ShortRecord(&'a [u8]),
     /// Closes the parts of a window up to this one.
     Close(PartId),
     /// Drops a closed part from the head, because it is in durable blocks.
@@ -74,6 +78,10 @@ impl Frame<'_> {
         match self {
             Frame::Record(record) => {
                 out.push(KIND_RECORD);
+                out.extend_from_slice(record);
+            }
+            Frame::ShortRecord(record) => {
+                out.push(KIND_SHORT_RECORD);
                 out.extend_from_slice(record);
             }
             Frame::Close(part) => {
@@ -109,6 +117,7 @@ impl Frame<'_> {
         let rest = &mut rest;
         let frame = match *kind {
             KIND_RECORD => return Ok(Frame::Record(rest)),
+            KIND_SHORT_RECORD => return Ok(Frame::ShortRecord(rest)),
             KIND_CLOSE => take_part(rest).map(Frame::Close),
             KIND_DROP => take_part(rest).map(Frame::Drop),
             KIND_GONE => take_list(rest, take_name).map(Frame::Gone),
@@ -239,6 +248,7 @@ mod tests {
         let saved = SavedSeries { tenant: tenant.clone(), id, labels, chunks: vec![chunk] };
         vec![
             Frame::Record(b"abc"),
+            Frame::ShortRecord(b"abc"),
             Frame::Close(part),
             Frame::Drop(part),
             Frame::Gone(vec![(tenant, id)]),
@@ -254,7 +264,7 @@ mod tests {
             let mut bytes = vec![];
             frame.encode(&mut bytes);
             assert_eq!(Frame::decode(&bytes).unwrap(), frame);
-            if !matches!(frame, Frame::Record(_)) {
+            if !matches!(frame, Frame::Record(_) | Frame::ShortRecord(_)) {
                 assert!(Frame::decode(&bytes[..bytes.len() - 1]).is_err(), "{frame:?}");
             }
         }
@@ -262,7 +272,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_bytes_are_read_without_a_panic(bytes: Vec<u8>, kind in 0u8..9) {
+        fn any_bytes_are_read_without_a_panic(bytes: Vec<u8>, kind in 0u8..10) {
             let mut payload = vec![kind];
             payload.extend(bytes);
             let _ = Frame::decode(&payload);

@@ -6,6 +6,7 @@ use proto::Matcher;
 
 use super::postings::Postings;
 use super::symbols::{NameId, PairId, Symbols};
+use super::tested::{Tested, TestedPairs};
 
 /// About how many bytes a pair takes in the map: nodes are half full at worst.
 const PAIR_BYTES: i64 = 64;
@@ -69,10 +70,15 @@ impl Index {
     }
 
     /// Slots of the series that all matchers select, ascending.
-    pub fn select(&self, matchers: &[Matcher], symbols: &Symbols) -> Vec<u32> {
-        let (including, excluding): (Vec<_>, Vec<_>) =
-            matchers.iter().map(|m| self.plan(m, symbols)).partition(|plan| plan.include);
-        let mut including: Vec<Plan<'_>> = including;
+    pub fn select(
+        &self,
+        matchers: &[Matcher],
+        symbols: &Symbols,
+        tested: &mut TestedPairs,
+    ) -> Vec<u32> {
+        let mut tested = tested.each(symbols);
+        let plans = matchers.iter().map(|matcher| self.plan(matcher, symbols, &mut tested));
+        let (mut including, excluding): (Vec<_>, Vec<_>) = plans.partition(|plan| plan.include);
         including.sort_by_key(Plan::size);
         let mut slots = Vec::new();
         let mut rest = including.iter();
@@ -91,11 +97,16 @@ impl Index {
 
     /// A matcher that matches series without the label excludes the values that it does not match.
     /// Any other includes the values that it matches.
-    fn plan(&self, matcher: &Matcher, symbols: &Symbols) -> Plan<'_> {
+    fn plan(
+        &self,
+        matcher: &Matcher,
+        symbols: &Symbols,
+        tested: &mut std::slice::IterMut<'_, Tested>,
+    ) -> Plan<'_> {
         let include = !matcher.matches_empty();
         let lists = match matcher.set_matches() {
             Some(values) if include => self.lists_of_values(matcher.name(), &values, symbols),
-            _ => self.lists_by_test(matcher, include, symbols),
+            _ => self.lists_by_test(matcher, symbols, tested.next()),
         };
         Plan { include, lists }
     }
@@ -105,11 +116,21 @@ impl Index {
         pairs.filter_map(|pair| self.pairs.get(&(symbols.name_of(pair), pair))).collect()
     }
 
-    fn lists_by_test(&self, matcher: &Matcher, hit: bool, symbols: &Symbols) -> Vec<&Postings> {
+    fn lists_by_test(
+        &self,
+        matcher: &Matcher,
+        symbols: &Symbols,
+        mut tested: Option<&mut Tested>,
+    ) -> Vec<&Postings> {
         let Some(name) = symbols.name(matcher.name()) else { return Vec::new() };
-        let values = self.pairs_of(name);
-        let taken =
-            values.filter(|(pair, _)| matcher.matches_bytes(symbols.value_bytes(*pair)) == hit);
+        if let Some(pairs) = tested.as_ref().and_then(|tested| tested.all_taken(name, symbols)) {
+            return pairs.iter().filter_map(|pair| self.pairs.get(&(name, *pair))).collect();
+        }
+        let hit = !matcher.matches_empty();
+        let taken = self.pairs_of(name).filter(|(pair, _)| {
+            let test = || matcher.matches_bytes(symbols.value_bytes(*pair)) == hit;
+            tested.as_mut().map_or_else(test, |tested| tested.takes(*pair, test))
+        });
         taken.map(|(_, postings)| postings).collect()
     }
 }
@@ -191,7 +212,11 @@ mod tests {
                 let hit =
                     |set: &Labels| both.iter().all(|m| m.matches(set.get(m.name()).unwrap_or("")));
                 let expected: Vec<u32> = (0..60).filter(|i| hit(&sets[*i as usize])).collect();
-                assert_eq!(index.select(&both, &symbols), expected, "{both:?}");
+                // The second time all pairs were tested before.
+                let tested = &mut TestedPairs::default();
+                for _ in 0..2 {
+                    assert_eq!(index.select(&both, &symbols, tested), expected, "{both:?}");
+                }
             }
         }
     }

@@ -23,6 +23,8 @@ pub const FLAG_FORGOTTEN: u8 = 16;
 pub const FLAG_OVERLAID: u8 = 32;
 /// The series has had native histograms. All other fields and flags are about its floats.
 pub const FLAG_HISTOGRAMS: u8 = 64;
+/// Another series of the tenant has, or had, the same short id. Frames name both in full.
+pub const FLAG_AMBIGUOUS: u8 = 128;
 
 /// The fields that an append needs, in one cache line.
 #[repr(C, align(64))]

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64};
 
 use parking_lot::RwLock;
 use proto::varint::{put_uvarint, take_uvarint};
@@ -12,7 +12,7 @@ use super::append::Scratch;
 use super::chunks::Closed;
 use super::histograms::Histograms;
 use super::index::Index;
-use super::lines::{Cold, FLAG_LIVE, FLAG_NEW, Hot, Lines};
+use super::lines::{Cold, FLAG_AMBIGUOUS, FLAG_LIVE, FLAG_NEW, Hot, Lines};
 use super::memory::Memory;
 use super::parts::{NO_PART, PartIndex, Parts};
 use super::slab::{NONE, Slab};
@@ -35,6 +35,8 @@ pub struct Shared {
     pub started_ms: AtomicI64,
     /// Bytes of samples in the journal since it was opened, replayed ones included.
     pub journaled_bytes: AtomicU64,
+    /// See [`super::Head::write_short_frames`].
+    pub writes_short_frames: AtomicBool,
 }
 
 /// What a series takes in the slab: its labels, and an open chunk of usual length. So much counts
@@ -152,7 +154,7 @@ impl Partition {
     /// tenants may have series with one id.
     #[inline]
     pub(super) fn find(&self, tenant: TenantIndex, id: SeriesId) -> Option<u32> {
-        self.table.find(spread(id.0 as u64), |slot| self.has(slot, tenant, id))
+        self.table.find(spread(id.short().into()), |slot| self.has(slot, tenant, id))
     }
 
     /// Whether a slot holds this series. A free slot has no tenant.
@@ -160,6 +162,19 @@ impl Partition {
     pub(super) fn has(&self, slot: u32, tenant: TenantIndex, id: SeriesId) -> bool {
         let hot = self.hot.at(slot);
         hot.id == id && hot.tenant == tenant
+    }
+
+    /// Slot of a tenant's series with this short id, other than the slot `except`.
+    #[inline]
+    pub(super) fn find_short(&self, tenant: TenantIndex, short: u32, except: u32) -> Option<u32> {
+        let has = |slot| slot != except && self.has_short(slot, tenant, short);
+        self.table.find(spread(short.into()), has)
+    }
+
+    #[inline]
+    pub(super) fn has_short(&self, slot: u32, tenant: TenantIndex, short: u32) -> bool {
+        let hot = self.hot.at(slot);
+        hot.id.short() == short && hot.tenant == tenant
     }
 
     /// [`Partition::find`] by the tenant's name.
@@ -196,7 +211,12 @@ impl Partition {
         let hot = self.hot.at_mut(slot);
         hot.id = id;
         hot.tenant = tenant;
-        self.table.insert(spread(id.0 as u64), slot);
+        // If there are several others, each has the flag already.
+        if let Some(other) = self.find_short(tenant, id.short(), slot) {
+            self.hot.at_mut(other).flags |= FLAG_AMBIGUOUS;
+            self.hot.at_mut(slot).flags |= FLAG_AMBIGUOUS;
+        }
+        self.table.insert(spread(id.short().into()), slot);
         self.series += 1;
         shared.tenants.add(&self.tenant(tenant).series, labels.as_bytes().len());
         self.count_bytes(shared);
@@ -251,7 +271,7 @@ impl Partition {
         shared.memory.set_symbols(symbols.held_bytes());
         drop(symbols);
         let hot = *self.hot.at(slot);
-        self.table.remove(spread(hot.id.0 as u64), slot);
+        self.table.remove(spread(hot.id.short().into()), slot);
         self.slab.free(self.cold.at(slot).labels);
         self.histograms.remove(slot);
         let tenant = self.tenant_mut(hot.tenant);

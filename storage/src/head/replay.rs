@@ -7,22 +7,25 @@
 use std::sync::atomic::Ordering;
 
 use journal::{Damage, FrameRef, Position};
-use proto::record::Record;
+use proto::record::{Record, ShortRecord};
 use proto::{SampleBatch, SeriesId, TenantName, greater_value, same_value};
 
 use super::chunks::{AppliedFrame, Closed};
 use super::exemplars::Exemplars;
 use super::frame::{Frame, SavedChunk, SavedSeries};
-use super::lines::{FLAG_FORGOTTEN, FLAG_NEW, FLAG_OVERLAID};
+use super::lines::{FLAG_AMBIGUOUS, FLAG_FORGOTTEN, FLAG_NEW, FLAG_OVERLAID};
 use super::metadata::Metadata;
 use super::options::CHUNK_SAMPLES_MAX;
-use super::partition::{Partition, Shared};
+use super::partition::{Partition, Shared, TenantIndex};
 use super::parts::{PartId, PartIndex};
 use super::slab::NONE;
 use super::stage::Replayed;
 use crate::StorageError;
-use crate::chunk::{ChunkError, ChunkIter, XorState};
+use crate::chunk::{ChunkError, ChunkIter, XorState, decode_chunk_into};
 use crate::series::ENCODING_XOR;
+
+/// Stands for a series that the head does not have.
+const UNKNOWN: SeriesId = SeriesId(u128::MAX);
 
 /// Counters of a replay. Damaged frames are in the journal's report.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -176,6 +179,7 @@ impl<'a> Replay<'a> {
             Frame::CheckpointSeries(_) if *phase == Phase::Waiting => *phase = Phase::Inside,
             Frame::CheckpointSeries(_)
             | Frame::Record(_)
+            | Frame::ShortRecord(_)
             | Frame::Close(_)
             | Frame::Drop(_)
             | Frame::Gone(_) => {}
@@ -215,6 +219,11 @@ impl Partition {
                 let record = SampleBatch::decode(bytes).map_err(|e| misplaced(&e.to_string()))?;
                 return self.replay_samples(shared, &record, position, inside);
             }
+            Frame::ShortRecord(bytes) => {
+                shared.journaled_bytes.fetch_add(bytes.len() as u64 + 1, Ordering::Relaxed);
+                let record = ShortRecord::decode(bytes).map_err(|e| misplaced(&e.to_string()))?;
+                return self.replay_samples(shared, &self.with_ids(record), position, inside);
+            }
             Frame::Close(part) => self.parts.close(part, position),
             Frame::Drop(part) => self.replay_drop(part, position),
             Frame::Gone(series) => self.replay_gone(shared, &series),
@@ -228,6 +237,29 @@ impl Partition {
             Frame::Checkpoint(_) | Frame::CheckpointEnd(_) => {}
         }
         Ok(())
+    }
+
+    /// Gives the series of a record their whole ids. A series is missing before its checkpoint
+    /// declares it, and after damage; only damage can leave two with its short id.
+    fn with_ids(&self, record: ShortRecord) -> SampleBatch {
+        let ShortRecord { ids, mut batch } = record;
+        let tenant = self.tenants_by_name.get(&batch.tenant).copied();
+        // As in an append, the next slot is mostly the right one.
+        let mut next = NONE;
+        batch.ids.extend(ids.into_iter().map(|short| {
+            let slot = tenant.and_then(|tenant| self.only_slot(tenant, short, next));
+            next = slot.map_or(NONE, |slot| slot + 1);
+            slot.map_or(UNKNOWN, |slot| self.id_of(slot))
+        }));
+        batch
+    }
+
+    fn only_slot(&self, tenant: TenantIndex, short: u32, guess: u32) -> Option<u32> {
+        let is_guessed = guess < self.hot.len() && self.has_short(guess, tenant, short);
+        let slot = if is_guessed { guess } else { self.find_short(tenant, short, NONE)? };
+        let is_alone = self.hot.at(slot).flags & FLAG_AMBIGUOUS == 0
+            || self.find_short(tenant, short, slot).is_none();
+        is_alone.then_some(slot)
     }
 
     fn replay_samples(
@@ -292,14 +324,18 @@ impl Partition {
             self.tenant_mut(self.hot.at(slot).tenant).index.remove(slot, &pairs);
         }
         let mut result = Ok(());
+        let floats = saved.chunks.iter().filter(|chunk| chunk.encoding == ENCODING_XOR);
+        let last_ms = floats.map(|chunk| chunk.max_ms).max();
         for chunk in &saved.chunks {
             let part = self.parts.ensure(chunk.part, chunk.part_open, i64::MIN, position);
             let restored = if chunk.encoding != ENCODING_XOR {
                 self.restore_histograms(slot, part, chunk.view())
-            } else if known.is_none() || self.is_behind(slot, chunk) {
-                self.restore_chunk(slot, part, chunk)
-            } else {
+            } else if known.is_some() && !self.is_behind(slot, chunk) {
                 self.merge_chunk(slot, part, chunk)
+            } else if !chunk.is_tail && Some(chunk.max_ms) < last_ms {
+                self.restore_older_chunk(slot, part, chunk)
+            } else {
+                self.restore_chunk(slot, part, chunk)
             };
             result = result.and(restored);
         }
@@ -314,6 +350,27 @@ impl Partition {
     fn is_behind(&self, slot: u32, chunk: &SavedChunk) -> bool {
         let hot = self.hot.at(slot);
         hot.side == 0 && (hot.flags & FLAG_NEW != 0 || chunk.min_ms > hot.last_ms)
+    }
+
+    /// No append continues such a chunk, so the faster decoder can check it.
+    fn restore_older_chunk(
+        &mut self,
+        slot: u32,
+        part: PartIndex,
+        chunk: &SavedChunk,
+    ) -> Result<(), ChunkError> {
+        let (times, values) = &mut self.scratch.decoded;
+        times.clear();
+        values.clear();
+        decode_chunk_into(chunk.view(), i64::MIN, i64::MAX, times, values)?;
+        let samples = times.len() as u64;
+        if !(1..=u64::from(CHUNK_SAMPLES_MAX)).contains(&samples) {
+            return self.merge_chunk(slot, part, chunk);
+        }
+        self.store_closed(slot, part, chunk.view());
+        self.parts.at_mut(part).samples += samples;
+        self.scratch.applied += samples;
+        Ok(())
     }
 
     fn restore_chunk(

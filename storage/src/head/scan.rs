@@ -46,11 +46,12 @@ impl Head {
         from: &ScanPosition,
         visit: &mut impl FnMut(ScannedSeries<'_>) -> bool,
     ) -> Option<ScanPosition> {
+        let tested = &mut super::TestedPairs::default();
         for number in from.partition as usize..self.partitions() {
             proto::throttle::point();
             let found = {
                 let partition = self.partition(number).lock();
-                partition.candidates(selection, &self.shared().symbols.read())
+                partition.candidates(selection, &self.shared().symbols.read(), tested)
             };
             let partition = number as u32;
             for candidates in &found {

@@ -16,9 +16,11 @@ use super::partition::{Partition, TenantIndex};
 use super::parts::PartIndex;
 use super::slab::NONE;
 use super::symbols::{PairId, Symbols};
+use super::tested::TestedPairs;
 use super::{Head, StorageError};
 use crate::chunk::{XOR_HEADER_BYTES, XOR_SAMPLE_BYTES_MAX};
 use crate::packed::{GroupBuilder, PackedSeries, PairNumbers};
+use crate::prefetch::prefetch;
 use crate::series::{ChunkView, ENCODING_XOR, Selection, SeriesChunks};
 
 /// Series that a query reads in one step: about 0.2 ms for which writes wait.
@@ -48,20 +50,27 @@ pub(super) struct Candidates {
 struct KnownPairs {
     /// By number of the pair.
     known: Vec<bool>,
+    count: usize,
     freed: u64,
 }
 
 impl KnownPairs {
-    fn is_new(&mut self, pair: PairId, symbols: &Symbols) -> bool {
+    fn count(&mut self, symbols: &Symbols) -> usize {
         if symbols.freed() != self.freed {
-            self.freed = symbols.freed();
-            self.known.clear();
+            *self = KnownPairs { freed: symbols.freed(), ..KnownPairs::default() };
         }
+        self.count
+    }
+
+    /// Call [`KnownPairs::count`] first, under the same lock.
+    fn is_new(&mut self, pair: PairId) -> bool {
         let pair = pair as usize;
         if pair >= self.known.len() {
             self.known.resize(pair + 1, false);
         }
-        !std::mem::replace(&mut self.known[pair], true)
+        let is_new = !std::mem::replace(&mut self.known[pair], true);
+        self.count += usize::from(is_new);
+        is_new
     }
 }
 
@@ -210,11 +219,16 @@ impl Partition {
     }
 
     /// Series of the selection by tenant.
-    pub(super) fn candidates(&self, selection: &Selection, symbols: &Symbols) -> Vec<Candidates> {
+    pub(super) fn candidates(
+        &self,
+        selection: &Selection,
+        symbols: &Symbols,
+        tested: &mut TestedPairs,
+    ) -> Vec<Candidates> {
         let taken = selection.tenants_in(&self.tenants_by_name).into_iter();
         taken
             .map(|(name, index)| {
-                let slots = self.tenant(*index).index.select(&selection.matchers, symbols);
+                let slots = self.tenant(*index).index.select(&selection.matchers, symbols, tested);
                 self.with_generations(name, *index, slots)
             })
             .collect()
@@ -239,6 +253,14 @@ impl Partition {
         hot.is_live() && hot.generation == candidate.generation && hot.tenant == tenant
     }
 
+    /// The series of a selection lie far apart. So the processor waits for all of them at once.
+    fn prefetch_labels(&self, step: &[Candidate]) {
+        step.iter().for_each(|series| prefetch(self.cold.at(series.slot)));
+        for series in step.iter().filter(|series| self.hot.at(series.slot).is_live()) {
+            prefetch(&self.slab.get(self.cold.at(series.slot).labels)[0]);
+        }
+    }
+
     /// Copies the chunks of `step`, which are some of the candidates.
     fn read_step(
         &self,
@@ -249,6 +271,7 @@ impl Partition {
         packer: &mut Packer<'_>,
     ) -> Result<(), StorageError> {
         packer.check_freed(symbols);
+        self.prefetch_labels(step);
         let mut group = GroupBuilder::default();
         let mut charged = 0;
         let pairs_before = packer.packed.pairs().bytes_while_adding();
@@ -292,8 +315,9 @@ impl Head {
     /// series may overlap; see [`crate::series`].
     pub fn select(&self, selection: &Selection) -> Result<Vec<SeriesChunks>, StorageError> {
         let mut out = Vec::new();
+        let tested = &mut TestedPairs::default();
         for number in 0..self.partitions() {
-            out.extend(self.select_partition(number, selection)?.into_series());
+            out.extend(self.select_partition_with(number, selection, tested)?.into_series());
         }
         Ok(out)
     }
@@ -304,13 +328,23 @@ impl Head {
         number: usize,
         selection: &Selection,
     ) -> Result<PackedSeries, StorageError> {
+        self.select_partition_with(number, selection, &mut TestedPairs::default())
+    }
+
+    /// The same, faster if `tested` is from other partitions of this selection.
+    pub fn select_partition_with(
+        &self,
+        number: usize,
+        selection: &Selection,
+        tested: &mut TestedPairs,
+    ) -> Result<PackedSeries, StorageError> {
         let Selection { start_ms, end_ms, labels_only, latest_only, .. } = *selection;
         let wanted = Wanted::Time { start_ms, end_ms, labels_only, latest_only };
         proto::throttle::point();
         let found = {
             let partition = self.partition(number).lock();
             let symbols = self.shared().symbols.read();
-            partition.candidates(selection, &symbols)
+            partition.candidates(selection, &symbols, tested)
         };
         let mut packer = Packer::new(Some(selection));
         for candidates in &found {
@@ -358,8 +392,9 @@ impl Head {
                 Ok(())
             })?;
         } else {
+            let tested = &mut TestedPairs::default();
             for number in 0..self.partitions() {
-                let found = self.select_partition(number, &selection.for_texts())?;
+                let found = self.select_partition_with(number, &selection.for_texts(), tested)?;
                 for (name, _) in found.pairs().texts() {
                     if !names.contains(name) {
                         names.insert(name.into());
@@ -381,15 +416,19 @@ impl Head {
             let mut known = KnownPairs::default();
             self.visit_tenants(selection, |partition, index, symbols| {
                 let Some(name) = symbols.name(name) else { return Ok(()) };
+                if known.count(symbols) == symbols.pairs_with(name) {
+                    return Ok(());
+                }
                 let before = values.len();
                 let pairs = partition.tenant(index).index.pairs_of(name).map(|(pair, _)| pair);
-                let new = pairs.filter(|pair| known.is_new(*pair, symbols));
+                let new = pairs.filter(|pair| known.is_new(*pair));
                 values.extend(new.map(|pair| symbols.value(pair).to_owned()));
                 selection.charge_texts(&values[before..])
             })?;
         } else {
+            let tested = &mut TestedPairs::default();
             for number in 0..self.partitions() {
-                let found = self.select_partition(number, &selection.for_texts())?;
+                let found = self.select_partition_with(number, &selection.for_texts(), tested)?;
                 let before = values.len();
                 values.extend(found.pairs().values_of(name).map(str::to_owned));
                 selection.charge_texts(&values[before..])?;

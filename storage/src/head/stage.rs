@@ -3,16 +3,17 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use journal::{Journal, Position};
+use proto::record::ShortRecord;
 use proto::{Epoch, SampleBatch};
 
 use super::Head;
-use super::frame::{Frame, KIND_RECORD};
+use super::frame::{Frame, KIND_RECORD, KIND_SHORT_RECORD};
 use crate::StorageError;
 
 /// Stages the new samples of a batch. During replay they are in the journal already.
 pub(super) trait Stage {
-    /// Stages a record and returns the position of its frame.
-    fn stage(&mut self, record: &SampleBatch) -> Result<Position, StorageError>;
+    /// Stages a record, in the short form if `is_short`, and returns the position of its frame.
+    fn stage(&mut self, record: &SampleBatch, is_short: bool) -> Result<Position, StorageError>;
     /// Position of the newest frame. All stored samples are in frames up to it.
     fn newest(&self) -> Position;
     /// Whether the limits on series and chunks apply. Replayed samples were admitted before.
@@ -28,10 +29,15 @@ pub(super) struct JournalStage<'a> {
 }
 
 impl Stage for JournalStage<'_> {
-    fn stage(&mut self, record: &SampleBatch) -> Result<Position, StorageError> {
+    fn stage(&mut self, record: &SampleBatch, is_short: bool) -> Result<Position, StorageError> {
         self.payload.clear();
-        self.payload.push(KIND_RECORD);
-        record.encode(self.payload);
+        if is_short {
+            self.payload.push(KIND_SHORT_RECORD);
+            ShortRecord::encode(record, self.payload);
+        } else {
+            self.payload.push(KIND_RECORD);
+            record.encode(self.payload);
+        }
         let position = self.journal.stage(self.stream, record.epoch.0, self.payload)?;
         self.journaled_bytes.fetch_add(self.payload.len() as u64, Ordering::Relaxed);
         Ok(position)
@@ -50,7 +56,7 @@ impl Stage for JournalStage<'_> {
 pub(super) struct Replayed(pub Position);
 
 impl Stage for Replayed {
-    fn stage(&mut self, _: &SampleBatch) -> Result<Position, StorageError> {
+    fn stage(&mut self, _: &SampleBatch, _: bool) -> Result<Position, StorageError> {
         Ok(self.0)
     }
 
@@ -64,6 +70,12 @@ impl Stage for Replayed {
 }
 
 impl Head {
+    /// Journals the samples of known series in less than half the bytes from now on. Release
+    /// a5d9c77 would skip such frames, so call it only when the node cannot go back to that.
+    pub fn write_short_frames(&self) {
+        self.shared().writes_short_frames.store(true, Ordering::Relaxed);
+    }
+
     /// Stages a frame of a partition that is no record of samples.
     pub(super) fn stage(
         &self,

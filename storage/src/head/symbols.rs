@@ -164,6 +164,11 @@ impl Symbols {
         self.names.get(name).copied()
     }
 
+    /// Number of the pairs with a name, of all tenants.
+    pub fn pairs_with(&self, id: NameId) -> usize {
+        self.name_list[id as usize].pairs as usize
+    }
+
     /// Text of a name.
     pub fn name_text(&self, id: NameId) -> &Arc<str> {
         &self.name_list[id as usize].text

@@ -5,6 +5,7 @@ mod closing;
 mod exemplars;
 mod histograms;
 mod model;
+mod short_frames;
 
 use std::future::Future;
 use std::path::Path;
@@ -28,8 +29,14 @@ fn options() -> HeadOptions {
     HeadOptions { partitions: 4, window_ms: WINDOW_MS, journal, ..HeadOptions::default() }
 }
 
-fn open_with(files: &MemoryFiles, options: HeadOptions) -> Head {
+fn open_with_long_frames(files: &MemoryFiles, options: HeadOptions) -> Head {
     Head::open(Arc::new(files.clone()), Path::new("/data"), options, Arc::default()).unwrap()
+}
+
+fn open_with(files: &MemoryFiles, options: HeadOptions) -> Head {
+    let head = open_with_long_frames(files, options);
+    head.write_short_frames();
+    head
 }
 
 fn open(files: &MemoryFiles) -> Head {
@@ -338,7 +345,7 @@ fn append_until_wanted(head: &Head, from: i64) -> i64 {
 fn a_checkpoint_begins_only_if_the_disk_has_room_for_it() {
     let files = MemoryFiles::default();
     let journal = journal::Options { segment_bytes: 1 << 20, ..journal::Options::default() };
-    let head = open_with(&files, HeadOptions { journal, ..options() });
+    let head = open_with_long_frames(&files, HeadOptions { journal, ..options() });
     let mut t = 0;
     while !head.wants_checkpoint() {
         t += 1;

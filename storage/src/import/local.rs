@@ -79,7 +79,13 @@ async fn check_labels(
     labels: &BTreeMap<String, String>,
 ) -> Result<(), StorageError> {
     for (name, value) in labels {
-        if let Some(own) = index.label_values(name).await?.iter().find(|own| *own != value) {
+        if let Some(own) = index
+            .values_and_lists(name, &std::collections::BTreeSet::new())
+            .await?
+            .0
+            .iter()
+            .find(|own| *own != value)
+        {
             return Err(StorageError::Invalid(format!(
                 "series have their own label {name}={own:?}, which --label={name}={value} would \
                  replace: leave that flag out, or give the label another name"

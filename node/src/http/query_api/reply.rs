@@ -184,7 +184,9 @@ fn warns_of_missing_data(body: &[u8]) -> bool {
     if !body.ends_with(b"\"]}") {
         return false;
     }
-    let end = String::from_utf8_lossy(&body[body.len().saturating_sub(END_BYTES_MAX)..]);
+    let end = &body[body.len().saturating_sub(END_BYTES_MAX)..];
+    // The strict check is far faster, and fails only if `end` begins within a character.
+    let end = std::str::from_utf8(end).map_or_else(|_| String::from_utf8_lossy(end), Into::into);
     // `contains` is far faster than the search for a position.
     end.contains(INCOMPLETE)
         && end.rfind(",\"warnings\":[\"").is_some_and(|at| end[at..].contains(INCOMPLETE))

@@ -415,11 +415,12 @@ async fn long_queries_and_patterns_are_parsed_on_the_blocking_pool() {
         done.load(std::sync::atomic::Ordering::Relaxed)
     };
     for path in ["query", "format_query", "parse_query", "query_exemplars", "series", "labels"] {
-        assert_eq!(turns(path, "up{a=~").await, 1, "{path}");
+        assert_eq!(turns(path, "up{a=~'b{9}").await, 1, "{path}");
         assert_eq!(turns(path, &"(".repeat(161)).await, 1, "{path}");
     }
     for path in ["query", "series", "labels"] {
         assert_eq!(turns(path, &"(".repeat(160)).await, 0, "{path}");
+        assert_eq!(turns(path, "up{a=~'b.*").await, 0, "{path}");
     }
 }
 

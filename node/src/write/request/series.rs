@@ -4,7 +4,7 @@ use bytes::Bytes;
 use proto::exemplar::EXEMPLAR_CHARACTERS_MAX;
 use proto::histogram::{CounterResetHint, FlatHistogram, InvalidHistogram};
 use proto::remote_write::parse_labels;
-use proto::{Exemplar, Labels, STALE_NAN_BITS, SeriesId, Times, is_stale};
+use proto::{Exemplar, Labels, STALE_NAN_BITS, Times, is_stale};
 
 use super::names::{check_name, name_of, short_name_of, valid_labels};
 use super::{AcceptedTime, LabelSpans, Mark, MarkKind, Request, SeriesRules};
@@ -58,7 +58,7 @@ impl AcceptedTime {
     const NEVER: AcceptedTime = AcceptedTime { from_ms: i64::MAX, to_ms: i64::MIN };
 
     #[inline]
-    fn has(self, time_ms: i64) -> bool {
+    pub(in crate::write) fn has(self, time_ms: i64) -> bool {
         self.from_ms <= time_ms && time_ms <= self.to_ms
     }
 }
@@ -247,7 +247,7 @@ impl<'a> SeriesWriter<'a> {
         }
         let request = self.request;
         if request.samples() > self.samples_before {
-            request.raw_ids.push(SeriesId::of(self.labels, self.rules.seed));
+            request.raw_ids.push(self.rules.hasher.id_of(self.labels));
             keep(&mut request.spans);
             request.first.push(request.timestamps.len() as u32);
         }

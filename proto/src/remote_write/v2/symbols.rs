@@ -15,9 +15,9 @@ pub const SYMBOL_BYTES: usize = size_of::<Symbol>();
 /// Labels are written out up to this size. A few references can repeat a long symbol.
 pub const LABELS_BYTES_MAX: usize = 128 << 10;
 
-/// Symbols up to this size are copied with the bytes behind them. A copy of a fixed size takes two
-/// instructions, where any other is a call.
-const SHORT_BYTES: usize = 32;
+/// Most bytes and labels of a series that is changed in place: each change may move all after it.
+const CHANGED_BYTES_MAX: usize = 8 << 10;
+const CHANGED_LABELS_MAX: usize = 64;
 
 /// Why the labels of a series or an exemplar cannot be written out.
 #[derive(Clone, Copy, Debug, thiserror::Error, PartialEq, Eq)]
@@ -50,27 +50,30 @@ struct Symbol {
     length: u32,
 }
 
-/// The labels of one series after the other, all of one request. Neighbours share most labels,
-/// which are copied in runs instead of being written out again.
+/// The labels of one series after the other, all of one request. Neighbours share most labels, so
+/// only the others are written, in the place of those before.
 #[derive(Debug, Default)]
 pub struct WrittenLabels {
     entries: Vec<u8>,
     /// What `entries` stand for, or nothing.
     pairs: Vec<Pair>,
-    before: Vec<u8>,
+    /// The value of the first pair.
+    metric: u64,
 }
 
-/// The references of a label, and the bytes of its entry.
+/// A label. Its references are compared as they were sent, which needs no decoding.
 #[derive(Clone, Copy, Debug)]
 struct Pair {
-    name: u64,
-    value: u64,
-    bytes: usize,
+    /// Eight bytes of the message from the references on, and the bits that are theirs.
+    word: u64,
+    mask: u64,
+    sent_bytes: usize,
+    entry_bytes: usize,
 }
 
 impl WrittenLabels {
     /// The label entries of the last series, as in 1.0. After an error, those before it.
-    #[inline]
+    #[inline(always)]
     pub fn entries(&self) -> &[u8] {
         &self.entries
     }
@@ -82,47 +85,94 @@ impl WrittenLabels {
         symbols: &Symbols,
         series: &RawSeries<'_>,
     ) -> Result<Option<u64>, ReferenceError> {
-        match series.packed.and_then(|packed| self.write_packed(symbols, packed)) {
+        match self.write_usual(symbols, series) {
             Some(metric) => Ok(Some(metric)),
             None => self.write_any(symbols, series.message),
         }
     }
 
-    /// Writes out a valid list that begins with the name of the metric; `None` for any other.
-    #[inline(never)]
-    fn write_packed(&mut self, symbols: &Symbols, mut packed: &[u8]) -> Option<u64> {
-        std::mem::swap(&mut self.entries, &mut self.before);
-        let WrittenLabels { entries, pairs, before } = self;
-        entries.clear();
-        // The bytes of `before` that are next in `entries`.
-        let mut same = 0..0;
+    /// The same for a valid, packed list of usual size that begins with the name of the metric.
+    /// After `None`, call [`WrittenLabels::write`] for this series.
+    #[inline(always)]
+    pub fn write_usual(&mut self, symbols: &Symbols, series: &RawSeries<'_>) -> Option<u64> {
+        let packed = series.packed?;
+        let message = series.message;
+        let mut rest = &message[packed.as_ptr().addr() - message.as_ptr().addr()..];
+        let behind = rest.len() - packed.len();
+        let mut written = 0;
         let mut count = 0;
-        while !packed.is_empty() {
-            let name = take_uvarint(&mut packed)?;
-            let value = take_uvarint(&mut packed)?;
-            let old = pairs.get(count).copied();
+        loop {
+            for old in &self.pairs[count..] {
+                if rest.len() <= behind || word_of(rest).is_none_or(|w| w & old.mask != old.word) {
+                    break;
+                }
+                rest = &rest[old.sent_bytes..];
+                written += old.entry_bytes;
+                count += 1;
+            }
+            if rest.len() <= behind {
+                break;
+            }
+            self.replace(symbols, &rest[..rest.len() - behind], word_of(rest), count, written)?;
+            rest = &rest[self.pairs[count].sent_bytes..];
+            written += self.pairs[count].entry_bytes;
             count += 1;
-            let end = same.end + old.map_or(0, |old| old.bytes);
-            if old.is_some_and(|old| old.name == name && old.value == value) {
-                same.end = end;
-                continue;
-            }
-            if !same.is_empty() {
-                entries.extend_from_slice(&before[same]);
-            }
-            same = end..end;
-            let start = entries.len();
-            symbols.write_label(name, value, entries).ok()?;
-            let pair = Pair { name, value, bytes: entries.len() - start };
-            match pairs.get_mut(count - 1) {
-                Some(old) => *old = pair,
-                None => pairs.push(pair),
-            }
         }
-        entries.extend_from_slice(&before[same]);
-        pairs.truncate(count);
-        let first = pairs.first().filter(|_| entries.len() <= LABELS_BYTES_MAX)?;
-        (symbols.get(first.name).ok()? == METRIC_NAME.as_bytes()).then_some(first.value)
+        self.pairs.truncate(count);
+        self.entries.truncate(written);
+        (count > 0 && rest.len() == behind).then_some(self.metric)
+    }
+
+    /// Makes the first references of `packed` the label with this `number`, whose entry is at
+    /// `start`.
+    #[inline(never)]
+    fn replace(
+        &mut self,
+        symbols: &Symbols,
+        packed: &[u8],
+        word: Option<u64>,
+        number: usize,
+        start: usize,
+    ) -> Option<()> {
+        let mut rest = packed;
+        let name = symbols.get(take_uvarint(&mut rest)?).ok()?;
+        let reference = take_uvarint(&mut rest)?;
+        let value = symbols.get(reference).ok()?;
+        if number == 0 {
+            self.metric = (name == METRIC_NAME.as_bytes()).then_some(reference)?;
+        }
+        let inner = field_bytes(name.len()) + field_bytes(value.len());
+        let entry_bytes = field_bytes(inner);
+        let before = self.entries.len();
+        let old_end = self.pairs.get(number).map_or(before, |old| start + old.entry_bytes);
+        let end = start + entry_bytes;
+        let after = end + (before - old_end);
+        if after > CHANGED_BYTES_MAX || number >= CHANGED_LABELS_MAX {
+            return None;
+        }
+        if end != old_end {
+            self.entries.resize(before.max(after), 0);
+            self.entries.copy_within(old_end..before, end);
+            self.entries.truncate(after);
+        }
+        let out = put_key(&mut self.entries[start..end], 0x0a, inner);
+        let (own, out) = put_key(out, 0x0a, name.len()).split_at_mut(name.len());
+        own.copy_from_slice(name);
+        put_key(out, 0x12, value.len()).copy_from_slice(value);
+        let sent_bytes = packed.len() - rest.len();
+        let pair = match word.filter(|_| sent_bytes <= 8) {
+            Some(word) => {
+                let mask = u64::MAX >> (64 - 8 * sent_bytes);
+                Pair { word: word & mask, mask, sent_bytes, entry_bytes }
+            }
+            // Nothing is equal to this.
+            None => Pair { word: 1, mask: 0, sent_bytes, entry_bytes },
+        };
+        match self.pairs.get_mut(number) {
+            Some(old) => *old = pair,
+            None => self.pairs.push(pair),
+        }
+        Some(())
     }
 
     fn write_any(
@@ -141,6 +191,28 @@ impl WrittenLabels {
     }
 }
 
+#[inline]
+fn word_of(bytes: &[u8]) -> Option<u64> {
+    bytes.first_chunk().map(|word| u64::from_le_bytes(*word))
+}
+
+/// Bytes of a field with so many bytes of content, which are fewer than 2^14.
+#[inline]
+fn field_bytes(content: usize) -> usize {
+    2 + usize::from(content >= 0x80) + content
+}
+
+/// Writes key and length of such a field, and returns the bytes behind them.
+#[inline]
+fn put_key(out: &mut [u8], key: u8, length: usize) -> &mut [u8] {
+    if length < 0x80 {
+        out[..2].copy_from_slice(&[key, length as u8]);
+        return &mut out[2..];
+    }
+    out[..3].copy_from_slice(&[key, length as u8 | 0x80, (length >> 7) as u8]);
+    &mut out[3..]
+}
+
 impl Symbols {
     pub(super) fn new(body: &Bytes, count: usize) -> Symbols {
         let mut all = Vec::with_capacity(count);
@@ -152,43 +224,20 @@ impl Symbols {
     }
 
     /// The body that the table is from.
+    #[inline]
     pub fn body(&self) -> &Bytes {
         &self.body
     }
 
     /// The symbol with this number.
-    #[inline]
+    #[inline(always)]
     pub fn get(&self, number: u64) -> Result<&[u8], ReferenceError> {
         let found = usize::try_from(number).ok().and_then(|at| self.all.get(at));
         let Symbol { start, length } = *found.ok_or(ReferenceError::Unknown(number))?;
         Ok(&self.body[start as usize..][..length as usize])
     }
 
-    /// A symbol with the bytes behind it; `None` if it is too long for that, or too near the end.
-    #[inline(always)]
-    fn short(&self, number: u64) -> Option<(&[u8; SHORT_BYTES], usize)> {
-        let Symbol { start, length } = *self.all.get(usize::try_from(number).ok()?)?;
-        let wide = self.body.get(start as usize..)?.first_chunk()?;
-        (length as usize <= SHORT_BYTES).then_some((wide, length as usize))
-    }
-
-    #[inline(always)]
     fn write_label(&self, name: u64, value: u64, out: &mut Vec<u8>) -> Result<(), ReferenceError> {
-        let start = out.len();
-        let short = self.short(name).zip(self.short(value));
-        let Some(((name, n), (value, v))) = short.filter(|_| start < LABELS_BYTES_MAX / 2) else {
-            return self.write_long(name, value, out);
-        };
-        out.extend_from_slice(&[0x0a, (n + v + 4) as u8, 0x0a, n as u8]);
-        out.extend_from_slice(name);
-        out.truncate(start + 4 + n);
-        out.extend_from_slice(&[0x12, v as u8]);
-        out.extend_from_slice(value);
-        out.truncate(start + 6 + n + v);
-        Ok(())
-    }
-
-    fn write_long(&self, name: u64, value: u64, out: &mut Vec<u8>) -> Result<(), ReferenceError> {
         let name = self.get(name)?;
         let value = self.get(value)?;
         if out.len() + name.len() + value.len() > LABELS_BYTES_MAX {
@@ -240,7 +289,7 @@ impl<'a> LabelWriter<'a> {
             self.name = Some(number);
             return Ok(());
         };
-        self.symbols.write_long(name, number, self.labels)?;
+        self.symbols.write_label(name, number, self.labels)?;
         if self.metric.is_none() && self.symbols.get(name)? == METRIC_NAME.as_bytes() {
             self.metric = Some(number);
         }

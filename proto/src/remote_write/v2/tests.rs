@@ -67,15 +67,18 @@ proptest! {
         prop_assert_eq!(found, expected);
     }
 
-    /// Few symbols, so that neighbours are alike. Number 5 is none, and 4 is too long for three.
+    /// Few symbols, so that neighbours are alike. Number 6 is none, and 5 is too long for three.
     #[test]
-    fn labels_do_not_depend_on_the_series_before(lists in vec(vec(0..6u8, 0..7), 0..12)) {
-        let texts: [&[u8]; 5] = [b"", b"__name__", b"a", &[b'y'; 40], &[b'x'; 50_000]];
+    fn labels_do_not_depend_on_the_series_before(
+        lists in vec((vec(prop_oneof![9 => 0..5u8, 1 => 5..7u8], 0..8), 0..9usize), 0..24),
+    ) {
+        let texts: [&[u8]; 6] = [b"", b"__name__", b"a", &[b'y'; 123], &[b'z'; 128], &[b'x'; 50_000]];
         let mut body = Vec::new();
         texts.iter().for_each(|text| put_bytes_field(&mut body, 4, text));
-        for list in &lists {
+        for (list, sample_bytes) in &lists {
             let mut series = Vec::new();
             put_bytes_field(&mut series, 1, &[&[1], &list[..]].concat());
+            put_bytes_field(&mut series, 2, &vec![2; *sample_bytes]);
             put_bytes_field(&mut body, 5, &series);
         }
         let body = body.into();

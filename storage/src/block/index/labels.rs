@@ -1,8 +1,9 @@
-//! Names and values of the series that have chunks within a part of a block's time. One such series
-//! proves a value, so mostly only the first of each postings list is read.
+//! Names and values of some of a block's series, without those that are `known` from other blocks.
+//! For a part of the block's time, one series with chunks in it proves a value. So mostly only the
+//! first of each postings list is read.
 
 use std::collections::BTreeSet;
-use std::ops::Range;
+use std::ops::{Bound, Range};
 
 use super::{ChunkLocation, Index, SeriesEntry, batches};
 use crate::StorageError;
@@ -14,23 +15,53 @@ const GROWTH: usize = 8;
 /// Most series of one list in a round.
 const ROUND_SERIES_MAX: usize = 4_096;
 
+/// The texts of names are always in memory, so none have to be read.
+static NONE: Texts = Texts::EMPTY;
+
 impl Index {
+    /// The values of a label, except those that are `known`, sorted; and their postings lists.
+    pub(crate) async fn values_and_lists(
+        &self,
+        name: &str,
+        known: &BTreeSet<String>,
+    ) -> Result<(Vec<String>, Vec<Range<u64>>), StorageError> {
+        let mut values = Vec::new();
+        let mut lists = Vec::new();
+        if !name.is_empty() {
+            let groups: Vec<usize> = self.table.groups_of(name).collect();
+            // Both ascend, and neighbouring blocks have nearly the same values.
+            let mut next = known.range::<str, _>(..);
+            let entries = self.table.read(&self.source, &groups, |entry| {
+                if entry.name != name || next.next().is_some_and(|text| text == entry.value) {
+                    return;
+                }
+                next = known.range::<str, _>((Bound::Excluded(entry.value), Bound::Unbounded));
+                if !known.contains(entry.value) {
+                    values.push(entry.value.to_owned());
+                    lists.push(entry.list);
+                }
+            });
+            entries.await?;
+        }
+        Ok((values, lists))
+    }
+
     /// The label names of the series in a selection's time.
     pub(crate) async fn label_names_in(
         &self,
         selection: &Selection,
+        known: &BTreeSet<String>,
     ) -> Result<BTreeSet<&str>, StorageError> {
         // A series shows all its names, so those with long lists are mostly found on the way.
-        let mut names: Vec<&str> = self.label_names().collect();
+        let mut names: Vec<&str> =
+            self.label_names().filter(|name| !known.contains(*name)).collect();
         names.sort_by_cached_key(|name| self.table.bytes_of(name));
-        // The texts of names are always in memory.
-        static NONE: Texts = Texts::EMPTY;
         let mut found = BTreeSet::new();
         for name in names {
             if found.contains(name) {
                 continue;
             }
-            let (_, lists) = self.values_and_lists(name).await?;
+            let (_, lists) = self.values_and_lists(name, &BTreeSet::new()).await?;
             let (first, others) = lists.split_at(lists.len().min(1));
             let mut references = BTreeSet::new();
             for some in batches(first).chain(batches(others)) {
@@ -54,8 +85,9 @@ impl Index {
         &self,
         name: &str,
         selection: &Selection,
+        known: &BTreeSet<String>,
     ) -> Result<Vec<String>, StorageError> {
-        let (mut values, lists) = self.values_and_lists(name).await?;
+        let (mut values, lists) = self.values_and_lists(name, known).await?;
         let mut is_found = Vec::with_capacity(lists.len());
         for some in batches(&lists) {
             let before = is_found.len();
@@ -64,6 +96,43 @@ impl Index {
         }
         let mut is_found = is_found.into_iter();
         values.retain(|_| is_found.next() == Some(true));
+        Ok(values)
+    }
+
+    /// The values of a label of the series that a selection's matchers take in its time.
+    pub(crate) async fn label_values_of(
+        &self,
+        name: &str,
+        selection: &Selection,
+        known: &BTreeSet<String>,
+    ) -> Result<BTreeSet<String>, StorageError> {
+        let selection = &selection.for_texts();
+        let overlaps = |chunk: &ChunkLocation| chunk.overlaps(selection);
+        let found = self.select(&selection.matchers).await?;
+        selection.charge(size_of_val(found.ids.as_slice()) as u64)?;
+        let is_needed = |own: &str| own == name || found.unchecked.iter().any(|m| m.name() == own);
+        let mut values = BTreeSet::new();
+        for ids in found.ids.chunks(self.entries_at_once()) {
+            proto::throttle::point();
+            let mut entries = self.series(ids, overlaps).await?;
+            entries.retain(|entry| entry.chunks.last().is_some_and(overlaps));
+            for entry in &mut entries {
+                entry.labels.retain(|(own, _)| self.symbols.get(*own, &NONE).is_none_or(is_needed));
+            }
+            let texts = self.texts(&entries).await?;
+            for entry in &entries {
+                if !self.matches(&found.unchecked, &entry.labels, &texts)? {
+                    continue;
+                }
+                for label in &entry.labels {
+                    let (own, value) = self.label(*label, &texts)?;
+                    if own == name && !known.contains(value) && !values.contains(value) {
+                        selection.charge((value.len() + size_of::<String>()) as u64)?;
+                        values.insert(value.to_owned());
+                    }
+                }
+            }
+        }
         Ok(values)
     }
 
