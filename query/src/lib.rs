@@ -30,6 +30,7 @@ mod in_order;
 pub mod json;
 mod matrix;
 pub mod memory;
+pub mod notation;
 mod numbers;
 mod plan;
 pub mod queryable;
@@ -43,7 +44,7 @@ pub use engine::{Engine, Selected, ask_all, evaluate, run, select};
 pub use error::QueryError;
 pub use histogram_column::HistogramColumn;
 pub use in_order::{Spread, Workers, in_order};
-pub use numbers::go_float;
+pub use numbers::{go_float, go_general};
 pub use plan::{EngineOptions, Grid, Plan, QueryKind, QueryTimes};
 pub use queryable::{
     Aggregate, Columns, Memory, Queryable, SelectRequest, SeriesBatch, SeriesSet, SourceError,

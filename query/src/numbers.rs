@@ -13,7 +13,7 @@ pub fn go_float(value: f64) -> String {
 }
 
 /// Shortest decimal form, with an exponent for numbers below 1e-4 and from 1e6 on: Go's `%g`.
-pub(crate) fn go_general(value: f64) -> String {
+pub fn go_general(value: f64) -> String {
     general(value, 6)
 }
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use proto::FloatHistogram;
+use proto::{FloatHistogram, Labels, LabelsError};
 
 use crate::dictionary::{Interner, PairId};
 use crate::in_order::Workers;
@@ -185,6 +185,23 @@ impl QueryResult {
             self.visit_samples(index, |t, v| samples.push((t, v)));
             self.visit_histograms(index, |t, h| histograms.push((t, Arc::clone(h))));
             ResultSeries { labels, samples, histograms }
+        })
+    }
+
+    /// The value of each series of a vector: labels, float, and histogram.
+    pub fn instant_values(
+        &self,
+    ) -> impl Iterator<Item = (Result<Labels, LabelsError>, f64, Option<&Arc<FloatHistogram>>)>
+    {
+        let vector = match &self.value {
+            ResultValue::Vector { matrix, .. } => Some(matrix),
+            _ => None,
+        };
+        vector.into_iter().flat_map(|matrix| {
+            (0..matrix.len()).map(|index| {
+                let labels = self.names.labels(matrix.labels(index));
+                (labels, matrix.at(index, 0), matrix.histograms(index).get(0))
+            })
         })
     }
 

@@ -22,7 +22,7 @@ pub use crate::functions::Type;
 pub use ast::{At, Cardinality, Expr, ExprKind, Extension, Matching, Selector, Span, TimeShift};
 pub(crate) use duration_expr::resolve;
 pub use duration_expr::{DurationExpr, DurationOp};
-pub use durations::parse_duration_ms;
+pub use durations::{duration_text, parse_duration_ms};
 pub use json::tree_json;
 pub(crate) use literals::quote;
 pub use operators::{AggregateOp, BinaryOp};

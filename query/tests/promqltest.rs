@@ -15,8 +15,6 @@
 mod compare;
 #[path = "promqltest/execute.rs"]
 mod execute;
-#[path = "promqltest/histogram.rs"]
-mod histogram;
 #[path = "promqltest/rerun.rs"]
 mod rerun;
 #[path = "promqltest/script.rs"]
@@ -25,8 +23,6 @@ mod script;
 mod self_test;
 #[path = "promqltest/storing.rs"]
 mod storing;
-#[path = "promqltest/values.rs"]
-mod values;
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;

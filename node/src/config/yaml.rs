@@ -1,65 +1,22 @@
 //! Reads YAML as Thanos and Prometheus do: text stays as it was typed, a key without a value is an
 //! empty section, and `1e+07` is a whole number.
 
-use std::collections::BTreeMap;
-use std::fmt;
-use std::marker::PhantomData;
-
-use serde::de::{Deserialize, DeserializeOwned, Deserializer, Error, MapAccess, Visitor};
-use serde_saphyr::{DuplicateKeyPolicy, NonFiniteFloatPolicy, UserMessageFormatter};
+use serde::de::{Deserialize, DeserializeOwned, Deserializer, Error};
 
 use super::value::{switch, whole_number};
 
-/// Most keys, values, maps and lists of a file, with each alias counted as what it stands for.
-const NODES_MAX: usize = 500_000;
+pub(crate) use rules::yaml::{by_name, or_default};
 
 /// The one document of a file; the default if the file has only comments.
 ///
 /// # Errors
 /// What is wrong, and where. It has no excerpt of the file, which may hold secrets.
 pub(crate) fn document<T: DeserializeOwned + Default>(text: &str) -> Result<T, String> {
-    let options = serde_saphyr::options! {
-        // The limit on nodes bounds what aliases add.
-        budget: serde_saphyr::budget! {
-            enforce_alias_anchor_ratio: false,
-            max_nodes: NODES_MAX,
-            max_merge_keys: NODES_MAX,
-        },
-        // The parser would take `1` and `01` for one key. The readers of maps look for duplicates.
-        duplicate_keys: DuplicateKeyPolicy::PassThrough,
-        strict_booleans: true,
-        non_finite_float_policy: NonFiniteFloatPolicy::AsString,
-        emit_comments: false,
-        with_snippet: false,
-    };
-    let text = text.strip_prefix('\u{feff}').unwrap_or(text);
-    // This skips empty documents, such as the one behind a last `---`.
-    let mut documents: Vec<T> =
-        serde_saphyr::from_multiple_with_options(text, options).map_err(|e| explain(&e, text))?;
+    let mut documents: Vec<T> = rules::yaml::documents(text)?;
     if documents.len() > 1 {
         return Err("it has several YAML documents: join them, and remove the `---`".to_owned());
     }
     Ok(documents.pop().unwrap_or_default())
-}
-
-fn explain(error: &serde_saphyr::Error, text: &str) -> String {
-    let rendered = error.render_with_formatter(&UserMessageFormatter);
-    let message = rendered.lines().next().unwrap_or_default();
-    let message = message.replace("null is not allowed here", "a value is missing");
-    // Text that was copied from a web page has them, and they look like spaces.
-    match text.lines().position(|line| line.contains('\u{a0}')) {
-        Some(at) => format!("{message}; line {} has a no-break space: type a space", at + 1),
-        None => message,
-    }
-}
-
-/// Reads a section, list or text; a key without a value gives the default.
-pub(crate) fn or_default<'de, D, T>(deserializer: D) -> Result<T, D::Error>
-where
-    D: Deserializer<'de>,
-    T: Deserialize<'de> + Default,
-{
-    Option::deserialize(deserializer).map(Option::unwrap_or_default)
 }
 
 /// Reads a text; an empty one counts as not given.
@@ -103,48 +60,12 @@ fn integer(text: &str) -> Option<u64> {
     }
 }
 
-/// Reads a map whose keys are names. No name may be there twice.
-pub(crate) fn by_name<'de, D, T>(deserializer: D) -> Result<BTreeMap<String, T>, D::Error>
-where
-    D: Deserializer<'de>,
-    T: Deserialize<'de> + Default,
-{
-    deserializer.deserialize_option(NamesVisitor(PhantomData))
-}
-
-struct NamesVisitor<T>(PhantomData<T>);
-
-impl<'de, T: Deserialize<'de> + Default> Visitor<'de> for NamesVisitor<T> {
-    type Value = BTreeMap<String, T>;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("one `name: value` a line")
-    }
-
-    fn visit_none<E: Error>(self) -> Result<Self::Value, E> {
-        Ok(BTreeMap::new())
-    }
-
-    fn visit_some<D: Deserializer<'de>>(self, deserializer: D) -> Result<Self::Value, D::Error> {
-        deserializer.deserialize_map(self)
-    }
-
-    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
-        let mut entries = BTreeMap::new();
-        while let Some(name) = map.next_key::<String>()? {
-            if entries.contains_key(&name) {
-                return Err(A::Error::custom(format!("{name} is there twice")));
-            }
-            entries.insert(name, map.next_value::<Option<T>>()?.unwrap_or_default());
-        }
-        Ok(entries)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
     use proptest::test_runner::RngSeed;
+
+    use std::collections::BTreeMap;
 
     use super::*;
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use regex_automata::Input;
 use regex_automata::Span;
 use regex_automata::meta::{Builder, Config, Regex};
 use regex_automata::util::captures::Captures;
@@ -34,9 +35,24 @@ impl<'t> Replacement<'t> {
     /// `Invalid`: the pattern is no regular expression. `Limit`: it is too large.
     pub fn new(pattern: &str, template: &'t str) -> Result<Replacement<'t>, MatcherError> {
         // Prometheus anchors the text, not the tree, so it takes `a)(b` and refuses `\Qa`.
-        let anchored = format!("^(?s:{pattern})$");
+        Replacement::within_limits(pattern, &format!("^(?s:{pattern})$"), template)
+    }
+
+    /// Compiles a pattern that may match any part of a value, as Go's `regexp.Compile` does.
+    ///
+    /// # Errors
+    /// As [`Replacement::new`].
+    pub fn anywhere(pattern: &str, template: &'t str) -> Result<Replacement<'t>, MatcherError> {
+        Replacement::within_limits(pattern, pattern, template)
+    }
+
+    fn within_limits(
+        pattern: &str,
+        compiled: &str,
+        template: &'t str,
+    ) -> Result<Replacement<'t>, MatcherError> {
         let replacement = within_limits(pattern, |bytes_max| {
-            Replacement::compile(&anchored, template, bytes_max)
+            Replacement::compile(compiled, template, bytes_max)
         })?;
         if replacement.bytes() > SEARCH_BYTES_MAX {
             let what = format!("takes more than {SEARCH_BYTES_MAX} bytes to capture its groups");
@@ -84,6 +100,24 @@ impl<'t> Replacement<'t> {
         if !self.captures.is_match() {
             return false;
         }
+        self.write_match(value, &mut write);
+        true
+    }
+
+    /// The place of the first match from byte `from` on. Calls `write` with the pieces of its text.
+    pub fn expand_next(
+        &mut self,
+        value: &str,
+        from: usize,
+        mut write: impl FnMut(&str),
+    ) -> Option<std::ops::Range<usize>> {
+        self.regex.captures(Input::new(value).range(from..), &mut self.captures);
+        let place = self.captures.get_match()?.range();
+        self.write_match(value, &mut write);
+        Some(place)
+    }
+
+    fn write_match(&self, value: &str, write: &mut impl FnMut(&str)) {
         let mut rest = self.template;
         while let Some((text, after)) = rest.split_once('$') {
             write(text);
@@ -96,7 +130,6 @@ impl<'t> Replacement<'t> {
             }
         }
         write(rest);
-        true
     }
 
     /// The text of a group by its number or name. Of several groups with one name, the first one

@@ -59,7 +59,7 @@ pub fn parse_duration_ms(text: &str) -> Result<i64, String> {
 }
 
 /// A duration as Prometheus writes it: with years or weeks only if these are exact.
-pub(super) fn duration_text(ms: i64) -> String {
+pub fn duration_text(ms: i64) -> String {
     if ms == 0 {
         return "0s".to_owned();
     }

@@ -6,9 +6,9 @@ use proto::{FloatHistogram, is_stale};
 use query::{QueryError, QueryResult, ResultSeries, ResultType};
 use regex::Regex;
 
-use super::histogram::Literal;
 use super::script::{Eval, Expect, Steps, Text, When};
-use super::values::{SeriesLine, Value};
+use query::notation::Literal;
+use query::notation::{SeriesLine, Value};
 
 type LabelPairs = Vec<(String, String)>;
 

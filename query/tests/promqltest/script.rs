@@ -2,7 +2,7 @@
 
 use query::syntax::parse_duration_ms;
 
-use super::values::{SeriesLine, is_start_line, number, series_line, start_line};
+use query::notation::{SeriesLine, is_start_line, number, series_line, start_line};
 
 /// A command of a script.
 #[derive(Debug)]

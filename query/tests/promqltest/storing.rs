@@ -4,11 +4,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use proto::histogram::{Buckets, CUSTOM_SCHEMA, CounterResetHint};
+use proto::histogram::{Buckets, CUSTOM_SCHEMA};
 use proto::{FloatHistogram, Labels, STALE_NAN_BITS};
 use query::memory::MemoryStore;
 
-use super::values::{SeriesLine, Value};
+use query::notation::{SeriesLine, Value, as_stored};
 
 /// Adds the samples of a series line.
 pub fn series(store: &mut MemoryStore, interval_ms: i64, line: &SeriesLine) -> Result<(), String> {
@@ -21,7 +21,7 @@ pub fn series(store: &mut MemoryStore, interval_ms: i64, line: &SeriesLine) -> R
             Value::Number(value) => store.push(&labels, time, *value),
             Value::Stale => store.push(&labels, time, f64::from_bits(STALE_NAN_BITS)),
             Value::Histogram(literal) => {
-                let stored = Arc::new(stored(&literal.histogram, last.as_deref())?);
+                let stored = Arc::new(as_stored(&literal.histogram, last.as_deref())?);
                 store.push_histogram(&labels, time, Arc::clone(&stored));
                 last = Some(stored);
             }
@@ -39,33 +39,6 @@ pub fn series(store: &mut MemoryStore, interval_ms: i64, line: &SeriesLine) -> R
 fn labels(pairs: &[(String, String)]) -> Result<Labels, String> {
     let pairs = pairs.iter().map(|(name, value)| (name.as_str(), value.as_str()));
     Labels::from_pairs(pairs).map_err(|error| error.to_string())
-}
-
-/// A histogram as Prometheus reads it from storage. Within a chunk there are no counter resets. A
-/// histogram starts a new chunk if a count falls or if its layout does not fit.
-fn stored(
-    histogram: &FloatHistogram,
-    last: Option<&FloatHistogram>,
-) -> Result<FloatHistogram, String> {
-    histogram.validate().map_err(|error| error.to_string())?;
-    let hint = histogram.counter_reset_hint;
-    let mut stored = histogram.clone();
-    if hint == CounterResetHint::Gauge {
-        return Ok(stored);
-    }
-    stored.counter_reset_hint = CounterResetHint::Unknown;
-    let appended = last.is_some_and(|last| {
-        last.counter_reset_hint != CounterResetHint::Gauge
-            && hint != CounterResetHint::Reset
-            && last.schema == stored.schema
-            && last.zero_threshold == stored.zero_threshold
-            && last.custom_values == stored.custom_values
-            && !stored.is_reset_after(last)
-    });
-    if appended {
-        stored.counter_reset_hint = CounterResetHint::NotReset;
-    }
-    Ok(stored)
 }
 
 /// A classic histogram at one time.
@@ -90,7 +63,7 @@ pub fn converted(
     for (labels, samples) in native(interval_ms, lines)? {
         let mut last: Option<Arc<FloatHistogram>> = None;
         for (time, histogram) in samples {
-            let histogram = Arc::new(stored(&histogram, last.as_deref())?);
+            let histogram = Arc::new(as_stored(&histogram, last.as_deref())?);
             store.push_histogram(&labels, time, Arc::clone(&histogram));
             last = Some(histogram);
         }

@@ -5,10 +5,8 @@
 #[path = "../../../../query/tests/promqltest"]
 mod scripts {
     pub mod compare;
-    pub mod histogram;
     pub mod script;
     pub mod storing;
-    pub mod values;
 }
 
 use std::collections::BTreeMap;
@@ -22,9 +20,9 @@ use tests::query::{ask, seconds};
 use tests::{Cluster, ClusterPlan, parts};
 
 use super::*;
+use query::notation::{SeriesLine, Value};
 use scripts::compare::{almost_equal, kind};
 use scripts::script::{Command, Eval, Steps, Text, When};
-use scripts::values::{SeriesLine, Value};
 
 const FILES: [&str; 2] = ["histograms.test", "native_histograms.test"];
 
@@ -111,7 +109,7 @@ fn add(loaded: &mut Loaded, interval_ms: i64, lines: &[SeriesLine], with_nhcb: b
         .then(|| scripts::storing::native(interval_ms, lines).expect("the buckets add up"));
     for (labels, samples) in converted.into_iter().flatten() {
         for (time_ms, histogram) in samples {
-            let literal = scripts::histogram::Literal { histogram, hinted: false };
+            let literal = query::notation::Literal { histogram, hinted: false };
             loaded.insert((labels.clone(), time_ms), Value::Histogram(Box::new(literal)));
         }
     }

@@ -1,8 +1,13 @@
-//! Series lines: a metric and a list of values.
+//! Series as the test files of Prometheus write them: `up{job="a"} 1 0+2x5 _ stale`.
 
-use query::syntax::{ExprKind, parse, parse_duration_ms};
+mod histogram;
 
-use super::histogram::{self, Literal};
+use crate::syntax::{ExprKind, parse, parse_duration_ms};
+
+pub use histogram::{Literal, as_stored};
+
+/// Most values of a series.
+pub const VALUES_MAX: usize = 2_000_000;
 
 /// One position of a list.
 #[derive(Clone, Debug)]
@@ -58,6 +63,7 @@ pub fn start_line(line: &str) -> Result<StartLine, String> {
     let mut offsets = Vec::new();
     for token in line[end..].split_whitespace() {
         start_item(token, &mut offsets)?;
+        check_count(offsets.len())?;
     }
     Ok((labels, offsets))
 }
@@ -76,14 +82,22 @@ fn start_item(token: &str, out: &mut Vec<Option<i64>>) -> Result<(), String> {
     }
     let (step, rest) = if rest.starts_with('x') { (0, rest) } else { offset(rest)? };
     let count = repeats(rest, token)? as i64;
-    out.extend((0..=count).map(|index| Some(first + index * step)));
+    out.extend((0..=count).map(|index| Some(first.saturating_add(index.saturating_mul(step)))));
     Ok(())
 }
 
 /// Reads the number of repetitions at the end of a token: `x3`.
-pub fn repeats(end: &str, token: &str) -> Result<usize, String> {
+fn repeats(end: &str, token: &str) -> Result<usize, String> {
     let count = end.strip_prefix('x').and_then(|count| count.parse().ok());
-    count.ok_or_else(|| format!("bad repetition in {token:?}"))
+    let count = count.ok_or_else(|| format!("bad repetition in {token:?}"))?;
+    check_count(count).map(|()| count)
+}
+
+fn check_count(values: usize) -> Result<(), String> {
+    match values <= VALUES_MAX {
+        true => Ok(()),
+        false => Err(format!("a series may have {VALUES_MAX} values at most")),
+    }
 }
 
 /// The signed duration at the start of a text in milliseconds, and the rest of the text.
@@ -115,21 +129,26 @@ fn metric_end(line: &str) -> usize {
     line.len()
 }
 
-fn metric(text: &str) -> Result<Vec<(String, String)>, String> {
-    if text == "{}" {
+/// Reads `metric{a="b"}`: its labels, sorted.
+pub fn metric(text: &str) -> Result<Vec<(String, String)>, String> {
+    if matches!(text.trim(), "{}" | "") {
         return Ok(Vec::new());
     }
     let expr = parse(text).map_err(|error| format!("{text:?} is no metric: {error}"))?;
     let ExprKind::Selector(selector) = expr.kind else {
         return Err(format!("{text:?} is no metric"));
     };
+    if selector.matchers.iter().any(|matcher| matcher.op() != proto::MatchOp::Equal) {
+        return Err(format!("{text:?} is no metric: its labels may only have ="));
+    }
     let pairs = selector.matchers.iter().map(|m| (m.name().to_owned(), m.value().to_owned()));
     let mut labels: Vec<_> = pairs.filter(|(_, value)| !value.is_empty()).collect();
     labels.sort();
     Ok(labels)
 }
 
-fn values(text: &str) -> Result<Vec<Value>, String> {
+/// Reads `1 2 _ 3x4`.
+pub fn values(text: &str) -> Result<Vec<Value>, String> {
     let mut out = Vec::new();
     let mut rest = text.trim_start();
     while !rest.is_empty() {
@@ -141,6 +160,7 @@ fn values(text: &str) -> Result<Vec<Value>, String> {
         } else {
             item(token, &mut out)?;
         }
+        check_count(out.len())?;
         rest = after.trim_start();
     }
     Ok(out)

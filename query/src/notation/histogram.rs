@@ -5,18 +5,19 @@ use std::collections::BTreeMap;
 use proto::FloatHistogram;
 use proto::histogram::{Buckets, CounterResetHint};
 
-use super::values::{number, repeats};
+use super::{number, repeats};
 
 /// A histogram literal.
 #[derive(Clone, Debug)]
 pub struct Literal {
+    /// Its numbers.
     pub histogram: FloatHistogram,
     /// Whether the literal has a counter reset hint.
     pub hinted: bool,
 }
 
 /// Reads the literal at the start of a token. Returns it and the rest of the token.
-pub fn literal(token: &str) -> Result<(Literal, &str), String> {
+fn literal(token: &str) -> Result<(Literal, &str), String> {
     let inner = token.strip_prefix("{{").ok_or_else(|| format!("{token:?} is no histogram"))?;
     let (inner, rest) = inner.split_once("}}").ok_or_else(|| format!("{token:?} has no end"))?;
     Ok((build(&fields(inner)?)?, rest))
@@ -100,7 +101,7 @@ fn list(text: &str) -> Result<Vec<f64>, String> {
 }
 
 /// Reads a token with a literal and its repetitions: `{{…}}`, `{{…}}x3`, `{{…}}+{{…}}x3`.
-pub fn item(token: &str) -> Result<Vec<Literal>, String> {
+pub(super) fn item(token: &str) -> Result<Vec<Literal>, String> {
     let (first, rest) = literal(token)?;
     if rest.is_empty() {
         return Ok(vec![first]);
@@ -108,7 +109,7 @@ pub fn item(token: &str) -> Result<Vec<Literal>, String> {
     if rest.starts_with('x') {
         return Ok(vec![first; repeats(rest, token)? + 1]);
     }
-    let (operator, rest) = rest.split_at(1);
+    let (operator, rest) = rest.split_at_checked(1).unwrap_or_default();
     if !matches!(operator, "+" | "-") {
         return Err(format!("bad histograms {token:?}"));
     }
@@ -125,4 +126,31 @@ pub fn item(token: &str) -> Result<Vec<Literal>, String> {
         all.push(next);
     }
     Ok(all)
+}
+
+/// A histogram as Prometheus reads it from storage. Within a chunk there are no counter resets. A
+/// histogram starts a new chunk if a count falls or if its layout does not fit.
+pub fn as_stored(
+    histogram: &FloatHistogram,
+    last: Option<&FloatHistogram>,
+) -> Result<FloatHistogram, String> {
+    histogram.validate().map_err(|error| error.to_string())?;
+    let hint = histogram.counter_reset_hint;
+    let mut stored = histogram.clone();
+    if hint == CounterResetHint::Gauge {
+        return Ok(stored);
+    }
+    stored.counter_reset_hint = CounterResetHint::Unknown;
+    let appended = last.is_some_and(|last| {
+        last.counter_reset_hint != CounterResetHint::Gauge
+            && hint != CounterResetHint::Reset
+            && last.schema == stored.schema
+            && last.zero_threshold == stored.zero_threshold
+            && last.custom_values == stored.custom_values
+            && !stored.is_reset_after(last)
+    });
+    if appended {
+        stored.counter_reset_hint = CounterResetHint::NotReset;
+    }
+    Ok(stored)
 }

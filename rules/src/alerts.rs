@@ -1,0 +1,209 @@
+//! The states of a rule's alerts, and the series that show them.
+
+use std::collections::BTreeMap;
+
+use proto::labels::METRIC_NAME;
+use proto::{Labels, LabelsBuilder, LabelsError};
+
+use crate::group::Alerting;
+use crate::sample::{Sample, Value};
+
+/// The metric with a 1 for each alert that is pending or fires.
+pub const ALERTS: &str = "ALERTS";
+/// The metric with the second since which an alert is active.
+pub const ALERTS_FOR_STATE: &str = "ALERTS_FOR_STATE";
+/// The metric with the second since which only `keep_firing_for` keeps an alert firing.
+pub const ALERTS_KEPT_SINCE: &str = "ALERTS_KEPT_SINCE";
+pub(crate) const ALERT_NAME: &str = "alertname";
+
+/// A resolved alert stays so long, so that an Alertmanager that was away hears of it.
+const RESOLVED_KEPT_MS: i64 = 15 * 60_000;
+/// Missing data keeps an alert in its state for at most so long.
+const HELD_MS_MAX: i64 = 5 * 60_000;
+
+/// State of an alert. A rule has the greatest state of its alerts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum AlertState {
+    /// It was resolved.
+    Inactive,
+    /// It waits for the end of `for`.
+    Pending,
+    /// It is sent to the Alertmanagers.
+    Firing,
+}
+
+impl AlertState {
+    /// Its name in `ALERTS` and in the API.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            AlertState::Inactive => "inactive",
+            AlertState::Pending => "pending",
+            AlertState::Firing => "firing",
+        }
+    }
+}
+
+/// An alert. Its times are those of evaluations, in milliseconds since 1970.
+#[derive(Clone, Debug, Default)]
+pub struct Alert {
+    /// The expanded annotations.
+    pub annotations: BTreeMap<String, String>,
+    /// The last value of its series.
+    pub value: f64,
+    /// Since when the query finds it.
+    pub active_ms: i64,
+    /// Since when it fires.
+    pub fired_ms: Option<i64>,
+    /// When it ended.
+    pub resolved_ms: Option<i64>,
+    /// Since when only `keep_firing_for` keeps it firing.
+    pub kept_ms: Option<i64>,
+    /// Since when the query has lost it.
+    pub(crate) held_ms: Option<i64>,
+}
+
+/// What the series of an alert say of it.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct SavedAlert {
+    /// From [`ALERTS_FOR_STATE`].
+    pub active_ms: i64,
+    /// From [`ALERTS_KEPT_SINCE`].
+    pub kept_ms: Option<i64>,
+}
+
+/// Alerts by their labels.
+pub(crate) type Alerts = BTreeMap<Labels, Alert>;
+
+impl Alert {
+    /// Its state.
+    pub fn state(&self) -> AlertState {
+        match (self.resolved_ms, self.fired_ms) {
+            (Some(_), _) => AlertState::Inactive,
+            (None, Some(_)) => AlertState::Firing,
+            (None, None) => AlertState::Pending,
+        }
+    }
+
+    /// Fires once `for` has passed. A longer `for` can make it pending again.
+    pub(crate) fn follow(&mut self, rule: &Alerting, time_ms: i64) {
+        if time_ms - self.active_ms < rule.for_ms {
+            self.fired_ms = None;
+            self.kept_ms = None;
+        } else {
+            self.fired_ms.get_or_insert(time_ms);
+        }
+    }
+
+    /// The query did not find it. Returns whether it stays in the list.
+    fn miss(&mut self, rule: &Alerting, time_ms: i64, lag_ms: Option<i64>) -> bool {
+        if let Some(resolved_ms) = self.resolved_ms {
+            return time_ms - resolved_ms <= RESOLVED_KEPT_MS;
+        }
+        // It stays until data is complete up to the time at which it went missing.
+        let held_for_ms = time_ms - *self.held_ms.get_or_insert(time_ms);
+        if lag_ms.is_some_and(|lag_ms| lag_ms >= held_for_ms) && held_for_ms < HELD_MS_MAX {
+            return true;
+        }
+        if self.fired_ms.is_none() {
+            return false;
+        }
+        if time_ms - *self.kept_ms.get_or_insert(time_ms) >= rule.keep_firing_for_ms {
+            self.kept_ms = None;
+            self.resolved_ms = Some(time_ms);
+        }
+        true
+    }
+}
+
+/// The alerts after an evaluation that has `found` these, each active from now on.
+pub(crate) fn advance(
+    before: &Alerts,
+    mut found: Alerts,
+    rule: &Alerting,
+    time_ms: i64,
+    lag_ms: Option<i64>,
+) -> Alerts {
+    let mut missing = Vec::new();
+    for (labels, old) in before {
+        match found.get_mut(labels) {
+            Some(_) if old.resolved_ms.is_some() => {}
+            Some(alert) => {
+                alert.active_ms = old.active_ms;
+                alert.fired_ms = old.fired_ms;
+            }
+            None => missing.push((labels.clone(), old.clone())),
+        }
+    }
+    found.values_mut().for_each(|alert| alert.follow(rule, time_ms));
+    missing.retain_mut(|(_, alert)| alert.miss(rule, time_ms, lag_ms));
+    found.extend(missing);
+    found
+}
+
+/// The samples of all alerts that are pending or fire.
+pub(crate) fn samples_of(alerts: &Alerts) -> Result<Vec<Sample>, LabelsError> {
+    let mut samples = Vec::new();
+    for (labels, alert) in alerts.iter().filter(|(_, alert)| alert.resolved_ms.is_none()) {
+        let kept = alert.kept_ms.map(|kept_ms| (ALERTS_KEPT_SINCE, kept_ms / 1000));
+        let always = [(ALERTS, 1), (ALERTS_FOR_STATE, alert.active_ms / 1000)];
+        for (metric, value) in always.into_iter().chain(kept) {
+            let mut labels = LabelsBuilder::from_labels(labels);
+            labels.set(METRIC_NAME, metric);
+            if metric == ALERTS {
+                labels.set("alertstate", alert.state().as_str());
+            }
+            samples.push(Sample { labels: labels.build()?, value: Value::Float(value as f64) });
+        }
+    }
+    Ok(samples)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Plays one evaluation a minute: `x` finds the alert, `-` does not, `?` does not and lacks all
+    /// data, `!` that of ten seconds. Returns the first letters of its states, and `.` where it is
+    /// not in the list.
+    fn play(for_minutes: i64, keep_minutes: i64, script: &str) -> String {
+        let rule = Alerting {
+            for_ms: for_minutes * 60_000,
+            keep_firing_for_ms: keep_minutes * 60_000,
+            annotations: BTreeMap::new(),
+            labels: BTreeMap::new(),
+        };
+        let mut alerts = Alerts::new();
+        let states = (0..).step_by(60_000).zip(script.chars()).map(|(time_ms, step)| {
+            let alert = Alert { active_ms: time_ms, ..Alert::default() };
+            let found = Alerts::from_iter((step == 'x').then_some((Labels::empty(), alert)));
+            let lag_ms = [('?', i64::MAX), ('!', 10_000)].into_iter().find(|(of, _)| *of == step);
+            alerts = advance(&alerts, found, &rule, time_ms, lag_ms.map(|(_, lag_ms)| lag_ms));
+            alerts.values().next().map_or(".", |alert| &alert.state().as_str()[..1])
+        });
+        states.collect()
+    }
+
+    #[test]
+    fn an_alert_fires_after_for_and_begins_anew_after_a_gap() {
+        assert_eq!(play(2, 0, "-xx-xxxx-xxx"), ".pp.ppffippf");
+        assert_eq!(play(0, 0, "x-x"), "fif");
+    }
+
+    #[test]
+    fn keep_firing_for_counts_from_the_last_gap() {
+        assert_eq!(play(1, 2, "x-xx--x---"), "p.pffffffi");
+    }
+
+    #[test]
+    fn missing_data_changes_no_state_for_five_minutes() {
+        assert_eq!(play(2, 0, "x??x??x-"), "pppffffi");
+        assert_eq!(play(0, 0, "x??????"), "ffffffi");
+        assert_eq!(play(9, 0, "x??????"), "pppppp.");
+        assert_eq!(play(0, 0, "x!!"), "ffi");
+    }
+
+    #[test]
+    fn a_resolved_alert_stays_for_a_quarter_of_an_hour() {
+        assert_eq!(play(0, 0, &format!("x{}", "-".repeat(17))), format!("f{}.", "i".repeat(16)));
+    }
+}

@@ -1,0 +1,264 @@
+//! Groups and rules that are checked and ready to be evaluated.
+
+use std::collections::BTreeMap;
+
+use proto::labels::{METRIC_NAME, check_label};
+use proto::{Labels, Matcher};
+use query::syntax::{Type, parse_duration_ms};
+use query::{Engine, QueryTimes};
+
+use crate::alerts::{ALERT_NAME, ALERTS, ALERTS_FOR_STATE, ALERTS_KEPT_SINCE};
+use crate::file::{RuleError, UnknownKeys};
+use crate::spec::{GROUP_KEYS, GroupSpec, RULE_KEYS, RuleSpec, check_keys};
+use crate::template::Template;
+
+/// Longest duration, as in Go: 292 years. So sums of times cannot overflow.
+const DURATION_MS_MAX: i64 = i64::MAX / 1_000_000;
+
+/// Rules that are evaluated in order, at the same times.
+#[derive(Debug)]
+pub struct Group {
+    /// Its name.
+    pub name: String,
+    /// Time between two evaluations; `None` for the default.
+    pub interval_ms: Option<i64>,
+    /// Queries and results are so much earlier than the evaluation.
+    pub query_offset_ms: i64,
+    /// Most results of a rule.
+    pub limit: Option<usize>,
+    /// Its rules.
+    pub rules: Vec<Rule>,
+    /// What it was made of.
+    pub spec: GroupSpec,
+}
+
+/// A recording or alerting rule.
+#[derive(Debug)]
+pub struct Rule {
+    /// Name of the metric or the alert.
+    pub name: String,
+    /// Its query, as it was written.
+    pub expr: String,
+    /// The same as Prometheus prints it.
+    pub query: String,
+    /// Labels of the rule and of its group. Those of an alert are templates.
+    pub labels: BTreeMap<String, String>,
+    /// `None` for a recording rule.
+    pub alerting: Option<Alerting>,
+    /// For each selector its matchers on the metric's name.
+    selectors: Vec<Vec<Matcher>>,
+}
+
+/// What only an alerting rule has.
+#[derive(Debug)]
+pub struct Alerting {
+    /// An alert is pending for so long.
+    pub for_ms: i64,
+    /// An alert fires for so long after the query has lost it.
+    pub keep_firing_for_ms: i64,
+    /// Templates of the annotations.
+    pub annotations: BTreeMap<String, Template>,
+    pub(crate) labels: BTreeMap<String, Template>,
+}
+
+impl Group {
+    /// Checks a group that was stored.
+    ///
+    /// # Errors
+    /// At least one.
+    pub fn new(spec: GroupSpec) -> Result<Group, Vec<RuleError>> {
+        Group::checked(spec, 0, UnknownKeys::Ignored)
+    }
+
+    pub(crate) fn checked(
+        spec: GroupSpec,
+        line: u64,
+        unknown: UnknownKeys,
+    ) -> Result<Group, Vec<RuleError>> {
+        let group = Some(spec.name.clone());
+        let mut errors = Vec::new();
+        let mut rules = Vec::new();
+        for (number, rule) in (1..).zip(&spec.rules) {
+            match Rule::new(&rule.value, &spec.labels, unknown) {
+                Ok(rule) => rules.push(rule),
+                Err(message) => {
+                    let line = rule.referenced.line();
+                    let rule = Some((number, name_of(&rule.value).to_owned()));
+                    errors.push(RuleError { line, group: group.clone(), rule, message });
+                }
+            }
+        }
+        match Group::with_rules(spec, rules, unknown) {
+            Ok(group) if errors.is_empty() => return Ok(group),
+            Ok(_) => {}
+            Err(message) => errors.insert(0, RuleError { line, group, rule: None, message }),
+        }
+        Err(errors)
+    }
+
+    fn with_rules(
+        spec: GroupSpec,
+        rules: Vec<Rule>,
+        unknown: UnknownKeys,
+    ) -> Result<Group, String> {
+        if unknown == UnknownKeys::Refused {
+            check_keys(&spec.unknown, &GROUP_KEYS)?;
+        }
+        if spec.name.is_empty() {
+            return Err("a group needs a name".to_owned());
+        }
+        if !spec.source_tenants.is_empty() {
+            return Err("source_tenants is not supported: a rule reads its own tenant".to_owned());
+        }
+        let strategy = spec.partial_response_strategy.as_deref().unwrap_or_default();
+        if !["", "warn", "abort"].contains(&strategy.to_lowercase().as_str()) {
+            return Err(format!("partial_response_strategy is {strategy:?}, not warn or abort"));
+        }
+        check_labels(&spec.labels)?;
+        let offset = spec.query_offset.as_ref().or(spec.evaluation_delay.as_ref());
+        Ok(Group {
+            name: spec.name.clone(),
+            interval_ms: Some(duration("interval", spec.interval.as_ref())?).filter(|ms| *ms > 0),
+            query_offset_ms: duration("query_offset", offset)?,
+            limit: spec.limit.and_then(|limit| limit.try_into().ok()).filter(|limit| *limit > 0),
+            rules,
+            spec,
+        })
+    }
+
+    /// Whether it has alerting rules.
+    pub fn has_alerts(&self) -> bool {
+        self.rules.iter().any(|rule| rule.alerting.is_some())
+    }
+}
+
+impl Rule {
+    fn new(
+        spec: &RuleSpec,
+        of_group: &BTreeMap<String, String>,
+        unknown: UnknownKeys,
+    ) -> Result<Rule, String> {
+        if unknown == UnknownKeys::Refused {
+            check_keys(&spec.unknown, &RULE_KEYS)?;
+        }
+        if spec.record.is_empty() == spec.alert.is_empty() {
+            return Err("a rule needs either record or alert".to_owned());
+        }
+        if spec.expr.trim().is_empty() {
+            return Err("expr is missing".to_owned());
+        }
+        let plan = Engine::default().prepare(&spec.expr, QueryTimes::Instant(0));
+        let plan = plan.map_err(|error| format!("expr: {error}"))?;
+        if !matches!(plan.expr().value_type(), Type::Vector | Type::Scalar) {
+            return Err("expr gives neither an instant vector nor a scalar".to_owned());
+        }
+        check_labels(&spec.labels)?;
+        check_label(METRIC_NAME, name_of(spec)).map_err(|error| error.to_string())?;
+        let mut labels = of_group.clone();
+        labels.extend(spec.labels.clone());
+        let selectors = plan.requests().iter().map(|request| {
+            request
+                .matchers
+                .iter()
+                .filter(|matcher| matcher.name() == METRIC_NAME)
+                .cloned()
+                .collect()
+        });
+        Ok(Rule {
+            name: name_of(spec).to_owned(),
+            expr: spec.expr.clone(),
+            query: query::syntax::parse(&spec.expr).map_or_else(|e| e.message, |e| e.to_string()),
+            alerting: Alerting::of(spec, &labels)?,
+            selectors: selectors.collect(),
+            labels,
+        })
+    }
+
+    /// A changed group passes the state of a rule on to the one with the same identity.
+    pub fn identity(&self) -> (&str, bool, &BTreeMap<String, String>) {
+        (&self.name, self.alerting.is_some(), &self.labels)
+    }
+
+    /// The names of the metrics that it writes.
+    pub fn metrics(&self) -> Vec<&str> {
+        match self.alerting {
+            Some(_) => vec![ALERTS, ALERTS_FOR_STATE, ALERTS_KEPT_SINCE],
+            None => vec![&self.name],
+        }
+    }
+
+    /// Whether its query, or one of its templates, may select series of a metric.
+    pub fn may_read(&self, metric: &str) -> bool {
+        let alerting = self.alerting.iter();
+        let mut templates = alerting.flat_map(|a| a.labels.values().chain(a.annotations.values()));
+        self.selectors.iter().any(|names| names.iter().all(|name| name.matches(metric)))
+            || templates.any(|template| template.may_read(metric))
+    }
+
+    /// Whether an alert with these labels may be of this rule.
+    pub fn may_raise(&self, labels: &Labels) -> bool {
+        self.alerting.as_ref().is_some_and(|alerting| {
+            let mut fixed = alerting.labels.iter().filter(|(_, template)| template.is_plain());
+            labels.get(ALERT_NAME) == Some(&self.name)
+                && fixed.all(|(name, own)| {
+                    name == ALERT_NAME || labels.get(name).unwrap_or_default() == own.text()
+                })
+        })
+    }
+}
+
+impl Alerting {
+    fn of(spec: &RuleSpec, labels: &BTreeMap<String, String>) -> Result<Option<Alerting>, String> {
+        let for_ms = duration("for", spec.r#for.as_ref())?;
+        let keep_firing_for_ms = duration("keep_firing_for", spec.keep_firing_for.as_ref())?;
+        if spec.alert.is_empty() {
+            if for_ms > 0 || keep_firing_for_ms > 0 || !spec.annotations.is_empty() {
+                return Err(
+                    "only an alert may have for, keep_firing_for and annotations".to_owned()
+                );
+            }
+            if spec.record.contains(['{', '}']) {
+                return Err("record is the name of a metric: put its labels into labels".to_owned());
+            }
+            return Ok(None);
+        }
+        if spec.annotations.contains_key("") {
+            return Err("an annotation has no name".to_owned());
+        }
+        Ok(Some(Alerting {
+            for_ms,
+            keep_firing_for_ms,
+            labels: templates("label", labels)?,
+            annotations: templates("annotation", &spec.annotations)?,
+        }))
+    }
+}
+
+fn name_of(spec: &RuleSpec) -> &str {
+    if spec.alert.is_empty() { &spec.record } else { &spec.alert }
+}
+
+fn templates(
+    kind: &str,
+    texts: &BTreeMap<String, String>,
+) -> Result<BTreeMap<String, Template>, String> {
+    let all = texts.iter().map(|(name, text)| {
+        let template = Template::new(text).map_err(|error| format!("{kind} {name}: {error}"))?;
+        Ok((name.clone(), template))
+    });
+    all.collect()
+}
+
+fn check_labels(labels: &BTreeMap<String, String>) -> Result<(), String> {
+    if labels.contains_key(METRIC_NAME) {
+        return Err(format!("labels may not have {METRIC_NAME}"));
+    }
+    Labels::from_pairs(labels).map(drop).map_err(|error| format!("labels: {error}"))
+}
+
+/// 0 if it is not given.
+pub(crate) fn duration(key: &str, text: Option<&String>) -> Result<i64, String> {
+    let Some(text) = text else { return Ok(0) };
+    let parsed = parse_duration_ms(text).ok().filter(|ms| *ms <= DURATION_MS_MAX);
+    parsed.ok_or_else(|| format!("{key} is {text:?}, not a duration such as 90s, 5m or 1h30m"))
+}

@@ -1,0 +1,89 @@
+//! A group as its author wrote it.
+
+use std::collections::BTreeMap;
+
+use serde::de::IgnoredAny;
+use serde::{Deserialize, Serialize};
+use serde_saphyr::Spanned;
+
+use crate::yaml::{by_name, or_default};
+
+pub(crate) type Unknown = BTreeMap<String, IgnoredAny>;
+
+/// A group with its texts unchanged: tools compare them with those that they sent.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct GroupSpec {
+    #[serde(deserialize_with = "or_default")]
+    pub(crate) name: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) interval: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) query_offset: Option<String>,
+    /// Mimir's former name of `query_offset`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) evaluation_delay: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) limit: Option<i64>,
+    /// Of Thanos. No rule here records or resolves anything from a partial answer.
+    #[serde(skip_serializing)]
+    pub(crate) partial_response_strategy: Option<String>,
+    #[serde(skip_serializing, deserialize_with = "or_default")]
+    pub(crate) source_tenants: Vec<String>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty", deserialize_with = "by_name")]
+    pub(crate) labels: BTreeMap<String, String>,
+    #[serde(deserialize_with = "or_default")]
+    pub(crate) rules: Vec<Spanned<RuleSpec>>,
+    #[serde(flatten, skip_serializing)]
+    pub(crate) unknown: Unknown,
+}
+
+pub(crate) const GROUP_KEYS: [&str; 6] =
+    ["name", "interval", "query_offset", "limit", "labels", "rules"];
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct RuleSpec {
+    #[serde(skip_serializing_if = "String::is_empty", deserialize_with = "or_default")]
+    pub record: String,
+    #[serde(skip_serializing_if = "String::is_empty", deserialize_with = "or_default")]
+    pub alert: String,
+    #[serde(deserialize_with = "or_default")]
+    pub expr: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub r#for: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keep_firing_for: Option<String>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty", deserialize_with = "by_name")]
+    pub labels: BTreeMap<String, String>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty", deserialize_with = "by_name")]
+    pub annotations: BTreeMap<String, String>,
+    #[serde(flatten, skip_serializing)]
+    pub unknown: Unknown,
+}
+
+pub(crate) const RULE_KEYS: [&str; 7] =
+    ["record", "alert", "expr", "for", "keep_firing_for", "labels", "annotations"];
+
+impl GroupSpec {
+    /// The form in which it is stored.
+    pub fn to_json(&self) -> String {
+        serde_json::to_string(self).expect("all keys are texts")
+    }
+
+    /// Reads what [`GroupSpec::to_json`] wrote.
+    pub fn from_json(text: &str) -> Result<GroupSpec, String> {
+        serde_json::from_str(text).map_err(|error| error.to_string())
+    }
+}
+
+/// Names the first unknown key, and the known one that is most like it.
+pub(crate) fn check_keys(unknown: &Unknown, known: &[&str]) -> Result<(), String> {
+    let Some(key) = unknown.keys().next() else { return Ok(()) };
+    let start: String = key.chars().take(64).collect();
+    let distances = known.iter().map(|other| (strsim::damerau_levenshtein(&start, other), other));
+    Err(match distances.min().filter(|(distance, _)| *distance <= 2) {
+        Some((_, near)) => format!("the key {start:?} is unknown; did you mean {near}?"),
+        None => format!("the key {start:?} is unknown; known are {}", known.join(", ")),
+    })
+}

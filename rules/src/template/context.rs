@@ -1,0 +1,115 @@
+//! What the functions of a running template share. They get nothing but their arguments, so it lies
+//! with the thread meanwhile.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use gotmpl::Value;
+
+use super::formats::histogram_text;
+use crate::sample::{self, Answer, Sample};
+
+/// Steps of all templates in one evaluation of a rule, and more for each alert. A step is a word of
+/// a template, or some bytes that a function handles.
+const STEPS_MAX: usize = 1_000_000;
+const ALERT_STEPS_MAX: usize = 300;
+pub(super) const STEP_BYTES: usize = 32;
+/// Most different queries of these templates, and most rounds in which they are asked.
+const QUERIES_MAX: usize = 200;
+const ROUNDS_MAX: usize = 8;
+/// Most bytes of all answers.
+const ANSWER_BYTES_MAX: usize = 16 << 20;
+
+thread_local! {
+    static CURRENT: RefCell<Context> = RefCell::default();
+}
+
+#[derive(Default)]
+pub(super) struct Context {
+    pub external_url: Arc<str>,
+    pub time_ms: i64,
+    steps_left: usize,
+    answers: BTreeMap<String, Result<Value, String>>,
+    answer_bytes: usize,
+    lacking: BTreeSet<String>,
+    rounds: usize,
+}
+
+/// Runs `work` on the context of the running template.
+pub(super) fn with<T>(work: impl FnOnce(&mut Context) -> T) -> T {
+    CURRENT.with_borrow_mut(work)
+}
+
+/// Takes steps out of the budget.
+pub(super) fn charge(steps: usize) -> Result<(), String> {
+    with(|context| {
+        let left = context.steps_left.checked_sub(steps);
+        context.steps_left = left.unwrap_or(0);
+        left.map(drop).ok_or_else(|| format!("the templates of a rule take over {STEPS_MAX} steps"))
+    })
+}
+
+impl Context {
+    pub fn new(external_url: &str, time_ms: i64) -> Context {
+        let external_url = external_url.into();
+        Context { external_url, time_ms, steps_left: STEPS_MAX, ..Context::default() }
+    }
+
+    pub fn enter<T>(&mut self, run: impl FnOnce() -> T) -> T {
+        with(|current| std::mem::swap(current, self));
+        let result = run();
+        with(|current| std::mem::swap(current, self));
+        result
+    }
+
+    pub fn allow_alert(&mut self) {
+        self.steps_left += ALERT_STEPS_MAX;
+    }
+
+    /// The answer to a query, or an error that ends the template until the next round has it.
+    pub fn query(&mut self, text: &str) -> Result<Value, String> {
+        if let Some(answer) = self.answers.get(text) {
+            return answer.clone();
+        }
+        if self.rounds < ROUNDS_MAX && self.answers.len() + self.lacking.len() < QUERIES_MAX {
+            self.lacking.insert(text.to_owned());
+        }
+        Err(format!(
+            "the templates of a rule may run {QUERIES_MAX} queries, {ROUNDS_MAX} one after the other"
+        ))
+    }
+
+    pub fn take_queries(&mut self) -> Vec<String> {
+        self.rounds += 1;
+        std::mem::take(&mut self.lacking).into_iter().collect()
+    }
+
+    pub fn answer(&mut self, query: String, answer: Result<Answer, String>) {
+        let answer = answer.and_then(|Answer { samples, .. }| {
+            let labels = samples.iter().flat_map(|sample| sample.labels.pairs());
+            self.answer_bytes += samples.len() * 512 + labels.map(|l| l.len() + 96).sum::<usize>();
+            if self.answer_bytes > ANSWER_BYTES_MAX {
+                return Err(format!(
+                    "the answers for templates take over {ANSWER_BYTES_MAX} bytes"
+                ));
+            }
+            Ok(Value::List(samples.iter().map(|one| Value::Map(fields_of(one).into())).collect()))
+        });
+        self.answers.insert(query, answer);
+    }
+}
+
+pub(super) fn map_of<'a>(labels: impl Iterator<Item = (&'a str, &'a str)>) -> Value {
+    let entries = labels.map(|(name, value)| (name.into(), Value::String(value.into())));
+    Value::Map(Arc::new(entries.collect()))
+}
+
+/// `.Labels` and `.Value`.
+pub(super) fn fields_of(sample: &Sample) -> BTreeMap<Arc<str>, Value> {
+    let value = match &sample.value {
+        sample::Value::Float(value) => Value::Float(*value),
+        sample::Value::Histogram(histogram) => Value::String(histogram_text(histogram).into()),
+    };
+    [("Labels".into(), map_of(sample.labels.iter())), ("Value".into(), value)].into()
+}
