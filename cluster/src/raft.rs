@@ -1,5 +1,6 @@
 //! Raft: its log in a journal, the state machine and the network. No other code uses openraft.
 
+mod cache;
 mod frames;
 mod log;
 mod machine;

@@ -17,6 +17,7 @@ mod hashring;
 mod member;
 mod moves;
 mod routes;
+mod rules;
 mod settings;
 
 pub(crate) use apply::check_spec;
@@ -26,6 +27,10 @@ pub use deletions::Deletion;
 pub use hashring::{CopiesChange, Hashring, Loss, Times};
 pub use member::{Member, MemberState, Role};
 pub use routes::{FileRoutes, GLOBS_MAX, GlobRoute, RouteSource};
+pub use rules::{
+    AgreedFiles, Evaluators, GROUP_BYTES_MAX, GroupKey, RULES_BYTES_MAX, RulerReport, Rules,
+    StoredGroup, TenantRules,
+};
 pub use settings::{BucketKind, LostDisk, NodeSettings, Settings};
 
 /// Ring of every tenant without a route.
@@ -88,7 +93,8 @@ pub struct ClusterState {
     /// through the states of `steps`; from version 2 on, damage heals and copies can change; from
     /// version 3 on, blocks of others can be adopted; from version 4 on, they share lists of the
     /// bucket; from version 5 on, they share settings, record changes of routes, take routes
-    /// from a file and delete tenants; from version 6 on, they store histograms and exemplars.
+    /// from a file and delete tenants; from version 6 on, they store histograms and exemplars,
+    /// and keep rules.
     #[serde(default)]
     pub version: u32,
     /// How blocks of others are read; `None` leaves out those that name no tenant.
@@ -104,6 +110,9 @@ pub struct ClusterState {
     /// Settings that nodes share.
     #[serde(default, skip_serializing_if = "Settings::is_empty")]
     pub settings: Settings,
+    /// Rule groups, and who evaluates them.
+    #[serde(default, skip_serializing_if = "Rules::is_empty")]
+    pub rules: Rules,
     /// See [`ClusterState::accepted`]; by the name of the ring.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     accepted: BTreeMap<String, Vec<LostDisk>>,

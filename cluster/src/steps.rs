@@ -23,7 +23,9 @@ use proto::NodeId;
 
 use crate::lease::heartbeats::Progress;
 use crate::options::Keeping;
-use crate::state::{ClusterState, Command, CopiesChange, Hashring, Member, MemberState};
+use crate::state::{
+    ClusterState, Command, CopiesChange, Evaluators, Hashring, Member, MemberState,
+};
 use crate::voters::Silence;
 
 /// How long a new node waits for an older one with its name, which still seems to be live, to be
@@ -56,9 +58,26 @@ impl Known<'_> {
         let members = self.state.members.iter();
         let of_members = members.filter_map(|(id, member)| self.next_of(*id, member));
         let of_deletions = self.state.next_of_deletions(self.progress.applied, self.now_ms);
-        let mut due = of_rings.chain(of_members).chain(self.next_of_moves()).chain(of_deletions);
+        let due = of_rings.chain(of_members).chain(self.next_of_moves()).chain(of_deletions);
+        let mut due = due.chain(self.next_of_evaluators());
         // Some nodes may not be updated yet.
         due.find(|command| command.version() <= self.state.version)
+    }
+
+    /// A group gets another evaluator only when the former one knows of it, or has no lease.
+    fn next_of_evaluators(&self) -> Option<Command> {
+        let Evaluators { nodes, since, before } = &self.state.rules.evaluators;
+        if before.is_some() {
+            let is_known = self.progress.applied >= *since;
+            return is_known.then_some(Command::OpenEvaluators { since: *since });
+        }
+        // To a new leader all nodes seem live at first.
+        let wanted = self.state.rulers().filter(|id| {
+            self.silence.of(*id).is_none()
+                && (nodes.contains(id) || self.progress.versions.contains_key(id))
+        });
+        let wanted: BTreeSet<NodeId> = wanted.collect();
+        (wanted != *nodes).then_some(Command::SetEvaluators { after: *since, nodes: wanted })
     }
 
     fn next_of_moves(&self) -> Option<Command> {

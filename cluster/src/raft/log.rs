@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use journal::files::Files;
 use journal::{Blocking, Journal, JournalError, Options, Position};
+use openraft::EntryPayload;
 use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use openraft::{OptionalSend, RaftTypeConfig};
@@ -31,6 +32,8 @@ use crate::error::Result;
 
 /// Number of unused segments that are kept ready.
 const SPARE_SEGMENTS_MAX: usize = 1;
+/// An append gets no further entry once it has so many bytes of rules.
+const APPEND_BYTES: usize = 64 << 10;
 
 /// Time between two attempts while the disk is full.
 pub const FULL_DISK_RETRY: Duration = Duration::from_millis(200);
@@ -237,6 +240,25 @@ impl RaftLogReader<TypeConfig> for RaftLog {
     {
         let image = self.shared.image.lock();
         Ok(image.entries.range(range).map(|(_, entry)| entry.clone()).collect())
+    }
+
+    /// A follower has less than a heartbeat to take them.
+    async fn limited_get_log_entries(
+        &mut self,
+        start: u64,
+        end: u64,
+    ) -> io::Result<Vec<<TypeConfig as RaftTypeConfig>::Entry>> {
+        let mut bytes = 0;
+        let image = self.shared.image.lock();
+        let entries = image.entries.range(start..end).map(|(_, entry)| entry);
+        let fitting = entries.take_while(|entry| {
+            let has_room = bytes < APPEND_BYTES;
+            if let EntryPayload::Normal(command) = &entry.payload {
+                bytes += command.rule_bytes();
+            }
+            has_room
+        });
+        Ok(fitting.cloned().collect())
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {

@@ -11,6 +11,7 @@ use openraft::{EntryPayload, OptionalSend};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+use super::cache;
 use super::log::{FULL_DISK_RETRY, RaftLog};
 use super::snapshot::{Applied, SnapshotFile};
 use super::types::{
@@ -19,15 +20,14 @@ use super::types::{
 use crate::kv::KeyValue;
 use crate::state::{Answer, ClusterState, VERSION};
 
-/// Key of the cached image.
-const CACHE_KEY: &[u8] = b"raft/applied";
-
 /// The applied state, its cache and its snapshot file.
 pub struct Machine {
     applied: Mutex<Applied>,
     published: watch::Sender<Arc<ClusterState>>,
     index: watch::Sender<u64>,
     kv: Arc<dyn KeyValue>,
+    /// What `kv` has, if this process has written it.
+    cached: Mutex<Option<Arc<ClusterState>>>,
     file: SnapshotFile,
     blocking: Blocking,
 }
@@ -52,13 +52,21 @@ impl Machine {
             None
         });
         let snapshot_id = snapshot.and_then(|s| s.log_id);
-        let cached = cached(&*kv).filter(|applied| {
+        let cached = cache::read(&*kv).filter(|applied| {
             applied.log_id.is_some_and(|id| log.contains(&id) || snapshot_id == Some(id))
         });
         let applied = cached.unwrap_or_default();
         let published = watch::Sender::new(applied.state.clone());
         let index = watch::Sender::new(index_of(&applied.log_id));
-        Ok(Machine { applied: Mutex::new(applied), published, index, kv, file, blocking })
+        Ok(Machine {
+            applied: Mutex::new(applied),
+            published,
+            index,
+            kv,
+            cached: Mutex::default(),
+            file,
+            blocking,
+        })
     }
 
     /// The applied state now.
@@ -88,8 +96,9 @@ impl Machine {
 
     /// Caches the next state and publishes it.
     fn publish(&self, next: Applied) {
-        match next.encode().and_then(|bytes| self.kv.put(CACHE_KEY, &bytes)) {
-            Ok(()) => {}
+        let cached = self.cached.lock().take();
+        match cache::write(&*self.kv, cached.as_ref().map(|state| &state.rules), &next) {
+            Ok(()) => *self.cached.lock() = Some(next.state.clone()),
             Err(error) => tracing::warn!(%error, "the applied state is not cached"),
         }
         let index = index_of(&next.log_id);
@@ -112,14 +121,6 @@ impl Machine {
 
 fn index_of(id: &Option<LogId>) -> u64 {
     id.map_or(0, |id| id.index)
-}
-
-pub(super) fn cached(kv: &dyn KeyValue) -> Option<Applied> {
-    let read = kv.get(CACHE_KEY).and_then(|bytes| bytes.map(|b| Applied::decode(&b)).transpose());
-    read.unwrap_or_else(|error| {
-        tracing::warn!(%error, "the cached cluster state is rebuilt");
-        None
-    })
 }
 
 /// Applies one entry to the next state.

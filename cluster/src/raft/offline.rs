@@ -11,8 +11,9 @@ use openraft::storage::RaftLogStorage;
 use proto::{ClusterId, NodeId};
 use tokio::sync::watch;
 
+use super::cache;
 use super::log::{LogOptions, RaftLog};
-use super::machine::{apply_entry, cached};
+use super::machine::apply_entry;
 use super::snapshot::{Applied, SnapshotFile};
 use super::types::{LogId, Peer, StoredMembership, Vote};
 use crate::error::{ClusterError, Result};
@@ -43,7 +44,7 @@ impl Stored {
         let log = open_log(files, dir, blocking)?;
         let snapshot = SnapshotFile::new(files.clone(), dir.join(SNAPSHOT)).read()?;
         // The cache may be of a cluster that this one has succeeded.
-        let cached = cached(kv).filter(|cached| cached.state.cluster_id == cluster);
+        let cached = cache::read(kv).filter(|cached| cached.state.cluster_id == cluster);
         let newest = snapshot.into_iter().chain(cached).max_by_key(|applied| applied.log_id);
         let mut applied = newest.unwrap_or_default();
         let term = log.standing().vote.0;

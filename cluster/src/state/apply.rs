@@ -8,7 +8,7 @@ use proto::{Epoch, NodeId, TenantName};
 use super::{
     Answer, BucketKind, BucketList, ClusterState, Command, DEFAULT_HASHRING, ForeignBlocks,
     HASHRINGS_MAX, Hashring, HashringSpec, MEMBERS_MAX, Member, MemberState, NAME_BYTES_MAX,
-    REPLICATION_FACTOR_MAX, ROUTES_MAX, Registration, Role, SHARDS_MAX, SHARDS_MIN,
+    REPLICATION_FACTOR_MAX, ROUTES_MAX, Registration, Role, SHARDS_MAX, SHARDS_MIN, StoredGroup,
 };
 use crate::placement::{self, Candidate};
 
@@ -156,7 +156,11 @@ impl ClusterState {
                 Ok(())
             }
             Command::DeleteTenant { tenant, after, time_ms } => {
-                self.deletions.begin(index, tenant, *after, *time_ms)
+                self.deletions.begin(index, tenant, *after, *time_ms)?;
+                if self.is_deleting(tenant) {
+                    self.rules.remove_sent(tenant, |_| true);
+                }
+                Ok(())
             }
             Command::Cleared { node, number } => {
                 self.note_cleared(index, *node, *number);
@@ -174,6 +178,34 @@ impl ClusterState {
             }
             Command::SettleMoves { applied, last_ms } => {
                 self.moves.settle(*applied, *last_ms);
+                Ok(())
+            }
+            Command::ReportRuler { node, report } => {
+                self.report_ruler(*node, *report);
+                Ok(())
+            }
+            Command::SetRuleGroup { key, packed, groups_max, time_ms } => {
+                let group =
+                    StoredGroup { created_ms: *time_ms, from_file: false, packed: packed.clone() };
+                self.set_rule_group(key, group, *groups_max)
+            }
+            Command::RemoveRules { tenant, namespace, name } => {
+                self.rules.remove_sent(tenant, |key| {
+                    key.namespace == *namespace
+                        && name.as_ref().is_none_or(|name| *name == key.name)
+                });
+                Ok(())
+            }
+            Command::SetFileGroups { files, groups, time_ms } => {
+                self.set_file_groups(*files, groups, *time_ms)
+            }
+            Command::SetEvaluators { after, nodes } => {
+                self.rules.set_evaluators(index, *after, nodes);
+                Ok(())
+            }
+            Command::OpenEvaluators { since } => {
+                let evaluators = &mut self.rules.evaluators;
+                evaluators.before.take_if(|_| evaluators.since == *since);
                 Ok(())
             }
         }

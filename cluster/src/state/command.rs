@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
+use std::sync::Arc;
 
 use proto::{ClusterId, Incarnation, NodeId};
 use serde::{Deserialize, Serialize};
@@ -10,8 +11,8 @@ use serde::{Deserialize, Serialize};
 #[cfg(doc)]
 use super::ClusterState;
 use super::{
-    BucketKind, BucketList, FileRoutes, ForeignBlocks, ForeignTenant, MemberState, NodeSettings,
-    Role, Secret, Times,
+    BucketKind, BucketList, FileRoutes, ForeignBlocks, ForeignTenant, GroupKey, MemberState,
+    NodeSettings, Role, RulerReport, Secret, Times,
 };
 
 /// A change of the agreed state. New kinds may be added at the end; fields never change their
@@ -220,9 +221,65 @@ pub enum Command {
         /// The routes.
         routes: FileRoutes,
     },
+    /// Records whether a member can evaluate rules, and which rule files it has.
+    ReportRuler {
+        /// The member.
+        node: NodeId,
+        /// Its report.
+        report: RulerReport,
+    },
+    /// Adds or replaces a group of the API.
+    SetRuleGroup {
+        /// Its name.
+        key: GroupKey,
+        /// Its rules.
+        packed: Arc<str>,
+        /// Most groups of its tenant.
+        groups_max: u64,
+        /// Cluster time, milliseconds since 1970.
+        time_ms: i64,
+    },
+    /// Removes groups of the API.
+    RemoveRules {
+        /// Their tenant.
+        tenant: String,
+        /// Their namespace.
+        namespace: String,
+        /// `None` for all of it.
+        name: Option<String>,
+    },
+    /// Puts a part of the [agreed](ClusterState::rule_files) rule files into effect.
+    SetFileGroups {
+        /// Their checksum.
+        files: Option<u64>,
+        /// The groups that differ; `None` removes one.
+        groups: Vec<(GroupKey, Option<Arc<str>>)>,
+        /// Cluster time, milliseconds since 1970.
+        time_ms: i64,
+    },
+    /// Names the nodes that evaluate rules. The groups that move pause.
+    SetEvaluators {
+        /// The entry with the set before. The command does nothing if there is a newer one.
+        after: u64,
+        /// The nodes.
+        nodes: BTreeSet<NodeId>,
+    },
+    /// Every node with a lease knows the evaluators: all groups go on.
+    OpenEvaluators {
+        /// The entry that has named them.
+        since: u64,
+    },
 }
 
 impl Command {
+    /// Bytes of the rules that it carries. All else in a command is small.
+    pub(crate) fn rule_bytes(&self) -> usize {
+        if let Command::SetFileGroups { groups, .. } = self {
+            return groups.iter().flat_map(|(_, packed)| packed).map(|packed| packed.len()).sum();
+        }
+        if let Command::SetRuleGroup { packed, .. } = self { packed.len() } else { 0 }
+    }
+
     /// Whether only the leader may decide on it. It never comes from another node.
     pub fn is_of_leader(&self) -> bool {
         match self {
@@ -237,6 +294,8 @@ impl Command {
             | Command::SettleCopies { .. }
             | Command::RemoveRing { .. }
             | Command::SettleMoves { .. }
+            | Command::SetEvaluators { .. }
+            | Command::OpenEvaluators { .. }
             | Command::EndDeletion { .. } => true,
             Command::RegisterMember(_)
             | Command::RouteTenant { .. }
@@ -257,6 +316,10 @@ impl Command {
             | Command::DeleteTenant { .. }
             | Command::Cleared { .. }
             | Command::SetFileRoutes { .. }
+            | Command::ReportRuler { .. }
+            | Command::SetRuleGroup { .. }
+            | Command::RemoveRules { .. }
+            | Command::SetFileGroups { .. }
             | Command::LeftBucket { .. } => false,
         }
     }
@@ -302,6 +365,12 @@ impl Command {
             | Command::LeftBucket { .. }
             | Command::SetFileRoutes { .. }
             | Command::EndDeletion { .. } => 5,
+            Command::SetEvaluators { .. }
+            | Command::ReportRuler { .. }
+            | Command::SetRuleGroup { .. }
+            | Command::RemoveRules { .. }
+            | Command::SetFileGroups { .. }
+            | Command::OpenEvaluators { .. } => 6,
         }
     }
 }
