@@ -22,6 +22,7 @@ mod memory;
 mod node;
 mod pre_stop;
 mod ring;
+mod rules;
 mod settings;
 mod status;
 mod tenant;
@@ -74,6 +75,7 @@ fn run(arguments: impl IntoIterator<Item = OsString>, process: &Process) -> Exit
             (_, rest) => bench::main(passed_on(rest), process.wall_clock_ms),
         },
         ("node", arguments) => finish(node::run(arguments, process.run_node)),
+        ("rules", arguments) => rules::run(arguments),
         ("import", arguments) => finish(import::run(arguments, process.wall_clock_ms)),
         (name, arguments) => finish(text_of(name, arguments).and_then(|text| print(&text))),
     }

@@ -52,18 +52,28 @@ pub enum ClientError {
 /// request from connecting to the last byte of the answer. `login` is the file of
 /// `--http.config.file`.
 pub fn http(timeout: Duration, login: Option<&Path>) -> Result<reqwest::Client, ClientError> {
+    build(|| builder(timeout, login))
+}
+
+/// Builds a client, also on a machine without CA certificates.
+pub(crate) fn build(
+    builder: impl Fn() -> Result<ClientBuilder, ClientError>,
+) -> Result<reqwest::Client, ClientError> {
     // An error means that the process has a provider already, which serves as well.
     rustls::crypto::ring::default_provider().install_default().ok();
-    if let Ok(client) = builder(timeout, login)?.build() {
+    if let Ok(client) = builder()?.build() {
         return Ok(client);
     }
     // A machine without CA certificates can make only a client that trusts none of its own, which
     // is enough for plain HTTP.
-    let client = builder(timeout, login)?.tls_certs_only([]);
+    let client = builder()?.tls_certs_only([]);
     client.build().map_err(|error| ClientError::Setup(describe(&error)))
 }
 
-fn builder(timeout: Duration, login: Option<&Path>) -> Result<ClientBuilder, ClientError> {
+pub(crate) fn builder(
+    timeout: Duration,
+    login: Option<&Path>,
+) -> Result<ClientBuilder, ClientError> {
     let client = reqwest::Client::builder()
         .no_proxy()
         .connect_timeout(CONNECT_TIMEOUT)

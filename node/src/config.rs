@@ -16,6 +16,7 @@ mod node;
 mod query;
 mod receive;
 mod reference;
+mod rules;
 mod suggest;
 pub(crate) mod table;
 #[cfg(test)]
@@ -31,13 +32,15 @@ pub(crate) use self::compact::retention;
 pub use self::compact::{CompactConfig, CompactMode};
 pub use self::debug::DebugConfig;
 pub use self::error::{ConfigError, Origin};
-pub(crate) use self::file::{read_bytes, read_file};
+pub(crate) use self::file::{matching, read_bytes, read_file};
 pub use self::layers::{FILE_BYTES_MAX, Given, Inputs, Layer};
 pub use self::log::{LogConfig, LogFormat, LogLevel};
 pub use self::node::{NodeConfig, Roles};
 pub use self::query::QueryConfig;
 pub use self::receive::{DECODED_FACTOR, ReceiveConfig, TenantField};
 pub use self::reference::flags_page;
+pub(crate) use self::rules::alertmanager_url;
+pub use self::rules::{RulePattern, RulesConfig};
 pub use self::tsdb::{HeadConfig, TsdbConfig};
 pub(crate) use self::value::rfc3339_ms;
 
@@ -102,6 +105,9 @@ impl NodeConfig {
         for (name, values) in &mut shown {
             if table::find(name).is_some_and(|setting| setting.kind == Kind::Yaml) {
                 *values = vec![MASK.to_owned()];
+            }
+            if *name == "alertmanagers.url" {
+                values.iter_mut().for_each(|url| *url = rules::without_login(url));
             }
         }
         shown

@@ -161,6 +161,7 @@ async fn demonstrate(options: &DemoOptions, now_ms: fn() -> i64) -> Result<End, 
     let mut signals = process::Signals::listen()?;
     let directory = directory::DataDir::make(options.data_dir.as_deref())?;
     directory.write_secret()?;
+    directory.write_rules()?;
     let plan = plan::Plan::make(options, directory.path())?;
     let http = client::http(REQUEST_TIMEOUT, None)?;
     let mut fleet = fleet::Fleet::default();

@@ -16,8 +16,10 @@ use crate::server::serving::HttpListener;
 use crate::tenants::hashrings_file::HashringsFile;
 use crate::tenants::limits_file::Limits;
 use crate::tenants::otlp_file::OtlpFile;
+use crate::tenants::rule_files::RuleFiles;
 use crate::tenants::users::Users;
 
+mod alertmanager;
 mod client_port;
 mod clients;
 mod connection;
@@ -31,6 +33,7 @@ mod tls;
 mod trust;
 
 pub use crate::threads::{Threads, run_blocking};
+pub use alertmanager::{Alertmanager, Alertmanagers, PostError};
 pub use clients::{ClientTls, Clients};
 pub use connection::{Connection, GrpcListener, Incoming, Origin, Socket};
 pub use loaded::LoadedFiles;
@@ -77,6 +80,10 @@ pub struct Env {
     pub hashrings: Arc<HashringsFile>,
     /// How OTLP is translated.
     pub otlp: Arc<OtlpFile>,
+    /// The rules that this node's files ask for.
+    pub rule_files: Arc<RuleFiles>,
+    /// Where alerts go.
+    pub alertmanagers: Arc<dyn Alertmanagers>,
     /// What to show of the files that were read.
     pub loaded: watch::Receiver<LoadedFiles>,
     /// Threads and blocking work.

@@ -1,6 +1,7 @@
 //! The granary node: everything that runs in one process, from the HTTP edge to the actors.
 
 pub mod actors;
+mod alertmanagers;
 pub mod bench;
 pub mod blocks;
 pub mod cli;
@@ -16,6 +17,7 @@ pub mod peer;
 pub mod process;
 pub mod read;
 pub mod readiness;
+mod ruler;
 pub mod run;
 mod server;
 pub mod telemetry;

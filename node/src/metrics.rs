@@ -7,7 +7,7 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use prometheus_client::encoding::{EncodeLabelSet, text::encode};
+use prometheus_client::encoding::text::encode;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
@@ -21,110 +21,18 @@ use activity::Activity;
 use tenants::LimitsOf;
 
 mod activity;
+mod labels;
+mod rules;
 mod tenants;
 
 pub(crate) use activity::Reason;
+pub use labels::{
+    ActorLabels, AlertmanagerLabels, BucketRequestLabels, EvaluationLabels, FileLabels,
+    HandlerLabels, JobLabels, KindLabels, ListenerLabels, LiveLabels, ReplicaLabels, RequestLabels,
+    ResultLabels, RingLabels, TenantLabels,
+};
 pub use tenants::RefusalLabels;
 pub(crate) use tenants::ShownLimits;
-
-/// Labels of a counted HTTP request.
-#[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
-pub struct RequestLabels {
-    /// The kind of request: `receive`, `query`, ...
-    pub handler: &'static str,
-    /// Status code of the response.
-    pub code: u16,
-}
-
-/// Labels of a kind of HTTP request.
-#[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
-pub struct HandlerLabels {
-    /// As in [`RequestLabels`].
-    pub handler: &'static str,
-}
-
-/// Labels of what a write had beside its samples.
-#[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
-pub struct KindLabels {
-    /// `exemplar`, `metadata`.
-    pub kind: &'static str,
-}
-
-/// Labels of a counted attempt.
-#[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
-pub struct ResultLabels {
-    /// `durable`, `unavailable`, `success`, `failure`.
-    pub result: &'static str,
-}
-
-/// Labels of a job.
-#[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
-pub struct JobLabels {
-    /// `compact`, `grow`, `downsample`, `mark`, `unmark`, `delete`, `clean`, `disk`.
-    pub kind: &'static str,
-    /// `success`, `failure`.
-    pub result: &'static str,
-}
-
-/// Labels of a request to the bucket.
-#[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
-pub struct BucketRequestLabels {
-    /// `get`, `head`, `put`, `list`, `delete`.
-    pub operation: &'static str,
-    /// `success`, `failure`.
-    pub result: &'static str,
-}
-
-/// Labels of a hashring.
-#[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
-pub struct RingLabels {
-    /// Its name.
-    pub hashring: String,
-}
-
-/// Labels of the replicas of a hashring.
-#[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
-pub struct ReplicaLabels {
-    /// Name of the hashring.
-    pub hashring: String,
-    /// `joining`, `active`, `leaving`, `lost`.
-    pub state: &'static str,
-}
-
-/// Labels of a tenant.
-#[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
-pub struct TenantLabels {
-    /// Its name, or [`OTHER_TENANTS`].
-    pub tenant: String,
-}
-
-/// Labels of counted members.
-#[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
-pub struct LiveLabels {
-    /// Whether the leader hears them.
-    pub live: bool,
-}
-
-/// Labels of a kind of file that all nodes need alike.
-#[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
-pub struct FileLabels {
-    /// `users`, `limits`, `secret`.
-    pub file: String,
-}
-
-/// Labels of a port with TLS.
-#[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
-pub struct ListenerLabels {
-    /// `http` for both HTTP ports, `grpc`.
-    pub listener: &'static str,
-}
-
-/// Labels of an actor.
-#[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
-pub struct ActorLabels {
-    /// `ingest`, `replication`, `compaction`, `upload`.
-    pub actor: &'static str,
-}
 
 /// Most tenants with metrics of their own.
 const TENANTS_MAX: usize = 1_000;
@@ -281,6 +189,18 @@ metrics! {
         "granary_bucket_list_age",
         "Age of the list of the bucket's blocks, or time since the start without one"
     );
+    rule_evaluations: Family<EvaluationLabels, Counter> =
+        plain("granary_rule_evaluations", "Evaluations of rule groups, by tenant and result");
+    rule_wait_seconds: Histogram =
+        seconds("granary_rule_wait", "Time that evaluations waited for samples that were due");
+    rule_groups_behind: Family<TenantLabels, Gauge> =
+        plain("granary_rule_groups_behind", "Groups that are behind, or have no evaluator");
+    rule_files_valid: Gauge =
+        plain("granary_rule_files_valid", "0 while this node's rule files are broken or refused");
+    alertmanager_failing_seconds: Family<AlertmanagerLabels, Gauge> =
+        whole_seconds("granary_alertmanager_failing", "For how long an Alertmanager takes no alerts");
+    alertmanager_refusals: Counter =
+        plain("granary_alertmanager_refusals", "Requests that an Alertmanager refused as invalid");
     actor_restarts: Counter = plain("granary_actor_restarts", "Restarts of actors");
     actor_failures: Family<ActorLabels, Counter> =
         plain("granary_actor_failures", "Failures of an actor's workers, by actor");
@@ -310,7 +230,7 @@ metrics! {
         bytes("granary_journal", "Size of the journal's files, those ready for use included");
     files_differ: Family<FileLabels, Gauge> = plain(
         "granary_files_differ",
-        "Nodes whose file of users, limits or secrets is another one than the leader's"
+        "Nodes whose file of users, limits, rules or secrets is another one than the leader's"
     );
     tls_certificate_expiry: Family<ListenerLabels, Gauge> = whole_seconds(
         "granary_tls_certificate_expiry",
@@ -378,6 +298,7 @@ impl Metrics {
             family.remove(&labels);
         }
         self.forget_refusals(tenant);
+        self.forget_evaluations(tenant);
         self.tenant_query_seconds.remove(&labels);
         self.tenant_query_cpu_seconds.remove(&labels);
     }

@@ -8,6 +8,7 @@ use journal::files::{Files, OsFiles};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
 
+use crate::alertmanagers::Configured;
 use crate::config::NodeConfig;
 use crate::env::{Clients, Env, LoadedFiles, PeerTls};
 use crate::error::NodeError;
@@ -15,6 +16,7 @@ use crate::run::Node;
 use crate::tenants::hashrings_file::HashringsFile;
 use crate::tenants::limits_file::Limits;
 use crate::tenants::otlp_file::OtlpFile;
+use crate::tenants::rule_files::RuleFiles;
 
 /// Runs a node until it is told to stop: the whole of `granary node`.
 pub async fn run_node(config: NodeConfig) -> Result<(), NodeError> {
@@ -29,19 +31,28 @@ pub async fn run_node(config: NodeConfig) -> Result<(), NodeError> {
     let limits = Arc::new(limits);
     let hashrings = Arc::new(HashringsFile::open(&config.receive).map_err(NodeError::Config)?);
     let otlp = Arc::new(OtlpFile::open(&config.receive.otlp_file).map_err(NodeError::Config)?);
+    let rule_files = Arc::new(RuleFiles::open(&config).map_err(NodeError::Config)?);
+    let alertmanagers = Arc::new(Configured::open(&config.rules).map_err(NodeError::Config)?);
     let files = OperatorFiles {
         tls,
         clients,
         limits: limits.clone(),
         hashrings: hashrings.clone(),
         otlp: otlp.clone(),
+        rule_files: rule_files.clone(),
+        alertmanagers: alertmanagers.clone(),
     };
     let (loaded, shown) = watch::channel(files.loaded());
-    let env =
-        Env { hashrings, otlp, ..Env::production(&files.tls, &files.clients, limits, shown)? };
+    let env = Env {
+        hashrings,
+        otlp,
+        rule_files,
+        alertmanagers,
+        ..Env::production(&files.tls, &files.clients, limits, shown)?
+    };
     let _lock = lock_directory(&config.tsdb.path)?;
     let interval = config.debug.reload_interval;
-    let reloading = tokio::spawn(keep_current(files, loaded, interval, hangup));
+    let reloading = tokio::spawn(keep_current(Arc::new(files), loaded, interval, hangup));
     let grace = config.http_grace_period;
     let mut node = tokio::select! {
         biased;
@@ -72,13 +83,15 @@ async fn told_to_stop(signals: &mut [Signal; 2]) {
     tracing::info!("told to stop");
 }
 
-/// Secrets, certificates, users, limits and routes: operators change them while nodes run.
+/// Secrets, certificates, users, limits, routes and rules: operators change them while nodes run.
 struct OperatorFiles {
     tls: PeerTls,
     clients: Clients,
     limits: Arc<Limits>,
     hashrings: Arc<HashringsFile>,
     otlp: Arc<OtlpFile>,
+    rule_files: Arc<RuleFiles>,
+    alertmanagers: Arc<Configured>,
 }
 
 impl OperatorFiles {
@@ -86,6 +99,7 @@ impl OperatorFiles {
         LoadedFiles::of(&self.tls, &self.clients, &self.limits)
             .with_routes(&self.hashrings)
             .with_otlp(&self.otlp)
+            .with_rules(&self.rule_files)
     }
 
     /// Returns the errors.
@@ -96,6 +110,8 @@ impl OperatorFiles {
             (self.limits.reload(), "the limits of tenants have changed"),
             (self.hashrings.reload(), "the hashrings file has changed"),
             (self.otlp.reload(), "the OTLP file has changed"),
+            (self.rule_files.reload(), "the rule files have changed"),
+            (self.alertmanagers.reload(), "the file of the Alertmanagers has changed"),
         ] {
             match reloaded {
                 Ok(true) => tracing::info!(audit = true, "{change}"),
@@ -109,7 +125,7 @@ impl OperatorFiles {
 
 /// Reads the files again and again, and on SIGHUP.
 async fn keep_current(
-    files: OperatorFiles,
+    files: Arc<OperatorFiles>,
     loaded: watch::Sender<LoadedFiles>,
     interval: Duration,
     mut hangup: Signal,
@@ -120,7 +136,10 @@ async fn keep_current(
             () = tokio::time::sleep(interval) => {}
             Some(()) = hangup.recv() => tracing::info!("SIGHUP: reading the files again"),
         }
-        let errors = files.reload();
+        // Thousands of rules take a while to parse.
+        let reading = files.clone();
+        let errors = tokio::task::spawn_blocking(move || reading.reload()).await;
+        let errors = errors.unwrap_or_else(|error| vec![error.to_string()]);
         for error in errors.iter().filter(|error| !last.contains(*error)) {
             tracing::error!(error, "a file is not taken; what it said before still counts");
         }

@@ -21,6 +21,7 @@ mod ha_pairs;
 mod head_pages;
 pub(crate) mod label_sets;
 pub(crate) mod labeled;
+pub(crate) mod late;
 pub mod local;
 mod merge;
 mod metadata;

@@ -27,6 +27,7 @@ use crate::read::local::StorageReplica;
 use crate::read::sources::LocalReplica;
 use crate::read::{Admission, Querier};
 use crate::readiness::Readiness;
+use crate::ruler::RulerThread;
 use crate::tenants::cpu_quota::CpuQuotas;
 use crate::tenants::fair_budget::FairBudget;
 use crate::tenants::quota::{Quota, Usage};
@@ -64,6 +65,7 @@ pub struct Node {
     readiness: Arc<Readiness>,
     ingester: Option<Arc<Ingester>>,
     querier: Arc<Querier>,
+    ruler: RulerThread,
     actors: Actors,
     servers: Vec<Box<dyn HttpServing>>,
     thanos: Option<ThanosServer>,
@@ -154,6 +156,7 @@ impl Node {
     /// Finishes what is in flight, syncs, and stops. The node stays in its ring.
     pub async fn stop(self, grace: Duration) {
         self.readiness.stop();
+        self.ruler.stop().await;
         let edges = futures::future::join_all(self.servers.iter().map(|s| s.stop(true)));
         let thanos = futures::future::join_all(self.thanos.map(ThanosServer::stop));
         let edges = futures::future::join(edges, thanos);
@@ -261,15 +264,18 @@ impl Start {
         };
         let edges = Edges { cluster, head, blocks, lanes, replica, admission, blocking, quota };
         let ingester = self.ingester(&edges).map(Arc::new);
-        let querier = Arc::new(self.querier(&edges));
+        let querier = Arc::new(self.querier(&edges, edges.admission.clone()));
+        let ruler = self.ruler(&edges, ingester.clone());
         let actors =
             Actors::start(&services, readers.unwrap_or_default(), Some((links, own))).await?;
-        let reporter = self.reporter(&edges);
+        let reporter = self.reporter(&edges, ruler.clone());
         peer_service.report_with(reporter.clone());
         peer_service.open(peer_parts);
         // First, or a node that is ready could still refuse a request. Connections wait meanwhile.
         stop_all(early).await;
-        let servers = self.serve_http(&edges, ingester.clone(), querier.clone(), reporter)?;
+        let servers =
+            self.serve_http(&edges, ingester.clone(), querier.clone(), reporter, ruler.clone())?;
+        let ruler = ruler.start()?;
         let thanos_address = thanos.as_ref().map(|listener| listener.address);
         let thanos = thanos.map(|listener| {
             let api = StoreApi { querier: querier.clone() };
@@ -292,6 +298,7 @@ impl Start {
             readiness: self.readiness,
             ingester,
             querier,
+            ruler,
             actors,
             servers,
             thanos,

@@ -10,5 +10,8 @@ pub mod otlp_file;
 pub mod query_limits;
 pub mod quota;
 mod retention;
+pub mod rule_files;
+pub(crate) mod rule_limits;
+pub(crate) mod stored_group;
 pub mod users;
 pub mod web_config;

@@ -9,11 +9,12 @@ use cluster::Cluster;
 use node::blocks::shipping::Shipping;
 use node::config::NodeConfig;
 use node::damage::JournalDamage;
-use node::env::{Env, LoadedFiles};
+use node::env::{Alertmanager, Env, LoadedFiles};
 use node::readiness::Readiness;
 use node::run::Node;
 use node::tenants::hashrings_file::HashringsFile;
 use node::tenants::limits_file::Limits;
+use node::tenants::rule_files::RuleFiles;
 use object_store::ObjectStore;
 use parking_lot::Mutex;
 use storage::block::LocalBlocks;
@@ -139,6 +140,8 @@ pub struct Host {
     /// What tenants may send.
     pub limits: Arc<Limits>,
     pub hashrings: Arc<HashringsFile>,
+    pub rule_files: Arc<RuleFiles>,
+    pub alertmanagers: Vec<Arc<dyn Alertmanager>>,
     pub disk: Disk,
     pub key_value: kv::Store,
     pub clock: Clock,
@@ -175,6 +178,8 @@ impl Host {
             config,
             limits,
             hashrings: Arc::default(),
+            rule_files: Arc::default(),
+            alertmanagers: Vec::new(),
             disk: Disk::new(seed, trace.clone()),
             key_value: kv::Store::default(),
             clock: Clock::default(),
@@ -337,6 +342,8 @@ impl Host {
             limits: self.limits.clone(),
             hashrings: self.hashrings.clone(),
             otlp: Arc::default(),
+            rule_files: self.rule_files.clone(),
+            alertmanagers: Arc::new(self.alertmanagers.clone()),
             loaded: tokio::sync::watch::channel(LoadedFiles::default()).1,
             threads: Arc::new(Tasks { cores: self.cores, slowness: self.slowness.clone() }),
             seed,

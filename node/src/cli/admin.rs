@@ -60,13 +60,18 @@ pub(super) struct Question {
 impl Question {
     /// A question of the command with these arguments to `/api/v1/granary/<path>`.
     pub fn get(arguments: &ArgMatches, path: &[&str]) -> Result<Question, CliError> {
+        Question::below_api(arguments, &[&["granary"], path].concat())
+    }
+
+    /// The same to `/api/v1/<path>`.
+    pub fn below_api(arguments: &ArgMatches, path: &[&str]) -> Result<Question, CliError> {
         let text = arguments.get_one::<String>("node").map(String::as_str).unwrap_or_default();
         let json = arguments.get_one::<String>("output").is_some_and(|format| format == "json");
         let mut node = node_url(text)?;
         node.path_segments_mut()
             .expect("http addresses have paths")
             .pop_if_empty()
-            .extend(["api", "v1", "granary"])
+            .extend(["api", "v1"])
             .extend(path);
         let login = arguments.get_one::<String>("http.config.file").map(PathBuf::from);
         Ok(Question { node, json, post: false, login })

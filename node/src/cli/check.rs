@@ -3,11 +3,13 @@
 use storage::objstore::ObjstoreConfig;
 
 use super::node::chain;
+use crate::alertmanagers::Configured;
 use crate::config::{BucketConfig, NodeConfig};
 use crate::env::{Clients, PeerTls};
 use crate::tenants::hashrings_file::HashringsFile;
 use crate::tenants::limits_file::Limits;
 use crate::tenants::otlp_file::OtlpFile;
+use crate::tenants::rule_files::RuleFiles;
 
 /// Calls the loaders of [`crate::run_node`] in its order. Opens no connection and creates nothing.
 ///
@@ -20,6 +22,8 @@ pub(super) fn files(config: &NodeConfig) -> Result<(), String> {
     Limits::open(&config.receive.limits_file)?;
     HashringsFile::open(&config.receive)?;
     OtlpFile::open(&config.receive.otlp_file)?;
+    RuleFiles::open(config)?;
+    Configured::open(&config.rules)?;
     match &config.bucket {
         BucketConfig::Objstore(yaml) => bucket(yaml),
         BucketConfig::Absent => Ok(()),

@@ -38,7 +38,8 @@ pub fn granary() -> Command {
         .arg_required_else_help(true)
         .disable_help_subcommand(true)
         .subcommands([node(), demo(), bench(), ring(), tenant(), bucket(), status(), cluster()])
-        .subcommands([super::import::command(), pre_stop(), config(), completions(), version()])
+        .subcommands([super::rules::command(), super::import::command()])
+        .subcommands([pre_stop(), config(), completions(), version()])
 }
 
 pub(super) fn example(lines: &str) -> String {

@@ -14,9 +14,10 @@ use serde::de::IgnoredAny;
 use crate::config::read_file;
 use crate::config::yaml::{self, given, is_on, or_default};
 
+/// The configuration of an HTTP client.
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-struct File {
+pub(crate) struct HttpConfig {
     basic_auth: Option<BasicAuth>,
     authorization: Option<Authorization>,
     #[serde(deserialize_with = "given")]
@@ -30,6 +31,11 @@ struct File {
     _follow_redirects: Option<IgnoredAny>,
     #[serde(rename = "enable_http2")]
     _enable_http2: Option<IgnoredAny>,
+    #[serde(deserialize_with = "given")]
+    proxy_url: Option<String>,
+    /// Thanos tunes its connections with it.
+    #[serde(rename = "transport_config")]
+    _transport_config: Option<IgnoredAny>,
 }
 
 #[derive(Default, Deserialize)]
@@ -84,10 +90,21 @@ struct TlsConfig {
 /// # Errors
 /// What is wrong with the file.
 pub(crate) fn log_in(client: ClientBuilder, path: &Path) -> Result<ClientBuilder, String> {
-    let file: File = yaml::document(&read(path)?)?;
-    let folder = path.parent().unwrap_or(Path::new(""));
+    configure(client, &yaml::document(&read(path)?)?, path.parent().unwrap_or(Path::new("")))
+}
+
+/// The same for a section of another file, which is in `folder`.
+pub(crate) fn configure(
+    client: ClientBuilder,
+    file: &HttpConfig,
+    folder: &Path,
+) -> Result<ClientBuilder, String> {
     let mut client = with_tls(client, &file.tls_config, folder)?;
-    if let Some(authorization) = authorization(&file, folder)? {
+    if let Some(url) = &file.proxy_url {
+        client =
+            client.proxy(reqwest::Proxy::all(url).map_err(|error| format!("proxy_url: {error}"))?);
+    }
+    if let Some(authorization) = authorization(file, folder)? {
         let mut value = HeaderValue::from_str(&authorization)
             .map_err(|_| "the credentials have characters that no header can have".to_owned())?;
         value.set_sensitive(true);
@@ -137,9 +154,16 @@ fn version(name: &str) -> Result<Version, String> {
 }
 
 /// The value of the header `Authorization`.
-fn authorization(file: &File, folder: &Path) -> Result<Option<String>, String> {
+fn authorization(file: &HttpConfig, folder: &Path) -> Result<Option<String>, String> {
     let token = text("bearer_token", &file.bearer_token, &file.bearer_token_file, folder)?;
-    match (&file.basic_auth, &file.authorization, token) {
+    // The examples of Thanos have every key, with empty texts.
+    let basic = file.basic_auth.as_ref().filter(|basic| {
+        basic.username.is_some()
+            || basic.username_file.is_some()
+            || basic.password_file.is_some()
+            || basic.password.as_ref().is_some_and(|password| !password.is_empty())
+    });
+    match (basic, &file.authorization, token) {
         (None, None, token) => Ok(token.map(|token| format!("Bearer {token}"))),
         (Some(basic), None, None) => {
             let name = text("username", &basic.username, &basic.username_file, folder)?;

@@ -31,6 +31,15 @@ pub(crate) fn read_bytes(path: &Path) -> Result<Vec<u8>> {
     }
 }
 
+/// The files that a pattern like `rules/*.yml` matches, sorted. As in a shell, `*` matches no
+/// leading dot: editors and Kubernetes keep their own files under such names.
+pub(crate) fn matching(pattern: &str) -> std::result::Result<Vec<std::path::PathBuf>, String> {
+    let options = glob::MatchOptions { require_literal_leading_dot: true, ..Default::default() };
+    let options = glob::MatchOptions { case_sensitive: true, ..options };
+    let paths = glob::glob_with(pattern, options).map_err(|error| format!("{pattern}: {error}"))?;
+    paths.map(|path| path.map_err(|error| error.to_string())).collect()
+}
+
 fn from_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<Vec<u8>> {
     let (pairs, rest) = bytes.as_chunks();
     let units: Vec<u16> = pairs.iter().copied().map(unit).collect();

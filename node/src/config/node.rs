@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::error::{ConfigError, refuse};
+use super::rules::RulesConfig;
 use super::table::DefaultValue::{Computed, Text, Unset};
 use super::table::{Kind, Section, Setting, Surroundings, Values};
 use super::value::{
@@ -61,6 +62,8 @@ pub struct NodeConfig {
     pub bucket: BucketConfig,
     /// Jobs in the bucket.
     pub compact: CompactConfig,
+    /// Rules and alerts.
+    pub rules: RulesConfig,
     /// The other nodes.
     pub cluster: ClusterConfig,
     /// The query edge.
@@ -82,6 +85,8 @@ pub struct Roles {
     pub query: bool,
     /// Runs jobs in the bucket.
     pub compact: bool,
+    /// Evaluates rules.
+    pub rule: bool,
 }
 
 impl NodeConfig {
@@ -108,6 +113,7 @@ impl NodeConfig {
             store: StoreConfig::default(),
             bucket: BucketConfig::default(),
             compact: CompactConfig::default(),
+            rules: RulesConfig::default(),
             cluster: ClusterConfig::default(),
             query: QueryConfig::default(),
             log: LogConfig::default(),
@@ -124,6 +130,7 @@ impl Roles {
             ("store", self.store),
             ("query", self.query),
             ("compact", self.compact),
+            ("rule", self.rule),
         ];
         all.iter().filter(|(_, on)| *on).map(|(name, _)| (*name).to_owned()).collect()
     }
@@ -171,12 +178,13 @@ pub(super) const NODE: Section = Section {
         Setting {
             name: "role",
             kind: Kind::Names,
-            default: Text("receive,query,compact"),
+            default: Text("receive,query,compact,rule"),
             example: "query",
-            help: "What this node does: receive, query, compact.",
+            help: "What this node does: receive, query, compact, rule.",
             more: "Without receive it takes no writes and owns no shards. Every node answers \
                 queries, from the bucket too, whatever its role. store is taken and changes \
-                nothing. Without compact it leaves the jobs of --compact to other nodes.",
+                nothing. Without compact it leaves the jobs of --compact to other nodes, and \
+                without rule the rules. rule needs receive.",
             hidden: false,
             set: set_roles,
             get: |config| config.roles.names(),
@@ -413,7 +421,11 @@ fn set_roles(config: &mut NodeConfig, values: &Values<'_>) -> Result<(), ConfigE
             Role::Store => config.roles.store = true,
             Role::Query => config.roles.query = true,
             Role::Compact => config.roles.compact = true,
+            Role::Rule => config.roles.rule = true,
         }
+    }
+    if config.roles.rule && !config.roles.receive {
+        return refuse("the role rule needs the role receive: rules write their results");
     }
     Ok(())
 }
@@ -423,6 +435,7 @@ enum Role {
     Store,
     Query,
     Compact,
+    Rule,
 }
 
 fn role_names(text: &str) -> Result<Vec<Role>, Reason> {
@@ -435,8 +448,9 @@ fn role(name: &str) -> Result<Role, Reason> {
         "store" => Ok(Role::Store),
         "query" => Ok(Role::Query),
         "compact" => Ok(Role::Compact),
+        "rule" => Ok(Role::Rule),
         _ => Err(format!(
-            "names the unknown role {name:?}; known are receive, store, query, compact"
+            "names the unknown role {name:?}; known are receive, store, query, compact, rule"
         )),
     }
 }

@@ -8,13 +8,13 @@
 use super::error::{ConfigError, Origin};
 use super::layers::{Given, Inputs, Layer};
 use super::value::Reason;
-use super::{NodeConfig, bucket, cluster, compact, debug, log, node, query, receive, tsdb};
+use super::{NodeConfig, bucket, cluster, compact, debug, log, node, query, receive, rules, tsdb};
 
 /// What every environment variable of granary begins with.
 pub const ENV_PREFIX: &str = "GRANARY_";
 
 /// The table, in the order of the help. A computed default may depend on settings further up.
-pub static SECTIONS: [Section; 9] = [
+pub static SECTIONS: [Section; 10] = [
     node::NODE,
     node::LISTENERS,
     cluster::CLUSTER,
@@ -23,6 +23,7 @@ pub static SECTIONS: [Section; 9] = [
     bucket::BUCKET,
     compact::COMPACT,
     query::QUERY,
+    rules::RULES,
     log::LOG,
 ];
 
@@ -88,6 +89,12 @@ pub enum Kind {
     Labels,
     /// YAML, which may hold secrets.
     Yaml,
+    /// `[TENANT=]GLOB`, given one by one.
+    Patterns,
+    /// A URL.
+    Url,
+    /// URLs, separated by commas or given one by one.
+    Urls,
 }
 
 /// The value of a setting that is not given.
@@ -200,12 +207,15 @@ impl Kind {
             Kind::Names => "NAME,...",
             Kind::Labels => "NAME=\"VALUE\"",
             Kind::Yaml => "YAML",
+            Kind::Patterns => "[TENANT=]GLOB",
+            Kind::Url => "URL",
+            Kind::Urls => "URL,...",
         }
     }
 
     /// Whether more than one value may be given.
     pub fn is_list(self) -> bool {
-        matches!(self, Kind::HostPorts | Kind::Names | Kind::Labels)
+        matches!(self, Kind::HostPorts | Kind::Names | Kind::Labels | Kind::Patterns | Kind::Urls)
     }
 }
 

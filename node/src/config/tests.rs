@@ -91,7 +91,10 @@ fn nothing_given_is_one_node_on_loopback() {
     assert_eq!(config.receive.request_bytes_max, 16 << 20);
     assert_eq!(config.query.samples_max, 50_000_000);
     assert_eq!(config.query.replica_labels, ["receive_replica", "prometheus_replica"]);
-    assert_eq!(config.roles, Roles { receive: true, store: false, query: true, compact: true });
+    assert_eq!(
+        config.roles,
+        Roles { receive: true, store: false, query: true, compact: true, rule: true }
+    );
     assert!(config.query.partial_response && !config.query.enforce_tenancy);
 }
 

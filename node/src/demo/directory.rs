@@ -5,7 +5,7 @@ use std::io::{ErrorKind, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use super::plan::SECRET;
+use super::plan::{RULES, SECRET};
 use super::{DemoError, progress};
 
 /// Most names that are tried for a temporary directory.
@@ -45,6 +45,14 @@ impl DataDir {
 
     pub(super) fn path(&self) -> &Path {
         &self.path
+    }
+
+    /// Writes the rule file, unless the user has changed that of an earlier run.
+    pub(super) fn write_rules(&self) -> Result<(), DemoError> {
+        let path = self.path.join(RULES);
+        let written =
+            if path.exists() { Ok(()) } else { std::fs::write(&path, include_str!("rules.yml")) };
+        written.map_err(|error| DemoError::io(format!("cannot write {path:?}"), error))
     }
 
     /// Writes a new secret that only this user can read.

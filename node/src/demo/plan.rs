@@ -20,6 +20,8 @@ pub(super) const SOFT_TENANT: &str = "cluster";
 
 /// File with the secret of the nodes.
 pub(super) const SECRET: &str = "demo-secret";
+/// File with the rules of [`SOFT_TENANT`].
+pub(super) const RULES: &str = "demo-rules.yml";
 /// Six nodes share one disk, and small journal segments are prepared faster.
 const WAL_SEGMENT: &str = "8MiB";
 
@@ -201,6 +203,7 @@ fn arguments(
         format!("--receive.default-tenant-id={SOFT_TENANT}"),
         format!("--objstore.config={}", bucket(&data.join("bucket"))),
         "--objstore.shared-directory".to_owned(),
+        format!("--rule-file={}", glob::Pattern::escape(&data.join(RULES).to_string_lossy())),
     ];
     if listen.grpc != reachable(listen.grpc) {
         flags.push(format!("--cluster.advertise-address={}", reachable(listen.grpc)));

@@ -71,4 +71,5 @@ fn suggestions(text: &mut String, first: &NodePlan, fleet: &Fleet) {
     }
     line(text, &format!("  {granary} ring show{node}"));
     line(text, &format!("  {granary} tenant ls{node}"));
+    line(text, &format!("  {granary} rules ls{node}    # the same at {base}/alerts"));
 }

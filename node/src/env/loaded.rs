@@ -11,6 +11,7 @@ use crate::tenants::certificate::ends_at;
 use crate::tenants::hashrings_file::HashringsFile;
 use crate::tenants::limits_file::Limits;
 use crate::tenants::otlp_file::OtlpFile;
+use crate::tenants::rule_files::RuleFiles;
 
 /// Bytes of a short hash. A secret has 16 random bytes or more, and this much of a hash tells
 /// nothing of them.
@@ -46,6 +47,14 @@ impl LoadedFiles {
     pub(crate) fn with_routes(mut self, file: &HashringsFile) -> LoadedFiles {
         if let Some(routes) = file.routes() {
             self.hashes.insert("hashrings".to_owned(), short_hash(&routes.checksum.to_string()));
+        }
+        self
+    }
+
+    /// Adds the rule files, in the same way.
+    pub(crate) fn with_rules(mut self, files: &RuleFiles) -> LoadedFiles {
+        if let Some(groups) = files.current() {
+            self.hashes.insert("rules".to_owned(), short_hash(&groups.checksum.to_string()));
         }
         self
     }

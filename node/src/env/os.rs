@@ -95,6 +95,8 @@ pub(super) fn production(
         limits,
         hashrings: Arc::default(),
         otlp: Arc::default(),
+        rule_files: Arc::default(),
+        alertmanagers: Arc::new(Vec::new()),
         loaded,
         threads: Arc::new(OsThreads { handle }),
         seed,

@@ -15,7 +15,7 @@ const ICON: &[u8] = include_bytes!("../../../ui/dist/favicon.svg");
 
 /// Mounts the page and its files.
 pub fn configure(config: &mut web::ServiceConfig) {
-    for path in ["/graph", "/query", "/cluster", "/tenants", "/cardinality", "/blocks"] {
+    for path in ["/graph", "/query", "/cluster", "/tenants", "/cardinality", "/blocks", "/alerts"] {
         config.route(path, web::get().to(|| async { file("text/html; charset=utf-8", INDEX) }));
     }
     config

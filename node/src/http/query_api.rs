@@ -21,6 +21,8 @@ mod params;
 mod remote_read;
 mod reply;
 mod request;
+pub(crate) mod rules;
+pub(crate) mod rules_config;
 mod status;
 
 /// The API, shared by all workers of the HTTP port.
@@ -58,12 +60,12 @@ pub fn configure(config: &mut web::ServiceConfig) {
         .service(web::resource("/format_query").get(language::format).post(language::format))
         .service(web::resource("/parse_query").get(language::tree).post(language::tree))
         .route("/read", web::post().to(remote_read::read))
-        .route("/rules", web::get().to(status::no_rules))
-        .route("/alerts", web::get().to(status::no_alerts))
+        .route("/rules", web::get().to(rules::groups))
+        .route("/alerts", web::get().to(rules::alerts))
         .route("/targets", web::get().to(status::no_targets))
         .route("/targets/metadata", web::get().to(status::no_target_metadata))
         .route("/scrape_pools", web::get().to(status::no_scrape_pools))
-        .route("/alertmanagers", web::get().to(status::no_alertmanagers))
+        .route("/alertmanagers", web::get().to(rules::alertmanagers))
         .route("/stores", web::get().to(status::stores))
         .route("/status/buildinfo", web::get().to(status::build_info))
         .route("/status/runtimeinfo", web::get().to(status::runtime_info))

@@ -9,7 +9,8 @@ use futures::future::join_all;
 use journal::Blocking;
 use proto::rpc::peer_client::PeerClient;
 use proto::rpc::{
-    BlocksResponse, LocalBlock, ReportRequest, TenantBlocks, TenantUsage, UsageResponse,
+    BlocksResponse, LocalBlock, ReportRequest, RulesResponse, TenantBlocks, TenantUsage,
+    UsageResponse,
 };
 use proto::{NodeId, TenantName};
 use storage::block::LocalBlocks;
@@ -26,6 +27,9 @@ use crate::read::TenantScope;
 /// Time limit for the report of a peer.
 const PEER_DEADLINE: Duration = Duration::from_secs(2);
 
+/// Gives the rule groups of some tenants that this node evaluates, as JSON.
+type GroupsOf = Box<dyn Fn(&TenantScope) -> Vec<u8> + Send + Sync>;
+
 /// Makes this node's reports, and asks for those of the others.
 pub(crate) struct Reporter {
     pub cluster: Cluster,
@@ -33,6 +37,7 @@ pub(crate) struct Reporter {
     pub local: Arc<LocalBlocks>,
     /// The local blocks that wait for their upload; `None` without a bucket.
     pub waiting: Box<dyn Fn() -> Option<Vec<Ulid>> + Send + Sync>,
+    pub groups: GroupsOf,
     pub metrics: Arc<Metrics>,
     pub blocking: Blocking,
     /// The external label that names a block's tenant.
@@ -58,6 +63,20 @@ impl Reporter {
     ) -> Gathered<BlocksResponse> {
         let own = self.blocks(scope.clone());
         self.gather(scope, own, |mut client, asked| async move { client.blocks(asked).await }).await
+    }
+
+    pub(crate) async fn gather_rules(
+        self: &Arc<Self>,
+        scope: &TenantScope,
+    ) -> Gathered<RulesResponse> {
+        let own = self.rules(scope.clone());
+        self.gather(scope, own, |mut client, asked| async move { client.rules(asked).await }).await
+    }
+
+    /// `None` if the node is stopping.
+    pub(super) async fn rules(self: &Arc<Self>, scope: TenantScope) -> Option<RulesResponse> {
+        let reporter = self.clone();
+        self.blocking.run(move || RulesResponse { groups: (reporter.groups)(&scope).into() }).await
     }
 
     /// Asks only live nodes, so that dead ones cost no time. Without a lease no other is known to

@@ -10,7 +10,8 @@ use proto::rpc::peer_server::Peer;
 use proto::rpc::{
     AppendOutcome, AppendRequest, AppendResponse, BlocksResponse, Conflict, HeadSeriesRequest,
     HeadSeriesResponse, LabelsRequest, LabelsResponse, MetadataRequest, MetadataResponse,
-    ReportRequest, SelectRequest, SelectResponse, TenantsRequest, TenantsResponse, UsageResponse,
+    ReportRequest, RulesResponse, SelectRequest, SelectResponse, TenantsRequest, TenantsResponse,
+    UsageResponse,
 };
 use proto::{SampleBatch, TenantName};
 use tokio::sync::SetOnce;
@@ -236,6 +237,16 @@ impl Peer for PeerService {
         let request = request.into_inner();
         self.check(request.header.as_ref())?;
         let report = self.reporter()?.blocks(scope_of(&request)).await;
+        report.map(Response::new).ok_or_else(|| Status::unavailable("this node is stopping"))
+    }
+
+    async fn rules(
+        &self,
+        request: Request<ReportRequest>,
+    ) -> Result<Response<RulesResponse>, Status> {
+        let request = request.into_inner();
+        self.check(request.header.as_ref())?;
+        let report = self.reporter()?.rules(scope_of(&request)).await;
         report.map(Response::new).ok_or_else(|| Status::unavailable("this node is stopping"))
     }
 

@@ -102,6 +102,15 @@ impl Admission {
         }
     }
 
+    /// Lets the queries of rules in, so many at the same time: dashboards cannot delay them.
+    pub(crate) fn of_rules(&self, slots: u64) -> Admission {
+        Admission {
+            slots: FairBudget::new(slots),
+            throttled: Throttled::among(slots),
+            ..self.clone()
+        }
+    }
+
     /// Waits for a slot for a read that may hold so many bytes. `places` are given back with it.
     pub async fn enter(
         &self,

@@ -241,7 +241,7 @@ fn may_expand(text: &str) -> bool {
         || text.split('{').skip(1).any(is_count)
 }
 
-fn prepare_error(error: QueryError) -> QuerierError {
+pub(super) fn prepare_error(error: QueryError) -> QuerierError {
     match error {
         QueryError::Parse(_) | QueryError::BadData(_) => QuerierError::Invalid(error.to_string()),
         QueryError::Execution(_)

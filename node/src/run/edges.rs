@@ -13,7 +13,8 @@ use crate::blocks::Blocks;
 use crate::error::NodeError;
 use crate::http::admin::AdminEdge;
 use crate::http::overview::OverviewEdge;
-use crate::http::query_api::QueryApi;
+use crate::http::query_api::rules::RulesApi;
+use crate::http::query_api::{QueryApi, rules_config};
 use crate::http::serving::{HttpApp, HttpServing};
 use crate::http::{admin, assets, otlp, overview, query_api, receive, starting};
 use crate::metrics::ShownLimits;
@@ -21,6 +22,7 @@ use crate::peer::replicas::ClusterReplicas;
 use crate::peer::reports::Reporter;
 use crate::read::sources::LocalReplica;
 use crate::read::{Admission, Querier};
+use crate::ruler::Ruler;
 use crate::server::prefix::Prefixes;
 use crate::tenants::fair_budget::FairBudget;
 use crate::tenants::limits::TenantLimits;
@@ -88,8 +90,11 @@ impl Start {
         ingester: Option<Arc<Ingester>>,
         querier: Arc<Querier>,
         reporter: Arc<Reporter>,
+        ruler: Arc<Ruler>,
     ) -> Result<Vec<Box<dyn HttpServing>>, NodeError> {
         let query = web::Data::new(QueryApi::over(querier));
+        let default_tenant = self.config.receive.default_tenant.clone();
+        let rules = web::Data::new(RulesApi { ruler, reporter: reporter.clone(), default_tenant });
         let admin_edge = web::Data::new(self.admin_edge(edges));
         let overview = web::Data::new(OverviewEdge::new(
             reporter,
@@ -103,6 +108,8 @@ impl Start {
                 .app_data(query.clone())
                 .app_data(admin_edge.clone())
                 .app_data(overview.clone())
+                .app_data(rules.clone())
+                .configure(rules_config::configure)
                 .configure(admin::configure)
                 .configure(overview::configure)
                 .configure(assets::configure)
@@ -133,13 +140,14 @@ impl Start {
         }));
     }
 
-    pub(super) fn reporter(&self, edges: &Edges) -> Arc<Reporter> {
+    pub(super) fn reporter(&self, edges: &Edges, ruler: Arc<Ruler>) -> Arc<Reporter> {
         let shipping = edges.blocks.shipping().cloned();
         Arc::new(Reporter {
             cluster: edges.cluster.clone(),
             head: edges.head.clone(),
             local: edges.blocks.local().clone(),
             waiting: Box::new(move || Some(shipping.as_ref()?.waiting())),
+            groups: Box::new(move |scope| ruler.report_groups(scope)),
             metrics: self.metrics.clone(),
             blocking: edges.blocking.clone(),
             tenant_label: self.config.receive.tenant_label.clone(),

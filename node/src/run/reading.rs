@@ -1,4 +1,4 @@
-//! Puts together the entry for queries and its sources.
+//! Puts together the entries for queries and rules, and their sources.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicI64;
@@ -10,10 +10,22 @@ use crate::read::peers::PeerReplicas;
 use crate::read::sources::{BucketReader, ClusterViews};
 use crate::read::stored::StoredBlocks;
 use crate::read::views::QueryClock;
-use crate::read::{Querier, QueryParts, Sources};
+use crate::read::{Admission, Querier, QueryParts, Sources};
+use crate::ruler::{self, Ruler, RulerParts};
+use crate::write::Ingester;
 
 impl Start {
-    pub(super) fn querier(&self, edges: &Edges) -> Querier {
+    pub(super) fn ruler(&self, edges: &Edges, ingester: Option<Arc<Ingester>>) -> Arc<Ruler> {
+        let parts = RulerParts {
+            cluster: edges.cluster.clone(),
+            querier: self.querier(edges, edges.admission.of_rules(ruler::slots(&self.config))),
+            ingester,
+            readiness: self.readiness.clone(),
+        };
+        Ruler::new(&self.config, &self.env, parts)
+    }
+
+    pub(super) fn querier(&self, edges: &Edges, admission: Admission) -> Querier {
         Querier::new(QueryParts {
             sources: self.sources(edges),
             clock: Arc::new(QueryClock {
@@ -24,7 +36,7 @@ impl Start {
             tenant_label: self.config.receive.tenant_label.clone(),
             tenant_header: self.config.receive.tenant_header.clone(),
             settings: self.config.query.clone(),
-            admission: edges.admission.clone(),
+            admission,
             limits: self.env.limits.clone(),
             metrics: self.metrics.clone(),
             workers: self.env.threads.workers(),

@@ -13,6 +13,9 @@ pub(crate) const RECEIVE: &str = "receive";
 pub(crate) const OTLP_PATHS: [&str; 4] =
     ["/api/v1/otlp/v1/metrics", "/api/v1/otlp", "/otlp/v1/metrics", "/v1/metrics"];
 
+/// Where Mimir takes rules.
+pub(crate) const RULES_PATHS: [&str; 2] = ["/config/v1/rules*", "/prometheus/config/v1/rules*"];
+
 /// What a request needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Need {
@@ -22,6 +25,8 @@ pub(super) enum Need {
     Write,
     /// To read those of its own tenants.
     Read,
+    /// To see the rules of its own tenants. The handler checks who may change them.
+    Rules,
     /// To see its own tenants, or all of them as an administrator.
     Tenants,
     /// To see the whole cluster: all tenants, or administration.
@@ -42,6 +47,7 @@ const ENDPOINTS: &[(&str, Need)] = &[
     ("/tenants", Need::Nothing),
     ("/cardinality", Need::Nothing),
     ("/blocks", Need::Nothing),
+    ("/alerts", Need::Nothing),
     ("/assets/*", Need::Nothing),
     ("/api/v1/receive", Need::Write),
     ("/api/v1/write", Need::Write),
@@ -68,6 +74,8 @@ const ENDPOINTS: &[(&str, Need)] = &[
     ("/api/v1/scrape_pools", Need::Read),
     ("/api/v1/alertmanagers", Need::Read),
     ("/api/v1/status/*", Need::Read),
+    (RULES_PATHS[0], Need::Rules),
+    (RULES_PATHS[1], Need::Rules),
     ("/api/v1/granary/tenants", Need::Tenants),
     ("/api/v1/granary/usage", Need::Tenants),
     ("/api/v1/granary/blocks", Need::Tenants),
@@ -90,6 +98,7 @@ impl Need {
             Need::Nothing => true,
             Need::Write => caller.may(Permission::Write),
             Need::Read => caller.may(Permission::Read),
+            Need::Rules => caller.may(Permission::Rules) || caller.may(Permission::Read),
             Need::Tenants => is_admin || caller.may(Permission::Read),
             Need::Cluster => {
                 is_admin || caller.may(Permission::Read) && caller.tenants == Tenants::All
@@ -98,10 +107,15 @@ impl Need {
         }
     }
 
+    pub(super) fn is_change(self, method: &Method) -> bool {
+        matches!(self, Need::Admin | Need::Rules) && method != Method::GET
+    }
+
     pub(super) fn words(self) -> &'static str {
         match self {
             Need::Write => "write",
             Need::Read | Need::Tenants => "read",
+            Need::Rules => "see or change rules",
             Need::Cluster => "see the whole cluster",
             Need::Nothing | Need::Admin => "administrate the cluster",
         }
@@ -125,6 +139,7 @@ pub(crate) fn handler_of(method: &Method, path: &str) -> &'static str {
         Some(("/metrics", _)) => "metrics",
         Some(("/-/healthy" | "/-/ready", _)) => "health",
         Some((_, Need::Nothing)) => "page",
+        Some((_, Need::Rules)) => "rules_config",
         _ if path.starts_with("/api/v1/granary/") => "admin",
         Some((known, Need::Read | Need::Cluster)) => known.trim_start_matches("/api/v1/"),
         Some((_, Need::Write | Need::Tenants | Need::Admin)) | None => "other",

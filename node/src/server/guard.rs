@@ -110,7 +110,8 @@ impl Guard {
                 return Ok(request.into_response(response).map_into_right_body());
             }
         };
-        let change = (need == Need::Admin && request.method() != Method::GET)
+        let change = need
+            .is_change(request.method())
             .then(|| (request.method().clone(), request.uri().clone(), request.peer_addr()));
         let user = caller.name.clone();
         if let Some((method, uri, address)) = &change {
@@ -178,7 +179,7 @@ impl Guard {
             return Ok(());
         }
         let host = headers.get(HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
-        let is_change = need == Need::Admin && method != Method::GET;
+        let is_change = need.is_change(method);
         if let Some(origin) = headers.get(ORIGIN).filter(|_| is_change) {
             let origin = origin.to_str().unwrap_or_default();
             let of_origin = origin.split_once("://").map(|(_, host)| host);

@@ -14,6 +14,7 @@ use storage::bucket::compaction::{Retention, Retentions};
 use super::limits::{LABEL_LIMITS, LabelLimits, TenantLimits};
 use super::query_limits::QueryLimits;
 use super::retention::{RetentionSection, TenantRetentions};
+use super::rule_limits::{RuleLimits, RulesSection};
 use crate::config::read_file;
 use crate::config::yaml::{self, by_name, count, or_default};
 
@@ -38,6 +39,7 @@ struct Table {
     read_default: QueryLimits,
     read_tenants: BTreeMap<TenantName, QueryLimits>,
     retentions: TenantRetentions,
+    rules: RulesSection,
 }
 
 #[derive(Default, Deserialize)]
@@ -49,6 +51,8 @@ struct File {
     read: ReadLimits,
     #[serde(deserialize_with = "or_default")]
     retention: RetentionSection,
+    #[serde(deserialize_with = "or_default")]
+    rules: RulesSection,
 }
 
 #[derive(Default, Deserialize)]
@@ -241,6 +245,11 @@ impl Limits {
         self.current.read().retentions.checksum(default)
     }
 
+    /// The limits of a tenant's rules.
+    pub(crate) fn of_rules(&self, tenant: &TenantName) -> RuleLimits {
+        self.current.read().rules.of(tenant)
+    }
+
     /// The limits of a tenant's queries.
     pub fn of_queries(&self, tenant: &TenantName) -> QueryLimits {
         let current = self.current.read();
@@ -281,7 +290,9 @@ fn parse(text: String) -> Result<Table, String> {
     }
     let max_tenants = global.max_tenants;
     let retentions = file.retention.parse()?;
-    Ok(Table { text, max_tenants, default, tenants, read_default, read_tenants, retentions })
+    let rules = file.rules;
+    rules.check()?;
+    Ok(Table { text, max_tenants, default, tenants, read_default, read_tenants, retentions, rules })
 }
 
 #[cfg(test)]

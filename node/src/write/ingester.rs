@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use futures::{Stream, StreamExt};
-use proto::TenantName;
+use proto::{Labels, TenantName};
 use tokio::time::{Duration, Instant, timeout_at};
 
 use super::alias::Aliases;
@@ -85,8 +85,22 @@ impl Ingester {
         fill: impl FnOnce(&mut RequestBuilder<'_>) -> Result<(), WriteError>,
     ) -> Result<WriteOutcome, WriteError> {
         let deadline = Instant::now() + BODY_DEADLINE;
-        let written = async { self.commit(tenant, self.accepted()?, deadline, fill).await };
+        let written = async { self.commit(tenant, self.accepted()?, deadline, false, fill).await };
         written.await.inspect_err(|error| self.metrics.count_failed_write(tenant, error))
+    }
+
+    /// Writes a sample that the cluster itself needs, whatever the limits of the tenant say.
+    pub(crate) async fn write_exempt(
+        &self,
+        tenant: &TenantName,
+        labels: &Labels,
+        sample: (i64, f64),
+    ) -> Result<WriteOutcome, WriteError> {
+        let deadline = Instant::now() + BODY_DEADLINE;
+        self.commit(tenant, self.accepted()?, deadline, true, |builder| {
+            builder.series(labels, &[sample])
+        })
+        .await
     }
 
     /// Reads a body within the memory budget, and writes the series that `decode` finds in it.
@@ -113,7 +127,7 @@ impl Ingester {
         let deadline = Instant::now() + BODY_DEADLINE;
         let read = timeout_at(deadline, self.read(tenant, length, chunks)).await;
         let (body, permit) = read.map_err(|_| WriteError::SlowBody)??;
-        self.commit(tenant, accepted, deadline, move |builder| {
+        self.commit(tenant, accepted, deadline, false, move |builder| {
             // Body and permit are freed here, before the wait for the replicas.
             let _permit = permit;
             decode(builder, &body)
@@ -135,9 +149,10 @@ impl Ingester {
         tenant: &TenantName,
         accepted: AcceptedTime,
         deadline: Instant,
+        is_exempt: bool,
         fill: impl FnOnce(&mut RequestBuilder<'_>) -> Result<(), WriteError>,
     ) -> Result<WriteOutcome, WriteError> {
-        let limits = self.quota.limits_of(tenant);
+        let limits = if is_exempt { TenantLimits::default() } else { self.quota.limits_of(tenant) };
         if !self.quota.wait_for_turn(tenant, &limits).await {
             return Err(too_fast(tenant, &limits));
         }
@@ -153,6 +168,7 @@ impl Ingester {
             histogram_bytes_max: self.decoded_bytes_max,
         };
         let mut builder = RequestBuilder::new(self, tenant, rules);
+        builder.request.is_exempt = is_exempt;
         fill(&mut builder)?;
         let Built { request, permit, metadata } = builder.finish()?;
         let Deferred { histograms, exemplars } = request.deferred;

@@ -134,6 +134,13 @@ impl Rejections {
         }
     }
 
+    /// Why samples were rejected, unless they only met another value.
+    pub(crate) fn loss(&self) -> Option<&str> {
+        let lost = self.by_reason.iter().find(|rejected| rejected.reason != "conflict");
+        let first = lost.map(|lost| &lost.text).or(self.named.first());
+        first.filter(|_| self.count > self.conflicts).map(String::as_str)
+    }
+
     /// Whether no sample was rejected.
     pub fn is_empty(&self) -> bool {
         self.count == 0

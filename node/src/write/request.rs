@@ -77,6 +77,8 @@ pub struct Request {
     exemplars_kept_max: u64,
     /// What must be sent again when all nodes are updated.
     pub(super) deferred: Deferred,
+    /// Whether the limits of its tenant on series and rate do not count.
+    pub(super) is_exempt: bool,
     /// Metadata of the request.
     pub metadata: Vec<MetadataEntry>,
     /// Samples and metadata that can never be accepted; they are in no column.
@@ -200,6 +202,7 @@ impl Request {
             exemplar_bytes: 0,
             exemplars_kept_max: 0,
             deferred: Deferred::default(),
+            is_exempt: false,
             metadata: Vec::new(),
             rejections: Rejections::default(),
         }

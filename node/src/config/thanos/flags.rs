@@ -7,8 +7,14 @@ pub(super) const SAME: &[(&str, &str)] = &[
         "log.level log.format http-grace-period objstore.config objstore.config-file tsdb.path \
          tsdb.retention receive.tenant-header receive.default-tenant-id \
          receive.tenant-label-name query.timeout query.max-concurrent query.lookback-delta \
-         query.default-evaluation-interval query.auto-downsampling query.partial-response",
+         query.default-evaluation-interval query.auto-downsampling query.partial-response \
+         alert.query-url eval-interval alertmanagers.url",
         "none",
+    ),
+    ("rule-file", "the rules see one tenant: the default one, or that of TENANT=GLOB"),
+    (
+        "alertmanagers.config alertmanagers.config-file",
+        "without file_sd_configs, and always by the API v2: docs/how-to/rules-and-alerts.md",
     ),
     (
         "http-address remote-write.address",
@@ -180,10 +186,31 @@ pub(super) const FLAGS: &[(&str, &str)] = &[
     (
         "rule rule-strict target metadata exemplar rule.partial-response \
          target.partial-response metric-metadata.partial-response exemplar.partial-response \
-         status.partial-response alert.query-url",
+         status.partial-response",
         "leave it out: granary asks no other servers for rules, alerts, targets, metadata or \
          exemplars",
     ),
+    (
+        "query query.config query.config-file query.sd-files query.sd-interval \
+         query.sd-dns-interval query.http-method grpc-query-endpoint remote-write.config \
+         remote-write.config-file",
+        "not needed: rules read and write the series of their tenant in the cluster",
+    ),
+    (
+        "alert.label-drop alert.relabel-config alert.relabel-config-file",
+        "use alert_relabel_configs in --alertmanagers.config-file",
+    ),
+    ("alertmanagers.send-timeout", "use timeout in --alertmanagers.config-file"),
+    (
+        "resend-delay alertmanagers.sd-dns-interval alert.query-template",
+        "leave it out: alerts are repeated each minute, names are looked up every 30 s, and links \
+         go to the page",
+    ),
+    (
+        "for-outage-tolerance for-grace-period restore-ignored-label rule-concurrent-evaluation",
+        "not needed: a group goes on where it stopped, with the state that it had",
+    ),
+    ("rule-query-offset", "not needed: rules wait for late samples. A group may have query_offset"),
     ("store.response-timeout", "use --query.timeout"),
     ("store.limits.request-samples store.grpc.series-sample-limit", "use --query.max-samples"),
     (

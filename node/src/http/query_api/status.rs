@@ -12,16 +12,6 @@ fn data(value: &Value) -> HttpResponse {
     respond(found(value, BTreeSet::new()))
 }
 
-/// There are no rules.
-pub async fn no_rules() -> HttpResponse {
-    data(&json!({"groups": []}))
-}
-
-/// There are no alerts.
-pub async fn no_alerts() -> HttpResponse {
-    data(&json!({"alerts": []}))
-}
-
 /// Nothing is scraped.
 pub async fn no_targets() -> HttpResponse {
     data(&json!({"activeTargets": [], "droppedTargets": [], "droppedTargetCounts": {}}))
@@ -37,22 +27,16 @@ pub async fn no_scrape_pools() -> HttpResponse {
     data(&json!({"scrapePools": []}))
 }
 
-/// There are no alerts to be sent.
-pub async fn no_alertmanagers() -> HttpResponse {
-    data(&json!({"activeAlertmanagers": [], "droppedAlertmanagers": []}))
-}
-
 /// The replay is done: until then `http/starting.rs` answers.
 pub async fn replayed() -> HttpResponse {
     data(&json!({"min": 0, "max": 0, "current": 0, "state": "done"}))
 }
 
-/// Version and origin. There is no `features`: with it Grafana would take granary for another
-/// product.
+/// Version and origin. By `features` Grafana knows that it may change rules.
 pub async fn build_info() -> HttpResponse {
     data(&json!({
         "version": env!("CARGO_PKG_VERSION"), "revision": "", "branch": "", "buildUser": "",
-        "buildDate": "", "goVersion": "",
+        "buildDate": "", "goVersion": "", "features": {"ruler_config_api": "true"},
     }))
 }
 

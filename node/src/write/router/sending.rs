@@ -86,7 +86,7 @@ async fn introduce(
         }
     }
     let ring = &attempt.view.ring;
-    for (found, beyond_quota) in [(new, false), (copies, true)] {
+    for (found, beyond_quota) in [(new, attempt.request.is_exempt), (copies, true)] {
         if found.is_empty() {
             continue;
         }

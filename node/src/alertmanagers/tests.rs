@@ -1,0 +1,86 @@
+//! The configuration of Alertmanagers. No test opens a connection.
+
+use super::*;
+
+/// Knows one name, with two addresses.
+#[derive(Debug)]
+struct Dns;
+
+#[async_trait]
+impl Dial for Dns {
+    fn channel(&self, _: &str) -> cluster::Result<cluster::Channel> {
+        unreachable!("no test connects")
+    }
+
+    async fn resolve(&self, seed: Seed<'_>) -> Result<BTreeSet<String>, String> {
+        match seed {
+            Seed::Addresses("am:9093") => {
+                Ok(["127.0.0.1:9093".to_owned(), "[::1]:9093".to_owned()].into())
+            }
+            _ => Err("no such name".to_owned()),
+        }
+    }
+}
+
+async fn found(yaml: &str, urls: &[&str]) -> Result<Vec<Arc<dyn Alertmanager>>, String> {
+    let alertmanager_urls = urls.iter().map(|url| (*url).to_owned()).collect();
+    let config =
+        RulesConfig { alertmanagers: yaml.to_owned(), alertmanager_urls, ..RulesConfig::default() };
+    Ok(Configured::open(&config)?.find(&Dns).await)
+}
+
+#[tokio::test]
+async fn names_become_urls_without_passwords() {
+    let urls = ["dns+http://am", "https://u:secret@one/prefix/", "dns+http://gone:1"];
+    let all = found("", &urls).await.unwrap();
+    assert_eq!(
+        all.iter().map(|one| one.url().trim_end_matches("/api/v2/alerts")).collect::<Vec<_>>(),
+        ["http://127.0.0.1:9093", "http://[::1]:9093", "https://one/prefix", "http://gone:1"]
+    );
+}
+
+#[tokio::test]
+async fn a_file_with_all_keys_empty_works_and_mistakes_are_named() {
+    let yaml = "alertmanagers:
+- http_config:
+    basic_auth: {username: '', password: '', password_file: ''}
+    bearer_token: ''
+    proxy_url: ''
+    tls_config: {ca_file: '', server_name: '', insecure_skip_verify: false}
+  static_configs: ['dns+am:9093']
+  file_sd_configs: []
+  scheme: https
+  path_prefix: /x
+  timeout: 10s
+  api_version: v1
+  tenants: [a]";
+    let all = found(yaml, &[]).await.unwrap();
+    assert_eq!(all[0].url(), "https://127.0.0.1:9093/x/api/v2/alerts");
+    assert_eq!(
+        ["a", "b"].map(|name| all[0].serves(&TenantName::new(name).unwrap())),
+        [true, false]
+    );
+    for (entry, named) in [
+        ("static_configs: ['http://am:9093']", "HOST:PORT"),
+        ("file_sd_configs: [{files: [a]}]", "file_sd_configs"),
+        ("static_configs: [am], alert_relabel_configs: [{regex: '('}]", "alert_relabel_configs"),
+        ("static_configs: [am], alert_relabel_configs: [{action: hashmod}]", "hashmod"),
+    ] {
+        let error = found(&format!("alertmanagers: [{{{entry}}}]"), &[]).await.err().unwrap();
+        assert!(error.contains(named), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn alerts_are_relabelled_in_order() {
+    let yaml = "alertmanagers:
+- static_configs: [am]
+  alert_relabel_configs:
+  - {source_labels: [severity], regex: none, action: drop}
+  - {source_labels: [tenant_id, severity], regex: '(.*);(.*)', target_label: to, replacement: $2@$1}
+  - {regex: tenant.*, action: labeldrop}";
+    let alerts = ["none", "page"]
+        .map(|of| Labels::from_pairs([("severity", of), ("tenant_id", "a")]).unwrap());
+    let expected = Labels::from_pairs([("severity", "page"), ("to", "page@a")]).ok();
+    assert_eq!(found(yaml, &[]).await.unwrap()[0].relabel(alerts.into()), [None, expected]);
+}

@@ -1,0 +1,96 @@
+//! `granary rules ls`.
+
+use std::collections::BTreeMap;
+
+use clap::{Arg, ArgMatches, Command};
+use serde::Deserialize;
+
+use crate::cli::CliError;
+use crate::cli::admin::Question;
+use crate::cli::command::{asks_a_node, example};
+use crate::cli::grid::{Grid, printable};
+
+#[derive(Deserialize)]
+struct Answer {
+    data: Data,
+    #[serde(default)]
+    warnings: Vec<String>,
+}
+
+#[derive(Deserialize)]
+struct Data {
+    groups: Vec<Group>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Group {
+    tenant: String,
+    file: String,
+    name: String,
+    evaluator: String,
+    last_evaluation: String,
+    data_lag: f64,
+    late_labels: BTreeMap<String, String>,
+    waits_for: String,
+    rules: Vec<Rule>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Rule {
+    name: String,
+    state: String,
+    last_error: String,
+}
+
+pub(super) fn command() -> Command {
+    asks_a_node(Command::new("ls"))
+        .about("List the groups with their evaluators, errors and late senders")
+        .arg(Arg::new("tenant").long("tenant").value_name("NAME").help("Only those of this tenant"))
+        .after_long_help(example("  granary rules ls --tenant=team-a"))
+}
+
+pub(super) fn text_of(arguments: &ArgMatches) -> Result<String, CliError> {
+    let mut question = Question::below_api(arguments, &["rules"])?.with("exclude_alerts", "true");
+    if let Some(tenant) = arguments.get_one::<String>("tenant") {
+        question = question.with("tenant", tenant);
+    }
+    question.ask(table)
+}
+
+fn table(answer: &Answer) -> String {
+    if answer.data.groups.is_empty() {
+        return "no rules\n".to_owned();
+    }
+    let mut grid =
+        Grid::new(&["TENANT", "GROUP", "RULES", "FIRING", "EVALUATOR", "LAST", "NAMESPACE"]);
+    let mut remarks = answer.warnings.clone();
+    for group in &answer.data.groups {
+        let Group { tenant, name, rules, .. } = group;
+        let firing = rules.iter().filter(|rule| rule.state == "firing").count();
+        let last = Some(&group.last_evaluation).filter(|time| !time.starts_with("0001"));
+        grid.row(vec![
+            tenant.clone(),
+            name.clone(),
+            rules.len().to_string(),
+            firing.to_string(),
+            group.evaluator.clone(),
+            last.cloned().unwrap_or_default(),
+            group.file.clone(),
+        ]);
+        remarks.extend(troubles(group).map(|trouble| format!("{tenant}, {name}: {trouble}")));
+    }
+    grid.render() + &remarks.iter().map(|remark| printable(remark) + "\n").collect::<String>()
+}
+
+fn troubles(group: &Group) -> impl Iterator<Item = String> {
+    let waits = (!group.waits_for.is_empty()).then(|| format!("waits: {}", group.waits_for));
+    let late = (group.data_lag > 0.0)
+        .then(|| format!("{} s of data were missing for {:?}", group.data_lag, group.late_labels));
+    let failed = group.rules.iter().filter(|rule| !rule.last_error.is_empty());
+    waits
+        .into_iter()
+        .chain(late)
+        .chain(failed.map(|rule| format!("{}: {}", rule.name, rule.last_error)))
+}

@@ -1,0 +1,189 @@
+//! `rules`, `alerts` and `alertmanagers`. Any node asks the evaluators.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use actix_web::{HttpRequest, HttpResponse, web};
+use proto::Matcher;
+use serde::Serialize;
+use serde_json::json;
+
+use super::QueryApi;
+use super::params::{Params, invalid, parse_selectors};
+use super::reply::{ApiError, found, json_body, respond, written};
+use crate::peer::reports::Reporter;
+use crate::ruler::Ruler;
+use crate::ruler::status::{GroupStatus, RuleKind, RuleStatus};
+
+const NO_EVALUATOR: &str =
+    "no node evaluates rules now: one needs to be ready, and to have the role rule";
+
+/// The rules of a node, for the HTTP port. Without it there are none.
+pub(crate) struct RulesApi {
+    pub ruler: Arc<Ruler>,
+    pub reporter: Arc<Reporter>,
+    /// Tenant of a change that names none, where nobody has to log in.
+    pub default_tenant: proto::TenantName,
+}
+
+type Api = Option<web::Data<RulesApi>>;
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Page {
+    groups: Vec<GroupStatus>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    group_next_token: Option<String>,
+}
+
+/// `rules`
+pub(super) async fn groups(
+    request: HttpRequest,
+    api: web::Data<QueryApi>,
+    rules: Api,
+) -> HttpResponse {
+    respond(api.with_groups(&request, rules, page).await)
+}
+
+/// `alerts`
+pub(super) async fn alerts(
+    request: HttpRequest,
+    api: web::Data<QueryApi>,
+    rules: Api,
+) -> HttpResponse {
+    let answer = api.with_groups(&request, rules, |groups, _| {
+        let rules = groups.into_iter().flat_map(|group| group.rules);
+        let alerts = rules.flat_map(|rule| match rule.kind {
+            RuleKind::Alerting { alerts, .. } => alerts.unwrap_or_default(),
+            RuleKind::Recording => Vec::new(),
+        });
+        Ok(std::collections::BTreeMap::from([("alerts", alerts.collect::<Vec<_>>())]))
+    });
+    respond(answer.await)
+}
+
+/// `alertmanagers`: those that this node knows.
+pub(super) async fn alertmanagers(
+    request: HttpRequest,
+    api: web::Data<QueryApi>,
+    rules: Api,
+) -> HttpResponse {
+    let options = Params::of(&request, &[]).and_then(|params| api.options(&request, &params));
+    respond(options.and_then(|options| {
+        let urls = rules.iter().flat_map(|rules| rules.ruler.alertmanager_urls(&options.scope));
+        let active: Vec<_> = urls.map(|url| json!({"url": url})).collect();
+        found(&json!({"activeAlertmanagers": active, "droppedAlertmanagers": []}), BTreeSet::new())
+    }))
+}
+
+impl QueryApi {
+    async fn with_groups<T: Serialize>(
+        &self,
+        request: &HttpRequest,
+        rules: Api,
+        answer: impl FnOnce(Vec<GroupStatus>, &Params) -> Result<T, ApiError> + Send + 'static,
+    ) -> Result<HttpResponse, ApiError> {
+        let params = Params::of(request, &[])?;
+        let options = self.options(request, &params)?;
+        let scope = options.scope.clone();
+        let state = rules.as_ref().map(|rules| rules.reporter.cluster.state());
+        let Some((rules, state)) = rules.zip(state.filter(|state| !state.rules.tenants.is_empty()))
+        else {
+            return found(&answer(Vec::new(), &params)?, BTreeSet::new());
+        };
+        // The slot bounds how many such answers are in memory.
+        let running = self.querier.admit(options).await?;
+        let reports = rules.reporter.gather_rules(&scope).await.reports;
+        let ruler = rules.ruler.clone();
+        let body = running.compute(move || {
+            let groups =
+                ruler.merge_reports(&state, &scope, reports.iter().map(|(_, of)| &of.groups[..]));
+            let warning = match groups.iter().filter(|group| group.evaluator.is_empty()).count() {
+                0 => None,
+                _ if state.rules.evaluators.nodes.is_empty() => Some(NO_EVALUATOR.to_owned()),
+                count => Some(format!("{count} groups move, or their evaluator did not answer")),
+            };
+            written(&answer(groups, &params)?, warning.into_iter().collect())
+        });
+        body.await?.map(json_body)
+    }
+}
+
+fn page(mut groups: Vec<GroupStatus>, params: &Params) -> Result<Page, ApiError> {
+    let filter = Filter::of(params)?;
+    let limit = params.number("group_limit")?.map(|limit| usize::try_from(limit).unwrap_or(0));
+    if limit == Some(0) {
+        return Err(invalid("group_limit", "it must be greater than 0"));
+    }
+    if let Some(token) = params.get("group_next_token") {
+        let at =
+            groups.iter().position(|group| token_of(group) == token).filter(|_| limit.is_some());
+        let why = "it needs group_limit, and its group must still be there";
+        groups.drain(..at.ok_or_else(|| invalid("group_next_token", why))?);
+    }
+    groups.retain_mut(|group| filter.apply(group));
+    let rest = groups.split_off(limit.unwrap_or(usize::MAX).min(groups.len()));
+    Ok(Page { groups, group_next_token: rest.first().map(token_of) })
+}
+
+fn token_of(group: &GroupStatus) -> String {
+    format!("{:032x}", group.key().hash())
+}
+
+struct Filter<'p> {
+    params: &'p Params,
+    /// `None` for both kinds of rules.
+    wants_alerting: Option<bool>,
+    excludes_alerts: bool,
+    selectors: Vec<Vec<Matcher>>,
+}
+
+impl Filter<'_> {
+    fn of(params: &Params) -> Result<Filter<'_>, ApiError> {
+        let wants_alerting = match params.get("type").map(str::to_lowercase).as_deref() {
+            None => None,
+            Some("alert") => Some(true),
+            Some("record") => Some(false),
+            Some(_) => return Err(invalid("type", "it is neither alert nor record")),
+        };
+        let selectors = parse_selectors(&params.selector_texts()?)?;
+        Ok(Filter {
+            params,
+            wants_alerting,
+            excludes_alerts: params.flag("exclude_alerts", false)?,
+            selectors,
+        })
+    }
+
+    fn allows(&self, name: &str, value: &str) -> bool {
+        self.params.all(name).next().is_none() || self.params.all(name).any(|asked| asked == value)
+    }
+
+    /// Removes what was not asked for; returns whether a rule is left.
+    fn apply(&self, group: &mut GroupStatus) -> bool {
+        group.rules.retain(|rule| self.takes(rule));
+        for rule in group.rules.iter_mut().filter(|_| self.excludes_alerts) {
+            if let RuleKind::Alerting { alerts, .. } = &mut rule.kind {
+                *alerts = None;
+            }
+        }
+        !group.rules.is_empty()
+            && self.allows("rule_group[]", &group.name)
+            && self.allows("file[]", &group.file)
+    }
+
+    /// As in Prometheus, a label whose value is a template counts as missing.
+    fn takes(&self, rule: &RuleStatus) -> bool {
+        let is_alerting = matches!(rule.kind, RuleKind::Alerting { .. });
+        let mut selectors = self.selectors.iter();
+        let is_selected = selectors.any(|matchers| {
+            matchers.iter().all(|matcher| {
+                let value = rule.labels.get(matcher.name()).filter(|value| !value.contains("{{"));
+                matcher.matches(value.map_or("", String::as_str))
+            })
+        });
+        self.wants_alerting.is_none_or(|wanted| wanted == is_alerting)
+            && self.allows("rule_name[]", &rule.name)
+            && (is_selected || self.selectors.is_empty())
+    }
+}

@@ -1,0 +1,276 @@
+//! Mimir's API for changing rules, which mimirtool, Alloy and Grafana use. They depend on its
+//! statuses and on the texts of its 404s.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use actix_web::http::Method;
+use actix_web::http::header::ContentType;
+use actix_web::{HttpRequest, HttpResponse, web};
+use cluster::state::GroupKey;
+use cluster::{Answer, Command};
+use proto::TenantName;
+use rules::GroupSpec;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use super::QueryApi;
+use super::form::read_body;
+use super::reply::ApiError;
+use super::rules::RulesApi;
+use crate::config::FILE_BYTES_MAX;
+use crate::http::guard::caller_of;
+use crate::http::tenant::tenant_of;
+use crate::read::TenantScope;
+use crate::server::endpoints::RULES_PATHS;
+use crate::tenants::rule_limits::RuleLimits;
+use crate::tenants::stored_group::{describe, pack, spec_of};
+use crate::tenants::users::{Permission, Tenants};
+
+/// Shortest interval of a group that a tenant sends, milliseconds.
+const INTERVAL_MS_MIN: i64 = 5_000;
+
+#[derive(Deserialize)]
+struct Place {
+    namespace: Option<String>,
+    group: Option<String>,
+}
+
+/// Needs a `web::Data` of [`QueryApi`] and of [`RulesApi`].
+pub(crate) fn configure(config: &mut web::ServiceConfig) {
+    for root in RULES_PATHS.map(|path| path.trim_end_matches('*')) {
+        config
+            .service(web::resource([root.to_owned(), format!("{root}/")]).get(handle))
+            .service(
+                web::resource(format!("{root}/{{namespace}}"))
+                    .get(handle)
+                    .post(handle)
+                    .delete(handle),
+            )
+            .service(
+                web::resource(format!("{root}/{{namespace}}/{{group}}")).get(handle).delete(handle),
+            );
+    }
+}
+
+async fn handle(
+    request: HttpRequest,
+    place: web::Path<Place>,
+    body: web::Payload,
+    api: web::Data<QueryApi>,
+    rules: web::Data<RulesApi>,
+) -> HttpResponse {
+    let answer = async {
+        let call = Call {
+            tenant: tenant(&request, &api, &rules)?,
+            place: place.into_inner(),
+            api: &api,
+            rules: &rules,
+        };
+        let cluster = &rules.reporter.cluster;
+        let time_ms = cluster.lease().cluster_time_ms().filter(|_| cluster.lease().valid());
+        let time_ms =
+            time_ms.ok_or_else(|| ApiError::busy("this node has had no word from a leader"))?;
+        match *request.method() {
+            Method::POST => call.set(read_body(body).await?, time_ms).await,
+            Method::DELETE => call.remove().await,
+            _ => call.show().await,
+        }
+    };
+    answer.await.unwrap_or_else(|error: ApiError| error.plain_response())
+}
+
+/// Mimir's clients name the tenant in its header. Where a proxy sets the usual one, that decides.
+fn tenant(request: &HttpRequest, api: &QueryApi, rules: &RulesApi) -> Result<TenantName, ApiError> {
+    let caller = caller_of(request);
+    let user = &caller.name;
+    if request.method() != Method::GET && !caller.may(Permission::Rules) {
+        return Err(ApiError::forbidden(format!(
+            "user {user} may not change rules: that needs the permission rules"
+        )));
+    }
+    let header = &api.parts().tenant_header;
+    let [usual, mimir] = [header.as_str(), "X-Scope-OrgID"].map(|name| {
+        tenant_of(request.headers(), name).map_err(|error| ApiError::bad_data(error.to_string()))
+    });
+    let (usual, mimir) = (usual?, mimir?);
+    if usual.is_some() && mimir.is_some() && usual != mimir {
+        return Err(ApiError::forbidden(format!(
+            "{header} and X-Scope-OrgID name different tenants"
+        )));
+    }
+    let is_anonymous = user.is_empty();
+    if usual.is_none() && is_anonymous && api.parts().settings.enforce_tenancy {
+        return Err(ApiError::unauthorized(format!(
+            "the header {header} must name the tenant (--query.enforce-tenancy)"
+        )));
+    }
+    let only = match &caller.tenants {
+        Tenants::Some(own) => own.first().filter(|_| own.len() == 1),
+        Tenants::All => Some(&rules.default_tenant).filter(|_| is_anonymous),
+    };
+    let tenant = usual.or(mimir).or(only.cloned());
+    let tenant = tenant
+        .ok_or_else(|| ApiError::unauthorized("name the tenant in the header X-Scope-OrgID"))?;
+    match caller.may_name(&tenant) {
+        true => Ok(tenant),
+        false => Err(ApiError::forbidden(format!("user {user} may not name the tenant {tenant}"))),
+    }
+}
+
+struct Call<'a> {
+    tenant: TenantName,
+    place: Place,
+    api: &'a QueryApi,
+    rules: &'a RulesApi,
+}
+
+impl Call<'_> {
+    /// The groups of the API that the path names. Those of files are not listed, or
+    /// `mimirtool rules sync` would try to delete them.
+    fn named(&self) -> Result<Vec<(String, Arc<str>)>, ApiError> {
+        let Place { namespace, group } = &self.place;
+        let state = self.rules.reporter.cluster.state();
+        let named = state.rules.of(self.tenant.as_str()).filter(|(key, _)| {
+            namespace.as_ref().is_none_or(|own| *own == key.namespace)
+                && group.as_ref().is_none_or(|own| *own == key.name)
+        });
+        let (of_files, sent) = named.partition::<Vec<_>, _>(|(_, stored)| stored.from_file);
+        if namespace.is_some() && sent.is_empty() && !of_files.is_empty() {
+            return Err(ApiError::forbidden(
+                "these rules are of a file (--rule-file): change them there",
+            ));
+        }
+        Ok(sent.into_iter().map(|(key, stored)| (key.namespace, stored.packed.clone())).collect())
+    }
+
+    fn not_found(&self) -> HttpResponse {
+        let what = if self.place.group.is_some() { "group" } else { "group namespace" };
+        HttpResponse::NotFound()
+            .content_type(ContentType::plaintext())
+            .body(format!("{what} does not exist\n"))
+    }
+
+    /// Runs work under the tenant's limits on queries.
+    async fn compute<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, ApiError> {
+        let querier = &self.api.querier;
+        let running =
+            querier.admit(querier.options(TenantScope::Only([self.tenant.clone()].into()))).await?;
+        Ok(running.compute(work).await?)
+    }
+
+    async fn show(&self) -> Result<HttpResponse, ApiError> {
+        let named = self.named()?;
+        let is_one = self.place.group.is_some();
+        if is_one && named.is_empty() {
+            return Ok(self.not_found());
+        }
+        let text = self.compute(move || {
+            let mut namespaces: BTreeMap<String, Vec<GroupSpec>> = BTreeMap::new();
+            for (namespace, packed) in named {
+                namespaces.entry(namespace).or_default().push(spec_of(&packed)?);
+            }
+            match namespaces.values().flatten().next() {
+                None => Ok("{}\n".to_owned()),
+                Some(group) if is_one => yaml(group),
+                Some(_) => yaml(&namespaces),
+            }
+        });
+        Ok(HttpResponse::Ok()
+            .content_type("application/yaml")
+            .body(text.await?.map_err(ApiError::internal)?))
+    }
+
+    async fn set(&self, body: Vec<u8>, time_ms: i64) -> Result<HttpResponse, ApiError> {
+        self.named()?;
+        let limits = self.api.parts().limits.of_rules(&self.tenant);
+        let tenant = self.tenant.to_string();
+        let namespace = self.place.namespace.clone().unwrap_or_default();
+        let checked = self.compute(move || checked(tenant, namespace, &body, limits)).await?;
+        let (key, packed) = checked.map_err(ApiError::bad_data)?;
+        // Alloy sends all of its groups again and again.
+        if self
+            .rules
+            .reporter
+            .cluster
+            .state()
+            .rules
+            .get(&key)
+            .is_some_and(|known| known.packed == packed)
+        {
+            return Ok(accepted());
+        }
+        self.propose(Command::SetRuleGroup {
+            key,
+            packed,
+            groups_max: limits.groups_max as u64,
+            time_ms,
+        })
+        .await
+    }
+
+    async fn remove(&self) -> Result<HttpResponse, ApiError> {
+        if self.named()?.is_empty() {
+            return Ok(self.not_found());
+        }
+        let namespace = self.place.namespace.clone().unwrap_or_default();
+        self.propose(Command::RemoveRules {
+            tenant: self.tenant.to_string(),
+            namespace,
+            name: self.place.group.clone(),
+        })
+        .await
+    }
+
+    async fn propose(&self, command: Command) -> Result<HttpResponse, ApiError> {
+        let cluster = &self.rules.reporter.cluster;
+        // Alloy does not try again after a 4xx.
+        if !cluster.state().keeps_rules() {
+            return Err(ApiError::busy(
+                "rules are taken once all nodes of the cluster are updated",
+            ));
+        }
+        match cluster.propose(command).await.map_err(|error| ApiError::busy(error.to_string()))? {
+            Answer::Done => Ok(accepted()),
+            Answer::Refused(why) => Err(ApiError::bad_data(why)),
+        }
+    }
+}
+
+fn accepted() -> HttpResponse {
+    HttpResponse::Accepted()
+        .json(json!({"status": "success", "data": null, "errorType": "", "error": ""}))
+}
+
+fn yaml(value: &impl Serialize) -> Result<String, String> {
+    serde_saphyr::to_string(value).map_err(|error| error.to_string())
+}
+
+fn checked(
+    tenant: String,
+    namespace: String,
+    body: &[u8],
+    limits: RuleLimits,
+) -> Result<(GroupKey, Arc<str>), String> {
+    if body.len() > FILE_BYTES_MAX {
+        return Err(format!("a group may have {FILE_BYTES_MAX} bytes: split it"));
+    }
+    let text = str::from_utf8(body).map_err(|_| "the group is not UTF-8")?;
+    let group = rules::read_group(text.trim_start_matches('\u{feff}'))
+        .map_err(|errors| describe(&errors))?;
+    if group.rules.len() > limits.rules_max {
+        let (count, max) = (group.rules.len(), limits.rules_max);
+        return Err(format!(
+            "the group has {count} rules; at most {max} are allowed (ruler_max_rules_per_rule_group)"
+        ));
+    }
+    if group.interval_ms.is_some_and(|interval_ms| interval_ms < INTERVAL_MS_MIN) {
+        return Err(format!("interval must be {}s or more", INTERVAL_MS_MIN / 1000));
+    }
+    let key = GroupKey { tenant, namespace, name: group.name.clone() };
+    let packed = pack(&key, &group)?;
+    Ok((key, packed))
+}

@@ -1,0 +1,156 @@
+//! Evaluates the rule groups that the cluster gives this node, and sends their alerts.
+//!
+//! Raft says who evaluates, samples say how far: see `docs/adr/0029-rules-in-the-cluster.md`.
+//! Everything here runs on one thread, so rules cannot take the threads of writes.
+//!
+//! `assignment` starts and ends a `runner` for each group, which asks its `source` and hands its
+//! results to `results`. Runners show their state on the `board`, which `notifier` and `status`
+//! read. `reporting` tells the cluster of this node and its files.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use cluster::Cluster;
+use futures::FutureExt;
+use tokio::sync::{oneshot, watch};
+use tokio::time::timeout;
+
+use self::board::Board;
+use self::source::Turns;
+use crate::config::{NodeConfig, RulesConfig, millis};
+use crate::env::Env;
+use crate::error::NodeError;
+use crate::metrics::Metrics;
+use crate::read::Querier;
+use crate::readiness::Readiness;
+use crate::write::Ingester;
+
+mod assignment;
+mod board;
+mod definition;
+mod notifier;
+mod reporting;
+mod results;
+mod runner;
+mod source;
+pub(crate) mod status;
+mod takeover;
+
+/// How long a node that stops tries to tell the cluster.
+const FAREWELL_MAX: Duration = Duration::from_secs(2);
+
+/// The rules of one node.
+pub(crate) struct Ruler {
+    cluster: Cluster,
+    env: Env,
+    config: RulesConfig,
+    node_name: String,
+    accept_age_ms: i64,
+    /// Labels that queries add to stored series; the first is the tenant's.
+    added_labels: Vec<String>,
+    querier: Querier,
+    /// `None` without the role `rule`.
+    ingester: Option<Arc<Ingester>>,
+    readiness: Arc<Readiness>,
+    metrics: Arc<Metrics>,
+    turns: Turns,
+    board: Board,
+    /// Whether the node stops.
+    stop: watch::Sender<bool>,
+}
+
+/// The parts of the node that rules need.
+pub(crate) struct RulerParts {
+    pub cluster: Cluster,
+    /// One with [`slots`] of its own.
+    pub querier: Querier,
+    pub ingester: Option<Arc<Ingester>>,
+    pub readiness: Arc<Readiness>,
+}
+
+/// Queries of rules that run at the same time.
+pub(crate) fn slots(config: &NodeConfig) -> u64 {
+    (config.query.concurrent_max as u64 / 4).max(4)
+}
+
+/// The thread of a ruler.
+pub(crate) struct RulerThread {
+    ruler: Arc<Ruler>,
+    ended: oneshot::Receiver<()>,
+}
+
+impl Ruler {
+    pub(crate) fn new(config: &NodeConfig, env: &Env, parts: RulerParts) -> Arc<Ruler> {
+        let external = config.external_labels.keys().filter(|_| config.query.external_labels);
+        Arc::new(Ruler {
+            cluster: parts.cluster,
+            env: env.clone(),
+            config: config.rules.clone(),
+            node_name: config.node_name.clone(),
+            accept_age_ms: millis(config.receive.accept_age),
+            added_labels: [&config.receive.tenant_label]
+                .into_iter()
+                .chain(external)
+                .cloned()
+                .collect(),
+            metrics: parts.querier.parts.metrics.clone(),
+            querier: parts.querier,
+            ingester: parts.ingester.filter(|_| config.roles.rule),
+            readiness: parts.readiness,
+            turns: Turns::among(slots(config)),
+            board: Board::default(),
+            stop: watch::Sender::new(false),
+        })
+    }
+
+    pub(crate) fn start(self: &Arc<Ruler>) -> Result<RulerThread, NodeError> {
+        self.metrics.rule_files_valid.set(1);
+        let (end, ended) = oneshot::channel();
+        let ruler = self.clone();
+        let work = async move {
+            ruler.run().await;
+            drop(ruler);
+            let _ = end.send(());
+        };
+        let started = self.env.threads.spawn("rules", work.boxed());
+        started.map_err(|error| NodeError::Internal(format!("no thread for rules: {error}")))?;
+        Ok(RulerThread { ruler: self.clone(), ended })
+    }
+
+    async fn run(&self) {
+        let mut stop = self.stop.subscribe();
+        tokio::select! {
+            biased;
+            _ = stop.wait_for(|is_told| *is_told) => {}
+            () = self.keep_reporting() => {}
+            () = self.keep_notifying() => {}
+            () = self.keep_assigning() => {}
+        }
+        // Without it the others go on when the lease of this node has ended.
+        let _ = timeout(FAREWELL_MAX, self.withdraw()).await;
+    }
+
+    /// Cluster time; `None` without a lease.
+    fn now_ms(&self) -> Option<i64> {
+        let lease = self.cluster.lease();
+        lease.cluster_time_ms().filter(|_| lease.valid())
+    }
+
+    fn tenant_label(&self) -> &str {
+        &self.querier.parts.tenant_label
+    }
+}
+
+impl RulerThread {
+    /// Ends all evaluations, and hands the groups to the other nodes.
+    pub(crate) async fn stop(mut self) {
+        self.ruler.stop.send_replace(true);
+        let _ = (&mut self.ended).await;
+    }
+}
+
+impl Drop for RulerThread {
+    fn drop(&mut self) {
+        self.ruler.stop.send_replace(true);
+    }
+}

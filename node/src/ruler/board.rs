@@ -1,0 +1,77 @@
+//! The newest state of each group that this node evaluates.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use cluster::state::GroupKey;
+use parking_lot::Mutex;
+use rules::RuleState;
+use tokio::sync::watch;
+
+use super::definition::Definition;
+use crate::env::Alertmanager;
+use crate::read::late::Late;
+
+/// A rule after an evaluation.
+#[derive(Clone, Default)]
+pub(super) struct Outcome {
+    pub state: RuleState,
+    pub error: Option<String>,
+    /// `None` before the first evaluation.
+    pub took: Option<Duration>,
+}
+
+/// A group after an evaluation.
+#[derive(Clone)]
+pub(super) struct Evaluated {
+    pub definition: Arc<Definition>,
+    /// One for each rule.
+    pub outcomes: Vec<Outcome>,
+    /// `None` before the first evaluation.
+    pub time_ms: Option<i64>,
+    /// The data that was missing.
+    pub late: Option<Late>,
+}
+
+impl Evaluated {
+    pub(super) fn new(definition: Arc<Definition>) -> Evaluated {
+        let outcomes = vec![Outcome::default(); definition.group.rules.len()];
+        Evaluated { definition, outcomes, time_ms: None, late: None }
+    }
+}
+
+#[derive(Clone)]
+pub(super) struct Entry {
+    pub shown: Arc<Evaluated>,
+    /// The first time that is not finished.
+    pub next_ms: i64,
+    /// Why it cannot go on now.
+    pub obstacle: Option<String>,
+}
+
+#[derive(Default)]
+pub(super) struct Board {
+    pub groups: Mutex<BTreeMap<GroupKey, Entry>>,
+    pub alertmanagers: Mutex<Vec<Arc<dyn Alertmanager>>>,
+    /// Tells of new states of alerts.
+    pub news: watch::Sender<()>,
+}
+
+impl Board {
+    pub(super) fn change(&self, key: &GroupKey, change: impl FnOnce(&mut Entry)) {
+        self.groups.lock().get_mut(key).map(change);
+    }
+
+    /// Shows a state, unless a later one is shown.
+    pub(super) fn show(&self, evaluated: &Evaluated) {
+        self.change(&evaluated.definition.key, |entry| {
+            if evaluated.time_ms >= entry.shown.time_ms {
+                entry.shown = Arc::new(evaluated.clone());
+            }
+        });
+        if evaluated.outcomes.iter().any(|outcome| !outcome.state.alerts().is_empty()) {
+            self.news.send_replace(());
+        }
+    }
+}

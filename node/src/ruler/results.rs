@@ -1,0 +1,171 @@
+//! Writes the results of one evaluation as samples of the tenant, within its limits.
+
+use std::collections::BTreeMap;
+
+use proto::histogram::FlatHistogram;
+use proto::{Labels, Times, is_stale};
+use rules::{Sample, Value};
+
+use super::Ruler;
+use super::definition::Definition;
+use super::source::Obstacle;
+use crate::write::outcome::WriteOutcome;
+use crate::write::{Ingester, RequestBuilder, WriteError};
+
+/// Most samples of one write.
+const WRITE_SAMPLES_MAX: usize = 2_000;
+
+/// Results on their way into the tenant's series.
+pub(super) struct Results<'a> {
+    ruler: &'a Ruler,
+    definition: &'a Definition,
+    time_ms: i64,
+    pending: BTreeMap<Labels, Value>,
+    /// They go last: a later rule may go on with a series that an earlier one has ended.
+    ended: Vec<Labels>,
+    /// The rules that have pending results.
+    rules: Vec<usize>,
+    /// Why results of rules were not stored, by their number.
+    pub errors: BTreeMap<usize, String>,
+}
+
+impl<'a> Results<'a> {
+    pub(super) fn new(ruler: &'a Ruler, definition: &'a Definition, time_ms: i64) -> Results<'a> {
+        let (pending, errors) = Default::default();
+        Results {
+            ruler,
+            definition,
+            time_ms,
+            pending,
+            ended: Vec::new(),
+            rules: Vec::new(),
+            errors,
+        }
+    }
+
+    pub(super) fn add(&mut self, rule: usize, samples: Vec<Sample>) {
+        self.rules.extend((!samples.is_empty()).then_some(rule));
+        for Sample { labels, value } in samples {
+            match value {
+                Value::Float(value) if is_stale(value) => self.ended.push(labels),
+                // As in Prometheus, the first rule with these labels wins.
+                value => drop(self.pending.entry(labels).or_insert(value)),
+            }
+        }
+    }
+
+    /// Adds series that end now.
+    pub(super) fn end(&mut self, series: impl IntoIterator<Item = Labels>) {
+        self.ended.extend(series);
+    }
+
+    /// Writes what is pending if the next rule may read it, or if it is much. `is_current` tells
+    /// the series that the group has so far.
+    pub(super) async fn prepare_for(
+        &mut self,
+        next: &rules::Rule,
+        is_current: impl Fn(&Labels) -> bool,
+    ) -> Result<(), Obstacle> {
+        let rules = &self.definition.group.rules;
+        if self.rules.iter().flat_map(|at| rules[*at].metrics()).any(|name| next.may_read(name)) {
+            return self.flush(is_current).await;
+        }
+        if self.pending.len() >= WRITE_SAMPLES_MAX {
+            self.write_pending().await?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn flush(
+        &mut self,
+        is_current: impl Fn(&Labels) -> bool,
+    ) -> Result<(), Obstacle> {
+        let ended = self.ended.drain(..).filter(|labels| !is_current(labels));
+        self.pending.extend(ended.map(|labels| (labels, Value::STALE)));
+        self.write_pending().await?;
+        self.rules.clear();
+        Ok(())
+    }
+
+    async fn write_pending(&mut self) -> Result<(), Obstacle> {
+        let tenant = &self.definition.tenant;
+        let limits = self.ruler.env.limits.of(tenant);
+        let mut size =
+            WRITE_SAMPLES_MAX.min(limits.request_series_max).min(limits.request_samples_max);
+        let samples = Vec::from_iter(std::mem::take(&mut self.pending));
+        let mut rest = &samples[..];
+        while !rest.is_empty() {
+            let (part, later) = rest.split_at(size.min(rest.len()));
+            let time_ms = self.time_ms;
+            let written =
+                self.ingester()?.write(tenant, |builder| fill(builder, part, time_ms)).await;
+            if matches!(written, Err(WriteError::TooLarge(_))) && part.len() > 1 {
+                size = part.len() / 2;
+                continue;
+            }
+            if let Some(why) = loss(written)? {
+                self.blame(part, &why);
+            }
+            rest = later;
+        }
+        Ok(())
+    }
+
+    /// The outcome names no series, so each rule that has a part in the write gets the error.
+    fn blame(&mut self, part: &[(Labels, Value)], why: &str) {
+        for at in &self.rules {
+            let metrics = self.definition.group.rules[*at].metrics();
+            if part.iter().any(|(labels, _)| metrics.contains(&labels.metric_name())) {
+                self.errors
+                    .entry(*at)
+                    .or_insert_with(|| format!("results of the group were not stored: {why}"));
+            }
+        }
+    }
+
+    /// Marks a time as finished, with the seconds of missing data; or ends that series.
+    pub(super) async fn finish(&self, time_ms: i64, value: f64) -> Result<(), Obstacle> {
+        let series = self.definition.finished_series().map_err(Obstacle)?;
+        let written =
+            self.ingester()?.write_exempt(&self.definition.tenant, &series, (time_ms, value));
+        if let Some(why) = loss(written.await)? {
+            tracing::warn!(key = ?self.definition.key, why, "a finished time was not stored");
+        }
+        Ok(())
+    }
+
+    fn ingester(&self) -> Result<&'a Ingester, Obstacle> {
+        let ingester = self.ruler.ingester.as_deref();
+        ingester
+            .filter(|_| self.ruler.evaluates(&self.definition.key))
+            .ok_or_else(Obstacle::no_lease)
+    }
+}
+
+/// Why samples can never be stored. A value of a former evaluator that is there already is no loss.
+fn loss(written: Result<WriteOutcome, WriteError>) -> Result<Option<String>, Obstacle> {
+    match written {
+        Ok(outcome) => Ok(outcome.rejections.loss().map(str::to_owned)),
+        Err(WriteError::Invalid(why) | WriteError::TooLarge(why)) => Ok(Some(why)),
+        Err(error @ (WriteError::SlowBody | WriteError::Unavailable(_))) => {
+            Err(Obstacle(error.to_string()))
+        }
+    }
+}
+
+fn fill(
+    builder: &mut RequestBuilder<'_>,
+    samples: &[(Labels, Value)],
+    time_ms: i64,
+) -> Result<(), WriteError> {
+    let mut flat = FlatHistogram::default();
+    samples.iter().try_for_each(|(labels, value)| match value {
+        Value::Float(value) => builder.series(labels, &[(time_ms, *value)]),
+        Value::Histogram(histogram) => {
+            flat.set(histogram);
+            builder.series_with(labels.as_bytes(), |writer| {
+                writer.histogram(Times::at(time_ms), &mut flat)
+            })
+        }
+    })
+}
