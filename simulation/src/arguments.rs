@@ -36,6 +36,8 @@ pub enum Profile {
     Engine,
     /// Two weeks of the jobs in a bucket alone.
     Bucket,
+    /// Rules and alerts of a cluster.
+    Rules,
 }
 
 impl fmt::Display for Profile {
@@ -48,6 +50,7 @@ impl fmt::Display for Profile {
             Profile::BeyondBudget => "beyond-budget",
             Profile::Engine => "engine",
             Profile::Bucket => "bucket",
+            Profile::Rules => "rules",
         })
     }
 }

@@ -55,6 +55,20 @@ pub async fn send(
     }
 }
 
+/// A text as the value of a parameter.
+pub fn percent_encoded(text: &str) -> String {
+    let mut encoded = String::new();
+    for byte in text.bytes() {
+        match byte {
+            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'_' | b'-' | b'.' => {
+                encoded.push(char::from(byte));
+            }
+            _ => encoded.push_str(&format!("%{byte:02X}")),
+        }
+    }
+    encoded
+}
+
 async fn exchange(stream: Traced, mut request: Request<Full<Bytes>>) -> io::Result<Answer> {
     let host = http::HeaderValue::from_static("simulated");
     request.headers_mut().entry(http::header::HOST).or_insert(host);

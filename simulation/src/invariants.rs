@@ -27,6 +27,10 @@
 //! | I23 | no block of others changes unless it is owned | `bucket::watch` |
 //! | I24 | aggregates are those of the raw samples | `i24_downsampling` |
 //! | I25 | the backlog of jobs falls to 0, also with a damaged block | `bucket::run` |
+//! | I26 | a rule group has each of its times once | `rules::judge` |
+//! | I27 | recorded samples are those of complete data | `rules::judge` |
+//! | I28 | an alert has the state that it has without faults | `rules::judge` |
+//! | I29 | a live Alertmanager hears of each change, and of no false end | `rules::judge` |
 //! | I30 | each accepted delta counts once | [`crate::model`] |
 //! | I31 | a series has one id in all protocols | `i31_one_id`, [`crate::history`] |
 //! | I32 | the StoreAPI, remote read and PromQL show equal samples | `i32_readers` |

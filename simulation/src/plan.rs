@@ -107,7 +107,8 @@ impl Plan {
                 | Profile::Changes
                 | Profile::BeyondBudget
                 | Profile::Engine
-                | Profile::Bucket => SNAPSHOT_ENTRIES,
+                | Profile::Bucket
+                | Profile::Rules => SNAPSHOT_ENTRIES,
             },
             faults: Vec::new(),
             hosts,
@@ -196,7 +197,8 @@ fn draw_network(random: &mut Random, profile: Profile) -> NetworkKnobs {
         | Profile::Changes
         | Profile::BeyondBudget
         | Profile::Engine
-        | Profile::Bucket => 5,
+        | Profile::Bucket
+        | Profile::Rules => 5,
     };
     let tick = Duration::from_millis(tick_ms);
     NetworkKnobs { tick, latency_min: Duration::ZERO, latency_max }

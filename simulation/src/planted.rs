@@ -8,8 +8,9 @@
 mod bugs;
 mod hunt;
 
-pub use bugs::BUGS;
 pub use hunt::run;
+
+use std::sync::LazyLock;
 
 use crate::arguments::Arguments;
 use crate::error::SimulationError;
@@ -29,6 +30,19 @@ pub struct Bug {
     /// How it breaks them.
     pub why: &'static str,
 }
+
+const fn bug(
+    id: &'static str,
+    name: &'static str,
+    words: &'static str,
+    expected: &'static [&'static str],
+    why: &'static str,
+) -> Bug {
+    Bug { id, name, words, expected, why }
+}
+
+/// All planted bugs.
+static BUGS: LazyLock<Vec<Bug>> = LazyLock::new(|| [&bugs::BUGS[..], &bugs::rules::BUGS].concat());
 
 /// Plants the bug that the arguments name in this process.
 ///
@@ -62,7 +76,7 @@ mod tests {
     fn every_bug_has_its_own_id_and_an_invariant_that_notices_it() {
         let ids: std::collections::BTreeSet<&str> = BUGS.iter().map(|bug| bug.id).collect();
         assert_eq!(ids.len(), BUGS.len());
-        for bug in &BUGS {
+        for bug in BUGS.iter() {
             assert!(!bug.expected.is_empty() && !bug.why.is_empty(), "{bug:?}");
             assert!(!bug.words.contains('|'), "{bug:?} would break its row in the table");
         }

@@ -13,15 +13,16 @@ mod dependencies;
 mod flags;
 
 /// Our crates with those of ours that each may depend on; the arrows of ARCHITECTURE.md.
-const ARROWS: [(&str, &[&str]); 10] = [
+const ARROWS: [(&str, &[&str]); 11] = [
     ("features", &[]),
     ("proto", &[]),
     ("journal", &[]),
     ("cluster", &["proto", "journal"]),
     ("storage", &["proto", "journal"]),
     ("query", &["proto"]),
+    ("rules", &["proto", "query"]),
     ("otlp", &["proto"]),
-    ("node", &["proto", "journal", "cluster", "storage", "query", "otlp"]),
+    ("node", &["proto", "journal", "cluster", "storage", "query", "rules", "otlp"]),
     ("simulation", &["proto", "journal", "cluster", "storage", "query", "node"]),
     ("tests", &["proto"]),
 ];
@@ -238,11 +239,11 @@ fn planted_bugs_and_their_table_are_the_same() {
     let mut planted = BTreeMap::new();
     let mut listed = Vec::new();
     for source in files(&[".rs"]) {
-        if source.path == "simulation/src/planted/bugs.rs" {
+        if source.path.starts_with("simulation/src/planted/bugs") {
             let text: String = source.text.split_whitespace().collect();
             // Rows are bug("M1", "ack-after-one-copy", ..
             let rows = text.split("bug(\"").skip(1);
-            listed = rows.filter_map(|row| Some(row.split('"').nth(2)?.to_owned())).collect();
+            listed.extend(rows.filter_map(|row| Some(row.split('"').nth(2)?.to_owned())));
         } else if !source.path.ends_with("src/planted.rs") && !source.is_test() {
             let found = ids(&source.text, "planted!(\"").into_iter();
             planted.extend(found.map(|id| (id, source.path.clone())));

@@ -1,18 +1,10 @@
 //! The table of planted bugs; see the parent.
 
-use super::Bug;
+use super::{Bug, bug};
 
-const fn bug(
-    id: &'static str,
-    name: &'static str,
-    words: &'static str,
-    expected: &'static [&'static str],
-    why: &'static str,
-) -> Bug {
-    Bug { id, name, words, expected, why }
-}
+pub mod rules;
 
-/// All planted bugs. If a bug hides acknowledged samples from readers, it breaks I2 for single
+/// All but [`rules`]. If a bug hides acknowledged samples from readers, it breaks I2 for single
 /// samples, I6 for results of PromQL and I30 for those over deltas. If a bug takes acknowledged
 /// samples from disks, it breaks I1, and also I19, which states the same for the time when a
 /// replica is removed.

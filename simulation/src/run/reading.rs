@@ -12,7 +12,7 @@ use super::completeness::{self, View};
 use super::durable::BLOCKS;
 use super::exports::{self, READERS};
 use super::{SharedCell, SharedState};
-use crate::client;
+use crate::client::{self, percent_encoded};
 use crate::history::{Answer, Question, Reply, ShownExemplars};
 use crate::host::HTTP_PORT;
 use crate::invariants::i16_corruption::{Damage, check_failed, check_noticed};
@@ -273,17 +273,4 @@ pub async fn send(
             None
         }
     }
-}
-
-fn percent_encoded(text: &str) -> String {
-    let mut encoded = String::new();
-    for byte in text.bytes() {
-        match byte {
-            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'_' | b'-' | b'.' => {
-                encoded.push(char::from(byte));
-            }
-            _ => encoded.push_str(&format!("%{byte:02X}")),
-        }
-    }
-    encoded
 }

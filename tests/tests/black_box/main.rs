@@ -38,6 +38,7 @@ mod recover;
 mod released;
 mod remote_write;
 mod restart;
+mod rules;
 mod s3;
 mod secrets;
 mod series_id;

@@ -6,7 +6,8 @@ use super::*;
 
 /// A module may use those before it.
 const NODE_MODULES: &str = "error config readiness damage telemetry threads metrics tenants server \
-    env write read peer blocks http thanos actors run process client bench demo cli lib main";
+    env write read peer blocks ruler http thanos actors run client alertmanagers process bench \
+    demo cli lib main";
 
 fn rank(module: &str) -> Option<usize> {
     NODE_MODULES.split_whitespace().position(|known| known == module)

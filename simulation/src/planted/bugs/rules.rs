@@ -1,0 +1,62 @@
+//! The planted bugs of rules and alerts.
+
+use super::{Bug, bug};
+
+pub const BUGS: [Bug; 8] = [
+    bug(
+        "G76",
+        "finished-before-ack",
+        "a time counts as finished before its results are durable",
+        &["I27", "I28"],
+        "the next evaluator goes on after a time that has no results",
+    ),
+    bug(
+        "G77",
+        "takeover-restarts-for",
+        "`for` begins anew at a takeover",
+        &["I28"],
+        "an alert that fired is pending again",
+    ),
+    bug(
+        "G78",
+        "skip-missed-times",
+        "a group that is behind takes the newest time",
+        &["I26"],
+        "a failover leaves a gap",
+    ),
+    bug(
+        "G79",
+        "rules-do-not-wait",
+        "samples that are due are not waited for",
+        &["I27"],
+        "results are of old samples",
+    ),
+    bug(
+        "G80",
+        "alerts-wait-without-end",
+        "alerts wait for a silent sender as long as it takes",
+        &["I29"],
+        "one sender delays all alerts of the group",
+    ),
+    bug(
+        "G81",
+        "missing-data-resolves",
+        "an alert ends because its data is missing",
+        &["I28"],
+        "it flaps with its sender",
+    ),
+    bug(
+        "G82",
+        "takeover-forgets-series",
+        "a new evaluator does not know the series of the last result",
+        &["I27"],
+        "a series that has ended gets no stale marker",
+    ),
+    bug(
+        "G83",
+        "dead-alertmanager-delays",
+        "alerts go to no Alertmanager while one fails",
+        &["I29"],
+        "the live one does not hear of a change",
+    ),
+];

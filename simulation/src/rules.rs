@@ -1,0 +1,219 @@
+//! Runs of rules: a cluster evaluates two groups, while nodes, senders and Alertmanagers fail one
+//! after the other. The senders' values are functions of time, so the [`model`] knows every result.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::world::disk::CrashKind;
+use node::env::Alertmanager;
+use proto::TenantName;
+
+use self::alertmanager::Recorder;
+use self::clients::{Sender, Stored};
+use crate::error::SimulationError;
+use crate::fleet::{Fleet, NetworkKnobs, base_config};
+use crate::host::{GRPC_PORT, Host, Machine};
+use crate::random::Random;
+use crate::report::Ending;
+use crate::takeover;
+use crate::trace::SharedTrace;
+use crate::world::store::Store;
+
+mod alertmanager;
+mod clients;
+mod judge;
+mod model;
+
+type Result<T> = std::result::Result<T, SimulationError>;
+
+const FAULTS_OF_A_RUN: usize = 6;
+/// Longest time until the nodes are ready, or have answered at the end; milliseconds.
+const WAIT_MS_MAX: i64 = 90_000;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Fault {
+    Kill,
+    Stop,
+    Isolate,
+    KillAll,
+    /// The sender of what is recorded is late, but by less than `--rules.record-wait`.
+    LateSender,
+    /// The sender of what an alert reads is silent for much longer than `--rules.alert-wait`.
+    SilentSender,
+    DeadAlertmanager,
+}
+
+/// Each fault with its weight, and its shortest and longest time in seconds.
+const FAULTS: [(u64, (Fault, i64, i64)); 7] = [
+    (4, (Fault::Kill, 1, 50)),
+    (2, (Fault::Stop, 6, 30)),
+    (2, (Fault::Isolate, 3, 40)),
+    (1, (Fault::KillAll, 5, 120)),
+    (2, (Fault::LateSender, 15, 50)),
+    (2, (Fault::SilentSender, 20, 120)),
+    (2, (Fault::DeadAlertmanager, 20, 120)),
+];
+
+struct Run {
+    fleet: Fleet,
+    random: Random,
+    trace: SharedTrace,
+    /// Of `load`, and of `pulse`.
+    senders: [Rc<Sender>; 2],
+    alertmanagers: [Arc<Recorder>; 2],
+    counts: BTreeMap<Fault, u64>,
+}
+
+/// Runs a seed.
+pub fn run(seed: u64) -> Ending {
+    takeover::seed(seed);
+    let mut run = Run::new(seed);
+    let outcome = run.execute();
+    let mut summary = format!("seed {seed}: {} s of rules\n", run.fleet.elapsed_ms() / 1000);
+    for (_, (fault, ..)) in FAULTS {
+        let _ = writeln!(summary, "fault {fault:?}: {}", run.counts.get(&fault).unwrap_or(&0));
+    }
+    let _ = write!(summary, "trace hash: {:016x}", run.trace.hash());
+    Ending { outcome, summary, events: run.trace.last_events() }
+}
+
+impl Run {
+    fn new(seed: u64) -> Run {
+        let mut random = Random::new(seed);
+        let trace = SharedTrace::default();
+        let tick = Duration::from_millis(10);
+        let knobs = NetworkKnobs { tick, latency_min: Duration::ZERO, latency_max: tick };
+        let mut fleet = Fleet::new(random.bits(), knobs);
+        let store = Store::new(random.bits(), trace.clone());
+        let alertmanagers = ["first", "second"].map(|name| Arc::new(Recorder::new(name)));
+        let names: Vec<String> = (0..3).map(|number| format!("node-{number}")).collect();
+        let seeds: Vec<String> = names.iter().map(|name| format!("{name}:{GRPC_PORT}")).collect();
+        let machine =
+            Machine { cores: 1, disk: random.pick([Duration::ZERO, tick]), cold_disk: tick };
+        for name in &names {
+            let mut config = base_config(name, &seeds, names.len());
+            config.head.partitions = 1;
+            config.tsdb.wal_segment_bytes = 128 << 10;
+            let bucket = Arc::new(store.clone());
+            let mut host =
+                Host::new(config, Arc::default(), bucket, machine, random.bits(), trace.clone());
+            host.alertmanagers =
+                Vec::from_iter(alertmanagers.clone().map(|one| one as Arc<dyn Alertmanager>));
+            fleet.add(Arc::new(host));
+        }
+        let senders = [model::load, model::pulse].map(|scrape| Rc::new(Sender::new(scrape)));
+        for (name, sender) in ["load", "pulse"].into_iter().zip(senders.clone()) {
+            fleet
+                .sim
+                .client(name, sender.run(names.clone(), Random::new(random.bits()), trace.clone()));
+        }
+        Run { fleet, random, trace, senders, alertmanagers, counts: BTreeMap::new() }
+    }
+
+    fn execute(&mut self) -> Result<()> {
+        self.wait_until_ready()?;
+        // A series that was never seen cannot be missed.
+        self.pass(30_000)?;
+        let tenant = TenantName::new(model::TENANT).expect("a valid name");
+        // Groups of another name have other times and evaluators.
+        let path = format!("{}.yml", self.random.bits());
+        for host in &self.fleet.hosts {
+            host.rule_files
+                .replace(&tenant, &path, model::RULES)
+                .map_err(SimulationError::Stuck)?;
+        }
+        self.pass(30_000)?;
+        for _ in 0..FAULTS_OF_A_RUN {
+            let (fault, shortest, longest) = self.random.weighted(FAULTS);
+            let length_ms = self.random.between(shortest * 1000, longest * 1000);
+            self.trace.event(format!("{fault:?} for {length_ms} ms"));
+            *self.counts.entry(fault).or_default() += 1;
+            self.carry_out(fault, length_ms)?;
+            self.wait_until_ready()?;
+            let calm_ms = self.random.between(20_000, 40_000);
+            self.pass(calm_ms)?;
+        }
+        self.pass(judge::HEARD_WITHIN_MS)?;
+        let end_ms = self.fleet.now_ms();
+        let stored = self.read()?;
+        Ok(judge::all(&stored, &self.alertmanagers, end_ms)?)
+    }
+
+    fn carry_out(&mut self, fault: Fault, length_ms: i64) -> Result<()> {
+        let hosts = self.fleet.hosts.clone();
+        let host = &hosts[self.random.index(hosts.len())];
+        let from_ms = self.fleet.now_ms();
+        let until_ms = from_ms + length_ms;
+        match fault {
+            Fault::Kill => return self.take_down(std::slice::from_ref(host), length_ms),
+            Fault::Stop => {
+                host.ask_to_stop();
+                self.pass(6_000)?;
+                return self.take_down(std::slice::from_ref(host), length_ms - 6_000);
+            }
+            Fault::KillAll => {
+                self.alertmanagers.iter().for_each(|one| one.excuse(from_ms, until_ms));
+                return self.take_down(&hosts, length_ms);
+            }
+            Fault::Isolate => {
+                let others = hosts.iter().filter(|other| other.name != host.name);
+                others
+                    .clone()
+                    .for_each(|other| self.fleet.sim.partition(&*host.name, &*other.name));
+                self.pass(length_ms)?;
+                others.for_each(|other| self.fleet.sim.repair(&*host.name, &*other.name));
+                return Ok(());
+            }
+            Fault::LateSender => self.senders[0].pause_until(until_ms),
+            Fault::SilentSender => self.senders[1].pause_until(until_ms),
+            Fault::DeadAlertmanager => {
+                self.alertmanagers[self.random.index(2)].fail(from_ms, until_ms)
+            }
+        }
+        self.pass(length_ms)
+    }
+
+    fn take_down(&mut self, hosts: &[Arc<Host>], length_ms: i64) -> Result<()> {
+        for host in hosts {
+            self.fleet.sim.crash(&*host.name);
+            host.crashed(self.random.pick([CrashKind::ProcessKill, CrashKind::PowerCut]));
+        }
+        self.pass(length_ms)?;
+        hosts.iter().for_each(|host| self.fleet.sim.bounce(&*host.name));
+        Ok(())
+    }
+
+    fn pass(&mut self, length_ms: i64) -> Result<()> {
+        let until_ms = self.fleet.now_ms() + length_ms;
+        while self.fleet.now_ms() < until_ms {
+            self.fleet.step()?;
+        }
+        Ok(())
+    }
+
+    fn wait_until_ready(&mut self) -> Result<()> {
+        self.wait_for("the nodes are not ready", |fleet| {
+            fleet.hosts.iter().all(|host| host.is_ready()).then_some(())
+        })
+    }
+
+    fn read(&mut self) -> Result<Stored> {
+        let found = Rc::new(RefCell::new(None));
+        self.fleet.sim.client("reader", clients::read(found.clone(), self.trace.clone()));
+        self.wait_for("the results cannot be read", |_| found.take())
+    }
+
+    fn wait_for<T>(&mut self, trouble: &str, look: impl Fn(&Fleet) -> Option<T>) -> Result<T> {
+        for _ in 0..WAIT_MS_MAX / 100 {
+            if let Some(found) = look(&self.fleet) {
+                return Ok(found);
+            }
+            self.pass(100)?;
+        }
+        Err(SimulationError::Stuck(format!("{trouble} after {WAIT_MS_MAX} ms")))
+    }
+}

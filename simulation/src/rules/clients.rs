@@ -1,0 +1,137 @@
+//! Senders that keep their samples until a node has taken them, and the reader of the results.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http_body_util::Full;
+use hyper::Request;
+use proto::Labels;
+use proto::remote_write::RequestWriter;
+use serde_json::Value;
+use tokio::time::sleep;
+
+use super::model::{INTERVAL_MS, SCRAPE_MS, Scrape, TENANT};
+use crate::client::{self, percent_encoded};
+use crate::host::{HTTP_PORT, WRITE_PORT};
+use crate::random::Random;
+use crate::trace::SharedTrace;
+use crate::workload::encode::compress;
+use crate::world::clock::{EPOCH_MS, true_ms};
+
+/// Time limit of a request.
+const LIMIT: Duration = Duration::from_secs(2);
+
+pub struct Sender {
+    scrape: fn(i64) -> Scrape,
+    paused_until_ms: Cell<i64>,
+}
+
+impl Sender {
+    pub fn new(scrape: fn(i64) -> Scrape) -> Sender {
+        Sender { scrape, paused_until_ms: Cell::new(0) }
+    }
+
+    pub fn pause_until(&self, time_ms: i64) {
+        self.paused_until_ms.set(time_ms);
+    }
+
+    /// Sends each scrape up to 4 s after it, and a backlog oldest first.
+    pub async fn run(
+        self: Rc<Sender>,
+        nodes: Vec<String>,
+        mut random: Random,
+        trace: SharedTrace,
+    ) -> turmoil::Result {
+        let mut next_ms = EPOCH_MS;
+        loop {
+            let due_ms = next_ms + random.between(0, 4_000);
+            while true_ms() < due_ms.max(self.paused_until_ms.get()) {
+                sleep(Duration::from_millis(200)).await;
+            }
+            let mut body = RequestWriter::default();
+            for ((name, id), value) in (self.scrape)(next_ms) {
+                body.series(
+                    &Labels::from_pairs([("__name__", name), ("id", &id)])?,
+                    &[(next_ms, value)],
+                );
+            }
+            let request = Request::post("/api/v1/receive")
+                .header("THANOS-TENANT", TENANT)
+                .header("content-encoding", "snappy");
+            let request = request.body(Full::new(compress(body.as_bytes())))?;
+            let node = &nodes[random.index(nodes.len())];
+            match client::send(node, WRITE_PORT, request, LIMIT, &trace).await {
+                Ok(answer) if answer.status / 100 == 2 => next_ms += SCRAPE_MS,
+                _ => sleep(Duration::from_millis(300)).await,
+            }
+        }
+    }
+}
+
+/// A series of an answer.
+pub struct Series {
+    pub labels: Value,
+    pub values: BTreeMap<i64, f64>,
+}
+
+/// What the cluster has of the rules at the end.
+pub struct Stored {
+    /// The lag at each finished time of `records`.
+    pub records: BTreeMap<i64, f64>,
+    /// The same for `alerts`.
+    pub alerts: BTreeMap<i64, f64>,
+    /// The recorded series as readers see them at the times of `records`.
+    pub recorded: Vec<Series>,
+    /// `ALERTS` at the times of `alerts`.
+    pub states: Vec<Series>,
+}
+
+pub async fn read(found: Rc<RefCell<Option<Stored>>>, trace: SharedTrace) -> turmoil::Result {
+    while found.borrow().is_none() {
+        let stored = try_read(&trace).await;
+        *found.borrow_mut() = stored;
+        sleep(LIMIT).await;
+    }
+    Ok(())
+}
+
+async fn try_read(trace: &SharedTrace) -> Option<Stored> {
+    let records = finished("records", trace).await?;
+    let alerts = finished("alerts", trace).await?;
+    let recorded = at_times("{__name__=~'total|twice|high'}", &records, trace).await?;
+    let states = at_times("ALERTS", &alerts, trace).await?;
+    Some(Stored { records, alerts, recorded, states })
+}
+
+async fn finished(group: &str, trace: &SharedTrace) -> Option<BTreeMap<i64, f64>> {
+    let query = format!("granary_rule_group_data_lag_seconds{{rule_group='{group}'}}[1h]");
+    Some(ask("query?", &query, trace).await?.pop()?.values)
+}
+
+async fn at_times(
+    query: &str,
+    times: &BTreeMap<i64, f64>,
+    trace: &SharedTrace,
+) -> Option<Vec<Series>> {
+    let [start, end, step] =
+        [*times.keys().next()?, *times.keys().last()?, INTERVAL_MS].map(|ms| ms / 1000);
+    ask(&format!("query_range?start={start}&end={end}&step={step}&"), query, trace).await
+}
+
+async fn ask(path: &str, query: &str, trace: &SharedTrace) -> Option<Vec<Series>> {
+    let path = format!("/api/v1/{path}partial_response=false&query={}", percent_encoded(query));
+    let request = Request::get(path).body(Full::new(Bytes::new())).ok()?;
+    let answer = client::send("node-0", HTTP_PORT, request, LIMIT, trace).await.ok()?;
+    let body: Value = serde_json::from_slice(&answer.body).ok()?;
+    let all = body["data"]["result"].as_array()?.iter().map(|series| {
+        let values = series["values"].as_array()?.iter();
+        let values = values.map(|point| {
+            Some(((point[0].as_f64()? * 1000.0) as i64, point[1].as_str()?.parse().ok()?))
+        });
+        Some(Series { labels: series["metric"].clone(), values: values.collect::<Option<_>>()? })
+    });
+    all.collect()
+}

@@ -1,0 +1,130 @@
+//! Mimir's API, and what the rules of one tenant may do.
+
+use tests::ClusterPlan;
+use tests::clock::now_ms;
+use tests::http::{self, Framing, Request};
+use tests::write::{labels, write};
+
+use super::*;
+
+/// Status and body.
+fn call(http: SocketAddr, method: &str, path: &str, tenant: &str, body: &str) -> (u16, String) {
+    let path = format!("/prometheus/config/v1/rules{path}");
+    let headers = [("X-Scope-OrgID", tenant)];
+    let request = Request {
+        method,
+        path: &path,
+        headers: &headers,
+        body: body.as_bytes(),
+        framing: Framing::Length,
+    };
+    let response = http::send(http, &request).expect("an answer");
+    (response.status, response.body)
+}
+
+#[test]
+fn groups_are_set_listed_and_removed_as_in_mimir() {
+    let folder = tempfile::tempdir().unwrap();
+    let limits = folder.path().join("limits.yml");
+    std::fs::write(&limits, "rules: {tenants: {a: {ruler_max_rule_groups_per_tenant: 2, ruler_max_rules_per_rule_group: 1}}}").unwrap();
+    let cluster = ClusterPlan::of(1)
+        .flag(&format!("--receive.limits-config-file={}", limits.display()))
+        .start();
+    let http = cluster.nodes[0].at.http;
+    assert_eq!(call(http, "GET", "", "a", ""), (200, "{}\n".to_owned()));
+    assert_eq!(
+        call(http, "GET", "/test/test", "a", ""),
+        (404, "group does not exist\n".to_owned())
+    );
+    for name in ["one", "t/wo"] {
+        let group = format!(
+            "name: {name}\nrules:\n- {{alert: A, expr: 'up  ==  0', for: 90s, labels: {{n: '1'}}}}"
+        );
+        assert_eq!(call(http, "POST", "/alloy%2Fx", "a", &group).0, 202);
+    }
+    let (status, text) = call(http, "GET", "/alloy%2Fx/t%2Fwo", "a", "");
+    assert!(status == 200 && text.contains("up  ==  0") && text.contains("for: 90s"), "{text}");
+    assert_eq!(call(http, "POST", "/alloy%2Fx", "a", &text).0, 202);
+    assert!(call(http, "GET", "", "a", "").1.starts_with("alloy/x:\n"));
+    assert_eq!(call(http, "GET", "", "b", "").1, "{}\n");
+
+    for (group, cause) in [
+        ("name: three\nrules: [{record: x, expr: up}]", "ruler_max_rule_groups_per_tenant"),
+        (
+            "name: one\nrules: [{record: x, expr: up}, {record: y, expr: up}]",
+            "ruler_max_rules_per_rule_group",
+        ),
+        ("name: one\ninterval: 1s\nrules: []", "5s or more"),
+        ("name: one\nrules:\n- record: x\n  expr: sum(", r#"line 3, group "one", rule 1 "x""#),
+        ("name: one\nsource_tenants: [b]\nrules: []", "source_tenants"),
+    ] {
+        let (status, text) = call(http, "POST", "/alloy%2Fx", "a", group);
+        assert!(status == 400 && text.contains(cause), "{status} {text}");
+    }
+
+    let first = wait_for("an evaluator", LIMIT, || {
+        ask_by_get(http, "/api/v1/rules", &[("group_limit", "1".to_owned())], &[])?.complete()
+    });
+    let token = first.data["groupNextToken"].as_str().unwrap().to_owned();
+    assert_eq!(
+        groups(http, &[("group_limit", "1".to_owned()), ("group_next_token", token)]).unwrap()[0]["name"],
+        "t/wo"
+    );
+    for (name, value, count) in [
+        ("type", "record", 0),
+        ("match[]", "{n='1'}", 2),
+        ("rule_group[]", "one", 1),
+        ("tenant", "b", 0),
+    ] {
+        assert_eq!(groups(http, &[(name, value.to_owned())]).unwrap().len(), count, "{name}");
+    }
+
+    assert_eq!(
+        call(http, "DELETE", "/alloy%2Fx", "b", ""),
+        (404, "group namespace does not exist\n".to_owned())
+    );
+    assert_eq!(call(http, "DELETE", "/alloy%2Fx/one", "a", "").0, 202);
+    assert_eq!(groups(http, &[]).map(|groups| groups.len()), Ok(1));
+    assert_eq!(call(http, "DELETE", "/alloy%2Fx", "a", "").0, 202);
+    assert_eq!(call(http, "GET", "", "a", "").1, "{}\n");
+}
+
+#[test]
+fn rules_see_no_other_tenant_and_stay_within_the_limits() {
+    let folder = tempfile::tempdir().unwrap();
+    let limits = folder.path().join("limits.yml");
+    std::fs::write(&limits, "write: {tenants: {full: {head_series_limit: 1}}}").unwrap();
+    let cluster = ClusterPlan::of(1)
+        .flag(&format!("--receive.limits-config-file={}", limits.display()))
+        .start();
+    let at = cluster.nodes[0].at;
+    let group = r#"
+name: g
+interval: 5s
+rules:
+- {record: seen, expr: 'sum by (tenant_id) (secret or secret{tenant_id="b"})'}
+- {alert: A, expr: seen, annotations: {all: '{{ range query "secret" }}{{ .Value }} {{ end }}'}}
+"#;
+    for (tenant, value) in [("a", 1.0), ("b", 2.0), ("full", 3.0)] {
+        let series = [(labels(&[("__name__", "secret")]), vec![(now_ms(), value)])];
+        wait_for("the write", LIMIT, || {
+            write(at.write, Some(tenant), &series)?
+                .is_success()
+                .then_some(())
+                .ok_or_else(String::new)
+        });
+    }
+    for tenant in ["a", "full"] {
+        assert_eq!(call(at.http, "POST", "/n", tenant, group).0, 202);
+    }
+    wait_values(at.http, "count(granary_rule_group_data_lag_seconds)", &["2"]);
+    let seen = query::instant(at.http, "seen", None).unwrap().series();
+    assert_eq!(seen.iter().map(|series| series.labels.len()).collect::<Vec<_>>(), [2], "{seen:?}");
+    wait_values(at.http, "seen{tenant_id='a'}", &["1"]);
+    let alerts = ask_by_get(at.http, "/api/v1/alerts", &[], &[]).unwrap().data;
+    assert_eq!(alerts["alerts"][0]["annotations"]["all"], "1 ", "{alerts}");
+    wait_for("the error", LIMIT, || {
+        let rule = groups(at.http, &[("tenant", "full".to_owned())])?[0]["rules"][0].to_string();
+        if rule.contains("head_series_limit") { Ok(()) } else { Err(rule) }
+    });
+}

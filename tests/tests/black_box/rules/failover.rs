@@ -1,0 +1,101 @@
+//! The evaluator is killed again and again, beside an Alertmanager. `RULE_KILLS` says how often.
+
+use std::path::Path;
+use std::process::Command;
+
+use tests::clock::now_ms;
+use tests::process::Process;
+use tests::{ClusterPlan, http, parts, ports};
+
+use super::*;
+
+const RULES: &str = "
+groups:
+- name: g
+  interval: 2s
+  rules:
+  - {record: seconds, expr: time()}
+  - {alert: Soon, expr: seconds, for: 4s, annotations: {summary: 'of {{ $labels.tenant_id }}'}}
+  - {alert: Later, expr: vector(1), for: 1d}
+";
+
+fn start_alertmanager(program: &Path, folder: &Path, address: SocketAddr) -> Process {
+    let config = folder.join("alertmanager.yml");
+    std::fs::write(&config, "route: {receiver: none}\nreceivers: [{name: none}]\n")
+        .expect("room for a file");
+    let mut command = Command::new(program);
+    command
+        .arg(format!("--config.file={}", config.display()))
+        .arg(format!("--storage.path={}", folder.display()))
+        .arg(format!("--web.listen-address={address}"))
+        .arg("--cluster.listen-address=");
+    Process::start("alertmanager", &mut command, &folder.join("alertmanager.log"))
+}
+
+fn only_alert(alertmanager: SocketAddr) -> Result<Value, String> {
+    let body = http::get(alertmanager, "/api/v2/alerts")?.body;
+    let alerts: Vec<Value> = serde_json::from_str(&body).map_err(|error| error.to_string())?;
+    <[Value; 1]>::try_from(alerts).map(|[alert]| alert).map_err(|_| body)
+}
+
+#[test]
+fn kills_of_the_evaluator_leave_no_gap_restart_no_for_and_resolve_nothing() {
+    let Some(program) = parts::program("prometheus-alertmanager") else { return };
+    let kills = std::env::var("RULE_KILLS").map_or(3, |count| count.parse().unwrap());
+    let folder = tempfile::tempdir().unwrap();
+    let alertmanager = ports::free();
+    let _process = start_alertmanager(&program, folder.path(), alertmanager);
+    let file = folder.path().join("rules.yml");
+    std::fs::write(&file, RULES).unwrap();
+    let mut cluster = ClusterPlan::of(3)
+        .flag("--receive.replication-factor=2")
+        .flag(&format!("--rule-file=a={}", file.display()))
+        // Nothing listens at the first one.
+        .flag(&format!("--alertmanagers.url=http://{},http://{alertmanager}", ports::free()))
+        .flag("--alert.query-url=https://granary.example/")
+        .start();
+    let first = wait_for("the alert", LIMIT, || only_alert(alertmanager));
+    assert_eq!(first["labels"], serde_json::json!({"alertname": "Soon", "tenant_id": "a"}));
+    assert!(
+        first["generatorURL"]
+            .as_str()
+            .unwrap()
+            .starts_with("https://granary.example/graph?g0.expr=seconds")
+    );
+
+    for _ in 0..kills {
+        let at = wait_for("an evaluator", LIMIT, || {
+            let group = groups(cluster.nodes[0].at.http, &[])?.remove(0);
+            cluster
+                .nodes
+                .iter()
+                .position(|node| group["evaluator"] == *node.name)
+                .ok_or(group.to_string())
+        });
+        cluster.nodes[at].kill();
+        let killed_ms = now_ms();
+        wait_for("another node to go on", LIMIT, || {
+            let last = points(cluster.nodes[(at + 1) % 3].at.http, "seconds")?.pop();
+            last.filter(|(time_ms, _)| *time_ms > killed_ms + 2_000)
+                .ok_or("no new sample".to_owned())
+        });
+        cluster.nodes[at].start();
+        cluster.wait_ready();
+    }
+
+    let http = cluster.nodes[0].at.http;
+    for series in ["seconds", "ALERTS{alertname='Later'}", "ALERTS{alertstate='firing'}"] {
+        let found = wait_for(series, LIMIT, || points(http, series));
+        assert!(found.array_windows().all(|[a, b]| b.0 - a.0 == 2_000), "{series}: {found:?}");
+    }
+    wait_values(http, "changes(ALERTS_FOR_STATE[1h])", &["0", "0"]);
+    let last = only_alert(alertmanager).unwrap();
+    assert_eq!(last["startsAt"], first["startsAt"]);
+    assert_eq!(last["annotations"]["summary"], "of a");
+    let metrics = http::get(alertmanager, "/metrics").unwrap().body;
+    assert!(
+        metrics
+            .contains("alertmanager_alerts_received_total{status=\"resolved\",version=\"v2\"} 0\n"),
+        "{metrics}"
+    );
+}

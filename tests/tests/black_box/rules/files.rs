@@ -1,0 +1,108 @@
+//! Rule files: the commands for them, and nodes that read them.
+
+use std::ffi::OsStr;
+use std::path::{Path, PathBuf};
+
+use tests::node::granary;
+use tests::tls::replace;
+use tests::{ClusterPlan, http, parts};
+
+use super::*;
+
+/// Exit status and all output.
+fn rules(command: &str, files: &[impl AsRef<OsStr>]) -> (Option<i32>, String) {
+    let output = granary().args(["rules", command]).args(files).output().expect("granary runs");
+    (
+        output.status.code(),
+        String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned(),
+    )
+}
+
+fn files_in(folder: &Path, ending: &str) -> Vec<PathBuf> {
+    let all =
+        std::fs::read_dir(folder).expect("a folder").map(|entry| entry.expect("an entry").path());
+    all.filter(|path| path.to_string_lossy().ends_with(ending)).collect()
+}
+
+#[test]
+fn promtools_test_files_give_its_outcomes() {
+    let Some(data) = parts::data("PROMETHEUS_TESTDATA_DIR") else { return };
+    let passing = [
+        "unittest",
+        "long-period",
+        "at-modifier-test",
+        "negative-offset-test",
+        "no-test-group-interval",
+        "start-time-test",
+    ];
+    let failing = ["failing", "rules_run", "rules_run_fuzzy", "rules_run_no_fuzzy"];
+    for name in passing.iter().chain(&failing) {
+        let (status, text) = rules("test", &[data.join(format!("promtool/{name}.yml"))]);
+        assert_eq!(status, Some(i32::from(failing.contains(name))), "{name}: {text}");
+    }
+}
+
+#[test]
+fn all_rules_of_kube_prometheus_are_evaluated() {
+    let Some(data) = parts::data("KUBE_PROMETHEUS_DIR") else { return };
+    let (status, text) = rules("check", &files_in(&data, "Rule.yaml"));
+    assert_eq!(status, Some(0), "{text}");
+    let flag = format!("--rule-file={}/*Rule.yaml", data.display());
+    let cluster = ClusterPlan::of(1).flag(&flag).flag("--eval-interval=10s").start();
+    let http = cluster.nodes[0].at.http;
+    // The longest interval in the files is 3 minutes.
+    wait_for("all rules", LIMIT, || {
+        let groups = groups(http, &[])?;
+        let all = groups.iter().flat_map(|group| {
+            group["rules"].as_array().unwrap().iter().map(move |rule| (group, rule))
+        });
+        let all: Vec<_> = all.collect();
+        let waiting =
+            all.iter().find(|(group, rule)| group["interval"] == 10 && rule["health"] != "ok");
+        if all.len() == 234 && waiting.is_none() {
+            Ok(())
+        } else {
+            Err(format!("{}: {waiting:?}", all.len()))
+        }
+    });
+    wait_values(
+        http,
+        "ALERTS{alertname='Watchdog', alertstate='firing', tenant_id='default-tenant'}",
+        &["1"],
+    );
+}
+
+#[test]
+fn a_broken_file_is_refused_with_its_place_and_the_old_rules_go_on() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("rules.yml");
+    let head =
+        "groups:\n- name: g\n  interval: 1s\n  rules:\n  - {alert: A, expr: vector(1), for: 1h}\n";
+    replace(&file, &format!("{head}  - {{record: old, expr: vector(1)}}\n"));
+    let mut cluster = ClusterPlan::of(1).flag(&format!("--rule-file={}", file.display())).start();
+    let node = &mut cluster.nodes[0];
+    let http = node.at.http;
+    wait_values(http, "old", &["1"]);
+
+    replace(&file, &format!("{head}  - {{record: new, expr: 'vector(2'}}\n"));
+    let place = r#"line 6, group "g", rule 2 "new""#;
+    let (status, text) = rules("check", &[&file]);
+    assert!(status == Some(1) && text.contains(place), "{text}");
+    node.wait_log("line 6, group", LIMIT);
+    wait_for("the metric", LIMIT, || {
+        let page = http::get(http, "/metrics")?.body;
+        if page.contains("\ngranary_rule_files_valid 0") { Ok(()) } else { Err(page) }
+    });
+    wait_values(http, &format!("timestamp(old) > bool {}", tests::clock::now_ms() / 1000), &["1"]);
+
+    replace(&file, &format!("{head}  - {{record: new, expr: vector(2)}}\n"));
+    wait_values(http, "{__name__=~'old|new'}", &["2"]);
+    node.terminate();
+    node.start();
+    node.wait_ready();
+    wait_values(http, &format!("timestamp(new) > bool {}", tests::clock::now_ms() / 1000), &["1"]);
+    wait_values(http, "changes(ALERTS_FOR_STATE[1h])", &["0"]);
+
+    replace(&file, "groups: []");
+    wait_values(http, "{__name__=~'.+'}", &[]);
+}
