@@ -27,6 +27,14 @@ tests:
         values: 0+6000x300
       - series: granary_receive_request_duration_seconds_bucket{instance="0",le="+Inf"}
         values: 0+6001x300
+      - {series: 'granary_rule_groups_behind{instance="0",tenant="a"}', values: '0x60 2 0x238'}
+      - series: granary_alertmanager_failing_seconds{instance="0",alertmanager="x"}
+        values: 0x60 45 0x238
+      - series: granary_rule_evaluations_total{instance="0",tenant="a",result="failed"}
+        values: 0x60 1+1x3 4x235
+      - series: granary_rule_evaluations_total{instance="0",tenant="a",result="late"}
+        values: 0x60 1+1x9 10x229
+      - {series: 'granary_rule_files_valid{instance="0"}', values: '1x60 0x2 1x236'}
     promql_expr_test:
       - {expr: 'max_over_time(ALERTS{alertstate="firing"}[5h])', eval_time: 5h}
 
@@ -583,4 +591,105 @@ tests:
           - labels: >-
               ALERTS{alertname="GranaryCertificateEnds",alertstate="firing",severity="warning",
               instance="0",listener="http"}
+            value: 1
+
+  - name: GranaryRuleGroupsBehind
+    interval: 1m
+    input_series:
+      - {series: 'granary_ready{job="granary",instance="0"}', values: '1x60'}
+      - {series: 'granary_rule_groups_behind{job="granary",instance="0",tenant="a"}', values: '0x10 2x50'}
+      - {series: 'granary_rule_groups_behind{job="granary",instance="1",tenant="a"}', values: '0x10 1x50'}
+      - {series: 'granary_rule_groups_behind{job="granary",instance="0",tenant="b"}', values: '0x60'}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 11m}
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 12m
+        exp_samples:
+          - labels: >-
+              ALERTS{alertname="GranaryRuleGroupsBehind",alertstate="firing",severity="critical",
+              job="granary",tenant="a"}
+            value: 1
+
+  - name: one Alertmanager fails for all nodes, and then the other one for one node
+    interval: 1m
+    input_series:
+      - {series: 'granary_ready{job="granary",instance="0"}', values: '1x60'}
+      - series: granary_alertmanager_failing_seconds{job="granary",instance="0",alertmanager="x"}
+        values: 0x10 30+60x49
+      - series: granary_alertmanager_failing_seconds{job="granary",instance="1",alertmanager="x"}
+        values: 0x10 30+60x49
+      - series: granary_alertmanager_failing_seconds{job="granary",instance="0",alertmanager="y"}
+        values: 0x60
+      - series: granary_alertmanager_failing_seconds{job="granary",instance="1",alertmanager="y"}
+        values: 0x20 30+60x39
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 11m}
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 21m
+        exp_samples:
+          - labels: >-
+              ALERTS{alertname="GranaryAlertmanagerFails",alertstate="firing",severity="warning",
+              job="granary",alertmanager="x"}
+            value: 1
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 22m
+        exp_samples:
+          - labels: >-
+              ALERTS{alertname="GranaryAlertmanagerFails",alertstate="firing",severity="warning",
+              job="granary",alertmanager="x"}
+            value: 1
+          - labels: >-
+              ALERTS{alertname="GranaryAlertmanagerFails",alertstate="firing",severity="warning",
+              job="granary",alertmanager="y"}
+            value: 1
+          - labels: >-
+              ALERTS{alertname="GranaryAllAlertmanagersFail",alertstate="firing",severity="critical",
+              job="granary",instance="1"}
+            value: 1
+
+  - name: the rules of one tenant fail, and the sender of another one is late
+    interval: 1m
+    input_series:
+      - {series: 'granary_ready{job="granary",instance="0"}', values: '1x60'}
+      - series: granary_rule_evaluations_total{job="granary",instance="0",tenant="a",result="failed"}
+        values: 0x10 1+1x49
+      - series: granary_rule_evaluations_total{job="granary",instance="0",tenant="b",result="late"}
+        values: 0x10 1+1x49
+      - series: granary_rule_evaluations_total{job="granary",instance="0",tenant="c",result="ok"}
+        values: 0+1x60
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 25m}
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 40m
+        exp_samples:
+          - labels: >-
+              ALERTS{alertname="GranaryRulesFail",alertstate="firing",severity="warning",
+              job="granary",tenant="a"}
+            value: 1
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 42m
+        exp_samples:
+          - labels: >-
+              ALERTS{alertname="GranaryRulesFail",alertstate="firing",severity="warning",
+              job="granary",tenant="a"}
+            value: 1
+          - labels: >-
+              ALERTS{alertname="GranarySenderLate",alertstate="firing",severity="warning",
+              job="granary",tenant="b"}
+            value: 1
+
+  - name: GranaryRuleFilesInvalid
+    interval: 1m
+    input_series:
+      - {series: 'granary_ready{instance="0"}', values: '1x60'}
+      - {series: 'granary_rule_files_valid{instance="0"}', values: '1x10 0x50'}
+      - {series: 'granary_rule_files_valid{instance="1"}', values: '1x60'}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 15m}
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 17m
+        exp_samples:
+          - labels: >-
+              ALERTS{alertname="GranaryRuleFilesInvalid",alertstate="firing",severity="warning",
+              instance="0"}
             value: 1

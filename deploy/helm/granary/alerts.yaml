@@ -346,3 +346,68 @@ groups:
             The {{ $labels.listener }} certificate of {{ $labels.instance }} ends in
             {{ $value | humanizeDuration }}. Replace its file; no restart is needed.
           runbook_url: https://example.org/granary/runbooks#granarycertificateends
+
+      # The metric counts a group only when it is two minutes behind.
+      - alert: GranaryRuleGroupsBehind
+        expr: sum by (namespace, job, tenant) (granary_rule_groups_behind) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: >-
+            {{ $value }} rule groups of tenant {{ $labels.tenant }} are over two minutes behind, so
+            their alerts are late. The page /alerts says what they wait for.
+          runbook_url: https://example.org/granary/runbooks#granaryrulegroupsbehind
+
+      - alert: GranaryAllAlertmanagersFail
+        expr: min by (namespace, job, instance) (granary_alertmanager_failing_seconds) >= 60
+        labels: {severity: critical}
+        annotations:
+          summary: >-
+            No Alertmanager has taken the alerts of {{ $labels.instance }} for
+            {{ $value | humanizeDuration }}. Read the reason in its log.
+          runbook_url: https://example.org/granary/runbooks#granaryallalertmanagersfail
+
+      - alert: GranaryAlertmanagerFails
+        expr: max by (namespace, job, alertmanager) (granary_alertmanager_failing_seconds) >= 60
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            Requests to the Alertmanager {{ $labels.alertmanager }} have failed for
+            {{ $value | humanizeDuration }}. See whether it runs.
+          runbook_url: https://example.org/granary/runbooks#granaryalertmanagerfails
+
+      - alert: GranaryRulesFail
+        expr: |
+          sum by (namespace, job, tenant) (
+            increase(granary_rule_evaluations_total{result="failed"}[10m])
+          ) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            Rules of tenant {{ $labels.tenant }} keep failing. Read their errors on the page /alerts.
+          runbook_url: https://example.org/granary/runbooks#granaryrulesfail
+
+      # A sender that restarts is late for some minutes.
+      - alert: GranarySenderLate
+        expr: |
+          sum by (namespace, job, tenant) (
+            increase(granary_rule_evaluations_total{result="late"}[10m])
+          ) > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            Rules of tenant {{ $labels.tenant }} keep running on incomplete data. The page /alerts
+            names the late sender.
+          runbook_url: https://example.org/granary/runbooks#granarysenderlate
+
+      - alert: GranaryRuleFilesInvalid
+        expr: granary_rule_files_valid == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            {{ $labels.instance }} refuses its rule files, and the old rules go on. Read the reason
+            in its log.
+          runbook_url: https://example.org/granary/runbooks#granaryrulefilesinvalid

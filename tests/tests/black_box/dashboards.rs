@@ -2,7 +2,7 @@
 
 mod names;
 
-use std::net::SocketAddr;
+use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
 use std::time::Duration;
 
@@ -28,6 +28,12 @@ read:
   tenants:
     a: {max_query_cores: 1}
     slow: {max_fetched_chunk_bytes_per_query: 1}
+";
+const RULES: &str = "
+groups:
+  - name: always
+    interval: 5s
+    rules: [{alert: Always, expr: vector(1)}]
 ";
 
 /// The values of a dashboard's variables.
@@ -151,8 +157,9 @@ fn alert_queries(prometheus: SocketAddr) -> Vec<Query> {
     queries
 }
 
-/// Three nodes with a bucket, limits and certificates, which upload and compact old samples soon.
-fn make_cluster() -> Cluster {
+/// Three nodes with a bucket, limits, rules and certificates, which upload and compact old samples
+/// soon.
+fn make_cluster(alertmanager: SocketAddr) -> Cluster {
     let mut cluster = ClusterPlan::of(3)
         .flag("--receive.accept-age=75d")
         .flag("--tsdb.window-grace=2s")
@@ -163,6 +170,7 @@ fn make_cluster() -> Cluster {
         .make();
     Ca::create(cluster.folder()).sign("granary.example").save(cluster.folder(), "node");
     std::fs::write(cluster.folder().join("limits.yml"), LIMITS).expect("it is writable");
+    std::fs::write(cluster.folder().join("rules.yml"), RULES).expect("it is writable");
     let folder = cluster.folder().display().to_string();
     for node in &mut cluster.nodes {
         node.flags.retain(|flag| !flag.starts_with("--cluster.secret-file"));
@@ -171,6 +179,8 @@ fn make_cluster() -> Cluster {
             format!("--grpc-server-tls-key={folder}/node.key"),
             format!("--grpc-server-tls-client-ca={folder}/ca.crt"),
             format!("--receive.limits-config-file={folder}/limits.yml"),
+            format!("--rule-file=a={folder}/rules.yml"),
+            format!("--alertmanagers.url=http://{alertmanager}"),
         ]);
     }
     cluster
@@ -269,7 +279,9 @@ fn dashboards_and_alerts_ask_for_what_a_cluster_exposes() {
     let queries = dashboard_queries();
     queries.iter().filter(|query| !query.panel.is_null()).for_each(assert_one_cluster);
 
-    let mut cluster = make_cluster();
+    // It never answers: the nodes only have to expose their metrics about it.
+    let alertmanager = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let mut cluster = make_cluster(alertmanager.local_addr().expect("it is bound"));
     let mut server = start_prometheus(&program, &cluster);
     let prometheus = server.address;
     cluster.nodes.iter_mut().for_each(Node::start);
@@ -282,6 +294,13 @@ fn dashboards_and_alerts_ask_for_what_a_cluster_exposes() {
     wait_for_data(&queries, prometheus, &cluster.nodes[0]);
     let titles = ["Writes", "Disks that may go", "Nodes not ready", "Samples lost"];
     wait_for_color("green", &titles, &queries, prometheus);
+    // These may appear only with the first evaluation, and with the first alert.
+    for metric in ["granary_rule_evaluations_total", "granary_alertmanager_failing_seconds"] {
+        wait_for(metric, LIMIT, || {
+            let found = query::instant(prometheus, metric, None)?;
+            found.series().pop().ok_or("Prometheus has none".to_owned())
+        });
+    }
     let alerts = alert_queries(prometheus);
     for alert in &alerts {
         alert.values(prometheus, PODS);
