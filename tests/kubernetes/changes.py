@@ -177,6 +177,7 @@ def refusals(release: Release) -> None:
         ({"bucket": {"existingSecret": "", "none": True}}, "bucket forget"),
         ({"bucket": {"existingSecret": "absent"}}, "kubectl create secret generic"),
         ({"bucket": {"key": "thanos.yaml"}}, "Set bucket.key to one of: bucket.yml"),
+        ({"alertmanagers": {"existingSecret": "minio"}}, "Set alertmanagers.key, or create it"),
         ({"credentials": {"existingSecret": "minio"}, "users": None}, "make-secret"),
         ({"fullnameOverride": "other"}, "Set fullnameOverride back"),
     ]

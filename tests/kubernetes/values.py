@@ -2,6 +2,7 @@
 
 import base64
 import concurrent.futures
+import fnmatch
 import json
 import subprocess
 import unittest
@@ -85,6 +86,21 @@ WRONG = {
     "image.repository=registry:5000/granary:1": "Move the part after the colon to image.tag",
     "extraArgs={--hashring=x}": "use the value hashrings",
     "podLabels.granary/hashring=x": "Remove it",
+    "rules.groups[0].name=a": "must be one of 'tenants'",
+    "rules.tenants.team-*.a=groups: []": "rules take no globs",
+    "rules.tenants.a=groups: []": "Give each file a name",
+    "rules.tenants.a.groups[0].name=a": "Give each file a name",
+    "rules.tenants.a.b/c=groups: []": "Rename it",
+    "rules.tenants.a.node=node.yml": "use --set-file=rules.tenants.a.node=FILE",
+    "rules.evalInterval=30": "such as 30s",
+    "rules.evalInterval=1s": "Write at least 5s",
+    "rules.queryUrl=granary.example.org": "Write a URL",
+    "alertmanagers.urls={am:9093}": "such as http://HOST:9093",
+    "alertmanagers.urls={http://ann:secret@am:9093}": "Use alertmanagers.config",
+    "alertmanagers.urls={http://am:9093},alertmanagers.existingSecret=s": "Set only one of",
+    "alertmanagers.config.static_configs={am:9093}": "Write it as {alertmanagers:",
+    "alertmanagers.config=alertmanagers: []": "Write it as {alertmanagers:",
+    "extraArgs={--alertmanagers.url=http://am:9093}": "use the value alertmanagers.urls",
 }
 
 RIGHT = """
@@ -102,6 +118,18 @@ limits: {write: {default: {head_series_limit: 10000000, ingestion_rate: 90071992
 grafana: {namespace: grafana, dashboards: {enabled: true}, dataSources: {enabled: true}}
 """
 
+RULE_FILE = {
+    "groups": [
+        {
+            "name": "targets",
+            "limit": 10_000_000,
+            "rules": [{"alert": "Down", "expr": "up < 1", "annotations": {"a": "{{ $value }}"}}],
+        }
+    ]
+}
+# Names that a key of a ConfigMap cannot have, that begin alike, or that look alike when cleaned.
+RULE_TENANTS = ["a", "a.b", "a_b", "a:b", "(it's)@+~!", "007", "x" * 149 + "."]
+
 
 def template(settings, values=""):
     command = [
@@ -115,6 +143,25 @@ def template(settings, values=""):
         "-",
     ]
     return subprocess.run(command, input=values, capture_output=True, text=True, check=False)
+
+
+def render(values):
+    """The objects by kind and by the end of their name."""
+    done = template("verifySecrets=true", values)
+    assert done.returncode == 0, done.stderr
+    items = filter(None, yaml.safe_load_all(done.stdout))
+    return {
+        (item["kind"], item["metadata"]["name"].removeprefix("metrics-granary")): item
+        for item in items
+    }
+
+
+def pod_of(objects, suffix=""):
+    return objects["StatefulSet", suffix]["spec"]["template"]["spec"]
+
+
+def args_of(objects, suffix=""):
+    return pod_of(objects, suffix)["containers"][0]["args"]
 
 
 def objects_of(schema):
@@ -142,13 +189,10 @@ class Wrong(unittest.TestCase):
 class Right(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
-        done = template("verifySecrets=true", RIGHT)
-        assert done.returncode == 0, done.stderr
-        items = filter(None, yaml.safe_load_all(done.stdout))
-        cls.objects = {(item["kind"], item["metadata"]["name"]): item for item in items}
+        cls.objects = render(RIGHT)
 
     def find(self, kind, suffix):
-        return self.objects[kind, f"metrics-granary{suffix}"]
+        return self.objects[kind, suffix]
 
     def test_names_are_routed_before_globs(self):
         routes = json.loads(self.find("ConfigMap", "-config")["data"]["hashrings.json"])
@@ -199,6 +243,73 @@ class Right(unittest.TestCase):
             self.assertEqual(list(config["data"].values()), [file.read_text()])
             self.assertEqual(config["metadata"]["labels"]["grafana_dashboard"], "1")
             self.assertEqual(config["metadata"]["namespace"], "grafana")
+
+
+class Rules(unittest.TestCase):
+    def test_without_these_values_an_older_image_gets_no_new_flag(self):
+        for values in "", "{rules: null, alertmanagers: null}", "rules: {tenants: {a: null}}":
+            self.assertEqual(args_of(render(values)), ["node"])
+
+    def test_each_tenant_gets_its_own_files_and_no_others(self):
+        tenants = {
+            tenant: {"b.yml": RULE_FILE, "n" * 80: f"# {tenant}\ngroups: []"}
+            for tenant in RULE_TENANTS
+        }
+        objects = render(json.dumps({"rules": {"tenants": tenants}}))
+        files = objects["ConfigMap", "-config"]["data"]
+        for key in files:
+            self.assertRegex(key, r"^[A-Za-z0-9._-]{1,253}$")
+        globs = dict(flag.split("=")[1:] for flag in args_of(objects)[1:])
+        self.assertCountEqual(globs, RULE_TENANTS)
+        for tenant, glob in globs.items():
+            keys = fnmatch.filter(files, glob.removeprefix("/etc/granary-config/"))
+            of_map, of_text = (files[key] for key in sorted(keys))
+            self.assertEqual(yaml.safe_load(of_map), RULE_FILE)
+            self.assertIn("limit: 10000000\n", of_map)
+            self.assertEqual(of_text, f"# {tenant}\ngroups: []")
+
+    def test_other_rules_and_another_file_of_alertmanagers_restart_no_pod(self):
+        pods = []
+        for files, host in ({}, "x:9093"), ({"one": RULE_FILE}, "y:9093"):
+            config = {"alertmanagers": [{"static_configs": [host]}]}
+            values = {"rules": {"tenants": {"a": files}}, "alertmanagers": {"config": config}}
+            objects = render(json.dumps(values))
+            file = objects["Secret", "-alertmanagers"]["data"]["alertmanagers.yml"]
+            self.assertEqual(yaml.safe_load(base64.b64decode(file)), config)
+            pods.append(objects["StatefulSet", ""])
+        self.assertEqual(*pods)
+
+    def test_all_nodes_get_the_same_flags(self):
+        objects = render("""
+            hashrings: {hard: {extraArgs: [--log.level=debug]}}
+            query: {replicas: 1}
+            rules: {tenants: {a: {}}, evalInterval: 30s, queryUrl: "https://example.org/granary"}
+            alertmanagers: {urls: ["http://x:9093", "dnssrv+http://_web._tcp.y"]}
+        """)
+        expected = [
+            "node",
+            "--rule-file=a=/etc/granary-config/rules.a.*",
+            "--eval-interval=30s",
+            "--alert.query-url=https://example.org/granary",
+            "--alertmanagers.url=http://x:9093",
+            "--alertmanagers.url=dnssrv+http://_web._tcp.y",
+        ]
+        self.assertEqual(args_of(objects), expected)
+        self.assertEqual(args_of(objects, "-query"), expected)
+        self.assertEqual(args_of(objects, "-hard"), [*expected, "--log.level=debug"])
+
+    def test_the_secret_of_alertmanagers_is_where_the_flag_points(self):
+        objects = render("alertmanagers: {existingSecret: mine, key: am.yml}")
+        pod = pod_of(objects)
+        self.assertIn({"name": "alertmanagers", "secret": {"secretName": "mine"}}, pod["volumes"])
+        mounts = {item["name"]: item["mountPath"] for item in pod["containers"][0]["volumeMounts"]}
+        flag = f"--alertmanagers.config-file={mounts['alertmanagers']}/am.yml"
+        self.assertEqual(args_of(objects), ["node", flag])
+        self.assertNotIn(("Secret", "-alertmanagers"), objects)
+
+    def test_too_many_rules_name_their_remedy(self):
+        values = {"rules": {"tenants": {"a": {"large": "groups: [] #" + "." * 1_000_000}}}}
+        self.assertIn("by extraVolumes", template("verifySecrets=true", json.dumps(values)).stderr)
 
 
 if __name__ == "__main__":

@@ -56,6 +56,35 @@ limits:
   #   default: {head_series_limit: 1000000}
   #   tenants: {a: {head_series_limit: 5000000}}
 
+# Recording and alerting rules that the nodes evaluate.
+rules:
+  # The rule files of each tenant, by name. A file is a map or a text, in the format of Prometheus
+  # or as a PrometheusRule object. The pods restart only if a tenant is added here or removed.
+  tenants: {}
+  #   a:
+  #     targets:
+  #       groups:
+  #         - name: targets
+  #           rules: [{alert: TargetDown, expr: up == 0, for: 5m}]
+  #   # No rules yet, and no restart for the first ones.
+  #   b: {}
+  # For groups without an interval. The default is 1m.
+  evalInterval: ""
+  # The address of the page as browsers see it, for the links in alerts.
+  queryUrl: ""
+
+# Where the alerts of these rules go. Set one of `urls`, `existingSecret` and `config`.
+alertmanagers:
+  # Such as dnssrv+http://_http-web._tcp.alertmanager-operated.monitoring.svc. Name each
+  # Alertmanager or a headless Service, and no load balancer.
+  urls: []
+  # A Secret that has Thanos' file of Alertmanagers under `key`. All its keys are files in
+  # /etc/granary-alertmanagers.
+  existingSecret: ""
+  key: alertmanagers.yml
+  # The content of that file, such as {alertmanagers: [{static_configs: ["am:9093"]}]}.
+  config: {}
+
 # 0d is for ever.
 retention:
   # On the volumes.

@@ -23,3 +23,6 @@ data:
     {{- concat $named $globbed (list (dict "hashring" "default")) | toPrettyJson | nindent 4 }}
   limits.yml: |
     {{- .Values.limits | default (dict "write" dict) | toPrettyJson | nindent 4 }}
+  {{- with include "granary.ruleFiles" . | fromJson }}
+  {{- toYaml . | nindent 2 }}
+  {{- end }}

@@ -26,6 +26,16 @@ metadata:
 data:
   {{ quote $.Values.bucket.key }}: {{ toPrettyJson . | b64enc | quote }}
 {{- end }}
+{{- with (.Values.alertmanagers).config }}
+---
+apiVersion: v1
+kind: Secret
+metadata:
+  name: {{ include "granary.alertmanagersSecret" $ }}
+  labels: {{- include "granary.labels" $ | nindent 4 }}
+data:
+  {{ include "granary.alertmanagersKey" $ | quote }}: {{ toYaml . | b64enc | quote }}
+{{- end }}
 {{- if .Values.grafana.dataSources.enabled }}
 {{- $keys := dict $name "grafana-token" }}
 {{- range .Values.tenants }}

@@ -1,5 +1,7 @@
 {{- $name := include "granary.name" . -}}
 {{- $prefix := include "granary.routePrefix" . -}}
+{{- $ruleFlags := include "granary.ruleFlags" . | fromJsonArray -}}
+{{- $alertmanagers := include "granary.alertmanagersSecret" . -}}
 {{- range $setName, $set := include "granary.sets" . | fromJson }}
 {{- $labels := include (empty $set.hashring | ternary "granary.queryLabels" "granary.labels") $ }}
 {{- $ownLabels := $labels }}
@@ -72,7 +74,7 @@ spec:
         - name: granary
           image: {{ print $set.image.repository ":" ($set.image.tag | default $.Chart.AppVersion) | quote }}
           imagePullPolicy: {{ $set.image.pullPolicy }}
-          args: {{ prepend ($set.extraArgs | default list) "node" | toJson }}
+          args: {{ concat (list "node") $ruleFlags ($set.extraArgs | default list) | toJson }}
           env:
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
@@ -156,12 +158,19 @@ spec:
             - {name: data, mountPath: /var/lib/granary}
             - {name: cluster, mountPath: /etc/granary, readOnly: true}
             - {name: config, mountPath: /etc/granary-config, readOnly: true}
+            {{- if $alertmanagers }}
+            - {name: alertmanagers, mountPath: /etc/granary-alertmanagers, readOnly: true}
+            {{- end }}
             {{- with $set.extraVolumeMounts }}{{ toYaml . | nindent 12 }}{{ end }}
       volumes:
         - name: cluster
           secret: {secretName: {{ include "granary.credentialsSecret" $ | quote }}}
         - name: config
           configMap: {name: {{ $name }}-config}
+        {{- with $alertmanagers }}
+        - name: alertmanagers
+          secret: {secretName: {{ quote . }}}
+        {{- end }}
         {{- if not $set.persistence.enabled }}
         - name: data
           emptyDir: {}

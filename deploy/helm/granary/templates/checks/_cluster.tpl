@@ -33,6 +33,13 @@ and name it in credentials.existingSecret. Only to read the output, set credenti
     {{- include "granary.fail" (list "The Secret %s has no key %s. Set bucket.key to one of: %s." . $.Values.bucket.key (keys $data | sortAlpha | join ", ")) -}}
   {{- end -}}
 {{- end -}}
+{{- with (.Values.alertmanagers).existingSecret -}}
+  {{- $key := include "granary.alertmanagersKey" $ -}}
+  {{- if not (hasKey ((lookup "v1" "Secret" $.Release.Namespace .).data | default dict) $key) -}}
+    {{- include "granary.fail" (list "alertmanagers.existingSecret names %s, which is missing or has no key %s. Set alertmanagers.key, or create it first:\n  kubectl create secret generic -n %s %s --from-file=%s"
+      . $key $.Release.Namespace . $key) -}}
+  {{- end -}}
+{{- end -}}
 {{- with $name := .Values.credentials.existingSecret -}}
   {{- $data := (lookup "v1" "Secret" $.Release.Namespace $name).data | default dict -}}
   {{- $keys := list "secret" "web.yml" "login.yml" -}}
@@ -55,10 +62,13 @@ and name it in credentials.existingSecret. Only to read the output, set credenti
   {{- include "granary.fail" (list "The Secret %s exists, and the chart did not make it. Set credentials.existingSecret=%s to keep its users."
     $secret.metadata.name $secret.metadata.name) -}}
 {{- end -}}
-{{- $name := print (include "granary.name" .) "-bucket" -}}
-{{- if eq .Values.bucket.existingSecret $name -}}
-  {{- if eq (dig "metadata" "annotations" $owner "" (lookup "v1" "Secret" .Release.Namespace $name)) .Release.Name -}}
-    {{- include "granary.fail" (list "The Secret %s was made from bucket.config, so this upgrade would delete it. Create one with another name for bucket.existingSecret." $name) -}}
+{{- range $section := list "bucket" "alertmanagers" -}}
+  {{- $name := print (include "granary.name" $) "-" $section -}}
+  {{- if eq ((index $.Values $section).existingSecret | default "") $name -}}
+    {{- if eq (dig "metadata" "annotations" $owner "" (lookup "v1" "Secret" $.Release.Namespace $name)) $.Release.Name -}}
+      {{- include "granary.fail" (list "The Secret %s was made from %s.config, so this upgrade would delete it. Create one with another name for %s.existingSecret."
+        $name $section $section) -}}
+    {{- end -}}
   {{- end -}}
 {{- end -}}
 {{- end -}}

@@ -13,6 +13,8 @@
 {{- end -}}
 {{- include "granary.checkUsers" . -}}
 {{- include "granary.checkRetention" . -}}
+{{- include "granary.checkRules" . -}}
+{{- include "granary.checkAlertmanagers" . -}}
 {{- include "granary.checkAddOns" . -}}
 {{- end -}}
 
@@ -188,7 +190,9 @@ and do not call it query.` (quote $hashring)) -}}
   "receive.limits-config-file" "limits" "objstore.config" "bucket" "objstore.config-file" "bucket"
   "http.config" "users" "http.anonymous" "users" "cluster.secret-file" "credentials"
   "cluster.bootstrap-expect" "hashrings" "node.name" "fullnameOverride" "tsdb.retention" "retention"
-  "web.route-prefix" "web" "web.external-prefix" "web" -}}
+  "web.route-prefix" "web" "web.external-prefix" "web"
+  "eval-interval" "rules.evalInterval" "alert.query-url" "rules.queryUrl"
+  "alertmanagers.url" "alertmanagers.urls" "alertmanagers.config-file" "alertmanagers.existingSecret" -}}
 {{- $known := .root.Files.Lines "flags.txt" -}}
 {{- range $set.extraArgs -}}
   {{- $flag := splitList "=" . | first | trimPrefix "--" -}}
