@@ -8,6 +8,23 @@ import { minify } from 'terser';
 const ROOT = path.dirname(fileURLToPath(import.meta.url));
 const DIST = path.join(ROOT, 'dist');
 
+/** uPlot exports these as properties, which the bundler cannot drop. The page draws only lines. */
+const UNUSED_OF_UPLOT = [
+  'uPlot.join = join;',
+  '(paths.stepped = stepped);',
+  '(paths.bars    = bars);',
+  '(paths.spline  = monotoneCubic);',
+];
+
+async function loadSmallerUplot(file) {
+  let contents = await readFile(file.path, 'utf8');
+  for (const line of UNUSED_OF_UPLOT) {
+    if (!contents.includes(line)) throw new Error(`uPlot has no line ${line}`);
+    contents = contents.replace(line, '');
+  }
+  return { contents };
+}
+
 const result = await build({
   absWorkingDir: ROOT,
   entryPoints: { app: 'src/main.tsx' },
@@ -24,6 +41,12 @@ const result = await build({
   legalComments: 'none',
   banner: { js: '/*! granary, Apache-2.0; bundled libraries: LICENSES.txt */' },
   logLevel: 'warning',
+  plugins: [
+    {
+      name: 'smaller-uplot',
+      setup: (bundler) => bundler.onLoad({ filter: /uPlot\.esm\.js$/ }, loadSmallerUplot),
+    },
+  ],
 });
 
 /** The packages whose code is in the bundle, by what the bundler really took. */
