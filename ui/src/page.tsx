@@ -6,12 +6,13 @@ import { ClockNotice } from './notices';
 import { PanelCard } from './panel';
 import { addPanel, panels } from './panels';
 import { PANELS_MAX } from './url';
+import { Alerts } from './views/alerts';
 import { Blocks } from './views/blocks';
 import { Cardinality } from './views/cardinality';
 import { Cluster } from './views/cluster';
 import { Tenants } from './views/tenants';
 
-const VIEWS = { Graph, Cluster, Tenants, Cardinality, Blocks };
+const VIEWS = { Graph, Alerts, Cluster, Tenants, Cardinality, Blocks };
 const NAMES = Object.keys(VIEWS) as (keyof typeof VIEWS)[];
 
 /** Only the end of the path counts, since any prefix may stand before it. */

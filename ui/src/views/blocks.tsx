@@ -89,7 +89,7 @@ export function Blocks() {
       poll={usePoll(`${path}#${rangeMs()}`, REFRESH_MS, load)}
       controls={
         <>
-          {!tenant && <Search />}
+          {!tenant && <Search label="Find tenants" />}
           {!tenant && <Choice label="Sort" name="sort" options={SORTS} />}
           {zoom ? (
             <button type="button" class="pill" onClick={() => change({ from_ms: '', to_ms: '' })}>

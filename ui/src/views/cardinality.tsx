@@ -1,13 +1,11 @@
 /** The view of the series in memory: by tenant, metric, label and label pair. */
 
-import { useState } from 'preact/hooks';
 import { getJson } from '../api';
 import { labelName, metricSelector } from '../format';
-import { tenants } from '../names';
 import { Notices } from '../notices';
-import { change, graphHref, href, param } from './address';
+import { graphHref, href, param } from './address';
 import { count, size } from './figures';
-import { Choice, chosen, Frame, Grid, Meter, Tile, when } from './parts';
+import { Choice, chosen, Frame, Grid, Meter, TenantField, Tile, when } from './parts';
 import { usePoll } from './poll';
 
 /** Each answer costs a query over all series. */
@@ -46,29 +44,6 @@ export function Cardinality() {
       }
       body={(answer) => <Lists answer={answer} tenant={tenant} />}
     />
-  );
-}
-
-/** Asks for the names only when somebody wants them: that is a query over all tenants. */
-function TenantField(props: { tenant: string }) {
-  const [names, setNames] = useState<string[]>([]);
-  return (
-    <label class="field">
-      <span>Tenant</span>
-      <input
-        type="search"
-        list="tenants"
-        placeholder="all tenants"
-        defaultValue={props.tenant}
-        onFocus={() => void tenants().then(setNames, () => setNames([]))}
-        onChange={(event) => change({ tenant: event.currentTarget.value.trim() })}
-      />
-      <datalist id="tenants">
-        {names.map((name) => (
-          <option value={name} />
-        ))}
-      </datalist>
-    </label>
   );
 }
 

@@ -1,6 +1,8 @@
 /** What all views are made of: the frame, tiles, tables, meters and controls. */
 
 import type { ComponentChildren } from 'preact';
+import { useState } from 'preact/hooks';
+import { tenants } from '../names';
 import { Notice } from '../notices';
 import { utc } from '../preferences';
 import { showInstant } from '../time';
@@ -64,7 +66,7 @@ export function Onward(props: { tenant: string; except: string }) {
   const { tenant } = props;
   return (
     <span class="onward">
-      {['Tenants', 'Cardinality', 'Blocks'].map(
+      {['Tenants', 'Alerts', 'Cardinality', 'Blocks'].map(
         (view) =>
           view !== props.except && (
             <a href={href(view.toLowerCase(), { tenant })}>
@@ -161,13 +163,36 @@ export function Choice(props: { label: string; name: string; options: Record<str
   );
 }
 
-/** Narrows a list to the tenants whose name contains a text. */
-export function Search() {
+/** Asks for the names only when somebody wants them: that is a query over all tenants. */
+export function TenantField(props: { tenant: string }) {
+  const [names, setNames] = useState<string[]>([]);
+  return (
+    <label class="field">
+      <span>Tenant</span>
+      <input
+        type="search"
+        list="tenants"
+        placeholder="all tenants"
+        defaultValue={props.tenant}
+        onFocus={() => void tenants().then(setNames, () => setNames([]))}
+        onChange={(event) => change({ tenant: event.currentTarget.value.trim() })}
+      />
+      <datalist id="tenants">
+        {names.map((name) => (
+          <option value={name} />
+        ))}
+      </datalist>
+    </label>
+  );
+}
+
+/** Narrows a list to the rows that contain a text. */
+export function Search(props: { label: string }) {
   return (
     <input
       type="search"
-      aria-label="Find tenants"
-      placeholder="Find tenants"
+      aria-label={props.label}
+      placeholder={props.label}
       value={param('search')}
       onInput={(event) => change({ search: event.currentTarget.value }, 'replaceState')}
     />

@@ -47,7 +47,7 @@ export function Tenants() {
       controls={
         !tenant && (
           <>
-            <Search />
+            <Search label="Find tenants" />
             <Choice label="Sort" name="sort" options={SORTS} />
             {hashring && (
               <button type="button" class="pill" onClick={() => change({ hashring: '' })}>
