@@ -40,13 +40,19 @@ async function freePorts(count) {
   return ports;
 }
 
-/** Runs `steps` with a ready node for each `{ name, prefix, flags }` of `specs`. */
-export async function withNodes(program, { specs, limits }, steps) {
+/**
+ * Runs `steps` with a ready node for each `{ name, prefix, flags }` of `specs`.
+ * `rules` has the text of a rule file for each tenant.
+ */
+export async function withNodes(program, { specs, limits, rules = {} }, steps) {
   const folder = mkdtempSync(path.join(tmpdir(), 'granary-views-'));
   const inFolder = (name) => path.join(folder, name);
   writeFileSync(inFolder('users.yml'), USERS);
   writeFileSync(inFolder('limits.yml'), limits);
   writeFileSync(inFolder('secret'), randomBytes(32).toString('hex'), { mode: 0o600 });
+  for (const [tenant, text] of Object.entries(rules)) {
+    writeFileSync(inFolder(`${tenant}.yml`), text);
+  }
   mkdirSync(inFolder('bucket'));
   const ports = await freePorts(3 * specs.length);
   const address = (index, kind) => `127.0.0.1:${ports[3 * index + kind]}`;
@@ -67,6 +73,7 @@ export async function withNodes(program, { specs, limits }, steps) {
       `--receive.limits-config-file=${inFolder('limits.yml')}`,
       `--objstore.config={type: FILESYSTEM, config: {directory: "${inFolder('bucket')}"}}`,
       '--objstore.shared-directory',
+      ...Object.keys(rules).map((tenant) => `--rule-file=${tenant}=${inFolder(`${tenant}.yml`)}`),
       ...(prefix ? [`--web.route-prefix=${prefix}`] : []),
       ...flags,
     ];

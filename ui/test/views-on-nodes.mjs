@@ -26,6 +26,28 @@ const CLUSTER = {
 `,
 };
 
+// A node of its own: the results of rules would change what the other views count.
+const RULER = {
+  specs: [
+    {
+      name: 'granary-1',
+      flags: ['--eval-interval=5s', '--receive.replication-factor=1'],
+      prefix: '/metrics/granary',
+    },
+  ],
+  limits: 'write: {}',
+  rules: {
+    'team-a': `groups:
+- name: of-a
+  rules:
+  - {record: broken, expr: 'vector(1) * on () (absent(a{b="c"}) or vector(2))'}
+  - {alert: Soon, expr: vector(2), for: 1h}
+  - {alert: Always, expr: vector(7), annotations: {summary: '${MARKUP} {{ $value }}'}}
+`,
+    'team-b': 'groups: [{name: of-b, rules: [{alert: SecretOfB, expr: vector(1)}]}]',
+  },
+};
+
 function series(metric, count) {
   return Array.from({ length: count }, (_, at) => ({ __name__: metric, job: 'web', pod: `${at}` }));
 }
@@ -150,6 +172,23 @@ async function scenario(nodes, operator, user) {
   console.log('ok: the views with two nodes dead, below a prefix');
 }
 
+async function alerts({ base }, operator, user) {
+  await until('all rules are evaluated', async () => {
+    const { groups } = (await ask({ base }, 'api/v1/rules')).data;
+    return groups.filter(({ rules }) => rules.at(-1).state === 'firing').length === 2;
+  });
+  assert.match(await open(operator, `${base}/alerts`), /Nobody gets these alerts[^]*SecretOfB/);
+  const text = await open(user, `${base}/alerts`);
+  const expected = ['Always firing', 'Soon pending', 'broken failingrecording'];
+  assert.deepEqual(await user.locator('.rule h2').allInnerTexts(), expected);
+  assert.ok(text.includes(`summary: ${MARKUP} 7`), text);
+  assert.match(text, /of-a · every 5s[^]*many-to-many/);
+  await user.getByRole('link', { name: 'vector(7)' }).click();
+  assert.equal((await rows(user))[0][1], '7');
+  assert.match(await open(user, `${base}/alerts?tenant=team-b`), /Error \(HTTP 403\)/);
+  console.log('ok: the alerts of real rules, below a prefix');
+}
+
 function withLogin(nodes, username, steps) {
   const options = { colorScheme: 'light', httpCredentials: { username, password: PASSWORD } };
   const bases = nodes.map((node) => node.base);
@@ -171,5 +210,10 @@ needChromium();
 await withNodes(process.argv[2], CLUSTER, (nodes) =>
   withLogin(nodes, 'ops', (operator) =>
     withLogin(nodes, 'team-a', (user) => scenario(nodes, operator, user)),
+  ),
+);
+await withNodes(process.argv[2], RULER, (nodes) =>
+  withLogin(nodes, 'ops', (operator) =>
+    withLogin(nodes, 'team-a', (user) => alerts(nodes[0], operator, user)),
   ),
 );
