@@ -192,7 +192,8 @@ and do not call it query.` (quote $hashring)) -}}
   "cluster.bootstrap-expect" "hashrings" "node.name" "fullnameOverride" "tsdb.retention" "retention"
   "web.route-prefix" "web" "web.external-prefix" "web"
   "eval-interval" "rules.evalInterval" "alert.query-url" "rules.queryUrl"
-  "alertmanagers.url" "alertmanagers.urls" "alertmanagers.config-file" "alertmanagers.existingSecret" -}}
+  "alertmanagers.url" "alertmanagers.urls" "alertmanagers.config" "alertmanagers.config"
+  "alertmanagers.config-file" "alertmanagers.existingSecret" -}}
 {{- $known := .root.Files.Lines "flags.txt" -}}
 {{- range $set.extraArgs -}}
   {{- $flag := splitList "=" . | first | trimPrefix "--" -}}
