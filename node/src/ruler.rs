@@ -46,8 +46,6 @@ pub(crate) struct Ruler {
     config: RulesConfig,
     node_name: String,
     accept_age_ms: i64,
-    /// Labels that queries add to stored series; the first is the tenant's.
-    added_labels: Vec<String>,
     querier: Querier,
     /// `None` without the role `rule`.
     ingester: Option<Arc<Ingester>>,
@@ -81,18 +79,12 @@ pub(crate) struct RulerThread {
 
 impl Ruler {
     pub(crate) fn new(config: &NodeConfig, env: &Env, parts: RulerParts) -> Arc<Ruler> {
-        let external = config.external_labels.keys().filter(|_| config.query.external_labels);
         Arc::new(Ruler {
             cluster: parts.cluster,
             env: env.clone(),
             config: config.rules.clone(),
             node_name: config.node_name.clone(),
             accept_age_ms: millis(config.receive.accept_age),
-            added_labels: [&config.receive.tenant_label]
-                .into_iter()
-                .chain(external)
-                .cloned()
-                .collect(),
             metrics: parts.querier.parts.metrics.clone(),
             querier: parts.querier,
             ingester: parts.ingester.filter(|_| config.roles.rule),

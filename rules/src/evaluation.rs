@@ -34,8 +34,8 @@ pub struct Environment {
     pub external_labels: BTreeMap<String, String>,
     /// `$externalURL` of templates.
     pub external_url: String,
-    /// Labels that queries add to stored series. Templates see them, results lose them.
-    pub added_labels: Vec<String>,
+    /// Name and value of a label that no series has, but that templates find in any set of labels.
+    pub implied_label: Option<(String, String)>,
     /// Most results of a rule, whatever its group says.
     pub results_max: Option<usize>,
 }
@@ -76,7 +76,7 @@ impl RuleState {
         check_count(answer.samples.len(), group, environment)?;
         let mut alerts = Alerts::new();
         let mut samples = match &rule.alerting {
-            None => recorded(rule, answer.samples, environment)?,
+            None => recorded(rule, answer.samples)?,
             Some(alerting) => {
                 let raising = Raising { rule, alerting, time_ms, environment };
                 let found = raising.alerts(&answer.samples, source).await?;
@@ -159,25 +159,16 @@ fn same_labels(labels: &Labels) -> String {
     format!("two results have the labels {labels} once those of the rule are applied")
 }
 
-/// The labels of a result, without its name and what the query added.
-fn own_labels(sample: &Sample, environment: &Environment) -> LabelsBuilder {
-    let mut labels = LabelsBuilder::default();
-    for (name, value) in &sample.labels {
-        if name != METRIC_NAME && !environment.added_labels.iter().any(|added| added == name) {
-            labels.push(name, value);
-        }
-    }
+fn without_name(sample: &Sample) -> LabelsBuilder {
+    let mut labels = LabelsBuilder::from_labels(&sample.labels);
+    labels.remove(METRIC_NAME);
     labels
 }
 
-fn recorded(
-    rule: &Rule,
-    mut samples: Vec<Sample>,
-    environment: &Environment,
-) -> Result<Vec<Sample>, String> {
+fn recorded(rule: &Rule, mut samples: Vec<Sample>) -> Result<Vec<Sample>, String> {
     for sample in &mut samples {
-        let mut labels = own_labels(sample, environment);
-        labels.push(METRIC_NAME, &rule.name);
+        let mut labels = without_name(sample);
+        labels.set(METRIC_NAME, &rule.name);
         rule.labels.iter().for_each(|(name, value)| labels.set(name, value));
         sample.labels = labels.build().map_err(|error| error.to_string())?;
     }
@@ -215,7 +206,7 @@ impl Raising<'_> {
         let mut twice = None;
         for sample in samples {
             expansion.begin(sample);
-            let mut labels = own_labels(sample, self.environment);
+            let mut labels = without_name(sample);
             for (name, template) in &self.alerting.labels {
                 labels.set(name, &expansion.expand(template));
             }

@@ -91,7 +91,7 @@ impl Expansion {
     pub(crate) fn new(environment: &Environment, time_ms: i64) -> Expansion {
         let labels = environment.external_labels.iter();
         Expansion {
-            context: Context::new(&environment.external_url, time_ms),
+            context: Context::new(environment, time_ms),
             external_labels: context::map_of(labels.map(|(n, v)| (n.as_str(), v.as_str()))),
             dot: Value::Nil,
         }

@@ -14,6 +14,7 @@ use query::{
     QueryResult, QueryTimes, Queryable, SelectRequest, Selected, SeriesSet, SourceError,
 };
 
+use super::merge::LabelRules;
 use super::running::prepare_error;
 use super::{Fanout, QuerierError, RunningQuery};
 
@@ -41,7 +42,8 @@ pub(crate) struct Punctuality {
     pub is_partial: bool,
 }
 
-/// Selects more samples than a query needs.
+/// Selects more samples than a query needs. Series get no label that they were not sent with: else a
+/// recorded sum would no longer match a sum of the same labels.
 struct Widened<'a>(&'a Fanout);
 
 #[async_trait]
@@ -54,7 +56,9 @@ impl Queryable for Widened<'_> {
         let start_ms = request.start_ms.min(request.end_ms.saturating_sub(AROUND_MS));
         let end_ms = request.end_ms.saturating_add(AROUND_MS);
         let request = SelectRequest { start_ms, end_ms, latest_only: false, ..request.clone() };
-        self.0.select(&request, dictionary).await
+        let rules =
+            LabelRules { hides_tenant: true, external_labels: BTreeMap::new(), ..self.0.rules() };
+        self.0.select_by(rules, &request, dictionary).await
     }
 
     fn memory(&self) -> Option<Arc<dyn Memory>> {

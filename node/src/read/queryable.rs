@@ -56,6 +56,7 @@ impl Fanout {
     pub(super) fn rules(&self) -> LabelRules {
         LabelRules {
             tenant_label: self.tenant_label.clone(),
+            hides_tenant: false,
             replica_labels: self.replica_labels.clone(),
             external_labels: self.sources.local.external_labels(),
         }
@@ -157,6 +158,22 @@ impl Queryable for Fanout {
         request: &SelectRequest,
         dictionary: &Dictionary,
     ) -> Result<SeriesSet, SourceError> {
+        self.select_by(self.rules(), request, dictionary).await
+    }
+
+    fn memory(&self) -> Option<Arc<dyn Memory>> {
+        Some(self.slot.clone())
+    }
+}
+
+impl Fanout {
+    /// The merged series, with the labels that `rules` give them.
+    pub(super) async fn select_by(
+        &self,
+        rules: LabelRules,
+        request: &SelectRequest,
+        dictionary: &Dictionary,
+    ) -> Result<SeriesSet, SourceError> {
         let times = TimeRange { start_ms: request.start_ms, end_ms: request.end_ms };
         let mut selection = self.selection(&request.matchers, times);
         selection.labels_only = request.labels_only;
@@ -166,7 +183,6 @@ impl Queryable for Fanout {
         let Answer { parts, warnings } = self.shown_series(selection).await?;
         let parts: Vec<PackedSeries> = parts.into_iter().flatten().collect();
         let infos = Vec::from_iter(coarser_info(&parts, resolution_max_ms));
-        let rules = self.rules();
         let workers = self.sources.local.workers();
         // Another selector of the query may hold the dictionary during a large merge.
         if is_small(&parts, &self.slot)
@@ -184,10 +200,6 @@ impl Queryable for Fanout {
             .await??;
         self.slot.expect_series(merged.len());
         Ok(SeriesSet { batches: batches(merged, resolution_max_ms), warnings, infos })
-    }
-
-    fn memory(&self) -> Option<Arc<dyn Memory>> {
-        Some(self.slot.clone())
     }
 }
 

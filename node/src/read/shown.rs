@@ -24,6 +24,8 @@ const SELECTIONS_MAX: usize = 64;
 pub struct LabelRules {
     /// Label that shows the tenant. A stored label of that name gets [`EXPORTED`] before its name.
     pub tenant_label: String,
+    /// Whether no label shows the tenant. Only for a read of one tenant.
+    pub hides_tenant: bool,
     /// Labels that are dropped.
     pub replica_labels: Vec<String>,
     /// Labels that a series gets unless it has one of that name.

@@ -219,7 +219,7 @@ impl<'r> Runner<'r> {
         let Definition { group, tenant, .. } = &*evaluated.definition;
         let environment = Environment {
             external_url: self.ruler.config.query_url.clone(),
-            added_labels: self.ruler.added_labels.clone(),
+            implied_label: Some((self.ruler.tenant_label().to_owned(), tenant.to_string())),
             results_max: Some(self.ruler.env.limits.of_rules(tenant).results_max),
             ..Environment::default()
         };

@@ -107,10 +107,6 @@ impl Runner<'_> {
     fn alert_labels(&self, rule: &Rule, shown: &Labels) -> Option<Labels> {
         let mut labels = LabelsBuilder::from_labels(shown);
         labels.remove(METRIC_NAME);
-        for added in self.ruler.added_labels.iter().filter(|name| !rule.labels.contains_key(*name))
-        {
-            labels.remove(added);
-        }
         let tenant_label = self.ruler.tenant_label();
         if rule.labels.contains_key(tenant_label) {
             let exported = format!("exported_{tenant_label}");

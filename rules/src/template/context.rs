@@ -8,6 +8,7 @@ use std::sync::Arc;
 use gotmpl::Value;
 
 use super::formats::histogram_text;
+use crate::evaluation::Environment;
 use crate::sample::{self, Answer, Sample};
 
 /// Steps of all templates in one evaluation of a rule, and more for each alert. A step is a word of
@@ -28,6 +29,7 @@ thread_local! {
 #[derive(Default)]
 pub(super) struct Context {
     pub external_url: Arc<str>,
+    pub implied_label: Option<(String, String)>,
     pub time_ms: i64,
     steps_left: usize,
     answers: BTreeMap<String, Result<Value, String>>,
@@ -51,9 +53,22 @@ pub(super) fn charge(steps: usize) -> Result<(), String> {
 }
 
 impl Context {
-    pub fn new(external_url: &str, time_ms: i64) -> Context {
-        let external_url = external_url.into();
-        Context { external_url, time_ms, steps_left: STEPS_MAX, ..Context::default() }
+    pub fn new(environment: &Environment, time_ms: i64) -> Context {
+        let external_url = environment.external_url.as_str().into();
+        let implied_label = environment.implied_label.clone();
+        Context {
+            external_url,
+            implied_label,
+            time_ms,
+            steps_left: STEPS_MAX,
+            ..Context::default()
+        }
+    }
+
+    /// The value of a label that a set lacks.
+    pub fn missing_label(&self, name: &str) -> String {
+        let implied = self.implied_label.as_ref().filter(|(own, _)| own == name);
+        implied.map(|(_, value)| value.clone()).unwrap_or_default()
     }
 
     pub fn enter<T>(&mut self, run: impl FnOnce() -> T) -> T {

@@ -268,7 +268,7 @@ fn field(value: &Value, name: &str, args: &[Value]) -> Outcome {
         // An alert or a sample, which are structs in Go.
         Value::Map(map) if matches!(map.get("Labels"), Some(Value::Map(_))) => None,
         Value::Map(map) if map.contains_key("arg0") => Some(Value::Nil),
-        Value::Map(_) => Some(string("")),
+        Value::Map(_) => Some(string(context::with(|context| context.missing_label(name)))),
         _ => None,
     };
     found.ok_or_else(|| format!("there is no field {name} in this {}", value.type_name()))

@@ -77,17 +77,19 @@ impl<'p> Placing<'p> {
         let external: Vec<PairId> =
             external.map(|(name, value)| names.intern(name, value)).collect();
         let tenant_at = added_names.partition_point(|name| *name < rules.tenant_label.as_str());
-        added_names.insert(tenant_at, &rules.tenant_label);
+        if !rules.hides_tenant {
+            added_names.insert(tenant_at, &rules.tenant_label);
+        }
         let translated =
             parts.iter().map(|part| translate(part, rules, &added_names, names)).collect();
         let mut items = Vec::new();
         for (part, packed) in parts.iter().enumerate() {
             for (group, of) in packed.groups().iter().enumerate() {
-                let tenant = names.intern(&rules.tenant_label, of.tenant().as_str());
+                let tenant = [names.intern(&rules.tenant_label, of.tenant().as_str())];
+                let tenant = if rules.hides_tenant { &[][..] } else { &tenant };
                 items.extend((0..of.len()).step_by(ITEM_SERIES).map(|start| {
                     let series = start..(start + ITEM_SERIES).min(of.len());
-                    let added =
-                        [&external[..tenant_at], &[tenant], &external[tenant_at..]].concat();
+                    let added = [&external[..tenant_at], tenant, &external[tenant_at..]].concat();
                     Item { part, group, added, series }
                 }));
             }

@@ -103,7 +103,7 @@ name: g
 interval: 5s
 rules:
 - {record: seen, expr: 'sum by (tenant_id) (secret or secret{tenant_id="b"})'}
-- {alert: A, expr: seen, annotations: {all: '{{ range query "secret" }}{{ .Value }} {{ end }}'}}
+- {alert: A, expr: seen / count(secret), annotations: {all: '{{ range query "secret" }}{{ .Value }} {{ end }}'}}
 "#;
     for (tenant, value) in [("a", 1.0), ("b", 2.0), ("full", 3.0)] {
         let series = [(labels(&[("__name__", "secret")]), vec![(now_ms(), value)])];
