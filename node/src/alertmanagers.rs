@@ -206,7 +206,15 @@ fn shared(entry: Entry, folder: &Path) -> Result<Shared, String> {
         let builder = client::builder(timeout, None)?.redirect(reqwest::redirect::Policy::none());
         login::configure(builder, &entry.http_config, folder).map_err(ClientError::Setup)
     });
-    let names = entry.tenants.map(|names| names.iter().map(|name| tenant(name)).collect());
+    // As in the file of the users.
+    let names = entry.tenants.filter(|names| !names.iter().any(|name| name == "*"));
+    if names
+        .as_ref()
+        .is_some_and(|names| names.is_empty() || names.iter().any(|name| name.contains('*')))
+    {
+        return Err("tenants takes exact names, at least one; leave it out for all".to_owned());
+    }
+    let names = names.map(|names| names.iter().map(|name| tenant(name)).collect());
     entry.alert_relabel_configs.check().map_err(|why| format!("alert_relabel_configs: {why}"))?;
     Ok(Shared {
         client: client.map_err(|error| format!("http_config: {error}"))?,

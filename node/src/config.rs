@@ -119,6 +119,11 @@ impl NodeConfig {
         let mut warnings = self.without_effect();
         warnings.extend(node::hidden_labels(self));
         warnings.extend(receive::beyond_records(self));
+        if self.roles.receive && !self.roles.rule && !self.rules.files.is_empty() {
+            warnings.push(
+                "--rule-file is set, but --role lacks rule: only other nodes evaluate".to_owned(),
+            );
+        }
         if self.head.series_max.is_some() {
             warnings.push(format!(
                 "--head.series-max is deprecated: replace it with --head.bytes-max={}, which is \

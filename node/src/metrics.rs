@@ -195,6 +195,7 @@ metrics! {
         seconds("granary_rule_wait", "Time that evaluations waited for samples that were due");
     rule_groups_behind: Family<TenantLabels, Gauge> =
         plain("granary_rule_groups_behind", "Groups that are behind, or have no evaluator");
+    rule_groups_unsent: Gauge = plain("granary_rule_groups_unsent", "Groups whose alerts fire, and have no Alertmanager");
     rule_files_valid: Gauge =
         plain("granary_rule_files_valid", "0 while this node's rule files are broken or refused");
     alertmanager_failing_seconds: Family<AlertmanagerLabels, Gauge> =

@@ -58,6 +58,8 @@ pub struct Alert {
     pub resolved_ms: Option<i64>,
     /// Since when only `keep_firing_for` keeps it firing.
     pub kept_ms: Option<i64>,
+    /// When the query found it last.
+    pub(crate) seen_ms: i64,
     /// Since when the query has lost it.
     pub(crate) held_ms: Option<i64>,
 }
@@ -95,13 +97,11 @@ impl Alert {
     }
 
     /// The query did not find it. Returns whether it stays in the list.
-    fn miss(&mut self, rule: &Alerting, time_ms: i64, lag_ms: Option<i64>) -> bool {
+    fn miss(&mut self, rule: &Alerting, time_ms: i64, lacks_data: bool) -> bool {
         if let Some(resolved_ms) = self.resolved_ms {
             return time_ms - resolved_ms <= RESOLVED_KEPT_MS;
         }
-        // It stays until data is complete up to the time at which it went missing.
-        let held_for_ms = time_ms - *self.held_ms.get_or_insert(time_ms);
-        if lag_ms.is_some_and(|lag_ms| lag_ms >= held_for_ms) && held_for_ms < HELD_MS_MAX {
+        if lacks_data && time_ms - *self.held_ms.get_or_insert(time_ms) < HELD_MS_MAX {
             return true;
         }
         if self.fired_ms.is_none() {
@@ -121,7 +121,7 @@ pub(crate) fn advance(
     mut found: Alerts,
     rule: &Alerting,
     time_ms: i64,
-    lag_ms: Option<i64>,
+    lacks_data: impl Fn(&Labels, &Alert) -> bool,
 ) -> Alerts {
     let mut missing = Vec::new();
     for (labels, old) in before {
@@ -135,7 +135,7 @@ pub(crate) fn advance(
         }
     }
     found.values_mut().for_each(|alert| alert.follow(rule, time_ms));
-    missing.retain_mut(|(_, alert)| alert.miss(rule, time_ms, lag_ms));
+    missing.retain_mut(|(labels, alert)| alert.miss(rule, time_ms, lacks_data(labels, alert)));
     found.extend(missing);
     found
 }
@@ -162,9 +162,8 @@ pub(crate) fn samples_of(alerts: &Alerts) -> Result<Vec<Sample>, LabelsError> {
 mod tests {
     use super::*;
 
-    /// Plays one evaluation a minute: `x` finds the alert, `-` does not, `?` does not and lacks all
-    /// data, `!` that of ten seconds. Returns the first letters of its states, and `.` where it is
-    /// not in the list.
+    /// Plays one evaluation a minute: `x` finds the alert, `-` does not, `?` lacks data and does
+    /// not. Returns the first letters of its states, and `.` where it is not in the list.
     fn play(for_minutes: i64, keep_minutes: i64, script: &str) -> String {
         let rule = Alerting {
             for_ms: for_minutes * 60_000,
@@ -176,8 +175,7 @@ mod tests {
         let states = (0..).step_by(60_000).zip(script.chars()).map(|(time_ms, step)| {
             let alert = Alert { active_ms: time_ms, ..Alert::default() };
             let found = Alerts::from_iter((step == 'x').then_some((Labels::empty(), alert)));
-            let lag_ms = [('?', i64::MAX), ('!', 10_000)].into_iter().find(|(of, _)| *of == step);
-            alerts = advance(&alerts, found, &rule, time_ms, lag_ms.map(|(_, lag_ms)| lag_ms));
+            alerts = advance(&alerts, found, &rule, time_ms, |_, _| step == '?');
             alerts.values().next().map_or(".", |alert| &alert.state().as_str()[..1])
         });
         states.collect()
@@ -199,7 +197,6 @@ mod tests {
         assert_eq!(play(2, 0, "x??x??x-"), "pppffffi");
         assert_eq!(play(0, 0, "x??????"), "ffffffi");
         assert_eq!(play(9, 0, "x??????"), "pppppp.");
-        assert_eq!(play(0, 0, "x!!"), "ffi");
     }
 
     #[test]

@@ -9,7 +9,7 @@ use proto::{Labels, LabelsBuilder};
 
 use crate::alerts::{self, ALERT_NAME, Alert, Alerts, SavedAlert};
 use crate::group::{Alerting, Group, Rule};
-use crate::sample::{Answer, Sample, Value};
+use crate::sample::{Answer, Missing, Sample, Value};
 use crate::template::Expansion;
 
 /// Most bytes of labels and annotations of a rule's alerts.
@@ -80,7 +80,17 @@ impl RuleState {
             Some(alerting) => {
                 let raising = Raising { rule, alerting, time_ms, environment };
                 let found = raising.alerts(&answer.samples, source).await?;
-                alerts = alerts::advance(&self.alerts, found, alerting, time_ms, answer.lag_ms);
+                let mut active =
+                    self.alerts.iter().filter(|(_, alert)| alert.resolved_ms.is_none());
+                let has_lost = active.any(|(labels, _)| !found.contains_key(labels));
+                let gap = match answer.missing.filter(|_| has_lost) {
+                    Some(missing) => Some(raising.gap(missing, group, source).await?),
+                    None => None,
+                };
+                alerts =
+                    alerts::advance(&self.alerts, found, alerting, time_ms, |labels, alert| {
+                        gap.as_ref().is_some_and(|gap| gap.may_hide(rule, labels, alert))
+                    });
                 let active = alerts.values().filter(|alert| alert.resolved_ms.is_none());
                 check_count(active.count(), group, environment)?;
                 check_bytes(alerts.iter().map(|(labels, alert)| bytes_of(labels, alert)).sum())?;
@@ -120,7 +130,14 @@ impl RuleState {
             let kept_ms = kept_ms.map(|kept_ms| kept_ms.clamp(0, time_ms.max(0)));
             let pending_ms = (alerting.for_ms + interval_ms - 1) / interval_ms * interval_ms;
             let fired_ms = Some((active_ms + pending_ms).min(time_ms));
-            let mut alert = Alert { active_ms, fired_ms, kept_ms, resolved_ms: None, ..found };
+            let mut alert = Alert {
+                active_ms,
+                fired_ms,
+                kept_ms,
+                resolved_ms: None,
+                seen_ms: time_ms,
+                ..found
+            };
             alert.follow(alerting, time_ms);
             alerts.insert(labels.clone(), alert);
         }
@@ -175,6 +192,30 @@ fn recorded(rule: &Rule, mut samples: Vec<Sample>) -> Result<Vec<Sample>, String
     Ok(samples)
 }
 
+/// Missing data, and the alerts of the last moment before it.
+struct Gap {
+    series: Vec<Labels>,
+    /// That moment; `i64::MIN` if it is unknown.
+    complete_ms: i64,
+    alerts: Alerts,
+}
+
+impl Gap {
+    /// Whether it may be why the query has lost an alert. It is not if the alert had ended before,
+    /// or if all late series are of something else.
+    fn may_hide(&self, rule: &Rule, labels: &Labels, alert: &Alert) -> bool {
+        let had_ended = self.complete_ms > alert.seen_ms && !self.alerts.contains_key(labels);
+        let of_query = labels
+            .iter()
+            .filter(|(name, _)| *name != ALERT_NAME && !rule.labels.contains_key(*name));
+        let of_query: Vec<_> = of_query.collect();
+        let is_concerned = self.series.iter().any(|late| {
+            of_query.iter().all(|(name, value)| late.get(name).is_none_or(|own| own == *value))
+        });
+        is_concerned && !had_ended
+    }
+}
+
 /// Makes alerts of the results of a query.
 struct Raising<'a> {
     rule: &'a Rule,
@@ -184,6 +225,22 @@ struct Raising<'a> {
 }
 
 impl Raising<'_> {
+    async fn gap(
+        &self,
+        missing: Missing,
+        group: &Group,
+        source: &dyn Source,
+    ) -> Result<Gap, String> {
+        let mut gap = Gap { series: missing.series, complete_ms: i64::MIN, alerts: Alerts::new() };
+        if let Some(lag_ms) = missing.lag_ms {
+            gap.complete_ms = self.time_ms - lag_ms - 1;
+            let answer =
+                source.query_now(&self.rule.expr, gap.complete_ms - group.query_offset_ms).await?;
+            gap.alerts = self.alerts(&answer.samples, source).await?;
+        }
+        Ok(gap)
+    }
+
     /// A template cannot wait for a query. So all are expanded again until none lacks an answer.
     async fn alerts(&self, samples: &[Sample], source: &dyn Source) -> Result<Alerts, String> {
         let mut expansion = Expansion::new(self.environment, self.time_ms);
@@ -212,8 +269,12 @@ impl Raising<'_> {
             }
             labels.set(ALERT_NAME, &self.rule.name);
             let labels = labels.build().map_err(|error| error.to_string())?;
-            let mut alert =
-                Alert { value: sample.value.float(), active_ms: self.time_ms, ..Alert::default() };
+            let mut alert = Alert {
+                value: sample.value.float(),
+                active_ms: self.time_ms,
+                seen_ms: self.time_ms,
+                ..Alert::default()
+            };
             for (name, template) in &self.alerting.annotations {
                 alert.annotations.insert(name.clone(), expansion.expand(template));
                 check_bytes(bytes + bytes_of(&labels, &alert))?;
@@ -226,5 +287,55 @@ impl Raising<'_> {
             }
         }
         twice.map_or(Ok(alerts), |labels| Err(same_labels(&labels)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Finds the pods `a` and `b` until `end_ms`. From 90 s on, samples of the pod `a` are missing.
+    struct Pods {
+        end_ms: i64,
+    }
+
+    #[async_trait]
+    impl Source for Pods {
+        async fn query(&self, _: &str, time_ms: i64) -> Result<Answer, String> {
+            let pods = ["a", "b"].map(|pod| Labels::from_pairs([("pod", pod)]).unwrap());
+            let series = vec![pods[0].clone()];
+            let missing =
+                (time_ms >= 90_000).then_some(Missing { lag_ms: Some(time_ms - 90_000), series });
+            let found = pods.into_iter().filter(|_| time_ms < self.end_ms);
+            Ok(Answer {
+                samples: found.map(|labels| Sample { labels, value: Value::Float(1.0) }).collect(),
+                missing,
+            })
+        }
+    }
+
+    #[test]
+    fn missing_data_keeps_only_the_alerts_that_it_may_hide() {
+        let group = crate::read_group("{name: g, rules: [{alert: A, expr: x}]}").unwrap();
+        for (end_ms, kept) in [(100_000, &["a"][..]), (80_000, &[])] {
+            let mut state = RuleState::default();
+            for time_ms in [60_000, 120_000] {
+                let environment = Environment::default();
+                let source = Pods { end_ms };
+                futures::executor::block_on(state.evaluate(
+                    &group,
+                    &group.rules[0],
+                    time_ms,
+                    &environment,
+                    &source,
+                ))
+                .unwrap();
+            }
+            let firing = state.alerts().iter().filter(|(_, alert)| alert.resolved_ms.is_none());
+            assert_eq!(
+                firing.filter_map(|(labels, _)| labels.get("pod")).collect::<Vec<_>>(),
+                kept
+            );
+        }
     }
 }

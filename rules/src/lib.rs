@@ -17,6 +17,6 @@ pub use alerts::{ALERTS, ALERTS_FOR_STATE, ALERTS_KEPT_SINCE, Alert, AlertState,
 pub use evaluation::{Environment, RuleState, Source};
 pub use file::{FileGroup, RuleError, UnknownKeys, duplicates, read_file, read_group};
 pub use group::{Alerting, Group, Rule};
-pub use sample::{Answer, Sample, Value};
+pub use sample::{Answer, Missing, Sample, Value};
 pub use spec::GroupSpec;
 pub use template::Template;

@@ -41,9 +41,17 @@ pub struct Sample {
 pub struct Answer {
     /// Its samples.
     pub samples: Vec<Sample>,
-    /// For how long before the query's time data was missing. That may fire an alert, but resolves
-    /// none.
+    /// Data that was missing. That may fire an alert, but resolves none.
+    pub missing: Option<Missing>,
+}
+
+/// Samples that were due, and were not there.
+#[derive(Clone, Debug, Default)]
+pub struct Missing {
+    /// For how long before the time of the query; `None` if that is unknown.
     pub lag_ms: Option<i64>,
+    /// Each late series has all labels of one of these sets.
+    pub series: Vec<Labels>,
 }
 
 impl Answer {
@@ -67,6 +75,6 @@ impl Answer {
             let value = histogram.cloned().map_or(Value::Float(float), Value::Histogram);
             samples.push(Sample { labels, value });
         }
-        Ok(Answer { samples, lag_ms: None })
+        Ok(Answer { samples, missing: None })
     }
 }

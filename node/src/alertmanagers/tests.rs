@@ -60,8 +60,11 @@ async fn a_file_with_all_keys_empty_works_and_mistakes_are_named() {
         ["a", "b"].map(|name| all[0].serves(&TenantName::new(name).unwrap())),
         [true, false]
     );
+    let all = found("alertmanagers: [{static_configs: [am], tenants: ['*']}]", &[]).await.unwrap();
+    assert!(all[0].serves(&TenantName::new("b").unwrap()));
     for (entry, named) in [
         ("static_configs: ['http://am:9093']", "HOST:PORT"),
+        ("static_configs: [am], tenants: [team-*]", "exact names"),
         ("file_sd_configs: [{files: [a]}]", "file_sd_configs"),
         ("static_configs: [am], alert_relabel_configs: [{regex: '('}]", "alert_relabel_configs"),
         ("static_configs: [am], alert_relabel_configs: [{action: hashmod}]", "hashmod"),

@@ -118,7 +118,7 @@ mod tests {
         let config = NodeConfig::default();
         let yaml = as_yaml(&config.settings_to_show());
         assert!(yaml.contains("tsdb.retention: \"15d\"\n"), "{yaml}");
-        assert!(yaml.contains("role: [\"receive\", \"query\", \"compact\"]\n"), "{yaml}");
+        assert!(yaml.contains("role: [\"receive\", \"query\", \"compact\", \"rule\"]\n"), "{yaml}");
         let environment = vec![("GRANARY_CONFIG_FILE".into(), "printed.yml".into())];
         let host_name = "other".to_owned();
         let memory_bytes = 1 << 30;

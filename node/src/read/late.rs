@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use proto::is_stale;
 use proto::labels::METRIC_NAME;
+use proto::{Labels, is_stale};
 use query::{
     Aggregate, Columns, Dictionary, Engine, Interner, Memory, PairId, Plan, QueryError,
     QueryResult, QueryTimes, Queryable, SelectRequest, Selected, SeriesSet, SourceError,
@@ -20,6 +20,8 @@ use super::{Fanout, QuerierError, RunningQuery};
 
 /// Samples so far around the end of a selector tell whether its series is late.
 const AROUND_MS: i64 = 5 * 60_000;
+/// Most late series that are told apart.
+const NAMED_MAX: usize = 256;
 
 /// The series of a query that lack a sample which is due.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -32,6 +34,8 @@ pub(crate) struct Late {
     pub position: i64,
     /// The labels that all of them have: mostly those of one sender.
     pub labels: BTreeMap<String, String>,
+    /// Their labels; if they are many, only the shared ones.
+    pub series: Vec<Labels>,
 }
 
 /// How far the data of a query is complete.
@@ -117,10 +121,16 @@ fn find_late(
             late.lag_ms = late.lag_ms.max(end_ms - due_ms);
             late.due_ms = late.due_ms.max(due_ms);
             late.position = late.position.wrapping_add(due_ms);
+            if late.series.len() <= NAMED_MAX {
+                late.series.push(names.labels(labels).unwrap_or_else(|_| Labels::empty()));
+            }
             shared.get_or_insert_with(|| labels.to_vec()).retain(|pair| labels.contains(pair));
         }
     }
     Ok(shared.map(|shared| {
+        if late.series.len() > NAMED_MAX {
+            late.series = vec![names.labels(&shared).unwrap_or_else(|_| Labels::empty())];
+        }
         let pairs = shared.iter().map(|pair| names.pair(*pair));
         Late {
             labels: pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),

@@ -10,7 +10,7 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use journal::planted;
 use proto::{Labels, LabelsBuilder};
-use rules::{Alert, Rule};
+use rules::{Alert, AlertState, Rule};
 use serde_json::{Value, json};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 
@@ -55,6 +55,7 @@ impl Ruler {
                 biased;
                 () = &mut finding => {}
                 _ = checks.tick() => {
+                    self.count_unsent();
                     for address in self.addresses() {
                         if !served.contains(&address) {
                             served.push(address.clone());
@@ -65,6 +66,29 @@ impl Ruler {
                 Some(gone) = senders.next() => served.retain(|address| *address != gone),
             }
         }
+    }
+
+    /// Whether a group has firing alerts, and this node no Alertmanager for them.
+    pub(super) fn lacks_alertmanager(&self, group: &Evaluated) -> bool {
+        let mut alerts = group.outcomes.iter().flat_map(|outcome| outcome.state.alerts().values());
+        alerts.any(|alert| alert.state() == AlertState::Firing)
+            && !self
+                .board
+                .alertmanagers
+                .lock()
+                .iter()
+                .any(|one| one.serves(&group.definition.tenant))
+    }
+
+    fn count_unsent(&self) {
+        let groups = self.board.groups.lock();
+        let mut unsent =
+            groups.iter().filter(|(_, entry)| self.lacks_alertmanager(&entry.shown)).peekable();
+        if let Some((key, _)) = unsent.peek().filter(|_| self.metrics.is_log_due("no alertmanager"))
+        {
+            tracing::warn!(?key, "alerts fire, and this node has no Alertmanager for their tenant");
+        }
+        self.metrics.rule_groups_unsent.set(unsent.count() as i64);
     }
 
     fn addresses(&self) -> Vec<Address> {
@@ -88,6 +112,7 @@ impl Ruler {
         let mut news = self.board.news.subscribe();
         let mut heard = BTreeMap::new();
         let mut failing: Option<Instant> = None;
+        let mut logged: Option<Instant> = None;
         while let Some(alertmanager) = self.alertmanager(&address) {
             news.mark_unchanged();
             let sent = self.send_due(&*alertmanager, &mut heard).await;
@@ -101,7 +126,8 @@ impl Ruler {
                 let _ = timeout(CHECK_EVERY, news.changed()).await;
                 continue;
             };
-            if self.metrics.is_log_due("failing alertmanager") {
+            if logged.is_none_or(|at| at.elapsed() >= RESEND) {
+                logged = Some(Instant::now());
                 tracing::warn!(url = address.0, error, "an Alertmanager takes no alerts");
             }
             // It may have started again without them.

@@ -49,7 +49,16 @@ impl<'a> Results<'a> {
             match value {
                 Value::Float(value) if is_stale(value) => self.ended.push(labels),
                 // As in Prometheus, the first rule with these labels wins.
-                value => drop(self.pending.entry(labels).or_insert(value)),
+                value => {
+                    let bits = value.float().to_bits();
+                    let first = self.pending.entry(labels.clone()).or_insert(value);
+                    if first.float().to_bits() != bits
+                        && self.definition.group.rules[rule].alerting.is_none()
+                    {
+                        let why = format!("an earlier rule records another value for {labels}");
+                        self.errors.entry(rule).or_insert(why);
+                    }
+                }
             }
         }
     }

@@ -6,8 +6,9 @@ use std::time::Duration;
 use async_trait::async_trait;
 use journal::planted;
 use parking_lot::Mutex;
+use proto::Labels;
 use query::{QueryError, QueryResult, SourceError};
-use rules::{Answer, Source};
+use rules::{Answer, Missing, Source};
 use tokio::time::sleep;
 
 use super::Ruler;
@@ -197,10 +198,14 @@ impl Source for TenantSource<'_> {
         loop {
             let (mut answer, Punctuality { late, is_partial }) =
                 self.ask(expr, time_ms, self.options()).await?;
-            answer.lag_ms =
-                if is_partial { Some(i64::MAX) } else { late.as_ref().map(|late| late.lag_ms) };
+            answer.missing = late
+                .as_ref()
+                .map(|late| Missing { lag_ms: Some(late.lag_ms), series: late.series.clone() });
+            if is_partial {
+                answer.missing = Some(Missing { lag_ms: None, series: vec![Labels::empty()] });
+            }
             if planted!("missing-data-resolves") {
-                answer.lag_ms = None;
+                answer.missing = None;
             }
             let now_ms = self.ruler.now_ms().ok_or_else(|| self.blocked(Obstacle::no_lease()))?;
             if position.is_some() {

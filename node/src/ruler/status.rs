@@ -37,6 +37,7 @@ pub(crate) struct GroupStatus {
     data_lag: f64,
     late_labels: Texts,
     waits_for: String,
+    lacks_alertmanager: bool,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -138,6 +139,17 @@ impl Ruler {
         groups.into_values().collect()
     }
 
+    /// Why the rule files of this node are not in effect.
+    pub(crate) fn files_warning(&self, state: &ClusterState) -> Option<String> {
+        let files = &self.env.rule_files;
+        let own = files.current()?.checksum;
+        let is_reported = state.rules.reports.get(&self.cluster.node_id())?.files == Some(own);
+        let differ = (is_reported && !state.rule_files().are(Some(own)))
+            .then(|| "no more than half of the nodes have the same".to_owned());
+        let why = files.error().or(differ)?;
+        Some(format!("the rule files of {} are not in effect: {why}", self.node_name))
+    }
+
     /// The URLs of the Alertmanagers that get alerts of these tenants.
     pub(crate) fn alertmanager_urls(&self, scope: &TenantScope) -> Vec<String> {
         let all = self.board.alertmanagers.lock();
@@ -168,6 +180,7 @@ impl Ruler {
             data_lag: late.as_ref().map_or(0.0, |late| late.lag_ms.max(1) as f64 / 1000.0),
             late_labels: late.as_ref().map(|late| late.labels.clone()).unwrap_or_default(),
             waits_for: String::new(),
+            lacks_alertmanager: self.lacks_alertmanager(evaluated),
         }
     }
 

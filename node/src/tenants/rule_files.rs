@@ -91,14 +91,16 @@ impl RuleFiles {
 
     fn read(&self) -> Result<Texts, String> {
         let mut texts = Texts::new();
-        let is_first = self.current().is_none();
+        let current = self.current();
         for pattern in &self.patterns {
             let RulePattern { tenant: Some(tenant), glob } = pattern else { continue };
             let is_plain = !glob.contains(['*', '?', '[']);
             let mut paths = if is_plain { vec![glob.into()] } else { matching(glob)? };
             paths.retain(|path| is_plain || !path.is_dir());
-            if paths.is_empty() && is_first {
-                tracing::warn!("--rule-file={pattern} matches no file");
+            match &current {
+                None if paths.is_empty() => tracing::warn!("--rule-file={pattern} matches no file"),
+                Some(current) if paths.is_empty() => current.check_folder(tenant, glob)?,
+                _ => {}
             }
             for path in paths {
                 let text = read_text(&path)
@@ -152,6 +154,26 @@ impl RuleFiles {
 }
 
 impl FileGroups {
+    /// A folder that had rules and is gone is a mount that failed, or a move that is under way.
+    fn check_folder(&self, tenant: &TenantName, glob: &str) -> Result<(), String> {
+        let mut folders = Path::new(glob).ancestors();
+        let folder = folders
+            .find(|path| !path.to_string_lossy().contains(['*', '?', '[']))
+            .unwrap_or(Path::new(""));
+        let folder = folder.strip_prefix(".").unwrap_or(folder);
+        let mut own = self.groups.keys().filter(|key| key.tenant == tenant.as_str());
+        if folder == Path::new("")
+            || folder.is_dir()
+            || !own.any(|key| Path::new(&key.namespace).starts_with(folder))
+        {
+            return Ok(());
+        }
+        Err(format!(
+            "--rule-file: {} is gone: an empty directory removes its rules",
+            folder.display()
+        ))
+    }
+
     fn has_file(&self, tenant: &TenantName, path: &str) -> bool {
         self.groups.keys().any(|key| {
             let rest = key.namespace.strip_prefix(path);
@@ -169,4 +191,30 @@ fn read_text(path: &Path) -> Result<String, String> {
         ));
     }
     read_file(path).map_err(|error| error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rules_go_with_their_file_but_not_with_their_folder_or_with_an_emptied_file() {
+        let home = tempfile::tempdir().unwrap();
+        let folder = home.path().join("rules");
+        let file = folder.join("a.yml");
+        std::fs::create_dir(&folder).unwrap();
+        std::fs::write(&file, "groups: [{name: g, rules: []}]").unwrap();
+        let mut config = NodeConfig::default();
+        config.rules.files =
+            vec![RulePattern { tenant: None, glob: format!("{}/*.yml", folder.display()) }];
+        let files = RuleFiles::open(&config).unwrap();
+        std::fs::write(&file, "").unwrap();
+        assert!(files.reload().unwrap_err().contains("it is empty"));
+        std::fs::remove_dir_all(&folder).unwrap();
+        assert!(files.reload().unwrap_err().contains("is gone"));
+        assert_eq!(files.current().unwrap().groups.len(), 1);
+        std::fs::create_dir(&folder).unwrap();
+        assert_eq!(files.reload(), Ok(true));
+        assert!(files.current().unwrap().groups.is_empty() && files.error().is_none());
+    }
 }

@@ -17,8 +17,8 @@ const STEPS_MAX: usize = 1_000_000;
 const ALERT_STEPS_MAX: usize = 300;
 pub(super) const STEP_BYTES: usize = 32;
 /// Most different queries of these templates, and most rounds in which they are asked.
-const QUERIES_MAX: usize = 200;
-const ROUNDS_MAX: usize = 8;
+const QUERIES_MAX: usize = 5_000;
+const ROUNDS_MAX: usize = 32;
 /// Most bytes of all answers.
 const ANSWER_BYTES_MAX: usize = 16 << 20;
 

@@ -300,8 +300,10 @@ fn compile<'t>(
     }
     charge(100)?;
     let compiled = Replacement::anywhere(pattern, template).map_err(|error| {
-        // It may have taken long to fail.
-        charge(usize::MAX).ok();
+        // With counted repetitions or classes of Unicode it may have taken long to fail.
+        if ["{", "\\p", "\\P"].iter().any(|costly| pattern.contains(costly)) {
+            charge(usize::MAX).ok();
+        }
         error.to_string()
     })?;
     charge(compiled.bytes() / 256)?;

@@ -32,7 +32,9 @@ fn run(text: &str) -> Result<(String, usize), String> {
             let answer = match query.as_str() {
                 "bad" => Err("parse error".to_owned()),
                 "none" => Ok(Answer::default()),
-                _ => Ok(Answer { samples: vec![sample("b", 2.0), sample("a", 1.0)], lag_ms: None }),
+                _ => {
+                    Ok(Answer { samples: vec![sample("b", 2.0), sample("a", 1.0)], missing: None })
+                }
             };
             expansion.answer(query, answer);
             count += 1;
@@ -59,6 +61,16 @@ fn queries_are_asked_once_each() {
         {{- query (print "x" .Labels.instance) | first | value }} {{ end }}
         {{- with query "none" }}some{{ else }}none{{ end }} {{ query "up" | first | label "job" }}"#;
     assert_eq!(run(text), Ok(("a=12 b=22 none node".to_owned(), 4)));
+}
+
+#[test]
+fn a_mistyped_pattern_fails_only_its_own_template() {
+    let mut expansion = Expansion::new(&Environment::default(), 0);
+    expansion.begin(&sample("a", 1.0));
+    let texts = [r#"{{ match "*prod*" "a" }}"#, "{{ $labels.job }}"];
+    let [wrong, right] = texts.map(|text| expansion.expand(&Template::new(text).unwrap()));
+    assert!(wrong.starts_with("<error expanding template: match"), "{wrong}");
+    assert_eq!(right, "node");
 }
 
 #[test]
@@ -101,7 +113,7 @@ fn a_template_that_fails_or_goes_too_far_gives_its_error_as_text() {
             r#"{{ $x := "ab" }}{{ range 99 }}{{ $x = reReplaceAll "" $x $x }}{{ end }}"#,
             "65536 bytes",
         ),
-        (r#"{{ range 999 }}{{ query (print .) }}{{ end }}"#, "200 queries"),
+        (r#"{{ range 999 }}{{ query (print .) }}{{ end }}"#, "32 one after the other"),
     ] {
         let text = expand(text);
         assert!(text.starts_with("<error expanding template: ") && text.contains(part), "{text}");

@@ -66,7 +66,11 @@ pub(super) fn method(text: &str, name: &str, args: &[Value]) -> Option<Value> {
         ("Format", [Value::String(layout)]) if layout.len() <= 256 => {
             Some(string(format_time(time_ms, layout)))
         }
-        ("UTC" | "String", []) => Some(string(text)),
+        ("UTC" | "Local" | "String", []) => Some(string(text)),
+        ("Add", [Value::Int(ns)]) => Some(time_ms + ns / 1_000_000)
+            .filter(|ms| ms.abs() < MS_MAX)
+            .map(text_of_ms)
+            .map(string),
         ("Unix", []) => Some(Value::Int(time_ms.div_euclid(1000))),
         ("UnixMilli", []) => Some(Value::Int(time_ms)),
         ("Year", []) => part("2006"),

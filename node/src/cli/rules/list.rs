@@ -33,6 +33,7 @@ struct Group {
     data_lag: f64,
     late_labels: BTreeMap<String, String>,
     waits_for: String,
+    lacks_alertmanager: bool,
     rules: Vec<Rule>,
 }
 
@@ -88,9 +89,13 @@ fn troubles(group: &Group) -> impl Iterator<Item = String> {
     let waits = (!group.waits_for.is_empty()).then(|| format!("waits: {}", group.waits_for));
     let late = (group.data_lag > 0.0)
         .then(|| format!("{} s of data were missing for {:?}", group.data_lag, group.late_labels));
+    let unsent = group
+        .lacks_alertmanager
+        .then(|| format!("{} has no Alertmanager for its alerts", group.evaluator));
     let failed = group.rules.iter().filter(|rule| !rule.last_error.is_empty());
     waits
         .into_iter()
         .chain(late)
+        .chain(unsent)
         .chain(failed.map(|rule| format!("{}: {}", rule.name, rule.last_error)))
 }

@@ -12,6 +12,7 @@ use super::QueryApi;
 use super::params::{Params, invalid, parse_selectors};
 use super::reply::{ApiError, found, json_body, respond, written};
 use crate::peer::reports::Reporter;
+use crate::read::TenantScope;
 use crate::ruler::Ruler;
 use crate::ruler::status::{GroupStatus, RuleKind, RuleStatus};
 
@@ -98,12 +99,14 @@ impl QueryApi {
         let body = running.compute(move || {
             let groups =
                 ruler.merge_reports(&state, &scope, reports.iter().map(|(_, of)| &of.groups[..]));
+            // The files may be of any tenant.
+            let of_files = ruler.files_warning(&state).filter(|_| scope == TenantScope::All);
             let warning = match groups.iter().filter(|group| group.evaluator.is_empty()).count() {
                 0 => None,
                 _ if state.rules.evaluators.nodes.is_empty() => Some(NO_EVALUATOR.to_owned()),
                 count => Some(format!("{count} groups move, or their evaluator did not answer")),
             };
-            written(&answer(groups, &params)?, warning.into_iter().collect())
+            written(&answer(groups, &params)?, warning.into_iter().chain(of_files).collect())
         });
         body.await?.map(json_body)
     }
