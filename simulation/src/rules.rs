@@ -62,7 +62,7 @@ struct Run {
     fleet: Fleet,
     random: Random,
     trace: SharedTrace,
-    /// Of `load`, and of `pulse`.
+    /// Of `load`, and of `ping`.
     senders: [Rc<Sender>; 2],
     alertmanagers: [Arc<Recorder>; 2],
     counts: BTreeMap<Fault, u64>,
@@ -105,8 +105,8 @@ impl Run {
                 Vec::from_iter(alertmanagers.clone().map(|one| one as Arc<dyn Alertmanager>));
             fleet.add(Arc::new(host));
         }
-        let senders = [model::load, model::pulse].map(|scrape| Rc::new(Sender::new(scrape)));
-        for (name, sender) in ["load", "pulse"].into_iter().zip(senders.clone()) {
+        let senders = [model::load, model::ping].map(|scrape| Rc::new(Sender::new(scrape)));
+        for (name, sender) in ["load", "ping"].into_iter().zip(senders.clone()) {
             fleet
                 .sim
                 .client(name, sender.run(names.clone(), Random::new(random.bits()), trace.clone()));

@@ -46,8 +46,8 @@ pub(crate) struct Punctuality {
     pub is_partial: bool,
 }
 
-/// Selects more samples than a query needs. Series get no label that they were not sent with: else a
-/// recorded sum would no longer match a sum of the same labels.
+/// Selects more samples than a query needs. Series get no label that they were not sent with: else
+/// a recorded sum would no longer match a sum of the same labels.
 struct Widened<'a>(&'a Fanout);
 
 #[async_trait]

@@ -10,7 +10,7 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use journal::planted;
 use proto::{Labels, LabelsBuilder};
-use rules::{Alert, AlertState, Rule};
+use rules::{Alert, AlertState, RESOLVED_KEPT_MS, Rule};
 use serde_json::{Value, json};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 
@@ -161,7 +161,11 @@ impl Ruler {
             else {
                 continue;
             };
-            let alerts = sendable(&shown);
+            let mut alerts = sendable(&shown);
+            let oldest_ms = self.now_ms().map(|now_ms| now_ms - RESOLVED_KEPT_MS);
+            alerts.retain(|_, (_, alert)| {
+                alert.resolved_ms.is_none() || alert.resolved_ms >= oldest_ms
+            });
             let of_group = heard.entry(key.clone()).or_default();
             of_group.retain(|labels, _| alerts.contains_key(labels));
             let due = alerts.iter().filter(|(labels, (_, alert))| {

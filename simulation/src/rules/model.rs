@@ -20,7 +20,7 @@ groups:
   interval: 10s
   rules:
   - {alert: Periodic, expr: 'vector(time()) % 200 < 130', for: 30s}
-  - {alert: Beating, expr: 'count_over_time(pulse[12s]) > 0'}
+  - {alert: Beating, expr: 'count_over_time(ping[12s]) > 0'}
 ";
 
 /// Values by the name of a metric and the value of the label `id`.
@@ -33,8 +33,8 @@ pub fn load(time_ms: i64) -> Scrape {
         .collect()
 }
 
-pub fn pulse(_: i64) -> Scrape {
-    [(("pulse", "0".to_owned()), 1.0)].into()
+pub fn ping(_: i64) -> Scrape {
+    [(("ping", "0".to_owned()), 1.0)].into()
 }
 
 /// What the group `records` has at one of its times.

@@ -297,7 +297,7 @@ fn dashboards_and_alerts_ask_for_what_a_cluster_exposes() {
     // These may appear only with the first evaluation, and with the first alert.
     for metric in ["granary_rule_evaluations_total", "granary_alertmanager_failing_seconds"] {
         wait_for(metric, LIMIT, || {
-            let found = query::instant(prometheus, metric, None)?;
+            let found = query::instant(prometheus, &format!("{metric}{{namespace!=''}}"), None)?;
             found.series().pop().ok_or("Prometheus has none".to_owned())
         });
     }

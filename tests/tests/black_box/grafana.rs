@@ -116,9 +116,11 @@ fn save_and_test(both: &Both) {
     let sum = asked("/api/v1/query", &[("query", "1+1")]).with("time", seconds(both.run.base_ms));
     assert_eq!(sum.agree(both)["result"][1], "2");
     let info = asked("/api/v1/status/buildinfo", &[]);
-    let own = json_of(&info.get(both.node()));
+    let mut own = json_of(&info.get(both.node()));
     let other = json_of(&info.get(both.prometheus.address));
-    // With a field `features` Grafana would take the node for Mimir.
+    // By this field Grafana knows that it may change rules, as in Mimir.
+    let features = own["data"].as_object_mut().and_then(|data| data.remove("features"));
+    assert_eq!(features.unwrap_or_default()["ruler_config_api"], "true");
     assert_eq!(fields(&own["data"]), fields(&other["data"]));
     let version = own["data"]["version"].as_str().unwrap_or_default().split('.');
     assert_eq!(version.filter(|part| part.parse::<u32>().is_ok()).count(), 3, "{own}");
