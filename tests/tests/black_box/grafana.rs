@@ -186,16 +186,18 @@ fn variables(both: &Both, begin: i64, end: i64) {
     result.with("time", seconds(end)).agree(both);
 }
 
-/// The pages of alerts: a node has no rules and no ruler API.
+/// The pages of alerts: this node has no rules, but takes some.
 fn alerting(both: &Both) {
     assert_eq!(asked("/api/v1/rules", &[]).agree_by_get(both), json!({"groups": []}));
     assert_eq!(asked("/api/v1/alerts", &[]).agree_by_get(both), json!({"alerts": []}));
     let flags = asked("/api/v1/status/flags", &[]).get(both.node());
     assert!(json_of(&flags)["data"].is_object());
-    for path in ["/api/v1/rules/a/b", "/config/v1/rules", "/prometheus/config/v1/rules"] {
+    for (path, text) in
+        [("/api/v1/rules/a/b", "page not found"), ("/config/v1/rules/a/b", "group does not exist")]
+    {
         let missing = asked(path, &[]).get(both.node());
         assert_eq!(missing.status, 404, "{path}: {missing:?}");
-        assert!(missing.body.contains("page not found"), "{path}: {missing:?}");
+        assert!(missing.body.contains(text), "{path}: {missing:?}");
     }
 }
 

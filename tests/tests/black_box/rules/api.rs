@@ -6,6 +6,7 @@ use tests::http::{self, Framing, Request};
 use tests::write::{labels, write};
 
 use super::*;
+use crate::users::{USERS, digest_of};
 
 /// Status and body.
 fn call(http: SocketAddr, method: &str, path: &str, tenant: &str, body: &str) -> (u16, String) {
@@ -127,4 +128,40 @@ rules:
         let rule = groups(at.http, &[("tenant", "full".to_owned())])?[0]["rules"][0].to_string();
         if rule.contains("head_series_limit") { Ok(()) } else { Err(rule) }
     });
+}
+
+#[test]
+fn only_a_user_with_the_permission_changes_rules_and_only_of_its_tenants() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("web.yml");
+    let digest = digest_of("editor");
+    let editor = "username: editor, tenants: [a], permissions: [rules], bearer_token_sha256";
+    std::fs::write(&path, format!("{USERS}- {{{editor}: {digest}}}\n")).unwrap();
+    let cluster = ClusterPlan::of(1).flag(&format!("--http.config={}", path.display())).start();
+    for (user, method, tenant, status) in [
+        ("nobody", "POST", "a", 401),
+        ("writer", "POST", "a", 403),
+        ("reader", "POST", "a", 403),
+        ("editor", "POST", "b", 403),
+        ("editor", "POST", "", 202),
+        ("writer", "GET", "a", 403),
+        ("reader", "GET", "b", 403),
+        ("reader", "GET", "a", 200),
+        ("viewer", "GET", "", 401),
+        ("viewer", "DELETE", "a", 403),
+        ("editor", "DELETE", "a", 202),
+    ] {
+        let login = format!("Bearer {user}");
+        let headers = [("Authorization", login.as_str()), ("X-Scope-OrgID", tenant)];
+        let body = if method == "POST" { "name: g\nrules: []" } else { "" }.as_bytes();
+        let request = Request {
+            method,
+            path: "/config/v1/rules/n",
+            headers: &headers,
+            body,
+            framing: Framing::Length,
+        };
+        let response = http::send(cluster.nodes[0].at.http, &request).unwrap();
+        assert_eq!(response.status, status, "{user} {method} {tenant}: {}", response.body);
+    }
 }
