@@ -74,7 +74,7 @@ WRONG = {
     "retention.resolutionRaw=30": "such as 90d",
     "users.ops.tenants={a},users.ops.permissions={read}": "Rename the user",
     "users.ann.tenants={team-*},users.ann.permissions={read}": 'write "*" for all',
-    "users.ann.tenants={a},users.ann.permissions={query}": "one of 'write', 'read', 'admin'",
+    "users.ann.tenants={a},users.ann.permissions={query}": "'write', 'read', 'rules', 'admin'",
     "users.ann.tenants={a},users.ann.permissions={read},credentials.existingSecret=s": (
         "add the users to web.yml"
     ),
