@@ -17,7 +17,7 @@ pub const ALERTS_KEPT_SINCE: &str = "ALERTS_KEPT_SINCE";
 pub(crate) const ALERT_NAME: &str = "alertname";
 
 /// A resolved alert stays so long, so that an Alertmanager that was away hears of it.
-pub const RESOLVED_KEPT_MS: i64 = 15 * 60_000;
+const RESOLVED_KEPT_MS: i64 = 15 * 60_000;
 /// Missing data keeps an alert in its state for at most so long.
 const HELD_MS_MAX: i64 = 5 * 60_000;
 

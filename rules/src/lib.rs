@@ -13,9 +13,7 @@ mod template;
 pub mod unit_tests;
 pub mod yaml;
 
-pub use alerts::{
-    ALERTS, ALERTS_FOR_STATE, ALERTS_KEPT_SINCE, Alert, AlertState, RESOLVED_KEPT_MS, SavedAlert,
-};
+pub use alerts::{ALERTS, ALERTS_FOR_STATE, ALERTS_KEPT_SINCE, Alert, AlertState, SavedAlert};
 pub use evaluation::{Environment, RuleState, Source};
 pub use file::{FileGroup, RuleError, UnknownKeys, duplicates, read_file, read_group};
 pub use group::{Alerting, Group, Rule};

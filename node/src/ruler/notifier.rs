@@ -10,7 +10,7 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use journal::planted;
 use proto::{Labels, LabelsBuilder};
-use rules::{Alert, AlertState, RESOLVED_KEPT_MS, Rule};
+use rules::{Alert, AlertState, Rule};
 use serde_json::{Value, json};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 
@@ -21,8 +21,10 @@ use crate::config::millis;
 use crate::env::{Alertmanager, PostError};
 use crate::metrics::AlertmanagerLabels;
 
-/// An alert is sent again after this time.
+/// As in Prometheus, an alert is sent again by the first evaluation after this time.
 const RESEND: Duration = Duration::from_secs(60);
+/// A firing one is sent again after this time, also if its group waits.
+const KEEP_ALIVE: Duration = Duration::from_secs(130);
 /// Time between two looks at the Alertmanagers, and for alerts that are due again.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// Longest pause after a failure.
@@ -33,8 +35,27 @@ const REQUEST_ALERTS_MAX: usize = 256;
 /// An Alertmanager's URL, and how many before it have the same.
 type Address = (String, usize);
 
-/// What an Alertmanager has heard of a group's alerts: their ends, and when.
-type Heard = BTreeMap<Labels, (Option<i64>, Instant)>;
+/// What an Alertmanager has heard of a group's alerts.
+type Heard = BTreeMap<Labels, Sent>;
+
+struct Sent {
+    resolved_ms: Option<i64>,
+    /// Time of the evaluation that it was of.
+    time_ms: Option<i64>,
+    at: Instant,
+}
+
+impl Sent {
+    fn of(alert: &Alert, time_ms: Option<i64>) -> Sent {
+        Sent { resolved_ms: alert.resolved_ms, time_ms, at: Instant::now() }
+    }
+
+    fn is_outdated(&self, alert: &Alert, time_ms: Option<i64>) -> bool {
+        self.resolved_ms != alert.resolved_ms
+            || time_ms > self.time_ms.map(|sent_ms| sent_ms + millis(RESEND))
+            || alert.resolved_ms.is_none() && self.at.elapsed() >= KEEP_ALIVE
+    }
+}
 
 impl Ruler {
     pub(super) async fn keep_notifying(&self) {
@@ -161,25 +182,21 @@ impl Ruler {
             else {
                 continue;
             };
-            let mut alerts = sendable(&shown);
-            let oldest_ms = self.now_ms().map(|now_ms| now_ms - RESOLVED_KEPT_MS);
-            alerts.retain(|_, (_, alert)| {
-                alert.resolved_ms.is_none() || alert.resolved_ms >= oldest_ms
-            });
+            let alerts = sendable(&shown);
             let of_group = heard.entry(key.clone()).or_default();
             of_group.retain(|labels, _| alerts.contains_key(labels));
             let due = alerts.iter().filter(|(labels, (_, alert))| {
-                of_group
-                    .get(**labels)
-                    .is_none_or(|(end, at)| *end != alert.resolved_ms || at.elapsed() >= RESEND)
+                of_group.get(**labels).is_none_or(|sent| sent.is_outdated(alert, shown.time_ms))
             });
             let due: Vec<_> = due.map(|(labels, (rule, alert))| (*labels, *rule, *alert)).collect();
             for part in due.chunks(REQUEST_ALERTS_MAX) {
                 let Some(now_ms) = self.now_ms().filter(|_| self.evaluates(&key)) else { break };
                 self.post(to, self.body(to, &shown, part, now_ms)).await?;
-                of_group.extend(part.iter().map(|(labels, _, alert)| {
-                    ((*labels).clone(), (alert.resolved_ms, Instant::now()))
-                }));
+                of_group.extend(
+                    part.iter().map(|(labels, _, alert)| {
+                        ((*labels).clone(), Sent::of(alert, shown.time_ms))
+                    }),
+                );
             }
             if alerts.is_empty() {
                 heard.remove(&key);
@@ -227,7 +244,7 @@ impl Ruler {
         let definition = &group.definition;
         let labels =
             alerts.iter().map(|(labels, ..)| self.with_tenant(labels, definition.tenant.as_str()));
-        // As in Prometheus, an alert outlives three messages that get lost.
+        // As in Prometheus.
         let valid_ms = now_ms + 4 * millis(RESEND).max(definition.interval_ms);
         let each = alerts.iter().zip(to.relabel(labels.collect())).filter_map(
             |((_, rule, alert), labels)| {

@@ -203,7 +203,7 @@ pub(super) const FLAGS: &[(&str, &str)] = &[
     ("alertmanagers.send-timeout", "use timeout in --alertmanagers.config-file"),
     (
         "resend-delay alertmanagers.sd-dns-interval alert.query-template",
-        "leave it out: alerts are repeated each minute, names are looked up every 30 s, and links \
+        "leave it out: alerts repeat after a minute, names are looked up every 30 s, and links \
          go to the page",
     ),
     (
