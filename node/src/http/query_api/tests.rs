@@ -439,7 +439,7 @@ async fn requests_of_grafana_are_answered() {
         assert_eq!((status, &body["data"]), (StatusCode::OK, &data), "{uri}");
     }
     let (_, body) = get(three(&[1, 2, 3]), "/api/v1/status/buildinfo").await;
-    assert!(body["data"].get("features").is_none());
+    assert_eq!(body["data"]["features"]["ruler_config_api"], "true");
     assert_eq!(body["data"]["version"].as_str().unwrap().split('.').count(), 3);
     let (_, body) = get(three(&[1, 2, 3]), "/api/v1/series?match[]=up&match[]=up&tenant=a").await;
     assert_eq!(body["data"].as_array().unwrap().len(), 2);
