@@ -58,7 +58,7 @@ fn wrong_methods_and_paths_get_the_statuses_of_prometheus() {
         (at.http, "POST", "/graph", READER, 405, Some("GET")),
         (at.write, "GET", write::RECEIVE, WRITER, 405, Some("POST")),
         (at.http, "GET", "/api/v1/status/config", READER, 200, None),
-        (at.http, "GET", "/config/v1/rules", READER, 404, None),
+        (at.http, "GET", "/config/v1/alerts", READER, 404, None),
         (at.http, "POST", "/api/v1/granary/bucket/%66orget", READER, 403, None),
     ] {
         let response = ask(port, method, path, &[user]);
