@@ -146,7 +146,7 @@ fn answers_are_right_and_name_the_tenant() {
     assert_eq!(names.data, json!(["__name__", "host", "job", "tenant_id"]));
     let build = ask_by_get(at, "/api/v1/status/buildinfo", &[], &[]);
     let build = build.expect("an answer");
-    assert!(build.data["version"].is_string() && build.data["features"] == Value::Null);
+    assert!(build.data["version"].is_string() && build.data["features"].is_object());
 }
 
 #[test]

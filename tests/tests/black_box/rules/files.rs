@@ -98,6 +98,7 @@ fn a_broken_file_is_refused_with_its_place_and_the_old_rules_go_on() {
     replace(&file, &format!("{head}  - {{record: new, expr: vector(2)}}\n"));
     wait_values(http, "{__name__=~'old|new'}", &["2"]);
     node.terminate();
+    node.wait_end();
     node.start();
     node.wait_ready();
     wait_values(http, &format!("timestamp(new) > bool {}", tests::clock::now_ms() / 1000), &["1"]);

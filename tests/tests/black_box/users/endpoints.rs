@@ -36,7 +36,7 @@ enum Kind {
     Write,
     /// A read that shows data of tenants.
     Data,
-    /// A read that checks the tenant, and looks only at the text of a query.
+    /// A read that checks the tenant, and has no data of it to show here.
     Language,
     /// A read with the same answer for all tenants.
     Fixed,
@@ -58,6 +58,7 @@ const ENDPOINTS: &[(&str, Kind, u16)] = &[
     ("/tenants", Kind::Open, 200),
     ("/cardinality", Kind::Open, 200),
     ("/blocks", Kind::Open, 200),
+    ("/alerts", Kind::Open, 200),
     ("/assets/favicon.svg", Kind::Open, 200),
     ("/api/v1/receive", Kind::Write, 204),
     ("/api/v1/write", Kind::Write, 204),
@@ -75,12 +76,12 @@ const ENDPOINTS: &[(&str, Kind, u16)] = &[
     ("/api/v1/query_exemplars", Kind::Language, 200),
     ("/api/v1/format_query", Kind::Language, 200),
     ("/api/v1/parse_query", Kind::Language, 200),
-    ("/api/v1/rules", Kind::Fixed, 200),
-    ("/api/v1/alerts", Kind::Fixed, 200),
+    ("/api/v1/rules", Kind::Language, 200),
+    ("/api/v1/alerts", Kind::Language, 200),
     ("/api/v1/targets", Kind::Fixed, 200),
     ("/api/v1/targets/metadata", Kind::Fixed, 200),
     ("/api/v1/scrape_pools", Kind::Fixed, 200),
-    ("/api/v1/alertmanagers", Kind::Fixed, 200),
+    ("/api/v1/alertmanagers", Kind::Language, 200),
     ("/api/v1/status/runtimeinfo", Kind::Fixed, 200),
     ("/api/v1/granary/tenants", Kind::Tenants, 200),
     ("/api/v1/granary/usage", Kind::Tenants, 200),
