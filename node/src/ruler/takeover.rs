@@ -89,8 +89,12 @@ impl Runner<'_> {
             "{{{METRIC_NAME}=~\"{ALERTS_FOR_STATE}|{ALERTS_KEPT_SINCE}\", alertname={}}}",
             quoted(&rule.name)
         );
-        // An obstacle stays with the source. After any other error `for` begins anew.
         let found = source.ask(&query, time_ms, options).await;
+        // After an obstacle the whole takeover is tried again.
+        if let (Err(error), Ok(())) = (&found, source.check()) {
+            let key = &self.finished.definition.key;
+            tracing::warn!(?key, rule.name, error, "saved alerts are unreadable: for begins anew");
+        }
         for sample in found.map(|(answer, _)| answer.samples).unwrap_or_default() {
             let Some(labels) = self.alert_labels(rule, &sample.labels) else { continue };
             let alert = saved.entry(labels).or_default();
