@@ -22,6 +22,7 @@ use crate::env::Env;
 use crate::error::NodeError;
 use crate::metrics::Metrics;
 use crate::read::Querier;
+use crate::read::rule_queries::ParsedQueries;
 use crate::readiness::Readiness;
 use crate::write::Ingester;
 
@@ -52,6 +53,7 @@ pub(crate) struct Ruler {
     readiness: Arc<Readiness>,
     metrics: Arc<Metrics>,
     turns: Turns,
+    parsed: Arc<ParsedQueries>,
     board: Board,
     /// Whether the node stops.
     stop: watch::Sender<bool>,
@@ -90,6 +92,7 @@ impl Ruler {
             ingester: parts.ingester.filter(|_| config.roles.rule),
             readiness: parts.readiness,
             turns: Turns::among(slots(config)),
+            parsed: Arc::default(),
             board: Board::default(),
             stop: watch::Sender::new(false),
         })

@@ -8,7 +8,7 @@ use futures::future::try_join_all;
 use crate::dictionary::Dictionary;
 use crate::error::QueryError;
 use crate::eval;
-use crate::plan::{EngineOptions, Plan, QueryTimes, SELECTORS_MAX};
+use crate::plan::{EngineOptions, InstantQuery, Plan, QueryTimes, SELECTORS_MAX};
 use crate::queryable::{Memory, Queryable, SeriesSet};
 use crate::result::QueryResult;
 
@@ -37,14 +37,22 @@ impl Engine {
 
     /// Makes the plan of a query.
     pub fn prepare(&self, query: &str, times: QueryTimes) -> Result<Plan, QueryError> {
-        let plan = Plan::new(query, times, self.options)?;
-        if plan.requests().len() > SELECTORS_MAX {
-            return Err(QueryError::Limit(format!(
-                "the query has more than {SELECTORS_MAX} different selectors"
-            )));
-        }
-        Ok(plan)
+        within_limits(Plan::new(query, times, self.options)?)
     }
+
+    /// The same for a query that is parsed already.
+    pub fn prepare_at(&self, query: &InstantQuery, time_ms: i64) -> Result<Plan, QueryError> {
+        within_limits(query.plan(time_ms, self.options))
+    }
+}
+
+fn within_limits(plan: Plan) -> Result<Plan, QueryError> {
+    if plan.requests().len() > SELECTORS_MAX {
+        return Err(QueryError::Limit(format!(
+            "the query has more than {SELECTORS_MAX} different selectors"
+        )));
+    }
+    Ok(plan)
 }
 
 /// Selectors of a request that are read at the same time. Each takes threads and buffers.

@@ -45,7 +45,7 @@ pub use error::QueryError;
 pub use histogram_column::HistogramColumn;
 pub use in_order::{Spread, Workers, in_order};
 pub use numbers::{go_float, go_general};
-pub use plan::{EngineOptions, Grid, Plan, QueryKind, QueryTimes};
+pub use plan::{EngineOptions, Grid, InstantQuery, Plan, QueryKind, QueryTimes};
 pub use queryable::{
     Aggregate, Columns, Memory, Queryable, SelectRequest, SeriesBatch, SeriesSet, SourceError,
 };

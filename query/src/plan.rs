@@ -2,6 +2,7 @@
 
 mod grid;
 mod info;
+mod instant;
 mod resolution;
 mod statistics;
 
@@ -17,6 +18,7 @@ use crate::syntax::{At, Expr, ExprKind, Extension, Selector, TimeShift, parse_wi
 use grid::grid_of;
 pub(crate) use grid::too_many_samples;
 pub use grid::{Grid, QueryKind, QueryTimes};
+pub use instant::InstantQuery;
 use statistics::of_statistics;
 
 /// Most different selectors of a query. Each one is a request to every replica.
@@ -29,7 +31,7 @@ const COPIES: usize = 4;
 #[derive(Clone, Debug)]
 pub struct Plan {
     pub(crate) query: Arc<str>,
-    pub(crate) expr: Expr,
+    pub(crate) expr: Arc<Expr>,
     pub(crate) kind: QueryKind,
     pub(crate) grid: Grid,
     /// The value of `end()`. That of a range may be after the last step.
@@ -80,14 +82,18 @@ impl Plan {
     /// Parses a query and finds the requests of its selectors.
     pub fn new(query: &str, times: QueryTimes, options: EngineOptions) -> Result<Plan, QueryError> {
         let mut regexes = Regexes::default();
-        let mut expr = parse_with(query, &mut regexes)?;
+        let expr = parse_with(query, &mut regexes)?;
         let (kind, grid, end_ms) = grid_of(times, &expr, &options)?;
-        resolve(query, &mut expr, grid.step_ms, end_ms.saturating_sub(grid.start_ms))?;
-        info::complete(&mut expr);
+        let range_ms = end_ms.saturating_sub(grid.start_ms);
+        let tree = Tree::new(query, expr, &regexes, grid.step_ms, range_ms)?;
+        Ok(Plan::of(tree, kind, grid, end_ms, options))
+    }
+
+    fn of(tree: Tree, kind: QueryKind, grid: Grid, end_ms: i64, options: EngineOptions) -> Plan {
         let mut plan = Plan {
-            query: Arc::from(query),
-            statistics_only: of_statistics(&expr),
-            expr,
+            query: tree.query,
+            statistics_only: of_statistics(&tree.expr),
+            expr: tree.expr,
             kind,
             grid,
             end_ms,
@@ -95,14 +101,14 @@ impl Plan {
             requests: Vec::new(),
             request_of: Vec::new(),
             aggregates: Vec::new(),
-            regex_bytes: regexes.bytes(),
+            regex_bytes: tree.regex_bytes,
         };
         let mut found = Vec::new();
         plan.collect(&plan.expr, Times::of(grid), grid.step_ms, "", &mut found);
         for (id, request) in found {
             plan.add(id, request);
         }
-        Ok(plan)
+        plan
     }
 
     /// The requests for all series that the evaluation needs, each once.
@@ -272,6 +278,28 @@ impl Plan {
             labels_only: false,
             latest_only: range_ms.is_none() && selector.extension.is_none() && start == end,
         }
+    }
+}
+
+/// A parsed query whose durations are computed for one step and range.
+#[derive(Clone, Debug)]
+struct Tree {
+    query: Arc<str>,
+    expr: Arc<Expr>,
+    regex_bytes: usize,
+}
+
+impl Tree {
+    fn new(
+        query: &str,
+        mut expr: Expr,
+        regexes: &Regexes,
+        step_ms: i64,
+        range_ms: i64,
+    ) -> Result<Tree, QueryError> {
+        resolve(query, &mut expr, step_ms, range_ms)?;
+        info::complete(&mut expr);
+        Ok(Tree { query: Arc::from(query), expr: Arc::new(expr), regex_bytes: regexes.bytes() })
     }
 }
 

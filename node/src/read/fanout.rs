@@ -43,6 +43,7 @@ pub struct Sources {
 }
 
 /// One reader's access to all sources.
+#[derive(Clone)]
 pub struct Fanout {
     /// The sources.
     pub sources: Sources,

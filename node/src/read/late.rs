@@ -1,4 +1,4 @@
-//! Queries of rules, which also tell whether samples are still on their way.
+//! Tells whether samples of a query are still on their way.
 //!
 //! Remote write never says that it has sent all up to a time. But the last two samples of a series
 //! show when its next one is due. A stale marker ends a series.
@@ -10,13 +10,12 @@ use async_trait::async_trait;
 use proto::labels::METRIC_NAME;
 use proto::{Labels, is_stale};
 use query::{
-    Aggregate, Columns, Dictionary, Engine, Interner, Memory, PairId, Plan, QueryError,
-    QueryResult, QueryTimes, Queryable, SelectRequest, Selected, SeriesSet, SourceError,
+    Aggregate, Columns, Dictionary, Interner, Memory, PairId, Plan, Queryable, SelectRequest,
+    Selected, SeriesSet, SourceError,
 };
 
+use super::Fanout;
 use super::merge::LabelRules;
-use super::running::prepare_error;
-use super::{Fanout, QuerierError, RunningQuery};
 
 /// Samples so far around the end of a selector tell whether its series is late.
 const AROUND_MS: i64 = 5 * 60_000;
@@ -48,7 +47,7 @@ pub(crate) struct Punctuality {
 
 /// Selects more samples than a query needs. Series get no label that they were not sent with: else
 /// a recorded sum would no longer match a sum of the same labels.
-struct Widened<'a>(&'a Fanout);
+pub(super) struct Widened<'a>(pub &'a Fanout);
 
 #[async_trait]
 impl Queryable for Widened<'_> {
@@ -70,31 +69,8 @@ impl Queryable for Widened<'_> {
     }
 }
 
-impl RunningQuery<'_> {
-    /// Evaluates an instant query. `own` are the metrics that nobody waits for. `encode` gets the
-    /// result on the same thread.
-    pub(crate) async fn evaluate_rule<T: Send + 'static>(
-        &self,
-        text: &str,
-        time_ms: i64,
-        own: Arc<BTreeSet<String>>,
-        encode: impl FnOnce(QueryResult) -> T + Send + 'static,
-    ) -> Result<(T, Punctuality), QuerierError> {
-        let plan = Engine::new(self.engine).prepare(text, QueryTimes::Instant(time_ms));
-        let plan = plan.map_err(prepare_error)?;
-        let selected = self.read(query::select(&plan, &Widened(&self.fanout))).await?;
-        let is_partial = selected.sets.iter().any(|set| !set.warnings.is_empty());
-        let slot = self.slot().clone();
-        let computed = self.compute(move || -> Result<_, QueryError> {
-            let late = find_late(&plan, &selected, time_ms, &own)?;
-            let result = query::evaluate(&plan, selected, slot.canceled())?;
-            Ok((encode(result), Punctuality { late, is_partial }))
-        });
-        computed.await?.map_err(|error| self.counted(error.into()))
-    }
-}
-
-fn find_late(
+/// `own` are the metrics that nobody waits for.
+pub(super) fn find_late(
     plan: &Plan,
     selected: &Selected,
     time_ms: i64,

@@ -220,7 +220,10 @@ impl RunningQuery<'_> {
         error
     }
 
-    async fn in_time<T>(&self, step: impl Future<Output = T>) -> Result<T, QuerierError> {
+    pub(super) async fn in_time<T>(
+        &self,
+        step: impl Future<Output = T>,
+    ) -> Result<T, QuerierError> {
         let ended = timeout_at(self.fanout.deadline + PARTIAL_ANSWER_TIME, step).await;
         let text = "query timed out in expression evaluation";
         ended.map_err(|_| {

@@ -21,6 +21,8 @@ use crate::threads::giving_way;
 const DECODED_SAMPLE_BYTES: usize = 32;
 /// Samples that each thread may decode without taking memory.
 const DECODED_FREE: usize = 32 << 10;
+/// A read is small while it has used fewer bytes, and less than a 64th of its limit.
+const SMALL_BYTES_MAX: u64 = 1 << 20;
 
 /// What all work for one query, or for a read of a peer, shares. Slot and memory are free when the
 /// last of that work has ended.
@@ -39,6 +41,8 @@ pub struct QuerySlot {
     series: AtomicUsize,
     decoded: AtomicUsize,
     canceled: AtomicBool,
+    /// Whether all of its work is polled on the pool.
+    is_on_pool: AtomicBool,
 }
 
 /// Memory beyond what comes with a slot.
@@ -111,6 +115,7 @@ impl QuerySlot {
             series: AtomicUsize::new(1),
             decoded: AtomicUsize::new(0),
             canceled: AtomicBool::new(false),
+            is_on_pool: AtomicBool::new(false),
         }
     }
 
@@ -121,12 +126,32 @@ impl QuerySlot {
         blocking: &Blocking,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Option<T> {
+        if self.is_on_pool.load(Ordering::Relaxed) && self.is_small() {
+            return Some(work());
+        }
         let slot = self.clone();
         let work = move || slot.compute(work);
         match self.cpu.clone() {
             Some(cpu) => cpu.run(blocking, work).await,
             None => blocking.run(work).await,
         }
+    }
+
+    /// Runs all work of the read on the pool. While the read is small its steps stay on one
+    /// thread: to wake another one would cost more than they do.
+    pub(super) async fn run_all<T: Send + 'static>(
+        self: &Arc<QuerySlot>,
+        blocking: &Blocking,
+        work: BoxFuture<'static, T>,
+    ) -> Option<T> {
+        self.is_on_pool.store(self.cpu.is_none(), Ordering::Relaxed);
+        self.poll_on(blocking, work).await
+    }
+
+    /// Whether the read has used next to no memory so far.
+    pub(super) fn is_small(&self) -> bool {
+        let limit = self.budget.limit();
+        limit - self.budget.left() < SMALL_BYTES_MAX.min(limit / 64)
     }
 
     /// A tenant without a quota gives way to other threads while it has more reads than the node
@@ -139,8 +164,8 @@ impl QuerySlot {
         }
     }
 
-    /// Polls a read of the bucket on the pool. A read that waits takes no thread. Once it has
-    /// begun, no quota slows it down: it holds requests to the bucket that others wait for.
+    /// Polls a read on the pool. A read that waits takes no thread. Once it has
+    /// begun, no quota slows it down: it may hold requests to the bucket that others wait for.
     pub(super) async fn poll_on<T: Send + 'static>(
         self: &Arc<QuerySlot>,
         blocking: &Blocking,

@@ -69,20 +69,21 @@ impl<'a> Results<'a> {
     }
 
     /// Writes what is pending if the next rule may read it, or if it is much. `is_current` tells
-    /// the series that the group has so far.
+    /// the series that the group has so far. Returns whether it wrote.
     pub(super) async fn prepare_for(
         &mut self,
         next: &rules::Rule,
         is_current: impl Fn(&Labels) -> bool,
-    ) -> Result<(), Obstacle> {
+    ) -> Result<bool, Obstacle> {
         let rules = &self.definition.group.rules;
         if self.rules.iter().flat_map(|at| rules[*at].metrics()).any(|name| next.may_read(name)) {
-            return self.flush(is_current).await;
-        }
-        if self.pending.len() >= WRITE_SAMPLES_MAX {
+            self.flush(is_current).await?;
+        } else if self.pending.len() >= WRITE_SAMPLES_MAX {
             self.write_pending().await?;
+        } else {
+            return Ok(false);
         }
-        Ok(())
+        Ok(true)
     }
 
     pub(super) async fn flush(

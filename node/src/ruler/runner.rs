@@ -169,16 +169,20 @@ impl<'r> Runner<'r> {
         let ruler = self.ruler;
         let definition = self.finished.definition.clone();
         let source = TenantSource::new(ruler, &definition, self.patience());
-        let mut results =
-            Results::new(ruler, &definition, time_ms - definition.group.query_offset_ms);
+        let data_ms = time_ms - definition.group.query_offset_ms;
+        let mut results = Results::new(ruler, &definition, data_ms);
         if planted!("finished-before-ack") {
             results.finish(time_ms, 0.0).await?;
         }
         results.end(self.dropped.iter().cloned());
         let mut next = self.finished.clone();
         for (at, rule) in definition.group.rules.iter().enumerate() {
-            results.prepare_for(rule, |labels| has(&next.outcomes[..at], labels)).await?;
+            if results.prepare_for(rule, |labels| has(&next.outcomes[..at], labels)).await? {
+                source.forget_ahead();
+            }
+            let asked = source.ask_ahead(&definition.group.rules[at..], data_ms).await;
             let samples = self.evaluate_rule(&mut next, at, time_ms, &source).await;
+            *next.outcomes[at].took.get_or_insert_default() += asked;
             source.check()?;
             results.add(at, samples);
         }

@@ -1,5 +1,6 @@
 //! The samples of a tenant as one evaluation of a group sees them: it waits for those that are due.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,19 +9,22 @@ use journal::planted;
 use parking_lot::Mutex;
 use proto::Labels;
 use query::{QueryError, QueryResult, SourceError};
-use rules::{Answer, Missing, Source};
+use rules::{Answer, Missing, Rule, Source};
 use tokio::time::sleep;
 
 use super::Ruler;
 use super::definition::Definition;
 use crate::config::millis;
 use crate::read::late::{Late, Punctuality};
+use crate::read::rule_queries::{Batch, Reply};
 use crate::read::{Budget, QuerierError, QueryOptions, ReadError, TenantScope};
 use crate::tenants::fair_budget::{FairBudget, Held};
 use crate::tenants::query_limits::TenantSlots;
 
 /// Least and most time between two looks at late series, milliseconds.
 const LOOK_EVERY_MS: (i64, i64) = (500, 10_000);
+/// Most rules whose queries are asked together.
+const BATCH_RULES_MAX: usize = 32;
 
 /// Why a group cannot go on now. It tries the same time again.
 #[derive(Clone, Debug)]
@@ -85,11 +89,16 @@ pub(super) struct Met {
     pub waited: Duration,
 }
 
+type Encode<T> = fn(QueryResult, &Budget) -> Result<T, String>;
+type Encoded<T> = Reply<Result<T, String>>;
+
 pub(super) struct TenantSource<'a> {
     ruler: &'a Ruler,
     definition: &'a Definition,
     patience: Patience,
     pub met: Mutex<Met>,
+    /// Replies for the next rules, in their order.
+    ahead: Mutex<VecDeque<Encoded<Answer>>>,
 }
 
 impl Ruler {
@@ -105,7 +114,7 @@ impl<'a> TenantSource<'a> {
         definition: &'a Definition,
         patience: Patience,
     ) -> TenantSource<'a> {
-        TenantSource { ruler, definition, patience, met: Mutex::default() }
+        TenantSource { ruler, definition, patience, met: Mutex::default(), ahead: Mutex::default() }
     }
 
     pub(super) fn options(&self) -> QueryOptions {
@@ -119,26 +128,32 @@ impl<'a> TenantSource<'a> {
         self.met.lock().obstacle.clone().map_or(Ok(()), Err)
     }
 
+    /// Runs the query of the first rule, unless that was done, and with it those of further rules.
+    /// Returns how long the first one took.
+    pub(super) async fn ask_ahead(&self, rules: &[Rule], time_ms: i64) -> Duration {
+        if self.ahead.lock().is_empty() {
+            let texts = independent(rules).iter().map(|rule| rule.expr.clone()).collect();
+            let replies = self.run_batch(texts, time_ms, self.options(), answer_of).await;
+            *self.ahead.lock() = replies.into();
+        }
+        self.ahead.lock().front().map_or(Duration::ZERO, |reply| reply.took)
+    }
+
+    /// What was asked before a write is outdated.
+    pub(super) fn forget_ahead(&self) {
+        self.ahead.lock().clear();
+    }
+
     /// Runs a query. An error that a later try may not have is also kept as an obstacle.
     pub(super) async fn run<T: Send + 'static>(
         &self,
         expr: &str,
         time_ms: i64,
         options: QueryOptions,
-        encode: impl FnOnce(QueryResult, &Budget) -> Result<T, String> + Send + 'static,
+        encode: Encode<T>,
     ) -> Result<(T, Punctuality), String> {
-        let _turn = self.ruler.turns.take(self.definition).await;
-        let answered = async {
-            let running = self.ruler.querier.admit(options).await?;
-            let budget = running.slot().budget.clone();
-            let own = self.definition.metrics.clone();
-            running.evaluate_rule(expr, time_ms, own, move |result| encode(result, &budget)).await
-        };
-        match answered.await {
-            Ok((encoded, punctuality)) => Ok((encoded?, punctuality)),
-            Err(error) if is_passing(&error) => Err(self.blocked(Obstacle(error.to_string()))),
-            Err(error) => Err(error.to_string()),
-        }
+        let replies = self.run_batch(vec![expr.to_owned()], time_ms, options, encode).await;
+        self.open(replies.into_iter().next().map_or(Err(QuerierError::Panicked), |it| it.found))
     }
 
     pub(super) async fn ask(
@@ -147,12 +162,35 @@ impl<'a> TenantSource<'a> {
         time_ms: i64,
         options: QueryOptions,
     ) -> Result<(Answer, Punctuality), String> {
-        self.run(expr, time_ms, options, |result, budget| {
-            Answer::of(&result, |bytes| {
-                budget.take(bytes as u64).map_err(|error| error.to_string())
-            })
-        })
-        .await
+        self.run(expr, time_ms, options, answer_of).await
+    }
+
+    async fn run_batch<T: Send + 'static>(
+        &self,
+        texts: Vec<String>,
+        time_ms: i64,
+        options: QueryOptions,
+        encode: Encode<T>,
+    ) -> Vec<Encoded<T>> {
+        let _turn = self.ruler.turns.take(self.definition).await;
+        let (own, parsed) = (self.definition.metrics.clone(), self.ruler.parsed.clone());
+        match self.ruler.querier.admit(options).await {
+            Ok(running) => {
+                running.evaluate_batch(Batch { texts, time_ms, own, parsed, encode }).await
+            }
+            Err(error) => vec![Reply { found: Err(error), took: Duration::ZERO }],
+        }
+    }
+
+    fn open<T>(
+        &self,
+        found: Result<(Result<T, String>, Punctuality), QuerierError>,
+    ) -> Result<(T, Punctuality), String> {
+        match found {
+            Ok((encoded, punctuality)) => Ok((encoded?, punctuality)),
+            Err(error) if is_passing(&error) => Err(self.blocked(Obstacle(error.to_string()))),
+            Err(error) => Err(error.to_string()),
+        }
     }
 
     fn blocked(&self, obstacle: Obstacle) -> String {
@@ -180,6 +218,23 @@ impl<'a> TenantSource<'a> {
     }
 }
 
+/// The first rules, up to one that may read what another of them writes.
+fn independent(rules: &[Rule]) -> &[Rule] {
+    let mut written = Vec::new();
+    let free = rules.iter().take(BATCH_RULES_MAX).take_while(|rule| {
+        let is_free = !written.iter().any(|metric: &&str| rule.may_read(metric));
+        written.extend(rule.metrics());
+        written.sort_unstable();
+        written.dedup();
+        is_free
+    });
+    &rules[..free.count()]
+}
+
+fn answer_of(result: QueryResult, budget: &Budget) -> Result<Answer, String> {
+    Answer::of(&result, |bytes| budget.take(bytes as u64).map_err(|error| error.to_string()))
+}
+
 fn is_passing(error: &QuerierError) -> bool {
     matches!(
         error,
@@ -196,8 +251,12 @@ impl Source for TenantSource<'_> {
         let mut moved_ms = None;
         let mut waited_ms = 0;
         loop {
-            let (mut answer, Punctuality { late, is_partial }) =
-                self.ask(expr, time_ms, self.options()).await?;
+            // A late reply is the last of its batch, so no other one is taken after a pause.
+            let asked = self.ahead.lock().pop_front();
+            let (mut answer, Punctuality { late, is_partial }) = match asked {
+                Some(reply) => self.open(reply.found)?,
+                None => self.ask(expr, time_ms, self.options()).await?,
+            };
             answer.missing = late
                 .as_ref()
                 .map(|late| Missing { lag_ms: Some(late.lag_ms), series: late.series.clone() });
