@@ -65,6 +65,8 @@ pub struct Plan {
 
 /// Entries between two snapshots in runs that look for races: few, so that every node makes some.
 const RACE_SNAPSHOT_ENTRIES: u64 = 12;
+/// In runs of hours an operator changes routes so many times less often.
+pub const LONG_HAUL_STRETCH: i64 = 100;
 /// `--receive.accept-age` of every node: longer than a run of minutes.
 pub const ACCEPT_AGE: Duration = Duration::from_secs(12 * 60 * 60);
 /// `--receive.accept-ahead` of every node.
@@ -131,6 +133,7 @@ impl Plan {
         self.late_part_interval = Duration::from_secs(15 * 60);
         self.retention = Duration::from_secs(24 * 60 * 60 * random.pick([1, 2, 15]));
         self.sync_interval = Duration::from_secs(5 * 60);
+        self.route_every_ms *= LONG_HAUL_STRETCH;
         self.push_every_ms = 10 * 60 * 1000;
         self.query_every_ms = 60 * 60 * 1000;
         self.clients_per_tenant = 1;

@@ -9,6 +9,7 @@ use super::watching::Watch;
 use super::{Result, Run, exports, reading};
 use crate::history::{Answer, Question};
 use crate::violation::Violation;
+use crate::world::clock::as_ms;
 
 /// Longest time of the recovery, milliseconds (I18).
 const HEALING_MS_MAX: i64 = 60_000;
@@ -119,11 +120,12 @@ impl Run {
     /// Waits until a list of the bucket begins. Returns the blocks that are there before it.
     fn wait_listed(&mut self) -> Result<BTreeSet<String>> {
         let blocks = self.watch.seen().metas(&self.store).into_keys().collect();
+        let wait_ms = HEALING_MS_MAX + as_ms(self.plan.sync_interval);
         // The first new one may have begun before.
         for _ in 0..2 {
             let before = Watch::newest_list(&self.fleet);
             let is_new = |run: &Run| Watch::newest_list(&run.fleet) != before;
-            if !self.step_until(HEALING_MS_MAX, is_new)? {
+            if !self.step_until(wait_ms, is_new)? {
                 return Err(Violation::new("I18", "nobody lists the bucket at rest").into());
             }
         }

@@ -60,13 +60,13 @@ pub fn durable_last(host: &Host) -> u64 {
         ..journal::Options::default()
     };
     let Ok(copy) = durable_log(host) else { return 0 };
-    let mut last = 0;
+    let mut payloads = Vec::new();
     let mut replay = |_: Position, frame: FrameRef<'_>| {
-        last = last_after(last, frame.payload);
+        payloads.push(frame.payload.to_vec());
         Ok::<(), String>(())
     };
     let opened = Journal::open(Arc::new(copy), Path::new(LOG), options, &mut replay);
-    if opened.is_ok() { last } else { 0 }
+    opened.ok().and_then(|_| payloads.iter().rev().find_map(|it| last_after(it))).unwrap_or(0)
 }
 
 /// A copy of the durable segments without the zeros at their ends.
@@ -94,16 +94,16 @@ fn without_zeros(content: &[u8]) -> Vec<u8> {
     content[..(used * ZEROS.len()).min(content.len())].to_vec()
 }
 
-/// The last index in the log after a frame: `version (1) | kind (1) | JSON`.
-fn last_after(last: u64, payload: &[u8]) -> u64 {
-    let Some((&[_, kind], json)) = payload.split_first_chunk::<2>() else { return last };
-    let Ok(value) = serde_json::from_slice::<Value>(json) else { return last };
+/// The last index in the log after a frame, if the frame sets it: `version (1) | kind (1) | JSON`.
+fn last_after(payload: &[u8]) -> Option<u64> {
+    let (&[_, kind], json) = payload.split_first_chunk::<2>()?;
+    let value = serde_json::from_slice::<Value>(json).ok()?;
     match kind {
         // An entry, a truncation, an image of the whole log.
-        3 => value.get("log_id").and_then(index_of).map_or(last, |index| index + 1),
-        4 => value.as_u64().unwrap_or(last),
-        5 => last_of_image(&value),
-        _ => last,
+        3 => value.get("log_id").and_then(index_of).map(|index| index + 1),
+        4 => value.as_u64(),
+        5 => Some(last_of_image(&value)),
+        _ => None,
     }
 }
 

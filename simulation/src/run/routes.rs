@@ -10,9 +10,10 @@ use serde_json::json;
 use tokio::time::sleep;
 
 use super::SharedCell;
+use crate::arguments::Profile;
 use crate::fleet::Fleet;
 use crate::host::Host;
-use crate::plan::Plan;
+use crate::plan::{LONG_HAUL_STRETCH, Plan};
 use crate::random::Random;
 
 /// Each file routes a tenant of this name and its own number.
@@ -25,9 +26,10 @@ const STAGGER_MS: [u64; 5] = [0, 0, 0, 300, 2_000];
 const EDIT_EVERY_MS: [u64; 3] = [500, 3_000, 8_000];
 
 pub(super) async fn edit(shared: SharedCell, plan: Rc<Plan>, mut random: Random) {
+    let stretch = if plan.profile == Profile::LongHaul { LONG_HAUL_STRETCH as u64 } else { 1 };
     let mut number = 0;
     loop {
-        sleep(Duration::from_millis(random.pick(EDIT_EVERY_MS))).await;
+        sleep(Duration::from_millis(random.pick(EDIT_EVERY_MS) * stretch)).await;
         if !shared.borrow().clients_run() {
             continue;
         }

@@ -2,8 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use proto::labels::METRIC_NAME;
-use proto::{MatchOp, Matcher};
+use proto::Matcher;
 
 use super::postings::Postings;
 use super::symbols::{NameId, PairId, Symbols};
@@ -77,10 +76,6 @@ impl Index {
         symbols: &Symbols,
         tested: &mut TestedPairs,
     ) -> Vec<u32> {
-        // Many rules and panels ask for a metric that the tenant lacks.
-        if matchers.iter().any(|matcher| self.lacks_metric(matcher, symbols)) {
-            return Vec::new();
-        }
         let mut tested = tested.each(symbols);
         let plans = matchers.iter().map(|matcher| self.plan(matcher, symbols, &mut tested));
         let (mut including, excluding): (Vec<_>, Vec<_>) = plans.partition(|plan| plan.include);
@@ -98,15 +93,6 @@ impl Index {
             plan.apply(&mut slots);
         }
         slots
-    }
-
-    fn lacks_metric(&self, matcher: &Matcher, symbols: &Symbols) -> bool {
-        let is_name = matcher.name() == METRIC_NAME && matcher.op() == MatchOp::Equal;
-        is_name
-            && !matcher.value().is_empty()
-            && symbols
-                .lookup(METRIC_NAME, matcher.value())
-                .is_none_or(|pair| !self.pairs.contains_key(&(symbols.name_of(pair), pair)))
     }
 
     /// A matcher that matches series without the label excludes the values that it does not match.
