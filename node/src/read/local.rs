@@ -127,7 +127,7 @@ impl LocalReplica for StorageReplica {
             let series = vec![self.head.select_exemplars(selection)?];
             return Ok(LocalSeries { series, ..LocalSeries::default() });
         }
-        let partitions = self.head.partitions();
+        let partitions = if self.head.may_have(selection) { self.head.partitions() } else { 0 };
         let mut series: Vec<PackedSeries> = Vec::with_capacity(partitions);
         let mut found = 0;
         let mut tested = TestedPairs::default();

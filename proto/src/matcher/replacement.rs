@@ -67,9 +67,11 @@ impl<'t> Replacement<'t> {
         bytes_max: usize,
     ) -> Result<Option<Replacement<'t>>, MatcherError> {
         let tree = parse(pattern, Flags::default())?;
-        // The lazy DFA needs a second, reversed copy of the pattern.
+        // The lazy DFA needs a second, reversed copy of the pattern. A full one takes longer to
+        // build than most queries search.
         let config = Config::new()
             .nfa_size_limit(Some(bytes_max))
+            .dfa(false)
             .hybrid(bytes_max <= SMALL_REGEX_BYTES_MAX)
             .hybrid_cache_capacity(CACHE_BYTES);
         let regex = match Builder::new().configure(config).build_from_hir(&tree.hir) {

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::sync::Arc;
 
-use proto::TenantName;
+use proto::{MatchOp, TenantName};
 
 use super::chunks::{CHUNK_BYTES, encode_run};
 use super::options::LOCK_SLOTS_MAX;
@@ -320,6 +320,17 @@ impl Head {
             out.extend(self.select_partition_with(number, selection, tested)?.into_series());
         }
         Ok(out)
+    }
+
+    /// Whether a selection may find series. Many rules and panels ask for a label pair that no
+    /// partition has.
+    pub fn may_have(&self, selection: &Selection) -> bool {
+        let symbols = self.shared().symbols.read();
+        selection.matchers.iter().all(|matcher| {
+            matcher.op() != MatchOp::Equal
+                || matcher.value().is_empty()
+                || symbols.lookup(matcher.name(), matcher.value()).is_some()
+        })
     }
 
     /// [`Head::select`] for one partition, packed.
