@@ -15,6 +15,7 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use tokio::time::Instant;
 
+use self::file_discovery::FileDiscovery;
 use self::relabel::Relabeling;
 use crate::client::login::{self, HttpConfig};
 use crate::client::{self, ClientError};
@@ -23,6 +24,7 @@ use crate::config::yaml::{self, given, or_default};
 use crate::config::{RulesConfig, alertmanager_url, read_file};
 use crate::env::{Alertmanager, Alertmanagers, PostError};
 
+mod file_discovery;
 mod relabel;
 #[cfg(test)]
 mod tests;
@@ -30,7 +32,7 @@ mod tests;
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
 /// The port of a name with `dns+` that has none, as in Thanos.
 const PORT_DEFAULT: u16 = 9093;
-/// Names are looked up again after this time, and files of passwords and certificates read again.
+/// Names are looked up again after this time, and files of targets and logins read again.
 const REFRESH: Duration = Duration::from_secs(30);
 
 #[derive(Default, Deserialize)]
@@ -48,7 +50,7 @@ struct Entry {
     #[serde(deserialize_with = "or_default")]
     static_configs: Vec<String>,
     #[serde(deserialize_with = "or_default")]
-    file_sd_configs: Vec<IgnoredAny>,
+    file_sd_configs: Vec<FileDiscovery>,
     #[serde(deserialize_with = "given")]
     scheme: Option<String>,
     #[serde(deserialize_with = "or_default")]
@@ -178,19 +180,26 @@ fn of_yaml(text: &str, folder: &Path) -> Result<Vec<Target>, String> {
     let file: File = yaml::document(text)?;
     let mut targets = Vec::new();
     for mut entry in file.alertmanagers {
-        if !entry.file_sd_configs.is_empty() || entry.static_configs.is_empty() {
-            return Err("name the Alertmanagers in static_configs, as HOST:PORT or dns+HOST:PORT; file_sd_configs is not supported".to_owned());
+        if entry.file_sd_configs.is_empty() && entry.static_configs.is_empty() {
+            return Err("name the Alertmanagers in static_configs or file_sd_configs".to_owned());
         }
         let scheme = entry.scheme.take().unwrap_or_else(|| "http".to_owned());
         let prefix = entry.path_prefix.trim_matches('/').to_owned();
-        let addresses = std::mem::take(&mut entry.static_configs);
+        let mut addresses = std::mem::take(&mut entry.static_configs);
+        for discovery in &entry.file_sd_configs {
+            let found = discovery.targets(folder);
+            addresses.extend(found.map_err(|error| format!("file_sd_configs: {error}"))?);
+        }
         let shared = Arc::new(shared(entry, folder)?);
         for address in addresses {
             let at = address.find('+').map_or(0, |plus| plus + 1);
             let text = format!("{}{scheme}://{}/{prefix}", &address[..at], &address[at..]);
             let parsed = alertmanager_url(&text).ok().filter(|_| !address.contains('/'));
             let (lookup, url) = parsed.ok_or_else(|| {
-                format!("static_configs takes HOST:PORT and scheme http or https, not {address:?} and {scheme:?}")
+                format!(
+                    "a target is HOST:PORT or dns+HOST:PORT, and its scheme http or https; \
+                     not {address:?} and {scheme:?}"
+                )
             })?;
             targets.push(Target { lookup, url, shared: shared.clone() });
         }

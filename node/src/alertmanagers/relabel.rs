@@ -25,14 +25,30 @@ struct Step {
     action: Action,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 enum Action {
     Replace,
     Keep,
     Drop,
+    KeepEqual,
+    DropEqual,
+    Lowercase,
+    Uppercase,
+    LabelMap,
     LabelDrop,
     LabelKeep,
+}
+
+impl Action {
+    fn has_target(self) -> bool {
+        match self {
+            Action::Replace | Action::Lowercase | Action::Uppercase => true,
+            Action::KeepEqual | Action::DropEqual => true,
+            Action::Keep | Action::Drop => false,
+            Action::LabelMap | Action::LabelDrop | Action::LabelKeep => false,
+        }
+    }
 }
 
 impl Default for Step {
@@ -52,12 +68,12 @@ impl Relabeling {
     pub(super) fn check(&self) -> Result<(), String> {
         for step in &self.0 {
             Replacement::new(&step.regex, &step.replacement).map_err(|error| error.to_string())?;
-            if step.action == Action::Replace
-                && (step.target_label.is_empty() || step.target_label.contains('$'))
-            {
-                return Err(
-                    "the action replace needs the name of a label in target_label".to_owned()
-                );
+            let is_named = !step.target_label.is_empty() && !step.target_label.contains('$');
+            if step.action.has_target() && !is_named {
+                let action = format!("{:?}", step.action).to_lowercase();
+                return Err(format!(
+                    "the action {action} needs the name of a label in target_label"
+                ));
             }
         }
         Ok(())
@@ -80,19 +96,38 @@ impl Step {
     fn apply(&self, labels: &Labels, regex: &mut Replacement<'_>) -> Option<Labels> {
         let values = self.source_labels.iter().map(|name| labels.get(name).unwrap_or_default());
         let source = values.collect::<Vec<_>>().join(&self.separator);
-        let mut value = String::new();
-        let matches = regex.expand(&source, |piece| value.push_str(piece));
-        let mut pairs: BTreeMap<&str, &str> = labels.iter().collect();
+        let mut expand = |text: &str| {
+            let mut value = String::new();
+            regex.expand(text, |piece| value.push_str(piece)).then_some(value)
+        };
+        let target = self.target_label.clone();
+        let is_equal = labels.get(&target).unwrap_or_default() == source;
+        let owned = labels.iter().map(|(name, value)| (name.to_owned(), value.to_owned()));
+        let mut pairs: BTreeMap<String, String> = owned.collect();
         match self.action {
-            Action::Replace => {
-                pairs.extend(matches.then_some((self.target_label.as_str(), value.as_str())))
-            }
-            Action::Keep | Action::Drop if matches == (self.action == Action::Drop) => return None,
-            Action::Keep | Action::Drop => {}
-            Action::LabelDrop => pairs.retain(|name, _| !regex.expand(name, |_| {})),
-            Action::LabelKeep => pairs.retain(|name, _| regex.expand(name, |_| {})),
+            Action::Replace => pairs.extend(expand(&source).map(|value| (target, value))),
+            Action::Keep if expand(&source).is_none() => return None,
+            Action::Drop if expand(&source).is_some() => return None,
+            Action::KeepEqual if !is_equal => return None,
+            Action::DropEqual if is_equal => return None,
+            Action::Keep | Action::Drop | Action::KeepEqual | Action::DropEqual => {}
+            Action::Lowercase => pairs.extend([(target, source.to_lowercase())]),
+            Action::Uppercase => pairs.extend([(target, source.to_uppercase())]),
+            Action::LabelMap => pairs.extend(
+                labels.iter().filter_map(|(name, value)| Some((expand(name)?, value.to_owned()))),
+            ),
+            Action::LabelDrop => pairs.retain(|name, _| expand(name).is_none()),
+            Action::LabelKeep => pairs.retain(|name, _| expand(name).is_some()),
         }
         pairs.retain(|_, value| !value.is_empty());
-        Labels::from_pairs(pairs).ok().filter(|labels| !labels.is_empty())
+        // No step said to drop it, and an alert with its old labels is better than none.
+        match Labels::from_pairs(pairs) {
+            Ok(relabeled) if !relabeled.is_empty() => Some(relabeled),
+            _ => {
+                let action = self.action;
+                tracing::warn!(%labels, ?action, "relabeling leaves no valid labels: step skipped");
+                Some(labels.clone())
+            }
+        }
     }
 }

@@ -14,7 +14,7 @@ pub(super) const SAME: &[(&str, &str)] = &[
     ("rule-file", "the rules see one tenant: the default one, or that of TENANT=GLOB"),
     (
         "alertmanagers.config alertmanagers.config-file",
-        "without file_sd_configs, and always by the API v2: docs/how-to/rules-and-alerts.md",
+        "always by the API v2: docs/how-to/rules-and-alerts.md",
     ),
     (
         "http-address remote-write.address",

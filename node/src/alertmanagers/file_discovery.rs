@@ -1,0 +1,45 @@
+//! `file_sd_configs`: files that another program fills with addresses.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+
+use crate::config::yaml::{self, or_default};
+use crate::config::{matching, read_file};
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(super) struct FileDiscovery {
+    #[serde(deserialize_with = "or_default")]
+    files: Vec<String>,
+    #[serde(rename = "refresh_interval")]
+    _refresh_interval: Option<IgnoredAny>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct TargetGroup {
+    #[serde(deserialize_with = "or_default")]
+    targets: Vec<String>,
+    #[serde(rename = "labels")]
+    _labels: Option<IgnoredAny>,
+}
+
+impl FileDiscovery {
+    /// The addresses in the files that are there now. Patterns are relative to `folder`.
+    pub(super) fn targets(&self, folder: &Path) -> Result<BTreeSet<String>, String> {
+        let folder = PathBuf::from(glob::Pattern::escape(&folder.to_string_lossy()));
+        let mut targets = BTreeSet::new();
+        for pattern in &self.files {
+            for path in matching(&folder.join(pattern).to_string_lossy())? {
+                let text = read_file(&path).map_err(|error| error.to_string());
+                let groups = text.and_then(|text| yaml::document::<Vec<TargetGroup>>(&text));
+                let groups = groups.map_err(|error| format!("{}: {error}", path.display()))?;
+                targets.extend(groups.into_iter().flat_map(|group| group.targets));
+            }
+        }
+        Ok(targets)
+    }
+}
