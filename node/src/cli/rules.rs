@@ -98,29 +98,32 @@ fn check(files: &[&PathBuf], arguments: &ArgMatches, unknown: UnknownKeys) -> Re
     if files.is_empty() {
         read.push(("standard input".to_owned(), standard_input()));
     }
+    let is_fatal = arguments.get_flag("lint-fatal");
     let mut has_errors = false;
     let mut has_lints = false;
     for (name, text) in read {
         print(&format!("Checking {name}\n"))?;
         let groups = text.and_then(|text| groups_of(&text, unknown));
-        let groups = groups.inspect_err(|_| has_errors = true).and_then(|groups| {
-            let duplicates = rules::duplicates(&groups).into_iter().filter(|_| finds_duplicates);
-            let lines = duplicates.map(|rule| {
-                format!(
-                    "an earlier rule has the name {} and the labels {:?}",
-                    rule.name, rule.labels
-                )
-            });
-            let lines = Vec::from_iter(lines);
-            has_lints |= !lines.is_empty();
-            if lines.is_empty() { Ok(groups) } else { Err(lines) }
-        });
-        let count =
-            groups.map(|all| all.iter().map(|found| found.group.rules.len()).sum::<usize>());
-        report(count.map(|count| format!(": {count} rules found")))?;
+        has_errors |= groups.is_err();
+        report(groups.and_then(|groups| {
+            let lints = if finds_duplicates { duplicates_in(&groups) } else { Vec::new() };
+            has_lints |= !lints.is_empty();
+            if is_fatal && !lints.is_empty() {
+                return Err(lints);
+            }
+            lints.iter().for_each(|line| eprintln!("  WARNING: {line}"));
+            let count: usize = groups.iter().map(|found| found.group.rules.len()).sum();
+            Ok(format!(": {count} rules found"))
+        }))?;
     }
-    let is_fatal = has_lints && arguments.get_flag("lint-fatal");
-    Ok(if has_errors { 1 } else { u8::from(is_fatal) * LINT_FAILED })
+    Ok(if has_errors { 1 } else { u8::from(is_fatal && has_lints) * LINT_FAILED })
+}
+
+fn duplicates_in(groups: &[FileGroup]) -> Vec<String> {
+    let lines = rules::duplicates(groups).into_iter().map(|rule| {
+        format!("an earlier rule has the name {} and the labels {:?}", rule.name, rule.labels)
+    });
+    lines.collect()
 }
 
 fn test(files: &[&PathBuf], arguments: &ArgMatches, unknown: UnknownKeys) -> Result<u8, CliError> {

@@ -14,6 +14,9 @@ use super::late::{Punctuality, Widened, find_late};
 use super::running::prepare_error;
 use super::{Budget, Fanout, QuerierError, RunningQuery};
 
+#[cfg(test)]
+mod tests;
+
 /// No further query of a batch begins after so long: other groups wait for the slot.
 const BATCH_TIME_MAX: Duration = Duration::from_millis(10);
 /// Most memory of the kept trees.

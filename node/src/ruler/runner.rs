@@ -293,7 +293,7 @@ impl<'r> Runner<'r> {
         });
     }
 
-    /// Ends the series of a removed group. If that fails they end with the lookback.
+    /// Ends the series of a removed group.
     async fn end(self) {
         let Evaluated { definition, outcomes, time_ms, .. } = &self.finished;
         let Some((now_ms, last_ms)) = self.ruler.now_ms().zip(*time_ms) else { return };
@@ -307,8 +307,13 @@ impl<'r> Runner<'r> {
                 .chain(&self.dropped)
                 .cloned(),
         );
-        if results.flush(|_| false).await.is_ok() {
-            let _ = results.finish(time_ms, f64::from_bits(STALE_NAN_BITS)).await;
+        let ended = async {
+            results.flush(|_| false).await?;
+            results.finish(time_ms, f64::from_bits(STALE_NAN_BITS)).await
+        };
+        if let Err(Obstacle(why)) = ended.await {
+            let key = &definition.key;
+            tracing::warn!(?key, why, "the series of a removed group end only with the lookback");
         }
     }
 }

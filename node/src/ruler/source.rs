@@ -141,6 +141,9 @@ impl<'a> TenantSource<'a> {
 
     /// What was asked before a write is outdated.
     pub(super) fn forget_ahead(&self) {
+        if planted!("answers-from-before-a-write") {
+            return;
+        }
         self.ahead.lock().clear();
     }
 

@@ -32,3 +32,26 @@ impl InstantQuery {
         Plan::of(self.0.clone(), QueryKind::Instant, Grid::instant(time_ms), time_ms, options)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Engine, QueryTimes};
+
+    #[test]
+    fn its_plan_is_that_of_the_text_at_any_time() {
+        let engine = Engine::new(EngineOptions { lookback_ms: 7, ..EngineOptions::default() });
+        for text in [
+            "rate(a{b=~'(c|d)+'}[5m] offset 1m) / a @ end()",
+            "max_over_time(a[1m + step() + range():] @ start())",
+            "info(a)",
+        ] {
+            let query = InstantQuery::parse(text).unwrap();
+            for time_ms in [0, 1_234_567] {
+                let again = engine.prepare_at(&query, time_ms).unwrap();
+                let anew = engine.prepare(text, QueryTimes::Instant(time_ms)).unwrap();
+                assert_eq!(format!("{again:?}"), format!("{anew:?}"));
+            }
+        }
+    }
+}

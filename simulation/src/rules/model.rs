@@ -14,8 +14,8 @@ groups:
   interval: 10s
   rules:
   - {record: total, expr: sum(load)}
-  - {record: twice, expr: 2 * total}
   - {record: high, expr: load > 50}
+  - {record: twice, expr: 2 * total}
 - name: alerts
   interval: 10s
   rules:

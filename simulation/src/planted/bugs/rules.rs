@@ -2,7 +2,7 @@
 
 use super::{Bug, bug};
 
-pub const BUGS: [Bug; 8] = [
+pub const BUGS: [Bug; 9] = [
     bug(
         "G76",
         "finished-before-ack",
@@ -58,5 +58,12 @@ pub const BUGS: [Bug; 8] = [
         "alerts go to no Alertmanager while one fails",
         &["I29"],
         "the live one does not hear of a change",
+    ),
+    bug(
+        "G84",
+        "answers-from-before-a-write",
+        "a rule takes an answer that was asked before the results of its group were written",
+        &["I27"],
+        "it records from the results of the time before",
     ),
 ];

@@ -18,6 +18,11 @@ fn rules(command: &str, files: &[impl AsRef<OsStr>]) -> (Option<i32>, String) {
     )
 }
 
+/// What `granary rules ls` prints.
+fn listing(http: SocketAddr) -> String {
+    rules("ls", &[format!("--node=http://{http}")]).1
+}
+
 fn files_in(folder: &Path, ending: &str) -> Vec<PathBuf> {
     let all =
         std::fs::read_dir(folder).expect("a folder").map(|entry| entry.expect("an entry").path());
@@ -46,7 +51,7 @@ fn promtools_test_files_give_its_outcomes() {
 fn all_rules_of_kube_prometheus_are_evaluated() {
     let Some(data) = parts::data("KUBE_PROMETHEUS_DIR") else { return };
     let (status, text) = rules("check", &files_in(&data, "Rule.yaml"));
-    assert_eq!(status, Some(0), "{text}");
+    assert!(status == Some(0) && !text.contains("FAILED"), "{text}");
     let flag = format!("--rule-file={}/*Rule.yaml", data.display());
     let cluster = ClusterPlan::of(1).flag(&flag).flag("--eval-interval=10s").start();
     let http = cluster.nodes[0].at.http;
@@ -89,6 +94,8 @@ fn a_broken_file_is_refused_with_its_place_and_the_old_rules_go_on() {
     let (status, text) = rules("check", &[&file]);
     assert!(status == Some(1) && text.contains(place), "{text}");
     node.wait_log("line 6, group", LIMIT);
+    let listed = listing(http);
+    assert!(listed.contains("are not in effect") && listed.contains(place), "{listed}");
     wait_for("the metric", LIMIT, || {
         let page = http::get(http, "/metrics")?.body;
         if page.contains("\ngranary_rule_files_valid 0") { Ok(()) } else { Err(page) }
@@ -106,4 +113,48 @@ fn a_broken_file_is_refused_with_its_place_and_the_old_rules_go_on() {
 
     replace(&file, "groups: []");
     wait_values(http, "{__name__=~'.+'}", &[]);
+}
+
+#[test]
+fn duplicate_rules_fail_the_check_only_if_lints_are_fatal() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("rules.yml");
+    replace(&file, "groups: [{name: g, rules: [{record: a, expr: x}, {record: a, expr: y}]}]");
+    let (status, text) = rules("check", &[&file]);
+    assert!(status == Some(0) && text.contains("WARNING") && text.contains("2 rules"), "{text}");
+    let (status, text) = rules("check", &[OsStr::new("--lint-fatal"), file.as_os_str()]);
+    assert!(status == Some(3) && text.contains("FAILED"), "{text}");
+}
+
+#[test]
+fn a_rule_that_fails_is_listed_and_those_around_it_go_on() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("rules.yml");
+    let endless = "max_over_time(quantile_over_time(0.5, vector(time() % 977)[3d:1s])[3d:1s])";
+    let text = format!(
+        "
+groups:
+- name: g
+  interval: 5s
+  rules:
+  - {{record: before, expr: vector(1)}}
+  - {{record: endless, expr: '{endless}'}}
+  - {{record: after, expr: vector(2)}}
+  - {{record: after, expr: vector(3)}}
+  - {{alert: Unheard, expr: vector(1)}}"
+    );
+    replace(&file, &text);
+    let flag = format!("--rule-file={}", file.display());
+    let cluster = ClusterPlan::of(1).flag(&flag).flag("--query.timeout=2s").start();
+    let http = cluster.nodes[0].at.http;
+    wait_values(http, "{__name__=~'before|endless|after'}", &["1", "2"]);
+    let remarks = [
+        "endless: query timed out",
+        "after: an earlier rule records another value",
+        "has no Alertmanager",
+    ];
+    wait_for("the remarks", LIMIT, || {
+        let text = listing(http);
+        if remarks.iter().all(|remark| text.contains(remark)) { Ok(()) } else { Err(text) }
+    });
 }

@@ -1,0 +1,78 @@
+//! Batches over a replica in memory.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use journal::Blocking;
+
+use super::*;
+use crate::config::QueryConfig;
+use crate::env::SystemClock;
+use crate::read::fakes::{FakeReplica, sources};
+use crate::read::{Admission, Querier, QueryParts, TenantScope};
+
+const BYTES_MAX: u64 = 8 << 20;
+const TIME_MS: i64 = 100_000;
+
+/// The number of series or the error of each reply, and how often the pool was used.
+async fn replies(texts: &[&str]) -> (Vec<Result<usize, String>>, usize) {
+    let trips = Arc::new(AtomicUsize::new(0));
+    let counter = trips.clone();
+    let blocking = Blocking::new(move |work| {
+        counter.fetch_add(1, Ordering::Relaxed);
+        work();
+    });
+    let mut replica = FakeReplica { blocking: Some(blocking.clone()), ..FakeReplica::default() };
+    replica.add("a", &[("__name__", "punctual")], &[(90_000, 1.0), (100_000, 1.0)]);
+    replica.add("a", &[("__name__", "late")], &[(70_000, 1.0), (80_000, 1.0)]);
+    for id in 0..2_000 {
+        replica.add("a", &[("__name__", "many"), ("id", &id.to_string())], &[(TIME_MS, 1.0)]);
+    }
+    let querier = Querier::new(QueryParts {
+        sources: sources(1, 1, vec![(1, replica)]),
+        clock: Arc::new(SystemClock),
+        blocking,
+        tenant_label: "t".to_owned(),
+        tenant_header: String::new(),
+        settings: QueryConfig { bytes_max: BYTES_MAX, ..QueryConfig::default() },
+        admission: Admission::of_queries(1, BYTES_MAX, 1),
+        limits: Arc::default(),
+        metrics: Arc::default(),
+        workers: query::Workers::one(),
+    });
+    let batch = Batch {
+        texts: texts.iter().map(|text| (*text).to_owned()).collect(),
+        time_ms: TIME_MS,
+        own: Arc::default(),
+        parsed: Arc::default(),
+        encode: |result, _| result.series().count(),
+    };
+    let running = querier.admit(querier.options(TenantScope::All)).await.unwrap();
+    let replies = running.evaluate_batch(batch).await.into_iter();
+    let found = replies.map(|reply| reply.found.map(|it| it.0).map_err(|error| error.to_string()));
+    (found.collect(), trips.load(Ordering::Relaxed))
+}
+
+#[tokio::test(start_paused = true)]
+async fn small_queries_go_to_the_pool_once() {
+    let texts = ["punctual", "absent_metric", "punctual / sum by (t) (rate(punctual[1m])) or none"];
+    assert_eq!(replies(&texts).await, (vec![Ok(1), Ok(0), Ok(1)], 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_query_that_is_late_or_large_or_wrong_is_the_last() {
+    assert_eq!(replies(&["punctual", "late", "punctual"]).await.0, [Ok(1), Ok(1)]);
+    assert_eq!(replies(&["punctual", "many", "punctual"]).await.0, [Ok(1), Ok(2_000)]);
+    let (found, _) = replies(&["punctual", "sum(", "punctual"]).await;
+    assert!(matches!(found[..], [Ok(1), Err(_)]), "{found:?}");
+}
+
+#[test]
+fn the_kept_trees_have_bounded_memory() {
+    let parsed = ParsedQueries::default();
+    let long = "x".repeat(10_000);
+    for number in 0..200 {
+        parsed.get(&format!("{long}{number}")).unwrap();
+    }
+    let Parsed { queries, bytes } = &*parsed.0.lock();
+    assert!(*bytes <= PARSED_BYTES_MAX && (1..200).contains(&queries.len()), "{bytes}");
+}
