@@ -154,6 +154,8 @@ tests:
       - {series: 'granary_ready{job="granary",instance="0"}', values: '1x100'}
       - series: granary_http_requests_total{job="granary",handler="query",code="503"}
         values: 0x10 0+1x50
+      - series: granary_http_requests_total{job="granary",handler="thanos_series",code="500"}
+        values: 0x10 0+1x50
       - series: granary_http_requests_total{job="granary",handler="health",code="503"}
         values: 0+6x60
     promql_expr_test:
@@ -164,6 +166,10 @@ tests:
           - labels: >-
               ALERTS{alertname="GranaryQueriesFail",alertstate="firing",severity="warning",
               job="granary",code="503"}
+            value: 1
+          - labels: >-
+              ALERTS{alertname="GranaryQueriesFail",alertstate="firing",severity="warning",
+              job="granary",code="500"}
             value: 1
 
   - name: GranaryQueriesRefused
@@ -692,4 +698,26 @@ tests:
           - labels: >-
               ALERTS{alertname="GranaryRuleFilesInvalid",alertstate="firing",severity="warning",
               instance="0"}
+            value: 1
+
+  - name: GranaryAlertsUndelivered
+    interval: 1m
+    input_series:
+      - {series: 'granary_ready{instance="0"}', values: '1x60'}
+      - {series: 'granary_rule_groups_unsent{instance="0"}', values: '0x10 2x50'}
+      - {series: 'granary_rule_groups_unsent{instance="1"}', values: '0x60'}
+      - {series: 'granary_alertmanager_refusals_total{instance="1"}', values: '0x10 1+1x50'}
+      - {series: 'granary_alertmanager_refusals_total{instance="2"}', values: '7x60'}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 15m}
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 17m
+        exp_samples:
+          - labels: >-
+              ALERTS{alertname="GranaryAlertsUndelivered",alertstate="firing",severity="warning",
+              instance="0"}
+            value: 1
+          - labels: >-
+              ALERTS{alertname="GranaryAlertsUndelivered",alertstate="firing",severity="warning",
+              instance="1"}
             value: 1

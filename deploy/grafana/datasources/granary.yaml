@@ -17,7 +17,7 @@ datasources:
       # The longest scrape interval of the senders. $__rate_interval builds on it.
       timeInterval: 1m
       customQueryParameters: max_source_resolution=auto
-      # granary has no rules.
+      # With true Grafana shows the rules of the tenant.
       manageAlerts: false
     secureJsonData:
       httpHeaderValue1: Bearer ${GRANARY_TOKEN}

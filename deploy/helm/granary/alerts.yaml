@@ -76,7 +76,8 @@ groups:
       - alert: GranaryQueriesFail
         expr: |
           sum by (namespace, job, code) (rate(granary_http_requests_total{
-            handler=~"query|query_range|series|labels|label_values|metadata", code=~"5.."
+            handler=~"query.*|series|labels|label_values|metadata|read|federate|thanos_.*",
+            code=~"5.."
           }[5m])) > 0
         for: 10m
         labels: {severity: warning}
@@ -88,9 +89,10 @@ groups:
       - alert: GranaryQueriesRefused
         expr: |
           sum by (namespace, job) (rate(granary_http_requests_total{
-            handler=~"query|query_range|series|labels|label_values|metadata", code=~"4.."
+            handler=~"query.*|series|labels|label_values|metadata|read|federate|thanos_.*",
+            code=~"4.."
           }[5m])) / sum by (namespace, job) (rate(granary_http_requests_total{
-            handler=~"query|query_range|series|labels|label_values|metadata"
+            handler=~"query.*|series|labels|label_values|metadata|read|federate|thanos_.*"
           }[5m])) > 0.1
         for: 15m
         labels: {severity: warning}
@@ -375,6 +377,17 @@ groups:
             Requests to the Alertmanager {{ $labels.alertmanager }} have failed for
             {{ $value | humanizeDuration }}. See whether it runs.
           runbook_url: https://example.org/granary/runbooks#granaryalertmanagerfails
+
+      - alert: GranaryAlertsUndelivered
+        expr: |
+          granary_rule_groups_unsent > 0 or increase(granary_alertmanager_refusals_total[10m]) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            Alerts fire on {{ $labels.instance }}, and no Alertmanager is there for them or takes
+            them. Read the reason in its log.
+          runbook_url: https://example.org/granary/runbooks#granaryalertsundelivered
 
       - alert: GranaryRulesFail
         expr: |
