@@ -66,7 +66,9 @@ pub(super) fn text_of(arguments: &ArgMatches) -> Result<String, CliError> {
                 question = question.with("from", cluster);
             }
             question.ask(|_: &serde_json::Value| {
-                "the bucket is this cluster's now; queries find its history in a moment\n"
+                "the bucket is this cluster's now; queries find its history in a moment\n\
+                 if a lost cluster had adopted or owned blocks of Thanos, repeat `granary bucket \
+                 adopt` and `own`\n"
                     .to_owned()
             })
         }

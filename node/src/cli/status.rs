@@ -1,6 +1,6 @@
 //! `granary status`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use clap::ArgMatches;
 use serde::Deserialize;
@@ -147,8 +147,21 @@ fn facts(Status { node, cluster, head, blocks, bucket, hashrings, routes }: &Sta
             .map(move |problem| ("warning", format!("hashring {name}: {problem}")))
     });
     let of_routes = routes.as_ref().and_then(|routes| Some(("warning", routes.waits.clone()?)));
-    let lines = facts.into_iter().chain(warnings).chain(of_routes);
+    let of_files = different_files(&cluster.members).map(|text| ("warning", text));
+    let lines = facts.into_iter().chain(warnings).chain(of_routes).chain(of_files);
     lines.map(|(name, value)| format!("{name:14}{}\n", printable(&value))).collect()
+}
+
+/// The files without a column, where they differ.
+fn different_files(members: &[Member]) -> impl Iterator<Item = String> {
+    ["hashrings", "otlp", "rules"].into_iter().filter_map(|file| {
+        let known = members.iter().filter_map(|member| Some((member, member.files.get(file)?)));
+        // Nodes without rule files have no say in them.
+        let known = known.filter(|(_, hash)| file != "rules" || *hash != "none");
+        let hashes = BTreeSet::from_iter(known.clone().map(|(_, hash)| hash));
+        let each = Vec::from_iter(known.map(|(member, hash)| format!("{} {hash}", member.name)));
+        (hashes.len() > 1).then(|| format!("the {file} files differ: {}", each.join(", ")))
+    })
 }
 
 fn members(cluster: &Cluster) -> String {
@@ -174,6 +187,19 @@ fn members(cluster: &Cluster) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn files_without_a_column_are_named_where_they_differ() {
+        let members = [("a", "1", "2"), ("b", "none", "none")].map(|(name, otlp, rules)| {
+            let member = serde_json::json!({
+                "id": name, "name": name, "address": "", "hashring": "", "state": "", "live": true,
+                "files": {"hashrings": "3", "otlp": otlp, "rules": rules},
+            });
+            serde_json::from_str(&member.to_string()).unwrap()
+        });
+        let lines = Vec::from_iter(different_files(&members));
+        assert_eq!(lines, ["the otlp files differ: a 1, b none"]);
+    }
 
     #[test]
     fn status_shows_the_node_and_its_cluster() {

@@ -262,8 +262,9 @@ pub(super) const LISTENERS: Section = Section {
             kind: Kind::Listen,
             default: Text("127.0.0.1:19291"),
             example: "0.0.0.0:19291",
-            help: "Remote write over HTTP.",
-            more: "POST /api/v1/receive, /api/v1/write or /api/v1/push. Port 0 takes a free one.",
+            help: "Remote write and OTLP over HTTP.",
+            more: "POST /api/v1/receive, /api/v1/write or /api/v1/push; OTLP to /v1/metrics. Port 0 \
+                   takes a free one.",
             hidden: false,
             set: |config, values| values.put(&mut config.remote_write_address, listen),
             get: |config| vec![config.remote_write_address.to_string()],

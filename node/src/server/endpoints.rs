@@ -156,9 +156,18 @@ pub(crate) async fn unrouted(request: HttpRequest) -> HttpResponse {
     if !is_routed(&request) {
         return not_found_at(request.path());
     }
-    let is_change = matches!(Need::of(request.path()), Need::Write | Need::Admin);
-    let allowed = if is_change || request.path() == "/api/v1/read" { "POST" } else { "GET" };
-    HttpResponse::MethodNotAllowed().insert_header((ALLOW, allowed)).finish()
+    HttpResponse::MethodNotAllowed().insert_header((ALLOW, methods_of(request.path()))).finish()
+}
+
+fn methods_of(path: &str) -> &'static str {
+    let names = path.split_once("/config/v1/rules").map(|(_, rest)| rest.split_terminator('/'));
+    match (Need::of(path), names.map(|names| names.skip(1).count())) {
+        (Need::Rules, Some(1)) => "GET, POST, DELETE",
+        (Need::Rules, Some(2)) => "GET, DELETE",
+        (Need::Write | Need::Admin, _) => "POST",
+        _ if path == "/api/v1/read" => "POST",
+        _ => "GET",
+    }
 }
 
 /// Gives the refusal of a write its body: for OTLP a `google.rpc.Status` in the encoding of the
@@ -232,6 +241,19 @@ mod tests {
             ("/new", Need::Admin),
         ] {
             assert_eq!(Need::of(path), need, "{path}");
+        }
+    }
+
+    #[test]
+    fn a_wrong_method_hears_of_the_right_ones() {
+        for (path, methods) in [
+            ("/config/v1/rules", "GET"),
+            ("/prometheus/config/v1/rules/n", "GET, POST, DELETE"),
+            ("/config/v1/rules/n/g", "GET, DELETE"),
+            ("/api/v1/read", "POST"),
+            ("/api/v1/push", "POST"),
+        ] {
+            assert_eq!(methods_of(path), methods, "{path}");
         }
     }
 

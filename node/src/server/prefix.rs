@@ -12,6 +12,7 @@ use actix_web::{Error, HttpResponse};
 
 /// Probes and commands need not know the prefix; nor do scrapes.
 const UNPREFIXED: [&str; 2] = ["/-/", "/api/v1/granary/"];
+const UNPREFIXED_PATHS: [&str; 2] = ["/metrics", "/api/v1/rules"];
 
 /// Both are empty, or begin with a slash and do not end with one.
 #[derive(Debug, Default)]
@@ -38,7 +39,9 @@ impl Prefixes {
 
     fn target<'a>(&self, path: &'a str) -> Target<'a> {
         // First, since the prefix may be `/metrics` or `/api`.
-        if path == "/metrics" || UNPREFIXED.iter().any(|start| path.starts_with(start)) {
+        if UNPREFIXED_PATHS.contains(&path)
+            || UNPREFIXED.iter().any(|start| path.starts_with(start))
+        {
             return Target::Route(path);
         }
         let below = path.strip_prefix(&self.route);

@@ -257,7 +257,7 @@ pub(super) const FLAGS: &[(&str, &str)] = &[
          query.telemetry.request-series-seconds-quantiles",
         "leave it out: granary has metrics of its own, see docs/metrics.md",
     ),
-    ("selector-label", "not needed: no Thanos Query asks granary"),
+    ("selector-label", "use --label with --query.external-labels"),
     (
         "selector.relabel-config selector.relabel-config-file",
         "leave it out: every node reads all blocks of the bucket. Users in --http.config \
@@ -267,7 +267,7 @@ pub(super) const FLAGS: &[(&str, &str)] = &[
     ("web.disable-cors", "not needed: only the sites of --web.cors.origin may read answers"),
     (
         "web.disable bucket-web-label",
-        "not needed: there is no page of blocks; `granary bucket ls` lists them",
+        "leave it out: the page /blocks is always there, and shows blocks by tenant",
     ),
     ("disable-admin-operations", "give no user the permission admin in the file of --http.config"),
     ("data-dir", "use --tsdb.path"),

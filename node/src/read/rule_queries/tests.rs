@@ -33,7 +33,13 @@ async fn replies(texts: &[&str]) -> (Vec<Result<usize, String>>, usize) {
         blocking,
         tenant_label: "t".to_owned(),
         tenant_header: String::new(),
-        settings: QueryConfig { bytes_max: BYTES_MAX, ..QueryConfig::default() },
+        settings: QueryConfig {
+            bytes_max: BYTES_MAX,
+            samples_max: 1_000_000,
+            timeout: Duration::from_secs(60),
+            lookback: Duration::from_secs(300),
+            ..QueryConfig::default()
+        },
         admission: Admission::of_queries(1, BYTES_MAX, 1),
         limits: Arc::default(),
         metrics: Arc::default(),

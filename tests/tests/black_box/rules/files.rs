@@ -158,3 +158,9 @@ groups:
         if remarks.iter().all(|remark| text.contains(remark)) { Ok(()) } else { Err(text) }
     });
 }
+
+#[test]
+fn rules_are_listed_without_the_prefix_of_the_page() {
+    let cluster = ClusterPlan::of(1).flag("--web.external-prefix=/granary").start();
+    assert_eq!(listing(cluster.nodes[0].at.http), "no rules\n");
+}
