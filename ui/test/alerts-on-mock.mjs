@@ -1,8 +1,7 @@
 // The view Alerts below a prefix, with more rules and troubles than real nodes have in a test.
 import assert from 'node:assert/strict';
-import { needChromium, withPage } from './browser.mjs';
 import { QUERY, ruleRoutes, RUNBOOK, SCRIPT_LINK } from './mock-rules.mjs';
-import { startMock } from './mock.mjs';
+import { runOnMock } from './run-on-mock.mjs';
 import { follow, look, MARKUP, open, shown, tiles } from './views.mjs';
 
 const headings = (page) => page.locator('.rule h2').allInnerTexts();
@@ -98,16 +97,4 @@ const cases = {
   },
 };
 
-needChromium();
-const mock = await startMock('/rules/granary');
-mock.routes = ruleRoutes();
-try {
-  await withPage(mock.base, { colorScheme: 'light' }, async (page) => {
-    for (const [name, steps] of Object.entries(cases)) {
-      await steps(page, mock);
-      console.log(`ok: ${name}`);
-    }
-  });
-} finally {
-  await mock.stop();
-}
+await runOnMock('/rules/granary', ruleRoutes(), cases);

@@ -1,8 +1,7 @@
 // The views below a prefix, with sizes and troubles that real nodes take too long to get into.
 import assert from 'node:assert/strict';
-import { needChromium, withPage } from './browser.mjs';
 import { viewRoutes } from './mock-views.mjs';
-import { startMock } from './mock.mjs';
+import { runOnMock } from './run-on-mock.mjs';
 import { follow, look, MARKUP, open, shown, tenantNames, tiles, VIEWS } from './views.mjs';
 
 const lastAsked = (mock, route) => mock.asked.findLast(({ path }) => path.endsWith(route)).params;
@@ -98,16 +97,4 @@ const cases = {
   },
 };
 
-needChromium();
-const mock = await startMock('/metrics/granary');
-mock.routes = viewRoutes();
-try {
-  await withPage(mock.base, { colorScheme: 'light' }, async (page) => {
-    for (const [name, steps] of Object.entries(cases)) {
-      await steps(page, mock);
-      console.log(`ok: ${name}`);
-    }
-  });
-} finally {
-  await mock.stop();
-}
+await runOnMock('/metrics/granary', viewRoutes(), cases);
