@@ -15,7 +15,7 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use tokio::time::Instant;
 
-use self::file_discovery::FileDiscovery;
+use self::discovery::{FileDiscovery, StaticConfig};
 use self::relabel::Relabeling;
 use crate::client::login::{self, HttpConfig};
 use crate::client::{self, ClientError};
@@ -24,7 +24,7 @@ use crate::config::yaml::{self, given, or_default};
 use crate::config::{RulesConfig, alertmanager_url, read_file};
 use crate::env::{Alertmanager, Alertmanagers, PostError};
 
-mod file_discovery;
+mod discovery;
 mod relabel;
 #[cfg(test)]
 mod tests;
@@ -48,7 +48,7 @@ struct Entry {
     #[serde(deserialize_with = "or_default")]
     http_config: HttpConfig,
     #[serde(deserialize_with = "or_default")]
-    static_configs: Vec<String>,
+    static_configs: Vec<StaticConfig>,
     #[serde(deserialize_with = "or_default")]
     file_sd_configs: Vec<FileDiscovery>,
     #[serde(deserialize_with = "given")]
@@ -185,7 +185,8 @@ fn of_yaml(text: &str, folder: &Path) -> Result<Vec<Target>, String> {
         }
         let scheme = entry.scheme.take().unwrap_or_else(|| "http".to_owned());
         let prefix = entry.path_prefix.trim_matches('/').to_owned();
-        let mut addresses = std::mem::take(&mut entry.static_configs);
+        let mut addresses =
+            Vec::from_iter(entry.static_configs.drain(..).flat_map(StaticConfig::targets));
         for discovery in &entry.file_sd_configs {
             let found = discovery.targets(folder);
             addresses.extend(found.map_err(|error| format!("file_sd_configs: {error}"))?);

@@ -62,7 +62,10 @@ async fn a_file_with_all_keys_empty_works_and_mistakes_are_named() {
     );
     let all = found("alertmanagers: [{static_configs: [am], tenants: ['*']}]", &[]).await.unwrap();
     assert!(all[0].serves(&TenantName::new("b").unwrap()));
+    let of_prometheus = "alertmanagers: [{static_configs: [{targets: ['one:1', 'two:2']}]}]";
+    assert_eq!(found(of_prometheus, &[]).await.unwrap()[1].url(), "http://two:2/api/v2/alerts");
     for (entry, named) in [
+        ("static_configs: [{target: am}]", "HOST:PORT"),
         ("static_configs: ['http://am:9093']", "HOST:PORT"),
         ("static_configs: [am], tenants: [team-*]", "exact names"),
         ("scheme: https", "static_configs or file_sd_configs"),

@@ -40,6 +40,11 @@ pub(super) fn prepare(mut arguments: Vec<OsString>) -> Result<Vec<OsString>, Cli
             problems.push(unknown(name));
         }
     }
+    let is_value = |word: &str| !word.starts_with('-');
+    if words.array_windows().any(|[a, b, c]| *a == "--rule-file" && is_value(b) && is_value(c)) {
+        problems
+            .push("--rule-file takes one pattern: quote it, or the shell expands it".to_owned());
+    }
     // Flags such as Thanos' endpoint come many times.
     problems.dedup();
     if problems.is_empty() {

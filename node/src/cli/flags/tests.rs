@@ -63,6 +63,12 @@ fn no_before_a_switch_turns_it_off() {
 }
 
 #[test]
+fn a_pattern_that_the_shell_has_expanded_is_named() {
+    assert!(prepared("node --rule-file a.yml b.yml").unwrap_err().contains("quote it"));
+    assert!(prepared("node --rule-file a.yml --rule-file b.yml").is_ok());
+}
+
+#[test]
 fn other_command_lines_stay_as_they_are() {
     for line in [
         "",

@@ -1,4 +1,4 @@
-//! `file_sd_configs`: files that another program fills with addresses.
+//! The addresses of `static_configs`, and of the files that `file_sd_configs` names.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -20,11 +20,28 @@ pub(super) struct FileDiscovery {
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-struct TargetGroup {
+pub(super) struct TargetGroup {
     #[serde(deserialize_with = "or_default")]
     targets: Vec<String>,
     #[serde(rename = "labels")]
     _labels: Option<IgnoredAny>,
+}
+
+/// As in Thanos, or as in Prometheus.
+#[derive(Deserialize)]
+#[serde(untagged, expecting = "static_configs takes HOST:PORT, or targets with a list of them")]
+pub(super) enum StaticConfig {
+    Address(String),
+    Group(TargetGroup),
+}
+
+impl StaticConfig {
+    pub(super) fn targets(self) -> Vec<String> {
+        match self {
+            StaticConfig::Address(address) => vec![address],
+            StaticConfig::Group(group) => group.targets,
+        }
+    }
 }
 
 impl FileDiscovery {
