@@ -162,6 +162,8 @@ pub struct Host {
     exits: Mutex<Vec<String>>,
     stop: Notify,
     mistake: Mutex<Option<Mistake>>,
+    /// Seeds that an operator has added to those of `config`.
+    added_seeds: Mutex<Vec<String>>,
 }
 
 impl Host {
@@ -199,6 +201,15 @@ impl Host {
             exits: Mutex::default(),
             stop: Notify::new(),
             mistake: Mutex::default(),
+            added_seeds: Mutex::default(),
+        }
+    }
+
+    /// Makes a host one of the seeds from the next start on.
+    pub fn add_seed(&self, name: &str) {
+        let seed = format!("{name}:{GRPC_PORT}");
+        if !self.config.cluster.seeds.contains(&seed) {
+            self.added_seeds.lock().push(seed);
         }
     }
 
@@ -276,6 +287,7 @@ impl Host {
         // The first process has nothing to read.
         self.slowness.set_starting(start > 0);
         let mut config = self.config.clone();
+        config.cluster.seeds.extend(self.added_seeds.lock().iter().cloned());
         let mut env = self.env(seed);
         match *self.mistake.lock() {
             Some(Mistake::NoBucket) => env.bucket = None,

@@ -72,6 +72,8 @@ impl Nemesis {
         if !matches!(done, Some(Ok(_))) {
             return;
         }
+        // The manual asks for it: the others find the new cluster by their seeds.
+        fleet.hosts.iter().for_each(|host| host.add_seed(&fleet.hosts[first].name));
         self.hosts.entry(first).or_default().back_ms = Some(self.now_ms + RESTART_MS);
         for (host, _) in &lost {
             self.crash(*host, CrashKind::PowerCut, self.now_ms + LOST_MS, fleet);
