@@ -62,6 +62,7 @@ impl Default for LogOptions {
 #[derive(Clone, Debug)]
 pub struct RaftLog {
     shared: Arc<Shared>,
+    waits_for_space: bool,
 }
 
 struct Shared {
@@ -116,9 +117,14 @@ impl RaftLog {
             fatal,
             image_bytes_max,
         };
-        let log = RaftLog { shared: Arc::new(shared) };
+        let log = RaftLog { shared: Arc::new(shared), waits_for_space: true };
         log.shared.mark.write(&log.next_mark())?;
         Ok(log)
+    }
+
+    /// The same log for a command, to which a full disk is an error.
+    pub(super) fn without_waiting(self) -> RaftLog {
+        RaftLog { waits_for_space: false, ..self }
     }
 
     /// The last entry that this log acknowledged and lost; `None` if nothing is lost.
@@ -184,6 +190,9 @@ impl RaftLog {
                 Ok(()) => shared.mark.write(&mark).map(|()| None),
             });
             let Some(cause) = shortage.await? else { return Ok(()) };
+            if !self.waits_for_space {
+                return Err(io::Error::other(JournalError::NoSpace(cause)));
+            }
             tracing::error!(%cause, "Raft waits for space on the disk");
             tokio::time::sleep(FULL_DISK_RETRY).await;
         }

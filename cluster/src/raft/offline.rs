@@ -79,7 +79,7 @@ impl Stored {
         files.create_dir_durable(dir)?;
         let term = term.max(last.leader_id.term) + 1;
         let vote = Vote::new(term, node.0);
-        open_log(files, dir, blocking)?.save_vote(&vote).await?;
+        open_log(files, dir, blocking)?.without_waiting().save_vote(&vote).await?;
         // An entry of its own, so that nothing takes the old cluster's cached state for this one.
         let log_id = LogId::new(vote.leader_id, last.index + 1);
         let state = Arc::make_mut(&mut applied.state);
@@ -104,4 +104,28 @@ pub fn cluster_of_snapshot(files: &Arc<dyn Files>, dir: &Path) -> Result<Option<
 fn open_log(files: &Arc<dyn Files>, dir: &Path, blocking: Blocking) -> Result<RaftLog> {
     let fatal = watch::Sender::new(None);
     RaftLog::open(files.clone(), &dir.join(LOG), LogOptions::default(), blocking, fatal)
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+    use journal::files::memory::MemoryFiles;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_full_disk_is_an_error_and_no_wait() {
+        let outcomes = (0..=16).map(|mib| {
+            let memory = MemoryFiles::default();
+            memory.set_capacity_bytes(Some(mib << 20));
+            let files: Arc<dyn Files> = Arc::new(memory);
+            let last = LogId::new(Vote::new(1, 1).leader_id, 1);
+            let stored = Stored { applied: Applied::default(), last, term: 1, is_damaged: false };
+            let dir = Path::new("/raft");
+            let written = stored.write(&files, dir, NodeId(1), ClusterId(2), Blocking::inline());
+            written.now_or_never().map(|written| written.is_ok())
+        });
+        let outcomes = BTreeSet::from_iter(outcomes);
+        assert_eq!(outcomes, BTreeSet::from([Some(false), Some(true)]));
+    }
 }
