@@ -8,7 +8,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::world::disk::CrashKind;
 use node::env::Alertmanager;
 use proto::TenantName;
 
@@ -21,6 +20,7 @@ use crate::random::Random;
 use crate::report::Ending;
 use crate::takeover;
 use crate::trace::SharedTrace;
+use crate::world::disk::CrashKind;
 use crate::world::store::Store;
 
 mod alertmanager;
@@ -40,6 +40,9 @@ enum Fault {
     Stop,
     Isolate,
     KillAll,
+    SlowDisk,
+    FullDisk,
+    WrongClock,
     /// The sender of what is recorded is late, but by less than `--rules.record-wait`.
     LateSender,
     /// The sender of what an alert reads is silent for much longer than `--rules.alert-wait`.
@@ -48,11 +51,14 @@ enum Fault {
 }
 
 /// Each fault with its weight, and its shortest and longest time in seconds.
-const FAULTS: [(u64, (Fault, i64, i64)); 7] = [
+const FAULTS: [(u64, (Fault, i64, i64)); 10] = [
     (4, (Fault::Kill, 1, 50)),
     (2, (Fault::Stop, 6, 30)),
     (2, (Fault::Isolate, 3, 40)),
     (1, (Fault::KillAll, 5, 120)),
+    (1, (Fault::SlowDisk, 10, 40)),
+    (1, (Fault::FullDisk, 10, 90)),
+    (1, (Fault::WrongClock, 10, 90)),
     (2, (Fault::LateSender, 15, 50)),
     (2, (Fault::SilentSender, 20, 120)),
     (2, (Fault::DeadAlertmanager, 20, 120)),
@@ -168,13 +174,22 @@ impl Run {
                 others.for_each(|other| self.fleet.sim.repair(&*host.name, &*other.name));
                 return Ok(());
             }
+            Fault::SlowDisk => host.slowness.set(Duration::from_millis(300)),
+            Fault::FullDisk => host.disk.fill(0),
+            Fault::WrongClock => {
+                host.clock.set_offset_ms(self.random.pick([-300_000, -5_000, 5_000, 300_000]));
+            }
             Fault::LateSender => self.senders[0].pause_until(until_ms),
             Fault::SilentSender => self.senders[1].pause_until(until_ms),
             Fault::DeadAlertmanager => {
                 self.alertmanagers[self.random.index(2)].fail(from_ms, until_ms)
             }
         }
-        self.pass(length_ms)
+        self.pass(length_ms)?;
+        host.slowness.set(Duration::ZERO);
+        host.disk.heal();
+        host.clock.set_offset_ms(0);
+        Ok(())
     }
 
     fn take_down(&mut self, hosts: &[Arc<Host>], length_ms: i64) -> Result<()> {
