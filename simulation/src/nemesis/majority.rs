@@ -39,6 +39,16 @@ fn survivor(host: &Host) -> Option<Survivor> {
     opened.ok().filter(|survivor| !survivor.is_damaged())
 }
 
+/// Members whose hosts run another node by now: their disks were lost before.
+fn replaced(fleet: &Fleet) -> Vec<NodeId> {
+    let Some(state) = fleet.newest_state() else { return Vec::new() };
+    let gone = state.members.iter().filter(|(id, member)| {
+        let host = fleet.hosts.iter().find(|host| host.name == member.name);
+        host.and_then(|host| host.running()).is_some_and(|node| node.cluster.node_id() != **id)
+    });
+    gone.map(|(id, _)| *id).collect()
+}
+
 impl Nemesis {
     /// Loses most of the voters, if a survivor can go on.
     pub(super) fn lose_majority(&mut self, fleet: &mut Fleet) {
@@ -56,6 +66,7 @@ impl Nemesis {
         if lost.len() <= voters.len() / 2 {
             return;
         }
+        let replaced = replaced(fleet);
         let is_lost = |index: usize| lost.iter().any(|(lost, _)| *lost == index);
         let survivors: Vec<usize> = (0..fleet.hosts.len()).filter(|host| !is_lost(*host)).collect();
         for host in &survivors {
@@ -79,7 +90,7 @@ impl Nemesis {
             self.crash(*host, CrashKind::PowerCut, self.now_ms + LOST_MS, fleet);
             self.replace_disk(*host, fleet);
         }
-        let lost = lost.into_iter().map(|(_, id)| id).collect();
+        let lost = lost.into_iter().map(|(_, id)| id).chain(replaced).collect();
         self.recovered = Some(Recovered { cluster, lost, asked_ms: self.now_ms });
         self.count("majority lost");
     }
