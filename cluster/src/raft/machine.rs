@@ -29,6 +29,8 @@ pub struct Machine {
     /// What `kv` has, if this process has written it.
     cached: Mutex<Option<Arc<ClusterState>>>,
     file: SnapshotFile,
+    /// The last entry that this process has written to the file. Held during a write.
+    written: Arc<Mutex<Option<LogId>>>,
     blocking: Blocking,
 }
 
@@ -65,6 +67,7 @@ impl Machine {
             kv,
             cached: Mutex::default(),
             file,
+            written: Arc::default(),
             blocking,
         })
     }
@@ -112,9 +115,21 @@ impl Machine {
         self.index.send_replace(index);
     }
 
+    /// Raft may build a snapshot while it installs a newer one, and purges its log up to that.
     async fn write_snapshot(&self, applied: Applied) -> io::Result<()> {
-        let file = self.file.clone();
-        let written = self.blocking.run(move || file.write(&applied)).await;
+        let (file, last) = (self.file.clone(), self.written.clone());
+        let write = move || {
+            let mut last = last.lock();
+            if journal::planted!("older-snapshot-wins") {
+                *last = None;
+            }
+            if applied.log_id >= *last {
+                file.write(&applied)?;
+                *last = applied.log_id;
+            }
+            Ok(())
+        };
+        let written = self.blocking.run(write).await;
         written.unwrap_or_else(|| Err(io::Error::other("the blocking work was dropped")))
     }
 }

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
 use journal::Blocking;
 use journal::files::Files;
 use journal::files::faulty::{FaultyFiles, Operation};
@@ -15,7 +16,8 @@ use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, RaftLogReader, RaftLogStorage, RaftStateMachine};
 use openraft::testing::log::{StoreBuilder, Suite};
 use openraft::vote::RaftLeaderId;
-use openraft::{EntryPayload, StorageError};
+use openraft::{EntryPayload, RaftSnapshotBuilder, StorageError};
+use parking_lot::Mutex;
 use proto::NodeId;
 use tokio::sync::watch;
 
@@ -112,6 +114,27 @@ async fn the_log_is_the_same_after_a_crash() {
     assert_eq!(state.last_purged_log_id, Some(id(1, 2)));
     assert_eq!(state.last_log_id, Some(id(3, 6)));
     assert!(log.contains(&id(3, 6)) && log.contains(&id(1, 2)) && !log.contains(&id(1, 6)));
+}
+
+#[tokio::test]
+async fn a_snapshot_that_is_built_late_does_not_replace_an_installed_one() {
+    let files: Arc<dyn Files> = disk();
+    let file = SnapshotFile::new(files.clone(), PathBuf::from(SNAPSHOT));
+    let waiting = Arc::new(Mutex::new(Vec::new()));
+    let pool = waiting.clone();
+    let pool = Blocking::new(move |work| pool.lock().push(work));
+    let kv = Arc::<MemoryStore>::default();
+    let mut builder =
+        Arc::new(Machine::open(kv, file.clone(), &open_log(&files, 1), pool).unwrap());
+    let mut installer = builder.clone();
+    let newer = Applied { log_id: Some(id(1, 9)), ..Applied::default() }.snapshot().unwrap();
+    let mut built = builder.build_snapshot().boxed();
+    let mut installed = installer.install_snapshot(&newer.meta, newer.snapshot).boxed();
+    assert!((&mut built).now_or_never().is_none() && (&mut installed).now_or_never().is_none());
+    waiting.lock().drain(..).rev().for_each(|work| work());
+    built.await.unwrap();
+    installed.await.unwrap();
+    assert_eq!(file.read().unwrap().unwrap().log_id, Some(id(1, 9)));
 }
 
 /// Entries and votes in turn until the power fails; answers the last vote and entry that were

@@ -8,7 +8,7 @@ pub mod rules;
 /// samples, I6 for results of PromQL and I30 for those over deltas. If a bug takes acknowledged
 /// samples from disks, it breaks I1, and also I19, which states the same for the time when a
 /// replica is removed.
-pub const BUGS: [Bug; 68] = [
+pub const BUGS: [Bug; 69] = [
     bug(
         "M1",
         "ack-after-one-copy",
@@ -486,5 +486,12 @@ pub const BUGS: [Bug; 68] = [
         "a tenant that a glob moves does not wait until all nodes know its route",
         &["I2", "I5", "I6", "I30"],
         "queries do not rely on the hashring that has its samples",
+    ),
+    bug(
+        "G85",
+        "older-snapshot-wins",
+        "a snapshot that was built late replaces one that was installed",
+        &["I7"],
+        "entries are removed that no snapshot has",
     ),
 ];

@@ -66,7 +66,7 @@ fn bugs(ids: &[String]) -> Result<Vec<&'static Bug>, SimulationError> {
 /// Bugs that few runs of the default profile come across, with the profile that does.
 const PROFILES: [(Profile, &[&str]); 4] = [
     // Few other runs write Raft's snapshots.
-    (Profile::Race, &["G3", "G34"]),
+    (Profile::Race, &["G3", "G34", "G85"]),
     (Profile::Changes, &["M18", "M19", "G38", "G39", "G48", "G50", "G52", "G72"]),
     (Profile::Bucket, &["G40", "G41", "G42", "G43", "G44", "G45", "G46", "G47", "G73"]),
     (Profile::Rules, &["G76", "G77", "G78", "G79", "G80", "G81", "G82", "G83", "G84"]),
@@ -86,6 +86,7 @@ const KNOWN_SEEDS: &[(u64, &[&str])] = &[
     (21, &["G52"]),
     (24, &["G49"]),
     (29, &["G39"]),
+    (32, &["G85"]),
     (58, &["G17"]),
 ];
 
