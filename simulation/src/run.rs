@@ -82,6 +82,7 @@ impl Run {
         self.carry_out_faults()?;
         self.heal()?;
         self.check_at_rest()?;
+        self.check_routes()?;
         self.check_worth()
     }
 

@@ -119,8 +119,8 @@ pub const BUGS: [Bug; 69] = [
         "M26",
         "call-duplicate-a-conflict",
         "a sample that is sent again counts as a conflict",
-        &["I2"],
-        "samples that must be accepted are rejected for good",
+        &["I2", "I31"],
+        "samples that must be accepted are rejected for good, and not counted as written",
     ),
     bug(
         "M27",
@@ -239,8 +239,8 @@ pub const BUGS: [Bug; 69] = [
         "G15",
         "drop-part-without-block",
         "a part leaves the head although its block could not be written",
-        &["I2", "I6", "I12", "I30"],
-        "samples leave the head that are in no block",
+        &["I1", "I2", "I6", "I12", "I30"],
+        "samples leave the head that are in no block, and so lose a durable copy",
     ),
     bug(
         "G16",

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use super::watching::Watch;
-use super::{Result, Run, exports, reading};
+use super::{Result, Run, exports, reading, routes};
 use crate::history::{Answer, Question};
 use crate::violation::Violation;
 use crate::world::clock::as_ms;
@@ -36,11 +36,18 @@ impl Run {
         if !self.step_until(IDLE_MS_MAX, |run| run.shared.borrow().is_idle())? {
             return Err(Violation::new("I18", "requests that were begun never end").into());
         }
-        if !self.step_until(IDLE_MS_MAX, |run| super::routes::is_settled(&run.fleet))? {
-            return Err(Violation::new("I34", "the newest hashrings file is not in effect").into());
-        }
+        self.step_until(IDLE_MS_MAX, |run| routes::is_settled(&run.fleet))?;
         self.trace.event(format!("healed at {} ms", self.fleet.elapsed_ms()));
         Ok(())
+    }
+
+    /// Comes after the checks of the samples: a lost node may hold up a file, and the loss matters
+    /// more.
+    pub(super) fn check_routes(&self) -> Result<()> {
+        if routes::is_settled(&self.fleet) {
+            return Ok(());
+        }
+        Err(Violation::new("I34", "the newest hashrings file is not in effect").into())
     }
 
     fn has_recovered(&self) -> bool {
