@@ -38,6 +38,9 @@ impl Nemesis {
         });
         let Some(first) = first.filter(|_| self.may_destroy(None, fleet)) else { return };
         let host = (first + self.turns) % self.plan.hosts.len();
+        if votes_alone(host, fleet) {
+            return;
+        }
         self.turns += 1;
         self.crash(host, CrashKind::PowerCut, self.now_ms + RESTART_MS, fleet);
         self.replace_disk(host, fleet);
@@ -166,4 +169,11 @@ fn has_two_active_nodes(host: usize, fleet: &Fleet) -> bool {
     let Some(state) = fleet.newest_state() else { return false };
     let named = state.members.values().filter(|member| member.name == fleet.hosts[host].name);
     named.filter(|member| member.state == cluster::MemberState::Active).count() > 1
+}
+
+/// Whether the node of a host is the only voter, as during a drain of one of three. `ring show`
+/// then says that no disk may be lost.
+fn votes_alone(host: usize, fleet: &Fleet) -> bool {
+    let node = fleet.hosts[host].running();
+    node.is_some_and(|node| node.cluster.voters().into_iter().eq([node.cluster.node_id()]))
 }
