@@ -180,13 +180,13 @@ fn of_yaml(text: &str, folder: &Path) -> Result<Vec<Target>, String> {
     let file: File = yaml::document(text)?;
     let mut targets = Vec::new();
     for mut entry in file.alertmanagers {
-        if entry.file_sd_configs.is_empty() && entry.static_configs.is_empty() {
-            return Err("name the Alertmanagers in static_configs or file_sd_configs".to_owned());
-        }
         let scheme = entry.scheme.take().unwrap_or_else(|| "http".to_owned());
         let prefix = entry.path_prefix.trim_matches('/').to_owned();
         let mut addresses =
             Vec::from_iter(entry.static_configs.drain(..).flat_map(StaticConfig::targets));
+        if addresses.is_empty() && entry.file_sd_configs.iter().all(FileDiscovery::is_empty) {
+            return Err("name the Alertmanagers in static_configs or file_sd_configs".to_owned());
+        }
         for discovery in &entry.file_sd_configs {
             let found = discovery.targets(folder);
             addresses.extend(found.map_err(|error| format!("file_sd_configs: {error}"))?);

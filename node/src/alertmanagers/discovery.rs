@@ -45,6 +45,10 @@ impl StaticConfig {
 }
 
 impl FileDiscovery {
+    pub(super) fn is_empty(&self) -> bool {
+        self.files.is_empty()
+    }
+
     /// The addresses in the files that are there now. Patterns are relative to `folder`.
     pub(super) fn targets(&self, folder: &Path) -> Result<BTreeSet<String>, String> {
         let folder = PathBuf::from(glob::Pattern::escape(&folder.to_string_lossy()));

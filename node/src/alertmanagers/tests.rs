@@ -69,6 +69,8 @@ async fn a_file_with_all_keys_empty_works_and_mistakes_are_named() {
         ("static_configs: ['http://am:9093']", "HOST:PORT"),
         ("static_configs: [am], tenants: [team-*]", "exact names"),
         ("scheme: https", "static_configs or file_sd_configs"),
+        ("static_configs: [{targets: []}]", "static_configs or file_sd_configs"),
+        ("file_sd_configs: [{files: []}]", "static_configs or file_sd_configs"),
         ("static_configs: [am], alert_relabel_configs: [{action: lowercase}]", "target_label"),
         ("static_configs: [am], alert_relabel_configs: [{regex: '('}]", "alert_relabel_configs"),
         ("static_configs: [am], alert_relabel_configs: [{action: hashmod}]", "hashmod"),
