@@ -32,7 +32,7 @@ pub(crate) use self::compact::retention;
 pub use self::compact::{CompactConfig, CompactMode};
 pub use self::debug::DebugConfig;
 pub use self::error::{ConfigError, Origin};
-pub(crate) use self::file::{matching, read_bytes, read_file};
+pub(crate) use self::file::{matching, matching_in, read_bytes, read_file};
 pub use self::layers::{FILE_BYTES_MAX, Given, Inputs, Layer};
 pub use self::log::{LogConfig, LogFormat, LogLevel};
 pub use self::node::{NodeConfig, Roles};

@@ -1,13 +1,13 @@
 //! The addresses of `static_configs`, and of the files that `file_sd_configs` names.
 
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
 use crate::config::yaml::{self, or_default};
-use crate::config::{matching, read_file};
+use crate::config::{matching_in, read_file};
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -51,10 +51,9 @@ impl FileDiscovery {
 
     /// The addresses in the files that are there now. Patterns are relative to `folder`.
     pub(super) fn targets(&self, folder: &Path) -> Result<BTreeSet<String>, String> {
-        let folder = PathBuf::from(glob::Pattern::escape(&folder.to_string_lossy()));
         let mut targets = BTreeSet::new();
         for pattern in &self.files {
-            for path in matching(&folder.join(pattern).to_string_lossy())? {
+            for path in matching_in(folder, pattern)? {
                 let text = read_file(&path).map_err(|error| error.to_string());
                 let groups = text.and_then(|text| yaml::document::<Vec<TargetGroup>>(&text));
                 let groups = groups.map_err(|error| format!("{}: {error}", path.display()))?;

@@ -11,7 +11,7 @@ use rules::unit_tests::{Test, TestFile};
 use rules::{FileGroup, UnknownKeys};
 
 use super::{CliError, chosen, finish, print};
-use crate::config::{FILE_BYTES_MAX, matching, read_file, rfc3339_ms};
+use crate::config::{FILE_BYTES_MAX, matching_in, read_file, rfc3339_ms};
 
 mod list;
 
@@ -149,10 +149,9 @@ fn test_file(
 ) -> Result<usize, Vec<String>> {
     let file = TestFile::read(&text_of(path)?).map_err(|error| vec![error])?;
     let directory = path.parent().unwrap_or(Path::new(""));
-    let directory = PathBuf::from(glob::Pattern::escape(&directory.to_string_lossy()));
     let mut groups = Vec::new();
     for pattern in &file.rule_files {
-        let paths = matching(&directory.join(pattern).to_string_lossy()).map_err(|e| vec![e])?;
+        let paths = matching_in(directory, pattern).map_err(|e| vec![e])?;
         if paths.is_empty() {
             eprintln!("  WARNING: no file matches {pattern:?} of rule_files");
         }

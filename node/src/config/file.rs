@@ -40,6 +40,15 @@ pub(crate) fn matching(pattern: &str) -> std::result::Result<Vec<std::path::Path
     paths.map(|path| path.map_err(|error| error.to_string())).collect()
 }
 
+/// The same for a pattern that is relative to a folder, whose own name is no pattern.
+pub(crate) fn matching_in(
+    folder: &std::path::Path,
+    pattern: &str,
+) -> std::result::Result<Vec<std::path::PathBuf>, String> {
+    let folder = glob::Pattern::escape(&folder.to_string_lossy());
+    matching(&std::path::Path::new(&folder).join(pattern).to_string_lossy())
+}
+
 fn from_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<Vec<u8>> {
     let (pairs, rest) = bytes.as_chunks();
     let units: Vec<u16> = pairs.iter().copied().map(unit).collect();
