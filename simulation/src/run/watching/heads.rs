@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::sync::Arc;
 
 use super::blocks::SeenBlocks;
 use crate::fleet::Fleet;
@@ -11,7 +12,7 @@ use crate::invariants::i12_local_after_bucket::check_head;
 use crate::invariants::i31_one_id::Ids;
 use crate::nemesis::Nemesis;
 use crate::run::SharedState;
-use crate::run::durable::{ALWAYS, HEAD, contents_of, ids_of, open_head};
+use crate::run::durable::{ALWAYS, HEAD, SeenBlock, contents_of, ids_of, open_head};
 use crate::violation::Violation;
 use crate::world::store::Store;
 
@@ -21,6 +22,9 @@ const LOOK_MS: i64 = 5_000;
 /// The head on a disk, and how often the disk had been damaged by then.
 struct SeenHead {
     contents: Contents,
+    /// The disk's blocks then. A part stays while one tenant's cut fails, and may outlast the
+    /// blocks of the others.
+    blocks: Vec<Arc<SeenBlock>>,
     damages: usize,
 }
 
@@ -58,10 +62,10 @@ impl HeadWatch {
             }
             let damages = nemesis.host(index).damages;
             let before = self.heads.remove(&index).filter(|before| before.damages == damages);
+            let blocks = seen.blocks_of(index, host);
             if let Some(before) = before {
-                let blocks = seen.blocks_of(index, host);
                 let mut places: Vec<&Contents> = vec![&contents];
-                places.extend(blocks.iter().map(|block| &block.contents));
+                places.extend(blocks.iter().chain(&before.blocks).map(|block| &block.contents));
                 if check_head(&host.name, now_ms, &before.contents, &places).is_err() {
                     // The bucket is read only if it matters.
                     let bucket = seen.bucket_of(store, &shared.health.hosts[index].nodes)?;
@@ -70,7 +74,7 @@ impl HeadWatch {
                 }
                 shared.checked("I12");
             }
-            self.heads.insert(index, SeenHead { contents, damages });
+            self.heads.insert(index, SeenHead { contents, blocks, damages });
         }
         Ok(())
     }
