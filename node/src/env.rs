@@ -20,6 +20,7 @@ use crate::tenants::rule_files::RuleFiles;
 use crate::tenants::users::Users;
 
 mod alertmanager;
+mod allocator;
 mod client_port;
 mod clients;
 mod connection;
@@ -34,6 +35,7 @@ mod trust;
 
 pub use crate::threads::{Threads, run_blocking};
 pub use alertmanager::{Alertmanager, Alertmanagers, PostError};
+pub use allocator::watch_memory;
 pub use clients::{ClientTls, Clients};
 pub use connection::{Connection, GrpcListener, Incoming, Origin, Socket};
 pub use loaded::LoadedFiles;

@@ -10,7 +10,7 @@ use tokio::sync::watch;
 
 use crate::alertmanagers::Configured;
 use crate::config::NodeConfig;
-use crate::env::{Clients, Env, LoadedFiles, PeerTls};
+use crate::env::{Clients, Env, LoadedFiles, PeerTls, watch_memory};
 use crate::error::NodeError;
 use crate::run::Node;
 use crate::tenants::hashrings_file::HashringsFile;
@@ -23,6 +23,8 @@ pub async fn run_node(config: NodeConfig) -> Result<(), NodeError> {
     // First of all: the first process of a container ignores signals that have no handler.
     let mut stop = [listen(SignalKind::terminate())?, listen(SignalKind::interrupt())?];
     let hangup = listen(SignalKind::hangup())?;
+    watch_memory(config.memory_bytes)
+        .map_err(|error| NodeError::Internal(format!("no thread to watch memory: {error}")))?;
     let tls = PeerTls::open(config.cluster.trust()).map_err(NodeError::Config)?;
     let clients = Clients::open(&config.http_config, config.receive.tenant_certificate_field)
         .map_err(NodeError::Config)?;

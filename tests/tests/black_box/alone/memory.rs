@@ -3,6 +3,7 @@
 //!
 //! `MEMORY_LIMIT_MIB` sets another limit.
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use tests::bucket::blocks;
@@ -22,6 +23,8 @@ const LABEL_BYTES: usize = 100;
 /// Series of a request.
 const BATCH: u64 = 2_000;
 const QUERIES: usize = 20;
+/// How often they come in a row.
+const ROUNDS: usize = 10;
 /// Longest wait until a node that was full has made room.
 const ROOM_LIMIT: Duration = Duration::from_secs(180);
 /// Series with nearly 16 KiB of labels. A copy of the labels for each is 1.5 times the limit.
@@ -69,6 +72,19 @@ fn peak_mib(node: &mut Node) -> u64 {
     kib.expect("Linux tells the peak") / 1024
 }
 
+/// Sends queries side by side that each want all series.
+fn query_heavily(http: SocketAddr) {
+    let queries = (0..QUERIES).map(|number| {
+        let query = format!("count by (long) (rate(flood[{}m])) + on (long) flood", number + 1);
+        beside(move || instant(http, &query, None))
+    });
+    for query in queries.collect::<Vec<_>>() {
+        if let Err(refused) = query.join().expect("the client does not panic") {
+            assert!(refused.contains("--query.max-bytes"), "{refused}");
+        }
+    }
+}
+
 #[test]
 fn a_node_stays_below_its_memory_limit() {
     machine::reserve();
@@ -94,15 +110,7 @@ fn a_node_stays_below_its_memory_limit() {
     write_known(node, 2.0);
 
     let http = node.at.http;
-    let queries = (0..QUERIES).map(|number| {
-        let query = format!("count by (long) (rate(flood[{}m])) + on (long) flood", number + 1);
-        beside(move || instant(http, &query, None))
-    });
-    for query in queries.collect::<Vec<_>>() {
-        if let Err(refused) = query.join().expect("the client does not panic") {
-            assert!(refused.contains("--query.max-bytes"), "{refused}");
-        }
-    }
+    query_heavily(http);
     // All heavy queries may be refused for their memory, but they must give it back.
     let query = format!("flood{{long=\"{:0LABEL_BYTES$}\"}}", 7);
     let light = wait_for("a light query", ROOM_LIMIT, || instant(http, &query, None));
@@ -115,6 +123,27 @@ fn a_node_stays_below_its_memory_limit() {
     node.wait_ready();
     write_known(node, 3.0);
     assert!(peak_mib(node) < limit, "{} MiB after the restart", peak_mib(node));
+}
+
+/// The allocator keeps freed memory for the thread that had it, and other threads take new memory.
+#[test]
+fn memory_that_a_cut_and_queries_have_freed_does_not_add_up() {
+    machine::reserve();
+    let limit = limit_mib();
+    let mut cluster = plan(limit).make();
+    let node = &mut cluster.nodes[0];
+    // As many arenas as on 64 cores.
+    node.variables.push(("_RJEM_MALLOC_CONF".to_owned(), "narenas:256".to_owned()));
+    node.start();
+    node.wait_ready();
+    let mut firsts = (0..(limit << 20) / SERIES_BYTES).step_by(BATCH as usize);
+    let refused = firsts.find(|first| write_series(node, *first, 1.0).status != 204);
+    assert!(refused.is_some(), "not all series fit");
+    node.wait_log("block uploaded", ROOM_LIMIT);
+    for _ in 0..ROUNDS {
+        query_heavily(node.at.http);
+    }
+    assert!(peak_mib(node) < limit, "{} MiB", peak_mib(node));
 }
 
 /// Writes series that differ in one short label, and share four labels of 4,000 bytes.
