@@ -15,7 +15,10 @@ impl Run {
     pub(super) fn check_worth(&self) -> Result<()> {
         let counts = self.shared.borrow().history.counts;
         let (acked, sent) = self.shared.borrow().history.acked_of_sent();
-        if acked * 2 < sent {
+        // Each of these can take the majority away for nearly half of a run.
+        let splits = self.nemesis.fired().get("split while voters change").copied().unwrap_or(0);
+        let percent_min = if splits > 1 { 10 } else { 50 };
+        if acked * 100 < sent * percent_min {
             let text = format!("{acked} of {sent} different samples were acknowledged");
             return Err(SimulationError::Idle(text));
         }
