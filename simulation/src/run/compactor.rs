@@ -90,6 +90,9 @@ impl Compactor {
             store.write(&format!("{ulid}/{name}"), bytes.expect("it was written"), now_ms, is_late);
         }
         store.write(&format!("{ulid}/{META_FILE}"), meta.to_json(), now_ms, is_late);
+        if is_late {
+            shared.health.unlisted_ms.extend(meta.sources().map(|source| (source, now_ms)));
+        }
         for source in ulids {
             let mark = serde_json::json!({
                 "id": source, "version": 1, "deletion_time": now_ms / 1_000,

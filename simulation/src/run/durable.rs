@@ -12,6 +12,7 @@ use storage::StorageError;
 use storage::block::{Block, ReadOptions};
 use storage::head::{Head, HeadOptions};
 use storage::series::{Selection, SeriesChunks};
+use ulid::Ulid;
 
 use crate::invariants::{Contents, add_samples};
 use crate::workload::{SeriesKey, histogram};
@@ -34,6 +35,8 @@ pub struct SeenBlock {
     pub max_time_ms: i64,
     /// Whether it is a later part of its window.
     pub is_late: bool,
+    /// The blocks that it was made of, or itself.
+    pub origins: Vec<Ulid>,
 }
 
 /// Replays the head of a disk. This writes to the disk, so pass a copy.
@@ -77,7 +80,8 @@ pub fn read_block(
     add_all(&mut contents, &block.select(&selection(&ALWAYS))?)?;
     let part = block.meta().extension().and_then(|section| section.get("part")?.as_u64());
     let is_late = part.is_some_and(|number| number > 0);
-    Ok(SeenBlock { contents, max_time_ms: block.meta().max_time, is_late })
+    let origins = block.meta().origins().collect();
+    Ok(SeenBlock { contents, max_time_ms: block.meta().max_time, is_late, origins })
 }
 
 /// Adds the samples of `from` with these times to `to`.

@@ -1,9 +1,10 @@
 //! The health of each host: whether its node runs, and which faults touch it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use proto::NodeId;
+use ulid::Ulid;
 
 use crate::host::Host;
 use crate::nemesis::{Nemesis, Reach};
@@ -41,6 +42,8 @@ pub struct Health {
     pub hosts: Vec<HostHealth>,
     /// Since when no fault has been on the bucket.
     pub bucket_calm_since_ms: Option<i64>,
+    /// When blocks were last merged into one that lists lacked at first.
+    pub unlisted_ms: BTreeMap<Ulid, i64>,
 }
 
 impl Health {

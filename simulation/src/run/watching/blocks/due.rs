@@ -49,10 +49,14 @@ impl DueWatch {
             let mut since_ms = BTreeMap::new();
             for ulid in seen.names_of(index, host) {
                 let block = seen.block(index, host, &ulid);
-                if block.is_none_or(|block| block.max_time_ms > oldest_kept_ms) {
+                let Some(block) = block.filter(|block| block.max_time_ms <= oldest_kept_ms) else {
                     continue;
-                }
+                };
                 let due_since_ms = before.get(&ulid).copied().unwrap_or(now_ms);
+                // A node keeps a block while its list has only marked blocks with those samples.
+                let unlisted =
+                    block.origins.iter().filter_map(|o| shared.health.unlisted_ms.get(o));
+                let due_since_ms = unlisted.copied().fold(due_since_ms, i64::max);
                 let kept = KeptBlock { node: host.name.clone(), ulid, due_since_ms };
                 check_kept(&kept, now_ms, late_ms_max)?;
                 since_ms.insert(kept.ulid, due_since_ms);
