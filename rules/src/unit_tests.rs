@@ -37,17 +37,27 @@ impl TestFile {
         }
     }
 
-    /// Runs one of its tests with the groups of its rule files. Returns what failed. `start_ms` is
-    /// the test's `start_timestamp`, or 0.
-    pub fn run(&self, test: &Test, groups: &[&Group], start_ms: i64) -> Vec<String> {
+    /// Runs one of its tests with the groups of its rule files. Returns what failed.
+    pub fn run(&self, test: &Test, groups: &[&Group], options: RunOptions) -> Vec<String> {
         let mut groups = groups.to_vec();
         // Groups that the order leaves out come first, as in promtool.
         groups.sort_by_key(|group| self.group_eval_order.iter().position(|n| *n == group.name));
-        let mut run = Run::new(self, test, groups, start_ms);
+        let mut run = Run::new(self, test, groups, options);
         let ended = block_on(run.all());
         run.failures.extend(ended.err());
         run.failures
     }
+}
+
+/// How a test runs.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct RunOptions {
+    /// The test's `start_timestamp`, or 0.
+    pub start_ms: i64,
+    /// Prometheus' feature `promql-delayed-name-removal`.
+    pub delayed_name_removal: bool,
+    /// Gets a line for each sample of the input and of the rules.
+    pub debug: Option<fn(&str)>,
 }
 
 /// Series in memory.
@@ -56,10 +66,14 @@ struct Store {
     /// The last sample of each series, if it is a histogram.
     histograms: BTreeMap<Labels, Arc<FloatHistogram>>,
     engine: Engine,
+    debug: Option<fn(&str)>,
 }
 
 impl Store {
     fn push(&mut self, sample: Sample, time_ms: i64) -> Result<(), String> {
+        if let Some(debug) = self.debug {
+            debug(&format!("{} @[{time_ms}]", checks::sample_text(&sample)));
+        }
         let Sample { labels, value } = sample;
         let last = self.histograms.remove(&labels);
         match value {
@@ -96,9 +110,19 @@ struct Run<'a> {
 }
 
 impl<'a> Run<'a> {
-    fn new(file: &'a TestFile, test: &'a Test, groups: Vec<&'a Group>, start_ms: i64) -> Run<'a> {
+    fn new(
+        file: &'a TestFile,
+        test: &'a Test,
+        groups: Vec<&'a Group>,
+        options: RunOptions,
+    ) -> Run<'a> {
+        let RunOptions { start_ms, delayed_name_removal, debug } = options;
         let step_ms = file.evaluation_interval.or(60_000);
-        let engine = Engine::new(EngineOptions { subquery_step_ms: step_ms, ..Default::default() });
+        let engine = Engine::new(EngineOptions {
+            subquery_step_ms: step_ms,
+            delayed_name_removal,
+            ..Default::default()
+        });
         let states = |group: &'a Group| (group, vec![RuleState::default(); group.rules.len()]);
         Run {
             file,
@@ -106,7 +130,12 @@ impl<'a> Run<'a> {
             groups: groups.into_iter().map(states).collect(),
             start_ms,
             step_ms,
-            store: Store { series: MemoryStore::default(), histograms: BTreeMap::new(), engine },
+            store: Store {
+                series: MemoryStore::default(),
+                histograms: BTreeMap::new(),
+                engine,
+                debug,
+            },
             failures: Vec::new(),
         }
     }

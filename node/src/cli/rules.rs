@@ -6,17 +6,26 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
-use proto::matcher::Replacement;
-use rules::unit_tests::{Test, TestFile};
 use rules::{FileGroup, UnknownKeys};
 
 use super::{CliError, chosen, finish, print};
-use crate::config::{FILE_BYTES_MAX, matching_in, read_file, rfc3339_ms};
+use crate::config::{FILE_BYTES_MAX, read_file};
 
+mod junit;
 mod list;
+mod unit_tests;
 
 /// Exit status if only a lint failed.
 const LINT_FAILED: u8 = 3;
+const DELAYED_NAME_REMOVAL: &str = "promql-delayed-name-removal";
+/// What promtool's `--enable-feature` takes.
+const FEATURES: [&str; 5] = [
+    DELAYED_NAME_REMOVAL,
+    "promql-binop-fill-modifiers",
+    "promql-duration-expr",
+    "promql-experimental-functions",
+    "promql-extended-range-selectors",
+];
 
 pub(super) fn command() -> Command {
     let files =
@@ -25,6 +34,12 @@ pub(super) fn command() -> Command {
         .long("ignore-unknown-fields")
         .action(ArgAction::SetTrue)
         .help("Skip keys that rule files do not have");
+    let features = Arg::new("enable-feature")
+        .long("enable-feature")
+        .value_name("NAME")
+        .value_delimiter(',')
+        .action(ArgAction::Append)
+        .help("Features of PromQL; all but promql-delayed-name-removal are always on");
     let check = Command::new("check")
         .about("Check rule files and PrometheusRule objects")
         .arg(files.clone().help("The files; without any, standard input"))
@@ -43,29 +58,18 @@ pub(super) fn command() -> Command {
                 .help("End with status 3 if a lint fails"),
         )
         .arg(unknown.clone())
+        .arg(features.clone())
+        .arg(
+            Arg::new("query.lookback-delta")
+                .long("query.lookback-delta")
+                .value_name("DURATION")
+                .help("For promtool's scripts: no check depends on it"),
+        )
         .after_long_help(
             "Example:\n  granary rules check rules/*.yml\n\nExit status 1: a file is wrong.",
         );
-    let test = Command::new("test")
-        .about("Run unit tests of rules")
-        .arg(files.required(true).help("Test files in the format of promtool"))
-        .arg(
-            Arg::new("run")
-                .long("run")
-                .value_name("REGEX")
-                .action(ArgAction::Append)
-                .help("Run only the tests whose names match; may be repeated"),
-        )
-        .arg(
-            Arg::new("diff")
-                .long("diff")
-                .action(ArgAction::SetTrue)
-                .help("For promtool's scripts: failures always show both sides"),
-        )
-        .arg(unknown)
-        .after_long_help(
-            "Example:\n  granary rules test tests/*.yml\n\nExit status 1: a test failed.",
-        );
+    let files = files.required(true).help("Test files in the format of promtool");
+    let test = unit_tests::command().args([files, unknown, features]);
     Command::new("rules")
         .about("List, check and test recording and alerting rules")
         .subcommand_required(true)
@@ -83,11 +87,18 @@ pub(super) fn run(arguments: &ArgMatches) -> ExitCode {
         true => UnknownKeys::Ignored,
         false => UnknownKeys::Refused,
     };
+    for feature in features(arguments).filter(|name| !name.is_empty() && !FEATURES.contains(name)) {
+        eprintln!("WARNING: --enable-feature={feature} is unknown, and changes nothing");
+    }
     let status = match name {
         "check" => check(&files, arguments, unknown),
-        _ => test(&files, arguments, unknown),
+        _ => unit_tests::run(&files, arguments, unknown),
     };
     status.map_or_else(|error| finish(Err(error)), ExitCode::from)
+}
+
+fn features(arguments: &ArgMatches) -> impl Iterator<Item = &str> {
+    arguments.get_many::<String>("enable-feature").into_iter().flatten().map(String::as_str)
 }
 
 fn check(files: &[&PathBuf], arguments: &ArgMatches, unknown: UnknownKeys) -> Result<u8, CliError> {
@@ -124,61 +135,6 @@ fn duplicates_in(groups: &[FileGroup]) -> Vec<String> {
         format!("an earlier rule has the name {} and the labels {:?}", rule.name, rule.labels)
     });
     lines.collect()
-}
-
-fn test(files: &[&PathBuf], arguments: &ArgMatches, unknown: UnknownKeys) -> Result<u8, CliError> {
-    let patterns = arguments.get_many::<String>("run").into_iter().flatten();
-    let pattern = Vec::from_iter(patterns.map(String::as_str)).join("|");
-    let mut names = Replacement::anywhere(&pattern, "")
-        .map_err(|error| CliError::Usage(format!("--run: {error}")))?;
-    let mut has_failed = false;
-    for path in files {
-        print(&format!("Testing {}\n", path.display()))?;
-        let count = test_file(path, unknown, &mut names);
-        has_failed |= count.is_err();
-        report(count.map(|count| format!(": {count} tests")))?;
-    }
-    Ok(has_failed.into())
-}
-
-/// Returns the number of tests that ran.
-fn test_file(
-    path: &Path,
-    unknown: UnknownKeys,
-    names: &mut Replacement<'_>,
-) -> Result<usize, Vec<String>> {
-    let file = TestFile::read(&text_of(path)?).map_err(|error| vec![error])?;
-    let directory = path.parent().unwrap_or(Path::new(""));
-    let mut groups = Vec::new();
-    for pattern in &file.rule_files {
-        let paths = matching_in(directory, pattern).map_err(|e| vec![e])?;
-        if paths.is_empty() {
-            eprintln!("  WARNING: no file matches {pattern:?} of rule_files");
-        }
-        for path in paths {
-            let found = text_of(&path).and_then(|text| groups_of(&text, unknown));
-            let named = |line| format!("{}: {line}", path.display());
-            groups.extend(found.map_err(|lines| Vec::from_iter(lines.into_iter().map(named)))?);
-        }
-    }
-    let groups = Vec::from_iter(groups.iter().map(|found| &found.group));
-    let mut count = 0;
-    let mut failures = Vec::new();
-    for (number, test) in (1..).zip(&file.tests).filter(|(_, t)| names.expand(&t.name, |_| {})) {
-        count += 1;
-        let failed = start_ms(test).map_or_else(|e| vec![e], |ms| file.run(test, &groups, ms));
-        let name = if test.name.is_empty() { String::new() } else { format!(" {:?}", test.name) };
-        failures.extend(failed.iter().map(|failure| format!("test {number}{name}: {failure}")));
-    }
-    if failures.is_empty() { Ok(count) } else { Err(failures) }
-}
-
-fn start_ms(test: &Test) -> Result<i64, String> {
-    let Some(text) = &test.start_timestamp else { return Ok(0) };
-    let seconds = text.parse::<f64>().ok().filter(|seconds| seconds.abs() < 1e12);
-    let start_ms = seconds.map(|seconds| (seconds * 1000.0).round() as i64);
-    let wrong = || format!("start_timestamp is {text:?}, neither Unix seconds nor RFC 3339");
-    start_ms.or_else(|| rfc3339_ms(text)).ok_or_else(wrong)
 }
 
 fn text_of(path: &Path) -> Result<String, Vec<String>> {

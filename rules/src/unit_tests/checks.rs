@@ -102,7 +102,7 @@ fn compacted(histogram: &FloatHistogram) -> FloatHistogram {
     compacted
 }
 
-fn sample_text(sample: &Sample) -> String {
+pub(super) fn sample_text(sample: &Sample) -> String {
     match &sample.value {
         Value::Float(value) => format!("{} {}", sample.labels, query::go_float(*value)),
         Value::Histogram(histogram) => {

@@ -48,6 +48,43 @@ fn promtools_test_files_give_its_outcomes() {
 }
 
 #[test]
+fn promtools_flags_report_debug_and_choose_features() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = |name: &str| folder.path().join(name).display().to_string();
+    // Only with delayed removal do the series keep the names that tell them apart.
+    let text = r#"
+tests:
+- input_series: [{series: a, values: 1 2}, {series: b, values: 1 3}]
+  promql_expr_test:
+  - expr: label_replace(delta({__name__=~"a|b"}[2m]), "of", "$1", "__name__", "(.+)") > 3
+    eval_time: 1m
+    exp_samples: [{labels: '{of="b"}', value: 4}]
+- name: "<a & \"b\">\e"
+  promql_expr_test: [{expr: vector(1), exp_samples: [{value: 2}]}]"#;
+    replace(Path::new(&path("t.yml")), text);
+    let report = format!("--junit={}", path("report.xml"));
+    let features = "--enable-feature=promql-delayed-name-removal,promql-duration-expr,odd";
+    let (status, text) =
+        rules("test", &[&report, features, "--debug", &path("t.yml"), &path("none.yml")]);
+    assert_eq!(status, Some(1), "{text}");
+    assert!(text.contains("=odd is unknown") && text.matches("WARNING").count() == 1, "{text}");
+    assert!(text.lines().any(|l| l.contains("DEBUG") && l.ends_with(" 3 @[60000]")), "{text}");
+    let xml = std::fs::read_to_string(path("report.xml")).unwrap();
+    for part in [
+        r#"t.yml" tests="2" failures="1" errors="0">"#,
+        r#"<testcase name="unnamed#0"></testcase>"#,
+        "<testcase name=\"&#60;a &#38; &#34;b&#34;&#62;\u{fffd}\"><failure>",
+        r#"none.yml" tests="1" failures="0" errors="1">"#,
+        "<error>it cannot be read",
+    ] {
+        assert!(xml.contains(part), "{part} is not in {xml}");
+    }
+    assert!(rules("test", &[path("t.yml")]).1.contains("test 1: "), "it needs the feature");
+    let (status, text) = rules("test", &[format!("--junit={}", path("no/x")), path("t.yml")]);
+    assert!(status != Some(0) && text.contains("--junit: "), "{text}");
+}
+
+#[test]
 fn all_rules_of_kube_prometheus_are_evaluated() {
     let Some(data) = parts::data("KUBE_PROMETHEUS_DIR") else { return };
     let (status, text) = rules("check", &files_in(&data, "Rule.yaml"));
