@@ -690,6 +690,8 @@ tests:
       - {series: 'granary_ready{instance="0"}', values: '1x60'}
       - {series: 'granary_rule_files_valid{instance="0"}', values: '1x10 0x50'}
       - {series: 'granary_rule_files_valid{instance="1"}', values: '1x60'}
+      - {series: 'granary_alertmanager_files_valid{instance="0"}', values: '1x10 0x50'}
+      - {series: 'granary_alertmanager_files_valid{instance="2"}', values: '1x10 0x50'}
     promql_expr_test:
       - {expr: 'ALERTS{alertstate="firing"}', eval_time: 15m}
       - expr: ALERTS{alertstate="firing"}
@@ -698,6 +700,10 @@ tests:
           - labels: >-
               ALERTS{alertname="GranaryRuleFilesInvalid",alertstate="firing",severity="warning",
               instance="0"}
+            value: 1
+          - labels: >-
+              ALERTS{alertname="GranaryRuleFilesInvalid",alertstate="firing",severity="warning",
+              instance="2"}
             value: 1
 
   - name: GranaryAlertsUndelivered

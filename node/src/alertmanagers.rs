@@ -1,8 +1,9 @@
-//! The Alertmanagers of `--alertmanagers.*`, over HTTP. The YAML is that of Thanos.
+//! The Alertmanagers of `--alertmanagers.*`, over HTTP.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -11,59 +12,25 @@ use parking_lot::{Mutex, RwLock};
 use proto::{Labels, TenantName};
 use reqwest::Url;
 use reqwest::header::CONTENT_TYPE;
-use serde::Deserialize;
-use serde::de::IgnoredAny;
 use tokio::time::Instant;
 
-use self::discovery::{FileDiscovery, StaticConfig};
+use self::discovery::TargetFiles;
 use self::relabel::Relabeling;
-use crate::client::login::{self, HttpConfig};
-use crate::client::{self, ClientError};
-use crate::config::value::{lasting, tenant};
-use crate::config::yaml::{self, given, or_default};
-use crate::config::{RulesConfig, alertmanager_url, read_file};
+use crate::client;
+use crate::config::{RulesConfig, read_file};
 use crate::env::{Alertmanager, Alertmanagers, PostError};
 
 mod discovery;
+mod file;
 mod relabel;
 #[cfg(test)]
 mod tests;
 
-const TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
+const ALERTS_PATH: &str = "/api/v2/alerts";
 /// The port of a name with `dns+` that has none, as in Thanos.
 const PORT_DEFAULT: u16 = 9093;
 /// Names are looked up again after this time, and files of targets and logins read again.
 const REFRESH: Duration = Duration::from_secs(30);
-
-#[derive(Default, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-struct File {
-    #[serde(deserialize_with = "or_default")]
-    alertmanagers: Vec<Entry>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-struct Entry {
-    #[serde(deserialize_with = "or_default")]
-    http_config: HttpConfig,
-    #[serde(deserialize_with = "or_default")]
-    static_configs: Vec<StaticConfig>,
-    #[serde(deserialize_with = "or_default")]
-    file_sd_configs: Vec<FileDiscovery>,
-    #[serde(deserialize_with = "given")]
-    scheme: Option<String>,
-    #[serde(deserialize_with = "or_default")]
-    path_prefix: String,
-    #[serde(deserialize_with = "given")]
-    timeout: Option<String>,
-    /// Every Alertmanager since 0.16 has v2, and none since 0.27 has v1.
-    #[serde(rename = "api_version")]
-    _api_version: Option<IgnoredAny>,
-    tenants: Option<Vec<String>>,
-    #[serde(deserialize_with = "or_default")]
-    alert_relabel_configs: Relabeling,
-}
 
 /// What the Alertmanagers of an entry share.
 struct Shared {
@@ -87,6 +54,9 @@ pub(crate) struct Configured {
     targets: RwLock<Arc<Vec<Target>>>,
     /// The YAML that they are made of, and when.
     made: Mutex<Option<(String, Instant)>>,
+    /// Whether the configuration was refused at its last reading.
+    is_refused: AtomicBool,
+    files: Mutex<TargetFiles>,
     /// The last addresses of each name, and when it was looked up.
     addresses: Mutex<BTreeMap<String, (BTreeSet<String>, Instant)>>,
 }
@@ -98,14 +68,27 @@ impl Configured {
             config: config.clone(),
             targets: RwLock::default(),
             made: Mutex::default(),
+            is_refused: AtomicBool::new(false),
+            files: Mutex::default(),
             addresses: Mutex::default(),
         };
         configured.reload()?;
         Ok(configured)
     }
 
+    /// Why the first broken file of targets is so. Such a file stops no start.
+    pub(crate) fn target_file_error(&self) -> Option<String> {
+        self.files.lock().errors.first().cloned()
+    }
+
     /// Reads it again; whether it has changed. After an error the old Alertmanagers stay.
     pub(crate) fn reload(&self) -> Result<bool, String> {
+        let read = self.read();
+        self.is_refused.store(read.is_err(), Ordering::Relaxed);
+        read
+    }
+
+    fn read(&self) -> Result<bool, String> {
         let path = &self.config.alertmanagers_file;
         let has_file = *path != PathBuf::new();
         let flag = match has_file {
@@ -116,25 +99,32 @@ impl Configured {
         let text = text.map_err(|error| format!("{flag}: {error}"))?;
         let made = self.made.lock().clone();
         let is_same = made.as_ref().is_some_and(|(old, _)| *old == text);
-        if is_same && made.as_ref().is_some_and(|(_, at)| at.elapsed() < REFRESH) {
+        let is_settled = is_same && !self.is_refused.load(Ordering::Relaxed);
+        if is_settled && made.as_ref().is_some_and(|(_, at)| at.elapsed() < REFRESH) {
             return Ok(false);
         }
         if has_file && text.trim().is_empty() {
             return Err(format!("{flag}: it is empty: `alertmanagers: []` sends no alerts"));
         }
         let folder = path.parent().unwrap_or(Path::new(""));
-        let mut targets = of_yaml(&text, folder).map_err(|error| format!("{flag}: {error}"))?;
-        for text in &self.config.alertmanager_urls {
-            let (lookup, url) = alertmanager_url(text)?;
-            targets.push(Target {
-                lookup,
-                url,
-                shared: Arc::new(shared(Entry::default(), folder)?),
-            });
+        let before = self.files.lock().clone();
+        let (mut targets, files) =
+            file::targets_of(&text, folder, &before).map_err(|error| format!("{flag}: {error}"))?;
+        for url in &self.config.alertmanager_urls {
+            targets.push(file::target_at(url)?);
         }
+        for error in files.errors.difference(&before.errors) {
+            tracing::error!(error, "a file of Alertmanagers is not taken; it keeps its targets");
+        }
+        for pattern in files.unmatched.difference(&before.unmatched) {
+            tracing::warn!(pattern, "no file of Alertmanagers matches this of file_sd_configs");
+        }
+        let urls = |targets: &[Target]| Vec::from_iter(targets.iter().map(|one| one.url.clone()));
+        let has_moved = urls(&targets) != urls(&self.targets.read());
+        *self.files.lock() = files;
         *self.targets.write() = Arc::new(targets);
         *self.made.lock() = Some((text, Instant::now()));
-        Ok(!is_same)
+        Ok(has_moved || !is_same)
     }
 
     /// While DNS fails, the last addresses count.
@@ -176,63 +166,6 @@ fn at_address(url: &Url, address: &str) -> Option<Url> {
     Some(url)
 }
 
-fn of_yaml(text: &str, folder: &Path) -> Result<Vec<Target>, String> {
-    let file: File = yaml::document(text)?;
-    let mut targets = Vec::new();
-    for mut entry in file.alertmanagers {
-        let scheme = entry.scheme.take().unwrap_or_else(|| "http".to_owned());
-        let prefix = entry.path_prefix.trim_matches('/').to_owned();
-        let mut addresses =
-            Vec::from_iter(entry.static_configs.drain(..).flat_map(StaticConfig::targets));
-        if addresses.is_empty() && entry.file_sd_configs.iter().all(FileDiscovery::is_empty) {
-            return Err("name the Alertmanagers in static_configs or file_sd_configs".to_owned());
-        }
-        for discovery in &entry.file_sd_configs {
-            let found = discovery.targets(folder);
-            addresses.extend(found.map_err(|error| format!("file_sd_configs: {error}"))?);
-        }
-        let shared = Arc::new(shared(entry, folder)?);
-        for address in addresses {
-            let at = address.find('+').map_or(0, |plus| plus + 1);
-            let text = format!("{}{scheme}://{}/{prefix}", &address[..at], &address[at..]);
-            let parsed = alertmanager_url(&text).ok().filter(|_| !address.contains('/'));
-            let (lookup, url) = parsed.ok_or_else(|| {
-                format!(
-                    "a target is HOST:PORT or dns+HOST:PORT, and its scheme http or https; \
-                     not {address:?} and {scheme:?}"
-                )
-            })?;
-            targets.push(Target { lookup, url, shared: shared.clone() });
-        }
-    }
-    Ok(targets)
-}
-
-fn shared(entry: Entry, folder: &Path) -> Result<Shared, String> {
-    let timeout = entry.timeout.as_deref().map_or(Ok(TIMEOUT_DEFAULT), lasting);
-    let timeout = timeout.map_err(|why| format!("timeout {why}"))?;
-    let client = client::build(|| {
-        // A redirect would turn the POST into a GET, which succeeds.
-        let builder = client::builder(timeout, None)?.redirect(reqwest::redirect::Policy::none());
-        login::configure(builder, &entry.http_config, folder).map_err(ClientError::Setup)
-    });
-    // As in the file of the users.
-    let names = entry.tenants.filter(|names| !names.iter().any(|name| name == "*"));
-    if names
-        .as_ref()
-        .is_some_and(|names| names.is_empty() || names.iter().any(|name| name.contains('*')))
-    {
-        return Err("tenants takes exact names, at least one; leave it out for all".to_owned());
-    }
-    let names = names.map(|names| names.iter().map(|name| tenant(name)).collect());
-    entry.alert_relabel_configs.check().map_err(|why| format!("alert_relabel_configs: {why}"))?;
-    Ok(Shared {
-        client: client.map_err(|error| format!("http_config: {error}"))?,
-        tenants: names.transpose().map_err(|why| format!("a name in tenants {why}"))?,
-        relabeling: entry.alert_relabel_configs,
-    })
-}
-
 #[async_trait]
 impl Alertmanagers for Configured {
     async fn find(&self, dial: &dyn Dial) -> Vec<Arc<dyn Alertmanager>> {
@@ -241,13 +174,17 @@ impl Alertmanagers for Configured {
         for target in targets.iter() {
             for mut url in self.urls_of(target, dial).await {
                 let prefix =
-                    url.path().trim_end_matches('/').trim_end_matches("/api/v2/alerts").to_owned();
-                url.set_path(&format!("{prefix}/api/v2/alerts"));
+                    url.path().trim_end_matches('/').trim_end_matches(ALERTS_PATH).to_owned();
+                url.set_path(&format!("{prefix}{ALERTS_PATH}"));
                 let shown = format!("{}{}", url.origin().ascii_serialization(), url.path());
                 found.push(Arc::new(Server { url, shown, shared: target.shared.clone() }));
             }
         }
         found
+    }
+
+    fn has_broken_file(&self) -> bool {
+        self.is_refused.load(Ordering::Relaxed) || !self.files.lock().errors.is_empty()
     }
 }
 

@@ -198,6 +198,10 @@ metrics! {
     rule_groups_unsent: Gauge = plain("granary_rule_groups_unsent", "Groups whose alerts fire, and have no Alertmanager");
     rule_files_valid: Gauge =
         plain("granary_rule_files_valid", "0 while this node's rule files are broken or refused");
+    alertmanager_files_valid: Gauge = plain(
+        "granary_alertmanager_files_valid",
+        "0 while a file of this node's Alertmanagers is broken"
+    );
     alertmanager_failing_seconds: Family<AlertmanagerLabels, Gauge> =
         whole_seconds("granary_alertmanager_failing", "For how long an Alertmanager takes no alerts");
     alertmanager_refusals: Counter =

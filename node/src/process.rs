@@ -113,7 +113,7 @@ impl OperatorFiles {
             (self.hashrings.reload(), "the hashrings file has changed"),
             (self.otlp.reload(), "the OTLP file has changed"),
             (self.rule_files.reload(), "the rule files have changed"),
-            (self.alertmanagers.reload(), "the file of the Alertmanagers has changed"),
+            (self.alertmanagers.reload(), "the files of the Alertmanagers have changed"),
         ] {
             match reloaded {
                 Ok(true) => tracing::info!(audit = true, "{change}"),

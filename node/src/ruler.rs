@@ -100,6 +100,7 @@ impl Ruler {
 
     pub(crate) fn start(self: &Arc<Ruler>) -> Result<RulerThread, NodeError> {
         self.metrics.rule_files_valid.set(1);
+        self.metrics.alertmanager_files_valid.set(1);
         let (end, ended) = oneshot::channel();
         let ruler = self.clone();
         let work = async move {

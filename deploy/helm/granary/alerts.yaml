@@ -416,11 +416,11 @@ groups:
           runbook_url: https://example.org/granary/runbooks#granarysenderlate
 
       - alert: GranaryRuleFilesInvalid
-        expr: granary_rule_files_valid == 0
+        expr: granary_rule_files_valid == 0 or granary_alertmanager_files_valid == 0
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: >-
-            {{ $labels.instance }} refuses its rule files, and the old rules go on. Read the reason
-            in its log.
+            {{ $labels.instance }} refuses a file of rules or of Alertmanagers, and the old ones go
+            on. Read the reason in its log.
           runbook_url: https://example.org/granary/runbooks#granaryrulefilesinvalid

@@ -71,12 +71,47 @@ async fn a_file_with_all_keys_empty_works_and_mistakes_are_named() {
         ("scheme: https", "static_configs or file_sd_configs"),
         ("static_configs: [{targets: []}]", "static_configs or file_sd_configs"),
         ("file_sd_configs: [{files: []}]", "static_configs or file_sd_configs"),
-        ("static_configs: [am], alert_relabel_configs: [{action: lowercase}]", "target_label"),
-        ("static_configs: [am], alert_relabel_configs: [{regex: '('}]", "alert_relabel_configs"),
-        ("static_configs: [am], alert_relabel_configs: [{action: hashmod}]", "hashmod"),
+        ("static_configs: ['http://u:secret@am']", "entry 1: a target is"),
+        ("static_configs: [am], scheme: tcp", "scheme is http or https"),
+        ("static_configs: [am], api_version: v3", "api_version"),
+        ("static_configs: [am], path_prefix: '/a?b'", "path_prefix"),
+        ("static_configs: [am], path_prefix: 'http://am/a'", "path_prefix"),
+        ("static_configs: [am], basic_auth: {}", "belongs in `http_config`"),
+        ("static_configs: [{targets: [am], labels: {__alerts_path__: /a}}]", "must end with"),
     ] {
         let error = found(&format!("alertmanagers: [{{{entry}}}]"), &[]).await.err().unwrap();
-        assert!(error.contains(named), "{error}");
+        assert!(error.contains(named) && !error.contains("secret"), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn labels_of_a_target_replace_scheme_and_path() {
+    let labels = "{__scheme__: https, __alerts_path__: /b/api/v2/alerts, zone: 1}";
+    let entry = format!("path_prefix: /a, static_configs: [{{targets: [am], labels: {labels}}}]");
+    let all = found(&format!("alertmanagers: [{{{entry}}}]"), &[]).await.unwrap();
+    assert_eq!(all[0].url(), "https://am/b/api/v2/alerts");
+}
+
+async fn with_steps(steps: &str) -> Result<Arc<dyn Alertmanager>, String> {
+    let entry = format!("static_configs: [am], alert_relabel_configs: [{{{steps}}}]");
+    Ok(found(&format!("alertmanagers: [{{{entry}}}]"), &[]).await?.remove(0))
+}
+
+#[tokio::test]
+async fn mistakes_in_steps_are_named() {
+    for (steps, named) in [
+        ("action: lowercase", "needs target_label"),
+        ("action: drop}, {regex: '('", "alert_relabel_configs: step 2"),
+        ("action: hashmod, target_label: a, modulus: 0", "needs modulus"),
+        ("action: dorp", "none of replace, keep, drop"),
+        ("action: labeldrop, source_labels: [replica]", "takes no source_labels"),
+        ("action: keepequal, source_labels: [a], target_label: b, regex: x", "takes no regex"),
+        ("action: lowercase, target_label: b, replacement: x", "takes no replacement"),
+        ("action: labelmap, regex: a, replacement: ''", "needs a name"),
+        ("action: keep, regex: critical", "would drop every alert"),
+    ] {
+        let error = with_steps(steps).await.err().unwrap();
+        assert!(error.contains(named), "{steps}: {error}");
     }
 }
 
@@ -114,37 +149,64 @@ async fn each_action_has_the_meaning_of_prometheus() {
         ),
         ("action: labelmap, regex: k8s_(.*)", Some(r#"{a="Xy", b="Xy", c="z", k8s_c="z"}"#)),
         ("action: labelkeep, regex: a", Some(r#"{a="Xy"}"#)),
+        ("action: LabelKeep, regex: a", Some(r#"{a="Xy"}"#)),
+        ("action: keep, source_labels: [c], regex: , separator: ", same),
+        ("action: labeldrop}, {target_label: new, replacement: x", Some(r#"{new="x"}"#)),
+        (
+            "source_labels: [k8s_c], regex: '(?P<n>.)', target_label: 'l_${n}', replacement: $n$n",
+            Some(r#"{a="Xy", b="Xy", k8s_c="z", l_z="zz"}"#),
+        ),
+        (
+            "action: hashmod, source_labels: [a], target_label: b, modulus: 1000",
+            Some(r#"{a="Xy", b="749", k8s_c="z"}"#),
+        ),
+        (
+            "target_label: b, replacement: Größe İΣ}, \
+             {action: lowercase, source_labels: [b], target_label: a}, \
+             {action: uppercase, source_labels: [b], target_label: b",
+            Some(r#"{a="größe iσ", b="GRÖßE İΣ", k8s_c="z"}"#),
+        ),
         // No Alertmanager takes an alert without labels.
         ("action: labelkeep, regex: typo", same),
     ] {
-        let entry = format!("static_configs: [am], alert_relabel_configs: [{{{step}}}]");
-        let all = found(&format!("alertmanagers: [{{{entry}}}]"), &[]).await.unwrap();
-        let relabeled = all[0].relabel(vec![alert.clone()]).remove(0);
+        let relabeled = with_steps(step).await.unwrap().relabel(vec![alert.clone()]).remove(0);
         assert_eq!(relabeled.map(|labels| labels.to_string()).as_deref(), expected, "{step}");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn files_of_targets_are_read_again_and_a_broken_one_changes_nothing() {
+async fn files_of_targets_are_read_again_and_a_broken_one_keeps_its_own() {
     let folder = tempfile::tempdir().unwrap();
     let write = |name: &str, text: &str| std::fs::write(folder.path().join(name), text).unwrap();
     write("am.yml", "alertmanagers: [{file_sd_configs: [{files: [sd.*], refresh_interval: 0s}]}]");
     let alertmanagers_file = folder.path().join("am.yml");
-    let configured =
-        Configured::open(&RulesConfig { alertmanagers_file, ..RulesConfig::default() }).unwrap();
+    let config = RulesConfig { alertmanagers_file, ..RulesConfig::default() };
+    let configured = Configured::open(&config).unwrap();
     let hosts = async || {
         tokio::time::advance(REFRESH).await;
-        let error = configured.reload().err();
+        configured.reload().unwrap();
+        let error = configured.target_file_error();
+        assert_eq!(configured.has_broken_file(), error.is_some());
         let all = configured.find(&Dns).await;
         let urls = all.iter().map(|one| one.url().trim_end_matches("/api/v2/alerts").to_owned());
         (Vec::from_iter(urls).join(" "), error.unwrap_or_default())
     };
     assert_eq!(hosts().await, (String::new(), String::new()));
-    write("sd.json", r#"[{"targets": ["one:1", "two:2"], "labels": {"a": "b"}}]"#);
+    write("sd.json", r#"[{"targets": ["one:1", "two:2"], "labels": {"a": 1}}]"#);
     write("sd.yml", "- targets: ['two:2']");
     write("sd.empty", "");
     assert_eq!(hosts().await, ("http://one:1 http://two:2".to_owned(), String::new()));
-    write("sd.json", r#"[{"targets": ["thr"#);
-    let (urls, error) = hosts().await;
-    assert!(urls == "http://one:1 http://two:2" && error.contains("sd.json"), "{urls} {error}");
+    write("sd.yml", "- {targets: ['up:3'], labels: {__scheme__: https}}");
+    for broken in [r#"[{"targets": ["thr"#, "", r#"[{"targets": ["http://one:1"]}]"#] {
+        write("sd.json", broken);
+        let (urls, error) = hosts().await;
+        assert_eq!(urls, "http://one:1 http://two:2 https://up:3");
+        assert!(error.contains("sd.json"), "{broken}: {error}");
+    }
+    let started = Configured::open(&config).expect("a node starts all the same");
+    assert_eq!(started.find(&Dns).await.len(), 1);
+    write("sd.json", "[]");
+    assert_eq!(hosts().await, ("https://up:3".to_owned(), String::new()));
+    write("am.yml", "alerting: {}");
+    assert!(configured.reload().unwrap_err().contains("leave out") && configured.has_broken_file());
 }

@@ -14,7 +14,7 @@ use crate::tenants::rule_files::RuleFiles;
 /// Calls the loaders of [`crate::run_node`] in its order. Opens no connection and creates nothing.
 ///
 /// # Errors
-/// The text that a start would end with.
+/// The text that a start would end with, or what is wrong with a file of targets.
 pub(super) fn files(config: &NodeConfig) -> Result<(), String> {
     PeerTls::open(config.cluster.trust())?;
     let clients = Clients::open(&config.http_config, config.receive.tenant_certificate_field)?;
@@ -23,7 +23,7 @@ pub(super) fn files(config: &NodeConfig) -> Result<(), String> {
     HashringsFile::open(&config.receive)?;
     OtlpFile::open(&config.receive.otlp_file)?;
     RuleFiles::open(config)?;
-    Configured::open(&config.rules)?;
+    Configured::open(&config.rules)?.target_file_error().map_or(Ok(()), Err)?;
     match &config.bucket {
         BucketConfig::Objstore(yaml) => bucket(yaml),
         BucketConfig::Absent => Ok(()),

@@ -11,6 +11,10 @@ use proto::{Labels, TenantName};
 pub trait Alertmanagers: Send + Sync {
     /// Those that there are now. `dial` looks up names.
     async fn find(&self, dial: &dyn Dial) -> Vec<Arc<dyn Alertmanager>>;
+    /// Whether some of them are those of a file as it was before it broke.
+    fn has_broken_file(&self) -> bool {
+        false
+    }
 }
 
 #[async_trait]

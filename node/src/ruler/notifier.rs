@@ -1,7 +1,7 @@
 //! Sends alerts. Each Alertmanager gets what the board has and it has not heard lately. So there is
 //! no queue that could overflow, and a dead Alertmanager delays no other.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -77,6 +77,8 @@ impl Ruler {
                 () = &mut finding => {}
                 _ = checks.tick() => {
                     self.count_unsent();
+                    let is_valid = !self.env.alertmanagers.has_broken_file();
+                    self.metrics.alertmanager_files_valid.set(is_valid.into());
                     for address in self.addresses() {
                         if !served.contains(&address) {
                             served.push(address.clone());
@@ -189,9 +191,11 @@ impl Ruler {
                 of_group.get(**labels).is_none_or(|sent| sent.is_outdated(alert, shown.time_ms))
             });
             let due: Vec<_> = due.map(|(labels, (rule, alert))| (*labels, *rule, *alert)).collect();
+            let has_ends = due.iter().any(|(.., alert)| alert.resolved_ms.is_some());
+            let firing = if has_ends { self.firing(to, &shown) } else { BTreeSet::new() };
             for part in due.chunks(REQUEST_ALERTS_MAX) {
                 let Some(now_ms) = self.now_ms().filter(|_| self.evaluates(&key)) else { break };
-                self.post(to, self.body(to, &shown, part, now_ms)).await?;
+                self.post(to, self.body(to, &shown, part, &firing, now_ms)).await?;
                 of_group.extend(
                     part.iter().map(|(labels, _, alert)| {
                         ((*labels).clone(), Sent::of(alert, shown.time_ms))
@@ -234,11 +238,22 @@ impl Ruler {
         }
     }
 
+    /// The labels under which an Alertmanager knows the firing alerts of a group.
+    fn firing(&self, to: &dyn Alertmanager, group: &Evaluated) -> BTreeSet<Labels> {
+        let firing = sendable(group).into_iter().filter(|(_, (_, of))| of.resolved_ms.is_none());
+        let tenant = group.definition.tenant.as_str();
+        let labels = firing.map(|(labels, _)| self.with_tenant(labels, tenant));
+        to.relabel(labels.collect()).into_iter().flatten().collect()
+    }
+
+    /// Relabeling can give alerts equal labels. The end of one is left out while another is among
+    /// the `firing`.
     fn body(
         &self,
         to: &dyn Alertmanager,
         group: &Evaluated,
         alerts: &[(&Labels, &Rule, &Alert)],
+        firing: &BTreeSet<Labels>,
         now_ms: i64,
     ) -> Vec<Value> {
         let definition = &group.definition;
@@ -248,8 +263,10 @@ impl Ruler {
         let valid_ms = now_ms + 4 * millis(RESEND).max(definition.interval_ms);
         let each = alerts.iter().zip(to.relabel(labels.collect())).filter_map(
             |((_, rule, alert), labels)| {
+                let labels =
+                    labels.filter(|of| alert.resolved_ms.is_none() || !firing.contains(of))?;
                 let mut sent = json!({
-                    "labels": map_of(&labels?),
+                    "labels": map_of(&labels),
                     "annotations": alert.annotations,
                     "startsAt": time_text(alert.fired_ms),
                     "endsAt": time_text(alert.resolved_ms.or(Some(valid_ms))),

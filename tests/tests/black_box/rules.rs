@@ -7,6 +7,7 @@ use serde_json::Value;
 use tests::clock::wait_for;
 use tests::query::{self, ask_by_get};
 
+mod alertmanager;
 mod api;
 mod failover;
 mod files;

@@ -1,12 +1,9 @@
 //! The evaluator is killed again and again, beside an Alertmanager. `RULE_KILLS` says how often.
 
-use std::path::Path;
-use std::process::Command;
-
 use tests::clock::now_ms;
-use tests::process::Process;
 use tests::{ClusterPlan, http, parts, ports};
 
+use super::alertmanager::{only_alert, start_alertmanager};
 use super::*;
 
 const RULES: &str = "
@@ -18,25 +15,6 @@ groups:
   - {alert: Soon, expr: seconds, for: 4s, annotations: {summary: 'of {{ $labels.tenant_id }}'}}
   - {alert: Later, expr: vector(1), for: 1d}
 ";
-
-fn start_alertmanager(program: &Path, folder: &Path, address: SocketAddr) -> Process {
-    let config = folder.join("alertmanager.yml");
-    std::fs::write(&config, "route: {receiver: none}\nreceivers: [{name: none}]\n")
-        .expect("room for a file");
-    let mut command = Command::new(program);
-    command
-        .arg(format!("--config.file={}", config.display()))
-        .arg(format!("--storage.path={}", folder.display()))
-        .arg(format!("--web.listen-address={address}"))
-        .arg("--cluster.listen-address=");
-    Process::start("alertmanager", &mut command, &folder.join("alertmanager.log"))
-}
-
-fn only_alert(alertmanager: SocketAddr) -> Result<Value, String> {
-    let body = http::get(alertmanager, "/api/v2/alerts")?.body;
-    let alerts: Vec<Value> = serde_json::from_str(&body).map_err(|error| error.to_string())?;
-    <[Value; 1]>::try_from(alerts).map(|[alert]| alert).map_err(|_| body)
-}
 
 #[test]
 fn kills_of_the_evaluator_leave_no_gap_restart_no_for_and_resolve_nothing() {
