@@ -39,7 +39,10 @@ pub fn documents<T: DeserializeOwned>(text: &str) -> Result<Vec<T>, String> {
 fn explain(error: &serde_saphyr::Error, text: &str) -> String {
     let rendered = error.render_with_formatter(&UserMessageFormatter);
     let message = rendered.lines().next().unwrap_or_default();
-    let message = message.replace("null is not allowed here", "a value is missing");
+    let message = message
+        .replace("null is not allowed here", "a value is missing")
+        .replace("expected sequence start", "expected a list, such as [a, b],")
+        .replace("expected mapping start", "expected keys with values");
     // Text that was copied from a web page has them, and they look like spaces.
     match text.lines().position(|line| line.contains('\u{a0}')) {
         Some(at) => format!("{message}; line {} has a no-break space: type a space", at + 1),

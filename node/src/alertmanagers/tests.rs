@@ -72,6 +72,8 @@ async fn a_file_with_all_keys_empty_works_and_mistakes_are_named() {
         ("static_configs: [{targets: []}]", "static_configs or file_sd_configs"),
         ("file_sd_configs: [{files: []}]", "static_configs or file_sd_configs"),
         ("static_configs: ['http://u:secret@am']", "entry 1: a target is"),
+        ("static_configs: [am], tenants: a", "expected a list"),
+        ("file_sd_configs: [a.json]", "expected keys"),
         ("static_configs: [am], scheme: tcp", "scheme is http or https"),
         ("static_configs: [am], api_version: v3", "api_version"),
         ("static_configs: [am], path_prefix: '/a?b'", "path_prefix"),
