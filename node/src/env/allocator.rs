@@ -2,7 +2,7 @@
 //!
 //! jemalloc keeps freed pages for ten seconds, each for the threads of one arena. Budgets count
 //! them as free, so a burst of queries on many threads could take several times its budget. To
-//! return them at once at all times would cost each query its page faults.
+//! return them at once at all times would cost writes and queries their page faults.
 
 use std::ffi::{CStr, CString};
 use std::fs::File;
@@ -38,12 +38,10 @@ fn watch(tight_bytes: u64) -> Option<()> {
             let pause = Duration::from_millis(room_bytes / GROWTH_BYTES_MAX);
             std::thread::sleep(pause.clamp(PAUSE_MIN, PAUSE_MAX));
         }
-        loop {
-            keep_freed_pages(0);
+        keep_freed_pages(0);
+        // If it was only freed memory, the node goes on at full speed.
+        while resident_bytes(&statm)? > tight_bytes {
             std::thread::sleep(TIGHT_MIN);
-            if resident_bytes(&statm)? <= tight_bytes {
-                break;
-            }
         }
         keep_freed_pages(usual_ms);
     }
