@@ -114,7 +114,7 @@ impl Run {
         if let Some(violation) = shared.take_violation() {
             return Err(violation.into());
         }
-        self.watch.look(&self.fleet, &self.nemesis, &self.store, &mut shared)?;
+        self.watch.look(&self.plan, &self.fleet, &self.nemesis, &self.store, &mut shared)?;
         let now_ms = self.fleet.now_ms();
         self.compactor.act(now_ms, &self.store, self.watch.seen(), &mut shared)?;
         Ok(())

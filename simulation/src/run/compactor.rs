@@ -7,6 +7,8 @@ use std::sync::Arc;
 
 use journal::files::Files;
 use journal::files::memory::MemoryFiles;
+use node::blocks::shipping::kept_min;
+use node::config::NodeConfig;
 use storage::block::{BlockMeta, BlockSpec, Compaction, META_FILE, write_block};
 use storage::chunk::ChunkWriter;
 use ulid::Ulid;
@@ -20,8 +22,8 @@ use crate::world::store::Store;
 
 /// Pause between two merges, milliseconds.
 const EVERY_MS: i64 = 10_000;
-/// How long merged blocks stay, milliseconds: longer than nodes use an old list.
-const DELETE_AFTER_MS: i64 = 120_000;
+/// How long merged blocks stay at least, milliseconds.
+const DELETE_AFTER_MS_MIN: i64 = 120_000;
 /// Most blocks that are merged at once.
 const SOURCES_MAX: usize = 6;
 /// How often lists lack a merged block for a while, percent.
@@ -35,15 +37,19 @@ pub struct Compactor {
     /// Whether this run has one.
     is_there: bool,
     next_ms: i64,
+    /// How long merged blocks stay: longer than nodes use an old list.
+    delete_after_ms: i64,
     /// Merged blocks, and when they go.
     merged: Vec<(i64, String)>,
 }
 
 impl Compactor {
-    pub fn new(seed: u64) -> Compactor {
+    pub fn new(seed: u64, config: &NodeConfig) -> Compactor {
         let mut random = Random::new(seed ^ 0x636f_6d70);
         let is_there = random.percent(50);
-        Compactor { random, is_there, next_ms: 0, merged: Vec::new() }
+        let kept_ms = i64::try_from(kept_min(config).as_millis()).unwrap_or(i64::MAX);
+        let delete_after_ms = kept_ms.max(DELETE_AFTER_MS_MIN);
+        Compactor { random, is_there, next_ms: 0, delete_after_ms, merged: Vec::new() }
     }
 
     /// Merges and deletes what is due.
@@ -99,7 +105,7 @@ impl Compactor {
             });
             // Lists show it at once, even if they lack the merged block.
             store.write_seen(&format!("{source}/deletion-mark.json"), mark.to_string().into());
-            self.merged.push((now_ms + DELETE_AFTER_MS, source));
+            self.merged.push((now_ms + self.delete_after_ms, source));
         }
         shared.sometimes("blocks merged");
         Ok(())

@@ -47,6 +47,7 @@ pub(super) fn found(seed: u64, plan: Rc<Plan>, mut random: Random, trace: Shared
     let random = Random::new(random.bits());
     let nemesis = Nemesis::new(plan.clone(), random, store.clone(), make_host, trace.clone());
     let shared = Rc::new(RefCell::new(shared));
+    let compactor = Compactor::new(seed, &fleet.hosts[0].config);
     Run {
         seed,
         plan,
@@ -56,7 +57,7 @@ pub(super) fn found(seed: u64, plan: Rc<Plan>, mut random: Random, trace: Shared
         trace,
         store,
         watch: Watch::default(),
-        compactor: Compactor::new(seed),
+        compactor,
         audits: 0,
     }
 }

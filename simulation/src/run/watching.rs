@@ -19,6 +19,7 @@ use cluster::state::BucketList;
 
 use crate::fleet::Fleet;
 use crate::nemesis::Nemesis;
+use crate::plan::Plan;
 use crate::run::SharedState;
 use crate::violation::Violation;
 use crate::world::store::Store;
@@ -46,6 +47,7 @@ impl Watch {
     /// Checks every host, and the acks since the last tick.
     pub fn look(
         &mut self,
+        plan: &Plan,
         fleet: &Fleet,
         nemesis: &Nemesis,
         store: &Store,
@@ -55,7 +57,7 @@ impl Watch {
         shared.health.update(&fleet.hosts, nemesis, now_ms);
         shared.record_faults(nemesis.fired().values().sum(), now_ms);
         self.starts.look(fleet, nemesis, shared, &mut self.seen)?;
-        self.full_disks.look(fleet, nemesis, shared)?;
+        self.full_disks.look(plan, fleet, nemesis, shared)?;
         self.raft.look(fleet, nemesis, shared)?;
         self.leases.look(fleet, nemesis, shared)?;
         self.replicas.look(fleet, shared)?;

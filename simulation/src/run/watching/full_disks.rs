@@ -9,12 +9,15 @@ use crate::fleet::Fleet;
 use crate::host::{Host, Running};
 use crate::invariants::i17_bounds::{FullDisk, check_full_disk};
 use crate::nemesis::Nemesis;
+use crate::plan::Plan;
 use crate::run::SharedState;
 use crate::violation::Violation;
 
 /// How long a node may take to write again once there is space, milliseconds. Clients write to
 /// every ring more often, and so to each node that owns shards.
 const RECOVER_MS_MAX: i64 = 30_000;
+/// Where clients push less often, a node has the time of so many pauses between pushes.
+const RECOVER_PAUSES_MAX: i64 = 4;
 
 /// A disk that has space again.
 struct Freed {
@@ -37,6 +40,7 @@ impl FullDiskWatch {
     /// Checks disks that are full, and those that were.
     pub fn look(
         &mut self,
+        plan: &Plan,
         fleet: &Fleet,
         nemesis: &Nemesis,
         shared: &mut SharedState,
@@ -60,10 +64,11 @@ impl FullDiskWatch {
                 self.freed.insert(index, Freed { full, start, durable });
             }
         }
+        let recover_ms_max = RECOVER_MS_MAX.max(RECOVER_PAUSES_MAX * plan.push_every_ms);
         let freed = std::mem::take(&mut self.freed);
         for (index, freed) in freed {
             if !freed.is_done(index, fleet, shared) {
-                check_full_disk(&freed.full, now_ms, RECOVER_MS_MAX)?;
+                check_full_disk(&freed.full, now_ms, recover_ms_max)?;
                 self.freed.insert(index, freed);
             }
         }
