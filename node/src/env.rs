@@ -35,7 +35,7 @@ mod trust;
 
 pub use crate::threads::{Threads, run_blocking};
 pub use alertmanager::{Alertmanager, Alertmanagers, PostError};
-pub use allocator::watch_memory;
+pub(crate) use allocator::watch_memory;
 pub use clients::{ClientTls, Clients};
 pub use connection::{Connection, GrpcListener, Incoming, Origin, Socket};
 pub use loaded::LoadedFiles;

@@ -23,12 +23,19 @@ const PAUSE_MIN: Duration = Duration::from_millis(10);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// Starts a thread that watches the memory of this process, whose allocator is jemalloc. The thread
-/// ends at once on a system without `/proc`.
-pub fn watch_memory(limit_bytes: u64) -> io::Result<()> {
+/// ends with a warning on a system without `/proc`.
+pub(crate) fn watch_memory(limit_bytes: u64) -> io::Result<()> {
     let thread = std::thread::Builder::new().name("memory".to_owned());
-    thread.spawn(move || watch(limit_bytes / 100 * TIGHT_PERCENT)).map(drop)
+    let work = move || {
+        watch(limit_bytes / 100 * TIGHT_PERCENT);
+        tracing::warn!(
+            "cannot watch /proc/self/statm: freed memory may take the node past --memory.limit"
+        );
+    };
+    thread.spawn(work).map(drop)
 }
 
+/// Returns only if it cannot go on.
 fn watch(tight_bytes: u64) -> Option<()> {
     // The file stays open, because a node may run out of descriptors.
     let statm = File::open("/proc/self/statm").ok()?;
