@@ -116,8 +116,8 @@ impl Configured {
         for error in files.errors.difference(&before.errors) {
             tracing::error!(error, "a file of Alertmanagers is not taken; it keeps its targets");
         }
-        for pattern in files.unmatched.difference(&before.unmatched) {
-            tracing::warn!(pattern, "no file of Alertmanagers matches this of file_sd_configs");
+        for pattern in files.without_targets.difference(&before.without_targets) {
+            tracing::warn!(pattern, "this pattern of file_sd_configs gives no Alertmanager");
         }
         let urls = |targets: &[Target]| Vec::from_iter(targets.iter().map(|one| one.url.clone()));
         let has_moved = urls(&targets) != urls(&self.targets.read());

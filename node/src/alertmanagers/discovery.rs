@@ -134,8 +134,8 @@ pub(super) struct TargetFiles {
     addresses: BTreeMap<PathBuf, Vec<Address>>,
     /// The broken files, each with its reason.
     pub errors: BTreeSet<String>,
-    /// Patterns that match no file.
-    pub unmatched: BTreeSet<String>,
+    /// Patterns that give no target: they match no file, or only empty ones.
+    pub without_targets: BTreeSet<String>,
 }
 
 impl TargetFiles {
@@ -146,12 +146,8 @@ impl TargetFiles {
         pattern: &str,
         before: &TargetFiles,
     ) -> Result<Vec<Address>, String> {
-        let paths = matching_in(folder, pattern)?;
-        if paths.is_empty() {
-            self.unmatched.insert(pattern.to_owned());
-        }
         let mut all = Vec::new();
-        for path in paths {
+        for path in matching_in(folder, pattern)? {
             let old = before.addresses.get(&path).map_or(&[][..], Vec::as_slice);
             let addresses = addresses_in(&path, !old.is_empty()).unwrap_or_else(|error| {
                 self.errors.insert(format!("file_sd_configs: {}: {error}", path.display()));
@@ -159,6 +155,9 @@ impl TargetFiles {
             });
             all.extend(addresses.iter().cloned());
             self.addresses.insert(path, addresses);
+        }
+        if all.is_empty() {
+            self.without_targets.insert(pattern.to_owned());
         }
         Ok(all)
     }

@@ -79,3 +79,15 @@ fn neither_a_broken_file_of_targets_nor_the_end_of_a_twin_silences_an_alert() {
     rules(0, 0);
     wait_line(alertmanager, r#"alertmanager_alerts{state="active"} 0"#);
 }
+
+#[test]
+fn a_file_of_targets_that_is_empty_from_the_start_gets_a_warning() {
+    let folder = tempfile::tempdir().unwrap();
+    let config = folder.path().join("am.yml");
+    replace(&folder.path().join("targets.json"), "");
+    replace(&config, "alertmanagers: [{file_sd_configs: [{files: [targets.json]}]}]");
+    let flag = format!("--alertmanagers.config-file={}", config.display());
+    let mut cluster = ClusterPlan::of(1).flag(&flag).start();
+    let log = cluster.nodes[0].wait_log("gives no Alertmanager", LIMIT);
+    assert!(log.contains("targets.json"), "{log}");
+}
