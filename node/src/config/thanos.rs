@@ -1,5 +1,5 @@
-//! What becomes of the flags of `thanos receive`, `query`, `store` and `rule`. The table
-//! gives the errors about them, and `docs/thanos-flags.md`.
+//! What becomes of the flags of `thanos receive`, `query`, `store`, `compact` and `rule`. The
+//! table gives the errors about them, and `docs/thanos-flags.md`.
 
 mod flags;
 
@@ -8,10 +8,11 @@ use super::suggest::nearest;
 use super::table::settings;
 
 /// The commands of Thanos that a node replaces, each with what to run.
-pub const COMMANDS: [(&str, &str); 4] = [
+pub const COMMANDS: [(&str, &str); 5] = [
     ("receive", "run `granary node`"),
     ("query", "every node answers queries; `granary node --role=query` does only that"),
     ("store", "every node reads the bucket; `granary node --role=query` takes no writes"),
+    ("compact", "the nodes share its work; `granary bucket compact` shows their jobs"),
     ("rule", "give --rule-file to `granary node`; `granary rules check` checks the files"),
 ];
 
@@ -20,8 +21,8 @@ const INTRODUCTION: &str = "\
 
 <!-- Written by `granary config docs --thanos`; change node/src/config/thanos/flags.rs instead. -->
 
-`granary config check` takes the flags of `thanos receive`, `query`, `store` and `rule`, and
-says for each one that granary lacks what to do. So it does for keys of `--config.file`.
+`granary config check` takes the flags of `thanos receive`, `query`, `store`, `compact` and
+`rule`, and says for each one that granary lacks what to do. So it does for keys of `--config.file`.
 [Come from Thanos](how-to/come-from-thanos.md) has the steps of a move.
 ";
 

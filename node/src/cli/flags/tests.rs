@@ -9,7 +9,7 @@ fn prepared(line: &str) -> Result<String, String> {
 }
 
 /// Command lines, each with a part of every line of its error.
-const THANOS: [(&str, &[&str]); 5] = [
+const THANOS: [(&str, &[&str]); 6] = [
     (
         "receive --log.level=info --grpc-address=0.0.0.0:10901 --tsdb.path /var/thanos \
          --label=receive=\"true\" --receive.local-endpoint=r-0.r:10901 --tsdb.retention=1d \
@@ -25,6 +25,11 @@ const THANOS: [(&str, &[&str]); 5] = [
         "store --data-dir=/var/thanos --objstore.config-file=b.yml --max-time -2w \
          --index-cache-size=1GB --no-cache-index-header --ignore-deletion-marks-delay=24h",
         &["reads the bucket", "--tsdb.path", "--store.cache-bytes", "not needed", "not needed"],
+    ),
+    (
+        "compact --wait --retention.resolution-raw=30d --delete-delay=48h --downsampling.disable \
+         --deduplication.replica-label=replica --tsdb.block-duration=2h",
+        &["share its work", "not needed", "-5m", "not needed", "--tsdb.min-block-duration"],
     ),
     (
         "config check --tsdb.out-of-order.time-window=1h --remote-write.server-tls-cert=a \

@@ -61,6 +61,10 @@ pub(super) const SAME: &[(&str, &str)] = &[
     ),
     ("receive.limits-config-file", "has more keys: docs/how-to/limit-tenants.md"),
     ("tsdb.min-block-duration tsdb.max-block-duration", "must be equal, and divide a day"),
+    (
+        "retention.resolution-raw retention.resolution-5m retention.resolution-1h delete-delay",
+        "give all nodes the same: docs/how-to/retention.md",
+    ),
     ("sync-block-duration", "the default is 30s"),
     (
         "min-time max-time",
@@ -151,6 +155,7 @@ pub(super) const FLAGS: &[(&str, &str)] = &[
         "not needed: samples may come in any order, and blocks may overlap",
     ),
     ("tsdb.too-far-in-future.time-window", "use --receive.accept-ahead"),
+    ("tsdb.block-duration", "use --tsdb.min-block-duration"),
     ("tsdb.max-retention-bytes", "granary deletes blocks only by age: use --tsdb.retention"),
     (
         "tsdb.wal-compression tsdb.write-queue-size tsdb.memory-snapshot-on-shutdown",
@@ -238,7 +243,7 @@ pub(super) const FLAGS: &[(&str, &str)] = &[
     ),
     ("query.enable-x-functions", "leave it out: granary has no xrate, xincrease and xdelta"),
     (
-        "deduplication.func",
+        "deduplication.func deduplication.replica-label",
         "not needed: copies are merged exactly, and HA pairs by --query.replica-label",
     ),
     (
@@ -266,7 +271,8 @@ pub(super) const FLAGS: &[(&str, &str)] = &[
     ("web.prefix-header", "let the proxy strip the prefix: the page works below any path"),
     ("web.disable-cors", "not needed: only the sites of --web.cors.origin may read answers"),
     (
-        "web.disable bucket-web-label",
+        "web.disable bucket-web-label block-viewer.global.sync-block-interval \
+         block-viewer.global.sync-block-timeout",
         "leave it out: the page /blocks is always there, and shows blocks by tenant",
     ),
     ("disable-admin-operations", "give no user the permission admin in the file of --http.config"),
@@ -289,6 +295,17 @@ pub(super) const FLAGS: &[(&str, &str)] = &[
         "block-discovery-strategy block-sync-concurrency block-meta-fetch-concurrency \
          consistency-delay ignore-deletion-marks-delay",
         "not needed: one node lists the bucket for all, every --sync-block-duration",
+    ),
+    (
+        "wait wait-interval compact.cleanup-interval compact.progress-interval \
+         compact.concurrency compact.blocks-fetch-concurrency downsample.concurrency \
+         block-files-concurrency debug.max-compaction-level",
+        "not needed: the nodes plan and share the jobs, see docs/how-to/retention.md",
+    ),
+    (
+        "downsampling.disable",
+        "granary always downsamples: 1d for --retention.resolution-5m and \
+         --retention.resolution-1h lets such blocks expire soon",
     ),
     (
         "objstore-parquet.config objstore-parquet.config-file",
