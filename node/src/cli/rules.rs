@@ -6,10 +6,12 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
+use cluster::state::GroupKey;
 use rules::{FileGroup, UnknownKeys};
 
 use super::{CliError, chosen, finish, print};
 use crate::config::{FILE_BYTES_MAX, read_file};
+use crate::tenants::stored_group::pack;
 
 mod junit;
 mod list;
@@ -114,7 +116,7 @@ fn check(files: &[&PathBuf], arguments: &ArgMatches, unknown: UnknownKeys) -> Re
     let mut has_lints = false;
     for (name, text) in read {
         print(&format!("Checking {name}\n"))?;
-        let groups = text.and_then(|text| groups_of(&text, unknown));
+        let groups = text.and_then(|text| groups_of(&text, unknown)).and_then(fit_for_nodes);
         has_errors |= groups.is_err();
         report(groups.and_then(|groups| {
             let lints = if finds_duplicates { duplicates_in(&groups) } else { Vec::new() };
@@ -128,6 +130,18 @@ fn check(files: &[&PathBuf], arguments: &ArgMatches, unknown: UnknownKeys) -> Re
         }))?;
     }
     Ok(if has_errors { 1 } else { u8::from(is_fatal && has_lints) * LINT_FAILED })
+}
+
+/// promtool takes groups that are too large for a node, or too fast. A check that passes them
+/// would let a pipeline roll out files that never take effect.
+fn fit_for_nodes(groups: Vec<FileGroup>) -> Result<Vec<FileGroup>, Vec<String>> {
+    let refusals = groups.iter().filter_map(|FileGroup { group, .. }| {
+        let (tenant, namespace) = ("any".to_owned(), "any".to_owned());
+        let why = pack(&GroupKey { tenant, namespace, name: group.name.clone() }, group).err()?;
+        Some(format!("group {:?}: {why}", group.name))
+    });
+    let refusals = Vec::from_iter(refusals);
+    if refusals.is_empty() { Ok(groups) } else { Err(refusals) }
 }
 
 fn duplicates_in(groups: &[FileGroup]) -> Vec<String> {

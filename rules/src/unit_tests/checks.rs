@@ -104,6 +104,7 @@ fn compacted(histogram: &FloatHistogram) -> FloatHistogram {
 
 pub(super) fn sample_text(sample: &Sample) -> String {
     match &sample.value {
+        Value::Float(value) if proto::is_stale(*value) => format!("{} stale", sample.labels),
         Value::Float(value) => format!("{} {}", sample.labels, query::go_float(*value)),
         Value::Histogram(histogram) => {
             let text = crate::template::histogram_text(histogram);

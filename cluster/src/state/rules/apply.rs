@@ -112,7 +112,8 @@ impl ClusterState {
         match self.rules.get(key) {
             Some(old) if old.from_file => Err("the group is of a file (--rule-file)".to_owned()),
             None if self.rules.of(&key.tenant).count() as u64 >= groups_max => Err(format!(
-                "the tenant may have {groups_max} groups (ruler_max_rule_groups_per_tenant)"
+                "the tenant may have {groups_max} groups, those of --rule-file included \
+                 (ruler_max_rule_groups_per_tenant)"
             )),
             _ => self.rules.set(key, group),
         }

@@ -1,6 +1,45 @@
 //! The outcomes of unit tests as JUnit XML, with the names that promtool gives.
 
-use std::fmt::Write;
+use std::fmt::{Display, Write};
+use std::fs::File;
+use std::io::{Read, Write as _};
+use std::path::Path;
+
+use crate::cli::CliError;
+
+/// So much of an old file tells whether it is XML.
+const START_BYTES: u64 = 64;
+
+/// The file of `--junit`.
+pub(super) struct Report<'a> {
+    path: &'a Path,
+    file: File,
+}
+
+impl Report<'_> {
+    /// Replaces only XML: `--junit tests/*.yml`, with the report forgotten, names a test.
+    pub(super) fn create(path: &Path) -> Result<Report<'_>, CliError> {
+        if path.is_file() {
+            let mut start = Vec::new();
+            let read =
+                File::open(path).and_then(|old| old.take(START_BYTES).read_to_end(&mut start));
+            read.map_err(|error| unwritten(path, error))?;
+            if start.trim_ascii_start().first().is_some_and(|first| *first != b'<') {
+                return Err(unwritten(path, "it is there and is no XML; name another file"));
+            }
+        }
+        let file = File::create(path).map_err(|error| unwritten(path, error))?;
+        Ok(Report { path, file })
+    }
+
+    pub(super) fn write(mut self, suites: &[Suite]) -> Result<(), CliError> {
+        self.file.write_all(xml_of(suites).as_bytes()).map_err(|error| unwritten(self.path, error))
+    }
+}
+
+fn unwritten(path: &Path, why: impl Display) -> CliError {
+    CliError::Failed(format!("--junit: {} cannot be written: {why}", path.display()))
+}
 
 /// A test file.
 pub(super) struct Suite {
@@ -18,7 +57,7 @@ pub(super) struct Case {
     pub failures: Vec<String>,
 }
 
-pub(super) fn xml_of(suites: &[Suite]) -> String {
+fn xml_of(suites: &[Suite]) -> String {
     let mut xml = "<testsuites>\n".to_owned();
     for Suite { name, cases } in suites {
         let (tests, failures, errors, body) = match cases {

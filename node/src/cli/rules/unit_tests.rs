@@ -7,7 +7,7 @@ use proto::matcher::Replacement;
 use rules::UnknownKeys;
 use rules::unit_tests::{RunOptions, Test, TestFile};
 
-use super::junit::{self, Case, Suite};
+use super::junit::{Case, Report, Suite};
 use super::{DELAYED_NAME_REMOVAL, features, groups_of, report, text_of};
 use crate::cli::{CliError, print};
 use crate::config::{matching_in, rfc3339_ms};
@@ -28,7 +28,7 @@ pub(super) fn command() -> Command {
                 .long("junit")
                 .value_name("FILE")
                 .value_parser(value_parser!(PathBuf))
-                .help("Also write the outcomes to this file, as JUnit XML"),
+                .help("Also write the outcomes to this file, as JUnit XML; it replaces only XML"),
         )
         .arg(switch("debug").help("Print each sample of the input and of the rules"))
         .arg(switch("diff").help("For promtool's scripts: failures always show both sides"))
@@ -52,6 +52,8 @@ pub(super) fn run(
         delayed_name_removal: features(arguments).any(|name| name == DELAYED_NAME_REMOVAL),
         debug: arguments.get_flag("debug").then_some(debug),
     };
+    let junit = arguments.get_one::<PathBuf>("junit").map(|path| Report::create(path));
+    let junit = junit.transpose()?;
     let mut has_failed = false;
     let mut suites = Vec::new();
     for path in files {
@@ -62,11 +64,7 @@ pub(super) fn run(
         report(outcome)?;
         suites.push(Suite { name: path.display().to_string(), cases });
     }
-    if let Some(path) = arguments.get_one::<PathBuf>("junit") {
-        std::fs::write(path, junit::xml_of(&suites)).map_err(|error| {
-            CliError::Usage(format!("--junit: {} cannot be written: {error}", path.display()))
-        })?;
-    }
+    junit.map(|junit| junit.write(&suites)).transpose()?;
     Ok(has_failed.into())
 }
 

@@ -81,7 +81,33 @@ tests:
     }
     assert!(rules("test", &[path("t.yml")]).1.contains("test 1: "), "it needs the feature");
     let (status, text) = rules("test", &[format!("--junit={}", path("no/x")), path("t.yml")]);
-    assert!(status != Some(0) && text.contains("--junit: "), "{text}");
+    assert!(status == Some(1) && text.contains("--junit: ") && !text.contains("Testing"), "{text}");
+}
+
+#[test]
+fn a_report_replaces_an_old_report_but_no_test() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = |name: &str| folder.path().join(name).display().to_string();
+    let test = "tests: [{input_series: [{series: a, values: 1 stale}], \
+                promql_expr_test: [{expr: a, eval_time: 1m}]}]";
+    replace(Path::new(&path("a.yml")), test);
+    replace(Path::new(&path("b.yml")), test);
+    let (status, text) = rules("test", &["--junit", &path("a.yml"), &path("b.yml")]);
+    assert!(status == Some(1) && text.contains("a.yml cannot be written"), "{text}");
+    assert_eq!(std::fs::read_to_string(path("a.yml")).unwrap(), test);
+    for _ in 0..2 {
+        let (status, text) = rules("test", &["--debug", "--junit", &path("r.xml"), &path("a.yml")]);
+        assert!(status == Some(0) && text.contains(" stale @[60000]"), "{text}");
+    }
+}
+
+#[test]
+fn a_check_fails_for_a_group_that_a_node_refuses() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("rules.yml");
+    replace(&file, "groups: [{name: g, interval: 1500ms, rules: [{record: r, expr: up}]}]");
+    let (status, text) = rules("check", &[&file]);
+    assert!(status == Some(1) && text.contains(r#"group "g": interval must be"#), "{text}");
 }
 
 #[test]
