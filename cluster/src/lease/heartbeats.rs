@@ -56,7 +56,7 @@ pub struct Round<'a> {
     pub applied: u64,
     /// The version of the agreed state. Nodes that cannot apply it get no lease.
     pub version: u32,
-    /// Nodes that get no lease any more, because they are about to be removed.
+    /// Nodes that get no lease any more, because they are removed, or about to be.
     pub withheld: &'a BTreeSet<NodeId>,
 }
 

@@ -61,6 +61,8 @@ async fn lead_term(membership: &Arc<Membership>, term: u64) {
         let nodes = members(membership);
         let state = membership.raft.state();
         let mut withheld = membership.withheld(&state, &membership.progress());
+        // A removed node stays in the Raft group for a moment. Barriers would wait for its lease.
+        withheld.extend(nodes.iter().filter(|id| !state.members.contains_key(id)));
         // A voter hands over its vote first. The leader needs its lease for that.
         withheld.retain(|id| !voters.all().contains(id));
         let now = Instant::now();

@@ -136,3 +136,36 @@ async fn a_leader_that_is_drained_hands_over_and_is_removed() {
         node.kill().await;
     }
 }
+
+/// Else every barrier would wait for that lease, once the node is switched off.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_drained_node_gets_no_lease_after_its_removal() {
+    let mut places = three();
+    let nodes = start_all(&mut places).await;
+    until_ready(&nodes).await;
+    let seeds: Vec<String> = nodes.iter().map(|n| n.address.clone()).collect();
+    // A heartbeat must fall between the removal and the end of its place in the Raft group.
+    for number in 3..9 {
+        let mut place = Place::new(&format!("n{number}"), "default", number, &Cut::default());
+        let node = place.start(listen().await, &seeds, 0).await;
+        let id = node.cluster.node_id();
+        let state = || nodes[0].cluster.state().members.get(&id).map(|member| member.state);
+        // A node that is drained before it has seen itself take part joins again.
+        until("it takes part", || {
+            let seen = node.cluster.state().members.get(&id).map(|member| member.state);
+            [seen, state()] == [Some(MemberState::Active); 2] && node.cluster.lease().valid()
+        })
+        .await;
+        let left = nodes[0].cluster.change_member(id, MemberState::Active, MemberState::Leaving);
+        assert_eq!(left.await.unwrap(), Answer::Done);
+        until("it is removed", || state().is_none()).await;
+        for _ in 0..25 {
+            assert!(!node.cluster.lease().valid(), "n{number} has a lease as {:?}", state());
+            tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+        }
+        node.kill().await;
+    }
+    for node in nodes {
+        node.kill().await;
+    }
+}
