@@ -1,9 +1,10 @@
-//! Replaces the operating system's random numbers and wall clock in this process. Dependencies use
-//! them directly (keys of hashers, the `Date` header), and not through `node::env::Env`. The
-//! product never links this; `tests/tests/black_box/restart.rs` checks that.
+//! Replaces the operating system's random numbers and clocks in this process. Dependencies use them
+//! directly (keys of hashers, the `Date` header, timers of HTTP), and not through `node::env::Env`.
+//! The product never links this; `tests/tests/black_box/restart.rs` checks that.
 
 #![allow(unsafe_code, reason = "these two symbols replace libc's")]
 
+use std::cell::Cell;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
@@ -12,9 +13,19 @@ use crate::world::clock::EPOCH_MS;
 static STATE: AtomicU64 = AtomicU64::new(0x5eed);
 static NOW_MS: AtomicI64 = AtomicI64::new(EPOCH_MS);
 
-/// Restarts the sequence of random numbers.
+thread_local! {
+    /// Where the monotonic clock stands for the thread of a run.
+    static STOPPED_AT: Cell<Option<libc::timespec>> = const { Cell::new(None) };
+}
+
+/// Restarts the sequence of random numbers, and stops this thread's monotonic clock. Else the speed
+/// of the machine would decide the order of tasks. Tokio's clock goes on in simulated time.
 pub fn seed(seed: u64) {
     STATE.store(seed, Ordering::Relaxed);
+    let mut now = libc::timespec { tv_sec: 0, tv_nsec: 0 };
+    // SAFETY: the pointer is valid for the write.
+    unsafe { system_clock()(libc::CLOCK_MONOTONIC, &raw mut now) };
+    STOPPED_AT.set(Some(now));
 }
 
 /// Sets the wall clock, in milliseconds since 1970.
@@ -71,7 +82,7 @@ fn system_clock() -> ClockGettime {
     })
 }
 
-/// Reads the simulated wall clock; all other clocks are the system's.
+/// Reads the simulated wall clock, or the stopped monotonic one; all others are the system's.
 ///
 /// # Safety
 /// `time` is writable.
@@ -80,6 +91,11 @@ unsafe extern "C" fn clock_gettime(
     clock: libc::clockid_t,
     time: *mut libc::timespec,
 ) -> libc::c_int {
+    if let Some(stopped_at) = STOPPED_AT.get().filter(|_| clock == libc::CLOCK_MONOTONIC) {
+        // SAFETY: by the contract of clock_gettime(2) `time` is the caller's to be written.
+        unsafe { time.write(stopped_at) };
+        return 0;
+    }
     if clock != libc::CLOCK_REALTIME {
         // SAFETY: passes the caller's arguments on to libc's function of this name.
         return unsafe { system_clock()(clock, time) };
@@ -91,4 +107,16 @@ unsafe extern "C" fn clock_gettime(
         (*time).tv_nsec = now_ms % 1000 * 1_000_000;
     }
     0
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    #[allow(clippy::disallowed_methods, reason = "it reads the clock as dependencies do")]
+    fn no_real_time_passes_for_a_run() {
+        super::seed(1);
+        let began = std::time::Instant::now();
+        std::thread::sleep(std::time::Duration::from_millis(2));
+        assert_eq!(std::time::Instant::now(), began);
+    }
 }
