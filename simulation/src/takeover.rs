@@ -1,6 +1,6 @@
 //! Replaces the operating system's random numbers and clocks in this process. Dependencies use them
-//! directly (keys of hashers, the `Date` header, timers of HTTP), and not through `node::env::Env`.
-//! The product never links this; `tests/tests/black_box/restart.rs` checks that.
+//! directly (keys of hashers, the `Date` header), and not through `node::env::Env`. The product
+//! never links this; `tests/tests/black_box/restart.rs` checks that.
 
 #![allow(unsafe_code, reason = "these two symbols replace libc's")]
 

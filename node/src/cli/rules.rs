@@ -132,7 +132,7 @@ fn check(files: &[&PathBuf], arguments: &ArgMatches, unknown: UnknownKeys) -> Re
     Ok(if has_errors { 1 } else { u8::from(is_fatal && has_lints) * LINT_FAILED })
 }
 
-/// promtool takes groups that are too large for a node, or too fast. A check that passes them
+/// promtool takes sizes and intervals of groups that a node refuses. A check that passes them
 /// would let a pipeline roll out files that never take effect.
 fn fit_for_nodes(groups: Vec<FileGroup>) -> Result<Vec<FileGroup>, Vec<String>> {
     let refusals = groups.iter().filter_map(|FileGroup { group, .. }| {

@@ -18,6 +18,7 @@ use super::watching::SeenBlocks;
 use crate::random::Random;
 use crate::violation::Violation;
 use crate::workload::histogram::value_of;
+use crate::world::clock::as_ms;
 use crate::world::store::Store;
 
 /// Pause between two merges, milliseconds.
@@ -47,8 +48,7 @@ impl Compactor {
     pub fn new(seed: u64, config: &NodeConfig) -> Compactor {
         let mut random = Random::new(seed ^ 0x636f_6d70);
         let is_there = random.percent(50);
-        let kept_ms = i64::try_from(kept_min(config).as_millis()).unwrap_or(i64::MAX);
-        let delete_after_ms = kept_ms.max(DELETE_AFTER_MS_MIN);
+        let delete_after_ms = as_ms(kept_min(config)).max(DELETE_AFTER_MS_MIN);
         Compactor { random, is_there, next_ms: 0, delete_after_ms, merged: Vec::new() }
     }
 
