@@ -202,7 +202,7 @@ spec:
               granary/hashring: "default"
       containers:
         - name: granary
-          image: "granary:0.1.0"
+          image: "granary:0.4.0"
           imagePullPolicy: IfNotPresent
           args: ["node"]
           env:
