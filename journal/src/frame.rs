@@ -1,4 +1,4 @@
-//! The frame: one staged payload with its header. Layout: docs/formats/journal.md.
+//! The frame: one staged payload with its header. Layout: docs/dev/formats/journal.md.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! The segment file: name, header and salt. Layout: docs/formats/journal.md.
+//! The segment file: name, header and salt. Layout: docs/dev/formats/journal.md.
 
 use std::io;
 use std::path::{Path, PathBuf};

@@ -4,8 +4,8 @@
 //! still missing after that. So this node must report its answers as incomplete until the bucket
 //! has what all other replicas have, or until it no longer keeps data of that time.
 //!
-//! The file `head/damage` is a file of slots ([`journal::files::slots`]); docs/formats/slots.md has
-//! the layout of a slot.
+//! The file `head/damage` is a file of slots ([`journal::files::slots`]); docs/dev/formats/slots.md
+//! has the layout of a slot.
 
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};

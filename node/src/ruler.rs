@@ -1,6 +1,6 @@
 //! Evaluates the rule groups that the cluster gives this node, and sends their alerts.
 //!
-//! Raft says who evaluates, samples say how far: see `docs/adr/0029-rules-in-the-cluster.md`.
+//! Raft says who evaluates, samples say how far: see `docs/dev/adr/0029-rules-in-the-cluster.md`.
 //! Everything here runs on one thread, so rules cannot take the threads of writes.
 //!
 //! `assignment` starts and ends a `runner` for each group, which asks its `source` and hands its

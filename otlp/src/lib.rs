@@ -1,8 +1,8 @@
 //! OTLP, the protocol of OpenTelemetry: [`decode`] turns an export request into the series that
 //! Prometheus 3.14 makes of it, and hands them to a [`Sink`]. This crate does no I/O.
 //!
-//! The reader borrows from the body and builds no tree of messages (docs/adr/0024). JSON is first
-//! rewritten to protobuf, so both encodings have one reader. Buffers for one point have fixed
+//! The reader borrows from the body and builds no tree of messages (docs/dev/adr/0024). JSON is
+//! first rewritten to protobuf, so both encodings have one reader. Buffers for one point have fixed
 //! limits; memory that grows with the body is charged to the sink before it is allocated.
 
 mod answer;

@@ -1,5 +1,5 @@
 //! The memory of a decode does not grow with the body. With `--nocapture` this prints the figures
-//! of docs/adr/0024, beside those of the crate `opentelemetry-proto`.
+//! of docs/dev/adr/0024, beside those of the crate `opentelemetry-proto`.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;

@@ -23,7 +23,7 @@ pub struct Exemplar {
 }
 
 impl Exemplar {
-    /// Appends its bytes: `docs/formats/record.md`.
+    /// Appends its bytes: `docs/dev/formats/record.md`.
     pub fn encode(&self, out: &mut Vec<u8>) {
         put_varint(out, self.timestamp_ms);
         out.extend_from_slice(&self.value.to_le_bytes());

@@ -57,7 +57,7 @@ pub struct Incarnation(pub u64);
 
 /// Identity of a series of one tenant in one cluster: xxh3-128 over the labels in canonical
 /// remote-write-1 encoding, seeded per tenant. It is a wire and disk contract with test vectors
-/// in `docs/formats/series-id.md`.
+/// in `docs/dev/formats/series-id.md`.
 ///
 /// Ids go only to other nodes and to the node's own disk: no HTTP answer, metric, log line or block
 /// may have one. The hash is no MAC, so known ids could reveal the cluster's seed. With the seed an

@@ -1,5 +1,5 @@
 //! The columnar record: one tenant's samples of one request, as columns. Partitions write it to the
-//! journal, and nodes send it to their peers. Byte layout: `docs/formats/record.md`.
+//! journal, and nodes send it to their peers. Byte layout: `docs/dev/formats/record.md`.
 
 mod exemplars;
 mod histograms;

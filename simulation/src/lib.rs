@@ -4,7 +4,7 @@
 //! and comes to rest. The nodes run unchanged on simulated hosts with a simulated network, disk,
 //! clock and bucket, which they get through `node::env::Env`. Clients ([`workload`]) write and
 //! query over HTTP. The [`history`] records what was sent, acknowledged and read, and
-//! [`invariants`] check it. `docs/simulation.md` says what is and what is not simulated.
+//! [`invariants`] check it. `docs/dev/simulation.md` says what is and what is not simulated.
 //!
 //! An *engine run* has only the storage engine of one node, and a *bucket run* only the jobs in
 //! the bucket. Both are much faster.

@@ -1,7 +1,7 @@
 //! Prometheus blocks. Every read verifies the checksums.
 //!
 //! A block is a directory `<ulid>/` with `meta.json`, `index` (version 2) and `chunks/000001...`;
-//! see `docs/formats/block.md`. [`BlockWriter`] writes a block, [`Block`] reads one, and
+//! see `docs/dev/formats/block.md`. [`BlockWriter`] writes a block, [`Block`] reads one, and
 //! [`LocalBlocks`] manages those of a data directory. [`crate::bucket`] reads blocks in the bucket
 //! by the same [`reader::BlockReader`].
 

@@ -2,7 +2,7 @@
 //!
 //! The sources of an imported block follow from its own sources, or its samples, and from its
 //! external labels. So the bucket itself shows what is done, also after merges, and an import with
-//! other labels shares nothing with it. See docs/adr/0026.
+//! other labels shares nothing with it. See docs/dev/adr/0026.
 
 mod directory;
 mod local;

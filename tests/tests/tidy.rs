@@ -307,8 +307,8 @@ fn nothing_names_the_machine_it_was_written_on_or_a_registry() {
 #[test]
 fn decisions_are_numbered_without_gaps() {
     let mut titles = BTreeMap::new();
-    for source in files(&[".md"]).into_iter().filter(|s| s.path.starts_with("docs/adr/")) {
-        let name = source.path.trim_start_matches("docs/adr/").to_owned();
+    for source in files(&[".md"]).into_iter().filter(|s| s.path.starts_with("docs/dev/adr/")) {
+        let name = source.path.trim_start_matches("docs/dev/adr/").to_owned();
         let number: u32 = name.split('-').next().and_then(|n| n.parse().ok()).unwrap_or(0);
         assert_eq!(name.find('-'), Some(4), "{name} is not NNNN-title.md");
         assert!(source.text.starts_with("# "), "{name} has no title");
@@ -327,10 +327,10 @@ fn the_documents_that_the_code_points_to_are_there() {
         "LICENSE",
         "docs/flags.md",
         "docs/glossary.md",
-        "docs/formats/block.md",
-        "docs/formats/journal.md",
-        "docs/formats/record.md",
-        "docs/formats/series-id.md",
+        "docs/dev/formats/block.md",
+        "docs/dev/formats/journal.md",
+        "docs/dev/formats/record.md",
+        "docs/dev/formats/series-id.md",
     ] {
         let text = std::fs::read_to_string(repository().join(path)).unwrap_or_default();
         assert!(text.len() > 100, "{path} is missing or empty");

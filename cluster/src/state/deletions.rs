@@ -1,4 +1,4 @@
-//! Deletions of tenants; see docs/adr/0020.
+//! Deletions of tenants; see docs/dev/adr/0020.
 //!
 //! Each has a number. A node *clears* its head and disk of all deletions up to a number, and
 //! says so. Until then whatever it has of those tenants is old: it stores nothing of them, and

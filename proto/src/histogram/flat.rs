@@ -208,7 +208,7 @@ impl FlatHistogram {
         }
     }
 
-    /// Appends its body: `docs/formats/record.md`.
+    /// Appends its body: `docs/dev/formats/record.md`.
     pub fn encode(&self, out: &mut Vec<u8>) {
         let is_whole = self.is_whole();
         let hint = match self.counter_reset_hint {

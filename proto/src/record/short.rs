@@ -1,5 +1,5 @@
 //! The short form of a record of samples. It names each series by 32 bits and has no labels, so
-//! only the head that wrote it can read it. Byte layout: `docs/formats/head-frames.md`.
+//! only the head that wrote it can read it. Byte layout: `docs/dev/formats/head-frames.md`.
 
 use super::{RecordError, SampleBatch, put_head, take_count, take_head};
 #[cfg(doc)]

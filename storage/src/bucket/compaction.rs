@@ -2,7 +2,7 @@
 //!
 //! [`plan`] is a pure function of a list. [`run`] trusts no list: it marks or deletes a block only
 //! after it has read back the blocks that make up for it. So any node may run any job at any time,
-//! also twice, and no lock is needed. See docs/adr/0019.
+//! also twice, and no lock is needed. See docs/dev/adr/0019.
 
 mod family;
 mod plan;

@@ -1,5 +1,5 @@
 //! The head's frames in the journal: a byte for the kind, then the body. Layout, byte by byte:
-//! docs/formats/head-frames.md. A malformed frame is an error, never a panic.
+//! docs/dev/formats/head-frames.md. A malformed frame is an error, never a panic.
 
 use bytes::Bytes;
 use proto::varint::{put_uvarint, put_varint, take_bytes, take_uvarint, take_varint};

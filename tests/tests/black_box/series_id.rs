@@ -37,7 +37,7 @@ fn line(vector: &Vector) -> String {
 
 #[test]
 fn the_documents_test_vectors_hold() {
-    let path = repository().join("docs/formats/series-id.md");
+    let path = repository().join("docs/dev/formats/series-id.md");
     let document = std::fs::read_to_string(path).expect("the document is there");
     let want: Vec<String> = VECTORS.iter().map(line).collect();
     let have: Vec<&str> = document.lines().filter(|line| line.starts_with("| `")).collect();
