@@ -1,7 +1,8 @@
 # Three nodes of granary, for Kubernetes 1.30 and later: docs/how-to/run-on-kubernetes.md.
 # Written by deploy/helm/generate from the chart; change a copy of it, or the chart.
 ---
-# Users log in. This keeps everybody else away from the ports in the first place.
+# Clients must also log in; this policy keeps all others away from the ports.
+# The ports are numbers because OVN-Kubernetes, the default on OpenShift, does not support names.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -24,19 +25,19 @@ spec:
             matchExpressions:
               - {key: app.kubernetes.io/name, operator: In, values: [granary, granary-query]}
       ports:
-        - {port: grpc}
+        - {port: 10901}
     - from:
         - namespaceSelector:
             matchLabels:
               granary/write: "true"
       ports:
-        - {port: remote-write}
+        - {port: 19291}
     - from:
         - namespaceSelector:
             matchLabels:
               granary/query: "true"
       ports:
-        - {port: http}
+        - {port: 10902}
 ---
 # One budget for all pods: the Raft voters are spread over the hashrings.
 apiVersion: policy/v1
@@ -124,7 +125,8 @@ spec:
     app.kubernetes.io/name: granary
     app.kubernetes.io/instance: "granary"
   ports:
-    - {name: grpc, port: 10901, targetPort: grpc}
+    # Nodes use TLS. Without appProtocol, Istio assumes plain HTTP/2 because of the port's name.
+    - {name: grpc, port: 10901, targetPort: grpc, appProtocol: tcp}
 ---
 # Prometheus and Grafana use this one: ready nodes only.
 apiVersion: v1
@@ -154,7 +156,7 @@ metadata:
 spec:
   serviceName: granary-headless
   replicas: 3
-  # No node gets ready alone, so none may wait for the one before.
+  # A node cannot become ready on its own, so the pods must start together.
   podManagementPolicy: Parallel
   persistentVolumeClaimRetentionPolicy: {whenDeleted: Retain, whenScaled: Retain}
   selector:
@@ -208,19 +210,20 @@ spec:
           env:
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
-            # Pods have this label from Kubernetes 1.35 on. Before, all nodes are in one zone.
+            # Kubernetes sets this label from 1.35 on. Without it, all nodes are in one zone.
             - name: GRANARY_NODE_ZONE
               valueFrom:
                 fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}
             - {name: GRANARY_HASHRING, value: "default"}
             - {name: GRANARY_RECEIVE_REPLICATION_FACTOR, value: "2"}
             - {name: GRANARY_TSDB_PATH, value: /var/lib/granary}
+            # An address without a host accepts both IPv4 and IPv6.
             - {name: GRANARY_GRPC_ADDRESS, value: ":10901"}
             - {name: GRANARY_HTTP_ADDRESS, value: ":10902"}
             - {name: GRANARY_REMOTE_WRITE_ADDRESS, value: ":19291"}
             - name: GRANARY_CLUSTER_ADVERTISE_ADDRESS
               value: $(POD_NAME).granary-headless:10901
-            # The nodes that found the cluster. They stay the same when you scale.
+            # The nodes that bootstrap the cluster. The list stays the same when you scale.
             - name: GRANARY_CLUSTER_SEEDS
               value: "granary-0.granary-headless:10901,\
                 granary-1.granary-headless:10901,\
@@ -257,7 +260,7 @@ spec:
             timeoutSeconds: 5
             failureThreshold: 6
           lifecycle:
-            # Drains the node if the pod is scaled away. Else it waits for the last writes, which
+            # Drains the node on a scale-down. Otherwise it waits for the last writes, which
             # still arrive for a moment after the pod has left the Service.
             preStop:
               exec:
@@ -282,7 +285,9 @@ spec:
         - name: config
           configMap: {name: granary-config}
   volumeClaimTemplates:
-    - metadata: {name: data}
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata: {name: data}
       spec:
         accessModes: [ReadWriteOnce]
         resources: {requests: {storage: 50Gi}}

@@ -1,8 +1,10 @@
 """Checks that change the example's release, most of them under load."""
 
+import contextlib
 import json
 import re
 import urllib.error
+from collections.abc import Generator
 
 from load import under_load
 from plane.api import Object, path
@@ -186,6 +188,38 @@ def refusals(release: Release) -> None:
         assert remedy in error, f"{change}: {error}"
 
 
+@contextlib.contextmanager
+def unready(release: Release, pod: str) -> Generator[None, None, None]:
+    """The kubelet reports only changes of a probe, so this status stays."""
+    target = f"{path('pods', release.namespace, pod)}/status"
+
+    def report(status: str) -> None:
+        conditions = [{"type": "Ready", "status": status}]
+        release.api.call("PATCH", target, {"status": {"conditions": conditions}})
+
+    report("False")
+    try:
+        yield
+    finally:
+        report("True")
+
+
+def one_pod_down(release: Release) -> None:
+    image = {"image": {"tag": "other"}}
+    with unready(release, "granary-0"):
+        for change in image, {"hashrings": {"hashring-0": image}}:
+            error = release.refusal(change)
+            assert "These pods are not ready: granary-0." in error, f"{change}: {error}"
+        release.dry_run({**image, "verifyPodsReady": False})
+        # None of these changes stops a pod.
+        hashrings = {"default": {"replicas": 4}, "new": {"replicas": 3}}
+        release.dry_run({"tenants": ["cluster", "a", "b", "c"], "hashrings": hashrings})
+    # A wrong image stops a rollout at this pod, and Kubernetes replaces it first.
+    with unready(release, "granary-2"):
+        release.dry_run(image)
+    release.settle()
+
+
 def follow_remedy(release: Release, change: Object) -> None:
     """Runs the commands in the error of an upgrade."""
     commands = re.findall(r"^  (kubectl .*)", release.refusal(change), re.MULTILINE)
@@ -265,6 +299,12 @@ def add_ons(release: Release) -> None:
         with under_load(release):
             release.upgrade(replicas(number))
     release.check_members()
-    writes = ["/api/v1/receive", "/v1/metrics"]
     [rule] = json.loads(release.kubectl("get ingress/granary -o json"))["spec"]["rules"]
-    assert [entry["path"] for entry in rule["http"]["paths"]] == [*writes, release.prefix]
+    *writes, queries = [entry["path"] for entry in rule["http"]["paths"]]
+    assert queries == release.prefix, queries
+    # The write port knows each of these paths: an empty body is wrong, but not "not found".
+    token = release.credentials()["tenant-a-token"]
+    post = f"curl -so /dev/null -w '%{{http_code}}' -H 'Authorization: Bearer {token}' -d ''"
+    for write in writes:
+        status = shell(f"{post} http://{release.address()}:19291{write}")
+        assert status in ("400", "415"), f"{write}: {status}"

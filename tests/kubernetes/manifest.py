@@ -54,8 +54,9 @@ def add_bucket(release: Release) -> None:
     config = {"bucket": "granary", "endpoint": "minio.granary:9000", "insecure": True}
     config |= {"access_key": "granary", "secret_key": password}
     shell(
-        "kubectl create secret generic -n plain granary-bucket --from-file=bucket.yml=/dev/stdin",
-        json.dumps({"type": "S3", "config": config, "prefix": "plain"}),
+        f"kubectl create secret generic -n {release.namespace} granary-bucket"
+        " --from-file=bucket.yml=/dev/stdin",
+        json.dumps({"type": "S3", "config": config, "prefix": release.namespace}),
     )
 
 

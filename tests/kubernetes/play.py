@@ -13,6 +13,7 @@ from typing import NamedTuple
 import changes
 import example
 import manifest
+import released
 from plane import control, dns, network, prometheus_operator
 from plane.kubelet import Kubelet
 from plane.system import FOLDER, LOGS, background, crashes, shell
@@ -34,6 +35,7 @@ CHECKS = [
     Check("the example installs, and prints its three tenants", example.install),
     Check("pods reach only the ports and the objects that they need", example.policies),
     Check("upgrades that cannot work fail with their remedy", changes.refusals),
+    Check("an upgrade stops no pod while another one is down", changes.one_pod_down),
     Check("tenants write through an nginx each", example.nginx, is_long=True),
     Check("the values move a tenant, and restart no pod", changes.move_tenant),
     Check("an upgrade replaces all pods", changes.upgrade),
@@ -56,6 +58,7 @@ CHECKS = [
     Check("a prefix, an Ingress, Grafana's objects and the notes", changes.add_ons, is_long=True),
     Check("the plain manifest updates that of the last release", manifest.update, is_long=True),
     Check("pods join by dns+, dnssrv+ and dnssrvnoa+", changes.discovery),
+    Check("a release of the last chart upgrades unchanged", released.upgrade, is_long=True),
 ]
 
 

@@ -46,6 +46,10 @@ class Release:
         assert done.returncode != 0, f"helm takes {change}"
         return done.stderr
 
+    def dry_run(self, change: Object) -> None:
+        """An upgrade that must pass the chart's checks. It changes nothing."""
+        shell(self.helm("--dry-run=server"), json.dumps(merged(self.values, change)))
+
     def settle(self) -> None:
         wait("all pods are new and ready", self.is_settled, 0.5, ROLLOUT_SECONDS_MAX)
 

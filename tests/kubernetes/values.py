@@ -4,7 +4,10 @@ import base64
 import concurrent.futures
 import fnmatch
 import json
+import pathlib
+import shutil
 import subprocess
+import tempfile
 import unittest
 
 import yaml
@@ -14,6 +17,7 @@ from plane.system import REPOSITORY
 CHART = REPOSITORY / "deploy/helm/granary"
 BASE = "bucket.existingSecret=bucket,credentials.offline=true"
 NONE = "bucket.existingSecret=,bucket.none=true"
+SPREAD = "topologySpreadConstraints"
 
 # Values for `--set` beyond BASE, and a part of the error.
 WRONG = {
@@ -29,7 +33,7 @@ WRONG = {
     "replicaCount=3": "Use hashrings.default.replicas",
     "objstoreConfig=type: S3": "Use bucket.config",
     "bucket.existingSecret=,bucket.config=type: S3": "Write it as a map",
-    "image=granary:0.1.0": "Set image.repository and image.tag",
+    "image=granary:0.4.0": "Set image.repository and image.tag",
     "hashrings.hard.image=granary": "Set image.repository and image.tag",
     "image.tag=sha256:abcd": "Put a tag before it",
     "extraArgs={--log.level debug}": "Join the flag and its value",
@@ -85,6 +89,9 @@ WRONG = {
     "web.routePrefix=granary": "Write a path",
     "image.repository=registry:5000/granary:1": "Move the part after the colon to image.tag",
     "extraArgs={--hashring=x}": "use the value hashrings",
+    "minDomains=-1": "want 0",
+    "query.minDomains=2": "must be one of 'replicas'",
+    "zones.minDomains=3": "Set zones.required=true",
     "podLabels.granary/hashring=x": "Remove it",
     "rules.groups[0].name=a": "must be one of 'tenants'",
     "rules.tenants.team-*.a=groups: []": "rules take no globs",
@@ -131,12 +138,13 @@ RULE_FILE = {
 RULE_TENANTS = ["a", "a.b", "a_b", "a:b", "(it's)@+~!", "007", "x" * 149 + "."]
 
 
-def template(settings, values=""):
+def template(settings, values="", chart=CHART, flags=()):
     command = [
         "helm",
         "template",
         "metrics",
-        CHART,
+        chart,
+        *flags,
         f"--set={BASE}",
         f"--set={settings}",
         "-f",
@@ -145,15 +153,26 @@ def template(settings, values=""):
     return subprocess.run(command, input=values, capture_output=True, text=True, check=False)
 
 
-def render(values):
+def render(values, chart=CHART):
     """The objects by kind and by the end of their name."""
-    done = template("verifySecrets=true", values)
+    flags = ["--api-versions=monitoring.coreos.com/v1/PrometheusRule"]
+    done = template("verifySecrets=true", values, chart, flags)
     assert done.returncode == 0, done.stderr
     items = filter(None, yaml.safe_load_all(done.stdout))
     return {
         (item["kind"], item["metadata"]["name"].removeprefix("metrics-granary")): item
         for item in items
     }
+
+
+def notes_of(values: str) -> str:
+    """`helm template` prints no notes, so a copy of the chart puts them into an object."""
+    with tempfile.TemporaryDirectory() as folder:
+        chart = shutil.copytree(CHART, pathlib.Path(folder) / "granary")
+        text = '{{ include "granary/templates/NOTES.txt" . | toJson }}'
+        item = f"kind: Notes\nmetadata: {{name: notes}}\ntext: {text}"
+        (chart / "templates/notes.yaml").write_text(item)
+        return render(values, chart)["Notes", "notes"]["text"]
 
 
 def pod_of(objects, suffix=""):
@@ -243,6 +262,100 @@ class Right(unittest.TestCase):
             self.assertEqual(list(config["data"].values()), [file.read_text()])
             self.assertEqual(config["metadata"]["labels"]["grafana_dashboard"], "1")
             self.assertEqual(config["metadata"]["namespace"], "grafana")
+
+
+class Platforms(unittest.TestCase):
+    def test_the_network_policy_has_port_numbers_for_openshift(self) -> None:
+        rules = render("")["NetworkPolicy", ""]["spec"]["ingress"]
+        ports = [entry["port"] for rule in rules for entry in rule["ports"]]
+        self.assertEqual(ports, [10901, 19291, 10902])
+
+    def test_nulls_leave_the_user_to_openshift(self) -> None:
+        objects = render("""
+            podSecurityContext: {runAsUser: null, runAsGroup: null, fsGroup: null}
+            query: {replicas: 1}
+        """)
+        for suffix in "", "-query":
+            keys = list(pod_of(objects, suffix)["securityContext"])
+            self.assertEqual(keys, ["fsGroupChangePolicy", "runAsNonRoot", "seccompProfile"])
+
+    def test_istio_passes_the_traffic_between_nodes_through(self) -> None:
+        objects = render("query: {replicas: 1}")
+        for suffix in "-headless", "-query-headless":
+            [port] = objects["Service", suffix]["spec"]["ports"]
+            self.assertEqual((port["name"], port.get("appProtocol")), ("grpc", "tcp"))
+
+    def test_claims_have_the_keys_that_argo_cd_compares(self) -> None:
+        [claim] = render("")["StatefulSet", ""]["spec"]["volumeClaimTemplates"]
+        self.assertEqual(claim.get("apiVersion"), "v1")
+        self.assertEqual(claim.get("kind"), "PersistentVolumeClaim")
+
+    def test_the_ingress_routes_every_write_path(self) -> None:
+        ingress = render("ingress: {enabled: true, host: granary.example.org}")["Ingress", ""]
+        [rule] = ingress["spec"]["rules"]
+        found = {
+            entry["path"]: entry["backend"]["service"]["port"]["name"]
+            for entry in rule["http"]["paths"]
+        }
+        writes = ["/api/v1/receive", "/api/v1/write", "/api/v1/push", "/v1/metrics"]
+        writes += ["/otlp/v1/metrics", "/api/v1/otlp", "/api/v1/otlp/v1/metrics"]
+        self.assertEqual(found, {**dict.fromkeys(writes, "remote-write"), "/": "http"})
+
+
+class Spread(unittest.TestCase):
+    def domains(self, values: str) -> dict[str, list[int | None]]:
+        """minDomains for machines and for zones, by StatefulSet."""
+        objects = render(values)
+        return {
+            name: [one.get("minDomains") for one in pod_of(objects, name)[SPREAD]]
+            for kind, name in objects
+            if kind == "StatefulSet"
+        }
+
+    def test_by_default_one_machine_is_enough_and_the_notes_warn(self) -> None:
+        self.assertEqual(self.domains("zones: {required: true}"), {"": [None, None]})
+        notes = notes_of("zones: {required: true}")
+        self.assertIn("Set minDomains=3", notes)
+        self.assertIn("Set zones.minDomains", notes)
+
+    def test_min_domains_applies_to_the_pods_that_store_samples(self) -> None:
+        values = """
+            minDomains: 3
+            zones: {required: true, minDomains: 2}
+            hashrings: {large: {minDomains: 5}, small: {minDomains: 0}}
+            query: {replicas: 2}
+        """
+        expected = {"": [3, 2], "-large": [5, 2], "-small": [None, 2], "-query": [None, None]}
+        self.assertEqual(self.domains(values), expected)
+        self.assertIn("(hashrings: small)", notes_of(values))
+        self.assertNotIn("minDomains", notes_of("minDomains: 3"))
+
+
+class Monitoring(unittest.TestCase):
+    def test_dashboards_open_with_the_default_or_the_given_data_source(self) -> None:
+        for given, expected in ("", "default"), (", dataSourceUid: monitor", "monitor"):
+            objects = render(f"grafana: {{dashboards: {{enabled: true{given}}}}}")
+            for name in "bucket", "cluster", "tenants":
+                [text] = objects["ConfigMap", f"-dashboard-{name}"]["data"].values()
+                variable = json.loads(text)["templating"]["list"][0]
+                self.assertEqual(variable.get("current"), {"text": expected, "value": expected})
+
+    def test_alerts_have_no_dead_link(self) -> None:
+        file = "docs/runbooks.md"
+        for url, key, target in [
+            (None, "runbook", file),
+            # The default of earlier charts, as `--reuse-values` passes it on.
+            ("https://example.org/granary/runbooks", "runbook", file),
+            ("https://wiki.test/runbooks", "runbook_url", "https://wiki.test/runbooks"),
+        ]:
+            values = json.dumps(
+                {"alerts": {"enabled": True} | ({"runbookUrl": url} if url else {})}
+            )
+            groups = render(values)["PrometheusRule", ""]["spec"]["groups"]
+            self.assertNotIn("example.org", json.dumps(groups))
+            for rule in (rule for group in groups for rule in group["rules"] if "alert" in rule):
+                self.assertEqual(rule["annotations"][key], f"{target}#{rule['alert'].lower()}")
+            self.assertEqual("Set alerts.runbookUrl" in notes_of(values), key == "runbook")
 
 
 class Rules(unittest.TestCase):

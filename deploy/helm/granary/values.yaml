@@ -1,56 +1,64 @@
-# The guide is docs/how-to/run-on-kubernetes.md.
+# For a guide, see docs/how-to/run-on-kubernetes.md.
 
-# Where blocks go. Set one of `existingSecret`, `config` and `none`.
+# The object storage for blocks. Set exactly one of `existingSecret`, `config` and `none`.
+# By default, GCS keeps and bills deleted objects for 7 days, including compacted blocks and deleted
+# tenants. To avoid that, turn off soft delete for the bucket.
 bucket:
-  # A Secret that has Thanos' objstore file under `key`.
+  # The name of a Secret that holds a Thanos objstore file under `key`.
   existingSecret: ""
   key: bucket.yml
   # The content of that file, such as {type: S3, config: {bucket: metrics, endpoint: ...}}.
   config: {}
-  # No bucket: history ends after retention.local, a lost volume is not repaired, and a hashring
-  # cannot shrink.
+  # Run without a bucket. Samples are then kept only for retention.local, a lost volume is not
+  # repaired, and a hashring cannot be scaled down.
   none: false
 
-# Each tenant gets a token that writes and reads only its own samples.
+# Each tenant gets a token that can write and read only its own samples.
 tenants: []
 
-# One StatefulSet for each hashring. `default` founds the cluster, and takes the tenants that no other
-# hashring names. A hashring may override the settings under "Pods" below.
+# Each hashring is a StatefulSet. `default` bootstraps the cluster and stores the tenants that no
+# other hashring lists. A hashring can override the settings under "Pods" below.
 hashrings:
   default:
     replicas: 3
   # hashring-0:
   #   replicas: 3
-  #   # Names, or globs such as team-*. A name beats a glob; among globs the first hashring by name wins.
+  #   # Names, or globs such as team-*. A name takes precedence over a glob. If several globs match,
+  #   # the first hashring in alphabetical order wins.
   #   tenants: [a, b]
   #   replicationFactor: 3
   #   resources: {requests: {memory: 16Gi}, limits: {memory: 16Gi}}
 
-# Copies of each sample, in hashrings that do not set their own.
+# The number of copies of each sample, for hashrings that do not set their own.
 replicationFactor: 2
 
-# Nodes that only answer queries, behind the Service NAME-query. They have no volume claims, and may
-# override the other settings under "Pods".
+# Query-only nodes, behind the Service NAME-query. They have no volume claims and ignore minDomains,
+# and can override the other settings under "Pods".
 query:
   replicas: 0
 
-# Further users. The chart always makes `prometheus` and `grafana` (tokens for all tenants), `ops` (a
-# password for the page) and `admin` (for commands in the pods).
+# Additional users. The chart always creates `prometheus` and `grafana` (tokens for all tenants),
+# `ops` (a password for the web UI) and `admin` (for commands in the pods).
 users: {}
   # alice: {login: password, tenants: [a], permissions: [read]}
   # gateway: {login: token, tenants: [a, b], permissions: [write]}
 
 credentials:
-  # Use this Secret, and make none. deploy/kubernetes/make-secret prints one with the right keys.
+  # Use this Secret instead of creating one. deploy/kubernetes/make-secret prints a Secret with the
+  # required keys.
   existingSecret: ""
-  # Make new credentials although Helm cannot look for the old ones, as under `helm template`.
-  # Applying such output twice replaces all tokens and splits the cluster.
+  # Generate credentials even if Helm cannot look up the existing ones, as with `helm template`.
+  # Applying such output a second time replaces all tokens and splits the cluster.
   offline: false
 
-# Fail if an existingSecret is missing. Turn it off if the same release makes that Secret.
+# Fail if an existingSecret is missing. Disable this if the same release creates that Secret.
 verifySecrets: true
 
-# The limits file: docs/how-to/limit-tenants.md.
+# Refuse an upgrade that would stop a pod while another one is not ready. Disable this for a single
+# upgrade if the pods need that upgrade to recover.
+verifyPodsReady: true
+
+# The content of the limits file. See docs/how-to/limit-tenants.md.
 limits:
   write: {}
   #   default: {head_series_limit: 1000000}
@@ -58,76 +66,83 @@ limits:
 
 # Recording and alerting rules that the nodes evaluate.
 rules:
-  # The rule files of each tenant, by name. A file is a map or a text, in the format of Prometheus
-  # or as a PrometheusRule object. The pods restart only if a tenant is added here or removed.
+  # Each tenant's rule files, by name. A file is a map or a string, either in Prometheus' format or
+  # as a PrometheusRule object. The pods restart only when you add or remove a tenant here.
   tenants: {}
   #   a:
   #     targets:
   #       groups:
   #         - name: targets
   #           rules: [{alert: TargetDown, expr: up == 0, for: 5m}]
-  #   # No rules yet, and no restart for the first ones.
+  #   # This tenant has no rules yet. Adding its first rules does not restart the pods.
   #   b: {}
-  # For groups without an interval. The default is 1m.
+  # The evaluation interval of groups that do not set one. Defaults to 1m.
   evalInterval: ""
-  # The address of the page as browsers see it, for the links in alerts.
+  # The external URL of the web UI, for the links in alerts.
   queryUrl: ""
 
-# Where the alerts of these rules go. Set one of `urls`, `existingSecret` and `config`.
+# Where to send the alerts of these rules. Set only one of `urls`, `existingSecret` and `config`.
 alertmanagers:
-  # Such as dnssrv+http://_http-web._tcp.alertmanager-operated.monitoring.svc. Name each
-  # Alertmanager or a headless Service, and no load balancer.
+  # For example, dnssrv+http://_http-web._tcp.alertmanager-operated.monitoring.svc. List each
+  # Alertmanager or a headless Service. Do not use a load balancer.
   urls: []
-  # A Secret that has Thanos' file of Alertmanagers under `key`. All its keys are files in
-  # /etc/granary-alertmanagers.
+  # The name of a Secret that holds a Thanos Alertmanager configuration under `key`. All of its keys
+  # are mounted as files in /etc/granary-alertmanagers.
   existingSecret: ""
   key: alertmanagers.yml
   # The content of that file, such as {alertmanagers: [{static_configs: ["am:9093"]}]}.
   config: {}
 
-# 0d is for ever.
+# How long to keep samples. 0d keeps them forever.
 retention:
   # On the volumes.
   local: 15d
-  # In the bucket.
+  # In the bucket, by resolution.
   resolutionRaw: 0d
   resolution5m: 0d
   resolution1h: 0d
 
-# Each hashring is spread over machines, and over zones where possible.
+# Each hashring is spread across machines (see minDomains below), and across zones where possible.
 zones:
-  # Leave a pod pending rather than spread the hashring unevenly over the zones.
+  # Leave a pod pending rather than spread the hashring unevenly across zones.
   required: false
+  # The number of zones. While fewer have a machine, each zone runs at most one pod of a hashring.
+  # Needs `required`. With 0, all pods may run in one zone if the others have no machine yet.
+  minDomains: 0
 
 web:
-  # The path under which the nodes serve the page and the query API. The default is externalPrefix.
+  # The path prefix under which the nodes serve the web UI and the query API. Defaults to
+  # externalPrefix.
   routePrefix: ""
-  # The path that browsers see. If a proxy strips it, set routePrefix to /.
+  # The path prefix that browsers see. If a proxy strips it, set routePrefix to /.
   externalPrefix: ""
 
 ingress:
   enabled: false
   host: ""
   className: ""
-  # The Secret with the certificate. Without it, tokens travel in plain text.
+  # The name of the Secret with the TLS certificate. Without it, tokens are sent in plain text.
   tlsSecret: ""
   annotations:
-    # The default of 1 MiB refuses large batches with 413, and Prometheus drops them.
+    # ingress-nginx and F5's NGINX controller limit request bodies to 1 MiB by default. They reject
+    # larger batches with 413, and Prometheus drops them. Raise any such limit of another controller.
     nginx.ingress.kubernetes.io/proxy-body-size: 32m
+    nginx.org/client-max-body-size: 32m
 
-# One budget for all pods: any of them may be a Raft voter.
+# A single budget covers all pods, because any of them may be a Raft voter.
 podDisruptionBudget:
   enabled: true
 
 networkPolicy:
   enabled: true
-  # Peers that may reach the write port, and the query port. An empty list lets nobody in.
+  # The peers that may connect to the write port and to the query port. An empty list allows none.
   writeFrom:
     - namespaceSelector: {matchLabels: {granary/write: "true"}}
   queryFrom:
     - namespaceSelector: {matchLabels: {granary/query: "true"}}
 
-# These two need Prometheus' operator. It often selects them by a label such as `release`.
+# podMonitor and alerts need the Prometheus Operator, which often selects such objects by a label
+# such as `release`.
 podMonitor:
   enabled: false
   labels: {}
@@ -135,19 +150,23 @@ podMonitor:
 alerts:
   enabled: false
   labels: {}
-  # Where you serve docs/runbooks.md.
-  runbookUrl: https://example.org/granary/runbooks
+  # The URL of your copy of docs/runbooks.md, for each alert's runbook_url. Without it, the
+  # annotation `runbook` names the alert's section in that file.
+  runbookUrl: ""
 
-# For the sidecar of Grafana's chart: docs/how-to/grafana.md.
+# Objects for the sidecar of Grafana's Helm chart. See docs/how-to/grafana.md.
 grafana:
-  # The namespace that the sidecar watches. The default is that of the release.
+  # The namespace that the sidecar watches. Defaults to the release's namespace.
   namespace: ""
   dashboards:
     enabled: false
     labels: {grafana_dashboard: "1"}
     annotations: {}
-  # One for all tenants, and one for each of `tenants`. Every member of the Grafana organization can
-  # query all of them.
+    # The UID of the data source for the Prometheus that scrapes the nodes. Without it, the
+    # dashboards open with Grafana's default data source.
+    dataSourceUid: ""
+  # One data source for all tenants, and one for each entry of `tenants`. Every member of the Grafana
+  # organization can query all of them.
   dataSources:
     enabled: false
     labels: {grafana_datasource: "1"}
@@ -155,33 +174,40 @@ grafana:
     timeInterval: 1m
 
 serviceAccount:
-  # For example, the cloud role that may use the bucket.
+  # For example, the cloud role that has access to the bucket. Workload identity on AKS needs the
+  # annotation azure.workload.identity/client-id, and also
+  # podLabels: {azure.workload.identity/use: "true"}.
   annotations: {}
 
-# Replaces NAME, the prefix of all objects: the release's name, with "-granary" unless it has that word.
+# Overrides NAME, the prefix of all object names. NAME defaults to the release name, followed by
+# "-granary" unless it already contains that word.
 fullnameOverride: ""
 
 # Pods
 
 image:
   repository: granary
-  # The default is the chart's appVersion.
+  # Defaults to the chart's appVersion.
   tag: ""
   pullPolicy: IfNotPresent
-  # Names of Secrets.
+  # The names of image pull Secrets.
   pullSecrets: []
-# A node sizes its budgets by the memory limit.
+# A node derives its memory budgets from the memory limit.
 resources:
   requests: {cpu: 500m, memory: 4Gi}
   limits: {memory: 4Gi}
 persistence:
-  # false means emptyDir, which needs a bucket.
+  # If false, the pods use an emptyDir, which requires a bucket.
   enabled: true
   size: 50Gi
   storageClass: ""
-# A pod that is scaled away uploads its samples within this time.
+# The minimum number of machines for a hashring. While there are fewer, each machine runs at most
+# one of its pods, and the others stay pending. Set it to 3 in production. With 0, all copies of a
+# sample may share one machine, for example before an autoscaler has added more.
+minDomains: 0
+# On a scale-down, a pod has this long to upload its samples.
 terminationGracePeriodSeconds: 900
-# Flags of `granary node`, such as --log.level=debug: docs/flags.md.
+# Additional flags for `granary node`, such as --log.level=debug. See docs/flags.md.
 extraArgs: []
 extraEnv: []
 extraVolumes: []
@@ -192,6 +218,8 @@ nodeSelector: {}
 tolerations: []
 affinity: {}
 priorityClassName: ""
+# A node runs under any user ID. OpenShift's restricted-v2 assigns the IDs itself, so there, set
+# podSecurityContext: {runAsUser: null, runAsGroup: null, fsGroup: null}.
 podSecurityContext:
   runAsNonRoot: true
   runAsUser: 65532

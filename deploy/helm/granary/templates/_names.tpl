@@ -50,6 +50,12 @@ http://{{ include "granary.queryService" . }}.{{ .Release.Namespace }}.svc:10902
 {{- include "granary.routePrefix" . }}
 {{- end -}}
 
+{{/* Empty if there is none. Values reused from an older release have a placeholder. */}}
+{{- define "granary.runbookUrl" -}}
+{{- $url := .Values.alerts.runbookUrl | default "" -}}
+{{ if ne $url "https://example.org/granary/runbooks" }}{{ $url }}{{ end }}
+{{- end -}}
+
 {{/* The first word and the last flags of a granary command that an operator runs in a pod. */}}
 {{- define "granary.exec" -}}
 kubectl exec -n {{ .Release.Namespace }} {{ include "granary.name" . }}-0 -- granary
@@ -73,7 +79,7 @@ filled in, `hashring` (empty for query nodes), and `path`, its place in the valu
 {{- $defaults := pick .Values "replicationFactor" "image" "resources" "persistence"
   "terminationGracePeriodSeconds" "extraArgs" "extraEnv" "extraVolumes" "extraVolumeMounts"
   "podLabels" "podAnnotations" "nodeSelector" "tolerations" "affinity" "priorityClassName"
-  "podSecurityContext" -}}
+  "podSecurityContext" "minDomains" -}}
 {{- $sets := dict -}}
 {{- range $hashring, $own := .Values.hashrings -}}
   {{- if not (kindIs "invalid" $own) -}}

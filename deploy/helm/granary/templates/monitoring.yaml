@@ -26,9 +26,14 @@ metadata:
     {{- include "granary.labels" . | nindent 4 }}
     {{- with .Values.alerts.labels }}{{ toYaml . | nindent 4 }}{{ end }}
 spec:
-  {{- .Files.Get "alerts.yaml" | replace "https://example.org/granary/runbooks" .Values.alerts.runbookUrl | nindent 2 }}
+  {{- /* Without a URL, an alert names its section of the file instead of a dead link. */}}
+  {{- $url := include "granary.runbookUrl" . }}
+  {{- $link := empty $url | ternary "runbook: docs/runbooks.md" (print "runbook_url: " $url) }}
+  {{- .Files.Get "alerts.yaml" | replace "runbook_url: https://example.org/granary/runbooks" $link | nindent 2 }}
 {{- end }}
 {{- if .Values.grafana.dashboards.enabled }}
+{{- $uid := .Values.grafana.dashboards.dataSourceUid | default "default" }}
+{{- $current := printf `"current": {"text": %q, "value": %q}` $uid $uid }}
 {{- range $path, $_ := .Files.Glob "dashboards/*.json" }}
 ---
 apiVersion: v1
@@ -44,6 +49,6 @@ metadata:
   {{- end }}
 data:
   {{- /* The sidecar writes the files of all ConfigMaps into one folder. */}}
-  {{ $name }}-{{ base $path }}: {{ $.Files.Get $path | toJson }}
+  {{ $name }}-{{ base $path }}: {{ $.Files.Get $path | replace `"current": {"text": "default", "value": "default"}` $current | toJson }}
 {{- end }}
 {{- end }}

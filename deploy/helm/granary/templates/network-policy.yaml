@@ -1,5 +1,6 @@
 {{- if .Values.networkPolicy.enabled -}}
-# Users log in. This keeps everybody else away from the ports in the first place.
+# Clients must also log in; this policy keeps all others away from the ports.
+# The ports are numbers because OVN-Kubernetes, the default on OpenShift, does not support names.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -12,15 +13,15 @@ spec:
     - from:
         - podSelector: {{- include "granary.allPods" . | nindent 12 }}
       ports:
-        - {port: grpc}
+        - {port: 10901}
     {{- with .Values.networkPolicy.writeFrom }}
     - from: {{- toYaml . | nindent 8 }}
       ports:
-        - {port: remote-write}
+        - {port: 19291}
     {{- end }}
     {{- with .Values.networkPolicy.queryFrom }}
     - from: {{- toYaml . | nindent 8 }}
       ports:
-        - {port: http}
+        - {port: 10902}
     {{- end }}
 {{- end }}

@@ -11,7 +11,8 @@ spec:
   publishNotReadyAddresses: true
   selector: {{- include "granary.labels" . | nindent 4 }}
   ports:
-    - {name: grpc, port: 10901, targetPort: grpc}
+    # Nodes use TLS. Without appProtocol, Istio assumes plain HTTP/2 because of the port's name.
+    - {name: grpc, port: 10901, targetPort: grpc, appProtocol: tcp}
 ---
 # Prometheus and Grafana use this one: ready nodes only.
 apiVersion: v1
@@ -36,7 +37,8 @@ spec:
   publishNotReadyAddresses: true
   selector: {{- include "granary.queryLabels" . | nindent 4 }}
   ports:
-    - {name: grpc, port: 10901, targetPort: grpc}
+    # Nodes use TLS. Without appProtocol, Istio assumes plain HTTP/2 because of the port's name.
+    - {name: grpc, port: 10901, targetPort: grpc, appProtocol: tcp}
 ---
 apiVersion: v1
 kind: Service

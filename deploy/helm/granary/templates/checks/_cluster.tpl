@@ -16,6 +16,8 @@
       {{- include "granary.checkScaleDown" $context -}}
     {{- end -}}
   {{- end -}}
+  {{- /* Values reused from an older release lack this key. */ -}}
+  {{- if ne (toString .Values.verifyPodsReady) "false" }}{{ include "granary.checkRollout" . }}{{ end -}}
 {{- else if not (or .Values.credentials.existingSecret .Values.credentials.offline) -}}
   {{- include "granary.fail" (list `Helm cannot look for the present credentials, as under helm template, Argo CD or a dry run on the client.
 Each run would replace all tokens and split the cluster. Make a Secret with deploy/kubernetes/make-secret,
@@ -148,20 +150,58 @@ claim of each pod, delete the StatefulSet without its pods, and upgrade again:
 {{- end -}}
 {{- end -}}
 
+{{/* Takes a pod. Not empty if it is ready. */}}
+{{- define "granary.isReady" -}}
+{{- range dig "status" "conditions" list . -}}
+  {{- if and (eq .type "Ready") (eq .status "True") }}true{{ end -}}
+{{- end -}}
+{{- end -}}
+
+{{/*
+Kubernetes replaces the pods of a StatefulSet from the highest ordinal down. It waits for the pods
+that it has replaced, but ignores all others and the disruption budget. So a pod that is down is
+harmless only if it is replaced before any ready one, as when an upgrade corrects a wrong image.
+*/}}
+{{- define "granary.checkRollout" -}}
+{{- $namespace := .Release.Namespace -}}
+{{- $stopped := list -}}
+{{- $down := list -}}
+{{- range $name, $set := include "granary.sets" . | fromJson -}}
+  {{- if $set.hashring -}}
+    {{- $old := lookup "apps/v1" "StatefulSet" $namespace $name -}}
+    {{- $checksum := include "granary.podChecksum" (dict "root" $ "set" $set) -}}
+    {{- $changes := ne $checksum (dig "metadata" "annotations" "granary/pod-checksum" "" $old) -}}
+    {{- $isReplacedFirst := $changes -}}
+    {{- range until (min $set.replicas (dig "spec" "replicas" $set.replicas $old) | int) | reverse -}}
+      {{- $podName := printf "%s-%d" $name . -}}
+      {{- $pod := lookup "v1" "Pod" $namespace $podName -}}
+      {{- if and (include "granary.isReady" $pod) (not $pod.metadata.deletionTimestamp) -}}
+        {{- $isReplacedFirst = false -}}
+        {{- if $changes }}{{ $stopped = append $stopped $podName }}{{ end -}}
+      {{- else if not $isReplacedFirst -}}
+        {{- $down = append $down $podName -}}
+      {{- end -}}
+    {{- end -}}
+  {{- end -}}
+{{- end -}}
+{{- if and $stopped $down -}}
+  {{- include "granary.fail" (list `These pods are not ready: %s. This upgrade would also stop %s, and with two pods down, writes
+may fail and samples on an emptyDir may be lost. Wait until all pods are ready, and upgrade again.
+If the pods need this upgrade to recover, add --set verifyPodsReady=false, and then delete those that are not ready.`
+    (sortAlpha $down | join ", ") (first $stopped)) -}}
+{{- end -}}
+{{- end -}}
+
 {{- define "granary.checkScaleDown" -}}
 {{- $old := .old.metadata -}}
 {{- $replicas := int .set.replicas -}}
 {{- range untilStep $replicas (int .old.spec.replicas) 1 -}}
   {{- $name := printf "%s-%d" $old.name . -}}
-  {{- $status := (lookup "v1" "Pod" $old.namespace $name).status | default dict -}}
-  {{- $isReady := false -}}
-  {{- range $status.conditions -}}
-    {{- if eq .type "Ready" }}{{ $isReady = eq .status "True" }}{{ end -}}
-  {{- end -}}
+  {{- $pod := lookup "v1" "Pod" $old.namespace $name -}}
   {{- if $.root.Values.bucket.none -}}
     {{- include "granary.fail" (list "Without a bucket, %s cannot hand over its samples. Set %s.replicas back to %s, or upgrade with a bucket first."
       $name $.set.path $.old.spec.replicas) -}}
-  {{- else if and (eq ($status.phase | default "") "Running") (not $isReady) -}}
+  {{- else if and (eq (dig "status" "phase" "" $pod) "Running") (not (include "granary.isReady" $pod)) -}}
     {{- include "granary.fail" (list `%s is not ready, so it may fail to hand over its samples. Wait until it is, and upgrade again.
 If it is drained already or lost for good, remove it yourself:
   kubectl scale statefulset -n %s %s --replicas=%s` $name $old.namespace $old.name $replicas) -}}

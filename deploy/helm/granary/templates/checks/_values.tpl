@@ -11,6 +11,7 @@
   {{- include "granary.checkPods" $context -}}
   {{- if $set.hashring }}{{ include "granary.checkHashring" $context }}{{ end -}}
 {{- end -}}
+{{- include "granary.checkZones" . -}}
 {{- include "granary.checkUsers" . -}}
 {{- include "granary.checkRetention" . -}}
 {{- include "granary.checkRules" . -}}
@@ -211,6 +212,12 @@ Give a flag of another version as a variable in extraEnv.` $set.path (quote .) $
 {{- if and $isDirectory (not (and $set.extraVolumeMounts (has "--objstore.shared-directory" $set.extraArgs))) -}}
   {{- include "granary.fail" (list `A bucket of the type FILESYSTEM must be one directory for all pods. Mount it by extraVolumes and
 extraVolumeMounts, and add --objstore.shared-directory to extraArgs.`) -}}
+{{- end -}}
+{{- end -}}
+
+{{- define "granary.checkZones" -}}
+{{- if and .Values.zones.minDomains (not .Values.zones.required) -}}
+  {{- include "granary.fail" (list "Kubernetes accepts zones.minDomains only for a required spread. Set zones.required=true, or remove zones.minDomains.") -}}
 {{- end -}}
 {{- end -}}
 
