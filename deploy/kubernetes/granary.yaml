@@ -64,7 +64,7 @@ metadata:
     app.kubernetes.io/instance: "granary"
 automountServiceAccountToken: false
 ---
-# The nodes read these files again when they change.
+# The nodes reload these files when they change.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -84,7 +84,7 @@ data:
       "write": {}
     }
 ---
-# A pod that stops asks whether it is scaled away.
+# A terminating pod checks whether its StatefulSet is being scaled down.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -128,7 +128,7 @@ spec:
     # Nodes use TLS. Without appProtocol, Istio assumes plain HTTP/2 because of the port's name.
     - {name: grpc, port: 10901, targetPort: grpc, appProtocol: tcp}
 ---
-# Prometheus and Grafana use this one: ready nodes only.
+# For Prometheus and Grafana. It routes only to ready nodes.
 apiVersion: v1
 kind: Service
 metadata:

@@ -47,8 +47,8 @@ WRONG = {
     f"hashrings.{'h' * 45}.replicas=3": "Shorten the hashring's name",
     "fullnameOverride=my.granary": "Set fullnameOverride to a name",
     f"{NONE},hashrings.default.replicas=4": "or keep 3 replicas",
-    f"{NONE},persistence.enabled=false": "Set persistence.enabled=true, or set a bucket",
-    f"{NONE},hashrings.hard.persistence.enabled=false": "hashrings.hard has emptyDir",
+    f"{NONE},persistence.enabled=false": "Set persistence.enabled=true, or configure a bucket",
+    f"{NONE},hashrings.hard.persistence.enabled=false": "hashrings.hard uses emptyDir",
     f"{NONE},retention.resolutionRaw=30d": "Set retention.local instead",
     "persistence.enabled=false,replicationFactor=1": "or replicationFactor=2",
     "persistence.size=50": "such as 50Gi",
@@ -59,7 +59,7 @@ WRONG = {
     "tenants={a},hashrings.x.tenants={a},hashrings.y.tenants={a}": (
         "in hashrings.x.tenants and again in hashrings.y.tenants. Remove one"
     ),
-    "hashrings.hard.tenants={a}": "add it to the list tenants",
+    "hashrings.hard.tenants={a}": "add it to the top-level list of tenants",
     "hashrings.hard.tenants={a b}": "Give each tenant or glob its own item",
     "hashrings.hard.tenants={a[}": "Give each tenant or glob its own item",
     "hashrings.hard.tenants={7}": "Put the name in quotes",
@@ -71,9 +71,9 @@ WRONG = {
     "hashrings.default.replica=5": "must be one of 'replicas'",
     "limits.write.default.head_series=5": "must be one of 'head_series_limit'",
     "limits.write.default.head_series_limit=-1": "want 0",
-    "limits.write.tenants.team-*.head_series_limit=5": "limits take no globs",
-    "limits.retention.tenants.a.resolution_raw=2h": "Write at least 24h",
-    "retention.local=1h": "Write at least 2h",
+    "limits.write.tenants.team-*.head_series_limit=5": "limits do not support globs",
+    "limits.retention.tenants.a.resolution_raw=2h": "Use at least 24h",
+    "retention.local=1h": "Use at least 2h",
     "retention.resolution5m=6m": "such as 90d",
     "retention.resolutionRaw=30": "such as 90d",
     "users.ops.tenants={a},users.ops.permissions={read}": "Rename the user",
@@ -83,10 +83,10 @@ WRONG = {
         "add the users to web.yml"
     ),
     "grafana.dataSources.enabled=true,credentials.existingSecret=s": "write the data sources",
-    "podMonitor.enabled=true": "Install Prometheus' operator first",
+    "podMonitor.enabled=true": "Install the Prometheus Operator first",
     "alerts.enabled=true": "or set alerts.enabled=false",
     "ingress.enabled=true": "Set it to a host name",
-    "web.routePrefix=granary": "Write a path",
+    "web.routePrefix=granary": "Use a path",
     "image.repository=registry:5000/granary:1": "Move the part after the colon to image.tag",
     "extraArgs={--hashring=x}": "use the value hashrings",
     "minDomains=-1": "want 0",
@@ -94,14 +94,14 @@ WRONG = {
     "zones.minDomains=3": "Set zones.required=true",
     "podLabels.granary/hashring=x": "Remove it",
     "rules.groups[0].name=a": "must be one of 'tenants'",
-    "rules.tenants.team-*.a=groups: []": "rules take no globs",
+    "rules.tenants.team-*.a=groups: []": "rules do not support globs",
     "rules.tenants.a=groups: []": "Give each file a name",
     "rules.tenants.a.groups[0].name=a": "Give each file a name",
     "rules.tenants.a.b/c=groups: []": "Rename it",
     "rules.tenants.a.node=node.yml": "use --set-file=rules.tenants.a.node=FILE",
     "rules.evalInterval=30": "such as 30s",
-    "rules.evalInterval=1s": "Write at least 5s",
-    "rules.queryUrl=granary.example.org": "Write a URL",
+    "rules.evalInterval=1s": "Use at least 5s",
+    "rules.queryUrl=granary.example.org": "Use a URL",
     "alertmanagers.urls={am:9093}": "such as http://HOST:9093",
     "alertmanagers.urls={http://ann:secret@am:9093}": "Use alertmanagers.config",
     "alertmanagers.urls={http://am:9093},alertmanagers.existingSecret=s": "Set only one of",
@@ -422,7 +422,7 @@ class Rules(unittest.TestCase):
 
     def test_too_many_rules_name_their_remedy(self):
         values = {"rules": {"tenants": {"a": {"large": "groups: [] #" + "." * 1_000_000}}}}
-        self.assertIn("by extraVolumes", template("verifySecrets=true", json.dumps(values)).stderr)
+        self.assertIn("with extraVolumes", template("verifySecrets=true", json.dumps(values)).stderr)
 
 
 if __name__ == "__main__":

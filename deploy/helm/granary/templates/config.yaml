@@ -12,7 +12,7 @@
     {{- $globbed = append $globbed (dict "hashring" $hashring "tenants" . "tenant_matcher_type" "glob") -}}
   {{- end -}}
 {{- end -}}
-# The nodes read these files again when they change.
+# The nodes reload these files when they change.
 apiVersion: v1
 kind: ConfigMap
 metadata:

@@ -9,7 +9,7 @@ metadata:
   {{- end }}
 automountServiceAccountToken: false
 ---
-# A pod that stops asks whether it is scaled away.
+# A terminating pod checks whether its StatefulSet is being scaled down.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:

@@ -9,7 +9,7 @@ metadata:
   name: {{ include "granary.credentialsSecret" . }}
   labels: {{- include "granary.labels" . | nindent 4 }}
   annotations:
-    # It outlasts `helm uninstall`, as the volumes do.
+    # Like the volumes, it is kept after `helm uninstall`.
     helm.sh/resource-policy: keep
 data:
   {{- range $key, $value := $credentials }}
@@ -49,8 +49,8 @@ data:
 {{- $sources := list }}
 {{- range $source, $key := $keys }}
   {{- if not (hasKey $credentials $key) }}
-    {{- include "granary.fail" (list `grafana.dataSources needs the key %s of the Secret %s. Add it there. If Helm cannot read the
-cluster, set grafana.dataSources.enabled=false, and write the data sources as in docs/how-to/grafana.md.`
+    {{- include "granary.fail" (list `grafana.dataSources needs the key %s in the Secret %s. Add it there. If Helm cannot read the
+cluster, set grafana.dataSources.enabled=false, and write the data sources as described in docs/how-to/grafana.md.`
       $key (include "granary.credentialsSecret" $)) }}
   {{- end }}
   {{- /* Grafana's ids have at most 40 characters, and no dots. */}}

@@ -14,7 +14,7 @@ spec:
     # Nodes use TLS. Without appProtocol, Istio assumes plain HTTP/2 because of the port's name.
     - {name: grpc, port: 10901, targetPort: grpc, appProtocol: tcp}
 ---
-# Prometheus and Grafana use this one: ready nodes only.
+# For Prometheus and Grafana. It routes only to ready nodes.
 apiVersion: v1
 kind: Service
 metadata:

@@ -1,4 +1,4 @@
-{{/* Values that do not fit what the cluster has. Under `helm template`, lookup finds nothing. */}}
+{{/* Values that conflict with the state of the cluster. Under `helm template`, lookup finds nothing. */}}
 
 {{- define "granary.checkCluster" -}}
 {{- if include "granary.isOnline" . -}}
@@ -19,9 +19,9 @@
   {{- /* Values reused from an older release lack this key. */ -}}
   {{- if ne (toString .Values.verifyPodsReady) "false" }}{{ include "granary.checkRollout" . }}{{ end -}}
 {{- else if not (or .Values.credentials.existingSecret .Values.credentials.offline) -}}
-  {{- include "granary.fail" (list `Helm cannot look for the present credentials, as under helm template, Argo CD or a dry run on the client.
-Each run would replace all tokens and split the cluster. Make a Secret with deploy/kubernetes/make-secret,
-and name it in credentials.existingSecret. Only to read the output, set credentials.offline=true.`) -}}
+  {{- include "granary.fail" (list `Helm cannot look up the existing credentials, as happens with helm template, Argo CD or a client-side dry run.
+Each run would replace all tokens and split the cluster. Create a Secret with deploy/kubernetes/make-secret,
+and name it in credentials.existingSecret. If you only want to read the output, set credentials.offline=true.`) -}}
 {{- end -}}
 {{- end -}}
 
@@ -29,7 +29,7 @@ and name it in credentials.existingSecret. Only to read the output, set credenti
 {{- with .Values.bucket.existingSecret -}}
   {{- $data := (lookup "v1" "Secret" $.Release.Namespace .).data | default dict -}}
   {{- if not $data -}}
-    {{- include "granary.fail" (list "bucket.existingSecret names %s, which does not exist. Create it first:\n  kubectl create secret generic -n %s %s --from-file=%s"
+    {{- include "granary.fail" (list "bucket.existingSecret refers to %s, which does not exist. Create it first:\n  kubectl create secret generic -n %s %s --from-file=%s"
       . $.Release.Namespace . $.Values.bucket.key) -}}
   {{- else if not (hasKey $data $.Values.bucket.key) -}}
     {{- include "granary.fail" (list "The Secret %s has no key %s. Set bucket.key to one of: %s." . $.Values.bucket.key (keys $data | sortAlpha | join ", ")) -}}
@@ -38,7 +38,7 @@ and name it in credentials.existingSecret. Only to read the output, set credenti
 {{- with (.Values.alertmanagers).existingSecret -}}
   {{- $key := include "granary.alertmanagersKey" $ -}}
   {{- if not (hasKey ((lookup "v1" "Secret" $.Release.Namespace .).data | default dict) $key) -}}
-    {{- include "granary.fail" (list "alertmanagers.existingSecret names %s, which is missing or has no key %s. Set alertmanagers.key, or create it first:\n  kubectl create secret generic -n %s %s --from-file=%s"
+    {{- include "granary.fail" (list "alertmanagers.existingSecret refers to %s, which is missing or has no key %s. Set alertmanagers.key, or create it first:\n  kubectl create secret generic -n %s %s --from-file=%s"
       . $key $.Release.Namespace . $key) -}}
   {{- end -}}
 {{- end -}}
@@ -50,25 +50,25 @@ and name it in credentials.existingSecret. Only to read the output, set credenti
   {{- end -}}
   {{- range $keys -}}
     {{- if not (hasKey $data .) -}}
-      {{- include "granary.fail" (list "credentials.existingSecret names %s, which is missing or has no key %s. Create it first:\ndeploy/kubernetes/make-secret prints one with all keys." $name .) -}}
+      {{- include "granary.fail" (list "credentials.existingSecret refers to %s, which is missing or has no key %s. Create it first:\ndeploy/kubernetes/make-secret prints a Secret with all required keys." $name .) -}}
     {{- end -}}
   {{- end -}}
 {{- end -}}
 {{- end -}}
 
-{{/* Helm overwrites or deletes a Secret that it takes for its own. */}}
+{{/* Helm overwrites or deletes a Secret that it considers its own. */}}
 {{- define "granary.checkOwners" -}}
 {{- $owner := "meta.helm.sh/release-name" -}}
 {{- $secret := lookup "v1" "Secret" .Release.Namespace (include "granary.credentialsSecret" .) -}}
 {{- if and $secret (not .Values.credentials.existingSecret) (not (dig "annotations" $owner "" $secret.metadata)) -}}
-  {{- include "granary.fail" (list "The Secret %s exists, and the chart did not make it. Set credentials.existingSecret=%s to keep its users."
+  {{- include "granary.fail" (list "The Secret %s already exists, but the chart did not create it. Set credentials.existingSecret=%s to keep its users."
     $secret.metadata.name $secret.metadata.name) -}}
 {{- end -}}
 {{- range $section := list "bucket" "alertmanagers" -}}
   {{- $name := print (include "granary.name" $) "-" $section -}}
   {{- if eq ((index $.Values $section).existingSecret | default "") $name -}}
     {{- if eq (dig "metadata" "annotations" $owner "" (lookup "v1" "Secret" $.Release.Namespace $name)) $.Release.Name -}}
-      {{- include "granary.fail" (list "The Secret %s was made from %s.config, so this upgrade would delete it. Create one with another name for %s.existingSecret."
+      {{- include "granary.fail" (list "The Secret %s was created from %s.config, so this upgrade would delete it. Create a Secret with a different name for %s.existingSecret."
         $name $section $section) -}}
     {{- end -}}
   {{- end -}}
@@ -84,7 +84,7 @@ and name it in credentials.existingSecret. Only to read the output, set credenti
     {{- $before := dig "data" "secret" "" (lookup "v1" "Secret" $namespace .secret.secretName) | b64dec | trim -}}
     {{- $after := dig "data" "secret" "" (lookup "v1" "Secret" $namespace $name) | b64dec | trim -}}
     {{- if and $before (ne $before $after) -}}
-      {{- include "granary.fail" (list "Pods with the Secret %s could not join the running ones. Copy the key secret from %s into it, or set credentials.existingSecret=%s."
+      {{- include "granary.fail" (list "Pods that use the Secret %s would be unable to join the running pods. Copy the key secret from %s into it, or set credentials.existingSecret=%s."
         $name .secret.secretName .secret.secretName) -}}
     {{- end -}}
   {{- end -}}
@@ -95,15 +95,15 @@ and name it in credentials.existingSecret. Only to read the output, set credenti
 {{- $old := .old.metadata -}}
 {{- $hashring := dig "labels" "granary/hashring" "default" .old.spec.template.metadata -}}
 {{- if and (not .set) (hasKey .root.Values.hashrings $hashring) (not (kindIs "invalid" (get .root.Values.hashrings $hashring))) -}}
-  {{- include "granary.fail" (list "The StatefulSet %s would get another name, and lose its volumes. Set fullnameOverride back." $old.name) -}}
+  {{- include "granary.fail" (list "The StatefulSet %s would be renamed and lose its volumes. Set fullnameOverride back to its previous value." $old.name) -}}
 {{- else if not .set -}}
   {{- $pods := list -}}
   {{- range until (int .old.spec.replicas) }}{{ $pods = append $pods (printf "%s-%d" $old.name .) }}{{ end -}}
-  {{- include "granary.fail" (list `The values lack the hashring %s, whose pods may have samples that the bucket does not.
-To remove it, first upgrade with hashrings.%s.tenants=[], and wait until "tenant ls" shows no route to it. Then:
+  {{- include "granary.fail" (list `Hashring %s is missing from the values, but its pods may hold samples that are not in the bucket yet.
+To remove it, first upgrade with hashrings.%s.tenants=[], and wait until "tenant ls" shows no route to it. Then run:
   %s ring drain %s %s
   kubectl delete statefulset -n %s %s
-Then upgrade without the hashring.`
+Finally, upgrade without the hashring.`
     $hashring $hashring (include "granary.exec" .root) (join " " $pods) (include "granary.login" .root) $old.namespace $old.name) -}}
 {{- end -}}
 {{- end -}}
@@ -114,18 +114,18 @@ Then upgrade without the hashring.`
 {{- $claim := .old.spec.volumeClaimTemplates | default list | first -}}
 {{- $orphan := printf "kubectl delete statefulset -n %s %s --cascade=orphan" $old.namespace $old.name -}}
 {{- if ne (empty $claim) (not $new.enabled) -}}
-  {{- include "granary.fail" (list "Kubernetes cannot change persistence.enabled of %s in place. Set it back, or run this and upgrade again; the pods then get empty disks one by one:\n  %s"
+  {{- include "granary.fail" (list "Kubernetes cannot change persistence.enabled of %s in place. Revert it, or run this command and upgrade again. The pods then get empty disks one at a time:\n  %s"
     .set.path $orphan) -}}
 {{- else if $claim -}}
   {{- $size := $claim.spec.resources.requests.storage -}}
   {{- $class := $claim.spec.storageClassName | default "" -}}
   {{- if ne (include "granary.bytes" $size) (include "granary.bytes" $new.size) -}}
-    {{- include "granary.fail" (list `Kubernetes cannot change persistence.size of %s from %s to %s in place. Set it back, or grow the
-claim of each pod, delete the StatefulSet without its pods, and upgrade again:
+    {{- include "granary.fail" (list `Kubernetes cannot change persistence.size of %s from %s to %s in place. Revert it, or expand the
+volume claim of each pod, delete the StatefulSet without its pods, and upgrade again:
   kubectl patch pvc -n %s data-%s-0 -p '{"spec": {"resources": {"requests": {"storage": "%s"}}}}'
   %s` .set.path $size $new.size $old.namespace $old.name $new.size $orphan) -}}
   {{- else if ne $class ($new.storageClass | default "") -}}
-    {{- include "granary.fail" (list "Kubernetes cannot change persistence.storageClass of %s in place. Set it back to %s, or run this and upgrade again; only new claims get the new class:\n  %s"
+    {{- include "granary.fail" (list "Kubernetes cannot change persistence.storageClass of %s in place. Set it back to %s, or run this command and upgrade again. Only new claims get the new class:\n  %s"
       .set.path (quote $class) $orphan) -}}
   {{- end -}}
 {{- end -}}
@@ -140,11 +140,11 @@ claim of each pod, delete the StatefulSet without its pods, and upgrade again:
 {{- $copies := int .set.replicationFactor | toString -}}
 {{- $before := dig "annotations" "granary/replication-factor" $copies $old -}}
 {{- if ne $before $copies -}}
-  {{- include "granary.fail" (list `%s keeps %s copies, and replicationFactor counts only for a new hashring. Set it back, or run this and upgrade again:
+  {{- include "granary.fail" (list `%s keeps %s copies, and replicationFactor applies only to a new hashring. Revert it, or run these commands and upgrade again:
   %s ring set %s --replication-factor=%s %s
   %s granary/replication-factor=%s` .set.path $before $exec .set.hashring $copies $login $annotate $copies) -}}
 {{- else if and .root.Values.bucket.none (eq (dig "annotations" "granary/bucket" "" $old) "true") -}}
-  {{- include "granary.fail" (list `The cluster has a bucket, and a node without it does not get ready. Set the bucket again. To give up its history, run this and upgrade again:
+  {{- include "granary.fail" (list `The cluster has a bucket, and a node without it does not become ready. Configure the bucket again. To give up the history in it, run these commands and upgrade again:
   %s bucket forget %s
   %s granary/bucket=false` $exec $login $annotate) -}}
 {{- end -}}
@@ -199,11 +199,11 @@ If the pods need this upgrade to recover, add --set verifyPodsReady=false, and t
   {{- $name := printf "%s-%d" $old.name . -}}
   {{- $pod := lookup "v1" "Pod" $old.namespace $name -}}
   {{- if $.root.Values.bucket.none -}}
-    {{- include "granary.fail" (list "Without a bucket, %s cannot hand over its samples. Set %s.replicas back to %s, or upgrade with a bucket first."
+    {{- include "granary.fail" (list "Without a bucket, %s cannot hand over its samples. Set %s.replicas back to %s, or add a bucket first."
       $name $.set.path $.old.spec.replicas) -}}
   {{- else if and (eq (dig "status" "phase" "" $pod) "Running") (not (include "granary.isReady" $pod)) -}}
     {{- include "granary.fail" (list `%s is not ready, so it may fail to hand over its samples. Wait until it is, and upgrade again.
-If it is drained already or lost for good, remove it yourself:
+If it is already drained or permanently lost, remove it manually:
   kubectl scale statefulset -n %s %s --replicas=%s` $name $old.namespace $old.name $replicas) -}}
   {{- end -}}
 {{- end -}}

@@ -47,7 +47,7 @@
   {{- end -}}
 {{- end -}}
 {{- if kindIs "string" .Values.bucket.config -}}
-  {{- include "granary.fail" (list "bucket.config is a text. Write it as a map: remove the | after config.") -}}
+  {{- include "granary.fail" (list "bucket.config is a string. Write it as a map: remove the | after config.") -}}
 {{- end -}}
 {{- $hashrings := kindIs "map" .Values.hashrings | ternary .Values.hashrings dict | values -}}
 {{- range concat (list .Values .Values.query) $hashrings -}}
@@ -61,20 +61,20 @@
 {{- $bucket := .Values.bucket -}}
 {{- $given := compact (list $bucket.existingSecret $bucket.config $bucket.none) -}}
 {{- if not $given -}}
-  {{- include "granary.fail" (list `There is no bucket. Put Thanos' objstore file into a Secret, as bucket.yml, and name it in
-bucket.existingSecret; or put its content into bucket.config. To go without a bucket, set bucket.none=true:
-then history ends after retention.local, and a lost volume is not repaired.`) -}}
+  {{- include "granary.fail" (list `No bucket is configured. Store a Thanos objstore file in a Secret under the key bucket.yml and name it in
+bucket.existingSecret, or put the file's content into bucket.config. To run without a bucket, set bucket.none=true.
+Samples are then kept only for retention.local, and a lost volume is not repaired.`) -}}
 {{- else if gt (len $given) 1 -}}
   {{- include "granary.fail" (list "Set only one of bucket.existingSecret, bucket.config and bucket.none.") -}}
 {{- else if and $bucket.config (not (and $bucket.config.type $bucket.config.config)) -}}
-  {{- include "granary.fail" (list `bucket.config is a whole objstore file. Write it as {type: S3, config: {bucket: ..., endpoint: ...}}.`) -}}
+  {{- include "granary.fail" (list `bucket.config must be a complete objstore file. Write it as {type: S3, config: {bucket: ..., endpoint: ...}}.`) -}}
 {{- end -}}
 {{- end -}}
 
 {{/* Takes a list: a tenant's name, and its place in the values. */}}
 {{- define "granary.checkIsText" -}}
 {{- if not (kindIs "string" (first .)) -}}
-  {{- include "granary.fail" (list `%s has %s, which YAML does not read as text. Put the name in quotes, or use --set-string.`
+  {{- include "granary.fail" (list `%s contains %s, which YAML does not parse as a string. Put the name in quotes, or use --set-string.`
     (last .) (toJson (first .))) -}}
 {{- end -}}
 {{- end -}}
@@ -84,17 +84,17 @@ then history ends after retention.local, and a lost volume is not repaired.`) -}
 {{- range .Values.tenants -}}
   {{- include "granary.checkIsText" (list . "tenants") -}}
   {{- if or (not (regexMatch "^[A-Za-z0-9._-]{1,150}$" .)) (has . (list "." "..")) -}}
-    {{- include "granary.fail" (list `tenants has %s. Use up to 150 letters, digits, '.', '_' and '-'. Globs belong in a hashring's tenants.
-A tenant with other characters gets its token by an entry in users.` (quote .)) -}}
+    {{- include "granary.fail" (list `tenants contains %s. Use up to 150 letters, digits, '.', '_' and '-'. Globs belong in a hashring's tenants.
+For a tenant name with other characters, create the token with an entry in users.` (quote .)) -}}
   {{- else if hasKey $seen . -}}
-    {{- include "granary.fail" (list "tenants has %s twice. Remove one." .) -}}
+    {{- include "granary.fail" (list "tenants contains %s twice. Remove one." .) -}}
   {{- end -}}
   {{- $_ := set $seen . true -}}
 {{- end -}}
 {{- range $section, $limits := .Values.limits -}}
   {{- range $tenant, $_ := ($limits).tenants -}}
     {{- if not (regexMatch "^[A-Za-z0-9!_.'():@+~-]{1,150}$" $tenant) -}}
-      {{- include "granary.fail" (list "limits.%s.tenants has %s. Name one tenant: limits take no globs." $section (quote $tenant)) -}}
+      {{- include "granary.fail" (list "limits.%s.tenants contains %s. Name a single tenant: limits do not support globs." $section (quote $tenant)) -}}
     {{- end -}}
   {{- end -}}
 {{- end -}}
@@ -102,17 +102,17 @@ A tenant with other characters gets its token by an entry in users.` (quote .)) 
 
 {{- define "granary.checkHashringNames" -}}
 {{- if not (regexMatch "^[a-z]([a-z0-9-]{0,38}[a-z0-9])?$" (include "granary.name" .)) -}}
-  {{- include "granary.fail" (list `%s cannot begin the names of Services and pods. Set fullnameOverride to a name of up to 40
+  {{- include "granary.fail" (list `%s is not a valid prefix for the names of Services and pods. Set fullnameOverride to a name of up to 40
 lower-case letters, digits and '-' that starts with a letter.` (include "granary.name" . | quote)) -}}
 {{- end -}}
 {{- if kindIs "slice" .Values.hashrings -}}
-  {{- include "granary.fail" (list "hashrings is a list. Write it as a map by name: {default: {replicas: 3}, hashring-0: {tenants: [a, b]}}.") -}}
+  {{- include "granary.fail" (list "hashrings is a list. Write it as a map, keyed by name: {default: {replicas: 3}, hashring-0: {tenants: [a, b]}}.") -}}
 {{- else if kindIs "invalid" (.Values.hashrings).default -}}
-  {{- include "granary.fail" (list "The hashring default founds the cluster. Set hashrings.default.replicas=3.") -}}
+  {{- include "granary.fail" (list "The hashring default is required, because it bootstraps the cluster. Set hashrings.default.replicas=3.") -}}
 {{- end -}}
 {{- range $hashring, $_ := .Values.hashrings -}}
   {{- if or (eq $hashring "query") (not (regexMatch "^[a-z]([a-z0-9-]*[a-z0-9])?$" $hashring)) -}}
-    {{- include "granary.fail" (list `The hashring %s names pods. Rename it: use lower-case letters, digits and '-', start with a letter,
+    {{- include "granary.fail" (list `The hashring name %s cannot be used in pod names. Rename it: use lower-case letters, digits and '-', start with a letter,
 and do not call it query.` (quote $hashring)) -}}
   {{- end -}}
 {{- end -}}
@@ -125,11 +125,11 @@ and do not call it query.` (quote $hashring)) -}}
   {{- range .tenants -}}
     {{- include "granary.checkIsText" (list . (print $set.path ".tenants")) -}}
     {{- if or (not (regexMatch `^([A-Za-z0-9!_.'():@+~*?-]|\[\^?[A-Za-z0-9._-]+\]){1,150}$` .)) (has . (list "." "..")) -}}
-      {{- include "granary.fail" (list `%s.tenants has %s. Give each tenant or glob its own item, such as [a, "team-*"].` $set.path (quote .)) -}}
+      {{- include "granary.fail" (list `%s.tenants contains %s. Give each tenant or glob its own item, such as [a, "team-*"].` $set.path (quote .)) -}}
     {{- else if hasKey $routes . -}}
-      {{- include "granary.fail" (list "The tenant %s is in %s.tenants and again in %s.tenants. Remove one of them." . (get $routes .) $set.path) -}}
+      {{- include "granary.fail" (list "Tenant %s is listed in %s.tenants and again in %s.tenants. Remove one of them." . (get $routes .) $set.path) -}}
     {{- else if and (regexMatch "^[A-Za-z0-9._-]+$" .) (not $.Values.credentials.existingSecret) (not (has . $.Values.tenants)) -}}
-      {{- include "granary.fail" (list "%s.tenants has %s, which has no token. Correct the name, or add it to the list tenants." $set.path .) -}}
+      {{- include "granary.fail" (list "%s.tenants contains %s, which has no token. Correct the name, or add it to the top-level list of tenants." $set.path .) -}}
     {{- end -}}
     {{- $_ := set $routes . $set.path -}}
   {{- end -}}
@@ -141,19 +141,19 @@ and do not call it query.` (quote $hashring)) -}}
 {{- $replicas := int $set.replicas -}}
 {{- $copies := int $set.replicationFactor -}}
 {{- if and (eq $set.hashring "default") (lt $replicas 3) -}}
-  {{- include "granary.fail" (list "hashrings.default.replicas is %s, but three nodes found the cluster. Set it to 3 or more." $replicas) -}}
+  {{- include "granary.fail" (list "hashrings.default.replicas is %s, but bootstrapping the cluster requires three nodes. Set it to 3 or more." $replicas) -}}
 {{- else if lt $replicas $copies -}}
   {{- include "granary.fail" (list "%s.replicas is %s, too few for %s copies of each sample. Set it to %s or more, or lower replicationFactor."
     $set.path $replicas $copies $copies) -}}
 {{- else if and .root.Values.bucket.none (gt $replicas 3) -}}
-  {{- include "granary.fail" (list "%s.replicas is %s, but without a bucket no pod can be removed again. Set bucket.existingSecret in place of bucket.none, or keep 3 replicas."
+  {{- include "granary.fail" (list "%s.replicas is %s, but without a bucket a hashring cannot be scaled down again. Set bucket.existingSecret instead of bucket.none, or keep 3 replicas."
     $set.path $replicas) -}}
 {{- else if and (not $set.persistence.enabled) .root.Values.bucket.none -}}
-  {{- include "granary.fail" (list "%s has emptyDir and no bucket, so each update would lose samples. Set persistence.enabled=true, or set a bucket." $set.path) -}}
+  {{- include "granary.fail" (list "%s uses emptyDir without a bucket, so each update would lose samples. Set persistence.enabled=true, or configure a bucket." $set.path) -}}
 {{- else if and (not $set.persistence.enabled) (eq $copies 1) -}}
-  {{- include "granary.fail" (list "%s has emptyDir and one copy, so each update would lose samples. Set persistence.enabled=true, or replicationFactor=2." $set.path) -}}
+  {{- include "granary.fail" (list "%s uses emptyDir with a single copy, so each update would lose samples. Set persistence.enabled=true, or replicationFactor=2." $set.path) -}}
 {{- else if and $set.persistence.enabled (not (regexMatch "^[0-9.]+[MGT]i?$" (toString $set.persistence.size))) -}}
-  {{- include "granary.fail" (list "persistence.size of %s is %s. Give it a unit of Kubernetes, such as 50Gi." $set.path (toJson $set.persistence.size)) -}}
+  {{- include "granary.fail" (list "persistence.size of %s is %s. Use a Kubernetes quantity with a unit, such as 50Gi." $set.path (toJson $set.persistence.size)) -}}
 {{- else if and $set.persistence.enabled (lt (include "granary.bytes" $set.persistence.size | int64) 1073741824) -}}
   {{- include "granary.fail" (list "persistence.size of %s is %s, too small for the journal. Set it to 1Gi or more." $set.path $set.persistence.size) -}}
 {{- end -}}
@@ -163,7 +163,7 @@ and do not call it query.` (quote $hashring)) -}}
 {{- $set := .set -}}
 {{- /* A label of each pod has the StatefulSet's name and 11 more characters. */ -}}
 {{- if gt (len .name) 52 -}}
-  {{- include "granary.fail" (list "The StatefulSet %s has more than 52 characters. Shorten the hashring's name, or set fullnameOverride." .name) -}}
+  {{- include "granary.fail" (list "The StatefulSet name %s is longer than 52 characters. Shorten the hashring's name, or set fullnameOverride." .name) -}}
 {{- end -}}
 {{- if regexMatch "[:@][^/]*$" (trimSuffix "@sha256" $set.image.repository) -}}
   {{- include "granary.fail" (list "image.repository is %s. Move the part after the colon to image.tag." $set.image.repository) -}}
@@ -182,7 +182,7 @@ and do not call it query.` (quote $hashring)) -}}
 {{- end -}}
 {{- range $label, $_ := $set.podLabels -}}
   {{- if has $label (list "app.kubernetes.io/name" "app.kubernetes.io/instance" "granary/hashring") -}}
-    {{- include "granary.fail" (list "podLabels of %s has %s, by which the chart selects pods. Remove it." $set.path $label) -}}
+    {{- include "granary.fail" (list "podLabels of %s contains %s, which the chart uses to select pods. Remove it." $set.path $label) -}}
   {{- end -}}
 {{- end -}}
 {{- $ours := dict "hashring" "hashrings" "role" "query.replicas" "tsdb.path" "persistence"
@@ -199,18 +199,18 @@ and do not call it query.` (quote $hashring)) -}}
 {{- range $set.extraArgs -}}
   {{- $flag := splitList "=" . | first | trimPrefix "--" -}}
   {{- with get $ours $flag -}}
-    {{- include "granary.fail" (list "extraArgs of %s has a flag that the chart sets. Remove it, and use the value %s." $set.path .) -}}
+    {{- include "granary.fail" (list "extraArgs of %s contains a flag that the chart sets. Remove it, and use the value %s instead." $set.path .) -}}
   {{- end -}}
   {{- if contains " " $flag -}}
-    {{- include "granary.fail" (list "extraArgs of %s has %s. Join the flag and its value with =." $set.path (quote .)) -}}
+    {{- include "granary.fail" (list "extraArgs of %s contains %s. Join the flag and its value with =." $set.path (quote .)) -}}
   {{- else if not (has (trimPrefix "no-" $flag) $known) -}}
-    {{- include "granary.fail" (list `extraArgs of %s has %s, which granary %s lacks. See docs/flags.md and docs/thanos-flags.md.
-Give a flag of another version as a variable in extraEnv.` $set.path (quote .) $.root.Chart.AppVersion) -}}
+    {{- include "granary.fail" (list `extraArgs of %s contains %s, which granary %s does not support. See docs/flags.md and docs/thanos-flags.md.
+To use a flag of another version, set it as an environment variable in extraEnv.` $set.path (quote .) $.root.Chart.AppVersion) -}}
   {{- end -}}
 {{- end -}}
 {{- $isDirectory := eq (dig "type" "" .root.Values.bucket.config | toString | upper) "FILESYSTEM" -}}
 {{- if and $isDirectory (not (and $set.extraVolumeMounts (has "--objstore.shared-directory" $set.extraArgs))) -}}
-  {{- include "granary.fail" (list `A bucket of the type FILESYSTEM must be one directory for all pods. Mount it by extraVolumes and
+  {{- include "granary.fail" (list `A FILESYSTEM bucket must be a directory that all pods share. Mount it with extraVolumes and
 extraVolumeMounts, and add --objstore.shared-directory to extraArgs.`) -}}
 {{- end -}}
 {{- end -}}
@@ -223,18 +223,18 @@ extraVolumeMounts, and add --objstore.shared-directory to extraArgs.`) -}}
 
 {{- define "granary.checkUsers" -}}
 {{- if and .Values.users .Values.credentials.existingSecret -}}
-  {{- include "granary.fail" (list "users has no effect beside credentials.existingSecret. Remove it, and add the users to web.yml in that Secret.") -}}
+  {{- include "granary.fail" (list "users has no effect when credentials.existingSecret is set. Remove it, and add the users to web.yml in that Secret.") -}}
 {{- end -}}
 {{- range $name, $user := .Values.users -}}
   {{- if or (has $name (list "admin" "ops" "prometheus" "grafana")) (hasPrefix "tenant-" $name) -}}
-    {{- include "granary.fail" (list "users.%s has a name that the chart uses: admin, ops, prometheus, grafana and tenant-*. Rename the user." $name) -}}
+    {{- include "granary.fail" (list "users.%s has a reserved name. The chart uses admin, ops, prometheus, grafana and tenant-*. Rename the user." $name) -}}
   {{- else if not (regexMatch "^[A-Za-z0-9][A-Za-z0-9._-]{0,99}$" $name) -}}
-    {{- include "granary.fail" (list "users has %s. Rename the user: use letters, digits, '.', '_' and '-'." (quote $name)) -}}
+    {{- include "granary.fail" (list "users contains %s. Rename the user: use letters, digits, '.', '_' and '-'." (quote $name)) -}}
   {{- end -}}
   {{- range ($user).tenants -}}
     {{- include "granary.checkIsText" (list . (printf "users.%s.tenants" $name)) -}}
     {{- if not (regexMatch `^(\*|[A-Za-z0-9!_.'():@+~-]{1,150})$` .) -}}
-      {{- include "granary.fail" (list `users.%s.tenants has %s. Name each tenant, or write "*" for all.` $name (quote .)) -}}
+      {{- include "granary.fail" (list `users.%s.tenants contains %s. List each tenant by name, or write "*" for all tenants.` $name (quote .)) -}}
     {{- end -}}
   {{- end -}}
 {{- end -}}
@@ -245,7 +245,7 @@ extraVolumeMounts, and add --objstore.shared-directory to extraArgs.`) -}}
 {{- $text := toString (first .) -}}
 {{- $hours := mul (regexFind "^[0-9]+" $text | atoi) (get (dict "h" 1 "d" 24 "w" 168 "y" 8760) (regexFind ".$" $text)) -}}
 {{- if or (not (regexMatch "^[0-9]+[hdwy]$" $text)) (and $hours (lt $hours (last .))) -}}
-  {{- include "granary.fail" (list "%s is %s. Write at least %sh with one of the units h, d, w and y, such as 90d; or 0d for ever."
+  {{- include "granary.fail" (list "%s is %s. Use at least %sh, with the unit h, d, w or y, such as 90d. Use 0d to keep samples forever."
     (index . 1) $text (last .)) -}}
 {{- end -}}
 {{- end -}}
@@ -255,7 +255,7 @@ extraVolumeMounts, and add --objstore.shared-directory to extraArgs.`) -}}
 {{- range $key, $time := omit .Values.retention "local" -}}
   {{- include "granary.checkDuration" (list $time (print "retention." $key) 24) -}}
   {{- if and $.Values.bucket.none (not (hasPrefix "0" $time)) -}}
-    {{- include "granary.fail" (list "retention.%s is for the bucket, and there is none. Set retention.local instead." $key) -}}
+    {{- include "granary.fail" (list "retention.%s applies to the bucket, but no bucket is configured. Set retention.local instead." $key) -}}
   {{- end -}}
 {{- end -}}
 {{- range $tenant, $times := ((.Values.limits).retention).tenants -}}
@@ -269,13 +269,13 @@ extraVolumeMounts, and add --objstore.shared-directory to extraArgs.`) -}}
 {{- range $key, $kind := dict "podMonitor" "PodMonitor" "alerts" "PrometheusRule" -}}
   {{- $api := print "monitoring.coreos.com/v1/" $kind -}}
   {{- if and (get $.Values $key).enabled (not ($.Capabilities.APIVersions.Has $api)) -}}
-    {{- include "granary.fail" (list `The cluster has no kind %s. Install Prometheus' operator first, or set %s.enabled=false.
-Give helm template the flag --api-versions=%s.` $kind $key $api) -}}
+    {{- include "granary.fail" (list `The cluster does not have the %s resource. Install the Prometheus Operator first, or set %s.enabled=false.
+With helm template, add --api-versions=%s.` $kind $key $api) -}}
   {{- end -}}
 {{- end -}}
 {{- range $key, $prefix := .Values.web -}}
   {{- if not (regexMatch "^(/[A-Za-z0-9._~-]+)*/?$" $prefix) -}}
-    {{- include "granary.fail" (list "web.%s is %s. Write a path such as /granary." $key (quote $prefix)) -}}
+    {{- include "granary.fail" (list "web.%s is %s. Use a path such as /granary." $key (quote $prefix)) -}}
   {{- end -}}
 {{- end -}}
 {{- if and .Values.ingress.enabled (not (regexMatch `^(\*\.)?[a-z0-9.-]+$` .Values.ingress.host)) -}}
