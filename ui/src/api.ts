@@ -124,7 +124,7 @@ function queryForm(options: PanelOptions): URLSearchParams {
 
 async function post(path: string, form: URLSearchParams, signal: AbortSignal): Promise<Answer> {
   const body = await envelope(path, { method: 'POST', body: form, signal });
-  if (!isData(body.data)) throw new ApiError('bad answer', 'The answer has a form unknown here.');
+  if (!isData(body.data)) throw new ApiError('bad response', 'The response format is unknown.');
   return { data: body.data, warnings: texts(body.warnings), infos: texts(body.infos) };
 }
 
@@ -141,7 +141,7 @@ async function envelope(path: string, init: RequestInit): Promise<Record<string,
   const body = parseObject(text);
   if (body === null) {
     const said = text.trim().slice(0, FOREIGN_TEXT_MAX) || 'nothing';
-    throw new ApiError(`HTTP ${response.status}`, `The answer is not JSON; it says: ${said}`);
+    throw new ApiError(`HTTP ${response.status}`, `The response is not JSON: ${said}`);
   }
   if (body['status'] !== 'success') {
     const kind =
@@ -162,7 +162,7 @@ async function send(
     return { response, text: await response.text() };
   } catch (error) {
     if (error instanceof DOMException && error.name === 'AbortError') throw error;
-    throw new ApiError('unreachable', 'The node did not answer: it may be down or restarting.');
+    throw new ApiError('unreachable', 'The node did not respond. It may be down or restarting.');
   }
 }
 

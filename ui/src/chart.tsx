@@ -62,7 +62,7 @@ export function Chart(props: Props) {
       class="chart"
       ref={frame}
       role="img"
-      aria-label={`Graph of ${series.length} series; the Table tab has the values in words`}
+      aria-label={`Graph of ${series.length} series; the Table tab lists the values`}
       data-panel={panel.id}
       onMouseLeave={() => (pointed.value = null)}
     >

@@ -24,13 +24,13 @@ export function AnswerSettings(props: { panel: Panel }) {
       <TenantSelect panel={panel} />
       <Switch
         label="Deduplication"
-        hint="Count what several replicas of one Prometheus wrote once"
+        hint="Merge the series of Prometheus HA pairs"
         on={dedup}
         onChange={(on) => panel.change({ dedup: on })}
       />
       <Switch
         label="Partial response"
-        hint="Accept an answer, with a warning, when a part of the data cannot be reached"
+        hint="Return a result with a warning if some data is unavailable"
         on={partial}
         onChange={(on) => panel.change({ partial: on })}
       />

@@ -37,8 +37,8 @@ function Remarks(props: { all: number; drawable: number; drawn: number }) {
     <>
       {drawn < drawable && (
         <p class="more">
-          The first {drawn} of {drawable} series are drawn. topk() or a narrower selector shows
-          fewer; the Table tab lists all.
+          The first {drawn} of {drawable} series are drawn. Use topk() or a narrower selector, or
+          see all of them in the Table tab.
         </p>
       )}
       {drawable < all && (
@@ -63,7 +63,7 @@ function Legend(props: LegendProps) {
   return (
     <section class="legend" aria-label="Legend">
       <div class="legend-head">
-        <span>Click shows or hides a line</span>
+        <span>Click to show or hide a line</span>
         {hidden.value.size > 0 && (
           <button type="button" class="link" onClick={() => (hidden.value = NONE)}>
             Show all
@@ -121,7 +121,7 @@ function LegendLine(props: LineProps) {
       <button type="button" class="link only" onClick={onOnly}>
         only
       </button>
-      <span class="legend-last" title="Newest value">
+      <span class="legend-last" title="Latest value">
         {last === undefined ? '' : shortNumber(parseValue(last))}
       </span>
     </li>

@@ -70,7 +70,7 @@ function Readiness() {
     return () => clearInterval(timer);
   }, []);
   const state = readiness.value;
-  const title = state === 'no writes' ? 'A hashring takes no writes: see Cluster' : 'This node';
+  const title = state === 'no writes' ? 'A hashring is not accepting writes: see Cluster' : 'This node';
   return (
     <span class={`readiness ${state.replace(' ', '-')}`} role="status" title={title}>
       <span class="dot" aria-hidden="true" />

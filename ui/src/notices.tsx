@@ -30,10 +30,10 @@ export function ClockNotice() {
   if (Math.abs(ahead) < CLOCK_DIFFERENCE_MS) return null;
   const seconds = formatDuration(Math.round(Math.abs(ahead) / 1000));
   return (
-    <Notice kind="warning" title="The clocks differ">
+    <Notice kind="warning" title="Clock skew">
       <p>
         The node's clock is {seconds} {ahead > 0 ? 'ahead of' : 'behind'} this browser's. A graph
-        that ends now ends at the browser's now.
+        that ends now uses the browser's time.
       </p>
     </Notice>
   );
@@ -47,7 +47,7 @@ export function Notices(props: Props) {
   return (
     <>
       {missing.length > 0 && (
-        <Notice kind="incomplete" title="This answer may be incomplete">
+        <Notice kind="incomplete" title="This result may be incomplete">
           <ul>
             {missing.map((text) => (
               <li key={text}>{text}</li>

@@ -126,7 +126,7 @@ function Result(props: { panel: Panel }) {
     case 'idle':
       return <Idle panel={panel} />;
     case 'cancelled':
-      return <p class="nothing">Cancelled. Execute asks again.</p>;
+      return <p class="nothing">Cancelled. Click Execute to retry.</p>;
     case 'error':
       return <ErrorNotice error={outcome.error} expr={outcome.expr} onGo={onGo} />;
     case 'answer': {
@@ -147,7 +147,7 @@ function Result(props: { panel: Panel }) {
 
 function Idle(props: { panel: Panel }) {
   const { panel } = props;
-  if (panel.loading.value) return <p class="nothing">Waiting for the answer…</p>;
+  if (panel.loading.value) return <p class="nothing">Loading…</p>;
   return <Welcome onPick={(expr) => pick(panel, expr)} />;
 }
 

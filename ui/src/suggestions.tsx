@@ -135,7 +135,7 @@ export function SuggestionList(props: ListProps) {
       </div>
       <div class="hint" role="status">
         {items.length === 0
-          ? 'Nothing was asked yet'
+          ? 'No query history yet'
           : `${items.length} suggestions. Tab accepts, arrows choose, Esc closes`}
       </div>
     </div>

@@ -15,7 +15,7 @@ const EXAMPLES: [string, string][] = [
 export function Welcome(props: { onPick(expr: string): void }) {
   return (
     <div class="welcome">
-      <p>Ask all tenants at once in PromQL, or begin with one of these:</p>
+      <p>Query all tenants with PromQL, or start with an example:</p>
       <ul>
         {EXAMPLES.map(([expr, text]) => (
           <li key={expr}>
@@ -33,7 +33,7 @@ export function Welcome(props: { onPick(expr: string): void }) {
         ))}
       </ul>
       <p class="keys">
-        <kbd>Enter</kbd> executes, <kbd>Alt</kbd>+<kbd>Enter</kbd> begins a new line,{' '}
+        <kbd>Enter</kbd> executes, <kbd>Alt</kbd>+<kbd>Enter</kbd> adds a new line,{' '}
         <kbd>Ctrl</kbd>+<kbd>Space</kbd> suggests, <kbd>Tab</kbd> accepts.
       </p>
     </div>

@@ -34,7 +34,7 @@ const cases = {
     assert.match(text, /firing active since 2.*, value 0.25 {instance="web-1", path=/);
     assert.ok(text.includes(`many-to-many ${MARKUP}`));
     assert.match(text, /1–50 of 23,400/);
-    assert.doesNotMatch(text, /Nobody gets/);
+    assert.doesNotMatch(text, /not being sent/);
     await look(page, 'large-alerts');
   },
 
@@ -88,7 +88,7 @@ const cases = {
     await look(page, 'empty-alerts');
     await page.getByLabel('Tenant').fill('team-10');
     await page.keyboard.press('Enter');
-    await page.getByText('Nobody gets these alerts').waitFor();
+    await page.getByText('These alerts are not being sent').waitFor();
     assert.equal((await tiles(page))['Rules'], '234');
     mock.routes['/api/v1/alertmanagers'] = () => [503, { error: 'not now' }];
     await page.reload();

@@ -205,7 +205,7 @@ test('what a node that goes waits for', () => {
   const other = { name: 'b', state: 'active', uploads: true };
   const table = [
     [{ state: 'active' }, /^$/],
-    [{ state: 'lost' }, /^step 1 of 2: .* uploads of b$/],
+    [{ state: 'lost' }, /^step 1 of 2: .* uploads from b$/],
     [{ state: 'leaving', uploaded: true }, /^step 2 of 2/],
     [{ state: 'leaving', removal_ms: 5 }, /expire: at 5$/],
     [{ state: 'leaving', removal_ms: 2 ** 63 }, /until there is a bucket$/],

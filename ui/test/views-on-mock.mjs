@@ -33,9 +33,9 @@ const cases = {
     assert.match(text, /limits file differs\n.*77aa01 on granary-2/);
     assert.doesNotMatch(text, /users file/);
     assert.match(text, /17 blocks left to upload/);
-    assert.match(text, /hashring-0 takes no writes[^]*accept-loss hashring-0[^]*default takes/);
-    assert.match(text, /draining\nstep 1 of 2: waits for the uploads of granary-3/);
-    assert.match(text, /in no hashring[^]*query-0/);
+    assert.match(text, /hashring-0 refuses writes[^]*accept-loss hashring-0[^]*default accepts/);
+    assert.match(text, /draining\nstep 1 of 2: waiting for uploads from granary-3/);
+    assert.match(text, /without a hashring[^]*query-0/);
   },
 
   async 'the worst tenant is on top, and the address keeps the list'(page, { base }) {

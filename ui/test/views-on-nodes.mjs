@@ -84,7 +84,7 @@ async function healthyForOperator(page, base) {
 
   assert.match(await go('Cluster'), /granary-1 \(this node\)[^]*granary-2[^]*granary-3/);
   const cluster = await tiles(page);
-  assert.equal(cluster['Writes'], 'work');
+  assert.equal(cluster['Writes'], 'accepted');
   assert.equal(cluster['Live nodes'], '3 of 3');
   assert.equal(cluster['Can lose'], '1 disk');
 
@@ -124,7 +124,7 @@ async function onlyOwn(page, base, state) {
 
 async function healthyForUser(page, base) {
   const texts = await onlyOwn(page, base, 'healthy');
-  assert.match(texts.cluster, /Writes\nwork/);
+  assert.match(texts.cluster, /Writes\naccepted/);
   for (const view of VIEWS.slice(1)) {
     assert.match(await open(page, `${base}/${view}?tenant=team-b`), /Error \(HTTP 403\)/);
   }
@@ -142,7 +142,7 @@ async function brokenForOperator(page, base) {
   for (const view of VIEWS.slice(1)) {
     const text = await open(page, `${base}/${view}`);
     assert.match(text, /incomplete[^]*team-a/);
-    if (view !== 'cardinality') assert.match(text, /lacks 2 nodes \(granary-\d, granary-\d\)/);
+    if (view !== 'cardinality') assert.match(text, /No data from 2 nodes \(granary-\d, granary-\d\)/);
     await look(page, `broken-${view}`);
   }
 }
@@ -165,7 +165,7 @@ async function scenario(nodes, operator, user) {
   await Promise.all([first.kill(), second.kill()]);
   await user.getByRole('button', { name: 'Refresh' }).click();
   await user.getByText('Stale: as of').waitFor();
-  assert.match(await shown(user), /The node did not answer[^]*team-a/);
+  assert.match(await shown(user), /The node did not respond[^]*team-a/);
   await look(user, 'unreachable-tenants');
   await brokenForOperator(operator, survivor.base);
   await brokenForUser(user, survivor.base);
@@ -177,7 +177,7 @@ async function alerts({ base }, operator, user) {
     const { groups } = (await ask({ base }, 'api/v1/rules')).data;
     return groups.filter(({ rules }) => rules.at(-1).state === 'firing').length === 2;
   });
-  assert.match(await open(operator, `${base}/alerts`), /Nobody gets these alerts[^]*SecretOfB/);
+  assert.match(await open(operator, `${base}/alerts`), /These alerts are not being sent[^]*SecretOfB/);
   const text = await open(user, `${base}/alerts`);
   const expected = ['Always firing', 'Soon pending', 'broken failingrecording'];
   assert.deepEqual(await user.locator('.rule h2').allInnerTexts(), expected);

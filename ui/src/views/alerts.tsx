@@ -82,8 +82,8 @@ function Overview(props: { answer: Answer }) {
     <>
       <Notices expr="" warnings={warnings} infos={[]} onGo={() => undefined} />
       {lacksAlertmanager && entries.some(({ rule }) => rule.type === 'alerting') && (
-        <Notice kind="warning" title="Nobody gets these alerts">
-          This node knows no Alertmanager. Name one with <code>--alertmanagers.url</code>.
+        <Notice kind="warning" title="These alerts are not being sent">
+          This node has no Alertmanager. Configure one with <code>--alertmanagers.url</code>.
         </Notice>
       )}
       <Figures entries={entries} groups={groups} />
@@ -97,8 +97,8 @@ function Overview(props: { answer: Answer }) {
         <List entries={entries} search={search} />
       ) : (
         <p class="nothing">
-          There are no rules. Start the nodes with <code>--rule-file=[TENANT=]GLOB</code>: it takes
-          rule files of Prometheus, and PrometheusRule objects.
+          There are no rules. Start the nodes with <code>--rule-file=[TENANT=]GLOB</code> to load
+          Prometheus rule files or PrometheusRule objects.
         </p>
       )}
     </>

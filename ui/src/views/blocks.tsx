@@ -117,9 +117,9 @@ function Summary(props: { answer: Answer }) {
   const listed = typeof age === 'number' ? `listed ${ago(age * 1000)}` : 'not listed yet';
   return (
     <>
-      <Missing of={props.answer} figures={list ? 'the waiting uploads' : 'all figures'} />
+      <Missing of={props.answer} figures={list ? 'the pending uploads' : 'all figures'} />
       {(list?.stale || list?.error) && (
-        <Notice kind="incomplete" title={`The list of blocks is stale: ${listed}`}>
+        <Notice kind="incomplete" title={`The bucket listing is stale: ${listed}`}>
           {list.error}
         </Notice>
       )}
@@ -127,11 +127,11 @@ function Summary(props: { answer: Answer }) {
         <Tile
           name={list ? 'Blocks in the bucket' : 'Blocks on the nodes'}
           value={count(totals.blocks)}
-          note={`${size(totals.bytes)}, ${list ? listed : 'each copy counts'}`}
+          note={`${size(totals.bytes)}, ${list ? listed : 'including copies'}`}
         />
-        <Tile name="Waiting uploads" value={list ? count(backlog.uploads) : 'no bucket'} />
+        <Tile name="Pending uploads" value={list ? count(backlog.uploads) : 'no bucket'} />
         <Tile
-          name="Due jobs"
+          name="Compaction jobs"
           value={!list ? 'no bucket' : backlog.jobs === null ? 'none run' : count(backlog.jobs)}
           note={backlog.idle ?? 'merge, downsample, expire'}
         />

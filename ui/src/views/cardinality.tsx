@@ -65,7 +65,7 @@ function Lists(props: { answer: Answer; tenant: string }) {
     <>
       <Notices expr="" warnings={warnings} infos={[]} onGo={() => undefined} />
       <dl class="tiles">
-        <Tile name="Series in memory" value={count(numSeries)} note="copies count once" />
+        <Tile name="Series in memory" value={count(numSeries)} note="excluding copies" />
         <Tile name="Label pairs" value={count(numLabelPairs)} />
         <Tile name="Chunks" value={count(chunkCount)} />
         <Tile

@@ -32,7 +32,7 @@ async function load(api: string, signal: AbortSignal): Promise<Whole | NodeState
     isForbidden = true;
   }
   return nodeState(signal).catch(() => {
-    throw new ApiError('unreachable', 'The node did not answer: it may be down or restarting.');
+    throw new ApiError('unreachable', 'The node did not respond. It may be down or restarting.');
   });
 }
 
@@ -64,19 +64,19 @@ function Writes(props: { state: NodeState }) {
   const works = props.state === 'ready';
   const why =
     props.state === 'no writes'
-      ? 'A hashring takes no writes. If it is yours, Prometheus gets 503 and tries again.'
+      ? 'A hashring is not accepting writes. If it is yours, Prometheus gets 503 and retries.'
       : 'This node is not ready. Others may be.';
   return (
     <>
       <dl class="tiles">
         <Tile
           name="Writes"
-          value={works ? 'work' : 'may be refused'}
+          value={works ? 'accepted' : 'may be refused'}
           tone={works ? 'good' : 'bad'}
           note={works ? 'in all hashrings' : why}
         />
       </dl>
-      <Notice kind="info" title="Your login is for your own tenants">
+      <Notice kind="info" title="Your access is limited to your own tenants">
         Only operators see nodes and hashrings. Your limits and refusals are under{' '}
         <a href="tenants">Tenants</a>.
       </Notice>
@@ -94,7 +94,7 @@ function All(props: Whole) {
     <>
       {rings.has_left ? (
         <Notice kind="info" title={`${node.name} has left the cluster`}>
-          It was drained, and you can stop it. Ask another node.
+          It was drained, and you can stop it. Open another node.
         </Notice>
       ) : (
         !knows && (
@@ -121,7 +121,7 @@ function All(props: Whole) {
           ),
       )}
       {uploads !== undefined && (
-        <Notice kind="info" title="Nodes upload what they have">
+        <Notice kind="info" title="Nodes are uploading their data">
           <a href="blocks">{plural(uploads, 'block')}</a> left to upload.
         </Notice>
       )}
@@ -132,12 +132,12 @@ function All(props: Whole) {
         ))}
       {others.length > 0 && (
         <section class="panel">
-          <h2>Nodes in no hashring</h2>
+          <h2>Nodes without a hashring</h2>
           <Nodes nodes={others} status={status} knows={knows} />
         </section>
       )}
       <p class="faint">
-        Answered by {node.name}, granary {node.version}. As JSON:{' '}
+        Served by {node.name}, granary {node.version}. As JSON:{' '}
         <a href="api/v1/granary/status">status</a>, <a href="api/v1/granary/ring">ring</a>.
       </p>
     </>
@@ -159,22 +159,22 @@ function Summary(props: Whole & Known) {
   const works = knows && used.length > 0 && refusing.length === 0;
   // Tenants get 503 while the file routes them to a hashring that has no nodes.
   const waits = status.routes?.waits;
-  const all = waits ? 'the hashrings below, but routes wait' : 'all hashrings';
-  const silent = members.filter((member) => !member.live).length;
+  const all = waits ? 'the hashrings below, but new routes are pending' : 'all hashrings';
+  const down = members.filter((member) => !member.live).length;
   const spare = used.length > 0 ? Math.min(...used.map((ring) => ring.disks_spare)) : 0;
   const damaged = bucket?.damaged.length ?? 0;
   return (
     <dl class="tiles">
       <Tile
         name="Writes"
-        value={works ? 'work' : 'refused'}
+        value={works ? 'accepted' : 'refused'}
         tone={works ? (waits ? 'warn' : 'good') : 'bad'}
         note={knows ? `in ${refusing.join(', ') || all}` : 'by this node'}
       />
       <Tile
         name="Live nodes"
-        value={`${knows ? members.length - silent : '?'} of ${members.length}`}
-        tone={knows && silent === 0 ? 'good' : 'warn'}
+        value={`${knows ? members.length - down : '?'} of ${members.length}`}
+        tone={knows && down === 0 ? 'good' : 'warn'}
       />
       <Tile
         name="Can lose"
@@ -203,7 +203,7 @@ function Hashring(props: { ring: Ring } & Known) {
         Hashring {name}{' '}
         {knows && (
           <span class={`pill ${ring.takes_writes ? 'good' : 'bad'}`}>
-            {ring.takes_writes ? 'takes writes' : 'takes no writes'}
+            {ring.takes_writes ? 'accepts writes' : 'refuses writes'}
           </span>
         )}
       </h2>
@@ -212,7 +212,7 @@ function Hashring(props: { ring: Ring } & Known) {
         {ring.read_copies !== ring.ack_copies && `, ${ring.read_copies} that queries rely on`}
         {knows && ` · can lose ${plural(ring.disks_spare, 'disk')}`}
         <br />
-        <a href={href('tenants', { hashring: name })}>Its tenants</a>
+        <a href={href('tenants', { hashring: name })}>Tenants</a>
         {tenants.length > 0 && `: ${tenants.slice(0, TENANTS_SHOWN).join(', ')}`}
         {more > 0 && ` and ${count(more)} more`}
         {name === 'default' && `${tenants.length > 0 ? ', and' : ':'} all without a route`}
@@ -220,7 +220,7 @@ function Hashring(props: { ring: Ring } & Known) {
       {loss && (
         <Notice kind="error" title="Samples may be lost">
           From {when(loss.times.from_ms)} to {when(loss.times.to_ms)}, with the disks of{' '}
-          {loss.nodes.join(', ')}. To end the warnings: <code>granary ring accept-loss {name}</code>
+          {loss.nodes.join(', ')}. To clear the warning: <code>granary ring accept-loss {name}</code>
         </Notice>
       )}
       {ring.problems.map((text) => (
@@ -248,7 +248,7 @@ function Nodes(props: { nodes: RingNode[]; shards?: string[][] } & Known) {
               </td>
               <td>
                 <span class={`pill ${live ? 'good' : knows ? 'bad' : ''}`}>
-                  {live ? 'live' : knows ? 'silent' : 'unknown'}
+                  {live ? 'live' : knows ? 'down' : 'unknown'}
                 </span>{' '}
                 {state !== 'active' && (
                   <span class="pill warn">{state === 'leaving' ? 'draining' : state}</span>

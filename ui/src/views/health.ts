@@ -70,7 +70,7 @@ export function differingFiles(members: Member[]): [string, string][] {
 /** What a node waits for that leaves, is lost or is damaged; empty for the others. */
 export function progress(node: RingNode, nodes: RingNode[], when: (ms: number) => string): string {
   if (node.state !== 'leaving' && node.state !== 'lost' && node.state !== 'damaged') {
-    return node.uploads ? 'uploads its blocks' : '';
+    return node.uploads ? 'uploading blocks' : '';
   }
   if (node.removal_ms) {
     // The node sends the greatest integer for "never".
@@ -79,11 +79,11 @@ export function progress(node: RingNode, nodes: RingNode[], when: (ms: number) =
   }
   const uploading = nodes.filter((other) => other.uploads).map((other) => other.name);
   if (uploading.length > 0 && !node.uploaded) {
-    return `step 1 of 2: waits for the uploads of ${uploading.join(', ')}`;
+    return `step 1 of 2: waiting for uploads from ${uploading.join(', ')}`;
   }
   return node.state === 'damaged'
     ? ''
-    : 'step 2 of 2: waits until all nodes have listed the bucket';
+    : 'step 2 of 2: waiting for all nodes to list the bucket';
 }
 
 /** Orders hashrings, the worst first. */

@@ -90,8 +90,8 @@ export function Missing(props: { of: Coverage; figures: string }) {
   const { nodes_missing: missing, nodes_missing_names: names } = props.of;
   if (missing === 0) return null;
   return (
-    <Notice kind="incomplete" title="This answer is incomplete">
-      It lacks {plural(missing, 'node')}
+    <Notice kind="incomplete" title="This result is incomplete">
+      No data from {plural(missing, 'node')}
       {names && ` (${names.join(', ')})`}, so {props.figures} may be too low.
     </Notice>
   );

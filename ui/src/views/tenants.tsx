@@ -104,7 +104,7 @@ function List(props: { answer: Answer }) {
           tone={near > 0 ? 'warn' : ''}
           note={`at ${NEAR * 100}% or more`}
         />
-        <Tile name="Series in memory" value={total('series')} note="each copy counts" />
+        <Tile name="Series in memory" value={total('series')} note="including copies" />
         <Tile name="Samples/s" value={total('samples_per_second')} />
       </dl>
       <section class="panel usage">
@@ -113,7 +113,7 @@ function List(props: { answer: Answer }) {
             <Row key={usage.tenant} usage={usage} nowMs={nowMs} isAlone={found.length === 1} />
           ))}
         </Grid>
-        {found.length === 0 && <p class="nothing">No such tenant has written lately.</p>}
+        {found.length === 0 && <p class="nothing">No matching tenant has written recently.</p>}
         <Pager total={found.length} rows={ROWS} />
       </section>
     </>
