@@ -33,6 +33,7 @@ pub use self::compact::{CompactConfig, CompactMode};
 pub use self::debug::DebugConfig;
 pub use self::error::{ConfigError, Origin};
 pub(crate) use self::file::{matching, matching_in, read_bytes, read_file};
+pub(crate) use self::layers::LOGIN_VARIABLE;
 pub use self::layers::{FILE_BYTES_MAX, Given, Inputs, Layer};
 pub use self::log::{LogConfig, LogFormat, LogLevel};
 pub use self::node::{NodeConfig, Roles};

@@ -69,7 +69,7 @@ pub struct WriteOptions {
     #[arg(long, default_value = TENANT_HEADER, value_name = "NAME")]
     pub tenant_header: String,
     /// How to log in: the file that promtool takes, with basic_auth or authorization.
-    #[arg(long = "http.config.file", value_name = "PATH")]
+    #[arg(long = "http.config.file", env = crate::config::LOGIN_VARIABLE, value_name = "PATH")]
     pub login: Option<PathBuf>,
     /// Requests in flight at a time.
     #[arg(long, default_value = "4", value_name = "N", value_parser = concurrency)]

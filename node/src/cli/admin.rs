@@ -12,6 +12,7 @@ use serde::de::DeserializeOwned;
 use super::error::CliError;
 use super::grid::printable;
 use crate::client::login::log_in;
+use crate::config::LOGIN_VARIABLE;
 
 /// Longest wait for a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -73,7 +74,8 @@ impl Question {
             .pop_if_empty()
             .extend(["api", "v1"])
             .extend(path);
-        let login = arguments.get_one::<String>("http.config.file").map(PathBuf::from);
+        let login = arguments.get_one::<String>("http.config.file");
+        let login = login.filter(|path| !path.is_empty()).map(PathBuf::from);
         Ok(Question { node, json, post: false, login })
     }
 
@@ -177,10 +179,15 @@ impl Question {
             error: String,
         }
         let node = self.origin();
+        let advice = match (status, &self.login) {
+            (401, None) => format!("; log in with --http.config.file or {LOGIN_VARIABLE}"),
+            _ => String::new(),
+        };
         match serde_json::from_slice::<Refusal>(body) {
-            Ok(Refusal { error }) => {
-                CliError::Failed(format!("{node} refuses: {} (status {status})", printable(&error)))
-            }
+            Ok(Refusal { error }) => CliError::Failed(format!(
+                "{node} refuses: {} (status {status}){advice}",
+                printable(&error)
+            )),
             Err(_) => CliError::Failed(format!(
                 "{node} answered with status {status} to {}; is --node the HTTP address \
                  (--http-address) of a granary node?",

@@ -408,6 +408,7 @@ pub(super) fn asks_a_node(command: Command) -> Command {
         .help("HTTP address of any node of the cluster");
     let login = Arg::new("http.config.file")
         .long("http.config.file")
+        .env(crate::config::LOGIN_VARIABLE)
         .value_name("PATH")
         .help("How to log in: the file that promtool takes, with basic_auth or authorization");
     command.arg(node).arg(login).arg(output(&["table", "json"]))

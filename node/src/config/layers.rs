@@ -78,6 +78,10 @@ fn file(path: PathBuf, inputs: &Inputs<'_>) -> Result<Layer, ConfigError> {
     parse_file(&path, &text)
 }
 
+/// The default of `--http.config.file` for the commands that call a node. Nodes ignore it, so that
+/// both can share an environment.
+pub(crate) const LOGIN_VARIABLE: &str = "GRANARY_HTTP_CONFIG_FILE";
+
 fn environment(variables: &[(OsString, OsString)]) -> Result<Layer, ConfigError> {
     let mut layer = Layer::new();
     for (name, value) in variables {
@@ -90,7 +94,7 @@ fn environment(variables: &[(OsString, OsString)]) -> Result<Layer, ConfigError>
                 let given = Given { origin: Origin::Environment, values: vec![value] };
                 layer.insert(setting.name, given);
             }
-            None if is_service_link(name) => {}
+            None if name == LOGIN_VARIABLE || is_service_link(name) => {}
             None => return Err(unknown_variable(name)),
         }
     }

@@ -4,6 +4,7 @@
 mod audit;
 pub mod endpoints;
 mod enforced_tenancy;
+mod login_variable;
 mod tls;
 
 use std::net::SocketAddr;

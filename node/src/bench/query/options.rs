@@ -51,7 +51,7 @@ pub(super) struct QueryOptions {
     #[arg(long, default_value = TENANT_HEADER, value_name = "NAME")]
     pub tenant_header: String,
     /// How to log in: the file that promtool takes, with basic_auth or authorization.
-    #[arg(long = "http.config.file", value_name = "PATH")]
+    #[arg(long = "http.config.file", env = crate::config::LOGIN_VARIABLE, value_name = "PATH")]
     pub login: Option<PathBuf>,
     /// Process whose CPU time and memory are reported; may be repeated.
     #[arg(long = "server-pid", value_name = "PID")]
