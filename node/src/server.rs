@@ -6,5 +6,6 @@ pub(crate) mod endpoints;
 pub mod guard;
 pub(crate) mod prefix;
 pub mod serving;
+pub(crate) mod socket;
 mod tcp;
 pub(crate) mod urls;

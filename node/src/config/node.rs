@@ -241,7 +241,8 @@ pub(super) const LISTENERS: Section = Section {
             default: Text("127.0.0.1:10902"),
             example: "0.0.0.0:10902",
             help: "Queries, /graph, admin API and /metrics over HTTP.",
-            more: "Port 0 takes a free one, `:10902` listens on every interface.",
+            more: "Port 0 takes a free one, `:10902` listens on every interface, with IPv4 and \
+                IPv6; `0.0.0.0:10902` with IPv4 only.",
             hidden: false,
             set: |config, values| values.put(&mut config.http_address, listen),
             get: |config| vec![config.http_address.to_string()],
@@ -384,7 +385,7 @@ fn check_listeners(config: &NodeConfig) -> Result<(), ConfigError> {
     listeners.extend(config.thanos_address.map(|address| ("--thanos.address", address)));
     for (at, (flag, address)) in listeners.iter().enumerate() {
         for (other_flag, other) in &listeners[..at] {
-            if address.port() != 0 && other == address {
+            if covers(*other, *address) || covers(*address, *other) {
                 return refuse(format!(
                     "{other_flag} and {flag} are both {address}: give one another port"
                 ));
@@ -392,6 +393,12 @@ fn check_listeners(config: &NodeConfig) -> Result<(), ConfigError> {
         }
     }
     Ok(())
+}
+
+/// Whether a listener on `wide` also receives the connections to `narrow`.
+fn covers(wide: SocketAddr, narrow: SocketAddr) -> bool {
+    let is_wildcard = wide.ip().is_unspecified() && (wide.is_ipv6() || narrow.is_ipv4());
+    wide.port() != 0 && wide.port() == narrow.port() && (is_wildcard || wide == narrow)
 }
 
 fn name_by_host(

@@ -274,6 +274,7 @@ fn contradictions_say_what_to_do() {
         (&[("receive.peer-bytes-max", "255MiB")], "raise it to 256MiB"),
         (&[("receive.fallback-after", "10s")], "lower the first one"),
         (&[("http-address", "127.0.0.1:10901")], "give one another port"),
+        (&[("http-address", ":10901"), ("http.anonymous", "true")], "give one another port"),
         (
             &[
                 SECRET,

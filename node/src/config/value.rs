@@ -9,6 +9,7 @@ mod time;
 
 pub use duration::{duration, duration_text};
 pub use labels::{label_name, label_text, labels};
+pub(crate) use network::canonical_address;
 pub use network::{header_name, host_port, listen, seeds};
 pub use size::{size, size_or_zero, size_text};
 pub use time::{rfc3339_ms, time_bound};

@@ -15,6 +15,7 @@ use tokio_rustls::TlsAcceptor;
 use super::os::{PREFACE_TIMEOUT, accept_one};
 use super::peer_socket::PeerSocket;
 use super::{Connection, GrpcListener, Origin};
+use crate::server::socket;
 
 /// A connection before its handshake.
 struct Accepted {
@@ -29,7 +30,7 @@ pub(super) async fn listen(
     connections_max: usize,
     tls: Option<ServerConfig>,
 ) -> io::Result<GrpcListener> {
-    let listener = TcpListener::bind(address).await?;
+    let listener = TcpListener::from_std(socket::bind(address)?)?;
     let address = listener.local_addr()?;
     let connections_max = connections_max.clamp(1, Semaphore::MAX_PERMITS);
     let permits = Arc::new(Semaphore::new(connections_max));

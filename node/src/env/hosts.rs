@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -56,8 +56,8 @@ impl Hosts {
 
     /// The addresses of a name, with the port 0.
     pub(super) async fn addresses(&self, name: &str) -> io::Result<Vec<SocketAddr>> {
-        if let Ok(address) = name.trim_matches(['[', ']']).parse::<IpAddr>() {
-            return Ok(vec![SocketAddr::new(address, 0)]);
+        if let Ok(address) = format!("{name}:0").parse() {
+            return Ok(vec![address]);
         }
         let mut host = self.ask(name);
         let limit = if host.borrow().addresses.is_empty() { DEADLINE } else { PATIENCE };
@@ -154,5 +154,6 @@ mod tests {
         assert_eq!(error.to_string(), "DNS gave no address for a within 12 s");
         assert_eq!(hosts.addresses("127.0.0.7").await.unwrap(), address(7));
         assert!(hosts.addresses("[::1]").await.unwrap()[0].is_ipv6());
+        assert_eq!(hosts.addresses("[fe80::1%2]").await.unwrap()[0].to_string(), "[fe80::1%2]:0");
     }
 }

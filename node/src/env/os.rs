@@ -35,7 +35,9 @@ use super::{
     ClientTls, Clients, Connection, Env, GrpcListener, Listen, LoadedFiles, PeerTls, Threads,
 };
 use crate::NodeError;
+use crate::config::value::canonical_address;
 use crate::server::serving::{HttpListener, TcpHttp};
+use crate::server::socket;
 use crate::tenants::limits_file::Limits;
 use crate::threads::spread;
 
@@ -229,7 +231,7 @@ struct TcpListen {
 #[async_trait]
 impl Listen for TcpListen {
     async fn grpc(&self, address: SocketAddr) -> io::Result<GrpcListener> {
-        let listener = tokio::net::TcpListener::bind(address).await?;
+        let listener = tokio::net::TcpListener::from_std(socket::bind(address)?)?;
         let address = listener.local_addr()?;
         let permits =
             Arc::new(Semaphore::new(self.peer_connections_max.min(Semaphore::MAX_PERMITS)));
@@ -267,7 +269,7 @@ pub(super) async fn accept_one(listener: &tokio::net::TcpListener) -> (TcpStream
     loop {
         let accepted = listener.accept().await;
         match accepted.and_then(|accepted| accepted.0.set_nodelay(true).map(|()| accepted)) {
-            Ok(accepted) => return accepted,
+            Ok((stream, caller)) => return (stream, canonical_address(caller)),
             Err(error) => {
                 tracing::warn!(%error, "a gRPC connection could not be accepted");
                 tokio::time::sleep(ACCEPT_RETRY).await;

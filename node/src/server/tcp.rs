@@ -17,6 +17,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use super::guard::ClientCertificate;
 use super::serving::{HEAD_TIMEOUT, HttpApp, HttpListener, HttpServing};
 use super::urls::LenientStream;
+use crate::config::value::canonical_address;
 use crate::error::NodeError;
 
 /// How long a client gets to close a connection that the server has ended.
@@ -44,8 +45,7 @@ impl TcpHttp {
         connections_max: usize,
         tls: Option<ServerConfig>,
     ) -> std::io::Result<TcpHttp> {
-        let listener = TcpListener::bind(address)?;
-        listener.set_nonblocking(true)?;
+        let listener = super::socket::bind(address)?;
         let address = listener.local_addr()?;
         Ok(TcpHttp { listener, address, connections_max, tls })
     }
@@ -73,7 +73,7 @@ impl TcpHttp {
         let server = match self.tls.clone() {
             None => server.listen("http", listener, move || {
                 fn_service(move |stream: TcpStream| {
-                    let peer = stream.peer_addr().ok();
+                    let peer = stream.peer_addr().ok().map(canonical_address);
                     ready(Ok((LenientStream::new(stream, is_lenient), Protocol::Http1, peer)))
                 })
                 .and_then(http_service(&app, stopping.clone(), |_| None))
@@ -84,7 +84,7 @@ impl TcpHttp {
                     Acceptor::new(tls.clone())
                         .map_err(drop)
                         .map(move |stream: TlsStream<TcpStream>| {
-                            let peer = stream.get_ref().0.peer_addr().ok();
+                            let peer = stream.get_ref().0.peer_addr().ok().map(canonical_address);
                             (LenientStream::new(stream, is_lenient), Protocol::Http1, peer)
                         })
                         .and_then(http_service(&app, stopping.clone(), certificate_of))

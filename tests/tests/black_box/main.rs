@@ -20,6 +20,7 @@ mod grafana;
 mod hashrings_file;
 mod idle_connections;
 mod import;
+mod ipv6;
 mod kill_node;
 mod large_answers;
 mod lose_disks;

@@ -1,6 +1,6 @@
 //! Addresses and HTTP header names.
 
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use cluster::Seed;
 use cluster::options::SEEDS_MAX;
@@ -13,15 +13,15 @@ const HOST_BYTES_MAX: usize = 253;
 const HEADER_BYTES_MAX: usize = 128;
 
 /// An address to listen on: `127.0.0.1:10902`, `[::1]:10902`, `localhost:10902`, or `:10902` for
-/// every IPv4 interface.
+/// every interface, with IPv4 and IPv6.
 pub fn listen(text: &str) -> Result<SocketAddr, Reason> {
-    if let Ok(address) = text.parse() {
+    if let Some(address) = ip_port(text)? {
         return Ok(address);
     }
     let (host, port) = text.rsplit_once(':').ok_or("has no port")?;
     let port = port_number(port)?;
     match host {
-        "" => Ok((Ipv4Addr::UNSPECIFIED, port).into()),
+        "" => Ok((Ipv6Addr::UNSPECIFIED, port).into()),
         "localhost" => Ok((Ipv4Addr::LOCALHOST, port).into()),
         _ => Err("is no IP address with a port".to_owned()),
     }
@@ -29,10 +29,10 @@ pub fn listen(text: &str) -> Result<SocketAddr, Reason> {
 
 /// An address to dial: `granary-0:10901`, `10.0.0.1:10901`, `[::1]:10901`.
 pub fn host_port(text: &str) -> Result<String, Reason> {
-    if let Ok(address) = text.parse::<SocketAddr>() {
+    if let Some(address) = ip_port(text)? {
         return match address.ip().is_unspecified() {
             true => Err("is no address that can be dialed".to_owned()),
-            false => Ok(text.to_owned()),
+            false => Ok(address.to_string()),
         };
     }
     let (host, port) = text.rsplit_once(':').ok_or("has no port")?;
@@ -44,19 +44,47 @@ pub fn host_port(text: &str) -> Result<String, Reason> {
     Ok(text.to_owned())
 }
 
+/// An IP address with a port, in its canonical form; `None` for any other text.
+///
+/// As in Go, an IPv4 address may be in brackets, so that `[$(POD_IP)]:10901` suits both families.
+fn ip_port(text: &str) -> Result<Option<SocketAddr>, Reason> {
+    if let Ok(address) = text.parse() {
+        return Ok(Some(canonical_address(address)));
+    }
+    let Some((host, port)) = text.rsplit_once(':') else { return Ok(None) };
+    if host.parse::<Ipv6Addr>().is_ok() || text.parse::<Ipv6Addr>().is_ok() {
+        return Err("needs brackets around the IPv6 address, as in [::1]:10901".to_owned());
+    }
+    let bracketed = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
+    match bracketed.and_then(|ip| ip.parse::<Ipv4Addr>().ok()) {
+        Some(ip) => Ok(Some((ip, port_number(port)?).into())),
+        None => Ok(None),
+    }
+}
+
+/// Turns a mapped address such as `[::ffff:127.0.0.1]:1` into IPv4. A socket that accepts both
+/// families reports its IPv4 clients in that form.
+pub(crate) fn canonical_address(mut address: SocketAddr) -> SocketAddr {
+    address.set_ip(address.ip().to_canonical());
+    address
+}
+
 /// An address to dial, or a name in DNS behind its prefix.
 fn seed(text: &str) -> Result<String, Reason> {
     match Seed::of(text) {
         Seed::Plain(text) if text.contains('+') => {
             Err("has an unknown prefix; take dns+, dnssrv+ or dnssrvnoa+".to_owned())
         }
-        Seed::Plain(address) | Seed::Addresses(address) => host_port(address),
-        Seed::ServiceAddresses(name) | Seed::ServiceNames(name) => match name.contains(':') {
-            true => host_port(name),
-            false => host_port(&format!("{name}:0")).map_err(|_| "is no name in DNS".to_owned()),
-        },
-    }?;
-    Ok(text.to_owned())
+        Seed::Plain(address) => host_port(address),
+        Seed::Addresses(address) => Ok(format!("dns+{}", host_port(address)?)),
+        Seed::ServiceAddresses(name) | Seed::ServiceNames(name) => {
+            match name.contains(':') {
+                true => host_port(name)?,
+                false => host_port(&format!("{name}:0")).map_err(|_| "is no name in DNS")?,
+            };
+            Ok(text.to_owned())
+        }
+    }
 }
 
 /// Seeds, separated by commas.
@@ -89,11 +117,39 @@ mod tests {
     #[test]
     fn listeners_are_ip_addresses() {
         assert_eq!(listen("127.0.0.1:0").map(|a| a.port()), Ok(0));
-        assert_eq!(listen(":10902"), Ok(SocketAddr::from(([0, 0, 0, 0], 10902))));
+        assert_eq!(listen(":10902"), Ok(SocketAddr::from((Ipv6Addr::UNSPECIFIED, 10902))));
+        assert_eq!(listen("0.0.0.0:1"), Ok(SocketAddr::from(([0, 0, 0, 0], 1))));
         assert_eq!(listen("localhost:1"), Ok(SocketAddr::from(([127, 0, 0, 1], 1))));
         assert!(listen("[::1]:80").is_ok_and(|a| a.is_ipv6()));
         for text in ["", "10902", "example.com:80", "127.0.0.1:70000", "::1:80x"] {
             assert!(listen(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn each_ip_address_has_one_form() {
+        for (text, canonical) in [
+            ("[0:0::1]:1", "[::1]:1"),
+            ("[FD00::A]:1", "[fd00::a]:1"),
+            ("[fe80::1%2]:1", "[fe80::1%2]:1"),
+            ("[::ffff:127.0.0.1]:1", "127.0.0.1:1"),
+            ("[10.0.0.1]:1", "10.0.0.1:1"),
+        ] {
+            assert_eq!(listen(text).unwrap().to_string(), canonical);
+            assert_eq!(host_port(text).unwrap(), canonical);
+            assert_eq!(seeds(text).unwrap(), [canonical]);
+            assert_eq!(seed(&format!("dns+{text}")).unwrap(), format!("dns+{canonical}"));
+        }
+        for text in ["[::]:1", "[::ffff:0.0.0.0]:1", "[0.0.0.0]:1", "[::1]", "[a]:1", "[::1]:x"] {
+            assert!(host_port(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn missing_brackets_are_named() {
+        for text in ["fd00::1:10901", "::1", ":::10901"] {
+            assert!(listen(text).unwrap_err().contains("brackets"), "{text}");
+            assert!(host_port(text).unwrap_err().contains("brackets"), "{text}");
         }
     }
 
