@@ -341,6 +341,17 @@ groups:
             the same one.
           runbook_url: https://example.org/granary/runbooks#granaryfilesdiffer
 
+      # GranaryRuleFilesInvalid covers the files of rules and Alertmanagers.
+      - alert: GranaryFileRefused
+        expr: granary_files_refused{file!~"rules|alertmanagers"} == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            {{ $labels.instance }} refuses its changed {{ $labels.file }} file and still uses the
+            previous version. `granary status` on that node shows the reason.
+          runbook_url: https://example.org/granary/runbooks#granaryfilerefused
+
       - alert: GranaryCertificateEnds
         expr: granary_tls_certificate_expiry_seconds - time() < 7 * 24 * 3600
         for: 1h

@@ -580,6 +580,23 @@ tests:
               job="granary",file="users"}
             value: 1
 
+  - name: GranaryFileRefused
+    interval: 1m
+    input_series:
+      - {series: 'granary_ready{instance="0"}', values: '1x60'}
+      - {series: 'granary_files_refused{instance="0",file="users"}', values: '0x10 1x50'}
+      - {series: 'granary_files_refused{instance="0",file="limits"}', values: '0x10 1x2 0x48'}
+      - {series: 'granary_files_refused{instance="0",file="rules"}', values: '0x10 1x50'}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 15m}
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 17m
+        exp_samples:
+          - labels: >-
+              ALERTS{alertname="GranaryFileRefused",alertstate="firing",severity="warning",
+              instance="0",file="users"}
+            value: 1
+
   - name: GranaryCertificateEnds
     interval: 1m
     input_series:

@@ -76,9 +76,9 @@ impl Configured {
         Ok(configured)
     }
 
-    /// Why the first broken file of targets is so. Such a file stops no start.
+    /// What is wrong with the files of targets. A broken one does not stop a start.
     pub(crate) fn target_file_error(&self) -> Option<String> {
-        self.files.lock().errors.first().cloned()
+        self.files.lock().errors.iter().cloned().reduce(|all, next| format!("{all}; {next}"))
     }
 
     /// Reads it again; whether it has changed. After an error the old Alertmanagers stay.
@@ -112,9 +112,6 @@ impl Configured {
             file::targets_of(&text, folder, &before).map_err(|error| format!("{flag}: {error}"))?;
         for url in &self.config.alertmanager_urls {
             targets.push(file::target_at(url)?);
-        }
-        for error in files.errors.difference(&before.errors) {
-            tracing::error!(error, "a file of Alertmanagers is not taken; it keeps its targets");
         }
         for pattern in files.without_targets.difference(&before.without_targets) {
             tracing::warn!(pattern, "this pattern of file_sd_configs gives no Alertmanager");

@@ -30,6 +30,7 @@ mod hosts;
 mod loaded;
 mod os;
 mod peer_socket;
+mod reloads;
 mod tls;
 mod trust;
 
@@ -40,6 +41,7 @@ pub use clients::{ClientTls, Clients};
 pub use connection::{Connection, GrpcListener, Incoming, Origin, Socket};
 pub use loaded::LoadedFiles;
 pub use os::{SystemClock, wall_clock_ms};
+pub(crate) use reloads::{Refusals, Reloader, Reloads};
 pub use tls::PeerTls;
 
 /// Opens the node's listeners.

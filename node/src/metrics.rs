@@ -29,7 +29,7 @@ pub(crate) use activity::Reason;
 pub use labels::{
     ActorLabels, AlertmanagerLabels, BucketRequestLabels, EvaluationLabels, FileLabels,
     HandlerLabels, JobLabels, KindLabels, ListenerLabels, LiveLabels, ReplicaLabels, RequestLabels,
-    ResultLabels, RingLabels, TenantLabels,
+    ResultLabels, RingLabels, TenantLabels, WorkerLabels,
 };
 pub use tenants::RefusalLabels;
 pub(crate) use tenants::ShownLimits;
@@ -209,6 +209,8 @@ metrics! {
     actor_restarts: Counter = plain("granary_actor_restarts", "Restarts of actors");
     actor_failures: Family<ActorLabels, Counter> =
         plain("granary_actor_failures", "Failures of an actor's workers, by actor");
+    worker_passes: Family<WorkerLabels, Counter> =
+        plain("granary_worker_passes", "Passes that a background worker has finished, by worker");
     head_series: Gauge = plain("granary_head_series", "Series in the head");
     head_bytes: Gauge =
         plain("granary_head_bytes", "Memory for series and their newest samples, in bytes");
@@ -236,6 +238,10 @@ metrics! {
     files_differ: Family<FileLabels, Gauge> = plain(
         "granary_files_differ",
         "Nodes whose file of users, limits, rules or secrets is another one than the leader's"
+    );
+    files_refused: Family<FileLabels, Gauge> = plain(
+        "granary_files_refused",
+        "1 while this node refuses a changed file and uses its last valid version"
     );
     tls_certificate_expiry: Family<ListenerLabels, Gauge> = whole_seconds(
         "granary_tls_certificate_expiry",
@@ -311,6 +317,10 @@ impl Metrics {
     pub(crate) fn count_job(&self, kind: &'static str, is_done: bool) {
         let result = if is_done { "success" } else { "failure" };
         self.compaction_jobs.get_or_create(&JobLabels { kind, result }).inc();
+    }
+
+    pub(crate) fn count_pass(&self, worker: &'static str) {
+        self.worker_passes.get_or_create(&WorkerLabels { worker }).inc();
     }
 
     pub(crate) fn count_bucket_request(&self, request: CountedRequest) {

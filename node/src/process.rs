@@ -1,22 +1,19 @@
-//! The process of a node: its signals, the lock of its directory, and files that change.
+//! The process of a node: its signals and the lock of its directory.
 
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
 use journal::files::{Files, OsFiles};
 use tokio::signal::unix::{Signal, SignalKind, signal};
-use tokio::sync::watch;
 
-use crate::alertmanagers::Configured;
 use crate::config::NodeConfig;
-use crate::env::{Clients, Env, LoadedFiles, PeerTls, watch_memory};
+use crate::env::{Reloads, watch_memory};
 use crate::error::NodeError;
 use crate::run::Node;
-use crate::tenants::hashrings_file::HashringsFile;
-use crate::tenants::limits_file::Limits;
-use crate::tenants::otlp_file::OtlpFile;
-use crate::tenants::rule_files::RuleFiles;
+
+mod files;
+
+pub(crate) use files::OperatorFiles;
 
 /// Runs a node until it is told to stop: the whole of `granary node`.
 pub async fn run_node(config: NodeConfig) -> Result<(), NodeError> {
@@ -25,40 +22,16 @@ pub async fn run_node(config: NodeConfig) -> Result<(), NodeError> {
     let hangup = listen(SignalKind::hangup())?;
     watch_memory(config.memory_bytes)
         .map_err(|error| NodeError::Internal(format!("no thread to watch memory: {error}")))?;
-    let tls = PeerTls::open(config.cluster.trust()).map_err(NodeError::Config)?;
-    let clients = Clients::open(&config.http_config, config.receive.tenant_certificate_field)
-        .map_err(NodeError::Config)?;
-    config.check_logins(!clients.users.is_empty()).map_err(NodeError::Config)?;
-    let limits = Limits::open(&config.receive.limits_file).map_err(NodeError::Config)?;
-    let limits = Arc::new(limits);
-    let hashrings = Arc::new(HashringsFile::open(&config.receive).map_err(NodeError::Config)?);
-    let otlp = Arc::new(OtlpFile::open(&config.receive.otlp_file).map_err(NodeError::Config)?);
-    let rule_files = Arc::new(RuleFiles::open(&config).map_err(NodeError::Config)?);
-    let alertmanagers = Arc::new(Configured::open(&config.rules).map_err(NodeError::Config)?);
-    let files = OperatorFiles {
-        tls,
-        clients,
-        limits: limits.clone(),
-        hashrings: hashrings.clone(),
-        otlp: otlp.clone(),
-        rule_files: rule_files.clone(),
-        alertmanagers: alertmanagers.clone(),
-    };
-    let (loaded, shown) = watch::channel(files.loaded());
-    let env = Env {
-        hashrings,
-        otlp,
-        rule_files,
-        alertmanagers,
-        ..Env::production(&files.tls, &files.clients, limits, shown)?
-    };
+    let files = Arc::new(OperatorFiles::open(&config).map_err(NodeError::Config)?);
+    let env = files.env()?;
     let _lock = lock_directory(&config.tsdb.path)?;
     let interval = config.debug.reload_interval;
-    let reloading = tokio::spawn(keep_current(Arc::new(files), loaded, interval, hangup));
+    let (reloader, reloads) = Reloads::channel();
+    let reloading = tokio::spawn(files.keep_current(reloader, interval, hangup));
     let grace = config.http_grace_period;
     let mut node = tokio::select! {
         biased;
-        started = Node::start(config, env) => started?,
+        started = Node::start_with_reloads(config, env, Some(reloads)) => started?,
         // A start survives a crash at any point. A return would free the directory's lock while the
         // replay still runs on its thread.
         () = told_to_stop(&mut stop) => std::process::exit(0),
@@ -83,71 +56,6 @@ async fn told_to_stop(signals: &mut [Signal; 2]) {
         _ = interrupt.recv() => {}
     }
     tracing::info!("told to stop");
-}
-
-/// Secrets, certificates, users, limits, routes and rules: operators change them while nodes run.
-struct OperatorFiles {
-    tls: PeerTls,
-    clients: Clients,
-    limits: Arc<Limits>,
-    hashrings: Arc<HashringsFile>,
-    otlp: Arc<OtlpFile>,
-    rule_files: Arc<RuleFiles>,
-    alertmanagers: Arc<Configured>,
-}
-
-impl OperatorFiles {
-    fn loaded(&self) -> LoadedFiles {
-        LoadedFiles::of(&self.tls, &self.clients, &self.limits)
-            .with_routes(&self.hashrings)
-            .with_otlp(&self.otlp)
-            .with_rules(&self.rule_files)
-    }
-
-    /// Returns the errors.
-    fn reload(&self) -> Vec<String> {
-        let mut errors = Vec::from_iter(self.tls.reload().err());
-        for (reloaded, change) in [
-            (self.clients.reload(), "users or certificates of the HTTP ports have changed"),
-            (self.limits.reload(), "the limits of tenants have changed"),
-            (self.hashrings.reload(), "the hashrings file has changed"),
-            (self.otlp.reload(), "the OTLP file has changed"),
-            (self.rule_files.reload(), "the rule files have changed"),
-            (self.alertmanagers.reload(), "the files of the Alertmanagers have changed"),
-        ] {
-            match reloaded {
-                Ok(true) => tracing::info!(audit = true, "{change}"),
-                Ok(false) => {}
-                Err(error) => errors.push(error),
-            }
-        }
-        errors
-    }
-}
-
-/// Reads the files again and again, and on SIGHUP.
-async fn keep_current(
-    files: Arc<OperatorFiles>,
-    loaded: watch::Sender<LoadedFiles>,
-    interval: Duration,
-    mut hangup: Signal,
-) {
-    let mut last = Vec::new();
-    loop {
-        tokio::select! {
-            () = tokio::time::sleep(interval) => {}
-            Some(()) = hangup.recv() => tracing::info!("SIGHUP: reading the files again"),
-        }
-        // Thousands of rules take a while to parse.
-        let reading = files.clone();
-        let errors = tokio::task::spawn_blocking(move || reading.reload()).await;
-        let errors = errors.unwrap_or_else(|error| vec![error.to_string()]);
-        for error in errors.iter().filter(|error| !last.contains(*error)) {
-            tracing::error!(error, "a file is not taken; what it said before still counts");
-        }
-        last = errors;
-        loaded.send_replace(files.loaded());
-    }
 }
 
 /// SIGTERM or SIGINT.

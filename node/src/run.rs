@@ -16,7 +16,7 @@ use crate::blocks::Blocks;
 use crate::blocks::shipping::{OpenBucket, open_bucket};
 use crate::config::{NodeConfig, millis};
 use crate::damage::{self, JournalDamage, Kept};
-use crate::env::{Env, GrpcListener, Incoming, LoadedFiles, run_blocking};
+use crate::env::{Env, GrpcListener, Incoming, LoadedFiles, Reloads, run_blocking};
 use crate::error::NodeError;
 use crate::http::guard::Guard;
 use crate::http::serving::{HttpListener, HttpServing};
@@ -82,6 +82,15 @@ struct Listeners {
 impl Node {
     /// Starts a node. It answers `/-/healthy` at once and gets ready in the background.
     pub async fn start(config: NodeConfig, env: Env) -> Result<Node, NodeError> {
+        Node::start_with_reloads(config, env, None).await
+    }
+
+    /// The same in a process that reloads the operator's files.
+    pub(crate) async fn start_with_reloads(
+        config: NodeConfig,
+        env: Env,
+        reloads: Option<Reloads>,
+    ) -> Result<Node, NodeError> {
         let listen = env.listen.clone();
         let address = config.http_address;
         let http = listen.http(address).await.map_err(refused(address, "--http-address"))?;
@@ -98,7 +107,7 @@ impl Node {
         let GrpcListener { address: grpc_address, incoming } = grpc;
         let listeners = Listeners { http, grpc_address, write };
         let progress = ReplayProgress::default();
-        let start = Start::new(config, env, listeners);
+        let start = Start { reloads, ..Start::new(config, env, listeners) };
         let mut early = start.serve_starting(&progress)?;
         let started = start.run(incoming, thanos, progress, &mut early).await;
         stop_all(&mut early).await;
@@ -193,6 +202,7 @@ struct Start {
     metrics: Arc<Metrics>,
     readiness: Arc<Readiness>,
     guard: Arc<Guard>,
+    reloads: Option<Reloads>,
 }
 
 impl Start {
@@ -201,7 +211,7 @@ impl Start {
         let is_local = config.http_address.ip().is_loopback() && !config.http_anonymous;
         let guard = Guard::new(env.users.clone(), env.threads.blocking(), is_local);
         let guard = Arc::new(guard);
-        Start { config, env, listeners, metrics: Arc::default(), readiness, guard }
+        Start { config, env, listeners, metrics: Arc::default(), readiness, guard, reloads: None }
     }
 
     async fn run(

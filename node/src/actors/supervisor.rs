@@ -12,6 +12,9 @@ use tokio::time::Instant;
 
 use crate::error::NodeError;
 use crate::metrics::{ActorLabels, Metrics};
+use counted::Counted;
+
+mod counted;
 
 /// A failure counts for this long.
 const PERIOD: Duration = Duration::from_secs(600);
@@ -28,7 +31,10 @@ pub(super) struct Policy {
 }
 
 /// A running actor. Dropping it stops the actor and its workers.
-pub(super) struct Supervisor(ActorRef<Message>);
+pub(super) struct Supervisor {
+    actor: ActorRef<Message>,
+    metrics: Arc<Metrics>,
+}
 
 impl Supervisor {
     pub(super) async fn start(
@@ -40,7 +46,7 @@ impl Supervisor {
         metrics.actor_failures.get_or_create(&ActorLabels { actor: policy.actor }).inc_by(0);
         let actor = SupervisorActor { policy, metrics: metrics.clone(), fatal: fatal.clone() };
         let (actor, _) = Actor::spawn(None, actor, ()).await.map_err(internal)?;
-        Ok(Supervisor(actor))
+        Ok(Supervisor { actor, metrics: metrics.clone() })
     }
 
     /// Starts a worker. `make` gives it and its arguments, also for each restart.
@@ -51,8 +57,10 @@ impl Supervisor {
     ) -> Result<WorkerRef<A::Msg>, NodeError> {
         let current = WorkerRef::default();
         let shared = current.clone();
+        let metrics = self.metrics.clone();
         let spawn: Spawn = Box::new(move |owner| {
             let (worker, arguments) = make();
+            let worker = Counted { worker, name, metrics: metrics.clone() };
             let shared = shared.clone();
             Box::pin(async move {
                 let (worker, _) = Actor::spawn_linked(None, worker, arguments, owner).await?;
@@ -60,7 +68,7 @@ impl Supervisor {
             })
         });
         let (reply, started) = oneshot::channel();
-        self.0.cast(Message::Add(Worker { name, spawn }, reply)).map_err(internal)?;
+        self.actor.cast(Message::Add(Worker { name, spawn }, reply)).map_err(internal)?;
         started.await.map_err(internal)?.map_err(internal)?;
         Ok(current)
     }
@@ -68,13 +76,13 @@ impl Supervisor {
     /// Cancels the workers at their next await.
     pub(super) async fn stop(self) {
         // An error means that the actor has ended already.
-        let _ = self.0.stop_and_wait(None, None).await;
+        let _ = self.actor.stop_and_wait(None, None).await;
     }
 }
 
 impl Drop for Supervisor {
     fn drop(&mut self) {
-        self.0.stop(None);
+        self.actor.stop(None);
     }
 }
 

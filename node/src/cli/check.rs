@@ -3,27 +3,18 @@
 use storage::objstore::ObjstoreConfig;
 
 use super::node::chain;
-use crate::alertmanagers::Configured;
 use crate::config::{BucketConfig, NodeConfig};
-use crate::env::{Clients, PeerTls};
-use crate::tenants::hashrings_file::HashringsFile;
-use crate::tenants::limits_file::Limits;
-use crate::tenants::otlp_file::OtlpFile;
-use crate::tenants::rule_files::RuleFiles;
+use crate::process::OperatorFiles;
 
-/// Calls the loaders of [`crate::run_node`] in its order. Opens no connection and creates nothing.
+/// Opens no connection and creates nothing.
 ///
 /// # Errors
-/// The text that a start would end with, or what is wrong with a file of targets.
+/// The text that a start would end with, or why a running node would refuse a file.
 pub(super) fn files(config: &NodeConfig) -> Result<(), String> {
-    PeerTls::open(config.cluster.trust())?;
-    let clients = Clients::open(&config.http_config, config.receive.tenant_certificate_field)?;
-    config.check_logins(!clients.users.is_empty())?;
-    Limits::open(&config.receive.limits_file)?;
-    HashringsFile::open(&config.receive)?;
-    OtlpFile::open(&config.receive.otlp_file)?;
-    RuleFiles::open(config)?;
-    Configured::open(&config.rules)?.target_file_error().map_or(Ok(()), Err)?;
+    let refusals = OperatorFiles::open(config)?.refusals_at_start();
+    if let Some(reason) = refusals.into_values().flatten().next() {
+        return Err(reason);
+    }
     match &config.bucket {
         BucketConfig::Objstore(yaml) => bucket(yaml),
         BucketConfig::Absent => Ok(()),

@@ -23,6 +23,8 @@ struct Status {
     #[serde(default)]
     hashrings: BTreeMap<String, RingHealth>,
     routes: Option<Routes>,
+    #[serde(default)]
+    refused_files: BTreeMap<String, String>,
 }
 
 #[derive(Deserialize)]
@@ -117,7 +119,8 @@ fn table(status: &Status) -> String {
     format!("{}\n{}", facts(status), members(&status.cluster))
 }
 
-fn facts(Status { node, cluster, head, blocks, bucket, hashrings, routes }: &Status) -> String {
+fn facts(status: &Status) -> String {
+    let Status { node, cluster, head, blocks, bucket, hashrings, routes, .. } = status;
     let leader = cluster.leader.as_ref().map_or("none", Id::as_str);
     let lease = if cluster.lease_valid { "valid" } else { "not valid: writes are refused" };
     let mut state =
@@ -147,9 +150,19 @@ fn facts(Status { node, cluster, head, blocks, bucket, hashrings, routes }: &Sta
             .map(move |problem| ("warning", format!("hashring {name}: {problem}")))
     });
     let of_routes = routes.as_ref().and_then(|routes| Some(("warning", routes.waits.clone()?)));
-    let of_files = different_files(&cluster.members).map(|text| ("warning", text));
+    let of_files = refused_files(status).chain(different_files(&cluster.members));
+    let of_files = of_files.map(|text| ("warning", text));
     let lines = facts.into_iter().chain(warnings).chain(of_routes).chain(of_files);
     lines.map(|(name, value)| format!("{name:14}{}\n", printable(&value))).collect()
+}
+
+/// A refused hashrings file already has a warning about the routes.
+fn refused_files(status: &Status) -> impl Iterator<Item = String> {
+    let has_warning = status.routes.as_ref().is_some_and(|routes| routes.waits.is_some());
+    let files = status.refused_files.iter();
+    files.filter(move |(file, _)| !has_warning || *file != "hashrings").map(|(file, reason)| {
+        format!("the {file} file is refused, and its last valid version stays in effect: {reason}")
+    })
 }
 
 /// The files without a column, where they differ.

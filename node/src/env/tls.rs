@@ -101,12 +101,12 @@ impl PeerTls {
     }
 
     /// Short hash of the secrets that count; `None` if there is no file with them.
-    pub(super) fn hash(&self) -> Option<String> {
+    pub(crate) fn hash(&self) -> Option<String> {
         self.sides.read().hash.clone()
     }
 
     /// When this node's certificate ends, in seconds since 1970.
-    pub(super) fn certificate_ends_at(&self) -> Option<i64> {
+    pub(crate) fn certificate_ends_at(&self) -> Option<i64> {
         self.sides.read().ends_at
     }
 

@@ -29,6 +29,7 @@ use health::ClusterView;
 
 mod bucket;
 mod deletion;
+mod files;
 mod health;
 mod ring;
 
@@ -67,6 +68,7 @@ pub fn configure(config: &mut web::ServiceConfig) {
         config.route("/-/healthy", method().to(healthy)).route("/-/ready", method().to(ready));
     }
     config
+        .route("/-/reload", web::post().to(files::reload))
         .route("/metrics", web::get().to(metrics))
         .route("/api/v1/granary/ring", web::get().to(ring::show))
         .route("/api/v1/granary/ring/{hashring}", web::post().to(ring::set))
@@ -111,8 +113,9 @@ async fn ready(edge: web::Data<AdminEdge>) -> HttpResponse {
     }
 }
 
-async fn metrics(edge: web::Data<AdminEdge>) -> HttpResponse {
+async fn metrics(request: HttpRequest, edge: web::Data<AdminEdge>) -> HttpResponse {
     edge.refresh_gauges();
+    files::refresh_gauge(&request, &edge.metrics);
     match edge.metrics.page() {
         Ok(page) => HttpResponse::Ok()
             .content_type("application/openmetrics-text; version=1.0.0; charset=utf-8")
@@ -183,7 +186,7 @@ async fn unroute_tenant(
     edge.change_route(&request, &path, None).await
 }
 
-async fn status(edge: web::Data<AdminEdge>) -> HttpResponse {
+async fn status(request: HttpRequest, edge: web::Data<AdminEdge>) -> HttpResponse {
     let state = edge.cluster.state();
     let lease = edge.cluster.lease();
     let view = ClusterView::of(&edge.cluster);
@@ -203,8 +206,10 @@ async fn status(edge: web::Data<AdminEdge>) -> HttpResponse {
         .collect();
     let rings = state.hashrings.values().filter(|ring| state.has_tenants(ring));
     let rings: BTreeMap<_, _> = rings.map(|ring| (&ring.name, view.health(ring))).collect();
+    let kept_since_ms = edge.blocks.local().kept_since_ms();
     HttpResponse::Ok().json(json!({
         "hashrings": rings,
+        "refused_files": files::refused(&request, &edge),
         "routes": edge.hashrings_file.routes().map(|_| {
             json!({"waits": edge.hashrings_file.problem(&state)})
         }),
@@ -224,6 +229,7 @@ async fn status(edge: web::Data<AdminEdge>) -> HttpResponse {
         "blocks": {
             "local": edge.metrics.blocks_local.get(),
             "unshipped": edge.metrics.blocks_unshipped.get(),
+            "kept_since_ms": (kept_since_ms != i64::MAX).then_some(kept_since_ms.max(0)),
         },
         "bucket": edge.blocks.shipping().map(|shipping| shipping.listings().status()),
     }))

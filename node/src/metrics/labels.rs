@@ -101,6 +101,14 @@ pub struct ActorLabels {
     pub actor: &'static str,
 }
 
+/// Labels of a worker of an actor.
+#[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
+#[non_exhaustive]
+pub struct WorkerLabels {
+    /// `cut`, `retention`, `listing`, ...
+    pub worker: &'static str,
+}
+
 /// Labels of an evaluation of a rule group.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 pub struct EvaluationLabels {

@@ -103,7 +103,11 @@ impl Start {
             self.env.clock.clone(),
             admin_edge.enforced_header.clone(),
         ));
+        let reloads = self.reloads.clone();
         let http = HttpApp::new(self.guard.clone(), move |config| {
+            if let Some(reloads) = &reloads {
+                config.app_data(reloads.clone());
+            }
             config
                 .app_data(query.clone())
                 .app_data(admin_edge.clone())

@@ -1,6 +1,7 @@
 //! What the HTTP ports take, count and cancel.
 
 mod connections;
+mod reloads;
 mod requests;
 mod signals;
 mod writes;

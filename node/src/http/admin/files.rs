@@ -1,0 +1,48 @@
+//! Shows which of the operator's files the node refuses, and reloads them on request.
+
+use std::collections::BTreeMap;
+
+use actix_web::{HttpRequest, HttpResponse, web};
+
+use super::{AdminEdge, caller_of, failed, ring};
+use crate::env::{Refusals, Reloads};
+use crate::metrics::{FileLabels, Metrics};
+use crate::tenants::users::Permission;
+
+/// Replaces the reason for other callers than administrators: it may quote the file.
+const HIDDEN: &str = "the reason is in the node's log";
+
+fn last_refusals(request: &HttpRequest) -> Refusals {
+    request.app_data::<Reloads>().map(Reloads::last).unwrap_or_default()
+}
+
+/// `POST /-/reload`. As in Prometheus, the status is 500 if a file is refused.
+pub(super) async fn reload(request: HttpRequest, edge: web::Data<AdminEdge>) -> HttpResponse {
+    if let Some(refusal) = ring::refusal(&request, &edge) {
+        return refusal;
+    }
+    let reloaded = match request.app_data::<Reloads>() {
+        Some(reloads) => reloads.request().await,
+        None => None,
+    };
+    let Some(refusals) = reloaded else { return failed(503, "this node does not reload files") };
+    let reasons: Vec<String> = refusals.into_values().flatten().collect();
+    if reasons.is_empty() { HttpResponse::Ok().finish() } else { failed(500, &reasons.join("\n")) }
+}
+
+/// The refused files with their reasons, for the status.
+pub(super) fn refused(request: &HttpRequest, edge: &AdminEdge) -> BTreeMap<&'static str, String> {
+    let is_admin =
+        caller_of(request).may(Permission::Admin) && edge.enforced_header(request).is_none();
+    let all = last_refusals(request).into_iter();
+    all.filter_map(|(file, reason)| Some((file, reason?)))
+        .map(|(file, reason)| (file, if is_admin { reason } else { HIDDEN.to_owned() }))
+        .collect()
+}
+
+pub(super) fn refresh_gauge(request: &HttpRequest, metrics: &Metrics) {
+    for (file, reason) in last_refusals(request) {
+        let labels = FileLabels { file: file.to_owned() };
+        metrics.files_refused.get_or_create(&labels).set(i64::from(reason.is_some()));
+    }
+}

@@ -1,0 +1,170 @@
+//! The files that operators change while a node runs. A start, a reload and `config check` all read
+//! them here.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::signal::unix::Signal;
+use tokio::sync::watch;
+
+use crate::alertmanagers::Configured;
+use crate::config::NodeConfig;
+use crate::env::{Clients, Env, LoadedFiles, PeerTls, Refusals, Reloader};
+use crate::error::NodeError;
+use crate::tenants::hashrings_file::HashringsFile;
+use crate::tenants::limits_file::Limits;
+use crate::tenants::otlp_file::OtlpFile;
+use crate::tenants::rule_files::RuleFiles;
+
+const ALERTMANAGERS: &str = "alertmanagers";
+
+/// A kind of file.
+struct Kind {
+    /// The label `file` of metrics.
+    name: &'static str,
+    /// Reads it again, and returns whether to log `change`.
+    reload: fn(&OperatorFiles) -> Result<bool, String>,
+    change: &'static str,
+}
+
+const KINDS: [Kind; 7] = [
+    Kind {
+        name: "secret",
+        reload: |files| {
+            let before = (files.tls.hash(), files.tls.certificate_ends_at());
+            files.tls.reload()?;
+            Ok(before != (files.tls.hash(), files.tls.certificate_ends_at()))
+        },
+        change: "the secrets or the certificate between nodes have changed",
+    },
+    Kind {
+        name: "users",
+        reload: |files| files.clients.reload(),
+        change: "users or certificates of the HTTP ports have changed",
+    },
+    Kind {
+        name: "limits",
+        reload: |files| files.limits.reload(),
+        change: "the limits of tenants have changed",
+    },
+    Kind {
+        name: "hashrings",
+        reload: |files| files.hashrings.reload(),
+        change: "the hashrings file has changed",
+    },
+    Kind { name: "otlp", reload: |files| files.otlp.reload(), change: "the OTLP file has changed" },
+    Kind {
+        name: "rules",
+        reload: |files| files.rule_files.reload(),
+        change: "the rule files have changed",
+    },
+    Kind {
+        name: ALERTMANAGERS,
+        reload: |files| files.alertmanagers.reload(),
+        change: "the files of the Alertmanagers have changed",
+    },
+];
+
+/// Secrets, certificates, users, limits, routes, rules and Alertmanagers.
+pub(crate) struct OperatorFiles {
+    tls: PeerTls,
+    clients: Clients,
+    limits: Arc<Limits>,
+    hashrings: Arc<HashringsFile>,
+    otlp: Arc<OtlpFile>,
+    rule_files: Arc<RuleFiles>,
+    alertmanagers: Arc<Configured>,
+    loaded: watch::Sender<LoadedFiles>,
+}
+
+impl OperatorFiles {
+    /// Reads all files. Opens no connection and creates nothing.
+    pub(crate) fn open(config: &NodeConfig) -> Result<OperatorFiles, String> {
+        let tls = PeerTls::open(config.cluster.trust())?;
+        let clients = Clients::open(&config.http_config, config.receive.tenant_certificate_field)?;
+        config.check_logins(!clients.users.is_empty())?;
+        let files = OperatorFiles {
+            tls,
+            clients,
+            limits: Arc::new(Limits::open(&config.receive.limits_file)?),
+            hashrings: Arc::new(HashringsFile::open(&config.receive)?),
+            otlp: Arc::new(OtlpFile::open(&config.receive.otlp_file)?),
+            rule_files: Arc::new(RuleFiles::open(config)?),
+            alertmanagers: Arc::new(Configured::open(&config.rules)?),
+            loaded: watch::Sender::default(),
+        };
+        files.publish_hashes();
+        Ok(files)
+    }
+
+    /// The production environment of a node that uses these files.
+    pub(super) fn env(&self) -> Result<Env, NodeError> {
+        let loaded = self.loaded.subscribe();
+        Ok(Env {
+            hashrings: self.hashrings.clone(),
+            otlp: self.otlp.clone(),
+            rule_files: self.rule_files.clone(),
+            alertmanagers: self.alertmanagers.clone(),
+            ..Env::production(&self.tls, &self.clients, self.limits.clone(), loaded)?
+        })
+    }
+
+    /// What a running node refuses of the files that it could start with.
+    pub(crate) fn refusals_at_start(&self) -> Refusals {
+        self.refusals(|_| None)
+    }
+
+    /// Reads all files again. The last valid version of a refused file stays in effect.
+    fn reload(&self) -> Refusals {
+        let refusals = self.refusals(|kind| {
+            let reloaded = (kind.reload)(self);
+            if reloaded == Ok(true) {
+                tracing::info!(audit = true, "{}", kind.change);
+            }
+            reloaded.err()
+        });
+        self.publish_hashes();
+        refusals
+    }
+
+    fn refusals(&self, error_of: impl Fn(&Kind) -> Option<String>) -> Refusals {
+        let mut refusals = Refusals::from_iter(KINDS.iter().map(|k| (k.name, error_of(k))));
+        // A broken file of targets does not keep the other Alertmanagers from being loaded.
+        let of_alertmanagers = refusals.entry(ALERTMANAGERS).or_default();
+        if of_alertmanagers.is_none() {
+            *of_alertmanagers = self.alertmanagers.target_file_error();
+        }
+        refusals
+    }
+
+    fn publish_hashes(&self) {
+        let loaded = LoadedFiles::of(&self.tls, &self.clients, &self.limits)
+            .with_routes(&self.hashrings)
+            .with_otlp(&self.otlp)
+            .with_rules(&self.rule_files);
+        self.loaded.send_replace(loaded);
+    }
+
+    /// Reloads after each interval, on SIGHUP and on request.
+    pub(super) async fn keep_current(
+        self: Arc<OperatorFiles>,
+        mut reloader: Reloader,
+        interval: Duration,
+        mut hangup: Signal,
+    ) {
+        reloader.publish(self.refusals_at_start());
+        loop {
+            tokio::select! {
+                () = tokio::time::sleep(interval) => {}
+                Some(()) = hangup.recv() => tracing::info!("SIGHUP: reading the files again"),
+                () = reloader.wait_request() => {}
+            }
+            // Thousands of rules take a while to parse.
+            let files = self.clone();
+            match tokio::task::spawn_blocking(move || files.reload()).await {
+                Ok(refusals) => reloader.publish(refusals),
+                Err(error) => reloader.fail(&error.to_string()),
+            }
+        }
+    }
+}
