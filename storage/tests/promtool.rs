@@ -19,16 +19,19 @@ type Samples = Vec<(i64, f64)>;
 
 /// The path of promtool. If it is not installed, prints that and returns `None`; CI must have it.
 fn promtool() -> Option<&'static str> {
-    if Command::new("promtool").arg("--version").output().is_ok() {
+    let version = Command::new("promtool").arg("--version").output();
+    let version = version.map(|output| [output.stdout, output.stderr].concat()).unwrap_or_default();
+    // These tests parse the output of version 2.
+    if String::from_utf8_lossy(&version).contains("promtool, version 2.") {
         return Some("promtool");
     }
     let required = std::env::var_os("CI_REQUIRE_PARTS").is_some();
     assert!(
         !required,
-        "promtool is not installed (package prometheus) and CI_REQUIRE_PARTS is set"
+        "promtool 2 is not installed (package prometheus) and CI_REQUIRE_PARTS is set"
     );
     // The test runner would hide eprintln!.
-    let _ = writeln!(std::io::stderr(), "SKIPPED: promtool not found");
+    let _ = writeln!(std::io::stderr(), "SKIPPED: promtool 2 not found");
     None
 }
 

@@ -3,10 +3,14 @@
 use std::path::Path;
 use std::process::Command;
 
-use tests::parts::{program, repository};
+use tests::parts::{python_with, repository};
 use tests::{ClusterPlan, Node, query};
 
 use super::value;
+
+/// The exporter is a package of its own. Older SDKs lack gauges and exemplars.
+const IMPORTS: &str = "import opentelemetry.exporter.otlp.proto.http.metric_exporter; \
+                       from opentelemetry.sdk.metrics import Exemplar";
 
 fn send(python: &Path, node: &Node, tenant: &str, variables: &[(&str, &str)]) {
     let output = Command::new(python)
@@ -23,9 +27,7 @@ fn send(python: &Path, node: &Node, tenant: &str, variables: &[(&str, &str)]) {
 
 #[test]
 fn the_sdk_writes_all_its_instruments() {
-    // The SDK is installed for the interpreter beside this program of its dependencies.
-    let Some(beside) = program("normalizer") else { return };
-    let python = beside.with_file_name("python3");
+    let Some(python) = python_with("the OpenTelemetry SDK", IMPORTS) else { return };
     let cluster = ClusterPlan::of(1).start();
     let node = &cluster.nodes[0];
     send(&python, node, "cumulative", &[]);
