@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 
 use tempfile::TempDir;
 
-use crate::Node;
 use crate::node::granary;
+use crate::{Node, settling};
 
 /// Nodes and settings of a cluster.
 pub struct ClusterPlan {
@@ -47,7 +47,7 @@ impl ClusterPlan {
         self
     }
 
-    /// Starts all nodes and waits until every one is ready.
+    /// Starts all nodes and waits until they have settled.
     pub fn start(self) -> Cluster {
         let mut cluster = self.make();
         cluster.nodes.iter_mut().for_each(Node::start);
@@ -110,9 +110,11 @@ impl Cluster {
         self.folder.path()
     }
 
-    /// Waits until every node is ready.
+    /// Waits until every node is ready, sees all others, has tried to list the bucket and has run
+    /// its first retention pass.
     pub fn wait_ready(&mut self) {
-        self.nodes.iter_mut().for_each(Node::wait_ready);
+        self.nodes.iter_mut().for_each(Node::wait_readiness_probe);
+        settling::wait(&self.nodes);
     }
 
     /// Routes a tenant through the first node.

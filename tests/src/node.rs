@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use crate::clock::wait_for;
 use crate::process::Process;
-use crate::{http, parts, ports};
+use crate::{http, parts, ports, settling};
 
 /// Longest wait for a node to be ready.
 pub const READY_LIMIT: Duration = Duration::from_secs(60);
@@ -118,13 +118,40 @@ impl Node {
         }
     }
 
-    /// Waits until it is ready.
+    /// Waits until it is ready, has tried to list the bucket and has run its first retention pass.
+    /// Its peers may be down.
     pub fn wait_ready(&mut self) {
+        self.wait_readiness_probe();
+        settling::wait(std::slice::from_ref(self));
+    }
+
+    /// Waits only until it reports that it is ready, as a rolling update does.
+    pub fn wait_readiness_probe(&mut self) {
         let what = format!("{} to be ready", self.name);
         wait_for(&what, READY_LIMIT, || {
             self.process().assert_runs();
             self.is_ready()
         });
+    }
+
+    /// Waits until a worker has finished one more pass.
+    pub fn wait_pass(&self, worker: &str) {
+        let what = format!("a pass of the worker {worker} of {}", self.name);
+        let before = wait_for(&what, READY_LIMIT, || self.passes(worker));
+        wait_for(&what, 2 * READY_LIMIT, || match self.passes(worker)? {
+            passes if passes > before => Ok(()),
+            passes => Err(format!("still {passes} passes")),
+        });
+    }
+
+    fn passes(&self, worker: &str) -> Result<u64, String> {
+        let response = http::get(self.at.http, "/metrics")?;
+        if !response.is_success() {
+            return Err(response.body);
+        }
+        let series = format!("granary_worker_passes_total{{worker=\"{worker}\"}} ");
+        let count = response.body.lines().find_map(|line| line.strip_prefix(&series));
+        Ok(count.map_or(0, |count| count.parse().expect("a counter is a whole number")))
     }
 
     /// Waits until it says that its bucket belongs to a cluster whose nodes are gone, runs the

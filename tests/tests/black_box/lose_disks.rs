@@ -37,7 +37,7 @@ fn lose(cluster: &mut Cluster, which: usize, workload: &Workload) {
     std::fs::remove_dir_all(&node.data).expect("the disk of a dead node can be deleted");
     let began_ms = now_ms();
     node.start();
-    node.wait_ready();
+    node.wait_readiness_probe();
     println!("{} is ready after {} ms", node.name, now_ms() - began_ms);
     assert_ne!(node.id(), lost, "an empty node is another node");
 }

@@ -3,8 +3,6 @@
 use std::fs;
 use std::time::SystemTime;
 
-use tests::clock::pause;
-
 use super::*;
 
 #[test]
@@ -26,7 +24,7 @@ fn a_node_without_its_bucket_is_not_ready_deletes_nothing_and_flags_its_answers(
     assert_flagged(node, "started without it");
     write_aged(node, OLD_MS);
     wait_blocks(&node.data.join("blocks"), 1);
-    pause(Duration::from_secs(5));
+    node.wait_pass("retention");
     assert_eq!(local_blocks(node), 1, "the block is past its retention, but in no bucket");
 
     node.kill();

@@ -2,7 +2,6 @@
 
 use std::os::unix::fs::PermissionsExt;
 
-use tests::clock::pause;
 use tests::parts;
 
 use super::*;
@@ -35,8 +34,7 @@ fn starts_with_a_clock_a_month_ahead_delete_no_history() {
         node.wait_ready();
         let time_ms = node.status().unwrap()["cluster"]["cluster_time_ms"].as_i64().unwrap();
         assert!(time_ms > now_ms() + 29 * 86_400_000, "the clock is not ahead");
-        // Retention first runs 5 s after a start.
-        pause(Duration::from_secs(8));
+        node.wait_pass("retention");
     }
     node.program = None;
     restart(node);

@@ -72,7 +72,7 @@ fn without_a_bucket_a_node_keeps_blocks_as_long_as_the_other_replicas() {
         node.flags.push(SHORT_RETENTION.to_owned());
         restart(node);
         node.wait_ready();
-        tests::clock::pause(Duration::from_secs(3));
+        node.wait_pass("retention");
     }
     wait_blocks(&cluster.nodes[0].data.join("blocks"), 0);
 }
