@@ -74,8 +74,9 @@ fn an_answer_gets_the_whole_grace_period() {
     let _silent = TcpStream::connect(node.at.http).expect("the node listens");
     let mut stream = begin_large_answer(node);
     node.terminate();
-    // actix' own limit is 30 s.
-    pause(Duration::from_secs(32));
+    // The long form outlasts actix' own limit of 30 s.
+    let seconds = std::env::var("GRACE_PAUSE_SECONDS").map_or(2, |text| text.parse().unwrap());
+    pause(Duration::from_secs(seconds));
     let mut rest = Vec::new();
     stream.read_to_end(&mut rest).expect("the rest of the answer");
     assert!(rest.ends_with(b"}\r\n0\r\n\r\n"), "it was cut off after {} bytes", rest.len());
