@@ -69,6 +69,17 @@ def policies(release: Release) -> None:
         assert attempt(f"kubectl auth can-i {account} {request}").stdout == "no\n", request
 
 
+def commands(release: Release) -> None:
+    """The runbooks run all commands in this way, also those that call no node."""
+    login = "GRANARY_HTTP_CONFIG_FILE=/etc/granary/login.yml"
+    granary = f"kubectl exec -n {release.namespace} granary-0 -- env {login} granary"
+    assert "granary-hashring-0-2" in shell(f"{granary} ring show")
+    shell(f"{granary} config check")
+    bucket = release.api.data("secrets", release.namespace, "granary-bucket") or {}
+    shell(f"{granary} bucket verify --objstore.config-file=/dev/stdin", bucket["bucket.yml"])
+    shell(f"{granary} rules check /dev/stdin", "groups: []")
+
+
 def nginx(release: Release) -> None:
     old = {pod["metadata"]["uid"] for pod in release.api.all("pods")}
     shell(block("Variant: an nginx for each tenant"))

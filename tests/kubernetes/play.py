@@ -34,6 +34,7 @@ class Check(NamedTuple):
 CHECKS = [
     Check("the example installs, and prints its three tenants", example.install),
     Check("pods reach only the ports and the objects that they need", example.policies),
+    Check("commands in a pod log in through the environment", example.commands),
     Check("upgrades that cannot work fail with their remedy", changes.refusals),
     Check("an upgrade stops no pod while another one is down", changes.one_pod_down),
     Check("tenants write through an nginx each", example.nginx, is_long=True),
