@@ -9,7 +9,8 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: No node of granary answers Prometheus. See whether the nodes run.
+          summary: >-
+            Prometheus cannot scrape any granary node. Check that the nodes are running.
           runbook_url: https://example.org/granary/runbooks#granarydown
 
       - alert: GranaryNoLease
@@ -18,8 +19,8 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: >-
-            All writes are refused, as most of the voting nodes are down or out of reach. Start one
-            of them with its disk.
+            All writes are rejected because most voting nodes are down or unreachable. Start one of
+            them with its disk.
           runbook_url: https://example.org/granary/runbooks#granarynolease
 
       - alert: GranaryHashringTakesNoWrites
@@ -28,8 +29,8 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: >-
-            Hashring {{ $labels.hashring }} refuses all writes of its tenants. Start its missing
-            nodes.
+            Hashring {{ $labels.hashring }} is rejecting all writes for its tenants. Start its
+            missing nodes.
           runbook_url: https://example.org/granary/runbooks#granaryhashringtakesnowrites
 
       - alert: GranaryWritesRefused
@@ -43,8 +44,8 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: >-
-            {{ $value | humanizePercentage }} of the writes are refused with 503. Read the reason
-            in the log of a Prometheus that writes.
+            {{ $value | humanizePercentage }} of writes are rejected with 503. Check the log of a
+            sending Prometheus for the reason.
           runbook_url: https://example.org/granary/runbooks#granarywritesrefused
 
       # Senders do not repeat a write that got 4xx. With 499 the sender left first, and repeats it.
@@ -56,8 +57,8 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: >-
-            Writes got {{ $labels.code }}, and their senders dropped samples. Read the reason in the
-            log of a node.
+            Writes were rejected with {{ $labels.code }}, and the senders dropped their samples.
+            Check a node's log for the reason.
           runbook_url: https://example.org/granary/runbooks#granarywritesdropped
 
       - alert: GranaryManyWritesDropped
@@ -71,8 +72,8 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: >-
-            {{ $value | humanizePercentage }} of the writes get 4xx, and their senders drop samples.
-            Read the reason in the log of a node.
+            {{ $value | humanizePercentage }} of writes are rejected with 4xx, and the senders are
+            dropping their samples. Check a node's log for the reason.
           runbook_url: https://example.org/granary/runbooks#granarymanywritesdropped
 
       - alert: GranaryQueriesFail
@@ -85,7 +86,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: >-
-            Queries keep failing with {{ $labels.code }}. Run one of them and read its error.
+            Queries keep failing with {{ $labels.code }}. Run one of them to see the error.
           runbook_url: https://example.org/granary/runbooks#granaryqueriesfail
 
       - alert: GranaryQueriesRefused
@@ -100,8 +101,8 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: >-
-            {{ $value | humanizePercentage }} of the queries are refused, or their clients give up.
-            See with which code.
+            {{ $value | humanizePercentage }} of queries are rejected, or canceled by their clients.
+            Check their status codes.
           runbook_url: https://example.org/granary/runbooks#granaryqueriesrefused
 
       - alert: GranaryAnswersIncomplete
@@ -109,7 +110,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: >-
-            Answers may have lacked samples. Run a query and read its warning.
+            Query results may have been missing samples. Run a query and read its warning.
           runbook_url: https://example.org/granary/runbooks#granaryanswersincomplete
 
       - alert: GranaryDiskFull
@@ -118,8 +119,8 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: >-
-            {{ $labels.instance }} has {{ $value | humanize1024 }}B of disk left and refuses writes
-            when it is full. Make the volume larger.
+            {{ $labels.instance }} has {{ $value | humanize1024 }}B of disk space left and will
+            reject writes when the disk is full. Expand the volume.
           runbook_url: https://example.org/granary/runbooks#granarydiskfull
 
       - alert: GranaryDiskFillsUp
@@ -130,8 +131,8 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: >-
-            The disk of {{ $labels.instance }} will be full within a day. Make the volume larger, or
-            --tsdb.retention shorter.
+            The disk of {{ $labels.instance }} will be full within a day. Expand the volume or
+            reduce --tsdb.retention.
           runbook_url: https://example.org/granary/runbooks#granarydiskfillsup
 
       - alert: GranaryMemberMissing
@@ -145,8 +146,8 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: >-
-            {{ $value }} fewer nodes are up than within the last day, without a drain. Start them
-            before another one stops.
+            {{ $value }} nodes that were up within the last day are down and were not drained. Start
+            them before another node stops.
           runbook_url: https://example.org/granary/runbooks#granarymembermissing
 
       - alert: GranaryNoDiskToSpare
@@ -155,8 +156,8 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: >-
-            Hashring {{ $labels.hashring }} would lose samples, or the cluster its majority, with the
-            next disk. `granary ring show` says why.
+            If one more disk fails, hashring {{ $labels.hashring }} loses samples or the cluster
+            loses its majority. Run `granary ring show` for the reason.
           runbook_url: https://example.org/granary/runbooks#granarynodisktospare
 
       # A pod that is scaled away has 15 minutes for its drain. A leaving node that is silent
@@ -170,8 +171,9 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: >-
-            {{ $value }} leaving or lost nodes of hashring {{ $labels.hashring }} are not removed. If
-            they have stopped, answers may lack samples. `granary ring show` names them.
+            {{ $value }} leaving or lost nodes of hashring {{ $labels.hashring }} have not been
+            removed. If they have stopped, query results may be missing samples. `granary ring show`
+            lists them.
           runbook_url: https://example.org/granary/runbooks#granarydrainstuck
 
       - alert: GranaryOneCopy
@@ -182,8 +184,8 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: >-
-            Hashring {{ $labels.hashring }} has three nodes or more, but one copy of each sample. Run
-            `granary ring set {{ $labels.hashring }} --replication-factor=2`.
+            Hashring {{ $labels.hashring }} has three or more nodes, but keeps only one copy of each
+            sample. Run `granary ring set {{ $labels.hashring }} --replication-factor=2`.
           runbook_url: https://example.org/granary/runbooks#granaryonecopy
 
       - alert: GranarySamplesLost
@@ -191,8 +193,8 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: >-
-            Hashring {{ $labels.hashring }} lost more disks than a sample has copies. Answers may
-            lack samples until you accept that.
+            Hashring {{ $labels.hashring }} has lost more disks than a sample has copies. Query
+            results may be missing samples until you accept the loss.
           runbook_url: https://example.org/granary/runbooks#granarysampleslost
 
       - alert: GranaryNotReady
@@ -200,7 +202,8 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} is not ready. Read the reason in its log."
+          summary: >-
+            {{ $labels.instance }} is not ready. Check the node's log for the reason.
           runbook_url: https://example.org/granary/runbooks#granarynotready
 
       - alert: GranaryActorFailed
@@ -208,8 +211,8 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: >-
-            The {{ $labels.actor }} actor of {{ $labels.instance }} failed. Read the reason in its
-            log.
+            The {{ $labels.actor }} actor on {{ $labels.instance }} failed. Check the node's log for
+            the reason.
           runbook_url: https://example.org/granary/runbooks#granaryactorfailed
 
       - alert: GranaryRaftLogRecovering
@@ -218,8 +221,8 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: >-
-            The Raft log of {{ $labels.instance }} was damaged, and no leader has sent what it
-            lacks. See whether the other nodes are up.
+            The Raft log of {{ $labels.instance }} was damaged, and no leader has sent the missing
+            entries. Check that the other nodes are up.
           runbook_url: https://example.org/granary/runbooks#granaryraftlogrecovering
 
       - alert: GranaryDataDamaged
@@ -228,8 +231,8 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: >-
-            {{ $labels.instance }} lacks samples, and the bucket does not have them yet. See
-            whether all other nodes are up and can upload.
+            {{ $labels.instance }} is missing samples that are not in the bucket yet. Check that all
+            other nodes are up and can upload.
           runbook_url: https://example.org/granary/runbooks#granarydatadamaged
 
       - alert: GranaryBlocksNotCut
@@ -238,8 +241,8 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: >-
-            {{ $labels.instance }} cannot write blocks, so that its memory and its journal grow.
-            Read the reason in its log.
+            {{ $labels.instance }} cannot write blocks, so its memory use and its journal keep
+            growing. Check the node's log for the reason.
           runbook_url: https://example.org/granary/runbooks#granaryblocksnotcut
 
       - alert: GranaryBlocksNotUploaded
@@ -248,8 +251,8 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: >-
-            {{ $value }} blocks of {{ $labels.instance }} wait for the bucket. Read the reason in
-            its log.
+            {{ $value }} blocks on {{ $labels.instance }} are waiting to be uploaded to the bucket.
+            Check the node's log for the reason.
           runbook_url: https://example.org/granary/runbooks#granaryblocksnotuploaded
 
       - alert: GranaryBucketNotListed
@@ -258,8 +261,8 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: >-
-            {{ $labels.instance }} does not know the blocks of the bucket. Answers over older times
-            have warnings. `granary bucket show` has the reason.
+            {{ $labels.instance }} has no current listing of the bucket, so queries of older data
+            return warnings. Run `granary bucket show` for the reason.
           runbook_url: https://example.org/granary/runbooks#granarybucketnotlisted
 
       # A backlog that is large but falls, as after an update, is no fault.
@@ -271,8 +274,8 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: >-
-            {{ $value }} jobs in the bucket wait for {{ $labels.instance }}, and their number does not
-            fall. `granary bucket compact` shows them.
+            {{ $value }} compaction jobs are waiting for {{ $labels.instance }}, and the backlog is
+            not shrinking. `granary bucket compact` lists them.
           runbook_url: https://example.org/granary/runbooks#granarycompactionbehind
 
       # A job that keeps failing runs once an hour.
@@ -282,8 +285,8 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: >-
-            Jobs of the kind {{ $labels.kind }} keep failing on {{ $labels.instance }}. Read the
-            reason in its log.
+            Compaction jobs of kind {{ $labels.kind }} keep failing on {{ $labels.instance }}. Check
+            the node's log for the reason.
           runbook_url: https://example.org/granary/runbooks#granarycompactionfails
 
       - alert: GranaryBlocksSetAside
@@ -292,8 +295,8 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: >-
-            Jobs could not read {{ $value }} blocks in the bucket. `granary bucket show` names
-            them.
+            Compaction jobs could not read {{ $value }} blocks in the bucket. `granary bucket show`
+            lists them.
           runbook_url: https://example.org/granary/runbooks#granaryblockssetaside
 
       - alert: GranaryBucketRequestsFail
@@ -305,8 +308,8 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: >-
-            {{ $value | humanizePercentage }} of the requests of {{ $labels.instance }} to
-            {{ $labels.operation }} objects fail. Read the reason in its log.
+            {{ $value | humanizePercentage }} of the {{ $labels.operation }} requests from
+            {{ $labels.instance }} to the bucket are failing. Check the node's log for the reason.
           runbook_url: https://example.org/granary/runbooks#granarybucketrequestsfail
 
       - alert: GranaryTenantDeletionStuck
@@ -315,7 +318,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: >-
-            The deletion of {{ $value }} tenants does not end. `granary tenant ls` says why.
+            The deletion of {{ $value }} tenants is stuck. Run `granary tenant ls` for the reason.
           runbook_url: https://example.org/granary/runbooks#granarytenantdeletionstuck
 
       - alert: GranaryWritesSlow
@@ -327,8 +330,8 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: >-
-            One of a hundred writes takes {{ $value | humanizeDuration }} or more. See which node
-            has a slow disk or no CPU left.
+            p99 write latency is {{ $value | humanizeDuration }}. Check which node has a slow disk
+            or is out of CPU.
           runbook_url: https://example.org/granary/runbooks#granarywritesslow
 
       - alert: GranaryFilesDiffer
@@ -337,8 +340,8 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: >-
-            {{ $value }} nodes have another file of {{ $labels.file }} than the leader. Give all nodes
-            the same one.
+            {{ $value }} nodes have a different {{ $labels.file }} file than the leader. Give all
+            nodes the same file.
           runbook_url: https://example.org/granary/runbooks#granaryfilesdiffer
 
       # GranaryRuleFilesInvalid covers the files of rules and Alertmanagers.
@@ -358,7 +361,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: >-
-            The {{ $labels.listener }} certificate of {{ $labels.instance }} ends in
+            The {{ $labels.listener }} certificate of {{ $labels.instance }} expires in
             {{ $value | humanizeDuration }}. Replace its file; no restart is needed.
           runbook_url: https://example.org/granary/runbooks#granarycertificateends
 
@@ -369,8 +372,9 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: >-
-            {{ $value }} rule groups of tenant {{ $labels.tenant }} are over two minutes behind, so
-            their alerts are late. The page /alerts says what they wait for.
+            {{ $value }} rule groups of tenant {{ $labels.tenant }} are more than two minutes
+            behind, so their alerts are delayed. See /alerts in the web UI for what they are waiting
+            for.
           runbook_url: https://example.org/granary/runbooks#granaryrulegroupsbehind
 
       - alert: GranaryAllAlertmanagersFail
@@ -378,8 +382,8 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: >-
-            No Alertmanager has taken the alerts of {{ $labels.instance }} for
-            {{ $value | humanizeDuration }}. Read the reason in its log.
+            No Alertmanager has accepted alerts from {{ $labels.instance }} for
+            {{ $value | humanizeDuration }}. Check the node's log for the reason.
           runbook_url: https://example.org/granary/runbooks#granaryallalertmanagersfail
 
       - alert: GranaryAlertmanagerFails
@@ -387,8 +391,8 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: >-
-            Requests to the Alertmanager {{ $labels.alertmanager }} have failed for
-            {{ $value | humanizeDuration }}. See whether it runs.
+            Requests to Alertmanager {{ $labels.alertmanager }} have been failing for
+            {{ $value | humanizeDuration }}. Check that it is running.
           runbook_url: https://example.org/granary/runbooks#granaryalertmanagerfails
 
       - alert: GranaryAlertsUndelivered
@@ -398,8 +402,8 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: >-
-            Alerts fire on {{ $labels.instance }}, and no Alertmanager is there for them or takes
-            them. Read the reason in its log.
+            Alerts are firing on {{ $labels.instance }}, but no Alertmanager is configured for them
+            or accepts them. Check the node's log for the reason.
           runbook_url: https://example.org/granary/runbooks#granaryalertsundelivered
 
       - alert: GranaryRulesFail
@@ -411,7 +415,8 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: >-
-            Rules of tenant {{ $labels.tenant }} keep failing. Read their errors on the page /alerts.
+            Rules of tenant {{ $labels.tenant }} keep failing. See /alerts in the web UI for the
+            errors.
           runbook_url: https://example.org/granary/runbooks#granaryrulesfail
 
       # A sender that restarts is late for some minutes.
@@ -424,8 +429,8 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: >-
-            Rules of tenant {{ $labels.tenant }} keep running on incomplete data. The page /alerts
-            names the late sender.
+            Rules of tenant {{ $labels.tenant }} keep being evaluated on incomplete data. See
+            /alerts in the web UI for the sender that is late.
           runbook_url: https://example.org/granary/runbooks#granarysenderlate
 
       - alert: GranaryRuleFilesInvalid
@@ -434,6 +439,6 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: >-
-            {{ $labels.instance }} refuses a file of rules or of Alertmanagers, and the old ones go
-            on. Read the reason in its log.
+            {{ $labels.instance }} rejected a rule file or an Alertmanager configuration, and still
+            uses the previous one. Check the node's log for the reason.
           runbook_url: https://example.org/granary/runbooks#granaryrulefilesinvalid
