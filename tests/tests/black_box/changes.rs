@@ -2,6 +2,9 @@
 //! back, and a node moves to another zone. No write is refused, and no acknowledged sample is
 //! missing.
 
+// Tests start in the order of their names. This long one would otherwise run last and alone.
+mod years;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

@@ -47,4 +47,3 @@ mod settings;
 mod silent_connections;
 mod users;
 mod views;
-mod years;
