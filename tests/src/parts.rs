@@ -1,5 +1,5 @@
-//! Finds the programs and the data that tests need. A name on `PATH` proves little: it may be a shim
-//! of pyenv, or another version. So each check runs the program or looks into the folder.
+//! Finds the programs and the data that tests need. A name on `PATH` proves little: it may be a
+//! shim of pyenv, or another version. So each check runs the program or looks into the folder.
 
 use std::io::Write;
 use std::os::unix::fs::PermissionsExt;
