@@ -34,8 +34,10 @@ pub(crate) enum Defect {
     NoTime,
     #[error("aggregation_temporality is {0}; it must be 1 (delta) or 2 (cumulative)")]
     Temporality(u64),
-    #[error("a sum that is not monotonic must be cumulative: export UpDownCounters that way")]
-    FallingDeltas,
+    #[error("the delta is NaN")]
+    NanDelta,
+    #[error("the labels of the deltas have more than 4 GiB (a fixed limit)")]
+    TooManyDeltas,
     #[error("the delta of a monotonic sum is {0}; it must be 0 or more")]
     NegativeDelta(f64),
     #[error("the point has more than {BUCKETS_MAX} buckets or quantiles (a fixed limit)")]
@@ -56,9 +58,9 @@ impl Defect {
         use Defect::*;
         match self {
             TooManyAttributes | TooLong | TooDeep | LabelName(_) | MetricName => "invalid_labels",
-            Temporality(_) | FallingDeltas | NegativeDelta(_) => "otlp_temporality",
+            Temporality(_) | NanDelta | NegativeDelta(_) => "otlp_temporality",
             TooManyBuckets | Scale(_) | BucketIndex | Bounds | Count { .. } => "invalid_histogram",
-            Broken(_) | NoTime => "otlp_invalid_point",
+            Broken(_) | NoTime | TooManyDeltas => "otlp_invalid_point",
         }
     }
 }

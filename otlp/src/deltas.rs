@@ -3,32 +3,36 @@
 //! A stored sample is known by series and millisecond, so the second delta would otherwise be a
 //! conflict. The sum does not depend on the order in the request: a retry gives the same bits.
 
-use std::ops::Range;
-
 use proto::histogram::{CounterResetHint, FlatHistogram};
-use proto::{HashKey, STALE_NAN_BITS, SeriesId, Times, is_stale};
+use proto::{STALE_NAN_BITS, SeriesId, Times, is_stale};
 
-use crate::defect::Stop;
+use crate::defect::{Defect, Stop};
 use crate::messages::Kind;
-use crate::point::Point;
-use crate::{Sink, SinkError, histograms};
+use crate::point::{Point, Scalars};
+use crate::{PackedLabels, Sink, SinkError, histograms};
 
-/// The point that a delta comes from.
+/// Where the current metric is in the request.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Origin<'a> {
-    message: &'a [u8],
-    /// Equal for a point that is in the request twice, as when a Collector puts a retry in the
-    /// batch of the first try. A point without a start names no interval, so it repeats no other.
-    identity: Option<u64>,
+pub(crate) struct Stream {
+    /// A hash of its resource, scope and name. Several streams may make one series.
+    pub hash: u64,
+    /// The number of its `ResourceMetrics`.
+    pub entry: usize,
 }
 
-impl<'a> Origin<'a> {
-    /// `stream` is a hash of the point's resource, scope and metric.
-    pub(crate) fn of(point: &Point<'a>, stream: u64) -> Origin<'a> {
-        let has_start = point.scalars.start_ns != 0;
-        let identity = has_start.then(|| mix(stream, point.message));
-        Origin { message: point.message, identity }
-    }
+/// The point that deltas come from.
+struct Origin<'a> {
+    message: &'a [u8],
+    /// For a native histogram, the kind of the point: it is read again at the end.
+    native: Option<Kind>,
+    time_ms: i64,
+    /// Equal for equal points of one stream. A point without a start names no interval, so it
+    /// repeats no other point of the request.
+    identity: Option<u64>,
+    entry: usize,
+    /// A hash of the times and values alone. It recognizes a retry in another request, even if that
+    /// passed through another Collector.
+    content: u64,
 }
 
 /// A hash of another one and some bytes.
@@ -36,96 +40,133 @@ pub(crate) fn mix(hash: u64, bytes: &[u8]) -> u64 {
     SeriesId::of(bytes, hash).0 as u64
 }
 
-/// One sample of a series of deltas.
-pub(crate) struct Delta<'a> {
-    pub time_ms: i64,
-    /// The float, or the sum of the histogram.
-    pub value: f64,
-    /// For a native histogram, the kind of its point: the point is read again at the end.
-    pub native: Option<Kind>,
-    pub origin: Origin<'a>,
+fn content_of(point: &Point<'_>) -> u64 {
+    let Scalars { start_ns, time_ns, value, count, sum, .. } = point.scalars;
+    let words = [start_ns, time_ns, value.to_bits(), count, sum.unwrap_or(0.0).to_bits()];
+    let buckets = point.values.iter().map(|count| count.to_bits());
+    words.into_iter().chain(buckets).fold(0, |hash, word| mix(hash, &word.to_le_bytes()))
 }
 
-struct Pending<'a> {
-    /// The labels in [`Deltas::labels`], and their hash.
-    series: Range<usize>,
-    hash: u64,
-    delta: Delta<'a>,
+/// One sample of a series of deltas.
+struct Delta {
+    series: SeriesId,
+    /// The float, or the sum of the histogram.
+    value: f64,
+    /// Position in [`Deltas::labels`].
+    labels: u32,
+    /// Index in [`Deltas::origins`].
+    origin: u32,
 }
 
 #[derive(Default)]
 pub(crate) struct Deltas<'a> {
-    labels: Vec<u8>,
-    pending: Vec<Pending<'a>>,
+    body_bytes: usize,
+    labels: PackedLabels,
+    origins: Vec<Origin<'a>>,
+    pending: Vec<Delta>,
 }
 
 impl<'a> Deltas<'a> {
+    pub(crate) fn new(body_bytes: usize) -> Deltas<'a> {
+        Deltas { body_bytes, ..Deltas::default() }
+    }
+
+    /// Begins a point. [`Deltas::push`] then adds its samples.
+    pub(crate) fn begin(
+        &mut self,
+        point: &Point<'a>,
+        native: Option<Kind>,
+        stream: Stream,
+        sink: &mut dyn Sink,
+    ) -> Result<(), SinkError> {
+        sink.reserve(size_of::<Origin<'_>>())?;
+        self.origins.push(Origin {
+            message: point.message,
+            native,
+            time_ms: point.time_ms(),
+            identity: (point.scalars.start_ns != 0).then(|| mix(stream.hash, point.message)),
+            entry: stream.entry,
+            content: content_of(point),
+        });
+        Ok(())
+    }
+
     pub(crate) fn push(
         &mut self,
         series: &[u8],
-        delta: Delta<'a>,
+        value: f64,
         sink: &mut dyn Sink,
-    ) -> Result<(), SinkError> {
-        sink.reserve(series.len() + size_of::<Pending<'_>>())?;
-        let start = self.labels.len();
-        self.labels.extend_from_slice(series);
-        let hash = HashKey::default().hash_bytes(series);
-        self.pending.push(Pending { series: start..self.labels.len(), hash, delta });
+    ) -> Result<(), Stop> {
+        let numbers = [self.labels.push(series), self.origins.len() - 1].map(u32::try_from);
+        let [Ok(labels), Ok(origin)] = numbers else { return Err(Defect::TooManyDeltas.into()) };
+        sink.reserve(self.labels.charge(series.len(), self.body_bytes) + size_of::<Delta>())?;
+        self.pending.push(Delta { series: SeriesId::of(series, 0), value, labels, origin });
         Ok(())
     }
 
     /// Hands all deltas to the sink, after the last point.
-    pub(crate) fn finish(self, sink: &mut dyn Sink) -> Result<(), Stop> {
-        let Deltas { labels, mut pending } = self;
-        pending.sort_unstable_by(|a, b| {
-            let series = a.hash.cmp(&b.hash).then_with(|| a.of(&labels).cmp(b.of(&labels)));
-            series.then_with(|| a.order().cmp(&b.order()))
+    pub(crate) fn finish(mut self, sink: &mut dyn Sink) -> Result<(), Stop> {
+        let mut pending = std::mem::take(&mut self.pending);
+        pending.sort_unstable_by_key(|delta| {
+            let Origin { time_ms, identity, entry, .. } = *self.origin(delta);
+            (delta.series, time_ms, delta.value.to_bits(), identity, entry)
         });
-        pending.dedup_by(|a, b| {
-            a.delta.origin.identity.is_some() && a.order() == b.order() && a.is_with(b, &labels)
-        });
+        // In the order of the request, the sink can pack the labels as tightly as they are here.
+        let mut by_series = Vec::from_iter(pending.chunk_by(|a, b| a.series == b.series));
+        by_series.sort_unstable_by_key(|deltas| deltas[0].labels);
+        let mut series = Vec::new();
         let mut floats = Vec::new();
         let mut natives = Natives::default();
-        for of_series in pending.chunk_by(|a, b| a.is_with(b, &labels)) {
-            let series = of_series[0].of(&labels);
+        for deltas in by_series {
+            self.labels.read(deltas[0].labels as usize, &mut series);
             floats.clear();
-            for same in of_series.chunk_by(|a, b| a.delta.time_ms == b.delta.time_ms) {
-                let times = Times::at(same[0].delta.time_ms);
-                let has_natives = natives.write(series, times, same, sink)?;
-                match float_sum(same) {
-                    Some(sum) => floats.push((times, sum)),
+            for same in deltas.chunk_by(|a, b| self.origin(a).time_ms == self.origin(b).time_ms) {
+                let times = Times::at(self.origin(&same[0]).time_ms);
+                let origins = self.without_retries(same).map(|delta| self.origin(delta));
+                let has_natives = natives.write(&series, times, origins, sink)?;
+                match self.floats(same).map(|(_, value)| value).reduce(|sum, value| sum + value) {
+                    Some(sum) => {
+                        let parts = &mut self.floats(same);
+                        let total = sink.total_with_earlier(&series, times.time_ms, parts);
+                        floats.push((times, total.unwrap_or(sum)));
+                    }
                     None if has_natives => {}
                     None => floats.push((times, f64::from_bits(STALE_NAN_BITS))),
                 }
             }
             if !floats.is_empty() {
-                sink.samples(series, &floats)?;
+                sink.samples(&series, &floats)?;
             }
         }
         Ok(())
     }
-}
 
-impl Pending<'_> {
-    fn of<'l>(&self, labels: &'l [u8]) -> &'l [u8] {
-        &labels[self.series.clone()]
+    fn origin(&self, delta: &Delta) -> &Origin<'a> {
+        &self.origins[delta.origin as usize]
     }
 
-    /// Whether both belong to one series.
-    fn is_with(&self, other: &Pending<'_>, labels: &[u8]) -> bool {
-        self.hash == other.hash && self.of(labels) == other.of(labels)
+    /// The deltas of one millisecond that count. A Collector may put a retry in the batch of the
+    /// first try, as another `ResourceMetrics`. Equal points within one of those are separate
+    /// measurements, for example after an attribute was deleted.
+    fn without_retries<'d>(&'d self, same: &'d [Delta]) -> impl Iterator<Item = &'d Delta> {
+        let equal = same.chunk_by(|a, b| {
+            let identity = self.origin(a).identity;
+            identity.is_some() && identity == self.origin(b).identity
+        });
+        equal.flat_map(|copies| {
+            let by_entry = copies.chunk_by(|a, b| self.origin(a).entry == self.origin(b).entry);
+            by_entry.max_by_key(|of_entry| of_entry.len()).unwrap_or_default()
+        })
     }
 
-    fn order(&self) -> (i64, u64, Option<u64>) {
-        (self.delta.time_ms, self.delta.value.to_bits(), self.delta.origin.identity)
+    /// The content hash and the value of each float that counts, without stale markers.
+    fn floats<'d>(&'d self, same: &'d [Delta]) -> impl Iterator<Item = (u64, f64)> {
+        self.without_retries(same).filter_map(|delta| {
+            let origin = self.origin(delta);
+            let is_float = origin.native.is_none() && !is_stale(delta.value);
+            is_float.then_some((origin.content, delta.value))
+        })
     }
-}
-
-/// The sum of the floats that are no stale markers.
-fn float_sum(same: &[Pending<'_>]) -> Option<f64> {
-    let floats = same.iter().filter(|pending| pending.delta.native.is_none());
-    let values = floats.map(|pending| pending.delta.value).filter(|value| !is_stale(*value));
-    values.reduce(|sum, value| sum + value)
 }
 
 /// Buffers for adding native histograms.
@@ -138,17 +179,20 @@ struct Natives<'a> {
 
 impl<'a> Natives<'a> {
     /// Writes the sum of the histograms of one millisecond. Returns whether there are any.
-    fn write(
+    fn write<'o>(
         &mut self,
         series: &[u8],
         times: Times,
-        same: &[Pending<'a>],
+        origins: impl Iterator<Item = &'o Origin<'a>>,
         sink: &mut dyn Sink,
-    ) -> Result<bool, Stop> {
+    ) -> Result<bool, Stop>
+    where
+        'a: 'o,
+    {
         let mut added = 0;
-        for Pending { delta, .. } in same {
-            let Some(kind) = delta.native else { continue };
-            self.point.read(kind, delta.origin.message)?;
+        for origin in origins {
+            let Some(kind) = origin.native else { continue };
+            self.point.read(kind, origin.message)?;
             histograms::set(&mut self.next, kind, &self.point)?;
             self.next.counter_reset_hint = CounterResetHint::Gauge;
             if added == 0 {

@@ -2,7 +2,7 @@
 //!
 //! It takes all that protobuf's JSON mapping allows: names in camel case or with underscores,
 //! numbers with or without quotes, enums by number or name, and `null` for any field. Unknown
-//! fields are skipped, as OTLP demands.
+//! fields are skipped, as OTLP demands. A measured value that is `null` becomes NaN instead of 0.
 
 mod scanner;
 mod schema;
@@ -14,7 +14,7 @@ use base64::engine::general_purpose::{STANDARD_NO_PAD, URL_SAFE_NO_PAD};
 use proto::varint::put_uvarint;
 
 use self::scanner::{Expected, Scanner, hex, put_unescaped};
-use self::schema::{REQUEST, Schema, Type};
+use self::schema::{AS_DOUBLE, REQUEST, Schema, Type};
 use crate::{Error, Sink, SinkError};
 
 /// The output is charged in steps of at least so many bytes.
@@ -74,16 +74,29 @@ struct Rewriter<'a, 's> {
 impl<'a> Rewriter<'a, '_> {
     fn message(&mut self, schema: &Schema) -> Result<(), Failure> {
         let mut next = self.scanner.first_key()?;
+        let mut null_value = None;
+        let mut has_value = false;
         while let Some(key) = next {
             match field_of(schema, key) {
-                Some(_) if self.scanner.take("null") => {}
+                Some((_, number, of_type)) if self.scanner.take("null") => match of_type {
+                    Type::Measured => null_value = Some(*number),
+                    Type::MeasuredInt => null_value = Some(AS_DOUBLE),
+                    _ => {}
+                },
                 Some((name, number, of_type)) => {
                     self.field = name;
+                    has_value |= matches!(of_type, Type::Measured | Type::MeasuredInt);
                     self.value(*number, *of_type)?;
                 }
                 None => self.scanner.skip()?,
             }
             next = self.scanner.next_key()?;
+        }
+        if let Some(number) = null_value
+            && !has_value
+        {
+            self.reserve(FIELD_BYTES_MAX)?;
+            self.put_word(number, Type::Double, f64::NAN.to_bits());
         }
         Ok(())
     }
@@ -126,7 +139,7 @@ impl<'a> Rewriter<'a, '_> {
                 let value: i32 = self.integer("an integer of 32 bits")?;
                 self.put_varint(number, u64::from((value << 1 ^ value >> 31) as u32));
             }
-            Type::Int64 | Type::Sfixed64 => {
+            Type::Int64 | Type::Sfixed64 | Type::MeasuredInt => {
                 let value: i64 = self.integer("an integer of 64 bits")?;
                 self.put_word(number, of_type, value as u64);
             }
@@ -134,7 +147,11 @@ impl<'a> Rewriter<'a, '_> {
                 let value = self.integer("an integer of 64 bits, not negative")?;
                 self.put_word(number, of_type, value);
             }
-            Type::Double => {
+            // An infinite bound in JavaScript's JSON. It rejects its point, not the whole request.
+            Type::Double if self.scanner.take("null") => {
+                self.put_word(number, of_type, f64::NAN.to_bits());
+            }
+            Type::Double | Type::Measured => {
                 let value: f64 = self.scanner.number()?.parse().map_err(|_| "a number")?;
                 self.put_word(number, of_type, value.to_bits());
             }

@@ -43,6 +43,12 @@ impl SharedLabels {
         self.text.len()
     }
 
+    /// The number of labels that have a value, and the length of their names and values.
+    pub(crate) fn size(&self) -> (usize, usize) {
+        let shown = self.labels.iter().filter(|label| !label.value.is_empty());
+        (shown.clone().count(), shown.map(|label| label.name.len() + label.value.len()).sum())
+    }
+
     /// Adds a label that overrides attributes.
     pub(crate) fn push(&mut self, name: &str, value: &[u8]) -> Result<(), Defect> {
         check_length(self.text.len() + value.len())?;

@@ -15,16 +15,20 @@ mod json;
 mod labels;
 mod messages;
 mod names;
+mod packed;
 mod point;
 mod series;
 mod settings;
+mod target;
 mod translate;
 mod value;
 
 use proto::histogram::FlatHistogram;
 use proto::{MetricType, Times};
 
+pub use packed::PackedLabels;
 pub use settings::{Promotion, Settings, Strategy};
+pub use target::LabelLimits;
 
 /// The encoding of a request, and of its answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -85,6 +89,26 @@ pub trait Sink {
 
     /// Counts a point that can never be stored. `reason` is one of a few fixed words.
     fn reject(&mut self, reason: &'static str, why: &dyn Fn() -> String);
+
+    /// The limits that the sink applies to labels. `target_info` is cut down to fit them.
+    fn label_limits(&self) -> LabelLimits {
+        LabelLimits::default()
+    }
+
+    /// Records that something other than a point was left out.
+    fn warn(&mut self, _what: &dyn Fn() -> String) {}
+
+    /// Called before [`Sink::samples`] gets the sum of the deltas that a series has in one
+    /// millisecond. Each part is the identity of a point, which a retry shares, and its value. If
+    /// earlier requests had other parts, the sink may return the total of all to store instead.
+    fn total_with_earlier(
+        &mut self,
+        _series: &[u8],
+        _time_ms: i64,
+        _parts: &mut dyn Iterator<Item = (u64, f64)>,
+    ) -> Option<f64> {
+        None
+    }
 }
 
 /// What a request had.

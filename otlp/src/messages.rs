@@ -229,8 +229,6 @@ impl<'a> Metric<'a> {
     pub(crate) fn is_delta(&self) -> Result<bool, Defect> {
         match self.temporality {
             None | Some(2) => Ok(false),
-            // `rate` means nothing for them, and their total has no beginning.
-            Some(1) if self.kind == Kind::Sum && !self.is_monotonic => Err(Defect::FallingDeltas),
             Some(1) => Ok(true),
             Some(other) => Err(Defect::Temporality(other)),
         }

@@ -69,7 +69,32 @@ impl<'a> Point<'a> {
         if self.bounds.len().max(self.values.len()) > BUCKETS_MAX {
             return Err(Defect::TooManyBuckets);
         }
+        if kind == Kind::Histogram {
+            self.join_equal_bounds();
+        }
         Ok(())
+    }
+
+    /// Makes one bucket of neighbours with the same upper bound, since they would be one series.
+    fn join_equal_bounds(&mut self) {
+        if !self.bounds.windows(2).any(|pair| pair[0] == pair[1]) {
+            return;
+        }
+        let mut kept = 0;
+        for at in 0..self.values.len() {
+            if at > 0 && self.bounds.get(at).is_some_and(|bound| *bound == self.bounds[at - 1]) {
+                self.values[kept - 1] += self.values[at];
+            } else {
+                self.values[kept] = self.values[at];
+                kept += 1;
+            }
+        }
+        self.values.truncate(kept);
+        self.bounds.dedup();
+    }
+
+    pub(crate) fn has_ascending_bounds(&self) -> bool {
+        self.bounds.is_sorted_by(|a, b| a < b) && !self.bounds.iter().any(|bound| bound.is_nan())
     }
 
     pub(crate) fn time_ms(&self) -> i64 {

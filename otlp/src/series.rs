@@ -7,7 +7,7 @@ use proto::labels::{METRIC_NAME, put_label};
 use proto::{MetricType, STALE_NAN_BITS, Times};
 
 use crate::defect::{Defect, Stop};
-use crate::deltas::{Delta, Deltas, Origin};
+use crate::deltas::{Deltas, Stream};
 use crate::exemplars::Exemplars;
 use crate::labels::{OwnLabels, PointLabels, SharedLabels};
 use crate::messages::{Kind, Metric};
@@ -144,46 +144,52 @@ impl BoundLabels {
 pub(crate) struct Output<'a, 's> {
     pub sink: &'s mut dyn Sink,
     pub deltas: Deltas<'a>,
-    /// A hash of the current resource, scope and metric. Several of them may make one series.
-    pub stream: u64,
+    pub stream: Stream,
     times: Times,
     is_stale: bool,
-    /// Set for a point of deltas.
-    origin: Option<Origin<'a>>,
+    is_delta: bool,
 }
 
 impl<'a, 's> Output<'a, 's> {
-    pub(crate) fn new(sink: &'s mut dyn Sink) -> Output<'a, 's> {
-        let times = Times::default();
-        Output { sink, deltas: Deltas::default(), stream: 0, times, is_stale: false, origin: None }
+    pub(crate) fn new(sink: &'s mut dyn Sink, body_bytes: usize) -> Output<'a, 's> {
+        Output {
+            sink,
+            deltas: Deltas::new(body_bytes),
+            stream: Stream::default(),
+            times: Times::default(),
+            is_stale: false,
+            is_delta: false,
+        }
     }
 
-    fn begin(&mut self, point: &Point<'a>, family: &Family) {
+    fn begin(&mut self, point: &Point<'a>, family: &Family) -> Result<(), Stop> {
         self.is_stale = point.is_stale();
-        self.origin = family.is_delta.then(|| Origin::of(point, self.stream));
+        self.is_delta = family.is_delta;
         let is_gauge = matches!(family.shape, Shape::Gauge | Shape::UpDown);
         let has_start = !is_gauge && !family.is_delta && !self.is_stale;
         let start_ms = if has_start { milliseconds(point.scalars.start_ns) } else { 0 };
         self.times = Times { time_ms: point.time_ms(), start_ms };
+        if self.is_delta {
+            let native = (family.shape == Shape::Native && !self.is_stale).then_some(family.kind);
+            self.deltas.begin(point, native, self.stream, self.sink)?;
+        }
+        Ok(())
     }
 
     #[inline]
     fn float(&mut self, series: &[u8], value: f64) -> Result<(), Stop> {
         let value = if self.is_stale { STALE } else { value };
-        let Some(origin) = self.origin else {
-            return Ok(self.sink.samples(series, &[(self.times, value)])?);
-        };
-        let delta = Delta { time_ms: self.times.time_ms, value, native: None, origin };
-        Ok(self.deltas.push(series, delta, self.sink)?)
+        if self.is_delta {
+            return self.deltas.push(series, value, self.sink);
+        }
+        Ok(self.sink.samples(series, &[(self.times, value)])?)
     }
 
-    fn native(&mut self, series: &[u8], kind: Kind, value: &mut FlatHistogram) -> Result<(), Stop> {
-        let Some(origin) = self.origin else {
-            return Ok(self.sink.histogram(series, self.times, value)?);
-        };
-        let time_ms = self.times.time_ms;
-        let delta = Delta { time_ms, value: value.sum, native: Some(kind), origin };
-        Ok(self.deltas.push(series, delta, self.sink)?)
+    fn native(&mut self, series: &[u8], value: &mut FlatHistogram) -> Result<(), Stop> {
+        if self.is_delta {
+            return self.deltas.push(series, value.sum, self.sink);
+        }
+        Ok(self.sink.histogram(series, self.times, value)?)
     }
 }
 
@@ -206,14 +212,13 @@ impl<'a> PointWriter<'a> {
         point.read(family.kind, message)?;
         let value = point.scalars.value;
         match family.shape {
-            Shape::Classic if !point.bounds.is_sorted_by(|a, b| a < b) => {
-                return Err(Defect::Bounds);
-            }
+            Shape::Classic if !point.has_ascending_bounds() => return Err(Defect::Bounds),
             _ if point.is_stale() => {}
             // One such delta would spoil every total that it is part of.
             Shape::Counter if family.is_delta && (value < 0.0 || value.is_nan()) => {
                 return Err(Defect::NegativeDelta(value));
             }
+            Shape::UpDown if family.is_delta && value.is_nan() => return Err(Defect::NanDelta),
             Shape::Native => histograms::set(&mut self.histogram, family.kind, point)?,
             Shape::Gauge | Shape::UpDown | Shape::Counter | Shape::Classic | Shape::Summary => {}
         }
@@ -227,7 +232,7 @@ impl<'a> PointWriter<'a> {
         out: &mut Output<'a, '_>,
     ) -> Result<bool, Stop> {
         self.labels.set(&self.own, shared, self.family.bound_label());
-        out.begin(&self.point, &self.family);
+        out.begin(&self.point, &self.family)?;
         if !out.sink.accepts(out.times.time_ms) {
             let series = self.labels.series(&self.family.plain, None);
             out.sink.samples(series, &[(Times::at(out.times.time_ms), 0.0)])?;
@@ -245,7 +250,7 @@ impl<'a> PointWriter<'a> {
     fn write_one(&mut self, out: &mut Output<'a, '_>) -> Result<(), Stop> {
         let series = self.labels.series(&self.family.plain, None);
         if self.family.shape == Shape::Native && !out.is_stale {
-            out.native(series, self.family.kind, &mut self.histogram)?;
+            out.native(series, &mut self.histogram)?;
         } else {
             out.float(series, self.point.scalars.value)?;
         }

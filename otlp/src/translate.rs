@@ -5,11 +5,12 @@ use std::ops::RangeInclusive;
 use proto::labels::{DELTA, METRIC_NAME, TEMPORALITY_LABEL, put_label};
 use proto::{MetricType, Times};
 
-use crate::defect::{ATTRIBUTES_MAX, Defect, Stop, shown};
+use crate::defect::{Defect, Stop, shown};
 use crate::deltas::mix;
 use crate::labels::{Rank, SharedLabels};
 use crate::messages::{Attribute, Metric, Resource, Scope, repeated};
 use crate::series::{Output, PointWriter};
+use crate::target::TargetAttributes;
 use crate::value::{check_length, put_value};
 use crate::{Counts, Error, Settings, Sink};
 
@@ -26,9 +27,10 @@ pub(crate) fn request(
 ) -> Result<Counts, Error> {
     let walk = Walk {
         settings,
-        out: Output::new(sink),
+        out: Output::new(sink, message.len()),
         writer: PointWriter::default(),
         context: Context::default(),
+        target: TargetAttributes::default(),
         accepted_ms: None,
         points: 0,
     };
@@ -45,6 +47,7 @@ struct Walk<'a, 's> {
     out: Output<'a, 's>,
     writer: PointWriter<'a>,
     context: Context,
+    target: TargetAttributes<'a>,
     /// First and last time of the current resource's accepted points.
     accepted_ms: Option<RangeInclusive<i64>>,
     points: u64,
@@ -54,6 +57,7 @@ impl<'a> Walk<'a, '_> {
     fn request(mut self, message: &'a [u8]) -> Result<Counts, Stop> {
         for resource_metrics in repeated(message, "ExportMetricsServiceRequest", 1) {
             self.resource(resource_metrics?)?;
+            self.out.stream.entry += 1;
         }
         self.out.deltas.finish(self.out.sink)?;
         Ok(Counts { points: self.points, exemplars_left_out: self.writer.exemplars.left_out })
@@ -75,7 +79,7 @@ impl<'a> Walk<'a, '_> {
             }
             for metric in repeated(scope_metrics, "ScopeMetrics", 2) {
                 let metric = Metric::read(metric?)?;
-                self.out.stream = mix(scope_hash, metric.name);
+                self.out.stream.hash = mix(scope_hash, metric.name);
                 self.metric(&metric, of_resource.as_ref().or(of_scope.as_ref()))?;
             }
         }
@@ -130,19 +134,25 @@ impl<'a> Walk<'a, '_> {
     /// Sets the writer's labels to those of `target_info`; to none if they would tell nothing.
     fn set_target_info(&mut self, resource: Resource<'a>) -> Result<(), Defect> {
         let PointWriter { point, own, labels, .. } = &mut self.writer;
+        let limits = self.out.sink.label_limits();
         point.attributes.clear();
+        self.target.clear();
         let mut describes = false;
         for attribute in resource.attributes() {
             let attribute = attribute?;
             let identifies = IDENTIFYING.contains(&attribute.key);
             describes |= !identifies;
-            let is_label = !identifies || self.settings.keep_identifying_resource_attributes;
-            if is_label && point.attributes.len() <= ATTRIBUTES_MAX {
-                point.attributes.push(attribute);
+            if !identifies || self.settings.keep_identifying_resource_attributes {
+                self.target.offer(attribute, &limits, self.settings)?;
             }
         }
-        if !describes {
-            point.attributes.clear();
+        if describes {
+            let (names, bytes) = self.context.target.size();
+            let names_max = limits.names_max.saturating_sub(names + 1);
+            let name_bytes = METRIC_NAME.len() + TARGET_INFO.len();
+            let bytes_max = limits.bytes_max.saturating_sub(bytes + name_bytes);
+            point.attributes.extend(self.target.fitting(names_max, bytes_max));
+        } else {
             self.context.target.clear();
         }
         own.set(&point.attributes, self.settings)?;
@@ -151,9 +161,20 @@ impl<'a> Walk<'a, '_> {
     }
 
     fn write_target_info(&mut self, times_ms: RangeInclusive<i64>) -> Result<(), Stop> {
+        let left_out = self.target.left_out.take();
         // Without `job` and `instance` no query can join it to a series.
         if !self.writer.labels.has_target() {
             return Ok(());
+        }
+        if let Some(key) = left_out {
+            self.out.sink.warn(&|| {
+                format!(
+                    "target_info lacks resource attributes such as {}: they are not valid labels, \
+                     or exceed max_label_names_per_series, max_label_name_length, \
+                     max_label_value_length or max_labels_size_bytes",
+                    shown(key)
+                )
+            });
         }
         let mut name = Vec::new();
         put_label(&mut name, METRIC_NAME.as_bytes(), TARGET_INFO.as_bytes());

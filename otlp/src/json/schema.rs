@@ -19,12 +19,19 @@ pub(super) enum Type {
     Fixed64,
     Sfixed64,
     Double,
+    /// A measured double. Here `null` stands for NaN or an infinity, as JavaScript writes them.
+    Measured,
+    /// A measured `sfixed64`, the alternative to [`AS_DOUBLE`].
+    MeasuredInt,
     Message(&'static Schema),
     List(&'static Type),
 }
 
 pub(super) static REQUEST: [(&str, u8, Type); 1] =
     [("resourceMetrics", 1, List(&Message(RESOURCE_METRICS)))];
+
+/// The field of a number point that has its value as a double.
+pub(super) const AS_DOUBLE: u8 = 4;
 
 const ATTRIBUTES: Type = List(&Message(&KEY_VALUE));
 const EXEMPLARS: Type = List(&Message(EXEMPLAR));
@@ -74,9 +81,9 @@ const EXPONENTIAL_HISTOGRAM: &Schema = &[
 const NUMBER_POINT: &Schema = &[
     ("startTimeUnixNano", 2, Fixed64),
     ("timeUnixNano", 3, Fixed64),
-    ("asDouble", 4, Double),
+    ("asDouble", AS_DOUBLE, Measured),
     ("exemplars", 5, EXEMPLARS),
-    ("asInt", 6, Sfixed64),
+    ("asInt", 6, MeasuredInt),
     ("attributes", 7, ATTRIBUTES),
     ("flags", 8, Uint32),
 ];
@@ -85,7 +92,7 @@ const HISTOGRAM_POINT: &Schema = &[
     ("startTimeUnixNano", 2, Fixed64),
     ("timeUnixNano", 3, Fixed64),
     ("count", 4, Fixed64),
-    ("sum", 5, Double),
+    ("sum", 5, Measured),
     ("bucketCounts", 6, List(&Fixed64)),
     ("explicitBounds", 7, List(&Double)),
     ("exemplars", 8, EXEMPLARS),
@@ -98,7 +105,7 @@ const EXPONENTIAL_POINT: &Schema = &[
     ("startTimeUnixNano", 2, Fixed64),
     ("timeUnixNano", 3, Fixed64),
     ("count", 4, Fixed64),
-    ("sum", 5, Double),
+    ("sum", 5, Measured),
     ("scale", 6, Sint32),
     ("zeroCount", 7, Fixed64),
     ("positive", 8, Message(BUCKETS)),
@@ -113,8 +120,8 @@ const SUMMARY_POINT: &Schema = &[
     ("startTimeUnixNano", 2, Fixed64),
     ("timeUnixNano", 3, Fixed64),
     ("count", 4, Fixed64),
-    ("sum", 5, Double),
-    ("quantileValues", 6, List(&Message(&[("quantile", 1, Double), ("value", 2, Double)]))),
+    ("sum", 5, Measured),
+    ("quantileValues", 6, List(&Message(&[("quantile", 1, Double), ("value", 2, Measured)]))),
     ("attributes", 7, ATTRIBUTES),
     ("flags", 8, Uint32),
 ];

@@ -15,6 +15,10 @@ fn nested(levels: usize) -> Value {
     json!({"attributes": [{"key": "k", "value": value}]})
 }
 
+fn text(length: usize) -> Value {
+    json!({"stringValue": "v".repeat(length)})
+}
+
 fn numbered(count: usize) -> Value {
     (0..count).map(|n| json!({"key": format!("k{n}"), "value": {"intValue": n}})).collect()
 }
@@ -32,7 +36,9 @@ fn a_bad_point_is_rejected_and_the_next_one_stored() {
         ("gauge", 0, nested(9), "more than 8 levels"),
         ("sum", 1, json!({"asInt": -1}), "must be 0 or more"),
         ("sum", 1, json!({"asDouble": "NaN"}), "must be 0 or more"),
-        ("histogram", 2, json!({"explicitBounds": [1, 1]}), "do not ascend"),
+        ("histogram", 2, json!({"explicitBounds": [2, 1]}), "do not ascend"),
+        ("histogram", 2, json!({"explicitBounds": [null]}), "do not ascend"),
+        ("sum", 1, json!({"asDouble": null}), "must be 0 or more"),
         ("histogram", 2, json!({"bucketCounts": many}), "more than 16384 buckets"),
         (exponential, 2, json!({"positive": {"bucketCounts": many}}), "more than 16384 buckets"),
         (exponential, 2, json!({"scale": -5}), "the scale is -5"),
@@ -54,12 +60,9 @@ fn a_bad_point_is_rejected_and_the_next_one_stored() {
 #[test]
 fn a_bad_metric_is_rejected_point_by_point() {
     let points = [point(5, json!({})), point(6, json!({}))];
-    let mut falling = metric("sum", 1, &points);
-    falling["sum"]["isMonotonic"] = json!(false);
     let mut nameless = metric("gauge", 0, &points);
     nameless["name"] = json!("...");
     for (bad, part) in [
-        (falling, "must be cumulative"),
         (nameless, "needs a letter"),
         (metric("histogram", 0, &points), "aggregation_temporality is 0"),
         (metric("gauge", 0, &[json!({}), json!({})]), "no time_unix_nano"),
@@ -77,7 +80,7 @@ fn a_large_resource_costs_its_points_only_if_it_is_promoted() {
         json!({"resource": {"attributes": numbered(129)}, "scopeMetrics": [{"metrics": metrics}]});
     let found = of_resource(message.clone(), &Settings::default());
     assert_eq!(found.samples, ["m{} 0 @5"]);
-    assert!(found.rejected[0].contains("target_info"), "{found:?}");
+    assert!(found.rejected.is_empty(), "{found:?}");
     let all = Settings { promotion: Promotion::AllBut([].into()), ..Settings::default() };
     let found = of_resource(message, &all);
     assert_eq!((found.samples.len(), found.rejected.len()), (0, 1));
@@ -121,4 +124,34 @@ fn json_that_grows_is_charged() {
     let body = json!({"resourceMetrics": [{"scopeMetrics": [{"metrics": metrics}]}]}).to_string();
     assert!(body.len() < BYTES_MAX / 2);
     assert_eq!(decode(body.as_bytes(), JSON, &Settings::default()).unwrap_err(), "too large");
+}
+
+#[test]
+fn an_attribute_over_a_limit_costs_target_info_only_that_label() {
+    let long = Vec::from_iter((0..5).map(|n| json!({"key": format!("a{n}"), "value": text(4000)})));
+    for (extra, labels) in [
+        (json!([{"key": "process.command_args", "value": text(5000)}]), 3),
+        (json!([{"key": "process.command_args", "value": text(300_000)}]), 3),
+        (json!([{"key": "k".repeat(2000), "value": text(1)}]), 3),
+        (json!([{"key": "...", "value": text(1)}]), 3),
+        (nested(9)["attributes"].clone(), 3),
+        (json!(long), 7),
+        (numbered(90), 80),
+        (numbered(1000), 80),
+    ] {
+        let mut all = extra.as_array().unwrap().clone();
+        let usual = attributes(&[("service.name", "cart"), ("k8s.namespace.name", "shop")]);
+        all.extend_from_slice(usual.as_array().unwrap());
+        let reversed = Vec::from_iter(all.iter().rev().cloned());
+        let [found, again] = [all, reversed].map(|attributes| {
+            let scopes = json!([{"metrics": [metric("gauge", 0, &[point(5, json!({}))])]}]);
+            let message = json!({"resource": {"attributes": attributes}, "scopeMetrics": scopes});
+            of_resource(message, &Settings::default())
+        });
+        let info = &found.samples[1];
+        assert!(info.starts_with("target_info{") && info.contains(r#"k8s_namespace_name="shop""#));
+        assert_eq!(info.matches('=').count() + 1, labels, "{info}");
+        assert_eq!((found.rejected.len(), found.warnings.len()), (0, 1));
+        assert_eq!(found.samples, again.samples);
+    }
 }

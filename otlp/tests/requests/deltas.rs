@@ -34,10 +34,45 @@ fn deltas_of_one_millisecond_give_one_sum_in_any_order() {
 
 #[test]
 fn a_repeated_interval_counts_once() {
-    let interval = delta(1, 5_000_000, 2.0);
-    assert_eq!(samples(&[interval.clone(), interval]), [format!("{TOTAL} 2 @5")]);
-    let event = delta(0, 5_000_000, 2.0);
-    assert_eq!(samples(&[event.clone(), event]), [format!("{TOTAL} 4 @5")]);
+    for (start_ns, sum) in [(1, 2), (0, 4)] {
+        let found = of_entries("sum", &delta(start_ns, 5_000_000, 2.0), &[1, 1]);
+        assert_eq!(found, [format!("{TOTAL} {sum} @5")]);
+    }
+}
+
+/// Decodes a request with a `ResourceMetrics` for each count, which has the point so many times.
+fn of_entries(kind: &str, point: &Value, counts: &[usize]) -> Vec<String> {
+    let entries = counts.iter().map(|count| {
+        json!({"scopeMetrics": [{"metrics": [metric(kind, 1, &vec![point.clone(); *count])]}]})
+    });
+    let body = json!({"resourceMetrics": Vec::from_iter(entries)}).to_string();
+    decode(body.as_bytes(), JSON, &Settings::default()).expect("the request can be read").samples
+}
+
+#[test]
+fn equal_points_of_one_resource_are_added_and_their_retry_is_not() {
+    let one = delta(1, 5_000_000, 1.0);
+    let histogram = point(5, json!({"startTimeUnixNano": 1, "count": 1, "zeroCount": 1}));
+    for counts in [&[3][..], &[3, 3], &[1, 3, 2]] {
+        assert_eq!(of_entries("sum", &one, counts), [format!("{TOTAL} 3 @5")]);
+        let classic = of_entries("histogram", &histogram, counts);
+        assert_eq!(classic[0], r#"m_count{__temporality__="delta"} 3 @5"#);
+        let native = of_entries("exponentialHistogram", &histogram, counts);
+        assert!(native.len() == 1 && native[0].contains("count 3 "), "{native:?}");
+    }
+    assert_eq!(samples(&[one.clone(), one]), [format!("{TOTAL} 2 @5")]);
+}
+
+#[test]
+fn deltas_of_a_sum_that_is_not_monotonic_are_stored() {
+    let values = [(5, json!(30)), (6, json!(-2)), (7, json!("NaN"))];
+    let mut sum =
+        metric("sum", 1, &values.map(|(ms, value)| point(ms, json!({"asDouble": value}))));
+    sum["sum"]["isMonotonic"] = json!(false);
+    let found = of_metrics(json!([sum]));
+    let series = r#"m{__temporality__="delta"}"#;
+    assert_eq!(found.samples, [format!("{series} 30 @5"), format!("{series} -2 @6")]);
+    assert_eq!(found.rejected, [r#"metric "m": the delta is NaN"#]);
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! The spellings that protobuf's JSON mapping allows, and errors with their place.
 
 use otlp::Settings;
+use serde_json::json;
 
 use crate::recorder::*;
 
@@ -29,6 +30,19 @@ fn numbers_may_have_quotes_and_exponents() {
     ] {
         assert_eq!(of_point(fields), Ok(vec![format!("m{{}} {expected}")]), "{fields}");
     }
+}
+
+#[test]
+fn a_value_that_json_cannot_express_is_nan() {
+    for fields in [r#""asDouble": null"#, r#""asInt": null"#] {
+        assert_eq!(of_point(fields), Ok(vec!["m{} NaN @5".to_owned()]), "{fields}");
+    }
+    let fields = json!({"sum": null, "quantileValues": [{"quantile": 0.5, "value": null}]});
+    let points = [point(5, fields)];
+    let summary = of_metrics(json!([metric("summary", 0, &points)])).samples;
+    assert_eq!(summary, ["m_sum{} NaN @5", "m_count{} 0 @5", r#"m{quantile="0.5"} NaN @5"#]);
+    let native = of_metrics(json!([metric("exponentialHistogram", 2, &points)])).samples;
+    assert!(native[0].contains("sum NaN"), "{native:?}");
 }
 
 #[test]

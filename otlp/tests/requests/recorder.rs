@@ -4,7 +4,7 @@ use std::io::Write as _;
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use otlp::{Encoding, Format, Settings, Sink, SinkError};
+use otlp::{Encoding, Format, LabelLimits, Settings, Sink, SinkError};
 use proto::histogram::FlatHistogram;
 use proto::{Labels, LabelsError, MetricType, Times, is_stale};
 use serde_json::{Value, json};
@@ -23,6 +23,7 @@ pub struct Recorder {
     pub exemplars: Vec<String>,
     pub metadata: Vec<String>,
     pub rejected: Vec<String>,
+    pub warnings: Vec<String>,
     pub reserved: usize,
 }
 
@@ -99,6 +100,19 @@ impl Sink for Recorder {
 
     fn reject(&mut self, _: &'static str, why: &dyn Fn() -> String) {
         self.rejected.push(why());
+    }
+
+    fn label_limits(&self) -> LabelLimits {
+        let mut limits = LabelLimits::default();
+        limits.names_max = 80;
+        limits.name_bytes_max = 1 << 10;
+        limits.value_bytes_max = 4 << 10;
+        limits.bytes_max = 16 << 10;
+        limits
+    }
+
+    fn warn(&mut self, what: &dyn Fn() -> String) {
+        self.warnings.push(what());
     }
 }
 

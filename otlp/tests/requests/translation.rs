@@ -51,6 +51,14 @@ fn a_histogram_has_cumulative_buckets_with_their_exemplars() {
 }
 
 #[test]
+fn buckets_with_equal_bounds_are_joined() {
+    let fields = json!({"count": 15, "bucketCounts": [1, 2, 4, 8], "explicitBounds": [1, 1, 2]});
+    let found = of_metrics(json!([metric("histogram", 2, &[point(5, fields)])]));
+    let expected = [("1", 3), ("2", 7), ("+Inf", 15)];
+    assert_eq!(found.samples[1..], expected.map(|(le, n)| format!("m_bucket{{le={le:?}}} {n} @5")));
+}
+
+#[test]
 fn a_histogram_may_become_a_native_one() {
     let settings = Settings { convert_histograms_to_nhcb: true, ..Settings::default() };
     let points = [explicit(), point(6, json!({"count": 2}))];
