@@ -3,7 +3,7 @@
 use proto::KeyedMap;
 use proto::labels::{METRIC_NAME, TEMPORALITY_LABEL};
 
-use super::{LabelTable, METADATA_LABELS, RowLabels, Run};
+use super::{LabelTable, RowLabels, Run};
 use crate::dictionary::{NameId, PairId};
 use crate::syntax::Matching;
 
@@ -37,9 +37,10 @@ pub(super) struct Keying {
 }
 
 impl Keying {
-    /// Keys of an aggregation. `without` also leaves out the labels that describe the metric.
+    /// Keys of an aggregation. `without` also leaves out the metric's name and temporality, but not
+    /// its type and unit.
     pub(super) fn grouping(run: &mut Run<'_>, labels: &[String], without: bool) -> Keying {
-        let metric: &[&str] = if without { &METADATA_LABELS } else { &[] };
+        let metric: &[&str] = if without { &[METRIC_NAME, TEMPORALITY_LABEL] } else { &[] };
         Keying::new(run, labels.iter().map(String::as_str).chain(metric.iter().copied()), without)
     }
 
