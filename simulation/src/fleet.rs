@@ -45,6 +45,7 @@ pub fn base_config(name: &str, seeds: &[String], bootstrap_expect: usize) -> Nod
     config.cluster.seeds = seeds.to_vec();
     config.cluster.bootstrap_expect = Some(bootstrap_expect);
     config.receive.replication_factor = 2;
+    config.receive.start_timestamps = true;
     config
 }
 

@@ -112,8 +112,9 @@ impl History {
         for sample in &push.samples {
             if sample.fate == Fate::Never {
                 self.counts.samples_rejected += 1;
-            } else if sample.is_added && sample.fate == Fate::Open {
-                // A start that is too old adds nothing, and the answer does not say so.
+            } else if sample.is_added {
+                // A start adds nothing if it is too old, if its series has a later sample, or if no
+                // owner responds in time. The response does not say so.
             } else if durable.contains(&sample.fate) {
                 self.counts.samples_acked += 1;
                 let slots = self.series.get_mut(&sample.series);

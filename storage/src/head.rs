@@ -27,6 +27,7 @@ mod index;
 mod lines;
 mod memory;
 mod metadata;
+mod newest;
 pub mod options;
 mod partition;
 mod parts;

@@ -111,10 +111,10 @@ pub(super) const RECEIVE: Section = Section {
             kind: Kind::Text,
             default: Unset,
             example: "commonName",
-            help: "Field of a client's certificate that names its tenant: commonName, organization \
-                or organizationalUnit.",
-            more: "Clients with a certificate of client_ca_file in --http.config then write and read \
-                that tenant, and need no entry in users.",
+            help: "Client certificate field that names the tenant: commonName, organization or \
+                organizationalUnit.",
+            more: "Clients with a certificate signed by client_ca_file in --http.config can then \
+                write and read that tenant without an entry in users.",
             hidden: false,
             set: |config, values| {
                 values.put(&mut config.receive.tenant_certificate_field, tenant_field)
@@ -129,8 +129,8 @@ pub(super) const RECEIVE: Section = Section {
             kind: Kind::Path,
             default: Unset,
             example: "/etc/granary/limits.yml",
-            help: "What each tenant may send: the file that Thanos takes.",
-            more: "All nodes need the same file, and read it again when it changes.",
+            help: "File with per-tenant limits, in the format of Thanos Receive.",
+            more: "All nodes need the same file. It is reloaded when it changes.",
             hidden: false,
             set: |config, values| values.put(&mut config.receive.limits_file, path),
             get: |config| path_text(&config.receive.limits_file),
@@ -140,9 +140,9 @@ pub(super) const RECEIVE: Section = Section {
             kind: Kind::Path,
             default: Unset,
             example: "/etc/granary/otlp.yml",
-            help: "How OTLP becomes series: the section otlp of prometheus.yml.",
-            more: "The section tenants has the same keys for single tenants. All nodes need the \
-                same file, and read it again when it changes.",
+            help: "File that configures OTLP translation, like the otlp section of prometheus.yml.",
+            more: "The tenants section accepts the same keys for individual tenants. All nodes \
+                need the same file. It is reloaded when it changes.",
             hidden: false,
             set: |config, values| values.put(&mut config.receive.otlp_file, path),
             get: |config| path_text(&config.receive.otlp_file),
@@ -152,9 +152,9 @@ pub(super) const RECEIVE: Section = Section {
             kind: Kind::Path,
             default: Unset,
             example: "/etc/granary/hashrings.json",
-            help: "The hashring of each tenant: the file that Thanos takes.",
-            more: "Its endpoints are ignored. Nodes read it again when it changes, and it takes \
-                effect when all of them have the same routes. `granary tenant route` overrides it.",
+            help: "File that assigns tenants to hashrings, in the format of Thanos Receive.",
+            more: "Its endpoints are ignored. It is reloaded when it changes, and takes effect \
+                once all nodes have the same routes. `granary tenant route` overrides it.",
             hidden: false,
             set: |config, values| values.put(&mut config.receive.hashrings_file, path),
             get: |config| path_text(&config.receive.hashrings_file),
@@ -164,7 +164,7 @@ pub(super) const RECEIVE: Section = Section {
             kind: Kind::Text,
             default: Unset,
             example: r#"[{"hashring":"hashring-0","tenants":["a"]}]"#,
-            help: "The text of --receive.hashrings-file, in place of the file.",
+            help: "Content of --receive.hashrings-file, as an alternative to the file.",
             more: "",
             hidden: false,
             set: |config, values| {
@@ -177,7 +177,7 @@ pub(super) const RECEIVE: Section = Section {
             kind: Kind::Text,
             default: Text("default-tenant"),
             example: "anonymous",
-            help: "Tenant of writes without that header.",
+            help: "Tenant for writes that have no tenant header.",
             more: "",
             hidden: false,
             set: |config, values| values.put(&mut config.receive.default_tenant, tenant),
@@ -188,7 +188,7 @@ pub(super) const RECEIVE: Section = Section {
             kind: Kind::Text,
             default: Text("tenant_id"),
             example: "tenant",
-            help: "Label that shows the tenant in answers and blocks.",
+            help: "Label that identifies the tenant in query results and blocks.",
             more: "",
             hidden: false,
             set: |config, values| values.put(&mut config.receive.tenant_label, label_name),
@@ -203,9 +203,9 @@ pub(super) const RECEIVE: Section = Section {
                 Ok(())
             }),
             example: "2",
-            help: "Copies of every sample.",
-            more: "Counts when the hashring is created; later the ring's own value holds. With 2, \
-                an acknowledged write is fsynced on two nodes.",
+            help: "Number of copies of each sample.",
+            more: "Applies only when the hashring is created; after that, the hashring keeps its \
+                own value. With 2, an acknowledged write has been fsynced on two nodes.",
             hidden: false,
             set: |config, values| {
                 values.put(&mut config.receive.replication_factor, |text| {
@@ -219,8 +219,8 @@ pub(super) const RECEIVE: Section = Section {
             kind: Kind::Duration,
             default: Text("12h"),
             example: "1d",
-            help: "Oldest sample accepted, back from now.",
-            more: "Order within that range does not matter.",
+            help: "Maximum age of accepted samples.",
+            more: "Samples within this range may arrive out of order.",
             hidden: false,
             set: |config, values| values.put(&mut config.receive.accept_age, duration),
             get: |config| vec![duration_text(config.receive.accept_age)],
@@ -230,7 +230,7 @@ pub(super) const RECEIVE: Section = Section {
             kind: Kind::Duration,
             default: Text("10m"),
             example: "1m",
-            help: "Newest sample accepted, ahead of now.",
+            help: "How far in the future sample timestamps may be.",
             more: "",
             hidden: false,
             set: |config, values| values.put(&mut config.receive.accept_ahead, duration),
@@ -239,11 +239,13 @@ pub(super) const RECEIVE: Section = Section {
         Setting {
             name: "receive.start-timestamps",
             kind: Kind::Bool,
-            default: Text("true"),
-            example: "false",
-            help: "Store a 0 at the time when a new counter began, if its sender says when.",
-            more: "Then rate counts its first increase. Turn it off for senders whose starts are \
-                   wrong.",
+            default: Text("false"),
+            example: "true",
+            help: "Store a sample of 0 at the start timestamp of a counter or histogram.",
+            more: "This lets rate count the first increase of a new counter. Enable it only for \
+                senders whose counters really begin at 0: observable counters of OpenTelemetry \
+                SDKs often do not. The key start_timestamps in --receive.limits-config-file \
+                overrides it per tenant.",
             hidden: false,
             set: |config, values| values.put(&mut config.receive.start_timestamps, switch),
             get: |config| vec![config.receive.start_timestamps.to_string()],
@@ -253,7 +255,7 @@ pub(super) const RECEIVE: Section = Section {
             kind: Kind::Duration,
             default: Text("10s"),
             example: "30s",
-            help: "Deadline of a write.",
+            help: "Timeout for a write request.",
             more: "",
             hidden: false,
             set: |config, values| values.put(&mut config.receive.request_timeout, lasting),
@@ -264,7 +266,7 @@ pub(super) const RECEIVE: Section = Section {
             kind: Kind::Duration,
             default: Text("500ms"),
             example: "250ms",
-            help: "Send a fallback beside an owner that is slower.",
+            help: "Also write to another node if a replica takes longer than this.",
             more: "",
             hidden: false,
             set: |config, values| values.put(&mut config.receive.fallback_after, lasting),
@@ -278,7 +280,7 @@ pub(super) const RECEIVE: Section = Section {
                 Ok(())
             }),
             example: "32MiB",
-            help: "Largest write as it comes, compressed.",
+            help: "Maximum size of a write request before decompression.",
             more: "",
             hidden: false,
             set: |config, values| values.put(&mut config.receive.request_bytes_max, size),
@@ -292,9 +294,9 @@ pub(super) const RECEIVE: Section = Section {
                 Ok(())
             }),
             example: "32MiB",
-            help: "Largest write when decompressed.",
-            more: "A node passes at most 64MiB of one write on to another node, so a cluster \
-                should not take more.",
+            help: "Maximum size of a write request after decompression.",
+            more: "A node forwards at most 64MiB of one write to another node, so do not set it \
+                higher in a cluster.",
             hidden: false,
             set: |config, values| values.put(&mut config.receive.decoded_bytes_max, size),
             get: |config| vec![size_text(config.receive.decoded_bytes_max)],
@@ -307,11 +309,10 @@ pub(super) const RECEIVE: Section = Section {
                 Ok(())
             }),
             example: "1GiB",
-            help: "Memory for writes of clients in flight.",
-            more: "Tenants share it, and one alone gets no more than about three quarters. Beyond \
-                it writes are refused with 503. It has room for the largest \
-                request at least: --receive.request-bytes-max and --receive.decoded-bytes-max \
-                together.",
+            help: "Memory for in-flight writes from clients.",
+            more: "It is shared among tenants, and a single tenant can use about three quarters of \
+                it. When it is used up, writes are refused with 503. It must be at least the sum \
+                of --receive.request-bytes-max and --receive.decoded-bytes-max.",
             hidden: false,
             set: |config, values| values.put(&mut config.receive.inflight_bytes_max, size),
             get: |config| vec![size_text(config.receive.inflight_bytes_max)],
@@ -324,9 +325,10 @@ pub(super) const RECEIVE: Section = Section {
                 Ok(())
             }),
             example: "1GiB",
-            help: "Memory for writes of other nodes in flight.",
-            more: "For all other nodes together; tenants share it. Beyond it the other nodes send \
-                their copies elsewhere. At least four times --receive.decoded-bytes-max.",
+            help: "Memory for in-flight writes from other nodes.",
+            more: "It is shared among all other nodes and all tenants. When it is used up, those \
+                nodes send their copies elsewhere. It must be at least four times \
+                --receive.decoded-bytes-max.",
             hidden: false,
             set: |config, values| values.put(&mut config.receive.peer_bytes_max, size),
             get: |config| vec![size_text(config.receive.peer_bytes_max)],

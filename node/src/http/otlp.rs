@@ -3,7 +3,7 @@
 use actix_web::http::StatusCode;
 use actix_web::http::header::{CONTENT_ENCODING, CONTENT_TYPE, HeaderMap, RETRY_AFTER};
 use actix_web::{HttpRequest, HttpResponse, web};
-use otlp::{Counts, Encoding, Format, Sink, SinkError};
+use otlp::{Counts, Encoding, Format, LabelLimits, Sink, SinkError};
 use proto::histogram::FlatHistogram;
 use proto::{MetricType, Times};
 use tokio::time::Instant;
@@ -12,6 +12,7 @@ use super::receive::{Refusal, durable_header, length_of, observe, writer_of};
 use crate::server::endpoints::{OTLP_PATHS, write_refusal};
 use crate::tenants::otlp_file::OtlpFile;
 use crate::write::outcome::{WriteOutcome, rejection_text};
+use crate::write::recent_deltas::RecentDeltas;
 use crate::write::{Ingester, RequestBuilder, WriteError};
 
 /// Mounts the paths.
@@ -25,6 +26,8 @@ pub(crate) fn configure(config: &mut web::ServiceConfig) {
 struct Exported {
     encoding: Encoding,
     counts: Counts,
+    /// What the translation left out.
+    left_out: Option<String>,
     outcome: WriteOutcome,
 }
 
@@ -59,13 +62,17 @@ async fn write(
     let format = format_of(request.headers())?;
     let settings = file.of(&tenant);
     let mut counts = Counts::default();
+    let mut left_out = None;
     let written = ingester.write_body(&tenant, length_of(request), payload, |builder, body| {
-        let decoded = otlp::decode(body, format, &settings, &mut BuilderSink(builder));
+        let recent = ingester.router.recent_deltas();
+        let mut sink = BuilderSink { builder, recent, totals_ms: Vec::new(), left_out: None };
+        let decoded = otlp::decode(body, format, &settings, &mut sink);
+        left_out = sink.left_out;
         counts = decoded.map_err(write_error)?;
         Ok(())
     });
     let outcome = written.await?;
-    Ok(Exported { encoding: format.encoding, counts, outcome })
+    Ok(Exported { encoding: format.encoding, counts, left_out, outcome })
 }
 
 fn format_of(headers: &HeaderMap) -> Result<Format, Refusal> {
@@ -95,7 +102,7 @@ fn write_error(error: otlp::Error) -> WriteError {
 
 impl Exported {
     fn response(&self) -> HttpResponse {
-        let Exported { encoding, counts, outcome } = self;
+        let Exported { encoding, counts, outcome, .. } = self;
         let rejections = &outcome.rejections;
         let mut status = StatusCode::OK;
         let body = if rejections.is_empty() {
@@ -104,7 +111,13 @@ impl Exported {
         } else if outcome.samples == 0 {
             status = StatusCode::BAD_REQUEST;
             let reasons = rejections.named.join("\n");
-            encoding.status(status.as_u16(), &format!("no point was accepted: {reasons}"))
+            // A point in conflict may have replaced the stored value.
+            let summary = if rejections.has_conflicts() {
+                "every point was rejected or conflicts with a stored sample"
+            } else {
+                "no point was accepted"
+            };
+            encoding.status(status.as_u16(), &format!("{summary}: {reasons}"))
         } else {
             // Limits and conflicts count samples, and a classic histogram's point has several.
             let points = rejections.count.min(counts.points);
@@ -121,6 +134,7 @@ impl Exported {
         let rejections = &self.outcome.rejections;
         let stored = [&rejections.exemplars, &rejections.metadata];
         let mut reasons: Vec<String> = stored.iter().filter_map(|o| o.reason.clone()).collect();
+        reasons.extend(self.left_out.clone());
         if self.counts.exemplars_left_out > 0 {
             let count = self.counts.exemplars_left_out;
             reasons.push(format!("{count} exemplars have no value, or their point has over 1024"));
@@ -130,25 +144,37 @@ impl Exported {
     }
 }
 
-struct BuilderSink<'b, 'a>(&'b mut RequestBuilder<'a>);
+struct BuilderSink<'b, 'a> {
+    builder: &'b mut RequestBuilder<'a>,
+    recent: &'b RecentDeltas,
+    /// The times at which the next samples include the deltas of earlier requests, ascending.
+    totals_ms: Vec<i64>,
+    left_out: Option<String>,
+}
 
 impl Sink for BuilderSink<'_, '_> {
     fn reserve_body(&mut self, bytes: usize) -> Result<(), SinkError> {
-        Ok(self.0.reserve_body(bytes)?)
+        Ok(self.builder.reserve_body(bytes)?)
     }
 
     fn reserve(&mut self, bytes: usize) -> Result<(), SinkError> {
-        Ok(self.0.reserve(bytes)?)
+        Ok(self.builder.reserve(bytes)?)
     }
 
     fn accepts(&self, time_ms: i64) -> bool {
-        let accepted = self.0.accepted();
+        let accepted = self.builder.accepted();
         (accepted.from_ms..=accepted.to_ms).contains(&time_ms)
     }
 
     fn samples(&mut self, series: &[u8], samples: &[(Times, f64)]) -> Result<(), SinkError> {
-        Ok(self.0.series_with(series, |writer| {
-            samples.iter().for_each(|(times, value)| writer.sample(*times, *value));
+        let mut totals_ms = self.totals_ms.drain(..).peekable();
+        Ok(self.builder.series_with(series, |writer| {
+            for (times, value) in samples {
+                match totals_ms.next_if_eq(&times.time_ms) {
+                    Some(time_ms) => writer.total(time_ms, *value),
+                    None => writer.sample(*times, *value),
+                }
+            }
         })?)
     }
 
@@ -158,7 +184,7 @@ impl Sink for BuilderSink<'_, '_> {
         times: Times,
         histogram: &mut FlatHistogram,
     ) -> Result<(), SinkError> {
-        Ok(self.0.series_with(series, |writer| writer.histogram(times, histogram))?)
+        Ok(self.builder.series_with(series, |writer| writer.histogram(times, histogram))?)
     }
 
     fn exemplar(
@@ -168,14 +194,39 @@ impl Sink for BuilderSink<'_, '_> {
         value: f64,
         labels: &[u8],
     ) -> Result<(), SinkError> {
-        Ok(self.0.series_with(series, |writer| writer.exemplar(time_ms, value, labels))?)
+        Ok(self.builder.series_with(series, |writer| writer.exemplar(time_ms, value, labels))?)
     }
 
     fn metadata(&mut self, family: &str, metric_type: MetricType, help: &str, unit: &str) {
-        self.0.metadata(family, metric_type, help, unit);
+        self.builder.metadata(family, metric_type, help, unit);
     }
 
     fn reject(&mut self, reason: &'static str, why: &dyn Fn() -> String) {
-        self.0.reject(reason, 1, why);
+        self.builder.reject(reason, 1, why);
+    }
+
+    fn label_limits(&self) -> LabelLimits {
+        let of_tenant = self.builder.label_limits();
+        let mut limits = LabelLimits::default();
+        limits.names_max = of_tenant.names_max;
+        limits.name_bytes_max = of_tenant.name_bytes_max;
+        limits.value_bytes_max = of_tenant.value_bytes_max;
+        limits.bytes_max = of_tenant.bytes_max;
+        limits
+    }
+
+    fn warn(&mut self, what: &dyn Fn() -> String) {
+        self.left_out.get_or_insert_with(what);
+    }
+
+    fn total_with_earlier(
+        &mut self,
+        series: &[u8],
+        time_ms: i64,
+        parts: &mut dyn Iterator<Item = (u64, f64)>,
+    ) -> Option<f64> {
+        let total = self.recent.total(self.builder.id_of(series), time_ms, parts)?;
+        self.totals_ms.push(time_ms);
+        Some(total)
     }
 }

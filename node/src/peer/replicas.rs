@@ -6,14 +6,15 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use cluster::Cluster;
-use proto::NodeId;
 use proto::record::Record;
 use proto::rpc::{AppendOutcome, AppendRequest, AppendResponse};
+use proto::{NodeId, SeriesId, TenantName};
 use tokio::time::timeout;
 
 use super::client::client_of;
 use crate::metrics::Metrics;
 use crate::write::lanes::Lanes;
+use crate::write::newest;
 use crate::write::replica::{ReplicaError, ReplicaOutcome, Replicas};
 
 /// All replicas of the cluster, this node included.
@@ -46,6 +47,27 @@ impl Replicas for ClusterReplicas {
         self.metrics.count_replication(&result);
         result
     }
+
+    async fn newest(
+        &self,
+        node: NodeId,
+        ring: &str,
+        tenant: &TenantName,
+        ids: &[SeriesId],
+    ) -> Result<Vec<(u32, i64)>, ReplicaError> {
+        if node == self.cluster.node_id()
+            && let Some(lanes) = &self.lanes
+        {
+            return Ok(lanes.newest(tenant, ids));
+        }
+        let request = AppendRequest {
+            hashring: ring.to_owned(),
+            record: newest::encode(ids).into(),
+            tenant: tenant.to_string(),
+            ..AppendRequest::default()
+        };
+        Ok(self.call(node, request).await?.conflicts)
+    }
 }
 
 impl ClusterReplicas {
@@ -55,24 +77,31 @@ impl ClusterReplicas {
         ring: &str,
         record: Record,
     ) -> Result<ReplicaOutcome, ReplicaError> {
+        let mut encoded = Vec::new();
+        record.encode(&mut encoded);
+        let (tenant, epoch) = record.origin();
+        let request = AppendRequest {
+            header: None,
+            hashring: ring.to_owned(),
+            epoch: epoch.0,
+            record: Bytes::from(encoded),
+            beyond_quota: matches!(&record, Record::Samples(batch) if batch.beyond_quota),
+            tenant: tenant.to_string(),
+        };
+        self.call(node, request).await
+    }
+
+    async fn call(
+        &self,
+        node: NodeId,
+        request: AppendRequest,
+    ) -> Result<ReplicaOutcome, ReplicaError> {
         let Some(client) = client_of(&self.cluster, node) else {
             let text = "it is no member of the cluster";
             return Err(ReplicaError(text.to_owned()));
         };
-        let mut encoded = Vec::new();
-        record.encode(&mut encoded);
-        let beyond_quota = matches!(&record, Record::Samples(batch) if batch.beyond_quota);
-        let (tenant, epoch) = record.origin();
-        let encoded = Bytes::from(encoded);
         let call = self.cluster.call(node, |header| {
-            let request = AppendRequest {
-                header: Some(header),
-                hashring: ring.to_owned(),
-                epoch: epoch.0,
-                record: encoded.clone(),
-                beyond_quota,
-                tenant: tenant.to_string(),
-            };
+            let request = AppendRequest { header: Some(header), ..request.clone() };
             self.metrics.forwarded_bytes.inc_by(request.record.len() as u64);
             let mut client = client.clone();
             async move { client.append(request).await }

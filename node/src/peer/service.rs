@@ -24,6 +24,7 @@ use crate::read::sources::LocalReplica;
 use crate::read::{Admission, server as read_server};
 use crate::tenants::fair_budget::FairBudget;
 use crate::write::lanes::Lanes;
+use crate::write::newest;
 use crate::write::replica::{ReplicaError, ReplicaOutcome};
 
 /// How long after the start of a new member reads wait for its head.
@@ -109,6 +110,12 @@ impl PeerService {
                 "it has no memory left for writes of this tenant (--receive.peer-bytes-max)",
             );
         };
+        if let Some(tenant) = &payer
+            && let Some(ids) = newest::decode(&request.record)
+        {
+            let conflicts = lanes.newest(tenant, &ids);
+            return Ok(ReplicaOutcome { conflicts, ..ReplicaOutcome::default() });
+        }
         let record = match Record::decode(&request.record) {
             Ok(Record::Samples(batch)) => {
                 // An earlier build answers its client 400 as soon as one node refuses a series.

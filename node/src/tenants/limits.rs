@@ -39,6 +39,15 @@ pub struct TenantLimits {
     pub exemplars_max: u64,
 }
 
+/// All settings for the writes of one tenant. [`TenantLimits`] is a released struct with public
+/// fields, so new settings go here.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct WriteSettings {
+    pub limits: TenantLimits,
+    /// `start_timestamps`, which overrides `--receive.start-timestamps`.
+    pub start_timestamps: Option<bool>,
+}
+
 impl Default for TenantLimits {
     fn default() -> TenantLimits {
         TenantLimits {

@@ -11,7 +11,8 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use storage::bucket::compaction::{Retention, Retentions};
 
-use super::limits::{LABEL_LIMITS, LabelLimits, TenantLimits};
+use super::limits::{LABEL_LIMITS, LabelLimits, TenantLimits, WriteSettings};
+use super::otlp_file::on_or_off;
 use super::query_limits::QueryLimits;
 use super::retention::{RetentionSection, TenantRetentions};
 use super::rule_limits::{RuleLimits, RulesSection};
@@ -34,8 +35,8 @@ struct Table {
     /// The file as it was read.
     text: String,
     max_tenants: Option<usize>,
-    default: TenantLimits,
-    tenants: BTreeMap<TenantName, TenantLimits>,
+    default: WriteSettings,
+    tenants: BTreeMap<TenantName, WriteSettings>,
     read_default: QueryLimits,
     read_tenants: BTreeMap<TenantName, QueryLimits>,
     retentions: TenantRetentions,
@@ -111,6 +112,8 @@ struct Entry {
     /// Here 0 means "none", as in Prometheus, Thanos and Mimir.
     #[serde(deserialize_with = "count")]
     max_exemplars: Option<u64>,
+    #[serde(deserialize_with = "on_or_off")]
+    start_timestamps: Option<bool>,
     #[serde(deserialize_with = "or_default")]
     request: RequestEntry,
 }
@@ -127,8 +130,15 @@ struct RequestEntry {
 }
 
 impl Entry {
-    /// These limits where the entry has any, and the others elsewhere.
-    fn over(self, others: &TenantLimits) -> TenantLimits {
+    /// These settings where the entry has any, and the others elsewhere.
+    fn over(self, others: &WriteSettings) -> WriteSettings {
+        WriteSettings {
+            limits: self.limits_over(&others.limits),
+            start_timestamps: self.start_timestamps.or(others.start_timestamps),
+        }
+    }
+
+    fn limits_over(self, others: &TenantLimits) -> TenantLimits {
         let labels = &others.labels;
         TenantLimits {
             series_max: match self.head_series_limit {
@@ -230,6 +240,11 @@ impl Limits {
 
     /// The limits of a tenant.
     pub fn of(&self, tenant: &TenantName) -> TenantLimits {
+        self.of_writes(tenant).limits
+    }
+
+    /// The limits of a tenant, and its other settings for writes.
+    pub(crate) fn of_writes(&self, tenant: &TenantName) -> WriteSettings {
         let current = self.current.read();
         *current.tenants.get(tenant).unwrap_or(&current.default)
     }
@@ -276,7 +291,7 @@ fn parse(text: String) -> Result<Table, String> {
             "max_concurrency and meta_monitoring_* in --receive.limits-config-file change nothing"
         );
     }
-    let default = file.write.default.over(&TenantLimits::default());
+    let default = file.write.default.over(&WriteSettings::default());
     let mut tenants = BTreeMap::new();
     for (name, entry) in file.write.tenants {
         let name = TenantName::new(&name).map_err(|error| error.to_string())?;
@@ -301,7 +316,7 @@ mod tests {
 
     fn of(table: &Table, tenant: &str) -> TenantLimits {
         let tenant = TenantName::new(tenant).unwrap();
-        *table.tenants.get(&tenant).unwrap_or(&table.default)
+        table.tenants.get(&tenant).unwrap_or(&table.default).limits
     }
 
     #[test]
@@ -345,6 +360,17 @@ mod tests {
                 TenantLimits::default(),
                 "{text}"
             );
+        }
+    }
+
+    #[test]
+    fn a_tenant_may_override_start_timestamps() {
+        let tenants = "tenants: {a: {start_timestamps: off}, b: {}}";
+        for (default, inherited) in [("{}", None), ("{start_timestamps: yes}", Some(true))] {
+            let limits =
+                Limits::fixed(&format!("write: {{default: {default}, {tenants}}}")).unwrap();
+            let found = ["a", "b", "c"].map(|t| limits.of_writes(&TenantName::new(t).unwrap()));
+            assert_eq!(found.map(|of| of.start_timestamps), [Some(false), inherited, inherited]);
         }
     }
 

@@ -82,7 +82,9 @@ struct Entry {
     label_name_preserve_multiple_underscores: Option<bool>,
 }
 
-fn on_or_off<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<bool>, D::Error> {
+pub(super) fn on_or_off<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Option<bool>, D::Error> {
     let Some(text) = Option::<String>::deserialize(deserializer)? else { return Ok(None) };
     switch(&text).map(Some).map_err(|reason| D::Error::custom(format!("{text:?} {reason}")))
 }

@@ -13,7 +13,7 @@ use storage::head::Head;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::limits::TenantLimits;
+use super::limits::{TenantLimits, WriteSettings};
 use super::limits_file::Limits;
 
 /// Series that a node wants beyond those that it has, at least.
@@ -156,6 +156,11 @@ impl Quota {
     /// The limits of a tenant.
     pub fn limits_of(&self, tenant: &TenantName) -> TenantLimits {
         self.limits.of(tenant)
+    }
+
+    /// The limits of a tenant, and its other settings for writes.
+    pub(crate) fn settings_of(&self, tenant: &TenantName) -> WriteSettings {
+        self.limits.of_writes(tenant)
     }
 
     /// This node's share of a limit. While a build leads that shares none, each node may use the

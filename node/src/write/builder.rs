@@ -1,6 +1,6 @@
 //! Collects the series of one write, within the size limits of its tenant and the memory budget.
 
-use proto::{KeyedMap, Labels, MetadataEntry, MetricType, TenantName, Times};
+use proto::{KeyedMap, Labels, MetadataEntry, MetricType, SeriesId, TenantName, Times};
 use tokio::time::Instant;
 
 use super::SeriesWriter;
@@ -11,7 +11,7 @@ use super::request::{
     Request, SeriesRules,
 };
 use crate::tenants::fair_budget::Held;
-use crate::tenants::limits::TenantLimits;
+use crate::tenants::limits::{LabelLimits, TenantLimits};
 
 /// Small amounts of memory are reserved in such steps.
 const STEP_BYTES: usize = 64 << 10;
@@ -67,6 +67,16 @@ impl<'a> RequestBuilder<'a> {
         self.rules.accepted
     }
 
+    /// The tenant's limits on the labels of a series.
+    pub(crate) fn label_limits(&self) -> LabelLimits {
+        self.rules.limits.labels
+    }
+
+    /// The id of the tenant's series with these canonical labels.
+    pub(crate) fn id_of(&self, labels: &[u8]) -> SeriesId {
+        self.rules.hasher.id_of(labels)
+    }
+
     /// Adds timestamps and values of one series.
     pub fn series(&mut self, labels: &Labels, samples: &[(i64, f64)]) -> Result<(), WriteError> {
         self.check_series()?;
@@ -85,7 +95,10 @@ impl<'a> RequestBuilder<'a> {
         labels: &[u8],
         fill: impl FnOnce(&mut SeriesWriter<'_>),
     ) -> Result<(), WriteError> {
-        self.series_kept_by(labels, |spans| spans.push_copy(labels), fill)
+        self.add_series(labels, |spans| spans.push_copy(labels), fill)?;
+        let bytes = self.request.spans.charge_copy(labels.len(), self.body_bytes);
+        let grown = self.take_rich_bytes();
+        self.reserve(bytes + grown)
     }
 
     /// The same for labels that `keep` adds.
@@ -96,12 +109,23 @@ impl<'a> RequestBuilder<'a> {
         keep: impl FnOnce(&mut LabelSpans),
         fill: impl FnOnce(&mut SeriesWriter<'_>),
     ) -> Result<(), WriteError> {
+        self.add_series(labels, keep, fill)?;
+        let grown = self.take_rich_bytes();
+        self.reserve(labels.len() + grown)
+    }
+
+    #[inline]
+    fn add_series(
+        &mut self,
+        labels: &[u8],
+        keep: impl FnOnce(&mut LabelSpans),
+        fill: impl FnOnce(&mut SeriesWriter<'_>),
+    ) -> Result<(), WriteError> {
         self.check_series()?;
         let mut writer = SeriesWriter::new(&mut self.request, &self.rules, labels);
         fill(&mut writer);
         writer.finish(keep);
-        let grown = self.take_rich_bytes();
-        self.reserve(labels.len() + grown)
+        Ok(())
     }
 
     /// Adds a series with one float, but not its labels. `None` if that needs a check, more memory

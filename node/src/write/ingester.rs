@@ -19,7 +19,7 @@ use super::router::Router;
 use crate::metrics::Metrics;
 use crate::readiness::Readiness;
 use crate::tenants::fair_budget::{FairBudget, Held};
-use crate::tenants::limits::TenantLimits;
+use crate::tenants::limits::{TenantLimits, WriteSettings};
 use crate::tenants::quota::Quota;
 
 /// Time limit for reading a body and for its turn to be parsed: it holds memory meanwhile.
@@ -37,7 +37,7 @@ pub struct Ingester {
     pub aliases: Arc<Aliases>,
     /// Metadata that need not be sent to its owners again.
     pub sent_metadata: SentMetadata,
-    /// Whether a start timestamp becomes a sample of value 0.
+    /// Whether a start timestamp becomes a sample of value 0, unless the limits file decides.
     pub adds_start_zeros: bool,
     /// What each tenant may send.
     pub quota: Arc<Quota>,
@@ -152,7 +152,8 @@ impl Ingester {
         is_exempt: bool,
         fill: impl FnOnce(&mut RequestBuilder<'_>) -> Result<(), WriteError>,
     ) -> Result<WriteOutcome, WriteError> {
-        let limits = if is_exempt { TenantLimits::default() } else { self.quota.limits_of(tenant) };
+        let WriteSettings { limits, start_timestamps } =
+            if is_exempt { WriteSettings::default() } else { self.quota.settings_of(tenant) };
         if !self.quota.wait_for_turn(tenant, &limits).await {
             return Err(too_fast(tenant, &limits));
         }
@@ -163,7 +164,7 @@ impl Ingester {
             hasher: &proto::ids::SeriesHasher::new(self.routing.seed(tenant)),
             accepted,
             limits: &limits,
-            adds_zeros: self.adds_start_zeros,
+            adds_zeros: start_timestamps.unwrap_or(self.adds_start_zeros),
             is_updated: self.routing.stores_histograms(),
             histogram_bytes_max: self.decoded_bytes_max,
         };

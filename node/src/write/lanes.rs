@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use journal::Position;
 use proto::record::Record;
-use proto::{SampleBatch, TenantName};
+use proto::{SampleBatch, SeriesId, TenantName};
 use storage::StorageError;
 use storage::head::{Appended, Head};
 use tokio::sync::{mpsc, oneshot};
@@ -83,6 +83,14 @@ impl Lanes {
                 Ok(ReplicaOutcome::default())
             }
         }
+    }
+
+    /// For each of these series that the head has, its index and the time of its newest sample.
+    pub(crate) fn newest(&self, tenant: &TenantName, ids: &[SeriesId]) -> Vec<(u32, i64)> {
+        let found = (0..).zip(ids).filter_map(|(index, id)| {
+            self.head.newest_sample_ms(tenant, *id).map(|time_ms| (index, time_ms))
+        });
+        found.collect()
     }
 
     /// Refuses the first series of a tenant too many. New series are those that come with labels.

@@ -141,6 +141,11 @@ impl Rejections {
         first.filter(|_| self.count > self.conflicts).map(String::as_str)
     }
 
+    /// Whether any sample met another value at its timestamp.
+    pub(crate) fn has_conflicts(&self) -> bool {
+        self.conflicts > 0
+    }
+
     /// Whether no sample was rejected.
     pub fn is_empty(&self) -> bool {
         self.count == 0

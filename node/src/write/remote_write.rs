@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use proto::histogram::{FlatHistogram, InvalidHistogram};
-use proto::labels::{DELTA, TEMPORALITY_LABEL};
+use proto::labels::{DELTA, METRIC_NAME, TEMPORALITY_LABEL};
 use proto::remote_write::v2::{self, RawMetadata, ReferenceError, SYMBOL_BYTES, SYMBOLS_MAX};
 use proto::remote_write::{
     Entry, Part, WalkError, raw_labels, read_exemplar, read_histogram, walk,
@@ -23,6 +23,8 @@ const BROKEN_EXEMPLAR: &str = "an exemplar is not validly encoded";
 struct Scratch {
     histogram: FlatHistogram,
     exemplar_labels: Vec<u8>,
+    /// Whether the last series of 2.0 had native histograms.
+    has_histograms: bool,
 }
 
 /// What the series of one body of 2.0 share.
@@ -112,13 +114,15 @@ impl Scratch {
         labels: &[u8],
         writer: &mut SeriesWriter<'_>,
     ) -> Result<(), v2::BodyError> {
-        let mut starts = Starts { series, labels, counts_up: None };
+        let mut starts = Starts { series, labels, counts_up: [None; 2] };
+        self.has_histograms = false;
         for entry in series.entries() {
             match entry? {
-                Entry::Sample(times, value) => writer.sample(starts.of(times), value),
+                Entry::Sample(times, value) => writer.sample(starts.of(times, false), value),
                 Entry::Histogram(message) => {
                     let times = read_histogram(message, &mut self.histogram);
-                    self.add_histogram(times.map(|times| starts.of(times)), writer);
+                    self.add_histogram(times.map(|times| starts.of(times, true)), writer);
+                    self.has_histograms = true;
                 }
                 Entry::Exemplar(message) => {
                     let found = symbols.read_exemplar(message, &mut self.exemplar_labels);
@@ -134,23 +138,30 @@ impl Scratch {
 struct Starts<'a> {
     series: &'a v2::RawSeries<'a>,
     labels: &'a [u8],
-    counts_up: Option<bool>,
+    /// For floats and for native histograms.
+    counts_up: [Option<bool>; 2],
 }
 
 impl Starts<'_> {
     #[inline]
-    fn of(&mut self, times: Times) -> Times {
+    fn of(&mut self, times: Times, is_histogram: bool) -> Times {
         let start_ms = if times.start_ms == 0 { self.series.start_ms } else { times.start_ms };
         if start_ms == 0 || !is_young(Times { start_ms, ..times }) {
             return Times::at(times.time_ms);
         }
         let metric_type = self.series.metadata.metric_type();
-        let counts_up = *self.counts_up.get_or_insert_with(|| counts_up(metric_type, self.labels));
+        let counts_up = *self.counts_up[usize::from(is_histogram)]
+            .get_or_insert_with(|| counts_up(metric_type, self.labels, is_histogram));
         Times { start_ms: if counts_up { start_ms } else { 0 }, ..times }
     }
 }
 
-fn counts_up(metric_type: MetricType, labels: &[u8]) -> bool {
+fn counts_up(metric_type: MetricType, labels: &[u8], is_histogram: bool) -> bool {
+    // Prometheus may forward a gauge with a start and without a type. Then only the name shows that
+    // a float is a counter. A native histogram has its own hint for gauges.
+    if metric_type == MetricType::Unknown && !is_histogram && !is_named_total(labels) {
+        return false;
+    }
     let may_fall = |(name, value): (&[u8], &[u8])| {
         name == b"quantile" && metric_type != MetricType::Counter
             || name == TEMPORALITY_LABEL.as_bytes() && value == DELTA.as_bytes()
@@ -164,6 +175,11 @@ fn counts_up(metric_type: MetricType, labels: &[u8]) -> bool {
         | MetricType::Info
         | MetricType::StateSet => false,
     }
+}
+
+fn is_named_total(labels: &[u8]) -> bool {
+    let mut labels = raw_labels(labels).map_while(Result::ok);
+    labels.any(|(name, value)| name == METRIC_NAME.as_bytes() && value.ends_with(b"_total"))
 }
 
 impl RequestBuilder<'_> {
@@ -231,7 +247,7 @@ impl RequestBuilder<'_> {
         if let Some(name) = name.filter(|_| series.metadata != RawMetadata::default())
             && !std::mem::replace(&mut is_described[name as usize], true)
         {
-            self.describe(symbols, name, series.metadata);
+            self.describe(symbols, name, series.metadata, scratch.has_histograms);
         }
         Ok(())
     }
@@ -272,11 +288,19 @@ impl RequestBuilder<'_> {
         Ok(())
     }
 
-    fn describe(&mut self, symbols: &v2::Symbols, name: u64, metadata: RawMetadata) {
+    fn describe(
+        &mut self,
+        symbols: &v2::Symbols,
+        name: u64,
+        metadata: RawMetadata,
+        is_native: bool,
+    ) {
         let metric_type = metadata.metric_type();
         match [name, metadata.help, metadata.unit].map(|symbol| symbols.get(symbol)) {
             [Ok(name), Ok(help), Ok(unit)] => {
-                self.raw_metadata(metric_type, [family_of(name, metric_type), help, unit]);
+                // A native histogram is one series, so its name has no added suffix.
+                let family = if is_native { name } else { family_of(name, metric_type) };
+                self.raw_metadata(metric_type, [family, help, unit]);
             }
             [Err(error), ..] | [_, Err(error), _] | [.., Err(error)] => {
                 self.request.rejections.metadata.add(1, || format!("metadata: {error}"));

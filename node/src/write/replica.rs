@@ -1,8 +1,8 @@
 //! What a replica is asked for and what it answers, be it this node or a peer.
 
 use async_trait::async_trait;
-use proto::NodeId;
 use proto::record::Record;
+use proto::{NodeId, SeriesId, TenantName};
 use storage::StorageError;
 use storage::head::Appended;
 
@@ -16,6 +16,17 @@ pub trait Replicas: Send + Sync {
         ring: &str,
         record: Record,
     ) -> Result<ReplicaOutcome, ReplicaError>;
+
+    /// For each of these series that a node has, its index and the time of its newest sample.
+    async fn newest(
+        &self,
+        _node: NodeId,
+        _ring: &str,
+        _tenant: &TenantName,
+        _ids: &[SeriesId],
+    ) -> Result<Vec<(u32, i64)>, ReplicaError> {
+        Err(ReplicaError("it cannot look up samples".to_owned()))
+    }
 }
 
 /// What became of a record on a replica: all of it is durable there except for what is named here.

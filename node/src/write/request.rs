@@ -3,6 +3,7 @@
 mod names;
 mod series;
 mod spans;
+mod starts;
 
 use std::collections::BTreeSet;
 
@@ -105,6 +106,14 @@ struct Mark {
     series: u32,
     time_ms: i64,
     kind: MarkKind,
+    /// Its position among the floats or histograms, as they were decoded.
+    at: u32,
+}
+
+impl Mark {
+    fn new(series: usize, time_ms: i64, kind: MarkKind, at: usize) -> Mark {
+        Mark { series: series as u32, time_ms, kind, at: at as u32 }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -115,6 +124,14 @@ enum MarkKind {
     EmptyHistogram,
     /// Sent as a histogram, and stored as a float.
     StaleHistogram,
+    /// Sent as a delta, and stored as its sum with the deltas of earlier requests.
+    Total,
+}
+
+impl MarkKind {
+    fn is_start(self) -> bool {
+        matches!(self, MarkKind::Zero | MarkKind::EmptyHistogram)
+    }
 }
 
 /// Numbers of what the cluster cannot store yet.
@@ -149,6 +166,7 @@ impl Sent {
                     sent.histograms -= 1;
                 }
                 MarkKind::StaleHistogram => sent.histograms += 1,
+                MarkKind::Total => {}
             }
         }
         sent
@@ -272,12 +290,13 @@ impl Request {
         Sent::of(self.samples_of(series).0.len(), histograms, self.marks_of(series))
     }
 
-    /// Whether the sample of a series at this time stands for its start.
+    /// Whether the node made the sample of a series at this time: a start or a total of deltas.
     pub(super) fn is_added(&self, series: u32, time_ms: i64) -> bool {
-        let kinds = [MarkKind::Zero, MarkKind::EmptyHistogram];
-        kinds
-            .iter()
-            .any(|kind| self.marks.binary_search(&Mark { series, time_ms, kind: *kind }).is_ok())
+        [MarkKind::Zero, MarkKind::EmptyHistogram, MarkKind::Total].into_iter().any(|kind| {
+            let wanted = (series, time_ms, kind);
+            let found = self.marks.binary_search_by_key(&wanted, |m| (m.series, m.time_ms, m.kind));
+            found.is_ok()
+        })
     }
 
     fn marks_of(&self, series: usize) -> &[Mark] {

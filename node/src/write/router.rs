@@ -27,7 +27,9 @@ use proto::{NodeId, TenantName};
 use tokio::time::{Instant, sleep_until};
 
 use super::alias::Aliases;
+use super::newest::Owners;
 use super::outcome::{Rejections, Unavailable, WriteOutcome};
+use super::recent_deltas::RecentDeltas;
 use super::replica::{ReplicaOutcome, Replicas};
 use super::request::{Request, Sent};
 use super::slow::SlowNodes;
@@ -89,6 +91,7 @@ pub struct Router {
     replicas: Arc<dyn Replicas>,
     aliases: Arc<Aliases>,
     slow: SlowNodes,
+    recent_deltas: RecentDeltas,
     options: RouterOptions,
     runtime: tokio::runtime::Handle,
 }
@@ -118,7 +121,13 @@ impl Router {
         runtime: tokio::runtime::Handle,
     ) -> Router {
         let slow = SlowNodes::new(options.fallback_after);
-        Router { routing, replicas, aliases, slow, options, runtime }
+        let recent_deltas = RecentDeltas::default();
+        Router { routing, replicas, aliases, slow, recent_deltas, options, runtime }
+    }
+
+    /// The deltas that this node has routed lately.
+    pub(crate) fn recent_deltas(&self) -> &RecentDeltas {
+        &self.recent_deltas
     }
 
     /// Makes a request durable. The permit is freed when the last send has ended.
@@ -132,6 +141,7 @@ impl Router {
     ) -> Result<WriteOutcome, Unavailable> {
         let deadline = Instant::now() + self.options.request_timeout;
         let permit = permit.map(Arc::new);
+        self.check_starts(&mut request).await?;
         let Sent { samples, histograms } = request.sent();
         let mut outcome = WriteOutcome {
             copies: usize::MAX,
@@ -149,6 +159,21 @@ impl Router {
             return Err(Unavailable::NoLease);
         }
         Ok(outcome)
+    }
+
+    /// Removes the zeros of start timestamps that would lie before stored samples.
+    async fn check_starts(&self, request: &mut Request) -> Result<(), Unavailable> {
+        let ids = request.started_ids();
+        if ids.is_empty() {
+            return Ok(());
+        }
+        let view = self.routing.view(&request.tenant).await?;
+        let slow = self.slow.passed_over();
+        let time_limit = self.options.fallback_after;
+        let owners = Owners { replicas: &*self.replicas, view: &view, slow: &slow, time_limit };
+        let newest = owners.newest(&request.tenant, &ids).await;
+        request.drop_late_starts(newest);
+        Ok(())
     }
 
     /// Routes a request, and again if its hashring changes meanwhile. Returns the series that must
@@ -381,7 +406,8 @@ impl Progress<'_> {
         let mut lost = Sent::default();
         let mut last: Option<(u32, Sent)> = None;
         for (series, timestamp) in self.conflicts.iter().copied() {
-            // Any sent value beats an added zero, and its sender did nothing wrong.
+            // Any sent value beats an added zero, and a total of deltas replaces an earlier one.
+            // The sender did nothing wrong.
             let mut is_added = request.is_added(series, timestamp);
             if planted!("added-zero-conflicts") {
                 is_added = false;

@@ -21,15 +21,19 @@ const CUMULATIVE: u64 = 2;
 const NO_RECORDED_VALUE: u64 = 1;
 
 /// Whether a request can bring exactly these samples. OTLP has only integer counts and, by default,
-/// no native histograms with custom buckets. It adds two deltas of one millisecond.
+/// no native histograms with custom buckets. It adds two deltas of one millisecond, unless one
+/// repeats the other in another resource.
 pub fn can_express(entries: &[Entry]) -> bool {
     let mut deltas = BTreeMap::new();
-    let mut samples = entries.iter().flat_map(|e| e.samples.iter().map(move |sample| (e, sample)));
+    let numbered = entries.iter().enumerate();
+    let mut samples = numbered.flat_map(|(n, e)| e.samples.iter().map(move |s| (n, e, s)));
     samples.clone().count() <= POINTS_MAX
-        && samples.all(|(entry, (t, bits))| match histogram::of(*bits) {
+        && samples.all(|(number, entry, (t, bits))| match histogram::of(*bits) {
             Some(histogram) => histogram.is_whole() && histogram.schema != CUSTOM_SCHEMA,
             None if entry.metric() != Metric::Deltas => true,
-            None => *deltas.entry((&entry.key, t)).or_insert(bits) == bits,
+            None => deltas
+                .insert((&entry.key, t), (number, bits))
+                .is_none_or(|earlier| earlier.0 != number && earlier.1 == bits),
         })
 }
 

@@ -29,10 +29,11 @@ impl Workload {
     ) -> Push {
         let mut entries = self.entries_of(client, draft);
         let others = u64::from(self.options.has_all_protocols);
+        let suits_otlp = otlp::can_express(&entries) && !self.repeats_a_delta(&entries);
         let protocol = self.random.weighted([
             (1, Protocol::One),
             (others, Protocol::Two),
-            (others * u64::from(otlp::can_express(&entries)), Protocol::Otlp),
+            (others * u64::from(suits_otlp), Protocol::Otlp),
         ]);
         if kind == SCRAPE {
             let has_starts = protocol != Protocol::One && self.random.percent(STARTS_PERCENT);
@@ -55,6 +56,14 @@ impl Workload {
     ) -> Push {
         let entries = self.entries_of(client, draft);
         self.push_of(client, now_ms, kind, Protocol::One, &entries)
+    }
+
+    /// Whether a delta has a timestamp that was sent before. A node may add such deltas of OTLP.
+    fn repeats_a_delta(&self, entries: &[Entry]) -> bool {
+        entries.iter().filter(|entry| entry.metric() == Metric::Deltas).any(|entry| {
+            let sent = self.sent.get(&entry.key);
+            sent.is_some_and(|sent| entry.samples.iter().any(|(t, _)| sent.free_from(*t) != *t))
+        })
     }
 
     fn entries_of(&self, client: usize, draft: Draft) -> Vec<Entry> {
@@ -154,7 +163,7 @@ fn goes_as_histogram(bits: u64, of_histograms: bool) -> bool {
     is_histogram(bits) || of_histograms && bits == STALE_NAN_BITS
 }
 
-/// The value that a node must add at the start of an entry.
+/// The value that a node may add at the start of an entry.
 fn added_by(entry: &Entry) -> Option<u64> {
     let is_young = entry.start_ms != 0 && entry.samples[0].0 - entry.start_ms <= START_AGE_MS_MAX;
     match entry.metric() {

@@ -3,6 +3,7 @@
 mod answers;
 mod deltas;
 mod sdk;
+mod senders;
 
 use std::net::SocketAddr;
 

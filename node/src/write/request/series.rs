@@ -97,6 +97,15 @@ impl<'a> SeriesWriter<'a> {
         self.push(times.time_ms, value);
     }
 
+    /// Adds a sum of deltas that replaces the one that an earlier request stored at this time.
+    pub(crate) fn total(&mut self, time_ms: i64, value: f64) {
+        if !self.accepted.has(time_ms) {
+            return self.reject_age(time_ms);
+        }
+        self.mark(time_ms, MarkKind::Total);
+        self.push(time_ms, value);
+    }
+
     #[inline]
     fn push(&mut self, time_ms: i64, value: f64) {
         self.request.timestamps.push(time_ms);
@@ -169,9 +178,12 @@ impl<'a> SeriesWriter<'a> {
         is_new
     }
 
+    /// Marks the sample that is added next.
     fn mark(&mut self, time_ms: i64, kind: MarkKind) {
-        let series = self.request.series() as u32;
-        self.request.marks.push(Mark { series, time_ms, kind });
+        let request = &mut *self.request;
+        let is_histogram = kind == MarkKind::EmptyHistogram;
+        let at = if is_histogram { request.histograms.len() } else { request.timestamps.len() };
+        request.marks.push(Mark::new(request.series(), time_ms, kind, at));
     }
 
     #[cold]

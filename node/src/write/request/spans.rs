@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use otlp::PackedLabels;
 use proto::remote_write::v2::{RawSeries, Symbols, WrittenLabels};
 
 /// Where the labels of each series are.
@@ -11,7 +12,7 @@ use proto::remote_write::v2::{RawSeries, Symbols, WrittenLabels};
 pub(in crate::write) struct LabelSpans {
     sources: Vec<Source>,
     /// Label entries that are in no body.
-    copies: Vec<u8>,
+    copies: PackedLabels,
     spans: Vec<Span>,
 }
 
@@ -49,9 +50,14 @@ impl LabelSpans {
     /// Adds a series by its label entries.
     #[inline]
     pub fn push_copy(&mut self, entries: &[u8]) {
-        let start = self.copies.len();
+        let start = self.copies.push(entries);
         self.spans.push(Span { source: 0, length: entries.len() as u32, start });
-        self.copies.extend_from_slice(entries);
+    }
+
+    /// The memory to reserve for the latest labels, whether they were copied or not.
+    #[inline]
+    pub fn charge_copy(&mut self, length: usize, body_bytes: usize) -> usize {
+        self.copies.charge(length, body_bytes)
     }
 
     /// The label entries of a series.
@@ -59,7 +65,11 @@ impl LabelSpans {
         let Span { source, length, start } = self.spans[series];
         let range = start..start + length as usize;
         match source.checked_sub(1).map(|at| &self.sources[at as usize]) {
-            None => Bytes::copy_from_slice(&self.copies[range]),
+            None => {
+                let mut entries = Vec::new();
+                self.copies.read(start, &mut entries);
+                entries.into()
+            }
             Some(Source::Entries(body)) => body.slice(range),
             Some(Source::References(symbols)) => {
                 let series = RawSeries::parse(&symbols.body()[range]).expect("it was read before");

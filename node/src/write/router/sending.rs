@@ -11,6 +11,10 @@ use super::Attempt;
 use crate::write::replica::{ReplicaError, ReplicaOutcome, Replicas};
 use crate::write::tally::Ask;
 
+/// Labels are sent in records of about this size. A request holds them packed, and written out they
+/// may exceed both its memory budget and the size limit of a record.
+const INTRODUCED_BYTES_MAX: usize = 4 << 20;
+
 /// What is sent in one stage.
 pub(super) struct Contents {
     /// Series (indexes of the request) of each group.
@@ -76,30 +80,38 @@ async fn introduce(
     node: NodeId,
     outcome: &mut ReplicaOutcome,
 ) -> Result<(), ReplicaError> {
-    let mut new = Vec::new();
-    let mut copies = Vec::new();
-    for index in std::mem::take(&mut outcome.unknown) {
-        match attempt.request.canonical_labels(index as usize) {
-            Some(labels) if contents.known.contains(&index) => copies.push((index, labels)),
-            Some(labels) => new.push((index, labels)),
-            None => outcome.unknown.push(index),
+    let Attempt { request, view, .. } = attempt;
+    let mut unknown = std::mem::take(&mut outcome.unknown).into_iter();
+    while unknown.len() > 0 {
+        let mut new = Vec::new();
+        let mut copies = Vec::new();
+        let mut bytes = 0;
+        while bytes < INTRODUCED_BYTES_MAX
+            && let Some(index) = unknown.next()
+        {
+            let Some(labels) = request.canonical_labels(index as usize) else {
+                outcome.unknown.push(index);
+                continue;
+            };
+            bytes += labels.as_bytes().len();
+            let list = if contents.known.contains(&index) { &mut copies } else { &mut new };
+            list.push((index, labels));
         }
-    }
-    let ring = &attempt.view.ring;
-    for (found, beyond_quota) in [(new, attempt.request.is_exempt), (copies, true)] {
-        if found.is_empty() {
-            continue;
+        for (found, beyond_quota) in [(new, request.is_exempt), (copies, true)] {
+            if found.is_empty() {
+                continue;
+            }
+            let series: Vec<u32> = found.iter().map(|(index, _)| *index).collect();
+            let mut batch = request.batch(&series, view.ring.epoch);
+            batch.labels = (0..).zip(found.into_iter().map(|(_, labels)| labels)).collect();
+            batch.beyond_quota = beyond_quota;
+            let introduced = replicas.append(node, &view.ring.name, Record::Samples(batch)).await?;
+            if !introduced.unknown.is_empty() {
+                let text = "it does not know series whose labels it was just sent";
+                return Err(ReplicaError(text.to_owned()));
+            }
+            outcome.add(&introduced, &series)?;
         }
-        let series: Vec<u32> = found.iter().map(|(index, _)| *index).collect();
-        let mut batch = attempt.request.batch(&series, ring.epoch);
-        batch.labels = (0..).zip(found.into_iter().map(|(_, labels)| labels)).collect();
-        batch.beyond_quota = beyond_quota;
-        let introduced = replicas.append(node, &ring.name, Record::Samples(batch)).await?;
-        if !introduced.unknown.is_empty() {
-            let text = "it does not know series whose labels it was just sent";
-            return Err(ReplicaError(text.to_owned()));
-        }
-        outcome.add(&introduced, &series)?;
     }
     Ok(())
 }

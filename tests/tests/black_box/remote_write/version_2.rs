@@ -103,33 +103,51 @@ fn the_good_part_is_stored_and_counted_and_limits_hold() {
 
 #[test]
 fn a_start_becomes_a_zero_that_conflicts_with_nothing_and_both_versions_share_a_series() {
-    let cluster = ClusterPlan::of(1).start();
+    let folder = tempfile::tempdir().unwrap();
+    let limits = folder.path().join("limits.yml");
+    std::fs::write(&limits, "write: {tenants: {t: {start_timestamps: true}}}").unwrap();
+    let flag = format!("--receive.limits-config-file={}", limits.display());
+    let cluster = ClusterPlan::of(1).flag(&flag).start();
     let node = &cluster.nodes[0];
     let now = now_ms();
     let named = |name| labels(&[("__name__", name)]);
     let first = write::write(node.at.write, Some("t"), &[(named("met"), vec![(now - 9000, 2.0)])]);
     assert_eq!(first.unwrap().status, 204);
-    let gauge = MetadataEntry {
-        family: String::new(),
-        metric_type: MetricType::Gauge,
-        help: String::new(),
-        unit: String::new(),
-    };
+    let [counter, gauge] =
+        [MetricType::Counter, MetricType::Gauge].map(|metric_type| MetadataEntry {
+            family: String::new(),
+            metric_type,
+            help: String::new(),
+            unit: String::new(),
+        });
+    let cases = [
+        ("new", 9, Some(&counter), Some("0")),
+        ("met", 9, Some(&counter), Some("2")),
+        ("old", 200, Some(&counter), None),
+        ("gauge", 9, Some(&gauge), None),
+        ("untyped", 9, None, None),
+        ("untyped_total", 9, None, Some("0")),
+    ];
     let mut request = RequestWriter::default();
-    for (name, age, metadata) in
-        [("new", 9, None), ("met", 9, None), ("old", 200, None), ("gauge", 9, Some(&gauge))]
-    {
+    for (name, age, metadata, _) in cases {
         let samples = &[(Times { time_ms: now, start_ms: now - age * 1000 }, 5.0)];
         request.series(&named(name), Series { samples, metadata, ..Series::default() });
     }
     let histograms = &[(Times { time_ms: now, start_ms: now - 9000 }, histogram(3))];
     request.series(&named("native"), Series { histograms, ..Series::default() });
-    assert_eq!(told(&send(node, "t", &request)), (204, [4, 1, 0]));
-    for (name, earlier) in [("new", Some("0")), ("met", Some("2")), ("old", None), ("gauge", None)]
-    {
-        let expected = earlier.map(|value| (9, value.to_owned())).into_iter();
-        assert_eq!(floats(node, name, now), Vec::from_iter(expected.chain([(0, "5".to_owned())])));
+    let described = MetadataEntry { metric_type: MetricType::Histogram, ..gauge.clone() };
+    let metadata = Some(&described);
+    request.series(&named("batch_count"), Series { histograms, metadata, ..Series::default() });
+    for tenant in ["t", "other"] {
+        assert_eq!(told(&send(node, tenant, &request)), (204, [6, 2, 0]));
     }
+    for (name, _, _, earlier) in cases {
+        let expected = earlier.map(|value| (9, value.to_owned())).into_iter();
+        let expected = Vec::from_iter(expected.chain([(0, "5".to_owned())]));
+        assert_eq!(floats(node, &format!(r#"{name}{{tenant_id="t"}}"#), now), expected, "{name}");
+    }
+    assert_eq!(floats(node, r#"new{tenant_id="other"}"#, now).len(), 1);
+    assert_eq!(data(node, "/api/v1/metadata", &[])["batch_count"][0]["type"], "histogram");
     let counted = instant(node.at.http, "count_over_time(native[1m])", Some(now)).unwrap();
     assert_eq!(counted.by_label("tenant_id")["t"], "2");
 }
