@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use actix_web::http::StatusCode;
-use actix_web::http::header::{ContentType, RETRY_AFTER};
+use actix_web::http::header::{CACHE_CONTROL, ContentType, RETRY_AFTER};
 use actix_web::{HttpResponse, HttpResponseBuilder, ResponseError};
 use query::{QueryError, json::write_texts};
 use serde::Serialize;
@@ -16,6 +16,8 @@ use crate::server::counting::IncompleteAnswer;
 /// The warning of an answer that was truncated to its limit.
 pub const TRUNCATED: &str = "results truncated due to limit";
 
+/// How the list of warnings begins.
+const WARNINGS: &str = ",\"warnings\":[\"";
 /// How each warning about missing data begins.
 const INCOMPLETE: &str = "\"the answer may be incomplete";
 /// The warnings of an answer are looked for in so many bytes at its end.
@@ -172,24 +174,30 @@ pub fn json_body(body: Vec<u8>) -> HttpResponse {
 pub fn success(end: &[u8]) -> HttpResponseBuilder {
     let mut response = HttpResponse::Ok();
     response.content_type(ContentType::json());
-    if warns_of_missing_data(end) {
-        response.extensions_mut().insert(IncompleteAnswer);
+    if let Some(warnings) = warnings_in(end) {
+        // A cache in front, such as Thanos' query-frontend, would keep a gap after the outage.
+        response.insert_header((CACHE_CONTROL, "no-store"));
+        if warnings.contains(INCOMPLETE) {
+            response.extensions_mut().insert(IncompleteAnswer);
+        }
     }
     response
 }
 
 /// Reads back what [`end_success`] wrote, so that each answer counts by what its client is told. No
 /// data can look like the start of the warnings: its quotes are escaped.
-fn warns_of_missing_data(body: &[u8]) -> bool {
+fn warnings_in(body: &[u8]) -> Option<String> {
     if !body.ends_with(b"\"]}") {
-        return false;
+        return None;
     }
     let end = &body[body.len().saturating_sub(END_BYTES_MAX)..];
     // The strict check is far faster, and fails only if `end` begins within a character.
     let end = std::str::from_utf8(end).map_or_else(|_| String::from_utf8_lossy(end), Into::into);
     // `contains` is far faster than the search for a position.
-    end.contains(INCOMPLETE)
-        && end.rfind(",\"warnings\":[\"").is_some_and(|at| end[at..].contains(INCOMPLETE))
+    if !end.contains(WARNINGS) {
+        return None;
+    }
+    end.rfind(WARNINGS).map(|at| end[at..].to_owned())
 }
 
 /// A successful answer.

@@ -39,6 +39,9 @@ async fn exactly_the_answers_that_may_lack_data_are_marked() {
             assert_eq!(response.status(), StatusCode::OK, "{path}");
             let is_marked = response.response().extensions().contains::<IncompleteAnswer>();
             assert_eq!(is_marked, is_partial, "{path}");
+            let cache = response.headers().get("Cache-Control").map(|value| value.as_bytes());
+            let warns = is_partial || path.ends_with("stats=odd") || path.ends_with("limit=1");
+            assert_eq!(cache, warns.then_some(&b"no-store"[..]), "{path}");
         }
     }
 }
