@@ -26,7 +26,7 @@ pub use durations::{duration_text, parse_duration_ms};
 pub use json::tree_json;
 pub(crate) use literals::quote;
 pub use operators::{AggregateOp, BinaryOp};
-pub use parser::{NESTING_MAX, QUERY_BYTES_MAX, SELECTORS_MAX, parse, parse_with};
+pub use parser::{NESTING_MAX, QUERY_BYTES_MAX, SELECTORS_MAX, parse, parse_filter, parse_with};
 pub use pretty::pretty;
 
 /// An error in the text of a query.

@@ -18,6 +18,14 @@ pub(super) fn check(query: &str, expr: &Expr) -> Checked {
     checker.check(expr)
 }
 
+/// The same, but `expr` itself may be a selector of all series.
+pub(super) fn check_filter(query: &str, expr: &Expr) -> Checked {
+    match &expr.kind {
+        ExprKind::Selector(selector) => Checker { query }.selector(expr, selector, false),
+        _ => check(query, expr),
+    }
+}
+
 struct Checker<'q> {
     query: &'q str,
 }

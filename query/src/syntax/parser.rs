@@ -34,6 +34,19 @@ pub fn parse(query: &str) -> Result<Expr, ParseError> {
 
 /// Parses a query that shares a budget of regular expressions with others.
 pub fn parse_with(query: &str, regexes: &mut Regexes) -> Result<Expr, ParseError> {
+    let expr = parse_unchecked(query, regexes)?;
+    check::check(query, &expr)?;
+    Ok(expr)
+}
+
+/// Like [`parse_with`], but a selector on its own may match all series, as in `/federate`.
+pub fn parse_filter(query: &str, regexes: &mut Regexes) -> Result<Expr, ParseError> {
+    let expr = parse_unchecked(query, regexes)?;
+    check::check_filter(query, &expr)?;
+    Ok(expr)
+}
+
+fn parse_unchecked(query: &str, regexes: &mut Regexes) -> Result<Expr, ParseError> {
     if query.len() > QUERY_BYTES_MAX {
         let message =
             format!("the query has {} bytes; at most {QUERY_BYTES_MAX} are allowed", query.len());
@@ -47,7 +60,6 @@ pub fn parse_with(query: &str, regexes: &mut Regexes) -> Result<Expr, ParseError
     if parser.token != Token::End {
         return Err(parser.unexpected(Place::default()));
     }
-    check::check(query, &expr)?;
     Ok(expr)
 }
 

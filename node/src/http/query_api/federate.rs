@@ -17,7 +17,7 @@ use query::Columns;
 use self::format::Format;
 use super::QueryApi;
 use super::answer::Answer;
-use super::params::{Params, parse_selectors};
+use super::params::{Params, parse_filters};
 use super::reply::ApiError;
 use crate::config::millis;
 use crate::read::ReadError;
@@ -38,7 +38,7 @@ impl QueryApi {
         let format = Format::accepted_by(accept.unwrap_or_default());
         let lookback_ms = millis(options.lookback);
         let running = self.querier.admit(options).await?;
-        let mut selectors = running.compute(move || parse_selectors(&texts)).await??;
+        let mut selectors = running.compute(move || parse_filters(&texts)).await??;
         // A scrape would miss some deltas, and see others twice.
         let no_deltas = Matcher::new(TEMPORALITY_LABEL, MatchOp::NotEqual, DELTA);
         let no_deltas = no_deltas.expect("only regular expressions can fail");

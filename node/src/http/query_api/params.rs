@@ -3,7 +3,9 @@
 use actix_web::http::{Method, header};
 use actix_web::{HttpRequest, web};
 use proto::Regexes;
-use query::syntax::{ExprKind, Selector, parse_duration_ms, parse_with};
+use query::syntax::{
+    Expr, ExprKind, ParseError, Selector, parse_duration_ms, parse_filter, parse_with,
+};
 
 use super::multipart;
 use super::reply::ApiError;
@@ -112,11 +114,17 @@ impl Params {
 /// Parses the `match[]` of one request. They share a budget for regular expressions.
 pub fn parse_selectors(texts: &[String]) -> Result<Selectors, ApiError> {
     let mut regexes = Regexes::default();
-    texts.iter().map(|text| selector(text, &mut regexes)).collect()
+    texts.iter().map(|text| selector(text, parse_with(text, &mut regexes))).collect()
 }
 
-fn selector(text: &str, regexes: &mut Regexes) -> Result<Vec<proto::Matcher>, ApiError> {
-    let expr = parse_with(text, regexes).map_err(|error| invalid("match[]", &error.to_string()))?;
+/// The same for `/federate`, where Prometheus also accepts a selector that matches all series.
+pub(super) fn parse_filters(texts: &[String]) -> Result<Selectors, ApiError> {
+    let mut regexes = Regexes::default();
+    texts.iter().map(|text| selector(text, parse_filter(text, &mut regexes))).collect()
+}
+
+fn selector(text: &str, parsed: Result<Expr, ParseError>) -> Result<Vec<proto::Matcher>, ApiError> {
+    let expr = parsed.map_err(|error| invalid("match[]", &error.to_string()))?;
     match expr.kind {
         ExprKind::Selector(Selector { matchers, shift, extension: None, .. })
             if shift.offset_ms == 0 && shift.offset.is_none() && shift.at.is_none() =>
