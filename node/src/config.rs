@@ -37,6 +37,7 @@ pub(crate) use self::layers::LOGIN_VARIABLE;
 pub use self::layers::{FILE_BYTES_MAX, Given, Inputs, Layer};
 pub use self::log::{LogConfig, LogFormat, LogLevel};
 pub use self::node::{NodeConfig, Roles};
+pub(crate) use self::query::DEFAULT_REPLICA_LABELS;
 pub use self::query::QueryConfig;
 pub use self::receive::{DECODED_FACTOR, ReceiveConfig, TenantField};
 pub use self::reference::flags_page;

@@ -29,6 +29,7 @@ pub mod names;
 pub mod peers;
 mod querier;
 pub mod queryable;
+pub(crate) mod replica_labels;
 pub(crate) mod rule_queries;
 mod running;
 mod samples;

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use proto::labels::{METRIC_NAME, TEMPORALITY_LABEL};
 use proto::{MatchOp, Matcher};
 
 use super::table::DefaultValue::{Computed, Text, Unset};
 use super::table::{Kind, Section, Setting};
-use super::value::{duration_text, label_names, lasting, size, size_text, switch, within};
+use super::value::{Reason, duration_text, label_name, lasting, size, size_text, switch, within};
 
 /// Largest limit that can be set for the samples of a query.
 const SAMPLES_MAX: u64 = 1_000_000_000_000;
@@ -14,6 +15,10 @@ const SAMPLES_MAX: u64 = 1_000_000_000_000;
 const QUERIES_MAX: usize = 10_000;
 /// By default, queries may hold the memory of the node divided by this.
 const MEMORY_SHARE: u64 = 5;
+/// The replica labels of granary's nodes, of the Prometheus Operator, and of HA pairs that were set
+/// up for Cortex or Mimir.
+pub(crate) const DEFAULT_REPLICA_LABELS: [&str; 3] =
+    ["receive_replica", "prometheus_replica", "__replica__"];
 
 /// The query edge.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -57,7 +62,7 @@ pub(super) const QUERY: Section = Section {
             kind: Kind::Duration,
             default: Text("2m"),
             example: "30s",
-            help: "Deadline of a query.",
+            help: "Timeout for a query.",
             more: "",
             hidden: false,
             set: |config, values| values.put(&mut config.query.timeout, lasting),
@@ -68,7 +73,7 @@ pub(super) const QUERY: Section = Section {
             kind: Kind::Count,
             default: Text("50000000"),
             example: "10000000",
-            help: "Most samples that one query may hold.",
+            help: "Maximum number of samples that one query may hold in memory.",
             more: "",
             hidden: false,
             set: |config, values| {
@@ -84,8 +89,8 @@ pub(super) const QUERY: Section = Section {
                 Ok(())
             }),
             example: "2GiB",
-            help: "Memory of all queries and of reads for other nodes.",
-            more: "One query may hold half of it.",
+            help: "Memory for all queries, including reads for other nodes.",
+            more: "A single query may use half of it.",
             hidden: false,
             set: |config, values| values.put(&mut config.query.bytes_max, size),
             get: |config| vec![size_text(config.query.bytes_max)],
@@ -95,8 +100,8 @@ pub(super) const QUERY: Section = Section {
             kind: Kind::Count,
             default: Text("20"),
             example: "8",
-            help: "Most queries at the same time.",
-            more: "As many reads for other nodes run beside them.",
+            help: "Maximum number of concurrent queries.",
+            more: "The same number of reads for other nodes may run in addition.",
             hidden: false,
             set: |config, values| {
                 values.put(&mut config.query.concurrent_max, |text| within(text, 1, QUERIES_MAX))
@@ -108,7 +113,7 @@ pub(super) const QUERY: Section = Section {
             kind: Kind::Duration,
             default: Text("5m"),
             example: "15m",
-            help: "How far back an instant selector looks.",
+            help: "How far back an instant selector looks for the latest sample.",
             more: "",
             hidden: false,
             set: |config, values| values.put(&mut config.query.lookback, lasting),
@@ -119,7 +124,7 @@ pub(super) const QUERY: Section = Section {
             kind: Kind::Duration,
             default: Text("1m"),
             example: "30s",
-            help: "Step of subqueries that name none, such as `rate(x[5m])[1h:]`.",
+            help: "Default step of subqueries, as in `rate(x[5m])[1h:]`.",
             more: "",
             hidden: false,
             set: |config, values| values.put(&mut config.query.subquery_step, lasting),
@@ -128,12 +133,13 @@ pub(super) const QUERY: Section = Section {
         Setting {
             name: "query.replica-label",
             kind: Kind::Names,
-            default: Text("receive_replica,prometheus_replica"),
+            default: Text("receive_replica,prometheus_replica,__replica__"),
             example: "replica",
-            help: "Label that only tells replicas apart; may be given again.",
-            more: "",
+            help: "Label that distinguishes replicas, for deduplication; repeatable.",
+            more: "Labels given here replace the defaults, so list those that you still need. If \
+                stored series have a default label that is missing here, the node warns about it.",
             hidden: false,
-            set: |config, values| values.put_list(&mut config.query.replica_labels, label_names),
+            set: |config, values| values.put_list(&mut config.query.replica_labels, replica_labels),
             get: |config| config.query.replica_labels.clone(),
         },
         Setting {
@@ -141,7 +147,7 @@ pub(super) const QUERY: Section = Section {
             kind: Kind::Bool,
             default: Text("false"),
             example: "true",
-            help: "Queries must name a tenant by header and see no other.",
+            help: "Require a tenant header on queries, and restrict them to that tenant.",
             more: "",
             hidden: false,
             set: |config, values| values.put(&mut config.query.enforce_tenancy, switch),
@@ -152,8 +158,8 @@ pub(super) const QUERY: Section = Section {
             kind: Kind::Bool,
             default: Text("false"),
             example: "true",
-            help: "Requests without max_source_resolution get auto: a fifth of the step.",
-            more: "Long ranges are then read from downsampled blocks, if there are any.",
+            help: "Default max_source_resolution to auto, which is a fifth of the step.",
+            more: "Queries over long ranges then read downsampled blocks where they exist.",
             hidden: false,
             set: |config, values| values.put(&mut config.query.auto_downsampling, switch),
             get: |config| vec![config.query.auto_downsampling.to_string()],
@@ -163,7 +169,7 @@ pub(super) const QUERY: Section = Section {
             kind: Kind::Bool,
             default: Text("true"),
             example: "false",
-            help: "Answer with what is there, with a warning, when some is not.",
+            help: "If some data is unavailable, return the rest with a warning.",
             more: "",
             hidden: false,
             set: |config, values| values.put(&mut config.query.partial_response, switch),
@@ -174,8 +180,8 @@ pub(super) const QUERY: Section = Section {
             kind: Kind::Bool,
             default: Text("false"),
             example: "true",
-            help: "Show the labels of --label on all series, as Thanos does.",
-            more: "Without it they are only in the metadata of blocks. Set it on every node.",
+            help: "Add the labels of --label to all series in results, as Thanos does.",
+            more: "Otherwise they appear only in block metadata. Set this on every node.",
             hidden: false,
             set: |config, values| values.put(&mut config.query.external_labels, switch),
             get: |config| vec![config.query.external_labels.to_string()],
@@ -185,8 +191,8 @@ pub(super) const QUERY: Section = Section {
             kind: Kind::Text,
             default: Unset,
             example: "https://grafana.example.org",
-            help: "Regular expression of the sites whose pages may query.",
-            more: "It must match the whole origin. Without it, no other site may read answers.",
+            help: "Regular expression for the origins that may query from a browser (CORS).",
+            more: "It must match the whole origin. By default, no other site may read responses.",
             hidden: false,
             set: |config, values| values.put(&mut config.query.cors_origin, pattern),
             get: |config| config.query.cors_origin.iter().cloned().collect(),
@@ -196,8 +202,8 @@ pub(super) const QUERY: Section = Section {
             kind: Kind::Text,
             default: Text("/"),
             example: "/granary",
-            help: "Path below which browsers find the page.",
-            more: "If the proxy strips it, add --web.route-prefix=/.",
+            help: "Path prefix under which browsers reach the web UI.",
+            more: "If a proxy strips the prefix, also set --web.route-prefix=/.",
             hidden: false,
             set: |config, values| values.put(&mut config.query.external_prefix, prefix),
             get: |config| vec![prefix_text(&config.query.external_prefix)],
@@ -210,15 +216,27 @@ pub(super) const QUERY: Section = Section {
                 Ok(())
             }),
             example: "/granary",
-            help: "Path below which --http-address serves the page and the query API.",
-            more: "Health, metrics and the admin API answer without it too. Remote write has no \
-                prefix.",
+            help: "Path prefix under which --http-address serves the web UI and the query API.",
+            more: "Health checks, metrics and the admin API are also served without it. Remote \
+                write has no prefix.",
             hidden: false,
             set: |config, values| values.put(&mut config.query.route_prefix, prefix),
             get: |config| vec![prefix_text(&config.query.route_prefix)],
         },
     ],
 };
+
+/// Names of labels, separated by commas. Unlike external labels, they may begin with `__`.
+fn replica_labels(text: &str) -> Result<Vec<String>, Reason> {
+    let names = Vec::from_iter(text.split(',').map(|name| name.trim().to_owned()));
+    for name in &names {
+        if [METRIC_NAME, TEMPORALITY_LABEL].contains(&name.as_str()) {
+            return Err(format!("has the reserved label name {name:?}"));
+        }
+        label_name(name.strip_prefix("__").unwrap_or(name))?;
+    }
+    Ok(names)
+}
 
 /// A path with a slash before each part, and none at its end. Users of Thanos write `.` for none.
 fn prefix(text: &str) -> Result<String, String> {

@@ -90,7 +90,7 @@ fn nothing_given_is_one_node_on_loopback() {
     assert_eq!(config.receive.default_tenant.as_str(), "default-tenant");
     assert_eq!(config.receive.request_bytes_max, 16 << 20);
     assert_eq!(config.query.samples_max, 50_000_000);
-    assert_eq!(config.query.replica_labels, ["receive_replica", "prometheus_replica"]);
+    assert_eq!(config.query.replica_labels, DEFAULT_REPLICA_LABELS);
     assert_eq!(
         config.roles,
         Roles { receive: true, store: false, query: true, compact: true, rule: true }
@@ -221,6 +221,7 @@ fn every_kind_of_value_is_checked() {
         ("query.enforce-tenancy", "maybe", "neither true nor false"),
         ("query.max-concurrent", "many", "no whole number"),
         ("query.replica-label", "a,,b", "label name"),
+        ("query.replica-label", "__name__", "reserved"),
         ("label", "a", "name="),
         ("compact", "yes", "none of off, auto and on"),
         ("role", "reader", "unknown role \"reader\""),

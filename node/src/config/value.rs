@@ -101,11 +101,6 @@ pub fn not_empty(text: &str) -> Result<String, Reason> {
     }
 }
 
-/// Label names separated by commas.
-pub fn label_names(text: &str) -> Result<Vec<String>, Reason> {
-    text.split(',').map(|part| label_name(part.trim())).collect()
-}
-
 /// A duration that is not zero.
 pub fn lasting(text: &str) -> Result<Duration, Reason> {
     match duration(text)? {

@@ -1,9 +1,9 @@
 //! Follows one server of an HA pair, and changes to the other if the first has a gap.
 //!
 //! Two Prometheus servers scrape the same targets at different moments. A mix of their samples
-//! would be a series that no target ever showed. So the answer follows the server with the first
-//! sample until it misses a scrape that the other one has. Across that change, samples are no
-//! further apart than a scrape interval.
+//! would be a series that no target ever showed. So the answer follows one server until it misses
+//! a scrape that the other one has. Across that change, samples are no further apart than a scrape
+//! interval.
 
 mod counters;
 
@@ -65,8 +65,8 @@ pub fn follow_one(first: &Columns, second: &Columns, wanted: &Wanted, columns: &
     let mut own = Cursor { samples: &first_kept, at: 0 };
     let mut other = Cursor { samples: &second_kept, at: 0 };
     let mut counter = (wanted.aggregate == Aggregate::Counter).then(Counter::default);
-    // At the start and after a stale marker no server is followed.
-    let mut is_followed = false;
+    // While no server is followed, as after a stale marker, the earliest sample decides.
+    let mut is_followed = covers_start(own, other, wanted);
     let mut has_ended = false;
     loop {
         if !is_followed && is_before(other, own) {
@@ -89,6 +89,18 @@ pub fn follow_one(first: &Columns, second: &Columns, wanted: &Wanted, columns: &
             own = successor;
         }
     }
+}
+
+/// Whether the first server has missed no scrape since the start of the read, and so is followed.
+/// Which server has the earliest sample changes with that start, so successive instant queries
+/// would alternate between them. That does not matter for a rate, which needs every early sample.
+fn covers_start(first: Cursor<'_>, second: Cursor<'_>, wanted: &Wanted) -> bool {
+    let interval_ms = first.interval_ms().into_iter().chain(second.interval_ms()).min();
+    let (Some(time_ms), Some(interval_ms)) = (first.time_ms(), interval_ms) else { return false };
+    // The only known distance may be a gap.
+    let interval_ms = interval_ms.min(LOOKBACK_MS);
+    let previous_ms = time_ms.saturating_sub(interval_ms + interval_ms / 20);
+    wanted.aggregate != Aggregate::Counter && previous_ms < wanted.times.start_ms
 }
 
 fn is_before(one: Cursor<'_>, other: Cursor<'_>) -> bool {

@@ -180,8 +180,12 @@ impl Fanout {
         selection.latest_only = request.latest_only;
         selection.resolution_max_ms = self.resolution_max_ms.min(request.resolution_max_ms);
         let resolution_max_ms = selection.resolution_max_ms;
-        let Answer { parts, warnings } = self.shown_series(selection).await?;
+        let Answer { parts, mut warnings } = self.shown_series(selection).await?;
         let parts: Vec<PackedSeries> = parts.into_iter().flatten().collect();
+        // Rules, which hide the tenant, treat warnings as missing data.
+        if !rules.hides_tenant {
+            warnings.extend(self.replica_warnings(&parts));
+        }
         let infos = Vec::from_iter(coarser_info(&parts, resolution_max_ms));
         let workers = self.sources.local.workers();
         // Another selector of the query may hold the dictionary during a large merge.

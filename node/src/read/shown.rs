@@ -160,8 +160,22 @@ impl Fanout {
         &self,
         shown: Selection,
     ) -> Result<Answer<Vec<PackedSeries>>, ReadError> {
-        let selections = self.stored_selections(shown).await?;
-        if let [only] = selections.as_slice() {
+        let is_latest_only = shown.latest_only;
+        let mut selections = self.stored_selections(shown).await?;
+        let answer = self.series_of_all(&selections).await?;
+        if !is_latest_only || !self.needs_earlier_samples(&answer.parts) {
+            return Ok(answer);
+        }
+        drop(answer);
+        selections.iter_mut().for_each(|selection| selection.latest_only = false);
+        self.series_of_all(&selections).await
+    }
+
+    async fn series_of_all(
+        &self,
+        selections: &[Selection],
+    ) -> Result<Answer<Vec<PackedSeries>>, ReadError> {
+        if let [only] = selections {
             return self.series(only).await;
         }
         let asked = selections.iter().map(|selection| self.series(selection));

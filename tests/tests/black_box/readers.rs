@@ -2,6 +2,7 @@
 //! `/federate`. They get the samples that PromQL shows.
 
 mod client;
+mod pairs;
 mod prometheus;
 mod store_api;
 mod users;

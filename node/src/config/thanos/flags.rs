@@ -37,7 +37,10 @@ pub(super) const SAME: &[(&str, &str)] = &[
          The StoreAPI has the certificates of --http.config",
     ),
     ("label", "series show it only with --query.external-labels"),
-    ("query.replica-label", "the default is receive_replica and prometheus_replica"),
+    (
+        "query.replica-label",
+        "replaces the default, which is receive_replica, prometheus_replica and __replica__",
+    ),
     (
         "query.enforce-tenancy",
         "a query without the header is refused, and does not get the default tenant",

@@ -1,5 +1,6 @@
 //! `query` and `query_range`.
 
+use std::sync::Once;
 use std::time::Duration;
 
 use actix_web::http::Version;
@@ -11,6 +12,7 @@ use super::answer::Answer;
 use super::form::Form;
 use super::params::{Params, invalid};
 use super::reply::{ApiError, TRUNCATED, respond};
+use crate::read::replica_labels::NOT_DEDUPLICATED;
 
 /// Most points of a series in the answer to a range query.
 const POINTS_MAX: u64 = 11_000;
@@ -107,19 +109,29 @@ fn lookback(params: &Params) -> Result<Option<Duration>, ApiError> {
     Ok(asked.filter(|ms| *ms > 0).map(|ms| Duration::from_millis(ms.unsigned_abs())))
 }
 
-/// The parameters `limit` and `stats`, which change the response and not the evaluation.
+/// What the parameters change in the response, after the evaluation.
 struct ResponseOptions {
     limit: Option<usize>,
     stats: Option<String>,
+    names_replica_labels: bool,
 }
 
 impl ResponseOptions {
     fn of(params: &Params) -> Result<ResponseOptions, ApiError> {
         let stats = params.get("stats").map(str::to_owned);
-        Ok(ResponseOptions { limit: params.limit()?, stats })
+        let names_replica_labels = params.all("replicaLabels[]").any(|name| !name.is_empty());
+        Ok(ResponseOptions { limit: params.limit()?, stats, names_replica_labels })
     }
 
     fn apply(&self, result: &mut QueryResult) {
+        if self.names_replica_labels {
+            result.warnings.retain(|warning| !warning.starts_with(NOT_DEDUPLICATED));
+        }
+        if let Some(warning) = result.warnings.iter().find(|w| w.starts_with(NOT_DEDUPLICATED)) {
+            // The operator who set the flag may never see a response.
+            static LOGGED: Once = Once::new();
+            LOGGED.call_once(|| tracing::warn!("{warning}"));
+        }
         if self.limit.is_some_and(|limit| result.truncate(limit)) {
             result.warnings.push(TRUNCATED.to_owned());
         }

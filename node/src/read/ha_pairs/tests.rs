@@ -74,6 +74,28 @@ fn one_server_is_followed_until_it_has_a_gap() {
 }
 
 #[test]
+fn reads_that_slide_over_a_pair_stay_with_one_server() {
+    for (interval_s, offset_s) in [(30, 15), (15, -4), (60, 59), (120, 60)] {
+        // The first server ends at 1200 s, and the value names the server.
+        let a = every(interval_s, 0, 1_200, |_| 1.0);
+        let b = every(interval_s, offset_s, 2_000, |_| 2.0);
+        let latest = (400..2_000).map(|end_s| {
+            let times = TimeRange { start_ms: (end_s - 300) * 1000 + 1, end_ms: end_s * 1000 };
+            let [a, b] = [&a, &b].map(|all| {
+                Vec::from_iter(
+                    all.iter().copied().filter(|(s, _)| (end_s - 299..=end_s).contains(s)),
+                )
+            });
+            let found = read(&a, &b, Wanted { times, ..wanted(Aggregate::Average, end_s) });
+            found.last().unwrap().1
+        });
+        let mut servers = Vec::from_iter(latest);
+        servers.dedup();
+        assert_eq!(servers, [1.0, 2.0], "every {interval_s} s");
+    }
+}
+
+#[test]
 fn a_gap_is_no_scrape_interval() {
     // The range begins with the last sample before the first server's gap.
     let a = [scraped(0, 0), scraped(7_200, 7_260)].concat();
