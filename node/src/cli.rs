@@ -33,6 +33,7 @@ use std::process::ExitCode;
 
 use clap::ArgMatches;
 
+use crate::config::Config;
 use crate::{bench, demo};
 
 pub use error::CliError;
@@ -46,14 +47,24 @@ pub struct Process {
     pub wall_clock_ms: fn() -> i64,
 }
 
-/// Runs the command that the arguments of the process ask for.
+/// Runs the command that the arguments of the process ask for. A node gets only the settings of
+/// [`NodeConfig`](crate::config::NodeConfig).
 pub fn main(process: Process) -> ExitCode {
-    // An error means that a provider is installed already, and any provider will do.
-    rustls::crypto::ring::default_provider().install_default().ok();
-    run(std::env::args_os(), &process)
+    main_with(&|config| (process.run_node)(config.node), process.wall_clock_ms)
 }
 
-fn run(arguments: impl IntoIterator<Item = OsString>, process: &Process) -> ExitCode {
+/// The same for a node that gets all settings.
+pub fn main_with(run_node: &dyn Fn(Config) -> RunFuture, wall_clock_ms: fn() -> i64) -> ExitCode {
+    // An error means that a provider is installed already, and any provider will do.
+    rustls::crypto::ring::default_provider().install_default().ok();
+    run(std::env::args_os(), run_node, wall_clock_ms)
+}
+
+fn run(
+    arguments: impl IntoIterator<Item = OsString>,
+    run_node: &dyn Fn(Config) -> RunFuture,
+    wall_clock_ms: fn() -> i64,
+) -> ExitCode {
     let arguments = match flags::prepare(arguments.into_iter().collect()) {
         Ok(arguments) => arguments,
         Err(error) => return finish(Err(error)),
@@ -69,14 +80,14 @@ fn run(arguments: impl IntoIterator<Item = OsString>, process: &Process) -> Exit
     };
     let (name, arguments) = chosen(&matches);
     match (name, arguments) {
-        ("demo", arguments) => demo::main(passed_on(arguments), process.wall_clock_ms),
+        ("demo", arguments) => demo::main(passed_on(arguments), wall_clock_ms),
         ("bench", arguments) => match chosen(arguments) {
-            ("query", rest) => bench::query::main(passed_on(rest), process.wall_clock_ms),
-            (_, rest) => bench::main(passed_on(rest), process.wall_clock_ms),
+            ("query", rest) => bench::query::main(passed_on(rest), wall_clock_ms),
+            (_, rest) => bench::main(passed_on(rest), wall_clock_ms),
         },
-        ("node", arguments) => finish(node::run(arguments, process.run_node)),
+        ("node", arguments) => finish(node::run(arguments, run_node)),
         ("rules", arguments) => rules::run(arguments),
-        ("import", arguments) => finish(import::run(arguments, process.wall_clock_ms)),
+        ("import", arguments) => finish(import::run(arguments, wall_clock_ms)),
         (name, arguments) => finish(text_of(name, arguments).and_then(|text| print(&text))),
     }
 }

@@ -1,8 +1,8 @@
 //! Configuration: what a node runs with, read once at its start.
 //!
-//! Each setting is a row of the table in [`table`]. To add one, add its row and its field to the
-//! file of its section (`config/receive.rs` for `--receive.*`), and use the field. A flag beats the
-//! environment, which beats the file.
+//! Each setting is a row of the table in [`table`]. To add one, add its row to the file of its
+//! section (`config/receive.rs` for `--receive.*`) and its field to [`Config`], and use the field.
+//! A flag overrides the environment, which overrides the file.
 
 mod bucket;
 mod cluster;
@@ -24,6 +24,7 @@ mod tests;
 pub(crate) mod thanos;
 mod tsdb;
 pub(crate) mod value;
+mod whole;
 pub(crate) mod yaml;
 
 pub use self::bucket::{BucketConfig, StoreConfig, TimeBound};
@@ -45,8 +46,7 @@ pub(crate) use self::rules::alertmanager_url;
 pub use self::rules::{RulePattern, RulesConfig};
 pub use self::tsdb::{HeadConfig, TsdbConfig};
 pub(crate) use self::value::rfc3339_ms;
-
-use self::table::{DefaultValue, Kind, SECTIONS, Surroundings, settings};
+pub use self::whole::Config;
 
 /// Printed in place of a secret.
 const MASK: &str = "<hidden>";
@@ -59,60 +59,27 @@ pub(crate) fn millis(duration: std::time::Duration) -> i64 {
     i64::try_from(duration.as_millis()).unwrap_or(i64::MAX)
 }
 
-/// Reads and checks the settings that file, environment and flags give.
+/// Like [`Config::load`], but without the settings that [`NodeConfig`] lacks.
 pub fn load(inputs: &Inputs<'_>) -> Result<NodeConfig, ConfigError> {
-    let surroundings = Surroundings { given: &layers::merge(inputs)?, inputs };
-    let mut config = NodeConfig::unset();
-    for setting in settings() {
-        setting.resolve(&mut config, &surroundings)?;
-    }
-    for section in &SECTIONS {
-        (section.check)(&config)?;
-    }
-    Ok(config)
+    Ok(Config::load(inputs)?.node)
 }
 
 impl Default for NodeConfig {
-    /// What a node runs with when nothing is given, on a host called `localhost` with 8 GiB: one
-    /// node, one copy, everything on loopback.
+    /// See [`Config::default`].
     fn default() -> NodeConfig {
-        let inputs = Inputs {
-            flags: Layer::new(),
-            environment: Vec::new(),
-            host_name: "localhost".to_owned(),
-            memory_bytes: 8 << 30,
-            read: &|_| Err(std::io::ErrorKind::NotFound.into()),
-        };
-        load(&inputs).expect("the table's defaults go together, and a test says so")
+        Config::default().node
     }
 }
 
 impl NodeConfig {
-    /// Every setting that has a value, in the order of the table. The bucket's YAML is as it was
-    /// given and may hold secrets.
+    /// See [`Config::settings`].
     pub fn settings(&self) -> Vec<Effective> {
-        let mut written = Vec::new();
-        for setting in settings() {
-            let values = (setting.get)(self);
-            if !values.is_empty() || !matches!(setting.default, DefaultValue::Unset) {
-                written.push((setting.name, values));
-            }
-        }
-        written
+        Config::from(self.clone()).settings()
     }
 
-    /// Like [`NodeConfig::settings`], but safe to show: the bucket's YAML is masked.
+    /// See [`Config::settings_to_show`].
     pub fn settings_to_show(&self) -> Vec<Effective> {
-        let mut shown = self.settings();
-        for (name, values) in &mut shown {
-            if table::find(name).is_some_and(|setting| setting.kind == Kind::Yaml) {
-                *values = vec![MASK.to_owned()];
-            }
-            if *name == "alertmanagers.url" {
-                values.iter_mut().for_each(|url| *url = rules::without_login(url));
-            }
-        }
-        shown
+        Config::from(self.clone()).settings_to_show()
     }
 
     /// A sentence for each given setting that is deprecated, changes nothing, or does less than it

@@ -27,4 +27,4 @@ mod threads;
 pub mod write;
 
 pub use error::NodeError;
-pub use process::run_node;
+pub use process::{run_node, run_node_with};

@@ -14,7 +14,7 @@ use crate::actors::root::Actors;
 use crate::actors::{Services, Times, cut, settings};
 use crate::blocks::Blocks;
 use crate::blocks::shipping::{OpenBucket, open_bucket};
-use crate::config::{NodeConfig, millis};
+use crate::config::{Config, NodeConfig, millis};
 use crate::damage::{self, JournalDamage, Kept};
 use crate::env::{Env, GrpcListener, Incoming, LoadedFiles, Reloads, run_blocking};
 use crate::error::NodeError;
@@ -82,12 +82,17 @@ struct Listeners {
 impl Node {
     /// Starts a node. It answers `/-/healthy` at once and gets ready in the background.
     pub async fn start(config: NodeConfig, env: Env) -> Result<Node, NodeError> {
+        Node::start_with(config.into(), env).await
+    }
+
+    /// The same with all settings.
+    pub async fn start_with(config: Config, env: Env) -> Result<Node, NodeError> {
         Node::start_with_reloads(config, env, None).await
     }
 
     /// The same in a process that reloads the operator's files.
     pub(crate) async fn start_with_reloads(
-        config: NodeConfig,
+        config: Config,
         env: Env,
         reloads: Option<Reloads>,
     ) -> Result<Node, NodeError> {
@@ -196,7 +201,7 @@ async fn report_files(mut loaded: watch::Receiver<LoadedFiles>, cluster: Cluster
 
 /// A node on its way up.
 struct Start {
-    config: NodeConfig,
+    config: Config,
     env: Env,
     listeners: Listeners,
     metrics: Arc<Metrics>,
@@ -206,7 +211,7 @@ struct Start {
 }
 
 impl Start {
-    fn new(config: NodeConfig, env: Env, listeners: Listeners) -> Start {
+    fn new(config: Config, env: Env, listeners: Listeners) -> Start {
         let readiness = Arc::new(Readiness::starting("starting"));
         let is_local = config.http_address.ip().is_loopback() && !config.http_anonymous;
         let guard = Guard::new(env.users.clone(), env.threads.blocking(), is_local);
@@ -288,7 +293,8 @@ impl Start {
         let ruler = ruler.start()?;
         let thanos_address = thanos.as_ref().map(|listener| listener.address);
         let thanos = thanos.map(|listener| {
-            let api = StoreApi { querier: querier.clone() };
+            let api =
+                StoreApi { querier: querier.clone(), labels: self.config.thanos_labels.clone() };
             ThanosServer::start(listener.incoming, api, self.guard.clone(), self.readiness.clone())
         });
         tracing::info!(

@@ -3,12 +3,14 @@
 //! [`gate`] lets a call in, [`call`] admits it as a query, and [`store`] and [`services`] answer.
 
 mod call;
+mod extras;
 mod gate;
 mod health;
 mod series;
 mod services;
 mod store;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -42,6 +44,8 @@ const CALLS_MAX: u32 = 128;
 #[derive(Clone)]
 pub(crate) struct StoreApi {
     pub(crate) querier: Arc<Querier>,
+    /// The labels of `--thanos.label`.
+    pub(crate) labels: BTreeMap<String, String>,
 }
 
 /// The running port. Dropping it closes the port.
@@ -58,13 +62,14 @@ impl ThanosServer {
         readiness: Arc<Readiness>,
     ) -> ThanosServer {
         let metrics = api.querier.parts.metrics.clone();
+        let label_set = extras::label_set_field(&api.labels);
         let routes = Routes::new(InfoServer::new(api.clone()))
             .add_service(StoreServer::new(api.clone()))
             .add_service(MetadataServer::new(api.clone()))
             .add_service(ExemplarsServer::new(api.clone()))
             .add_service(StatusServer::new(api))
             .add_service(HealthServer::new(NodeHealth(readiness)));
-        let gate = Gate { guard, metrics, routes: routes.prepare() };
+        let gate = Gate { guard, metrics, label_set, routes: routes.prepare() };
         let service = tower::service_fn(move |request| gate.clone().serve(request));
         let (stop, stopped) = oneshot::channel::<()>();
         let server = tonic::transport::Server::builder()

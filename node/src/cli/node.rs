@@ -6,7 +6,7 @@ use std::pin::Pin;
 use clap::ArgMatches;
 
 use super::{CliError, settings};
-use crate::config::NodeConfig;
+use crate::config::{Config, NodeConfig};
 use crate::telemetry;
 
 /// A running node; ends with an error if the node cannot go on.
@@ -16,7 +16,10 @@ pub type RunFuture = Pin<Box<dyn Future<Output = Result<(), Box<dyn Error + Send
 pub type RunNode = fn(NodeConfig) -> RunFuture;
 
 /// Runs a node with the configuration that flags, environment and file give.
-pub(super) fn run(arguments: &ArgMatches, run_node: RunNode) -> Result<(), CliError> {
+pub(super) fn run(
+    arguments: &ArgMatches,
+    run_node: &dyn Fn(Config) -> RunFuture,
+) -> Result<(), CliError> {
     let config = settings::load(arguments)?;
     telemetry::start(&config.log);
     config.warnings().iter().for_each(|text| tracing::warn!("{text}"));

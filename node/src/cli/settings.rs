@@ -8,7 +8,7 @@ use super::{CliError, check, chosen, print};
 pub(super) use crate::config::read_file;
 use crate::config::table::{find, settings};
 use crate::config::{
-    ConfigError, Effective, Given, Inputs, Layer, LogConfig, LogLevel, NodeConfig, Origin,
+    Config, ConfigError, Effective, Given, Inputs, Layer, LogConfig, LogLevel, NodeConfig, Origin,
     flags_page, thanos,
 };
 use crate::telemetry;
@@ -17,8 +17,8 @@ use crate::telemetry;
 const HOST_NAME_FILES: [&str; 2] = ["/proc/sys/kernel/hostname", "/etc/hostname"];
 
 /// The configuration that flags, environment and file give.
-pub(super) fn load(arguments: &ArgMatches) -> Result<NodeConfig, ConfigError> {
-    crate::config::load(&Inputs {
+pub(super) fn load(arguments: &ArgMatches) -> Result<Config, ConfigError> {
+    Config::load(&Inputs {
         flags: flags(arguments),
         environment: std::env::vars_os().collect(),
         host_name: host_name(),

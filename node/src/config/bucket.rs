@@ -89,7 +89,7 @@ pub(super) const BUCKET: Section = Section {
             help: "File with Thanos' objstore YAML.",
             more: "",
             hidden: false,
-            set: read_bucket_file,
+            set: |config, values| read_bucket_file(config, values),
             get: |_| Vec::new(),
         },
         Setting {

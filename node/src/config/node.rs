@@ -186,7 +186,7 @@ pub(super) const NODE: Section = Section {
                 nothing. Without compact it leaves the jobs of --compact to other nodes, and \
                 without rule the rules. rule needs receive.",
             hidden: false,
-            set: set_roles,
+            set: |config, values| set_roles(config, values),
             get: |config| config.roles.names(),
         },
         Setting {
@@ -198,7 +198,7 @@ pub(super) const NODE: Section = Section {
             more: "Labels given here replace the default one. Series show them only with \
                 --query.external-labels.",
             hidden: false,
-            set: set_labels,
+            set: |config, values| set_labels(config, values),
             get: |config| {
                 config.external_labels.iter().map(|(name, value)| label_text(name, value)).collect()
             },
@@ -283,6 +283,21 @@ pub(super) const LISTENERS: Section = Section {
                 values.put(&mut config.thanos_address, |text| listen(text).map(Some))
             },
             get: |config| config.thanos_address.iter().map(SocketAddr::to_string).collect(),
+        },
+        Setting {
+            name: "thanos.label",
+            kind: Kind::Labels,
+            default: Unset,
+            example: "store=\"granary\"",
+            help: "Label that the StoreAPI announces to Thanos Query; repeatable.",
+            more: "Set it if one Thanos Query reads from another: without a label, the upper one may \
+                skip granary. It is not added to series. Thanos skips granary for queries that \
+                match on another value, so choose a name that no series has.",
+            hidden: false,
+            set: |config, values| put_labels(&mut config.thanos_labels, values),
+            get: |config| {
+                config.thanos_labels.iter().map(|(name, value)| label_text(name, value)).collect()
+            },
         },
         Setting {
             name: "http.config",
@@ -469,19 +484,28 @@ fn label_by_name(config: &mut NodeConfig, _: &Surroundings<'_>) -> Result<(), Co
 }
 
 fn set_labels(config: &mut NodeConfig, values: &Values<'_>) -> Result<(), ConfigError> {
-    let mut given = Vec::new();
-    values.put_list(&mut given, labels)?;
-    if given.is_empty() {
+    put_labels(&mut config.external_labels, values)?;
+    if config.external_labels.is_empty() {
         return refuse(
             "label is an empty list, but blocks need an external label: leave it out for \
              receive_replica=\"<node name>\"",
         );
     }
+    Ok(())
+}
+
+fn put_labels(
+    field: &mut BTreeMap<String, String>,
+    values: &Values<'_>,
+) -> Result<(), ConfigError> {
+    let mut given = Vec::new();
+    values.put_list(&mut given, labels)?;
     for (name, value) in given {
-        if config.external_labels.contains_key(&name) {
-            return refuse(format!("--label {name} is given twice: leave one out"));
+        if field.contains_key(&name) {
+            let flag = values.setting.flag();
+            return refuse(format!("{flag} {name} is given twice: leave one out"));
         }
-        config.external_labels.insert(name, value);
+        field.insert(name, value);
     }
     Ok(())
 }

@@ -1,6 +1,6 @@
 //! The table of settings, which drives the flags, the environment variables, the keys of the
 //! configuration file and `docs/flags.md`. A row has the texts, the default and the check of a
-//! setting, and reads and writes its field of [`NodeConfig`].
+//! setting, and reads and writes its field of [`Config`].
 //!
 //! The flag of `tsdb.path` is `--tsdb.path`, its environment variable `GRANARY_TSDB_PATH` and its
 //! key in the configuration file `tsdb.path`.
@@ -8,7 +8,9 @@
 use super::error::{ConfigError, Origin};
 use super::layers::{Given, Inputs, Layer};
 use super::value::Reason;
-use super::{NodeConfig, bucket, cluster, compact, debug, log, node, query, receive, rules, tsdb};
+use super::{
+    Config, NodeConfig, bucket, cluster, compact, debug, log, node, query, receive, rules, tsdb,
+};
 
 /// What every environment variable of granary begins with.
 pub const ENV_PREFIX: &str = "GRANARY_";
@@ -55,9 +57,9 @@ pub struct Setting {
     /// Not shown in the help. A setting of a section is in `docs/flags.md` all the same.
     pub hidden: bool,
     /// Checks the values and writes them into the configuration.
-    pub set: fn(&mut NodeConfig, &Values<'_>) -> Result<(), ConfigError>,
+    pub set: fn(&mut Config, &Values<'_>) -> Result<(), ConfigError>,
     /// The values as they would be given; none if the setting is unset.
-    pub get: fn(&NodeConfig) -> Vec<String>,
+    pub get: fn(&Config) -> Vec<String>,
 }
 
 /// What a value looks like.
@@ -154,7 +156,7 @@ impl Setting {
     /// Writes the given values into the configuration, or else the default.
     pub fn resolve(
         &'static self,
-        config: &mut NodeConfig,
+        config: &mut Config,
         surroundings: &Surroundings<'_>,
     ) -> Result<(), ConfigError> {
         let inputs = surroundings.inputs;

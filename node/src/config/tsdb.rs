@@ -140,7 +140,7 @@ pub(super) const STORAGE: Section = Section {
             help: "Taken for Thanos' sake; must equal the minimum.",
             more: "",
             hidden: true,
-            set: same_as_window,
+            set: |config, values| same_as_window(config, values),
             get: |config| vec![duration_text(config.tsdb.window)],
         },
         Setting {

@@ -29,6 +29,7 @@ const STATISTICS_MAX: usize = 10_000;
 impl info::info_server::Info for StoreApi {
     /// Announces all times and no labels, also while the node is not ready: Thanos would leave
     /// out an endpoint that says otherwise, and not warn (ADR 0025).
+    /// The gate adds the labels of `--thanos.label`.
     async fn info(&self, _: Request<InfoRequest>) -> Result<Response<InfoResponse>, Status> {
         let TimeRange { start_ms: min_time, end_ms: max_time } = TimeRange::ALWAYS;
         let store = info::StoreInfo { min_time, max_time, supports_without_replica_labels: true };

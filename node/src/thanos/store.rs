@@ -14,6 +14,7 @@ use tonic::{Request, Response, Status};
 
 use super::StoreApi;
 use super::call::{Messages, compile, failed, limit_of, refused, replica_labels, respond, send};
+use super::extras::Sharded;
 use super::series::SeriesWriter;
 use crate::read::export::ExportRequest;
 use crate::read::names::Found;
@@ -28,7 +29,13 @@ impl Store for StoreApi {
         request: Request<SeriesRequest>,
     ) -> Result<Response<Self::SeriesStream>, Status> {
         let mut options = self.options(&request, request.get_ref().partial_response_strategy)?;
-        let request = request.into_inner();
+        let is_sharded = request.extensions().get::<Sharded>().is_some();
+        let mut request = request.into_inner();
+        if is_sharded {
+            // For a store that does not shard, Thanos removes the series of other shards itself,
+            // but it does not look into batches.
+            request.response_batch_size = 0;
+        }
         if request.matchers.is_empty() {
             return Err(refused(RequestError::NoMatchers));
         }

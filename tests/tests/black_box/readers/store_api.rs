@@ -5,12 +5,15 @@ use std::net::TcpStream;
 
 use futures::TryStreamExt;
 use prost::Message;
-use proto::thanos::info::InfoRequest;
 use proto::thanos::info::info_client::InfoClient;
+use proto::thanos::info::{InfoRequest, InfoResponse};
+use proto::thanos::series_response::Result as SeriesResult;
 use proto::thanos::store_client::StoreClient;
 use proto::thanos::{
-    Aggr, LabelNamesRequest, LabelValuesRequest, PartialResponseStrategy, SeriesRequest,
+    Aggr, Label, LabelNamesRequest, LabelValuesRequest, PartialResponseStrategy, SeriesRequest,
+    SeriesResponse, ZLabelSet,
 };
+use proto::wire::{Field, put_bytes_field, take_field};
 use tests::clock::now_ms;
 use tests::{Cluster, ClusterPlan, http, write};
 use tonic::Code;
@@ -152,6 +155,51 @@ async fn snappy_is_taken_and_bad_requests_are_told_the_cause(channel: &Channel) 
         let status = status_of(channel, encoding, &message).await.expect("a refusal");
         assert!(status.code() == code && status.message().contains(cause), "{status}");
     }
+}
+
+/// The only or first message of the response to a call, without generated types.
+async fn first_message(channel: &Channel, path: &str, message: &[u8]) -> Vec<u8> {
+    let length = u32::try_from(message.len()).expect("a short message").to_be_bytes();
+    let body = tonic::codegen::Bytes::from([&[0], &length[..], message].concat());
+    let request = tonic::codegen::http::Request::post(path)
+        .header("content-type", "application/grpc")
+        .body(tonic::body::Body::new(http_body_util::Full::new(body)));
+    let response = tower::ServiceExt::oneshot(channel.clone(), request.expect("a valid request"));
+    let body = response.await.expect("a response").into_body();
+    let body = http_body_util::BodyExt::collect(body).await.expect("a whole body");
+    assert_eq!(body.trailers().expect("a status")["grpc-status"], "0");
+    let frames = body.to_bytes();
+    let length = u32::from_be_bytes(frames[1..5].try_into().expect("four bytes"));
+    frames[5..][..length as usize].to_vec()
+}
+
+#[tokio::test]
+async fn a_shard_of_a_query_gets_single_series_which_thanos_can_filter() {
+    let (cluster, address) = start(ClusterPlan::of(1).make());
+    write_pairs(&cluster);
+    let channel = client::plain(address);
+    let whole = SeriesRequest { response_batch_size: 64, ..request("m") }.encode_to_vec();
+    let mut sharded = whole.clone();
+    // `shard_info`: shard 0 of 3.
+    put_bytes_field(&mut sharded, 13, &[0x10, 3]);
+    for (message, is_batch) in [(whole, true), (sharded, false)] {
+        let first = first_message(&channel, "/thanos.Store/Series", &message).await;
+        let result = SeriesResponse::decode(&first[..]).unwrap().result.unwrap();
+        assert_eq!(matches!(result, SeriesResult::Batch(_)), is_batch, "{result:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_fixed_label_set_is_announced_for_a_second_layer_of_thanos_query() {
+    let (_cluster, address) = start(ClusterPlan::of(1).flag("--thanos.label=store=granary").make());
+    let message = first_message(&client::plain(address), "/thanos.info.Info/Info", &[]).await;
+    assert!(InfoResponse::decode(&message[..]).unwrap().store.is_some());
+    let mut rest = &message[..];
+    let label_sets =
+        std::iter::from_fn(|| take_field(&mut rest)).filter(|(number, _)| *number == 1);
+    let labels = vec![Label { name: "store".to_owned(), value: "granary".to_owned() }];
+    let expected = ZLabelSet { labels }.encode_to_vec();
+    assert_eq!(Vec::from_iter(label_sets), [(1, Field::Bytes(&expected))]);
 }
 
 #[tokio::test]

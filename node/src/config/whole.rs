@@ -1,0 +1,99 @@
+//! The whole configuration of a node, and the place for new settings.
+
+use std::collections::BTreeMap;
+use std::ops::{Deref, DerefMut};
+
+use super::table::{self, DefaultValue, Kind, SECTIONS, Surroundings, settings};
+use super::{ConfigError, Effective, Inputs, Layer, MASK, NodeConfig, layers, rules};
+
+/// All settings of a node.
+///
+/// A new field in [`NodeConfig`] or its sections would break the struct literals of existing
+/// callers, so settings that were added after 0.3 are fields of this type. It dereferences to the
+/// [`NodeConfig`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Config {
+    /// The settings of 0.3.
+    pub node: NodeConfig,
+    /// The labels that the StoreAPI announces, by name; empty for none.
+    pub thanos_labels: BTreeMap<String, String>,
+}
+
+impl Config {
+    /// Reads and checks the settings that file, environment and flags give.
+    pub fn load(inputs: &Inputs<'_>) -> Result<Config, ConfigError> {
+        let surroundings = Surroundings { given: &layers::merge(inputs)?, inputs };
+        let mut config = Config { node: NodeConfig::unset(), thanos_labels: BTreeMap::new() };
+        for setting in settings() {
+            setting.resolve(&mut config, &surroundings)?;
+        }
+        for section in &SECTIONS {
+            (section.check)(&config)?;
+        }
+        Ok(config)
+    }
+
+    /// Every setting that has a value, in the order of the table. The bucket's YAML is as it was
+    /// given and may hold secrets.
+    pub fn settings(&self) -> Vec<Effective> {
+        let mut written = Vec::new();
+        for setting in settings() {
+            let values = (setting.get)(self);
+            if !values.is_empty() || !matches!(setting.default, DefaultValue::Unset) {
+                written.push((setting.name, values));
+            }
+        }
+        written
+    }
+
+    /// Like [`Config::settings`], but safe to show: the bucket's YAML is masked.
+    pub fn settings_to_show(&self) -> Vec<Effective> {
+        let mut shown = self.settings();
+        for (name, values) in &mut shown {
+            if table::find(name).is_some_and(|setting| setting.kind == Kind::Yaml) {
+                *values = vec![MASK.to_owned()];
+            }
+            if *name == "alertmanagers.url" {
+                values.iter_mut().for_each(|url| *url = rules::without_login(url));
+            }
+        }
+        shown
+    }
+}
+
+impl Default for Config {
+    /// What a node runs with when nothing is given, on a host called `localhost` with 8 GiB: one
+    /// node, one copy, everything on loopback.
+    fn default() -> Config {
+        let inputs = Inputs {
+            flags: Layer::new(),
+            environment: Vec::new(),
+            host_name: "localhost".to_owned(),
+            memory_bytes: 8 << 30,
+            read: &|_| Err(std::io::ErrorKind::NotFound.into()),
+        };
+        Config::load(&inputs).expect("the table's defaults go together, and a test says so")
+    }
+}
+
+impl From<NodeConfig> for Config {
+    /// The newer settings get their defaults.
+    fn from(node: NodeConfig) -> Config {
+        Config { node, ..Config::default() }
+    }
+}
+
+impl Deref for Config {
+    type Target = NodeConfig;
+
+    fn deref(&self) -> &NodeConfig {
+        &self.node
+    }
+}
+
+impl DerefMut for Config {
+    fn deref_mut(&mut self) -> &mut NodeConfig {
+        &mut self.node
+    }
+}
