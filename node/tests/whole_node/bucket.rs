@@ -425,7 +425,11 @@ async fn an_adopted_bucket_answers_what_thanos_answers() {
         }
     };
     tokio::time::timeout(PATIENCE, adopted).await.expect("the bucket can be adopted");
-    wait_for(&format!("{api}/granary/bucket"), |text| text.contains("\"left_out\":0")).await;
+    // Before the first listing nothing is left out either.
+    wait_for(&format!("{api}/granary/bucket"), |text| {
+        text.contains("\"left_out\":0") && !text.contains("\"blocks\":0")
+    })
+    .await;
     let mut wrong = Vec::new();
     for answered in Answered::all() {
         // Ours counts raw samples, not windows, and finds data that is left in a coarser
