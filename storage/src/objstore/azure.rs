@@ -1,8 +1,10 @@
 //! Thanos' configuration of Azure Blob Storage.
 
+mod container;
 mod service;
 
 use std::collections::BTreeMap;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 
 use base64::Engine;
@@ -17,7 +19,8 @@ use super::tls::Server;
 use super::variables::Variables;
 use super::{Bucket, Secret, invalid};
 use crate::StorageError;
-use service::Service;
+use container::Container;
+use service::{Service, SharedService};
 
 const CONNECTION: &str = "storage_connection_string";
 
@@ -139,26 +142,29 @@ impl AzureOptions {
     ) -> Result<Bucket, StorageError> {
         let name = format!("the Azure container {container:?} at {}", self.url);
         let url = self.url.parse().map_err(|_| invalid(format!("{name} has no address")))?;
-        let credentials = Arc::new(OnceLock::new());
-        let service = Service {
+        let container_url = format!("{}/{container}", self.url);
+        let service = Arc::new(Service {
             link: self
                 .http
                 .link(Server { url: &self.url, skips_verify: self.http.skips_verify })?,
             account: self.account.clone(),
-            container_url: self.creates_container.then(|| format!("{}/{container}", self.url)),
-            credentials: credentials.clone(),
-        };
+            container_url: self.creates_container.then(|| container_url.clone()),
+            credentials: OnceLock::new(),
+            has_folders: AtomicBool::new(false),
+        });
         let store = self
             .builder(variables)
             .with_account(&self.account)
             .with_container_name(container)
             .with_endpoint(self.url.clone())
-            .with_http_connector(Connector::new(url, service))
+            .with_http_connector(Connector::new(url, SharedService(service.clone())))
             .with_retry(retry(self.retries))
             .build()
             .map_err(|error| invalid(format!("the credentials for {name}: {error}")))?;
-        credentials.get_or_init(|| Arc::downgrade(store.credentials()));
-        let store: Arc<dyn ObjectStore> = Arc::new(store);
+        service.credentials.get_or_init(|| Arc::downgrade(store.credentials()));
+        let url = container_url.parse().map_err(|_| invalid(format!("{name} has no address")))?;
+        let retries = retry(self.retries).max_retries;
+        let store: Arc<dyn ObjectStore> = Arc::new(Container { store, service, url, retries });
         let secret_key_name = "storage_account_key or the other credentials";
         Ok(Bucket { secret_key_name, ..Bucket::from_store(store, name) })
     }

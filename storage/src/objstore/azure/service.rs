@@ -1,8 +1,10 @@
 //! Sends requests to Azure, and creates the container if it is missing.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
 use async_trait::async_trait;
+use hyper::http::request::Builder;
 use object_store::CredentialProvider;
 use object_store::azure::{AzureAuthorizer, AzureCredential};
 use object_store::client::{HttpError, HttpRequest, HttpRequestBody, HttpResponse, HttpService};
@@ -23,11 +25,22 @@ pub(super) struct Service {
     /// `None` if the container may not be created.
     pub(super) container_url: Option<String>,
     /// Known once the store is built.
-    pub(super) credentials: Arc<OnceLock<Credentials>>,
+    pub(super) credentials: OnceLock<Credentials>,
+    /// Whether a list has shown that the account has a hierarchical namespace.
+    pub(super) has_folders: AtomicBool,
 }
 
+#[derive(Debug)]
+pub(super) struct SharedService(pub(super) Arc<Service>);
+
 #[async_trait]
-impl HttpService for Service {
+impl HttpService for SharedService {
+    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        self.0.call(request).await
+    }
+}
+
+impl Service {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let mut response = self.link.send(&request).await?;
         if has_code(&response, "ContainerNotFound")
@@ -49,22 +62,28 @@ impl HttpService for Service {
         }
         let (head, body) = response.into_parts();
         let text = text_of(body).await?;
+        if is_success && text.contains("<ResourceType>directory</ResourceType>") {
+            self.has_folders.store(true, Ordering::Relaxed);
+        }
         let text = if is_success { lists::without_odd_blobs(&text) } else { reason(&text) };
         Ok(HttpResponse::from_parts(head, text.into()))
     }
-}
 
-impl Service {
-    async fn create_container(&self, url: &str) -> Result<(), HttpError> {
+    /// Sends a request without a body that object_store does not offer.
+    pub(super) async fn send_signed(&self, head: Builder) -> Result<HttpResponse, HttpError> {
         let provider = self.credentials.get().and_then(Weak::upgrade);
         let provider = provider.ok_or_else(|| failure("the store is closed"))?;
         let credential = provider.get_credential().await.map_err(failure)?;
-        let head = hyper::Request::put(format!("{url}?restype=container"));
         let request = head.header(CONTENT_LENGTH, 0).body(HttpRequestBody::empty());
         let mut request = request.map_err(failure)?;
         let authorizer = AzureAuthorizer::new(&credential, &self.account);
         authorizer.try_authorize(&mut request).map_err(failure)?;
-        let response = self.link.send(&request).await?;
+        self.link.send(&request).await
+    }
+
+    async fn create_container(&self, url: &str) -> Result<(), HttpError> {
+        let head = hyper::Request::put(format!("{url}?restype=container"));
+        let response = self.send_signed(head).await?;
         if response.status().is_success() {
             tracing::info!(url, "created the container");
         } else if !has_code(&response, "ContainerAlreadyExists") {
@@ -74,6 +93,6 @@ impl Service {
     }
 }
 
-fn has_code(response: &HttpResponse, code: &str) -> bool {
+pub(super) fn has_code(response: &HttpResponse, code: &str) -> bool {
     response.headers().get("x-ms-error-code").is_some_and(|found| found == code)
 }
