@@ -4,7 +4,7 @@ mod metas;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use journal::files::Files;
 use parking_lot::Mutex;
@@ -36,6 +36,9 @@ pub const LOCAL_TABLES_BYTES_MAX: usize = 128 << 20;
 /// Most blocks that are kept open: each has open files.
 const OPEN_BLOCKS_MAX: usize = 256;
 
+/// Removes the blocks that reads must skip.
+type ReadFilter = Box<dyn Fn(&mut Vec<Arc<BlockMeta>>) + Send + Sync>;
+
 /// The blocks of the directory.
 #[derive(Default)]
 struct State {
@@ -56,6 +59,7 @@ pub struct LocalBlocks {
     options: ReadOptions,
     state: Mutex<State>,
     open: BlockCache<Block>,
+    read_filter: OnceLock<ReadFilter>,
     /// Held while a block is opened. That takes several MiB, which no budget counts, and many
     /// queries may want the same new block.
     opening: Mutex<()>,
@@ -94,7 +98,17 @@ impl LocalBlocks {
         let open = BlockCache::new(LOCAL_TABLES_BYTES_MAX, OPEN_BLOCKS_MAX);
         let opening = Mutex::new(());
         let dir = dir.to_owned();
-        Ok(LocalBlocks { files, dir, options, state, open, opening, kept_since, inventory: None })
+        Ok(LocalBlocks {
+            files,
+            dir,
+            options,
+            state,
+            open,
+            read_filter: OnceLock::new(),
+            opening,
+            kept_since,
+            inventory: None,
+        })
     }
 
     /// Records in another folder which blocks exist. A block that is recorded there and has no
@@ -430,8 +444,17 @@ impl LocalBlocks {
         }
     }
 
+    /// Lets `filter` remove blocks from those of each selection. Only the first call counts.
+    pub fn filter_reads(&self, filter: impl Fn(&mut Vec<Arc<BlockMeta>>) + Send + Sync + 'static) {
+        self.read_filter.get_or_init(|| Box::new(filter));
+    }
+
     fn metas_for(&self, selection: &Selection) -> Vec<Arc<BlockMeta>> {
-        self.state.lock().metas.select(selection)
+        let mut metas = self.state.lock().metas.select(selection);
+        if let Some(filter) = self.read_filter.get() {
+            filter(&mut metas);
+        }
+        metas
     }
 }
 

@@ -1,8 +1,10 @@
 //! Tells the blocks of deleted tenants from the others.
 //!
 //! A name may be used again once its deletion has ended. But an upload or a job that had paused may
-//! still bring old samples then. The ULIDs of their sources give them away: nodes date each new
-//! block after the end of the last deletion.
+//! still bring old samples then. ULIDs give them away: nodes date each new block and each result of
+//! a job after the end of the last deletion.
+
+pub(super) mod erasure;
 
 use std::collections::BTreeMap;
 
@@ -32,14 +34,19 @@ impl DeletedTenants {
         match self.0.get(tenant) {
             None => false,
             Some(None) => true,
-            // Blocks of others are all gone by the end. One that comes later is meant to be read.
             Some(Some(ended_ms)) => {
                 if journal::planted!("forget-ended-deletion") {
                     return false;
                 }
-                let mut sources = block.origins().map(|(_, source)| source);
-                block.has_only_samples_of_nodes()
-                    && sources.all(|source| source.timestamp_ms() as i64 <= *ended_ms)
+                if block.has_only_samples_of_nodes() {
+                    return block.origins().all(|(_, id)| id.timestamp_ms() as i64 <= *ended_ms);
+                }
+                // Imported and foreign samples that arrive later are meant to be read, and their
+                // sources may be of any age. So only the start of a job tells. A block that does
+                // not name its tenant may have had another one until it was adopted anew.
+                block.is_result
+                    && block.ulid.timestamp_ms() as i64 <= *ended_ms
+                    && block.labels.values().any(|value| value == tenant.as_str())
             }
         }
     }
@@ -110,6 +117,28 @@ mod tests {
             let deleted = DeletedTenants([(tenant.clone(), ended_ms)].into());
             assert_eq!(deleted.has(&tenant, &block), expected, "{ended_ms:?} {times:?}");
             assert!(!deleted.has(&TenantName::new("b").unwrap(), &block));
+        }
+    }
+
+    #[test]
+    fn the_result_of_a_job_that_began_before_the_end_is_old_whatever_its_sources() {
+        let tenant = TenantName::new("a").unwrap();
+        let deleted = DeletedTenants([(tenant.clone(), Some(10))].into());
+        for (is_result, began_ms, label, expected) in [
+            (true, 10, "a", true),
+            (true, 11, "a", false),
+            (false, 10, "a", false),
+            (true, 10, "adopted", false),
+        ] {
+            let block = ListedBlock {
+                ulid: Ulid::from_parts(began_ms, 1),
+                sources: vec![Ulid::from_parts(1, 1), Ulid::from_parts(99, 1)],
+                labels: std::sync::Arc::new([("tenant_id".to_owned(), label.to_owned())].into()),
+                is_result,
+                has_meta: true,
+                ..ListedBlock::default()
+            };
+            assert_eq!(deleted.has(&tenant, &block), expected, "{is_result} {began_ms} {label}");
         }
     }
 }

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use ulid::Ulid;
 
 use super::access::{is_refusal, is_refused};
+use super::deleted::erasure::JOB_FILE;
 use super::marks::{
     NO_COMPACT_FILE, NO_DOWNSAMPLE_FILE, NoCompact, Reason, deletion_mark, no_compact,
 };
@@ -187,7 +188,7 @@ pub struct Listing {
     pub(super) blocks: BTreeMap<Ulid, Arc<ListedBlock>>,
     /// Unfinished uploads: blocks without a meta.
     pub(super) partial: BTreeSet<Ulid>,
-    /// Those of them that have an index and no deletion mark: they may lack only their meta.
+    /// Those with an index, but no deletion mark and no job's note: they may be the only copy.
     pub(super) indexed: BTreeSet<Ulid>,
     pub(super) vanished: Vanished,
 }
@@ -229,7 +230,8 @@ impl Listing {
             match known {
                 _ if !sizes.contains_key(META_FILE) => {
                     listing.partial.insert(ulid);
-                    let is_indexed = sizes.contains_key(INDEX_FILE) && !is_marked;
+                    let is_spare = is_marked || sizes.contains_key(JOB_FILE);
+                    let is_indexed = sizes.contains_key(INDEX_FILE) && !is_spare;
                     listing.indexed.extend(is_indexed.then_some(ulid));
                 }
                 Some(known) if has_same_marks(known) => {

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use ulid::Ulid;
 
-use super::upload::{DELETION_MARK_FILE, mark_for_deletion, put};
+use super::upload::{DELETION_MARK_FILE, put};
 use super::{failed, object_path, unless_gone};
 use crate::StorageError;
 use crate::block::META_BYTES_MAX;
@@ -54,7 +54,7 @@ pub(super) struct Mark {
 }
 
 /// `None` if the file is gone, or is no JSON.
-async fn fetch(
+pub(super) async fn fetch(
     store: &dyn ObjectStore,
     ulid: Ulid,
     name: &str,
@@ -87,12 +87,31 @@ pub(super) async fn mark(
     store: &dyn ObjectStore,
     ulid: Ulid,
     reason: Reason,
+    tenant: &str,
     now_ms: i64,
 ) -> Result<(), StorageError> {
     if deletion_mark(store, ulid).await?.is_some() {
         return Ok(());
     }
-    mark_for_deletion(store, ulid, reason.details(), now_ms.div_euclid(1_000)).await
+    mark_with_tenant(store, ulid, reason.details(), tenant, now_ms).await
+}
+
+/// Writes a deletion mark that also names the tenant: the mark outlasts the meta.
+pub(super) async fn mark_with_tenant(
+    store: &dyn ObjectStore,
+    ulid: Ulid,
+    details: &str,
+    tenant: &str,
+    now_ms: i64,
+) -> Result<(), StorageError> {
+    let mark = serde_json::json!({
+        "id": ulid.to_string(),
+        "version": 1,
+        "details": details,
+        "deletion_time": now_ms.div_euclid(1_000),
+        "tenant": tenant,
+    });
+    put(store, &object_path(ulid, DELETION_MARK_FILE), Bytes::from(mark.to_string())).await
 }
 
 /// Takes a deletion mark back, if it is granary's.

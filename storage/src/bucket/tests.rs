@@ -1,6 +1,7 @@
 //! Each test runs on every kind of bucket.
 
 mod access;
+mod erasure;
 mod ranges;
 mod verify;
 

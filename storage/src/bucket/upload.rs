@@ -11,6 +11,7 @@ use object_store::path::Path as ObjectPath;
 use object_store::{MultipartUpload, ObjectStore, ObjectStoreExt, PutPayload};
 use ulid::Ulid;
 
+use super::deleted::erasure::JOB_FILE;
 use super::{failed, object_path, parse_object_path, unless_gone};
 use crate::StorageError;
 use crate::block::format::INDEX_FILE;
@@ -264,16 +265,27 @@ pub async fn mark_for_deletion(
 
 /// Deletes a block: first `meta.json`, so that nobody reads the rest, and the deletion mark last.
 pub async fn delete_block(store: &dyn ObjectStore, ulid: Ulid) -> Result<(), StorageError> {
+    delete_objects(store, objects_of(store, ulid).await?).await
+}
+
+pub(super) async fn objects_of(
+    store: &dyn ObjectStore,
+    ulid: Ulid,
+) -> Result<Vec<ObjectPath>, StorageError> {
     let prefix = ObjectPath::from(ulid.to_string());
-    let listed = store.list(Some(&prefix)).try_collect::<Vec<_>>().await;
-    let mut paths: Vec<ObjectPath> = listed
-        .map_err(|e| failed("list", &prefix, e))?
-        .into_iter()
-        .map(|object| object.location)
-        .collect();
+    let paths = store.list(Some(&prefix)).map_ok(|object| object.location);
+    paths.try_collect().await.map_err(|error| failed("list", &prefix, error))
+}
+
+/// Stops at the first error, so the objects that say whose the others are outlast them.
+pub(super) async fn delete_objects(
+    store: &dyn ObjectStore,
+    mut paths: Vec<ObjectPath>,
+) -> Result<(), StorageError> {
     paths.sort_by_key(|path| match path.filename() {
         Some(META_FILE) => 0,
-        Some(DELETION_MARK_FILE) => 2,
+        Some(JOB_FILE) => 2,
+        Some(DELETION_MARK_FILE) => 3,
         _ => 1,
     });
     for path in paths {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use ulid::Ulid;
 
 use super::access::is_refused;
+use super::deleted::erasure::JOB_FILE;
 use super::listing::{Objects, files_of};
 use super::pages::Pages;
 use super::upload::{DELETION_MARK_FILE, fetch_meta};
@@ -28,8 +29,9 @@ pub struct Fault {
     pub what: String,
 }
 
-/// Reads all blocks of a bucket but those that are marked for deletion. Calls `tell` before each
-/// with the number of blocks that are done, and of all. Returns what is wrong.
+/// Reads all blocks of a bucket, except those that are marked for deletion and the unfinished
+/// results of jobs. Calls `tell` before each with the number of blocks that are done, and of all.
+/// Returns what is wrong.
 ///
 /// # Errors
 /// The bucket does not answer.
@@ -40,6 +42,7 @@ pub async fn verify_bucket(
     let pages = Arc::new(Pages::new(bucket.store().clone(), CACHE_BYTES));
     let mut found = Objects::list(bucket, None).await?.blocks;
     found.retain(|_, sizes| !sizes.contains_key(DELETION_MARK_FILE));
+    found.retain(|_, sizes| sizes.contains_key(META_FILE) || !sizes.contains_key(JOB_FILE));
     let all = found.len();
     let mut metas = Vec::new();
     let mut faults = Vec::new();

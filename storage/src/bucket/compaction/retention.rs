@@ -1,5 +1,7 @@
 //! How long the bucket keeps blocks.
 
+mod survey;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -30,7 +32,19 @@ pub struct Retentions {
     pub tenants: BTreeMap<TenantName, Retention>,
 }
 
+impl Retentions {
+    /// The retention of a tenant.
+    pub fn of(&self, tenant: &TenantName) -> Retention {
+        self.tenants.get(tenant).copied().unwrap_or(self.default)
+    }
+}
+
 impl Retention {
+    /// How long samples are kept in any resolution; `i64::MAX` for ever.
+    pub fn longest_ms(self) -> i64 {
+        DOWNSAMPLED_MS.into_iter().map(|coarser_ms| self.of(coarser_ms)).fold(self.of(0), i64::max)
+    }
+
     /// `i64::MAX` for ever.
     pub(super) fn of(self, resolution_ms: i64) -> i64 {
         let kept_ms = match resolution_ms {

@@ -10,6 +10,7 @@ use crate::StorageError;
 use crate::block::damage::is_damage;
 use crate::block::format::INDEX_FILE;
 use crate::block::{META_FILE, tagged, tagged_as_import};
+use crate::bucket::deleted::erasure::{JOB_FILE, delete_job_note, put_job_note};
 use crate::bucket::listing::files_of;
 use crate::bucket::marks::{deletion_mark, mark, unmark};
 use crate::bucket::verify::verify_one;
@@ -58,7 +59,7 @@ pub async fn run(job: &Job, context: &JobContext) -> Result<u64, JobError> {
             for ulid in &job.blocks {
                 // A mark must not make a folder for a block that another node has deleted.
                 if files_of(&context.bucket, *ulid).await?.contains_key(META_FILE) {
-                    mark(store, *ulid, *reason, context.rules.now_ms).await?;
+                    mark(store, *ulid, *reason, &job.tenant, context.rules.now_ms).await?;
                 }
             }
         }
@@ -101,7 +102,13 @@ async fn write(job: &Job, output: &Output, context: &JobContext) -> Result<u64, 
         resolution_ms: output.resolution_ms,
         repaired,
     };
-    match merge(&merge_job, &context.place).await {
+    let store = context.bucket.store().as_ref();
+    put_job_note(store, ulid, &job.tenant, output.kind).await?;
+    let merged = merge(&merge_job, &context.place).await;
+    if let Err(error) = delete_job_note(store, ulid, merged.is_ok()).await {
+        tracing::warn!(block = %ulid, %error, "the note of a job stays in the bucket");
+    }
+    match merged {
         Ok(meta) => Ok(meta.file_bytes().values().sum()),
         Err(MergeError { input, error }) => Err(blame(&context.bucket, input, error).await),
     }
@@ -143,13 +150,15 @@ async fn delete(job: &Job, proofs: &[Ulid], context: &JobContext) -> Result<(), 
         }
         return Err(failure);
     }
+    // A block that the bucket refuses to delete must not keep the others there.
+    let mut outcome = Ok(());
     for ulid in &job.blocks {
         let mark = deletion_mark(store, *ulid).await?;
         if mark.is_some_and(|mark| context.rules.is_due(mark.time_s)) {
-            delete_block(store, *ulid).await?;
+            outcome = outcome.and(delete_block(store, *ulid).await);
         }
     }
-    Ok(())
+    Ok(outcome?)
 }
 
 /// Deletes what an upload or a deletion has left.
@@ -165,7 +174,7 @@ async fn clean(ulid: Ulid, context: &JobContext) -> Result<(), StorageError> {
         return Ok(());
     }
     // With its index the block is whole but for its meta, which somebody may have removed.
-    if !has(INDEX_FILE) || deletion_mark(store, ulid).await?.is_some() {
+    if !has(INDEX_FILE) || has(JOB_FILE) || deletion_mark(store, ulid).await?.is_some() {
         delete_block(store, ulid).await?;
     }
     Ok(())

@@ -1,0 +1,164 @@
+//! Sums up the blocks of a list for [`crate::survey`].
+
+use std::collections::BTreeMap;
+
+use proto::TenantName;
+
+use super::Retentions;
+use crate::block::ReadOptions;
+use crate::bucket::DeletedTenants;
+use crate::bucket::listing::{ListedBlock, Listing};
+use crate::bucket::marks::Reason;
+use crate::bucket::origin::Origin;
+use crate::survey::{Amount, ExpiredBlocks, ForeignSummary};
+
+impl Amount {
+    fn add(&mut self, block: &ListedBlock) {
+        let is_first = self.blocks == 0;
+        self.from_ms = if is_first { block.min_time } else { self.from_ms.min(block.min_time) };
+        self.until_ms = if is_first { block.max_time } else { self.until_ms.max(block.max_time) };
+        self.blocks += 1;
+        let sizes = block.segments.iter().copied().chain([block.index_bytes]);
+        self.bytes = sizes.fold(self.bytes, u64::saturating_add);
+    }
+}
+
+impl Listing {
+    /// The blocks that are marked as expired. `range_ms` is the range of a merged block.
+    pub fn expired_blocks(
+        &self,
+        options: &ReadOptions,
+        retentions: &Retentions,
+        range_ms: i64,
+    ) -> ExpiredBlocks {
+        let mut found = ExpiredBlocks::default();
+        for block in self.blocks.values().filter(|block| block.own_mark == Some(Reason::Expired)) {
+            found.all.add(block);
+            let Ok(tenant) = options.tenant_of(&block.labels) else { continue };
+            let retention = retentions.of(&tenant);
+            // An expired block waits until its range is closed and downsampled.
+            let expiry_ms = block.max_time.saturating_add(retention.of(block.resolution_ms));
+            let mut coarser = retention.still_kept(block.resolution_ms, block.max_time, expiry_ms);
+            let usual_ms = if coarser.next().is_some() { 2 * range_ms } else { range_ms / 2 };
+            let marked_ms = block.marked_s.unwrap_or(0).saturating_mul(1_000);
+            if marked_ms.saturating_sub(expiry_ms) > usual_ms {
+                found.cut_off.entry(tenant).or_default().add(block);
+            }
+        }
+        found
+    }
+
+    /// The blocks of others, by tenant.
+    pub fn foreign_summaries(
+        &self,
+        options: &ReadOptions,
+        retentions: &Retentions,
+        deleted: &DeletedTenants,
+        now_ms: i64,
+    ) -> BTreeMap<TenantName, ForeignSummary> {
+        let mut found: BTreeMap<TenantName, ForeignSummary> = BTreeMap::new();
+        let present = self.blocks.values().filter(|b| b.has_meta && b.marked_s.is_none());
+        for block in present.filter(|b| !b.has_only_samples_of_nodes() && !b.is_imported()) {
+            let Ok(tenant) = options.tenant_of(&block.labels) else { continue };
+            let retention = retentions.of(&tenant);
+            let is_deleted = deleted.has(&tenant, block);
+            let summary = found.entry(tenant).or_default();
+            if !is_deleted && (block.is_of_nodes || block.origin == Some(Origin::Mixed)) {
+                summary.mixed.add(block);
+                continue;
+            }
+            summary.all.add(block);
+            let has_expired = retention.has_expired(block.resolution_ms, block.max_time, now_ms);
+            let mut coarser = retention.still_kept(block.resolution_ms, block.max_time, now_ms);
+            if is_deleted || has_expired && coarser.next().is_none() {
+                summary.deleted.add(block);
+            } else if has_expired {
+                summary.downsampled.add(block);
+            }
+        }
+        found
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use ulid::Ulid;
+
+    use super::*;
+    use crate::block::tests::options;
+    use crate::bucket::compaction::{RANGE_MS, Retention};
+
+    const DAY_MS: i64 = 86_400_000;
+    const NOW_MS: i64 = 1_000 * DAY_MS;
+
+    fn block(tenant: &str, age_days: i64) -> ListedBlock {
+        ListedBlock {
+            min_time: NOW_MS - (age_days + 1) * DAY_MS,
+            max_time: NOW_MS - age_days * DAY_MS,
+            labels: Arc::new([("tenant_id".to_owned(), tenant.to_owned())].into()),
+            index_bytes: 1,
+            segments: vec![2, 7],
+            has_meta: true,
+            ..ListedBlock::default()
+        }
+    }
+
+    fn listing(blocks: impl IntoIterator<Item = ListedBlock>) -> Listing {
+        let blocks = (1..).map(Ulid).zip(blocks.into_iter().map(Arc::new)).collect();
+        Listing { blocks, ..Listing::default() }
+    }
+
+    fn days(raw: i64, coarser: i64) -> Retentions {
+        let kept_ms = coarser * DAY_MS;
+        let default =
+            Retention { raw_ms: raw * DAY_MS, five_minutes_ms: kept_ms, hour_ms: kept_ms };
+        Retentions { default, ..Retentions::default() }
+    }
+
+    #[test]
+    fn blocks_that_age_out_are_told_from_those_that_a_shorter_retention_deletes() {
+        // The retentions of raw and downsampled blocks, the age at the mark, and the outcome.
+        for (raw, coarser, age_days, is_cut_off) in [
+            (30, 30, 30, false),
+            (1, 1, 30, true),
+            (1, 1, 3, true),
+            (1, 0, 3, false),
+            (1, 0, 30, true),
+            (365, 365, 30, false),
+            (0, 0, 30, false),
+        ] {
+            let marked = ListedBlock { marked_s: Some(NOW_MS / 1_000), ..block("a", age_days) };
+            let listing = listing([
+                ListedBlock { own_mark: Some(Reason::Expired), ..marked.clone() },
+                ListedBlock { own_mark: Some(Reason::Replaced), ..marked },
+            ]);
+            let found = listing.expired_blocks(&options(), &days(raw, coarser), RANGE_MS);
+            let cut_off: u64 = found.cut_off.values().map(|amount| amount.bytes).sum();
+            let expected = (10, if is_cut_off { 10 } else { 0 });
+            assert_eq!((found.all.bytes, cut_off), expected, "{raw} {coarser} {age_days}");
+        }
+    }
+
+    #[test]
+    fn the_summary_says_what_owning_the_bucket_would_delete() {
+        let listing = listing([
+            block("a", 5),
+            block("a", 20),
+            block("a", 200),
+            block("a", 300),
+            ListedBlock { origin: Some(Origin::Mixed), ..block("a", 400) },
+            ListedBlock { is_of_nodes: true, ..block("a", 400) },
+            block("b", 5),
+        ]);
+        let deleted = DeletedTenants([(TenantName::new("b").unwrap(), None)].into());
+        let found = listing.foreign_summaries(&options(), &days(10, 100), &deleted, NOW_MS);
+        let counts = found.values().map(|one| {
+            [one.all, one.downsampled, one.deleted, one.mixed].map(|amount| amount.blocks)
+        });
+        assert_eq!(Vec::from_iter(counts), [[4, 1, 2, 1], [1, 0, 1, 0]]);
+        let Amount { bytes, from_ms, until_ms, .. } = found.values().next().unwrap().deleted;
+        assert_eq!((bytes, from_ms, until_ms), (20, 699 * DAY_MS, 800 * DAY_MS));
+    }
+}
