@@ -38,6 +38,8 @@ mod merging;
 mod retention;
 pub mod shipping;
 
+pub(crate) use deleting::ClearedRecord;
+
 /// Folder of the local blocks within the data directory.
 const BLOCKS_DIRECTORY: &str = "blocks";
 /// Folder that records which blocks exist. It is outside theirs, which an operator may empty.

@@ -9,7 +9,7 @@ pub mod limits_file;
 pub mod otlp_file;
 pub mod query_limits;
 pub mod quota;
-mod retention;
+pub(crate) mod retention;
 pub mod rule_files;
 pub(crate) mod rule_limits;
 pub(crate) mod stored_group;

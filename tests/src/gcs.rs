@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use crate::clock::beside;
 use crate::ports;
@@ -21,7 +21,7 @@ pub struct Gcs {
     /// The value for `STORAGE_EMULATOR_HOST`.
     pub address: SocketAddr,
     stop: Arc<AtomicBool>,
-    uploads: Arc<AtomicUsize>,
+    objects: Arc<Mutex<Objects>>,
 }
 
 struct Request {
@@ -44,7 +44,13 @@ struct Objects {
     whole: BTreeMap<String, Vec<u8>>,
     /// Of unfinished uploads, by key and number.
     parts: BTreeMap<String, BTreeMap<u32, Vec<u8>>>,
-    uploads: Arc<AtomicUsize>,
+    uploads: usize,
+    /// The end of the keys that cannot be deleted.
+    refused: Option<&'static str>,
+    /// Uploads with this text wait in `held`.
+    holds: Option<&'static str>,
+    held: Vec<(Request, TcpStream)>,
+    faults: usize,
 }
 
 impl Gcs {
@@ -54,21 +60,58 @@ impl Gcs {
         let listener = TcpListener::bind(address).expect("a port that was free just now");
         let stop = Arc::new(AtomicBool::new(false));
         let stopped = stop.clone();
-        let mut objects = Objects::default();
-        let uploads = objects.uploads.clone();
+        let objects = Arc::new(Mutex::new(Objects::default()));
+        let served = objects.clone();
         beside(move || {
             for stream in listener.incoming().take_while(|_| !stopped.load(Ordering::SeqCst)) {
                 // A client whose connection broke tries again.
-                let _ = stream.and_then(|stream| objects.serve(&stream));
+                let _ = stream.and_then(|stream| {
+                    let request = Request::read(&stream)?;
+                    lock(&served).serve(request, stream)
+                });
             }
         });
-        Gcs { address, stop, uploads }
+        Gcs { address, stop, objects }
     }
 
     /// Number of objects that came in parts.
     pub fn uploads_in_parts(&self) -> usize {
-        self.uploads.load(Ordering::SeqCst)
+        lock(&self.objects).uploads
     }
+
+    /// The keys of all objects.
+    pub fn keys(&self) -> Vec<String> {
+        lock(&self.objects).whole.keys().cloned().collect()
+    }
+
+    /// Stores an object.
+    pub fn put(&self, key: &str, bytes: &[u8]) {
+        lock(&self.objects).whole.insert(key.to_owned(), bytes.to_vec());
+    }
+
+    /// Refuses to delete objects whose keys end with `suffix`.
+    pub fn refuse_deletions_of(&self, suffix: Option<&'static str>) {
+        lock(&self.objects).refused = suffix;
+    }
+
+    /// Lets uploads that contain `text` wait until the next call.
+    pub fn hold_uploads_with(&self, text: Option<&'static str>) {
+        let mut objects = lock(&self.objects);
+        objects.holds = text;
+        for (request, stream) in std::mem::take(&mut objects.held) {
+            // The client may have given up.
+            let _ = objects.serve(request, stream);
+        }
+    }
+
+    /// Number of requests that were refused or held.
+    pub fn faults(&self) -> usize {
+        lock(&self.objects).faults
+    }
+}
+
+fn lock(objects: &Mutex<Objects>) -> MutexGuard<'_, Objects> {
+    objects.lock().expect("the mock has not panicked")
 }
 
 impl Drop for Gcs {
@@ -131,8 +174,12 @@ impl Response {
 }
 
 impl Objects {
-    fn serve(&mut self, mut stream: &TcpStream) -> io::Result<()> {
-        let request = Request::read(stream)?;
+    fn serve(&mut self, request: Request, mut stream: TcpStream) -> io::Result<()> {
+        if self.holds.is_some_and(|text| String::from_utf8_lossy(&request.body).contains(text)) {
+            self.faults += 1;
+            self.held.push((request, stream));
+            return Ok(());
+        }
         let is_head = request.method == "HEAD";
         let Response { status, more_headers, body } = self.answer(request);
         let head = format!(
@@ -150,6 +197,11 @@ impl Objects {
         }
         if request.bucket != BUCKET {
             return Response::error(404, "NoSuchBucket");
+        }
+        if request.method == "DELETE" && self.refused.is_some_and(|end| request.key.ends_with(end))
+        {
+            self.faults += 1;
+            return Response::error(403, "RetentionPolicyNotMet");
         }
         if request.parameters.keys().any(|name| name.starts_with("upload")) {
             return self.upload_in_parts(request);
@@ -175,7 +227,7 @@ impl Objects {
         let parts = self.parts.remove(&request.key).unwrap_or_default();
         if request.method == "POST" && request.parameters.contains_key("uploadId") {
             self.whole.insert(request.key, parts.into_values().flatten().collect());
-            self.uploads.fetch_add(1, Ordering::SeqCst);
+            self.uploads += 1;
         }
         Response::new(200, "<Result><UploadId>1</UploadId><ETag>1</ETag></Result>")
     }

@@ -2,12 +2,16 @@
 //! be trusted with them: a node may start with a flag missing.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use proto::NodeId;
 use serde::{Deserialize, Serialize};
 
 use super::{ClusterState, Hashring, Member, MemberState, Role};
 use crate::options::Keeping;
+
+/// The `--delete-delay` of a node that reports only the checksum of its retention, in seconds.
+const USUAL_DELETE_DELAY_S: u64 = 2 * 24 * 60 * 60;
 
 /// The flags of one node that concern the others.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,12 +27,30 @@ pub struct NodeSettings {
     /// Whether it runs jobs in the bucket.
     #[serde(default)]
     pub compacts: bool,
-    /// A checksum of its `--retention.*` and of those of tenants.
+    /// Its `--retention.*`, those of tenants, and its `--delete-delay`; see
+    /// [`NodeSettings::bucket_retention_of`].
     #[serde(default)]
     pub bucket_retention: u64,
     /// The checksum of the routes of its hashrings file, if it has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hashrings_file: Option<u64>,
+}
+
+impl NodeSettings {
+    /// The checksum of a node's retentions, shifted by as many seconds as its delete delay differs
+    /// from the usual one. A node with the same retentions can read the delay from that, and to all
+    /// others it is a checksum that differs; see docs/dev/adr/0019.
+    pub fn bucket_retention_of(checksum: u64, delete_delay: Duration) -> u64 {
+        let delay_s = u32::try_from(delete_delay.as_millis().div_ceil(1_000)).unwrap_or(u32::MAX);
+        checksum.wrapping_add(delay_s.into()).wrapping_sub(USUAL_DELETE_DELAY_S)
+    }
+
+    /// Its delete delay; `None` if its retentions have another checksum.
+    fn delete_delay(&self, checksum: u64) -> Option<Duration> {
+        let delay_s =
+            self.bucket_retention.wrapping_sub(checksum).wrapping_add(USUAL_DELETE_DELAY_S);
+        u32::try_from(delay_s).is_ok().then(|| Duration::from_secs(delay_s))
+    }
 }
 
 /// Who sees a bucket.
@@ -121,9 +143,19 @@ impl ClusterState {
 
     /// Whether all members that may come back have reported this retention of the bucket.
     pub fn agrees_on_retention(&self, checksum: u64) -> bool {
-        self.members.keys().filter(|id| !self.is_lost(**id)).all(|id| {
-            self.settings.of_nodes.get(id).is_some_and(|node| node.bucket_retention == checksum)
-        })
+        self.delete_delays(checksum).all(|delay| delay.is_some())
+    }
+
+    /// The longest delete delay of the members that may come back. A member that has not reported
+    /// the retention with this checksum counts with the usual delay.
+    pub fn longest_delete_delay(&self, checksum: u64) -> Duration {
+        let usual = Duration::from_secs(USUAL_DELETE_DELAY_S);
+        self.delete_delays(checksum).map(|delay| delay.unwrap_or(usual)).max().unwrap_or(usual)
+    }
+
+    fn delete_delays(&self, checksum: u64) -> impl Iterator<Item = Option<Duration>> {
+        let present = self.members.keys().filter(|id| !self.is_lost(**id));
+        present.map(move |id| self.settings.of_nodes.get(id)?.delete_delay(checksum))
     }
 
     /// The members that run jobs in the bucket.

@@ -4,13 +4,16 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use cluster::state::Deletion;
 use cluster::{ClusterState, Command};
 use proto::TenantName;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use storage::StorageError;
+use ulid::Ulid;
 
 use super::Services;
 use super::flush::cut;
+use crate::blocks::ClearedRecord;
 use crate::env::run_blocking;
 use crate::error::NodeError;
 
@@ -23,8 +26,10 @@ const ABORT_TIME_MAX: Duration = Duration::from_secs(10);
 
 pub(super) struct DeletionActor(pub Services);
 
-#[derive(Default)]
 pub(super) struct Progress {
+    record: ClearedRecord,
+    /// Blocks of deleted tenants that have left the disk, and may have files in the bucket.
+    unfinished: BTreeMap<Ulid, TenantName>,
     /// Whether a replay would still bring back something that the head has forgotten.
     needs_checkpoint: bool,
     /// Cluster time when blocks were last deleted in the bucket. An older list still has them.
@@ -42,7 +47,14 @@ impl Actor for DeletionActor {
 
     async fn pre_start(&self, myself: ActorRef<()>, _: ()) -> Result<Progress, ActorProcessingErr> {
         myself.send_after(CHECK_EVERY, || ());
-        Ok(Progress::default())
+        Ok(Progress {
+            record: self.0.blocks.read_cleared_record().await?,
+            unfinished: BTreeMap::new(),
+            needs_checkpoint: false,
+            deleted_ms: None,
+            cleared_ms: BTreeMap::new(),
+            searched: None,
+        })
     }
 
     async fn handle(
@@ -72,39 +84,69 @@ impl Progress {
             return Ok(());
         }
         self.clear_node(services, &state).await?;
-        Ok(self.clear_bucket(services, &state).await?)
+        let reported = self.report_cleared(services, &state).await;
+        self.clear_bucket(services, &state).await?;
+        Ok(reported?)
     }
 
+    /// Clears head and disk of the deletions that this disk has not seen yet.
     async fn clear_node(
         &mut self,
         services: &Services,
         state: &ClusterState,
     ) -> Result<(), NodeError> {
+        let due = state.tenants_to_clear(services.cluster.node_id());
+        let new = due.filter(|(tenant, deletion)| !self.record.has(tenant, deletion));
+        let tenants: Vec<TenantName> = new.flat_map(|(name, _)| TenantName::new(name)).collect();
+        if !tenants.is_empty() {
+            self.clear_tenants(services, &tenants).await?;
+        }
+        if self.record.add(state.deletions()) {
+            let record = self.record.clone();
+            if let Err(error) = run_blocking(&*services.threads, move || record.write()).await? {
+                tracing::warn!(%error, "a snapshot of this disk would clear deleted tenants again");
+            }
+        }
+        Ok(())
+    }
+
+    async fn clear_tenants(
+        &mut self,
+        services: &Services,
+        tenants: &[TenantName],
+    ) -> Result<(), NodeError> {
+        let blocks = &services.blocks;
+        self.unfinished.append(&mut blocks.unfinished_uploads(tenants));
+        // A crash would forget these blocks once they have left the disk. The report repeats this.
+        let _ = tokio::time::timeout(ABORT_TIME_MAX, blocks.erase(self.unfinished.clone())).await;
+        let cuts = blocks.lock_cuts().await;
+        // First, so that a full disk has room for the cut.
+        blocks.clear_disk(tenants).await?;
+        self.clear_head(services, tenants).await?;
+        blocks.clear_disk(tenants).await?;
+        drop(cuts);
+        tenants.iter().for_each(|tenant| services.metrics.forget_tenant(tenant));
+        Ok(())
+    }
+
+    /// Reports that this node is cleared, once none of its work can bring the tenants back.
+    async fn report_cleared(
+        &mut self,
+        services: &Services,
+        state: &ClusterState,
+    ) -> Result<(), StorageError> {
+        let blocks = &services.blocks;
         let node = services.cluster.node_id();
         let numbers = state.tenants_to_clear(node).map(|(_, deletion)| deletion.number);
         let Some(number) = numbers.max() else { return Ok(()) };
-        let names = state.tenants_to_clear(node).map(|(tenant, _)| TenantName::new(tenant));
-        let tenants: Vec<TenantName> = names.flatten().collect();
-        let aborted = tokio::time::timeout(ABORT_TIME_MAX, async {
-            for tenant in &tenants {
-                services.blocks.abort_uploads(tenant).await?;
-            }
-            Ok::<_, StorageError>(())
-        });
-        let failure = match aborted.await {
-            Ok(done) => done.err().map(|error| error.to_string()),
-            Err(elapsed) => Some(elapsed.to_string()),
-        };
-        if let Some(error) = failure {
-            tracing::warn!(error, "unfinished uploads of a deleted tenant may stay in the bucket");
+        let compactor = blocks.compactor();
+        if compactor.is_some_and(|jobs| jobs.is_running(|tenant| state.must_clear(node, tenant)))
+            || blocks.is_uploading(&self.unfinished)
+        {
+            return Ok(());
         }
-        let cuts = services.blocks.lock_cuts().await;
-        // First, so that a full disk has room for the cut.
-        services.blocks.clear_disk(&tenants).await?;
-        self.clear_head(services, &tenants).await?;
-        services.blocks.clear_disk(&tenants).await?;
-        drop(cuts);
-        tenants.iter().for_each(|tenant| services.metrics.forget_tenant(tenant));
+        blocks.erase(self.unfinished.clone()).await?;
+        self.unfinished.clear();
         tracing::info!(number, "this node has nothing left of deleted tenants");
         propose(services, Command::Cleared { node, number }).await;
         Ok(())
@@ -176,14 +218,30 @@ impl Progress {
             tracing::info!(blocks = deleted?, "removed blocks of deleted tenants from the bucket");
             return Ok(());
         }
-        self.searched = Some(search);
-        for (tenant, deletion) in open {
-            if TenantName::new(&tenant).is_ok_and(|tenant| blocks.has_left_bucket(&tenant)) {
-                propose(services, Command::LeftBucket { number: deletion.number }).await;
-            }
+        open.retain(|name, _| {
+            TenantName::new(name).is_ok_and(|name| blocks.has_left_bucket(&name))
+        });
+        if !open.is_empty() {
+            finish(services, open).await?;
         }
+        self.searched = Some(search);
         Ok(())
     }
+}
+
+/// Deletes what failed deletions and killed jobs have left of tenants whose blocks are gone.
+async fn finish(services: &Services, open: BTreeMap<String, Deletion>) -> Result<(), StorageError> {
+    let leftovers = services.blocks.leftovers().await?;
+    let mut outcome = Ok(());
+    for (name, deletion) in open {
+        let mut own = leftovers.clone();
+        own.retain(|_, tenant| tenant.as_str() == name);
+        match services.blocks.erase(own).await {
+            Ok(()) => propose(services, Command::LeftBucket { number: deletion.number }).await,
+            Err(error) => outcome = Err(error),
+        }
+    }
+    outcome
 }
 
 /// If it is lost, a later check proposes it again.

@@ -1,10 +1,12 @@
 //! Plans the jobs in the bucket from this node's list, flags and clock.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::Cluster;
+use cluster::state::NodeSettings;
 use parking_lot::Mutex;
 use proto::TenantName;
 use rand::SeedableRng;
@@ -13,17 +15,21 @@ use storage::block::TimeFile;
 use storage::bucket::compaction::{
     Job, RANGE_MS, Retention, Rules, expired_local_blocks, other_compactor, plan,
 };
+use storage::survey::ForeignSummary;
 
 use super::deleting::deleted_tenants;
 use super::expiry::ExpiryClock;
-use super::jobs::Resources;
+use super::jobs::{Resources, Running};
 use super::shipping::{Shipping, kept_min};
 use crate::config::{CompactMode, NodeConfig, millis};
 use crate::env::Env;
 use crate::tenants::limits_file::Limits;
 
+mod expiring;
+mod hiding;
 mod rounds;
 
+use hiding::Hiding;
 pub(crate) use rounds::Rounds;
 
 /// File with the time by which blocks in the bucket expire.
@@ -40,12 +46,16 @@ pub(crate) struct Compactor {
     mode: CompactMode,
     retention: Retention,
     range_ms: i64,
+    /// This node's own; see [`Compactor::agreed_delete_delay`].
     delete_delay: Duration,
+    disk_retention: Duration,
     replica_labels: Vec<String>,
     staging: PathBuf,
     part_bytes: u64,
     clock: Mutex<ExpiryClock>,
     random: Mutex<StdRng>,
+    /// The tenant of the job that is running.
+    running: Running<String>,
 }
 
 /// The jobs that are due in the whole cluster.
@@ -65,36 +75,67 @@ impl Compactor {
     ) -> Compactor {
         let compact = config.compact;
         let time = TimeFile::new(env.files.clone(), config.tsdb.path.join(EXPIRY_FILE));
+        let retention = compact.retention();
+        let range_ms = config.debug.compact_range.map_or(RANGE_MS, millis);
+        let hiding = Hiding {
+            cluster: cluster.clone(),
+            limits: env.limits.clone(),
+            retention,
+            tenant_label: config.receive.tenant_label.clone(),
+            range_ms_max: 7 * range_ms,
+        };
+        shipping.local().filter_reads(move |metas| hiding.apply(metas));
         Compactor {
             cluster: cluster.clone(),
             shipping,
             limits: env.limits.clone(),
             resources: Resources::new(config, env),
             mode: compact.mode,
-            retention: Retention {
-                raw_ms: millis(compact.retention_raw),
-                five_minutes_ms: millis(compact.retention_5m),
-                hour_ms: millis(compact.retention_1h),
-            },
-            range_ms: config.debug.compact_range.map_or(RANGE_MS, millis),
+            retention,
+            range_ms,
             delete_delay: compact.delete_delay.max(kept_min(config)),
+            disk_retention: config.tsdb.retention,
             replica_labels: config.query.replica_labels.clone(),
             staging: config.tsdb.path.join(STAGING_DIRECTORY),
             part_bytes: config.store.part_bytes,
             clock: Mutex::new(ExpiryClock::open(time, None)),
             random: Mutex::new(StdRng::seed_from_u64(env.seed ^ 0x6a6f_6273)),
+            running: Running::default(),
         }
     }
 
     /// What this node reports to the others.
-    pub(crate) fn retention_checksum(&self) -> u64 {
+    pub(crate) fn reported_retention(&self) -> u64 {
+        NodeSettings::bucket_retention_of(self.retention_checksum(), self.delete_delay)
+    }
+
+    fn retention_checksum(&self) -> u64 {
         self.limits.retention_checksum(self.retention)
+    }
+
+    /// The longest delete delay of all members, so that the flag of one node cannot shorten it.
+    pub(crate) fn agreed_delete_delay(&self) -> Duration {
+        self.cluster.state().longest_delete_delay(self.retention_checksum()).max(self.delete_delay)
+    }
+
+    /// Whether a job is running whose tenant `matches`.
+    pub(crate) fn is_running(&self, matches: impl Fn(&str) -> bool) -> bool {
+        self.running.any(|tenant| matches(tenant))
+    }
+
+    /// What jobs do to the blocks of others once the bucket is owned. The call blocks.
+    pub(crate) fn foreign_summaries(&self) -> BTreeMap<TenantName, ForeignSummary> {
+        let index = self.shipping.index();
+        let (retentions, _) = self.limits.retentions(self.retention);
+        let deleted = deleted_tenants(&self.cluster.state());
+        let now_ms = self.cluster.lease().cluster_time_ms().unwrap_or(0);
+        index.listing().foreign_summaries(&index.options(), &retentions, &deleted, now_ms)
     }
 
     /// How long the bucket keeps the blocks of a tenant.
     pub(crate) fn retention_of(&self, tenant: &TenantName) -> Retention {
         let (retentions, _) = self.limits.retentions(self.retention);
-        retentions.tenants.get(tenant).copied().unwrap_or(retentions.default)
+        retentions.of(tenant)
     }
 
     /// Whether flags or limits file ask for a retention.
@@ -179,7 +220,7 @@ impl Compactor {
             retentions,
             is_retention_agreed: state.agrees_on_retention(checksum),
             range_ms: self.range_ms,
-            delete_delay_ms: millis(self.delete_delay),
+            delete_delay_ms: millis(self.agreed_delete_delay()),
             now_ms,
             guarded_ms: self.clock.lock().advance(now_ms),
         };
@@ -192,6 +233,8 @@ impl Compactor {
         self.retention_checksum() == plan.checksum
             && state.agrees_on_retention(plan.checksum) == plan.rules.is_retention_agreed
             && state.settings.owns_foreign == plan.rules.owns_foreign
+            && millis(self.agreed_delete_delay()) <= plan.rules.delete_delay_ms
+            && deleted_tenants(&state) == plan.rules.deleted
     }
 
     /// Only the cost depends on the choice: a job that runs twice does no harm.

@@ -1,41 +1,82 @@
 //! Removes the blocks of deleted tenants from the disk and from the bucket.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use cluster::ClusterState;
-use futures::stream::{self, StreamExt, TryStreamExt};
+use futures::stream::{self, StreamExt};
 use proto::TenantName;
 use storage::StorageError;
-use storage::bucket::{DeletedTenants, delete_block};
+use storage::bucket::{DeletedBlock, DeletedTenants};
+use ulid::Ulid;
 
 use super::Blocks;
 use crate::env::run_blocking;
 use crate::error::NodeError;
 
+mod record;
+
+pub(crate) use record::ClearedRecord;
+
 /// Blocks that are deleted at the same time.
 const DELETIONS_AT_ONCE: usize = 8;
 /// Most blocks that are deleted on the strength of one lease and one list.
 const ROUND_BLOCKS_MAX: usize = 2_000;
+/// File of the [`ClearedRecord`] in the data directory.
+const CLEARED_FILE: &str = "cleared-tenants.json";
 
+/// The deletions that apply to the bucket.
 pub(crate) fn deleted_tenants(state: &ClusterState) -> DeletedTenants {
-    let all = state.deletions().iter();
+    // A deletion that ended without a bucket says nothing about the history in a claimed one.
+    let all = state.deletions().iter().filter(|(_, one)| {
+        one.ended_ms.is_none() || one.has_left_bucket || state.settings.bucket_claim.is_none()
+    });
     let all = all.filter_map(|(name, one)| Some((TenantName::new(name).ok()?, one.ended_ms)));
     DeletedTenants(all.collect())
 }
 
 impl Blocks {
-    /// Deletes what unfinished uploads of a tenant have left in the bucket. Without a meta, only
-    /// this node knows whose files they are.
-    pub(crate) async fn abort_uploads(&self, tenant: &TenantName) -> Result<(), StorageError> {
-        let Some(shipping) = &self.shipping else { return Ok(()) };
-        for ulid in self.local.of_tenant(tenant) {
-            if !shipping.is_uploaded(ulid) {
-                shipping.listings().check_owner().await?;
-                delete_block(shipping.index().bucket().store().as_ref(), ulid).await?;
-            }
+    pub(crate) async fn read_cleared_record(&self) -> Result<ClearedRecord, NodeError> {
+        let files = self.files.clone();
+        let path = self.local.dir().with_file_name(CLEARED_FILE);
+        run_blocking(&*self.threads, move || ClearedRecord::read(files, path)).await
+    }
+
+    /// The local blocks of tenants whose upload has not ended. They may have files in the bucket,
+    /// and without a meta only this node knows whose those are.
+    pub(crate) fn unfinished_uploads(&self, tenants: &[TenantName]) -> BTreeMap<Ulid, TenantName> {
+        let mut found = BTreeMap::new();
+        let Some(shipping) = &self.shipping else { return found };
+        for tenant in tenants {
+            let blocks = self.local.of_tenant(tenant).into_iter();
+            found.extend(
+                blocks.filter(|id| !shipping.is_uploaded(*id)).map(|id| (id, tenant.clone())),
+            );
         }
-        Ok(())
+        found
+    }
+
+    /// Whether an upload of one of these blocks is running.
+    pub(crate) fn is_uploading(&self, blocks: &BTreeMap<Ulid, TenantName>) -> bool {
+        self.shipping.iter().any(|shipping| blocks.keys().any(|id| shipping.is_uploading(*id)))
+    }
+
+    /// Deletes blocks of deleted tenants from the bucket. If one fails, the others go on.
+    pub(crate) async fn erase(
+        &self,
+        blocks: BTreeMap<Ulid, TenantName>,
+    ) -> Result<(), StorageError> {
+        let Some(shipping) = self.shipping.as_ref().filter(|_| !blocks.is_empty()) else {
+            return Ok(());
+        };
+        shipping.listings().check_owner().await?;
+        let store = shipping.index().bucket().store().as_ref();
+        let now_ms = self.cluster.lease().cluster_time_ms().unwrap_or(0);
+        let deletions = stream::iter(blocks).map(|(ulid, tenant)| async move {
+            DeletedBlock { ulid, tenant, is_foreign: false }.erase(store, now_ms).await
+        });
+        let outcomes: Vec<_> = deletions.buffer_unordered(DELETIONS_AT_ONCE).collect().await;
+        outcomes.into_iter().collect()
     }
 
     /// Deletes the local blocks of tenants, and cached pages of blocks that are not read any more.
@@ -73,12 +114,20 @@ impl Blocks {
         if blocks.is_empty() || !self.cluster.lease().valid() {
             return Ok(0);
         }
-        shipping.listings().check_owner().await?;
-        let store = shipping.index().bucket().store().as_ref();
         let count = blocks.len();
-        let deletions = stream::iter(blocks).map(|block| delete_block(store, block.ulid));
-        deletions.buffer_unordered(DELETIONS_AT_ONCE).try_collect::<()>().await?;
+        self.erase(blocks.into_iter().map(|block| (block.ulid, block.tenant)).collect()).await?;
         Ok(count)
+    }
+
+    /// The folders without a meta that name a tenant whose deletion is under way.
+    pub(crate) async fn leftovers(&self) -> Result<BTreeMap<Ulid, TenantName>, StorageError> {
+        let Some(shipping) = &self.shipping else { return Ok(BTreeMap::new()) };
+        let store = shipping.index().bucket().store().as_ref();
+        let mut found = shipping.index().listing().leftovers(store).await?;
+        // After the list: once a deletion has ended, a job may write such a folder again.
+        let state = self.cluster.state();
+        found.retain(|_, tenant| state.is_deleting(tenant.as_str()));
+        Ok(found)
     }
 
     /// Whether the list neither has nor misses a block of a tenant.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use futures::FutureExt;
 use journal::files::Files;
+use parking_lot::Mutex;
 use storage::StorageError;
 use storage::cut::PacedFiles;
 use tokio::sync::oneshot;
@@ -64,6 +65,36 @@ impl Resources {
         let spawned = self.threads.spawn("compact", Box::pin(work));
         spawned.map_err(|error| StorageError::io("start the thread of a job", error))?;
         receiver.await.map_err(|_| StorageError::Invalid("the job has panicked".to_owned()))
+    }
+}
+
+/// Jobs or uploads that may still write to the bucket. The deletion of a tenant waits for them.
+#[derive(Default)]
+pub(super) struct Running<K>(Mutex<Vec<K>>);
+
+/// Ends an entry of [`Running`] when it is dropped.
+pub(super) struct RunningGuard<'a, K: PartialEq> {
+    running: &'a Running<K>,
+    key: K,
+}
+
+impl<K: Clone + PartialEq> Running<K> {
+    pub(super) fn begin(&self, key: K) -> RunningGuard<'_, K> {
+        self.0.lock().push(key.clone());
+        RunningGuard { running: self, key }
+    }
+
+    pub(super) fn any(&self, matches: impl Fn(&K) -> bool) -> bool {
+        self.0.lock().iter().any(matches)
+    }
+}
+
+impl<K: PartialEq> Drop for RunningGuard<'_, K> {
+    fn drop(&mut self) {
+        let mut keys = self.running.0.lock();
+        if let Some(at) = keys.iter().position(|key| *key == self.key) {
+            keys.swap_remove(at);
+        }
     }
 }
 

@@ -14,6 +14,7 @@ use storage::bucket::{BucketIndex, DiskPages, LocalBlock, is_marked, is_shipped,
 use tokio::time::{Duration, Instant};
 use ulid::Ulid;
 
+use super::jobs::Running;
 use super::listings::{Listings, NEW_MS};
 use crate::config::NodeConfig;
 use crate::env::{Env, Threads, run_blocking};
@@ -70,6 +71,7 @@ pub struct Shipping {
     /// Blocks past their retention that cannot be read from the bucket, with the reason. Each is
     /// logged once.
     kept: Mutex<BTreeMap<Ulid, String>>,
+    uploading: Running<Ulid>,
     /// See [`kept_min`].
     kept_min: Duration,
     /// Size of the parts in which larger files are uploaded.
@@ -103,6 +105,7 @@ impl Shipping {
             marked: Mutex::default(),
             expired: Mutex::default(),
             kept: Mutex::default(),
+            uploading: Running::default(),
             kept_min: kept_min(config),
             part_bytes: config.store.part_bytes,
         }
@@ -284,7 +287,12 @@ impl Shipping {
         !self.is_private || self.cluster.state().members.len() <= 1
     }
 
+    pub(super) fn is_uploading(&self, ulid: Ulid) -> bool {
+        self.uploading.any(|block| *block == ulid)
+    }
+
     async fn upload_one(&self, ulid: Ulid, metrics: &Metrics) -> bool {
+        let _running = self.uploading.begin(ulid);
         let uploaded = self.upload(ulid).await;
         let result = if uploaded.is_ok() { "success" } else { "failure" };
         metrics.uploads.get_or_create(&ResultLabels { result }).inc();

@@ -16,6 +16,8 @@ use super::grid::{Grid, printable};
 use super::settings::read_file;
 use super::{CliError, chosen};
 
+mod own;
+
 /// Answer of `/api/v1/granary/bucket`.
 #[derive(Deserialize)]
 struct Shown {
@@ -46,14 +48,7 @@ pub(super) fn text_of(arguments: &ArgMatches) -> Result<String, CliError> {
         ("show", arguments) => Question::get(arguments, &["bucket"])?.ask(text),
         ("adopt", arguments) => adopt(arguments),
         ("compact", arguments) => super::compact::text_of(arguments),
-        ("own", arguments) => {
-            let question = Question::post(arguments, &["bucket", "own"])?;
-            question.ask(|_: &serde_json::Value| {
-                "the nodes now merge, downsample and expire the blocks of others, too: see \
-                 `granary bucket compact`\n"
-                    .to_owned()
-            })
-        }
+        ("own", arguments) => own::text_of(arguments),
         ("release", arguments) => {
             let question = Question::post(arguments, &["bucket", "release"])?;
             question.ask(|_: &serde_json::Value| {

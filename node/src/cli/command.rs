@@ -274,7 +274,11 @@ fn bucket() -> Command {
         .after_long_help(example("  granary bucket compact --now"));
     let own = asks_a_node(Command::new("own"))
         .about("Let the nodes merge, downsample and expire the blocks of others, too")
-        .after_long_help(example("  granary bucket own"));
+        .arg(Arg::new("dry-run").long("dry-run").action(ArgAction::SetTrue).help(
+            "Only show which blocks would be handed over, and which of them would be deleted",
+        ))
+        .arg(Arg::new("yes").long("yes").action(ArgAction::SetTrue).help("Do not ask"))
+        .after_long_help(example("  granary bucket own --dry-run"));
     let config = Arg::new("objstore.config-file")
         .long("objstore.config-file")
         .value_name("PATH")

@@ -1,10 +1,12 @@
 //! `granary bucket compact`.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::ArgMatches;
 use query::functions::rfc3339;
 use serde::Deserialize;
+use storage::survey::ForeignSummary;
 
 use super::CliError;
 use super::admin::Question;
@@ -21,6 +23,15 @@ struct Plan {
     set_aside: Vec<String>,
     retention_agreed: Option<bool>,
     listed_ms: i64,
+    #[serde(default)]
+    own: Foreign,
+    #[serde(default)]
+    owned: bool,
+}
+
+#[derive(Default, Deserialize)]
+struct Foreign {
+    tenants: BTreeMap<String, ForeignSummary>,
 }
 
 #[derive(Deserialize)]
@@ -72,6 +83,19 @@ fn text(plan: &Plan) -> String {
     };
     if plan.retention_agreed == Some(false) {
         text += "nothing expires: the nodes differ in their retention flags or limits files\n";
+    }
+    let foreign: u64 = plan.own.tenants.values().map(|summary| summary.all.blocks).sum();
+    if foreign > 0 && !plan.owned {
+        text += &format!(
+            "{foreign} blocks of Prometheus or Thanos are neither compacted nor expired: see \
+             `granary bucket own --dry-run`\n"
+        );
+    }
+    let mixed: u64 = plan.own.tenants.values().map(|summary| summary.mixed.blocks).sum();
+    if mixed > 0 {
+        text += &format!(
+            "{mixed} blocks mix samples of granary and Thanos, and are never compacted or expired\n"
+        );
     }
     for block in &plan.set_aside {
         text += &format!("block {} is set aside: jobs could not read it\n", printable(block));

@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
-use super::NodeConfig;
+use storage::bucket::compaction::Retention;
+
 use super::error::{ConfigError, refuse};
 use super::table::DefaultValue::Text;
 use super::table::{Kind, Section, Setting};
 use super::value::{duration, duration_text};
+use super::{NodeConfig, millis};
 
 /// Compaction, downsampling and retention of the bucket.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -21,6 +23,16 @@ pub struct CompactConfig {
     pub retention_1h: Duration,
     /// How long a block stays after it was marked for deletion.
     pub delete_delay: Duration,
+}
+
+impl CompactConfig {
+    pub(crate) fn retention(&self) -> Retention {
+        Retention {
+            raw_ms: millis(self.retention_raw),
+            five_minutes_ms: millis(self.retention_5m),
+            hour_ms: millis(self.retention_1h),
+        }
+    }
 }
 
 /// When jobs run.
@@ -111,8 +123,8 @@ pub(super) const COMPACT: Section = Section {
             default: Text("2d"),
             example: "12h",
             help: "How long a block stays in the bucket after it was marked for deletion.",
-            more: "Within this time a longer retention brings it back. It stays at least until all \
-                nodes have listed the bucket: ten times --sync-block-duration, and 20s.",
+            more: "Within this time, a longer retention brings it back. The cluster uses the \
+                longest delay of all nodes, and at least ten times --sync-block-duration plus 20s.",
             hidden: false,
             set: |config, values| values.put(&mut config.compact.delete_delay, duration),
             get: |config| vec![duration_text(config.compact.delete_delay)],

@@ -69,7 +69,7 @@ const KINDS: [Kind; 7] = [
 pub(crate) struct OperatorFiles {
     tls: PeerTls,
     clients: Clients,
-    limits: Arc<Limits>,
+    pub(crate) limits: Arc<Limits>,
     hashrings: Arc<HashringsFile>,
     otlp: Arc<OtlpFile>,
     rule_files: Arc<RuleFiles>,

@@ -33,6 +33,8 @@ pub(super) enum Need {
     Cluster,
     /// To change the cluster.
     Admin,
+    /// To change the cluster in a way that may destroy the samples of any tenant.
+    AdminOfAll,
 }
 
 /// The paths and what they need. `*` at the end stands for any rest. All other paths need
@@ -87,9 +89,29 @@ const ENDPOINTS: &[(&str, Need)] = &[
     ("/metrics", Need::Cluster),
 ];
 
+/// The paths below `/api/v1/granary/` that need [`Need::AdminOfAll`]. `*` stands for one segment.
+const DESTRUCTIVE: &[&str] = &[
+    "bucket/adopt",
+    "bucket/claim",
+    "bucket/forget",
+    "bucket/own",
+    "bucket/release",
+    "nodes/*/remove",
+    "ring/*/accept-loss",
+];
+
 impl Need {
     pub(super) fn of(path: &str) -> Need {
         endpoint_of(path).map_or(Need::Admin, |(_, need)| need)
+    }
+
+    /// Routes match the decoded path, so an encoded one must not need less.
+    pub(super) fn of_request(request: &HttpRequest) -> Need {
+        if is_destructive(request.match_info().as_str()) {
+            Need::AdminOfAll
+        } else {
+            Need::of(request.path())
+        }
     }
 
     pub(super) fn is_met_by(self, caller: &Caller) -> bool {
@@ -104,11 +126,12 @@ impl Need {
                 is_admin || caller.may(Permission::Read) && caller.tenants == Tenants::All
             }
             Need::Admin => is_admin,
+            Need::AdminOfAll => is_admin && caller.tenants == Tenants::All,
         }
     }
 
     pub(super) fn is_change(self, method: &Method) -> bool {
-        matches!(self, Need::Admin | Need::Rules) && method != Method::GET
+        matches!(self, Need::Admin | Need::AdminOfAll | Need::Rules) && method != Method::GET
     }
 
     pub(super) fn words(self) -> &'static str {
@@ -118,8 +141,20 @@ impl Need {
             Need::Rules => "see or change rules",
             Need::Cluster => "see the whole cluster",
             Need::Nothing | Need::Admin => "administrate the cluster",
+            Need::AdminOfAll => {
+                "do this: it affects all tenants, and needs admin with tenants: [*]"
+            }
         }
     }
+}
+
+fn is_destructive(path: &str) -> bool {
+    let Some(rest) = path.strip_prefix("/api/v1/granary/") else { return false };
+    DESTRUCTIVE.iter().any(|known| {
+        let mut pairs = known.split('/').zip(rest.split('/'));
+        known.split('/').count() == rest.split('/').count()
+            && pairs.all(|(known, given)| known == "*" || known == given)
+    })
 }
 
 fn endpoint_of(path: &str) -> Option<(&'static str, Need)> {
@@ -142,7 +177,7 @@ pub(crate) fn handler_of(method: &Method, path: &str) -> &'static str {
         Some((_, Need::Rules)) => "rules_config",
         _ if path.starts_with("/api/v1/granary/") => "admin",
         Some((known, Need::Read | Need::Cluster)) => known.trim_start_matches("/api/v1/"),
-        Some((_, Need::Write | Need::Tenants | Need::Admin)) | None => "other",
+        Some((_, Need::Write | Need::Tenants | Need::Admin | Need::AdminOfAll)) | None => "other",
     }
 }
 

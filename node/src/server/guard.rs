@@ -98,7 +98,7 @@ impl Guard {
         request: ServiceRequest,
         next: Next<B>,
     ) -> Result<ServiceResponse<EitherBody<B, BoxBody>>, Error> {
-        let need = Need::of(request.path());
+        let need = Need::of_request(request.request());
         let caller = match self.check(&request, need).await {
             Ok(caller) => caller,
             Err(Refusal::Forbidden(..)) if need == Need::Admin && !is_routed(request.request()) => {

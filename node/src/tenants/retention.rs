@@ -1,13 +1,18 @@
 //! The section `retention` of the limits file: how long the bucket keeps a tenant's blocks.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use proto::TenantName;
 use serde::Deserialize;
 use storage::bucket::compaction::{Retention, Retentions};
 
+use crate::config::value::duration_text;
 use crate::config::yaml::by_name;
 use crate::config::{millis, retention};
+
+/// A shorter `--delete-delay` gets a warning if anything expires.
+const DELETE_DELAY_SAFE_MIN: Duration = Duration::from_secs(60 * 60);
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -68,6 +73,76 @@ impl TenantRetentions {
     pub(super) fn checksum(&self, default: Retention) -> u64 {
         let times = [default.raw_ms, default.five_minutes_ms, default.hour_ms].map(Some);
         self.checksum.wrapping_add(checksum_of("", times))
+    }
+}
+
+/// A sentence for each retention that has become shorter.
+pub(crate) fn shortened(before: &Retentions, after: &Retentions) -> Vec<String> {
+    let mut texts = Vec::new();
+    let names: BTreeSet<&TenantName> = before.tenants.keys().chain(after.tenants.keys()).collect();
+    for tenant in names {
+        let both =
+            by_resolution(before.of(tenant)).into_iter().zip(by_resolution(after.of(tenant)));
+        for ((resolution, old_ms), (_, new_ms)) in both {
+            if new_ms < old_ms {
+                texts.push(format!(
+                    "the {resolution} retention of tenant {tenant} is now {}, and was {}",
+                    time_text(new_ms),
+                    time_text(old_ms)
+                ));
+            }
+        }
+    }
+    texts
+}
+
+/// A sentence for each retention that looks like a typo. `disk` is `--tsdb.retention`.
+pub(crate) fn warnings(
+    retentions: &Retentions,
+    disk: Duration,
+    delete_delay: Duration,
+) -> Vec<String> {
+    let own = retentions.tenants.iter().map(|(name, one)| (format!("tenant {name}"), *one));
+    let mut texts = Vec::new();
+    for (whose, retention) in
+        [("--retention.*".to_owned(), retentions.default)].into_iter().chain(own)
+    {
+        let [_, (_, five_minutes_ms), (_, hour_ms)] = by_resolution(retention);
+        if hour_ms < five_minutes_ms && five_minutes_ms < i64::MAX {
+            texts.push(format!(
+                "{whose}: 1h blocks are kept for {}, which is shorter than the {} of 5m blocks",
+                time_text(hour_ms),
+                time_text(five_minutes_ms)
+            ));
+        }
+        if retention.longest_ms() < millis(disk) {
+            texts.push(format!(
+                "{whose}: the bucket deletes all samples after {}, which is shorter than \
+                 --tsdb.retention={}",
+                time_text(retention.longest_ms()),
+                duration_text(disk)
+            ));
+        }
+    }
+    if *retentions != Retentions::default() && delete_delay < DELETE_DELAY_SAFE_MIN {
+        texts.push(format!(
+            "--delete-delay={} leaves no time to correct a wrong retention; m means minutes",
+            duration_text(delete_delay)
+        ));
+    }
+    texts
+}
+
+/// The name of each resolution, and how long it is kept; `i64::MAX` for ever.
+fn by_resolution(retention: Retention) -> [(&'static str, i64); 3] {
+    [("raw", retention.raw_ms), ("5m", retention.five_minutes_ms), ("1h", retention.hour_ms)]
+        .map(|(name, kept_ms)| (name, if kept_ms > 0 { kept_ms } else { i64::MAX }))
+}
+
+fn time_text(kept_ms: i64) -> String {
+    match kept_ms {
+        i64::MAX => "unlimited".to_owned(),
+        _ => duration_text(Duration::from_millis(kept_ms.unsigned_abs())),
     }
 }
 

@@ -37,7 +37,8 @@ pub enum Permission {
     Read,
     /// Change rules.
     Rules,
-    /// Change tenants' routes, members, rings and the bucket.
+    /// Change routes, members and hashrings, and delete the user's own tenants. Changes that may
+    /// destroy the samples of other tenants also need [`Tenants::All`].
     Admin,
 }
 

@@ -5,6 +5,7 @@ mod deletion;
 mod disk;
 mod foreign;
 mod histograms;
+mod interruptions;
 mod kinds;
 mod retention;
 

@@ -11,6 +11,7 @@ use storage::merge::Workplace;
 use tokio::time::{Duration, Instant};
 use ulid::Ulid;
 
+use super::expiring::ExpiryReport;
 use super::{Compactor, Plan};
 use crate::blocks::jobs::{JobKey, ROUND_MAX, Retries};
 use crate::env::run_blocking;
@@ -18,6 +19,9 @@ use crate::metrics::Metrics;
 
 /// A block that fails so often for its content is set aside.
 const FAILURES_MAX: u32 = 3;
+/// A result is dated at least this long after the last deletion of a tenant ended. The repair of a
+/// result is dated a millisecond before it, and must not count as a block of that tenant either.
+const AFTER_DELETION_MS: i64 = 1_000;
 
 /// What a node remembers from one round to the next.
 #[derive(Default)]
@@ -27,6 +31,7 @@ pub(crate) struct Rounds {
     /// Why no job runs, as it was logged last.
     idle: Option<String>,
     retries: Retries,
+    expiry: ExpiryReport,
     /// How often blocks have failed for their content.
     failures: BTreeMap<Ulid, u32>,
 }
@@ -56,7 +61,7 @@ impl Rounds {
             }
             return;
         }
-        let plan = match prepare(compactor, metrics).await {
+        let plan = match prepare(compactor, &mut self.expiry, metrics).await {
             Ok(plan) => plan,
             Err(why) => {
                 metrics.compaction_backlog.set(0);
@@ -79,11 +84,17 @@ impl Rounds {
         let began = Instant::now();
         let mut has_worked = false;
         for job in own {
+            // Before the checks: a deletion either finds the job running, or the job finds it.
+            let _running = compactor.running.begin(job.tenant.clone());
             let Ok(now_ms) = compactor.now_ms() else { break };
             if began.elapsed() > ROUND_MAX || !compactor.holds(&plan) {
                 break;
             }
-            if self.retries.must_wait(key_of(job)) {
+            // Jobs for the next user of a name would hold up this node's report.
+            let cluster = &compactor.cluster;
+            if self.retries.must_wait(key_of(job))
+                || cluster.state().must_clear(cluster.node_id(), &job.tenant)
+            {
                 continue;
             }
             has_worked = true;
@@ -127,13 +138,23 @@ impl Rounds {
     }
 }
 
-async fn prepare(compactor: &Arc<Compactor>, metrics: &Metrics) -> Result<Plan, String> {
+async fn prepare(
+    compactor: &Arc<Compactor>,
+    expiry: &mut ExpiryReport,
+    metrics: &Metrics,
+) -> Result<Plan, String> {
     let planning = compactor.clone();
     let planned = run_blocking(&*compactor.resources.threads, move || {
-        (planning.plan(), blocks_set_aside(&planning.shipping.index().listing()).len())
+        let index = planning.shipping.index();
+        let listing = index.listing();
+        let (retentions, _) = planning.limits.retentions(planning.retention);
+        let expired = listing.expired_blocks(&index.options(), &retentions, planning.range_ms);
+        (planning.plan(), blocks_set_aside(&listing).len(), retentions, expired)
     });
-    let (plan, set_aside) = planned.await.map_err(|error| error.to_string())?;
+    let (plan, set_aside, retentions, expired) =
+        planned.await.map_err(|error| error.to_string())?;
     metrics.compaction_set_aside.set(set_aside as i64);
+    expiry.update(compactor, retentions, &expired);
     plan
 }
 
@@ -153,7 +174,8 @@ async fn run_one(
         memory_bytes: compactor.resources.memory_bytes,
         part_bytes: compactor.part_bytes,
     };
-    let time_ms = u64::try_from(now_ms).unwrap_or(0);
+    let earliest_ms = rules.deleted.new_blocks_from_ms().saturating_add(AFTER_DELETION_MS);
+    let time_ms = u64::try_from(now_ms.max(earliest_ms)).unwrap_or(0);
     let ulid = Ulid::from_parts(time_ms, compactor.random.lock().random());
     let context = JobContext { bucket, place, rules: Rules { now_ms, ..rules.clone() }, ulid };
     let job = job.clone();

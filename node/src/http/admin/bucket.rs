@@ -12,6 +12,8 @@ use storage::bucket::compaction::blocks_set_aside;
 
 use super::ring::{answer, refusal};
 use super::{AdminEdge, failed};
+use crate::blocks::compactor::Compactor;
+use crate::config::value::duration_text;
 
 /// Most jobs that an answer lists.
 const JOBS_SHOWN_MAX: usize = 100;
@@ -92,7 +94,8 @@ pub async fn plan(edge: web::Data<AdminEdge>) -> HttpResponse {
     };
     let listed_ms = shipping.listings().full_list_ms();
     let compactor = compactor.clone();
-    let Some(planned) = edge.replica.blocking().run(move || compactor.plan()).await else {
+    let work = move || (compactor.plan(), preview_own(&compactor));
+    let Some((planned, own)) = edge.replica.blocking().run(work).await else {
         return failed(503, "the node is stopping");
     };
     let jobs = planned.as_ref().map_or(&[][..], |plan| &plan.jobs);
@@ -112,7 +115,20 @@ pub async fn plan(edge: web::Data<AdminEdge>) -> HttpResponse {
         "set_aside": set_aside.iter().map(ToString::to_string).collect::<Vec<_>>(),
         "retention_agreed": planned.as_ref().ok().map(|plan| plan.rules.is_retention_agreed),
         "listed_ms": listed_ms,
+        "own": own,
+        "owned": edge.cluster.state().settings.owns_foreign,
     }))
+}
+
+/// What [`own`] would hand over and delete. The call blocks.
+fn preview_own(compactor: &Compactor) -> serde_json::Value {
+    let summaries = compactor.foreign_summaries().into_iter();
+    let tenants: BTreeMap<_, _> = summaries.map(|(name, one)| (name.to_string(), one)).collect();
+    json!({
+        "refusal": compactor.why_not_own(),
+        "delete_delay": duration_text(compactor.agreed_delete_delay()),
+        "tenants": tenants,
+    })
 }
 
 /// Lists all of the bucket now, so that the next plans know every block.
@@ -126,10 +142,19 @@ pub async fn compact(request: HttpRequest, edge: web::Data<AdminEdge>) -> HttpRe
     HttpResponse::Ok().json(json!({ "since_ms": since_ms }))
 }
 
-/// Hands the blocks of others over to the cluster's jobs.
-pub async fn own(request: HttpRequest, edge: web::Data<AdminEdge>) -> HttpResponse {
+/// Hands the blocks of others over to the cluster's jobs. With `dry_run` it only returns the plan.
+pub async fn own(
+    request: HttpRequest,
+    edge: web::Data<AdminEdge>,
+    query: web::Query<BTreeMap<String, String>>,
+) -> HttpResponse {
     if let Some(refusal) = refusal(&request, &edge) {
         return refusal;
+    }
+    match query.get("dry_run").or(query.get("dry-run")).map(String::as_str) {
+        None | Some("false") => {}
+        Some("true") => return plan(edge).await,
+        Some(_) => return failed(400, "dry_run must be true or false"),
     }
     let Some(compactor) = edge.blocks.compactor() else { return no_bucket() };
     if let Some(why) = compactor.why_not_own() {

@@ -7,9 +7,17 @@ use cluster::{ClusterState, Command};
 use proto::TenantName;
 use serde::Serialize;
 use serde_json::json;
+use tokio::time::{Duration, Instant, sleep, timeout_at};
 
 use super::ring::{answer, refusal};
 use super::{AdminEdge, failed};
+use crate::http::guard::caller_of;
+
+/// Longest wait for a fresh list of the bucket. A node that has just started gets one in a moment.
+const LIST_WAIT_MAX: Duration = Duration::from_secs(5);
+const LIST_CHECK_EVERY: Duration = Duration::from_millis(100);
+/// Time limit for the check of the bucket's owner. The command line waits for 30 s.
+const OWNER_CHECK_MAX: Duration = Duration::from_secs(15);
 
 #[derive(Serialize)]
 pub(super) struct DeletionRow {
@@ -36,6 +44,11 @@ pub async fn delete(
         Ok(tenant) => tenant,
         Err(error) => return failed(400, &error.to_string()),
     };
+    let caller = caller_of(&request);
+    if !caller.may_name(&tenant) {
+        let text = format!("user {} may not delete {tenant}: it is not their tenant", caller.name);
+        return failed(403, &text);
+    }
     // A typing error in the parameter must not delete anything.
     let parameters = Vec::from_iter(query.iter().map(|(name, value)| (&**name, &**value)));
     let is_dry_run = match parameters[..] {
@@ -46,6 +59,9 @@ pub async fn delete(
     let state = edge.cluster.state();
     if !state.shares_settings() {
         return failed(409, "some nodes run an earlier release: update them first");
+    }
+    if let Err(why) = edge.check_bucket().await {
+        return failed(503, &format!("the blocks of {tenant} cannot be counted: {why}"));
     }
     let lease = edge.cluster.lease();
     let Some(time_ms) = lease.cluster_time_ms().filter(|_| lease.valid()) else {
@@ -78,6 +94,32 @@ pub async fn delete(
 }
 
 impl AdminEdge {
+    /// Checks that the list shows the bucket that a deletion would clear. Otherwise the deletion
+    /// would remove blocks that the operator has not seen, or end without removing them.
+    async fn check_bucket(&self) -> Result<(), String> {
+        let Some(shipping) = self.blocks.shipping() else {
+            return match self.cluster.state().bucket() {
+                Some(_) => Err("the cluster has a bucket, and this node has none".to_owned()),
+                None => Ok(()),
+            };
+        };
+        let listings = shipping.listings();
+        let began = Instant::now();
+        loop {
+            let why = match listings.why_stale() {
+                Some(why) => format!("the list of the bucket is stale: {why}"),
+                None if self.cluster.state().bucket().is_some() => break,
+                None => "this node has a bucket that the cluster does not use".to_owned(),
+            };
+            if began.elapsed() >= LIST_WAIT_MAX {
+                return Err(why);
+            }
+            sleep(LIST_CHECK_EVERY).await;
+        }
+        let checked = timeout_at(began + OWNER_CHECK_MAX, listings.check_owner()).await;
+        checked.map_err(|_| "the bucket does not respond")?.map_err(|error| error.to_string())
+    }
+
     pub(super) fn deletion_of(
         &self,
         state: &ClusterState,

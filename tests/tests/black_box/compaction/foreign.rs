@@ -108,6 +108,15 @@ fn a_deletion_waits_for_adopted_blocks_until_they_are_handed_over() {
     });
     let error = String::from_utf8(node.ask(&["bucket", "release"]).stderr).unwrap();
     assert!(error.contains("the deletion of infra waits"), "{error}");
+    let preview = String::from_utf8(node.ask(&["bucket", "own", "--dry-run"]).stdout).unwrap();
+    assert!(preview.contains("of these, deleted"), "{preview}");
+    let plan = node.ask_json(&["bucket", "own", "--dry-run"]);
+    let adopted = blocks(&bucket)
+        .iter()
+        .filter(|b| b.label("tenant_id").is_empty() && !b.is_marked())
+        .count();
+    assert_eq!(plan["own"]["tenants"]["infra"]["deleted"]["blocks"], adopted, "{plan}");
+    assert_eq!(node.ask_json(&["bucket", "show"])["owned"], false);
     assert_eq!(blocks(&bucket).len(), count);
 
     node.ask_json(&["bucket", "own"]);

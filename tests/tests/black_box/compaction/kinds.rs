@@ -1,5 +1,6 @@
 //! One suite on each kind of bucket: uploads, jobs, reads, and deletions.
 
+use std::path::Path;
 use std::process::Command;
 
 use serde_json::json;
@@ -154,20 +155,25 @@ fn azure_passes() {
     assert!(error.contains("does not exist"), "{error}");
 }
 
-#[test]
-fn gcs_passes() {
-    let Some(openssl) = parts::program("openssl") else { return };
-    let key = Command::new(openssl).args(["genpkey", "-algorithm", "RSA"]).output().unwrap();
+/// Objstore YAML for the mock of GCS, with a new key.
+pub(super) fn gcs_yaml(openssl: &Path, prefix: &str) -> String {
+    let key = Command::new(openssl).args(["genpkey", "-algorithm", "RSA"]).output();
     let account = json!({
         "type": "service_account",
-        "private_key": String::from_utf8(key.stdout).unwrap(),
+        "private_key": String::from_utf8_lossy(&key.expect("openssl runs").stdout),
         "private_key_id": "1",
         "client_email": "granary@tests.example",
     });
     let config = json!({ "bucket": gcs::BUCKET, "service_account": account.to_string() });
+    json!({ "type": "GCS", "prefix": prefix, "config": config }).to_string()
+}
+
+#[test]
+fn gcs_passes() {
+    let Some(openssl) = parts::program("openssl") else { return };
     let gcs = Gcs::start();
     let store = Store {
-        yaml: json!({ "type": "GCS", "prefix": PREFIX, "config": config }).to_string(),
+        yaml: gcs_yaml(&openssl, PREFIX),
         variables: vec![("STORAGE_EMULATOR_HOST".to_owned(), gcs.address.to_string())],
     };
     store.pass_suite();

@@ -121,3 +121,57 @@ fn one_tenant_loses_its_raw_samples_and_a_damaged_block_is_set_aside() {
     let times_ms = broken.times_ms.start + DAY_MS..broken.times_ms.end;
     History { tenant: broken.tenant, times_ms }.assert_raw_answer(node);
 }
+
+#[test]
+fn a_typo_in_a_retention_is_reported_and_waits_for_the_longest_delete_delay() {
+    let mut cluster = plan(2).flag("--receive.replication-factor=1").make();
+    let limits = cluster.folder().join("limits.yml");
+    let good =
+        "retention: {tenants: {a: {resolution_raw: 1y, resolution_5m: 1y, resolution_1h: 1y}}}";
+    std::fs::write(&limits, good).unwrap();
+    cluster.nodes[1].flags.retain(|flag| !flag.starts_with("--delete-delay"));
+    for node in &mut cluster.nodes {
+        node.flags.push(format!("--receive.limits-config-file={}", limits.display()));
+        node.start();
+    }
+    cluster.wait_ready();
+    let history = History::new("a", 2, 1);
+    history.send(&cluster.nodes[0]);
+    wait_for("a result", LIMIT, || {
+        let found = history.blocks_in(&cluster.bucket());
+        found.iter().any(Block::is_result).then_some(()).ok_or(summary(&found))
+    });
+
+    std::fs::write(&limits, good.replace("1y", "1d")).unwrap();
+    let node = &mut cluster.nodes[0];
+    node.wait_log("the raw retention of tenant a is now 1d, and was 365d", LIMIT);
+    node.wait_log("a shorter retention deletes history", LIMIT);
+    assert_eq!(node.ask_json(&["bucket", "compact"])["own"]["delete_delay"], "2d");
+}
+
+#[test]
+fn after_a_drain_expired_times_show_no_partial_result() {
+    let mut plan = plan(2).flag("--receive.replication-factor=1").flag("--tsdb.retention=0d");
+    for resolution in ["raw", "5m", "1h"] {
+        plan = plan.flag(&format!("--retention.resolution-{resolution}=7d"));
+    }
+    let cluster = plan.start();
+    let node = &cluster.nodes[0];
+    let histories = ["a", "b", "c"].map(|tenant| History::new(tenant, 2, 1));
+    histories.iter().for_each(|history| history.send(node));
+    wait_for("all samples to be in local blocks", LIMIT, || {
+        let disks = cluster.nodes.iter().map(|node| blocks(&node.data.join("blocks")));
+        let found = disks.collect::<Vec<_>>().concat();
+        (raw_samples(&found) >= 3 * histories[0].count()).then_some(()).ok_or(summary(&found))
+    });
+    histories[0].assert_raw_answer(node);
+
+    let output = node.ask(&["ring", "drain", &cluster.nodes[1].name]);
+    assert!(output.status.success(), "{output:?}");
+    for history in &histories {
+        wait_for("no series, as in the bucket", LIMIT, || {
+            let count = history.ask(node, 0)?.complete()?.series().len();
+            (count == 0).then_some(()).ok_or(format!("{count} series"))
+        });
+    }
+}

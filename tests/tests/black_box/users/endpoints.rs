@@ -43,6 +43,8 @@ enum Kind {
     Tenants,
     Cluster,
     Change,
+    /// A change that may destroy samples of tenants that only `*` covers.
+    Destruction,
     /// No route has the path.
     Unknown,
 }
@@ -94,11 +96,14 @@ const ENDPOINTS: &[(&str, Kind, u16)] = &[
     ("/metrics", Kind::Cluster, 200),
     ("/api/v1/granary/tenants/x/unroute", Kind::Change, 200),
     ("/api/v1/granary/nodes/x/undrain", Kind::Change, 404),
-    ("/api/v1/granary/bucket/forget", Kind::Change, 200),
+    ("/api/v1/granary/bucket/forget", Kind::Destruction, 200),
     ("/api/v1/granary/bucket/compact", Kind::Change, 200),
-    ("/api/v1/granary/bucket/own", Kind::Change, 200),
+    ("/api/v1/granary/bucket/own", Kind::Destruction, 200),
+    ("/api/v1/granary/bucket/adopt", Kind::Destruction, 400),
+    ("/api/v1/granary/nodes/x/remove", Kind::Destruction, 404),
     // The other parameters are refused, so nothing is deleted.
-    ("/api/v1/granary/tenants/x/delete", Kind::Change, 400),
+    ("/api/v1/granary/tenants/x/delete", Kind::Destruction, 400),
+    ("/api/v1/granary/tenants/team-a/delete", Kind::Change, 400),
     ("/unknown", Kind::Unknown, 404),
 ];
 
@@ -127,6 +132,7 @@ impl User {
             Kind::Cluster if path == "/api/v1/stores" && !is_own => false,
             Kind::Cluster => self.may("admin") || self.may("read") && self.has_all(),
             Kind::Change => self.may("admin"),
+            Kind::Destruction => self.may("admin") && self.has_all(),
         };
         let is_unclear = kind == Kind::Write && named.is_none() && self.tenants.len() > 1;
         if is_allowed { is_unclear.then_some(400) } else { Some(403) }
@@ -141,7 +147,7 @@ impl User {
             Kind::Tenants => Some(self.has(tenant) || self.may("admin")),
             Kind::Cluster => None,
             Kind::Open | Kind::Write | Kind::Language | Kind::Fixed => Some(false),
-            Kind::Change | Kind::Unknown => Some(false),
+            Kind::Change | Kind::Destruction | Kind::Unknown => Some(false),
         }
     }
 }
@@ -216,7 +222,7 @@ fn ask(node: &Node, token: &str, path: &str, kind: Kind, named: &[(&str, &str)])
     let takes_selectors = ["/api/v1/series", "/federate"].contains(&path);
     let selector = if takes_selectors { "match%5B%5D=up" } else { "query=up" };
     let path = format!("{path}?{selector}&{times}");
-    let method = if kind == Kind::Change { "POST" } else { "GET" };
+    let method = if matches!(kind, Kind::Change | Kind::Destruction) { "POST" } else { "GET" };
     let request = Request { method, path: &path, headers: &headers, body: &[], framing };
     http::send(node.at.http, &request).expect("an answer")
 }

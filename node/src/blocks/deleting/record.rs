@@ -1,0 +1,52 @@
+//! Records on the disk which deletions this disk has been cleared of.
+//!
+//! The cluster knows that only by node id. A disk that is restored from a snapshot gets a new id,
+//! and would otherwise lose what the next user of a deleted name has written.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use cluster::state::Deletion;
+use journal::files::Files;
+
+/// With more entries, those that the cluster has forgotten are dropped.
+const ENTRIES_MAX: usize = 2_000;
+
+/// The start of each tenant's last deletion that was cleared. A recovered cluster may use the
+/// number of a deletion again, but not its time.
+#[derive(Clone)]
+pub(crate) struct ClearedRecord {
+    files: Arc<dyn Files>,
+    path: PathBuf,
+    began_ms: BTreeMap<String, i64>,
+}
+
+impl ClearedRecord {
+    /// A missing or damaged file records nothing. The call blocks.
+    pub(super) fn read(files: Arc<dyn Files>, path: PathBuf) -> ClearedRecord {
+        let json = files.read(&path).unwrap_or_default();
+        ClearedRecord { files, path, began_ms: serde_json::from_slice(&json).unwrap_or_default() }
+    }
+
+    pub(crate) fn has(&self, tenant: &str, deletion: &Deletion) -> bool {
+        self.began_ms.get(tenant) == Some(&deletion.began_ms)
+    }
+
+    /// Adds deletions in memory. Returns whether any was new.
+    pub(crate) fn add(&mut self, deletions: &BTreeMap<String, Deletion>) -> bool {
+        if deletions.iter().all(|(tenant, deletion)| self.has(tenant, deletion)) {
+            return false;
+        }
+        if self.began_ms.len() > ENTRIES_MAX {
+            self.began_ms.clear();
+        }
+        self.began_ms.extend(deletions.iter().map(|(name, one)| (name.clone(), one.began_ms)));
+        true
+    }
+
+    /// The call blocks.
+    pub(crate) fn write(&self) -> std::io::Result<()> {
+        self.files.write_atomic(&self.path, &serde_json::to_vec(&self.began_ms)?)
+    }
+}

@@ -1,0 +1,153 @@
+//! A deletion ends only when nothing of the tenant is left, whatever happens meanwhile.
+
+use std::time::Duration;
+
+use tests::clock::{pause, wait_for};
+use tests::gcs::Gcs;
+use tests::node::granary;
+use tests::{Cluster, ClusterPlan, Node, http, parts, query};
+
+use super::{DAY_MS, History, LIMIT, plan};
+
+/// A node on a mock of GCS. The tenant `gone` has two imported blocks.
+fn imported(gcs: &Gcs, plan: ClusterPlan) -> Option<Cluster> {
+    let yaml = super::kinds::gcs_yaml(&parts::program("openssl")?, "");
+    let emulator = ("STORAGE_EMULATOR_HOST".to_owned(), gcs.address.to_string());
+    let mut cluster = plan.objstore(&yaml).make();
+    cluster.nodes[0].variables.push(emulator.clone());
+    cluster.nodes[0].start();
+    cluster.wait_ready();
+    let config = cluster.folder().join("bucket.yml");
+    let samples = cluster.folder().join("samples");
+    let start_s = History::new("gone", 2, 1).times_ms.start / 1_000;
+    let text = format!("m 1 {start_s}\nm 2 {}\n", start_s + 2 * DAY_MS / 1_000);
+    std::fs::write(&config, yaml).and(std::fs::write(&samples, text)).expect("room for files");
+    let mut import = granary();
+    import.args(["import", "--tenant=gone", "--objstore.config-file"]).arg(config).arg(samples);
+    let output = import.envs([emulator]).output().expect("granary can be run");
+    assert!(output.status.success(), "{output:?}");
+    Some(cluster)
+}
+
+fn begin_deletion(node: &Node) {
+    wait_for("the deletion to begin", LIMIT, || {
+        let output = node.ask(&["tenant", "delete", "gone", "--yes"]);
+        output.status.success().then_some(()).ok_or(format!("{output:?}"))
+    });
+}
+
+fn has_ended(node: &Node) -> Result<(), String> {
+    let text = String::from_utf8_lossy(&node.ask(&["tenant", "ls"]).stdout).into_owned();
+    text.contains("gone was deleted").then_some(()).ok_or(text)
+}
+
+fn files_of_blocks(gcs: &Gcs) -> Vec<String> {
+    gcs.keys().into_iter().filter(|key| !key.starts_with("granary/")).collect()
+}
+
+#[test]
+fn a_deletion_waits_for_a_running_job_and_removes_its_result() {
+    let gcs = Gcs::start();
+    gcs.hold_uploads_with(Some("granary_result_crc32c"));
+    let Some(cluster) = imported(&gcs, plan(1)) else { return };
+    let node = &cluster.nodes[0];
+    wait_for("a job to upload its meta", LIMIT, || {
+        (gcs.faults() > 0).then_some(()).ok_or(format!("{:?}", gcs.keys()))
+    });
+    begin_deletion(node);
+    wait_for("the sources to be deleted", LIMIT, || {
+        let left = files_of_blocks(&gcs);
+        left.iter().all(|key| !key.ends_with("meta.json")).then_some(()).ok_or(format!("{left:?}"))
+    });
+    // Time in which a deletion that does not wait would end.
+    pause(Duration::from_secs(4));
+    gcs.hold_uploads_with(None);
+    wait_for("the end", LIMIT, || has_ended(node));
+    assert_eq!(files_of_blocks(&gcs), [""; 0]);
+}
+
+#[test]
+fn a_deletion_removes_what_a_failed_request_and_a_killed_job_have_left() {
+    let gcs = Gcs::start();
+    let Some(cluster) = imported(&gcs, plan(1).flag("--compact=off")) else { return };
+    let mut kept = Vec::new();
+    for (block, tenant) in
+        [("01ARZ3NDEKTSV4RRFFQ69G5FA0", "gone"), ("01ARZ3NDEKTSV4RRFFQ69G5FA1", "b")]
+    {
+        kept = vec![format!("{block}/granary-job.json"), format!("{block}/index")];
+        kept.iter().for_each(|key| gcs.put(key, format!("{{\"tenant\":{tenant:?}}}").as_bytes()));
+    }
+    gcs.refuse_deletions_of(Some("chunks/000001"));
+    begin_deletion(&cluster.nodes[0]);
+    wait_for("a refusal", LIMIT, || (gcs.faults() > 0).then_some(()).ok_or("none".to_owned()));
+    gcs.refuse_deletions_of(None);
+    wait_for("the end", LIMIT, || has_ended(&cluster.nodes[0]));
+    assert_eq!(files_of_blocks(&gcs), kept);
+}
+
+#[test]
+fn no_deletion_begins_while_the_bucket_belongs_to_another_cluster() {
+    let owner = plan(1).start();
+    wait_for("the marker of the owner", LIMIT, || {
+        owner.bucket().join("granary").read_dir().map(drop).map_err(|error| error.to_string())
+    });
+    let mut other = plan(1).objstore(&tests::cluster::bucket_yaml(&owner.bucket())).make();
+    let node = &mut other.nodes[0];
+    node.start();
+    wait_for("the refusal", LIMIT, || {
+        let response = http::post_form(node.at.http, "/api/v1/granary/tenants/gone/delete", "")?;
+        assert!(!response.is_success(), "{response:?}");
+        response.body.contains("belongs to the cluster").then_some(()).ok_or(response.body)
+    });
+}
+
+fn restart(node: &mut Node, meanwhile: impl FnOnce(&Node)) {
+    node.terminate();
+    node.wait_end();
+    meanwhile(node);
+    node.start();
+}
+
+#[test]
+fn a_restored_disk_keeps_what_was_written_after_a_deletion() {
+    let mut cluster = ClusterPlan::of(3).flag("--receive.replication-factor=1").start();
+    let series: Vec<_> = (0..60)
+        .map(|n| tests::write::labels(&[("__name__", "m"), ("n", &n.to_string())]))
+        .map(|labels| (labels, vec![(tests::clock::now_ms(), 1.0)]))
+        .collect();
+    for is_new in [false, true] {
+        wait_for("a write", LIMIT, || {
+            let response = tests::write::write(cluster.nodes[0].at.write, Some("gone"), &series)?;
+            response.is_success().then_some(()).ok_or(response.body)
+        });
+        if !is_new {
+            begin_deletion(&cluster.nodes[0]);
+            wait_for("the end", LIMIT, || has_ended(&cluster.nodes[0]));
+        }
+    }
+    let snapshot = cluster.folder().join("snapshot");
+    let node = &mut cluster.nodes[2];
+    let old_id = node.id();
+    restart(node, |node| {
+        let copied =
+            std::process::Command::new("cp").arg("-a").arg(&node.data).arg(&snapshot).status();
+        assert!(copied.is_ok_and(|status| status.success()));
+    });
+    node.wait_ready();
+    // Each start raises the incarnation, also that of the copy.
+    restart(node, |_| ());
+    node.wait_ready();
+    restart(node, |node| {
+        std::fs::remove_dir_all(&node.data).and(std::fs::rename(&snapshot, &node.data)).unwrap();
+    });
+    // The others tell the node that its disk is an old copy, and the next start takes a new id.
+    node.wait_end();
+    node.start();
+    node.wait_log("this node has nothing left of deleted tenants", LIMIT);
+    wait_for("all series", LIMIT, || {
+        let answer = query::instant(node.at.http, "count(last_over_time(m[1h]))", None)?;
+        let count = answer.by_label("").remove("");
+        (count.as_deref() == Some("60")).then_some(()).ok_or(format!("{count:?}"))
+    });
+    assert_ne!(node.id(), old_id);
+}
