@@ -1,6 +1,7 @@
 //! The states of a rule's alerts, and the series that show them.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use proto::labels::METRIC_NAME;
 use proto::{Labels, LabelsBuilder, LabelsError};
@@ -60,6 +61,8 @@ pub struct Alert {
     pub kept_ms: Option<i64>,
     /// When the query found it last.
     pub(crate) seen_ms: i64,
+    /// The last evaluation before it began.
+    pub(crate) absent_ms: i64,
     /// Since when the query has lost it.
     pub(crate) held_ms: Option<i64>,
 }
@@ -96,6 +99,13 @@ impl Alert {
         }
     }
 
+    /// The time in which missing data holds a pending alert does not count towards `for`.
+    fn pause(&mut self, length_ms: i64) {
+        if self.held_ms.is_some() && self.fired_ms.is_none() {
+            self.active_ms += length_ms;
+        }
+    }
+
     /// The query did not find it. Returns whether it stays in the list.
     fn miss(&mut self, rule: &Alerting, time_ms: i64, lacks_data: bool) -> bool {
         if let Some(resolved_ms) = self.resolved_ms {
@@ -115,27 +125,37 @@ impl Alert {
     }
 }
 
-/// The alerts after an evaluation that has `found` these, each active from now on.
+/// The alerts after an evaluation that has `found` these, each active from now on. `times` goes
+/// from the evaluation before to this one.
 pub(crate) fn advance(
     before: &Alerts,
     mut found: Alerts,
     rule: &Alerting,
-    time_ms: i64,
-    lacks_data: impl Fn(&Labels, &Alert) -> bool,
+    times: Range<i64>,
+    lacks_data: impl Fn(&Labels) -> bool,
 ) -> Alerts {
+    let step_ms = times.end.saturating_sub(times.start).max(0);
     let mut missing = Vec::new();
     for (labels, old) in before {
         match found.get_mut(labels) {
             Some(_) if old.resolved_ms.is_some() => {}
             Some(alert) => {
                 alert.active_ms = old.active_ms;
+                alert.absent_ms = old.absent_ms;
                 alert.fired_ms = old.fired_ms;
+                alert.held_ms = old.held_ms;
+                alert.pause(step_ms);
+                alert.held_ms = None;
             }
             None => missing.push((labels.clone(), old.clone())),
         }
     }
-    found.values_mut().for_each(|alert| alert.follow(rule, time_ms));
-    missing.retain_mut(|(labels, alert)| alert.miss(rule, time_ms, lacks_data(labels, alert)));
+    found.values_mut().for_each(|alert| alert.follow(rule, times.end));
+    missing.retain_mut(|(labels, alert)| {
+        let stays = alert.miss(rule, times.end, lacks_data(labels));
+        alert.pause(step_ms);
+        stays
+    });
     found.extend(missing);
     found
 }
@@ -175,7 +195,7 @@ mod tests {
         let states = (0..).step_by(60_000).zip(script.chars()).map(|(time_ms, step)| {
             let alert = Alert { active_ms: time_ms, ..Alert::default() };
             let found = Alerts::from_iter((step == 'x').then_some((Labels::empty(), alert)));
-            alerts = advance(&alerts, found, &rule, time_ms, |_, _| step == '?');
+            alerts = advance(&alerts, found, &rule, time_ms - 60_000..time_ms, |_| step == '?');
             alerts.values().next().map_or(".", |alert| &alert.state().as_str()[..1])
         });
         states.collect()
@@ -194,9 +214,15 @@ mod tests {
 
     #[test]
     fn missing_data_changes_no_state_for_five_minutes() {
-        assert_eq!(play(2, 0, "x??x??x-"), "pppffffi");
+        assert_eq!(play(2, 0, "xxx??x-"), "ppffffi");
         assert_eq!(play(0, 0, "x??????"), "ffffffi");
         assert_eq!(play(9, 0, "x??????"), "pppppp.");
+    }
+
+    #[test]
+    fn the_time_in_which_an_alert_is_held_does_not_count_towards_for() {
+        assert_eq!(play(2, 0, "x??x??x-"), "ppppppp.");
+        assert_eq!(play(2, 0, "xx???xx"), "ppppppf");
     }
 
     #[test]

@@ -7,10 +7,15 @@ use async_trait::async_trait;
 use proto::labels::METRIC_NAME;
 use proto::{Labels, LabelsBuilder};
 
-use crate::alerts::{self, ALERT_NAME, Alert, Alerts, SavedAlert};
-use crate::group::{Alerting, Group, Rule};
-use crate::sample::{Answer, Missing, Sample, Value};
-use crate::template::Expansion;
+use self::raising::Raising;
+pub use self::takeover::Takeover;
+use crate::alerts::{self, Alert, Alerts, SavedAlert};
+use crate::group::{Group, Rule};
+use crate::sample::{Answer, Sample, Value};
+
+mod gap;
+mod raising;
+mod takeover;
 
 /// Most bytes of labels and annotations of a rule's alerts.
 const ALERT_BYTES_MAX: usize = 32 << 20;
@@ -20,6 +25,16 @@ const ALERT_BYTES_MAX: usize = 32 << 20;
 pub trait Source: Sync {
     /// Runs an instant query.
     async fn query(&self, expr: &str, time_ms: i64) -> Result<Answer, String>;
+
+    /// The same, and for each entry of `missing.series` in the result, how long before `time_ms`
+    /// its sample was due. The list is empty if that is unknown.
+    async fn query_with_lags(
+        &self,
+        expr: &str,
+        time_ms: i64,
+    ) -> Result<(Answer, Vec<i64>), String> {
+        Ok((self.query(expr, time_ms).await?, Vec::new()))
+    }
 
     /// The same for a template, which is not worth a wait for late data.
     async fn query_now(&self, expr: &str, time_ms: i64) -> Result<Answer, String> {
@@ -34,10 +49,21 @@ pub struct Environment {
     pub external_labels: BTreeMap<String, String>,
     /// `$externalURL` of templates.
     pub external_url: String,
-    /// Name and value of a label that no series has, but that templates find in any set of labels.
+    /// Name and value of a label that a series has implicitly, unless it has another value for
+    /// that name. Templates find it in any set of labels, and results leave it out.
     pub implied_label: Option<(String, String)>,
     /// Most results of a rule, whatever its group says.
     pub results_max: Option<usize>,
+}
+
+/// The templates that failed in one evaluation. Their alerts have the error as text.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct TemplateFailures {
+    /// How often a template failed.
+    pub count: u64,
+    /// The first error, with the name of its label or annotation.
+    pub first: Option<String>,
 }
 
 /// What a rule remembers from one evaluation to the next. Clones share it.
@@ -46,6 +72,9 @@ pub struct RuleState {
     alerts: Arc<Alerts>,
     /// The series of the last result.
     series: Arc<BTreeSet<Labels>>,
+    /// The time of the last result.
+    time_ms: Option<i64>,
+    failures: TemplateFailures,
 }
 
 impl RuleState {
@@ -57,6 +86,16 @@ impl RuleState {
     /// The series of its last result.
     pub fn series(&self) -> &BTreeSet<Labels> {
         &self.series
+    }
+
+    /// The templates that failed for its last result.
+    pub fn template_failures(&self) -> &TemplateFailures {
+        &self.failures
+    }
+
+    /// The alerts that are pending or firing.
+    fn active(&self) -> impl Iterator<Item = (&Labels, &Alert)> {
+        self.alerts.iter().filter(|(_, alert)| alert.resolved_ms.is_none())
     }
 
     /// Evaluates a rule of a group. Returns the samples to write at the time less the group's
@@ -72,25 +111,28 @@ impl RuleState {
         environment: &Environment,
         source: &dyn Source,
     ) -> Result<Vec<Sample>, String> {
-        let answer = source.query(&rule.expr, time_ms - group.query_offset_ms).await?;
+        let data_ms = time_ms - group.query_offset_ms;
+        let (answer, lags_ms) = source.query_with_lags(&rule.expr, data_ms).await?;
         check_count(answer.samples.len(), group, environment)?;
         let mut alerts = Alerts::new();
+        let mut failures = TemplateFailures::default();
         let mut samples = match &rule.alerting {
-            None => recorded(rule, answer.samples)?,
+            None => recorded(rule, answer.samples, environment)?,
             Some(alerting) => {
-                let raising = Raising { rule, alerting, time_ms, environment };
-                let found = raising.alerts(&answer.samples, source).await?;
-                let mut active =
-                    self.alerts.iter().filter(|(_, alert)| alert.resolved_ms.is_none());
-                let has_lost = active.any(|(labels, _)| !found.contains_key(labels));
-                let gap = match answer.missing.filter(|_| has_lost) {
-                    Some(missing) => Some(raising.gap(missing, group, source).await?),
-                    None => None,
+                let raising = Raising { rule, alerting, time_ms, environment, source };
+                let mut found = raising.alerts(&answer.samples, &mut failures).await?;
+                let before_ms = self.time_ms.unwrap_or(i64::MIN);
+                found.values_mut().for_each(|alert| alert.absent_ms = before_ms);
+                let lost = self.active().filter(|(labels, _)| !found.contains_key(*labels));
+                let lost: Vec<_> = lost.collect();
+                let hidden = match answer.missing {
+                    Some(missing) => raising.hidden(group, lost, missing, &lags_ms).await?,
+                    None => BTreeSet::new(),
                 };
-                alerts =
-                    alerts::advance(&self.alerts, found, alerting, time_ms, |labels, alert| {
-                        gap.as_ref().is_some_and(|gap| gap.may_hide(rule, labels, alert))
-                    });
+                let times = self.time_ms.unwrap_or(time_ms)..time_ms;
+                alerts = alerts::advance(&self.alerts, found, alerting, times, |labels| {
+                    hidden.contains(labels)
+                });
                 let active = alerts.values().filter(|alert| alert.resolved_ms.is_none());
                 check_count(active.count(), group, environment)?;
                 check_bytes(alerts.iter().map(|(labels, alert)| bytes_of(labels, alert)).sum())?;
@@ -103,7 +145,12 @@ impl RuleState {
         }
         let ended = self.series.difference(&series).cloned();
         samples.extend(ended.map(|labels| Sample { labels, value: Value::STALE }));
-        *self = RuleState { alerts: alerts.into(), series: series.into() };
+        *self = RuleState {
+            alerts: alerts.into(),
+            series: series.into(),
+            time_ms: Some(time_ms),
+            failures,
+        };
         Ok(samples)
     }
 
@@ -117,13 +164,25 @@ impl RuleState {
         interval_ms: i64,
         is_own: impl Fn(&Labels) -> bool,
     ) {
+        self.adopt(rule, saved, time_ms, interval_ms, |labels| {
+            (rule.may_raise(labels) && is_own(labels)).then(Alert::default)
+        });
+    }
+
+    /// Gives alerts their `saved` times. `unknown` is asked for those that the state lacks.
+    fn adopt(
+        &mut self,
+        rule: &Rule,
+        saved: &BTreeMap<Labels, SavedAlert>,
+        time_ms: i64,
+        interval_ms: i64,
+        mut unknown: impl FnMut(&Labels) -> Option<Alert>,
+    ) {
         let Some(alerting) = &rule.alerting else { return };
         let mut alerts = Alerts::clone(&self.alerts);
         alerts.retain(|_, alert| alert.resolved_ms.is_some());
         for (labels, SavedAlert { active_ms, kept_ms }) in saved {
-            let found = self.alerts.get(labels).cloned();
-            let found =
-                found.or_else(|| (rule.may_raise(labels) && is_own(labels)).then(Alert::default));
+            let found = self.alerts.get(labels).cloned().or_else(|| unknown(labels));
             let Some(found) = found else { continue };
             // Anybody who may write for the tenant can give these series any value.
             let active_ms = (*active_ms).clamp(0, time_ms.max(0));
@@ -136,6 +195,7 @@ impl RuleState {
                 kept_ms,
                 resolved_ms: None,
                 seen_ms: time_ms,
+                absent_ms: active_ms - interval_ms,
                 ..found
             };
             alert.follow(alerting, time_ms);
@@ -144,6 +204,7 @@ impl RuleState {
         let samples = alerts::samples_of(&alerts).unwrap_or_default();
         self.series = Arc::new(samples.into_iter().map(|sample| sample.labels).collect());
         self.alerts = alerts.into();
+        self.time_ms = Some(time_ms);
     }
 }
 
@@ -159,8 +220,12 @@ fn check_count(found: usize, group: &Group, environment: &Environment) -> Result
 }
 
 fn bytes_of(labels: &Labels, alert: &Alert) -> usize {
-    let annotations = alert.annotations.iter().map(|(name, text)| name.len() + text.len() + 64);
+    let annotations = alert.annotations.iter().map(|(name, text)| annotation_bytes(name, text));
     labels.as_bytes().len() + annotations.sum::<usize>()
+}
+
+fn annotation_bytes(name: &str, text: &str) -> usize {
+    name.len() + text.len() + 64
 }
 
 fn check_bytes(bytes: usize) -> Result<(), String> {
@@ -182,160 +247,19 @@ fn without_name(sample: &Sample) -> LabelsBuilder {
     labels
 }
 
-fn recorded(rule: &Rule, mut samples: Vec<Sample>) -> Result<Vec<Sample>, String> {
+fn recorded(
+    rule: &Rule,
+    mut samples: Vec<Sample>,
+    environment: &Environment,
+) -> Result<Vec<Sample>, String> {
     for sample in &mut samples {
         let mut labels = without_name(sample);
         labels.set(METRIC_NAME, &rule.name);
         rule.labels.iter().for_each(|(name, value)| labels.set(name, value));
-        sample.labels = labels.build().map_err(|error| error.to_string())?;
+        sample.labels = environment.result_labels(labels)?;
     }
     Ok(samples)
 }
 
-/// Missing data, and the alerts of the last moment before it.
-struct Gap {
-    series: Vec<Labels>,
-    /// That moment; `i64::MIN` if it is unknown.
-    complete_ms: i64,
-    alerts: Alerts,
-}
-
-impl Gap {
-    /// Whether it may be why the query has lost an alert. It is not if the alert had ended before,
-    /// or if all late series are of something else.
-    fn may_hide(&self, rule: &Rule, labels: &Labels, alert: &Alert) -> bool {
-        let had_ended = self.complete_ms > alert.seen_ms && !self.alerts.contains_key(labels);
-        let of_query = labels
-            .iter()
-            .filter(|(name, _)| *name != ALERT_NAME && !rule.labels.contains_key(*name));
-        let of_query: Vec<_> = of_query.collect();
-        let is_concerned = self.series.iter().any(|late| {
-            of_query.iter().all(|(name, value)| late.get(name).is_none_or(|own| own == *value))
-        });
-        is_concerned && !had_ended
-    }
-}
-
-/// Makes alerts of the results of a query.
-struct Raising<'a> {
-    rule: &'a Rule,
-    alerting: &'a Alerting,
-    time_ms: i64,
-    environment: &'a Environment,
-}
-
-impl Raising<'_> {
-    async fn gap(
-        &self,
-        missing: Missing,
-        group: &Group,
-        source: &dyn Source,
-    ) -> Result<Gap, String> {
-        let mut gap = Gap { series: missing.series, complete_ms: i64::MIN, alerts: Alerts::new() };
-        if let Some(lag_ms) = missing.lag_ms {
-            gap.complete_ms = self.time_ms - lag_ms - 1;
-            let answer =
-                source.query_now(&self.rule.expr, gap.complete_ms - group.query_offset_ms).await?;
-            gap.alerts = self.alerts(&answer.samples, source).await?;
-        }
-        Ok(gap)
-    }
-
-    /// A template cannot wait for a query. So all are expanded again until none lacks an answer.
-    async fn alerts(&self, samples: &[Sample], source: &dyn Source) -> Result<Alerts, String> {
-        let mut expansion = Expansion::new(self.environment, self.time_ms);
-        loop {
-            let alerts = self.expand(samples, &mut expansion);
-            let queries = expansion.take_queries();
-            if queries.is_empty() {
-                return alerts;
-            }
-            for query in queries {
-                let answer = source.query_now(&query, self.time_ms).await;
-                expansion.answer(query, answer);
-            }
-        }
-    }
-
-    fn expand(&self, samples: &[Sample], expansion: &mut Expansion) -> Result<Alerts, String> {
-        let mut alerts = Alerts::new();
-        let mut bytes = 0;
-        let mut twice = None;
-        for sample in samples {
-            expansion.begin(sample);
-            let mut labels = without_name(sample);
-            for (name, template) in &self.alerting.labels {
-                labels.set(name, &expansion.expand(template));
-            }
-            labels.set(ALERT_NAME, &self.rule.name);
-            let labels = labels.build().map_err(|error| error.to_string())?;
-            let mut alert = Alert {
-                value: sample.value.float(),
-                active_ms: self.time_ms,
-                seen_ms: self.time_ms,
-                ..Alert::default()
-            };
-            for (name, template) in &self.alerting.annotations {
-                alert.annotations.insert(name.clone(), expansion.expand(template));
-                check_bytes(bytes + bytes_of(&labels, &alert))?;
-            }
-            bytes += bytes_of(&labels, &alert);
-            check_bytes(bytes)?;
-            // The others go on, so that their queries are asked in this round.
-            if alerts.insert(labels.clone(), alert).is_some() {
-                twice = Some(labels);
-            }
-        }
-        twice.map_or(Ok(alerts), |labels| Err(same_labels(&labels)))
-    }
-}
-
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Finds the pods `a` and `b` until `end_ms`. From 90 s on, samples of the pod `a` are missing.
-    struct Pods {
-        end_ms: i64,
-    }
-
-    #[async_trait]
-    impl Source for Pods {
-        async fn query(&self, _: &str, time_ms: i64) -> Result<Answer, String> {
-            let pods = ["a", "b"].map(|pod| Labels::from_pairs([("pod", pod)]).unwrap());
-            let series = vec![pods[0].clone()];
-            let missing =
-                (time_ms >= 90_000).then_some(Missing { lag_ms: Some(time_ms - 90_000), series });
-            let found = pods.into_iter().filter(|_| time_ms < self.end_ms);
-            Ok(Answer {
-                samples: found.map(|labels| Sample { labels, value: Value::Float(1.0) }).collect(),
-                missing,
-            })
-        }
-    }
-
-    #[test]
-    fn missing_data_keeps_only_the_alerts_that_it_may_hide() {
-        let group = crate::read_group("{name: g, rules: [{alert: A, expr: x}]}").unwrap();
-        for (end_ms, kept) in [(100_000, &["a"][..]), (80_000, &[])] {
-            let mut state = RuleState::default();
-            for time_ms in [60_000, 120_000] {
-                let environment = Environment::default();
-                let source = Pods { end_ms };
-                futures::executor::block_on(state.evaluate(
-                    &group,
-                    &group.rules[0],
-                    time_ms,
-                    &environment,
-                    &source,
-                ))
-                .unwrap();
-            }
-            let firing = state.alerts().iter().filter(|(_, alert)| alert.resolved_ms.is_none());
-            assert_eq!(
-                firing.filter_map(|(labels, _)| labels.get("pod")).collect::<Vec<_>>(),
-                kept
-            );
-        }
-    }
-}
+mod tests;

@@ -9,7 +9,7 @@ use serde_saphyr::Spanned;
 
 use crate::group::{Group, Rule};
 use crate::spec::{GroupSpec, Unknown, check_keys};
-use crate::yaml::{documents, or_default};
+use crate::yaml::{documents, or_default, without_empty_items};
 
 /// What is wrong with a file, and where.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -52,6 +52,14 @@ pub enum UnknownKeys {
     Ignored,
 }
 
+/// What becomes of a template that runs here, although Prometheus rejects it.
+#[derive(Clone, Copy)]
+pub(crate) enum Mistakes {
+    Refused,
+    /// Earlier releases accepted such templates, and an update must not stop their rules.
+    Tolerated,
+}
+
 /// A group of a file.
 #[derive(Debug)]
 pub struct FileGroup {
@@ -65,7 +73,7 @@ pub struct FileGroup {
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 struct Document {
-    #[serde(deserialize_with = "or_default")]
+    #[serde(deserialize_with = "without_empty_items")]
     groups: Vec<Spanned<GroupSpec>>,
     /// mimirtool's files have it.
     namespace: Option<IgnoredAny>,
@@ -89,6 +97,7 @@ struct Metadata {
 
 struct Reading {
     unknown: UnknownKeys,
+    mistakes: Mistakes,
     groups: Vec<FileGroup>,
     names: BTreeSet<(String, String)>,
     errors: Vec<RuleError>,
@@ -99,8 +108,32 @@ struct Reading {
 /// # Errors
 /// At least one. Errors of YAML hide all others.
 pub fn read_file(text: &str, unknown: UnknownKeys) -> Result<Vec<FileGroup>, Vec<RuleError>> {
-    let mut reading =
-        Reading { unknown, groups: Vec::new(), names: BTreeSet::new(), errors: Vec::new() };
+    read(text, unknown, Mistakes::Refused)
+}
+
+/// Like [`read_file`], but keeps the rules that have a [`Rule::template_mistake`].
+///
+/// # Errors
+/// As [`read_file`].
+pub fn read_file_leniently(
+    text: &str,
+    unknown: UnknownKeys,
+) -> Result<Vec<FileGroup>, Vec<RuleError>> {
+    read(text, unknown, Mistakes::Tolerated)
+}
+
+fn read(
+    text: &str,
+    unknown: UnknownKeys,
+    mistakes: Mistakes,
+) -> Result<Vec<FileGroup>, Vec<RuleError>> {
+    let mut reading = Reading {
+        unknown,
+        mistakes,
+        groups: Vec::new(),
+        names: BTreeSet::new(),
+        errors: Vec::new(),
+    };
     for document in documents(text).map_err(|error| vec![error.into()])? {
         reading.add(document, "");
     }
@@ -114,7 +147,7 @@ pub fn read_file(text: &str, unknown: UnknownKeys) -> Result<Vec<FileGroup>, Vec
 pub fn read_group(text: &str) -> Result<Group, Vec<RuleError>> {
     let mut specs: Vec<GroupSpec> = documents(text).map_err(|error| vec![error.into()])?;
     match specs.pop().filter(|spec| specs.is_empty() && !spec.unknown.contains_key("groups")) {
-        Some(spec) => Group::checked(spec, 1, UnknownKeys::Refused),
+        Some(spec) => Group::checked(spec, 1, UnknownKeys::Refused, Mistakes::Refused),
         None => Err(vec!["expected one group, which begins with `name:`".to_owned().into()]),
     }
 }
@@ -146,7 +179,7 @@ impl Reading {
             let message = "an earlier group has this name".to_owned();
             self.errors.push(RuleError { line, group: Some(name), rule: None, message });
         }
-        match Group::checked(spec.value, line, self.unknown) {
+        match Group::checked(spec.value, line, self.unknown, self.mistakes) {
             Ok(group) => self.groups.push(FileGroup { object: object.to_owned(), group }),
             Err(mut errors) => self.errors.append(&mut errors),
         }

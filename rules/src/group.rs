@@ -8,7 +8,7 @@ use query::syntax::{Type, parse_duration_ms};
 use query::{Engine, QueryTimes};
 
 use crate::alerts::{ALERT_NAME, ALERTS, ALERTS_FOR_STATE, ALERTS_KEPT_SINCE};
-use crate::file::{RuleError, UnknownKeys};
+use crate::file::{Mistakes, RuleError, UnknownKeys};
 use crate::spec::{GROUP_KEYS, GroupSpec, RULE_KEYS, RuleSpec, check_keys};
 use crate::template::Template;
 
@@ -67,19 +67,26 @@ impl Group {
     /// # Errors
     /// At least one.
     pub fn new(spec: GroupSpec) -> Result<Group, Vec<RuleError>> {
-        Group::checked(spec, 0, UnknownKeys::Ignored)
+        Group::checked(spec, 0, UnknownKeys::Ignored, Mistakes::Tolerated)
     }
 
     pub(crate) fn checked(
         spec: GroupSpec,
         line: u64,
         unknown: UnknownKeys,
+        mistakes: Mistakes,
     ) -> Result<Group, Vec<RuleError>> {
         let group = Some(spec.name.clone());
         let mut errors = Vec::new();
         let mut rules = Vec::new();
         for (number, rule) in (1..).zip(&spec.rules) {
-            match Rule::new(&rule.value, &spec.labels, unknown) {
+            let checked = Rule::new(&rule.value, &spec.labels, unknown).and_then(|rule| {
+                match (rule.template_mistake(), mistakes) {
+                    (Some(mistake), Mistakes::Refused) => Err(mistake),
+                    _ => Ok(rule),
+                }
+            });
+            match checked {
                 Ok(rule) => rules.push(rule),
                 Err(message) => {
                     let line = rule.referenced.line();
@@ -193,6 +200,17 @@ impl Rule {
         let mut templates = alerting.flat_map(|a| a.labels.values().chain(a.annotations.values()));
         self.selectors.iter().any(|names| names.iter().all(|name| name.matches(metric)))
             || templates.any(|template| template.may_read(metric))
+    }
+
+    /// The first mistake in its templates that Prometheus rejects, if it was tolerated.
+    pub fn template_mistake(&self) -> Option<String> {
+        let alerting = self.alerting.as_ref()?;
+        let kinds = [("label", &alerting.labels), ("annotation", &alerting.annotations)];
+        kinds.into_iter().find_map(|(kind, templates)| {
+            templates
+                .iter()
+                .find_map(|(name, of)| Some(format!("{kind} {name}: {}", of.mistake()?)))
+        })
     }
 
     /// Whether an alert with these labels may be of this rule.

@@ -7,6 +7,7 @@ mod alerts;
 mod evaluation;
 mod file;
 mod group;
+mod implied;
 mod sample;
 mod spec;
 mod template;
@@ -14,8 +15,10 @@ pub mod unit_tests;
 pub mod yaml;
 
 pub use alerts::{ALERTS, ALERTS_FOR_STATE, ALERTS_KEPT_SINCE, Alert, AlertState, SavedAlert};
-pub use evaluation::{Environment, RuleState, Source};
-pub use file::{FileGroup, RuleError, UnknownKeys, duplicates, read_file, read_group};
+pub use evaluation::{Environment, RuleState, Source, Takeover, TemplateFailures};
+pub use file::{
+    FileGroup, RuleError, UnknownKeys, duplicates, read_file, read_file_leniently, read_group,
+};
 pub use group::{Alerting, Group, Rule};
 pub use sample::{Answer, Missing, Sample, Value};
 pub use spec::GroupSpec;

@@ -6,7 +6,7 @@ use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use serde_saphyr::Spanned;
 
-use crate::yaml::{by_name, or_default};
+use crate::yaml::{by_name, or_default, without_empty_items};
 
 pub(crate) type Unknown = BTreeMap<String, IgnoredAny>;
 
@@ -32,7 +32,7 @@ pub struct GroupSpec {
     pub(crate) source_tenants: Vec<String>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty", deserialize_with = "by_name")]
     pub(crate) labels: BTreeMap<String, String>,
-    #[serde(deserialize_with = "or_default")]
+    #[serde(deserialize_with = "without_empty_items")]
     pub(crate) rules: Vec<Spanned<RuleSpec>>,
     #[serde(flatten, skip_serializing)]
     pub(crate) unknown: Unknown,

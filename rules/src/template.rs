@@ -1,10 +1,13 @@
 //! Go templates with the functions of Prometheus. The crate `gotmpl` parses and runs them. Its tree
 //! is changed in between, which bounds their work and gives maps of labels Go's meaning.
 
+mod comparisons;
 mod context;
 mod formats;
 mod functions;
+mod printing;
 mod rewrite;
+mod syntax;
 mod time;
 
 use std::collections::BTreeMap;
@@ -33,6 +36,8 @@ pub struct Template {
     text: String,
     /// `None` for a text without actions.
     engine: Option<gotmpl::Template>,
+    /// Why Go would reject it, although it runs.
+    mistake: Option<String>,
 }
 
 impl fmt::Debug for Template {
@@ -47,12 +52,16 @@ impl Template {
             return Err(format!("it has more than {TEMPLATE_BYTES_MAX} bytes"));
         }
         let engine = text.contains("{{").then(|| compile(text)).transpose()?;
-        Ok(Template { text: text.to_owned(), engine })
+        Ok(Template { text: text.to_owned(), engine, mistake: syntax::check(text).err() })
     }
 
     /// The template as it was written.
     pub fn text(&self) -> &str {
         &self.text
+    }
+
+    pub(crate) fn mistake(&self) -> Option<&str> {
+        self.mistake.as_deref()
     }
 
     pub(crate) fn is_plain(&self) -> bool {
@@ -79,21 +88,24 @@ fn compile(text: &str) -> Result<gotmpl::Template, String> {
     Ok(engine.add_parse_tree(MAIN, main))
 }
 
-/// Expands the templates of one evaluation of a rule, within one budget.
+/// Expands the labels or the annotations in one evaluation of a rule, within one budget.
 pub(crate) struct Expansion {
     context: Context,
     external_labels: Value,
     /// `.` for the current alert.
     dot: Value,
+    /// The number of templates of each alert.
+    templates: usize,
 }
 
 impl Expansion {
-    pub(crate) fn new(environment: &Environment, time_ms: i64) -> Expansion {
+    pub(crate) fn new(environment: &Environment, time_ms: i64, templates: usize) -> Expansion {
         let labels = environment.external_labels.iter();
         Expansion {
             context: Context::new(environment, time_ms),
             external_labels: context::map_of(labels.map(|(n, v)| (n.as_str(), v.as_str()))),
             dot: Value::Nil,
+            templates,
         }
     }
 
@@ -106,16 +118,21 @@ impl Expansion {
         self.context.allow_alert();
     }
 
-    /// The text of a template. As in Prometheus, an error becomes the text, and the alert goes on.
-    pub(crate) fn expand(&mut self, template: &Template) -> String {
-        let Some(engine) = &template.engine else { return template.text.clone() };
+    /// The text of a template, or why it failed.
+    pub(crate) fn expand(&mut self, template: &Template) -> Result<String, String> {
+        let Some(engine) = &template.engine else { return Ok(template.text.clone()) };
         let mut out = Bounded::default();
-        match self.context.enter(|| engine.execute_template_fmt(&mut out, MAIN, &self.dot)) {
-            Ok(()) => out.0,
-            Err(gotmpl::TemplateError::Write) => error_text(&too_long()),
-            Err(gotmpl::TemplateError::Exec(cause)) => error_text(&cause),
-            Err(error) => error_text(&error.to_string()),
-        }
+        let ended = self
+            .context
+            .enter(self.templates, || engine.execute_template_fmt(&mut out, MAIN, &self.dot));
+        let mut cause = match ended {
+            Ok(()) => return Ok(out.0),
+            Err(gotmpl::TemplateError::Write) => too_long(),
+            Err(gotmpl::TemplateError::Exec(cause)) => cause,
+            Err(error) => error.to_string(),
+        };
+        cause.truncate(cause.floor_char_boundary(1 << 10));
+        Err(cause)
     }
 
     /// The queries that templates have lacked since the last call.
@@ -128,8 +145,9 @@ impl Expansion {
     }
 }
 
-fn error_text(cause: &str) -> String {
-    format!("<error expanding template: {}>", &cause[..cause.floor_char_boundary(1 << 10)])
+/// As in Prometheus, an error becomes the text, and the alert goes on.
+pub(crate) fn error_text(cause: &str) -> String {
+    format!("<error expanding template: {cause}>")
 }
 
 fn too_long() -> String {

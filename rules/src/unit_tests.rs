@@ -2,6 +2,7 @@
 //! that rules should make of them.
 
 mod checks;
+mod series;
 mod spec;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -11,7 +12,6 @@ use std::sync::atomic::AtomicBool;
 use async_trait::async_trait;
 use futures::executor::block_on;
 use proto::{FloatHistogram, Labels};
-use query::memory::MemoryStore;
 use query::notation::{self, as_stored};
 use query::syntax::duration_text;
 use query::{Engine, EngineOptions, QueryTimes};
@@ -20,6 +20,7 @@ use crate::evaluation::{Environment, RuleState, Source};
 use crate::group::Group;
 use crate::sample::{Answer, Sample, Value};
 use crate::yaml::documents;
+use series::Series;
 pub use spec::{Test, TestFile};
 
 /// Most evaluations of one test, and most samples of its series.
@@ -62,7 +63,7 @@ pub struct RunOptions {
 
 /// Series in memory.
 struct Store {
-    series: MemoryStore,
+    series: Series,
     /// The last sample of each series, if it is a histogram.
     histograms: BTreeMap<Labels, Arc<FloatHistogram>>,
     engine: Engine,
@@ -77,10 +78,10 @@ impl Store {
         let Sample { labels, value } = sample;
         let last = self.histograms.remove(&labels);
         match value {
-            Value::Float(value) => self.series.push(&labels, time_ms, value),
+            Value::Float(value) => self.series.store_of(&labels).push(&labels, time_ms, value),
             Value::Histogram(histogram) => {
                 let stored = Arc::new(as_stored(&histogram, last.as_deref())?);
-                self.series.push_histogram(&labels, time_ms, stored.clone());
+                self.series.store_of(&labels).push_histogram(&labels, time_ms, stored.clone());
                 self.histograms.insert(labels, stored);
             }
         }
@@ -130,12 +131,7 @@ impl<'a> Run<'a> {
             groups: groups.into_iter().map(states).collect(),
             start_ms,
             step_ms,
-            store: Store {
-                series: MemoryStore::default(),
-                histograms: BTreeMap::new(),
-                engine,
-                debug,
-            },
+            store: Store { series: Series::default(), histograms: BTreeMap::new(), engine, debug },
             failures: Vec::new(),
         }
     }
@@ -152,7 +148,7 @@ impl<'a> Run<'a> {
                 "it takes over {EVALUATIONS_MAX} evaluations: raise evaluation_interval"
             ));
         }
-        let mut input = self.input()?;
+        let mut input = self.input(end_ms)?;
         for offset_ms in (0..=end_ms).step_by(self.step_ms as usize) {
             // Rules must not see the future, which `offset` and `@` can ask for.
             while let Some((at_ms, sample)) = input.pop_front_if(|(at_ms, _)| *at_ms <= offset_ms) {
@@ -172,13 +168,14 @@ impl<'a> Run<'a> {
     }
 
     /// The samples of the input series with their offsets, ascending.
-    fn input(&self) -> Result<VecDeque<(i64, Sample)>, String> {
+    fn input(&self, end_ms: i64) -> Result<VecDeque<(i64, Sample)>, String> {
         let interval_ms = self.test.interval.or(self.step_ms);
         let mut all = Vec::new();
         for series in &self.test.input_series {
             let named = |error: String| format!("the series {}: {error}", series.series);
             let labels = checks::labels_of(&series.series).map_err(named)?;
-            for (at, value) in (0i64..).zip(notation::values(&series.values).map_err(named)?) {
+            let values = series::shortened(&series.values, end_ms / interval_ms + 1);
+            for (at, value) in (0i64..).zip(notation::values(&values).map_err(named)?) {
                 let value = match value {
                     notation::Value::Missing => continue,
                     notation::Value::Stale => Value::STALE,

@@ -59,6 +59,16 @@ where
     Option::deserialize(deserializer).map(Option::unwrap_or_default)
 }
 
+/// Reads a list, and skips a `-` that has no value.
+pub(crate) fn without_empty_items<'de, D, T>(deserializer: D) -> Result<Vec<T>, D::Error>
+where
+    D: Deserializer<'de>,
+    T: Deserialize<'de>,
+{
+    let items: Vec<Option<T>> = or_default(deserializer)?;
+    Ok(items.into_iter().flatten().collect())
+}
+
 /// Reads a map whose keys are names. No name may be there twice.
 pub fn by_name<'de, D, T>(deserializer: D) -> Result<BTreeMap<String, T>, D::Error>
 where

@@ -112,3 +112,22 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn empty_items_are_skipped() {
+    let text = "groups:\n- name: g\n  rules:\n  -\n  - {record: a, expr: up}\n-\n";
+    let groups = read_file(text, UnknownKeys::Refused).unwrap();
+    assert_eq!(Vec::from_iter(groups.iter().map(|found| found.group.rules.len())), [1]);
+}
+
+#[test]
+fn a_broken_template_is_refused_but_stops_no_rule_that_is_in_effect() {
+    let group = "{name: g, rules: [{alert: A, expr: up, annotations: {a: 'x{{ end }}y'}}]}";
+    let file = format!("groups: [{group}]");
+    let mistake = "annotation a: line 1: unexpected {{ end }}";
+    assert_eq!(read_group(group).unwrap_err()[0].message, mistake);
+    assert_eq!(read_file(&file, UnknownKeys::Ignored).unwrap_err()[0].message, mistake);
+    let running = read_file_leniently(&file, UnknownKeys::Refused).unwrap().remove(0).group;
+    let stored = Group::new(GroupSpec::from_json(&running.spec.to_json()).unwrap()).unwrap();
+    assert_eq!(stored.rules[0].template_mistake().unwrap(), mistake);
+}

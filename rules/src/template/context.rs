@@ -6,15 +6,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use gotmpl::Value;
+use proto::matcher::Replacement;
 
 use super::formats::histogram_text;
 use crate::evaluation::Environment;
 use crate::sample::{self, Answer, Sample};
 
-/// Steps of all templates in one evaluation of a rule, and more for each alert. A step is a word of
-/// a template, or some bytes that a function handles.
-const STEPS_MAX: usize = 1_000_000;
-const ALERT_STEPS_MAX: usize = 300;
+/// The steps that are reserved for each alert. Its templates get equal parts, so an expensive one
+/// cannot spoil the others. A step is a word of a template, or some bytes that a function handles.
+const RESERVED_STEPS: usize = 2_000;
+/// Beyond that, templates share a pool: its first size, its growth with each alert, and its total.
+const SHARED_STEPS_MIN: usize = 1_000_000;
+const SHARED_STEPS_PER_ALERT: usize = 10_000;
+const SHARED_STEPS_MAX: usize = 20_000_000;
 pub(super) const STEP_BYTES: usize = 32;
 /// Most different queries of these templates, and most rounds in which they are asked.
 const QUERIES_MAX: usize = 5_000;
@@ -31,7 +35,12 @@ pub(super) struct Context {
     pub external_url: Arc<str>,
     pub implied_label: Option<(String, String)>,
     pub time_ms: i64,
-    steps_left: usize,
+    pub patterns: BTreeMap<String, Replacement<'static>>,
+    /// What is left of the running template's own steps.
+    reserved_steps: usize,
+    /// What is left of the pool, and all that it has held.
+    shared_steps: usize,
+    granted_steps: usize,
     answers: BTreeMap<String, Result<Value, String>>,
     answer_bytes: usize,
     lacking: BTreeSet<String>,
@@ -46,9 +55,12 @@ pub(super) fn with<T>(work: impl FnOnce(&mut Context) -> T) -> T {
 /// Takes steps out of the budget.
 pub(super) fn charge(steps: usize) -> Result<(), String> {
     with(|context| {
-        let left = context.steps_left.checked_sub(steps);
-        context.steps_left = left.unwrap_or(0);
-        left.map(drop).ok_or_else(|| format!("the templates of a rule take over {STEPS_MAX} steps"))
+        let beyond = steps.saturating_sub(context.reserved_steps);
+        context.reserved_steps = context.reserved_steps.saturating_sub(steps);
+        let left = context.shared_steps.checked_sub(beyond);
+        context.shared_steps = left.unwrap_or(0);
+        let granted = context.granted_steps;
+        left.map(drop).ok_or_else(|| format!("the templates of a rule take over {granted} steps"))
     })
 }
 
@@ -60,7 +72,8 @@ impl Context {
             external_url,
             implied_label,
             time_ms,
-            steps_left: STEPS_MAX,
+            shared_steps: SHARED_STEPS_MIN,
+            granted_steps: SHARED_STEPS_MIN,
             ..Context::default()
         }
     }
@@ -71,7 +84,9 @@ impl Context {
         implied.map(|(_, value)| value.clone()).unwrap_or_default()
     }
 
-    pub fn enter<T>(&mut self, run: impl FnOnce() -> T) -> T {
+    /// Runs one of an alert's `templates`.
+    pub fn enter<T>(&mut self, templates: usize, run: impl FnOnce() -> T) -> T {
+        self.reserved_steps = RESERVED_STEPS / templates.max(1);
         with(|current| std::mem::swap(current, self));
         let result = run();
         with(|current| std::mem::swap(current, self));
@@ -79,7 +94,9 @@ impl Context {
     }
 
     pub fn allow_alert(&mut self) {
-        self.steps_left += ALERT_STEPS_MAX;
+        let steps = SHARED_STEPS_PER_ALERT.min(SHARED_STEPS_MAX - self.granted_steps);
+        self.shared_steps += steps;
+        self.granted_steps += steps;
     }
 
     /// The answer to a query, or an error that ends the template until the next round has it.

@@ -7,16 +7,22 @@ use gotmpl::{TemplateError, Value};
 use proto::matcher::Replacement;
 
 use super::context::{self, STEP_BYTES, charge};
-use super::rewrite::WORDS_MAX;
-use super::{TEXT_BYTES_MAX, formats, time, too_long};
+use super::printing::{self, shown};
+use super::time::{self, Kind, Typed};
+use super::{TEXT_BYTES_MAX, comparisons, formats, too_long};
 
 /// No template can name these three.
 pub(super) const CHARGE: &str = "#charge";
 pub(super) const FIELD: &str = "#field";
 pub(super) const SHOW: &str = "#show";
 
+/// Most arguments of a function that prints.
+const PRINTED_MAX: usize = 64;
 /// Deepest value that `args` may make.
 const DEPTH_MAX: usize = 8;
+/// Most patterns that stay compiled during an evaluation, and most bytes of each.
+const KEPT_PATTERNS_MAX: usize = 64;
+const KEPT_PATTERN_BYTES_MAX: usize = 128 << 10;
 /// Longest regular expression, and its most bytes when it is compiled.
 const PATTERN_BYTES_MAX: usize = 1 << 10;
 const COMPILED_BYTES_MAX: usize = 1 << 20;
@@ -25,8 +31,7 @@ pub(super) type Outcome = Result<Value, String>;
 type Function = fn(&[Value]) -> Outcome;
 
 /// Go's functions that the engine runs as they are.
-const UNCHANGED: [&str; 12] =
-    ["and", "or", "not", "len", "call", "eq", "ne", "lt", "le", "gt", "ge", "nil"];
+const UNCHANGED: [&str; 6] = ["and", "or", "not", "len", "call", "nil"];
 
 /// Go's functions that make a text or a copy, with the most bytes that one of theirs can become.
 const BOUNDED: [(&str, usize); 8] = [
@@ -48,15 +53,15 @@ const OWN: [(&str, usize, Function); 27] = [
     ("value", 1, |args| field(&args[0], "Value", &[])),
     ("strvalue", 1, |args| label(&args[0], "__value__")),
     ("sortByLabel", 2, |args| sorted(samples(&args[1])?, text(&args[0])?)),
-    ("match", 2, |args| is_match(text(&args[0])?, text(&args[1])?)),
+    ("match", 2, |args| is_match(text(&args[0])?, text(&args[1])?).map(Value::Bool)),
     ("reReplaceAll", 3, |args| replace_all(text(&args[0])?, text(&args[1])?, text(&args[2])?)),
     ("safeHtml", 1, |args| map_text(&args[0], str::to_owned)),
     ("title", 1, |args| map_text(&args[0], formats::title)),
     ("toUpper", 1, |args| map_text(&args[0], formats::upper)),
     ("toLower", 1, |args| map_text(&args[0], str::to_lowercase)),
     ("urlQueryEscape", 1, |args| map_text(&args[0], gotmpl::url_encode)),
-    ("graphLink", 1, |args| map_text(&args[0], |expr| formats::link(expr, 0))),
-    ("tableLink", 1, |args| map_text(&args[0], |expr| formats::link(expr, 1))),
+    ("graphLink", 1, |args| map_text(&args[0], |expr| link(expr, 0))),
+    ("tableLink", 1, |args| map_text(&args[0], |expr| link(expr, 1))),
     ("stripPort", 1, |args| map_text(&args[0], formats::strip_port)),
     ("stripDomain", 1, |args| map_text(&args[0], formats::strip_domain)),
     ("humanize", 1, |args| Ok(string(formats::with_prefix(number(&args[0])?)))),
@@ -64,8 +69,8 @@ const OWN: [(&str, usize, Function); 27] = [
     ("humanizePercentage", 1, |args| Ok(string(formats::percent(number(&args[0])?)))),
     ("humanizeDuration", 1, |args| Ok(string(formats::duration(number(&args[0])?)))),
     ("humanizeTimestamp", 1, |args| time::humanized(number(&args[0])?).map(string)),
-    ("toTime", 1, |args| time::text_of(number(&args[0])?).map(string)),
-    ("toDuration", 1, |args| Ok(string(time::go_duration(number(&args[0])?)))),
+    ("toTime", 1, |args| time::to_time(number(&args[0])?)),
+    ("toDuration", 1, |args| Ok(time::to_duration(number(&args[0])?))),
     ("parseDuration", 1, |args| time::seconds_of(text(&args[0])?).map(Value::Float)),
     ("now", 0, |_| Ok(Value::Float(context::with(|context| context.time_ms) as f64 / 1000.0))),
     ("externalURL", 0, |_| Ok(Value::String(context::with(|c| c.external_url.clone())))),
@@ -73,6 +78,7 @@ const OWN: [(&str, usize, Function); 27] = [
 
 pub(super) fn is_function(name: &str) -> bool {
     UNCHANGED.contains(&name)
+        || comparisons::NAMES.contains(&name)
         || ["args", "pathPrefix"].contains(&name)
         || BOUNDED.iter().any(|(known, _)| *known == name)
         || OWN.iter().any(|(known, ..)| *known == name)
@@ -90,6 +96,9 @@ pub(super) fn engine() -> gotmpl::Template {
         }
         for (name, growth) in BOUNDED {
             engine = with_function(engine, name, move |args| call_builtin(name, growth, args));
+        }
+        for name in comparisons::NAMES {
+            engine = with_function(engine, name, move |args| comparisons::compare(name, args));
         }
         engine = with_function(engine, "args", numbered);
         engine = with_function(engine, "pathPrefix", |_| {
@@ -125,7 +134,7 @@ fn call_builtin(name: &str, growth: usize, args: &[Value]) -> Outcome {
     /// The engine exports no functions, so a template for each number of arguments calls them.
     static CALLS: LazyLock<BTreeMap<(&str, usize), gotmpl::Template>> = LazyLock::new(|| {
         let names = BOUNDED.iter().filter(|(_, growth)| *growth > 0).map(|(name, _)| *name);
-        let calls = names.flat_map(|name| (0..=WORDS_MAX).map(move |count| (name, count)));
+        let calls = names.flat_map(|name| (0..=PRINTED_MAX).map(move |count| (name, count)));
         let compiled = calls.filter_map(|(name, count)| {
             let words: String = (0..count).map(|at| format!(" (index . {at})")).collect();
             let template = gotmpl::Template::new("").parse(&format!("{{{{{name}{words}}}}}"));
@@ -146,40 +155,10 @@ fn call_builtin(name: &str, growth: usize, args: &[Value]) -> Outcome {
         return Err(too_long());
     }
     charge(bytes * growth / (4 * STEP_BYTES))?;
-    let call = CALLS.get(&(name, args.len())).ok_or("it has the wrong number of arguments")?;
-    let args = with_floats_shown(name, args);
+    let args = printing::arguments(name, args);
+    let call = CALLS.get(&(name, args.len()));
+    let call = call.ok_or_else(|| format!("it takes at most {PRINTED_MAX} arguments"))?;
     call.execute_to_string(&Value::List(args.into())).map(string).map_err(|e| e.to_string())
-}
-
-/// The engine prints no exponent where Go does, and another infinity.
-fn shown(value: &Value) -> Value {
-    if let Value::Float(float) = value { string(query::go_general(*float)) } else { value.clone() }
-}
-
-/// Arguments for which a function of the engine prints what Go's prints for `args`.
-fn with_floats_shown(name: &str, args: &[Value]) -> Vec<Value> {
-    if let ("printf", [Value::String(format), rest @ ..]) = (name, args) {
-        let plain = format.replace("%%", "");
-        let mut verbs = plain.split('%').skip(1).map(|after| after.starts_with('v'));
-        let rest = rest
-            .iter()
-            .map(|arg| if verbs.next() == Some(true) { shown(arg) } else { arg.clone() });
-        return [args[0].clone()].into_iter().chain(rest).collect();
-    }
-    let mut all: Vec<Value> = args.iter().map(shown).collect();
-    // Between two that are no texts `print` puts a space, which the engine now would not.
-    for at in (1..args.len()).filter(|_| name != "println") {
-        let pair = &args[at - 1..=at];
-        let has_float = pair.iter().any(|arg| matches!(arg, Value::Float(_)));
-        if has_float && !pair.iter().any(|arg| matches!(arg, Value::String(_))) {
-            let is_left = matches!(pair[0], Value::Float(_));
-            match is_left {
-                true => all[at - 1] = string(format!("{} ", all[at - 1])),
-                false => all[at] = string(format!(" {}", all[at])),
-            }
-        }
-    }
-    all
 }
 
 /// About the most that `printf` writes, given the `bytes` of its arguments.
@@ -189,7 +168,9 @@ fn printf_bytes(format: &str, bytes: usize, args: &[Value]) -> usize {
         let flags = verb.split(char::is_alphabetic).next().unwrap_or_default();
         let widths = flags.split(|c: char| !c.is_ascii_digit()).filter(|run| !run.is_empty());
         let widths = widths.map(|run| run.parse::<u32>().unwrap_or(u32::MAX) as usize);
-        let given = args.iter().filter(|_| flags.contains('*')).filter_map(Value::as_int);
+        let given =
+            args.iter().filter(|arg| flags.contains('*') && !matches!(arg, Value::Float(_)));
+        let given = given.filter_map(Value::as_int);
         let given = given.map(|width| width.unsigned_abs().min(u32::MAX.into()) as usize);
         let width = widths.sum::<usize>() + given.sum::<usize>();
         // A width holds for each item of a list, and an index can repeat an argument.
@@ -260,8 +241,10 @@ fn fields(args: &[Value]) -> Outcome {
 }
 
 fn field(value: &Value, name: &str, args: &[Value]) -> Outcome {
+    if let Some(typed) = Typed::of(value) {
+        return typed.call(name, args);
+    }
     let found = match value {
-        Value::String(own) => time::method(own, name, args),
         _ if !args.is_empty() => return Err(format!("{name} takes no arguments")),
         Value::Nil => Some(Value::Nil),
         Value::Map(map) if map.contains_key(name) => map.get(name).cloned(),
@@ -289,12 +272,17 @@ fn sorted(samples: &[Value], name: &str) -> Outcome {
     Ok(Value::List(keyed.into_iter().map(|(_, sample)| sample).collect()))
 }
 
-/// Compiles a pattern, and charges that. Also returns the steps of one search in `value`.
-fn compile<'t>(
-    pattern: &str,
-    template: &'t str,
-    value: &str,
-) -> Result<(Replacement<'t>, usize), String> {
+/// The link opens the web UI for the tenant of the rule.
+fn link(expr: &str, tab: u8) -> String {
+    let mut link = formats::link(expr, tab);
+    if let Some((_, tenant)) = context::with(|context| context.implied_label.clone()) {
+        link += &format!("&g0.tenant={}", gotmpl::url_encode(&tenant));
+    }
+    link
+}
+
+/// Compiles a pattern, and charges that.
+fn compile<'t>(pattern: &str, template: &'t str) -> Result<Replacement<'t>, String> {
     if pattern.len() > PATTERN_BYTES_MAX {
         return Err(format!("the pattern has more than {PATTERN_BYTES_MAX} bytes"));
     }
@@ -310,18 +298,36 @@ fn compile<'t>(
     if compiled.bytes() > COMPILED_BYTES_MAX {
         return Err(format!("the pattern takes more than {COMPILED_BYTES_MAX} bytes"));
     }
-    let steps = 1 + value.len() * (1 + compiled.bytes() / 4096) / STEP_BYTES;
-    Ok((compiled, steps))
+    Ok(compiled)
 }
 
-fn is_match(pattern: &str, value: &str) -> Outcome {
-    let (mut compiled, steps) = compile(pattern, "", value)?;
-    charge(steps)?;
-    Ok(Value::Bool(compiled.expand(value, |_| {})))
+fn search_steps(compiled: &Replacement<'_>, value: &str) -> usize {
+    1 + value.len() * (1 + compiled.bytes() / 4096) / STEP_BYTES
+}
+
+/// Most patterns are the same for all alerts of a rule, so they are compiled once.
+fn is_match(pattern: &str, value: &str) -> Result<bool, String> {
+    let kept = context::with(|context| context.patterns.remove_entry(pattern));
+    let (pattern, mut compiled) = match kept {
+        Some(kept) => kept,
+        None => (pattern.to_owned(), compile(pattern, "")?),
+    };
+    let found = charge(search_steps(&compiled, value)).map(|()| compiled.expand(value, |_| {}));
+    context::with(|context| {
+        if context.patterns.len() < KEPT_PATTERNS_MAX && compiled.bytes() <= KEPT_PATTERN_BYTES_MAX
+        {
+            context.patterns.insert(pattern, compiled);
+        }
+    });
+    found
 }
 
 fn replace_all(pattern: &str, template: &str, value: &str) -> Outcome {
-    let (mut compiled, steps) = compile(pattern, template, value)?;
+    if !is_match(pattern, value)? {
+        return Ok(string(value));
+    }
+    let mut compiled = compile(pattern, template)?;
+    let steps = search_steps(&compiled, value);
     let mut out = String::new();
     // Where the last match ended, and where the next one is looked for.
     let mut copied = None;
@@ -350,7 +356,8 @@ pub(super) fn string(text: impl AsRef<str>) -> Value {
 }
 
 fn text(value: &Value) -> Result<&str, String> {
-    value.as_str().ok_or_else(|| format!("expected a string, not a {}", value.type_name()))
+    let text = value.as_str().or_else(|| Typed::of(value).map(|typed| typed.text));
+    text.ok_or_else(|| format!("expected a string, not a {}", value.type_name()))
 }
 
 fn map_text(value: &Value, map: impl Fn(&str) -> String) -> Outcome {
@@ -366,6 +373,9 @@ fn samples(value: &Value) -> Result<&[Value], String> {
 }
 
 fn number(value: &Value) -> Result<f64, String> {
+    if let Some(Typed { kind: Kind::Duration, number, .. }) = Typed::of(value) {
+        return Ok(number as f64 / 1e9);
+    }
     match value {
         Value::Float(number) => Ok(*number),
         Value::Int(number) => Ok(*number as f64),

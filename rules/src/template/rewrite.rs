@@ -8,9 +8,6 @@ use gotmpl::parse::{
 
 use super::functions::{CHARGE, FIELD, SHOW, is_function};
 
-/// Most words of a call.
-pub(super) const WORDS_MAX: usize = 32;
-
 pub(super) fn template(body: &mut ListNode) -> Result<(), String> {
     Rewrite { variables: vec!["$".into()], words: 0 }.charged(body)
 }
@@ -78,9 +75,6 @@ impl Rewrite {
     }
 
     fn command(&mut self, command: &mut CommandNode) -> Result<(), String> {
-        if command.args.len() > WORDS_MAX {
-            return Err(format!("line {}: a call has over {WORDS_MAX} words", command.pos.line));
-        }
         let mut words = Vec::new();
         for mut word in std::mem::take(&mut command.args) {
             match self.word(&mut word)? {

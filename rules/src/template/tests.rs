@@ -19,11 +19,11 @@ fn run(text: &str) -> Result<(String, usize), String> {
         ..Environment::default()
     };
     let template = Template::new(text)?;
-    let mut expansion = Expansion::new(&environment, 1_700_000_000_000);
+    let mut expansion = Expansion::new(&environment, 1_700_000_000_000, 1);
     let mut count = 0;
     loop {
         expansion.begin(&sample("db.example.org:9100", 1_234_567.5));
-        let text = expansion.expand(&template);
+        let text = expansion.expand(&template).unwrap_or_else(|cause| error_text(&cause));
         let queries = expansion.take_queries();
         if queries.is_empty() {
             return Ok((text, count));
@@ -65,12 +65,12 @@ fn queries_are_asked_once_each() {
 
 #[test]
 fn a_mistyped_pattern_fails_only_its_own_template() {
-    let mut expansion = Expansion::new(&Environment::default(), 0);
+    let mut expansion = Expansion::new(&Environment::default(), 0, 2);
     expansion.begin(&sample("a", 1.0));
     let texts = [r#"{{ match "*prod*" "a" }}"#, "{{ $labels.job }}"];
     let [wrong, right] = texts.map(|text| expansion.expand(&Template::new(text).unwrap()));
-    assert!(wrong.starts_with("<error expanding template: match"), "{wrong}");
-    assert_eq!(right, "node");
+    assert!(wrong.unwrap_err().starts_with("match"));
+    assert_eq!(right.unwrap(), "node");
 }
 
 #[test]
@@ -120,13 +120,67 @@ fn a_template_that_fails_or_goes_too_far_gives_its_error_as_text() {
     }
 }
 
+#[test]
+fn nan_and_infinities_print_and_compare_as_in_go() {
+    let text = r#"{{ $v := $value }}{{ printf "%.2f|%8.1f|%-6g|%e|%v|%+f|% f|%05f" $v $v $v $v $v $v $v $v }}
+        {{- print "" }} {{ ge $v 1.0 }} {{ gt $v 1.0 }} {{ lt $v 1.0 }} {{ le $v 1.0 }} {{ eq $v $v }}"#;
+    for (value, expected) in [
+        (
+            f64::INFINITY,
+            "+Inf|    +Inf|+Inf  |+Inf|+Inf|+Inf| Inf| +Inf true true false false true",
+        ),
+        (
+            -f64::INFINITY,
+            "-Inf|    -Inf|-Inf  |-Inf|-Inf|-Inf|-Inf| -Inf false false true true true",
+        ),
+        (f64::NAN, "NaN|     NaN|NaN   |NaN|NaN|+NaN| NaN|  NaN true true false false false"),
+    ] {
+        let mut expansion = Expansion::new(&Environment::default(), 0, 1);
+        expansion.begin(&sample("a", value));
+        assert_eq!(expansion.expand(&Template::new(text).unwrap()).unwrap(), expected);
+    }
+}
+
+#[test]
+fn links_name_the_tenant() {
+    let implied_label = Some(("tenant_id".to_owned(), "a+b".to_owned()));
+    let mut expansion = Expansion::new(&Environment { implied_label, ..Default::default() }, 0, 1);
+    expansion.begin(&sample("a", 1.0));
+    let link = expansion.expand(&Template::new(r#"{{ graphLink "up" }}"#).unwrap());
+    assert_eq!(link.unwrap(), "/graph?g0.expr=up&g0.tab=0&g0.tenant=a%2Bb");
+}
+
+#[test]
+fn a_comparison_takes_any_number_of_values() {
+    let values: String = (0..200).map(|number| format!(" {number}")).collect();
+    assert_eq!(expand(&format!("{{{{ eq 199{values} }}}}")), "true");
+}
+
+#[test]
+fn templates_are_valid_exactly_if_promtool_accepts_them() {
+    for line in include_str!("../../testdata/syntax.txt").lines().filter(|l| !l.starts_with('#')) {
+        let (outcome, text) = line.split_once(' ').unwrap();
+        let mistake = Template::new(text).map_or_else(Some, |template| template.mistake);
+        assert_eq!(mistake.is_none(), outcome == "valid", "{text}: {mistake:?}");
+    }
+    let mistake = Template::new("a\n{{ \"b\nc\" }}").unwrap().mistake.unwrap();
+    assert!(mistake.starts_with("line 2: a quoted string must end"), "{mistake}");
+}
+
 proptest! {
+    #[test]
+    fn the_check_of_syntax_survives_any_text(text in r#"(\{\{|\}\}|[-"'`\\/*.$:=|0xe1 é\n]|end|else){0,24}"#) {
+        if let Err(why) = syntax::check(&text) {
+            prop_assert!(why.starts_with("line "), "{}", why);
+        }
+    }
+
     #[test]
     fn any_words_give_an_error_or_a_bounded_text(
         words in prop::collection::vec(prop::sample::select(vec![
             "{{", "}}", "}}{{", "(", ")", "|", ".", "$labels", ".Value", "$x :=", "$x", "range", "end",
             "printf", "\"%5v\"", "\"é\"", "1", "-3", "1e300", "slice", "index", "toTime", ".Format",
-            "reReplaceAll", "\"\"", "args", "query", "first", "humanizeDuration", "title", "nil",
+            "reReplaceAll", "\"\"", "args", "query", "first", "toDuration", ".Add", ".Round", "\"%[1]*.2f%\"", "humanizeDuration", "title", "nil",
         ]), 0..12)
     ) {
         if let Ok((text, _)) = run(&format!("{{{{ {} }}}}", words.join(" "))) {

@@ -1,0 +1,72 @@
+//! The implied label, which names the tenant. Rules see a series without it, so that results match
+//! their inputs whether or not a rule or a sender has set it.
+
+use proto::{Labels, LabelsBuilder};
+use query::syntax::{Expr, ExprKind, parse};
+
+use crate::evaluation::Environment;
+
+impl Environment {
+    /// The labels of a result, without the implied one.
+    pub(crate) fn result_labels(&self, labels: LabelsBuilder) -> Result<Labels, String> {
+        let labels = labels.build().map_err(|error| error.to_string())?;
+        match &self.implied_label {
+            Some((name, value)) if labels.get(name) == Some(value) => {
+                let mut labels = LabelsBuilder::from_labels(&labels);
+                labels.remove(name);
+                labels.build().map_err(|error| error.to_string())
+            }
+            _ => Ok(labels),
+        }
+    }
+
+    /// The inverse of [`Environment::result_labels`]; `None` if it changes nothing.
+    pub(crate) fn with_implied(&self, labels: &Labels) -> Option<Labels> {
+        let (name, value) =
+            self.implied_label.as_ref().filter(|(name, _)| labels.get(name).is_none())?;
+        let mut labels = LabelsBuilder::from_labels(labels);
+        labels.set(name, value);
+        labels.build().ok()
+    }
+
+    /// The query to run for `expr`, in which `label_replace` and `label_join` find the implied
+    /// label: it is set before such a call, and removed after it.
+    pub fn query_for(&self, expr: &str) -> String {
+        let mut text = expr.to_owned();
+        if let Some((name, value)) = &self.implied_label
+            && expr.contains("label_")
+            && expr.contains(name)
+            && let Ok(tree) = parse(expr)
+        {
+            let mut insertions = Vec::new();
+            wrap_readers(&tree, name, value, &mut insertions);
+            insertions.sort_by_key(|(at, _)| *at);
+            insertions.iter().rev().for_each(|(at, more)| text.insert_str(*at, more));
+        }
+        text
+    }
+}
+
+fn wrap_readers(expr: &Expr, name: &str, value: &str, insertions: &mut Vec<(usize, String)>) {
+    expr.children().for_each(|child| wrap_readers(child, name, value, insertions));
+    let ExprKind::Call { function, args } = &expr.kind else { return };
+    let sources = match function.name {
+        "label_replace" => args.get(3..4),
+        "label_join" => args.get(3..),
+        _ => None,
+    };
+    let mut sources = sources.into_iter().flatten().map(|arg| &arg.without_parens().kind);
+    if !sources.any(|kind| matches!(kind, ExprKind::String(text) if text == name.as_bytes())) {
+        return;
+    }
+    let pattern: String = value.chars().map(|c| format!("\\x{{{:x}}}", u32::from(c))).collect();
+    // PromQL knows all escapes of JSON.
+    let [name, value, pattern] =
+        [name, &value.replace('$', "$$"), &pattern].map(serde_json::Value::from);
+    insertions.extend([
+        (expr.span.start, "label_replace(".to_owned()),
+        (args[0].span.start, "label_replace(".to_owned()),
+        (args[0].span.end, format!(", {name}, {value}, {name}, \"\")")),
+        (expr.span.end, format!(", {name}, \"\", {name}, {pattern})")),
+    ]);
+}
