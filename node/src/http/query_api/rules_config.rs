@@ -127,15 +127,17 @@ struct Call<'a> {
 
 impl Call<'_> {
     /// The groups of the API that the path names. Those of files are not listed, or
-    /// `mimirtool rules sync` would try to delete them.
-    fn named(&self) -> Result<Vec<(String, Arc<str>)>, ApiError> {
+    /// `mimirtool rules sync` would try to delete them. But Grafana fetches each group that it
+    /// shows, so with `reads_one` a group of a file counts.
+    fn named(&self, reads_one: bool) -> Result<Vec<(String, Arc<str>)>, ApiError> {
         let Place { namespace, group } = &self.place;
         let state = self.rules.reporter.cluster.state();
         let named = state.rules.of(self.tenant.as_str()).filter(|(key, _)| {
             namespace.as_ref().is_none_or(|own| *own == key.namespace)
                 && group.as_ref().is_none_or(|own| *own == key.name)
         });
-        let (of_files, sent) = named.partition::<Vec<_>, _>(|(_, stored)| stored.from_file);
+        let (of_files, sent) =
+            named.partition::<Vec<_>, _>(|(_, stored)| stored.from_file && !reads_one);
         if namespace.is_some() && sent.is_empty() && !of_files.is_empty() {
             return Err(ApiError::forbidden(
                 "these rules are of a file (--rule-file): change them there",
@@ -163,8 +165,8 @@ impl Call<'_> {
     }
 
     async fn show(&self) -> Result<HttpResponse, ApiError> {
-        let named = self.named()?;
         let is_one = self.place.group.is_some();
+        let named = self.named(is_one)?;
         if is_one && named.is_empty() {
             return Ok(self.not_found());
         }
@@ -185,7 +187,7 @@ impl Call<'_> {
     }
 
     async fn set(&self, body: Vec<u8>, time_ms: i64) -> Result<HttpResponse, ApiError> {
-        self.named()?;
+        self.named(false)?;
         let limits = self.api.parts().limits.of_rules(&self.tenant);
         let tenant = self.tenant.to_string();
         let namespace = self.place.namespace.clone().unwrap_or_default();
@@ -213,7 +215,7 @@ impl Call<'_> {
     }
 
     async fn remove(&self) -> Result<HttpResponse, ApiError> {
-        if self.named()?.is_empty() {
+        if self.named(false)?.is_empty() {
             return Ok(self.not_found());
         }
         let namespace = self.place.namespace.clone().unwrap_or_default();
@@ -245,8 +247,11 @@ fn accepted() -> HttpResponse {
         .json(json!({"status": "success", "data": null, "errorType": "", "error": ""}))
 }
 
+/// Texts of several lines are quoted: Go's parser rejects some block scalars, such as one that
+/// begins with a tab.
 fn yaml(value: &impl Serialize) -> Result<String, String> {
-    serde_saphyr::to_string(value).map_err(|error| error.to_string())
+    let options = serde_saphyr::ser_options! { prefer_block_scalars: false };
+    serde_saphyr::to_string_with_options(value, options).map_err(|error| error.to_string())
 }
 
 fn checked(

@@ -7,6 +7,8 @@ use serde_json::{Value, json};
 
 use super::QueryApi;
 use super::reply::{ApiError, found, respond};
+use crate::http::guard::caller_of;
+use crate::tenants::users::Permission;
 
 fn data(value: &Value) -> HttpResponse {
     respond(found(value, BTreeSet::new()))
@@ -32,11 +34,13 @@ pub async fn replayed() -> HttpResponse {
     data(&json!({"min": 0, "max": 0, "current": 0, "state": "done"}))
 }
 
-/// Version and origin. By `features` Grafana knows that it may change rules.
-pub async fn build_info() -> HttpResponse {
+/// Version and origin. By `features` Grafana knows that its user may change rules.
+pub async fn build_info(request: HttpRequest) -> HttpResponse {
+    let caller = caller_of(&request);
+    let may_change = caller.name.is_empty() || caller.may(Permission::Rules);
     data(&json!({
         "version": env!("CARGO_PKG_VERSION"), "revision": "", "branch": "", "buildUser": "",
-        "buildDate": "", "goVersion": "", "features": {"ruler_config_api": "true"},
+        "buildDate": "", "goVersion": "", "features": {"ruler_config_api": may_change.to_string()},
     }))
 }
 

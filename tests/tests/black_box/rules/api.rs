@@ -48,6 +48,8 @@ fn groups_are_set_listed_and_removed_as_in_mimir() {
     assert_eq!(call(http, "POST", "/alloy%2Fx", "a", &text).0, 202);
     assert!(call(http, "GET", "", "a", "").1.starts_with("alloy/x:\n"));
     assert_eq!(call(http, "GET", "", "b", "").1, "{}\n");
+    let of_b = ask_by_get(http, "/api/v1/rules", &[], &[("X-Scope-OrgID", "b")]).unwrap();
+    assert_eq!(of_b.data["groups"], serde_json::json!([]));
 
     for (group, cause) in [
         ("name: three\nrules: [{record: x, expr: up}]", "ruler_max_rule_groups_per_tenant"),
@@ -57,6 +59,7 @@ fn groups_are_set_listed_and_removed_as_in_mimir() {
         ),
         ("name: one\ninterval: 1s\nrules: []", "5s or more"),
         ("name: one\nrules:\n- record: x\n  expr: sum(", r#"line 3, group "one", rule 1 "x""#),
+        ("name: one\nrules: [{alert: A, expr: up, labels: {a: '{{ end }}'}}]", "unexpected"),
         ("name: one\nsource_tenants: [b]\nrules: []", "source_tenants"),
     ] {
         let (status, text) = call(http, "POST", "/alloy%2Fx", "a", group);
@@ -135,7 +138,7 @@ fn only_a_user_with_the_permission_changes_rules_and_only_of_its_tenants() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("web.yml");
     let digest = digest_of("editor");
-    let editor = "username: editor, tenants: [a], permissions: [rules], bearer_token_sha256";
+    let editor = "username: editor, tenants: [a], permissions: [read, rules], bearer_token_sha256";
     std::fs::write(&path, format!("{USERS}- {{{editor}: {digest}}}\n")).unwrap();
     let cluster = ClusterPlan::of(1).flag(&format!("--http.config={}", path.display())).start();
     for (user, method, tenant, status) in [
@@ -164,4 +167,30 @@ fn only_a_user_with_the_permission_changes_rules_and_only_of_its_tenants() {
         let response = http::send(cluster.nodes[0].at.http, &request).unwrap();
         assert_eq!(response.status, status, "{user} {method} {tenant}: {}", response.body);
     }
+    for (login, may_change) in [("Bearer reader", "false"), ("Bearer editor", "true")] {
+        let headers = [("Authorization", login)];
+        let info = ask_by_get(cluster.nodes[0].at.http, "/api/v1/status/buildinfo", &[], &headers);
+        assert_eq!(info.unwrap().data["features"]["ruler_config_api"], may_change, "{login}");
+    }
+}
+
+#[test]
+fn go_clients_can_read_any_group_also_one_of_a_file() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("rules.yml");
+    let group = r#"{name: g, rules: [{record: r, expr: "\tup\n\tor up\n"}]}"#;
+    std::fs::write(&file, format!("groups: [{group}]")).unwrap();
+    let cluster = ClusterPlan::of(1).flag(&format!("--rule-file=a={}", file.display())).start();
+    let http = cluster.nodes[0].at.http;
+    assert_eq!(call(http, "POST", "/sent", "a", group).0, 202);
+    let of_file = format!("/{}/g", http::encoded(&file.display().to_string()));
+    for path in ["/sent/g", &of_file] {
+        let text = wait_for(path, LIMIT, || match call(http, "GET", path, "a", "") {
+            (200, text) => Ok(text),
+            other => Err(format!("{other:?}")),
+        });
+        assert!(text.contains(r#"expr: "\tup\n\tor up\n""#), "{text}");
+    }
+    assert_eq!(call(http, "DELETE", &of_file, "a", "").0, 403);
+    assert!(!call(http, "GET", "", "a", "").1.contains("rules.yml"));
 }
