@@ -191,6 +191,8 @@ metrics! {
     );
     rule_evaluations: Family<EvaluationLabels, Counter> =
         plain("granary_rule_evaluations", "Evaluations of rule groups, by tenant and result");
+    rule_template_failures: Family<TenantLabels, Counter> =
+        plain("granary_rule_template_failures", "Labels and annotations whose template failed");
     rule_wait_seconds: Histogram =
         seconds("granary_rule_wait", "Time that evaluations waited for samples that were due");
     rule_groups_behind: Family<TenantLabels, Gauge> =

@@ -6,6 +6,9 @@
 //! `assignment` starts and ends a `runner` for each group, which asks its `source` and hands its
 //! results to `results`. Runners show their state on the `board`, which `notifier` and `status`
 //! read. `reporting` tells the cluster of this node and its files.
+//!
+//! A runner follows its `schedule`, which begins with a `takeover`. It retries `deferred` rules in
+//! the background, and leaves the series of removed rules to `endings`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,11 +31,14 @@ use crate::write::Ingester;
 
 mod assignment;
 mod board;
+mod deferred;
 mod definition;
+mod endings;
 mod notifier;
 mod reporting;
 mod results;
 mod runner;
+mod schedule;
 mod source;
 pub(crate) mod status;
 mod takeover;
@@ -121,6 +127,7 @@ impl Ruler {
             () = self.keep_reporting() => {}
             () = self.keep_notifying() => {}
             () = self.keep_assigning() => {}
+            () = self.keep_ending() => {}
         }
         // Without it the others go on when the lease of this node has ended.
         let _ = timeout(FAREWELL_MAX, self.withdraw()).await;

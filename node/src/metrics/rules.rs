@@ -22,6 +22,10 @@ impl Metrics {
         }
     }
 
+    pub(crate) fn count_template_failures(&self, tenant: &TenantName, count: u64) {
+        self.rule_template_failures.get_or_create(&self.tenant_labels(tenant)).inc_by(count);
+    }
+
     pub(crate) fn show_groups_behind(&self, counts: BTreeMap<String, i64>) {
         self.rule_groups_behind.clear();
         for (tenant, count) in counts {
@@ -31,6 +35,7 @@ impl Metrics {
     }
 
     pub(super) fn forget_evaluations(&self, tenant: &TenantName) {
+        self.rule_template_failures.remove(&TenantLabels { tenant: tenant.to_string() });
         for result in RESULTS {
             self.rule_evaluations.remove(&EvaluationLabels { tenant: tenant.to_string(), result });
         }

@@ -1,85 +1,119 @@
 //! Tells whether samples of a query are still on their way.
 //!
 //! Remote write never says that it has sent all up to a time. But the last two samples of a series
-//! show when its next one is due. A stale marker ends a series.
+//! show when its next one is due. A series has ended if it has a stale marker, or if its sender has
+//! moved on without it.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
-use async_trait::async_trait;
 use proto::labels::METRIC_NAME;
 use proto::{Labels, is_stale};
-use query::{
-    Aggregate, Columns, Dictionary, Interner, Memory, PairId, Plan, Queryable, SelectRequest,
-    Selected, SeriesSet, SourceError,
-};
+use query::{Aggregate, Columns, Interner, PairId, Plan, Selected, SourceError};
 
-use super::Fanout;
-use super::merge::LabelRules;
+use self::senders::{Sender, Senders};
+
+mod senders;
+#[cfg(test)]
+mod tests;
 
 /// Samples so far around the end of a selector tell whether its series is late.
-const AROUND_MS: i64 = 5 * 60_000;
+pub(super) const AROUND_MS: i64 = 5 * 60_000;
+/// How far one shard of a sender's queue may be ahead of another.
+const SHARD_SKEW_MS: i64 = 10_000;
 /// Most late series that are told apart.
-const NAMED_MAX: usize = 256;
+const NAMED_MAX: usize = 1 << 16;
 
-/// The series of a query that lack a sample which is due.
+/// The series of a query that lack a sample which is due, and whose sender has not moved on.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Late {
     /// How long before the end of its selector the first of these samples was due.
     pub lag_ms: i64,
+    /// The labels that all of them have: mostly those of one sender.
+    pub labels: BTreeMap<String, String>,
+    /// The labels and the lag of each. If they are many, the shared labels and the least lag.
+    pub series: Vec<(Labels, i64)>,
+}
+
+/// The samples that are worth a wait: those of late series, and those that a slower shard of
+/// their sender may still bring.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Awaited {
     /// When the last of them was due.
     pub due_ms: i64,
     /// Changes when any of the series moves forward.
     pub position: i64,
-    /// The labels that all of them have: mostly those of one sender.
-    pub labels: BTreeMap<String, String>,
-    /// Their labels; if they are many, only the shared ones.
-    pub series: Vec<Labels>,
 }
 
 /// How far the data of a query is complete.
 #[derive(Debug, Default)]
 pub(crate) struct Punctuality {
     pub late: Option<Late>,
+    pub awaited: Option<Awaited>,
     /// Whether too few sources answered.
     pub is_partial: bool,
 }
 
-/// Selects more samples than a query needs. Series get no label that they were not sent with: else
-/// a recorded sum would no longer match a sum of the same labels.
-pub(super) struct Widened<'a>(pub &'a Fanout);
-
-#[async_trait]
-impl Queryable for Widened<'_> {
-    async fn select(
-        &self,
-        request: &SelectRequest,
-        dictionary: &Dictionary,
-    ) -> Result<SeriesSet, SourceError> {
-        let start_ms = request.start_ms.min(request.end_ms.saturating_sub(AROUND_MS));
-        let end_ms = request.end_ms.saturating_add(AROUND_MS);
-        let request = SelectRequest { start_ms, end_ms, latest_only: false, ..request.clone() };
-        let rules =
-            LabelRules { hides_tenant: true, external_labels: BTreeMap::new(), ..self.0.rules() };
-        self.0.select_by(rules, &request, dictionary).await
-    }
-
-    fn memory(&self) -> Option<Arc<dyn Memory>> {
-        self.0.memory()
-    }
+/// A series that lacks a sample.
+struct Silent<'s> {
+    labels: &'s [PairId],
+    last_ms: i64,
+    due_ms: i64,
+    lag_ms: i64,
 }
 
 /// `own` are the metrics that nobody waits for.
-pub(super) fn find_late(
+pub(super) fn punctuality(
     plan: &Plan,
     selected: &Selected,
     time_ms: i64,
     own: &BTreeSet<String>,
-) -> Result<Option<Late>, SourceError> {
+) -> Result<Punctuality, SourceError> {
+    let is_partial = selected.sets.iter().any(|set| !set.warnings.is_empty());
     let names = selected.dictionary.lock();
+    let mut silent = Vec::new();
+    let mut sender = Sender::default();
+    let mut senders = Senders::default();
+    each_series(plan, selected, time_ms, |labels, columns, end_ms| {
+        if let Some((last_ms, due_ms)) = last_and_due_ms(columns)
+            && due_ms <= end_ms
+            && !own.contains(metric_of(labels, &names))
+        {
+            sender.set(labels, &names);
+            senders.watch(&sender, last_ms);
+            silent.push(Silent { labels, last_ms, due_ms, lag_ms: end_ms - due_ms });
+        }
+    })?;
+    let Some(first_due_ms) = silent.iter().map(|series| series.due_ms).min() else {
+        return Ok(Punctuality { is_partial, ..Punctuality::default() });
+    };
+    each_series(plan, selected, time_ms, |labels, columns, _| {
+        if columns.timestamps.last() >= Some(&first_due_ms) {
+            sender.set(labels, &names);
+            senders.add(&sender, &columns.timestamps);
+        }
+    })?;
+    let mut awaited = None;
+    silent.retain(|Silent { labels, last_ms, due_ms, .. }| {
+        sender.set(labels, &names);
+        let newest_ms = senders.newest_ms(&sender, *last_ms);
+        if newest_ms < due_ms + SHARD_SKEW_MS {
+            let awaited = awaited.get_or_insert(Awaited { due_ms: *due_ms, position: 0 });
+            awaited.due_ms = awaited.due_ms.max(*due_ms);
+            awaited.position = awaited.position.wrapping_add(*due_ms);
+        }
+        newest_ms < *due_ms
+    });
+    Ok(Punctuality { late: late_of(&silent, &names), awaited, is_partial })
+}
+
+/// Passes the labels of each series, its samples around the end of its selector, and that end.
+fn each_series<'s>(
+    plan: &Plan,
+    selected: &'s Selected,
+    time_ms: i64,
+    mut visit: impl FnMut(&'s [PairId], &Columns, i64),
+) -> Result<(), SourceError> {
     let mut columns = Columns::default();
-    let mut late = Late { due_ms: i64::MIN, ..Late::default() };
-    let mut shared: Option<Vec<PairId>> = None;
     for (request, set) in plan.requests().iter().zip(&selected.sets) {
         // A selector may look ahead, but no sample of the future is due.
         let end_ms = request.end_ms.min(time_ms);
@@ -87,32 +121,29 @@ pub(super) fn find_late(
         for (batch, index) in set.batches.iter().flat_map(|b| (0..b.len()).map(move |at| (b, at))) {
             columns.clear();
             batch.read(index, around.0, around.1, Aggregate::Average, &mut columns)?;
-            let Some(due_ms) = next_due_ms(&columns).filter(|due_ms| *due_ms <= end_ms) else {
-                continue;
-            };
-            let labels = batch.labels(index);
-            if own.contains(metric_of(labels, &names)) {
-                continue;
-            }
-            late.lag_ms = late.lag_ms.max(end_ms - due_ms);
-            late.due_ms = late.due_ms.max(due_ms);
-            late.position = late.position.wrapping_add(due_ms);
-            if late.series.len() <= NAMED_MAX {
-                late.series.push(names.labels(labels).unwrap_or_else(|_| Labels::empty()));
-            }
-            shared.get_or_insert_with(|| labels.to_vec()).retain(|pair| labels.contains(pair));
+            visit(batch.labels(index), &columns, end_ms);
         }
     }
-    Ok(shared.map(|shared| {
-        if late.series.len() > NAMED_MAX {
-            late.series = vec![names.labels(&shared).unwrap_or_else(|_| Labels::empty())];
-        }
-        let pairs = shared.iter().map(|pair| names.pair(*pair));
-        Late {
-            labels: pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
-            ..late
-        }
-    }))
+    Ok(())
+}
+
+fn late_of(all: &[Silent<'_>], names: &Interner) -> Option<Late> {
+    let mut shared = all.first()?.labels.to_vec();
+    shared.retain(|pair| all.iter().all(|series| series.labels.contains(pair)));
+    let lags_ms = all.iter().map(|series| series.lag_ms);
+    let series: Vec<_> = match all.len() <= NAMED_MAX {
+        true => all.iter().map(|series| (series.labels, series.lag_ms)).collect(),
+        false => vec![(&shared[..], lags_ms.clone().min()?)],
+    };
+    let series = series
+        .into_iter()
+        .map(|(labels, lag_ms)| (names.labels(labels).unwrap_or_else(|_| Labels::empty()), lag_ms));
+    let pairs = shared.iter().map(|pair| names.pair(*pair));
+    Some(Late {
+        lag_ms: lags_ms.max()?,
+        labels: pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
+        series: series.collect(),
+    })
 }
 
 fn metric_of<'n>(labels: &[PairId], names: &'n Interner) -> &'n str {
@@ -120,8 +151,9 @@ fn metric_of<'n>(labels: &[PairId], names: &'n Interner) -> &'n str {
     pairs.find(|(name, _)| *name == METRIC_NAME).map_or("", |(_, value)| value)
 }
 
-fn next_due_ms(columns: &Columns) -> Option<i64> {
-    let [before_ms, last_ms] = columns.timestamps.last_chunk()?;
+fn last_and_due_ms(columns: &Columns) -> Option<(i64, i64)> {
+    let [before_ms, last_ms] = *columns.timestamps.last_chunk::<2>()?;
     let values: &[f64; 2] = columns.values.last_chunk()?;
-    (!values.iter().any(|value| is_stale(*value))).then(|| last_ms + (last_ms - before_ms))
+    let due_ms = last_ms + (last_ms - before_ms);
+    (!values.iter().any(|value| is_stale(*value))).then_some((last_ms, due_ms))
 }

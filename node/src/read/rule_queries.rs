@@ -10,12 +10,14 @@ use parking_lot::Mutex;
 use query::{Engine, InstantQuery, QueryError, QueryResult};
 use tokio::time::Instant;
 
-use super::late::{Punctuality, Widened, find_late};
+use self::view::RuleView;
+use super::late::{Punctuality, punctuality};
 use super::running::prepare_error;
 use super::{Budget, Fanout, QuerierError, RunningQuery};
 
 #[cfg(test)]
 mod tests;
+mod view;
 
 /// No further query of a batch begins after so long: other groups wait for the slot.
 const BATCH_TIME_MAX: Duration = Duration::from_millis(10);
@@ -69,6 +71,11 @@ pub(crate) struct Reply<T> {
 }
 
 impl RunningQuery<'_> {
+    /// Reads only the nodes. A result that needs the bucket counts as incomplete.
+    pub(crate) fn leave_out_bucket(&mut self) {
+        self.fanout.sources.bucket = None;
+    }
+
     /// Evaluates the first query, and further ones while all are small, quick and have their data.
     /// Only the last reply can be an error.
     pub(crate) async fn evaluate_batch<T: Send + 'static>(&self, batch: Batch<T>) -> Vec<Reply<T>> {
@@ -101,7 +108,7 @@ impl<T: Send + 'static> Batch<T> {
         let mut began = first;
         for text in &self.texts {
             let (value, punctuality) = self.evaluate(text, &engine, &fanout).await?;
-            let is_late = punctuality.late.is_some();
+            let is_late = punctuality.awaited.is_some();
             let ended = Instant::now();
             replies.lock().push(Reply { found: Ok((value, punctuality)), took: ended - began });
             if is_late || ended - first > BATCH_TIME_MAX || !fanout.slot.is_small() {
@@ -121,13 +128,12 @@ impl<T: Send + 'static> Batch<T> {
         let Batch { time_ms, encode, .. } = *self;
         let plan = self.parsed.get(text).and_then(|query| engine.prepare_at(&query, time_ms));
         let plan = plan.map_err(prepare_error)?;
-        let selected = query::select(&plan, &Widened(fanout)).await?;
-        let is_partial = selected.sets.iter().any(|set| !set.warnings.is_empty());
+        let selected = query::select(&plan, &RuleView(fanout)).await?;
         let (slot, own) = (fanout.slot.clone(), self.own.clone());
         let computed = fanout.compute(move || -> Result<_, QueryError> {
-            let late = find_late(&plan, &selected, time_ms, &own)?;
+            let punctuality = punctuality(&plan, &selected, time_ms, &own)?;
             let result = query::evaluate(&plan, selected, slot.canceled())?;
-            Ok((encode(result, &slot.budget), Punctuality { late, is_partial }))
+            Ok((encode(result, &slot.budget), punctuality))
         });
         Ok(computed.await??)
     }

@@ -24,7 +24,8 @@ const SELECTIONS_MAX: usize = 64;
 pub struct LabelRules {
     /// Label that shows the tenant. A stored label of that name gets [`EXPORTED`] before its name.
     pub tenant_label: String,
-    /// Whether no label shows the tenant. Only for a read of one tenant.
+    /// Whether no label shows the tenant. A stored tenant label then keeps its name, or is dropped
+    /// if it names the tenant. Only for a read of one tenant.
     pub hides_tenant: bool,
     /// Labels that are dropped.
     pub replica_labels: Vec<String>,

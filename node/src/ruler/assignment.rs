@@ -19,6 +19,7 @@ use super::board::{Entry, Evaluated};
 use super::definition::{Definition, Parsed};
 use super::runner::{Orders, Runner};
 use crate::config::millis;
+use crate::metrics::ActorLabels;
 
 /// Time between two looks at the agreed state and the lease.
 const CHECK_EVERY: Duration = Duration::from_millis(250);
@@ -44,6 +45,8 @@ struct Assignment<'r> {
 
 impl Ruler {
     pub(super) async fn keep_assigning(&self) {
+        // The first panic must show as an increase.
+        self.metrics.actor_failures.get_or_create(&ActorLabels { actor: "rules" }).inc_by(0);
         let mut assignment = Assignment {
             ruler: self,
             followed: Rules::default(),
@@ -90,6 +93,7 @@ impl Ruler {
     /// A panic in one rule ends no other group, and no node.
     async fn run_group(&self, orders: Orders) {
         while AssertUnwindSafe(Runner::run(self, orders.clone())).catch_unwind().await.is_err() {
+            self.metrics.actor_failures.get_or_create(&ActorLabels { actor: "rules" }).inc();
             sleep(PANIC_PAUSE).await;
         }
     }

@@ -6,10 +6,13 @@ use std::time::Duration;
 
 use cluster::state::GroupKey;
 use parking_lot::Mutex;
-use rules::RuleState;
+use proto::Labels;
+use rules::{Rule, RuleState};
 use tokio::sync::watch;
 
+use super::deferred::Deferred;
 use super::definition::Definition;
+use super::endings::Ending;
 use crate::env::Alertmanager;
 use crate::read::late::Late;
 
@@ -20,6 +23,18 @@ pub(super) struct Outcome {
     pub error: Option<String>,
     /// `None` before the first evaluation.
     pub took: Option<Duration>,
+    pub deferred: Option<Deferred>,
+}
+
+impl Outcome {
+    /// What is wrong with a template. That does not fail the rule.
+    pub(super) fn template_error(&self, rule: &Rule) -> Option<String> {
+        self.state.template_failures().first.clone().or_else(|| rule.template_mistake())
+    }
+}
+
+pub(super) fn has_series(outcomes: &[Outcome], labels: &Labels) -> bool {
+    outcomes.iter().any(|outcome| outcome.state.series().contains(labels))
 }
 
 /// A group after an evaluation.
@@ -39,6 +54,10 @@ impl Evaluated {
         let outcomes = vec![Outcome::default(); definition.group.rules.len()];
         Evaluated { definition, outcomes, time_ms: None, late: None }
     }
+
+    pub(super) fn has_deferred(&self) -> bool {
+        self.outcomes.iter().any(|outcome| outcome.deferred.is_some())
+    }
 }
 
 #[derive(Clone)]
@@ -54,6 +73,8 @@ pub(super) struct Entry {
 pub(super) struct Board {
     pub groups: Mutex<BTreeMap<GroupKey, Entry>>,
     pub alertmanagers: Mutex<Vec<Arc<dyn Alertmanager>>>,
+    /// Series that get stale markers later.
+    pub endings: Mutex<Vec<Ending>>,
     /// Tells of new states of alerts.
     pub news: watch::Sender<()>,
 }

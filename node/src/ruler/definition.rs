@@ -1,12 +1,15 @@
 //! The groups of a tenant, ready to be evaluated.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
 use cluster::state::{GroupKey, Rules};
 use proto::{Labels, TenantName};
 use rules::Group;
 
+use super::Ruler;
+use super::schedule::Timing;
+use crate::config::millis;
 use crate::tenants::stored_group::unpack;
 
 /// The metric with a sample for each time that a group has finished.
@@ -27,18 +30,40 @@ pub(super) struct Definition {
     pub metrics: Arc<BTreeSet<String>>,
     /// All groups of the tenant.
     pub siblings: Arc<[Arc<Group>]>,
+    /// Computed only on the node that evaluates the group.
+    hurried: OnceLock<Vec<bool>>,
+}
+
+impl Ruler {
+    pub(super) fn timing(&self, definition: &Definition) -> Timing {
+        let Definition { ref key, interval_ms, is_urgent, .. } = *definition;
+        Timing {
+            interval_ms,
+            offset_ms: (key.hash() % (interval_ms / 1000) as u128) as i64 * 1000,
+            is_urgent,
+            wait_ms: self.wait_ms(definition),
+            alert_wait_ms: millis(self.config.alert_wait),
+            backlog_wait_ms: millis(self.config.backlog_wait),
+            accept_age_ms: self.accept_age_ms,
+        }
+    }
 }
 
 impl Definition {
-    /// Its first evaluation time after `time_ms`.
-    pub(super) fn time_after(&self, time_ms: i64) -> i64 {
-        self.time_until(time_ms) + self.interval_ms
-    }
-
-    /// Its last evaluation time up to `time_ms`. The offset spreads the groups over the interval.
-    pub(super) fn time_until(&self, time_ms: i64) -> i64 {
-        let offset_ms = (self.key.hash() % (self.interval_ms / 1000) as u128) as i64 * 1000;
-        time_ms - (time_ms - offset_ms).rem_euclid(self.interval_ms)
+    /// Whether a rule is deferred if it is slow: alerts wait for the group, and no later rule
+    /// records anything from its results.
+    pub(super) fn is_hurried(&self, at: usize) -> bool {
+        let hurried = self.hurried.get_or_init(|| {
+            let rules = &self.group.rules;
+            let each = rules.iter().enumerate().map(|(at, rule)| {
+                let mut later = rules[at + 1..].iter().filter(|later| later.alerting.is_none());
+                self.is_urgent
+                    && rule.alerting.is_none()
+                    && !later.any(|later| later.may_read(&rule.name))
+            });
+            each.collect()
+        });
+        hurried[at]
     }
 
     /// The series of its finished times.
@@ -90,6 +115,7 @@ impl Parsed {
                     is_urgent,
                     metrics: Arc::new(metrics),
                     siblings: siblings.clone(),
+                    hurried: OnceLock::new(),
                     group,
                 })
             },

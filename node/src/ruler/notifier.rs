@@ -280,9 +280,17 @@ impl Ruler {
         each.collect()
     }
 
-    /// Alertmanager merges alerts with equal labels, whichever tenants they are of.
+    /// Alertmanager merges alerts with equal labels, whichever tenants they are of. As in queries,
+    /// a tenant label with another value gets `exported_` before its name.
     pub(super) fn with_tenant(&self, labels: &Labels, tenant: &str) -> Labels {
         let mut builder = LabelsBuilder::from_labels(labels);
+        if let Some(sent) = labels.get(self.tenant_label()) {
+            let mut name = format!("exported_{}", self.tenant_label());
+            while labels.get(&name).is_some() {
+                name.insert_str(0, "exported_");
+            }
+            builder.set(&name, sent);
+        }
         builder.set(self.tenant_label(), tenant);
         builder.build().unwrap_or_else(|_| {
             let name = labels.get("alertname").unwrap_or_default();
@@ -292,7 +300,7 @@ impl Ruler {
     }
 
     fn link(&self, rule: &Rule, tenant: &str) -> Option<String> {
-        let pairs = [("g0.expr", rule.query.as_str()), ("g0.tab", "1"), ("tenant", tenant)];
+        let pairs = [("g0.expr", rule.query.as_str()), ("g0.tab", "1"), ("g0.tenant", tenant)];
         reqwest::Url::parse_with_params(&format!("{}/graph", self.config.query_url), pairs)
             .ok()
             .map(Into::into)

@@ -1,4 +1,4 @@
-//! Evaluates one group at each of its times, in order.
+//! Evaluates one group: it carries out the steps of its [`Schedule`].
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -6,23 +6,18 @@ use std::time::Duration;
 
 use journal::planted;
 use proto::{Labels, STALE_NAN_BITS};
-use rules::Environment;
+use rules::{Group, Rule, RuleState};
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use super::Ruler;
-use super::board::{Evaluated, Outcome};
+use super::board::{Evaluated, has_series};
+use super::deferred::Retries;
 use super::definition::Definition;
+use super::endings::Ending;
 use super::results::Results;
-use super::source::{Met, Obstacle, Patience, TenantSource};
-use crate::config::millis;
-
-/// Shortest and longest pause after an obstacle, milliseconds.
-const RETRY_MS: (i64, i64) = (1_000, 5_000);
-/// Longest sleep, since cluster time may jump; milliseconds.
-const SLEEP_MS_MAX: i64 = 10_000;
-/// A time that is so close to `--receive.accept-age` is left out, milliseconds.
-const AGE_MARGIN_MS: i64 = 60_000;
+use super::schedule::{Due, Patience, Schedule, Step};
+use super::source::{Met, Obstacle, TenantSource};
 
 /// The newest definition of a group; `None` once it is removed.
 pub(super) type Orders = watch::Receiver<Option<Arc<Definition>>>;
@@ -31,18 +26,33 @@ pub(super) struct Runner<'r> {
     pub ruler: &'r Ruler,
     /// The state after the last finished time.
     pub finished: Evaluated,
-    /// The next time; `None` until the takeover.
-    next_ms: Option<i64>,
-    /// Series of rules that the group has lost.
-    dropped: Vec<Labels>,
-    /// How long after its time the data of the last evaluation was there, milliseconds.
-    delay_ms: i64,
-    /// When a takeover or an obstacle ended, until the group has caught up.
-    recovering_ms: Option<i64>,
-    /// Since when obstacles keep it from going on.
-    blocked_ms: Option<i64>,
-    /// Alerts that went on in memory meanwhile.
+    schedule: Schedule,
+    /// The rules that the group has lost since then.
+    dropped: Vec<Dropped>,
+    /// Alerts that went on in memory while the group was blocked.
     provisional: Option<Evaluated>,
+}
+
+/// A rule of an earlier definition.
+struct Dropped {
+    group: Arc<Group>,
+    at: usize,
+    state: RuleState,
+}
+
+impl Dropped {
+    fn rule(&self) -> &Rule {
+        &self.group.rules[self.at]
+    }
+
+    fn series(&self) -> impl Iterator<Item = Labels> {
+        self.state.series().iter().cloned()
+    }
+
+    fn has_moved(&self, from: &Definition) -> bool {
+        let mut rules = from.siblings.iter().flat_map(|group| &group.rules);
+        rules.any(|rule| rule.identity() == self.rule().identity())
+    }
 }
 
 impl<'r> Runner<'r> {
@@ -50,14 +60,12 @@ impl<'r> Runner<'r> {
     pub(super) async fn run(ruler: &'r Ruler, mut orders: Orders) {
         let Some(definition) = orders.borrow_and_update().clone() else { return };
         let mut removal = orders.clone();
+        let mut retries = Retries::default();
         let mut runner = Runner {
             ruler,
+            schedule: Schedule::new(ruler.timing(&definition), ruler.now_ms().unwrap_or(0)),
             finished: Evaluated::new(definition),
-            next_ms: None,
             dropped: Vec::new(),
-            delay_ms: 0,
-            recovering_ms: ruler.now_ms(),
-            blocked_ms: None,
             provisional: None,
         };
         loop {
@@ -66,15 +74,22 @@ impl<'r> Runner<'r> {
                 biased;
                 _ = removal.wait_for(Option::is_none) => None,
                 pause = runner.step() => Some(pause),
+                never = retries.keep_going() => never,
             };
-            let Some(pause) = pause else { return runner.end().await };
+            let Some(pause) = pause else {
+                drop(retries);
+                return runner.end().await;
+            };
+            retries.follow(ruler, &mut runner.finished);
             tokio::select! {
                 biased;
                 _ = orders.changed() => {
                     let ordered = orders.borrow_and_update().clone();
                     ordered.into_iter().for_each(|definition| runner.redefine(definition));
+                    retries = Retries::default();
                 }
                 () = sleep(pause) => {}
+                () = retries.round() => retries.follow(ruler, &mut runner.finished),
             }
         }
     }
@@ -84,163 +99,110 @@ impl<'r> Runner<'r> {
         let stepped = self.try_step().await;
         let obstacle = stepped.as_ref().err().map(|Obstacle(why)| why.clone());
         let key = &self.finished.definition.key;
-        if let Some(why) =
-            obstacle.as_ref().filter(|_| self.ruler.metrics.is_log_due("rule obstacle"))
+        if let Some(why) = &obstacle
+            && self.ruler.metrics.is_log_due("rule obstacle")
         {
             tracing::warn!(?key, why, "a rule group waits");
         }
         self.ruler.board.change(key, |entry| {
             entry.obstacle = obstacle;
-            entry.next_ms = self.next_ms.unwrap_or(entry.next_ms);
+            entry.next_ms = self.schedule.next_ms().unwrap_or(entry.next_ms);
         });
-        if let Ok(pause_ms) = stepped {
-            self.blocked_ms = None;
-            return Duration::from_millis(pause_ms.clamp(0, SLEEP_MS_MAX).unsigned_abs());
-        }
-        let mut blocked_for_ms = 0;
-        if let Some(now_ms) = self.ruler.now_ms() {
-            self.recovering_ms = Some(now_ms);
-            blocked_for_ms = now_ms - *self.blocked_ms.get_or_insert(now_ms);
-            if blocked_for_ms >= millis(self.ruler.config.alert_wait) {
-                self.alert_from_memory(now_ms).await;
+        let pause_ms = match stepped {
+            Ok(pause_ms) => pause_ms,
+            Err(_) => {
+                let retry = self.schedule.blocked(self.ruler.now_ms());
+                if let Some(time_ms) = retry.alert_ms {
+                    self.alert_from_memory(time_ms).await;
+                }
+                retry.pause_ms
             }
-        }
-        Duration::from_millis((blocked_for_ms / 8).clamp(RETRY_MS.0, RETRY_MS.1).unsigned_abs())
+        };
+        Duration::from_millis(pause_ms.unsigned_abs())
     }
 
     async fn try_step(&mut self) -> Result<i64, Obstacle> {
         let now_ms = self.ruler.now_ms().ok_or_else(Obstacle::no_lease)?;
-        let Some(next_ms) = self.next_ms else {
-            self.next_ms = Some(self.take_over(now_ms).await?);
-            return Ok(0);
-        };
-        if now_ms < next_ms + self.delay_ms {
-            // Only the newest state is sent, so that nobody is paged for the past.
-            if self.recovering_ms.take().is_some() {
-                self.ruler.board.show(&self.finished);
+        match self.schedule.step(now_ms) {
+            Step::TakeOver => {
+                let finished_ms = self.take_over(now_ms).await?;
+                self.schedule.finished(finished_ms);
             }
-            return Ok(next_ms + self.delay_ms - now_ms);
+            Step::Skip(count) => {
+                let tenant = &self.finished.definition.tenant;
+                self.ruler.metrics.count_evaluations(tenant, "skipped", count);
+            }
+            Step::Evaluate(due) => {
+                self.evaluate(due).await?;
+                self.schedule.finished(due.time_ms);
+                self.provisional.take_if(|provisional| provisional.time_ms <= Some(due.time_ms));
+            }
+            Step::Sleep { length_ms, has_caught_up } => {
+                if has_caught_up {
+                    self.ruler.board.show(&self.finished);
+                }
+                return Ok(length_ms);
+            }
         }
-        let time_ms = self.skip(next_ms, now_ms);
-        self.next_ms = Some(time_ms);
-        self.evaluate(time_ms, now_ms).await?;
-        self.next_ms = Some(self.finished.definition.time_after(time_ms));
-        self.provisional.take_if(|provisional| provisional.time_ms <= Some(time_ms));
         Ok(0)
     }
 
-    /// The next time that is worth an evaluation.
-    fn skip(&mut self, next_ms: i64, now_ms: i64) -> i64 {
-        let definition = &self.finished.definition;
-        let age_ms = self.ruler.accept_age_ms;
-        let oldest_ms = now_ms.saturating_sub(age_ms - AGE_MARGIN_MS.min(age_ms / 2));
-        let newest_ms = definition.time_until(now_ms);
-        let mut time_ms = next_ms.max(definition.time_after(oldest_ms.max(0)).min(newest_ms));
-        let late_ms = now_ms - self.recovering_ms.unwrap_or(next_ms);
-        let patience_ms =
-            millis(self.ruler.config.backlog_wait).max(self.ruler.wait_ms(definition));
-        if definition.is_urgent && late_ms > patience_ms {
-            time_ms = time_ms.max(newest_ms);
-            self.recovering_ms = None;
-        }
-        if planted!("skip-missed-times") {
-            time_ms = time_ms.max(newest_ms);
-        }
-        let skipped = (time_ms - next_ms) / definition.interval_ms;
-        self.ruler.metrics.count_evaluations(&definition.tenant, "skipped", skipped.unsigned_abs());
-        time_ms
-    }
-
-    fn patience(&self) -> Patience {
-        let backlog_ms = millis(self.ruler.config.backlog_wait);
-        match (self.recovering_ms, self.finished.definition.is_urgent) {
-            (None, true) => Patience::Usual,
-            (Some(since_ms), true) => {
-                Patience::Backlog { since_ms, until_ms: since_ms.saturating_add(backlog_ms) }
-            }
-            (since_ms, false) => {
-                Patience::Backlog { since_ms: since_ms.unwrap_or(0), until_ms: i64::MAX }
-            }
-        }
-    }
-
     /// After an obstacle nothing has changed here.
-    async fn evaluate(&mut self, time_ms: i64, began_ms: i64) -> Result<(), Obstacle> {
+    async fn evaluate(&mut self, due: Due) -> Result<(), Obstacle> {
+        let Due { time_ms, patience, is_current } = due;
         let ruler = self.ruler;
         let definition = self.finished.definition.clone();
-        let source = TenantSource::new(ruler, &definition, self.patience());
-        let data_ms = time_ms - definition.group.query_offset_ms;
-        let mut results = Results::new(ruler, &definition, data_ms);
+        let source = TenantSource::new(ruler, &definition, patience);
+        let mut results =
+            Results::new(ruler, &definition, time_ms - definition.group.query_offset_ms);
         if planted!("finished-before-ack") {
             results.finish(time_ms, 0.0).await?;
         }
-        results.end(self.dropped.iter().cloned());
+        let removed = self.dropped.iter().filter(|dropped| !dropped.has_moved(&definition));
+        results.end(removed.flat_map(Dropped::series));
         let mut next = self.finished.clone();
         for (at, rule) in definition.group.rules.iter().enumerate() {
-            if results.prepare_for(rule, |labels| has(&next.outcomes[..at], labels)).await? {
+            if results.prepare_for(rule, |labels| has_series(&next.outcomes[..at], labels)).await? {
                 source.forget_ahead();
             }
-            let asked = source.ask_ahead(&definition.group.rules[at..], data_ms).await;
-            let samples = self.evaluate_rule(&mut next, at, time_ms, &source).await;
-            *next.outcomes[at].took.get_or_insert_default() += asked;
-            source.check()?;
-            results.add(at, samples);
+            results.add(at, source.evaluate_or_defer(&mut next, at, time_ms).await?);
         }
         let Met { late, waited_ms, waited, .. } = std::mem::take(&mut *source.met.lock());
         let lag_seconds = late.as_ref().map_or(0.0, |late| late.lag_ms.max(1) as f64 / 1000.0);
         next.time_ms = Some(time_ms);
         next.late = late;
-        let is_newest = self.recovering_ms.is_none() || definition.time_after(time_ms) > began_ms;
-        if is_newest {
+        if is_current {
             ruler.board.show(&next);
         }
-        results.flush(|labels| has(&next.outcomes, labels)).await?;
+        results.flush(|labels| has_series(&next.outcomes, labels)).await?;
         results.finish(time_ms, lag_seconds).await?;
         for (at, why) in std::mem::take(&mut results.errors) {
             next.outcomes[at].error = Some(why);
         }
-        if is_newest && next.outcomes.iter().any(|outcome| outcome.error.is_some()) {
+        if is_current && next.outcomes.iter().any(|outcome| outcome.error.is_some()) {
             ruler.board.show(&next);
         }
-        // The next evaluation begins a little earlier than this one had its data.
-        let delay_ms = waited_ms.map_or(self.delay_ms, |until_ms| until_ms - time_ms);
-        self.delay_ms = delay_ms.clamp(0, ruler.wait_ms(&definition)) / 10 * 9;
+        self.schedule.adapt_delay(waited_ms.map(|until_ms| until_ms - time_ms));
         ruler.metrics.rule_wait_seconds.observe(waited.as_secs_f64());
         self.count(&next);
-        self.dropped.clear();
         self.finished = next;
+        self.dropped.retain(|dropped| dropped.has_moved(&definition));
+        self.end_dropped(time_ms);
         Ok(())
-    }
-
-    /// Returns the samples to write. After an error the alerts keep their state.
-    pub(super) async fn evaluate_rule(
-        &self,
-        evaluated: &mut Evaluated,
-        at: usize,
-        time_ms: i64,
-        source: &TenantSource<'_>,
-    ) -> Vec<rules::Sample> {
-        let Definition { group, tenant, .. } = &*evaluated.definition;
-        let environment = Environment {
-            external_url: self.ruler.config.query_url.clone(),
-            implied_label: Some((self.ruler.tenant_label().to_owned(), tenant.to_string())),
-            results_max: Some(self.ruler.env.limits.of_rules(tenant).results_max),
-            ..Environment::default()
-        };
-        let outcome = &mut evaluated.outcomes[at];
-        let began = Instant::now();
-        let waited = source.met.lock().waited;
-        let samples =
-            outcome.state.evaluate(group, &group.rules[at], time_ms, &environment, source).await;
-        outcome.took = Some(began.elapsed().saturating_sub(source.met.lock().waited - waited));
-        outcome.error = samples.as_ref().err().cloned();
-        samples.unwrap_or_default()
     }
 
     fn count(&self, evaluated: &Evaluated) {
         let Definition { key, tenant, group, .. } = &*evaluated.definition;
         let metrics = &self.ruler.metrics;
         let mut outcomes = group.rules.iter().zip(&evaluated.outcomes);
+        for (rule, outcome) in outcomes.clone().filter(|(_, outcome)| outcome.error.is_none()) {
+            metrics.count_template_failures(tenant, outcome.state.template_failures().count);
+            if let Some(error) = outcome.template_error(rule)
+                && metrics.is_log_due("failed template")
+            {
+                tracing::warn!(?key, rule = rule.name, error, "a template has failed");
+            }
+        }
         let failed =
             outcomes.find_map(|(rule, outcome)| Some((&rule.name, outcome.error.as_ref()?)));
         if let Some((rule, error)) = failed.filter(|_| metrics.is_log_due("failed rule")) {
@@ -258,17 +220,18 @@ impl<'r> Runner<'r> {
     }
 
     /// Lets the alerts go on with the data that is left, while nothing can be recorded.
-    async fn alert_from_memory(&mut self, now_ms: i64) {
+    async fn alert_from_memory(&mut self, time_ms: i64) {
         let definition = self.finished.definition.clone();
-        let time_ms = definition.time_until(now_ms - self.ruler.wait_ms(&definition).min(now_ms));
         let mut next = self.provisional.clone().unwrap_or_else(|| self.finished.clone());
         if !definition.group.has_alerts() || next.time_ms >= Some(time_ms) {
             return;
         }
         let source = TenantSource::new(self.ruler, &definition, Patience::Partial);
         for (at, rule) in definition.group.rules.iter().enumerate() {
-            if rule.alerting.is_some() {
-                self.evaluate_rule(&mut next, at, time_ms, &source).await;
+            if next.outcomes[at].deferred.is_some() {
+                source.evaluate_deferred(&mut next, at, time_ms).await;
+            } else if rule.alerting.is_some() {
+                source.evaluate_rule(&mut next.outcomes[at], at, time_ms).await;
             }
         }
         next.time_ms = Some(time_ms);
@@ -278,13 +241,8 @@ impl<'r> Runner<'r> {
 
     /// A rule that stays keeps its state.
     fn redefine(&mut self, definition: Arc<Definition>) {
-        if definition.interval_ms != self.finished.definition.interval_ms {
-            let now_ms = self.ruler.now_ms().unwrap_or(i64::MAX);
-            self.next_ms =
-                self.next_ms.map(|next_ms| definition.time_after(next_ms.min(now_ms) - 1));
-        }
-        let dropped = carry_over(&mut self.finished, &definition);
-        self.dropped.extend(dropped.iter().flat_map(|outcome| outcome.state.series()).cloned());
+        self.schedule.retime(self.ruler.timing(&definition), self.ruler.now_ms());
+        self.dropped.extend(carry_over(&mut self.finished, &definition));
         if let Some(provisional) = &mut self.provisional {
             carry_over(provisional, &definition);
         }
@@ -293,46 +251,49 @@ impl<'r> Runner<'r> {
         });
     }
 
+    /// The series of the dropped rules end at this time, unless another group continues them.
+    fn end_dropped(&mut self, time_ms: i64) {
+        let dropped = std::mem::take(&mut self.dropped);
+        if !dropped.is_empty() {
+            self.ruler.board.endings.lock().push(Ending {
+                definition: self.finished.definition.clone(),
+                names: dropped.iter().map(|dropped| dropped.rule().name.clone()).collect(),
+                series: dropped.iter().flat_map(Dropped::series).collect(),
+                time_ms,
+            });
+        }
+    }
+
     /// Ends the series of a removed group.
-    async fn end(self) {
-        let Evaluated { definition, outcomes, time_ms, .. } = &self.finished;
-        let Some((now_ms, last_ms)) = self.ruler.now_ms().zip(*time_ms) else { return };
-        let time_ms = now_ms.max(last_ms + 1);
-        let mut results =
-            Results::new(self.ruler, definition, time_ms - definition.group.query_offset_ms);
-        results.end(
-            outcomes
-                .iter()
-                .flat_map(|outcome| outcome.state.series())
-                .chain(&self.dropped)
-                .cloned(),
-        );
-        let ended = async {
-            results.flush(|_| false).await?;
-            results.finish(time_ms, f64::from_bits(STALE_NAN_BITS)).await
+    async fn end(mut self) {
+        let Some((now_ms, last_ms)) = self.ruler.now_ms().zip(self.finished.time_ms) else {
+            return;
         };
-        if let Err(Obstacle(why)) = ended.await {
+        let time_ms = now_ms.max(last_ms + 1);
+        let definition = self.finished.definition.clone();
+        self.dropped.extend(self.finished.outcomes.drain(..).enumerate().map(|(at, outcome)| {
+            Dropped { group: definition.group.clone(), at, state: outcome.state }
+        }));
+        self.end_dropped(time_ms);
+        let results = Results::new(self.ruler, &definition, time_ms);
+        if let Err(Obstacle(why)) = results.finish(time_ms, f64::from_bits(STALE_NAN_BITS)).await {
             let key = &definition.key;
             tracing::warn!(?key, why, "the series of a removed group end only with the lookback");
         }
     }
 }
 
-fn has(outcomes: &[Outcome], labels: &Labels) -> bool {
-    outcomes.iter().any(|outcome| outcome.state.series().contains(labels))
-}
-
-/// Gives a state another definition. Returns the outcomes of the rules that it lacks.
-fn carry_over(evaluated: &mut Evaluated, definition: &Arc<Definition>) -> Vec<Outcome> {
+/// Gives a state another definition. Returns the rules that the new one lacks.
+fn carry_over(evaluated: &mut Evaluated, definition: &Arc<Definition>) -> Vec<Dropped> {
     let before = std::mem::replace(&mut evaluated.definition, definition.clone());
-    let mut known: BTreeMap<_, VecDeque<Outcome>> = BTreeMap::new();
-    for (rule, outcome) in before.group.rules.iter().zip(evaluated.outcomes.drain(..)) {
-        known.entry(rule.identity()).or_default().push_back(outcome);
+    let mut known: BTreeMap<_, VecDeque<_>> = BTreeMap::new();
+    for (at, outcome) in evaluated.outcomes.drain(..).enumerate() {
+        known.entry(before.group.rules[at].identity()).or_default().push_back((at, outcome));
     }
     for rule in &definition.group.rules {
-        evaluated.outcomes.push(
-            known.get_mut(&rule.identity()).and_then(VecDeque::pop_front).unwrap_or_default(),
-        );
+        let same = known.get_mut(&rule.identity()).and_then(VecDeque::pop_front);
+        evaluated.outcomes.push(same.map(|(_, outcome)| outcome).unwrap_or_default());
     }
-    known.into_values().flatten().collect()
+    let dropped = known.into_values().flatten();
+    dropped.map(|(at, of)| Dropped { group: before.group.clone(), at, state: of.state }).collect()
 }

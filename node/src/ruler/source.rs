@@ -9,13 +9,15 @@ use journal::planted;
 use parking_lot::Mutex;
 use proto::Labels;
 use query::{QueryError, QueryResult, SourceError};
-use rules::{Answer, Missing, Rule, Source};
-use tokio::time::sleep;
+use rules::{Answer, Environment, Missing, Rule, Source};
+use tokio::time::{Instant, sleep};
 
 use super::Ruler;
-use super::definition::Definition;
+use super::board::Outcome;
+use super::definition::{Definition, FINISHED};
+use super::schedule::Patience;
 use crate::config::millis;
-use crate::read::late::{Late, Punctuality};
+use crate::read::late::{Awaited, Late, Punctuality};
 use crate::read::rule_queries::{Batch, Reply};
 use crate::read::{Budget, QuerierError, QueryOptions, ReadError, TenantScope};
 use crate::tenants::fair_budget::{FairBudget, Held};
@@ -24,7 +26,9 @@ use crate::tenants::query_limits::TenantSlots;
 /// Least and most time between two looks at late series, milliseconds.
 const LOOK_EVERY_MS: (i64, i64) = (500, 10_000);
 /// Most rules whose queries are asked together.
-const BATCH_RULES_MAX: usize = 32;
+pub(super) const BATCH_RULES_MAX: usize = 32;
+/// A hurried rule may wait for the bucket for an interval, but at least this long; milliseconds.
+const HURRIED_MS_MIN: i64 = 10_000;
 
 /// Why a group cannot go on now. It tries the same time again.
 #[derive(Clone, Debug)]
@@ -41,6 +45,8 @@ pub(super) struct Turns {
     urgent: TenantSlots,
     other: TenantSlots,
     all_other: Arc<FairBudget>,
+    /// For the deferred rules of all tenants.
+    background: Arc<FairBudget>,
     each_max: u64,
 }
 
@@ -51,31 +57,22 @@ impl Turns {
             urgent: TenantSlots::default(),
             other: TenantSlots::default(),
             all_other,
+            background: FairBudget::new(slots / 4),
             each_max: slots / 4,
         }
     }
 
-    async fn take(&self, Definition { tenant, is_urgent, .. }: &Definition) -> Vec<Held> {
+    async fn take(&self, definition: &Definition, is_background: bool) -> Vec<Held> {
+        let Definition { tenant, is_urgent, .. } = definition;
+        if is_background {
+            return vec![self.background.take(&Some(tenant.clone()), 1).await];
+        }
         if *is_urgent {
             return vec![self.urgent.of(tenant, 2 * self.each_max).take(&None, 1).await];
         }
         let own = self.other.of(tenant, self.each_max).take(&None, 1).await;
         vec![own, self.all_other.take(&Some(tenant.clone()), 1).await]
     }
-}
-
-/// What a query does about missing data.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Patience {
-    /// It waits until the samples are overdue.
-    Usual,
-    /// It also waits from `since_ms` on, and on as long as late series move forward; but not beyond
-    /// `until_ms`.
-    Backlog { since_ms: i64, until_ms: i64 },
-    /// It does not wait.
-    None,
-    /// It also takes an answer for which too few nodes were there.
-    Partial,
 }
 
 /// What the queries of one evaluation have met.
@@ -93,9 +90,12 @@ type Encode<T> = fn(QueryResult, &Budget) -> Result<T, String>;
 type Encoded<T> = Reply<Result<T, String>>;
 
 pub(super) struct TenantSource<'a> {
-    ruler: &'a Ruler,
-    definition: &'a Definition,
+    pub ruler: &'a Ruler,
+    pub definition: &'a Definition,
+    pub environment: Environment,
     patience: Patience,
+    is_background: bool,
+    batch_rules_max: usize,
     pub met: Mutex<Met>,
     /// Replies for the next rules, in their order.
     ahead: Mutex<VecDeque<Encoded<Answer>>>,
@@ -114,26 +114,115 @@ impl<'a> TenantSource<'a> {
         definition: &'a Definition,
         patience: Patience,
     ) -> TenantSource<'a> {
-        TenantSource { ruler, definition, patience, met: Mutex::default(), ahead: Mutex::default() }
+        let tenant = &definition.tenant;
+        let environment = Environment {
+            external_url: ruler.config.query_url.clone(),
+            implied_label: Some((ruler.tenant_label().to_owned(), tenant.to_string())),
+            results_max: Some(ruler.env.limits.of_rules(tenant).results_max),
+            ..Environment::default()
+        };
+        TenantSource {
+            ruler,
+            definition,
+            environment,
+            patience,
+            is_background: false,
+            batch_rules_max: BATCH_RULES_MAX,
+            met: Mutex::default(),
+            ahead: Mutex::default(),
+        }
+    }
+
+    /// Gives it the slots of deferred rules, whose queries may hang.
+    pub(super) fn in_background(self) -> TenantSource<'a> {
+        TenantSource { is_background: true, ..self }
+    }
+
+    /// Makes it run no queries ahead for the next rules.
+    pub(super) fn one_by_one(self) -> TenantSource<'a> {
+        TenantSource { batch_rules_max: 1, ..self }
     }
 
     pub(super) fn options(&self) -> QueryOptions {
         let scope = TenantScope::Only([self.definition.tenant.clone()].into());
-        let partial_response = self.patience == Patience::Partial;
+        let partial_response = matches!(self.patience, Patience::Partial | Patience::WithoutBucket);
         QueryOptions { partial_response, ..self.ruler.querier.options(scope) }
     }
 
-    /// `Err` if the queries so far have met an obstacle.
-    pub(super) fn check(&self) -> Result<(), Obstacle> {
-        self.met.lock().obstacle.clone().map_or(Ok(()), Err)
+    /// `Err` if a query has met an obstacle since the last call.
+    pub(super) fn take_obstacle(&self) -> Result<(), Obstacle> {
+        let Some(obstacle) = self.met.lock().obstacle.take() else { return Ok(()) };
+        self.ahead.lock().clear();
+        Err(obstacle)
+    }
+
+    /// Whether the last minutes of the tenant's data can be read.
+    pub(super) async fn check_recent_data(&self) -> Result<(), Obstacle> {
+        let now_ms = self.ruler.now_ms().ok_or_else(Obstacle::no_lease)?;
+        self.last_finished(now_ms - 1, now_ms).await.map(drop)
+    }
+
+    /// The last time that the group has finished after `from_ms`.
+    pub(super) async fn last_finished(
+        &self,
+        from_ms: i64,
+        now_ms: i64,
+    ) -> Result<Option<i64>, Obstacle> {
+        let query = format!(
+            "{FINISHED}{{rule_namespace={}, rule_group={}}}[{}ms]",
+            quoted(&self.definition.key.namespace),
+            quoted(&self.definition.key.name),
+            (now_ms - from_ms).max(1)
+        );
+        let found = self.run(&query, now_ms, self.options(), |result, _| {
+            Ok(result.series().filter_map(|series| Some(series.samples.last()?.0)).max())
+        });
+        Ok(found.await.map_err(Obstacle)?.0)
+    }
+
+    /// Returns the samples to write. After an error the alerts keep their state.
+    pub(super) async fn evaluate_rule(
+        &self,
+        outcome: &mut Outcome,
+        at: usize,
+        time_ms: i64,
+    ) -> Vec<rules::Sample> {
+        let group = &self.definition.group;
+        let began = Instant::now();
+        let waited = self.met.lock().waited;
+        let samples =
+            outcome.state.evaluate(group, &group.rules[at], time_ms, &self.environment, self).await;
+        outcome.took = Some(began.elapsed().saturating_sub(self.met.lock().waited - waited));
+        outcome.error = samples.as_ref().err().cloned();
+        samples.unwrap_or_default()
     }
 
     /// Runs the query of the first rule, unless that was done, and with it those of further rules.
-    /// Returns how long the first one took.
-    pub(super) async fn ask_ahead(&self, rules: &[Rule], time_ms: i64) -> Duration {
+    /// Returns how long the first one took. If they are hurried, a slow one meets an obstacle.
+    pub(super) async fn ask_ahead(
+        &self,
+        rules: &[Rule],
+        time_ms: i64,
+        is_hurried: bool,
+    ) -> Duration {
         if self.ahead.lock().is_empty() {
-            let texts = independent(rules).iter().map(|rule| rule.expr.clone()).collect();
-            let replies = self.run_batch(texts, time_ms, self.options(), answer_of).await;
+            let texts =
+                independent(rules, self.batch_rules_max).iter().map(|rule| &*rule.expr).collect();
+            let mut options = self.options();
+            // The bucket gets half of a query's time.
+            let limit_ms = 2 * self.definition.interval_ms.max(HURRIED_MS_MIN);
+            let is_limited = is_hurried && limit_ms < millis(options.timeout);
+            if is_limited {
+                options.timeout = Duration::from_millis(limit_ms.unsigned_abs());
+            }
+            let mut replies = self.run_batch(texts, time_ms, options, answer_of).await;
+            if let Some(Reply { found: Err(error @ QuerierError::Timeout(_)), .. }) =
+                replies.last_mut()
+                && is_limited
+            {
+                let why = format!("the query takes over {} s", limit_ms / 1000);
+                *error = ReadError::Unavailable(why).into();
+            }
             *self.ahead.lock() = replies.into();
         }
         self.ahead.lock().front().map_or(Duration::ZERO, |reply| reply.took)
@@ -148,14 +237,14 @@ impl<'a> TenantSource<'a> {
     }
 
     /// Runs a query. An error that a later try may not have is also kept as an obstacle.
-    pub(super) async fn run<T: Send + 'static>(
+    async fn run<T: Send + 'static>(
         &self,
         expr: &str,
         time_ms: i64,
         options: QueryOptions,
         encode: Encode<T>,
     ) -> Result<(T, Punctuality), String> {
-        let replies = self.run_batch(vec![expr.to_owned()], time_ms, options, encode).await;
+        let replies = self.run_batch(vec![expr], time_ms, options, encode).await;
         self.open(replies.into_iter().next().map_or(Err(QuerierError::Panicked), |it| it.found))
     }
 
@@ -170,15 +259,19 @@ impl<'a> TenantSource<'a> {
 
     async fn run_batch<T: Send + 'static>(
         &self,
-        texts: Vec<String>,
+        texts: Vec<&str>,
         time_ms: i64,
         options: QueryOptions,
         encode: Encode<T>,
     ) -> Vec<Encoded<T>> {
-        let _turn = self.ruler.turns.take(self.definition).await;
+        let texts = texts.into_iter().map(|text| self.environment.query_for(text)).collect();
+        let _turn = self.ruler.turns.take(self.definition, self.is_background).await;
         let (own, parsed) = (self.definition.metrics.clone(), self.ruler.parsed.clone());
         match self.ruler.querier.admit(options).await {
-            Ok(running) => {
+            Ok(mut running) => {
+                if self.patience == Patience::WithoutBucket {
+                    running.leave_out_bucket();
+                }
                 running.evaluate_batch(Batch { texts, time_ms, own, parsed, encode }).await
             }
             Err(error) => vec![Reply { found: Err(error), took: Duration::ZERO }],
@@ -200,8 +293,41 @@ impl<'a> TenantSource<'a> {
         self.met.lock().obstacle.insert(obstacle).0.clone()
     }
 
+    /// Runs a query again and again, until its samples are there or overdue.
+    async fn wait_for(&self, expr: &str, time_ms: i64) -> Result<(Answer, Punctuality), String> {
+        let mut position = None;
+        let mut moved_ms = None;
+        let mut waited_ms = 0;
+        loop {
+            // A late reply is the last of its batch, so no other one is taken after a pause.
+            let asked = self.ahead.lock().pop_front();
+            let found = match asked {
+                Some(reply) => self.open(reply.found)?,
+                None => self.ask(expr, time_ms, self.options()).await?,
+            };
+            let now_ms = self.ruler.now_ms().ok_or_else(|| self.blocked(Obstacle::no_lease()))?;
+            if position.is_some() {
+                self.met.lock().waited_ms = Some(now_ms);
+            }
+            let Some(awaited) = found.1.awaited else { return Ok(found) };
+            if position.replace(awaited.position).is_some_and(|before| before != awaited.position) {
+                moved_ms = Some(now_ms);
+            }
+            let left_ms = self.deadline_ms(awaited, moved_ms).saturating_sub(now_ms);
+            if left_ms <= 0 {
+                return Ok(found);
+            }
+            drop(found);
+            let pause_ms = (waited_ms / 4).clamp(LOOK_EVERY_MS.0, LOOK_EVERY_MS.1).min(left_ms);
+            let pause = Duration::from_millis(pause_ms.unsigned_abs());
+            waited_ms += pause_ms;
+            self.met.lock().waited += pause;
+            sleep(pause).await;
+        }
+    }
+
     /// Until when late series are waited for. `moved_ms` is when they last moved forward.
-    fn deadline_ms(&self, late: &Late, moved_ms: Option<i64>) -> i64 {
+    fn deadline_ms(&self, awaited: Awaited, moved_ms: Option<i64>) -> i64 {
         let mut wait_ms = self.ruler.wait_ms(self.definition);
         if planted!("rules-do-not-wait") {
             wait_ms = 0;
@@ -209,22 +335,22 @@ impl<'a> TenantSource<'a> {
         if planted!("alerts-wait-without-end") {
             wait_ms = i64::MAX;
         }
-        let overdue_ms = late.due_ms.saturating_add(wait_ms);
+        let overdue_ms = awaited.due_ms.saturating_add(wait_ms);
         match self.patience {
             Patience::Usual => overdue_ms,
             Patience::Backlog { since_ms, until_ms } => {
                 let stalled_ms = moved_ms.unwrap_or(since_ms).saturating_add(wait_ms);
                 overdue_ms.max(stalled_ms.min(until_ms))
             }
-            Patience::None | Patience::Partial => i64::MIN,
+            Patience::None | Patience::Partial | Patience::WithoutBucket => i64::MIN,
         }
     }
 }
 
 /// The first rules, up to one that may read what another of them writes.
-fn independent(rules: &[Rule]) -> &[Rule] {
+fn independent(rules: &[Rule], count_max: usize) -> &[Rule] {
     let mut written = Vec::new();
-    let free = rules.iter().take(BATCH_RULES_MAX).take_while(|rule| {
+    let free = rules.iter().take(count_max).take_while(|rule| {
         let is_free = !written.iter().any(|metric: &&str| rule.may_read(metric));
         written.extend(rule.metrics());
         written.sort_unstable();
@@ -232,6 +358,11 @@ fn independent(rules: &[Rule]) -> &[Rule] {
         is_free
     });
     &rules[..free.count()]
+}
+
+/// A text as a string of PromQL, which knows all escapes that this JSON has.
+pub(super) fn quoted(text: &str) -> String {
+    serde_json::Value::from(text).to_string()
 }
 
 fn answer_of(result: QueryResult, budget: &Budget) -> Result<Answer, String> {
@@ -250,49 +381,32 @@ fn is_passing(error: &QuerierError) -> bool {
 #[async_trait]
 impl Source for TenantSource<'_> {
     async fn query(&self, expr: &str, time_ms: i64) -> Result<Answer, String> {
-        let mut position = None;
-        let mut moved_ms = None;
-        let mut waited_ms = 0;
-        loop {
-            // A late reply is the last of its batch, so no other one is taken after a pause.
-            let asked = self.ahead.lock().pop_front();
-            let (mut answer, Punctuality { late, is_partial }) = match asked {
-                Some(reply) => self.open(reply.found)?,
-                None => self.ask(expr, time_ms, self.options()).await?,
-            };
-            answer.missing = late
-                .as_ref()
-                .map(|late| Missing { lag_ms: Some(late.lag_ms), series: late.series.clone() });
-            if is_partial {
-                answer.missing = Some(Missing { lag_ms: None, series: vec![Labels::empty()] });
-            }
-            if planted!("missing-data-resolves") {
-                answer.missing = None;
-            }
-            let now_ms = self.ruler.now_ms().ok_or_else(|| self.blocked(Obstacle::no_lease()))?;
-            if position.is_some() {
-                self.met.lock().waited_ms = Some(now_ms);
-            }
-            let Some(late) = late else { return Ok(answer) };
-            if position.replace(late.position).is_some_and(|before| before != late.position) {
-                moved_ms = Some(now_ms);
-            }
-            let left_ms = self.deadline_ms(&late, moved_ms).saturating_sub(now_ms);
-            if left_ms <= 0 {
-                let mut met = self.met.lock();
-                met.late = [met.late.take(), Some(late)]
-                    .into_iter()
-                    .flatten()
-                    .max_by_key(|late| late.lag_ms);
-                return Ok(answer);
-            }
-            drop(answer);
-            let pause_ms = (waited_ms / 4).clamp(LOOK_EVERY_MS.0, LOOK_EVERY_MS.1).min(left_ms);
-            let pause = Duration::from_millis(pause_ms.unsigned_abs());
-            waited_ms += pause_ms;
-            self.met.lock().waited += pause;
-            sleep(pause).await;
+        Ok(self.query_with_lags(expr, time_ms).await?.0)
+    }
+
+    async fn query_with_lags(
+        &self,
+        expr: &str,
+        time_ms: i64,
+    ) -> Result<(Answer, Vec<i64>), String> {
+        let (mut answer, Punctuality { late, is_partial, .. }) =
+            self.wait_for(expr, time_ms).await?;
+        let mut lags_ms = Vec::new();
+        if let Some(mut late) = late {
+            let (series, lags) = std::mem::take(&mut late.series).into_iter().unzip();
+            lags_ms = lags;
+            answer.missing = Some(Missing { lag_ms: Some(late.lag_ms), series });
+            let mut met = self.met.lock();
+            met.late = met.late.take().into_iter().chain([late]).max_by_key(|late| late.lag_ms);
         }
+        if is_partial {
+            answer.missing = Some(Missing { lag_ms: None, series: vec![Labels::empty()] });
+            lags_ms.clear();
+        }
+        if planted!("missing-data-resolves") {
+            answer.missing = None;
+        }
+        Ok((answer, lags_ms))
     }
 
     async fn query_now(&self, expr: &str, time_ms: i64) -> Result<Answer, String> {

@@ -217,7 +217,11 @@ impl Ruler {
             query: rule.query.clone(),
             labels: rule.labels.clone(),
             health: health.to_owned(),
-            last_error: outcome.error.clone().unwrap_or_default(),
+            last_error: outcome
+                .error
+                .clone()
+                .or_else(|| outcome.template_error(rule))
+                .unwrap_or_default(),
             evaluation_time: outcome.took.unwrap_or_default().as_secs_f64(),
             last_evaluation: time_text(outcome.took.and(group.time_ms)),
             kind,

@@ -6,12 +6,13 @@ use std::time::Duration;
 use journal::planted;
 use proto::labels::METRIC_NAME;
 use proto::{Labels, LabelsBuilder};
-use rules::{ALERTS_FOR_STATE, ALERTS_KEPT_SINCE, Rule, SavedAlert};
+use rules::{ALERTS_FOR_STATE, ALERTS_KEPT_SINCE, Rule, SavedAlert, Takeover};
 
 use super::board::Evaluated;
-use super::definition::{Definition, FINISHED};
+use super::definition::Definition;
 use super::runner::Runner;
-use super::source::{Obstacle, Patience, TenantSource};
+use super::schedule::Patience;
+use super::source::{Obstacle, TenantSource, quoted};
 
 /// The last finished time is first looked for in so much time, which needs no bucket; milliseconds.
 const RECENT_MS: i64 = 10 * 60_000;
@@ -19,48 +20,50 @@ const RECENT_MS: i64 = 10 * 60_000;
 type Saved = BTreeMap<Labels, SavedAlert>;
 
 impl Runner<'_> {
-    /// Returns the next time of the group.
+    /// Returns the time after which the group goes on.
     pub(super) async fn take_over(&mut self, now_ms: i64) -> Result<i64, Obstacle> {
         let definition = self.finished.definition.clone();
-        let source = TenantSource::new(self.ruler, &definition, Patience::None);
         let first_ms = definition.created_ms.min(now_ms);
-        let oldest_ms = first_ms.max(now_ms.saturating_sub(self.ruler.accept_age_ms));
-        let recent_ms = oldest_ms.max(now_ms - RECENT_MS - definition.interval_ms);
-        let mut finished_ms = last_finished(&source, &definition, recent_ms, now_ms).await?;
-        if finished_ms.is_none() && oldest_ms < recent_ms {
-            finished_ms = last_finished(&source, &definition, oldest_ms, now_ms).await?;
+        let mut history = TenantSource::new(self.ruler, &definition, Patience::None);
+        let mut found = find_finished(&history, first_ms, now_ms).await;
+        if found.is_err() {
+            // Alerts must not wait for the bucket: what the nodes have will do.
+            let strict = history;
+            history = TenantSource::new(self.ruler, &definition, Patience::WithoutBucket);
+            strict.check_recent_data().await?;
+            found = find_finished(&history, first_ms, now_ms).await;
+            strict.check_recent_data().await?;
         }
-        let Some(finished_ms) = finished_ms else { return Ok(definition.time_after(first_ms)) };
+        let Some(finished_ms) = found? else { return Ok(first_ms) };
         let mut restored = Evaluated::new(definition.clone());
         for at in 0..definition.group.rules.len() {
-            self.restore(&mut restored, at, finished_ms, &source).await;
-            source.check()?;
+            self.restore(&mut restored, at, finished_ms, &history).await?;
         }
         restored.time_ms = Some(finished_ms);
         self.finished = restored;
-        Ok(definition.time_after(finished_ms))
+        Ok(finished_ms)
     }
 
     /// Evaluates the finished time again without writing: that gives the series and the
-    /// annotations.
+    /// annotations. `history` reads the saved alerts.
     async fn restore(
         &self,
         restored: &mut Evaluated,
         at: usize,
         time_ms: i64,
-        source: &TenantSource<'_>,
-    ) {
-        let definition = restored.definition.clone();
-        let Definition { group, interval_ms, siblings, .. } = &*definition;
+        history: &TenantSource<'_>,
+    ) -> Result<(), Obstacle> {
+        let definition = history.definition;
+        let Definition { group, interval_ms, siblings, .. } = definition;
         let rule = &group.rules[at];
         if planted!("takeover-forgets-series") && rule.alerting.is_none() {
-            return;
+            return Ok(());
         }
         let mut times =
-            vec![(time_ms, self.saved(source, rule, time_ms - group.query_offset_ms).await)];
+            vec![(time_ms, self.saved(history, rule, time_ms - group.query_offset_ms).await?)];
         // An Alertmanager may not have heard of the alerts that ended at that time.
         let before_ms = time_ms - interval_ms;
-        let before = self.saved(source, rule, before_ms - group.query_offset_ms).await;
+        let before = self.saved(history, rule, before_ms - group.query_offset_ms).await?;
         if before.keys().any(|labels| !times[0].1.contains_key(labels)) {
             times.insert(0, (before_ms, before));
         }
@@ -68,19 +71,29 @@ impl Runner<'_> {
             times.iter_mut().for_each(|(_, saved)| saved.clear());
         }
         for (time_ms, saved) in times {
-            self.evaluate_rule(restored, at, time_ms, source).await;
-            restored.outcomes[at].state.restore(rule, &saved, time_ms, *interval_ms, |labels| {
-                let all = siblings.iter().flat_map(|group| &group.rules);
-                all.filter(|rule| rule.may_raise(labels)).count() == 1
-            });
+            let source = TenantSource::new(self.ruler, definition, Patience::None).one_by_one();
+            source.evaluate_or_defer(restored, at, time_ms).await?;
+            let outcome = &mut restored.outcomes[at];
+            let patience =
+                if outcome.deferred.is_some() { Patience::WithoutBucket } else { Patience::None };
+            let earlier = TenantSource::new(self.ruler, definition, patience);
+            let takeover =
+                Takeover::new(group, rule, siblings, *interval_ms, &earlier.environment, &earlier);
+            takeover.resume(&mut outcome.state, &saved, time_ms).await;
         }
+        Ok(())
     }
 
     /// The alerts with the name of a rule that were written at exactly this time.
-    async fn saved(&self, source: &TenantSource<'_>, rule: &Rule, time_ms: i64) -> Saved {
+    async fn saved(
+        &self,
+        source: &TenantSource<'_>,
+        rule: &Rule,
+        time_ms: i64,
+    ) -> Result<Saved, Obstacle> {
         let mut saved = Saved::new();
         if rule.alerting.is_none() {
-            return saved;
+            return Ok(saved);
         }
         let mut options = source.options();
         options.lookback = Duration::from_millis(1);
@@ -89,14 +102,21 @@ impl Runner<'_> {
             "{{{METRIC_NAME}=~\"{ALERTS_FOR_STATE}|{ALERTS_KEPT_SINCE}\", alertname={}}}",
             quoted(&rule.name)
         );
-        let found = source.ask(&query, time_ms, options).await;
-        // After an obstacle the whole takeover is tried again.
-        if let (Err(error), Ok(())) = (&found, source.check()) {
+        let mut found = source.ask(&query, time_ms, options.clone()).await;
+        if source.take_obstacle().is_err() {
+            // That time may have left the nodes' disks.
+            source.check_recent_data().await?;
+            let source = TenantSource::new(self.ruler, source.definition, Patience::WithoutBucket);
+            options.partial_response = true;
+            found = source.ask(&query, time_ms, options).await;
+            source.take_obstacle()?;
+        }
+        if let Err(error) = &found {
             let key = &self.finished.definition.key;
             tracing::warn!(?key, rule.name, error, "saved alerts are unreadable: for begins anew");
         }
         for sample in found.map(|(answer, _)| answer.samples).unwrap_or_default() {
-            let Some(labels) = self.alert_labels(rule, &sample.labels) else { continue };
+            let Some(labels) = without_name(&sample.labels) else { continue };
             let alert = saved.entry(labels).or_default();
             let since_ms = (sample.value.float() * 1000.0) as i64;
             match sample.labels.metric_name() {
@@ -104,42 +124,29 @@ impl Runner<'_> {
                 _ => alert.active_ms = since_ms,
             }
         }
-        saved
-    }
-
-    /// Undoes what a query does to the labels of a stored series.
-    fn alert_labels(&self, rule: &Rule, shown: &Labels) -> Option<Labels> {
-        let mut labels = LabelsBuilder::from_labels(shown);
-        labels.remove(METRIC_NAME);
-        let tenant_label = self.ruler.tenant_label();
-        if rule.labels.contains_key(tenant_label) {
-            let exported = format!("exported_{tenant_label}");
-            labels.set(tenant_label, shown.get(&exported).unwrap_or_default());
-            labels.remove(&exported);
-        }
-        labels.build().ok()
+        Ok(saved)
     }
 }
 
-async fn last_finished(
+fn without_name(labels: &Labels) -> Option<Labels> {
+    let mut labels = LabelsBuilder::from_labels(labels);
+    labels.remove(METRIC_NAME);
+    labels.build().ok()
+}
+
+/// The last time that the group has finished since `first_ms`.
+async fn find_finished(
     source: &TenantSource<'_>,
-    definition: &Definition,
-    from_ms: i64,
+    first_ms: i64,
     now_ms: i64,
 ) -> Result<Option<i64>, Obstacle> {
-    let query = format!(
-        "{FINISHED}{{rule_namespace={}, rule_group={}}}[{}ms]",
-        quoted(&definition.key.namespace),
-        quoted(&definition.key.name),
-        (now_ms - from_ms).max(1)
-    );
-    let found = source.run(&query, now_ms, source.options(), |result, _| {
-        Ok(result.series().filter_map(|series| Some(series.samples.last()?.0)).max())
-    });
-    Ok(found.await.map_err(Obstacle)?.0)
-}
-
-/// A text as a string of PromQL, which knows all escapes that this JSON has.
-fn quoted(text: &str) -> String {
-    serde_json::Value::from(text).to_string()
+    let interval_ms = source.definition.interval_ms;
+    // An interval may be longer than `--receive.accept-age`, and the newest time may be missed.
+    let reach_ms = source.ruler.accept_age_ms.saturating_add(2 * interval_ms);
+    let oldest_ms = first_ms.max(now_ms.saturating_sub(reach_ms));
+    let recent_ms = oldest_ms.max(now_ms - RECENT_MS - interval_ms);
+    match source.last_finished(recent_ms, now_ms).await? {
+        None if oldest_ms < recent_ms => source.last_finished(oldest_ms, now_ms).await,
+        found => Ok(found),
+    }
 }

@@ -126,7 +126,7 @@ impl RuleFiles {
                 ));
             }
             if !parsed.contains_key(text) {
-                let found = rules::read_file(text, UnknownKeys::Refused);
+                let found = rules::read_file_leniently(text, UnknownKeys::Refused);
                 parsed.insert(text, found.map_err(|errors| failed(describe(&errors)))?);
             }
             for FileGroup { object, group } in &parsed[text] {

@@ -9,9 +9,11 @@ use tests::query::{self, ask_by_get};
 
 mod alertmanager;
 mod api;
+mod bucket;
 mod failover;
 mod files;
 mod late;
+mod takeover;
 
 const LIMIT: Duration = Duration::from_secs(90);
 

@@ -157,13 +157,15 @@ fn translate(
     added_names: &[&str],
     names: &mut Interner,
 ) -> Vec<Translated> {
+    let tenant = packed.groups().first().map(|group| group.tenant().as_str());
     let mut translated = Vec::with_capacity(packed.pairs().len());
     for (name, value) in packed.pairs().texts() {
         proto::throttle::point();
         let added_before = added_names.partition_point(|added| *added < name);
-        let role = if name == rules.tenant_label {
+        let is_tenant = name == rules.tenant_label;
+        let role = if is_tenant && !rules.hides_tenant {
             Role::SentTenant
-        } else if rules.is_replica(name) {
+        } else if rules.is_replica(name) || is_tenant && tenant == Some(value) {
             Role::Dropped
         } else if added_names.get(added_before) == Some(&name) {
             Role::Overriding

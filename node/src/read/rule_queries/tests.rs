@@ -24,6 +24,9 @@ async fn replies(texts: &[&str]) -> (Vec<Result<usize, String>>, usize) {
     let mut replica = FakeReplica { blocking: Some(blocking.clone()), ..FakeReplica::default() };
     replica.add("a", &[("__name__", "punctual")], &[(90_000, 1.0), (100_000, 1.0)]);
     replica.add("a", &[("__name__", "late")], &[(70_000, 1.0), (80_000, 1.0)]);
+    for sent in ["a", "c1", "c2"] {
+        replica.add("a", &[("__name__", "sent"), ("t", sent)], &[(TIME_MS, 60.0)]);
+    }
     for id in 0..2_000 {
         replica.add("a", &[("__name__", "many"), ("id", &id.to_string())], &[(TIME_MS, 1.0)]);
     }
@@ -52,7 +55,8 @@ async fn replies(texts: &[&str]) -> (Vec<Result<usize, String>>, usize) {
         parsed: Arc::default(),
         encode: |result, _| result.series().count(),
     };
-    let running = querier.admit(querier.options(TenantScope::All)).await.unwrap();
+    let scope = TenantScope::Only([proto::TenantName::new("a").unwrap()].into());
+    let running = querier.admit(querier.options(scope)).await.unwrap();
     let replies = running.evaluate_batch(batch).await.into_iter();
     let found = replies.map(|reply| reply.found.map(|it| it.0).map_err(|error| error.to_string()));
     (found.collect(), trips.load(Ordering::Relaxed))
@@ -70,6 +74,22 @@ async fn a_query_that_is_late_or_large_or_wrong_is_the_last() {
     assert_eq!(replies(&["punctual", "many", "punctual"]).await.0, [Ok(1), Ok(2_000)]);
     let (found, _) = replies(&["punctual", "sum(", "punctual"]).await;
     assert!(matches!(found[..], [Ok(1), Err(_)]), "{found:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_tenant_label_shows_as_it_was_sent_and_is_implied_otherwise() {
+    for (text, count) in [
+        ("sum by (t) (sent) == 60", 3),
+        ("sent / punctual", 1),
+        ("sent{t='c1'}", 1),
+        ("sent{t!='c1'}", 2),
+        ("sent{t='a'}", 3),
+        ("sent{exported_t='c1'}", 1),
+        ("punctual{t=~'a|b'}", 1),
+        ("punctual{t='b'}", 0),
+    ] {
+        assert_eq!(replies(&[text]).await.0, [Ok(count)], "{text}");
+    }
 }
 
 #[test]

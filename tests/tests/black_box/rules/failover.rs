@@ -34,12 +34,8 @@ fn kills_of_the_evaluator_leave_no_gap_restart_no_for_and_resolve_nothing() {
         .start();
     let first = wait_for("the alert", LIMIT, || only_alert(alertmanager));
     assert_eq!(first["labels"], serde_json::json!({"alertname": "Soon", "tenant_id": "a"}));
-    assert!(
-        first["generatorURL"]
-            .as_str()
-            .unwrap()
-            .starts_with("https://granary.example/graph?g0.expr=seconds")
-    );
+    let link = "https://granary.example/graph?g0.expr=seconds&g0.tab=1&g0.tenant=a";
+    assert_eq!(first["generatorURL"], link);
 
     for _ in 0..kills {
         let at = wait_for("an evaluator", LIMIT, || {

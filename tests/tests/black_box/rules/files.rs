@@ -227,3 +227,26 @@ fn rules_are_listed_without_the_prefix_of_the_page() {
     let cluster = ClusterPlan::of(1).flag("--web.external-prefix=/granary").start();
     assert_eq!(listing(cluster.nodes[0].at.http), "no rules\n");
 }
+
+#[test]
+fn a_renamed_file_leaves_no_gap_and_ends_only_what_nobody_continues() {
+    let folder = tempfile::tempdir().unwrap();
+    let [old, new] = ["old.yml", "new.yml"].map(|name| folder.path().join(name));
+    let head = "groups: [{name: g, interval: 2s, rules: [{record: steady, expr: vector(1)}";
+    replace(&old, &format!("{head}, {{record: gone, expr: vector(1)}}]}}]"));
+    let flag = format!("--rule-file={}/*.yml", folder.path().display());
+    let cluster = ClusterPlan::of(1).flag(&flag).start();
+    let http = cluster.nodes[0].at.http;
+    wait_values(http, "gone", &["1"]);
+    std::fs::rename(&old, &new).unwrap();
+    replace(&new, &format!("{head}]}}]"));
+    wait_values(http, "gone", &[]);
+    let resumed = "steady unless steady offset 10ms";
+    wait_values(
+        http,
+        &format!("timestamp(steady) > bool {}", tests::clock::now_ms() / 1000),
+        &["1"],
+    );
+    let found = query::instant(http, &format!("count_over_time(({resumed})[3m:10ms])"), None);
+    assert_eq!(found.unwrap().series()[0].points[0].1, "1", "it begins once");
+}

@@ -1,0 +1,124 @@
+//! A tenant's series as its rules see them: with the labels that they were sent with. An added
+//! label would keep a recorded sum from matching a sum of the same labels.
+//!
+//! The tenant label is implied. It shows only if it was sent with another value than the tenant's
+//! name, and matchers treat a series without it as if it had that name.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use proto::{MatchOp, Matcher};
+use query::{
+    Aggregate, Columns, Dictionary, Memory, PairId, Queryable, SelectRequest, SeriesBatch,
+    SeriesSet, SourceError,
+};
+
+use crate::read::Fanout;
+use crate::read::late::AROUND_MS;
+use crate::read::merge::LabelRules;
+
+/// Selects more samples than a query needs, which tell whether a series is late.
+pub(super) struct RuleView<'a>(pub &'a Fanout);
+
+#[async_trait]
+impl Queryable for RuleView<'_> {
+    async fn select(
+        &self,
+        request: &SelectRequest,
+        dictionary: &Dictionary,
+    ) -> Result<SeriesSet, SourceError> {
+        let fanout = self.0;
+        let needed_ms = request.start_ms;
+        let start_ms = needed_ms.min(request.end_ms.saturating_sub(AROUND_MS));
+        let end_ms = request.end_ms.saturating_add(AROUND_MS);
+        let mut request = SelectRequest { start_ms, end_ms, latest_only: false, ..request.clone() };
+        let payer = fanout.scope.payer();
+        let tenant = payer.as_ref().map_or("", |tenant| tenant.as_str());
+        // As in any other query, `tenant_id="own name"` selects all series of the tenant.
+        let on_tenant = request.matchers.extract_if(.., |matcher| {
+            payer.is_some()
+                && matcher.name() == fanout.tenant_label
+                && (matcher.op() != MatchOp::Equal || matcher.value() != tenant)
+        });
+        let on_tenant: Vec<Matcher> = on_tenant.collect();
+        let rules =
+            LabelRules { hides_tenant: true, external_labels: BTreeMap::new(), ..fanout.rules() };
+        let mut set = match fanout.select_by(rules.clone(), &request, dictionary).await {
+            // The additional samples may need the bucket, which the query itself does not.
+            Err(SourceError::Unavailable(_)) if start_ms < needed_ms => {
+                request.start_ms = needed_ms;
+                fanout.select_by(rules, &request, dictionary).await?
+            }
+            selected => selected?,
+        };
+        if !on_tenant.is_empty() {
+            let batches = std::mem::take(&mut set.batches);
+            let dictionary = dictionary.clone();
+            let tenant = tenant.to_owned();
+            let matching =
+                fanout.compute(move || matching(batches, &on_tenant, &tenant, &dictionary));
+            set.batches = matching.await?;
+        }
+        Ok(set)
+    }
+
+    fn memory(&self) -> Option<Arc<dyn Memory>> {
+        self.0.memory()
+    }
+}
+
+/// The series that match, where a missing label has the `implied` value.
+fn matching(
+    batches: Vec<Box<dyn SeriesBatch>>,
+    matchers: &[Matcher],
+    implied: &str,
+    dictionary: &Dictionary,
+) -> Vec<Box<dyn SeriesBatch>> {
+    let names = dictionary.lock();
+    let mut subsets: Vec<Box<dyn SeriesBatch>> = Vec::new();
+    for batch in batches {
+        let indexes = (0..batch.len()).filter(|index| {
+            matchers.iter().all(|matcher| {
+                let mut pairs = batch.labels(*index).iter().map(|pair| names.pair(*pair));
+                let sent = pairs.find(|(name, _)| *name == matcher.name());
+                matcher.matches(sent.map_or(implied, |(_, value)| value))
+            })
+        });
+        let indexes: Vec<usize> = indexes.collect();
+        if !indexes.is_empty() {
+            subsets.push(Box::new(Subset { batch, indexes }));
+        }
+    }
+    subsets
+}
+
+struct Subset {
+    batch: Box<dyn SeriesBatch>,
+    indexes: Vec<usize>,
+}
+
+impl SeriesBatch for Subset {
+    fn len(&self) -> usize {
+        self.indexes.len()
+    }
+
+    fn labels(&self, index: usize) -> &[PairId] {
+        self.batch.labels(self.indexes[index])
+    }
+
+    fn read(
+        &self,
+        index: usize,
+        start_ms: i64,
+        end_ms: i64,
+        aggregate: Aggregate,
+        columns: &mut Columns,
+    ) -> Result<(), SourceError> {
+        self.batch.read(self.indexes[index], start_ms, end_ms, aggregate, columns)
+    }
+
+    fn bytes(&self) -> usize {
+        self.batch.bytes()
+    }
+}
