@@ -36,6 +36,7 @@
 //! | I32 | the StoreAPI, remote read and PromQL show equal samples | `i32_readers` |
 //! | I33 | a tenant at its limit gets no new series anywhere | `i33_limits` |
 //! | I34 | routes never flap | `i34_routes` |
+//! | I35 | changing a rule file leaves no gap | `rules::judge` |
 //!
 //! I20, determinism, is checked over whole runs.
 

@@ -1,5 +1,5 @@
-//! Runs of rules: a cluster evaluates two groups, while nodes, senders and Alertmanagers fail one
-//! after the other. The senders' values are functions of time, so the [`model`] knows every result.
+//! Runs of rules: a cluster evaluates four groups, while nodes, senders and Alertmanagers fail one
+//! after the other, and the rule file changes. The senders' values are functions of time, so the [`model`] knows every result.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -13,6 +13,7 @@ use proto::TenantName;
 
 use self::alertmanager::Recorder;
 use self::clients::{Sender, Stored};
+use self::model::Version;
 use crate::error::SimulationError;
 use crate::fleet::{Fleet, NetworkKnobs, base_config};
 use crate::host::{GRPC_PORT, Host, Machine};
@@ -72,6 +73,9 @@ struct Run {
     senders: [Rc<Sender>; 2],
     alertmanagers: [Arc<Recorder>; 2],
     counts: BTreeMap<Fault, u64>,
+    /// Groups of another path have other times and evaluators.
+    path: String,
+    version: Version,
 }
 
 /// Runs a seed.
@@ -117,36 +121,70 @@ impl Run {
                 .sim
                 .client(name, sender.run(names.clone(), Random::new(random.bits()), trace.clone()));
         }
-        Run { fleet, random, trace, senders, alertmanagers, counts: BTreeMap::new() }
+        let path = format!("{}.yml", random.bits());
+        Run {
+            fleet,
+            random,
+            trace,
+            senders,
+            alertmanagers,
+            counts: BTreeMap::new(),
+            path,
+            version: Version::default(),
+        }
     }
 
     fn execute(&mut self) -> Result<()> {
         self.wait_until_ready()?;
         // A series that was never seen cannot be missed.
         self.pass(30_000)?;
-        let tenant = TenantName::new(model::TENANT).expect("a valid name");
-        // Groups of another name have other times and evaluators.
-        let path = format!("{}.yml", self.random.bits());
-        for host in &self.fleet.hosts {
-            host.rule_files
-                .replace(&tenant, &path, model::RULES)
-                .map_err(SimulationError::Stuck)?;
-        }
+        self.write_file()?;
         self.pass(30_000)?;
         for _ in 0..FAULTS_OF_A_RUN {
             let (fault, shortest, longest) = self.random.weighted(FAULTS);
             let length_ms = self.random.between(shortest * 1000, longest * 1000);
             self.trace.event(format!("{fault:?} for {length_ms} ms"));
             *self.counts.entry(fault).or_default() += 1;
+            // The fault may begin before the change is in effect, or before old series have ended.
+            self.change_file()?;
+            let lead_ms = self.random.between(0, 15_000);
+            self.pass(lead_ms)?;
             self.carry_out(fault, length_ms)?;
             self.wait_until_ready()?;
             let calm_ms = self.random.between(20_000, 40_000);
             self.pass(calm_ms)?;
         }
-        self.pass(judge::HEARD_WITHIN_MS)?;
+        self.change_file()?;
+        self.pass(judge::ENDED_WITHIN_MS.max(judge::HEARD_WITHIN_MS))?;
         let end_ms = self.fleet.now_ms();
         let stored = self.read()?;
-        Ok(judge::all(&stored, &self.alertmanagers, end_ms)?)
+        Ok(judge::all(&stored, &self.alertmanagers, self.version.number, end_ms)?)
+    }
+
+    fn change_file(&mut self) -> Result<()> {
+        let version = &mut self.version;
+        version.number += 1;
+        match self.random.index(5) {
+            0 => version.object += 1,
+            1 => version.group += 1,
+            2 => version.is_moved ^= true,
+            3 => {
+                *version =
+                    Version { object: version.object + 1, is_slow: !version.is_slow, ..*version }
+            }
+            _ => {}
+        }
+        self.trace.event(format!("the rule file changes to {version:?}"));
+        self.write_file()
+    }
+
+    fn write_file(&self) -> Result<()> {
+        let tenant = TenantName::new(model::TENANT).expect("a valid name");
+        let text = self.version.text();
+        for host in &self.fleet.hosts {
+            host.rule_files.replace(&tenant, &self.path, &text).map_err(SimulationError::Stuck)?;
+        }
+        Ok(())
     }
 
     fn carry_out(&mut self, fault: Fault, length_ms: i64) -> Result<()> {

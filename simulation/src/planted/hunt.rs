@@ -69,7 +69,7 @@ const PROFILES: [(Profile, &[&str]); 4] = [
     (Profile::Race, &["G3", "G34", "G85"]),
     (Profile::Changes, &["M18", "M19", "G38", "G39", "G48", "G50", "G52", "G72"]),
     (Profile::Bucket, &["G40", "G41", "G42", "G43", "G44", "G45", "G46", "G47", "G73"]),
-    (Profile::Rules, &["G76", "G77", "G78", "G79", "G80", "G81", "G82", "G83", "G84"]),
+    (Profile::Rules, &["G76", "G77", "G78", "G79", "G80", "G81", "G82", "G83", "G84", "G86"]),
 ];
 
 /// The seed that last caught a bug, unless it was 0. Copy it from the table that a hunt prints.

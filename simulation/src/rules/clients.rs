@@ -87,6 +87,8 @@ pub struct Stored {
     pub recorded: Vec<Series>,
     /// `ALERTS` at the times of `alerts`.
     pub states: Vec<Series>,
+    /// `steady` and `version` at each second.
+    pub moving: Vec<Series>,
 }
 
 pub async fn read(found: Rc<RefCell<Option<Stored>>>, trace: SharedTrace) -> turmoil::Result {
@@ -103,7 +105,10 @@ async fn try_read(trace: &SharedTrace) -> Option<Stored> {
     let alerts = finished("alerts", trace).await?;
     let recorded = at_times("{__name__=~'total|twice|high'}", &records, trace).await?;
     let states = at_times("ALERTS", &alerts, trace).await?;
-    Some(Stored { records, alerts, recorded, states })
+    let [start, end] = [*records.keys().next()?, true_ms()].map(|ms| ms / 1000);
+    let each_second = format!("query_range?start={start}&end={end}&step=1&");
+    let moving = ask(&each_second, "{__name__=~'steady|version'}", trace).await?;
+    Some(Stored { records, alerts, recorded, states, moving })
 }
 
 async fn finished(group: &str, trace: &SharedTrace) -> Option<BTreeMap<i64, f64>> {

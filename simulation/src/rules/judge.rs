@@ -1,4 +1,4 @@
-//! I26 to I29.
+//! I26 to I29, and I35.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,12 +14,17 @@ use crate::Violation;
 /// A live Alertmanager hears of a change within this time, milliseconds.
 pub const HEARD_WITHIN_MS: i64 = 45_000;
 
+/// Without faults, the series of a removed rule ends within this time, milliseconds.
+pub const ENDED_WITHIN_MS: i64 = 60_000;
+
 type Outcome = Result<(), Violation>;
 
-pub fn all(stored: &Stored, alertmanagers: &[Arc<Recorder>], end_ms: i64) -> Outcome {
+/// `version` is the number of the last rule file.
+pub fn all(stored: &Stored, alertmanagers: &[Arc<Recorder>], version: u64, end_ms: i64) -> Outcome {
     each_time_once("records", &stored.records, end_ms)?;
     each_time_once("alerts", &stored.alerts, end_ms)?;
     recorded_as_modelled(stored)?;
+    changes_leave_no_gap(stored, version, end_ms)?;
     let times: Vec<i64> = stored.alerts.keys().copied().collect();
     states_as_modelled(stored, &times)?;
     alertmanagers.iter().try_for_each(|one| heard_in_time(one, &times, end_ms))
@@ -53,6 +58,30 @@ fn recorded_as_modelled(stored: &Stored) -> Outcome {
                 format!("at {time_ms}, with a lag of {lag}: {found:?}, not {expected:?}");
             return Err(Violation::new("I27", evidence));
         }
+    }
+    Ok(())
+}
+
+/// I35: a series that rules go on recording has no gap, wherever its rule moves. One that the last
+/// change has removed ends.
+fn changes_leave_no_gap(stored: &Stored, version: u64, end_ms: i64) -> Outcome {
+    let last_ms = end_ms - end_ms % 1000;
+    let steady = stored.moving.iter().find(|series| series.labels["__name__"] == "steady");
+    let times = steady.into_iter().flat_map(|series| series.values.keys().copied());
+    let times: Vec<i64> = times.take_while(|time_ms| *time_ms <= last_ms).collect();
+    if let Some([before, after]) = times.array_windows().find(|[a, b]| b - a != 1000) {
+        return Err(Violation::new("I35", format!("steady has a gap from {before} to {after}")));
+    }
+    let present = stored.moving.iter().filter(|series| series.values.contains_key(&last_ms));
+    let versions = present.filter_map(|series| series.labels["id"].as_str()?.parse().ok());
+    // A fault may have cost older versions their stale markers.
+    let versions: Vec<u64> = versions.filter(|number| number + 1 >= version).collect();
+    if times.last() != Some(&last_ms) || versions != [version] {
+        let evidence = format!(
+            "at {last_ms}, steady is at {:?}, and the versions are {versions:?}",
+            times.last()
+        );
+        return Err(Violation::new("I35", evidence));
     }
     Ok(())
 }

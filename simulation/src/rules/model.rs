@@ -8,7 +8,7 @@ pub const INTERVAL_MS: i64 = 10_000;
 pub const SCRAPE_MS: i64 = 5_000;
 
 /// `Beating` always fires, but its query finds nothing while its sender is silent.
-pub const RULES: &str = "
+const RULES: &str = "
 groups:
 - name: records
   interval: 10s
@@ -22,6 +22,42 @@ groups:
   - {alert: Periodic, expr: 'vector(time()) % 200 < 130', for: 30s}
   - {alert: Beating, expr: 'count_over_time(ping[12s]) > 0'}
 ";
+
+/// One version of the rule file. Beside [`RULES`] it has the rule `steady`, which keeps moving, and
+/// the rule `version`, whose series changes with each version.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Version {
+    pub number: u64,
+    /// In the name of their `PrometheusRule`, which renames groups as a new path does.
+    pub object: u64,
+    /// In the name of the first group.
+    pub group: u64,
+    /// Whether `steady` is in the second group.
+    pub is_moved: bool,
+    /// Whether the groups have twice the interval.
+    pub is_slow: bool,
+}
+
+impl Version {
+    pub fn text(self) -> String {
+        let Version { number, object, group, is_moved, is_slow } = self;
+        let steady = "{record: steady, expr: vector(1)}";
+        let [first, second] = if is_moved { ["", steady] } else { [steady, ""] };
+        let interval = if is_slow { "20s" } else { "10s" };
+        format!(
+            "{RULES}---
+kind: PrometheusRule
+metadata: {{name: object-{object}}}
+spec:
+  groups:
+  - name: first-{group}
+    interval: {interval}
+    rules: [{{record: version, expr: vector(1), labels: {{id: '{number}'}}}}, {first}]
+  - {{name: second, interval: {interval}, rules: [{second}]}}
+"
+        )
+    }
+}
 
 /// Values by the name of a metric and the value of the label `id`.
 pub type Scrape = BTreeMap<(&'static str, String), f64>;

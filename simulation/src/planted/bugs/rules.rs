@@ -2,7 +2,7 @@
 
 use super::{Bug, bug};
 
-pub const BUGS: [Bug; 9] = [
+pub const BUGS: [Bug; 10] = [
     bug(
         "G76",
         "finished-before-ack",
@@ -65,5 +65,12 @@ pub const BUGS: [Bug; 9] = [
         "a rule takes an answer that was asked before the results of its group were written",
         &["I27"],
         "it records from the results of the time before",
+    ),
+    bug(
+        "G86",
+        "renaming-ends-series",
+        "the series of a removed group end at once",
+        &["I35"],
+        "a renamed group leaves a gap",
     ),
 ];
