@@ -1,5 +1,6 @@
 //! Runs of rules: a cluster evaluates four groups, while nodes, senders and Alertmanagers fail one
-//! after the other, and the rule file changes. The senders' values are functions of time, so the [`model`] knows every result.
+//! after the other, and the rule file changes. The senders' values are functions of time, so the
+//! [`model`] knows every result.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

@@ -60,7 +60,7 @@ impl Raising<'_> {
             let of_query = labels
                 .iter()
                 .filter(|(name, _)| *name != ALERT_NAME && !self.rule.labels.contains_key(*name));
-            let (names, values): (Vec<_>, Vec<_>) = of_query.unzip();
+            let (names, values) = of_query.unzip::<_, _, Vec<_>, Vec<_>>();
             let index =
                 indexes.entry(names).or_insert_with_key(|names| LateIndex::new(names, &late));
             index.latest_due_ms(&values).is_some_and(|due_ms| due_ms > alert.absent_ms)

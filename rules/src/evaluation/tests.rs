@@ -28,8 +28,9 @@ impl<F: Fn(&str, i64) -> Vec<Labels> + Sync> Source for Fake<F> {
         time_ms: i64,
     ) -> Result<(Answer, Vec<i64>), String> {
         let late = self.late.iter().filter(|(_, due_ms)| *due_ms <= time_ms);
-        let (series, lags_ms): (Vec<_>, Vec<_>) =
-            late.map(|(labels, due_ms)| (labels.clone(), time_ms - due_ms)).unzip();
+        let (series, lags_ms) = late
+            .map(|(labels, due_ms)| (labels.clone(), time_ms - due_ms))
+            .unzip::<_, _, Vec<Labels>, Vec<i64>>();
         let missing = lags_ms.iter().max().map(|lag_ms| Missing { lag_ms: Some(*lag_ms), series });
         let value = Value::Float((time_ms / 1000) as f64);
         let results = (self.results)(expr, time_ms).into_iter();
