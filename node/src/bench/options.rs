@@ -43,18 +43,18 @@ pub struct WriteOptions {
         default_value = "http://127.0.0.1:19291/api/v1/receive"
     )]
     pub urls: Vec<String>,
-    /// How to send.
+    /// Protocol to use.
     #[arg(long, value_enum, default_value_t = Protocol::RemoteWrite1, conflicts_with = "verify")]
     pub protocol: Protocol,
-    /// Send native histograms with so many buckets in place of floats.
+    /// Send native histograms with this many buckets instead of floats.
     #[arg(long, value_name = "N", conflicts_with = "verify",
           value_parser = clap::value_parser!(u32).range(1..=1024))]
     pub histogram_buckets: Option<u32>,
-    /// Series of each tenant at any time.
+    /// Active series per tenant.
     #[arg(long, default_value_t = 100_000, value_name = "N",
           value_parser = clap::value_parser!(u32).range(1..=SERIES_MAX))]
     pub series: u32,
-    /// Labels of a series beside its name.
+    /// Labels per series, not counting its name.
     #[arg(long, default_value_t = 10, value_name = "N",
           value_parser = clap::value_parser!(u32).range(3..=64))]
     pub labels: u32,
@@ -68,20 +68,20 @@ pub struct WriteOptions {
     /// Header that names the tenant.
     #[arg(long, default_value = TENANT_HEADER, value_name = "NAME")]
     pub tenant_header: String,
-    /// How to log in: the file that promtool takes, with basic_auth or authorization.
+    /// Credentials file in promtool's format, with basic_auth or authorization.
     #[arg(long = "http.config.file", env = crate::config::LOGIN_VARIABLE, value_name = "PATH")]
     pub login: Option<PathBuf>,
-    /// Requests in flight at a time.
+    /// Concurrent requests.
     #[arg(long, default_value = "4", value_name = "N", value_parser = concurrency)]
     pub concurrency: usize,
-    /// Samples of a request.
+    /// Samples per request.
     #[arg(long, default_value_t = 2000, value_name = "N",
           value_parser = clap::value_parser!(u32).range(1..=100_000))]
     pub samples_per_request: u32,
-    /// Longest run.
+    /// Maximum duration of the run.
     #[arg(long, default_value = "30s", value_name = "DURATION", value_parser = duration)]
     pub duration: Duration,
-    /// Equal seeds make equal series and values.
+    /// Seed for the generated series and values.
     #[arg(long, default_value_t = 1, value_name = "N")]
     pub seed: u64,
     /// Sample time between two rounds over all series.
@@ -92,14 +92,14 @@ pub struct WriteOptions {
     /// ago and advances as fast as acks allow, at most until five minutes from now.
     #[arg(long)]
     pub real_time: bool,
-    /// Node whose answers are checked: while the load runs they must be complete, and afterwards
+    /// Node whose responses are checked: while the load runs they must be complete, and afterwards
     /// have every acked sample once; may be repeated. Needs --real-time.
     #[arg(long = "verify", value_name = "URL", requires = "real_time")]
     pub verify: Vec<String>,
     /// Process whose CPU time and memory are reported; may be repeated.
     #[arg(long = "server-pid", value_name = "PID")]
     pub server_pids: Vec<u32>,
-    /// How to print the report.
+    /// Output format.
     #[arg(long, short = 'o', value_enum, default_value_t = Output::Table, value_name = "FORMAT")]
     pub output: Output,
 }

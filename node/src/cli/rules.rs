@@ -35,29 +35,29 @@ pub(super) fn command() -> Command {
     let unknown = Arg::new("ignore-unknown-fields")
         .long("ignore-unknown-fields")
         .action(ArgAction::SetTrue)
-        .help("Skip keys that rule files do not have");
+        .help("Ignore unknown keys in rule files");
     let features = Arg::new("enable-feature")
         .long("enable-feature")
         .value_name("NAME")
         .value_delimiter(',')
         .action(ArgAction::Append)
-        .help("Features of PromQL; all but promql-delayed-name-removal are always on");
+        .help("PromQL features; all but promql-delayed-name-removal are always on");
     let check = Command::new("check")
         .about("Check rule files and PrometheusRule objects")
-        .arg(files.clone().help("The files; without any, standard input"))
+        .arg(files.clone().help("Rule files [default: standard input]"))
         .arg(
             Arg::new("lint")
                 .long("lint")
                 .value_parser(["all", "duplicate-rules", "none"])
                 .value_delimiter(',')
                 .default_value("duplicate-rules")
-                .help("What else to look for"),
+                .help("Additional checks to run"),
         )
         .arg(
             Arg::new("lint-fatal")
                 .long("lint-fatal")
                 .action(ArgAction::SetTrue)
-                .help("End with status 3 if a lint fails"),
+                .help("Exit with status 3 if a lint fails"),
         )
         .arg(unknown.clone())
         .arg(features.clone())
@@ -65,12 +65,12 @@ pub(super) fn command() -> Command {
             Arg::new("query.lookback-delta")
                 .long("query.lookback-delta")
                 .value_name("DURATION")
-                .help("For promtool's scripts: no check depends on it"),
+                .help("Accepted for promtool compatibility; has no effect"),
         )
         .after_long_help(
-            "Example:\n  granary rules check rules/*.yml\n\nExit status 1: a file is wrong.",
+            "Example:\n  granary rules check rules/*.yml\n\nExit status 1: a file is invalid.",
         );
-    let files = files.required(true).help("Test files in the format of promtool");
+    let files = files.required(true).help("Test files in promtool's format");
     let test = unit_tests::command().args([files, unknown, features]);
     Command::new("rules")
         .about("List, check and test recording and alerting rules")

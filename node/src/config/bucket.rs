@@ -68,9 +68,10 @@ pub(super) const BUCKET: Section = Section {
             kind: Kind::Yaml,
             default: Unset,
             example: "{type: FILESYSTEM, config: {directory: /mnt/bucket}}",
-            help: "Bucket, as Thanos' objstore YAML.",
-            more: "Without a bucket blocks live on the nodes until --tsdb.retention. It may hold \
-                secrets, and flags show in process lists: prefer --objstore.config-file.",
+            help: "Object storage configuration, in Thanos' YAML format.",
+            more: "Without a bucket, data is deleted after --tsdb.retention. Prefer \
+                --objstore.config-file, because flags are visible in process lists and this one \
+                can contain secrets.",
             hidden: false,
             set: |config, values| {
                 config.bucket = BucketConfig::Objstore(values.one(not_empty)?);
@@ -86,7 +87,7 @@ pub(super) const BUCKET: Section = Section {
             kind: Kind::Path,
             default: Unset,
             example: "/etc/granary/bucket.yml",
-            help: "File with Thanos' objstore YAML.",
+            help: "File with the object storage configuration, in Thanos' YAML format.",
             more: "",
             hidden: false,
             set: |config, values| read_bucket_file(config, values),
@@ -97,9 +98,9 @@ pub(super) const BUCKET: Section = Section {
             kind: Kind::Bool,
             default: Text("false"),
             example: "true",
-            help: "All nodes see the directory that is the bucket.",
-            more: "A cluster needs one bucket. So a bucket of the type FILESYSTEM is refused \
-                beside --cluster.seeds, unless this says that it is a shared one.",
+            help: "Confirm that all nodes mount the same directory as their bucket.",
+            more: "All nodes of a cluster must share one bucket, so a FILESYSTEM bucket requires \
+                this flag if --cluster.seeds is set.",
             hidden: false,
             set: |config, values| values.put(&mut config.store.shared_directory, switch),
             get: |config| vec![config.store.shared_directory.to_string()],
@@ -109,8 +110,8 @@ pub(super) const BUCKET: Section = Section {
             kind: Kind::Size,
             default: Text("16MiB"),
             example: "64MiB",
-            help: "Size of the parts in which large files of blocks are uploaded.",
-            more: "5MiB, as S3 wants it, to 128MiB; it takes 10,000 parts of a file.",
+            help: "Part size for multipart uploads.",
+            more: "From 5MiB to 128MiB. S3 allows 10,000 parts per file.",
             hidden: false,
             set: |config, values| values.put(&mut config.store.part_bytes, size),
             get: |config| vec![size_text(config.store.part_bytes)],
@@ -123,10 +124,9 @@ pub(super) const BUCKET: Section = Section {
                 Ok(())
             }),
             example: "1GiB",
-            help: "Memory for what was read from the bucket.",
-            more: "Half of it is for parts of indexes and chunks. The other half is for what a node \
-                has to know of each block before it can read parts of it: up to some MB for a \
-                block with a million series.",
+            help: "Size of the in-memory cache for bucket reads.",
+            more: "Half holds parts of indexes and chunks. The other half holds the index headers \
+                of open blocks, which take up to a few MB for a block with a million series.",
             hidden: false,
             set: |config, values| values.put(&mut config.store.cache_bytes, size),
             get: |config| vec![size_text(config.store.cache_bytes)],
@@ -136,10 +136,10 @@ pub(super) const BUCKET: Section = Section {
             kind: Kind::Size,
             default: Text("10GiB"),
             example: "50GiB",
-            help: "Disk space for what was read from the bucket.",
-            more: "The cache is in bucket-pages below --tsdb.path, and outlasts restarts. It takes \
-                at most a tenth as much as is free, so it shrinks when the disk fills up. Less \
-                than 1MiB turns it off.",
+            help: "Size of the disk cache for bucket reads.",
+            more: "The cache is in bucket-pages under --tsdb.path and survives restarts. It uses \
+                at most a tenth of the free space, so it shrinks as the disk fills up. Less \
+                than 1MiB disables it.",
             hidden: false,
             set: |config, values| values.put(&mut config.store.disk_cache_bytes, size_or_zero),
             get: |config| vec![size_text(config.store.disk_cache_bytes)],
@@ -149,10 +149,10 @@ pub(super) const BUCKET: Section = Section {
             kind: Kind::Duration,
             default: Text("30s"),
             example: "1m",
-            help: "How often the bucket is listed and uploads are tried again.",
-            more: "A local block is removed only when it has been in the bucket for ten times as \
-                long, so that every node has listed it by then; a node whose list is older flags \
-                its answers.",
+            help: "How often to list the bucket and retry failed uploads.",
+            more: "A local block is deleted only after it has been in the bucket for ten times \
+                this long, so that every node has listed it. A node with an older listing adds \
+                a warning to its responses.",
             hidden: false,
             set: |config, values| values.put(&mut config.store.sync_interval, duration),
             get: |config| vec![duration_text(config.store.sync_interval)],
@@ -162,8 +162,8 @@ pub(super) const BUCKET: Section = Section {
             kind: Kind::Time,
             default: Unset,
             example: "-6w",
-            help: "Changes nothing; taken from Thanos' files, with a warning.",
-            more: "Nodes know by themselves what only the bucket has.",
+            help: "Accepted for Thanos compatibility, with a warning; has no effect.",
+            more: "Nodes work out which data they need from the bucket.",
             hidden: false,
             set: |config, values| {
                 values.put(&mut config.store.min_time, |text| time_bound(text).map(Some))
@@ -175,8 +175,8 @@ pub(super) const BUCKET: Section = Section {
             kind: Kind::Time,
             default: Unset,
             example: "-2w",
-            help: "Changes nothing; taken from Thanos' files, with a warning.",
-            more: "Nodes know by themselves what only the bucket has.",
+            help: "Accepted for Thanos compatibility, with a warning; has no effect.",
+            more: "Nodes work out which data they need from the bucket.",
             hidden: false,
             set: |config, values| {
                 values.put(&mut config.store.max_time, |text| time_bound(text).map(Some))

@@ -106,10 +106,10 @@ pub(super) const CLUSTER: Section = Section {
             kind: Kind::HostPorts,
             default: Unset,
             example: "granary-0:10901,granary-1:10901,granary-2:10901",
-            help: "gRPC addresses to find the cluster by.",
-            more: "The same list on every node, itself included. Without it the node is a cluster \
-                of its own. A node that only joins may ask DNS, with Thanos' prefixes: \
-                dns+HOST:PORT, dnssrv+SERVICE or dnssrvnoa+SERVICE.",
+            help: "gRPC addresses through which the node finds the cluster.",
+            more: "Use the same list on every node, including the node's own address. Without \
+                seeds, the node forms its own cluster. A node that joins an existing cluster \
+                can use DNS discovery: dns+HOST:PORT, dnssrv+SERVICE or dnssrvnoa+SERVICE.",
             hidden: false,
             set: |config, values| values.put_list(&mut config.cluster.seeds, seeds),
             get: |config| config.cluster.seeds.clone(),
@@ -119,9 +119,9 @@ pub(super) const CLUSTER: Section = Section {
             kind: Kind::Count,
             default: Unset,
             example: "3",
-            help: "Found the cluster when so many nodes are there.",
-            more: "Only looked at while no cluster exists; more than half of the seeds, so that no \
-                two clusters can be founded.",
+            help: "Bootstrap the cluster once this many nodes have joined.",
+            more: "Has no effect once the cluster exists. It must be more than half of the seeds, \
+                so that they cannot form two clusters.",
             hidden: false,
             set: |config, values| {
                 values.put(&mut config.cluster.bootstrap_expect, |text| {
@@ -135,8 +135,8 @@ pub(super) const CLUSTER: Section = Section {
             kind: Kind::HostPort,
             default: Computed("--grpc-address", advertise_grpc_address),
             example: "granary-0.granary:10901",
-            help: "gRPC address that the other nodes dial.",
-            more: "Needed when --grpc-address listens on every interface.",
+            help: "gRPC address at which other nodes reach this node.",
+            more: "Required if --grpc-address listens on all interfaces.",
             hidden: false,
             set: |config, values| values.put(&mut config.cluster.advertise_address, host_port),
             get: |config| vec![config.cluster.advertise_address.clone()],
@@ -147,9 +147,9 @@ pub(super) const CLUSTER: Section = Section {
             default: Unset,
             example: "/etc/granary/secret",
             help: "File with the secret that all nodes share.",
-            more: "Make it with `openssl rand -hex 32`. Nodes talk TLS to each other, and only to \
-                nodes with this secret. To change it without a stop, use two lines: the node shows \
-                the first, and trusts both.",
+            more: "Generate it with `openssl rand -hex 32`. Nodes connect over TLS, and only to \
+                nodes with this secret. To rotate it without downtime, use two lines: the node \
+                presents the first and trusts both.",
             hidden: false,
             set: |config, values| values.put(&mut config.cluster.secret_file, path),
             get: |config| path_text(&config.cluster.secret_file),
@@ -159,8 +159,8 @@ pub(super) const CLUSTER: Section = Section {
             kind: Kind::Path,
             default: Unset,
             example: "/etc/granary/node.crt",
-            help: "Certificate of the node, in place of a secret.",
-            more: "With this, all nodes need certificates of one CA that carry one name.",
+            help: "TLS certificate for traffic between nodes, instead of a secret.",
+            more: "All nodes then need certificates from one CA that contain the same server name.",
             hidden: false,
             set: |config, values| values.put(&mut config.cluster.pki.certificate, path),
             get: |config| path_text(&config.cluster.pki.certificate),
@@ -170,7 +170,7 @@ pub(super) const CLUSTER: Section = Section {
             kind: Kind::Path,
             default: Unset,
             example: "/etc/granary/node.key",
-            help: "Key of that certificate.",
+            help: "Private key for --grpc-server-tls-cert.",
             more: "",
             hidden: false,
             set: |config, values| values.put(&mut config.cluster.pki.key, path),
@@ -181,7 +181,7 @@ pub(super) const CLUSTER: Section = Section {
             kind: Kind::Path,
             default: Unset,
             example: "/etc/granary/ca.crt",
-            help: "CA of all nodes' certificates.",
+            help: "CA that signed the certificates of all nodes.",
             more: "",
             hidden: false,
             set: |config, values| values.put(&mut config.cluster.pki.client_ca, path),
@@ -192,7 +192,7 @@ pub(super) const CLUSTER: Section = Section {
             kind: Kind::Text,
             default: Unset,
             example: "granary.example.org",
-            help: "Name that all nodes' certificates carry.",
+            help: "Server name that the certificates of all nodes contain.",
             more: "",
             hidden: false,
             set: |config, values| values.put(&mut config.cluster.pki.name, name),
@@ -208,9 +208,9 @@ pub(super) const CLUSTER: Section = Section {
             kind: Kind::Duration,
             default: Text("10m"),
             example: "30m",
-            help: "Take a silent node's disk for lost after this time.",
-            more: "The other nodes then upload what they have and go on without it. A node that \
-                replaces it under the same name does not wait for this. At least 10s.",
+            help: "Treat a node as lost after it has been down this long.",
+            more: "The other nodes then upload their data and continue without it. A replacement \
+                node with the same name does not wait for this. At least 10s.",
             hidden: false,
             set: |config, values| values.put(&mut config.cluster.replace_after, duration),
             get: |config| vec![duration_text(config.cluster.replace_after)],
@@ -220,10 +220,10 @@ pub(super) const CLUSTER: Section = Section {
             kind: Kind::Duration,
             default: Text("1s"),
             example: "4s",
-            help: "Silence of the leader after which another one is elected.",
+            help: "Elect a new leader after the leader has been unreachable this long.",
             more: "From 1s to 4s. A round trip between two nodes plus an fsync must take less than \
-                3/16 of it: 187ms by default, 750ms at most. Raise it on all nodes if they are far \
-                apart or have slow disks.",
+                3/16 of this: 187ms by default, and 750ms at most. Raise it on all nodes if \
+                they are far apart or have slow disks.",
             hidden: false,
             set: |config, values| values.put(&mut config.cluster.election_timeout, duration),
             get: |config| vec![duration_text(config.cluster.election_timeout)],

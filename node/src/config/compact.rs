@@ -73,9 +73,9 @@ pub(super) const COMPACT: Section = Section {
             kind: Kind::Text,
             default: Text("auto"),
             example: "off",
-            help: "Whether the node merges, downsamples and expires blocks: off, auto, on.",
-            more: "auto leaves the bucket to another compactor that has merged granary's blocks \
-                within three days. With off, the blocks on the node's disk stay unmerged, too.",
+            help: "Whether this node compacts, downsamples and expires blocks: off, auto, on.",
+            more: "auto leaves the bucket to another compactor that has merged granary's blocks in \
+                the last three days. off also disables compaction on the node's disk.",
             hidden: false,
             set: |config, values| values.put(&mut config.compact.mode, mode),
             get: |config| {
@@ -88,9 +88,9 @@ pub(super) const COMPACT: Section = Section {
             kind: Kind::Duration,
             default: Text("0d"),
             example: "90d",
-            help: "How long the bucket keeps raw samples; 0d is for ever.",
-            more: "They stay until the resolutions that are kept for longer have them. Nothing \
-                expires while nodes differ in their retentions.",
+            help: "How long to keep raw samples in the bucket; 0d means forever.",
+            more: "Raw samples are kept until the resolutions with a longer retention have their \
+                data. Nothing expires while nodes have different retention settings.",
             hidden: false,
             set: |config, values| values.put(&mut config.compact.retention_raw, retention),
             get: |config| vec![duration_text(config.compact.retention_raw)],
@@ -100,7 +100,7 @@ pub(super) const COMPACT: Section = Section {
             kind: Kind::Duration,
             default: Text("0d"),
             example: "1y",
-            help: "How long the bucket keeps windows of 5 minutes; 0d is for ever.",
+            help: "How long to keep 5-minute downsampled data; 0d means forever.",
             more: "",
             hidden: false,
             set: |config, values| values.put(&mut config.compact.retention_5m, retention),
@@ -111,7 +111,7 @@ pub(super) const COMPACT: Section = Section {
             kind: Kind::Duration,
             default: Text("0d"),
             example: "5y",
-            help: "How long the bucket keeps windows of an hour; 0d is for ever.",
+            help: "How long to keep 1-hour downsampled data; 0d means forever.",
             more: "",
             hidden: false,
             set: |config, values| values.put(&mut config.compact.retention_1h, retention),
@@ -122,7 +122,7 @@ pub(super) const COMPACT: Section = Section {
             kind: Kind::Duration,
             default: Text("2d"),
             example: "12h",
-            help: "How long a block stays in the bucket after it was marked for deletion.",
+            help: "How long to keep a block in the bucket after it is marked for deletion.",
             more: "Within this time, a longer retention brings it back. The cluster uses the \
                 longest delay of all nodes, and at least ten times --sync-block-duration plus 20s.",
             hidden: false,

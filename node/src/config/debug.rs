@@ -34,7 +34,7 @@ pub(super) const DEBUG: &[Setting] = &[
         kind: Kind::Duration,
         default: Unset,
         example: "200ms",
-        help: "How often the node looks for changes in its files.",
+        help: "How often the node checks its files for changes.",
         more: "",
         hidden: true,
         set: |config, values| values.put(&mut config.debug.reload_interval, lasting),

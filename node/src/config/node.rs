@@ -145,9 +145,10 @@ pub(super) const NODE: Section = Section {
             kind: Kind::Path,
             default: Unset,
             example: "/etc/granary/granary.yml",
-            help: "Read settings from this YAML file.",
-            more: "Keys are the flag names without the dashes; lists are allowed. The environment \
-                beats the file, a flag beats both. An unknown key is an error.",
+            help: "YAML file to read settings from.",
+            more: "Keys are the flag names without the dashes, and values can be lists. Flags take \
+                precedence over environment variables, and both over the file. Unknown keys are \
+                errors.",
             hidden: false,
             set: |_, _| Ok(()),
             get: |_| Vec::new(),
@@ -158,8 +159,8 @@ pub(super) const NODE: Section = Section {
             default: Computed("the host name", name_by_host),
             example: "granary-0",
             help: "Name of this node, unique in the cluster.",
-            more: "An empty node that starts under the name of a lost one takes over its vote. It \
-                is ready once the other nodes have uploaded their copies of the lost samples.",
+            more: "An empty node that starts with the name of a lost node replaces it. It becomes \
+                ready once the other nodes have uploaded their copies of the lost samples.",
             hidden: false,
             set: |config, values| values.put(&mut config.node_name, name),
             get: |config| vec![config.node_name.clone()],
@@ -169,7 +170,7 @@ pub(super) const NODE: Section = Section {
             kind: Kind::Text,
             default: Text(""),
             example: "eu-1a",
-            help: "Zone that replicas are spread over.",
+            help: "Availability zone of this node. Copies are spread across zones.",
             more: "",
             hidden: false,
             set: |config, values| values.put(&mut config.node_zone, name_or_empty),
@@ -180,11 +181,10 @@ pub(super) const NODE: Section = Section {
             kind: Kind::Names,
             default: Text("receive,query,compact,rule"),
             example: "query",
-            help: "What this node does: receive, query, compact, rule.",
-            more: "Without receive it takes no writes and owns no shards. Every node answers \
-                queries, from the bucket too, whatever its role. store is taken and changes \
-                nothing. Without compact it leaves the jobs of --compact to other nodes, and \
-                without rule the rules. rule needs receive.",
+            help: "Roles of this node: receive, query, compact, rule.",
+            more: "receive accepts writes and owns shards, compact runs compaction jobs, and rule \
+                evaluates rules and requires receive. Every node serves queries and reads the \
+                bucket, regardless of its roles. store is accepted but has no effect.",
             hidden: false,
             set: |config, values| set_roles(config, values),
             get: |config| config.roles.names(),
@@ -194,8 +194,8 @@ pub(super) const NODE: Section = Section {
             kind: Kind::Labels,
             default: Computed("receive_replica=\"<node name>\"", label_by_name),
             example: "receive_replica=\"a\"",
-            help: "External label of this node's blocks; may be given again.",
-            more: "Labels given here replace the default one. Series show them only with \
+            help: "External label of this node's blocks; repeatable.",
+            more: "Replaces the default label. Series show these labels only with \
                 --query.external-labels.",
             hidden: false,
             set: |config, values| set_labels(config, values),
@@ -208,8 +208,8 @@ pub(super) const NODE: Section = Section {
             kind: Kind::Text,
             default: Text("default"),
             example: "hashring-0",
-            help: "The hashring that this node receives for.",
-            more: "Tenants are sent to another ring than default with `granary tenant route`.",
+            help: "Hashring that this node belongs to.",
+            more: "Use `granary tenant route` to route a tenant to a hashring other than default.",
             hidden: false,
             set: |config, values| values.put(&mut config.hashring, name),
             get: |config| vec![config.hashring.clone()],
@@ -223,7 +223,7 @@ pub(super) const NODE: Section = Section {
             }),
             example: "8GiB",
             help: "Memory that the node may use.",
-            more: "The defaults of all budgets are shares of it.",
+            more: "The defaults of all memory budgets are derived from it.",
             hidden: false,
             set: |config, values| values.put(&mut config.memory_bytes, size),
             get: |config| vec![size_text(config.memory_bytes)],
@@ -240,7 +240,7 @@ pub(super) const LISTENERS: Section = Section {
             kind: Kind::Listen,
             default: Text("127.0.0.1:10902"),
             example: "0.0.0.0:10902",
-            help: "Queries, /graph, admin API and /metrics over HTTP.",
+            help: "Listen address for queries, the web UI, the admin API and /metrics.",
             more: "Port 0 takes a free one, `:10902` listens on every interface, with IPv4 and \
                 IPv6; `0.0.0.0:10902` with IPv4 only.",
             hidden: false,
@@ -252,8 +252,8 @@ pub(super) const LISTENERS: Section = Section {
             kind: Kind::Listen,
             default: Text("127.0.0.1:10901"),
             example: "0.0.0.0:10901",
-            help: "gRPC for the other nodes.",
-            more: "Thanos Query cannot ask here: see --thanos.address. Port 0 takes a free one.",
+            help: "Listen address for gRPC from other nodes.",
+            more: "Thanos Query must use --thanos.address instead. Port 0 selects a free port.",
             hidden: false,
             set: |config, values| values.put(&mut config.grpc_address, listen),
             get: |config| vec![config.grpc_address.to_string()],
@@ -263,9 +263,9 @@ pub(super) const LISTENERS: Section = Section {
             kind: Kind::Listen,
             default: Text("127.0.0.1:19291"),
             example: "0.0.0.0:19291",
-            help: "Remote write and OTLP over HTTP.",
-            more: "POST /api/v1/receive, /api/v1/write or /api/v1/push; OTLP to /v1/metrics. Port 0 \
-                   takes a free one.",
+            help: "Listen address for remote write and OTLP over HTTP.",
+            more: "Send remote write to /api/v1/receive, /api/v1/write or /api/v1/push, and OTLP \
+                to /v1/metrics. Port 0 selects a free port.",
             hidden: false,
             set: |config, values| values.put(&mut config.remote_write_address, listen),
             get: |config| vec![config.remote_write_address.to_string()],
@@ -275,9 +275,9 @@ pub(super) const LISTENERS: Section = Section {
             kind: Kind::Listen,
             default: Unset,
             example: "0.0.0.0:10903",
-            help: "Thanos' StoreAPI over gRPC, for Thanos Query.",
-            more: "Off unless given. It answers for the whole cluster, with the users and \
-                certificates of --http.config. Port 0 takes a free one.",
+            help: "Listen address for the StoreAPI, which Thanos Query uses.",
+            more: "Disabled by default. It serves the whole cluster's data, with the users and \
+                certificates of --http.config. Port 0 selects a free port.",
             hidden: false,
             set: |config, values| {
                 values.put(&mut config.thanos_address, |text| listen(text).map(Some))
@@ -304,9 +304,9 @@ pub(super) const LISTENERS: Section = Section {
             kind: Kind::Path,
             default: Unset,
             example: "/etc/granary/web.yml",
-            help: "Users and certificates of both HTTP ports, and of --thanos.address.",
-            more: "Prometheus' web configuration file, with the key `users` for what each user may \
-                do. The node reads it again when it changes.",
+            help: "File with the users and TLS settings for both HTTP ports and --thanos.address.",
+            more: "This is Prometheus' web configuration file, extended by the key `users` for \
+                authentication and permissions. The node reloads it when it changes.",
             hidden: false,
             set: |config, values| values.put(&mut config.http_config, path),
             get: |config| path_text(&config.http_config),
@@ -316,9 +316,9 @@ pub(super) const LISTENERS: Section = Section {
             kind: Kind::Bool,
             default: Text("false"),
             example: "true",
-            help: "Everyone who reaches the HTTP ports may do everything.",
-            more: "Without this, a node that other machines can reach needs users. It counts for \
-                --thanos.address too.",
+            help: "Give full access to anyone who can reach the HTTP ports.",
+            more: "Without this flag, a node that other machines can reach requires users. It also \
+                applies to --thanos.address.",
             hidden: false,
             set: |config, values| values.put(&mut config.http_anonymous, switch),
             get: |config| vec![config.http_anonymous.to_string()],
@@ -328,7 +328,7 @@ pub(super) const LISTENERS: Section = Section {
             kind: Kind::Duration,
             default: Text("2m"),
             example: "30s",
-            help: "Time that requests in flight get when the node stops.",
+            help: "How long to wait for requests in flight when the node shuts down.",
             more: "",
             hidden: false,
             set: |config, values| values.put(&mut config.http_grace_period, duration),

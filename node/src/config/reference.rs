@@ -5,23 +5,23 @@ use std::fmt::Write;
 use super::table::{SECTIONS, Setting};
 
 const INTRODUCTION: &str = "\
-# Settings of `granary node`
+# Flags of `granary node`
 
 <!-- Written by `granary config docs`; change the tables in node/src/config/ instead. -->
 
-Each setting is a flag (`--tsdb.path`), an environment variable (`GRANARY_TSDB_PATH`) and a key of
-the YAML file named by `--config.file` (`tsdb.path`). A flag beats the environment, which beats the
-file. An unknown flag, variable or key is an error.
+You can configure each setting with a flag (`--tsdb.path`), an environment variable
+(`GRANARY_TSDB_PATH`) or a key in the YAML file of `--config.file` (`tsdb.path`), in that order of
+precedence. Unknown flags, variables and keys are errors.
 
 - Durations: `500ms`, `30s`, `1h30m`, `15d`, `2w`; larger units first.
 - Sizes: `16MiB` (powers of 1024), `64MB` (powers of 1000), or bytes.
-- Lists: separated by commas, or the flag again; in the file also a YAML list.
-- Switches: `true` or `false`; the flag alone means `true`, and `no-` before its name `false`.
+- Lists: separate the values with commas or repeat the flag. The file also accepts YAML lists.
+- Booleans: `true` or `false`. The flag alone means `true`, and the prefix `no-` means `false`.
 
-`granary config check` looks for the errors that would stop a start, also in the files of bucket,
-limits, users, secret and certificates. It opens no connection, creates nothing, and does not look
-at the data directory. `granary config print` shows what a node would run with, and then checks
-the same. [Thanos' flags](thanos-flags.md) says what becomes of each flag of Thanos.
+`granary config check` reports errors that would prevent a start, including those in the files that
+the settings name. It opens no connections, creates no files and does not read the data directory.
+`granary config print` prints the effective settings and then runs the same checks. For the
+equivalent of a Thanos flag, see [Thanos flags](thanos-flags.md).
 ";
 
 /// The text of `docs/flags.md`.

@@ -17,13 +17,13 @@ pub const COMMANDS: [(&str, &str); 5] = [
 ];
 
 const INTRODUCTION: &str = "\
-# Thanos' flags
+# Thanos flags
 
 <!-- Written by `granary config docs --thanos`; change node/src/config/thanos/flags.rs instead. -->
 
-`granary config check` takes the flags of `thanos receive`, `query`, `store`, `compact` and
-`rule`, and says for each one that granary lacks what to do. So it does for keys of `--config.file`.
-[Come from Thanos](how-to/come-from-thanos.md) has the steps of a move.
+This page lists the flags of `thanos receive`, `query`, `store`, `compact` and `rule` with their
+equivalents in granary. `granary config check` gives the same advice for your own flags and for the
+keys in `--config.file`. For the steps, see [Migrate from Thanos](how-to/migrate-from-thanos.md).
 ";
 
 /// What to do about a flag of Thanos that granary lacks. `name` has no dashes.
@@ -49,9 +49,9 @@ pub fn nearest_setting(name: &str) -> Option<&'static str> {
 pub fn page() -> String {
     let mut page = format!("{INTRODUCTION}\n## Commands\n\n| Thanos | granary |\n|---|---|\n");
     page.extend(COMMANDS.map(|(name, advice)| format!("| `thanos {name}` | {advice} |\n")));
-    page.push_str("\n## Flags that work\n\n| flag | difference |\n|---|---|\n");
+    page.push_str("\n## Supported flags\n\n| flag | difference |\n|---|---|\n");
     page.extend(SAME.iter().map(|(names, difference)| row(names, difference)));
-    page.push_str("\n## Flags that are refused\n\n| flag | what to do |\n|---|---|\n");
+    page.push_str("\n## Unsupported flags\n\n| flag | what to do |\n|---|---|\n");
     page.extend(FLAGS.iter().map(|(names, advice)| row(names, advice)));
     page
 }

@@ -71,9 +71,9 @@ pub(super) const STORAGE: Section = Section {
             kind: Kind::Duration,
             default: Text("15d"),
             example: "30d",
-            help: "How long blocks stay on local disk.",
-            more: "With a bucket a block stays until it is there; without one this is all the \
-                history that there is. 0d keeps blocks for ever.",
+            help: "How long to keep blocks on the local disk.",
+            more: "With a bucket, a block is kept at least until it has been uploaded. Without \
+                one, older data is gone. 0d keeps blocks forever.",
             hidden: false,
             set: |config, values| values.put(&mut config.tsdb.retention, duration),
             get: |config| vec![duration_text(config.tsdb.retention)],
@@ -83,7 +83,7 @@ pub(super) const STORAGE: Section = Section {
             kind: Kind::Count,
             default: Text("0"),
             example: "4",
-            help: "Threads that own a part of the head; 0 chooses by cores.",
+            help: "Number of threads that append to the head; 0 derives it from the cores.",
             more: "",
             hidden: false,
             set: |config, values| {
@@ -97,8 +97,8 @@ pub(super) const STORAGE: Section = Section {
             default: Unset,
             example: "2000000",
             help: "Deprecated: use --head.bytes-max.",
-            more: "Lowers the default of --head.bytes-max to 1KiB for each series, but not below \
-                16MiB. The head counts bytes, so it may hold more series than this.",
+            more: "Lowers the default of --head.bytes-max to 1KiB per series, but not below 16MiB. \
+                The head counts bytes, so it can hold more series than this.",
             hidden: true,
             set: |config, values| {
                 config.head.series_max = Some(values.one(|text| within(text, 1, SERIES_MAX))?);
@@ -114,9 +114,9 @@ pub(super) const STORAGE: Section = Section {
                 Ok(())
             }),
             example: "2GiB",
-            help: "Memory for series and their newest samples.",
-            more: "When 90% are in use, new series are refused, and blocks are cut early to make \
-                room. docs/performance.md has the bytes per series.",
+            help: "Memory limit for active series and their newest samples.",
+            more: "At 80% the node cuts blocks early to free memory, and at 90% it starts to \
+                refuse new series. See docs/how-to/sizing.md for the bytes per series.",
             hidden: false,
             set: |config, values| values.put(&mut config.head.bytes_max, size),
             get: |config| vec![size_text(config.head.bytes_max)],
@@ -127,7 +127,7 @@ pub(super) const STORAGE: Section = Section {
             default: Text("2h"),
             example: "1m",
             help: "Time range of a block (the window).",
-            more: "Divides a day and is at least 10s. Made small in tests only.",
+            more: "Must divide a day and be at least 10s. Small values are meant for tests.",
             hidden: true,
             set: |config, values| values.put(&mut config.tsdb.window, duration),
             get: |config| vec![duration_text(config.tsdb.window)],
@@ -137,7 +137,7 @@ pub(super) const STORAGE: Section = Section {
             kind: Kind::Duration,
             default: Computed("--tsdb.min-block-duration", |_, _| Ok(())),
             example: "2h",
-            help: "Taken for Thanos' sake; must equal the minimum.",
+            help: "Accepted for Thanos compatibility; must equal the minimum.",
             more: "",
             hidden: true,
             set: |config, values| same_as_window(config, values),
@@ -152,9 +152,9 @@ pub(super) const STORAGE: Section = Section {
                 Ok(())
             }),
             example: "30m",
-            help: "How long past its end a window stays open.",
-            more: "Its blocks are written within 10 minutes after that, or a twelfth of a shorter \
-                window; each tenant and node has its own time.",
+            help: "How long a window stays open after its end.",
+            more: "Its blocks are written within the next 10 minutes, or within a twelfth of a \
+                shorter window, staggered by tenant and node.",
             hidden: true,
             set: |config, values| values.put(&mut config.tsdb.window_grace, duration),
             get: |config| vec![duration_text(config.tsdb.window_grace)],
@@ -168,7 +168,7 @@ pub(super) const STORAGE: Section = Section {
                 Ok(())
             }),
             example: "15m",
-            help: "How often samples of closed windows are cut into a block.",
+            help: "How often to cut late samples of closed windows into a block.",
             more: "",
             hidden: true,
             set: |config, values| values.put(&mut config.tsdb.late_part_interval, duration),
@@ -179,8 +179,8 @@ pub(super) const STORAGE: Section = Section {
             kind: Kind::Size,
             default: Text("128MiB"),
             example: "64MiB",
-            help: "Size of the journal's segments, which are written ahead with zeros.",
-            more: "A multiple of 512 bytes, 4MiB to 1GiB. Segments that exist keep their size.",
+            help: "Size of the journal's segment files, which are preallocated.",
+            more: "A multiple of 512 bytes, from 4MiB to 1GiB. Existing segments keep their size.",
             hidden: false,
             set: |config, values| values.put(&mut config.tsdb.wal_segment_bytes, size),
             get: |config| vec![size_text(config.tsdb.wal_segment_bytes)],

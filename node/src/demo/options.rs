@@ -12,7 +12,7 @@ const TARGETS_MAX: i64 = 1000;
 /// What the demo is asked to do.
 #[derive(Args, Clone, Debug)]
 pub struct DemoOptions {
-    /// Print the table once, on free ports; exit 0 only when it is right.
+    /// Use free ports, print the query result once, and exit with 0 if it is correct.
     #[arg(long)]
     pub once: bool,
     /// Query and admin address of the first node [default: 127.0.0.1:10902; --once: a free port].
@@ -24,7 +24,7 @@ pub struct DemoOptions {
     /// Write address of the first node [default: 127.0.0.1:19291; --once: a free port].
     #[arg(long = "remote-write.address", value_name = "HOST:PORT")]
     pub remote_write_address: Option<SocketAddr>,
-    /// Keep all data here; without it in a temporary directory, removed at the end.
+    /// Keep all data here [default: a temporary directory that is removed on exit].
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<PathBuf>,
     /// Keep the nodes' logs here [default: logs in the data directory].

@@ -10,7 +10,7 @@ use crate::client::remote_write::TENANT_HEADER;
 /// What to load and to ask.
 #[derive(Args, Clone, Debug)]
 pub(super) struct QueryOptions {
-    /// Server whose /api/v1/query and /api/v1/query_range are asked.
+    /// Server whose /api/v1/query and /api/v1/query_range are queried.
     #[arg(long, default_value = "http://127.0.0.1:10902", value_name = "URL")]
     pub url: String,
     /// Remote-write endpoint to which the data is written first; without it the data is there.
@@ -36,11 +36,11 @@ pub(super) struct QueryOptions {
     #[arg(long, default_value_t = 60, value_name = "N",
           value_parser = clap::value_parser!(i64).range(1..=1_440))]
     pub wide_minutes: i64,
-    /// Distance of two samples of a series.
+    /// Interval between the samples of a series.
     #[arg(long, default_value_t = 60, value_name = "N",
           value_parser = clap::value_parser!(i64).range(1..=300))]
     pub interval_seconds: i64,
-    /// Times that each query is measured.
+    /// Number of measurements per query.
     #[arg(long, default_value_t = 5, value_name = "N",
           value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub repeats: u32,
@@ -50,7 +50,7 @@ pub(super) struct QueryOptions {
     /// Header that names the tenant when data is written.
     #[arg(long, default_value = TENANT_HEADER, value_name = "NAME")]
     pub tenant_header: String,
-    /// How to log in: the file that promtool takes, with basic_auth or authorization.
+    /// Credentials file in promtool's format, with basic_auth or authorization.
     #[arg(long = "http.config.file", env = crate::config::LOGIN_VARIABLE, value_name = "PATH")]
     pub login: Option<PathBuf>,
     /// Process whose CPU time and memory are reported; may be repeated.
@@ -59,10 +59,10 @@ pub(super) struct QueryOptions {
     /// Name of the server in the report.
     #[arg(long, default_value = "server", value_name = "NAME")]
     pub name: String,
-    /// How to print the report.
+    /// Output format.
     #[arg(long, short = 'o', value_enum, default_value_t = Output::Table, value_name = "FORMAT")]
     pub output: Output,
-    /// Ask nothing: print a table of these reports (-o json), ratios to the first.
+    /// Instead of querying, compare these reports (-o json) with the first one.
     #[arg(long, value_name = "FILE", num_args = 1..)]
     pub compare: Vec<PathBuf>,
 }

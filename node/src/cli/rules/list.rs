@@ -48,7 +48,7 @@ struct Rule {
 pub(super) fn command() -> Command {
     asks_a_node(Command::new("ls"))
         .about("List the groups with their evaluators, errors and late senders")
-        .arg(Arg::new("tenant").long("tenant").value_name("NAME").help("Only those of this tenant"))
+        .arg(Arg::new("tenant").long("tenant").value_name("NAME").help("Show only this tenant"))
         .after_long_help(example("  granary rules ls --tenant=team-a"))
 }
 

@@ -28,10 +28,10 @@ pub(super) fn command() -> Command {
                 .long("junit")
                 .value_name("FILE")
                 .value_parser(value_parser!(PathBuf))
-                .help("Also write the outcomes to this file, as JUnit XML; it replaces only XML"),
+                .help("Write a JUnit XML report to this file; overwrites only XML files"),
         )
         .arg(switch("debug").help("Print each sample of the input and of the rules"))
-        .arg(switch("diff").help("For promtool's scripts: failures always show both sides"))
+        .arg(switch("diff").help("Accepted for promtool compatibility; has no effect"))
         .after_long_help(
             "Example:\n  granary rules test tests/*.yml\n\nExit status 1: a test failed.",
         )
