@@ -39,7 +39,7 @@ use format::{INDEX_FILE, Origin, SEGMENT_HEADER_BYTES, SEGMENT_MAGIC, segment_pa
 use reader::BlockReader;
 use source::Source;
 
-pub(crate) use foreign::NoTenant;
+pub(crate) use foreign::{COPY_LABEL, NoTenant, is_own_source};
 pub use foreign::{ForeignBlocks, ForeignTenant};
 pub use local::{DELETION_SUFFIX, LOCAL_TABLES_BYTES_MAX, LocalBlocks};
 pub use meta::{

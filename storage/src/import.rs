@@ -1,15 +1,17 @@
 //! Brings blocks of Prometheus and samples in text into the bucket, for one tenant.
 //!
 //! The sources of an imported block follow from its own sources, or its samples, and from its
-//! external labels. So the bucket itself shows what is done, also after merges, and an import with
-//! other labels shares nothing with it. See docs/dev/adr/0026.
+//! external labels, and so does its ULID. The bucket itself shows what is done, also after merges,
+//! and an import with other labels shares nothing with it. See docs/dev/adr/0026.
 
 mod directory;
 mod local;
+mod relabel;
 mod runs;
 mod text;
 
 use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use journal::files::Files;
@@ -40,7 +42,8 @@ pub struct Target {
     pub tenant: TenantName,
     /// Name of the external label that holds it.
     pub tenant_label: String,
-    /// Labels that all series get. They replace a block's external labels of the same name.
+    /// Labels that all series get, unless they have their own of that name. They replace a block's
+    /// external labels of the same name.
     pub labels: BTreeMap<String, String>,
     /// External labels of a block that are dropped.
     pub without: Vec<String>,
@@ -75,6 +78,8 @@ pub struct Importer<'a> {
     files: Arc<dyn Files>,
     target: Target,
     inventory: Inventory,
+    /// See [`Importer::set_scratch`].
+    scratch: Option<PathBuf>,
     now_ms: fn() -> i64,
     report: &'a mut dyn FnMut(Progress<'_>),
 }
@@ -106,7 +111,13 @@ impl<'a> Importer<'a> {
                 "no cluster has used {name} yet; is it the right one?"
             )));
         }
-        Ok(Importer { bucket, files, target, inventory, now_ms, report })
+        Ok(Importer { bucket, files, target, inventory, scratch: None, now_ms, report })
+    }
+
+    /// Names an empty folder for a copy of one block, which the caller removes. Without one,
+    /// [`Importer::directory`] refuses a block whose series have an external label of their own.
+    pub fn set_scratch(&mut self, folder: &Path) {
+        self.scratch = Some(folder.to_owned());
     }
 
     /// The meta that a block gets in the bucket, but for its files and the time in its ULID.
@@ -152,10 +163,43 @@ impl<'a> Importer<'a> {
         Ok(labels)
     }
 
-    /// Whether the bucket has all sources of a block.
-    fn has(&self, meta: &BlockMeta) -> bool {
-        let origins = &self.inventory.origins;
-        meta.origins().all(|source| origins.contains(&(meta.resolution_ms(), source)))
+    /// Whether the bucket has the samples of the block `local`, which gets `meta` there.
+    fn has(&self, local: &BlockMeta, meta: &BlockMeta) -> bool {
+        // Prometheus itself never splits a block by series.
+        self.inventory.has_block(meta) || local.thanos.is_none() && self.inventory.has_parents(meta)
+    }
+
+    /// Returns the block that is uploaded for a verified one, and changes `meta` to fit it. That is
+    /// a copy below `scratch` if an external label would replace a series' own.
+    async fn keeping_own_labels(
+        &self,
+        block: OpenBlock,
+        meta: &mut BlockMeta,
+        scratch: Option<&Path>,
+    ) -> Result<OpenBlock, StorageError> {
+        let thanos = meta.thanos.get_or_insert_default();
+        let mut external = thanos.labels.clone();
+        external.remove(&self.target.tenant_label);
+        let contested = block.contested(external).await?;
+        let Some(name) = contested.keys().next() else { return Ok(block) };
+        let scratch = scratch.ok_or_else(|| {
+            StorageError::Invalid(format!(
+                "series have their own label {name}, so the block must be copied: give a                  writable --tmp-dir"
+            ))
+        })?;
+        let (dir, copy) = relabel::with_labels(block, &contested, &self.files, scratch).await?;
+        let block = OpenBlock::verified(self.files.as_ref(), &dir, &copy).await;
+        // Its files stay open.
+        self.files.remove_dir_all(&dir).map_err(StorageError::failed("remove", dir.display()))?;
+        thanos.labels.retain(|name, _| !contested.contains_key(name));
+        thanos.index_stats = copy.thanos.unwrap_or_default().index_stats;
+        // The writer cannot count the samples of downsampled chunks.
+        if thanos.downsample.resolution == 0 {
+            meta.stats.num_samples = copy.stats.num_samples;
+        }
+        meta.stats.num_series = copy.stats.num_series;
+        meta.stats.num_chunks = copy.stats.num_chunks;
+        block
     }
 
     /// Uploads the files of a verified block, then `meta`, which [`Importer::meta_for`] made.
@@ -178,7 +222,7 @@ impl<'a> Importer<'a> {
         let length = json.len() as u64;
         put(store, &path, json.into()).await?;
         verify_size(store, &path, length).await?;
-        self.inventory.origins.extend(meta.origins().map(|source| (meta.resolution_ms(), source)));
+        self.inventory.add(&meta);
         (self.report)(Progress::Imported(&meta));
         Ok(())
     }

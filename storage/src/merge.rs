@@ -308,6 +308,10 @@ impl Merge<'_> {
         let mut max_time = i64::MIN;
         for meta in &self.metas {
             sources.extend(meta.origins());
+            // Other blocks may have the same sources and other series.
+            if !self.job.is_of_nodes && meta.resolution_ms() == 0 && meta.is_merged_by_others() {
+                sources.insert(meta.ulid);
+            }
             level = level.max(meta.compaction.level);
             max_time = max_time.max(meta.max_time);
         }

@@ -39,6 +39,7 @@ pub struct PackedPairs {
 pub struct PackedGroup {
     tenant: TenantName,
     resolution_ms: i64,
+    hidden_labels: Vec<(String, String)>,
     buffers: Vec<Bytes>,
     chunks: Vec<PackedChunk>,
     numbers: Vec<u32>,
@@ -105,6 +106,11 @@ impl PackedSeries {
         self.groups.iter_mut().for_each(|group| group.resolution_ms = resolution_ms);
     }
 
+    /// See [`PackedGroup::hidden_labels`].
+    pub(crate) fn set_hidden_labels(&mut self, labels: &[(String, String)]) {
+        self.groups.iter_mut().for_each(|group| group.hidden_labels = labels.to_vec());
+    }
+
     /// Number of series.
     pub fn len(&self) -> usize {
         self.groups.iter().map(PackedGroup::len).sum()
@@ -149,6 +155,7 @@ impl PackedSeries {
             self.groups.push(PackedGroup {
                 tenant,
                 resolution_ms,
+                hidden_labels: Vec::new(),
                 buffers,
                 chunks,
                 numbers,
@@ -251,6 +258,12 @@ impl PackedGroup {
     /// The time that each sample stands for, in milliseconds; 0 if the samples are raw.
     pub fn resolution_ms(&self) -> i64 {
         self.resolution_ms
+    }
+
+    /// External labels of their block that the series do not show, sorted by name. Series that
+    /// differ only in these are replicas, like those of an HA pair.
+    pub fn hidden_labels(&self) -> &[(String, String)] {
+        &self.hidden_labels
     }
 
     /// Number of series.

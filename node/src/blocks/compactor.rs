@@ -199,6 +199,7 @@ impl Compactor {
             return false;
         }
         let expired = self.rules().map(|(rules, _)| {
+            shipping.index().excuse_expired(&rules);
             expired_local_blocks(&shipping.local().list(), &shipping.index().listing(), &rules)
         });
         shipping.set_expired(expired.unwrap_or_default());

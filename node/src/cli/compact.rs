@@ -21,6 +21,8 @@ struct Plan {
     jobs: usize,
     next: Vec<Job>,
     set_aside: Vec<String>,
+    #[serde(default)]
+    mixed: usize,
     retention_agreed: Option<bool>,
     listed_ms: i64,
     #[serde(default)]
@@ -95,6 +97,13 @@ fn text(plan: &Plan) -> String {
     if mixed > 0 {
         text += &format!(
             "{mixed} blocks mix samples of granary and Thanos, and are never compacted or expired\n"
+        );
+    }
+    if plan.mixed > 0 {
+        text += &format!(
+            "{} blocks are never merged and never expire: another compactor has mixed samples of \
+             granary with others\n",
+            plan.mixed
         );
     }
     for block in &plan.set_aside {

@@ -65,7 +65,7 @@ pub(super) fn command() -> Command {
             .long("label")
             .value_name("NAME=VALUE")
             .action(ArgAction::Append)
-            .help("A label that all series get; may be given again"),
+            .help("A label for all series that lack it; may be given again"),
         Arg::new("without-label")
             .long("without-label")
             .value_name("LABEL")
@@ -90,7 +90,7 @@ pub(super) fn command() -> Command {
             .long("tmp-dir")
             .value_name("PATH")
             .value_parser(value_parser!(PathBuf))
-            .help("Where the samples of a file are sorted [default: $TMPDIR, else /tmp]"),
+            .help("Where samples are sorted and blocks are relabeled [default: $TMPDIR, else /tmp]"),
     ];
     asks_a_node(Command::new("import").args(arguments))
         .about("Bring the history of a Prometheus, or an OpenMetrics file, into the bucket")
@@ -151,7 +151,13 @@ async fn import(
     arguments: &ArgMatches,
     now_ms: i64,
 ) -> Result<(), StorageError> {
+    let parent = arguments.get_one::<PathBuf>("tmp-dir").cloned();
+    let scratch = Scratch::create(&parent.unwrap_or_else(std::env::temp_dir), now_ms);
     if !input::is_stdin(path) && path.is_dir() {
+        // Most blocks need no copy, so a read-only machine can import them.
+        if let Ok(scratch) = &scratch {
+            importer.set_scratch(scratch.path());
+        }
         return importer.directory(path).await;
     }
     let unit = arguments.get_one::<String>("timestamp-unit");
@@ -164,8 +170,7 @@ async fn import(
     if times.default_ms > Some(times.latest_ms) {
         return Err(StorageError::Invalid("--default-timestamp is in the future".to_owned()));
     }
-    let parent = arguments.get_one::<PathBuf>("tmp-dir").cloned();
-    let scratch = Scratch::create(&parent.unwrap_or_else(std::env::temp_dir), now_ms)?;
+    let scratch = scratch?;
     let options = TextOptions { times, scratch: scratch.path().to_owned(), sort_bytes: SORT_BYTES };
     let name = if input::is_stdin(path) { "stdin".to_owned() } else { path.display().to_string() };
     importer.text(&name, &mut input::open(path, &name)?, &options).await

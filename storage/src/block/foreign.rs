@@ -3,8 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use proto::{TenantName, TenantNameError};
+use ulid::Ulid;
 
 use super::{BlockMeta, ReadOptions};
+
+/// The external label by which Thanos Receive tells its copies of the same samples apart.
+pub(crate) const COPY_LABEL: &str = "receive_replica";
 
 /// How blocks of others are read.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,6 +48,31 @@ impl ReadOptions {
     ) -> Result<TenantName, NoTenant> {
         tenant_of(labels, &self.tenant_label, self.foreign.as_ref())
     }
+
+    /// The external labels that tell the samples of a block of others from those of other blocks.
+    /// A hidden label counts too: it may name a server of an HA pair.
+    pub(crate) fn stream_of(&self, labels: &BTreeMap<String, String>) -> BTreeMap<String, String> {
+        let mut labels = labels.clone();
+        labels.retain(|name, _| name != COPY_LABEL || !self.hides(name));
+        labels
+    }
+
+    /// The labels of [`ReadOptions::stream_of`] that the series do not show.
+    pub(crate) fn hidden_of(&self, labels: &BTreeMap<String, String>) -> Vec<(String, String)> {
+        let hidden = labels
+            .iter()
+            .filter(|(name, value)| *name != COPY_LABEL && self.hides(name) && !value.is_empty());
+        hidden.map(|(name, value)| (name.clone(), value.clone())).collect()
+    }
+
+    /// Whether an external label is neither shown nor needed for the tenant.
+    fn hides(&self, name: &str) -> bool {
+        self.foreign.as_ref().is_some_and(|foreign| {
+            foreign.without.contains(name)
+                && name != self.tenant_label
+                && !matches!(&foreign.tenant, ForeignTenant::OfLabel(label) if label == name)
+        })
+    }
 }
 
 /// The tenant in the external label `tenant_label`, or by the rule for blocks that name none.
@@ -62,7 +91,18 @@ pub(super) fn tenant_of(
     TenantName::of_label(value).map_err(|error| NoTenant::Name { label: label.to_owned(), error })
 }
 
+/// Whether a source is the block itself. An import gives a block another time than its source.
+pub(crate) fn is_own_source(block: Ulid, source: Ulid) -> bool {
+    block.random() == source.random()
+}
+
 impl BlockMeta {
+    /// Whether another program has made the block of other blocks. It may then have only some of
+    /// their series.
+    pub(crate) fn is_merged_by_others(&self) -> bool {
+        !self.is_result() && !self.sources().all(|source| is_own_source(self.ulid, source))
+    }
+
     /// The labels that all series of the block get: its external ones, as in Thanos. Those of
     /// granary's blocks only tell its nodes apart.
     pub(super) fn labels_of_all(&self, options: &ReadOptions) -> Vec<(String, String)> {

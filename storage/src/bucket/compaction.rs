@@ -5,6 +5,7 @@
 //! also twice, and no lock is needed. See docs/dev/adr/0019.
 
 mod family;
+mod losses;
 mod plan;
 mod retention;
 mod run;
@@ -19,6 +20,7 @@ use super::marks::Reason;
 use crate::block::ReadOptions;
 
 pub use super::marks::set_aside;
+pub use family::mixed_blocks;
 pub use plan::{blocks_set_aside, other_compactor, plan};
 pub use retention::{Retention, Retentions, expired_local_blocks};
 pub use run::{JobContext, JobError, run};

@@ -59,8 +59,8 @@ pub struct Refreshed {
 pub struct BucketIndex {
     bucket: Bucket,
     /// The last list, and when it was made.
-    listed: Mutex<(Arc<Listing>, i64)>,
-    state: Mutex<ReadableBlocks>,
+    pub(super) listed: Mutex<(Arc<Listing>, i64)>,
+    pub(super) state: Mutex<ReadableBlocks>,
     pub(super) open: BlockCache<BlockReader>,
     pub(super) pages: Arc<Pages>,
     /// See [`BucketIndex::opening_of`].
@@ -171,18 +171,6 @@ impl BucketIndex {
         damaged
     }
 
-    /// Blocks that have left the bucket without a deletion mark.
-    pub fn vanished(&self) -> BTreeSet<Ulid> {
-        self.state.lock().vanished.iter().map(|gone| gone.block.ulid).collect()
-    }
-
-    /// The blocks that nodes had uploaded and whose samples those had.
-    pub fn vanished_sources(&self) -> BTreeSet<Ulid> {
-        let state = self.state.lock();
-        let raw = state.vanished.iter().filter(|gone| gone.block.resolution_ms == 0);
-        raw.flat_map(|gone| gone.block.origins()).map(|(_, source)| source).collect()
-    }
-
     /// How the blocks are read.
     pub fn options(&self) -> Arc<ReadOptions> {
         self.state.lock().options.clone()
@@ -203,9 +191,8 @@ impl BucketIndex {
     ) -> Vec<(Ulid, String)> {
         let state = self.state.lock();
         let mut damaged = state.damaged.list_for(selection);
-        let vanished = state.vanished.iter();
-        let vanished = vanished.filter(|gone| gone.may_have(selection) && wanted(&gone.block));
-        damaged.extend(vanished.map(vanished_damage));
+        let vanished = state.vanished_for(selection);
+        damaged.extend(vanished.iter().filter(|gone| wanted(&gone.block)).map(vanished_damage));
         if damaged.is_empty() {
             return damaged;
         }
@@ -331,6 +318,9 @@ impl BucketIndex {
                 self.ask(&readable, |block| async move { block.select(selection).await }.boxed());
             let mut series = answer.await?;
             series.set_resolution(resolution_ms);
+            if !readable.block.is_of_nodes {
+                series.set_hidden_labels(&self.options().hidden_of(&readable.block.labels));
+            }
             Ok(series)
         });
         stream::iter(answers).buffer_unordered(at_once.max(BLOCK_READS_MIN)).try_collect().await

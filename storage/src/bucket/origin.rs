@@ -5,6 +5,8 @@
 //! has granary's tag, or if a list has it as a block of the nodes. The lists keep the result,
 //! because the compactor deletes the sources.
 
+mod parts;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -13,6 +15,8 @@ use ulid::Ulid;
 
 use super::listing::{ListedBlock, Listing};
 use crate::block::is_tagged;
+
+pub(super) use parts::split_blocks;
 
 /// Where the samples of a merged block come from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -180,6 +184,7 @@ mod tests {
         let mut all =
             listing([block(1, true, &[1]), block(2, true, &[2]), block(9, true, &[1, 3])]);
         all.find_origins(&Listing::default());
+        assert_eq!(crate::bucket::compaction::mixed_blocks(&all), [Ulid(1), Ulid(9)]);
         let readable = ReadableBlocks::of(&all, Arc::new(options()), Arc::default(), 0);
         let selection = everything(vec![]);
         assert_eq!(readable.mixed_sources(&selection), [Ulid(1), Ulid(3)].into());

@@ -9,7 +9,7 @@ use ulid::Ulid;
 use super::deleted::DeletedTenants;
 use super::listing::{ListedBlock, Listing};
 use super::marks::Reason;
-use super::origin::Origin;
+use super::origin::{Origin, split_blocks};
 use super::resolution::needed;
 use crate::block::damage::{Damage, DamagedBlocks};
 use crate::block::{NoTenant, ReadOptions};
@@ -24,6 +24,35 @@ const MARKED_MS_MAX: i64 = 24 * 60 * 60 * 1_000;
 pub(super) struct Readable {
     pub(super) block: Arc<ListedBlock>,
     tenant: TenantName,
+    /// Sources are comparable only among blocks with the same number; see [`Streams`].
+    stream: usize,
+}
+
+/// Numbers the sets of external labels of blocks of others. Blocks with samples of nodes have 0.
+#[derive(Default)]
+struct Streams {
+    by_address: BTreeMap<*const BTreeMap<String, String>, usize>,
+    by_labels: BTreeMap<BTreeMap<String, String>, usize>,
+}
+
+impl Streams {
+    fn number_of(&mut self, block: &ListedBlock, options: &ReadOptions) -> usize {
+        if block.is_of_nodes || block.origin.is_some() {
+            return 0;
+        }
+        *self.by_address.entry(Arc::as_ptr(&block.labels)).or_insert_with(|| {
+            let next = self.by_labels.len() + 1;
+            *self.by_labels.entry(options.stream_of(&block.labels)).or_insert(next)
+        })
+    }
+}
+
+fn by_stream<'r>(
+    blocks: impl Iterator<Item = &'r Readable>,
+) -> impl Iterator<Item = Vec<&'r ListedBlock>> {
+    let mut streams: BTreeMap<usize, Vec<&ListedBlock>> = BTreeMap::new();
+    blocks.for_each(|readable| streams.entry(readable.stream).or_default().push(&readable.block));
+    streams.into_values()
 }
 
 impl Readable {
@@ -56,6 +85,8 @@ pub(super) struct ReadableBlocks {
     pub(super) merged: BTreeMap<Ulid, Ulid>,
     /// Raw blocks that may have samples of the nodes, and give them external labels.
     pub(super) mixed: Vec<Readable>,
+    /// See [`split_blocks`].
+    pub(super) split: BTreeSet<Ulid>,
     /// Blocks that have left the bucket by accident.
     pub(super) vanished: Vec<Readable>,
     /// Number of blocks that are left out: no external label gives them a tenant.
@@ -77,6 +108,7 @@ impl ReadableBlocks {
         let replaced = replaced(listing);
         // Most blocks have labels that others have, too.
         let mut tenants = BTreeMap::new();
+        let mut streams = Streams::default();
         for (ulid, block) in &listing.blocks {
             if let Some(marked_s) = block.marked_s {
                 let is_expired = match block.own_mark {
@@ -86,6 +118,9 @@ impl ReadableBlocks {
                     None => marked_s.saturating_mul(1_000) < listed_ms - MARKED_MS_MAX,
                 };
                 let mut is_replaced = block.origins().all(|source| replaced.contains(&source));
+                if let Some(identity) = block.identity().filter(|_| block.own_mark.is_some()) {
+                    is_replaced &= replaced.contains(&(0, identity));
+                }
                 if journal::planted!("drop-marked-blocks") {
                     is_replaced = true;
                 }
@@ -107,7 +142,8 @@ impl ReadableBlocks {
             if all.deleted.has(&tenant, block) {
                 continue;
             }
-            let readable = Readable { block: block.clone(), tenant };
+            let stream = streams.number_of(block, &all.options);
+            let readable = Readable { block: block.clone(), tenant, stream };
             if let Some(why) = &block.damage {
                 all.damaged.add(*ulid, readable.damage(why.clone()));
                 continue;
@@ -123,8 +159,11 @@ impl ReadableBlocks {
             let block = Arc::new(gone.block.clone());
             let tenant = tenant_of(&block, &all.options);
             let tenant = tenant.filter(|tenant| !all.deleted.has(tenant, &block));
-            all.vanished.extend(tenant.map(|tenant| Readable { block, tenant }));
+            let stream = streams.number_of(&block, &all.options);
+            all.vanished.extend(tenant.map(|tenant| Readable { block, tenant, stream }));
         }
+        let blocks = by_stream(all.blocks.values().chain(&all.vanished));
+        all.split = blocks.flat_map(|blocks| split_blocks(blocks.into_iter())).collect();
         all.find_merged();
         all
     }
@@ -151,15 +190,45 @@ impl ReadableBlocks {
             !is_replaced
         });
         if selected.iter().any(|readable| readable.block.resolution_ms > 0) {
-            // The sources of a block may also be in blocks before and after the selected time.
-            let start_ms = selected.iter().map(|readable| readable.block.min_time).min();
-            let end_ms = selected.iter().map(|readable| readable.block.max_time).max();
-            let near = of_tenants.map(|readable| readable.block.as_ref());
-            let near = near.filter(|b| b.overlaps(start_ms.unwrap_or(0), end_ms.unwrap_or(0)));
-            let needed = needed(near, selection.resolution_max_ms, |ulid| self.damaged.has(ulid));
+            let needed = self.needed_among(&selected, of_tenants, selection, &BTreeSet::new());
             selected.retain(|readable| needed.contains(&readable.block.ulid));
         }
         selected
+    }
+
+    /// The vanished blocks that a selection would read if they were there.
+    pub(super) fn vanished_for(&self, selection: &Selection) -> Vec<Readable> {
+        let selected = self.vanished.iter().filter(|gone| gone.may_have(selection));
+        let mut selected: Vec<Readable> = selected.cloned().collect();
+        if selected.is_empty() {
+            return selected;
+        }
+        let gone = selected.iter().map(|gone| gone.block.ulid).collect();
+        let tenants = selection.tenants_in(&self.by_tenant);
+        let all = tenants.iter().flat_map(|(_, blocks)| *blocks).chain(&selected);
+        let needed = self.needed_among(&selected, all, selection, &gone);
+        selected.retain(|gone| needed.contains(&gone.block.ulid));
+        selected
+    }
+
+    /// The blocks around the `selected` ones for which no better resolution stands in.
+    fn needed_among<'r>(
+        &self,
+        selected: &[Readable],
+        all: impl Iterator<Item = &'r Readable>,
+        selection: &Selection,
+        gone: &BTreeSet<Ulid>,
+    ) -> BTreeSet<Ulid> {
+        // The sources of a block may also be in blocks before and after the selected time.
+        let start_ms = selected.iter().map(|readable| readable.block.min_time).min().unwrap_or(0);
+        let end_ms = selected.iter().map(|readable| readable.block.max_time).max().unwrap_or(0);
+        let near = by_stream(all.filter(|readable| readable.block.overlaps(start_ms, end_ms)));
+        near.flat_map(|blocks| {
+            needed(blocks.into_iter(), selection.resolution_max_ms, &self.split, |ulid| {
+                self.damaged.has(ulid) || gone.contains(&ulid)
+            })
+        })
+        .collect()
     }
 
     /// The sources of the selection's mixed blocks. Their samples have other labels there than in

@@ -12,10 +12,12 @@ use crate::series::resolution_rank;
 /// other.
 ///
 /// A block that is replaced in part is needed as a whole: the reader of the samples then takes each
-/// from the better block.
+/// from the better block. All blocks have the same external labels, or samples of nodes. For
+/// `split` see [`super::origin::split_blocks`].
 pub(super) fn needed<'b>(
     blocks: impl Iterator<Item = &'b ListedBlock>,
     resolution_max_ms: i64,
+    split: &BTreeSet<Ulid>,
     is_damaged: impl Fn(Ulid) -> bool,
 ) -> BTreeSet<Ulid> {
     let mut blocks: Vec<&ListedBlock> = blocks.collect();
@@ -25,11 +27,13 @@ pub(super) fn needed<'b>(
     for equal in blocks.chunk_by(|a, b| a.resolution_ms == b.resolution_ms) {
         let more = equal.iter().filter(|block| {
             let sources = &block.sources;
-            sources.is_empty() || sources.iter().any(|source| !replaced.contains(source))
+            let is_unproven = split.contains(&block.ulid)
+                && block.identity().is_none_or(|identity| !replaced.contains(&identity));
+            is_unproven || sources.is_empty() || sources.iter().any(|s| !replaced.contains(s))
         });
         needed.extend(more.map(|block| block.ulid));
         let whole = equal.iter().filter(|block| !is_damaged(block.ulid));
-        replaced.extend(whole.flat_map(|block| &block.sources));
+        replaced.extend(whole.flat_map(|b| b.sources.iter().copied().chain(b.identity())));
     }
     needed
 }
@@ -64,8 +68,9 @@ mod tests {
             (0, 1, &[1, 2, 3, 5]),
             (HOUR_MS, 4, &[3, 4, 5]),
         ] {
-            let found =
-                needed(blocks.iter(), resolution_max_ms, |ulid| ulid == Ulid::from(damaged));
+            let found = needed(blocks.iter(), resolution_max_ms, &BTreeSet::new(), |ulid| {
+                ulid == Ulid::from(damaged)
+            });
             let expected = expected.iter().map(|number| Ulid::from(*number)).collect();
             assert_eq!(found, expected, "{resolution_max_ms} {damaged}");
         }

@@ -2,7 +2,7 @@
 //! time say that they may be incomplete.
 //!
 //! The oldest blocks may go, as a lifecycle rule removes them: history then begins later. Anything
-//! else is an accident.
+//! else is an accident, also if a coarser resolution still has the samples.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,6 +10,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use ulid::Ulid;
 
+use super::BucketIndex;
 use super::listing::{ListedBlock, Listing};
 
 /// Why answers are flagged.
@@ -17,7 +18,7 @@ pub(super) const WHY: &str = "it has vanished from the bucket without a deletion
     or accept the loss with `granary bucket claim`";
 /// A lifecycle rule leaves blocks that are so much newer than those that it removes, milliseconds.
 const RULE_SPARES_MS: u64 = 12 * 60 * 60 * 1_000;
-/// More blocks are remembered as one for each set of labels.
+/// More blocks are remembered as one for each set of labels and resolution.
 const BLOCKS_MAX: usize = 1_000;
 
 /// The vanished blocks of a list.
@@ -62,28 +63,74 @@ impl Listing {
         if all.is_empty() {
             return;
         }
-        let origins = self.blocks.values().flat_map(|block| block.origins());
-        let sources: BTreeSet<Ulid> = origins.map(|(_, source)| source).collect();
+        let mut by_source: BTreeMap<Ulid, Vec<&ListedBlock>> = BTreeMap::new();
+        for block in self.blocks.values() {
+            block
+                .origins()
+                .for_each(|(_, source)| by_source.entry(source).or_default().push(block));
+        }
         // A merged block is young, and its samples may be old.
-        let oldest = sources.first();
+        let oldest = by_source.keys().next();
         all.retain(|VanishedBlock { block, may_be_expired }| {
             let is_expired =
                 *may_be_expired && oldest.is_some_and(|oldest| first_source(block) < *oldest);
-            !is_expired && !block.origins().all(|(_, source)| sources.contains(&source))
+            let is_elsewhere = block.origins().all(|(_, source)| {
+                by_source.get(&source).into_iter().flatten().any(|other| stands_in(other, block))
+            });
+            !is_expired && !is_elsewhere
         });
         self.vanished.blocks = if all.len() > BLOCKS_MAX { joined(all) } else { all };
     }
+}
+
+impl BucketIndex {
+    /// Blocks that have left the bucket without a deletion mark.
+    pub fn vanished(&self) -> BTreeSet<Ulid> {
+        self.state.lock().vanished.iter().map(|gone| gone.block.ulid).collect()
+    }
+
+    /// The blocks that nodes had uploaded and whose samples those had.
+    pub fn vanished_sources(&self) -> BTreeSet<Ulid> {
+        let state = self.state.lock();
+        let raw = state.vanished.iter().filter(|gone| gone.block.resolution_ms == 0);
+        raw.flat_map(|gone| gone.block.origins()).map(|(_, source)| source).collect()
+    }
+
+    /// Also changes the list, from which the next one takes its vanished blocks.
+    pub(super) fn forget_vanished(&self, blocks: &BTreeSet<Ulid>) {
+        if blocks.is_empty() {
+            return;
+        }
+        let mut listed = self.listed.lock();
+        let listing = Arc::make_mut(&mut listed.0);
+        listing.vanished.blocks.retain(|gone| !blocks.contains(&gone.block.ulid));
+        drop(listed);
+        self.state.lock().vanished.retain(|gone| !blocks.contains(&gone.block.ulid));
+    }
+}
+
+/// Whether a block makes up for a vanished one in a source that they share.
+fn stands_in(block: &ListedBlock, gone: &ListedBlock) -> bool {
+    // An import of the same block has another time in its ULID.
+    let is_other_part = gone.may_be_part()
+        && block.may_be_part()
+        && block.resolution_ms == gone.resolution_ms
+        && block.sources == gone.sources
+        && block.ulid.random() != gone.ulid.random();
+    block.resolution_ms <= gone.resolution_ms && !is_other_part
 }
 
 fn first_source(block: &ListedBlock) -> Ulid {
     block.origins().map(|(_, source)| source).min().unwrap_or(block.ulid)
 }
 
-/// One block for each set of labels, over all their times. No real block has its source.
+/// One block for each set of labels and resolution, over all their times. No real block has its
+/// source.
 fn joined(all: Vec<VanishedBlock>) -> Vec<VanishedBlock> {
     let mut by_labels: BTreeMap<_, VanishedBlock> = BTreeMap::new();
     for next in all {
-        let first = by_labels.entry(Arc::clone(&next.block.labels)).or_insert_with(|| next.clone());
+        let key = (Arc::clone(&next.block.labels), next.block.resolution_ms);
+        let first = by_labels.entry(key).or_insert_with(|| next.clone());
         first.may_be_expired &= next.may_be_expired;
         let newest = first_source(&first.block).max(first_source(&next.block));
         first.block.min_time = first.block.min_time.min(next.block.min_time);

@@ -4,7 +4,7 @@
 //! directory is listed again and again, until it shows no new block.
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use ulid::Ulid;
@@ -12,7 +12,7 @@ use ulid::Ulid;
 use super::local::OpenBlock;
 use super::{Importer, Progress};
 use crate::StorageError;
-use crate::block::{BlockMeta, META_BYTES_MAX, META_FILE};
+use crate::block::{BlockMeta, COPY_LABEL, META_BYTES_MAX, META_FILE};
 use crate::bucket::DELETION_MARK_FILE;
 
 /// Most listings of the directory.
@@ -34,6 +34,29 @@ struct Seen {
     end_ms: Option<i64>,
     /// Blocks that another program has uploaded.
     uploaded: usize,
+    /// The last raw block with each set of external labels in the bucket.
+    last: BTreeMap<BTreeMap<String, String>, BlockMeta>,
+    /// Dropped labels by which blocks of the same time differ.
+    mixed: BTreeSet<String>,
+}
+
+impl Seen {
+    /// Notices blocks that may be those of an HA pair, and that lose the label which says so.
+    fn compare(&mut self, local: &BlockMeta, meta: &BlockMeta) {
+        let (Some(own), Some(new)) = (&local.thanos, &meta.thanos) else { return };
+        if local.is_of_nodes() || local.resolution_ms() > 0 {
+            return;
+        }
+        let Some(last) = self.last.insert(new.labels.clone(), local.clone()) else { return };
+        // The parts of a split block have other series.
+        let sources: BTreeSet<Ulid> = last.origins().collect();
+        if last.max_time > local.min_time && !local.origins().any(|s| sources.contains(&s)) {
+            let differing = own.labels.iter().filter(|(name, value)| {
+                *name != COPY_LABEL && last.label(name).is_some_and(|other| other != *value)
+            });
+            self.mixed.extend(differing.map(|(name, _)| name.clone()));
+        }
+    }
 }
 
 impl Importer<'_> {
@@ -74,7 +97,7 @@ impl Importer<'_> {
         matches!(self.files.exists(dir), Ok(false))
     }
 
-    /// The oldest samples first, and a merged block before its sources, which it makes needless.
+    /// The oldest samples first, and a merged block before its sources, which may go at any time.
     fn read_metas(&mut self, dirs: Vec<PathBuf>) -> Vec<(PathBuf, BlockMeta)> {
         let mut blocks = Vec::new();
         (self.report)(Progress::Found(dirs.len()));
@@ -103,21 +126,22 @@ impl Importer<'_> {
         local: &BlockMeta,
         seen: &mut Seen,
     ) -> Result<(), StorageError> {
-        let meta = match self.meta_for(local) {
+        let mut meta = match self.meta_for(local) {
             Ok(meta) => meta,
             Err(error) => {
                 self.refuse(&dir, &error);
                 return Ok(());
             }
         };
-        if self.has(&meta) {
+        seen.compare(local, &meta);
+        if self.has(local, &meta) {
             (self.report)(Progress::Present(local));
             return Ok(());
         }
         (self.report)(Progress::Begun(local));
-        match self.open_block(&dir, local).await {
+        match self.open_block(&dir, local, &mut meta).await {
             Ok(block) => {
-                seen.uploaded += usize::from(self.has(local));
+                seen.uploaded += usize::from(self.inventory.has_sources(local));
                 self.upload(&block, meta).await?;
             }
             Err(_) if self.is_gone(&dir) => seen.gone.push((dir, meta)),
@@ -126,16 +150,22 @@ impl Importer<'_> {
         Ok(())
     }
 
-    async fn open_block(&self, dir: &Path, meta: &BlockMeta) -> Result<OpenBlock, StorageError> {
+    async fn open_block(
+        &self,
+        dir: &Path,
+        local: &BlockMeta,
+        meta: &mut BlockMeta,
+    ) -> Result<OpenBlock, StorageError> {
         let path = dir.join(TOMBSTONES_FILE);
         let bytes = match self.files.len(&path) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => 0,
             found => found.map_err(StorageError::failed("read", path.display()))?,
         };
-        if bytes > NO_TOMBSTONES_BYTES || meta.stats.num_tombstones > 0 {
+        if bytes > NO_TOMBSTONES_BYTES || local.stats.num_tombstones > 0 {
             return Err(StorageError::Invalid(TOMBSTONES.to_owned()));
         }
-        OpenBlock::verified(self.files.as_ref(), dir, meta, &self.target.labels).await
+        let block = OpenBlock::verified(self.files.as_ref(), dir, local).await?;
+        self.keeping_own_labels(block, meta, self.scratch.as_deref()).await
     }
 
     fn refuse(&mut self, dir: &Path, error: &StorageError) {
@@ -149,7 +179,7 @@ impl Importer<'_> {
             return Err(StorageError::Invalid(no_blocks(dir, has_wal)));
         }
         for (dir, meta) in &seen.gone {
-            if !self.has(meta) {
+            if !self.inventory.has_sources(meta) {
                 let why = "it was deleted during the import, as by Prometheus' retention";
                 self.refuse(dir, &StorageError::Invalid(why.to_owned()));
             }
@@ -159,6 +189,13 @@ impl Importer<'_> {
                 "the bucket has {} of these blocks from another program, too, such as a sidecar. \
                  If `granary bucket adopt` shows them with other labels, sums count them twice",
                 seen.uploaded
+            )));
+        }
+        for name in &seen.mixed {
+            (self.report)(Progress::Warning(format!(
+                "blocks of the same time differed in the label {name}, and their samples are now \
+                 mixed. If they are of an HA pair, delete the tenant, import them with that label, \
+                 and name it in --query.replica-label"
             )));
         }
         if let Some(end_ms) = seen.end_ms.filter(|_| has_wal) {

@@ -1,6 +1,6 @@
 //! A block on the disk that is imported. Its files stay open, because Prometheus may delete it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -18,6 +18,8 @@ use crate::series::ENCODING_XOR;
 /// The segments of a block in order, then its index.
 pub(super) struct OpenBlock {
     pub(super) files: Vec<OpenFile>,
+    pub(super) index: Index,
+    pub(super) segments: Vec<Source>,
 }
 
 pub(super) struct OpenFile {
@@ -28,28 +30,25 @@ pub(super) struct OpenFile {
 }
 
 impl OpenBlock {
-    /// Opens all files of a block, and then verifies every checksum, and that queries can read it
-    /// with these external labels.
+    /// Opens all files of a block, and then verifies every checksum, and that queries can read it.
     pub(super) async fn verified(
         files: &dyn Files,
         dir: &Path,
         meta: &BlockMeta,
-        labels: &BTreeMap<String, String>,
     ) -> Result<OpenBlock, StorageError> {
         let segments = (0..SEGMENTS_MAX as u32).map(segment_path);
         let segments = segments.take_while(|name| files.exists(&dir.join(name)).unwrap_or(true));
-        let mut block = OpenBlock { files: Vec::new() };
+        let mut opened = Vec::new();
         let mut sources = Vec::new();
         for name in segments.chain([INDEX_FILE.to_owned()]) {
             let path = dir.join(&name);
             let failed = StorageError::failed("read", path.display());
             let file = files.open(&path, OpenMode::READ).map_err(&failed)?;
             let bytes = file.len().map_err(&failed)?;
-            block.files.push(OpenFile { name, file, bytes });
+            opened.push(OpenFile { name, file, bytes });
             sources.push(Source::Local(Box::new(FileSource::open(files, &path)?)));
         }
         let index = Index::open(sources.pop().expect("the index is the last file")).await?;
-        check_labels(&index, labels).await?;
         let mut chunks = 0;
         for source in &sources {
             chunks += verify_segment(source, check_encoding).await?;
@@ -59,7 +58,22 @@ impl OpenBlock {
             let reason = format!("it has {chunks} chunks, the meta says {}", meta.stats.num_chunks);
             return Err(StorageError::corrupt(dir.display().to_string(), reason));
         }
-        Ok(block)
+        Ok(OpenBlock { files: opened, index, segments: sources })
+    }
+
+    /// Those of the labels for which some series have another value.
+    pub(super) async fn contested(
+        &self,
+        labels: BTreeMap<String, String>,
+    ) -> Result<BTreeMap<String, String>, StorageError> {
+        let mut contested = BTreeMap::new();
+        for (name, value) in labels {
+            let (own, _) = self.index.values_and_lists(&name, &BTreeSet::new()).await?;
+            if own.iter().any(|own| *own != value) {
+                contested.insert(name, value);
+            }
+        }
+        Ok(contested)
     }
 
     /// Names its files in a meta.
@@ -71,28 +85,6 @@ impl OpenBlock {
         }
         thanos.files.push(BlockFile { rel_path: META_FILE.to_owned(), size_bytes: None });
     }
-}
-
-/// An external label of a block replaces a series' own, so series would fall together.
-async fn check_labels(
-    index: &Index,
-    labels: &BTreeMap<String, String>,
-) -> Result<(), StorageError> {
-    for (name, value) in labels {
-        if let Some(own) = index
-            .values_and_lists(name, &std::collections::BTreeSet::new())
-            .await?
-            .0
-            .iter()
-            .find(|own| *own != value)
-        {
-            return Err(StorageError::Invalid(format!(
-                "series have their own label {name}={own:?}, which --label={name}={value} would \
-                 replace: leave that flag out, or give the label another name"
-            )));
-        }
-    }
-    Ok(())
 }
 
 /// Each query that meets a chunk of another encoding fails.

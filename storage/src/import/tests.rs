@@ -20,6 +20,8 @@ use crate::chunk::{self, ChunkIter};
 
 const NOW_MS: i64 = 1_800_000_000_000;
 
+type Label<'a> = (&'a str, &'a str);
+
 struct World {
     bucket: Bucket,
     folder: tempfile::TempDir,
@@ -47,6 +49,8 @@ impl World {
             told.extend(outcome(progress));
         };
         let mut importer = self.importer(&mut report).await.unwrap();
+        let scratch = tempfile::tempdir().unwrap();
+        importer.set_scratch(scratch.path());
         let failure = importer.directory(self.folder.path()).await.err();
         told.extend(failure.map(|error| error.to_string()));
         told
@@ -111,8 +115,19 @@ fn ulid(number: i64) -> Ulid {
 
 /// A block with a sample for each of its sources. Without labels it is as Prometheus writes it.
 fn block(folder: &Path, number: i64, sources: &[i64], labels: &[(&str, &str)]) -> PathBuf {
+    block_of(folder, number, sources, labels, ("__name__", "m"))
+}
+
+/// The same for the series with this label.
+fn block_of(
+    folder: &Path,
+    number: i64,
+    sources: &[i64],
+    labels: &[(&str, &str)],
+    label: Label<'_>,
+) -> PathBuf {
     let chunks = Vec::from_iter(chunk::encode(sources.iter().map(|time| (*time, 1.0))).unwrap());
-    let series = [(Labels::from_pairs([("__name__", "m")]).unwrap(), chunks)];
+    let series = [(Labels::from_pairs([label]).unwrap(), chunks)];
     let labels: BTreeMap<_, _> = labels.iter().map(|l| (l.0.to_owned(), l.1.to_owned())).collect();
     let is_plain = labels.is_empty();
     let spec = BlockSpec { ulid: ulid(number), labels, extension: serde_json::Value::Null };
@@ -289,17 +304,74 @@ proptest! {
 }
 
 #[tokio::test]
-async fn a_label_that_would_replace_that_of_a_series_is_refused() {
+async fn a_series_keeps_its_own_label_and_the_others_get_the_given_one() {
     let mut world = World::new().await;
     world.target.labels.insert("cluster".to_owned(), "eu".to_owned());
-    let told = world.import_text("m{cluster=\"logs\"} 1 1700000000\n", SORT_BYTES).await;
-    assert!(told[0].contains(r#"own label cluster="logs""#), "{told:?}");
-    assert_eq!(world.samples().await, BTreeSet::new());
-
-    let mut world = World::new().await;
-    world.target.labels.insert("cluster".to_owned(), "eu".to_owned());
-    let text = "m{cluster=\"eu\"} 1 1700000000\nn 1 1700000000\n";
+    // The new label changes the order of the last two series, and makes the first two equal.
+    let text = "m{cluster=\"eu\"} 1 1\nm 1 2\nm{cluster=\"logs\"} 1 1\nn 1 1\nn{b=\"1\"} 1 1\n";
     assert_eq!(world.import_text(text, SORT_BYTES).await, ["imported"]);
+    assert_eq!(world.import_text(text, SORT_BYTES).await, ["present"]);
+    let expected = [
+        samples_of(r#"a m{cluster="eu"}"#, &[1_000, 2_000]),
+        samples_of(r#"a m{cluster="logs"}"#, &[1_000]),
+        samples_of(r#"a n{cluster="eu"}"#, &[1_000]),
+        samples_of(r#"a n{b="1", cluster="eu"}"#, &[1_000]),
+    ];
+    assert_eq!(world.samples().await, expected.into_iter().flatten().collect());
+}
+
+#[tokio::test]
+async fn a_series_of_a_block_keeps_its_own_label() {
+    for external in [&[][..], &[("cluster", "eu")]] {
+        let mut world = World::new().await;
+        world.target.labels.insert("zone".to_owned(), "1".to_owned());
+        if external.is_empty() {
+            world.target.labels.insert("cluster".to_owned(), "eu".to_owned());
+        }
+        block_of(world.folder.path(), 1, &[1], external, ("cluster", "orders"));
+        assert_eq!(world.import(|_| {}).await, ["imported"]);
+        assert_eq!(world.import(|_| {}).await, ["present"]);
+        assert_eq!(world.samples().await, samples_of(r#"a {cluster="orders", zone="1"}"#, &[1]));
+    }
+}
+
+#[tokio::test]
+async fn each_part_of_a_split_block_is_imported_once() {
+    let sources: [&[i64]; 4] = [&[1, 2], &[1, 2], &[1], &[1, 2]];
+    for (has_label, is_one_by_one) in [(true, false), (true, true), (false, false), (false, true)] {
+        let mut world = World::new().await;
+        world.target.without = vec!["shard".to_owned()];
+        let mut expected = BTreeSet::new();
+        for (number, sources) in (5..).zip(sources) {
+            let name = format!("m{number}");
+            let labels = &[("shard", name.as_str())][..usize::from(has_label)];
+            block_of(world.folder.path(), number, sources, labels, ("__name__", &name));
+            expected.extend(samples_of(&format!("a {name}{{}}"), sources));
+            if is_one_by_one {
+                world.import(|_| {}).await;
+            }
+        }
+        world.import(|_| {}).await;
+        assert_eq!(world.samples().await, expected, "{has_label} {is_one_by_one}");
+        assert_eq!(world.import(|_| {}).await, ["present"; 4]);
+    }
+}
+
+#[tokio::test]
+async fn to_drop_the_label_of_an_ha_pair_is_warned_of() {
+    let mut world = World::new().await;
+    world.target.without = vec!["replica".to_owned()];
+    block(world.folder.path(), 5, &[1, 3], &[("replica", "a")]);
+    block(world.folder.path(), 6, &[2, 4], &[("replica", "b")]);
+    let told = world.import(|_| {}).await;
+    assert!(told.len() == 3 && told[2].contains("differed in the label replica"), "{told:?}");
+}
+
+#[tokio::test]
+async fn nan_in_a_text_is_counted_in_a_warning() {
+    let world = World::new().await;
+    let told = world.import_text("m 5 1\nm NaN 2\nn NaN 2\n", SORT_BYTES).await;
+    assert!(told[0].starts_with("2 samples are NaN") && told[1] == "imported", "{told:?}");
 }
 
 #[tokio::test]

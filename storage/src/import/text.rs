@@ -31,7 +31,7 @@ const UNNAMED: Ulid = Ulid(0);
 pub struct TextOptions {
     /// How its timestamps are read.
     pub times: TimeOptions,
-    /// An empty folder for sorted samples and for one block. The caller removes it.
+    /// An empty folder for sorted samples and for two blocks. The caller removes it.
     pub scratch: PathBuf,
     /// Memory for the samples that are sorted at once.
     pub sort_bytes: usize,
@@ -56,13 +56,14 @@ impl Importer<'_> {
         let dir = options.scratch.join(UNNAMED.to_string());
         for range in sorted.ranges.clone() {
             let local = self.write_block(&mut sorted, range, &options.scratch)?;
-            let meta = self.meta_for(&local)?;
-            if self.has(&meta) {
+            let mut meta = self.meta_for(&local)?;
+            if self.has(&local, &meta) {
                 (self.report)(Progress::Present(&local));
             } else {
                 (self.report)(Progress::Begun(&local));
-                let labels = &self.target.labels;
-                let block = OpenBlock::verified(self.files.as_ref(), &dir, &local, labels).await?;
+                let block = OpenBlock::verified(self.files.as_ref(), &dir, &local).await?;
+                let block =
+                    self.keeping_own_labels(block, &mut meta, Some(&options.scratch)).await?;
                 self.upload(&block, meta).await?;
             }
             self.files
@@ -94,6 +95,7 @@ impl Importer<'_> {
         let mut parser = Parser::new(options.times);
         let mut errors = Vec::new();
         let mut exemplars = 0;
+        let mut nans = 0;
         let mut line = Vec::new();
         let mut number = 0;
         while errors.len() < ERRORS_MAX {
@@ -106,6 +108,7 @@ impl Importer<'_> {
             let added = parser.line(&line).and_then(|found| {
                 let Some(found) = found else { return Ok(()) };
                 exemplars += u64::from(found.has_exemplar);
+                nans += u64::from(found.sample.value.is_nan());
                 sorter.add(found.series, found.sample)
             });
             if let Err(error) = added {
@@ -131,6 +134,12 @@ impl Importer<'_> {
         if exemplars > 0 {
             let text = format!("{exemplars} exemplars are left out: blocks hold none");
             (self.report)(Progress::Warning(text));
+        }
+        if nans > 0 {
+            (self.report)(Progress::Warning(format!(
+                "{nans} samples are NaN, and make sums and averages NaN. `promtool tsdb dump` \
+                 writes stale markers that way: import the blocks instead, or remove those lines"
+            )));
         }
         sorter.finish().map_err(&failed)
     }

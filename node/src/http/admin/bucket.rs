@@ -8,7 +8,7 @@ use cluster::state::{ForeignBlocks, ForeignTenant};
 use proto::TenantName;
 use serde_json::json;
 use storage::StorageError;
-use storage::bucket::compaction::blocks_set_aside;
+use storage::bucket::compaction::{blocks_set_aside, mixed_blocks};
 
 use super::ring::{answer, refusal};
 use super::{AdminEdge, failed};
@@ -113,6 +113,7 @@ pub async fn plan(edge: web::Data<AdminEdge>) -> HttpResponse {
         "jobs": jobs.len(),
         "next": next.collect::<Vec<_>>(),
         "set_aside": set_aside.iter().map(ToString::to_string).collect::<Vec<_>>(),
+        "mixed": mixed_blocks(&shipping.index().listing()).len(),
         "retention_agreed": planned.as_ref().ok().map(|plan| plan.rules.is_retention_agreed),
         "listed_ms": listed_ms,
         "own": own,

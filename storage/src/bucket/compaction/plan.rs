@@ -206,7 +206,7 @@ impl<'p, 'a> Planner<'p, 'a> {
         }
         // Windows that overlap cannot be merged, but raw blocks may still have all their samples.
         let sources = sources_of(raw);
-        members.iter().all(|member| member.sources.is_subset(&sources))
+        members.iter().all(|m| !m.is_beyond_proof() && m.sources.is_subset(&sources))
             && DOWNSAMPLED_MS.contains(&resolution_ms)
             && fitting(raw).len() == raw.len()
             && self.write("downsample", raw, resolution_ms)

@@ -1,5 +1,7 @@
 //! Jobs on a bucket in memory: in order, and in any order from old lists.
 
+mod others;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
