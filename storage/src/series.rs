@@ -146,10 +146,12 @@ impl Selection {
     }
 
     /// The selection for a block of this resolution. A value stands for the time until the next
-    /// one, so the last one before the start belongs to it.
+    /// one, so the last one before the start belongs to it. The first one after the end shows
+    /// whether its series was there at the end.
     pub(crate) fn at_resolution(&self, resolution_ms: i64) -> Selection {
         let start_ms = self.start_ms.saturating_sub(resolution_ms);
-        Selection { start_ms, ..self.clone() }
+        let after_ms = if self.labels_only { 0 } else { resolution_ms };
+        Selection { start_ms, end_ms: self.end_ms.saturating_add(after_ms), ..self.clone() }
     }
 
     /// Whether a tenant is selected.

@@ -1,21 +1,36 @@
 //! Reads a series of which some copies are downsampled.
 //!
-//! A downsampled value stands for a window of time: 5 minutes or an hour. Each window comes from
-//! one copy: that with the most raw samples, and of equal ones that with the best resolution. Where
-//! the query clips a window, the resolution decides first.
+//! A downsampled value stands for a window of time: 5 minutes or an hour. [`windows`] chooses
+//! between the copies of a window.
 
-use std::cmp::Reverse;
-use std::ops::Range;
+mod instants;
+mod windows;
+
 use std::sync::Arc;
 
 use proto::histogram::{CounterResetHint, FloatHistogram};
 use query::{Aggregate, Columns};
+use storage::ChunkView;
 use storage::chunk::{Aggregates, ChunkError, ENCODING_AGGREGATES};
-use storage::{ChunkView, resolution_rank};
 
-use super::samples::{Replica, Wanted, decode, forget_hints, read_copies};
+use super::samples::{Replica, Wanted, decode, forget_hints, read_raw};
 use super::sources::TimeRange;
 use super::{QuerySlot, ReadError};
+use windows::{Chosen, Share, Windows};
+
+/// The warning for [`QuerySlot::note_conflict`].
+pub(super) const CONFLICT: &str = "counts, sums and averages may lack samples: a series has \
+    overlapping copies that differ, and downsampled ones cannot be joined. Each window comes from \
+    the copy with the most samples. While raw samples are kept, max_source_resolution=0s is exact";
+
+/// What the samples are read for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reading {
+    /// All values of a range, each of which counts.
+    Range,
+    /// The latest value at some times; see [`instants`].
+    Instant,
+}
 
 /// The chunks of one block, sorted by time. They do not overlap.
 pub struct Downsampled<'c> {
@@ -29,7 +44,11 @@ pub struct Downsampled<'c> {
 #[derive(Default)]
 struct Source {
     resolution_ms: i64,
+    /// The server that scraped it; `None` for raw samples of several ones.
+    replica: Option<usize>,
     values: Columns,
+    /// The time of each chunk's first value, and that of its first raw sample.
+    firsts_ms: Vec<(i64, i64)>,
     /// For [`Aggregate::Counter`]: the counter at each value. It may start again, and `values` do
     /// not.
     counters: Vec<f64>,
@@ -38,52 +57,62 @@ struct Source {
     counts: Vec<(i64, f64)>,
 }
 
-/// The values of a source in one window.
-struct Share {
-    window: i64,
-    source: usize,
-    values: Range<usize>,
-    /// Raw samples behind them.
-    count: u64,
-}
-
-/// Appends the wanted samples of what one server scraped. Begins with the last value that stands
-/// for a time after the start.
+/// Appends the wanted samples of what the servers scraped. Begins with the last value that stands
+/// for a time after the start. A counter must be of one server.
 ///
 /// # Errors
 /// A chunk is damaged, or the query was canceled.
 pub fn read_downsampled(
-    replica: &Replica<'_>,
+    replicas: &[Replica<'_>],
     wanted: &Wanted,
+    reading: Reading,
     slot: &QuerySlot,
     columns: &mut Columns,
 ) -> Result<(), ReadError> {
-    let Wanted { times: TimeRange { start_ms, end_ms }, aggregate, resolution_max_ms } = *wanted;
-    let resolutions = replica.downsampled.iter().map(|copy| copy.resolution_ms);
-    let window_ms = resolutions.max().unwrap_or(0).max(1);
+    let Wanted { times: TimeRange { start_ms, end_ms }, aggregate, .. } = *wanted;
+    let shows_instants = reading == Reading::Instant && aggregate != Aggregate::Counter;
     let mut sources = Vec::new();
-    for copy in &replica.downsampled {
-        sources.push(Source::of_downsampled(copy, aggregate, slot)?);
+    let mut samples = 0;
+    for (number, replica) in replicas.iter().enumerate() {
+        for copy in &replica.downsampled {
+            // Only an instant needs the chunk after the end.
+            let mut chunks = copy.chunks.clone();
+            chunks.retain(|chunk| shows_instants || chunk.min_ms <= end_ms);
+            let source = Source::of_downsampled(&Downsampled { chunks, ..*copy }, aggregate, slot)?;
+            samples += source.values.samples();
+            slot.hold_decoded(samples)?;
+            sources.push(Source { replica: Some(number), ..source });
+        }
     }
-    if !replica.raw.is_empty() {
+    let window_ms = sources.iter().map(|source| source.resolution_ms).max().unwrap_or(0).max(1);
+    let mut with_raw = (0..replicas.len()).filter(|number| !replicas[*number].raw.is_empty());
+    if let Some(first) = with_raw.next() {
         // The whole first window: whether it has raw samples must not depend on the start.
         let times = TimeRange { start_ms: start_ms.saturating_sub(window_ms), end_ms };
         let mut raw = Columns::default();
-        read_copies(replica.raw.iter().copied(), times, slot, &mut raw)?;
+        read_raw(replicas, &Wanted { times, ..*wanted }, slot, &mut raw)?;
         forget_hints(&mut raw, 0);
-        sources.push(Source::of_raw(raw, aggregate));
+        let replica = with_raw.next().is_none().then_some(first);
+        sources.push(Source { replica, ..Source::of_raw(raw, aggregate) });
     }
-    let mut shares = shares(&sources, window_ms);
-    let first_whole = start_ms.saturating_sub(1).div_euclid(window_ms).saturating_add(1);
-    let whole_windows = first_whole..end_ms.saturating_add(1).div_euclid(window_ms);
-    shares.sort_by_key(|share| {
-        let resolution_ms = sources[share.source].resolution_ms;
-        let rank = resolution_rank(resolution_ms, resolution_max_ms);
-        // Chunks outside of the query were not fetched, so a finer copy may only seem to have less.
-        let comparable = if whole_windows.contains(&share.window) { share.count } else { 0 };
-        (share.window, Reverse(comparable), rank, Reverse(share.count))
-    });
-    shares.dedup_by_key(|share| share.window);
+    let Chosen { shares, has_conflict } =
+        Windows { sources: &sources, wanted: *wanted, reading, window_ms }.choose();
+    if has_conflict {
+        slot.note_conflict();
+    }
+    if shows_instants {
+        // A value is seen until the end of the next window.
+        let times = TimeRange { start_ms: start_ms.saturating_sub(2 * window_ms), end_ms };
+        instants::append(&sources, &shares, times, columns);
+    } else {
+        append(&sources, shares, wanted, columns);
+    }
+    Ok(())
+}
+
+/// Appends the values that stand for the wanted time.
+fn append(sources: &[Source], shares: Vec<Share>, wanted: &Wanted, columns: &mut Columns) {
+    let Wanted { times: TimeRange { start_ms, end_ms }, aggregate, .. } = *wanted;
     let is_counter = aggregate == Aggregate::Counter;
     let mut joint = Joint::default();
     let mut total = HistogramTotal::default();
@@ -110,31 +139,10 @@ pub fn read_downsampled(
             }
             columns.append(own, at..at + 1);
             if is_counter {
-                joint.add(&sources, source, at, columns);
+                joint.add(sources, source, at, columns);
             }
         }
     }
-    Ok(())
-}
-
-/// Cuts the values of all sources into windows.
-fn shares(sources: &[Source], window_ms: i64) -> Vec<Share> {
-    let mut shares = Vec::new();
-    for (source, Source { values, counts, .. }) in sources.iter().enumerate() {
-        let mut end = 0;
-        let windows =
-            values.timestamps.chunk_by(|a, b| a.div_euclid(window_ms) == b.div_euclid(window_ms));
-        for times in windows {
-            let start = end;
-            end += times.len();
-            let window = times[0].div_euclid(window_ms);
-            let later = &counts[counts.partition_point(|c| c.0.div_euclid(window_ms) < window)..];
-            let within = later.iter().take_while(|c| c.0.div_euclid(window_ms) == window);
-            let count = within.map(|c| c.1).sum::<f64>() as u64;
-            shares.push(Share { window, source, values: start..end, count });
-        }
-    }
-    shares
 }
 
 /// Joins counters of different sources, whose sums of increases begin at different values.
@@ -214,6 +222,16 @@ impl Source {
             return (until_end - behind).max(0.0);
         }
         increase(self.counters[from], other.counters[to])
+    }
+
+    /// The earliest time that a raw sample of a value may have.
+    fn first_ms(&self, at: usize) -> i64 {
+        let time_ms = self.values.timestamps[at];
+        let into_window_ms = time_ms.checked_rem_euclid(self.values.resolution_ms(at));
+        match self.firsts_ms.binary_search_by_key(&time_ms, |(value_ms, _)| *value_ms) {
+            Ok(found) => self.firsts_ms[found].1,
+            Err(_) => time_ms.saturating_sub(into_window_ms.unwrap_or(0)),
+        }
     }
 
     /// The last value in the window of a time.
@@ -302,6 +320,13 @@ impl Source {
         let values = whole(part, "sum")?;
         if values.timestamps != counts.timestamps {
             return Err(ChunkError::Aggregate("count for each window").into());
+        }
+        // A histogram of Thanos has no first raw sample, so its counter begins with a window.
+        if let (Some(&time_ms), Some(first_ms)) = (values.timestamps.first(), parts.first_ms())
+            && (first_ms < time_ms || first_ms == time_ms && counts.values[0] <= 1.0)
+            && self.is_next(time_ms)
+        {
+            self.firsts_ms.push((time_ms, first_ms));
         }
         for (at, time_ms) in values.timestamps.iter().enumerate() {
             if !self.is_next(*time_ms) {

@@ -13,7 +13,7 @@ use storage::packed::PackedGroup;
 use storage::{ChunkView, PackedSeries};
 
 use self::placing::{ITEM_SERIES, Placed, Placing, export, hash_of};
-use super::downsampled::Downsampled;
+use super::downsampled::{Downsampled, Reading};
 use super::samples::{Replica, Wanted, read_copies, read_replicas};
 pub use super::shown::LabelRules;
 use super::{QuerySlot, ReadError};
@@ -88,6 +88,17 @@ impl Merged {
         wanted: &Wanted,
         columns: &mut Columns,
     ) -> Result<(), ReadError> {
+        self.read_for(index, wanted, Reading::Range, columns)
+    }
+
+    /// The same for any kind of selector.
+    pub(super) fn read_for(
+        &self,
+        index: usize,
+        wanted: &Wanted,
+        reading: Reading,
+        columns: &mut Columns,
+    ) -> Result<(), ReadError> {
         let series = &self.series[index];
         if series.further.is_empty() && self.group(series.first).resolution_ms() == 0 {
             return read_copies(self.chunks(series.first), wanted.times, &self.slot, columns);
@@ -96,7 +107,7 @@ impl Merged {
         if wanted.aggregate == Aggregate::Counter && self.is_delta(index) {
             wanted.aggregate = Aggregate::Sum;
         }
-        read_replicas(&self.replicas(index), &wanted, &self.slot, columns)
+        read_replicas(&self.replicas(index), &wanted, reading, &self.slot, columns)
     }
 
     /// Whether the samples of series `index` are deltas.
@@ -197,7 +208,8 @@ pub fn merge(
         dropped: BTreeMap::from([(Vec::new(), 0)]),
     };
     query::in_order(workers, placing.items(), &|item| placing.place(item), &mut |placed| {
-        merge.add(placed, rules, names);
+        let group = &parts[placed.part as usize].groups()[placed.group as usize];
+        merge.add(placed, group.hidden_labels(), rules, names);
         slot.check()
     })?;
     let Merge { mut merged, further, dropped, .. } = merge;
@@ -220,7 +232,15 @@ struct Merge {
 }
 
 impl Merge {
-    fn add(&mut self, placed: Placed, rules: &LabelRules, names: &mut Interner) {
+    /// The series have lost the `hidden` labels already.
+    fn add(
+        &mut self,
+        placed: Placed,
+        hidden: &[(String, String)],
+        rules: &LabelRules,
+        names: &mut Interner,
+    ) {
+        let hidden = Vec::from_iter(hidden.iter().map(|(name, value)| names.intern(name, value)));
         let Placed { part, group, first, pairs, series, dropped, sent_tenants } = placed;
         let mut start = 0;
         let mut dropped = dropped.into_iter().peekable();
@@ -236,6 +256,7 @@ impl Merge {
                 shown = &exported;
                 hash = hash_of(shown);
             }
+            lost.extend_from_slice(&hidden);
             let dropped = if lost.is_empty() { 0 } else { self.number_of(lost) };
             let index = (first + offset) as u32;
             self.insert(shown, hash, Copy { dropped, part, group, index });

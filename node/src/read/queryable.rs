@@ -18,6 +18,7 @@ use storage::{PackedSeries, Selection};
 use tokio::sync::oneshot;
 use ulid::Ulid;
 
+use super::downsampled::Reading;
 use super::fanout::{Answer, BucketQuestion, Fanout};
 use super::merge::{LabelRules, Merged, merge};
 use super::samples::Wanted;
@@ -175,6 +176,7 @@ impl Fanout {
         dictionary: &Dictionary,
     ) -> Result<SeriesSet, SourceError> {
         let times = TimeRange { start_ms: request.start_ms, end_ms: request.end_ms };
+        let reading = if request.range_ms == 0 { Reading::Instant } else { Reading::Range };
         let mut selection = self.selection(&request.matchers, times);
         selection.labels_only = request.labels_only;
         selection.latest_only = request.latest_only;
@@ -194,7 +196,7 @@ impl Fanout {
         {
             let merged = merge(parts, &rules, &mut names, workers, &self.slot)?;
             self.slot.expect_series(merged.len());
-            let batches = batches(merged, resolution_max_ms);
+            let batches = batches(merged, resolution_max_ms, reading);
             return Ok(SeriesSet { batches, warnings, infos });
         }
         let dictionary = dictionary.clone();
@@ -203,7 +205,7 @@ impl Fanout {
             .compute(move || merge(parts, &rules, &mut dictionary.lock(), workers, &slot))
             .await??;
         self.slot.expect_series(merged.len());
-        Ok(SeriesSet { batches: batches(merged, resolution_max_ms), warnings, infos })
+        Ok(SeriesSet { batches: batches(merged, resolution_max_ms, reading), warnings, infos })
     }
 }
 
@@ -226,13 +228,13 @@ pub(super) fn coarser_info(parts: &[PackedSeries], resolution_max_ms: i64) -> Op
     })
 }
 
-fn batches(merged: Merged, resolution_max_ms: i64) -> Vec<Box<dyn SeriesBatch>> {
+fn batches(merged: Merged, resolution_max_ms: i64, reading: Reading) -> Vec<Box<dyn SeriesBatch>> {
     let merged = Arc::new(merged);
     (0..merged.len())
         .step_by(BATCH_SERIES_MAX)
         .map(|start| -> Box<dyn SeriesBatch> {
             let series = start..(start + BATCH_SERIES_MAX).min(merged.len());
-            Box::new(MergedBatch { merged: merged.clone(), series, resolution_max_ms })
+            Box::new(MergedBatch { merged: merged.clone(), series, resolution_max_ms, reading })
         })
         .collect()
 }
@@ -242,6 +244,7 @@ struct MergedBatch {
     merged: Arc<Merged>,
     series: Range<usize>,
     resolution_max_ms: i64,
+    reading: Reading,
 }
 
 impl SeriesBatch for MergedBatch {
@@ -263,7 +266,7 @@ impl SeriesBatch for MergedBatch {
     ) -> Result<(), SourceError> {
         let times = TimeRange { start_ms, end_ms };
         let wanted = Wanted { times, aggregate, resolution_max_ms: self.resolution_max_ms };
-        Ok(self.merged.read(self.series.start + index, &wanted, columns)?)
+        Ok(self.merged.read_for(self.series.start + index, &wanted, self.reading, columns)?)
     }
 
     fn bytes(&self) -> usize {

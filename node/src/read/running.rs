@@ -113,6 +113,9 @@ impl RunningQuery<'_> {
         let encoded = self.compute(move || {
             let began = Instant::now();
             let mut result = query::evaluate(&plan, selected, slot.canceled())?;
+            if slot.has_conflict() {
+                result.warnings.push(super::downsampled::CONFLICT.to_owned());
+            }
             let evaluation = began.elapsed().as_secs_f64();
             result.timings = has_stats.then_some(Timings { queue, preparation, evaluation });
             Ok(encode(result))

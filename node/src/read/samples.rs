@@ -13,7 +13,7 @@ use storage::chunk::{
     ChunkError, ENCODING_FLOAT_HISTOGRAM, ENCODING_HISTOGRAM, HistogramIter, decode_chunk_into,
 };
 
-use super::downsampled::{Downsampled, read_downsampled};
+use super::downsampled::{Downsampled, Reading, read_downsampled};
 use super::ha_pairs::follow_one;
 use super::sources::TimeRange;
 use super::{QuerySlot, ReadError};
@@ -133,6 +133,33 @@ pub struct Replica<'c> {
 pub fn read_replicas(
     replicas: &[Replica<'_>],
     wanted: &Wanted,
+    reading: Reading,
+    slot: &QuerySlot,
+    columns: &mut Columns,
+) -> Result<(), ReadError> {
+    // A window has a value also where its server was down for most of it, so it shows no gap.
+    let is_downsampled = replicas.iter().any(|replica| !replica.downsampled.is_empty());
+    if is_downsampled && wanted.aggregate != Aggregate::Counter {
+        return read_downsampled(replicas, wanted, reading, slot, columns);
+    }
+    follow_replicas(replicas, wanted, slot, columns)
+}
+
+/// Appends only the raw samples.
+pub(super) fn read_raw(
+    replicas: &[Replica<'_>],
+    wanted: &Wanted,
+    slot: &QuerySlot,
+    columns: &mut Columns,
+) -> Result<(), ReadError> {
+    let with_raw = replicas.iter().filter(|replica| !replica.raw.is_empty());
+    let raw = with_raw.map(|replica| Replica { raw: replica.raw.clone(), downsampled: Vec::new() });
+    follow_replicas(&Vec::from_iter(raw), wanted, slot, columns)
+}
+
+fn follow_replicas(
+    replicas: &[Replica<'_>],
+    wanted: &Wanted,
     slot: &QuerySlot,
     columns: &mut Columns,
 ) -> Result<(), ReadError> {
@@ -183,7 +210,7 @@ fn read_replica(
     if replica.downsampled.is_empty() {
         return read_copies(replica.raw.iter().copied(), wanted.times, slot, columns);
     }
-    read_downsampled(replica, wanted, slot, columns)
+    read_downsampled(std::slice::from_ref(replica), wanted, Reading::Range, slot, columns)
 }
 
 /// Sorts everything from `base` on by time. `choose` makes one value of those with equal
@@ -267,7 +294,8 @@ mod tests {
         let mut columns = Columns::default();
         let replicas: Vec<Replica<'_>> = replicas.iter().map(|chunks| raw(chunks)).collect();
         let wanted = wanted(start_ms, end_ms);
-        read_replicas(&replicas, &wanted, &QuerySlot::default(), &mut columns).unwrap();
+        read_replicas(&replicas, &wanted, Reading::Range, &QuerySlot::default(), &mut columns)
+            .unwrap();
         columns.timestamps.into_iter().zip(columns.values).collect()
     }
 
@@ -332,8 +360,14 @@ mod tests {
         });
         let chunks: Vec<Chunk> = chunks.collect();
         let mut columns = Columns::default();
-        read_replicas(&[raw(&chunks)], &wanted(start_ms, 99), &QuerySlot::default(), &mut columns)
-            .unwrap();
+        read_replicas(
+            &[raw(&chunks)],
+            &wanted(start_ms, 99),
+            Reading::Range,
+            &QuerySlot::default(),
+            &mut columns,
+        )
+        .unwrap();
         let all = (0..columns.len()).map(|at| columns.histograms.get(at).unwrap());
         all.map(|histogram| histogram.counter_reset_hint == Hint::NotReset).collect()
     }
@@ -379,7 +413,14 @@ mod tests {
         let one = chunk(&[(1, 1.0)]);
         let copies = [one.clone(), one];
         let replicas = [raw(&copies)];
-        read_replicas(&replicas, &wanted(0, 9), &QuerySlot::default(), &mut columns).unwrap();
+        read_replicas(
+            &replicas,
+            &wanted(0, 9),
+            Reading::Range,
+            &QuerySlot::default(),
+            &mut columns,
+        )
+        .unwrap();
         assert_eq!(columns.timestamps, [9, 1]);
     }
 

@@ -43,6 +43,7 @@ pub struct QuerySlot {
     canceled: AtomicBool,
     /// Whether all of its work is polled on the pool.
     is_on_pool: AtomicBool,
+    has_conflict: AtomicBool,
 }
 
 /// Memory beyond what comes with a slot.
@@ -116,6 +117,7 @@ impl QuerySlot {
             decoded: AtomicUsize::new(0),
             canceled: AtomicBool::new(false),
             is_on_pool: AtomicBool::new(false),
+            has_conflict: AtomicBool::new(false),
         }
     }
 
@@ -219,6 +221,16 @@ impl QuerySlot {
         let threads = self.workers.min(self.series.load(Ordering::Relaxed));
         let more = samples.saturating_sub(before) * DECODED_SAMPLE_BYTES * threads;
         Ok(self.budget.take(more as u64)?)
+    }
+
+    /// Records that copies of a downsampled window could not be joined. That shows only when the
+    /// samples are decoded, after the sources have given their warnings.
+    pub(super) fn note_conflict(&self) {
+        self.has_conflict.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn has_conflict(&self) -> bool {
+        self.has_conflict.load(Ordering::Relaxed)
     }
 
     /// Tells all work for the query to end: nobody waits for its answer.

@@ -6,7 +6,7 @@
 
 use proto::varint::{put_uvarint, take_uvarint};
 
-use super::ChunkError;
+use super::{ChunkError, ChunkIter, ENCODING_FLOAT_HISTOGRAM, ENCODING_HISTOGRAM, HistogramIter};
 use crate::series::ChunkView;
 
 /// Thanos' encoding number of downsampled chunks.
@@ -43,6 +43,15 @@ impl<'a> Aggregates<'a> {
             max: take_entry(&mut rest, chunk).ok_or(ChunkError::Aggregate("max"))?,
             counter: take_entry(&mut rest, chunk).ok_or(ChunkError::Aggregate("counter"))?,
         })
+    }
+
+    /// The time of the first sample of [`Aggregates::counter`], if that can be read.
+    pub fn first_ms(&self) -> Option<i64> {
+        let ChunkView { encoding, data, .. } = self.counter?;
+        if [ENCODING_HISTOGRAM, ENCODING_FLOAT_HISTOGRAM].contains(&encoding) {
+            return Some(HistogramIter::new(encoding, data).ok()?.next()?.ok()?.0);
+        }
+        Some(ChunkIter::new(encoding, data).ok()?.next()?.ok()?.0)
     }
 
     /// The data of a chunk with these aggregates.

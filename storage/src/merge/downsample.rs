@@ -1,8 +1,8 @@
 //! Downsamples the raw chunks of one series to Thanos' chunks of [`Aggregates`].
 //!
 //! A window's values have the time of its last millisecond, but none is later than the chunk's
-//! last raw sample. A chunk ends with a window, unless the next sample does not fit in: then both
-//! chunks have a part of that window.
+//! last raw sample. A chunk ends with a window, unless the next sample does not fit in or follows
+//! an outage: then both chunks have a part of that window.
 
 use std::sync::Arc;
 
@@ -17,6 +17,12 @@ use crate::series::Chunk;
 
 /// Most windows in a chunk, as in Thanos.
 const CHUNK_WINDOWS_MAX: usize = 140;
+/// A shorter gap is no outage: it is within Prometheus' default lookback.
+const OUTAGE_MS_MIN: i64 = 300_000;
+/// An outage lasts for more than so many of the chunk's mean intervals.
+const OUTAGE_INTERVALS_MIN: i64 = 4;
+/// An outage ends no chunk with fewer raw samples, or sparse series would grow.
+const OUTAGE_SAMPLES_MIN: i64 = 10;
 
 /// Downsamples sorted chunks that do not overlap. Stale markers, NaN and samples that go back in
 /// time are left out, so the result may be empty.
@@ -41,6 +47,8 @@ struct Output {
     /// The first raw sample of the next chunk.
     first: Option<(i64, Value)>,
     last_ms: Option<i64>,
+    /// Raw samples of the next chunk.
+    samples: i64,
     /// The time and the number of raw samples of each window.
     counts: Vec<(i64, f64)>,
     floats: Vec<FloatWindow>,
@@ -70,7 +78,7 @@ impl Output {
             return;
         }
         let is_past_window = self.counts.last().is_some_and(|(end_ms, _)| time_ms > *end_ms);
-        if !self.takes(&value) || is_past_window && self.is_full() {
+        if !self.takes(&value) || self.follows_outage(time_ms) || is_past_window && self.is_full() {
             self.end_chunk();
         }
         let begins_window = is_past_window || self.counts.is_empty();
@@ -83,6 +91,7 @@ impl Output {
         }
         self.first.get_or_insert_with(|| (time_ms, value.clone()));
         self.last_ms = Some(time_ms);
+        self.samples += 1;
         match value {
             Value::Float(value) => self.push_float(value, begins_window),
             Value::Histogram(histogram) => self.push_histogram(histogram, begins_window),
@@ -96,6 +105,19 @@ impl Output {
                 self.histograms.last().is_some_and(|window| may_follow(&window.last, next))
             }
         }
+    }
+
+    /// Only a chunk has the times of its first and last raw sample. By these, readers end a series,
+    /// and add the samples with which another block fills the gap.
+    fn follows_outage(&self, time_ms: i64) -> bool {
+        let (Some((first_ms, _)), Some(last_ms)) = (&self.first, self.last_ms) else {
+            return false;
+        };
+        let gap_ms = time_ms.saturating_sub(last_ms);
+        gap_ms > OUTAGE_MS_MIN
+            && self.samples >= OUTAGE_SAMPLES_MIN
+            && gap_ms / OUTAGE_INTERVALS_MIN
+                > last_ms.saturating_sub(*first_ms) / (self.samples - 1)
     }
 
     fn is_full(&self) -> bool {
@@ -151,6 +173,7 @@ impl Output {
         let data = Aggregates { count, sum, min, max, counter }.encode().into();
         let min_ms = self.counts[0].0;
         self.chunks.push(Chunk { min_ms, max_ms, encoding: ENCODING_AGGREGATES, data });
+        self.samples = 0;
         self.counts.clear();
         self.floats.clear();
     }

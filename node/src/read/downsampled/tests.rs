@@ -1,5 +1,7 @@
 //! Downsamples raw samples by Thanos' rules, and compares what is read with the raw samples.
 
+mod copies;
+
 use proto::varint::put_uvarint;
 use storage::Chunk;
 
@@ -67,7 +69,7 @@ fn read(copies: &[Stored], aggregate: Aggregate, resolution_max_ms: i64, start_m
     read_wanted(copies, Wanted { times, aggregate, resolution_max_ms })
 }
 
-fn read_wanted(copies: &[Stored], wanted: Wanted) -> Columns {
+fn replica_of(copies: &[Stored]) -> Replica<'_> {
     let mut replica = Replica::default();
     for (resolution_ms, chunks) in copies {
         let chunks = chunks.iter().map(Chunk::view);
@@ -78,8 +80,19 @@ fn read_wanted(copies: &[Stored], wanted: Wanted) -> Columns {
                 .push(Downsampled { resolution_ms: *resolution_ms, chunks: chunks.collect() }),
         }
     }
+    replica
+}
+
+fn read_wanted(copies: &[Stored], wanted: Wanted) -> Columns {
     let mut columns = Columns::default();
-    read_downsampled(&replica, &wanted, &QuerySlot::default(), &mut columns).unwrap();
+    read_downsampled(
+        &[replica_of(copies)],
+        &wanted,
+        Reading::Range,
+        &QuerySlot::default(),
+        &mut columns,
+    )
+    .unwrap();
     assert!(columns.timestamps.is_sorted_by(|a, b| a < b));
     columns
 }

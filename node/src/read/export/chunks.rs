@@ -51,7 +51,8 @@ impl ExportedSeries<'_> {
         if !replica.downsampled.is_empty() {
             let ChunkForm::Stored(accepts) = form else { return Ok(None) };
             let Some(downsampled) = disjoint_downsampled(replica) else { return Ok(None) };
-            for chunk in downsampled {
+            let end_ms = self.export.wanted.times.end_ms;
+            for chunk in downsampled.into_iter().filter(|chunk| chunk.min_ms <= end_ms) {
                 if !is_accepted(chunk, accepts)? {
                     return Ok(None);
                 }

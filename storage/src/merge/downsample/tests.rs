@@ -101,3 +101,15 @@ fn a_series_without_numbers_has_no_chunks() {
     let raw = chunk::encode([(1, f64::NAN), (2, f64::from_bits(proto::STALE_NAN_BITS))]);
     assert_eq!(downsample(&[raw.unwrap().unwrap()], 300_000).unwrap(), []);
 }
+
+#[test]
+fn an_outage_ends_a_chunk_and_a_slow_series_has_none() {
+    // Minutes of the samples; those at which the chunks end.
+    let outage: Vec<i64> = (0..10).chain(50..60).collect();
+    let slow: Vec<i64> = (0..30).map(|number| number * 20).collect();
+    for (minutes, ends) in [(outage, &[9, 59][..]), (slow, &[580]), (vec![0, 1, 30, 31], &[31])] {
+        let raw = chunk::encode(minutes.iter().map(|minute| (minute * 60_000, 1.0)));
+        let chunks = downsample(&[raw.unwrap().unwrap()], 3_600_000).unwrap();
+        assert_eq!(Vec::from_iter(chunks.iter().map(|chunk| chunk.max_ms / 60_000)), ends);
+    }
+}

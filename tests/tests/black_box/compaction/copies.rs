@@ -1,5 +1,7 @@
 //! The nodes of a cluster merge their copies, while they answer queries.
 
+mod overlaps;
+
 use std::time::Duration;
 
 use serde_json::json;

@@ -1,0 +1,99 @@
+//! Shows a downsampled series to a selector without a range for as long as it had raw samples.
+//!
+//! The engine sees a value from its own time until the next one is due. That alone would show a
+//! series a window too late, and for up to two windows after its end, beside its successors.
+
+use proto::{STALE_NAN_BITS, is_stale};
+use query::Columns;
+
+use super::Source;
+use super::windows::Share;
+use crate::read::sources::TimeRange;
+
+/// Prometheus' default lookback: a series without a sample for longer has a gap in any graph.
+const LOOKBACK_MS: i64 = 300_000;
+
+/// Downsampled values without a gap.
+struct Run {
+    first_ms: i64,
+    samples: f64,
+}
+
+impl Run {
+    /// When the first scrape after the last sample was due. Downsampling has dropped the stale
+    /// marker of that time.
+    fn stale_ms(&self, last_ms: i64) -> Option<i64> {
+        let interval_ms = last_ms.saturating_sub(self.first_ms) as f64 / (self.samples - 1.0);
+        let is_scraped = (1.0..LOOKBACK_MS as f64).contains(&interval_ms);
+        is_scraped.then(|| last_ms.saturating_add(interval_ms as i64))
+    }
+}
+
+/// Appends the values within `times`. Each run also gets a value at its start, and ends as raw
+/// samples do.
+pub(super) fn append(sources: &[Source], shares: &[Share], times: TimeRange, out: &mut Columns) {
+    let mut output = Output { base: out.len(), columns: out, times };
+    let all = shares.iter().flat_map(|s| s.values.clone().map(|at| (&sources[s.source], at)));
+    let mut all = all.peekable();
+    let mut open: Option<Run> = None;
+    // Until then the engine sees the last raw sample.
+    let mut raw_until_ms = i64::MIN;
+    while let Some((source, at)) = all.next() {
+        let values = &source.values;
+        let time_ms = values.timestamps[at];
+        if values.resolution_ms(at) == 0 {
+            output.push(values, at, time_ms, 0);
+            let seen_ms = if is_stale(values.values[at]) { 0 } else { LOOKBACK_MS };
+            raw_until_ms = time_ms.saturating_add(seen_ms);
+            open = None;
+            continue;
+        }
+        let mut run = open.take().unwrap_or_else(|| {
+            let first_ms = source.first_ms(at);
+            let shown_ms = first_ms.max(raw_until_ms);
+            if shown_ms < time_ms {
+                output.push(values, at, shown_ms, source.resolution_ms);
+            }
+            Run { first_ms, samples: 0.0 }
+        });
+        run.samples += values.count(at);
+        let next_ms = all.peek().map_or(i64::MAX, |(source, at)| source.first_ms(*at));
+        if next_ms <= time_ms.saturating_add(LOOKBACK_MS) {
+            output.push(values, at, time_ms, source.resolution_ms);
+            open = Some(run);
+            continue;
+        }
+        output.push(values, at, time_ms, 0);
+        if let Some(stale_ms) = run.stale_ms(time_ms).filter(|ms| output.takes(*ms)) {
+            output.columns.push(stale_ms, f64::from_bits(STALE_NAN_BITS));
+        }
+    }
+}
+
+struct Output<'c> {
+    columns: &'c mut Columns,
+    /// Where the samples of this series begin.
+    base: usize,
+    times: TimeRange,
+}
+
+impl Output<'_> {
+    fn takes(&self, time_ms: i64) -> bool {
+        (self.times.start_ms..=self.times.end_ms).contains(&time_ms)
+            && self.columns.timestamps[self.base..].last().is_none_or(|last| *last < time_ms)
+    }
+
+    /// Appends a value under another time. With a resolution of 0 only the lookback keeps it.
+    fn push(&mut self, values: &Columns, at: usize, time_ms: i64, resolution_ms: i64) {
+        if !self.takes(time_ms) {
+            return;
+        }
+        match values.histograms.get(at) {
+            Some(histogram) => self.columns.push_histogram(time_ms, histogram.clone()),
+            None => self.columns.push(time_ms, values.values[at]),
+        }
+        if resolution_ms > 0 {
+            self.columns.mark_downsampled(values.count(at), resolution_ms);
+        }
+    }
+}

@@ -1,0 +1,118 @@
+//! Windows that several copies have, and the times at which an instant sees a series.
+
+use super::*;
+use crate::read::samples::read_replicas;
+
+const MINUTE_MS: i64 = 60_000;
+
+/// A sample of 1 every 30 s within these minutes.
+fn ones(minutes: std::ops::Range<i64>) -> Samples {
+    let times = (minutes.start * MINUTE_MS..minutes.end * MINUTE_MS).step_by(30_000);
+    times.map(|time_ms| (time_ms, 1.0)).collect()
+}
+
+/// A copy of one hour's resolution with a chunk for each run of samples.
+fn hourly(runs: &[&[(i64, f64)]]) -> Stored {
+    (HOUR_MS, runs.iter().map(|run| downsampled(run, HOUR_MS)).collect())
+}
+
+/// The values of the servers' copies, and whether the query gets a warning.
+fn read_servers(servers: &[&[Stored]], wanted: Wanted, reading: Reading) -> (Columns, bool) {
+    let replicas: Vec<Replica<'_>> = servers.iter().map(|copies| replica_of(copies)).collect();
+    let slot = QuerySlot::default();
+    let mut columns = Columns::default();
+    read_replicas(&replicas, &wanted, reading, &slot, &mut columns).unwrap();
+    assert!(columns.timestamps.is_sorted_by(|a, b| a < b));
+    (columns, slot.has_conflict())
+}
+
+/// Minimum, maximum and count from a time on, and whether the count gets a warning.
+fn figures(servers: &[&[Stored]], start_ms: i64, resolution_max_ms: i64) -> ([f64; 3], bool) {
+    let times = TimeRange { start_ms, end_ms: 3 * HOUR_MS };
+    let [least, greatest, means] =
+        [Aggregate::Min, Aggregate::Max, Aggregate::Average].map(|aggregate| {
+            read_servers(servers, Wanted { times, aggregate, resolution_max_ms }, Reading::Range)
+        });
+    assert!(!least.1 && !greatest.1, "extremes are exact");
+    let least = least.0.values.iter().copied().fold(f64::MAX, f64::min);
+    let greatest = greatest.0.values.iter().copied().fold(f64::MIN, f64::max);
+    ([least, greatest, (0..means.0.len()).map(|at| means.0.count(at)).sum()], means.1)
+}
+
+#[test]
+fn a_pair_has_the_extremes_of_both_servers_and_the_count_of_the_fuller_one() {
+    let mut down = [ones(0..70), ones(115..180)].concat();
+    down[130].1 = -5.0;
+    let mut up = ones(0..180);
+    up[180].1 = 1_000.0;
+    let down = [hourly(&[&down])];
+    let up = [hourly(&[&up])];
+    for servers in [[&down[..], &up], [&up, &down]] {
+        assert_eq!(figures(&servers, 0, HOUR_MS), ([-5.0, 1_000.0, 360.0], false));
+    }
+}
+
+#[test]
+fn samples_that_fill_an_outage_are_added() {
+    let mut before = ones(0..70);
+    before[139].1 = 900.0;
+    let after = ones(110..180);
+    let filled = ones(70..110);
+    for filled in [hourly(&[&filled]), copy(&filled, FIVE_MINUTES_MS), copy(&filled, 0)] {
+        let copies = [hourly(&[&before, &after]), filled.clone()];
+        assert_eq!(figures(&[&copies], 0, HOUR_MS), ([1.0, 900.0, 360.0], false));
+        // Thanos does not record where the outage was.
+        let copies = [hourly(&[&[&before[..], &after].concat()]), filled];
+        assert_eq!(figures(&[&copies], 0, HOUR_MS), ([1.0, 900.0, 320.0], true));
+    }
+}
+
+#[test]
+fn a_late_sample_hides_no_window_that_the_query_clips() {
+    let late = [(50 * MINUTE_MS + 7, 9.0)];
+    for late in [copy(&late, 0), hourly(&[&late])] {
+        let copies = [hourly(&[&ones(0..60)]), late];
+        for start_ms in [0, 1, 20 * MINUTE_MS] {
+            assert_eq!(figures(&[&copies], start_ms, 0), ([1.0, 9.0, 120.0], true), "{start_ms}");
+        }
+    }
+}
+
+#[test]
+fn equal_copies_give_no_warning() {
+    let samples = raw(0, 3 * HOUR_MS);
+    let copies = [0, FIVE_MINUTES_MS, HOUR_MS].map(|resolution_ms| copy(&samples, resolution_ms));
+    for resolution_max_ms in [0, FIVE_MINUTES_MS, HOUR_MS] {
+        let (found, is_warned) = figures(&[&copies], 0, resolution_max_ms);
+        assert_eq!((found[2], is_warned), (720.0, false));
+    }
+}
+
+/// Whether the engine sees a value at this time.
+fn is_seen(copies: &[Stored], end_ms: i64) -> bool {
+    let times = TimeRange { start_ms: end_ms - FIVE_MINUTES_MS + 1, end_ms };
+    let wanted = Wanted { times, aggregate: Aggregate::Average, resolution_max_ms: HOUR_MS };
+    let (found, _) = read_servers(&[copies], wanted, Reading::Instant);
+    found.len().checked_sub(1).is_some_and(|last| {
+        let time_ms = found.timestamps[last];
+        let window_ms = found.resolution_ms(last);
+        let stands = window_ms > 0 && end_ms < (time_ms / window_ms + 2) * window_ms - 1;
+        !found.values[last].is_nan() && (time_ms >= times.start_ms || stands)
+    })
+}
+
+#[test]
+fn an_instant_sees_a_series_from_its_first_sample_to_its_last() {
+    for lives in [&[20..30, 100..110][..], &[55..65, 70..230], &[0..120, 120..200]] {
+        let runs: Vec<Samples> = lives.iter().cloned().map(ones).collect();
+        for resolution_ms in [FIVE_MINUTES_MS, HOUR_MS] {
+            let chunks = runs.iter().map(|run| downsampled(run, resolution_ms));
+            let copies = [(resolution_ms, chunks.collect())];
+            for minute in 0..360 {
+                let is_alive = lives.iter().any(|life| life.contains(&minute));
+                let found = is_seen(&copies, minute * MINUTE_MS);
+                assert_eq!(found, is_alive, "{lives:?} at {resolution_ms} ms, minute {minute}");
+            }
+        }
+    }
+}
