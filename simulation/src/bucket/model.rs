@@ -71,16 +71,18 @@ impl Piece {
 /// What nodes have written.
 #[derive(Default)]
 pub struct Model {
-    /// The pieces of each block that was cut.
+    /// The pieces of each block that was cut, and of each part of a split block.
     pub sources: BTreeMap<Ulid, BTreeSet<Piece>>,
     /// When the deletion of [`DELETED`] began.
     pub deleted_ms: Option<i64>,
 }
 
 impl Model {
-    /// The pieces of the sources of a block.
+    /// The pieces of a block and of its sources. The parts of a split block share a source that
+    /// has none, so a result has their pieces only if it names the parts.
     pub fn pieces_of(&self, meta: &BlockMeta) -> BTreeSet<Piece> {
-        meta.origins().filter_map(|source| self.sources.get(&source)).flatten().copied().collect()
+        let sources = meta.origins().chain([meta.ulid]);
+        sources.filter_map(|source| self.sources.get(&source)).flatten().copied().collect()
     }
 
     pub fn is_deleted(&self, piece: &Piece) -> bool {

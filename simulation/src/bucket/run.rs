@@ -40,7 +40,7 @@ const LIST_AGE_MS_MAX: i64 = DAY_MS;
 const ROUNDS_MAX: usize = 40;
 
 /// States that some runs should reach, and the faults.
-const COUNTED: [&str; 20] = [
+const COUNTED: [&str; 21] = [
     "fault bucket",
     "fault damage",
     "fault full disk",
@@ -48,6 +48,7 @@ const COUNTED: [&str; 20] = [
     "fault late block",
     "fault pause for days",
     "fault second compactor",
+    "fault split block",
     "fault tenant deleted",
     "sometimes answer complete",
     "sometimes answer flagged",
@@ -179,8 +180,23 @@ impl Run {
             }
         }
         let ulid = self.draw_ulid();
+        if self.random.percent(15) {
+            return self.upload_parts(ulid, first);
+        }
         self.model.sources.insert(ulid, [first].into());
         self.thanos().upload(ulid, &[first].into(), &[])
+    }
+
+    /// Another compactor splits a block by series. All parts have the same source and labels.
+    fn upload_parts(&mut self, source: Ulid, first: Piece) -> Result<(), Violation> {
+        self.count("fault split block");
+        for series in 0..NODES {
+            let ulid = self.draw_ulid();
+            let pieces = BTreeSet::from([Piece { series, ..first }]);
+            self.model.sources.insert(ulid, pieces.clone());
+            self.thanos().upload_part(ulid, &pieces, source)?;
+        }
+        Ok(())
     }
 
     fn cut(&mut self, number: usize, pieces: BTreeSet<Piece>) {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use journal::files::Files;
 use journal::files::memory::MemoryFiles;
-use storage::block::{BlockMeta, BlockSpec, META_FILE};
+use storage::block::{BlockMeta, BlockSpec, Compaction, META_FILE};
 use storage::bucket::DELETION_MARK_FILE;
 use storage::bucket::compaction::RANGE_MS;
 use ulid::Ulid;
@@ -34,14 +34,35 @@ impl Thanos<'_> {
         pieces: &BTreeSet<Piece>,
         sources: &[BlockMeta],
     ) -> Result<(), Violation> {
+        self.write(
+            ulid,
+            pieces,
+            |meta| if sources.is_empty() { meta } else { merged_meta(meta, sources) },
+        )
+    }
+
+    /// Uploads some series of a block that the bucket never had.
+    pub(super) fn upload_part(
+        &mut self,
+        ulid: Ulid,
+        pieces: &BTreeSet<Piece>,
+        source: Ulid,
+    ) -> Result<(), Violation> {
+        let compaction = Compaction { level: 2, sources: vec![source.to_string()] };
+        self.write(ulid, pieces, |meta| BlockMeta { compaction, ..meta })
+    }
+
+    fn write(
+        &mut self,
+        ulid: Ulid,
+        pieces: &BTreeSet<Piece>,
+        change: impl FnOnce(BlockMeta) -> BlockMeta,
+    ) -> Result<(), Violation> {
         let files: Arc<dyn Files> = Arc::new(MemoryFiles::default());
         let tenant = pieces.first().map_or("", |piece| piece.tenant);
         let labels = [("tenant_id".to_owned(), tenant.to_owned())].into();
         let spec = BlockSpec { ulid, labels, extension: serde_json::Value::Null };
-        let mut meta = write_pieces(files.clone(), Path::new("/"), spec, pieces);
-        if !sources.is_empty() {
-            meta = merged_meta(meta, sources);
-        }
+        let meta = change(write_pieces(files.clone(), Path::new("/"), spec, pieces));
         for name in ["chunks/000001", "index"] {
             let bytes = files.read(&Path::new("/").join(ulid.to_string()).join(name));
             self.store.write_seen(&format!("{ulid}/{name}"), bytes.expect("it was written"));

@@ -2,7 +2,7 @@
 //!
 //! - I13: a raw block has exactly the samples of the sources that it names.
 //! - I22: a block is marked only while whole, unmarked blocks have all that must be kept of it, and
-//!   deleted only while whole ones do.
+//!   deleted only while whole ones do. One part of a split block has nothing of another.
 //! - I23: no block of others changes before it is handed over.
 //! - I11: at rest, each sample of a closed range is in one raw block, and what has expired or was
 //!   deleted is in none.
