@@ -28,7 +28,7 @@ pub(super) const SAME: &[(&str, &str)] = &[
     ),
     (
         "http.config",
-        "counts for remote write and --thanos.address too: docs/how-to/let-users-in.md",
+        "applies to remote write and --thanos.address too: docs/how-to/let-users-in.md",
     ),
     (
         "grpc-server-tls-cert grpc-server-tls-key grpc-server-tls-client-ca \
@@ -47,20 +47,20 @@ pub(super) const SAME: &[(&str, &str)] = &[
     ),
     (
         "receive.replication-factor",
-        "with 2 a write waits for both copies. It counts when a hashring is created",
+        "with 2 a write waits for both copies. It applies when a hashring is created",
     ),
     (
         "receive.tenant-certificate-field",
-        "counts for queries too, and needs client_ca_file in --http.config",
+        "also applies to queries, and needs client_ca_file in --http.config",
     ),
     (
         "receive.hashrings-file receive.hashrings",
-        "only routes count: nodes find each other by --cluster.seeds, and name their hashring in \
+        "only routes are used: nodes find each other by --cluster.seeds, and name their hashring in \
          --hashring. See docs/how-to/add-a-tenant.md",
     ),
     (
         "web.route-prefix web.external-prefix",
-        "the admin API answers without the prefix too, as health and metrics do",
+        "the admin API works without the prefix too, as health and metrics do",
     ),
     ("receive.limits-config-file", "has more keys: docs/how-to/limit-tenants.md"),
     ("tsdb.min-block-duration tsdb.max-block-duration", "must be equal, and divide a day"),
@@ -83,7 +83,7 @@ pub(super) const FLAGS: &[(&str, &str)] = &[
     ("tracing.config tracing.config-file", "leave it out: granary sends no traces"),
     (
         "request.logging-config request.logging-config-file log.request.decision",
-        "leave it out: granary logs no single requests, but counts them in /metrics",
+        "leave it out: granary does not log requests, but counts them in /metrics",
     ),
     (
         "enable-auto-gomemlimit auto-gomemlimit.ratio chunk-pool-size",
@@ -91,7 +91,7 @@ pub(super) const FLAGS: &[(&str, &str)] = &[
          memory",
     ),
     ("enable-feature", "leave it out: granary has no switches for features"),
-    ("grpc-grace-period", "use --http-grace-period, which counts for all ports"),
+    ("grpc-grace-period", "use --http-grace-period, which applies to all ports"),
     (
         "grpc-server-tls-min-version grpc-server-tls-ciphers grpc-server-tls-curves \
          grpc-client-tls-min-version remote-write.client-tls-min-version grpc-client-tls-secure \
@@ -182,7 +182,7 @@ pub(super) const FLAGS: &[(&str, &str)] = &[
     (
         "endpoint endpoint-group endpoint-strict endpoint-group-strict endpoint.sd-config \
          endpoint.sd-config-file store store-strict store.sd-files",
-        "use --cluster.seeds: a node asks all nodes of its cluster and the bucket. It cannot \
+        "use --cluster.seeds: a node reads all nodes of its cluster and the bucket. It cannot \
          ask sidecars or other servers of the StoreAPI; for those keep Thanos Query, and let it \
          ask --thanos.address",
     ),
@@ -195,7 +195,7 @@ pub(super) const FLAGS: &[(&str, &str)] = &[
         "rule rule-strict target metadata exemplar rule.partial-response \
          target.partial-response metric-metadata.partial-response exemplar.partial-response \
          status.partial-response",
-        "leave it out: granary asks no other servers for rules, alerts, targets, metadata or \
+        "leave it out: granary queries no other servers for rules, alerts, targets, metadata or \
          exemplars",
     ),
     (
@@ -212,7 +212,7 @@ pub(super) const FLAGS: &[(&str, &str)] = &[
     (
         "resend-delay alertmanagers.sd-dns-interval alert.query-template",
         "leave it out: alerts repeat after a minute, names are looked up every 30 s, and links \
-         go to the page",
+         go to the web UI",
     ),
     (
         "for-outage-tolerance for-grace-period restore-ignored-label rule-concurrent-evaluation",
@@ -228,11 +228,11 @@ pub(super) const FLAGS: &[(&str, &str)] = &[
          --receive.limits-config-file",
     ),
     ("store.grpc.series-max-concurrency query.max-concurrent-select", "use --query.max-concurrent"),
-    ("query.tenant-header", "use --receive.tenant-header, which counts for queries too"),
-    ("query.tenant-label-name", "use --receive.tenant-label-name, which counts for queries too"),
+    ("query.tenant-header", "use --receive.tenant-header, which also applies to queries"),
+    ("query.tenant-label-name", "use --receive.tenant-label-name, which also applies to queries"),
     (
         "query.tenant-certificate-field",
-        "use --receive.tenant-certificate-field, which counts for queries too",
+        "use --receive.tenant-certificate-field, which also applies to queries",
     ),
     (
         "query.default-tenant-id",
@@ -242,7 +242,7 @@ pub(super) const FLAGS: &[(&str, &str)] = &[
     (
         "query.promql-engine query.mode query.disable-fallback query.partition-label \
          query.distributed-with-overlapping-interval",
-        "not needed: granary has one engine, which runs on the node that is asked",
+        "not needed: granary has one engine, which runs on the node that gets the query",
     ),
     ("query.enable-x-functions", "leave it out: granary has no xrate, xincrease and xdelta"),
     (
@@ -271,12 +271,12 @@ pub(super) const FLAGS: &[(&str, &str)] = &[
         "leave it out: every node reads all blocks of the bucket. Users in --http.config \
          restrict who sees which tenant",
     ),
-    ("web.prefix-header", "let the proxy strip the prefix: the page works below any path"),
+    ("web.prefix-header", "let the proxy strip the prefix: the web UI works under any path"),
     ("web.disable-cors", "not needed: only the sites of --web.cors.origin may read answers"),
     (
         "web.disable bucket-web-label block-viewer.global.sync-block-interval \
          block-viewer.global.sync-block-timeout",
-        "leave it out: the page /blocks is always there, and shows blocks by tenant",
+        "leave it out: /blocks in the web UI is always on, and shows blocks by tenant",
     ),
     ("disable-admin-operations", "give no user the permission admin in the file of --http.config"),
     ("data-dir", "use --tsdb.path"),
@@ -303,7 +303,7 @@ pub(super) const FLAGS: &[(&str, &str)] = &[
         "wait wait-interval compact.cleanup-interval compact.progress-interval \
          compact.concurrency compact.blocks-fetch-concurrency downsample.concurrency \
          block-files-concurrency debug.max-compaction-level",
-        "not needed: the nodes plan and share the jobs, see docs/how-to/retention.md",
+        "not needed: the nodes share the compaction jobs, see docs/how-to/retention.md",
     ),
     (
         "downsampling.disable",
