@@ -103,15 +103,15 @@ fn is_seen(copies: &[Stored], end_ms: i64) -> bool {
 
 #[test]
 fn an_instant_sees_a_series_from_its_first_sample_to_its_last() {
-    for lives in [&[20..30, 100..110][..], &[55..65, 70..230], &[0..120, 120..200]] {
-        let runs: Vec<Samples> = lives.iter().cloned().map(ones).collect();
+    for spans in [&[20..30, 100..110][..], &[55..65, 70..230], &[0..120, 120..200]] {
+        let runs: Vec<Samples> = spans.iter().cloned().map(ones).collect();
         for resolution_ms in [FIVE_MINUTES_MS, HOUR_MS] {
             let chunks = runs.iter().map(|run| downsampled(run, resolution_ms));
             let copies = [(resolution_ms, chunks.collect())];
             for minute in 0..360 {
-                let is_alive = lives.iter().any(|life| life.contains(&minute));
+                let is_alive = spans.iter().any(|span| span.contains(&minute));
                 let found = is_seen(&copies, minute * MINUTE_MS);
-                assert_eq!(found, is_alive, "{lives:?} at {resolution_ms} ms, minute {minute}");
+                assert_eq!(found, is_alive, "{spans:?} at {resolution_ms} ms, minute {minute}");
             }
         }
     }

@@ -15,6 +15,7 @@ use tests::{Node, write};
 
 use crate::compaction::{DAY_MS, History, LIMIT, compact_now, plan, summary};
 
+const WRITABLE: &str = "a temporary directory is writable";
 const MINUTE_MS: i64 = 60_000;
 
 /// A sample of 1 every 30 s within these minutes after a time.
@@ -31,28 +32,29 @@ fn text_of(series: &str, samples: &[(i64, f64)]) -> String {
 }
 
 fn import(bucket: &Path, text: &str, flags: &[&str]) {
-    let folder = tempfile::tempdir().unwrap();
+    let folder = tempfile::tempdir().expect(WRITABLE);
     let [config, file] = ["bucket.yml", "samples"].map(|name| folder.path().join(name));
-    std::fs::write(&config, bucket_yaml(bucket)).unwrap();
-    std::fs::write(&file, text).unwrap();
+    std::fs::write(&config, bucket_yaml(bucket)).expect(WRITABLE);
+    std::fs::write(&file, text).expect(WRITABLE);
     let mut command = granary();
     command.args(["import", "--tenant=a", "--objstore.config-file"]).arg(config);
-    let output = command.args(flags).arg(file).output().unwrap();
+    let output = command.args(flags).arg(file).output().expect("granary runs");
     assert!(output.status.success(), "{output:?}");
 }
 
 /// Adds a block of another compactor, whose one source has the number `source`.
 fn add_foreign(bucket: &Path, number: usize, source: usize, labels: Value, text: &str) {
-    let folder = tempfile::tempdir_in(bucket.parent().unwrap()).unwrap();
+    let folder =
+        tempfile::tempdir_in(bucket.parent().expect("a bucket has a parent")).expect(WRITABLE);
     import(folder.path(), text, &[]);
     let Block { folder: from, mut meta, .. } = blocks(folder.path()).remove(0);
     let ulid = format!("01HZ{number:022}");
     meta["ulid"] = json!(ulid);
     meta["compaction"] = json!({ "level": 2, "sources": [format!("01HY{:022}", 100 + source)] });
     meta["thanos"]["labels"] = labels;
-    std::fs::write(from.join("meta.json"), meta.to_string()).unwrap();
-    std::fs::create_dir_all(bucket).unwrap();
-    std::fs::rename(from, bucket.join(ulid)).unwrap();
+    std::fs::write(from.join("meta.json"), meta.to_string()).expect(WRITABLE);
+    std::fs::create_dir_all(bucket).expect(WRITABLE);
+    std::fs::rename(from, bucket.join(ulid)).expect(WRITABLE);
 }
 
 fn ask(node: &Node, text: &str, time_ms: i64, resolution: &str) -> Result<query::Answer, String> {
