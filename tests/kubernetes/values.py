@@ -228,6 +228,11 @@ class Right(unittest.TestCase):
         self.assertIn('"head_series_limit": 10000000,', limits)
         self.assertIn('"ingestion_rate": 9007199254740991\n', limits)
 
+    def test_a_tenant_may_turn_on_start_timestamps(self) -> None:
+        objects = render("limits: {write: {tenants: {a: {start_timestamps: true}}}}")
+        limits = json.loads(objects["ConfigMap", "-config"]["data"]["limits.yml"])
+        self.assertEqual(limits["write"]["tenants"], {"a": {"start_timestamps": True}})
+
     def test_a_hashring_overrides_only_its_own_settings(self):
         found = {}
         for suffix in "", "-hard", "-query":
@@ -422,7 +427,9 @@ class Rules(unittest.TestCase):
 
     def test_too_many_rules_name_their_remedy(self):
         values = {"rules": {"tenants": {"a": {"large": "groups: [] #" + "." * 1_000_000}}}}
-        self.assertIn("with extraVolumes", template("verifySecrets=true", json.dumps(values)).stderr)
+        self.assertIn(
+            "with extraVolumes", template("verifySecrets=true", json.dumps(values)).stderr
+        )
 
 
 if __name__ == "__main__":
