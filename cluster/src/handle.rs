@@ -18,7 +18,9 @@ use crate::membership::Membership;
 use crate::options::{Channel, ClusterDeps, ClusterOptions, Keeping};
 use crate::raft::{LogOutline, Standing};
 use crate::service::RaftService;
-use crate::state::{Answer, ClusterState, Command, Hashring, MemberState};
+use crate::state::{
+    Answer, Backup, Change, ClusterState, Command, Hashring, MemberState, Part, Restore, Times,
+};
 use crate::status::Status;
 use crate::tasks::{asking, discovery, incarnation, leading, reconciling, registration};
 use crate::wire::RPC_BYTES_MAX;
@@ -284,6 +286,35 @@ impl Cluster {
         let node = self.node_id();
         let unshipped = self.keeping().unshipped(self.time_ms()?);
         self.propose(Command::Damaged { node, unshipped }).await
+    }
+
+    /// Starts the next [generation](ClusterState::generation). It is refused if `seen`, the
+    /// generation in the bucket, shows that the disks were rolled back.
+    ///
+    /// # Errors
+    /// As [`Cluster::propose`].
+    pub async fn next_generation(&self, seen: u64) -> Result<Answer> {
+        self.membership.propose(Change::NextGeneration { seen, time_ms: self.time_ms()? }).await
+    }
+
+    /// Applies a backup, and records that samples from `lost_from_ms` until now may be missing.
+    ///
+    /// # Errors
+    /// As [`Cluster::propose`]. The call may be repeated after any error.
+    pub async fn restore(
+        &self,
+        restore: Restore,
+        backup: Option<&Backup>,
+        lost_from_ms: i64,
+    ) -> Result<Answer> {
+        let to_ms = self.time_ms()?;
+        for part in Part::all(backup, Times { from_ms: lost_from_ms.min(to_ms), to_ms }) {
+            let change = Change::Restore { restore: restore.clone(), part: Box::new(part) };
+            if let refused @ Answer::Refused(_) = self.membership.propose(change).await? {
+                return Ok(refused);
+            }
+        }
+        Ok(Answer::Done)
     }
 
     fn time_ms(&self) -> Result<i64> {

@@ -12,7 +12,7 @@ use crate::identity::{Promise, cluster_of};
 use crate::membership::Membership;
 use crate::peers::Method;
 use crate::raft::RaftNode;
-use crate::state::{Command, Registration};
+use crate::state::{Change, Command, Registration};
 use crate::wire::{self, Contact, Discover, Heartbeat, Proposal};
 
 /// Mounted by the node on its gRPC server as soon as the cluster part is open.
@@ -202,7 +202,9 @@ impl Raft for RaftService {
     async fn propose(&self, request: Request<RaftMessage>) -> Answered {
         let caller = self.admit(request.get_ref())?;
         let proposal: Proposal = wire::decode(&request.get_ref().payload)?;
-        self.check_proposal(caller, &proposal.command).await?;
+        if let Change::Command(command) = &proposal.command {
+            self.check_proposal(caller, command).await?;
+        }
         let proposed = self.membership.propose_here(proposal.command).await;
         self.answer(&proposed)
     }

@@ -9,23 +9,30 @@ use proto::{ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
 
 mod apply;
+mod backup;
 mod bucket;
+mod change;
 mod command;
 mod deletions;
 mod glob;
 mod hashring;
 mod member;
 mod moves;
+mod restore;
 mod routes;
 mod rules;
 mod settings;
 
 pub(crate) use apply::check_spec;
+pub use backup::{Backup, Gap};
 pub use bucket::{BucketList, ForeignBlocks, ForeignTenant};
+pub(crate) use change::Change;
 pub use command::{Answer, Command, HashringSpec, Registration};
 pub use deletions::Deletion;
 pub use hashring::{CopiesChange, Hashring, Loss, Times};
 pub use member::{Member, MemberState, Role};
+pub(crate) use restore::Part;
+pub use restore::Restore;
 pub use routes::{FileRoutes, GLOBS_MAX, GlobRoute, RouteSource};
 pub use rules::{
     AgreedFiles, Evaluators, GROUP_BYTES_MAX, GroupKey, RULES_BYTES_MAX, RulerReport, Rules,
@@ -52,7 +59,7 @@ pub const NAME_BYTES_MAX: usize = 253;
 /// Most copies of a sample.
 pub const REPLICATION_FACTOR_MAX: u32 = 9;
 /// The [version](ClusterState::version) that this build can apply.
-pub const VERSION: u32 = 6;
+pub const VERSION: u32 = 7;
 
 /// A number that must not appear in a log.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -94,7 +101,7 @@ pub struct ClusterState {
     /// version 3 on, blocks of others can be adopted; from version 4 on, they share lists of the
     /// bucket; from version 5 on, they share settings, record changes of routes, take routes
     /// from a file and delete tenants; from version 6 on, they store histograms and exemplars,
-    /// and keep rules.
+    /// and keep rules; from version 7 on, they keep a backup in the bucket.
     #[serde(default)]
     pub version: u32,
     /// How blocks of others are read; `None` leaves out those that name no tenant.
@@ -122,6 +129,9 @@ pub struct ClusterState {
     /// See [`ClusterState::deletions`].
     #[serde(default, skip_serializing_if = "deletions::Deletions::is_empty")]
     deletions: deletions::Deletions,
+    /// See [`ClusterState::generation`].
+    #[serde(default, skip_serializing_if = "restore::Generations::is_empty")]
+    generations: restore::Generations,
     /// Members that were removed after a drain, from version 5 on.
     #[serde(default)]
     pub drained: u64,

@@ -12,7 +12,7 @@ use tonic::Status;
 use crate::files::{FileHashes, MemberFiles};
 use crate::identity::{Promise, hex_cluster_id};
 use crate::lease::shares::{Claims, Shares};
-use crate::state::{Answer, Command};
+use crate::state::{Answer, Change};
 
 /// Format of the payloads.
 const VERSION: u8 = 1;
@@ -177,7 +177,7 @@ pub enum Proposed {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Proposal {
     /// The command.
-    pub command: Command,
+    pub command: Change,
 }
 
 /// Question of a node without a cluster, or of a restarted one.

@@ -262,8 +262,8 @@ impl RaftLogReader<TypeConfig> for RaftLog {
         let entries = image.entries.range(start..end).map(|(_, entry)| entry);
         let fitting = entries.take_while(|entry| {
             let has_room = bytes < APPEND_BYTES;
-            if let EntryPayload::Normal(command) = &entry.payload {
-                bytes += command.rule_bytes();
+            if let EntryPayload::Normal(change) = &entry.payload {
+                bytes += change.large_bytes();
             }
             has_room
         });

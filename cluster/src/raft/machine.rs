@@ -143,8 +143,8 @@ pub(super) fn apply_entry(next: &mut Applied, entry: &Entry) -> Answer {
     next.log_id = Some(entry.log_id);
     match &entry.payload {
         EntryPayload::Blank => Answer::Done,
-        EntryPayload::Normal(command) => {
-            Arc::make_mut(&mut next.state).apply(entry.log_id.index, command)
+        EntryPayload::Normal(change) => {
+            Arc::make_mut(&mut next.state).apply_change(entry.log_id.index, change)
         }
         EntryPayload::Membership(membership) => {
             next.membership = StoredMembership::new(Some(entry.log_id), membership.clone());

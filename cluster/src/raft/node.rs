@@ -28,7 +28,7 @@ use crate::error::{ClusterError, Result};
 use crate::kv::KeyValue;
 use crate::options::ClusterOptions;
 use crate::peers::{Method, Peers};
-use crate::state::{Answer, ClusterState, Command};
+use crate::state::{Answer, Change, ClusterState};
 use crate::voters::Voters;
 use crate::wire;
 
@@ -252,8 +252,8 @@ impl RaftNode {
     }
 
     /// Writes a command, if this node leads.
-    pub async fn write(&self, command: Command) -> Written {
-        match self.raft.client_write(command).await {
+    pub async fn write(&self, change: impl Into<Change>) -> Written {
+        match self.raft.client_write(change.into()).await {
             Ok(done) => Written::Applied { answer: done.data, index: done.log_id.index },
             Err(RaftError::APIError(ClientWriteError::ForwardToLeader(to))) => {
                 Written::NotLeader(to.leader_id.map(NodeId))

@@ -62,7 +62,7 @@ fn id(term: u64, index: u64) -> LogId {
 
 fn entry(term: u64, index: u64) -> Entry {
     let command = Command::Unroute { tenant: format!("tenant-{index}") };
-    Entry::new(id(term, index), EntryPayload::Normal(command))
+    Entry::new(id(term, index), EntryPayload::Normal(command.into()))
 }
 
 async fn append(log: &mut RaftLog, entries: Vec<Entry>) {

@@ -9,14 +9,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::{ClusterError, Result};
 use crate::options::Timings;
-use crate::state::{Answer, Command};
+use crate::state::{Answer, Change};
 
 /// Runtime whose randomness (election jitter) comes from a seed.
 pub type Rt = openraft_rt::deterministic_rng::DeterministicRng<openraft_rt_tokio::TokioRuntime>;
 
 openraft::declare_raft_types!(
     /// The types of this cluster's Raft.
-    pub TypeConfig: D = Command, R = Answer, Node = Peer, AsyncRuntime = Rt,
+    pub TypeConfig: D = Change, R = Answer, Node = Peer, AsyncRuntime = Rt,
 );
 
 /// Term, leader and index of an entry.

@@ -15,8 +15,8 @@ use super::{
     NodeSettings, Role, RulerReport, Secret, Times,
 };
 
-/// A change of the agreed state. New kinds may be added at the end; fields never change their
-/// meaning.
+/// A change of the agreed state. This enum is released, so it gets no new variants or fields: new
+/// kinds of changes go into `state/change.rs`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
     /// Names the cluster. The first one wins.

@@ -11,7 +11,7 @@ use crate::error::{ClusterError, Result};
 use crate::membership::Membership;
 use crate::peers::Method;
 use crate::raft::Written;
-use crate::state::{Answer, Command};
+use crate::state::{Answer, Change};
 use crate::wire::{Contact, Proposal, Proposed};
 
 /// Pause between two attempts.
@@ -37,7 +37,8 @@ impl Membership {
     /// # Errors
     /// `Unavailable`: nothing was done. `OutcomeUnknown`: the command may be applied, now or later;
     /// it may be proposed again.
-    pub async fn propose(&self, command: Command) -> Result<Answer> {
+    pub async fn propose(&self, command: impl Into<Change>) -> Result<Answer> {
+        let command = command.into();
         let deadline = Instant::now() + self.options.timings.propose_deadline;
         let mut attempt = Attempt::default();
         let mut turn = 0;
@@ -58,7 +59,7 @@ impl Membership {
     /// One attempt: at this node, at the leader, or at a node that may know the leader.
     async fn attempt(
         &self,
-        command: &Command,
+        command: &Change,
         attempt: &mut Attempt,
         turn: usize,
     ) -> Option<(Answer, u64)> {
@@ -108,7 +109,7 @@ impl Membership {
     async fn propose_at(
         &self,
         to: &Contact,
-        command: &Command,
+        command: &Change,
         attempt: &mut Attempt,
     ) -> Option<Proposed> {
         let proposal = Proposal { command: command.clone() };
@@ -125,7 +126,7 @@ impl Membership {
     }
 
     /// Appends a command to the Raft log, if this node leads.
-    pub async fn propose_here(&self, command: Command) -> Proposed {
+    pub async fn propose_here(&self, command: Change) -> Proposed {
         let limit = self.options.timings.propose_deadline / ATTEMPTS_MIN;
         if self.raft.leading().is_some() && !self.is_readable(&command, limit).await {
             let answer = Answer::Refused(EARLIER_BUILD.to_owned());
@@ -142,7 +143,7 @@ impl Membership {
     }
 
     /// Whether all nodes can read a command. In a new cluster that takes a moment.
-    async fn is_readable(&self, command: &Command, limit: Duration) -> bool {
+    async fn is_readable(&self, command: &Change, limit: Duration) -> bool {
         let mut states = self.raft.watch();
         let raised = states.wait_for(|state| state.version >= command.version());
         tokio::time::timeout(limit, raised).await.is_ok()

@@ -1,0 +1,151 @@
+//! The part of the agreed state that the cluster keeps in its bucket: everything that operators
+//! and tenants have configured at run time. Members and shard tables are not worth keeping.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use super::{ClusterState, Deletion, ForeignBlocks, GroupKey, StoredGroup};
+
+/// A backup of the agreed state.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Backup {
+    /// The label that names the tenant of a block.
+    pub tenant_label: Option<String>,
+    /// The replication factor of each hashring.
+    pub hashrings: BTreeMap<String, u32>,
+    /// The hashring of each tenant that was routed by a command.
+    pub routes: BTreeMap<String, String>,
+    /// Checksum of the routes of the hashrings file.
+    pub file_routes: Option<u64>,
+    /// How blocks of other systems are read.
+    pub foreign_blocks: Option<ForeignBlocks>,
+    /// Whether compaction may change those blocks.
+    pub owns_foreign: bool,
+    /// The last deletion of each tenant.
+    pub deletions: BTreeMap<String, Deletion>,
+    /// The rule groups that were created through the API.
+    pub rule_groups: Vec<(GroupKey, StoredGroup)>,
+    /// The names of the rule groups that come from files.
+    pub file_groups: BTreeSet<GroupKey>,
+    /// Checksums of the bucket retentions that the nodes have reported.
+    pub retentions: BTreeSet<u64>,
+}
+
+/// Something that a backup has, and the cluster lacks after restoring it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Gap {
+    /// No node receives for this hashring, so the routes to it were not restored.
+    Hashring {
+        /// Its name.
+        name: String,
+        /// How many tenants were routed to it.
+        routes: usize,
+    },
+    /// A hashring keeps fewer copies than it did.
+    Copies {
+        /// Its name.
+        name: String,
+        /// The replication factor in the backup.
+        before: u32,
+    },
+    /// The hashrings file is missing or has other routes.
+    HashringsFile,
+    /// The nodes have another bucket retention.
+    Retention,
+    /// A rule group is missing.
+    RuleGroup {
+        /// Its name.
+        key: GroupKey,
+        /// Whether it came from a file. Otherwise the cluster had no room for it.
+        from_file: bool,
+    },
+}
+
+impl std::fmt::Display for Gap {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Gap::Hashring { name, routes } => write!(
+                f,
+                "hashring {name:?} and its {routes} routes: start nodes with --hashring={name}, \
+                 then run `granary cluster restore` again"
+            ),
+            Gap::Copies { name, before } => write!(
+                f,
+                "copies: hashring {name:?} kept {before} of each sample; run `granary ring set \
+                 {name} --replication-factor={before}`"
+            ),
+            Gap::HashringsFile => {
+                f.write_str("the routes of the hashrings file: the nodes have none or another one")
+            }
+            Gap::Retention => f.write_str(
+                "the bucket retention: --retention.* or the limits file differ from before. Check \
+                 them now, because a shorter retention deletes history",
+            ),
+            Gap::RuleGroup { key: GroupKey { tenant, namespace, name }, from_file } => {
+                let why = match from_file {
+                    true => "it came from --rule-file, and files are not in the backup",
+                    false => "the cluster has no room for more rules",
+                };
+                write!(f, "rule group {name:?} in {namespace:?} of tenant {tenant}: {why}")
+            }
+        }
+    }
+}
+
+impl ClusterState {
+    /// Whether all nodes can apply the changes that backups need.
+    pub fn keeps_backups(&self) -> bool {
+        self.version >= 7
+    }
+
+    /// What the bucket should have of this state.
+    pub fn backup(&self) -> Backup {
+        let (of_files, of_api): (Vec<_>, Vec<_>) =
+            self.rules.all().partition(|(_, group)| group.from_file);
+        let rings = self.hashrings.values();
+        Backup {
+            tenant_label: self.settings.tenant_label.clone(),
+            hashrings: rings.map(|ring| (ring.name.clone(), ring.replication_factor)).collect(),
+            routes: self.routes.clone(),
+            file_routes: (!self.file_routes.is_empty()).then_some(self.file_routes.checksum),
+            foreign_blocks: self.foreign_blocks.clone(),
+            owns_foreign: self.settings.owns_foreign,
+            deletions: self.deletions().clone(),
+            rule_groups: of_api.into_iter().map(|(key, group)| (key, group.clone())).collect(),
+            file_groups: of_files.into_iter().map(|(key, _)| key).collect(),
+            retentions: self.settings.of_nodes.values().map(|node| node.bucket_retention).collect(),
+        }
+    }
+
+    /// What this state lacks of a backup that it has restored.
+    pub fn gaps(&self, backup: &Backup) -> Vec<Gap> {
+        let now = self.backup();
+        let mut gaps = Vec::new();
+        for (name, before) in &backup.hashrings {
+            let name = name.clone();
+            match now.hashrings.get(&name) {
+                None => {
+                    let routes = backup.routes.values().filter(|ring| **ring == name).count();
+                    gaps.push(Gap::Hashring { name, routes });
+                }
+                Some(copies) if copies < before => gaps.push(Gap::Copies { name, before: *before }),
+                Some(_) => {}
+            }
+        }
+        if backup.file_routes.is_some() && backup.file_routes != now.file_routes {
+            gaps.push(Gap::HashringsFile);
+        }
+        if !backup.retentions.is_empty() && !now.retentions.is_subset(&backup.retentions) {
+            gaps.push(Gap::Retention);
+        }
+        let of_api = backup.rule_groups.iter().map(|(key, _)| (key, false));
+        let groups = of_api.chain(backup.file_groups.iter().map(|key| (key, true)));
+        let missing = groups.filter(|(key, _)| self.rules.get(key).is_none());
+        gaps.extend(missing.map(|(key, from_file)| Gap::RuleGroup { key: key.clone(), from_file }));
+        gaps
+    }
+}

@@ -1,0 +1,108 @@
+//! An entry of the Raft log.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use super::restore::{Part, Restore};
+use super::{Answer, ClusterState, Command};
+
+/// A change of the agreed state. [`Command`] is public and callers may match on all of it, so new
+/// kinds of changes are added here. Like a command, each may be applied twice without harm.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Change {
+    /// Starts the next [generation](ClusterState::generation), unless the bucket has a later one.
+    NextGeneration {
+        /// The generation that the proposer has read from the bucket.
+        seen: u64,
+        /// Cluster time, milliseconds since 1970.
+        time_ms: i64,
+    },
+    /// Applies one part of a backup.
+    Restore { restore: Restore, part: Box<Part> },
+    /// Has no tag of its own, so its bytes are those that earlier releases write and read.
+    #[serde(untagged)]
+    Command(Command),
+}
+
+impl Change {
+    /// See [`Command::version`].
+    pub fn version(&self) -> u32 {
+        match self {
+            Change::NextGeneration { .. } | Change::Restore { .. } => 7,
+            Change::Command(command) => command.version(),
+        }
+    }
+
+    /// Approximate size of its payload, if that can be large.
+    pub fn large_bytes(&self) -> usize {
+        match self {
+            Change::NextGeneration { .. } => 0,
+            Change::Restore { part, .. } => part.bytes(),
+            Change::Command(command) => command.rule_bytes(),
+        }
+    }
+}
+
+impl From<Command> for Change {
+    fn from(command: Command) -> Change {
+        Change::Command(command)
+    }
+}
+
+impl fmt::Display for Change {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Change::NextGeneration { .. } => write!(f, "{self:?}"),
+            Change::Restore { restore, .. } => write!(f, "{restore:?}"),
+            Change::Command(command) => command.fmt(f),
+        }
+    }
+}
+
+impl ClusterState {
+    /// Applies entry `index` of the log. A refused change has no effect.
+    pub(crate) fn apply_change(&mut self, index: u64, change: &Change) -> Answer {
+        match change {
+            Change::NextGeneration { seen, time_ms } => self.next_generation(*seen, *time_ms),
+            Change::Restore { restore, part } => {
+                self.restore(index, restore, part);
+                Answer::Done
+            }
+            Change::Command(command) => self.apply(index, command),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proto::{ClusterId, NodeId};
+
+    use super::*;
+    use crate::state::{MemberState, Secret, Times};
+
+    #[test]
+    fn a_command_keeps_its_released_bytes() {
+        let commands = [
+            Command::ClaimBucket,
+            Command::Found {
+                cluster_id: Some(ClusterId(u128::MAX)),
+                cluster_seed: Secret(u64::MAX),
+                founders: [NodeId(u64::MAX)].into(),
+            },
+            Command::Step {
+                node: NodeId(1),
+                from: MemberState::Active,
+                to: MemberState::Lost,
+                time_ms: 1,
+                unshipped: Times { from_ms: i64::MIN, to_ms: i64::MAX },
+            },
+        ];
+        for command in commands {
+            let released = serde_json::to_string(&command).unwrap();
+            let change = Change::from(command);
+            assert_eq!(serde_json::to_string(&change).unwrap(), released);
+            assert_eq!(serde_json::from_str::<Change>(&released).unwrap(), change);
+        }
+    }
+}

@@ -1,0 +1,173 @@
+//! Restores of backups, entry by entry.
+
+use proto::{Incarnation, NodeId};
+
+use super::*;
+use crate::state::{
+    Change, Command, ForeignTenant, Gap, HashringSpec, Registration, Role, VERSION,
+};
+
+const LOST: Times = Times { from_ms: 100, to_ms: 900 };
+const NODE: NodeId = NodeId(1);
+
+fn cluster(rings: &[&str]) -> ClusterState {
+    let mut state = ClusterState { version: VERSION, ..ClusterState::default() };
+    rings.iter().for_each(|ring| join(&mut state, ring));
+    state
+}
+
+fn join(state: &mut ClusterState, ring: &str) {
+    let id = state.members.len() as u64 + 1;
+    let name = ring.to_owned();
+    let registration = Registration {
+        id: NodeId(id),
+        name: format!("node-{id}"),
+        address: "host:1".to_owned(),
+        http_address: None,
+        zone: String::new(),
+        roles: Role::all(),
+        hashring: HashringSpec { name, replication_factor: 1, ack_copies: None, shards: 64 },
+        incarnation: Incarnation(1),
+    };
+    apply(state, Command::RegisterMember(registration));
+}
+
+fn apply(state: &mut ClusterState, command: Command) {
+    assert_eq!(state.apply(5, &command), Answer::Done);
+}
+
+fn key(tenant: &str, name: &str) -> GroupKey {
+    GroupKey { tenant: tenant.to_owned(), namespace: "n".to_owned(), name: name.to_owned() }
+}
+
+fn set_group(state: &mut ClusterState, key: GroupKey, packed: &str) {
+    let packed = packed.into();
+    apply(state, Command::SetRuleGroup { key, packed, groups_max: 1_000, time_ms: 1 });
+}
+
+fn packed(state: &ClusterState, key: &GroupKey) -> Option<String> {
+    state.rules.get(key).map(|group| group.packed.to_string())
+}
+
+fn begin_deletion(state: &mut ClusterState, tenant: &str, time_ms: i64) -> u64 {
+    let after = state.deletions().get(tenant).map_or(0, |deletion| deletion.number);
+    apply(state, Command::DeleteTenant { tenant: tenant.to_owned(), after, time_ms });
+    state.deletions()[tenant].number
+}
+
+fn end_deletion(state: &mut ClusterState, number: u64, time_ms: i64) {
+    apply(state, Command::Cleared { node: NODE, number });
+    apply(state, Command::LeftBucket { number });
+    apply(state, Command::EndDeletion { number, time_ms });
+}
+
+/// Sends the backup and each entry through JSON, as the bucket and the log do.
+fn restore(state: &mut ClusterState, restore: &Restore, backup: &Backup) {
+    let backup = serde_json::from_value(serde_json::to_value(backup).unwrap()).unwrap();
+    for part in Part::all(Some(&backup), LOST) {
+        let change = Change::Restore { restore: restore.clone(), part: Box::new(part) };
+        let entry = serde_json::to_string(&change).unwrap();
+        assert!(entry.len() < 2 * GROUP_BYTES_MAX, "an entry has {} bytes", entry.len());
+        state.apply_change(50, &serde_json::from_str(&entry).unwrap());
+    }
+    let stored = serde_json::to_string(state).unwrap();
+    assert_eq!(serde_json::from_str::<ClusterState>(&stored).unwrap(), *state);
+}
+
+#[test]
+fn no_generation_begins_while_the_bucket_is_ahead() {
+    let mut state = cluster(&["default"]);
+    assert_eq!(state.next_generation(0, 10), Answer::Done);
+    assert_eq!(state.next_generation(0, 20), Answer::Done, "a write to the bucket may fail");
+    assert!(matches!(state.next_generation(3, 30), Answer::Refused(_)));
+    assert_eq!((state.generation(), state.generation_ms()), (2, Some(20)));
+    restore(&mut state, &Restore::Rollback(3), &Backup::default());
+    assert_eq!(state.next_generation(3, 40), Answer::Done);
+    assert_eq!(state.generation(), 4);
+}
+
+#[test]
+fn a_rollback_records_a_loss_reads_the_bucket_and_takes_the_newer_settings() {
+    let mut old = cluster(&["default", "big"]);
+    set_group(&mut old, key("a", "changed"), "old");
+    set_group(&mut old, key("gone", "g"), "old");
+    apply(&mut old, Command::OwnBucket);
+    let mut newer = old.clone();
+    set_group(&mut newer, key("a", "changed"), "new");
+    let foreign = ForeignBlocks { tenant: ForeignTenant::Named("t".into()), without: [].into() };
+    apply(&mut newer, Command::SetForeignBlocks { foreign: Some(foreign) });
+    apply(&mut newer, Command::RouteTenant { tenant: "a".into(), hashring: "big".into() });
+    let number = begin_deletion(&mut newer, "gone", 200);
+    end_deletion(&mut newer, number, 300);
+
+    restore(&mut old, &Restore::Rollback(7), &newer.backup());
+    assert_eq!(old.backup(), newer.backup());
+    assert!(old.must_clear(NODE, "gone") && !old.is_deleting("gone"));
+    for ring in old.hashrings.values() {
+        assert_eq!(ring.loss.as_ref().map(|loss| loss.times), Some(LOST));
+        assert_eq!(ring.removed_ms, [LOST.to_ms; REPLICATION_FACTOR_MAX as usize]);
+    }
+    assert_eq!(old.lists_from, 50);
+
+    // A slow node proposes the same restore after the operator has moved on.
+    apply(&mut old, Command::AcceptLoss { hashring: "default".into() });
+    set_group(&mut old, key("a", "changed"), "newest");
+    let before = old.clone();
+    restore(&mut old, &Restore::Rollback(7), &newer.backup());
+    assert_eq!(old, before);
+}
+
+#[test]
+fn a_rollback_ends_a_deletion_that_has_ended_since_and_repeats_a_later_one() {
+    let mut old = cluster(&["default"]);
+    let first = begin_deletion(&mut old, "reused", 10);
+    let second = begin_deletion(&mut old, "twice", 20);
+    apply(&mut old, Command::Cleared { node: NODE, number: second });
+    let mut newer = old.clone();
+    end_deletion(&mut newer, first, 30);
+    end_deletion(&mut newer, second, 40);
+    begin_deletion(&mut newer, "twice", 50);
+
+    restore(&mut old, &Restore::Rollback(1), &newer.backup());
+    assert_eq!(old.deletions()["reused"].ended_ms, Some(30));
+    assert!(!old.must_clear(NODE, "reused"));
+    assert!(old.is_deleting("twice") && old.must_clear(NODE, "twice"));
+}
+
+#[test]
+fn a_rebuild_adds_what_the_new_cluster_lacks_and_names_the_rest() {
+    let mut lost = cluster(&["default", "big"]);
+    for number in 0..40 {
+        set_group(&mut lost, key("a", &number.to_string()), &"x".repeat(100_000));
+    }
+    for number in 0..2_000 {
+        let tenant = format!("t{number}");
+        apply(&mut lost, Command::RouteTenant { tenant, hashring: "big".into() });
+    }
+    let number = begin_deletion(&mut lost, "ended", 10);
+    end_deletion(&mut lost, number, 20);
+    begin_deletion(&mut lost, "open", 30);
+    let mut backup = lost.backup();
+    backup.file_groups.insert(key("a", "of a file"));
+
+    let mut new = cluster(&["default"]);
+    set_group(&mut new, key("a", "0"), "set after the loss");
+    let rebuild = Restore::Rebuild("lost".to_owned());
+    restore(&mut new, &rebuild, &backup);
+    assert_eq!(new.rules.all().count(), 40);
+    assert_eq!(packed(&new, &key("a", "0")).as_deref(), Some("set after the loss"));
+    assert_eq!(new.deletions()["ended"].ended_ms, Some(20));
+    assert!(!new.must_clear(NODE, "ended") && new.is_deleting("open"));
+    let of_file = Gap::RuleGroup { key: key("a", "of a file"), from_file: true };
+    let ring = Gap::Hashring { name: "big".to_owned(), routes: 2_000 };
+    assert_eq!(new.gaps(&backup), [ring, of_file.clone()]);
+
+    let number = new.deletions()["open"].number;
+    end_deletion(&mut new, number, 1_000);
+    apply(&mut new, Command::AcceptLoss { hashring: "default".into() });
+    join(&mut new, "big");
+    restore(&mut new, &rebuild, &backup);
+    assert_eq!(new.routes, lost.routes);
+    assert_eq!(new.gaps(&backup), [of_file]);
+    assert!(!new.is_deleting("open") && new.hashrings["default"].loss.is_none());
+}
