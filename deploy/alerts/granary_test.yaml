@@ -490,6 +490,22 @@ tests:
               instance="0",kind="compact",result="failure"}
             value: 1
 
+  - name: GranaryBackupFails
+    interval: 1m
+    input_series:
+      - {series: 'granary_ready{job="granary",instance="0"}', values: '1x60'}
+      - {series: 'granary_backup_failing{job="granary",instance="0"}', values: '0x10 1x10 0x40'}
+      - {series: 'granary_backup_failing{job="granary",instance="1"}', values: '0x20 1x40'}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 40m}
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 42m
+        exp_samples:
+          - labels: >-
+              ALERTS{alertname="GranaryBackupFails",alertstate="firing",severity="warning",
+              job="granary"}
+            value: 1
+
   - name: GranaryBlocksSetAside
     interval: 1m
     input_series:

@@ -19,6 +19,7 @@ use crate::metrics::Metrics;
 use crate::readiness::Readiness;
 use crate::tenants::hashrings_file::HashringsFile;
 
+mod backup;
 mod compaction;
 pub mod cut;
 mod deletion;

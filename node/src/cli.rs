@@ -21,6 +21,7 @@ mod kubernetes;
 mod memory;
 mod node;
 mod pre_stop;
+mod restore;
 mod ring;
 mod rules;
 mod settings;
@@ -109,7 +110,10 @@ fn text_of(name: &str, arguments: &ArgMatches) -> Result<String, CliError> {
         "completions" => Ok(completions::text_of(arguments)),
         "status" => status::show(arguments),
         "config" => settings::text_of(arguments),
-        "cluster" => cluster::recover(chosen(arguments).1),
+        "cluster" => match chosen(arguments) {
+            ("restore", arguments) => restore::text_of(arguments),
+            (_, arguments) => cluster::recover(arguments),
+        },
         "pre-stop" => pre_stop::run(arguments),
         "ring" => ring::text_of(arguments),
         "bucket" => bucket::text_of(arguments),

@@ -136,6 +136,8 @@ metrics! {
     );
     uploads: Family<ResultLabels, Counter> =
         plain("granary_shipper_uploads", "Uploads of blocks, by result");
+    backup_failing: Gauge =
+        plain("granary_backup_failing", "Whether the last backup of the cluster's state failed");
     upload_last_success_seconds: Gauge = plain(
         "granary_shipper_last_successful_upload_timestamp_seconds",
         "When a block was last uploaded"

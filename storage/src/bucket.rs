@@ -17,6 +17,7 @@ mod owner;
 pub(crate) mod pages;
 mod private_list;
 mod readable;
+mod records;
 mod resolution;
 mod retention;
 mod saved;
@@ -42,6 +43,7 @@ pub use listing::{ListedBlock, Listing};
 pub use owner::{Marker, belongs_to, owners, take_over};
 pub use pages::disk::DiskPages;
 pub use private_list::PrivateList;
+pub use records::ClusterRecord;
 pub use retention::{LocalBlock, deletable};
 pub use saved::{ListKey, SavedLists};
 pub use upload::{

@@ -287,6 +287,14 @@ groups:
             the node's log for the reason.
           runbook_url: https://example.org/granary/runbooks#granarycompactionfails
 
+      - alert: GranaryBackupFails
+        expr: max by (namespace, job) (granary_backup_failing) > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: The backup of the cluster's rules, routes and deletions cannot be written.
+          runbook_url: https://example.org/granary/runbooks#granarybackupfails
+
       - alert: GranaryBlocksSetAside
         expr: max by (namespace, job) (granary_compaction_blocks_set_aside) > 0
         for: 1h

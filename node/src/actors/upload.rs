@@ -1,6 +1,7 @@
-//! The upload actor owns the shipping of blocks and the list of the bucket.
+//! The upload actor owns the shipping of blocks, the list of the bucket and the backup in it.
 
 use super::Services;
+use super::backup::BackupActor;
 use super::supervisor::{Policy, Supervisor, WorkerRef};
 use super::ticking::{Job, Message, TickingActor};
 use crate::error::NodeError;
@@ -20,6 +21,8 @@ impl Upload {
         supervisor.add("listing", TickingActor::maker(Job::List, services)).await?;
         let shipping =
             supervisor.add("shipping", TickingActor::maker(Job::Upload, services)).await?;
+        let of_backup = services.clone();
+        supervisor.add("backup", move || (BackupActor(of_backup.clone()), ())).await?;
         Ok(Upload { supervisor, shipping })
     }
 

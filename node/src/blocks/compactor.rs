@@ -173,6 +173,9 @@ impl Compactor {
     }
 
     fn check_others(&self, of_any: bool, now_ms: i64) -> Result<(), String> {
+        if let Some(why) = self.shipping.listings().why_shared() {
+            return Err(why);
+        }
         let other = other_compactor(&self.shipping.index().listing(), of_any, now_ms);
         other.filter(|_| self.mode != CompactMode::On).map_or(Ok(()), |block| {
             Err(format!(

@@ -69,7 +69,7 @@ impl Blocks {
         let Some(shipping) = self.shipping.as_ref().filter(|_| !blocks.is_empty()) else {
             return Ok(());
         };
-        shipping.listings().check_owner().await?;
+        shipping.listings().check_sole_user().await?;
         let store = shipping.index().bucket().store().as_ref();
         let now_ms = self.cluster.lease().cluster_time_ms().unwrap_or(0);
         let deletions = stream::iter(blocks).map(|(ulid, tenant)| async move {

@@ -23,9 +23,15 @@ use ulid::Ulid;
 use super::deleting::deleted_tenants;
 use crate::env::Env;
 
+mod backup;
 mod owner;
+mod rebuild;
 mod status;
 
+use backup::Comparison;
+pub(crate) use backup::Saved;
+use owner::Neighbour;
+pub(crate) use rebuild::Rebuilt;
 pub use status::BucketStatus;
 
 /// Pause after a failed attempt.
@@ -72,6 +78,8 @@ pub struct Listings {
     dropped: Mutex<Option<Arc<Listing>>>,
     /// The last list of all blocks that was [`Standing::Overtaken`] here.
     overtaken_ms: AtomicI64,
+    comparison: Mutex<Comparison>,
+    neighbour: Mutex<Option<Neighbour>>,
     random: Mutex<StdRng>,
 }
 
@@ -164,6 +172,8 @@ impl Listings {
             lost_list: Mutex::default(),
             dropped: Mutex::default(),
             overtaken_ms: AtomicI64::new(0),
+            comparison: Mutex::default(),
+            neighbour: Mutex::default(),
             random: Mutex::new(StdRng::seed_from_u64(env.seed ^ 0x6c69_7374)),
         }
     }
@@ -216,7 +226,8 @@ impl Listings {
         }
         let refreshed = async {
             self.refresh(interval).await?;
-            self.report_use().await
+            self.report_use().await?;
+            self.watch_neighbour(interval).await
         };
         if let Err(error) = refreshed.await {
             tracing::error!(%error, "the bucket could not be listed; blocks stay on the disk");
@@ -231,6 +242,10 @@ impl Listings {
         if let (Some(agreed), Some(Standing::Behind)) = (&state.bucket_list, standing) {
             self.load(agreed).await?;
             self.index.recheck_withheld().await;
+        }
+        // After the load, so that a node can use its copy of the list while the bucket is down.
+        if !self.catch_up().await? {
+            return Ok(());
         }
         if standing == Some(Standing::Overtaken) || self.is_due(interval) {
             let is_wanted = self.is_wanted.swap(false, Ordering::Relaxed);

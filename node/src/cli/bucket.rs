@@ -62,8 +62,8 @@ pub(super) fn text_of(arguments: &ArgMatches) -> Result<String, CliError> {
             }
             question.ask(|_: &serde_json::Value| {
                 "the bucket is this cluster's now; queries find its history in a moment\n\
-                 if a lost cluster had adopted or owned blocks of Thanos, repeat `granary bucket \
-                 adopt` and `own`\n"
+                 to bring back the rules, routes and bucket settings of a lost cluster too, run \
+                 `granary cluster restore`\n"
                     .to_owned()
             })
         }

@@ -344,12 +344,26 @@ fn cluster() -> Command {
         )
         .arg(Arg::new("yes").long("yes").action(ArgAction::SetTrue).help("Do not ask"))
         .after_long_help(example("  granary cluster recover --tsdb.path=/var/lib/granary"));
+    let force = Arg::new("force")
+        .long("force")
+        .action(ArgAction::SetTrue)
+        .help("Continue if the lost cluster ran in the last minutes, or if its backup is damaged");
+    let restore = asks_a_node(Command::new("restore"))
+        .about("Rebuild a cluster whose disks are all lost from its bucket")
+        .long_about(
+            "Rebuild a cluster whose disks are all lost from its bucket.\n\n\
+             Start new nodes with the same flags and bucket first. They take over the history,\n\
+             rules, routes, deletions and bucket settings, and the command lists what is missing.",
+        )
+        .arg(Arg::new("CLUSTER").help("ID of the lost cluster; omit it to list the candidates"))
+        .arg(force)
+        .after_long_help(example("  granary cluster restore 0123456789abcdef0123456789abcdef"));
     group(
         "cluster",
-        "Recover a cluster that cannot agree on anything any more",
+        "Recover a cluster that has lost its majority or all of its disks",
         "  granary cluster recover --tsdb.path=/var/lib/granary",
     )
-    .subcommands([recover])
+    .subcommands([recover, restore])
 }
 
 fn config() -> Command {

@@ -31,6 +31,7 @@ mod bucket;
 mod deletion;
 mod files;
 mod health;
+mod restore;
 mod ring;
 
 /// Time limit for the answer of a peer.
@@ -88,6 +89,7 @@ pub fn configure(config: &mut web::ServiceConfig) {
         .route("/api/v1/granary/bucket/plan", web::get().to(bucket::plan))
         .route("/api/v1/granary/bucket/forget", web::post().to(bucket::forget))
         .route("/api/v1/granary/bucket/release", web::post().to(bucket::release))
+        .route("/api/v1/granary/cluster/restore", web::post().to(restore::restore))
         .route("/api/v1/granary/status", web::get().to(status));
 }
 

@@ -96,6 +96,7 @@ const DESTRUCTIVE: &[&str] = &[
     "bucket/forget",
     "bucket/own",
     "bucket/release",
+    "cluster/restore",
     "nodes/*/remove",
     "ring/*/accept-loss",
 ];

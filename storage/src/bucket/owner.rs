@@ -15,7 +15,7 @@ use crate::StorageError;
 /// Folder of what clusters keep beside the blocks. Thanos ignores it.
 pub(super) const FOLDER: &str = "granary";
 const FILE: &str = "bucket.json";
-/// Shows only that the cluster has used the bucket, and keeps no other cluster away.
+/// Other clusters may read and upload beside it, but they compact and delete nothing.
 const PRIVATE_FILE: &str = "private.json";
 
 /// The object by which a cluster recognises its bucket.
@@ -52,6 +52,40 @@ impl Marker {
         let content = serde_json::json!({ "version": 1, "cluster": cluster }).to_string();
         put(store, &self.path(cluster), content.into()).await
     }
+
+    /// The clusters that have a folder in the bucket, with or without a marker.
+    pub async fn all_clusters(store: &dyn ObjectStore) -> Result<BTreeSet<String>, StorageError> {
+        let folder = ObjectPath::from(FOLDER);
+        let listed = store.list_with_delimiter(Some(&folder)).await;
+        let listed = listed.map_err(|error| failed("list", &folder, error))?;
+        let names = listed.common_prefixes.iter().filter_map(|path| path.filename());
+        Ok(names.map(str::to_owned).collect())
+    }
+
+    /// The clusters that have this marker.
+    pub async fn clusters(self, store: &dyn ObjectStore) -> Result<BTreeSet<String>, StorageError> {
+        let mut found = BTreeSet::new();
+        for cluster in Marker::all_clusters(store).await? {
+            if self.written_ms(store, &cluster).await?.is_some() {
+                found.insert(cluster);
+            }
+        }
+        Ok(found)
+    }
+
+    /// Removes this marker of all clusters but one.
+    pub async fn remove_others(
+        self,
+        store: &dyn ObjectStore,
+        cluster: &str,
+    ) -> Result<(), StorageError> {
+        for other in self.clusters(store).await?.iter().filter(|other| *other != cluster) {
+            let path = self.path(other);
+            let deleted = unless_gone(store.delete(&path).await);
+            deleted.map_err(|error| failed("delete", &path, error))?;
+        }
+        Ok(())
+    }
 }
 
 /// Path of an object that a cluster keeps.
@@ -66,24 +100,11 @@ pub async fn belongs_to(store: &dyn ObjectStore, cluster: &str) -> Result<bool, 
 
 /// The clusters to which the bucket belongs: normally one, and none before its first use.
 pub async fn owners(store: &dyn ObjectStore) -> Result<BTreeSet<String>, StorageError> {
-    let folder = ObjectPath::from(FOLDER);
-    let listed = store.list_with_delimiter(Some(&folder)).await;
-    let listed = listed.map_err(|error| failed("list", &folder, error))?;
-    let mut owners = BTreeSet::new();
-    for cluster in listed.common_prefixes.iter().filter_map(|path| path.filename()) {
-        if belongs_to(store, cluster).await? {
-            owners.insert(cluster.to_owned());
-        }
-    }
-    Ok(owners)
+    Marker::Owner.clusters(store).await
 }
 
 /// Makes this cluster the only owner. The nodes of the others upload nothing from then on.
 pub async fn take_over(store: &dyn ObjectStore, cluster: &str) -> Result<(), StorageError> {
     Marker::Owner.write(store, cluster).await?;
-    for other in owners(store).await?.iter().filter(|other| *other != cluster) {
-        let path = path_of(other, FILE);
-        unless_gone(store.delete(&path).await).map_err(|error| failed("delete", &path, error))?;
-    }
-    Ok(())
+    Marker::Owner.remove_others(store, cluster).await
 }

@@ -12,6 +12,8 @@ mod buckets;
 mod clocks;
 mod files;
 mod members;
+mod neighbours;
+mod restores;
 
 const LIMIT: Duration = Duration::from_secs(90);
 const SERIES: usize = 300;

@@ -164,7 +164,7 @@ async fn run_one(
     rules: &Rules,
     now_ms: i64,
 ) -> Result<u64, JobError> {
-    compactor.shipping.listings().check_owner().await?;
+    compactor.shipping.listings().check_sole_user().await?;
     let bucket = compactor.shipping.index().bucket().clone();
     let place = Workplace {
         store: bucket.store().clone(),

@@ -3,7 +3,7 @@
 use serde::Serialize;
 use tokio::time::Duration;
 
-use super::{FIRST_LIST, Listings};
+use super::{Comparison, FIRST_LIST, Listings};
 
 /// The bucket as this node knows it.
 #[derive(Debug, Serialize)]
@@ -45,8 +45,13 @@ impl Listings {
 
     /// Why a node that has just started should not serve yet, as far as the bucket matters.
     pub fn obstacle(&self) -> Option<String> {
+        let comparison = *self.comparison.lock();
+        if comparison == Comparison::Behind {
+            return Some("its disk is older than the bucket, and it is catching up".to_owned());
+        }
         let known = self.known.borrow();
-        let is_first = known.at.is_none() && known.error.is_none();
+        let has_list = known.at.is_some() && comparison == Comparison::Current;
+        let is_first = (!has_list || self.is_outdated(&known)) && known.error.is_none();
         let waits = is_first && self.began.elapsed() < FIRST_LIST;
         let text = || "it waits for a list of the bucket's blocks".to_owned();
         known.stranger.clone().or_else(|| waits.then(text))

@@ -99,6 +99,7 @@ const ENDPOINTS: &[(&str, Kind, u16)] = &[
     ("/api/v1/granary/bucket/forget", Kind::Destruction, 200),
     ("/api/v1/granary/bucket/compact", Kind::Change, 200),
     ("/api/v1/granary/bucket/own", Kind::Destruction, 200),
+    ("/api/v1/granary/cluster/restore", Kind::Destruction, 409),
     ("/api/v1/granary/bucket/adopt", Kind::Destruction, 400),
     ("/api/v1/granary/nodes/x/remove", Kind::Destruction, 404),
     // The other parameters are refused, so nothing is deleted.

@@ -1,0 +1,96 @@
+//! Upload's worker that keeps the backup of the cluster's state in the bucket up to date.
+
+use std::sync::Arc;
+
+use cluster::ClusterState;
+use ractor::{Actor, ActorProcessingErr, ActorRef};
+use tokio::time::{Duration, Instant};
+
+use super::Services;
+use crate::blocks::listings::Saved;
+
+/// Time between two checks for changes.
+const CHECK_EVERY: Duration = Duration::from_secs(1);
+/// Pause after a failure.
+const RETRY: Duration = Duration::from_secs(10);
+/// Time between two heartbeats. A rollback to a snapshot that is younger may go unnoticed.
+const HEARTBEAT_EVERY: Duration = Duration::from_secs(60);
+/// An unchanged backup is rewritten this often, in case something has removed or replaced it.
+const REWRITE_EVERY: Duration = Duration::from_secs(3_600);
+
+pub(super) struct BackupActor(pub Services);
+
+/// The last backup that this node wrote.
+pub(super) struct Last {
+    saved: Saved,
+    /// The newest state that is known to need no other backup.
+    covers: Arc<ClusterState>,
+    heartbeat_at: Instant,
+    rewritten_at: Instant,
+}
+
+impl Last {
+    fn is_due(&mut self, state: Arc<ClusterState>) -> bool {
+        let is_covered = Arc::ptr_eq(&self.covers, &state)
+            || state.settings.bucket_claim == self.covers.settings.bucket_claim
+                && state.backup() == self.saved.state;
+        self.covers = state;
+        !is_covered || self.heartbeat_at.elapsed() >= HEARTBEAT_EVERY
+    }
+}
+
+impl Actor for BackupActor {
+    type Msg = ();
+    type State = Option<Last>;
+    type Arguments = ();
+
+    async fn pre_start(
+        &self,
+        myself: ActorRef<()>,
+        _: (),
+    ) -> Result<Option<Last>, ActorProcessingErr> {
+        myself.send_after(CHECK_EVERY, || ());
+        Ok(None)
+    }
+
+    async fn handle(
+        &self,
+        myself: ActorRef<()>,
+        _: (),
+        last: &mut Option<Last>,
+    ) -> Result<(), ActorProcessingErr> {
+        let mut pause = CHECK_EVERY;
+        let saved = save_if_due(&self.0, last).await;
+        self.0.metrics.backup_failing.set(saved.is_err().into());
+        if let Err(error) = saved {
+            tracing::error!(%error, "the backup of the cluster's state was not written");
+            pause = RETRY;
+        }
+        myself.send_after(pause, || ());
+        Ok(())
+    }
+}
+
+async fn save_if_due(
+    services: &Services,
+    last: &mut Option<Last>,
+) -> Result<(), storage::StorageError> {
+    let Services { cluster, blocks, .. } = services;
+    let Some(shipping) = blocks.shipping() else { return Ok(()) };
+    let state = cluster.state();
+    // The leader cannot reach the private directories of other nodes.
+    let is_responsible = cluster.leads() || shipping.is_private();
+    let is_able = state.keeps_backups() && cluster.lease().valid();
+    if !is_responsible || !is_able || shipping.listings().is_foreign() {
+        *last = None;
+        return Ok(());
+    }
+    if last.as_mut().is_some_and(|last| !last.is_due(state.clone())) {
+        return Ok(());
+    }
+    let recent = last.take().filter(|last| last.rewritten_at.elapsed() < REWRITE_EVERY);
+    let rewritten_at = recent.as_ref().map_or_else(Instant::now, |last| last.rewritten_at);
+    let saved = shipping.listings().save_backup(recent.map(|last| last.saved)).await?;
+    *last = Some(Last { saved, covers: state, heartbeat_at: Instant::now(), rewritten_at });
+    Ok(())
+}

@@ -1,0 +1,33 @@
+//! Rebuilds a lost cluster from its bucket.
+
+use std::collections::BTreeMap;
+
+use actix_web::{HttpRequest, HttpResponse, web};
+use storage::StorageError;
+
+use super::ring::refusal;
+use super::{AdminEdge, failed};
+
+/// Takes over the bucket of the cluster `from`, and restores its backup.
+pub(super) async fn restore(
+    request: HttpRequest,
+    edge: web::Data<AdminEdge>,
+    query: web::Query<BTreeMap<String, String>>,
+) -> HttpResponse {
+    if let Some(refusal) = refusal(&request, &edge) {
+        return refusal;
+    }
+    let Some(shipping) = edge.blocks.shipping() else {
+        return failed(409, "this node has no bucket: start it with that of the lost cluster");
+    };
+    let force = match query.get("force").map(String::as_str) {
+        None | Some("false") => false,
+        Some("true") => true,
+        Some(_) => return failed(400, "the parameter force must be true or false"),
+    };
+    match shipping.listings().rebuild(query.get("from").map(String::as_str), force).await {
+        Ok(rebuilt) => HttpResponse::Ok().json(rebuilt),
+        Err(StorageError::Invalid(text)) => failed(409, &text),
+        Err(error) => failed(503, &error.to_string()),
+    }
+}

@@ -1,0 +1,165 @@
+//! The disks of all nodes are rolled back to snapshots, or lost.
+
+use std::fs;
+use std::process::Command;
+
+use serde_json::Value;
+use tests::http::{self, Framing, Request};
+
+use super::*;
+
+const ALERT: &str = "{name: g, interval: 5s, rules: [{alert: Up, expr: 'count(live) > 0'}]}";
+
+fn write_now(node: &Node, tenant: &str, metric: &str) {
+    let labels = (0..SERIES).map(|n| write::labels(&[("__name__", metric), ("n", &n.to_string())]));
+    let time_ms = now_ms();
+    let series: Vec<_> = labels.map(|labels| (labels, vec![(time_ms, 1.0)])).collect();
+    wait_for("a write", LIMIT, || {
+        let response = write::write(node.at.write, Some(tenant), &series)?;
+        if response.is_success() { Ok(()) } else { Err(response.body) }
+    });
+}
+
+/// Waits until the bucket has both copies of this many writes of a tenant.
+fn wait_uploaded(cluster: &Cluster, tenant: &str, writes: usize) {
+    wait_for("uploads", LIMIT, || {
+        let all = blocks(&cluster.bucket());
+        let own = all.iter().filter(|block| block.label("tenant_id") == tenant);
+        let samples: u64 = own.map(tests::bucket::Block::samples).sum();
+        if samples >= (2 * writes * SERIES) as u64 { Ok(()) } else { Err(samples.to_string()) }
+    });
+}
+
+fn add_alert(node: &Node) {
+    let request = Request {
+        method: "POST",
+        path: "/config/v1/rules/n",
+        headers: &[("X-Scope-OrgID", "alerting")],
+        body: ALERT.as_bytes(),
+        framing: Framing::Length,
+    };
+    wait_for("the rule group to be accepted", LIMIT, || {
+        let response = http::send(node.at.http, &request)?;
+        if response.is_success() { Ok(()) } else { Err(response.body) }
+    });
+}
+
+fn delete_tenant(node: &Node, tenant: &str) {
+    wait_for("the deletion to begin", LIMIT, || {
+        let output = node.ask(&["tenant", "delete", tenant, "--yes"]);
+        output.status.success().then_some(()).ok_or(format!("{output:?}"))
+    });
+}
+
+fn cluster_id(node: &Node) -> String {
+    node.status().unwrap()["cluster"]["id"].as_str().unwrap().to_owned()
+}
+
+/// Waits until the backup has the alert, and the end of the deletion of the tenant `gone`.
+fn wait_backup(cluster: &Cluster) {
+    let path = cluster.bucket().join("granary").join(cluster_id(&cluster.nodes[0]));
+    wait_for("the backup", LIMIT, || {
+        let text = fs::read_to_string(path.join("backup.json")).map_err(|e| e.to_string())?;
+        let state = &serde_json::from_str::<Value>(&text).unwrap()["content"]["state"];
+        let has_ended = state["deletions"]["gone"]["ended_ms"].is_i64();
+        if has_ended && state["rule_groups"][0].is_array() { Ok(()) } else { Err(text) }
+    });
+}
+
+fn assert_alert_fires(node: &Node) {
+    wait_for("the alert to fire", LIMIT, || {
+        write_now(node, "alerting", "live");
+        let body = http::get(node.at.http, "/api/v1/alerts")?.body;
+        if body.contains(r#""state":"firing""#) { Ok(()) } else { Err(body) }
+    });
+}
+
+fn stop_all(cluster: &mut Cluster) {
+    cluster.nodes.iter_mut().for_each(Node::kill);
+}
+
+#[test]
+fn restored_snapshots_catch_up_with_the_bucket_and_warn_of_what_is_lost() {
+    let mut cluster = plan(3).flag("--compact=off").start();
+    write_now(&cluster.nodes[0], "a", "m");
+    write_now(&cluster.nodes[0], "gone", "m");
+    wait_uploaded(&cluster, "a", 1);
+    stop_all(&mut cluster);
+    for node in &mut cluster.nodes {
+        let mut copy = Command::new("cp");
+        copy.arg("-a").arg(&node.data).arg(node.data.with_extension("snapshot"));
+        assert!(copy.status().unwrap().success());
+    }
+    cluster.nodes.iter_mut().for_each(Node::start);
+    cluster.wait_ready();
+    write_now(&cluster.nodes[0], "a", "m");
+    write_now(&cluster.nodes[0], "newer", "m");
+    add_alert(&cluster.nodes[0]);
+    wait_uploaded(&cluster, "a", 2);
+    wait_uploaded(&cluster, "newer", 1);
+    delete_tenant(&cluster.nodes[0], "gone");
+    wait_backup(&cluster);
+
+    stop_all(&mut cluster);
+    for node in &mut cluster.nodes {
+        fs::remove_dir_all(&node.data).unwrap();
+        fs::rename(node.data.with_extension("snapshot"), &node.data).unwrap();
+        node.start();
+    }
+    cluster.wait_ready();
+    cluster.nodes.iter().for_each(|node| assert_flagged(node, "accept-loss"));
+    assert_alert_fires(&cluster.nodes[1]);
+    run(&cluster.nodes[0], &["ring", "accept-loss", "default"]);
+    cluster.nodes.iter().for_each(|node| assert_samples(node, 3 * SERIES));
+    wait_for("the deleted tenant to leave the disks", LIMIT, || {
+        let folders = cluster.nodes.iter().map(|node| node.data.join("blocks"));
+        let mut all = folders.chain([cluster.bucket()]).flat_map(|folder| blocks(&folder));
+        all.find(|block| block.label("tenant_id") == "gone").map_or(Ok(()), |block| Err(block.ulid))
+    });
+}
+
+#[test]
+fn one_command_rebuilds_a_cluster_from_its_bucket_and_says_what_is_missing() {
+    let mut cluster = plan(3).ring("big", 2).flag("--compact=off").start();
+    let lost = cluster_id(&cluster.nodes[0]);
+    cluster.route("pinned", "default");
+    cluster.route("large", "big");
+    run(&cluster.nodes[0], &["bucket", "adopt", "--tenant=thanos"]);
+    for tenant in ["a", "large", "gone"] {
+        write_now(&cluster.nodes[0], tenant, "m");
+    }
+    add_alert(&cluster.nodes[0]);
+    wait_uploaded(&cluster, "a", 1);
+    wait_uploaded(&cluster, "large", 1);
+    delete_tenant(&cluster.nodes[0], "gone");
+    wait_backup(&cluster);
+
+    stop_all(&mut cluster);
+    cluster.nodes.iter().for_each(|node| fs::remove_dir_all(&node.data).unwrap());
+    cluster.nodes[..3].iter_mut().for_each(Node::start);
+    let restore = format!("granary cluster restore {lost}");
+    cluster.nodes[..3].iter().for_each(|node| wait_unready(node, &restore));
+    let node = &cluster.nodes[0];
+    let refusal = node.ask(&["cluster", "restore"]).stderr;
+    assert!(String::from_utf8_lossy(&refusal).contains(&format!("{lost} (ran until")));
+    let report = run(node, &["cluster", "restore", &lost, "--force"]);
+    for line in [
+        "Rule groups: 1\nRoutes: 1\nDeleted tenants: 1\nBlocks of other systems: adopted\n",
+        "\nlarge ",
+        "- hashring \"big\" and its 1 routes",
+        "granary ring accept-loss default",
+    ] {
+        assert!(report.contains(line), "{line}: {report}");
+    }
+    cluster.nodes[..3].iter_mut().for_each(Node::wait_ready);
+    assert_flagged(&cluster.nodes[0], "accept-loss");
+    assert_alert_fires(&cluster.nodes[1]);
+    run(&cluster.nodes[0], &["ring", "accept-loss", "default"]);
+    cluster.nodes[..3].iter().for_each(|node| assert_samples(node, 2 * SERIES));
+
+    cluster.nodes[3..].iter_mut().for_each(Node::start);
+    cluster.wait_ready();
+    let report = cluster.nodes[0].ask_json(&["cluster", "restore", &lost]);
+    assert_eq!((&report["routes"], &report["missing"]), (&2.into(), &Value::Array(vec![])));
+    assert_samples(&cluster.nodes[4], 2 * SERIES);
+}
