@@ -38,6 +38,8 @@ pub enum Profile {
     Bucket,
     /// Rules and alerts of a cluster.
     Rules,
+    /// All disks are rolled back or lost, tenants are deleted, and second clusters start.
+    Restores,
 }
 
 impl fmt::Display for Profile {
@@ -51,6 +53,7 @@ impl fmt::Display for Profile {
             Profile::Engine => "engine",
             Profile::Bucket => "bucket",
             Profile::Rules => "rules",
+            Profile::Restores => "restores",
         })
     }
 }

@@ -37,6 +37,8 @@
 //! | I33 | a tenant at its limit gets no new series anywhere | `i33_limits` |
 //! | I34 | routes never flap | `i34_routes` |
 //! | I35 | changing a rule file leaves no gap | `rules::judge` |
+//! | I37 | a restore brings back what was uploaded and not deleted, and warns | `restores` |
+//! | I38 | a second cluster changes nothing in the bucket | `restores` |
 //!
 //! I20, determinism, is checked over whole runs.
 

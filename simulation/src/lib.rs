@@ -35,6 +35,7 @@ mod plan;
 mod planted;
 pub mod random;
 mod report;
+mod restores;
 mod rules;
 mod run;
 mod takeover;

@@ -110,7 +110,8 @@ impl Plan {
                 | Profile::BeyondBudget
                 | Profile::Engine
                 | Profile::Bucket
-                | Profile::Rules => SNAPSHOT_ENTRIES,
+                | Profile::Rules
+                | Profile::Restores => SNAPSHOT_ENTRIES,
             },
             faults: Vec::new(),
             hosts,
@@ -201,7 +202,8 @@ fn draw_network(random: &mut Random, profile: Profile) -> NetworkKnobs {
         | Profile::BeyondBudget
         | Profile::Engine
         | Profile::Bucket
-        | Profile::Rules => 5,
+        | Profile::Rules
+        | Profile::Restores => 5,
     };
     let tick = Duration::from_millis(tick_ms);
     NetworkKnobs { tick, latency_min: Duration::ZERO, latency_max }

@@ -112,7 +112,8 @@ pub fn draw_faults(random: &mut Random, plan: &Plan) -> Vec<Planned> {
         | Profile::BeyondBudget
         | Profile::Engine
         | Profile::Bucket
-        | Profile::Rules => minutes * per_minute,
+        | Profile::Rules
+        | Profile::Restores => minutes * per_minute,
     };
     let mut drawing = Drawing { random, plan, victims };
     let mut faults: Vec<Planned> = (0..number).map(|_| drawing.planned(&groups)).collect();
