@@ -4,7 +4,7 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use crate::arguments::Arguments;
+use crate::arguments::{Arguments, Profile};
 use crate::error::SimulationError;
 use crate::fleet::Fleet;
 use crate::nemesis::{Nemesis, draw_faults};
@@ -18,6 +18,7 @@ use crate::world::store::Store;
 mod clients;
 mod compactor;
 mod completeness;
+mod deleting;
 mod durable;
 mod exports;
 mod founding;
@@ -74,6 +75,21 @@ impl Run {
         let plan = Rc::new(plan);
         let mut run = founding::found(seed, plan, random, trace);
         clients::start(&mut run.fleet.sim, &run.shared, &run.plan, run.seed);
+        // Only in some runs, since a deletion cuts all heads. A recovered cluster may forget one.
+        let profiles = [Profile::Default, Profile::Changes, Profile::Race];
+        if seed % 3 == 2 && profiles.contains(&run.plan.profile) {
+            let random = Random::new(seed ^ 0x676f_6e65);
+            let operator = deleting::delete_on(
+                run.shared.clone(),
+                run.store.clone(),
+                run.plan.clone(),
+                random,
+            );
+            run.fleet.sim.client("deleter", async {
+                operator.await;
+                Ok(())
+            });
+        }
         run
     }
 
@@ -83,6 +99,7 @@ impl Run {
         self.heal()?;
         self.check_at_rest()?;
         self.check_routes()?;
+        self.check_deletions()?;
         self.check_worth()
     }
 

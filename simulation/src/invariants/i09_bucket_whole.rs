@@ -18,6 +18,15 @@ use super::{Contents, add_samples};
 use crate::violation::Violation;
 use crate::workload::{SeriesKey, histogram};
 
+/// The tenant that cluster runs delete. Only I22 reads its samples.
+pub const DELETED_TENANT: &str = "gone";
+
+/// Whether a block belongs to the [`DELETED_TENANT`].
+pub fn is_of_deleted_tenant(meta: &[u8]) -> bool {
+    let thanos = BlockMeta::parse(META_FILE, meta).ok().and_then(|meta| meta.thanos);
+    thanos.is_some_and(|thanos| thanos.labels.values().any(|value| value == DELETED_TENANT))
+}
+
 /// The contents of the bucket.
 #[derive(Clone, Debug, Default)]
 pub struct Bucket {
@@ -33,9 +42,21 @@ pub fn read_bucket(
     objects: &BTreeMap<String, Bytes>,
     options: &ReadOptions,
 ) -> Result<Bucket, Violation> {
+    read_blocks(objects, options, |meta| !is_of_deleted_tenant(meta))
+}
+
+/// The same for the blocks whose `meta.json` is `wanted`.
+pub fn read_blocks(
+    objects: &BTreeMap<String, Bytes>,
+    options: &ReadOptions,
+    wanted: impl Fn(&[u8]) -> bool,
+) -> Result<Bucket, Violation> {
     let mut bucket = Bucket::default();
     for (path, bytes) in objects {
         let Some((ulid, META_FILE)) = path.split_once('/') else { continue };
+        if !wanted(bytes) {
+            continue;
+        }
         let meta = read_block(objects, ulid, bytes, options, &mut bucket.contents)
             .map_err(|why| Violation::new("I9", format!("block {ulid} of the bucket: {why}")))?;
         bucket.blocks.insert(ulid.to_owned(), meta);

@@ -14,6 +14,7 @@ use storage::head::{Head, HeadOptions};
 use storage::series::{Selection, SeriesChunks};
 use ulid::Ulid;
 
+use crate::invariants::i09_bucket_whole::DELETED_TENANT;
 use crate::invariants::{Contents, add_samples};
 use crate::workload::{SeriesKey, histogram};
 use crate::world::clock::as_ms;
@@ -96,7 +97,7 @@ fn selection(times: &Times) -> Selection {
 }
 
 fn add_all(contents: &mut Contents, all: &[SeriesChunks]) -> Result<(), StorageError> {
-    for series in all {
+    for series in all.iter().filter(|series| series.tenant.as_str() != DELETED_TENANT) {
         let key = SeriesKey { tenant: series.tenant.clone(), labels: series.labels.clone() };
         contents.entry(key.clone()).or_default();
         for chunk in &series.chunks {

@@ -20,6 +20,7 @@ use tokio::time::timeout;
 use super::SharedCell;
 use super::reading::{self, QUERY_LIMIT, TENANT_LABEL};
 use crate::history::{Answer, Question};
+use crate::invariants::i09_bucket_whole::DELETED_TENANT;
 use crate::invariants::i32_readers::{Exported, check_equal};
 use crate::violation::Violation;
 use crate::workload::encode::{compress, decompress};
@@ -74,7 +75,8 @@ pub async fn query(
     shared.trace.event(format!("{about} answers with {warnings:?} warnings"));
     shared.checked("I32");
     let answer = warnings.and_then(|warnings| {
-        let series = exported.read(&question, TENANT_LABEL)?;
+        let mut series = exported.read(&question, TENANT_LABEL)?;
+        series.retain(|series| series.key.tenant.as_str() != DELETED_TENANT);
         Ok(Answer { ended_ms: true_ms(), is_complete: warnings == 0, series })
     });
     let judged = match &answer {

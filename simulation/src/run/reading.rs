@@ -15,6 +15,7 @@ use super::{SharedCell, SharedState};
 use crate::client::{self, percent_encoded};
 use crate::history::{Answer, Question, Reply, ShownExemplars};
 use crate::host::HTTP_PORT;
+use crate::invariants::i09_bucket_whole::DELETED_TENANT;
 use crate::invariants::i16_corruption::{Damage, check_failed, check_noticed};
 use crate::model::Shape;
 use crate::random::Random;
@@ -227,7 +228,8 @@ async fn answer_of(host: usize, shared: &SharedCell, question: &Question) -> Opt
     let query = format!("{{__name__=~\".+\"{of_tenant}}}[{range_ms}ms]");
     let body = get(host, shared, &query, question.to_ms).await?;
     let reply = Reply::parse(&body).ok()?;
-    let answer = reply.answer(TENANT_LABEL, true_ms()).ok()?;
+    let mut answer = reply.answer(TENANT_LABEL, true_ms()).ok()?;
+    answer.series.retain(|series| series.key.tenant.as_str() != DELETED_TENANT);
     let samples: usize = answer.series.iter().map(|series| series.samples.len()).sum();
     let node = &question.node;
     let warnings = reply.warnings.len();

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use proto::{NodeId, TenantName};
 
+use super::deleting::DeletedValues;
 use super::health::Health;
 use crate::history::{Exemplars, History};
 use crate::host::Host;
@@ -19,7 +20,7 @@ const URGENT_ACKS_PERCENT: u64 = 4;
 const FAULT_FRESH_MS: i64 = 5_000;
 
 /// States that some runs should reach.
-pub const SOMETIMES: [&str; 27] = [
+pub const SOMETIMES: [&str; 29] = [
     "answer of PromQL exact",
     "blocks merged",
     "blocks merged by a node",
@@ -43,6 +44,8 @@ pub const SOMETIMES: [&str; 27] = [
     "snapshot installed",
     "start with a torn tail",
     "start with damaged frames",
+    "tenant deleted",
+    "tenant deleted beside its job",
     "tenant moved",
     "went on after a full disk",
     "window cut",
@@ -77,6 +80,7 @@ pub struct SharedState {
     pub health: Health,
     /// Tenants that may have samples in any ring.
     pub moved: BTreeSet<TenantName>,
+    pub deleted_values: DeletedValues,
     /// Decides which acks are urgent.
     random: Random,
     /// Number of faults so far.
@@ -109,6 +113,7 @@ impl SharedState {
             acked: Vec::new(),
             health: Health::default(),
             moved: BTreeSet::new(),
+            deleted_values: DeletedValues::new(),
             random: Random::new(0x6163_6b73),
             faults: 0,
             fault_began_ms: i64::MIN,

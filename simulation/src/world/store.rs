@@ -16,13 +16,13 @@ use object_store::{
     PutResult, Result,
 };
 use parking_lot::Mutex;
-use storage::block::META_FILE;
+use storage::block::{BlockMeta, META_FILE};
 use storage::bucket::delete_block;
 use ulid::Ulid;
 
 use crate::random::Random;
 use crate::trace::SharedTrace;
-use crate::world::clock::true_ms;
+use crate::world::clock::{as_ms, true_ms};
 
 mod upload;
 
@@ -32,6 +32,9 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 const SLOW_MS_MAX: u64 = 3_000;
 /// How long a new object is missing in lagging lists, milliseconds.
 const LAG_MS: i64 = 8_000;
+
+/// How long the last upload of a job waits, if its tenant is about to be deleted.
+const STALL: Duration = Duration::from_secs(8);
 
 /// How the bucket misbehaves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -82,6 +85,8 @@ struct State {
     new_blocks: BTreeSet<String>,
     /// Blocks whose objects requests have written or deleted, in a [`Store::stepped`] bucket.
     changed: BTreeSet<Ulid>,
+    /// The tenant whose jobs are slow, and until when the last one waits.
+    stalled: Option<(&'static str, i64)>,
 }
 
 /// See the module. Clones are the same bucket.
@@ -104,6 +109,7 @@ impl Store {
             late: BTreeSet::new(),
             new_blocks: BTreeSet::new(),
             changed: BTreeSet::new(),
+            stalled: None,
         };
         let memory = Arc::new(InMemory::new());
         Store { memory, state: Arc::new(Mutex::new(state)), trace, is_stepped: false }
@@ -122,6 +128,27 @@ impl Store {
     /// Begins a fault that strikes this percentage of requests.
     pub fn fail(&self, how: BucketFault, percent: u64) {
         self.state.lock().faults.insert(how, percent);
+    }
+
+    /// From now on, each compaction job of a tenant takes long to upload its `meta.json`.
+    pub(crate) fn stall_jobs_of(&self, tenant: &'static str) {
+        self.state.lock().stalled = Some((tenant, i64::MIN));
+    }
+
+    /// Whether such a job waits now.
+    pub(crate) fn is_job_stalled(&self) -> bool {
+        self.state.lock().stalled.is_some_and(|(_, until_ms)| true_ms() < until_ms)
+    }
+
+    async fn stall(&self, path: &Path, payload: &PutPayload) {
+        let Some((tenant, _)) = self.state.lock().stalled else { return };
+        let meta = (path.filename() == Some(META_FILE))
+            .then(|| BlockMeta::parse(META_FILE, &Bytes::from(payload.clone())).ok());
+        let thanos = meta.flatten().filter(BlockMeta::is_result).and_then(|meta| meta.thanos);
+        if thanos.is_some_and(|thanos| thanos.labels.values().any(|value| value == tenant)) {
+            self.state.lock().stalled = Some((tenant, true_ms() + as_ms(STALL)));
+            tokio::time::sleep(STALL).await;
+        }
     }
 
     /// Ends a fault.
@@ -305,6 +332,7 @@ impl ObjectStore for Store {
         payload: PutPayload,
         options: PutOptions,
     ) -> Result<PutResult> {
+        self.stall(path, &payload).await;
         let is_lost = self.before("put", path).await?;
         let is_new = self.memory.head(path).await.is_err();
         let done = self.memory.put_opts(path, payload, options).await;

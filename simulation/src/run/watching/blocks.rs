@@ -13,7 +13,7 @@ use super::lists;
 use crate::fleet::Fleet;
 use crate::host::Host;
 use crate::invariants::i04_tenants_apart::check_values;
-use crate::invariants::i09_bucket_whole::{Bucket, read_bucket};
+use crate::invariants::i09_bucket_whole::{Bucket, is_of_deleted_tenant, read_blocks, read_bucket};
 use crate::invariants::i12_local_after_bucket::{self, RemovedBlock};
 use crate::invariants::i13_merges::check_merged;
 use crate::invariants::{i14_retention, missing_from};
@@ -91,9 +91,17 @@ impl SeenBlocks {
         read_bucket(&store.objects(None), options)
     }
 
+    /// Reads and checks the blocks that all other calls leave out.
+    pub fn of_deleted_tenant(&self, store: &Store) -> Result<Bucket, Violation> {
+        let Some(options) = &self.options else { return Ok(Bucket::default()) };
+        read_blocks(&store.objects(None), options, is_of_deleted_tenant)
+    }
+
     /// The metas of all blocks of the bucket, by ULID.
     pub fn metas(&self, store: &Store) -> BTreeMap<String, BlockMeta> {
         let objects = store.objects(None).into_iter();
+        let objects = objects
+            .filter(|(path, bytes)| path.ends_with(META_FILE) && !is_of_deleted_tenant(bytes));
         let metas = objects.filter_map(|(path, bytes)| {
             let (ulid, _) = path.split_once('/').filter(|(_, name)| *name == META_FILE)?;
             Some((ulid.to_owned(), BlockMeta::parse(META_FILE, &bytes).ok()?))
@@ -174,6 +182,10 @@ impl BlockWatch {
             let is_damaged = damaged_ms.is_some_and(|damaged_ms| damaged_ms >= before_ms);
             for ulid in before.iter().filter(|ulid| !names.contains(ulid)) {
                 let Some(block) = seen.blocks.remove(&(index, ulid.clone())) else { continue };
+                // Such a block is of the tenant that is deleted.
+                if block.contents.is_empty() {
+                    continue;
+                }
                 if has_set_aside(host, ulid) {
                     shared.sometimes("damaged block healed");
                 } else if seen.has_merged(index, host, &block) {
