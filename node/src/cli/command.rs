@@ -13,13 +13,13 @@ const HELP_COLUMNS: usize = 80;
 
 const EXIT_STATUS: &str = "\
 Exit status:
-  0  it worked
-  1  it failed: no node answers, the node refuses, the node ended with an error
-  2  the arguments or the configuration are wrong";
+  0  success
+  1  failure: the node is unreachable, refused the request or exited with an error
+  2  invalid arguments or configuration";
 
 const ABOUT: &str = "\
-A distributed, multi-tenant store for Prometheus metrics, in one binary: Prometheus writes to it,
-two nodes keep every sample, blocks go to a bucket, PromQL comes back out.";
+A distributed, multi-tenant store for Prometheus metrics, in one binary. It accepts remote write
+and OTLP, replicates every sample, keeps history in object storage and serves PromQL.";
 
 /// The whole command line.
 pub fn granary() -> Command {
@@ -27,12 +27,12 @@ pub fn granary() -> Command {
         .version(env!("CARGO_PKG_VERSION"))
         .about("A distributed, multi-tenant store for Prometheus metrics")
         .long_about(ABOUT)
-        .after_help("`granary COMMAND --help` says more.")
+        .after_help("Run `granary COMMAND --help` for details.")
         .after_long_help(format!(
             "Examples:\n  \
-             granary demo                      see the whole system on this machine\n  \
-             granary node                      run one node, everything on loopback\n  \
-             granary ring show                 who owns what\n\n{EXIT_STATUS}"
+             granary demo                      run a demo cluster on this machine\n  \
+             granary node                      run a single node on loopback\n  \
+             granary ring show                 show the hashrings and their nodes\n\n{EXIT_STATUS}"
         ))
         .subcommand_required(true)
         .arg_required_else_help(true)
@@ -50,12 +50,11 @@ fn node() -> Command {
     Command::new("node")
         .about("Run a node until SIGTERM or Ctrl-C")
         .long_about(
-            "Run a node until SIGTERM or Ctrl-C. Without any flag: one node, one copy of every \
-             sample,\n15 days of history below ./data, everything on loopback.\n\n\
+            "Run a node until SIGTERM or Ctrl-C. By default this is a single node on loopback,\n\
+             which keeps one copy of every sample for 15 days in ./data.\n\n\
              Every flag is also an environment variable (--tsdb.path: GRANARY_TSDB_PATH) and a key \
-             of the\nfile that --config.file names (tsdb.path). A flag beats the \
-             environment, which \
-             beats the file.",
+             in\n--config.file (tsdb.path). Flags take precedence over the environment, and \
+             both\nover the file.",
         )
         .after_long_help(example(
             "  granary node --tsdb.path=/var/lib/granary \\\n    \
@@ -130,22 +129,22 @@ fn passed_on() -> Arg {
 
 fn demo() -> Command {
     Command::new("demo")
-        .about("Show the whole system on this machine: six nodes, three tenants")
+        .about("Run a demo cluster on this machine, with six nodes and three tenants")
         .disable_help_flag(true)
         .arg(passed_on())
 }
 
 fn bench() -> Command {
     let write = Command::new("write")
-        .about("Load a remote write endpoint and report what it took")
+        .about("Generate load on a remote write endpoint and report its cost")
         .disable_help_flag(true)
         .arg(passed_on());
     let query = Command::new("query")
-        .about("Query a server with Prometheus' HTTP API and report what it took")
+        .about("Run queries against a Prometheus HTTP API and report their cost")
         .disable_help_flag(true)
         .arg(passed_on());
     Command::new("bench")
-        .about("Measure a running node")
+        .about("Benchmark a running node")
         .after_long_help(example("  granary bench write --series=10000 --duration=30s"))
         .subcommand_required(true)
         .arg_required_else_help(true)
@@ -155,33 +154,33 @@ fn bench() -> Command {
 
 fn ring() -> Command {
     let show = asks_a_node(Command::new("show"))
-        .about("Show the hashrings, their nodes and who owns how many shards")
+        .about("Show the hashrings with their nodes and shard ownership")
         .after_long_help(example("  granary ring show -o json"));
     let drain = asks_a_node(Command::new("drain"))
-        .about("Remove a node whose disk is there: it uploads what it has, then it can be stopped")
-        .arg(Arg::new("NODE").required(true).num_args(1..).help("Names or ids of the nodes"))
+        .about("Decommission a running node: it uploads its data, and can then be stopped")
+        .arg(Arg::new("NODE").required(true).num_args(1..).help("Names or IDs of the nodes"))
         .after_long_help(example("  granary ring drain granary-3"));
     let undrain = asks_a_node(Command::new("undrain"))
-        .about("Cancel a drain: the node takes writes again")
-        .arg(Arg::new("NODE").required(true).help("Name or id of the node"))
+        .about("Cancel a drain, so that the node accepts writes again")
+        .arg(Arg::new("NODE").required(true).help("Name or ID of the node"))
         .after_long_help(example("  granary ring undrain granary-3"));
     let remove = asks_a_node(Command::new("remove"))
-        .about("Remove a node whose disk is gone: the other nodes upload what they have")
+        .about("Remove a node whose disk is lost: the other nodes upload their copies")
         .long_about(
-            "Remove a node whose disk is gone: the other nodes upload what they have.\n\n\
-             That happens by itself when an empty node starts under its name, or after\n\
-             --cluster.replace-after. But if so many disks of a hashring are gone that\n\
-             samples may be lost, an operator has to say whose disks will not come back:\n\
-             name all of them at once.",
+            "Remove a node whose disk is lost: the other nodes upload their copies.\n\n\
+             This happens automatically when an empty node starts with its name, or after\n\
+             --cluster.replace-after. If a hashring has lost so many disks that samples\n\
+             may be gone, you must confirm which disks will not come back: name all of\n\
+             their nodes in one command.",
         )
-        .arg(Arg::new("NODE").required(true).num_args(1..).help("Names or ids of the nodes"))
+        .arg(Arg::new("NODE").required(true).num_args(1..).help("Names or IDs of the nodes"))
         .after_long_help(example("  granary ring remove 5d1f02aa00c4e1b7"));
     let accept_loss = asks_a_node(Command::new("accept-loss"))
-        .about("End the warnings about samples that a hashring lost with its disks")
+        .about("Clear the warnings about samples that a hashring has lost")
         .arg(Arg::new("HASHRING").required(true).help("Name of the hashring"))
         .after_long_help(example("  granary ring accept-loss default"));
     let set = asks_a_node(Command::new("set"))
-        .about("Change how many copies a hashring keeps of each new sample")
+        .about("Change a hashring's replication factor for new samples")
         .arg(Arg::new("HASHRING").required(true).help("Name of the hashring"))
         .arg(
             Arg::new("replication-factor")
@@ -189,10 +188,10 @@ fn ring() -> Command {
                 .value_name("COPIES")
                 .required(true)
                 .value_parser(clap::value_parser!(u32))
-                .help("Copies of each sample. With 1 or 2 an ack waits for all, else for most"),
+                .help("Copies of each sample. Writes wait for all of 1 or 2, else for a majority"),
         )
         .after_long_help(example("  granary ring set default --replication-factor=3"));
-    group("ring", "Look at the hashrings, and change them", "  granary ring show").subcommands([
+    group("ring", "Inspect and change the hashrings", "  granary ring show").subcommands([
         show,
         drain,
         undrain,
@@ -204,46 +203,46 @@ fn ring() -> Command {
 
 fn tenant() -> Command {
     let ls = asks_a_node(Command::new("ls"))
-        .about("List the tenants, their hashring and what each node holds of them")
+        .about("List the tenants with their hashring and their data on each node")
         .after_long_help(example("  granary tenant ls"));
     let route = asks_a_node(Command::new("route"))
-        .about("Send a tenant's new samples to a hashring; queries still find the older ones")
+        .about("Route a tenant's new samples to a hashring; older ones remain queryable")
         .arg(Arg::new("TENANT").required(true).help("Name of the tenant"))
         .arg(Arg::new("HASHRING").required(true).help("Name of the hashring"))
         .after_long_help(example("  granary tenant route team-a hashring-0"));
     let unroute = asks_a_node(Command::new("unroute"))
-        .about("Undo `route`: the hashrings file counts again, else the hashring default")
+        .about("Undo `route`, so that the hashrings file or the default hashring applies")
         .arg(Arg::new("TENANT").required(true).help("Name of the tenant"))
         .after_long_help(example("  granary tenant unroute team-a"));
     let delete = asks_a_node(Command::new("delete"))
-        .about("Delete all samples of a tenant, on the nodes and in the bucket, for good")
+        .about("Permanently delete all data of a tenant from the nodes and the bucket")
         .arg(Arg::new("TENANT").required(true).help("Name of the tenant"))
-        .arg(Arg::new("yes").long("yes").action(ArgAction::SetTrue).help("Do not ask"))
+        .arg(Arg::new("yes").long("yes").action(ArgAction::SetTrue).help("Skip confirmation"))
         .after_long_help(example("  granary tenant delete team-a"));
-    group("tenant", "Look at tenants, route and delete them", "  granary tenant ls")
+    group("tenant", "List, route and delete tenants", "  granary tenant ls")
         .subcommands([ls, route, unroute, delete])
 }
 
 fn bucket() -> Command {
     let show = asks_a_node(Command::new("show"))
-        .about("Show how many blocks the bucket has, and what a node cannot read of them")
+        .about("Show the number of blocks in the bucket, and any that are unreadable")
         .after_long_help(example("  granary bucket show"));
-    let tenant = Arg::new("tenant").long("tenant").value_name("NAME").help("Their tenant");
+    let tenant = Arg::new("tenant").long("tenant").value_name("NAME").help("Tenant to assign");
     let tenant_label = Arg::new("tenant-label")
         .long("tenant-label")
         .value_name("LABEL")
         .conflicts_with("tenant")
-        .help("The external label that names their tenant");
+        .help("External label that names the tenant of each block");
     let without = Arg::new("without-label")
         .long("without-label")
         .value_name("LABEL")
         .action(ArgAction::Append)
-        .help("An external label that the series do not get; may be given again");
+        .help("External label to hide from the series; repeatable");
     let adopt = asks_a_node(Command::new("adopt"))
-        .about("Read blocks of Prometheus and Thanos that name no tenant")
+        .about("Assign a tenant to Prometheus and Thanos blocks that have none")
         .long_about(
-            "Read blocks of Prometheus and Thanos that name no tenant. Nothing in the bucket\n\
-             changes. Their external labels are added to all their series.",
+            "Assign a tenant to Prometheus and Thanos blocks that have none. The blocks are\n\
+             not modified. Queries add their external labels to all of their series.",
         )
         .args([tenant, tenant_label, without])
         .group(ArgGroup::new("whose").args(["tenant", "tenant-label"]).required(true))
@@ -251,45 +250,45 @@ fn bucket() -> Command {
             "  granary bucket adopt --tenant=team-a\n  granary bucket adopt --tenant-label=prometheus",
         ));
     let release = asks_a_node(Command::new("release"))
-        .about("Leave out the blocks that name no tenant again")
+        .about("Undo `adopt`, so that blocks without a tenant are ignored again")
         .after_long_help(example("  granary bucket release"));
     let claim = asks_a_node(Command::new("claim"))
-        .about("Go on with the bucket of a cluster whose nodes are all gone")
+        .about("Take over the bucket of a cluster whose nodes are all gone")
         .long_about(
-            "Go on with the bucket of a cluster whose nodes are all gone. If one of them still runs,\n\
-             it uploads nothing any more, and its blocks wait on its disk.",
+            "Take over the bucket of a cluster whose nodes are all gone. If one of them is\n\
+             still running, it stops uploading and keeps its blocks on disk.",
         )
-        .arg(Arg::new("CLUSTER").help("Id of that cluster: the log and `/-/ready` name it"))
+        .arg(Arg::new("CLUSTER").help("ID of that cluster, from the log or `/-/ready`"))
         .after_long_help(example("  granary bucket claim 0123456789abcdef0123456789abcdef"));
     let forget = asks_a_node(Command::new("forget"))
-        .about("Let nodes start without a bucket again; queries then lack its history")
+        .about("Allow nodes to start without a bucket again; its data is no longer queried")
         .after_long_help(example("  granary bucket forget"));
     let now = Arg::new("now")
         .long("now")
         .action(ArgAction::SetTrue)
-        .help("List the bucket at once, and wait until no job is due");
+        .help("List the bucket now, and wait until no compaction job is pending");
     let compact = asks_a_node(Command::new("compact"))
-        .about("Show the jobs that are due in the bucket, and blocks that they could not read")
+        .about("Show pending compaction jobs, and blocks that compaction could not read")
         .arg(now)
         .after_long_help(example("  granary bucket compact --now"));
     let own = asks_a_node(Command::new("own"))
-        .about("Let the nodes merge, downsample and expire the blocks of others, too")
+        .about("Let the nodes compact, downsample and expire blocks from other programs")
         .arg(Arg::new("dry-run").long("dry-run").action(ArgAction::SetTrue).help(
             "Only show which blocks would be handed over, and which of them would be deleted",
         ))
-        .arg(Arg::new("yes").long("yes").action(ArgAction::SetTrue).help("Do not ask"))
+        .arg(Arg::new("yes").long("yes").action(ArgAction::SetTrue).help("Skip confirmation"))
         .after_long_help(example("  granary bucket own --dry-run"));
     let config = Arg::new("objstore.config-file")
         .long("objstore.config-file")
         .value_name("PATH")
         .required(true)
-        .help("File with Thanos' objstore YAML");
+        .help("File with the object storage configuration");
     let ls = Command::new("ls")
         .about("List all blocks of a bucket, with times, sizes and labels; needs no node")
         .arg(config.clone())
         .after_long_help(example("  granary bucket ls --objstore.config-file=bucket.yml"));
     let inspect = Command::new("inspect")
-        .about("Show what is in a block: its files, and how many values each label has")
+        .about("Show a block's files and the number of values of each label")
         .args([config.clone(), Arg::new("BLOCK").required(true).help("ULID of the block")])
         .after_long_help(example(
             "  granary bucket inspect --objstore.config-file=bucket.yml 01ARZ3NDEKTSV4RRFFQ69G5FAV",
@@ -298,13 +297,13 @@ fn bucket() -> Command {
         .about("Read all blocks of a bucket and check every checksum; needs no node")
         .arg(config)
         .after_long_help(example("  granary bucket verify --objstore.config-file=bucket.yml"));
-    group("bucket", "Look at the bucket, and read blocks of others there", "  granary bucket show")
+    group("bucket", "Inspect and manage the object storage bucket", "  granary bucket show")
         .subcommands([show, ls, inspect, compact, adopt, own, release, claim, forget, verify])
 }
 
 fn status() -> Command {
     asks_a_node(Command::new("status"))
-        .about("Show how a node and its cluster are")
+        .about("Check the health of a node and its cluster")
         .after_long_help(example("  granary status --node=http://10.0.0.1:10902"))
 }
 
@@ -317,9 +316,9 @@ fn pre_stop() -> Command {
         .long("delay")
         .value_name("DURATION")
         .default_value("5s")
-        .help("Time until Services no longer send requests to the pod");
+        .help("How long to wait for Services to stop sending requests to the pod");
     asks_a_node(Command::new("pre-stop"))
-        .about("For the preStop hook of a StatefulSet: drain this pod's node if it is scaled away")
+        .about("Drain this pod's node on scale-down; for the preStop hook of a StatefulSet")
         .mut_arg("node", |node| node.help("HTTP address of this pod's node"))
         .mut_arg("output", |output| output.hide(true))
         .args([pod, delay, Arg::new("service-account").long("service-account").hide(true)])
@@ -328,10 +327,10 @@ fn pre_stop() -> Command {
 
 fn cluster() -> Command {
     let recover = Command::new("recover")
-        .about("Go on with one survivor after most voters are gone for good")
+        .about("Recover from one surviving node after most voters are permanently lost")
         .long_about(
-            "Go on with one survivor after most voters are gone for good.\n\n\
-             Without a majority nobody takes writes, and all answers say that they may be\n\
+            "Recover from one surviving node after most voters are permanently lost.\n\n\
+             Without a quorum, all writes fail and all queries warn that they may be\n\
              incomplete. This makes one node the only voter of a new cluster with the old\n\
              members and hashrings. Stop the node first, and run this on its machine.",
         )
@@ -342,7 +341,7 @@ fn cluster() -> Command {
                 .required(true)
                 .help("Data directory of the node"),
         )
-        .arg(Arg::new("yes").long("yes").action(ArgAction::SetTrue).help("Do not ask"))
+        .arg(Arg::new("yes").long("yes").action(ArgAction::SetTrue).help("Skip confirmation"))
         .after_long_help(example("  granary cluster recover --tsdb.path=/var/lib/granary"));
     let force = Arg::new("force")
         .long("force")
@@ -368,25 +367,25 @@ fn cluster() -> Command {
 
 fn config() -> Command {
     let check = Command::new("check")
-        .about("Look for errors in flags, environment and the files that they name")
+        .about("Validate the flags, the environment and the files that they name")
         .long_about(
-            "Look for errors in flags, environment and the files that they name, as a start\n\
-             does. It opens no connection and creates nothing.",
+            "Validate the flags, the environment and the files that they name, as a node does\n\
+             at startup. This opens no connections and creates no files.",
         )
         .args(flags())
         .after_long_help(example("  granary config check --config.file=granary.yml"));
     let print = Command::new("print")
-        .about("Print what a node would run with, as a configuration file; secrets are hidden")
+        .about("Print the effective settings as a configuration file, with secrets hidden")
         .args(flags())
         .arg(output(&["yaml", "json"]))
         .after_long_help(example("  granary config print --config.file=granary.yml"));
     let docs = Command::new("docs")
-        .about("Print the page that explains every setting (docs/flags.md)")
+        .about("Print the reference for all settings (docs/flags.md)")
         .arg(
             Arg::new("thanos")
                 .long("thanos")
                 .action(ArgAction::SetTrue)
-                .help("Print what becomes of each flag of Thanos instead"),
+                .help("Print the equivalent of each Thanos flag instead"),
         )
         .after_long_help(example("  granary config docs > docs/flags.md"));
     group("config", "Check and show the configuration of a node", "  granary config print")
@@ -397,9 +396,9 @@ fn completions() -> Command {
     let shell = Arg::new("SHELL")
         .required(true)
         .value_parser(clap::value_parser!(Shell))
-        .help("The shell that reads the script");
+        .help("Shell to generate the script for");
     Command::new("completions")
-        .about("Print a script that completes commands and flags in a shell")
+        .about("Print a shell completion script")
         .arg(shell)
         .after_long_help(example("  source <(granary completions bash)"))
 }
@@ -428,7 +427,7 @@ pub(super) fn asks_a_node(command: Command) -> Command {
         .long("http.config.file")
         .env(crate::config::LOGIN_VARIABLE)
         .value_name("PATH")
-        .help("How to log in: the file that promtool takes, with basic_auth or authorization");
+        .help("Credentials file in promtool's format, with basic_auth or authorization");
     command.arg(node).arg(login).arg(output(&["table", "json"]))
 }
 
@@ -440,7 +439,7 @@ fn output(formats: &'static [&'static str]) -> Arg {
         .value_name("FORMAT")
         .value_parser(clap::builder::PossibleValuesParser::new(formats))
         .default_value(formats[0])
-        .help("How to print it")
+        .help("Output format")
 }
 
 #[cfg(test)]

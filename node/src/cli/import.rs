@@ -51,16 +51,18 @@ struct ClusterRules {
 
 pub(super) fn command() -> Command {
     let arguments = [
-        Arg::new("PATH").required(true).num_args(1..).value_parser(value_parser!(PathBuf)).help(
-            "A data directory, snapshot or block of Prometheus; a text file, also gzip; - for stdin",
-        ),
+        Arg::new("PATH")
+            .required(true)
+            .num_args(1..)
+            .value_parser(value_parser!(PathBuf))
+            .help("Prometheus data directory, snapshot or block; text or gzip file; - for stdin"),
         Arg::new("objstore.config-file")
             .long("objstore.config-file")
             .value_name("PATH")
             .env("GRANARY_OBJSTORE_CONFIG_FILE")
             .required(true)
-            .help("File with Thanos' objstore YAML: the bucket of the nodes"),
-        Arg::new("tenant").long("tenant").value_name("NAME").required(true).help("Their tenant"),
+            .help("File with the cluster's object storage configuration"),
+        Arg::new("tenant").long("tenant").value_name("NAME").required(true).help("Target tenant"),
         Arg::new("label")
             .long("label")
             .value_name("NAME=VALUE")
@@ -70,37 +72,39 @@ pub(super) fn command() -> Command {
             .long("without-label")
             .value_name("LABEL")
             .action(ArgAction::Append)
-            .help("An external label of Thanos' blocks that is dropped; may be given again"),
+            .help("External label of Thanos blocks to drop; repeatable"),
         Arg::new("receive.tenant-label-name")
             .long("receive.tenant-label-name")
             .value_name("LABEL")
             .env("GRANARY_RECEIVE_TENANT_LABEL_NAME")
-            .help("As the nodes have it [default: that of --node, else tenant_id]"),
+            .help("The cluster's tenant label [default: that of --node, else tenant_id]"),
         Arg::new("timestamp-unit")
             .long("timestamp-unit")
             .value_name("UNIT")
             .value_parser(UNITS.map(|(name, _)| name))
-            .help("Unit of the timestamps in a file [default: by their size]"),
+            .help("Unit of the timestamps in a file [default: detected]"),
         Arg::new("default-timestamp")
             .long("default-timestamp")
             .value_name("SECONDS")
             .value_parser(value_parser!(u32))
-            .help("Time of the samples that have none in a file, in seconds since 1970"),
+            .help("Unix time for samples in a file that have no timestamp"),
         Arg::new("tmp-dir")
             .long("tmp-dir")
             .value_name("PATH")
             .value_parser(value_parser!(PathBuf))
-            .help("Where samples are sorted and blocks are relabeled [default: $TMPDIR, else /tmp]"),
+            .help(
+                "Where samples are sorted and blocks are relabeled [default: $TMPDIR, else /tmp]",
+            ),
     ];
     asks_a_node(Command::new("import").args(arguments))
-        .about("Bring the history of a Prometheus, or an OpenMetrics file, into the bucket")
+        .about("Import Prometheus blocks or an OpenMetrics file into the bucket")
         .long_about(
-            "Bring the history of a Prometheus, or an OpenMetrics file, into the bucket.\n\n\
-             The nodes find it there. Prometheus may go on running. A second run with the same\n\
-             tenant and labels uploads only what the bucket lacks.",
+            "Import Prometheus blocks or an OpenMetrics file into the bucket.\n\n\
+             Prometheus can keep running. A second run with the same tenant and labels\n\
+             uploads only what is missing from the bucket.",
         )
         .mut_arg("node", |node| {
-            node.default_value(None::<&str>).help("A node to ask about bucket and retention first")
+            node.default_value(None::<&str>).help("Node to check the bucket and retention against")
         })
         .mut_arg("output", |output| output.hide(true))
         .after_long_help(example(

@@ -55,8 +55,8 @@ pub(super) const SAME: &[(&str, &str)] = &[
     ),
     (
         "receive.hashrings-file receive.hashrings",
-        "only routes are used: nodes find each other by --cluster.seeds, and name their hashring in \
-         --hashring. See docs/how-to/add-a-tenant.md",
+        "only routes are used: nodes find each other by --cluster.seeds, and name their hashring \
+         in --hashring. See docs/how-to/add-a-tenant.md",
     ),
     (
         "web.route-prefix web.external-prefix",
