@@ -91,6 +91,5 @@ def nginx(release: Release) -> None:
 
     wait("each tenant has an nginx and a new Prometheus", are_replaced)
     release.wait_for_samples(TENANTS)
-    # A Prometheus that starts empty does not mark the series of its old address as stale.
     counts = release.by_tenant("count by (tenant_id) (count by (tenant_id, pod) (up))")
     assert counts == {"a": 1, "b": 1, "cluster": 7}, counts

@@ -125,7 +125,10 @@ class Prometheus:
             number = port_number(pod, port)
             is_target = selects(selector, pod) and address
             if is_target and own and number and allows(self.api, own, pod, number):
-                labels = {"job": job, "namespace": namespace, "pod": pod["metadata"]["name"]}
+                # The real operator reloads Prometheus, but here it restarts with a new address.
+                # With the address as `instance`, its old series would count for five more minutes.
+                name = pod["metadata"]["name"]
+                labels = {"job": job, "namespace": namespace, "pod": name, "instance": name}
                 yield {"targets": [f"{address}:{number}"], "labels": labels}
 
     def may_watch(self, namespace: str, kinds: list[str]) -> bool:
