@@ -182,6 +182,12 @@ metrics! {
     bucket_read: Counter = bytes("granary_bucket_read", "Objects read from the bucket");
     bucket_written: Counter = bytes("granary_bucket_written", "Objects written to the bucket");
     bucket_blocks: Gauge = plain("granary_bucket_blocks", "Blocks in the bucket, also marked ones");
+    bucket_expired: Gauge =
+        bytes("granary_bucket_expired", "Expired blocks that wait for --delete-delay");
+    bucket_cut_off: Gauge = bytes(
+        "granary_bucket_shortened_retention",
+        "Expired blocks that wait for --delete-delay because their retention became shorter"
+    );
     lists_bytes: Gauge =
         bytes("granary_block_lists", "Memory for the lists of local blocks and of the bucket");
     tenants_deleting: Gauge = plain("granary_tenants_deleting", "Tenants that are being deleted");

@@ -318,6 +318,16 @@ groups:
             {{ $labels.instance }} to the bucket are failing. Check the node's log for the reason.
           runbook_url: https://example.org/granary/runbooks#granarybucketrequestsfail
 
+      - alert: GranaryRetentionShortened
+        expr: max by (namespace, job) (granary_bucket_shortened_retention_bytes) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            A shorter retention deletes {{ $value | humanize1024 }}B of history after
+            --delete-delay. If that is a mistake, raise the retention now.
+          runbook_url: https://example.org/granary/runbooks#granaryretentionshortened
+
       - alert: GranaryTenantDeletionStuck
         expr: max by (namespace, job) (granary_tenants_deleting) > 0
         for: 6h

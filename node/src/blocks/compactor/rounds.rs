@@ -154,6 +154,9 @@ async fn prepare(
     let (plan, set_aside, retentions, expired) =
         planned.await.map_err(|error| error.to_string())?;
     metrics.compaction_set_aside.set(set_aside as i64);
+    metrics.bucket_expired.set(expired.all.bytes as i64);
+    let cut_off_bytes: u64 = expired.cut_off.values().map(|amount| amount.bytes).sum();
+    metrics.bucket_cut_off.set(cut_off_bytes as i64);
     expiry.update(compactor, retentions, &expired);
     plan
 }

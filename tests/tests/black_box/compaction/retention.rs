@@ -147,6 +147,11 @@ fn a_typo_in_a_retention_is_reported_and_waits_for_the_longest_delete_delay() {
     node.wait_log("the raw retention of tenant a is now 1d, and was 365d", LIMIT);
     node.wait_log("a shorter retention deletes history", LIMIT);
     assert_eq!(node.ask_json(&["bucket", "compact"])["own"]["delete_delay"], "2d");
+    let metrics = tests::http::get(node.at.http, "/metrics").unwrap().body;
+    for name in ["granary_bucket_expired_bytes ", "granary_bucket_shortened_retention_bytes "] {
+        let bytes = metrics.lines().find_map(|line| line.strip_prefix(name));
+        assert!(bytes.is_some_and(|bytes| bytes != "0"), "{name}{bytes:?}");
+    }
 }
 
 #[test]
