@@ -138,8 +138,10 @@ impl ClusterState {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
-    use crate::state::{Answer, BucketKind, HashringSpec, Registration, Role};
+    use crate::state::{Answer, BucketKind, HashringSpec, NodeSettings, Registration, Role};
 
     fn cluster() -> ClusterState {
         let mut state = ClusterState { version: 5, ..ClusterState::default() };
@@ -193,6 +195,36 @@ mod tests {
         assert!(state.is_deleting("a") && state.next_of_deletions(99, 5).is_none());
         let stored = serde_json::to_string(&state).unwrap();
         assert_eq!(serde_json::from_str::<ClusterState>(&stored).unwrap(), state);
+    }
+
+    #[test]
+    fn blocks_wait_for_the_longest_delete_delay_of_all_members() {
+        const DAY_S: u64 = 86_400;
+        let of = |checksum, s| NodeSettings::bucket_retention_of(checksum, Duration::from_secs(s));
+        assert_eq!(of(7, 2 * DAY_S), 7, "earlier releases report the checksum alone");
+        // What two nodes report, whether they agree on the checksum 7, and the delay.
+        for (reports, agrees, delay_s) in [
+            ([of(7, 2), of(7, 2 * DAY_S)], true, 2 * DAY_S),
+            ([of(7, 30 * DAY_S), of(7, 0)], true, 30 * DAY_S),
+            ([of(7, 2), of(7, 25)], true, 25),
+            ([of(7, 2), of(0x1234_5678_9abc_def0, 2)], false, 2 * DAY_S),
+        ] {
+            let mut state = cluster();
+            for (id, bucket_retention) in (1..).zip(reports) {
+                let settings = NodeSettings {
+                    tenant_label: "tenant_id".to_owned(),
+                    retention_ms: 1,
+                    late_ms: 1,
+                    ahead_ms: 1,
+                    compacts: true,
+                    bucket_retention,
+                    hashrings_file: None,
+                };
+                state.apply(4, &Command::ReportSettings { node: NodeId(id), settings });
+            }
+            let found = (state.agrees_on_retention(7), state.longest_delete_delay(7).as_secs());
+            assert_eq!(found, (agrees, delay_s));
+        }
     }
 
     #[test]

@@ -281,6 +281,23 @@ mod tests {
     }
 
     #[test]
+    fn changes_that_destroy_samples_need_all_tenants_however_their_path_is_spelled() {
+        for (path, need) in [
+            ("bucket/own", Need::AdminOfAll),
+            ("bucket/%6fwn?a=b", Need::AdminOfAll),
+            ("nodes/a%2Fb/remove", Need::AdminOfAll),
+            ("ring/default/accept-loss", Need::AdminOfAll),
+            ("nodes/a/drain", Need::Admin),
+            ("ring/default", Need::Admin),
+            ("bucket", Need::Cluster),
+        ] {
+            let request =
+                actix_web::test::TestRequest::with_uri(&format!("/api/v1/granary/{path}"));
+            assert_eq!(Need::of_request(&request.to_http_request()), need, "{path}");
+        }
+    }
+
+    #[test]
     fn a_wrong_method_hears_of_the_right_ones() {
         for (path, methods) in [
             ("/config/v1/rules", "GET"),

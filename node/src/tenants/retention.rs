@@ -171,6 +171,38 @@ mod tests {
         assert_ne!(checksum, limits.retention_checksum(Retention::default()));
     }
 
+    fn of_tenant(keys: &str) -> Retentions {
+        let limits = Limits::fixed(&format!("retention: {{tenants: {{a: {{{keys}}}}}}}")).unwrap();
+        limits.retentions(Retention::default()).0
+    }
+
+    #[test]
+    fn only_a_shorter_retention_is_reported() {
+        let before = of_tenant("resolution_raw: 30d, resolution_5m: 5d");
+        let after = of_tenant("resolution_raw: 3d, resolution_1h: 4d");
+        let expected = [
+            "the raw retention of tenant a is now 3d, and was 30d",
+            "the 1h retention of tenant a is now 4d, and was unlimited",
+        ];
+        assert_eq!(shortened(&before, &after), expected);
+        assert!(shortened(&before, &Retentions::default()).is_empty());
+    }
+
+    #[test]
+    fn likely_typos_get_a_warning() {
+        let day = Duration::from_secs(86_400);
+        let text = warnings(&of_tenant("resolution_raw: 9d"), day, day / 720).concat();
+        assert!(text.starts_with("--delete-delay=2m leaves no time"), "{text}");
+        for (keys, expected) in [
+            ("resolution_raw: 1d, resolution_5m: 1y", ""),
+            ("resolution_5m: 1y, resolution_1h: 5d", "tenant a: 1h blocks are kept for 5d"),
+            ("resolution_raw: 1d, resolution_5m: 1d, resolution_1h: 1d", "all samples after 1d"),
+        ] {
+            let text = warnings(&of_tenant(keys), 15 * day, 2 * day).concat();
+            assert!(text.contains(expected) && text.is_empty() == expected.is_empty(), "{text}");
+        }
+    }
+
     #[test]
     fn a_retention_without_a_unit_or_of_minutes_is_refused() {
         let error = Limits::fixed("retention: {tenants: {a: {resolution_5m: 6m}}}").unwrap_err();

@@ -55,3 +55,22 @@ fn last_gap_ms(removed_ms: &[i64], copies: usize, kept_ms: &[i64], now_ms: i64) 
     let shortest_ms = kept_ms.iter().min().filter(|least| kept_ms.iter().any(|ms| ms > least));
     all_copies_removed_ms.max(shortest_ms.map(|kept_ms| now_ms.saturating_sub(*kept_ms)))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn disks_have_gaps_where_all_copies_were_removed_or_retentions_differ() {
+        for (removed_ms, copies, kept_ms, expected) in [
+            (&[][..], 2, [50, 50], None),
+            (&[90], 2, [50, 50], None),
+            (&[90], 1, [50, 50], Some(90)),
+            (&[90, 80], 2, [50, 50], Some(80)),
+            (&[], 2, [i64::MAX, 30], Some(70)),
+            (&[90, 20], 2, [30, 50], Some(70)),
+        ] {
+            assert_eq!(last_gap_ms(removed_ms, copies, &kept_ms, 100), expected, "{removed_ms:?}");
+        }
+    }
+}

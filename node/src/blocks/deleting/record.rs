@@ -50,3 +50,26 @@ impl ClearedRecord {
         self.files.write_atomic(&self.path, &serde_json::to_vec(&self.began_ms)?)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use journal::files::memory::MemoryFiles;
+
+    use super::*;
+
+    #[test]
+    fn a_disk_remembers_a_deletion_and_does_not_mistake_another_for_it() {
+        let files: Arc<dyn Files> = Arc::new(MemoryFiles::default());
+        let first = Deletion { number: 1, began_ms: 5, has_left_bucket: false, ended_ms: None };
+        let deletions = [("a".to_owned(), first)].into();
+        let mut record = ClearedRecord::read(files.clone(), "/record".into());
+        assert_eq!([record.add(&deletions), record.add(&deletions)], [true, false]);
+        record.write().unwrap();
+
+        let record = ClearedRecord::read(files.clone(), "/record".into());
+        assert!(record.has("a", &Deletion { ended_ms: Some(9), ..first }));
+        assert!(!record.has("a", &Deletion { began_ms: 6, ..first }) && !record.has("b", &first));
+        files.write_atomic("/record".as_ref(), b"{\"a\":5").unwrap();
+        assert!(!ClearedRecord::read(files, "/record".into()).has("a", &first));
+    }
+}

@@ -143,7 +143,10 @@ fn a_restored_disk_keeps_what_was_written_after_a_deletion() {
     // The others tell the node that its disk is an old copy, and the next start takes a new id.
     node.wait_end();
     node.start();
-    node.wait_log("this node has nothing left of deleted tenants", LIMIT);
+    wait_for("the report under the new id", LIMIT, || {
+        let reports = node.log_text().matches("this node has nothing left of deleted").count();
+        (reports > 1).then_some(()).ok_or(reports.to_string())
+    });
     wait_for("all series", LIMIT, || {
         let answer = query::instant(node.at.http, "count(last_over_time(m[1h]))", None)?;
         let count = answer.by_label("").remove("");
