@@ -31,8 +31,7 @@ fn cases(address: SocketAddr) -> Vec<String> {
 
 #[test]
 fn three_nodes_form_a_cluster_and_serve_on_the_ipv6_loopback() {
-    if !has_ipv6() {
-        eprintln!("SKIPPED: this machine does not have the address ::1");
+    if tests::parts::found_or_skipped("the address ::1", has_ipv6().then_some(())).is_none() {
         return;
     }
     let mut cluster = ClusterPlan::of(3).flag("--receive.replication-factor=2").make();
