@@ -2,13 +2,14 @@
 
 use std::collections::BTreeSet;
 
+use proto::Matcher;
 use proto::labels::TEMPORALITY_LABEL;
 use proto::read_request::RequestError;
 use proto::thanos::series_response::Result as SeriesResult;
 use proto::thanos::store_server::Store;
 use proto::thanos::{
-    LabelNamesRequest, LabelNamesResponse, LabelValuesRequest, LabelValuesResponse, SeriesRequest,
-    SeriesResponse,
+    LabelMatcher, LabelNamesRequest, LabelNamesResponse, LabelValuesRequest, LabelValuesResponse,
+    SeriesRequest, SeriesResponse,
 };
 use tonic::{Request, Response, Status};
 
@@ -16,9 +17,25 @@ use super::StoreApi;
 use super::call::{Messages, compile, failed, limit_of, refused, replica_labels, respond, send};
 use super::extras::Sharded;
 use super::series::SeriesWriter;
+use crate::read::RunningQuery;
 use crate::read::export::ExportRequest;
 use crate::read::names::Found;
 use crate::read::sources::TimeRange;
+
+impl StoreApi {
+    /// Thanos may match on a label that this store announces, but no series has such a label.
+    async fn selector(
+        &self,
+        running: &RunningQuery<'_>,
+        sent: Vec<LabelMatcher>,
+    ) -> Result<Vec<Matcher>, Status> {
+        let mut matchers = compile(running, sent).await?;
+        matchers.retain(|matcher| {
+            !self.labels.get(matcher.name()).is_some_and(|value| matcher.matches(value))
+        });
+        Ok(matchers)
+    }
+}
 
 #[tonic::async_trait]
 impl Store for StoreApi {
@@ -47,7 +64,7 @@ impl Store for StoreApi {
         let hides_tenant = options.replica_labels.contains(&self.querier.parts.tenant_label);
         let writer = SeriesWriter::of(&request);
         let running = self.querier.admit(options).await.map_err(failed)?;
-        let selectors = vec![compile(&running, request.matchers).await?];
+        let selectors = vec![self.selector(&running, request.matchers).await?];
         let times = TimeRange { start_ms: request.min_time, end_ms: request.max_time };
         let wanted = ExportRequest {
             aggregate: writer.aggregate(),
@@ -80,7 +97,7 @@ impl Store for StoreApi {
             return Ok(Response::new(LabelNamesResponse::default()));
         }
         let running = self.querier.admit(options).await.map_err(failed)?;
-        let selectors = vec![compile(&running, request.matchers).await?];
+        let selectors = vec![self.selector(&running, request.matchers).await?];
         let times = TimeRange { start_ms: request.start, end_ms: request.end };
         let mut found = running.label_names(&selectors, times).await.map_err(failed)?;
         found.items.retain(|name| !is_hidden(name, &hidden));
@@ -104,7 +121,7 @@ impl Store for StoreApi {
             return Ok(Response::new(LabelValuesResponse::default()));
         }
         let running = self.querier.admit(options).await.map_err(failed)?;
-        let selectors = vec![compile(&running, request.matchers).await?];
+        let selectors = vec![self.selector(&running, request.matchers).await?];
         let times = TimeRange { start_ms: request.start, end_ms: request.end };
         let found = running.label_values(&request.label, &selectors, times).await;
         let found = found.map_err(failed)?;

@@ -191,7 +191,7 @@ async fn a_shard_of_a_query_gets_single_series_which_thanos_can_filter() {
 
 #[tokio::test]
 async fn a_fixed_label_set_is_announced_for_a_second_layer_of_thanos_query() {
-    let (_cluster, address) = start(ClusterPlan::of(1).flag("--thanos.label=store=granary").make());
+    let (cluster, address) = start(ClusterPlan::of(1).flag("--thanos.label=store=granary").make());
     let message = first_message(&client::plain(address), "/thanos.info.Info/Info", &[]).await;
     assert!(InfoResponse::decode(&message[..]).unwrap().store.is_some());
     let mut rest = &message[..];
@@ -200,6 +200,14 @@ async fn a_fixed_label_set_is_announced_for_a_second_layer_of_thanos_query() {
     let labels = vec![Label { name: "store".to_owned(), value: "granary".to_owned() }];
     let expected = ZLabelSet { labels }.encode_to_vec();
     assert_eq!(Vec::from_iter(label_sets), [(1, Field::Bytes(&expected))]);
+
+    write_pairs(&cluster);
+    for (value, count) in [("granary", 3), ("other", 0)] {
+        let mut asked = request("m");
+        asked.matchers.push(equal("store", value));
+        let found = series(&client::plain(address), asked).await.unwrap();
+        assert_eq!(found.series.len(), count, "store={value}");
+    }
 }
 
 #[tokio::test]
