@@ -460,8 +460,8 @@ async fn an_adopted_bucket_answers_what_thanos_answers() {
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n\n"));
     let mut after = contents(&directories.bucket());
-    // A node marks its directory, so that it notices when that is not mounted.
-    after.retain(|path, _| !path.ends_with("private.json"));
+    // The cluster's own folder has its marker and its backup.
+    after.retain(|path, _| !path.starts_with(directories.bucket().join("granary")));
     assert!(after == before, "the bucket has changed");
     node.stop(Duration::from_secs(5)).await;
 }
