@@ -60,7 +60,7 @@ pub enum Gap {
     RuleGroup {
         /// Its name.
         key: GroupKey,
-        /// Whether it came from a file. Otherwise the cluster had no room for it.
+        /// Whether it came from a file, and not from the API.
         from_file: bool,
     },
 }
@@ -88,7 +88,7 @@ impl std::fmt::Display for Gap {
             Gap::RuleGroup { key: GroupKey { tenant, namespace, name }, from_file } => {
                 let why = match from_file {
                     true => "it came from --rule-file, and files are not in the backup",
-                    false => "the cluster has no room for more rules",
+                    false => "it was removed after the restore, or the cluster had no room for it",
                 };
                 write!(f, "rule group {name:?} in {namespace:?} of tenant {tenant}: {why}")
             }

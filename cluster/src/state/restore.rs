@@ -23,6 +23,8 @@ pub(super) struct Generations {
     current: u64,
     /// Cluster time when the current one began, milliseconds since 1970.
     began_ms: i64,
+    /// The same for the first one.
+    first_ms: Option<i64>,
     /// The lost clusters whose settings were restored.
     restored: BTreeSet<String>,
 }
@@ -131,6 +133,7 @@ impl ClusterState {
         }
         self.generations.current += 1;
         self.generations.began_ms = time_ms;
+        self.generations.first_ms.get_or_insert(time_ms);
         Answer::Done
     }
 
@@ -151,7 +154,10 @@ impl ClusterState {
                     self.settings.owns_foreign = *owns_foreign;
                 }
                 for (tenant, deletion) in deletions {
-                    self.restore_deletion(index, tenant, *deletion, is_rollback);
+                    // A rebuild, too, may begin with old snapshots of an earlier cluster.
+                    let first_ms = self.generations.first_ms;
+                    let is_old = is_rollback || first_ms.is_some_and(|ms| ms < deletion.began_ms);
+                    self.restore_deletion(index, tenant, *deletion, is_old);
                 }
             }
             Part::Routes(routes) => {
@@ -197,12 +203,13 @@ impl ClusterState {
         }
     }
 
-    fn restore_deletion(&mut self, index: u64, tenant: &str, saved: Deletion, is_rollback: bool) {
+    /// `is_old` says whether the disks may have samples from before the deletion.
+    fn restore_deletion(&mut self, index: u64, tenant: &str, saved: Deletion, is_old: bool) {
         // An open deletion searches the bucket again.
         let has_left_bucket = saved.has_left_bucket && saved.ended_ms.is_some();
         let known = self.deletions().get(tenant).copied();
         if let Some(known) = known {
-            if !is_rollback || known.began_ms > saved.began_ms {
+            if !is_old || known.began_ms > saved.began_ms {
                 return;
             }
             let is_same = known.began_ms == saved.began_ms;
@@ -223,7 +230,7 @@ impl ClusterState {
         deletion.ended_ms = saved.ended_ms;
         deletion.has_left_bucket = has_left_bucket;
         // The disks of a new cluster are younger than the deletion, so nothing on them is cleared.
-        if !is_rollback && saved.ended_ms.is_some() {
+        if !is_old && saved.ended_ms.is_some() {
             deletion.number = 0;
         } else {
             self.rules.remove_sent(tenant, |_| true);

@@ -244,8 +244,15 @@ impl Listings {
             self.index.recheck_withheld().await;
         }
         // After the load, so that a node can use its copy of the list while the bucket is down.
-        if !self.catch_up().await? {
-            return Ok(());
+        if !self.is_compared() {
+            // A new cluster checks no markers until it has agreed on its version.
+            if state.version == 0 {
+                return Ok(());
+            }
+            self.leave_foreign_bucket().await?;
+            if !self.catch_up().await? {
+                return Ok(());
+            }
         }
         if standing == Some(Standing::Overtaken) || self.is_due(interval) {
             let is_wanted = self.is_wanted.swap(false, Ordering::Relaxed);

@@ -202,6 +202,8 @@ impl Shipping {
             tracing::error!(%error, "blocks wait on this disk");
             return;
         }
+        // The check may have restored deletions, whose blocks must not be uploaded.
+        let waiting = Vec::from_iter(self.wanted(waiting.into_iter().collect()));
         let oldest = waiting.first().copied();
         let uploads = waiting.into_iter().map(|ulid| self.upload_one(ulid, metrics));
         let mut uploads = stream::iter(uploads).buffer_unordered(UPLOADS_MAX);

@@ -171,3 +171,17 @@ fn a_rebuild_adds_what_the_new_cluster_lacks_and_names_the_rest() {
     assert_eq!(new.gaps(&backup), [of_file]);
     assert!(!new.is_deleting("open") && new.hashrings["default"].loss.is_none());
 }
+
+#[test]
+fn a_rebuild_clears_only_disks_that_are_older_than_a_deletion() {
+    let mut lost = cluster(&["default"]);
+    let number = begin_deletion(&mut lost, "gone", 200);
+    end_deletion(&mut lost, number, 300);
+    for (first_ms, must_clear) in [(100, true), (400, false)] {
+        let mut state = cluster(&["default"]);
+        state.next_generation(0, first_ms);
+        state.next_generation(0, 500);
+        restore(&mut state, &Restore::Rebuild("lost".to_owned()), &lost.backup());
+        assert_eq!(state.must_clear(NODE, "gone"), must_clear, "running since {first_ms}");
+    }
+}

@@ -3,7 +3,6 @@
 
 use cluster::state::{Backup, Restore};
 use cluster::{Answer, Cluster, ClusterError};
-use query::functions::rfc3339;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use storage::StorageError;
@@ -45,23 +44,24 @@ pub(crate) struct Saved {
 }
 
 impl Listings {
+    pub(super) fn is_compared(&self) -> bool {
+        *self.comparison.lock() == Comparison::Current
+    }
+
     /// Compares the cluster's state with the bucket once per process, and repairs a rollback.
-    /// Until this returns `true`, the node must not change the bucket or trust a list of it.
+    /// Until this returns `true`, the node must not change the bucket or trust a list of it. Check
+    /// the bucket's marker first: a directory that is not mounted has no heartbeat either.
     pub(super) async fn catch_up(&self) -> Result<bool, StorageError> {
-        if *self.comparison.lock() == Comparison::Current {
+        if self.is_compared() {
             return Ok(true);
         }
-        let Some(own) = self.cluster.state().cluster_id.map(|id| id.to_string()) else {
-            return Ok(false);
-        };
-        let heartbeat = self.read_or_skip::<Heartbeat>(ClusterRecord::Heartbeat, &own).await?;
-        let heartbeat = heartbeat.unwrap_or_default();
+        let (source, heartbeat) = self.last_heartbeat().await?;
         if heartbeat.generation > self.cluster.state().generation() {
             if !self.cluster.lease().valid() {
                 return Ok(false);
             }
             // This node may only lag behind the log, so the leader's state decides.
-            self.next_generation(&own, heartbeat).await?;
+            self.next_generation(&source, heartbeat).await?;
         }
         *self.comparison.lock() = Comparison::Current;
         Ok(true)
@@ -72,9 +72,8 @@ impl Listings {
         self.check_owner().await?;
         let own = self.marking_cluster().unwrap_or_default();
         let store = self.index.bucket().store().as_ref();
-        let found = self.read_or_skip::<Heartbeat>(ClusterRecord::Heartbeat, &own).await?;
-        let found = found.unwrap_or_default();
-        self.next_generation(&own, found).await?;
+        let (source, found) = self.last_heartbeat().await?;
+        self.next_generation(&source, found).await?;
         let state = self.cluster.state();
         let generation = state.generation();
         if generation <= found.generation {
@@ -93,21 +92,38 @@ impl Listings {
         Ok(Saved { generation, state: backup.state })
     }
 
+    /// The last heartbeat, and the id under which the cluster wrote it. A recovery changes the id.
+    async fn last_heartbeat(&self) -> Result<(String, Heartbeat), StorageError> {
+        let state = self.cluster.state();
+        for id in [state.cluster_id, state.former_cluster_id] {
+            let Some(id) = id.map(|id| id.to_string()) else { continue };
+            if let Some(heartbeat) = self.read_or_skip(ClusterRecord::Heartbeat, &id).await? {
+                return Ok((id, heartbeat));
+            }
+            // Without this, old disks would overwrite a newer backup.
+            let backup = self.read_or_skip::<SavedBackup>(ClusterRecord::Backup, &id).await?;
+            if let Some(SavedBackup { generation, .. }) = backup {
+                return Ok((id, Heartbeat { generation, time_ms: 0 }));
+            }
+        }
+        Ok(Default::default())
+    }
+
     /// Starts a generation after the one in the bucket, repairing a rollback first if need be.
-    async fn next_generation(&self, own: &str, found: Heartbeat) -> Result<(), StorageError> {
+    async fn next_generation(&self, source: &str, found: Heartbeat) -> Result<(), StorageError> {
         let answer = self.cluster.next_generation(found.generation).await.map_err(try_again)?;
         if answer == Answer::Done {
             return Ok(());
         }
         *self.comparison.lock() = Comparison::Behind;
-        self.repair_rollback(own, found).await?;
+        self.repair_rollback(source, found).await?;
         self.want();
         *self.comparison.lock() = Comparison::Current;
         done(self.cluster.next_generation(found.generation).await)
     }
 
-    async fn repair_rollback(&self, own: &str, found: Heartbeat) -> Result<(), StorageError> {
-        let saved = self.read_or_skip::<SavedBackup>(ClusterRecord::Backup, own).await?;
+    async fn repair_rollback(&self, source: &str, found: Heartbeat) -> Result<(), StorageError> {
+        let saved = self.read_or_skip::<SavedBackup>(ClusterRecord::Backup, source).await?;
         let state = self.cluster.state();
         let newer = saved.filter(|saved| saved.generation > state.generation());
         let backup = newer.map_or_else(|| state.backup(), |saved| saved.state);
@@ -116,7 +132,7 @@ impl Listings {
         done(self.cluster.restore(restore, Some(&backup), lost_from_ms).await)?;
         tracing::warn!(
             audit = true,
-            ran_until = rfc3339(found.time_ms.div_euclid(1_000)),
+            generation = found.generation,
             "the disks were restored from snapshots that are older than the bucket. The cluster \
              has restored its rules, routes, deletions and history from the bucket. Samples that \
              were not uploaded are lost, and queries warn of that until `granary ring accept-loss`"

@@ -8,7 +8,7 @@ use storage::StorageError;
 use storage::bucket::{Listing, Marker, belongs_to, owners, take_over};
 use tokio::time::{Duration, Instant};
 
-use super::backup::{done, try_again};
+use super::backup::{Comparison, done, try_again};
 use super::{FULL_INTERVAL, Known, Listings};
 
 /// A marker of this age is written anew, milliseconds. A lifecycle rule removes objects after a
@@ -76,7 +76,7 @@ impl Listings {
     }
 
     /// Whether this is the id of this cluster, now or before its last recovery.
-    fn is_own(&self, cluster: &str) -> bool {
+    pub(super) fn is_own(&self, cluster: &str) -> bool {
         let state = self.cluster.state();
         let ids = [state.cluster_id, state.former_cluster_id];
         ids.iter().flatten().any(|id| id.to_string() == cluster)
@@ -92,13 +92,15 @@ impl Listings {
     /// # Errors
     /// Also if it belongs to another cluster.
     pub async fn check_owner(&self) -> Result<(), StorageError> {
-        if !self.catch_up().await? {
+        if let Some(why) = self.why_foreign().await? {
+            // Only the listing actor may drop the list: one that is under way builds on it.
+            self.want();
+            return Err(StorageError::Invalid(why));
+        }
+        if self.cluster.state().version == 0 || !self.catch_up().await? {
             return Err(try_again("this node has not compared its state with the bucket yet"));
         }
-        let Some(why) = self.why_foreign().await? else { return Ok(()) };
-        // Only the listing actor may drop the list: one that is under way builds on it.
-        self.want();
-        Err(StorageError::Invalid(why))
+        Ok(())
     }
 
     /// Drops the list and fails if the bucket belongs to another cluster.
@@ -110,6 +112,7 @@ impl Listings {
         if self.known.borrow().at.is_some() {
             *self.dropped.lock() = Some(self.index.listing());
         }
+        *self.comparison.lock() = Comparison::Unknown;
         self.known.send_replace(Known { stranger: Some(why.clone()), ..Known::default() });
         self.index.adopt(Listing::default(), 0);
         Err(StorageError::Invalid(why))

@@ -64,6 +64,13 @@ impl Listings {
             return Err(StorageError::Invalid(format!("{from:?} is unknown here; {candidates}")));
         }
         self.check_claim(Some(from)).await?;
+        let mut users = Marker::Private.clusters(store).await?;
+        users.extend(Marker::Owner.clusters(store).await?);
+        let last_user = users.iter().find(|id| !self.is_own(id));
+        if let Some(last) = last_user.filter(|_| !users.contains(from)) {
+            let text = format!("the cluster {last} has used the bucket since {from}: restore that");
+            return Err(StorageError::Invalid(text));
+        }
         let mut missing = Vec::new();
         let heartbeat = self.read_or_skip::<Heartbeat>(ClusterRecord::Heartbeat, from).await?;
         let ran_until_ms = heartbeat.map(|heartbeat| heartbeat.time_ms);

@@ -52,7 +52,7 @@ fn delete_tenant(node: &Node, tenant: &str) {
 }
 
 fn cluster_id(node: &Node) -> String {
-    node.status().unwrap()["cluster"]["id"].as_str().unwrap().to_owned()
+    node.status().expect("a status")["cluster"]["id"].as_str().expect("an id").to_owned()
 }
 
 /// Waits until the backup has the alert, and the end of the deletion of the tenant `gone`.
@@ -60,7 +60,7 @@ fn wait_backup(cluster: &Cluster) {
     let path = cluster.bucket().join("granary").join(cluster_id(&cluster.nodes[0]));
     wait_for("the backup", LIMIT, || {
         let text = fs::read_to_string(path.join("backup.json")).map_err(|e| e.to_string())?;
-        let state = &serde_json::from_str::<Value>(&text).unwrap()["content"]["state"];
+        let state = &serde_json::from_str::<Value>(&text).expect("JSON")["content"]["state"];
         let has_ended = state["deletions"]["gone"]["ended_ms"].is_i64();
         if has_ended && state["rule_groups"][0].is_array() { Ok(()) } else { Err(text) }
     });
@@ -74,6 +74,18 @@ fn assert_alert_fires(node: &Node) {
     });
 }
 
+fn take_snapshot(node: &Node) {
+    let mut copy = Command::new("cp");
+    copy.arg("-a").arg(&node.data).arg(node.data.with_extension("snapshot"));
+    assert!(copy.status().expect("cp can be run").success());
+}
+
+fn start_on_snapshot(node: &mut Node) {
+    fs::remove_dir_all(&node.data).expect("the node has stopped");
+    fs::rename(node.data.with_extension("snapshot"), &node.data).expect("a snapshot");
+    node.start();
+}
+
 fn stop_all(cluster: &mut Cluster) {
     cluster.nodes.iter_mut().for_each(Node::kill);
 }
@@ -85,11 +97,7 @@ fn restored_snapshots_catch_up_with_the_bucket_and_warn_of_what_is_lost() {
     write_now(&cluster.nodes[0], "gone", "m");
     wait_uploaded(&cluster, "a", 1);
     stop_all(&mut cluster);
-    for node in &mut cluster.nodes {
-        let mut copy = Command::new("cp");
-        copy.arg("-a").arg(&node.data).arg(node.data.with_extension("snapshot"));
-        assert!(copy.status().unwrap().success());
-    }
+    cluster.nodes.iter().for_each(take_snapshot);
     cluster.nodes.iter_mut().for_each(Node::start);
     cluster.wait_ready();
     write_now(&cluster.nodes[0], "a", "m");
@@ -101,11 +109,7 @@ fn restored_snapshots_catch_up_with_the_bucket_and_warn_of_what_is_lost() {
     wait_backup(&cluster);
 
     stop_all(&mut cluster);
-    for node in &mut cluster.nodes {
-        fs::remove_dir_all(&node.data).unwrap();
-        fs::rename(node.data.with_extension("snapshot"), &node.data).unwrap();
-        node.start();
-    }
+    cluster.nodes.iter_mut().for_each(start_on_snapshot);
     cluster.wait_ready();
     cluster.nodes.iter().for_each(|node| assert_flagged(node, "accept-loss"));
     assert_alert_fires(&cluster.nodes[1]);
@@ -162,4 +166,37 @@ fn one_command_rebuilds_a_cluster_from_its_bucket_and_says_what_is_missing() {
     let report = cluster.nodes[0].ask_json(&["cluster", "restore", &lost]);
     assert_eq!((&report["routes"], &report["missing"]), (&2.into(), &Value::Array(vec![])));
     assert_samples(&cluster.nodes[4], 2 * SERIES);
+}
+
+#[test]
+fn a_late_mount_and_a_damaged_heartbeat_bring_no_deleted_tenant_back() {
+    let mut cluster = plan(1).start();
+    let bucket = cluster.bucket();
+    let away = cluster.folder().join("away");
+    let folder = bucket.join("granary").join(cluster_id(&cluster.nodes[0]));
+    write_now(&cluster.nodes[0], "gone", "m");
+    stop_all(&mut cluster);
+    take_snapshot(&cluster.nodes[0]);
+    cluster.nodes[0].start();
+    cluster.wait_ready();
+    add_alert(&cluster.nodes[0]);
+    delete_tenant(&cluster.nodes[0], "gone");
+    wait_backup(&cluster);
+
+    stop_all(&mut cluster);
+    fs::write(folder.join("heartbeat.json"), "{").unwrap();
+    fs::rename(&bucket, &away).unwrap();
+    let node = &mut cluster.nodes[0];
+    start_on_snapshot(node);
+    wait_unready(node, "not mounted");
+    // The old samples get into a block that is younger than the deletion.
+    wait_blocks(&node.data.join("blocks"), 1);
+    let _ = fs::remove_dir_all(&bucket);
+    fs::rename(&away, &bucket).unwrap();
+    node.wait_ready();
+    assert_flagged(node, "accept-loss");
+    run(node, &["ring", "accept-loss", "default"]);
+    assert_alert_fires(node);
+    assert_samples(node, 0);
+    assert!(blocks(&bucket).iter().all(|block| block.label("tenant_id") != "gone"));
 }
