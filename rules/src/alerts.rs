@@ -139,6 +139,8 @@ pub(crate) fn advance(
     for (labels, old) in before {
         match found.get_mut(labels) {
             Some(_) if old.resolved_ms.is_some() => {}
+            // It does not depend on the data that held it, so it had ended, and `for` starts again.
+            Some(_) if old.fired_ms.is_none() && lacks_data(labels) => {}
             Some(alert) => {
                 alert.active_ms = old.active_ms;
                 alert.absent_ms = old.absent_ms;

@@ -123,10 +123,10 @@ impl RuleState {
                 let mut found = raising.alerts(&answer.samples, &mut failures).await?;
                 let before_ms = self.time_ms.unwrap_or(i64::MIN);
                 found.values_mut().for_each(|alert| alert.absent_ms = before_ms);
-                let lost = self.active().filter(|(labels, _)| !found.contains_key(*labels));
-                let lost: Vec<_> = lost.collect();
+                let (back, lost) =
+                    self.active().partition::<Vec<_>, _>(|(labels, _)| found.contains_key(*labels));
                 let hidden = match answer.missing {
-                    Some(missing) => raising.hidden(group, lost, missing, &lags_ms).await?,
+                    Some(missing) => raising.hidden(group, lost, back, missing, &lags_ms).await?,
                     None => BTreeSet::new(),
                 };
                 let times = self.time_ms.unwrap_or(time_ms)..time_ms;
