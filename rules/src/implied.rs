@@ -29,17 +29,16 @@ impl Environment {
         labels.build().ok()
     }
 
-    /// The query to run for `expr`, in which `label_replace` and `label_join` find the implied
-    /// label: it is set before such a call, and removed after it.
+    /// The query to run for `expr`. The implied label is set before each call that reads it, and
+    /// removed after each call that reads or may write it.
     pub fn query_for(&self, expr: &str) -> String {
         let mut text = expr.to_owned();
         if let Some((name, value)) = &self.implied_label
-            && expr.contains("label_")
             && expr.contains(name)
             && let Ok(tree) = parse(expr)
         {
             let mut insertions = Vec::new();
-            wrap_readers(&tree, name, value, &mut insertions);
+            wrap_calls(&tree, name, value, &mut insertions);
             insertions.sort_by_key(|(at, _)| *at);
             insertions.iter().rev().for_each(|(at, more)| text.insert_str(*at, more));
         }
@@ -47,16 +46,16 @@ impl Environment {
     }
 }
 
-fn wrap_readers(expr: &Expr, name: &str, value: &str, insertions: &mut Vec<(usize, String)>) {
-    expr.children().for_each(|child| wrap_readers(child, name, value, insertions));
+fn wrap_calls(expr: &Expr, name: &str, value: &str, insertions: &mut Vec<(usize, String)>) {
+    expr.children().for_each(|child| wrap_calls(child, name, value, insertions));
     let ExprKind::Call { function, args } = &expr.kind else { return };
-    let sources = match function.name {
-        "label_replace" => args.get(3..4),
-        "label_join" => args.get(3..),
-        _ => None,
+    let (reads, writes) = match function.name {
+        "label_replace" => (names_label(args.get(3..4), name), names_label(args.get(1..2), name)),
+        "label_join" => (names_label(args.get(3..), name), names_label(args.get(1..2), name)),
+        "absent" | "absent_over_time" => (false, true),
+        _ => (false, false),
     };
-    let mut sources = sources.into_iter().flatten().map(|arg| &arg.without_parens().kind);
-    if !sources.any(|kind| matches!(kind, ExprKind::String(text) if text == name.as_bytes())) {
+    if !reads && !writes {
         return;
     }
     let pattern: String = value.chars().map(|c| format!("\\x{{{:x}}}", u32::from(c))).collect();
@@ -65,8 +64,17 @@ fn wrap_readers(expr: &Expr, name: &str, value: &str, insertions: &mut Vec<(usiz
         [name, &value.replace('$', "$$"), &pattern].map(serde_json::Value::from);
     insertions.extend([
         (expr.span.start, "label_replace(".to_owned()),
-        (args[0].span.start, "label_replace(".to_owned()),
-        (args[0].span.end, format!(", {name}, {value}, {name}, \"\")")),
         (expr.span.end, format!(", {name}, \"\", {name}, {pattern})")),
     ]);
+    if reads {
+        insertions.extend([
+            (args[0].span.start, "label_replace(".to_owned()),
+            (args[0].span.end, format!(", {name}, {value}, {name}, \"\")")),
+        ]);
+    }
+}
+
+fn names_label(args: Option<&[Expr]>, name: &str) -> bool {
+    let mut kinds = args.into_iter().flatten().map(|arg| &arg.without_parens().kind);
+    kinds.any(|kind| matches!(kind, ExprKind::String(text) if text == name.as_bytes()))
 }

@@ -97,6 +97,22 @@ fn a_series_that_ended_before_an_alert_began_does_not_hold_it() {
 }
 
 #[test]
+fn spikes_do_not_add_up_while_an_ended_series_counts_as_late() {
+    let group = group("{alert: Busy, expr: x, for: 20s}");
+    let source = Fake {
+        results: |_: &str, time_ms: i64| {
+            Vec::from_iter((time_ms % 25_000 < 10_000).then(|| labels("{job='cart'}")))
+        },
+        late: vec![(labels("{job='cart', instance='cart-b'}"), 7_000)],
+    };
+    let seconds = Vec::from_iter((0..200).step_by(5));
+    for count in 1..seconds.len() {
+        let state = evaluated(&group, 0, &source, &seconds[..count]);
+        assert!(state.alerts().values().all(|alert| alert.fired_ms.is_none()), "{count}");
+    }
+}
+
+#[test]
 fn results_leave_out_the_label_of_their_own_tenant() {
     let group = group("{record: cap, expr: x, labels: {tenant_id: shop}}, {alert: A, expr: x}");
     let source = punctual(|_, _| vec![labels("{n='1'}")]);
@@ -106,17 +122,34 @@ fn results_leave_out_the_label_of_their_own_tenant() {
     assert_eq!((state.alerts().len(), active(&state, "tenant_id")), (2, vec!["c1"]));
 }
 
-#[test]
-fn label_functions_find_the_tenant() {
+/// The labels of the results of a rule's query.
+fn results_of(expr: &str) -> BTreeSet<Labels> {
     let mut store = MemoryStore::default();
     store.add(&[("__name__", "x")], &[(0, 1.0)]);
     store.add(&[("__name__", "x"), ("tenant_id", "c1")], &[(0, 1.0)]);
-    let expr = r#"label_join(label_replace((x), "a", "$1", "tenant_id", "(.+)"), "b", "-", "a", "tenant_id")"#;
     let plan = Engine::default().prepare(&shop().query_for(expr), QueryTimes::Instant(0)).unwrap();
     let result = block_on(query::run(&plan, &store, &AtomicBool::new(false))).unwrap();
-    let found = Answer::of(&result, |_| Ok(())).unwrap().samples.into_iter().map(|it| it.labels);
+    Answer::of(&result, |_| Ok(())).unwrap().samples.into_iter().map(|it| it.labels).collect()
+}
+
+#[test]
+fn the_tenant_that_a_function_writes_matches_series_of_that_tenant() {
+    for left in [
+        r#"absent(y{tenant_id="shop"})"#,
+        r#"absent_over_time(y{tenant_id="shop"}[1m])"#,
+        r#"label_replace(vector(1), "tenant_id", "shop", "", "")"#,
+        r#"label_join(label_replace(vector(1), "a", "shop", "", ""), "tenant_id", "", "a")"#,
+    ] {
+        let found = results_of(&format!("x and on (tenant_id) {left}"));
+        assert_eq!(found, [labels("x")].into(), "{left}");
+    }
+}
+
+#[test]
+fn label_functions_find_the_tenant() {
+    let expr = r#"label_join(label_replace((x), "a", "$1", "tenant_id", "(.+)"), "b", "-", "a", "tenant_id")"#;
     let expected = ["x{a='shop', b='shop-shop'}", "x{a='c1', b='c1-c1', tenant_id='c1'}"];
-    assert_eq!(BTreeSet::from_iter(found), expected.map(labels).into());
+    assert_eq!(results_of(expr), expected.map(labels).into());
 }
 
 fn instances(count: usize) -> Vec<Labels> {
