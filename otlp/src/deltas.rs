@@ -30,8 +30,7 @@ struct Origin<'a> {
     /// repeats no other point of the request.
     identity: Option<u64>,
     entry: usize,
-    /// A hash of the times and values alone. It recognizes a retry in another request, even if that
-    /// passed through another Collector.
+    /// Recognizes a retry in another request.
     content: u64,
 }
 
@@ -40,11 +39,15 @@ pub(crate) fn mix(hash: u64, bytes: &[u8]) -> u64 {
     SeriesId::of(bytes, hash).0 as u64
 }
 
-fn content_of(point: &Point<'_>) -> u64 {
+/// A hash of the times and values. A time with nanoseconds is unique to its sender, and identifies
+/// a retry even if another Collector has changed the resource. Senders that round their times to
+/// a step, as Micrometer does, differ only in their stream.
+fn content_of(point: &Point<'_>, stream: Stream) -> u64 {
     let Scalars { start_ns, time_ns, value, count, sum, .. } = point.scalars;
     let words = [start_ns, time_ns, value.to_bits(), count, sum.unwrap_or(0.0).to_bits()];
     let buckets = point.values.iter().map(|count| count.to_bits());
-    words.into_iter().chain(buckets).fold(0, |hash, word| mix(hash, &word.to_le_bytes()))
+    let seed = if time_ns.is_multiple_of(1_000_000) { stream.hash } else { 0 };
+    words.into_iter().chain(buckets).fold(seed, |hash, word| mix(hash, &word.to_le_bytes()))
 }
 
 /// One sample of a series of deltas.
@@ -86,7 +89,7 @@ impl<'a> Deltas<'a> {
             time_ms: point.time_ms(),
             identity: (point.scalars.start_ns != 0).then(|| mix(stream.hash, point.message)),
             entry: stream.entry,
-            content: content_of(point),
+            content: content_of(point, stream),
         });
         Ok(())
     }

@@ -98,6 +98,23 @@ fn deltas_of_one_millisecond_are_added_across_requests_and_retries_are_not() {
     }
 }
 
+#[test]
+fn equal_deltas_of_two_senders_are_added() {
+    let cluster = ClusterPlan::of(1).start();
+    let node = &cluster.nodes[0];
+    let now = now_ms();
+    let points = [point(now - 1000, now, 1)];
+    let sum = json!({"aggregationTemporality": DELTA, "isMonotonic": true, "dataPoints": points});
+    for pod in ["a", "b", "a"] {
+        let body = json!({"resourceMetrics": [{
+            "resource": {"attributes": [{"key": "k8s.pod.name", "value": {"stringValue": pod}}]},
+            "scopeMetrics": [{"metrics": [{"name": "orders", "sum": sum}]}],
+        }]});
+        assert_eq!(export(node, JSON, body.to_string().as_bytes()).status, 200);
+    }
+    assert_eq!(value_at(node, "increase(orders_total[1m])", now), "2");
+}
+
 fn put_fixed(out: &mut Vec<u8>, number: u8, value: u64) {
     out.push(number << 3 | 1);
     out.extend_from_slice(&value.to_le_bytes());
