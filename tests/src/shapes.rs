@@ -26,9 +26,10 @@ pub fn is_named_closure(line: &str) -> bool {
 
 /// `(a, b): (A, B)` in the parameters of a function.
 pub fn has_tuple_parameter(line: &str) -> bool {
-    line.match_indices("): (").any(|(end, _)| {
-        let before = &line[..end];
-        let names = before.rfind('(').map_or("", |at| &before[at + 1..]);
-        !before.contains('|') && is_list_of_names(names)
-    })
+    !line.starts_with("let ")
+        && line.match_indices("): (").any(|(end, _)| {
+            let before = &line[..end];
+            let names = before.rfind('(').map_or("", |at| &before[at + 1..]);
+            !before.contains('|') && is_list_of_names(names)
+        })
 }

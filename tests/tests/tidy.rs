@@ -117,7 +117,7 @@ const PARALLEL_LETS_MAX: usize = 1;
 /// Closures that are named before they are used, in 1,000 lines, at most.
 const NAMED_CLOSURES_MAX: usize = 2;
 /// Functions that take tuples apart in their parameters. May only get fewer.
-const TUPLE_PARAMETERS_MAX: usize = 11;
+const TUPLE_PARAMETERS_MAX: usize = 1;
 
 fn assert_none(rule: &str, found: Vec<String>) {
     assert!(found.is_empty(), "{rule}:\n{}", found.join("\n"));
