@@ -11,6 +11,7 @@ mod debug;
 mod error;
 mod file;
 mod layers;
+mod listeners;
 mod log;
 mod node;
 mod query;

@@ -9,7 +9,8 @@ use super::error::{ConfigError, Origin};
 use super::layers::{Given, Inputs, Layer};
 use super::value::Reason;
 use super::{
-    Config, NodeConfig, bucket, cluster, compact, debug, log, node, query, receive, rules, tsdb,
+    Config, NodeConfig, bucket, cluster, compact, debug, listeners, log, node, query, receive,
+    rules, tsdb,
 };
 
 /// What every environment variable of granary begins with.
@@ -18,7 +19,7 @@ pub const ENV_PREFIX: &str = "GRANARY_";
 /// The table, in the order of the help. A computed default may depend on settings further up.
 pub static SECTIONS: [Section; 10] = [
     node::NODE,
-    node::LISTENERS,
+    listeners::LISTENERS,
     cluster::CLUSTER,
     receive::RECEIVE,
     tsdb::STORAGE,
