@@ -61,10 +61,9 @@ pub(super) fn text_of(arguments: &ArgMatches) -> Result<String, CliError> {
         }
         (_, arguments) => {
             let config = load(arguments)?;
-            let settings = config.settings_to_show();
             let json = arguments.get_one::<String>("output").is_some_and(|format| format == "json");
             // The settings come first: they are of use also on a machine without the node's files.
-            print(&if json { as_json(settings) } else { as_yaml(&settings) })?;
+            print(&if json { as_json(&config) } else { as_yaml(&config.settings_to_show()) })?;
             check_files(&config).map(|()| String::new())
         }
     }
@@ -80,9 +79,11 @@ fn is_list(name: &str) -> bool {
     find(name).is_some_and(|setting| setting.kind.is_list())
 }
 
-fn as_json(settings: Vec<Effective>) -> String {
+fn as_json(config: &Config) -> String {
     let mut object = serde_json::Map::new();
-    for (name, mut values) in settings {
+    // Since 0.1 the key `objstore.config` is there for a bucket from a file, too.
+    let bucket = config.node.settings_to_show().into_iter().find(|(n, _)| *n == "objstore.config");
+    for (name, mut values) in config.settings_to_show().into_iter().chain(bucket) {
         let value = match is_list(name) {
             true => serde_json::Value::from(values),
             false => serde_json::Value::from(values.pop()),
@@ -134,7 +135,7 @@ mod tests {
 
     #[test]
     fn json_has_lists_where_settings_are_lists() {
-        let json = as_json(NodeConfig::default().settings_to_show());
+        let json = as_json(&Config::default());
         let read: serde_json::Value = serde_json::from_str(&json).expect("valid JSON");
         assert_eq!(read["tsdb.retention"], "15d");
         assert_eq!(read["label"], serde_json::json!(["receive_replica=\"localhost\""]));

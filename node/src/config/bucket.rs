@@ -4,13 +4,14 @@ use std::time::Duration;
 
 use storage::objstore::ObjstoreConfig;
 
-use super::NodeConfig;
 use super::error::{ConfigError, refuse};
 use super::table::DefaultValue::{Computed, Text, Unset};
 use super::table::{Kind, Section, Setting, Values};
 use super::value::{
-    duration, duration_text, not_empty, path, size, size_or_zero, size_text, switch, time_bound,
+    duration, duration_text, not_empty, path, path_text, size, size_or_zero, size_text, switch,
+    time_bound,
 };
+use super::{Config, NodeConfig};
 
 /// Smallest part that S3 takes.
 const PART_BYTES_MIN: u64 = 5 << 20;
@@ -78,8 +79,10 @@ pub(super) const BUCKET: Section = Section {
                 Ok(())
             },
             get: |config| match &config.bucket {
-                BucketConfig::Objstore(yaml) => vec![yaml.clone()],
-                BucketConfig::Absent => Vec::new(),
+                BucketConfig::Objstore(yaml) if config.bucket_file.as_os_str().is_empty() => {
+                    vec![yaml.clone()]
+                }
+                BucketConfig::Objstore(_) | BucketConfig::Absent => Vec::new(),
             },
         },
         Setting {
@@ -90,8 +93,8 @@ pub(super) const BUCKET: Section = Section {
             help: "File with the object storage configuration, in Thanos' YAML format.",
             more: "",
             hidden: false,
-            set: |config, values| read_bucket_file(config, values),
-            get: |_| Vec::new(),
+            set: read_bucket_file,
+            get: |config| path_text(&config.bucket_file),
         },
         Setting {
             name: "objstore.shared-directory",
@@ -213,7 +216,7 @@ fn check_directory(config: &NodeConfig) -> Result<(), ConfigError> {
     )
 }
 
-fn read_bucket_file(config: &mut NodeConfig, values: &Values<'_>) -> Result<(), ConfigError> {
+fn read_bucket_file(config: &mut Config, values: &Values<'_>) -> Result<(), ConfigError> {
     if config.bucket != BucketConfig::Absent {
         return refuse("--objstore.config and --objstore.config-file are both set: leave one out");
     }
@@ -225,5 +228,6 @@ fn read_bucket_file(config: &mut NodeConfig, values: &Values<'_>) -> Result<(), 
             return Err(ConfigError::Read { flag, path, error });
         }
     }
+    config.bucket_file = path;
     Ok(())
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::{Deref, DerefMut};
+use std::path::PathBuf;
 
 use super::table::{self, DefaultValue, Kind, SECTIONS, Surroundings, settings};
 use super::{ConfigError, Effective, Inputs, Layer, MASK, NodeConfig, layers, rules};
@@ -18,13 +19,19 @@ pub struct Config {
     pub node: NodeConfig,
     /// The labels that the StoreAPI announces, by name; empty for none.
     pub thanos_labels: BTreeMap<String, String>,
+    /// The file that the bucket's YAML was read from; empty for none.
+    pub(super) bucket_file: PathBuf,
 }
 
 impl Config {
     /// Reads and checks the settings that file, environment and flags give.
     pub fn load(inputs: &Inputs<'_>) -> Result<Config, ConfigError> {
         let surroundings = Surroundings { given: &layers::merge(inputs)?, inputs };
-        let mut config = Config { node: NodeConfig::unset(), thanos_labels: BTreeMap::new() };
+        let mut config = Config {
+            node: NodeConfig::unset(),
+            thanos_labels: BTreeMap::new(),
+            bucket_file: PathBuf::new(),
+        };
         for setting in settings() {
             setting.resolve(&mut config, &surroundings)?;
         }

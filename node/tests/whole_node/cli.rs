@@ -153,6 +153,22 @@ fn config_print_shows_the_winner_and_hides_secrets() {
 }
 
 #[test]
+fn config_print_keeps_the_path_of_the_bucket_file() {
+    let bucket = file("{type: FILESYSTEM, config: {directory: /mnt/hush}}");
+    let flag = format!("--objstore.config-file={}", bucket.path().display());
+    let printed = ended(&mut granary(&["config", "print", &flag]));
+    assert!(!printed.out.contains("hush"), "{}", printed.out);
+    let saved = file(&printed.out);
+    let again = ended(granary(&["config", "print"]).env("GRANARY_CONFIG_FILE", saved.path()));
+    assert_eq!((again.status, again.out), (Some(0), printed.out), "{}", again.err);
+
+    let json = ended(&mut granary(&["config", "print", "-o", "json", &flag])).out;
+    let json: serde_json::Value = serde_json::from_str(&json).expect("valid JSON");
+    assert_eq!(json["objstore.config"], "<hidden>");
+    assert_eq!(json["objstore.config-file"].as_str(), bucket.path().to_str());
+}
+
+#[test]
 fn a_missing_node_is_reported() {
     let free = TcpListener::bind("127.0.0.1:0").expect("a port").local_addr().expect("bound");
     for command in [&["status"][..], &["ring", "show"], &["tenant", "route", "a", "h0"]] {
