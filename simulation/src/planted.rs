@@ -42,7 +42,8 @@ const fn bug(
 }
 
 /// All planted bugs.
-static BUGS: LazyLock<Vec<Bug>> = LazyLock::new(|| [&bugs::BUGS[..], &bugs::rules::BUGS].concat());
+static BUGS: LazyLock<Vec<Bug>> =
+    LazyLock::new(|| [&bugs::BUGS[..], &bugs::rules::BUGS, &bugs::restores::BUGS].concat());
 
 /// Plants the bug that the arguments name in this process.
 ///

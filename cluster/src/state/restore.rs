@@ -126,7 +126,7 @@ impl ClusterState {
 
     pub(super) fn next_generation(&mut self, seen: u64, time_ms: i64) -> Answer {
         let current = self.generations.current;
-        if seen > current {
+        if seen > current && !journal::planted!("rollback-goes-unnoticed") {
             return Answer::Refused(format!(
                 "the bucket has generation {seen}, the disks {current}"
             ));
@@ -205,6 +205,9 @@ impl ClusterState {
 
     /// `is_old` says whether the disks may have samples from before the deletion.
     fn restore_deletion(&mut self, index: u64, tenant: &str, saved: Deletion, is_old: bool) {
+        if journal::planted!("restore-forgets-deletions") {
+            return;
+        }
         // An open deletion searches the bucket again.
         let has_left_bucket = saved.has_left_bucket && saved.ended_ms.is_some();
         let known = self.deletions().get(tenant).copied();

@@ -153,6 +153,9 @@ impl Listings {
     async fn why_foreign(&self) -> Result<Option<String>, StorageError> {
         let store = self.index.bucket().store().as_ref();
         let Some(own) = self.marking_cluster() else { return Ok(None) };
+        if journal::planted!("bucket-owner-is-ignored") {
+            return self.mark(&own).await.map(|()| None);
+        }
         // A private marker does not exclude an owner, who may also have come later.
         if self.is_private
             && let Some(owner) = owners(store).await?.iter().find(|id| !self.is_own(id))
