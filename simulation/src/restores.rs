@@ -30,6 +30,8 @@ const WINDOW: Duration = Duration::from_secs(10);
 const UPLOADED_MS: i64 = 25_000;
 /// A rollback is noticed if the snapshots are older than the last heartbeat, milliseconds.
 const HEARTBEAT_MS: i64 = 65_000;
+/// How often a restore is tried before the bucket recovers.
+const FAULTY_RESTORES: usize = 10;
 const WAIT_MS_MAX: i64 = 120_000;
 const TICK: Duration = Duration::from_millis(20);
 
@@ -202,8 +204,17 @@ impl Run {
         self.snapshots = None;
         self.pass(15_000)?;
         self.store.fail(self.random.pick([BucketFault::Errors, BucketFault::Timeouts]), 10);
-        self.change(&format!("/api/v1/granary/cluster/restore?from={lost}&force=true"))?;
+        // A restore makes dozens of requests and stops at the first that fails, so it may never
+        // finish on this bucket. What it leaves half done must not keep a later one from finishing.
+        let restore = format!("/api/v1/granary/cluster/restore?from={lost}&force=true");
+        let mut is_restored = false;
+        for _ in 0..FAULTY_RESTORES {
+            is_restored = is_restored || self.try_change(&restore)?;
+        }
         self.store.heal();
+        if !is_restored {
+            self.change(&restore)?;
+        }
         self.crash_one_soon()?;
         self.wait_until_ready()?;
         self.accept_loss()

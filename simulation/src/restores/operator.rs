@@ -63,6 +63,12 @@ impl Run {
         self.post(HTTP_PORT, path, ["accept", "application/json"], &Bytes::new())
     }
 
+    /// Sends a change once, and returns whether it succeeded.
+    pub(super) fn try_change(&mut self, path: &str) -> Result<bool> {
+        let host = self.any_node();
+        Ok(self.send(&host, HTTP_PORT, Request::post(path), Bytes::new())?.is_some())
+    }
+
     /// Writes one sample of a few series, and returns the number of the write.
     pub(super) fn write(&mut self, tenant: &str, metric: &str) -> Result<String> {
         let number = self.next_number();
