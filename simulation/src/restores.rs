@@ -118,6 +118,8 @@ impl Run {
             config.tsdb.wal_segment_bytes = 128 << 10;
             config.tsdb.window = WINDOW;
             config.tsdb.window_grace = Duration::from_secs(1);
+            // The default for this window. A slow write may arrive after its window was cut.
+            config.tsdb.late_part_interval = WINDOW / 8;
             config.store.sync_interval = Duration::from_secs(2);
             config.debug.compact_range = Some(2 * WINDOW);
             config.compact.retention_raw = retention;
