@@ -284,10 +284,7 @@ impl Drawing<'_> {
         match self.random.below(4) {
             0 => Fault::WrongStart { host: self.victims[0], mistake: Mistake::ClockAhead },
             1 => Fault::WrongStart { host: self.host(), mistake: Mistake::OtherTenantLabel },
-            _ => {
-                let host = self.host();
-                Fault::WrongStart { host: self.in_large_ring(host), mistake: Mistake::NoBucket }
-            }
+            _ => Fault::WrongStart { host: self.host(), mistake: Mistake::NoBucket },
         }
     }
 
@@ -308,7 +305,7 @@ impl Drawing<'_> {
     }
 
     /// This host, or one of the largest ring if its own has only two: such a ring acknowledges
-    /// nothing during a long fault of one node.
+    /// nothing while a disk is full.
     fn in_large_ring(&self, host: usize) -> usize {
         let largest = self.plan.rings.iter().max_by_key(|ring| ring.hosts.len());
         match largest {
