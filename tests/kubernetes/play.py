@@ -16,7 +16,7 @@ import manifest
 import released
 from plane import control, dns, network, prometheus_operator
 from plane.kubelet import Kubelet
-from plane.system import FOLDER, LOGS, background, crashes, shell
+from plane.system import FOLDER, LOGS, background, crashes, shell, wait
 from release import Release
 
 LOG_LINES_SHOWN = 8
@@ -71,7 +71,9 @@ def start_cluster(program: str) -> Kubelet:
     network.make_bridge()
     api = control.start()
     shell('kubectl create -f "$KUBE_PROMETHEUS_DIR/crds"')
-    shell("kubectl wait crd --all --for=condition=Established")
+    # kubectl fails at once for a definition that has no conditions yet.
+    established = "kubectl wait crd --all --for=condition=Established"
+    wait("the CRDs are established", lambda: shell(established))
     programs = {
         "granary": program,
         manifest.IMAGE_BEFORE: os.path.realpath(os.environ.get("GRANARY_BEFORE", program)),
