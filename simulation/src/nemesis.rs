@@ -203,6 +203,11 @@ impl Nemesis {
         let down = self.hosts.iter().filter(|(_, host)| host.back_ms.is_some());
         let mut reach = Reach { hosts: down.map(|(host, _)| *host).collect(), bucket: false };
         reach.hosts.extend(self.crashes.iter().map(|crash| crash.host));
+        for (host, record) in &self.hosts {
+            if record.leaving.is_some_and(|leaving| leaving.has_bad_disk) {
+                reach.hosts.insert(*host);
+            }
+        }
         // Hosts that joined later have the next indexes.
         let hosts = self.plan.hosts.len() + self.plan.faults.len();
         for active in &self.active {

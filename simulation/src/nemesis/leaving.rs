@@ -31,6 +31,7 @@ const BAD_DISK: [Duration; 3] =
 pub(super) struct Leaving {
     node: NodeId,
     asked_ms: i64,
+    pub(super) has_bad_disk: bool,
 }
 
 impl Nemesis {
@@ -40,17 +41,16 @@ impl Nemesis {
         let node = running.cluster.node_id();
         let name = fleet.hosts[host].name.clone();
         self.ask(&name, format!("/api/v1/granary/nodes/{node}/drain"), fleet);
-        let asked_ms = self.now_ms;
-        self.hosts.entry(host).or_default().leaving = Some(Leaving { node, asked_ms });
-        if self.plan.profile != Profile::Changes {
-            return;
-        }
-        if self.random.percent(MISSED_PERCENT) {
-            self.miss_removal((host + 1) % self.plan.hosts.len());
-        } else {
+        let has_accident = self.plan.profile == Profile::Changes;
+        let has_bad_disk = has_accident && !self.random.percent(MISSED_PERCENT);
+        let leaving = Leaving { node, asked_ms: self.now_ms, has_bad_disk };
+        self.hosts.entry(host).or_default().leaving = Some(leaving);
+        if has_bad_disk {
             // The operator drains it because its disk is bad, and another node is away meanwhile.
             fleet.hosts[host].slowness.set(self.random.pick(BAD_DISK));
             self.crash_beside(host);
+        } else if has_accident {
+            self.miss_removal((host + 1) % self.plan.hosts.len());
         }
     }
 
@@ -84,7 +84,7 @@ impl Nemesis {
         let node = running.cluster.node_id();
         let state = running.cluster.state().members.get(&node).map(|member| member.state);
         if state == Some(cluster::MemberState::Leaving) {
-            let leaving = Leaving { node, asked_ms: self.now_ms };
+            let leaving = Leaving { node, asked_ms: self.now_ms, has_bad_disk: false };
             self.hosts.entry(index).or_default().leaving.get_or_insert(leaving);
         }
     }
@@ -92,7 +92,7 @@ impl Nemesis {
     /// Starts an empty node wherever one has left.
     pub(super) fn replace_left(&mut self, index: usize, fleet: &mut Fleet) {
         self.notice_late_drain(index, fleet);
-        let Some(Leaving { node, asked_ms }) = self.host(index).leaving else { return };
+        let Some(Leaving { node, asked_ms, .. }) = self.host(index).leaving else { return };
         let Some(state) = fleet.newest_state() else { return };
         let member = state.members.get(&node).map(|member| member.state);
         let has_begun = member != Some(cluster::MemberState::Active);
@@ -100,10 +100,11 @@ impl Nemesis {
             return;
         }
         self.hosts.entry(index).or_default().leaving = None;
+        // Also if the drain was refused: the disk is a fault like any other, and must end.
+        fleet.hosts[index].slowness.set(Duration::ZERO);
         if member.is_none() {
             self.crash(index, CrashKind::PowerCut, self.now_ms + RESTART_MS, fleet);
             self.replace_disk(index, fleet);
-            fleet.hosts[index].slowness.set(Duration::ZERO);
             self.count("drained node replaced");
         }
     }
