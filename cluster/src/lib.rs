@@ -17,6 +17,7 @@
 
 mod bootstrap;
 mod channels;
+mod domains;
 pub mod error;
 mod files;
 mod handle;
@@ -38,6 +39,7 @@ mod tasks;
 mod voters;
 mod wire;
 
+pub use domains::Domains;
 pub use error::{ClusterError, Result};
 pub use files::{FileHashes, MemberFiles};
 pub use handle::Cluster;

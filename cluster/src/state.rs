@@ -22,6 +22,7 @@ mod restore;
 mod routes;
 mod rules;
 mod settings;
+mod zones;
 
 pub(crate) use apply::check_spec;
 pub use backup::{Backup, Gap};
@@ -59,7 +60,7 @@ pub const NAME_BYTES_MAX: usize = 253;
 /// Most copies of a sample.
 pub const REPLICATION_FACTOR_MAX: u32 = 9;
 /// The [version](ClusterState::version) that this build can apply.
-pub const VERSION: u32 = 7;
+pub const VERSION: u32 = 8;
 
 /// A number that must not appear in a log.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -101,7 +102,8 @@ pub struct ClusterState {
     /// version 3 on, blocks of others can be adopted; from version 4 on, they share lists of the
     /// bucket; from version 5 on, they share settings, record changes of routes, take routes
     /// from a file and delete tenants; from version 6 on, they store histograms and exemplars,
-    /// and keep rules; from version 7 on, they keep a backup in the bucket.
+    /// and keep rules; from version 7 on, they keep a backup in the bucket; from version 8 on,
+    /// zones are failure domains.
     #[serde(default)]
     pub version: u32,
     /// How blocks of others are read; `None` leaves out those that name no tenant.
@@ -132,6 +134,9 @@ pub struct ClusterState {
     /// See [`ClusterState::generation`].
     #[serde(default, skip_serializing_if = "restore::Generations::is_empty")]
     generations: restore::Generations,
+    /// See [`ClusterState::read_domains`]; by the name of the ring.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    zonings: BTreeMap<String, zones::Zoning>,
     /// Members that were removed after a drain, from version 5 on.
     #[serde(default)]
     pub drained: u64,
@@ -168,10 +173,17 @@ impl ClusterState {
     /// The replicas of a ring that are lost or damaged while the bucket does not have all of their
     /// samples. Of each sample one copy fewer may be gone than it has.
     pub fn lacking<'a>(&'a self, ring: &'a Hashring) -> impl Iterator<Item = &'a Member> + 'a {
-        let lacking = self.replicas(ring).filter(|(id, member)| {
+        self.lacking_replicas(ring).map(|(_, member)| member)
+    }
+
+    /// The same with their ids.
+    pub fn lacking_replicas<'a>(
+        &'a self,
+        ring: &'a Hashring,
+    ) -> impl Iterator<Item = (NodeId, &'a Member)> + 'a {
+        self.replicas(ring).filter(|(id, member)| {
             member.lacks_samples() && !member.is_empty && self.flush_ended(*id).is_none()
-        });
-        lacking.map(|(_, member)| member)
+        })
     }
 
     /// The replicas that upload what they have because of a member: a leaving one itself, and all

@@ -24,7 +24,7 @@ use proto::NodeId;
 use crate::lease::heartbeats::Progress;
 use crate::options::Keeping;
 use crate::state::{
-    ClusterState, Command, CopiesChange, Evaluators, Hashring, Member, MemberState,
+    Change, ClusterState, Command, CopiesChange, Evaluators, Hashring, Member, MemberState,
 };
 use crate::voters::Silence;
 
@@ -62,6 +62,21 @@ impl Known<'_> {
         let mut due = due.chain(self.next_of_evaluators());
         // Some nodes may not be updated yet.
         due.find(|command| command.version() <= self.state.version)
+    }
+
+    /// The next switch between counting nodes and counting zones. It waits for nodes that are down,
+    /// so that a zone stays one failure until its last node is back or lost.
+    pub fn next_switch(&self) -> Option<Change> {
+        let applied = self.progress.applied;
+        let ring = self.state.hashrings.values().find(|ring| {
+            // To a new leader all nodes seem live at first.
+            let is_up =
+                |id| self.silence.of(id).is_none() && self.progress.versions.contains_key(&id);
+            let are_all_up = ring.nodes.iter().all(|id| is_up(*id) || self.state.is_lost(*id));
+            self.state.is_switch_due(ring, applied)
+                && (are_all_up || self.state.is_switch_urgent(ring))
+        })?;
+        Some(Change::SwitchDomain { hashring: ring.name.clone(), applied, time_ms: self.now_ms })
     }
 
     /// A group gets another evaluator only when the former one knows of it, or has no lease.
@@ -104,14 +119,14 @@ impl Known<'_> {
     }
 
     /// The next step of a change of the copies that an ack needs. Fewer copies only need a barrier:
-    /// no query relies on more of them any more. For more copies, samples from before must have got
-    /// into the bucket, or be past their retention.
+    /// no query relies on more of them any more. For more copies, or copies in more zones, samples
+    /// from before must have got into the bucket, or be past their retention.
     fn next_of_copies(&self, ring: &Hashring, change: CopiesChange) -> Option<Command> {
         if self.progress.applied < change.since {
             return None;
         }
         let hashring = ring.name.clone();
-        let is_raised = change.to > ring.ack_copies;
+        let is_raised = change.to > ring.ack_copies || self.state.is_entering_zones(ring);
         if is_raised && self.keeping.has_bucket && change.flush == 0 {
             return Some(Command::FlushRing { hashring, since: change.since });
         }
@@ -178,8 +193,8 @@ impl Known<'_> {
     }
 
     /// Whether a silent member becomes lost by itself: a younger node has its name, or it has been
-    /// silent for long. Not if so many replicas of its ring are silent, lost or damaged that
-    /// samples may be gone: then an operator has to say whose disks are gone.
+    /// silent for long. Not if so many domains of its ring have silent, lost or damaged replicas
+    /// that samples may be gone: then an operator has to say whose disks are gone.
     fn is_newly_lost(&self, id: NodeId) -> bool {
         let Some(silent) = self.silence.of(id) else { return false };
         let mut others =
@@ -209,7 +224,7 @@ impl Known<'_> {
             let is_away = member.lacks_samples() || self.silence.of(*other).is_some();
             is_away && !member.is_empty && lost.may_share(member)
         });
-        missing.count() < ring.read_copies() as usize
+        self.state.read_domains().count(missing.map(|(id, _)| id)) < ring.read_copies() as usize
     }
 
     /// Whether replicas must still be told to upload what they have because of this member.

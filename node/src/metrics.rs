@@ -148,6 +148,10 @@ metrics! {
         "granary_ring_disks_spare",
         "Disks that may be lost now without losing a sample, if a hashring keeps several copies"
     );
+    ring_zone_aware: Family<RingLabels, Gauge> = plain(
+        "granary_ring_zone_aware",
+        "1 if the failure domain of a hashring is the zone, 0 if it has zones but counts nodes"
+    );
     ring_writable: Family<RingLabels, Gauge> =
         plain("granary_ring_writable", "1 if a hashring with tenants takes writes");
     ring_replication_factor: Family<RingLabels, Gauge> =

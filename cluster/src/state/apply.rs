@@ -273,6 +273,9 @@ impl ClusterState {
         if receives && let Some(ring) = self.hashrings.get_mut(&wanted.hashring.name) {
             ring.nodes.insert(wanted.id);
         }
+        if joins_used_ring {
+            self.note_joining(wanted.id);
+        }
         if has_moved && self.version >= 2 {
             self.change_table(&wanted.hashring.name);
         }
@@ -387,18 +390,19 @@ impl ClusterState {
         Ok(())
     }
 
-    fn mark_used(&mut self, index: u64, ring: &str) -> Outcome {
-        self.check_ring(ring)?;
+    fn mark_used(&mut self, index: u64, name: &str) -> Outcome {
+        self.check_ring(name)?;
         let opens_after = if self.version == 0 { 0 } else { index };
-        match self.hashrings.get_mut(ring) {
+        match self.hashrings.get_mut(name) {
             Some(ring) if ring.used => Ok(()),
             Some(ring) if ring.has_table() => {
                 ring.used = true;
                 ring.opens_after = opens_after;
+                self.start_with_zones(name);
                 Ok(())
             }
             _ => {
-                Err(format!("hashring {ring} has no shard table yet: too few of its nodes are in"))
+                Err(format!("hashring {name} has no shard table yet: too few of its nodes are in"))
             }
         }
     }

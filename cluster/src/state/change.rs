@@ -5,6 +5,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::restore::{Part, Restore};
+use super::zones::ZONES_VERSION;
 use super::{Answer, ClusterState, Command};
 
 /// A change of the agreed state. [`Command`] is public and callers may match on all of it, so new
@@ -20,6 +21,14 @@ pub enum Change {
     },
     /// Applies one part of a backup.
     Restore { restore: Restore, part: Box<Part> },
+    /// Takes the next step between counting nodes and counting zones, if one is due.
+    SwitchDomain {
+        hashring: String,
+        /// The log entry that all nodes with a lease have applied.
+        applied: u64,
+        /// Cluster time, milliseconds since 1970.
+        time_ms: i64,
+    },
     /// Has no tag of its own, so its bytes are those that earlier releases write and read.
     #[serde(untagged)]
     Command(Command),
@@ -30,6 +39,7 @@ impl Change {
     pub fn version(&self) -> u32 {
         match self {
             Change::NextGeneration { .. } | Change::Restore { .. } => 7,
+            Change::SwitchDomain { .. } => ZONES_VERSION,
             Change::Command(command) => command.version(),
         }
     }
@@ -37,7 +47,7 @@ impl Change {
     /// Approximate size of its payload, if that can be large.
     pub fn large_bytes(&self) -> usize {
         match self {
-            Change::NextGeneration { .. } => 0,
+            Change::NextGeneration { .. } | Change::SwitchDomain { .. } => 0,
             Change::Restore { part, .. } => part.bytes(),
             Change::Command(command) => command.rule_bytes(),
         }
@@ -53,7 +63,7 @@ impl From<Command> for Change {
 impl fmt::Display for Change {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Change::NextGeneration { .. } => write!(f, "{self:?}"),
+            Change::NextGeneration { .. } | Change::SwitchDomain { .. } => write!(f, "{self:?}"),
             Change::Restore { restore, .. } => write!(f, "{restore:?}"),
             Change::Command(command) => command.fmt(f),
         }
@@ -67,6 +77,10 @@ impl ClusterState {
             Change::NextGeneration { seen, time_ms } => self.next_generation(*seen, *time_ms),
             Change::Restore { restore, part } => {
                 self.restore(index, restore, part);
+                Answer::Done
+            }
+            Change::SwitchDomain { hashring, applied, time_ms } => {
+                self.switch_domain(index, hashring, *applied, *time_ms);
                 Answer::Done
             }
             Change::Command(command) => self.apply(index, command),

@@ -18,7 +18,7 @@ pub struct Hashring {
     pub replication_factor: u32,
     /// Durable copies that an ack needs (W), except during a [`CopiesChange`].
     pub ack_copies: u32,
-    /// A change of `ack_copies` that is not finished.
+    /// A change of `ack_copies` that is not finished. The switch to zones uses one that keeps it.
     #[serde(default)]
     pub copies_change: Option<CopiesChange>,
     /// Number of shards, fixed when the ring is made.
@@ -36,8 +36,8 @@ pub struct Hashring {
     #[serde(default)]
     pub opens_after: u64,
     /// For each removed replica the last time of a sample that it may have had, the newest first,
-    /// milliseconds since 1970. The copies that it had are in the bucket. No more than
-    /// [`REPLICATION_FACTOR_MAX`] matter.
+    /// milliseconds since 1970. The copies that it had are in the bucket. Replicas of one failure
+    /// domain share an entry, and no more than [`REPLICATION_FACTOR_MAX`] matter.
     #[serde(default)]
     pub removed_ms: Vec<i64>,
     /// Acknowledged samples that may be gone, until an operator accepts that.

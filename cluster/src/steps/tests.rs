@@ -8,9 +8,28 @@ use crate::state::{
 };
 
 mod moves;
+mod zones;
 
 const RETENTION_MS: i64 = 1_000;
 const AHEAD_MS: i64 = 10;
+
+fn registration(hashring: &str, id: u64, name: &str, ack_copies: u32) -> Registration {
+    Registration {
+        id: NodeId(id),
+        name: name.to_owned(),
+        address: format!("{name}:1"),
+        http_address: None,
+        zone: String::new(),
+        roles: Role::all(),
+        hashring: HashringSpec {
+            name: hashring.to_owned(),
+            replication_factor: ack_copies,
+            ack_copies: Some(ack_copies),
+            shards: SHARDS_DEFAULT,
+        },
+        incarnation: Incarnation(1),
+    }
+}
 
 /// A cluster whose nodes know, have listed and have uploaded everything, unless a test says
 /// otherwise.
@@ -30,6 +49,16 @@ struct Play {
 impl Play {
     /// Three nodes with W copies; the ring is in use.
     fn new(ack_copies: u32) -> Play {
+        let mut play = Play::founded(&[1, 2, 3]);
+        for id in 1..=3 {
+            play.register(id, &format!("node-{id}"), ack_copies);
+        }
+        play.apply(Command::MarkRingUsed { hashring: DEFAULT_HASHRING.to_owned() });
+        assert_eq!(play.steps(), ["OpenRing"]);
+        play
+    }
+
+    fn founded(founders: &[u64]) -> Play {
         let mut play = Play {
             state: ClusterState::default(),
             index: 0,
@@ -50,13 +79,8 @@ impl Play {
         play.apply(Command::Found {
             cluster_id: Some(ClusterId(1)),
             cluster_seed: Secret(1),
-            founders: [1, 2, 3].map(NodeId).into(),
+            founders: founders.iter().copied().map(NodeId).collect(),
         });
-        for id in 1..=3 {
-            play.register(id, &format!("node-{id}"), ack_copies);
-        }
-        play.apply(Command::MarkRingUsed { hashring: DEFAULT_HASHRING.to_owned() });
-        assert_eq!(play.steps(), ["OpenRing"]);
         play
     }
 
@@ -70,21 +94,7 @@ impl Play {
     }
 
     fn register_in(&mut self, hashring: &str, id: u64, name: &str, ack_copies: u32) {
-        self.apply(Command::RegisterMember(Registration {
-            id: NodeId(id),
-            name: name.to_owned(),
-            address: format!("{name}:1"),
-            http_address: None,
-            zone: String::new(),
-            roles: Role::all(),
-            hashring: HashringSpec {
-                name: hashring.to_owned(),
-                replication_factor: ack_copies,
-                ack_copies: Some(ack_copies),
-                shards: SHARDS_DEFAULT,
-            },
-            incarnation: Incarnation(1),
-        }));
+        self.apply(Command::RegisterMember(registration(hashring, id, name, ack_copies)));
     }
 
     fn set_copies(&mut self, replication_factor: u32) {
@@ -108,6 +118,10 @@ impl Play {
     }
 
     fn next(&self) -> Option<Command> {
+        self.with_known(|known| known.next())
+    }
+
+    fn with_known<T>(&self, decide: impl FnOnce(&Known) -> T) -> T {
         let reached = self.stuck_at.unwrap_or(self.index);
         let silent = self.state.members.keys().filter(|id| self.silence.of(**id).is_some());
         let progress = Progress {
@@ -126,7 +140,7 @@ impl Play {
             replace_after: Duration::from_secs(600),
             keeping: self.keeping,
         };
-        known.next()
+        decide(&known)
     }
 
     /// Applies steps until none is due; returns their names.

@@ -12,7 +12,9 @@ use crate::error::Result;
 use crate::lease::heartbeats::Progress;
 use crate::membership::Membership;
 use crate::raft::Written;
-use crate::state::{self, Answer, ClusterState, Command, Member, MemberState, Role, Secret};
+use crate::state::{
+    self, Answer, Change, ClusterState, Command, Member, MemberState, Role, Secret,
+};
 use crate::steps::Known;
 use crate::voters::{self, Candidate, Fitness, Silence};
 
@@ -177,7 +179,7 @@ impl View<'_> {
     }
 
     /// The next step of a member, or the next version of the agreed state.
-    fn next_step(&self, membership: &Membership) -> Option<Command> {
+    fn next_step(&self, membership: &Membership) -> Option<Change> {
         let options = &membership.options;
         let now_ms = membership.lease.cluster_time_ms()?;
         let known = Known {
@@ -197,9 +199,9 @@ impl View<'_> {
             && members.all(|id| self.applies_version(*id, away_after))
         {
             let unshipped = known.keeping.unshipped(known.now_ms);
-            return Some(Command::RaiseVersion { version: state::VERSION, unshipped });
+            return Some(Command::RaiseVersion { version: state::VERSION, unshipped }.into());
         }
-        known.next()
+        known.next().map(Change::from).or_else(|| known.next_switch())
     }
 
     /// Whether a node can apply the version of this build. A node that is down for long will be

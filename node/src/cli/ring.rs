@@ -40,6 +40,9 @@ struct Hashring {
     copies_settle_ms: Option<i64>,
     /// Disks that may be lost now.
     disks_spare: u32,
+    /// `zone` or `node`. Earlier releases do not say.
+    failure_domain: Option<String>,
+    failure_domain_reason: Option<String>,
     #[serde(default)]
     problems: Vec<String>,
     loss: Option<Loss>,
@@ -275,6 +278,20 @@ fn table(rings: &Rings) -> String {
     }
 }
 
+/// `None` if no node names a zone.
+fn failure_domain(ring: &Hashring) -> Option<String> {
+    let domain = ring.failure_domain.as_deref()?;
+    if ring.nodes.iter().all(|node| node.zone.is_empty()) {
+        return None;
+    }
+    Some(match (&ring.failure_domain_reason, ring.disks_spare) {
+        (Some(reason), _) => format!("{domain}, not zone: {reason}"),
+        (None, 0) => format!("{domain}; no other zone may fail now"),
+        (None, 1) => format!("{domain}; 1 whole zone may fail"),
+        (None, zones) => format!("{domain}; {zones} whole zones may fail"),
+    })
+}
+
 fn ring(ring: &Hashring) -> String {
     let routed = [&ring.tenants[..], &ring.tenant_globs].concat();
     let tenants = match (routed.is_empty(), ring.has_tenants) {
@@ -298,6 +315,10 @@ fn ring(ring: &Hashring) -> String {
         printable(&tenants)
     )
     .expect("writing to a text cannot fail");
+    if let Some(domain) = failure_domain(ring) {
+        writeln!(text, "Failure domain: {}", printable(&domain))
+            .expect("writing to a text cannot fail");
+    }
     for problem in &ring.problems {
         writeln!(text, "Warning: {}", printable(problem)).expect("writing to a text cannot fail");
     }

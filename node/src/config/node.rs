@@ -167,7 +167,7 @@ pub(super) const NODE: Section = Section {
             kind: Kind::Text,
             default: Text(""),
             example: "eu-1a",
-            help: "Availability zone of this node. Copies are spread across zones.",
+            help: "Availability zone of this node. With enough zones, a hashring survives the loss of one.",
             more: "",
             hidden: false,
             set: |config, values| values.put(&mut config.node_zone, name_or_empty),

@@ -298,6 +298,7 @@ impl AdminEdge {
         self.metrics.ring_writable.clear();
         self.metrics.ring_replication_factor.clear();
         self.metrics.ring_disks_spare.clear();
+        self.metrics.ring_zone_aware.clear();
         self.metrics.ring_replicas.clear();
         self.metrics.ring_loss.clear();
         for ring in state.hashrings.values() {
@@ -312,6 +313,11 @@ impl AdminEdge {
             // A ring with one copy never has one to spare, which is no reason for an alert.
             if ring.read_copies() > 1 {
                 self.metrics.ring_disks_spare.get_or_create(&labels).set(health.disks_spare.into());
+            }
+            // A ring that names no zones is not meant to survive one.
+            if state.replicas(ring).any(|(_, member)| !member.zone.is_empty()) {
+                let has_zones = health.why_not_zones.is_none();
+                self.metrics.ring_zone_aware.get_or_create(&labels).set(has_zones.into());
             }
             self.metrics.ring_loss.get_or_create(&labels).set(i64::from(ring.loss.is_some()));
             for (_, member) in state.replicas(ring) {

@@ -1,14 +1,15 @@
 //! Decides whether an answer is complete. Pure functions.
 //!
-//! An acknowledged sample is on W nodes of its ring. So if fewer than W replicas fail to answer in
-//! full, another one still shows it. Samples that nodes have deleted come from the bucket, and so
-//! do the copies of replicas that were removed.
+//! An acknowledged sample is in W failure domains of its ring. So if the replicas that fail to
+//! answer in full are in fewer than W domains, another one still shows it. Samples that nodes have
+//! deleted come from the bucket, and so do the copies of replicas that were removed.
 //!
 //! All is judged by the rings as they were when the read began. Samples that replicas took since
 //! then may be missing.
 
 use std::collections::BTreeMap;
 
+use cluster::Domains;
 use proto::NodeId;
 
 use super::sources::{ReadView, RingReplicas, TimeRange};
@@ -37,25 +38,35 @@ pub enum BucketRead {
 /// For acknowledged samples, which are on W nodes, an earlier time would do. But a refused write
 /// may have left a sample on a single node, and every node must give the same answer.
 pub fn bucket_needed_until_ms(view: &ReadView, answers: &BTreeMap<NodeId, ReplicaRead>) -> i64 {
-    let rings = view.rings.iter().map(|ring| ring_needed_until_ms(ring, answers));
+    needed_until_ms(view, &Domains::default(), answers)
+}
+
+/// The same if nodes share failure domains.
+pub(super) fn needed_until_ms(
+    view: &ReadView,
+    domains: &Domains,
+    answers: &BTreeMap<NodeId, ReplicaRead>,
+) -> i64 {
+    let rings = view.rings.iter().map(|ring| ring_needed_until_ms(ring, domains, answers));
     rings.max().unwrap_or(i64::MAX)
 }
 
 pub(super) fn ring_needed_until_ms(
     ring: &RingReplicas,
+    domains: &Domains,
     answers: &BTreeMap<NodeId, ReplicaRead>,
 ) -> i64 {
-    let mut silent: usize = 0;
+    let mut silent = Vec::new();
     let mut needed_ms = None;
     for node in &ring.nodes {
         match answers.get(node) {
             Some(ReplicaRead::Full(since_ms)) => needed_ms = needed_ms.max(Some(*since_ms)),
-            Some(ReplicaRead::Lacking(_)) | None => silent += 1,
+            Some(ReplicaRead::Lacking(_)) | None => silent.push(*node),
         }
     }
-    // W silent nodes may be the only ones that had a sample. So may fewer, if the other copies were
-    // on replicas that have been removed since.
-    let others = ring.ack_copies.max(1).saturating_sub(silent);
+    // W silent domains may be the only ones that had a sample. So may fewer, if the other copies
+    // were on replicas that have been removed since.
+    let others = ring.ack_copies.max(1).saturating_sub(domains.count(silent));
     if others == 0 {
         return i64::MAX;
     }
@@ -70,6 +81,17 @@ pub fn judge(
     answers: &BTreeMap<NodeId, ReplicaRead>,
     bucket: &BucketRead,
 ) -> Vec<String> {
+    judge_in(view, &Domains::default(), times, answers, bucket)
+}
+
+/// The same if nodes share failure domains.
+pub(super) fn judge_in(
+    view: &ReadView,
+    domains: &Domains,
+    times: TimeRange,
+    answers: &BTreeMap<NodeId, ReplicaRead>,
+    bucket: &BucketRead,
+) -> Vec<String> {
     let mut reasons = Vec::new();
     if !view.is_lease_valid {
         reasons.push(
@@ -78,7 +100,7 @@ pub fn judge(
                 .to_owned(),
         );
     }
-    reasons.extend(view.rings.iter().filter_map(|ring| judge_ring(view, ring, answers)));
+    reasons.extend(view.rings.iter().filter_map(|ring| judge_ring(view, ring, domains, answers)));
     reasons.extend(view.rings.iter().filter_map(|ring| judge_loss(ring, times)));
     if let BucketRead::Lacking(why) = bucket {
         reasons.push(format!(
@@ -106,8 +128,14 @@ fn judge_loss(ring: &RingReplicas, times: TimeRange) -> Option<String> {
 fn judge_ring(
     view: &ReadView,
     ring: &RingReplicas,
+    domains: &Domains,
     answers: &BTreeMap<NodeId, ReplicaRead>,
 ) -> Option<String> {
+    let is_full = |node: &NodeId| matches!(answers.get(node), Some(ReplicaRead::Full(_)));
+    let failed = ring.nodes.iter().copied().filter(|node| !is_full(node));
+    if domains.count(failed) < ring.ack_copies.max(1) {
+        return None;
+    }
     let mut lacking = Vec::new();
     for node in &ring.nodes {
         match answers.get(node) {
@@ -121,10 +149,7 @@ fn judge_ring(
             None => lacking.push(format!("{} (it was not asked)", view.name_of(*node))),
         }
     }
-    if lacking.len() < ring.ack_copies.max(1) {
-        return None;
-    }
-    let remedy = if ring.lost.len() < ring.ack_copies.max(1) {
+    let remedy = if domains.count(ring.lost.iter().copied()) < ring.ack_copies.max(1) {
         "bring them back".to_owned()
     } else {
         format!("`granary ring accept-loss {}` ends this warning", ring.name)
@@ -237,6 +262,28 @@ mod tests {
             let full = (silent as u64 + 1..=3).map(|n| (NodeId(n), ReplicaRead::Full(10)));
             let found = bucket_needed_until_ms(&view, &full.collect());
             assert_eq!(found, needed_ms, "W {w}, {silent} silent, removed {removed_ms:?}");
+        }
+    }
+
+    #[test]
+    fn a_zone_counts_as_one_failure() {
+        // The tens are the zone.
+        let nodes = [11, 12, 21, 22, 31, 32];
+        let domains = Domains::of_zones(nodes.map(|id| (NodeId(id), id / 10)));
+        let mut view = view(11, true, 2, &nodes);
+        view.rings[0].removed_ms = vec![50];
+        // Nodes that are down, whether the answer is complete, until when it needs the bucket.
+        let table: [(&[u64], bool, i64); 4] = [
+            (&[], true, i64::MIN),
+            (&[21], true, 51),
+            (&[21, 22], true, 51),
+            (&[21, 31], false, i64::MAX),
+        ];
+        for (down, is_complete, needed_ms) in table {
+            let answers = answers(&nodes, down);
+            let found = judge_in(&view, &domains, TimeRange::ALWAYS, &answers, &BucketRead::Full);
+            assert_eq!(found.is_empty(), is_complete, "{down:?}");
+            assert_eq!(needed_until_ms(&view, &domains, &answers), needed_ms, "{down:?}");
         }
     }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
+use cluster::Domains;
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
@@ -13,7 +14,7 @@ use proto::{Matcher, NodeId};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::completeness::{
-    BucketRead, ReplicaRead, bucket_needed_until_ms, judge, ring_needed_until_ms,
+    BucketRead, ReplicaRead, judge_in, needed_until_ms, ring_needed_until_ms,
 };
 use super::sources::{
     BucketReader, BucketShare, Completeness, LocalReplica, ReadView, RemoteReplicas, RingReplicas,
@@ -100,7 +101,7 @@ impl Fanout {
         remote: impl Fn(NodeId) -> BoxFuture<'a, Reply<T>>,
         mut bucket: Option<BucketQuestion<'a, T>>,
     ) -> Result<Answer<T>, ReadError> {
-        let mut view = self.sources.views.view_of(times);
+        let (mut view, domains) = self.sources.views.view_with_domains(times);
         let mut asked: Vec<BoxFuture<'a, (Source, Reply<T>)>> = Vec::new();
         let own = self.local(times, local);
         asked.push(within(Source::Node(view.own), self.deadline, Box::pin(own)));
@@ -117,9 +118,9 @@ impl Fanout {
         let version = self.bucket_version();
         let first = BucketShare { from_ms: i64::MIN, until_ms: known_ms };
         asked.extend(bucket.as_ref().map(|bucket| self.stored(bucket, first)));
-        let mut replies = self.replies(&view, times, remotes, asked).await;
+        let mut replies = self.replies(&view, &domains, times, remotes, asked).await;
         if let Some(bucket) = bucket {
-            let needed_ms = self.needed_until_ms(&view, &others, &replies);
+            let needed_ms = self.needed_until_ms(&view, &domains, &others, &replies);
             // If the bucket gave more than has left the disks, ask again for exactly that, since
             // the answer must not depend on earlier queries.
             let mut asks_anew = needed_ms < known_ms && times.start_ms < known_ms;
@@ -136,19 +137,21 @@ impl Fanout {
         }
         if self.sources.bucket.is_none()
             && self.sources.views.has_bucket()
-            && times.start_ms < self.needed_until_ms(&view, &others, &replies)
+            && times.start_ms < self.needed_until_ms(&view, &domains, &others, &replies)
         {
             let why = "this node was started without it: see --objstore.config";
             replies.push((Source::Bucket, Err(ReadError::Unavailable(why.to_owned()))));
         }
         view.is_lease_valid &= self.sources.views.view().is_lease_valid;
-        self.conclude(&view, times, replies)
+        self.conclude(&view, &domains, times, replies)
     }
 
     /// The warnings of an answer that comes from this node's state of the cluster alone.
     pub(super) fn warnings_of_state(&self, view: ReadView) -> Result<Vec<String>, ReadError> {
         let view = ReadView { rings: Vec::new(), ..view };
-        Ok(self.conclude::<()>(&view, TimeRange::TIMELESS, Vec::new())?.warnings)
+        Ok(self
+            .conclude::<()>(&view, &Domains::default(), TimeRange::TIMELESS, Vec::new())?
+            .warnings)
     }
 
     /// Takes the rings that cannot have the tenants' samples out of a view, so that their trouble
@@ -199,6 +202,7 @@ impl Fanout {
     fn needed_until_ms<T>(
         &self,
         view: &ReadView,
+        domains: &Domains,
         others: &[RingReplicas],
         replies: &[(Source, Reply<T>)],
     ) -> i64 {
@@ -210,9 +214,9 @@ impl Fanout {
             })
             .collect();
         // Other rings count as far as they answer: then all tenants ask for the same share.
-        let of_others = others.iter().map(|ring| ring_needed_until_ms(ring, &answers));
+        let of_others = others.iter().map(|ring| ring_needed_until_ms(ring, domains, &answers));
         let of_others = of_others.filter(|needed_ms| *needed_ms < i64::MAX);
-        let needed_ms = of_others.fold(bucket_needed_until_ms(view, &answers), i64::max);
+        let needed_ms = of_others.fold(needed_until_ms(view, domains, &answers), i64::max);
         // `i64::MAX` means that too many nodes are silent. It says nothing about what has left the
         // disks, so the next answer must not start from it.
         if needed_ms < i64::MAX {
@@ -226,6 +230,7 @@ impl Fanout {
     async fn replies<T>(
         &self,
         view: &ReadView,
+        domains: &Domains,
         times: TimeRange,
         mut silent: BTreeSet<NodeId>,
         asked: Vec<BoxFuture<'_, (Source, Reply<T>)>>,
@@ -246,7 +251,7 @@ impl Fanout {
             replies.push((number, (source, reply)));
             // This node and the bucket are always awaited.
             let only_replicas = awaited.len() == silent.len();
-            if until.is_none() && only_replicas && is_enough(view, times, &answers) {
+            if until.is_none() && only_replicas && is_enough(view, domains, times, &answers) {
                 until = Some(Instant::now() + SPARE_REPLICA_TIME);
             }
         }
@@ -292,6 +297,7 @@ impl Fanout {
     fn conclude<T>(
         &self,
         view: &ReadView,
+        domains: &Domains,
         times: TimeRange,
         replies: Vec<(Source, Reply<T>)>,
     ) -> Result<Answer<T>, ReadError> {
@@ -313,7 +319,7 @@ impl Fanout {
                 Err(ReadError::Unavailable(_) | ReadError::Damaged(_) | ReadError::Canceled) => {}
             }
         }
-        let mut warnings = judge(view, times, &replicas, &bucket);
+        let mut warnings = judge_in(view, domains, times, &replicas, &bucket);
         // A healthy source may be late because of the quota.
         if let (Some(warning), Some(cpu)) = (warnings.last_mut(), &self.slot.cpu) {
             *warning = format!("{warning}; {cpu}");
@@ -347,9 +353,14 @@ fn replica_read<T>(reply: &Reply<T>) -> ReplicaRead {
 
 /// Whether an answer over these times is complete without the nodes that have not answered. It is
 /// not if it needs samples that other nodes have deleted: a late node may still have them.
-fn is_enough(view: &ReadView, times: TimeRange, answers: &BTreeMap<NodeId, ReplicaRead>) -> bool {
-    bucket_needed_until_ms(view, answers) <= times.start_ms
-        && judge(view, times, answers, &BucketRead::Full).is_empty()
+fn is_enough(
+    view: &ReadView,
+    domains: &Domains,
+    times: TimeRange,
+    answers: &BTreeMap<NodeId, ReplicaRead>,
+) -> bool {
+    needed_until_ms(view, domains, answers) <= times.start_ms
+        && judge_in(view, domains, times, answers, &BucketRead::Full).is_empty()
 }
 
 /// The next result; `None` if there are no more, or none comes in time.

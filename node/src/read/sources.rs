@@ -347,6 +347,10 @@ pub trait Views: Send + Sync {
     fn view_of(&self, _times: TimeRange) -> ReadView {
         self.view()
     }
+    /// The same, with the failure domains that held at that moment.
+    fn view_with_domains(&self, times: TimeRange) -> (ReadView, cluster::Domains) {
+        (self.view_of(times), cluster::Domains::default())
+    }
     /// Whether a ring may have samples of these times of a tenant that the matchers select.
     fn may_have(&self, _ring: &str, _tenants: &[Matcher], _times: TimeRange) -> bool {
         true

@@ -1,7 +1,7 @@
 //! The cluster's state as reads need it.
 
 use cluster::state::LostDisk;
-use cluster::{Cluster, ClusterState, Hashring, Keeping, WallClock};
+use cluster::{Cluster, ClusterState, Domains, Hashring, Keeping, WallClock};
 use proto::{Matcher, NodeId};
 
 use super::sources::{ReadView, RingReplicas, TimeRange, Views};
@@ -18,6 +18,10 @@ impl Views for ClusterViews {
     }
 
     fn view_of(&self, times: TimeRange) -> ReadView {
+        self.view_with_domains(times).0
+    }
+
+    fn view_with_domains(&self, times: TimeRange) -> (ReadView, Domains) {
         let state = self.0.state();
         let lease = self.0.lease();
         let mut view = ReadView {
@@ -51,7 +55,7 @@ impl Views for ClusterViews {
             }
             view.rings.push(replicas);
         }
-        view
+        (view, state.read_domains())
     }
 
     fn may_have(&self, ring: &str, tenants: &[Matcher], times: TimeRange) -> bool {

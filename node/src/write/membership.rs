@@ -1,13 +1,13 @@
 //! What the write path reads from the cluster: ring tables, liveness, lease and cluster time.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use async_trait::async_trait;
 use cluster::{Answer, Cluster, ClusterState, Hashring};
 use parking_lot::Mutex;
-use proto::TenantName;
 use proto::ids::tenant_seed;
+use proto::{NodeId, TenantName};
 use tokio::time::{Duration, timeout};
 
 use super::outcome::Unavailable;
@@ -63,7 +63,9 @@ impl ClusterRouting {
         }
         let copies = ring.write_copies() as usize;
         let nodes = state.writable(ring);
-        let view = Arc::new(RingView::new(&ring.name, ring.epoch, copies, &ring.shards, &nodes));
+        let mut view = RingView::new(&ring.name, ring.epoch, copies, &ring.shards, &nodes);
+        view.domains = state.write_domains(ring);
+        let view = Arc::new(view);
         rings.insert(ring.name.clone(), view.clone());
         view
     }
@@ -88,11 +90,7 @@ impl Routing for ClusterRouting {
         let name = state.ring_name_of(tenant).to_owned();
         let ring = self.ring_view(&state, ring_with_table(&state, &name)?);
         let live = lease.live();
-        let alive = ring.nodes.iter().filter(|node| live.contains(node)).count();
-        let needed = ring.ack_copies;
-        if alive < needed {
-            return Err(Unavailable::TooFewNodes { ring: name, live: alive, needed });
-        }
+        check_live(&ring, &live)?;
         let seed = tenant_seed(tenant, state.cluster_seed.0);
         let width = ring_with_table(&state, &name)?.width_of(tenant);
         Ok(View { ring, live, seed, width })
@@ -110,6 +108,22 @@ impl Routing for ClusterRouting {
     fn is_used_up(&self, tenant: &TenantName) -> bool {
         quota::is_used_up(&self.cluster.lease(), tenant)
     }
+}
+
+fn check_live(ring: &RingView, live: &BTreeSet<NodeId>) -> Result<(), Unavailable> {
+    let (name, needed) = (&ring.name, ring.ack_copies);
+    let live = ring.nodes.intersection(live).copied();
+    let zones = ring.domains.count(live.clone());
+    if zones >= needed {
+        return Ok(());
+    }
+    let nodes = live.count();
+    if nodes < needed {
+        return Err(Unavailable::TooFewNodes { ring: name.clone(), live: nodes, needed });
+    }
+    Err(Unavailable::NotReady(format!(
+        "hashring {name:?} needs copies in {needed} zones, and has live nodes in {zones}"
+    )))
 }
 
 fn ring_with_table<'a>(state: &'a ClusterState, name: &str) -> Result<&'a Hashring, Unavailable> {

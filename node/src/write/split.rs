@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use cluster::Domains;
 use proto::{Epoch, NodeId, SeriesId};
 
 use super::tally::FALLBACKS_MAX;
@@ -20,6 +21,8 @@ pub struct RingView {
     /// Shards with the same owners form one group.
     pub groups: Vec<Group>,
     group_of_shard: Vec<u16>,
+    /// The copies of an ack must be in different ones.
+    pub(crate) domains: Domains,
 }
 
 /// Owners that some shards share, and the nodes that can replace them.
@@ -45,14 +48,39 @@ impl Group {
         slow: &BTreeSet<NodeId>,
         ack_copies: usize,
     ) -> Option<Group> {
-        let mut fallbacks: Vec<&NodeId> =
-            self.reserves.iter().filter(|node| live.contains(node)).collect();
-        fallbacks.sort_by_key(|node| slow.contains(node));
-        fallbacks.truncate(FALLBACKS_MAX);
-        let nodes = self.owners.iter().chain(fallbacks).filter(|node| !full.contains(node));
-        let mut owners: Vec<NodeId> = nodes.copied().collect();
-        let reserves = owners.split_off(ack_copies.min(owners.len()));
-        (owners.len() == ack_copies).then_some(Group { owners, reserves })
+        self.without_in(&Domains::default(), full, live, slow, ack_copies)
+    }
+
+    /// The same with owners in different domains, and fallbacks in domains without an owner first.
+    pub(crate) fn without_in(
+        &self,
+        domains: &Domains,
+        full: &BTreeSet<NodeId>,
+        live: &BTreeSet<NodeId>,
+        slow: &BTreeSet<NodeId>,
+        ack_copies: usize,
+    ) -> Option<Group> {
+        let is_beside = |nodes: &[NodeId], node: NodeId| {
+            nodes.iter().any(|other| domains.of(*other) == domains.of(node))
+        };
+        let mut candidates: Vec<NodeId> =
+            self.reserves.iter().copied().filter(|node| live.contains(node)).collect();
+        candidates.sort_by_key(|node| (slow.contains(node), is_beside(&self.owners, *node)));
+        let mut fallbacks = Vec::new();
+        for node in candidates {
+            if fallbacks.len() < FALLBACKS_MAX && !is_beside(&fallbacks, node) {
+                fallbacks.push(node);
+            }
+        }
+        let mut group = Group { owners: Vec::new(), reserves: Vec::new() };
+        for node in self.owners.iter().chain(&fallbacks).filter(|node| !full.contains(node)) {
+            if group.owners.len() < ack_copies && !is_beside(&group.owners, *node) {
+                group.owners.push(*node);
+            } else {
+                group.reserves.push(*node);
+            }
+        }
+        (group.owners.len() == ack_copies).then_some(group)
     }
 }
 
@@ -80,7 +108,16 @@ impl RingView {
             group_of_shard.push(group);
         }
         let nodes = shards.iter().flatten().chain(members).copied().collect();
-        RingView { name: name.to_owned(), epoch, ack_copies, nodes, groups, group_of_shard }
+        let domains = Domains::default();
+        RingView {
+            name: name.to_owned(),
+            epoch,
+            ack_copies,
+            nodes,
+            groups,
+            group_of_shard,
+            domains,
+        }
     }
 
     /// Whether the ring has a table at all.
@@ -162,6 +199,25 @@ mod tests {
     fn slow_nodes_replace_full_ones_only_after_all_others() {
         assert_eq!(without(&[1], &[4, 5]), Some((nodes(&[2, 6]), nodes(&[4]))));
         assert_eq!(without(&[1], &[4, 5, 6]), Some((nodes(&[2, 4]), nodes(&[5]))));
+    }
+
+    #[test]
+    fn a_full_node_is_replaced_in_a_zone_without_a_copy() {
+        // The tens are the zone.
+        let all = nodes(&[11, 12, 21, 22, 31, 32]);
+        let domains = Domains::of_zones(all.iter().map(|node| (*node, node.0 / 10)));
+        let group = Group { owners: nodes(&[11, 21]), reserves: nodes(&[22, 12, 31, 32]) };
+        for (full, down, expected) in [
+            (&[11][..], &[][..], Some([21, 31])),
+            (&[11, 21], &[], Some([31, 22])),
+            (&[11], &[31, 32], Some([21, 12])),
+            (&[11], &[12, 31, 32], None),
+        ] {
+            let live = all.iter().copied().filter(|node| !down.contains(&node.0)).collect();
+            let full = nodes(full).into_iter().collect();
+            let found = group.without_in(&domains, &full, &live, &BTreeSet::new(), 2);
+            assert_eq!(found.map(|group| group.owners), expected.map(|ids| nodes(&ids)));
+        }
     }
 
     #[test]

@@ -1,10 +1,11 @@
 //! Counts durable copies of one request and chooses the next nodes to ask. Pure: no clock, no I/O.
 //!
-//! Every group of series needs `needed` durable copies. Owners are asked first. An owner that is
-//! known to be down, fails, or is slow gets a fallback beside it: the next live node of the ring,
-//! at most [`FALLBACKS_MAX`] for a group. Owners that have been slow for a while are asked only
-//! when no better node is left. Late answers are harmless.
+//! Every group of series needs durable copies in `needed` failure domains. Owners are asked first.
+//! An owner that is known to be down, fails, or is slow gets a fallback beside it: the next live
+//! node in a domain without a copy, at most [`FALLBACKS_MAX`] for a group. Owners that have been
+//! slow for a while are asked only when no better node is left. Late answers are harmless.
 
+use cluster::Domains;
 use journal::planted;
 use proto::NodeId;
 
@@ -33,16 +34,34 @@ enum State {
 
 #[derive(Debug)]
 struct GroupTally {
-    asked: Vec<(NodeId, State)>,
-    /// Nodes that can still be asked; the best is the last.
+    asked: Vec<Asked>,
+    /// Nodes that can still be asked, in the order of the ring.
     reserves: Vec<Reserve>,
     fallbacks: usize,
 }
 
 #[derive(Debug, Clone, Copy)]
+struct Asked {
+    node: NodeId,
+    domain: NodeId,
+    state: State,
+}
+
+#[derive(Debug, Clone, Copy)]
 struct Reserve {
     node: NodeId,
-    is_owner: bool,
+    domain: NodeId,
+    kind: Kind,
+    /// Owners and fallbacks in its domain. One of them has failed, and its zone may have too.
+    neighbours: usize,
+}
+
+/// The best first. A slow node is passed over only while others take its copies.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Kind {
+    Fallback,
+    SlowOwner,
+    SlowFallback,
 }
 
 /// A send that the tally asks for.
@@ -79,6 +98,16 @@ impl Tally {
     /// Counts for the groups that the request touches; returns the first sends. `health` must give
     /// the same answer each time for a node: else the node could be asked, and counted, twice.
     pub fn new(
+        needed: usize,
+        groups: &[&Group],
+        health: impl Fn(NodeId) -> Health,
+    ) -> (Tally, Vec<Ask>) {
+        Tally::in_domains(&Domains::default(), needed, groups, health)
+    }
+
+    /// The same, but copies in one domain count once.
+    pub(crate) fn in_domains(
+        domains: &Domains,
         mut needed: usize,
         groups: &[&Group],
         health: impl Fn(NodeId) -> Health,
@@ -86,30 +115,32 @@ impl Tally {
         if planted!("ack-after-one-copy") {
             needed = 1;
         }
-        let mut tally = Tally { needed, groups: Vec::new() };
+        let mut tallies = Vec::with_capacity(groups.len());
         let mut asks = Asks::default();
         for (index, group) in groups.iter().enumerate() {
-            tally.groups.push(GroupTally {
-                asked: Vec::new(),
-                reserves: reserves(group, &health),
-                fallbacks: 0,
-            });
-            let (up, others): (Vec<NodeId>, Vec<NodeId>) =
-                group.owners.iter().partition(|node| health(**node) == Health::Up);
-            for node in up {
-                tally.groups[index].ask(node, index, &mut asks);
+            let reserves = reserves(group, domains, &health);
+            let mut tally = GroupTally { asked: Vec::new(), reserves, fallbacks: 0 };
+            let owners = |wanted: Health| {
+                let health = &health;
+                group.owners.iter().copied().filter(move |node| health(*node) == wanted)
+            };
+            for node in owners(Health::Up) {
+                tally.ask(node, domains.of(node), index, &mut asks);
             }
-            for _ in &others {
-                tally.groups[index].ask_reserve(index, &mut asks);
+            // Owners share a domain while one of them moves to another zone.
+            let absent = group.owners.len() - tally.asked.len();
+            for _ in 0..absent.max(needed.saturating_sub(tally.possible())) {
+                tally.ask_reserve(index, &mut asks);
             }
             // Liveness may be wrong: without other nodes, those believed dead are asked, too.
-            let missing = needed.saturating_sub(tally.groups[index].asked.len());
-            let down = others.into_iter().filter(|node| health(*node) == Health::Down);
-            for node in down.take(missing) {
-                tally.groups[index].ask(node, index, &mut asks);
+            for node in owners(Health::Down) {
+                if tally.possible() < needed {
+                    tally.ask(node, domains.of(node), index, &mut asks);
+                }
             }
+            tallies.push(tally);
         }
-        (tally, asks.0)
+        (Tally { needed, groups: tallies }, asks.0)
     }
 
     /// Records a node's answer for the groups that were sent to it; returns the next sends.
@@ -117,11 +148,12 @@ impl Tally {
         let mut asks = Asks::default();
         for index in groups {
             let group = &mut self.groups[*index];
-            let asked = group.asked.iter_mut().find(|(n, s)| *n == node && *s == State::Waiting);
+            let asked =
+                group.asked.iter_mut().find(|a| a.node == node && a.state == State::Waiting);
             let Some(entry) = asked else { continue };
-            entry.1 = if durable { State::Durable } else { State::Failed };
+            entry.state = if durable { State::Durable } else { State::Failed };
             if planted!("count-failed-copy") {
-                entry.1 = State::Durable;
+                entry.state = State::Durable;
             }
             if !durable && group.durable() < self.needed {
                 group.ask_reserve(*index, &mut asks);
@@ -135,8 +167,8 @@ impl Tally {
         let mut asks = Asks::default();
         for (index, group) in self.groups.iter_mut().enumerate() {
             let missing = self.needed.saturating_sub(group.durable());
-            for _ in 0..missing.min(group.waiting()) {
-                group.ask_reserve(index, &mut asks);
+            for _ in 0..missing.min(group.possible() - group.durable()) {
+                group.ask_best(index, &mut asks, |state| state == State::Durable);
             }
         }
         asks.0
@@ -148,64 +180,88 @@ impl Tally {
         if copies >= self.needed {
             return Decision::Durable { copies };
         }
-        if self.groups.iter().any(|group| group.durable() + group.waiting() < self.needed) {
+        if self.groups.iter().any(|group| group.possible() < self.needed) {
             return Decision::Exhausted;
         }
         Decision::Waiting
     }
 }
 
-/// Nodes to ask beside the owners that are up, the best last. A slow node is passed over only while
-/// others take its copies: slow owners come after reserves that are up, slow reserves at the end.
-fn reserves(group: &Group, health: impl Fn(NodeId) -> Health) -> Vec<Reserve> {
+/// Nodes to ask beside the owners that are up.
+fn reserves(group: &Group, domains: &Domains, health: impl Fn(NodeId) -> Health) -> Vec<Reserve> {
     let mut others = &group.reserves;
     if planted!("count-one-node-twice") {
         others = &group.owners;
     }
-    let mut reserves = Vec::new();
-    for (nodes, wanted, is_owner) in [
-        (others, Health::Up, false),
-        (&group.owners, Health::Slow, true),
-        (others, Health::Slow, false),
-    ] {
-        let nodes = nodes.iter().copied().filter(|node| health(*node) == wanted);
-        reserves.extend(nodes.map(|node| Reserve { node, is_owner }));
-    }
-    reserves.reverse();
-    reserves
+    let owners = group.owners.iter().map(|node| (*node, true));
+    let others = others.iter().map(|node| (*node, false));
+    let reserves = owners.chain(others).filter_map(|(node, is_owner)| {
+        let mut domain = domains.of(node);
+        if planted!("fallback-in-same-zone") {
+            domain = NodeId(!node.0);
+        }
+        if planted!("count-one-node-twice") {
+            domain = NodeId(!node.0);
+        }
+        let kind = match (health(node), is_owner) {
+            (Health::Up, false) => Kind::Fallback,
+            (Health::Slow, true) => Kind::SlowOwner,
+            (Health::Slow, false) => Kind::SlowFallback,
+            (Health::Up, true) | (Health::Down, _) => return None,
+        };
+        let neighbours = group.owners.iter().filter(|owner| domains.of(**owner) == domain).count();
+        Some(Reserve { node, domain, kind, neighbours })
+    });
+    reserves.collect()
 }
 
 impl GroupTally {
-    fn ask(&mut self, node: NodeId, index: usize, asks: &mut Asks) {
-        self.asked.push((node, State::Waiting));
+    fn ask(&mut self, node: NodeId, domain: NodeId, index: usize, asks: &mut Asks) {
+        self.asked.push(Asked { node, domain, state: State::Waiting });
         asks.add(node, index);
     }
 
+    /// Asks a node in a domain that has no copy and expects none.
     fn ask_reserve(&mut self, index: usize, asks: &mut Asks) {
+        self.ask_best(index, asks, |state| state != State::Failed);
+    }
+
+    /// Asks the best reserve outside the domains with a node whose state `covers` them.
+    fn ask_best(&mut self, index: usize, asks: &mut Asks, covers: impl Fn(State) -> bool) {
         if planted!("no-fallback") {
             self.fallbacks = FALLBACKS_MAX;
         }
-        while let Some(Reserve { node, is_owner }) = self.reserves.pop() {
-            if is_owner {
-                return self.ask(node, index, asks);
-            }
-            if self.fallbacks < FALLBACKS_MAX {
-                self.fallbacks += 1;
-                return self.ask(node, index, asks);
-            }
+        let useful = self.reserves.iter().enumerate().filter(|(_, reserve)| {
+            let mut beside = self.asked.iter().filter(|asked| asked.domain == reserve.domain);
+            (reserve.kind == Kind::SlowOwner || self.fallbacks < FALLBACKS_MAX)
+                && !beside.any(|asked| covers(asked.state))
+        });
+        let best = useful.min_by_key(|(_, reserve)| (reserve.kind, reserve.neighbours));
+        let Some((place, _)) = best else { return };
+        let Reserve { node, domain, kind, .. } = self.reserves.remove(place);
+        self.fallbacks += usize::from(kind != Kind::SlowOwner);
+        for reserve in self.reserves.iter_mut().filter(|reserve| reserve.domain == domain) {
+            reserve.neighbours += 1;
         }
+        self.ask(node, domain, index, asks);
     }
 
-    fn count(&self, state: State) -> usize {
-        self.asked.iter().filter(|(_, s)| *s == state).count()
+    /// The number of domains with a node in a state that `counts`.
+    fn domains(&self, counts: impl Fn(State) -> bool) -> usize {
+        let firsts = self.asked.iter().enumerate().filter(|(place, asked)| {
+            let mut earlier = self.asked[..*place].iter().filter(|other| counts(other.state));
+            counts(asked.state) && !earlier.any(|other| other.domain == asked.domain)
+        });
+        firsts.count()
     }
 
     fn durable(&self) -> usize {
-        self.count(State::Durable)
+        self.domains(|state| state == State::Durable)
     }
 
-    fn waiting(&self) -> usize {
-        self.count(State::Waiting)
+    /// Domains that have a copy or may still get one.
+    fn possible(&self) -> usize {
+        self.domains(|state| state != State::Failed)
     }
 }
 
@@ -231,6 +287,7 @@ mod tests {
 
     /// Script: owners, reserves, dead nodes, then events; the wanted decision after each event.
     /// Events: `+n` node n durable, `-n` node n failed, `~` the time for fallbacks has come.
+    /// The tens of a node's number are its zone.
     fn play(needed: usize, owners: &[u64], reserves: &[u64], dead: &[u64], script: &str) {
         play_with_slow(needed, owners, reserves, dead, &[], script);
     }
@@ -244,11 +301,14 @@ mod tests {
         script: &str,
     ) {
         let group = Group { owners: nodes(owners), reserves: nodes(reserves) };
-        let (mut tally, first) = Tally::new(needed, &[&group], |node: NodeId| match node.0 {
+        let zoned = owners.iter().chain(reserves).filter(|id| **id > 10);
+        let domains = Domains::of_zones(zoned.map(|id| (NodeId(*id), id / 10)));
+        let health = |node: NodeId| match node.0 {
             node if dead.contains(&node) => Health::Down,
             node if slow.contains(&node) => Health::Slow,
             _ => Health::Up,
-        });
+        };
+        let (mut tally, first) = Tally::in_domains(&domains, needed, &[&group], health);
         let mut asked: Vec<u64> = first.iter().map(|ask| ask.node.0).collect();
         let better = slow.iter().all(|node| !asked.contains(node));
         assert!(better || asked.len() <= needed, "{script}: {asked:?} are asked at once");
@@ -300,6 +360,25 @@ mod tests {
         play_with_slow(2, &[1, 2], &[3], &[], &[1, 2, 3], "+1 => wait; +2 => ack 2");
         let both_fail = "-3 => wait; -4 => wait; +1 => wait; +2 => ack 2";
         play_with_slow(2, &[1, 2], &[3, 4], &[], &[1, 2], both_fail);
+    }
+
+    #[test]
+    fn copies_must_be_in_different_zones() {
+        let play = |dead, script| play(2, &[11, 21], &[12, 22, 23, 31, 32], dead, script);
+        play(&[], "+11 => wait; +21 => ack 2");
+        // The zone without an owner comes first, since the failed owner's may be down as a whole.
+        play(&[], "+11 => wait; -21 => wait; +31 => ack 2");
+        play(&[], "+11 => wait; ~ => wait; +31 => ack 2");
+        play(&[21], "+11 => wait; +31 => ack 2");
+        play(&[], "+11 => wait; -21 => wait; -31 => wait; +22 => ack 2");
+        play(&[31, 32], "-21 => wait; +22 => wait; +11 => ack 2");
+        play(&[], "~ => wait; +11 => wait; +12 => wait; +31 => ack 2");
+        play(&[22, 23, 31, 32], "+11 => wait; -21 => fail");
+    }
+
+    #[test]
+    fn owners_in_one_zone_get_a_fallback_at_once() {
+        play(2, &[11, 12], &[13, 21], &[], "+11 => wait; +12 => wait; +21 => ack 2");
     }
 
     #[test]

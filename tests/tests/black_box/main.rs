@@ -47,3 +47,4 @@ mod settings;
 mod silent_connections;
 mod users;
 mod views;
+mod zones;

@@ -178,7 +178,7 @@ function Summary(props: Whole & Known) {
       />
       <Tile
         name="Can lose"
-        value={knows ? plural(spare, 'disk') : '? disks'}
+        value={knows ? plural(spare, unitOf(used)) : '? disks'}
         tone={knows && spare > 0 ? 'good' : 'warn'}
         note={used.length > 1 ? 'in the weakest hashring' : ''}
       />
@@ -190,6 +190,11 @@ function Summary(props: Whole & Known) {
       />
     </dl>
   );
+}
+
+/** What these hashrings can lose. */
+function unitOf(rings: Ring[]): string {
+  return rings.length > 0 && rings.every((ring) => ring.failure_domain === 'zone') ? 'zone' : 'disk';
 }
 
 function Hashring(props: { ring: Ring } & Known) {
@@ -210,7 +215,10 @@ function Hashring(props: { ring: Ring } & Known) {
       <p class="faint">
         {plural(ring.replication_factor, 'copy')} of each sample, {ring.ack_copies} for an ack
         {ring.read_copies !== ring.ack_copies && `, ${ring.read_copies} that queries rely on`}
-        {knows && ` · can lose ${plural(ring.disks_spare, 'disk')}`}
+        {knows && ` · can lose ${plural(ring.disks_spare, unitOf([ring]))}`}
+        {ring.failure_domain_reason &&
+          ring.nodes.some((node) => node.zone) &&
+          ` · cannot lose a zone: ${ring.failure_domain_reason}`}
         <br />
         <a href={href('tenants', { hashring: name })}>Tenants</a>
         {tenants.length > 0 && `: ${tenants.slice(0, TENANTS_SHOWN).join(', ')}`}

@@ -27,7 +27,10 @@ export interface Ring {
   ack_copies: number;
   read_copies: number;
   takes_writes: boolean;
+  /** Counts zones if they are the failure domain. */
   disks_spare: number;
+  failure_domain?: 'node' | 'zone';
+  failure_domain_reason?: string | null;
   problems: string[];
   loss: { times: { from_ms: number; to_ms: number }; nodes: string[] } | null;
   tenants: string[];

@@ -21,6 +21,7 @@ impl ClusterState {
                  {replication_factor} copies of each sample: add nodes first"
             ));
         }
+        self.cancel_entering_zones(name);
         if let Some(ring) = self.hashrings.get_mut(name) {
             ring.replication_factor = replication_factor;
             let to = Hashring::ack_copies_default(replication_factor);
@@ -52,6 +53,7 @@ impl ClusterState {
         }
         ring.ack_copies = change.to;
         ring.copies_change = None;
+        self.finish_entering_zones(name, last_ms);
         self.change_table(name);
     }
 
@@ -65,6 +67,7 @@ impl ClusterState {
         let last_ms = ring.removed_ms.first().copied();
         self.hashrings.remove(name);
         self.accepted.remove(name);
+        self.zonings.remove(name);
         self.moves.forget_ring(name);
         for other in self.hashrings.values_mut() {
             for last_ms in last_ms.iter().cycle().take(other.read_copies() as usize) {

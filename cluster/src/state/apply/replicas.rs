@@ -54,6 +54,8 @@ impl ClusterState {
         let Some(ring) = self.ring_with(node).map(|ring| ring.name.clone()) else { return };
         if to == MemberState::Lost {
             self.record_loss(&ring, unshipped);
+        } else {
+            self.note_return(&ring, node);
         }
         self.change_table(&ring);
     }
@@ -77,17 +79,20 @@ impl ClusterState {
         ring.epoch.0 += 1;
     }
 
-    /// Records a loss if so many replicas of a ring are lost or damaged that each copy of a sample
-    /// may be gone.
+    /// Records a loss if replicas in so many domains of a ring are lost or damaged that each copy
+    /// of a sample may be gone.
     pub(super) fn record_loss(&mut self, ring: &str, unshipped: Times) {
         let Some(known) = self.hashrings.get(ring) else { return };
-        let lacking: Vec<&Member> = self.lacking(known).collect();
-        let together = lacking.iter().map(|member| {
-            lacking.iter().filter(|other| member.may_share(other)).copied().collect::<Vec<_>>()
+        let lacking: Vec<(NodeId, &Member)> = self.lacking_replicas(known).collect();
+        let together = lacking.iter().map(|(_, member)| {
+            lacking.iter().filter(|(_, other)| member.may_share(other)).copied().collect::<Vec<_>>()
         });
-        let most = together.max_by_key(Vec::len).unwrap_or_default();
-        let names: Vec<String> = most.iter().map(|member| member.name.clone()).collect();
-        let is_loss = known.used && names.len() >= known.read_copies() as usize;
+        let domains = self.read_domains();
+        let count =
+            |members: &[(NodeId, &Member)]| domains.count(members.iter().map(|(id, _)| *id));
+        let most = together.max_by_key(|members| count(members)).unwrap_or_default();
+        let names: Vec<String> = most.iter().map(|(_, member)| member.name.clone()).collect();
+        let is_loss = known.used && count(&most) >= known.read_copies() as usize;
         if let Some(ring) = self.hashrings.get_mut(ring).filter(|_| is_loss) {
             let loss = ring.loss.get_or_insert(Loss { times: unshipped, nodes: BTreeSet::new() });
             loss.times.from_ms = loss.times.from_ms.min(unshipped.from_ms);
@@ -149,11 +154,13 @@ impl ClusterState {
 
     pub(super) fn remove(&mut self, node: NodeId, last_ms: i64) {
         let ring = self.ring_with(node).map(|ring| ring.name.clone());
-        if let Some(ring) = ring.and_then(|name| self.hashrings.get_mut(&name)) {
+        if let Some(name) = ring
+            && let Some(ring) = self.hashrings.get_mut(&name)
+        {
             ring.nodes.remove(&node);
             ring.epoch.0 += 1;
             if ring.used {
-                ring.record_removal(last_ms);
+                self.record_removal_of(&name, node, last_ms);
             }
         }
         self.members.remove(&node);

@@ -1,6 +1,6 @@
 //! Whether a hashring takes writes, and how many disks it may lose. Pure functions.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use cluster::{Cluster, ClusterState, Hashring, Keeping, MemberState};
@@ -25,7 +25,10 @@ pub(super) struct ClusterView {
 pub(super) struct RingHealth {
     pub takes_writes: bool,
     /// Disks that may be lost now without losing a sample or the majority of the voters.
+    /// If the failure domain is the zone, each stands for all disks of a zone.
     pub disks_spare: u32,
+    /// Why the failure domain is the node; `None` if it is the zone.
+    pub why_not_zones: Option<String>,
     /// What an operator should know, the worst first.
     pub problems: Vec<String>,
 }
@@ -44,9 +47,12 @@ impl ClusterView {
 
     pub(super) fn health(&self, ring: &Hashring) -> RingHealth {
         let refusal = self.why_no_writes(ring).map(|why| format!("it takes no writes: {why}"));
+        let why_not_zones = self.state.why_not_zones(ring);
+        let has_zones = why_not_zones.is_none();
         RingHealth {
             takes_writes: refusal.is_none(),
-            disks_spare: self.now_ms.map_or(0, |now_ms| self.disks_spare(ring, now_ms)),
+            disks_spare: self.now_ms.map_or(0, |now_ms| self.disks_spare(ring, has_zones, now_ms)),
+            why_not_zones,
             problems: refusal.into_iter().chain(self.weakness(ring)).collect(),
         }
     }
@@ -58,11 +64,15 @@ impl ClusterView {
         if !ring.has_table() {
             return Some("too few of its nodes have joined".to_owned());
         }
-        let able = self.state.writable(ring).intersection(&self.live).count();
-        let copies = ring.write_copies();
-        (able < copies as usize).then(|| {
-            format!("an ack needs {copies} nodes, and {able} of {} can write", ring.nodes.len())
-        })
+        let writable = &self.state.writable(ring) & &*self.live;
+        let able = writable.len();
+        let copies = ring.write_copies() as usize;
+        if able < copies {
+            let nodes = ring.nodes.len();
+            return Some(format!("an ack needs {copies} nodes, and {able} of {nodes} can write"));
+        }
+        let zones = self.state.write_domains(ring).count(writable);
+        (zones < copies).then(|| format!("an ack needs {copies} zones, and {zones} can write"))
     }
 
     fn weakness(&self, ring: &Hashring) -> Option<String> {
@@ -79,7 +89,7 @@ impl ClusterView {
         (nodes > 1 && self.voters.len() == 1).then(|| text.to_owned())
     }
 
-    fn disks_spare(&self, ring: &Hashring, now_ms: i64) -> u32 {
+    fn disks_spare(&self, ring: &Hashring, has_zones: bool, now_ms: i64) -> u32 {
         // Nobody knows whether a silent node still has its disk.
         let silent = self.state.replicas(ring).filter(|(id, member)| {
             let is_uploaded =
@@ -92,12 +102,28 @@ impl ClusterView {
             is_away && !member.is_empty && !member.lacks_samples() && !is_uploaded
         });
         let accepted = self.state.accepted(ring).filter(|disk| is_kept(disk, self.keeping, now_ms));
-        let missing = self.state.lacking(ring).count() + silent.count() + accepted.count();
+        let missing = self.state.lacking_replicas(ring).chain(silent).map(|(id, _)| id);
+        let missing = self.state.read_domains().count(missing) + accepted.count();
         let copies = (ring.read_copies() as usize).saturating_sub(1 + missing);
-        let majority = self.voters.len() / 2 + 1;
-        let votes = self.voters.intersection(&self.live).count().saturating_sub(majority);
+        let votes = self.votes_spare(has_zones);
         let has_voters = !self.voters.is_disjoint(&ring.nodes);
         u32::try_from(if has_voters { copies.min(votes) } else { copies }).unwrap_or(0)
+    }
+
+    /// How many nodes, or zones, can fail in the worst case while a majority of the voters remains.
+    fn votes_spare(&self, has_zones: bool) -> usize {
+        let live = self.voters.intersection(&self.live);
+        let spare = live.clone().count().saturating_sub(self.voters.len() / 2 + 1);
+        if !has_zones {
+            return spare;
+        }
+        let mut by_zone: BTreeMap<&str, usize> = BTreeMap::new();
+        for member in live.filter_map(|id| self.state.members.get(id)) {
+            *by_zone.entry(&member.zone).or_default() += 1;
+        }
+        let mut sizes: Vec<usize> = by_zone.into_values().collect();
+        sizes.sort_unstable();
+        (1..=sizes.len()).filter(|n| sizes.iter().rev().take(*n).sum::<usize>() <= spare).count()
     }
 
     /// When a change that began at this time ends, if it must wait for samples to expire.

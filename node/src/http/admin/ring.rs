@@ -65,6 +65,8 @@ pub async fn show(request: HttpRequest, edge: web::Data<AdminEdge>) -> HttpRespo
             "read_copies": ring.read_copies(),
             "copies_settle_ms": raised.and_then(|change| view.expiry_ms(change.since_ms)),
             "disks_spare": health.disks_spare,
+            "failure_domain": if health.why_not_zones.is_none() { "zone" } else { "node" },
+            "failure_domain_reason": health.why_not_zones,
             "takes_writes": health.takes_writes,
             "problems": health.problems,
             "loss": ring.loss,
@@ -237,11 +239,13 @@ fn find(
     let ring = state.ring_with(*id).filter(|ring| is_drained && state.has_tenants(ring));
     if let Some(ring) = ring {
         let others = state.writable(ring).into_iter().filter(|other| other != id);
-        let stay = others.filter(|other| live.contains(other)).count();
+        let nodes: Vec<NodeId> = others.filter(|other| live.contains(other)).collect();
+        let stay = state.write_domains(ring).count(nodes.iter().copied());
+        let unit = if stay < nodes.len() { "zones" } else { "nodes" };
         if stay < ring.write_copies() as usize {
             let name = &ring.name;
             let text = format!(
-                "hashring {name:?} would have {stay} nodes left that answer, too few for writes: \
+                "hashring {name:?} would have {stay} {unit} left that answer, too few for writes: \
                  start or add a node first"
             );
             return Err((409, text));

@@ -83,7 +83,7 @@ impl Stage {
         let mut contents = Contents { series: Vec::new(), metadata: false, known };
         let mut stuck = 0;
         for ((group, full), series) in split {
-            match ring.groups[group].without(full, live, &slow, ring.ack_copies) {
+            match ring.groups[group].without_in(&ring.domains, full, live, &slow, ring.ack_copies) {
                 Some(group) => {
                     groups.push(group);
                     contents.series.push(series);
@@ -106,13 +106,14 @@ impl Stage {
         slow: &BTreeSet<NodeId>,
     ) -> Stage {
         let View { ring, live, .. } = &attempt.view;
-        let (tally, asks) = Tally::new(ring.ack_copies, groups, |node| {
-            match (live.contains(&node), slow.contains(&node)) {
-                (false, _) => Health::Down,
-                (true, true) => Health::Slow,
-                (true, false) => Health::Up,
-            }
-        });
+        let (tally, asks) =
+            Tally::in_domains(&ring.domains, ring.ack_copies, groups, |node| {
+                match (live.contains(&node), slow.contains(&node)) {
+                    (false, _) => Health::Down,
+                    (true, true) => Health::Slow,
+                    (true, false) => Health::Up,
+                }
+            });
         let (reply_sender, replies) = mpsc::unbounded_channel();
         let stage = Stage {
             contents: Arc::new(contents),
