@@ -40,6 +40,8 @@ pub enum Profile {
     Rules,
     /// All disks are rolled back or lost, tenants are deleted, and second clusters start.
     Restores,
+    /// Six or nine nodes in three zones, which fail, are cut off and lose their disks.
+    Zones,
 }
 
 impl fmt::Display for Profile {
@@ -54,6 +56,7 @@ impl fmt::Display for Profile {
             Profile::Bucket => "bucket",
             Profile::Rules => "rules",
             Profile::Restores => "restores",
+            Profile::Zones => "zones",
         })
     }
 }

@@ -65,6 +65,7 @@ fn run_one(seed: u64, arguments: &Arguments) -> bool {
         | Profile::Race
         | Profile::LongHaul
         | Profile::Changes
+        | Profile::Zones
         | Profile::BeyondBudget => run::run(seed, arguments),
     };
     match ending.outcome {

@@ -77,6 +77,10 @@ pub enum Fault {
     OtherLimits { host: usize },
     /// A node restarts with a mistake, and once more without it when the fault ends.
     WrongStart { host: usize, mistake: Mistake },
+    /// All hosts of a zone crash at once.
+    CrashZone { zone: usize, kind: CrashKind },
+    /// A zone is down, and its nodes start again with empty disks.
+    LoseZone { zone: usize },
 }
 
 /// What an operator gets wrong at a start.
@@ -86,6 +90,9 @@ pub enum Mistake {
     OtherTenantLabel,
     /// The clock is a month ahead.
     ClockAhead,
+    NoZone,
+    /// The node names this zone, which may not be its own.
+    Zone(usize),
 }
 
 /// Every kind of fault, as runs count it, in the order of [`Fault`].
@@ -138,6 +145,9 @@ pub const KINDS: [&str; 46] = [
     "journal removed by hand",
 ];
 
+/// The kinds that only the profile `zones` has.
+pub const ZONE_KINDS: [&str; 3] = ["crash of a zone", "lost zone", "start in another zone"];
+
 impl Fault {
     /// The kind, as runs count it.
     pub fn kind(&self) -> &'static str {
@@ -178,7 +188,10 @@ impl Fault {
                 Mistake::NoBucket => "start without the bucket",
                 Mistake::OtherTenantLabel => "start with another tenant label",
                 Mistake::ClockAhead => "start with a clock far ahead",
+                Mistake::NoZone | Mistake::Zone(_) => "start in another zone",
             },
+            Fault::CrashZone { .. } => "crash of a zone",
+            Fault::LoseZone { .. } => "lost zone",
             Fault::LoseMajority => "majority lost",
         }
     }
@@ -192,6 +205,7 @@ impl Fault {
                 | Fault::LoseDisks { .. }
                 | Fault::ReturnDisk { .. }
                 | Fault::SplitVoters
+                | Fault::LoseZone { .. }
                 | Fault::LoseMajority
         )
     }

@@ -292,6 +292,8 @@ impl Host {
         match *self.mistake.lock() {
             Some(Mistake::NoBucket) => env.bucket = None,
             Some(Mistake::OtherTenantLabel) => config.receive.tenant_label = "tenant".to_owned(),
+            Some(Mistake::NoZone) => config.node_zone.clear(),
+            Some(Mistake::Zone(zone)) => config.node_zone = format!("zone-{zone}"),
             Some(Mistake::ClockAhead) | None => {}
         }
         let started = Node::start(config, env).await;

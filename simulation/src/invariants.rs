@@ -39,6 +39,7 @@
 //! | I35 | changing a rule file leaves no gap | `rules::judge` |
 //! | I37 | a restore brings back what was uploaded and not deleted, and warns | `restores` |
 //! | I38 | a second cluster changes nothing in the bucket | `restores` |
+//! | I39 | while readers count zones, a sample is in W of them | `run::watching::zones` |
 //!
 //! I20, determinism, is checked over whole runs.
 

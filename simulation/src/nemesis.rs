@@ -17,6 +17,7 @@ mod majority;
 mod network;
 mod reach;
 mod voting;
+mod zones;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;

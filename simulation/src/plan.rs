@@ -16,6 +16,9 @@ use crate::world::clock::as_ms;
 /// Name of the ring of hard tenants, if a run has one.
 pub const HARD_RING: &str = "hashring-0";
 
+/// Number of zones in the profile `zones`.
+pub const ZONES: usize = 3;
+
 /// A hashring of a run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RingPlan {
@@ -81,7 +84,7 @@ const CLUSTER_TIME_SLACK_MS: i64 = SKEW_MS_MAX + 60 * 1000;
 impl Plan {
     /// Draws the plan of a run without its faults.
     pub fn draw(random: &mut Random, profile: Profile, minutes: u64) -> Plan {
-        let (hosts, rings) = draw_rings(random);
+        let (hosts, rings) = draw_rings(random, profile);
         let faults_ms = i64::try_from(minutes).unwrap_or(i64::MAX / 60_000) * 60_000;
         let mut plan = Plan {
             profile,
@@ -111,7 +114,8 @@ impl Plan {
                 | Profile::Engine
                 | Profile::Bucket
                 | Profile::Rules
-                | Profile::Restores => SNAPSHOT_ENTRIES,
+                | Profile::Restores
+                | Profile::Zones => SNAPSHOT_ENTRIES,
             },
             faults: Vec::new(),
             hosts,
@@ -182,8 +186,16 @@ impl Plan {
     }
 }
 
-fn draw_rings(random: &mut Random) -> (Vec<String>, Vec<RingPlan>) {
-    let (default, hard) = random.weighted([(3, (3, 0)), (4, (5, 0)), (3, (3, 2)), (2, (3, 3))]);
+/// The zone of a host in the profile `zones`, also of one that joins later.
+pub fn zone_of(host: usize) -> usize {
+    host % ZONES
+}
+
+fn draw_rings(random: &mut Random, profile: Profile) -> (Vec<String>, Vec<RingPlan>) {
+    let (default, hard) = match profile {
+        Profile::Zones => random.weighted([(3, (2 * ZONES, 0)), (1, (3 * ZONES, 0))]),
+        _ => random.weighted([(3, (3, 0)), (4, (5, 0)), (3, (3, 2)), (2, (3, 3))]),
+    };
     let names = (0..default + hard).map(|number| format!("node-{number}")).collect();
     let mut rings = vec![RingPlan { name: DEFAULT_RING, hosts: (0..default).collect() }];
     if hard > 0 {
@@ -203,7 +215,8 @@ fn draw_network(random: &mut Random, profile: Profile) -> NetworkKnobs {
         | Profile::Engine
         | Profile::Bucket
         | Profile::Rules
-        | Profile::Restores => 5,
+        | Profile::Restores
+        | Profile::Zones => 5,
     };
     let tick = Duration::from_millis(tick_ms);
     NetworkKnobs { tick, latency_min: Duration::ZERO, latency_max }

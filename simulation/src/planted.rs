@@ -42,8 +42,9 @@ const fn bug(
 }
 
 /// All planted bugs.
-static BUGS: LazyLock<Vec<Bug>> =
-    LazyLock::new(|| [&bugs::BUGS[..], &bugs::rules::BUGS, &bugs::restores::BUGS].concat());
+static BUGS: LazyLock<Vec<Bug>> = LazyLock::new(|| {
+    [&bugs::BUGS[..], &bugs::rules::BUGS, &bugs::restores::BUGS, &bugs::zones::BUGS].concat()
+});
 
 /// Plants the bug that the arguments name in this process.
 ///

@@ -76,7 +76,7 @@ impl Run {
         let mut run = founding::found(seed, plan, random, trace);
         clients::start(&mut run.fleet.sim, &run.shared, &run.plan, run.seed);
         // Only in some runs, since a deletion cuts all heads. A recovered cluster may forget one.
-        let profiles = [Profile::Default, Profile::Changes, Profile::Race];
+        let profiles = [Profile::Default, Profile::Changes, Profile::Race, Profile::Zones];
         if seed % 3 == 2 && profiles.contains(&run.plan.profile) {
             let random = Random::new(seed ^ 0x676f_6e65);
             let operator = deleting::delete_on(

@@ -13,7 +13,7 @@ use crate::violation::Violation;
 pub struct Refusal {
     /// Describes the write in the evidence.
     pub about: String,
-    /// Nodes of the hashring.
+    /// Nodes of the hashring, or its zones if writers count those.
     pub nodes: usize,
     /// Those that were healthy all the time.
     pub healthy: usize,

@@ -54,6 +54,10 @@ impl Nemesis {
         match fault {
             Fault::Damage { host, area } => !fleet.hosts[*host].disk.has_files(*area),
             Fault::ReturnDisk { host } => !self.may_return(*host, fleet),
+            // Two zones that are down leave no majority, and the run would prove little.
+            Fault::CrashZone { .. } | Fault::LoseZone { .. } => self.active.iter().any(|active| {
+                matches!(active.fault, Fault::CrashZone { .. } | Fault::LoseZone { .. })
+            }),
             // Until the cluster has settings, no flag contradicts them.
             Fault::WrongStart { .. } => fleet.newest_state().is_none_or(|state| {
                 state.bucket().is_none() || state.settings.tenant_label.is_none()
@@ -106,6 +110,10 @@ impl Nemesis {
                 for host in pair {
                     self.crash(*host, *kind, until_ms, fleet);
                 }
+            }
+            Fault::CrashZone { zone, kind } => self.crash_zone(*zone, *kind, until_ms, fleet),
+            Fault::LoseZone { zone } => {
+                self.crash_zone(*zone, CrashKind::PowerCut, until_ms + RESTART_MS, fleet);
             }
             Fault::CrashLoop { host, times } => {
                 self.crash_repeatedly(*host, self.now_ms, i64::from(*times), 3_000);
@@ -184,6 +192,7 @@ impl Nemesis {
             Fault::OtherLimits { host } => self.set_limits(*host, 100, fleet),
             Fault::WrongStart { host, .. } => self.restart_with(*host, None, fleet),
             Fault::LoseDisk { host } => self.replace_disk(*host, fleet),
+            Fault::LoseZone { zone } => self.lose_zone(*zone, fleet),
             Fault::OldDisk { host } => self.attach_old(*host, active.copy, fleet),
             Fault::Skew { host, .. } => fleet.hosts[*host].clock.set_offset_ms(0),
             Fault::SlowDisk { host, .. } => fleet.hosts[*host].slowness.set(Duration::ZERO),
@@ -203,6 +212,7 @@ impl Nemesis {
             | Fault::Crash { .. }
             | Fault::CrashRing { .. }
             | Fault::CrashTwo { .. }
+            | Fault::CrashZone { .. }
             | Fault::CrashLoop { .. }
             | Fault::Restart { .. }
             | Fault::RollingRestart

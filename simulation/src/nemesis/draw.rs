@@ -2,7 +2,7 @@
 
 use crate::arguments::Profile;
 use crate::fault::{Fault, Mistake, Planned};
-use crate::plan::{Plan, REPLACE_AFTER, SKEW_MS_MAX};
+use crate::plan::{Plan, REPLACE_AFTER, SKEW_MS_MAX, ZONES, zone_of};
 use crate::random::Random;
 use crate::world::disk::{Area, Barrier, CrashKind, DiskFault};
 use crate::world::store::BucketFault;
@@ -39,6 +39,17 @@ const CHANGES: [(u64, Group); 10] = [
     (2, Group::Crash),
     (3, Group::Bucket),
     (2, Group::WrongStart),
+];
+
+/// The same for the profile `zones`. Only whole zones lose their disks.
+const OF_ZONES: [(u64, Group); 7] = [
+    (10, Group::Zone),
+    (1, Group::Hold),
+    (1, Group::Links),
+    (3, Group::Crash),
+    (2, Group::Restart),
+    (2, Group::Bucket),
+    (2, Group::Join),
 ];
 
 /// Least age of an old disk, milliseconds: a node advances its incarnation every ten seconds, which
@@ -82,6 +93,7 @@ enum Group {
     SplitVoters,
     Disagreement,
     WrongStart,
+    Zone,
 }
 
 /// Draws the faults of a run, in order of time.
@@ -89,6 +101,7 @@ pub fn draw_faults(random: &mut Random, plan: &Plan) -> Vec<Planned> {
     // A run has about two thirds of the groups, so that runs combine faults differently.
     let mut groups: Vec<(u64, Group)> = match plan.profile {
         Profile::Changes => CHANGES.to_vec(),
+        Profile::Zones => OF_ZONES.to_vec(),
         _ => GROUPS.into_iter().filter(|_| random.percent(66)).collect(),
     };
     // Raft's log may be damaged on one host only, and not while the others lose theirs.
@@ -106,6 +119,8 @@ pub fn draw_faults(random: &mut Random, plan: &Plan) -> Vec<Planned> {
     let minutes = plan.faults_ms.unsigned_abs() / 60_000;
     let number = match plan.profile {
         Profile::LongHaul => minutes / 60,
+        // Each fault takes more of the cluster away.
+        Profile::Zones => minutes * per_minute * 2 / 3,
         Profile::Race => minutes * per_minute * 2,
         Profile::Default
         | Profile::Changes
@@ -172,6 +187,11 @@ impl Drawing<'_> {
         {
             lasts_ms += GONE_MS_MIN;
         }
+        if matches!(fault, Fault::CrashZone { .. } | Fault::LoseZone { .. })
+            && self.random.percent(25)
+        {
+            lasts_ms += GONE_MS_MIN;
+        }
         Planned { at_ms, lasts_ms, fault }
     }
 
@@ -198,6 +218,7 @@ impl Drawing<'_> {
             }
             Group::DisksInTurn => Fault::LoseDisks { first: self.host() },
             Group::Bucket => self.bucket(),
+            Group::Zone => self.zone(),
             Group::SplitVoters => Fault::SplitVoters,
             Group::WrongStart => self.wrong_start(),
             Group::Disagreement if self.random.percent(50) => {
@@ -245,6 +266,20 @@ impl Drawing<'_> {
                 let side = hosts.filter(|_| self.random.percent(50)).collect();
                 Fault::Partition { side }
             }
+        }
+    }
+
+    fn zone(&mut self) -> Fault {
+        let zone = self.random.index(ZONES);
+        match self.random.below(8) {
+            0 | 1 => Fault::CrashZone { zone, kind: self.crash_kind() },
+            2 | 3 => Fault::LoseZone { zone },
+            4 => {
+                let hosts = 0..self.plan.hosts.len();
+                Fault::Partition { side: hosts.filter(|host| zone_of(*host) == zone).collect() }
+            }
+            5 => Fault::WrongStart { host: self.host(), mistake: Mistake::Zone(zone) },
+            _ => Fault::WrongStart { host: self.host(), mistake: Mistake::NoZone },
         }
     }
 

@@ -47,6 +47,8 @@ impl Reach {
             Fault::LoseDisks { .. }
             | Fault::SplitVoters
             | Fault::LoseMajority
+            | Fault::CrashZone { .. }
+            | Fault::LoseZone { .. }
             | Fault::RollingRestart
             | Fault::OtherLimits { .. }
             | Fault::Drain { .. }

@@ -4,8 +4,9 @@ use super::{Bug, bug};
 
 pub mod restores;
 pub mod rules;
+pub mod zones;
 
-/// All but [`rules`] and [`restores`]. If a bug hides acknowledged samples from readers, it breaks
+/// All but those of the modules. If a bug hides acknowledged samples from readers, it breaks
 /// I2 for single samples, I6 for results of PromQL and I30 for those over deltas. If a bug takes
 /// acknowledged samples from disks, it breaks I1, and also I19, which states the same for the time
 /// when a replica is removed.

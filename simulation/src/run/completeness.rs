@@ -82,7 +82,8 @@ fn conditions(view: &View, ended_ms: i64, shared: &SharedState) -> Option<QueryC
     let (start, before) = view.node.as_ref()?;
     let running = host.running().filter(|running| running.start == *start)?;
     let state = running.cluster.state();
-    if members(before) != members(&state) {
+    let domains = state.read_domains();
+    if members(before) != members(&state) || before.read_domains() != domains {
         return None;
     }
     let healthy_since_ms = view.started_ms - HEALTHY_MS;
@@ -95,12 +96,16 @@ fn conditions(view: &View, ended_ms: i64, shared: &SharedState) -> Option<QueryC
     }
     let own = view.tenant.as_ref().map(|plan| plan.hard_ring.as_deref().unwrap_or(DEFAULT_RING));
     let rings = state.hashrings.values().filter(|ring| own.is_none_or(|own| own == ring.name));
+    // A zone counts like one replica, which is away if any of its nodes is.
+    let names = |nodes: &BTreeSet<NodeId>| -> BTreeSet<String> {
+        nodes.iter().map(|node| domains.of(*node).to_string()).collect()
+    };
     let rings = rings.map(|ring| RingDuring {
         name: ring.name.clone(),
         copies_needed: ring.read_copies() as usize,
         replicas: names(&ring.nodes),
-        surely_able: names(&able),
-        surely_unable: names(&ring.nodes.intersection(&unable).copied().collect()),
+        surely_able: &names(&able) - &names(&(&ring.nodes - &able)),
+        surely_unable: names(&(&ring.nodes & &unable)),
     });
     let bucket_since_ms = shared.health.bucket_calm_since_ms;
     Some(QueryConditions {
@@ -150,8 +155,4 @@ fn unable(shared: &SharedState, since_ms: i64) -> BTreeSet<NodeId> {
     }
     let known = shared.health.hosts.iter().flat_map(|health| health.nodes.iter().copied());
     known.filter(|node| !possible.contains(node)).collect()
-}
-
-fn names(nodes: &BTreeSet<NodeId>) -> BTreeSet<String> {
-    nodes.iter().map(|node| node.to_string()).collect()
 }

@@ -13,12 +13,13 @@ use proto::TenantName;
 use super::compactor::Compactor;
 use super::watching::Watch;
 use super::{Result, Run, SharedState, clients};
+use crate::arguments::Profile;
 use crate::client;
 use crate::error::SimulationError;
 use crate::fleet::{Fleet, base_config};
 use crate::host::{GRPC_PORT, HTTP_PORT, Host, Machine};
 use crate::nemesis::{MakeHost, Nemesis};
-use crate::plan::{ACCEPT_AGE, ACCEPT_AHEAD, HARD_RING, Plan, REPLACE_AFTER};
+use crate::plan::{ACCEPT_AGE, ACCEPT_AHEAD, HARD_RING, Plan, REPLACE_AFTER, zone_of};
 use crate::random::Random;
 use crate::trace::SharedTrace;
 use crate::workload::{TenantPlan, Workload, WorkloadOptions};
@@ -68,6 +69,9 @@ fn config_of(plan: &Plan, index: usize, ring: usize) -> NodeConfig {
     let expect = plan.hosts.len();
     let mut config = base_config(&format!("node-{index}"), &seeds, expect);
     config.hashring = plan.rings[ring].name.to_owned();
+    if plan.profile == Profile::Zones {
+        config.node_zone = format!("zone-{}", zone_of(index));
+    }
     config.tsdb.window = plan.window;
     config.tsdb.window_grace = plan.window_grace;
     config.tsdb.late_part_interval = plan.late_part_interval;

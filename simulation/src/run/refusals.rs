@@ -36,10 +36,13 @@ fn refusal(
         return None;
     }
     let able = completeness::able(shared, sent_ms - completeness::HEALTHY_MS);
+    let domains = state.write_domains(ring);
+    let all = domains.count(ring.nodes.iter().copied());
+    let unhealthy = domains.count(&ring.nodes - &(&state.writable(ring) & &able));
     able.contains(&running.cluster.node_id()).then(|| Refusal {
         about: format!("push {} to {}, sent at {sent_ms},", push.number, shared.hosts[host].name),
-        nodes: ring.nodes.len(),
-        healthy: state.writable(ring).intersection(&able).count(),
+        nodes: all,
+        healthy: all - unhealthy,
         copies_needed: ring.write_copies() as usize,
     })
 }

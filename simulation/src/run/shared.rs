@@ -52,6 +52,10 @@ pub const SOMETIMES: [&str; 29] = [
     "write refused for want of a lease",
 ];
 
+/// The same for the profile `zones` alone.
+pub const WITH_ZONES: [&str; 2] =
+    ["readers began to count zones", "readers stopped counting zones"];
+
 /// An acknowledged push. Samples that can never be accepted do not count.
 pub struct Acked {
     pub push: Push,
@@ -225,7 +229,10 @@ impl SharedState {
 
     /// Counts that a run reached one of the states in [`SOMETIMES`].
     pub fn sometimes(&mut self, what: &'static str) {
-        assert!(SOMETIMES.contains(&what), "{what:?} is missing in SOMETIMES");
+        assert!(
+            SOMETIMES.contains(&what) || WITH_ZONES.contains(&what),
+            "{what:?} is missing in SOMETIMES"
+        );
         *self.sometimes.entry(what).or_default() += 1;
     }
 

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
-use super::shared::SOMETIMES;
+use super::shared::{SOMETIMES, WITH_ZONES};
 use super::{Result, Run};
+use crate::arguments::Profile;
 use crate::error::SimulationError;
-use crate::fault::KINDS;
+use crate::fault::{KINDS, ZONE_KINDS};
 use crate::report::Ending;
 use crate::world::disk::Barrier;
 
@@ -34,8 +35,12 @@ impl Run {
     /// How often each kind of fault fired, also on disks and in the bucket.
     fn faults(&self) -> BTreeMap<&'static str, u64> {
         let barriers = Barrier::ALL.map(Barrier::name);
-        let kinds = KINDS.into_iter().chain(barriers);
-        let mut all: BTreeMap<&'static str, u64> = kinds.map(|kind| (kind, 0)).collect();
+        let kinds: Vec<&str> = match self.plan.profile {
+            Profile::Zones => ZONE_KINDS.to_vec(),
+            _ => KINDS.into_iter().chain(barriers).collect(),
+        };
+        let mut all: BTreeMap<&'static str, u64> =
+            kinds.into_iter().map(|kind| (kind, 0)).collect();
         all.extend(self.nemesis.fired());
         let disks = self.fleet.hosts.iter().map(|host| host.disk.counts());
         for counts in disks.chain([self.store.counts()]) {
@@ -81,7 +86,8 @@ impl Run {
         let checks: Vec<String> =
             shared.checks().iter().map(|(name, count)| format!("{name} {count}")).collect();
         writeln!(text, "checks: {}", checks.join(", "))?;
-        let mut all: BTreeMap<&str, u64> = SOMETIMES.iter().map(|what| (*what, 0)).collect();
+        let wanted = if self.plan.profile == Profile::Zones { &WITH_ZONES[..] } else { &SOMETIMES };
+        let mut all: BTreeMap<&str, u64> = wanted.iter().map(|what| (*what, 0)).collect();
         all.extend(shared.all_sometimes());
         for (what, count) in all {
             writeln!(text, "sometimes {what}: {count}")?;

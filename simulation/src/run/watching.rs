@@ -14,9 +14,11 @@ mod removals;
 mod replicas;
 mod shares;
 mod starts;
+mod zones;
 
 use cluster::state::BucketList;
 
+use crate::arguments::Profile;
 use crate::fleet::Fleet;
 use crate::nemesis::Nemesis;
 use crate::plan::Plan;
@@ -41,6 +43,7 @@ pub struct Watch {
     damage: damage::DamageWatch,
     replicas: replicas::ReplicaWatch,
     shares: shares::ShareWatch,
+    zones: zones::ZoneWatch,
 }
 
 impl Watch {
@@ -64,6 +67,9 @@ impl Watch {
         self.shares.look(fleet, shared)?;
         self.damage.look(fleet)?;
         self.acks.look(fleet, shared, &mut self.seen, store)?;
+        if plan.profile == Profile::Zones {
+            self.zones.look(fleet, shared, &mut self.seen, store)?;
+        }
         self.blocks.look(fleet, shared, &mut self.seen, store)?;
         self.removals.look(fleet, nemesis, store, shared, &mut self.seen)?;
         self.heads.look(fleet, nemesis, store, shared, &mut self.seen)
