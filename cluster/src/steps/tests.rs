@@ -7,6 +7,7 @@ use crate::state::{
     Answer, DEFAULT_HASHRING, HashringSpec, Registration, Role, SHARDS_DEFAULT, Secret, VERSION,
 };
 
+mod losses;
 mod moves;
 mod zones;
 

@@ -1,6 +1,6 @@
 //! The steps of replicas: states, flushes, losses and removal.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use proto::NodeId;
 
@@ -40,6 +40,11 @@ impl ClusterState {
         unshipped: Times,
     ) {
         let version = self.version;
+        // Losing the last replica that had yet to upload for another one ends that one's flush, but
+        // their shared samples are gone. Before version 8 some nodes would not record that.
+        let ring = self.ring_with(node).filter(|_| version >= 8);
+        let lacked = ring.into_iter().flat_map(|ring| self.lacking_replicas(ring));
+        let lacked: BTreeSet<NodeId> = lacked.map(|(id, _)| id).collect();
         if let Some(member) = self.members.get_mut(&node) {
             member.state = to;
             member.since = index;
@@ -53,7 +58,7 @@ impl ClusterState {
         }
         let Some(ring) = self.ring_with(node).map(|ring| ring.name.clone()) else { return };
         if to == MemberState::Lost {
-            self.record_loss(&ring, unshipped);
+            self.record_loss(&ring, &lacked, unshipped);
         } else {
             self.note_return(&ring, node);
         }
@@ -80,10 +85,12 @@ impl ClusterState {
     }
 
     /// Records a loss if replicas in so many domains of a ring are lost or damaged that each copy
-    /// of a sample may be gone.
-    pub(super) fn record_loss(&mut self, ring: &str, unshipped: Times) {
+    /// of a sample may be gone. Those that `lacked` samples before the last step count too.
+    pub(super) fn record_loss(&mut self, ring: &str, lacked: &BTreeSet<NodeId>, unshipped: Times) {
         let Some(known) = self.hashrings.get(ring) else { return };
-        let lacking: Vec<(NodeId, &Member)> = self.lacking_replicas(known).collect();
+        let mut lacking: BTreeMap<NodeId, &Member> = self.lacking_replicas(known).collect();
+        lacking.extend(self.replicas(known).filter(|(id, _)| lacked.contains(id)));
+        let lacking = Vec::from_iter(lacking);
         let together = lacking.iter().map(|(_, member)| {
             lacking.iter().filter(|(_, other)| member.may_share(other)).copied().collect::<Vec<_>>()
         });
@@ -123,7 +130,7 @@ impl ClusterState {
         member.damage = index;
         member.flush = 0;
         if let Some(ring) = self.ring_with(node).map(|ring| ring.name.clone()) {
-            self.record_loss(&ring, unshipped);
+            self.record_loss(&ring, &BTreeSet::new(), unshipped);
             let ring = self.hashrings.get_mut(&ring);
             ring.into_iter().for_each(|ring| ring.epoch.0 += 1);
         }

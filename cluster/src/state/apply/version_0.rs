@@ -15,7 +15,7 @@ impl ClusterState {
         }
         let rings: Vec<String> = self.hashrings.keys().cloned().collect();
         for ring in rings {
-            self.record_loss(&ring, unshipped);
+            self.record_loss(&ring, &Default::default(), unshipped);
             self.change_table(&ring);
         }
     }
