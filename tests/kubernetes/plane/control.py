@@ -48,7 +48,8 @@ def start() -> Api:
     client = "--kubeconfig=kubeconfig --secure-port=0 --leader-elect=false"
     controllers = ",".join(CONTROLLERS)
     launch(f"kube-controller-manager {client} --controllers={controllers} --root-ca-file=ca.crt")
-    launch(f"kube-scheduler {client}")
+    # If the scheduler misses that a pod's volume was bound, it retries only after five minutes.
+    launch(f"kube-scheduler {client} --pod-max-in-unschedulable-pods-duration=5s")
     add_machine(api)
     return api
 
