@@ -14,15 +14,17 @@ use crate::error::{ClusterError, Result};
 use crate::files::{FileHashes, MemberFiles};
 use crate::lease::Lease;
 use crate::lease::shares::Needs;
+use crate::load::Load;
 use crate::membership::Membership;
 use crate::options::{Channel, ClusterDeps, ClusterOptions, Keeping};
 use crate::raft::{LogOutline, Standing};
 use crate::service::RaftService;
 use crate::state::{
-    Answer, Backup, Change, ClusterState, Command, Hashring, MemberState, Part, Restore, Times,
+    Answer, Backup, Change, ClusterState, Command, Hashring, MemberState, Part, Remains, Restore,
+    Times,
 };
 use crate::status::Status;
-use crate::tasks::{asking, discovery, incarnation, leading, reconciling, registration};
+use crate::tasks::{asking, discovery, incarnation, leading, placing, reconciling, registration};
 use crate::wire::RPC_BYTES_MAX;
 
 /// A node's part in its cluster. Clones share it.
@@ -85,6 +87,7 @@ impl Cluster {
         tasks.push(tokio::spawn(registration::run(self.membership.clone())));
         tasks.push(tokio::spawn(leading::run(self.membership.clone())));
         tasks.push(tokio::spawn(reconciling::run(self.membership.clone())));
+        tasks.push(tokio::spawn(placing::run(self.membership.clone())));
     }
 
     /// The agreed state, as far as this node has applied it.
@@ -226,6 +229,23 @@ impl Cluster {
     /// The files that the members run with, as the leader reported them last.
     pub fn files(&self) -> MemberFiles {
         self.membership.files.lock().reported.clone()
+    }
+
+    /// Records what this node holds. The leader learns it with its next heartbeat.
+    pub fn report_load(&self, load: Load) {
+        *self.membership.own_load.lock() = Some(Arc::new(load));
+    }
+
+    /// Reports what this node still holds of [`ClusterState::tenants_that_left`]. It must have
+    /// looked at its disk after it read the state `seen`.
+    ///
+    /// # Errors
+    /// As [`Cluster::propose`].
+    pub async fn report_remains(&self, seen: &ClusterState, remains: Remains) -> Result<Answer> {
+        let node = self.node_id();
+        self.membership
+            .propose(Change::ReportRemains { node, settled: seen.settled(), remains })
+            .await
     }
 
     /// Proposes a command to the leader and waits until this node has applied it.

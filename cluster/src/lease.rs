@@ -172,6 +172,7 @@ impl Lease {
             files: FileHashes::new(),
             claims: None,
             is_unaware: false,
+            load: None,
         }
     }
 }

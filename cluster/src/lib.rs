@@ -15,6 +15,7 @@
 //! Deliberately absent: samples, actors, HTTP, DNS. Only `raft` uses openraft, and only
 //! `kv::sled_store` uses sled.
 
+mod balancing;
 mod bootstrap;
 mod channels;
 mod domains;
@@ -24,6 +25,7 @@ mod handle;
 pub mod identity;
 pub mod kv;
 pub mod lease;
+mod load;
 mod membership;
 pub mod options;
 mod peers;
@@ -44,6 +46,7 @@ pub use error::{ClusterError, Result};
 pub use files::{FileHashes, MemberFiles};
 pub use handle::Cluster;
 pub use lease::Lease;
+pub use load::Load;
 pub use options::{Channel, ClusterDeps, ClusterOptions, Dial, Keeping, Timings, WallClock};
 pub use raft::{EntryId, LogOutline, Standing, Term};
 pub use recover::Survivor;

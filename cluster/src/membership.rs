@@ -17,6 +17,7 @@ use crate::identity::Identity;
 use crate::lease::Lease;
 use crate::lease::heartbeats::Progress;
 use crate::lease::shares::{Claims, Needs};
+use crate::load::{Load, Loads};
 use crate::options::{ClusterDeps, ClusterOptions, Keeping, WallClock};
 use crate::peers::Peers;
 use crate::raft::{RaftDeps, RaftNode};
@@ -59,6 +60,10 @@ pub struct Membership {
     pub needs: OnceLock<Arc<dyn Needs>>,
     /// The files that the nodes run with.
     pub files: Mutex<Files>,
+    /// What this node holds.
+    pub own_load: Mutex<Option<Arc<Load>>>,
+    /// What all nodes hold, while this one leads.
+    pub heard_loads: Mutex<Loads>,
     /// Callers that this node asks at the moment, because a call of theirs brought news.
     pub asked: Mutex<BTreeSet<NodeId>>,
 }
@@ -130,6 +135,8 @@ impl Membership {
             progress: Mutex::default(),
             needs: OnceLock::new(),
             files: Mutex::default(),
+            own_load: Mutex::default(),
+            heard_loads: Mutex::default(),
             asked: Mutex::default(),
         })
     }
@@ -296,13 +303,20 @@ impl Membership {
         let applied = *self.raft.watch_index().borrow();
         let reached = Reached { version: state::VERSION, applied, listed: self.listed() };
         let files = self.files.lock().own.clone();
+        let load = self.own_load.lock().clone();
         let stored_term = self.raft.stored_term();
         if self.raft.term_and_leader() != (heartbeat.term, Some(from)) {
             let term = heartbeat.term.max(stored_term);
-            let known = self.lease.known();
-            let claims = None;
-            let is_unaware = true;
-            return HeartbeatReply { term, wall_ms, known, reached, files, claims, is_unaware };
+            return HeartbeatReply {
+                term,
+                wall_ms,
+                known: self.lease.known(),
+                reached,
+                files,
+                claims: None,
+                is_unaware: true,
+                load,
+            };
         }
         self.files.lock().reported.clone_from(&heartbeat.files);
         let mut heartbeat = heartbeat.clone();
@@ -312,7 +326,7 @@ impl Membership {
         // A restarted node knows the latest term only from its Raft log.
         self.lease.ignore_terms_before(stored_term);
         let reply = self.lease.take(&heartbeat, Instant::now(), wall_ms);
-        HeartbeatReply { reached, files, claims: self.claims(), ..reply }
+        HeartbeatReply { reached, files, claims: self.claims(), load, ..reply }
     }
 
     /// The node's shares of limits, and what it needs now.

@@ -18,6 +18,7 @@ mod glob;
 mod hashring;
 mod member;
 mod moves;
+mod placements;
 mod restore;
 mod routes;
 mod rules;
@@ -32,6 +33,8 @@ pub use command::{Answer, Command, HashringSpec, Registration};
 pub use deletions::Deletion;
 pub use hashring::{CopiesChange, Hashring, Loss, Times};
 pub use member::{Member, MemberState, Role};
+pub(crate) use placements::{Assignment, ByRing, Placements, Target};
+pub use placements::{Placement, Remains};
 pub(crate) use restore::Part;
 pub use restore::Restore;
 pub use routes::{FileRoutes, GLOBS_MAX, GlobRoute, RouteSource};
@@ -103,7 +106,7 @@ pub struct ClusterState {
     /// bucket; from version 5 on, they share settings, record changes of routes, take routes
     /// from a file and delete tenants; from version 6 on, they store histograms and exemplars,
     /// and keep rules; from version 7 on, they keep a backup in the bucket; from version 8 on,
-    /// zones are failure domains.
+    /// zones are failure domains and tenants are placed on a few nodes.
     #[serde(default)]
     pub version: u32,
     /// How blocks of others are read; `None` leaves out those that name no tenant.
@@ -137,6 +140,9 @@ pub struct ClusterState {
     /// See [`ClusterState::read_domains`]; by the name of the ring.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     zonings: BTreeMap<String, zones::Zoning>,
+    /// See [`ClusterState::placement`].
+    #[serde(default, skip_serializing_if = "Placements::is_empty")]
+    pub(crate) placements: Placements,
     /// Members that were removed after a drain, from version 5 on.
     #[serde(default)]
     pub drained: u64,

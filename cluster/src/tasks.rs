@@ -5,7 +5,8 @@
 //! - `incarnation` advances this node's incarnation and persists those of the others;
 //! - `asking` asks other nodes about what calls say;
 //! - `leading` sends heartbeats with leases while this node leads;
-//! - `reconciling` chooses the voters while this node leads.
+//! - `reconciling` chooses the voters while this node leads;
+//! - `placing` gives tenants their nodes while this node leads.
 //!
 //! `proposing` is no task: it brings a command to the leader.
 
@@ -13,6 +14,7 @@ pub mod asking;
 pub mod discovery;
 pub mod incarnation;
 pub mod leading;
+pub mod placing;
 pub mod proposing;
 pub mod reconciling;
 pub mod registration;

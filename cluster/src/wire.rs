@@ -2,6 +2,7 @@
 //! follows its JSON. The call's header names the target node.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use proto::{ClusterId, Incarnation, NodeId};
@@ -12,6 +13,7 @@ use tonic::Status;
 use crate::files::{FileHashes, MemberFiles};
 use crate::identity::{Promise, hex_cluster_id};
 use crate::lease::shares::{Claims, Shares};
+use crate::load::Load;
 use crate::state::{Answer, Change};
 
 /// Format of the payloads.
@@ -135,6 +137,9 @@ pub struct HeartbeatReply {
     /// Whether the node has not heard of the leader yet, and so ignored the heartbeat.
     #[serde(default)]
     pub is_unaware: bool,
+    /// What it holds. Missing while it starts, and from older builds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub load: Option<Arc<Load>>,
 }
 
 /// What a node has done so far. All zero in answers of builds before version 1.
@@ -231,6 +236,7 @@ mod tests {
             claims: Some(Claims::default()),
             files: FileHashes::new(),
             is_unaware: false,
+            load: None,
         };
         let bytes = encode(&answer).unwrap();
         assert_eq!(decode::<HeartbeatReply>(&bytes).unwrap(), answer);

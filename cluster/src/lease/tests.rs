@@ -92,6 +92,7 @@ fn answer(wall_ms: i64) -> HeartbeatReply {
         files: FileHashes::new(),
         claims: None,
         is_unaware: false,
+        load: None,
     }
 }
 

@@ -100,7 +100,7 @@ impl Machine {
     /// Caches the next state and publishes it.
     fn publish(&self, next: Applied) {
         let cached = self.cached.lock().take();
-        match cache::write(&*self.kv, cached.as_ref().map(|state| &state.rules), &next) {
+        match cache::write(&*self.kv, cached.as_deref(), &next) {
             Ok(()) => *self.cached.lock() = Some(next.state.clone()),
             Err(error) => tracing::warn!(%error, "the applied state is not cached"),
         }

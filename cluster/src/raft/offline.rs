@@ -18,6 +18,7 @@ use super::snapshot::{Applied, SnapshotFile};
 use super::types::{LogId, Peer, StoredMembership, Vote};
 use crate::error::{ClusterError, Result};
 use crate::kv::KeyValue;
+use crate::state::Placements;
 
 const SNAPSHOT: &str = "snapshot";
 const LOG: &str = "log";
@@ -85,6 +86,8 @@ impl Stored {
         let state = Arc::make_mut(&mut applied.state);
         state.former_cluster_id = state.cluster_id.replace(cluster);
         state.founders.clear();
+        // The lost entries may have moved tenants to other nodes.
+        state.placements = Placements::default();
         let address = state.address_of(node).unwrap_or_default().to_owned();
         let peers = BTreeMap::from([(node.0, Peer { address })]);
         let membership = Membership::new(vec![BTreeSet::from([node.0])], peers);

@@ -2,11 +2,16 @@
 
 use std::fmt;
 
+use proto::NodeId;
 use serde::{Deserialize, Serialize};
 
+use super::placements::{Assignment, PLACEMENT_VERSION, Remains};
 use super::restore::{Part, Restore};
 use super::zones::ZONES_VERSION;
 use super::{Answer, ClusterState, Command};
+
+/// Approximate size of one tenant in an entry.
+const TENANT_BYTES: usize = 200;
 
 /// A change of the agreed state. [`Command`] is public and callers may match on all of it, so new
 /// kinds of changes are added here. Like a command, each may be applied twice without harm.
@@ -29,6 +34,21 @@ pub enum Change {
         /// Cluster time, milliseconds since 1970.
         time_ms: i64,
     },
+    /// Finishes the moves of tenants that all nodes know, and begins others.
+    Place {
+        /// The log entry that all nodes with a lease have applied.
+        applied: u64,
+        /// Cluster time, milliseconds since 1970.
+        time_ms: i64,
+        moves: Vec<Assignment>,
+    },
+    /// Records what a node still holds of tenants that have left it.
+    ReportRemains {
+        node: NodeId,
+        /// The last settled entry when the node began to look.
+        settled: u64,
+        remains: Remains,
+    },
     /// Has no tag of its own, so its bytes are those that earlier releases write and read.
     #[serde(untagged)]
     Command(Command),
@@ -40,6 +60,7 @@ impl Change {
         match self {
             Change::NextGeneration { .. } | Change::Restore { .. } => 7,
             Change::SwitchDomain { .. } => ZONES_VERSION,
+            Change::Place { .. } | Change::ReportRemains { .. } => PLACEMENT_VERSION,
             Change::Command(command) => command.version(),
         }
     }
@@ -49,6 +70,8 @@ impl Change {
         match self {
             Change::NextGeneration { .. } | Change::SwitchDomain { .. } => 0,
             Change::Restore { part, .. } => part.bytes(),
+            Change::Place { moves, .. } => moves.len() * TENANT_BYTES,
+            Change::ReportRemains { remains, .. } => remains.tenants.len() * TENANT_BYTES,
             Change::Command(command) => command.rule_bytes(),
         }
     }
@@ -65,6 +88,8 @@ impl fmt::Display for Change {
         match self {
             Change::NextGeneration { .. } | Change::SwitchDomain { .. } => write!(f, "{self:?}"),
             Change::Restore { restore, .. } => write!(f, "{restore:?}"),
+            Change::Place { moves, .. } => write!(f, "Place {} tenants", moves.len()),
+            Change::ReportRemains { node, .. } => write!(f, "ReportRemains of {node}"),
             Change::Command(command) => command.fmt(f),
         }
     }
@@ -81,6 +106,14 @@ impl ClusterState {
             }
             Change::SwitchDomain { hashring, applied, time_ms } => {
                 self.switch_domain(index, hashring, *applied, *time_ms);
+                Answer::Done
+            }
+            Change::Place { applied, time_ms, moves } => {
+                self.place(index, *applied, *time_ms, moves);
+                Answer::Done
+            }
+            Change::ReportRemains { node, settled, remains } => {
+                self.record_remains(*node, *settled, remains);
                 Answer::Done
             }
             Change::Command(command) => self.apply(index, command),

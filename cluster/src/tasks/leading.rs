@@ -78,6 +78,7 @@ async fn lead_term(membership: &Arc<Membership>, term: u64) {
         let granted = heartbeats.iter().any(|(_, heartbeat)| heartbeat.grant.is_some());
         let incarnations = news.next(membership.identity.incarnations());
         let files = membership.files.lock().report(&nodes);
+        membership.heard_loads.lock().retain(|id, _| nodes.contains(id));
         for (id, mut heartbeat) in heartbeats {
             heartbeat.incarnations.clone_from(&incarnations);
             heartbeat.files.clone_from(&files);
@@ -85,6 +86,7 @@ async fn lead_term(membership: &Arc<Membership>, term: u64) {
         }
         wait(membership, &leader, &voters, granted).await;
     }
+    membership.heard_loads.lock().clear();
 }
 
 fn new_leader(membership: &Membership, term: u64) -> Heartbeats {
@@ -131,6 +133,7 @@ fn send(
     let round = heartbeat.round;
     if id == membership.node_id() {
         let answer = membership.take_heartbeat(id, &heartbeat);
+        membership.heard_loads.lock().insert(id, answer.load.clone());
         return leader.lock().hear(id, round, Instant::now(), &answer);
     }
     let Some(to) = membership.address_of(id) else { return };
@@ -144,6 +147,7 @@ fn send(
             Ok(answer) if answer.term == heartbeat.term => {
                 leader.lock().hear(id, round, Instant::now(), &answer);
                 membership.files.lock().heard.insert(id, answer.files);
+                membership.heard_loads.lock().insert(id, answer.load);
             }
             Ok(answer) => tracing::info!(term = answer.term, "a node knows a later leader"),
             Err(status) => tracing::debug!(node = %id, error = status.message(), "no answer"),

@@ -69,6 +69,7 @@ impl ClusterState {
         self.accepted.remove(name);
         self.zonings.remove(name);
         self.moves.forget_ring(name);
+        self.placements.forget_ring(name);
         for other in self.hashrings.values_mut() {
             for last_ms in last_ms.iter().cycle().take(other.read_copies() as usize) {
                 other.record_removal(*last_ms);

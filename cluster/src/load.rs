@@ -1,0 +1,27 @@
+//! What each node holds, as its heartbeat responses tell the leader.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use proto::NodeId;
+use serde::{Deserialize, Serialize};
+
+/// The load of one node. The unit is a series in memory at an ordinary scrape interval.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Load {
+    /// False if its disk or its head is full.
+    pub accepts_writes: bool,
+    /// The load that its head has room for before it comes close to its limit.
+    pub room: u64,
+    /// A tenant that puts more load than this on a node needs more nodes.
+    pub tenant_max: u64,
+    /// The load of each tenant that writes to this node.
+    pub tenants: BTreeMap<String, u64>,
+    /// The number of nodes of those tenants for which the limits file sets it.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub pinned: BTreeMap<String, usize>,
+}
+
+/// The last response of each node in this term. A node that is starting has no load yet.
+pub(crate) type Loads = BTreeMap<NodeId, Option<Arc<Load>>>;
