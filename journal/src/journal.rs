@@ -187,6 +187,11 @@ impl Journal {
         self.status.borrow().durable
     }
 
+    /// Whether frames are refused because the disk is full.
+    pub fn is_out_of_space(&self) -> bool {
+        self.status.borrow().no_space.is_some()
+    }
+
     /// The position of the newest staged frame.
     pub fn last_staged(&self) -> Position {
         self.staging.lock().last()

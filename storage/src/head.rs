@@ -19,6 +19,7 @@
 mod append;
 mod checkpoint;
 mod chunks;
+mod counting;
 mod cut;
 mod exemplars;
 mod frame;

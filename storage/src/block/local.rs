@@ -168,6 +168,11 @@ impl LocalBlocks {
         self.state.lock().metas.of_tenant(tenant)
     }
 
+    /// For each tenant with blocks, the last time that one of them covers.
+    pub fn last_times_ms(&self) -> BTreeMap<TenantName, i64> {
+        self.state.lock().metas.last_times_ms()
+    }
+
     /// About how much memory the list of blocks takes.
     pub fn held_bytes(&self) -> u64 {
         self.state.lock().metas.held_bytes()

@@ -234,6 +234,9 @@ impl<S: Stage> Append<'_, S> {
         let slot = self.partition.create(self.shared, &batch.tenant, id, labels);
         // The series counts for itself now.
         drop(room);
+        if batch.beyond_quota && !self.shared.tenants.counts_copy(&batch.tenant, id) {
+            self.partition.set_counted(slot, false);
+        }
         self.partition.scratch.created.push(slot);
         self.record.labels.push((self.record.ids.len() as u32, labels.clone()));
         self.label_bytes += labels.as_bytes().len();

@@ -10,6 +10,7 @@ use proto::{Labels, SampleBatch, SeriesId, TenantName};
 
 use super::append::Scratch;
 use super::chunks::Closed;
+use super::counting::SlotSet;
 use super::histograms::Histograms;
 use super::index::Index;
 use super::lines::{Cold, FLAG_AMBIGUOUS, FLAG_LIVE, FLAG_NEW, Hot, Lines};
@@ -57,7 +58,7 @@ pub struct Tenant {
     /// Samples in memory.
     pub samples: u64,
     /// Its series in all partitions.
-    series: Arc<TenantSeries>,
+    pub(super) series: Arc<TenantSeries>,
 }
 
 /// Counters since the start.
@@ -93,6 +94,8 @@ pub struct Partition {
     /// Side samples by slot, part and timestamp; see [`super::chunks`].
     pub(super) side: BTreeMap<(u32, PartIndex, i64), u64>,
     pub(super) histograms: Histograms,
+    /// Series that do not count against their tenant's limit.
+    pub(super) uncounted: SlotSet,
     pub(super) counters: Counters,
     pub(super) scratch: Scratch,
     /// Bytes of the tenants' indexes.
@@ -119,6 +122,7 @@ impl Partition {
             parts: Parts::new(window_ms),
             side: BTreeMap::new(),
             histograms: Histograms::default(),
+            uncounted: SlotSet::default(),
             counters: Counters::default(),
             scratch: Scratch::default(),
             index_bytes: 0,
@@ -264,6 +268,7 @@ impl Partition {
     /// Removes a series without samples.
     pub(super) fn remove(&mut self, shared: &Shared, slot: u32) {
         debug_assert!(self.is_vacant(slot), "only series without samples leave");
+        self.set_counted(slot, true);
         let mut symbols = shared.symbols.write();
         let pairs: Vec<_> = self.pairs_of(slot).map(|p| (symbols.name_of(p), p)).collect();
         let label_bytes = pairs.iter().map(|(_, pair)| symbols.pair(*pair).len()).sum();

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::RwLock;
-use proto::TenantName;
+use proto::{SeriesId, TenantName};
 
 use super::{Head, StorageError};
 
@@ -16,6 +16,10 @@ const SERIES_BYTES: u64 = 365;
 pub trait Quota: Debug + Send + Sync {
     /// Most series of a tenant in this head. Asked before each new series.
     fn series_max(&self, tenant: &TenantName) -> u64;
+    /// Whether a copy of a series that another node already has counts against the limit here.
+    fn counts_copy(&self, _tenant: &TenantName, _id: SeriesId) -> bool {
+        true
+    }
     /// Whether the tenant is being deleted, so that nothing of it may be stored.
     fn is_deleted(&self, _tenant: &TenantName) -> bool {
         false
@@ -26,8 +30,20 @@ pub trait Quota: Debug + Send + Sync {
 #[derive(Debug, Default)]
 pub struct TenantSeries {
     pub count: AtomicU64,
+    /// Those that count against its limit, and those that have [`Room`].
+    counted: AtomicU64,
     /// What they weigh when tenants share the head.
     bytes: AtomicU64,
+}
+
+impl TenantSeries {
+    /// Records that one more series counts against the limit, or one fewer.
+    pub fn change_counted(&self, is_counted: bool) {
+        match is_counted {
+            true => self.counted.fetch_add(1, Ordering::Relaxed),
+            false => self.counted.fetch_sub(1, Ordering::Relaxed),
+        };
+    }
 }
 
 /// Room for one new series of a tenant, until that is counted.
@@ -37,7 +53,7 @@ pub struct Room(Option<Arc<TenantSeries>>);
 impl Drop for Room {
     fn drop(&mut self) {
         if let Some(series) = &self.0 {
-            series.count.fetch_sub(1, Ordering::Relaxed);
+            series.change_counted(false);
         }
     }
 }
@@ -77,6 +93,7 @@ impl TenantCounts {
     /// Counts a new series.
     pub fn add(&self, series: &TenantSeries, label_bytes: usize) {
         series.count.fetch_add(1, Ordering::Relaxed);
+        series.change_counted(true);
         series.bytes.fetch_add(weight(label_bytes), Ordering::Relaxed);
         self.bytes.fetch_add(weight(label_bytes), Ordering::Relaxed);
     }
@@ -84,6 +101,7 @@ impl TenantCounts {
     /// Undoes [`TenantCounts::add`].
     pub fn remove(&self, series: &TenantSeries, label_bytes: usize) {
         series.count.fetch_sub(1, Ordering::Relaxed);
+        series.change_counted(false);
         series.bytes.fetch_sub(weight(label_bytes), Ordering::Relaxed);
         self.bytes.fetch_sub(weight(label_bytes), Ordering::Relaxed);
     }
@@ -104,11 +122,16 @@ impl TenantCounts {
             return Some(Room(None));
         }
         let series = self.of(tenant);
-        if series.count.fetch_add(1, Ordering::Relaxed) < max {
+        if series.counted.fetch_add(1, Ordering::Relaxed) < max {
             return Some(Room(Some(series)));
         }
-        series.count.fetch_sub(1, Ordering::Relaxed);
+        series.change_counted(false);
         None
+    }
+
+    /// See [`Quota::counts_copy`].
+    pub fn counts_copy(&self, tenant: &TenantName, id: SeriesId) -> bool {
+        self.quota.get().is_none_or(|quota| quota.counts_copy(tenant, id))
     }
 }
 
@@ -141,6 +164,13 @@ impl Head {
     pub fn has_room_for_tenant(&self, tenant: &TenantName, tenants_max: usize) -> bool {
         let all = self.shared().tenants.all.read();
         all.len() < tenants_max || all.contains_key(tenant)
+    }
+
+    /// For each tenant with series, those that count against its limit.
+    pub fn counted_series(&self) -> Vec<(TenantName, u64)> {
+        let all = self.shared().tenants.all.read();
+        let present = all.iter().filter(|(_, of)| of.count.load(Ordering::Relaxed) > 0);
+        present.map(|(name, of)| (name.clone(), of.counted.load(Ordering::Relaxed))).collect()
     }
 
     /// Series of each tenant.

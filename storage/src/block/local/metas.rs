@@ -51,6 +51,14 @@ impl Metas {
         self.by_tenant.get(tenant).into_iter().flat_map(ByUlid::keys).copied().collect()
     }
 
+    pub(super) fn last_times_ms(&self) -> BTreeMap<TenantName, i64> {
+        let tenants = self.by_tenant.iter().filter_map(|(tenant, blocks)| {
+            let end_ms = blocks.values().map(|meta| meta.max_time).max()?;
+            Some((tenant.clone(), end_ms.saturating_sub(1)))
+        });
+        tenants.collect()
+    }
+
     /// Those of a selection's time and tenants.
     pub(super) fn select(&self, selection: &Selection) -> Vec<Arc<BlockMeta>> {
         let tenants = selection.tenants_in(&self.by_tenant).into_iter();

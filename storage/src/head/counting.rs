@@ -1,0 +1,72 @@
+//! Walks over the series of one tenant: which of them count against its limit, and how new they
+//! are.
+
+use proto::{SeriesId, TenantName};
+
+use super::Head;
+use super::options::LOCK_SLOTS_MAX;
+use super::partition::Partition;
+
+/// A set of slots, one bit for each.
+#[derive(Debug, Default)]
+pub(super) struct SlotSet(Vec<u64>);
+
+impl SlotSet {
+    fn has(&self, slot: u32) -> bool {
+        self.0.get(slot as usize / 64).is_some_and(|word| word >> (slot % 64) & 1 == 1)
+    }
+
+    fn flip(&mut self, slot: u32) {
+        let word = slot as usize / 64;
+        self.0.resize(self.0.len().max(word + 1), 0);
+        self.0[word] ^= 1 << (slot % 64);
+    }
+}
+
+impl Partition {
+    /// Sets whether a series counts against its tenant's limit.
+    pub(super) fn set_counted(&mut self, slot: u32, is_counted: bool) {
+        if self.uncounted.has(slot) == is_counted {
+            self.uncounted.flip(slot);
+            self.tenant(self.hot.at(slot).tenant).series.change_counted(is_counted);
+        }
+    }
+}
+
+impl Head {
+    /// Decides anew which series of a tenant count against its limit. `counts` gets each id, and
+    /// whether the series has counted so far. After a restart all series count.
+    pub fn recount(&self, tenant: &TenantName, mut counts: impl FnMut(SeriesId, bool) -> bool) {
+        self.walk(tenant, |partition, slot| {
+            let is_counted = counts(partition.id_of(slot), !partition.uncounted.has(slot));
+            partition.set_counted(slot, is_counted);
+        });
+    }
+
+    /// The timestamp of the newest sample of a tenant's series, if the head has any.
+    pub fn newest_of_tenant_ms(&self, tenant: &TenantName) -> Option<i64> {
+        let mut newest_ms = None;
+        self.walk(tenant, |partition, slot| newest_ms = newest_ms.max(partition.newest_ms(slot)));
+        newest_ms
+    }
+
+    fn walk(&self, tenant: &TenantName, mut visit: impl FnMut(&mut Partition, u32)) {
+        for number in 0..self.partitions() {
+            let slots = {
+                let partition = self.partition(number).lock();
+                let Some(index) = partition.tenants_by_name.get(tenant) else { continue };
+                partition.tenant(*index).index.all()
+            };
+            for step in slots.chunks(LOCK_SLOTS_MAX) {
+                let mut partition = self.partition(number).lock();
+                let index = partition.tenants_by_name.get(tenant).copied();
+                for slot in step {
+                    // The slot may have got another tenant's series in the meantime.
+                    if Some(partition.hot.at(*slot).tenant) == index {
+                        visit(&mut partition, *slot);
+                    }
+                }
+            }
+        }
+    }
+}
