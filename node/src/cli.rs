@@ -27,6 +27,7 @@ mod rules;
 mod settings;
 mod status;
 mod tenant;
+mod zone;
 
 use std::ffi::OsString;
 use std::io::Write;

@@ -22,6 +22,7 @@ use tenants::LimitsOf;
 
 mod activity;
 mod labels;
+pub(crate) mod placement;
 mod rules;
 mod tenants;
 
@@ -107,6 +108,12 @@ metrics! {
     );
     tenant_series: Family<TenantLabels, Gauge> =
         plain("granary_tenant_series", "Series in this node's memory, by tenant");
+    tenant_counted_series: Family<TenantLabels, Gauge> = plain(
+        "granary_tenant_counted_series",
+        "Series in this node's memory that count against head_series_limit, by tenant"
+    );
+    tenant_role: Family<placement::RoleLabels, Gauge> =
+        plain("granary_tenant_role", "1 for each tenant that lives on this node, by its role");
     tenant_series_limit: Family<TenantLabels, Gauge> =
         plain("granary_tenant_series_limit", "head_series_limit over all nodes, by tenant");
     tenant_rate_limit: Family<TenantLabels, Gauge> =
@@ -151,6 +158,10 @@ metrics! {
     ring_zone_aware: Family<RingLabels, Gauge> = plain(
         "granary_ring_zone_aware",
         "1 if the failure domain of a hashring is the zone, 0 if it has zones but counts nodes"
+    );
+    placement_load: Gauge = plain(
+        "granary_placement_load",
+        "Series of the tenants that this node owns, as the leader weighs them"
     );
     ring_writable: Family<RingLabels, Gauge> =
         plain("granary_ring_writable", "1 if a hashring with tenants takes writes");

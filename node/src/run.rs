@@ -11,7 +11,7 @@ use storage::head::{Head, HeadOptions, ReplayProgress};
 use tokio::sync::{mpsc, watch};
 
 use crate::actors::root::Actors;
-use crate::actors::{Services, Times, cut, settings};
+use crate::actors::{Services, Times, cut, replication, settings};
 use crate::blocks::Blocks;
 use crate::blocks::shipping::{OpenBucket, open_bucket};
 use crate::config::{Config, NodeConfig, millis};
@@ -34,6 +34,7 @@ use crate::tenants::quota::{Quota, Usage};
 use crate::thanos::{StoreApi, ThanosServer};
 use crate::write::Ingester;
 use crate::write::lanes::{LaneReader, Lanes};
+use crate::write::ownership::OwnedQuota;
 
 mod edges;
 mod options;
@@ -249,7 +250,8 @@ impl Start {
         // Before anything can give up a segment of the journal.
         let damage = Arc::new(self.open_damage(&head, &blocks).await?);
         let quota = Arc::new(Quota::new(self.env.limits.clone(), &cluster));
-        head.limit_tenants(quota.clone());
+        let owned = Arc::new(OwnedQuota::new(quota.clone(), &cluster));
+        head.limit_tenants(owned.clone());
         self.show_limits();
         let (lanes, readers) = self.lanes(&head).unzip();
         if lanes.is_some() {
@@ -281,8 +283,10 @@ impl Start {
         let ingester = self.ingester(&edges).map(Arc::new);
         let querier = Arc::new(self.querier(&edges, edges.admission.clone()));
         let ruler = self.ruler(&edges, ingester.clone());
-        let actors =
-            Actors::start(&services, readers.unwrap_or_default(), Some((links, own))).await?;
+        let replica = edges.replica.clone();
+        let parts =
+            replication::Parts { links, settings: own, replica, owned, ingester: ingester.clone() };
+        let actors = Actors::start(&services, readers.unwrap_or_default(), Some(parts)).await?;
         let reporter = self.reporter(&edges, ruler.clone());
         peer_service.report_with(reporter.clone());
         peer_service.open(peer_parts);

@@ -10,6 +10,7 @@ pub mod otlp_file;
 pub mod query_limits;
 pub mod quota;
 pub(crate) mod retention;
+pub(crate) mod roles;
 pub mod rule_files;
 pub(crate) mod rule_limits;
 pub(crate) mod stored_group;

@@ -7,6 +7,7 @@ import urllib.error
 from collections.abc import Generator
 
 from load import under_load
+from plane import control
 from plane.api import Object, path
 from plane.system import shell, wait
 from release import Release, is_ready
@@ -111,7 +112,12 @@ def roll(release: Release, change: Object, flags: str = "") -> None:
 
 
 def upgrade(release: Release) -> None:
-    roll(release, {"image": {"tag": "next"}})
+    """The new pods also read their zone from their machine, as before Kubernetes 1.35."""
+    roll(release, {"image": {"tag": "next"}, "zones": {"fromNodes": True}})
+    [container] = release.pods()["granary-0"]["spec"]["containers"]
+    assert "GRANARY_NODE_ZONE" not in [variable["name"] for variable in container["env"]]
+    rings = release.admin("ring")["hashrings"]
+    assert {node["zone"] for ring in rings for node in ring["nodes"]} == {control.ZONE}
 
 
 def upgrade_and_scale(release: Release) -> None:

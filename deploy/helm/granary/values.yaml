@@ -109,6 +109,9 @@ zones:
   # The number of zones. While fewer have a machine, each zone runs at most one pod of a hashring.
   # Needs `required`. With 0, all pods may run in one zone if the others have no machine yet.
   minDomains: 0
+  # Let each pod read its zone from the label of its machine, which it needs before Kubernetes 1.35.
+  # This adds a ClusterRole that may get nodes.
+  fromNodes: false
 
 web:
   # The path prefix under which the nodes serve the web UI and the query API. Defaults to

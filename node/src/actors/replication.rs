@@ -1,12 +1,15 @@
-//! The replication actor owns the links to peers, the node's view of its membership, and the
-//! flushes and the healing that restore copies.
+//! The replication actor owns the links to peers, the node's view of its membership, the flushes
+//! and the healing that restore copies, and the node's part in the placement of tenants.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::state::NodeSettings;
 
 use super::flush::FlushActor;
 use super::membership::{self, MembershipActor};
+use super::placement::PlacementActor;
+use super::recounting::RecountingActor;
 use super::routes::RoutesActor;
 use super::settings::SettingsActor;
 use super::supervisor::{Policy, Supervisor};
@@ -14,9 +17,22 @@ use super::upload::Upload;
 use super::{Services, cut};
 use crate::error::NodeError;
 use crate::peer::links::Links;
+use crate::read::sources::LocalReplica;
+use crate::write::Ingester;
+use crate::write::ownership::OwnedQuota;
 
 /// A node that cannot tell whether it is ready, or cannot flush, misleads the cluster.
 const POLICY: Policy = Policy { actor: "replication", restarts_max: Some(20) };
+
+/// What a whole node gives its replication actor.
+pub(crate) struct Parts {
+    pub links: Links,
+    pub settings: NodeSettings,
+    pub replica: Arc<dyn LocalReplica>,
+    pub owned: Arc<OwnedQuota>,
+    /// `None` without the role `receive`.
+    pub ingester: Option<Arc<Ingester>>,
+}
 
 pub(super) struct Replication {
     supervisor: Supervisor,
@@ -28,7 +44,7 @@ impl Replication {
     /// this node's vote meanwhile.
     pub(super) async fn start(
         services: &Services,
-        links: Option<(Links, NodeSettings)>,
+        parts: Option<Parts>,
         upload: &Upload,
     ) -> Result<Replication, NodeError> {
         let supervisor = Supervisor::start(POLICY, &services.metrics, &services.fatal).await?;
@@ -39,15 +55,22 @@ impl Replication {
         supervisor.add("membership", move || (MembershipActor, arguments.clone())).await?;
         let arguments = cut::Arguments::new(services, upload);
         supervisor.add("flush", move || (FlushActor, arguments.clone())).await?;
-        let (links, own) = links.unzip();
-        if let Some(own) = own {
-            let Services { cluster, blocks, fatal, hashrings_file, .. } = services.clone();
-            let worker = RoutesActor { cluster: cluster.clone(), file: hashrings_file.clone() };
-            supervisor.add("routes", move || (worker.clone(), ())).await?;
-            let worker = SettingsActor { cluster, blocks, own, hashrings_file, fatal };
-            supervisor.add("settings", move || (worker.clone(), ())).await?;
+        let Some(Parts { links, settings: own, replica, owned, ingester }) = parts else {
+            return Ok(Replication { supervisor, links: None });
+        };
+        let Services { cluster, blocks, fatal, hashrings_file, .. } = services.clone();
+        let worker = RoutesActor { cluster: cluster.clone(), file: hashrings_file.clone() };
+        supervisor.add("routes", move || (worker.clone(), ())).await?;
+        let worker = SettingsActor { cluster, blocks, own, hashrings_file, fatal };
+        supervisor.add("settings", move || (worker.clone(), ())).await?;
+        if let Some(ingester) = ingester {
+            let quota = ingester.quota.clone();
+            let worker = PlacementActor { services: services.clone(), quota, replica };
+            supervisor.add("placement", move || (worker.clone(), ())).await?;
+            let worker = RecountingActor { services: services.clone(), ingester, owned };
+            supervisor.add("recounting", move || (worker.clone(), ())).await?;
         }
-        Ok(Replication { supervisor, links })
+        Ok(Replication { supervisor, links: Some(links) })
     }
 
     /// Waits until the links fail. They cannot start again within a process.

@@ -2,16 +2,14 @@
 
 use std::time::Duration;
 
-use cluster::state::NodeSettings;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 
 use super::Services;
 use super::compaction::Compaction;
 use super::ingest::Ingest;
-use super::replication::Replication;
+use super::replication::{self, Replication};
 use super::upload::Upload;
 use crate::error::NodeError;
-use crate::peer::links::Links;
 use crate::write::lanes::LaneReader;
 
 /// The actors of a node.
@@ -27,12 +25,12 @@ impl Actors {
     pub(crate) async fn start(
         services: &Services,
         lanes: Vec<LaneReader>,
-        links: Option<(Links, NodeSettings)>,
+        parts: Option<replication::Parts>,
     ) -> Result<Actors, NodeError> {
         let ingest = Ingest::start(services, lanes).await?;
         let upload = Upload::start(services).await?;
         let compaction = Compaction::start(services, &upload).await?;
-        let replication = Replication::start(services, links, &upload).await?;
+        let replication = Replication::start(services, parts, &upload).await?;
         Ok(Actors { ingest, replication, compaction, upload })
     }
 

@@ -204,7 +204,13 @@ fn ring() -> Command {
 fn tenant() -> Command {
     let ls = asks_a_node(Command::new("ls"))
         .about("List the tenants with their hashring and their data on each node")
-        .after_long_help(example("  granary tenant ls"));
+        .arg(
+            Arg::new("by-node")
+                .long("by-node")
+                .action(ArgAction::SetTrue)
+                .help("Print one row for each node, with the tenants and series that it owns"),
+        )
+        .after_long_help(example("  granary tenant ls\n  granary tenant ls --by-node"));
     let route = asks_a_node(Command::new("route"))
         .about("Route a tenant's new samples to a hashring; older ones remain queryable")
         .arg(Arg::new("TENANT").required(true).help("Name of the tenant"))

@@ -1,10 +1,12 @@
-//! Asks Kubernetes, from inside a pod, how many replicas the pod's StatefulSet has.
+//! Asks Kubernetes, from inside a pod, for the replicas of its StatefulSet and for its zone.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use reqwest::{Certificate, Client, StatusCode};
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 
 use crate::client::{describe, read_body};
 use crate::config::{read_bytes, read_file};
@@ -17,6 +19,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 const ATTEMPTS_MAX: u32 = 6;
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 const ANSWER_BYTES_MAX: usize = 1 << 20;
+const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
 
 /// A pod of a StatefulSet.
 #[derive(Debug, PartialEq, Eq)]
@@ -37,6 +40,17 @@ struct ScaleSpec {
     replicas: u32,
 }
 
+#[derive(Deserialize)]
+struct Machine {
+    metadata: Metadata,
+}
+
+#[derive(Deserialize)]
+struct Metadata {
+    #[serde(default)]
+    labels: BTreeMap<String, String>,
+}
+
 impl Pod {
     pub fn of_name(name: &str) -> Option<Pod> {
         let (stateful_set, ordinal) = name.rsplit_once('-').filter(|(set, _)| is_name(set))?;
@@ -51,16 +65,25 @@ impl Pod {
     /// The replicas of its StatefulSet; 0 if that is deleted.
     pub async fn replicas(&self, account: &Path) -> Result<u32, String> {
         let server = ApiServer::of_pod(account)?;
-        let mut attempts = 1;
-        loop {
-            match server.replicas(&self.stateful_set).await {
-                Err(Failure::Transient(_)) if attempts < ATTEMPTS_MAX => attempts += 1,
-                Err(Failure::Transient(text) | Failure::Permanent(text)) => return Err(text),
-                Ok(replicas) => return Ok(replicas),
-            }
-            tokio::time::sleep(RETRY_PAUSE).await;
-        }
+        let (namespace, name) = (&server.namespace, &self.stateful_set);
+        let path = format!("apis/apps/v1/namespaces/{namespace}/statefulsets/{name}/scale");
+        let needs = format!("a Role with get on statefulsets/scale of {name}");
+        let scale: Option<Scale> = server.get(&path, &needs).await?;
+        Ok(scale.map_or(0, |scale| scale.spec.replicas))
     }
+}
+
+/// The zone in the label of a Kubernetes node.
+pub(super) async fn zone_of(account: &Path, name: &str) -> Result<String, String> {
+    if !is_name(name) {
+        return Err("that is not the name of a Kubernetes node".to_owned());
+    }
+    let server = ApiServer::of_pod(account)?;
+    let path = format!("api/v1/nodes/{name}");
+    let machine: Option<Machine> = server.get(&path, "a ClusterRole with get on nodes").await?;
+    let mut labels = machine.ok_or("Kubernetes has no node of that name")?.metadata.labels;
+    let zone = labels.remove(ZONE_LABEL).filter(|zone| !zone.is_empty());
+    zone.ok_or_else(|| format!("that Kubernetes node has no label {ZONE_LABEL}"))
 }
 
 /// Whether a text is safe as a part of a path.
@@ -76,8 +99,8 @@ enum Failure {
 
 struct ApiServer {
     client: Client,
-    /// The URL of the namespace's StatefulSets.
-    stateful_sets: String,
+    url: String,
+    namespace: String,
     token: String,
 }
 
@@ -97,41 +120,54 @@ impl ApiServer {
             .timeout(ANSWER_TIMEOUT)
             .tls_certs_only(certificates)
             .build();
-        let namespace = namespace.trim();
         Ok(ApiServer {
             client: client.map_err(|error| describe(&error))?,
-            stateful_sets: format!(
-                "https://{host}:{port}/apis/apps/v1/namespaces/{namespace}/statefulsets"
-            ),
+            url: format!("https://{host}:{port}"),
+            namespace: namespace.trim().to_owned(),
             token: token.trim().to_owned(),
         })
     }
 
-    async fn replicas(&self, name: &str) -> Result<u32, Failure> {
-        let request = self.client.get(format!("{}/{name}/scale", self.stateful_sets));
+    /// An object, or `None` if it does not exist. `needs` names the permission for that.
+    async fn get<T: DeserializeOwned>(&self, path: &str, needs: &str) -> Result<Option<T>, String> {
+        let mut attempts = 1;
+        loop {
+            match self.get_once(path, needs).await {
+                Err(Failure::Transient(_)) if attempts < ATTEMPTS_MAX => attempts += 1,
+                Err(Failure::Transient(text) | Failure::Permanent(text)) => return Err(text),
+                Ok(object) => return Ok(object),
+            }
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    async fn get_once<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        needs: &str,
+    ) -> Result<Option<T>, Failure> {
+        let request = self.client.get(format!("{}/{path}", self.url));
         let sent = request.bearer_auth(&self.token).send().await;
         let response = sent.map_err(|error| Failure::Transient(describe(&error)))?;
         match response.status() {
             StatusCode::OK => {}
-            StatusCode::NOT_FOUND => return Ok(0),
+            StatusCode::NOT_FOUND => return Ok(None),
             status @ (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) => {
                 return Err(Failure::Permanent(format!(
-                    "the API server answers {status}: the pod's service account needs a Role with \
-                     get on statefulsets/scale of {name}"
+                    "the API server answers {status}: the pod's service account needs {needs}"
                 )));
             }
             status => return Err(Failure::Transient(format!("the API server answers {status}"))),
         }
         let body = read_body(response, ANSWER_BYTES_MAX).await;
         let body = body.map_err(|error| Failure::Transient(error.to_string()))?;
-        let scale = serde_json::from_slice::<Scale>(&body);
-        let scale = scale.map_err(|error| Failure::Permanent(format!("its answer: {error}")))?;
-        Ok(scale.spec.replicas)
+        let object = serde_json::from_slice(&body).map(Some);
+        object.map_err(|error| Failure::Permanent(format!("its answer: {error}")))
     }
 }
 
 fn variable(name: &str) -> Result<String, String> {
-    std::env::var(name).map_err(|_| format!("{name} is not set: this command runs only in a pod"))
+    std::env::var(name).map_err(|_| format!("{name} is not set: this works only in a pod"))
 }
 
 fn account_file<T>(path: PathBuf, read: fn(&Path) -> std::io::Result<T>) -> Result<T, String> {

@@ -5,7 +5,7 @@ use std::pin::Pin;
 
 use clap::ArgMatches;
 
-use super::{CliError, settings};
+use super::{CliError, settings, zone};
 use crate::config::{Config, NodeConfig};
 use crate::telemetry;
 
@@ -20,13 +20,14 @@ pub(super) fn run(
     arguments: &ArgMatches,
     run_node: &dyn Fn(Config) -> RunFuture,
 ) -> Result<(), CliError> {
-    let config = settings::load(arguments)?;
+    let mut config = settings::load(arguments)?;
     telemetry::start(&config.log);
     config.warnings().iter().for_each(|text| tracing::warn!("{text}"));
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()
         .map_err(|error| CliError::Failed(format!("cannot start the runtime: {error}")))?;
+    runtime.block_on(zone::resolve(&mut config)).map_err(CliError::Failed)?;
     runtime.block_on(run_node(config)).map_err(|error| CliError::Failed(chain(&*error)))
 }
 

@@ -2,6 +2,8 @@
 
 mod deletion;
 
+use std::collections::BTreeMap;
+
 use clap::ArgMatches;
 use proto::TenantName;
 use serde::Deserialize;
@@ -32,6 +34,9 @@ struct TenantOnNode {
     name: String,
     series: u64,
     samples: u64,
+    /// Earlier builds do not say, and place no tenants.
+    #[serde(default)]
+    role: String,
 }
 
 /// Answer to a route.
@@ -44,6 +49,9 @@ struct Routed {
 /// What `granary tenant ...` prints.
 pub(super) fn text_of(arguments: &ArgMatches) -> Result<String, CliError> {
     match chosen(arguments) {
+        ("ls", arguments) if arguments.get_flag("by-node") => {
+            Question::get(arguments, &["tenants"])?.ask(|all: &Vec<Tenant>| table_by_node(all))
+        }
         ("ls", arguments) => Question::get(arguments, &["tenants"])?.ask(table),
         ("delete", arguments) => deletion::delete(arguments, &tenant_of(arguments)?),
         ("unroute", arguments) => change_route(arguments, None),
@@ -78,7 +86,8 @@ fn table(tenants: &Vec<Tenant>) -> String {
     if tenants.is_empty() {
         return "no tenants yet\n".to_owned();
     }
-    let mut grid = Grid::new(&["TENANT", "HASHRING", "NODE", "SERIES", "SAMPLES", "NAME", "ROUTE"]);
+    let mut grid =
+        Grid::new(&["TENANT", "HASHRING", "NODE", "SERIES", "SAMPLES", "NAME", "ROUTE", "ROLE"]);
     for tenant in tenants {
         for node in &tenant.nodes {
             grid.row(vec![
@@ -89,17 +98,48 @@ fn table(tenants: &Vec<Tenant>) -> String {
                 node.samples.to_string(),
                 node.name.clone(),
                 tenant.route.clone(),
+                node.role.clone(),
             ]);
         }
         if tenant.nodes.is_empty() && tenant.deletion.is_none() {
             let mut row = vec![tenant.tenant.clone(), tenant.hashring.clone()];
             row.resize(6, String::new());
-            row.push(tenant.route.clone());
+            row.extend([tenant.route.clone(), String::new()]);
             grid.row(row);
         }
     }
     let deletions = tenants.iter().filter_map(|one| Some(one.deletion.as_ref()?.line(&one.tenant)));
     grid.render() + &deletions.collect::<String>()
+}
+
+/// What one node holds of all tenants.
+#[derive(Default)]
+struct NodeLoad {
+    owned: u64,
+    spare: u64,
+    owned_series: u64,
+    other_series: u64,
+}
+
+fn table_by_node(tenants: &[Tenant]) -> String {
+    let mut loads: BTreeMap<(&str, &str), NodeLoad> = BTreeMap::new();
+    for node in tenants.iter().flat_map(|tenant| &tenant.nodes) {
+        let load = loads.entry((&node.name, node.id.as_str())).or_default();
+        if matches!(node.role.as_str(), "owner" | "") {
+            load.owned += 1;
+            load.owned_series += node.series;
+        } else {
+            load.spare += u64::from(node.role == "spare");
+            load.other_series += node.series;
+        }
+    }
+    let mut grid = Grid::new(&["NAME", "NODE", "OWNER OF", "SPARE OF", "SERIES", "OTHER SERIES"]);
+    for ((name, id), load) in loads {
+        let counts = [load.owned, load.spare, load.owned_series, load.other_series];
+        let names = [name, id].map(str::to_owned).into_iter();
+        grid.row(names.chain(counts.map(|count| count.to_string())).collect());
+    }
+    grid.render()
 }
 
 #[cfg(test)]
@@ -109,17 +149,24 @@ mod tests {
     #[test]
     fn each_node_that_holds_a_tenant_has_a_row() {
         let tenants: Vec<Tenant> = serde_json::from_str(
-            r#"[{"tenant":"a","hashring":"h0","nodes":[{"id":"n1","name":"x","series":5,"samples":70},
+            r#"[{"tenant":"a","hashring":"h0","nodes":[{"id":"n1","name":"x","series":5,"samples":70,
+            "role":"spare"},
             {"id":"n2","series":5,"samples":69}]},
             {"tenant":"new","hashring":"h0","route":"file","nodes":[]}]"#,
         )
         .expect("valid");
         assert_eq!(
             table(&tenants),
-            "TENANT  HASHRING  NODE  SERIES  SAMPLES  NAME  ROUTE\n\
-             a       h0        n1    5       70       x     -\n\
-             a       h0        n2    5       69       -     -\n\
-             new     h0        -     -       -        -     file\n"
+            "TENANT  HASHRING  NODE  SERIES  SAMPLES  NAME  ROUTE  ROLE\n\
+             a       h0        n1    5       70       x     -      spare\n\
+             a       h0        n2    5       69       -     -      -\n\
+             new     h0        -     -       -        -     file   -\n"
+        );
+        assert_eq!(
+            table_by_node(&tenants),
+            "NAME  NODE  OWNER OF  SPARE OF  SERIES  OTHER SERIES\n\
+             -     n2    1         0         5       0\n\
+             x     n1    0         1         0       5\n"
         );
         assert_eq!(table(&Vec::new()), "no tenants yet\n");
     }

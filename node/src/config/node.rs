@@ -174,6 +174,21 @@ pub(super) const NODE: Section = Section {
             get: |config| vec![config.node_zone.clone()],
         },
         Setting {
+            name: "node.zone-from-kubernetes",
+            kind: Kind::Text,
+            default: Unset,
+            example: "worker-7",
+            help: "Kubernetes node whose zone label sets --node.zone, if that is empty.",
+            more: "For pods before Kubernetes 1.35. The service account needs permission to get \
+                nodes. If the API server is down, the node uses the zone of its last start.",
+            hidden: false,
+            set: |config, values| values.put(&mut config.kubernetes_node, name_or_empty),
+            get: |config| match config.kubernetes_node.as_str() {
+                "" => Vec::new(),
+                machine => vec![machine.to_owned()],
+            },
+        },
+        Setting {
             name: "role",
             kind: Kind::Names,
             default: Text("receive,query,compact,rule"),

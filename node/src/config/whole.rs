@@ -21,6 +21,8 @@ pub struct Config {
     pub thanos_labels: BTreeMap<String, String>,
     /// The file that the bucket's YAML was read from; empty for none.
     pub(super) bucket_file: PathBuf,
+    /// The Kubernetes node whose label has the zone; empty for none.
+    pub(crate) kubernetes_node: String,
 }
 
 impl Config {
@@ -31,6 +33,7 @@ impl Config {
             node: NodeConfig::unset(),
             thanos_labels: BTreeMap::new(),
             bucket_file: PathBuf::new(),
+            kubernetes_node: String::new(),
         };
         for setting in settings() {
             setting.resolve(&mut config, &surroundings)?;

@@ -4,26 +4,20 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use actix_web::{HttpRequest, HttpResponse, web};
-use cluster::state::RouteSource;
 use cluster::{Answer, Cluster, ClusterError, Command};
-use futures::future::join_all;
-use proto::rpc::TenantsRequest;
-use proto::{NodeId, TenantName};
-use serde::Serialize;
+use proto::TenantName;
 use serde_json::json;
-use storage::head::{Head, TenantStats};
+use storage::head::Head;
 use tokio::sync::watch;
-use tokio::time::{Duration, timeout};
 
 use super::guard::caller_of;
-use super::tenant::tenant_of;
 use crate::blocks::Blocks;
 use crate::env::LoadedFiles;
 use crate::metrics::{FileLabels, ListenerLabels, LiveLabels, Metrics, ReplicaLabels, RingLabels};
-use crate::peer::client::client_of;
 use crate::read::sources::LocalReplica;
 use crate::readiness::Readiness;
 use crate::tenants::hashrings_file::HashringsFile;
+use crate::tenants::roles::residents;
 use crate::tenants::users::Permission;
 use health::ClusterView;
 
@@ -33,9 +27,7 @@ mod files;
 mod health;
 mod restore;
 mod ring;
-
-/// Time limit for the answer of a peer.
-const PEER_DEADLINE: Duration = Duration::from_secs(5);
+mod tenants;
 
 /// The parts of the node that the administration API shows.
 pub struct AdminEdge {
@@ -77,7 +69,7 @@ pub fn configure(config: &mut web::ServiceConfig) {
         .route("/api/v1/granary/nodes/{node}/drain", web::post().to(ring::drain))
         .route("/api/v1/granary/nodes/{node}/undrain", web::post().to(ring::undrain))
         .route("/api/v1/granary/nodes/{node}/remove", web::post().to(ring::remove))
-        .route("/api/v1/granary/tenants", web::get().to(tenants))
+        .route("/api/v1/granary/tenants", web::get().to(tenants::list))
         .route("/api/v1/granary/tenants/{tenant}/delete", web::post().to(deletion::delete))
         .route("/api/v1/granary/tenants/{tenant}/route", web::post().to(route_tenant))
         .route("/api/v1/granary/tenants/{tenant}/unroute", web::post().to(unroute_tenant))
@@ -123,48 +115,6 @@ async fn metrics(request: HttpRequest, edge: web::Data<AdminEdge>) -> HttpRespon
             .content_type("application/openmetrics-text; version=1.0.0; charset=utf-8")
             .body(page),
         Err(error) => HttpResponse::InternalServerError().body(error.to_string()),
-    }
-}
-
-#[derive(Serialize)]
-struct TenantNode {
-    id: String,
-    name: String,
-    series: u64,
-    samples: u64,
-}
-
-#[derive(Serialize)]
-struct TenantRow {
-    tenant: String,
-    hashring: String,
-    route: RouteSource,
-    nodes: Vec<TenantNode>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    deletion: Option<deletion::DeletionRow>,
-}
-
-async fn tenants(request: HttpRequest, edge: web::Data<AdminEdge>) -> HttpResponse {
-    let only = match edge.enforced_header(&request) {
-        None => None,
-        Some(header) => match tenant_of(request.headers(), header) {
-            Ok(Some(tenant)) => Some(tenant),
-            Ok(None) => return failed(401, &format!("the header {header} must name a tenant")),
-            Err(error) => return failed(400, &error.to_string()),
-        },
-    };
-    match edge.tenant_rows().await {
-        Ok(mut rows) => {
-            let caller = caller_of(&request);
-            let sees_all = caller.may(Permission::Admin);
-            rows.retain(|row| {
-                let is_own = TenantName::new(&row.tenant).is_ok_and(|t| caller.may_name(&t));
-                let is_asked = only.as_ref().is_none_or(|tenant| tenant.as_str() == row.tenant);
-                (sees_all || is_own) && is_asked
-            });
-            HttpResponse::Ok().json(rows)
-        }
-        Err(error) => failed(503, &error),
     }
 }
 
@@ -258,6 +208,9 @@ impl AdminEdge {
         self.metrics.head_series.set(head.series() as i64);
         self.metrics.head_bytes.set(self.head.memory().bytes as i64);
         self.metrics.set_tenant_series(self.head.tenant_series());
+        let counted = self.head.counted_series();
+        let residents = residents(&self.cluster.state(), self.cluster.node_id(), counted);
+        self.metrics.set_residents(residents);
         self.metrics.head_samples_appended.set(head.appended() as i64);
         let journal = self.head.journal().stats();
         self.metrics.journal_bytes.set(journal.bytes as i64);
@@ -326,66 +279,6 @@ impl AdminEdge {
                 self.metrics.ring_replicas.get_or_create(&labels).inc();
             }
         }
-    }
-
-    /// Series and samples of every tenant on every node that answers.
-    async fn tenant_rows(&self) -> Result<Vec<TenantRow>, String> {
-        let state = self.cluster.state();
-        let own = self.cluster.node_id();
-        let mut counts: BTreeMap<TenantName, Vec<TenantNode>> = BTreeMap::new();
-        let others = state.members.keys().copied().filter(|id| *id != own);
-        let answers = join_all(others.map(|id| self.ask_tenants(id))).await;
-        let blocking = self.replica.blocking();
-        let replica = self.replica.clone();
-        let own_stats = blocking.run(move || replica.tenant_stats()).await;
-        let own_stats = own_stats.ok_or("this node's tenants were not counted")?;
-        let own_stats = own_stats.map_err(|error| error.to_string())?;
-        let all = answers.into_iter().chain([(own, own_stats)]);
-        for (id, stats) in all {
-            for TenantStats { tenant, series, samples } in stats {
-                let name = state.members.get(&id).map(|m| m.name.clone()).unwrap_or_default();
-                let node = TenantNode { id: id.to_string(), name, series, samples };
-                counts.entry(tenant).or_default().push(node);
-            }
-        }
-        // A routed name without samples is often a misspelt one.
-        let routed = state.routes.keys().chain(state.file_routes.names.values().flatten());
-        let named = routed.chain(state.deletions().keys());
-        let named = named.filter_map(|name| TenantName::new(name).ok());
-        let in_bucket = self.blocks.shipping().map(|shipping| shipping.index().tenants());
-        for tenant in named.chain(in_bucket.unwrap_or_default()) {
-            counts.entry(tenant).or_default();
-        }
-        let mut rows = Vec::new();
-        for (tenant, mut nodes) in counts {
-            nodes.sort_by(|a, b| a.id.cmp(&b.id));
-            let (hashring, route) = state.route_of(tenant.as_str());
-            let hashring = hashring.to_owned();
-            let deletion = self.deletion_of(&state, &tenant);
-            rows.push(TenantRow { tenant: tenant.to_string(), hashring, route, nodes, deletion });
-        }
-        Ok(rows)
-    }
-
-    /// The tenants of a peer; none if it does not answer.
-    async fn ask_tenants(&self, id: NodeId) -> (NodeId, Vec<TenantStats>) {
-        let Some(client) = client_of(&self.cluster, id) else { return (id, Vec::new()) };
-        let call = self.cluster.call(id, |header| {
-            let mut client = client.clone();
-            async move { client.tenants(TenantsRequest { header: Some(header) }).await }
-        });
-        let answer = timeout(PEER_DEADLINE, call).await;
-        let Ok(Ok(response)) = answer else {
-            tracing::warn!(node = %id, "node did not say which tenants it holds");
-            return (id, Vec::new());
-        };
-        let mut tenants = Vec::new();
-        for stats in response.into_inner().tenants {
-            if let Ok(tenant) = TenantName::new(&stats.tenant) {
-                tenants.push(TenantStats { tenant, series: stats.series, samples: stats.samples });
-            }
-        }
-        (id, tenants)
     }
 
     /// Sends a tenant's new samples to a ring, or removes that route. Older ones stay where

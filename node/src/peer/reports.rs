@@ -128,7 +128,7 @@ impl Reporter {
     pub(super) fn usage(&self, scope: &TenantScope) -> UsageResponse {
         let wanted = self.wanted(scope);
         let mut all = self.metrics.usage(&wanted);
-        for (tenant, series) in self.head.tenant_series() {
+        for (tenant, series) in self.head.counted_series() {
             if wanted(&tenant) {
                 all.entry(tenant).or_default().series = series;
             }

@@ -102,6 +102,8 @@ pub(super) fn judge_in(
     }
     reasons.extend(view.rings.iter().filter_map(|ring| judge_ring(view, ring, domains, answers)));
     reasons.extend(view.rings.iter().filter_map(|ring| judge_loss(ring, times)));
+    // A ring appears once for each set of nodes that tenants live on.
+    reasons.dedup();
     if let BucketRead::Lacking(why) = bucket {
         reasons.push(format!(
             "the answer may be incomplete: the bucket could not be read ({why}); samples that are \
@@ -155,8 +157,8 @@ fn judge_ring(
         format!("`granary ring accept-loss {}` ends this warning", ring.name)
     };
     Some(format!(
-        "the answer may be incomplete: hashring {:?} acknowledges with {} of its {} nodes, and {} \
-         did not answer in full: {}; {remedy}",
+        "the answer may be incomplete: hashring {:?} acknowledges with {} of the {} nodes that may \
+         hold this data, and {} did not answer in full: {}; {remedy}",
         ring.name,
         ring.ack_copies,
         ring.nodes.len(),

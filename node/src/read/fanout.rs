@@ -18,7 +18,7 @@ use super::completeness::{
 };
 use super::sources::{
     BucketReader, BucketShare, Completeness, LocalReplica, ReadView, RemoteReplicas, RingReplicas,
-    TimeRange, Views,
+    TenantView, TimeRange, Views,
 };
 use super::{QuerySlot, ReadError, TenantScope};
 
@@ -87,8 +87,8 @@ enum Source {
 }
 
 impl Fanout {
-    /// Asks this node, every other replica and the bucket for data of these times. Asks the
-    /// bucket a second time if more samples have left the nodes' disks than at the last answer.
+    /// Asks the replicas that may hold these tenants and times, and the bucket.
+    /// Asks the bucket again if more samples have left the nodes' disks than at the last answer.
     ///
     /// # Errors
     /// `Limit` if any source crossed a limit; `Busy` if other queries use the memory; `Unavailable`
@@ -101,26 +101,44 @@ impl Fanout {
         remote: impl Fn(NodeId) -> BoxFuture<'a, Reply<T>>,
         mut bucket: Option<BucketQuestion<'a, T>>,
     ) -> Result<Answer<T>, ReadError> {
-        let (mut view, domains) = self.sources.views.view_with_domains(times);
+        let TenantView { mut view, domains, is_narrowed } =
+            self.sources.views.view_for(times, tenants);
+        let all = view.remote_replicas();
+        let others = self.take_other_rings(&mut view, tenants, times);
+        // Other rings only help to guess the bucket's share, which narrowed reads do not do.
+        let remotes = if is_narrowed { view.remote_replicas() } else { all };
         let mut asked: Vec<BoxFuture<'a, (Source, Reply<T>)>> = Vec::new();
-        let own = self.local(times, local);
-        asked.push(within(Source::Node(view.own), self.deadline, Box::pin(own)));
-        for node in view.remote_replicas() {
+        if !is_narrowed || view.rings.iter().any(|ring| ring.nodes.contains(&view.own)) {
+            let own = self.local(times, local);
+            asked.push(within(Source::Node(view.own), self.deadline, Box::pin(own)));
+        } else {
+            // A read of the bucket may wait for it.
+            drop(local);
+        }
+        for node in remotes.iter().copied() {
             let until = self.deadline_of(&view, node);
             asked.push(within(Source::Node(node), until, remote(node)));
         }
-        let remotes = view.remote_replicas();
-        let others = self.take_other_rings(&mut view, tenants, times);
         if planted!("skip-bucket") {
             bucket = None;
         }
-        let known_ms = self.sources.bucket_until_ms.load(Ordering::Relaxed);
+        // Tenants on different nodes need different shares, and too large a guess is read twice.
+        let known_ms = if is_narrowed {
+            i64::MIN
+        } else {
+            self.sources.bucket_until_ms.load(Ordering::Relaxed)
+        };
         let version = self.bucket_version();
         let first = BucketShare { from_ms: i64::MIN, until_ms: known_ms };
         asked.extend(bucket.as_ref().map(|bucket| self.stored(bucket, first)));
         let mut replies = self.replies(&view, &domains, times, remotes, asked).await;
+        let needed_ms = needed_by(&view, &domains, &others, &replies);
         if let Some(bucket) = bucket {
-            let needed_ms = self.needed_until_ms(&view, &domains, &others, &replies);
+            // `i64::MAX` means that too many nodes are silent. It says nothing about what has left
+            // the disks, so the next answer must not start from it.
+            if needed_ms < i64::MAX && !is_narrowed {
+                self.sources.bucket_until_ms.store(needed_ms, Ordering::Relaxed);
+            }
             // If the bucket gave more than has left the disks, ask again for exactly that, since
             // the answer must not depend on earlier queries.
             let mut asks_anew = needed_ms < known_ms && times.start_ms < known_ms;
@@ -137,7 +155,7 @@ impl Fanout {
         }
         if self.sources.bucket.is_none()
             && self.sources.views.has_bucket()
-            && times.start_ms < self.needed_until_ms(&view, &domains, &others, &replies)
+            && times.start_ms < needed_ms
         {
             let why = "this node was started without it: see --objstore.config";
             replies.push((Source::Bucket, Err(ReadError::Unavailable(why.to_owned()))));
@@ -196,33 +214,6 @@ impl Fanout {
         share: BucketShare,
     ) -> BoxFuture<'a, (Source, Reply<T>)> {
         within(Source::Bucket, self.half_of_the_time(), (bucket.ask)(share))
-    }
-
-    /// The time before which the answer needs the bucket, judged by the nodes' replies.
-    fn needed_until_ms<T>(
-        &self,
-        view: &ReadView,
-        domains: &Domains,
-        others: &[RingReplicas],
-        replies: &[(Source, Reply<T>)],
-    ) -> i64 {
-        let answers = replies
-            .iter()
-            .filter_map(|(source, reply)| match source {
-                Source::Node(node) => Some((*node, replica_read(reply))),
-                Source::Bucket => None,
-            })
-            .collect();
-        // Other rings count as far as they answer: then all tenants ask for the same share.
-        let of_others = others.iter().map(|ring| ring_needed_until_ms(ring, domains, &answers));
-        let of_others = of_others.filter(|needed_ms| *needed_ms < i64::MAX);
-        let needed_ms = of_others.fold(needed_until_ms(view, domains, &answers), i64::max);
-        // `i64::MAX` means that too many nodes are silent. It says nothing about what has left the
-        // disks, so the next answer must not start from it.
-        if needed_ms < i64::MAX {
-            self.sources.bucket_until_ms.store(needed_ms, Ordering::Relaxed);
-        }
-        needed_ms
     }
 
     /// The replies in order of the sources. Once the answer is complete, the remaining replicas get
@@ -333,6 +324,26 @@ impl Fanout {
         }
         Ok(Answer { parts, warnings })
     }
+}
+
+/// The time before which the answer needs the bucket, judged by the nodes' replies.
+fn needed_by<T>(
+    view: &ReadView,
+    domains: &Domains,
+    others: &[RingReplicas],
+    replies: &[(Source, Reply<T>)],
+) -> i64 {
+    let answers = replies
+        .iter()
+        .filter_map(|(source, reply)| match source {
+            Source::Node(node) => Some((*node, replica_read(reply))),
+            Source::Bucket => None,
+        })
+        .collect();
+    // Other rings count as far as they answer: then all tenants ask for the same share.
+    let of_others = others.iter().map(|ring| ring_needed_until_ms(ring, domains, &answers));
+    let of_others = of_others.filter(|needed_ms| *needed_ms < i64::MAX);
+    of_others.fold(needed_until_ms(view, domains, &answers), i64::max)
 }
 
 /// How much a reply counts towards completeness.

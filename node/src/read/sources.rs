@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use cluster::Loss;
+use cluster::{Domains, Loss};
 use journal::Blocking;
 use proto::rpc::{HeadPage, HeadPosition};
 use proto::{Matcher, MetadataEntry, NodeId, TenantName};
@@ -339,6 +339,18 @@ impl ReadView {
     }
 }
 
+/// The cluster as a read of some tenants needs it.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct TenantView {
+    /// A hashring appears once for each set of nodes that these tenants live on.
+    pub view: ReadView,
+    /// The failure domains that held at that moment.
+    pub domains: Domains,
+    /// Whether a hashring appears with only some of its nodes.
+    pub is_narrowed: bool,
+}
+
 /// Gives the current view.
 pub trait Views: Send + Sync {
     /// The current view.
@@ -347,9 +359,9 @@ pub trait Views: Send + Sync {
     fn view_of(&self, _times: TimeRange) -> ReadView {
         self.view()
     }
-    /// The same, with the failure domains that held at that moment.
-    fn view_with_domains(&self, times: TimeRange) -> (ReadView, cluster::Domains) {
-        (self.view_of(times), cluster::Domains::default())
+    /// The same for a read of the tenants that the matchers select.
+    fn view_for(&self, times: TimeRange, _tenants: &[Matcher]) -> TenantView {
+        TenantView { view: self.view_of(times), domains: Domains::default(), is_narrowed: false }
     }
     /// Whether a ring may have samples of these times of a tenant that the matchers select.
     fn may_have(&self, _ring: &str, _tenants: &[Matcher], _times: TimeRange) -> bool {

@@ -1,10 +1,12 @@
 //! The cluster's state as reads need it.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use cluster::state::LostDisk;
-use cluster::{Cluster, ClusterState, Domains, Hashring, Keeping, WallClock};
+use cluster::{Cluster, ClusterState, Hashring, Keeping, WallClock};
 use proto::{Matcher, NodeId};
 
-use super::sources::{ReadView, RingReplicas, TimeRange, Views};
+use super::sources::{ReadView, RingReplicas, TenantView, TimeRange, Views};
 
 /// How long after its loss a node may have acknowledged writes, with a margin; milliseconds.
 const LAST_ACK_MS: i64 = 60_000;
@@ -18,15 +20,19 @@ impl Views for ClusterViews {
     }
 
     fn view_of(&self, times: TimeRange) -> ReadView {
-        self.view_with_domains(times).0
+        self.view_for(times, &[]).view
     }
 
-    fn view_with_domains(&self, times: TimeRange) -> (ReadView, Domains) {
-        let state = self.0.state();
+    fn view_for(&self, times: TimeRange, tenants: &[Matcher]) -> TenantView {
         let lease = self.0.lease();
+        // In this order: a node gets a lease only after it has caught up with the state.
+        let is_lease_valid = lease.valid();
+        let state = self.0.state();
+        let names = listed(tenants).unwrap_or_default();
+        let mut is_narrowed = false;
         let mut view = ReadView {
             own: self.0.node_id(),
-            is_lease_valid: lease.valid(),
+            is_lease_valid,
             rings: Vec::new(),
             live: lease.live().as_ref().clone(),
             names: state.members.iter().map(|(id, m)| (*id, m.name.clone())).collect(),
@@ -53,19 +59,22 @@ impl Views for ClusterViews {
                     view.names.insert(node, name);
                 }
             }
-            view.rings.push(replicas);
+            match narrowed(&state, ring, &replicas, &names, first_ms(times)) {
+                Some(mut sets) => {
+                    is_narrowed = true;
+                    view.rings.append(&mut sets);
+                }
+                None => view.rings.push(replicas),
+            }
         }
-        (view, state.read_domains())
+        TenantView { view, domains: state.read_domains(), is_narrowed }
     }
 
     fn may_have(&self, ring: &str, tenants: &[Matcher], times: TimeRange) -> bool {
-        // Any tenant may exist, so only matchers that list their tenants rule a ring out.
-        let Some(mut names) = tenants.iter().find_map(Matcher::set_matches) else { return true };
-        names.retain(|name| tenants.iter().all(|matcher| matcher.matches(name)));
-        // Metadata stays where it was sent.
-        let start_ms = if times == TimeRange::TIMELESS { i64::MIN } else { times.start_ms };
+        let Some(names) = listed(tenants) else { return true };
+        let from_ms = first_ms(times).saturating_sub(LAST_ACK_MS);
         let state = self.0.state();
-        names.iter().any(|name| state.may_have(ring, name, start_ms.saturating_sub(LAST_ACK_MS)))
+        names.iter().any(|name| state.may_have(ring, name, from_ms))
     }
 
     fn deleted_tenants(&self) -> Vec<String> {
@@ -87,6 +96,55 @@ impl Views for ClusterViews {
     fn has_bucket(&self) -> bool {
         self.0.state().bucket().is_some()
     }
+}
+
+/// The tenants that the matchers select. Any tenant may exist, so this is `None` unless they list
+/// their tenants.
+fn listed(tenants: &[Matcher]) -> Option<Vec<&str>> {
+    let mut names = tenants.iter().find_map(Matcher::set_matches)?;
+    names.retain(|name| tenants.iter().all(|matcher| matcher.matches(name)));
+    Some(names)
+}
+
+/// Metadata has no time, and stays where it was sent.
+fn first_ms(times: TimeRange) -> i64 {
+    if times == TimeRange::TIMELESS { i64::MIN } else { times.start_ms }
+}
+
+/// For each tenant the replicas that may hold it from `from_ms` on. Each of these sets is judged by
+/// itself. `None` if some tenant may be on all replicas.
+fn narrowed(
+    state: &ClusterState,
+    ring: &Hashring,
+    whole: &RingReplicas,
+    tenants: &[&str],
+    from_ms: i64,
+) -> Option<Vec<RingReplicas>> {
+    let mut sets: BTreeMap<BTreeSet<NodeId>, i64> = BTreeMap::new();
+    for tenant in tenants {
+        let Some(placement) = state.placement(&ring.name, tenant) else {
+            if state.may_have(&ring.name, tenant, from_ms.saturating_sub(LAST_ACK_MS)) {
+                return None;
+            }
+            continue;
+        };
+        let until_ms = sets.entry(placement.replicas_from(from_ms)?).or_insert(i64::MIN);
+        *until_ms = placement.bucket_until_ms().max(*until_ms);
+    }
+    let sets = sets.into_iter().map(|(nodes, until_ms)| {
+        let mut replicas = whole.clone();
+        // Placements do not remember the lost disks that were removed.
+        replicas.nodes.retain(|node| nodes.contains(node) || !ring.nodes.contains(node));
+        replicas.lost.retain(|node| replicas.nodes.contains(node));
+        // What former nodes have deleted counts as if all of its copies were on removed replicas.
+        let removed = &mut replicas.removed_ms;
+        if until_ms > i64::MIN {
+            removed.resize(removed.len().max(replicas.ack_copies), i64::MIN);
+            removed.iter_mut().for_each(|last_ms| *last_ms = (until_ms - 1).max(*last_ms));
+        }
+        replicas
+    });
+    Some(sets.collect::<Vec<_>>()).filter(|sets| !sets.is_empty())
 }
 
 fn replicas_of(state: &ClusterState, ring: &Hashring) -> RingReplicas {
@@ -121,5 +179,61 @@ impl WallClock for QueryClock {
     fn now_ms(&self) -> i64 {
         let agreed = self.lease.cluster_time_ms().filter(|_| self.lease.is_clock_skewed());
         agreed.unwrap_or_else(|| self.own.now_ms())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::read::completeness::{ReplicaRead, bucket_needed_until_ms};
+
+    /// Tenant `a` has moved from nodes 4 and 5 to younger ones, `b` lives on those two, and `c` is
+    /// not placed.
+    fn view_of(tenants: &[&str], from_ms: i64) -> Option<ReadView> {
+        let placement = |nodes: &[u64], former, bucket_until_ms: i64| {
+            json!({"nodes": nodes, "former": former, "bucket_until_ms": bucket_until_ms,
+                "since": 1, "since_ms": 0, "load": 0})
+        };
+        let mut state = serde_json::to_value(ClusterState::default()).unwrap();
+        state["placements"] = json!({"settled": 1, "by_ring": {"default": {
+            "a": placement(&[1, 2, 3], json!({"4": 100}), 70),
+            "b": placement(&[4, 5, 6], json!({}), i64::MIN),
+        }}});
+        let state: ClusterState = serde_json::from_value(state).unwrap();
+        let ring = json!({"name": "default", "epoch": 1, "replication_factor": 2, "ack_copies": 2,
+            "shards_count": 64, "shards": [], "nodes": [1, 2, 3, 4, 5, 6], "used": true,
+            "widths": {}});
+        let ring: Hashring = serde_json::from_value(ring).unwrap();
+        Some(ReadView {
+            own: NodeId(0),
+            is_lease_valid: true,
+            rings: narrowed(&state, &ring, &replicas_of(&state, &ring), tenants, from_ms)?,
+            live: BTreeSet::new(),
+            names: BTreeMap::new(),
+        })
+    }
+
+    #[test]
+    fn a_query_goes_to_the_nodes_that_may_hold_its_tenants_and_times() {
+        let sizes = |tenants: &[&str], from_ms| {
+            let rings = view_of(tenants, from_ms)?.rings;
+            Some(Vec::from_iter(rings.iter().map(|ring| ring.nodes.len())))
+        };
+        assert_eq!(sizes(&["a"], 101), Some(vec![3]));
+        assert_eq!(sizes(&["a"], 100), Some(vec![4]));
+        assert_eq!(sizes(&["a", "b"], 101), Some(vec![3, 3]));
+        assert_eq!(sizes(&["a", "c"], 101), None);
+        assert_eq!(sizes(&[], 101), None);
+    }
+
+    #[test]
+    fn the_bucket_is_read_for_what_former_nodes_have_deleted() {
+        let answers = (1..=6).map(|node| (NodeId(node), ReplicaRead::Full(10))).collect();
+        for (tenant, needed_ms) in [("a", 70), ("b", 10)] {
+            let view = view_of(&[tenant], 0).unwrap();
+            assert_eq!(bucket_needed_until_ms(&view, &answers), needed_ms, "{tenant}");
+        }
     }
 }

@@ -28,6 +28,7 @@ use crate::tenants::fair_budget::FairBudget;
 use crate::tenants::limits::TenantLimits;
 use crate::tenants::quota::Quota;
 use crate::write::alias::Aliases;
+use crate::write::joining::Joining;
 use crate::write::lanes::Lanes;
 use crate::write::membership::ClusterRouting;
 use crate::write::router::{Router, RouterOptions};
@@ -179,6 +180,7 @@ impl Start {
             head_bytes_max: self.config.head.bytes_max,
         };
         let handle = tokio::runtime::Handle::current();
+        let replicas = Arc::new(Joining::new(replicas, edges.cluster.node_id(), handle.clone()));
         let router = Router::new(routing.clone(), replicas, aliases.clone(), options, handle);
         Some(Ingester {
             router,

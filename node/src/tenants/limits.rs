@@ -46,6 +46,8 @@ pub(crate) struct WriteSettings {
     pub limits: TenantLimits,
     /// `start_timestamps`, which overrides `--receive.start-timestamps`.
     pub start_timestamps: Option<bool>,
+    /// `ingestion_tenant_shard_size`: its number of nodes, unless the leader decides.
+    pub shard_size: Option<usize>,
 }
 
 impl Default for TenantLimits {

@@ -112,6 +112,8 @@ struct Entry {
     /// Here 0 means "none", as in Prometheus, Thanos and Mimir.
     #[serde(deserialize_with = "count")]
     max_exemplars: Option<u64>,
+    #[serde(deserialize_with = "count")]
+    ingestion_tenant_shard_size: Option<usize>,
     #[serde(deserialize_with = "on_or_off")]
     start_timestamps: Option<bool>,
     #[serde(deserialize_with = "or_default")]
@@ -135,6 +137,10 @@ impl Entry {
         WriteSettings {
             limits: self.limits_over(&others.limits),
             start_timestamps: self.start_timestamps.or(others.start_timestamps),
+            shard_size: match self.ingestion_tenant_shard_size {
+                Some(0) => Some(usize::MAX),
+                given => given.or(others.shard_size),
+            },
         }
     }
 
@@ -372,6 +378,14 @@ mod tests {
             let found = ["a", "b", "c"].map(|t| limits.of_writes(&TenantName::new(t).unwrap()));
             assert_eq!(found.map(|of| of.start_timestamps), [Some(false), inherited, inherited]);
         }
+    }
+
+    #[test]
+    fn a_shard_size_of_zero_means_all_nodes() {
+        let tenants = "{a: {ingestion_tenant_shard_size: 6}, b: {ingestion_tenant_shard_size: 0}}";
+        let limits = Limits::fixed(&format!("write: {{tenants: {tenants}}}")).unwrap();
+        let found = ["a", "b", "c"].map(|t| limits.of_writes(&TenantName::new(t).unwrap()));
+        assert_eq!(found.map(|of| of.shard_size), [Some(6), Some(usize::MAX), None]);
     }
 
     #[test]

@@ -225,6 +225,14 @@ impl Quota {
         state.ring_of(tenant).is_none_or(|ring| ring.nodes.contains(&self.node))
     }
 
+    /// Whether series of a tenant may arrive here in a moment, because it moves.
+    fn expects_series(&self, tenant: &TenantName) -> bool {
+        let state = self.state.borrow().clone();
+        let placement = state.placement(state.ring_name_of(tenant), tenant.as_str());
+        placement.is_some_and(|placement| placement.is_or_will_be_on(self.node))
+            && is_moving(&state, &self.lease, tenant)
+    }
+
     /// Copies that the cluster keeps of a tenant's series.
     fn copies(&self, tenant: &TenantName) -> u64 {
         let state = self.state.borrow();
@@ -260,6 +268,12 @@ pub fn is_used_up(lease: &Lease, tenant: &TenantName) -> bool {
     })
 }
 
+/// Whether a tenant is about to get other nodes, or has just got them.
+pub(crate) fn is_moving(state: &ClusterState, lease: &Lease, tenant: &TenantName) -> bool {
+    let placement = state.placement(state.ring_name_of(tenant), tenant.as_str());
+    placement.zip(lease.cluster_time_ms()).is_some_and(|(placed, now_ms)| placed.is_moving(now_ms))
+}
+
 /// The key of `head_series_limit`.
 pub fn series_key(tenant: &TenantName) -> String {
     format!("series/{tenant}")
@@ -280,7 +294,7 @@ pub struct Usage {
 
 impl Needs for Usage {
     fn needs(&self, held: &Shares) -> BTreeMap<String, Need> {
-        let series: BTreeMap<TenantName, u64> = self.head.tenant_series().into_iter().collect();
+        let series: BTreeMap<TenantName, u64> = self.head.counted_series().into_iter().collect();
         let rates = self.quota.rates();
         let shared = held.by_need.keys().filter_map(|key| key.split_once('/'));
         let shared = shared.filter_map(|(_, tenant)| TenantName::new(tenant).ok());
@@ -295,8 +309,10 @@ impl Needs for Usage {
                 let used = series.get(&tenant).copied().filter(|_| is_here).unwrap_or(0);
                 let copies = self.quota.copies(&tenant);
                 let mut wanted = with_reserve(used, series_max, SERIES_RESERVE);
-                // An idle node is content with its even part.
-                if used == 0 && !refused.contains(&tenant) {
+                if self.quota.expects_series(&tenant) {
+                    wanted = wanted.max(series_max);
+                } else if used == 0 && !refused.contains(&tenant) {
+                    // An idle node is content with its even part.
                     wanted = wanted.min(held.even_part(series_max));
                 }
                 let need = Need { limit: series_max, copies, used, wanted };

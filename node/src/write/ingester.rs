@@ -152,7 +152,7 @@ impl Ingester {
         is_exempt: bool,
         fill: impl FnOnce(&mut RequestBuilder<'_>) -> Result<(), WriteError>,
     ) -> Result<WriteOutcome, WriteError> {
-        let WriteSettings { limits, start_timestamps } =
+        let WriteSettings { limits, start_timestamps, .. } =
             if is_exempt { WriteSettings::default() } else { self.quota.settings_of(tenant) };
         if !self.quota.wait_for_turn(tenant, &limits).await {
             return Err(too_fast(tenant, &limits));

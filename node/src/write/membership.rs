@@ -1,11 +1,11 @@
 //! What the write path reads from the cluster: ring tables, liveness, lease and cluster time.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use cluster::state::Placement;
 use cluster::{Answer, Cluster, ClusterState, Hashring};
-use parking_lot::Mutex;
 use proto::ids::tenant_seed;
 use proto::{NodeId, TenantName};
 use tokio::time::{Duration, timeout};
@@ -14,6 +14,7 @@ use super::outcome::Unavailable;
 use super::request::AcceptedTime;
 use super::router::{Routing, View};
 use super::split::RingView;
+use super::tables::Tables;
 use crate::tenants::quota;
 
 /// The first write into a ring, or after a change of its route, waits at most this long.
@@ -24,14 +25,13 @@ pub struct ClusterRouting {
     cluster: Cluster,
     accept_age_ms: i64,
     accept_ahead_ms: i64,
-    rings: Mutex<BTreeMap<String, Arc<RingView>>>,
+    tables: Tables,
 }
 
 impl ClusterRouting {
     /// Ages are those of `--receive.accept-age` and `--receive.accept-ahead`.
     pub fn new(cluster: Cluster, accept_age_ms: i64, accept_ahead_ms: i64) -> ClusterRouting {
-        let rings = Mutex::new(BTreeMap::new());
-        ClusterRouting { cluster, accept_age_ms, accept_ahead_ms, rings }
+        ClusterRouting { cluster, accept_age_ms, accept_ahead_ms, tables: Tables::default() }
     }
 
     /// Seed of a tenant's series ids.
@@ -53,21 +53,21 @@ impl ClusterRouting {
         })
     }
 
-    /// The folded shard table of a ring, made once per epoch.
-    fn ring_view(&self, state: &ClusterState, ring: &Hashring) -> Arc<RingView> {
-        let mut rings = self.rings.lock();
-        if let Some(view) = rings.get(&ring.name)
-            && view.epoch == ring.epoch
-        {
-            return view.clone();
-        }
-        let copies = ring.write_copies() as usize;
-        let nodes = state.writable(ring);
-        let mut view = RingView::new(&ring.name, ring.epoch, copies, &ring.shards, &nodes);
-        view.domains = state.write_domains(ring);
-        let view = Arc::new(view);
-        rings.insert(ring.name.clone(), view.clone());
-        view
+    /// Waits until the leader has replaced those of a tenant's nodes that are leaving. That takes a
+    /// few heartbeats, so draining several nodes at once refuses no write.
+    async fn await_substitutes(&self, tenant: &TenantName) -> Arc<ClusterState> {
+        let mut states = self.cluster.watch();
+        let replaced = states.wait_for(|state| !self.lacks_nodes(state, tenant));
+        // If the time runs out, the caller's check names the cause.
+        let _ = timeout(OPEN_DEADLINE, replaced).await;
+        self.cluster.state()
+    }
+
+    fn lacks_nodes(&self, state: &ClusterState, tenant: &TenantName) -> bool {
+        let Some(ring) = state.ring_of(tenant) else { return false };
+        let table = self.tables.of(state, ring, tenant);
+        table.placement.is_some()
+            && table.domains.count(table.nodes.iter().copied()) < table.ack_copies
     }
 }
 
@@ -84,15 +84,22 @@ impl Routing for ClusterRouting {
                 "the tenant {tenant} is being deleted; `granary tenant ls` shows what is left"
             )));
         }
+        if self.lacks_nodes(&state, tenant) {
+            state = self.await_substitutes(tenant).await;
+        }
         if !takes_writes(&state, tenant)? {
             state = open(&self.cluster, tenant).await?;
         }
-        let name = state.ring_name_of(tenant).to_owned();
-        let ring = self.ring_view(&state, ring_with_table(&state, &name)?);
+        let hashring = ring_with_table(&state, state.ring_name_of(tenant))?;
+        let ring = self.tables.of(&state, hashring, tenant);
         let live = lease.live();
-        check_live(&ring, &live)?;
+        if let Err(unavailable) = check_live(&ring, &live) {
+            // If the whole hashring has too few nodes, that is the cause.
+            check_live(&self.tables.of_ring(&state, hashring), &live)?;
+            return Err(why_unplaced(&state, &ring, tenant, &live).unwrap_or(unavailable));
+        }
         let seed = tenant_seed(tenant, state.cluster_seed.0);
-        let width = ring_with_table(&state, &name)?.width_of(tenant);
+        let width = ring.width(hashring, tenant);
         Ok(View { ring, live, seed, width })
     }
 
@@ -101,12 +108,21 @@ impl Routing for ClusterRouting {
         state.hashrings.get(&ring.name).is_some_and(|now| now.epoch == ring.epoch)
     }
 
+    fn is_current_for(&self, tenant: &TenantName, ring: &RingView) -> bool {
+        let state = self.cluster.state();
+        let placement = state.placement(&ring.name, tenant.as_str());
+        self.is_current(ring) && placement.map(Placement::version) == ring.placement
+    }
+
     fn may_acknowledge(&self) -> bool {
         self.cluster.lease().valid()
     }
 
     fn is_used_up(&self, tenant: &TenantName) -> bool {
-        quota::is_used_up(&self.cluster.lease(), tenant)
+        let lease = self.cluster.lease();
+        // While series move, their copies may count twice, and shares have yet to follow them.
+        !quota::is_moving(&self.cluster.state(), &lease, tenant)
+            && quota::is_used_up(&lease, tenant)
     }
 }
 
@@ -123,6 +139,27 @@ fn check_live(ring: &RingView, live: &BTreeSet<NodeId>) -> Result<(), Unavailabl
     }
     Err(Unavailable::NotReady(format!(
         "hashring {name:?} needs copies in {needed} zones, and has live nodes in {zones}"
+    )))
+}
+
+/// The error for a placed tenant with too few live nodes.
+fn why_unplaced(
+    state: &ClusterState,
+    ring: &RingView,
+    tenant: &TenantName,
+    live: &BTreeSet<NodeId>,
+) -> Option<Unavailable> {
+    let nodes = state.placement(&ring.name, tenant.as_str())?.nodes().iter().filter_map(|id| {
+        let member = state.members.get(id)?;
+        let condition = if live.contains(id) { member.state.as_str() } else { "down" };
+        Some(format!("{} is {condition}", member.name))
+    });
+    Some(Unavailable::NotReady(format!(
+        "tenant {tenant} has too few nodes for {} copies ({}); it gets other nodes within 30 s \
+         if at least half of hashring {:?} accepts writes",
+        ring.ack_copies,
+        nodes.collect::<Vec<_>>().join(", "),
+        ring.name
     )))
 }
 

@@ -1,5 +1,7 @@
 //! What a replica is asked for and what it answers, be it this node or a peer.
 
+use std::ops::Range;
+
 use async_trait::async_trait;
 use proto::record::Record;
 use proto::{NodeId, SeriesId, TenantName};
@@ -71,6 +73,24 @@ impl ReplicaOutcome {
         self.over_share |= part.over_share;
         self.refused += part.refused;
         Ok(())
+    }
+
+    /// The outcome of some consecutive series, as if they had been a record of their own.
+    pub(super) fn part(&self, series: Range<u32>) -> ReplicaOutcome {
+        let conflicts = self.conflicts.iter().filter(|(index, _)| series.contains(index));
+        let [unknown, over_limit, over_quota] = [&self.unknown, &self.over_limit, &self.over_quota]
+            .map(|all| {
+                let own = all.iter().filter(|index| series.contains(index));
+                own.map(|index| index - series.start).collect()
+            });
+        ReplicaOutcome {
+            unknown,
+            over_limit,
+            over_quota,
+            over_share: self.over_share,
+            conflicts: conflicts.map(|(index, time_ms)| (index - series.start, *time_ms)).collect(),
+            refused: self.refused,
+        }
     }
 }
 

@@ -3,8 +3,8 @@
 //! Three retries are nested here, the innermost first:
 //! 1. **A replica lacks labels** (`sending::introduce`). Samples go without labels, as replicas
 //!    know nearly all series. The replica gets the series that it does not know again, with labels.
-//! 2. **The hashring changed** ([`Router::route`]). Copies on replicas that take no writes any more
-//!    do not count, so the whole request is routed anew.
+//! 2. **The tenant's nodes changed** ([`Router::route`]). Copies on replicas that take no writes
+//!    any more do not count, so the whole request is routed anew.
 //! 3. **The sender encodes labels in its own way** ([`Router::write`]). The hash of its bytes is no
 //!    series id, and the real id may belong to other owners. That shows only when replicas do not
 //!    know the series, so these are written last, as a request of their own.
@@ -14,8 +14,8 @@
 //! Each node judges by its share of `head_series_limit` whether a tenant gets a new series. It is
 //! refused if every node that was asked refuses it. If one of them has it or takes it, the next
 //! stage gives the others their copies beyond their shares: a tenant at its limit loses no samples
-//! of the series that it has, wherever their owners are by now. Such copies count, and the leader
-//! leaves room for them (`cluster/src/lease/shares.rs`).
+//! of the series that it has, wherever their owners are by now. Such copies count on owners, and
+//! the leader leaves room for them (`cluster/src/lease/shares.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,7 +23,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use journal::planted;
-use proto::{NodeId, TenantName};
+use proto::{KeyedMap, NodeId, SeriesId, TenantName};
 use tokio::time::{Instant, sleep_until};
 
 use super::alias::Aliases;
@@ -67,6 +67,10 @@ pub trait Routing: Send + Sync {
     /// Whether the ring still has this epoch. If not, some copies may be on replicas that are about
     /// to be removed.
     fn is_current(&self, ring: &RingView) -> bool;
+    /// The same, and whether the tenant still has these nodes.
+    fn is_current_for(&self, _tenant: &TenantName, ring: &RingView) -> bool {
+        self.is_current(ring)
+    }
     /// Whether this node still holds its lease: asked once more right before an ack.
     fn may_acknowledge(&self) -> bool;
     /// Whether the cluster uses the tenant's whole limit on series. Else a node that refuses new
@@ -168,12 +172,34 @@ impl Router {
             return Ok(());
         }
         let view = self.routing.view(&request.tenant).await?;
+        request.drop_late_starts(self.newest(&view, &request.tenant, &ids).await);
+        Ok(())
+    }
+
+    /// Those of a tenant's series that one of their owners has, as far as the owners respond.
+    pub(crate) async fn held_by_owners(
+        &self,
+        tenant: &TenantName,
+        ids: &[SeriesId],
+    ) -> Vec<SeriesId> {
+        let Ok(view) = self.routing.view(tenant).await else { return Vec::new() };
+        let newest = self.newest(&view, tenant, &ids.iter().copied().collect()).await;
+        let is_held =
+            |id: &SeriesId| newest.get(id).is_some_and(|t| ![i64::MIN, i64::MAX].contains(t));
+        ids.iter().copied().filter(is_held).collect()
+    }
+
+    async fn newest(
+        &self,
+        view: &View,
+        tenant: &TenantName,
+        ids: &BTreeSet<SeriesId>,
+    ) -> KeyedMap<SeriesId, i64> {
         let slow = self.slow.passed_over();
         let time_limit = self.options.fallback_after;
-        let owners = Owners { replicas: &*self.replicas, view: &view, slow: &slow, time_limit };
-        let newest = owners.newest(&request.tenant, &ids).await;
-        request.drop_late_starts(newest);
-        Ok(())
+        Owners { replicas: &*self.replicas, view, slow: &slow, time_limit }
+            .newest(tenant, ids)
+            .await
     }
 
     /// Routes a request, and again if its hashring changes meanwhile. Returns the series that must
@@ -212,19 +238,16 @@ impl Router {
             attempt,
             stage: Stage::first(self, attempt),
             conflicts,
-            unknown: BTreeSet::new(),
-            full: BTreeMap::new(),
-            over_limit: BTreeSet::new(),
+            series: BTreeMap::new(),
             full_heads: BTreeSet::new(),
             takers: Vec::new(),
-            over_quota: BTreeMap::new(),
-            known: BTreeSet::new(),
-            rejected: BTreeSet::new(),
+            needs_larger_share: false,
             refused: 0,
             last_error: "no answer".to_owned(),
         };
         let copies = progress.until_durable(deadline).await;
-        let mut is_current = self.routing.is_current(&attempt.view.ring);
+        let mut is_current =
+            self.routing.is_current_for(&attempt.request.tenant, &attempt.view.ring);
         if planted!("ack-by-old-ring") {
             is_current = true;
         }
@@ -246,24 +269,34 @@ struct Progress<'a> {
     attempt: &'a Arc<Attempt>,
     stage: Stage,
     conflicts: &'a mut BTreeSet<(u32, i64)>,
-    /// Series that a replica does not know and that have no canonical labels.
-    unknown: BTreeSet<u32>,
-    /// Nodes that had no room for a series, in any stage.
-    full: BTreeMap<u32, BTreeSet<NodeId>>,
-    /// Series that the next stage must send: a node had no room for them in this one.
-    over_limit: BTreeSet<u32>,
+    /// The series that some replica did not store.
+    series: BTreeMap<u32, SeriesState>,
     /// Nodes that stored their groups in this stage, apart from what they refused.
     takers: Vec<(NodeId, Vec<usize>)>,
-    /// Nodes that refused a new series in this stage, as it is beyond their share of the limit.
-    over_quota: BTreeMap<u32, BTreeSet<NodeId>>,
-    /// Series that some nodes refused so, and another one has.
-    known: BTreeSet<u32>,
     /// Nodes that refuse the tenant's new series because their heads are nearly full.
     full_heads: BTreeSet<NodeId>,
-    /// New series that the tenant may not have.
-    rejected: BTreeSet<u32>,
+    /// Whether the tenant may have a refused series once the shares have changed, or may have it
+    /// already, which only its owners know.
+    needs_larger_share: bool,
     refused: u64,
     last_error: String,
+}
+
+/// Why replicas did not store a series, and what follows from that.
+#[derive(Default)]
+struct SeriesState {
+    /// Nodes that had no room for it.
+    full: BTreeSet<NodeId>,
+    /// Nodes that refused it in this stage, as it is beyond their share of the limit.
+    over_quota: BTreeSet<NodeId>,
+    /// Another node has it, so these nodes accept it beyond their shares.
+    is_known: bool,
+    /// The next stage must send it.
+    is_due: bool,
+    /// It is new, and the tenant may not have it.
+    is_rejected: bool,
+    /// A replica does not know it, and it has no canonical labels.
+    is_unknown: bool,
 }
 
 impl Progress<'_> {
@@ -274,12 +307,18 @@ impl Progress<'_> {
             match self.stage.tally.decision() {
                 Decision::Durable { copies } => {
                     fewest = fewest.min(copies);
-                    if self.judge_new_series()? {
-                        if self.over_limit.is_empty() {
-                            return Ok(fewest);
+                    if self.judge_new_series() {
+                        if self.series.values().any(|state| state.is_due) {
+                            self.ask_other_nodes()?;
+                            continue;
                         }
-                        self.ask_other_nodes()?;
-                        continue;
+                        // Only now, so that the leader counts all copies of the accepted series
+                        // before it hands out the rest of the limit.
+                        if self.needs_larger_share {
+                            let tenant = self.attempt.request.tenant.clone();
+                            return Err(Unavailable::ShareTooSmall(tenant));
+                        }
+                        return Ok(fewest);
                     }
                 }
                 Decision::Exhausted => return Err(self.exhausted()),
@@ -309,17 +348,15 @@ impl Progress<'_> {
 
     /// A node without room for a series is no copy of it: the next stage asks other nodes.
     fn ask_other_nodes(&mut self) -> Result<(), Unavailable> {
-        let over_limit = std::mem::take(&mut self.over_limit);
-        self.full.retain(|series, _| over_limit.contains(series));
-        self.stage = Stage::elsewhere(self.router, self.attempt, &self.full, &self.known)?;
+        self.stage = Stage::elsewhere(self.router, self.attempt, &self.series)?;
+        self.series.values_mut().for_each(|state| state.is_due = false);
         self.takers.clear();
         Ok(())
     }
 
-    /// Decides on the series that nodes refused because of their shares. An error if the tenant may
-    /// have them as soon as shares have changed, or if it may have them already: that only their
-    /// owners know. `false` while an owner that may have one of them has time to answer.
-    fn judge_new_series(&mut self) -> Result<bool, Unavailable> {
+    /// Decides on the series that nodes refused because of their shares. `false` while an owner
+    /// that may have one of them has time to answer.
+    fn judge_new_series(&mut self) -> bool {
         let Attempt { request, view, .. } = &**self.attempt;
         let start = proto::ids::tenant_start(view.seed);
         let group_of = |series: u32| {
@@ -328,37 +365,32 @@ impl Progress<'_> {
         let is_awaited = |series: &u32| {
             group_of(*series).owners.iter().any(|owner| self.stage.unanswered.contains(owner))
         };
-        if self.over_quota.keys().any(is_awaited) {
-            return Ok(false);
+        let mut refused = self.series.iter().filter(|(_, state)| !state.over_quota.is_empty());
+        if refused.any(|(series, _)| is_awaited(series)) {
+            return false;
         }
-        for (series, nodes) in std::mem::take(&mut self.over_quota) {
-            if self.is_taken(series, &nodes) {
-                self.known.insert(series);
-                self.over_limit.insert(series);
-                self.full.entry(series).or_default();
+        for (&series, state) in &mut self.series {
+            let nodes = std::mem::take(&mut state.over_quota);
+            if nodes.is_empty() {
+                continue;
+            }
+            let mut others = self
+                .takers
+                .iter()
+                .filter(|(node, _)| !nodes.contains(node) && !state.full.contains(node));
+            if others.any(|(_, groups)| self.stage.contents.has(groups, series)) {
+                state.is_known = true;
+                state.is_due = true;
                 continue;
             }
             let is_new = group_of(series).owners.iter().any(|node| nodes.contains(node));
             let is_final = !self.full_heads.is_disjoint(&nodes)
                 || self.router.routing.is_used_up(&request.tenant);
-            if !is_new || !is_final {
-                return Err(Unavailable::ShareTooSmall(request.tenant.clone()));
-            }
-            self.over_limit.remove(&series);
-            self.rejected.insert(series);
+            state.is_due = false;
+            state.is_rejected = is_new && is_final;
+            self.needs_larger_share |= !state.is_rejected;
         }
-        Ok(true)
-    }
-
-    /// Whether a node took a series that these nodes refused.
-    fn is_taken(&self, series: u32, refused_by: &BTreeSet<NodeId>) -> bool {
-        let full = self.full.get(&series);
-        self.takers.iter().any(|(node, groups)| {
-            let mut sent = groups.iter().map(|group| &self.stage.contents.series[*group]);
-            !refused_by.contains(node)
-                && full.is_none_or(|full| !full.contains(node))
-                && sent.any(|sent| sent.binary_search(&series).is_ok())
-        })
+        true
     }
 
     fn record(&mut self, reply: ReplicaReply) {
@@ -377,12 +409,14 @@ impl Progress<'_> {
 
     fn record_outcome(&mut self, node: NodeId, outcome: ReplicaOutcome) {
         self.conflicts.extend(outcome.conflicts);
-        self.unknown.extend(outcome.unknown);
+        for series in outcome.unknown {
+            self.series.entry(series).or_default().is_unknown = true;
+        }
         if outcome.over_share {
             self.full_heads.insert(node);
         }
         for series in outcome.over_quota {
-            self.over_quota.entry(series).or_default().insert(node);
+            self.series.entry(series).or_default().over_quota.insert(node);
         }
         self.refused = self.refused.max(outcome.refused);
         if !outcome.over_limit.is_empty() {
@@ -390,8 +424,9 @@ impl Progress<'_> {
             self.last_error = format!("node {node}: its head has no room for {count} series");
         }
         for series in outcome.over_limit {
-            self.over_limit.insert(series);
-            self.full.entry(series).or_default().insert(node);
+            let state = self.series.entry(series).or_default();
+            state.is_due = true;
+            state.full.insert(node);
         }
     }
 
@@ -429,7 +464,7 @@ impl Progress<'_> {
                 )
             });
         }
-        for series in &self.rejected {
+        for (series, _) in self.series.iter().filter(|(_, state)| state.is_rejected) {
             let sent = request.sent_of(*series as usize);
             let tenant = &request.tenant;
             lost.add(sent);
@@ -447,11 +482,13 @@ impl Progress<'_> {
             });
         }
         let mut reencoded = None;
-        if !self.unknown.is_empty() {
+        let unknown = self.series.iter().filter(|(_, state)| state.is_unknown);
+        let unknown: BTreeSet<u32> = unknown.map(|(series, _)| *series).collect();
+        if !unknown.is_empty() {
             let seed = self.attempt.view.seed;
-            let mut found = request.reencoded(&self.unknown, seed, &self.router.aliases);
+            let mut found = request.reencoded(&unknown, seed, &self.router.aliases);
             let invalid = std::mem::take(&mut found.rejections);
-            let all = self.unknown.iter().map(|series| request.sent_of(*series as usize));
+            let all = unknown.iter().map(|series| request.sent_of(*series as usize));
             let histograms = all.map(|sent| sent.histograms).sum::<u64>() - found.sent().histograms;
             lost.add(Sent { samples: invalid.count, histograms });
             rejections.merge(invalid);

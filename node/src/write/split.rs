@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cluster::Domains;
-use proto::{Epoch, NodeId, SeriesId};
+use cluster::{Domains, Hashring};
+use proto::{Epoch, NodeId, SeriesId, TenantName};
 
 use super::tally::FALLBACKS_MAX;
 
@@ -23,6 +23,8 @@ pub struct RingView {
     group_of_shard: Vec<u16>,
     /// The copies of an ack must be in different ones.
     pub(crate) domains: Domains,
+    /// The version of the placement, if this is the table of one placed tenant.
+    pub(crate) placement: Option<u64>,
 }
 
 /// Owners that some shards share, and the nodes that can replace them.
@@ -117,6 +119,7 @@ impl RingView {
             groups,
             group_of_shard,
             domains,
+            placement: None,
         }
     }
 
@@ -130,6 +133,11 @@ impl RingView {
     pub fn group_of(&self, id: SeriesId, start: u32, width: u32) -> usize {
         let shards = self.group_of_shard.len() as u32;
         usize::from(self.group_of_shard[id.shard(start, width, shards) as usize])
+    }
+
+    /// The tenant's `width` for [`RingView::group_of`]. A placed tenant uses all of its own shards.
+    pub(crate) fn width(&self, ring: &Hashring, tenant: &TenantName) -> u32 {
+        if self.placement.is_some() { 0 } else { ring.width_of(tenant) }
     }
 
     /// Indexes of `ids` by group, without empty groups.

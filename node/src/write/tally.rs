@@ -193,6 +193,7 @@ fn reserves(group: &Group, domains: &Domains, health: impl Fn(NodeId) -> Health)
     if planted!("count-one-node-twice") {
         others = &group.owners;
     }
+    let of_owners: Vec<NodeId> = group.owners.iter().map(|owner| domains.of(*owner)).collect();
     let owners = group.owners.iter().map(|node| (*node, true));
     let others = others.iter().map(|node| (*node, false));
     let reserves = owners.chain(others).filter_map(|(node, is_owner)| {
@@ -209,10 +210,12 @@ fn reserves(group: &Group, domains: &Domains, health: impl Fn(NodeId) -> Health)
             (Health::Slow, false) => Kind::SlowFallback,
             (Health::Up, true) | (Health::Down, _) => return None,
         };
-        let neighbours = group.owners.iter().filter(|owner| domains.of(**owner) == domain).count();
+        let neighbours = of_owners.iter().filter(|of_owner| **of_owner == domain).count();
         Some(Reserve { node, domain, kind, neighbours })
     });
-    reserves.collect()
+    let mut all = Vec::with_capacity(group.owners.len() + group.reserves.len());
+    all.extend(reserves);
+    all
 }
 
 impl GroupTally {

@@ -123,6 +123,7 @@ class Container:
         return {
             "metadata.name": self.name,
             "metadata.namespace": self.namespace,
+            "spec.nodeName": self.pod["spec"]["nodeName"],
             "status.podIP": self.address,
         }[reference["fieldPath"]]
 

@@ -7,12 +7,16 @@ import { Choice, chosen, firstRow, Frame, Grid, Meter, Missing } from './parts';
 import { Onward, Pager, Search, Tile, type Coverage } from './parts';
 import { usePoll } from './poll';
 import { fullness, NEAR, severity, urgency, type Refusal, type Usage } from './usage';
+import type { NodeLoad, Placement } from './usage';
 
 const REFRESH_MS = 10_000;
 const ROWS = 50;
 
 /** Refusals of a tenant in a list of several; its own page has all. */
 const REFUSALS_SHOWN = 2;
+
+/** The same for the names of its nodes. */
+const NODES_NAMED = 3;
 
 const SORTS = {
   worst: 'worst first',
@@ -33,6 +37,7 @@ const KINDS: Record<string, [string, string]> = {
 interface Answer extends Coverage {
   time_ms: number;
   tenants: Usage[];
+  node_loads?: NodeLoad[];
 }
 
 /** All tenants that the user may see, or the one in the address. */
@@ -116,8 +121,47 @@ function List(props: { answer: Answer }) {
         {found.length === 0 && <p class="nothing">No matching tenant has written recently.</p>}
         <Pager total={found.length} rows={ROWS} />
       </section>
+      <Loads all={answer.node_loads ?? []} />
     </>
   );
+}
+
+function Loads(props: { all: NodeLoad[] }) {
+  const hashring = param('hashring');
+  const isShown = (load: NodeLoad) =>
+    (!hashring || load.hashring === hashring) && (!param('tenant') || load.series > 0);
+  const loads = props.all.filter(isShown);
+  const most = Math.max(1, ...loads.map((load) => load.series));
+  if (loads.length < 2) return null;
+  return (
+    <section class="panel usage">
+      <Grid headings={['Node', 'Series that it owns', 'Tenants']}>
+        <tbody>
+          {loads.map((load) => (
+            <tr>
+              <td>
+                {load.name} <span class="faint">{`${load.hashring} ${load.zone}`}</span>
+              </td>
+              <td data-name="Series">
+                {count(load.series)}
+                <Meter share={load.series / most} />
+              </td>
+              <td data-name="Tenants">{count(load.tenants)}</td>
+            </tr>
+          ))}
+        </tbody>
+      </Grid>
+    </section>
+  );
+}
+
+function nodesOf(placement: Placement | null | undefined, isAlone: boolean): string {
+  if (!placement) return 'all nodes';
+  const { owners, spares, moving } = placement;
+  const isLong = owners.length > NODES_NAMED && !isAlone;
+  const named = isLong ? [plural(owners.length, 'node')] : owners;
+  const parts = [...named, ...spares.map((name) => `spare ${name}`)];
+  return parts.join(', ') + (moving ? ' (moving)' : '');
 }
 
 function Row(props: { usage: Usage; nowMs: number; isAlone: boolean }) {
@@ -133,7 +177,9 @@ function Row(props: { usage: Usage; nowMs: number; isAlone: boolean }) {
           <a class="tenant" href={own}>
             {tenant}
           </a>
-          <div class="faint">{usage.hashring}</div>
+          <div class="faint">
+            {usage.hashring}: {nodesOf(usage.placement, props.isAlone)}
+          </div>
         </td>
         <Use name="Series" used={usage.series} limit={limits.head_series_limit} />
         <Use name="Samples/s" used={usage.samples_per_second} limit={limits.ingestion_rate} />

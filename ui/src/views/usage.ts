@@ -15,10 +15,28 @@ export interface Refusal {
   message: string;
 }
 
+/** The names of the nodes that a tenant lives on. */
+export interface Placement {
+  owners: string[];
+  spares: string[];
+  moving: boolean;
+}
+
+/** What one node owns. */
+export interface NodeLoad {
+  name: string;
+  hashring: string;
+  zone: string;
+  tenants: number;
+  series: number;
+}
+
 /** What a tenant uses. */
 export interface Usage {
   tenant: string;
   hashring: string;
+  /** Missing if the tenant uses all nodes of its hashring. */
+  placement?: Placement | null;
   series: number;
   samples_per_second: number;
   queries_per_second: number;

@@ -82,10 +82,15 @@ spec:
       env:
         - name: POD_NAME
           valueFrom: {fieldRef: {fieldPath: metadata.name}}
+        {{- if $root.Values.zones.fromNodes }}
+        - name: GRANARY_NODE_ZONE_FROM_KUBERNETES
+          valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
+        {{- else }}
         # Kubernetes sets this label from 1.35 on. Without it, all nodes are in one zone.
         - name: GRANARY_NODE_ZONE
           valueFrom:
             fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}
+        {{- end }}
         {{- if $set.hashring }}
         - {name: GRANARY_HASHRING, value: {{ quote $set.hashring }}}
         - {name: GRANARY_RECEIVE_REPLICATION_FACTOR, value: {{ int $set.replicationFactor | quote }}}

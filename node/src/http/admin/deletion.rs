@@ -77,7 +77,7 @@ pub async fn delete(
     let away = state.members.iter().filter(|(id, _)| !live.contains(id) && !state.is_lost(**id));
     let found = json!({
         "tenant": tenant.as_str(),
-        "nodes": row.map(|row| row.nodes).unwrap_or_default(),
+        "nodes": row.map(|row| row.into_nodes_with_data()).unwrap_or_default(),
         "nodes_away": away.map(|(_, member)| &member.name).collect::<Vec<_>>(),
         "blocks": blocks,
         "foreign_blocks": foreign_blocks,

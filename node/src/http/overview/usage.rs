@@ -4,18 +4,32 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use actix_web::{HttpRequest, HttpResponse, web};
-use proto::TenantName;
+use cluster::ClusterState;
 use proto::rpc::{Refusal, TenantUsage, UsageResponse};
+use proto::{NodeId, TenantName};
 use serde::Serialize;
 
 use super::{Asked, Coverage, Failure, OverviewEdge, seen};
 use crate::peer::reports::Gathered;
+use crate::tenants::roles::{PlacementRow, Role};
 
 #[derive(Serialize)]
 struct Answer {
     #[serde(flatten)]
     coverage: Coverage,
     tenants: Vec<Row>,
+    /// The nodes that hold a hashring's samples and have reported.
+    node_loads: Vec<NodeLoad>,
+}
+
+/// What a node owns of the tenants that the caller may see.
+#[derive(Serialize)]
+struct NodeLoad {
+    name: String,
+    hashring: String,
+    zone: String,
+    tenants: u64,
+    series: u64,
 }
 
 #[derive(Serialize)]
@@ -23,6 +37,7 @@ struct Row {
     tenant: String,
     hashring: String,
     replication_factor: u64,
+    placement: Option<PlacementRow>,
     series: u64,
     samples_per_second: f64,
     queries_per_second: f64,
@@ -63,7 +78,9 @@ fn answer(edge: &OverviewEdge, asked: &Asked, gathered: Gathered<UsageResponse>)
     let routed = routed.filter_map(|name| seen(&asked.scope, name));
     let known = routed.chain(asked.scope.named().cloned());
     let mut sums: BTreeMap<_, _> = known.map(|tenant| (tenant, TenantUsage::default())).collect();
+    let mut node_loads = Vec::new();
     for (node, report) in gathered.reports {
+        node_loads.extend(load_of(&state, node, &report));
         for mut usage in report.tenants {
             let Some(tenant) = seen(&asked.scope, &usage.tenant) else { continue };
             // After a move, the copies in the former hashring do not count for the limit.
@@ -73,11 +90,13 @@ fn answer(edge: &OverviewEdge, asked: &Asked, gathered: Gathered<UsageResponse>)
             add(sums.entry(tenant).or_default(), usage);
         }
     }
+    node_loads.sort_by(|a, b| a.name.cmp(&b.name));
     let coverage = edge.coverage(asked, gathered.missing);
     let rows = sums.into_iter().map(|(tenant, sum)| Row {
         tenant: tenant.to_string(),
         hashring: state.ring_name_of(&tenant).to_owned(),
         replication_factor: state.ring_of(&tenant).map_or(1, |ring| ring.replication_factor.into()),
+        placement: PlacementRow::of(&state, &tenant),
         series: sum.series,
         samples_per_second: sum.samples_per_second,
         queries_per_second: sum.queries_per_second,
@@ -85,7 +104,23 @@ fn answer(edge: &OverviewEdge, asked: &Asked, gathered: Gathered<UsageResponse>)
         limits: limits_of(edge, &tenant),
         refusals: refusal_rows(sum.refusals, coverage.time_ms),
     });
-    Answer { tenants: rows.collect(), coverage }
+    Answer { tenants: rows.collect(), node_loads, coverage }
+}
+
+fn load_of(state: &ClusterState, node: NodeId, report: &UsageResponse) -> Option<NodeLoad> {
+    let hashring = state.ring_with(node)?.name.clone();
+    let member = state.members.get(&node)?;
+    let owned = report.tenants.iter().filter(|usage| {
+        let tenant = TenantName::new(&usage.tenant);
+        usage.series > 0 && tenant.is_ok_and(|name| Role::of(state, &name, node) == Role::Owner)
+    });
+    Some(NodeLoad {
+        name: member.name.clone(),
+        hashring,
+        zone: member.zone.clone(),
+        tenants: owned.clone().count() as u64,
+        series: owned.map(|usage| usage.series).sum(),
+    })
 }
 
 fn add(sum: &mut TenantUsage, of_node: TenantUsage) {

@@ -25,6 +25,13 @@ pub(super) struct Contents {
     pub(super) known: BTreeSet<u32>,
 }
 
+impl Contents {
+    /// Whether one of these groups has a series.
+    pub(super) fn has(&self, groups: &[usize], series: u32) -> bool {
+        groups.iter().any(|group| self.series[*group].binary_search(&series).is_ok())
+    }
+}
+
 /// Sends the groups of an ask to its node. In the outcome, series are indexes of the request, and
 /// those still unknown have no canonical labels.
 pub(super) async fn send(

@@ -11,7 +11,7 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
 use super::sending::{Contents, send};
-use super::{Attempt, Router, View};
+use super::{Attempt, Router, SeriesState, View};
 use crate::config::value::size_text;
 use crate::write::outcome::Unavailable;
 use crate::write::replica::{ReplicaError, ReplicaOutcome};
@@ -62,24 +62,24 @@ impl Stage {
         Stage::new(router, attempt, &groups, contents, &slow)
     }
 
-    /// Sends series to nodes other than those that had no room for them: for these series only, so
-    /// that one full head does not fill the others. Some node has the `known` ones.
+    /// Sends the series that are due to nodes other than those that had no room for them: for these
+    /// series only, so that one full head does not fill the others.
     pub(super) fn elsewhere(
         router: &Router,
         attempt: &Arc<Attempt>,
-        full: &BTreeMap<u32, BTreeSet<NodeId>>,
-        known: &BTreeSet<u32>,
+        states: &BTreeMap<u32, SeriesState>,
     ) -> Result<Stage, Unavailable> {
         let View { ring, live, seed, width } = &attempt.view;
         let start = proto::ids::tenant_start(*seed);
         let mut split: BTreeMap<(usize, &BTreeSet<NodeId>), Vec<u32>> = BTreeMap::new();
-        for (series, nodes) in full {
+        let mut known = BTreeSet::new();
+        for (series, state) in states.iter().filter(|(_, state)| state.is_due) {
+            known.extend(state.is_known.then_some(*series));
             let group = ring.group_of(attempt.request.ids[*series as usize], start, *width);
-            split.entry((group, nodes)).or_default().push(*series);
+            split.entry((group, &state.full)).or_default().push(*series);
         }
         let slow = router.slow.passed_over();
         let mut groups: Vec<Group> = Vec::new();
-        let known = known.clone();
         let mut contents = Contents { series: Vec::new(), metadata: false, known };
         let mut stuck = 0;
         for ((group, full), series) in split {

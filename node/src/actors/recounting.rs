@@ -1,0 +1,133 @@
+//! Replication's worker that decides which series count against `head_series_limit`.
+//!
+//! A series counts on its owners. On any other node it counts only while no owner has it, so
+//! neither fallback copies nor the copies that a move leaves behind use up the limit.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use proto::{SeriesId, TenantName};
+use ractor::{Actor, ActorProcessingErr, ActorRef};
+use tokio::time::Instant;
+
+use super::Services;
+use crate::env::run_blocking;
+use crate::error::NodeError;
+use crate::write::Ingester;
+use crate::write::ownership::{OwnedQuota, Ownership};
+
+const CHECK_EVERY: Duration = Duration::from_secs(1);
+/// The pause between two walks over a tenant grows by [`CHECK_EVERY`] for so many series.
+const SERIES_PER_CHECK: u64 = 50_000;
+/// Most series in one question to their owners.
+const QUESTION_MAX: usize = 20_000;
+
+#[derive(Clone)]
+pub(super) struct RecountingActor {
+    pub services: Services,
+    pub ingester: Arc<Ingester>,
+    pub owned: Arc<OwnedQuota>,
+}
+
+/// The last walk over a tenant's series.
+pub(super) struct Walk {
+    ownership: Ownership,
+    series: u64,
+    /// Whether some series that this node does not own still count.
+    has_strays: bool,
+    at: Instant,
+}
+
+impl Actor for RecountingActor {
+    type Msg = ();
+    type State = BTreeMap<TenantName, Walk>;
+    type Arguments = ();
+
+    async fn pre_start(
+        &self,
+        myself: ActorRef<()>,
+        _: (),
+    ) -> Result<Self::State, ActorProcessingErr> {
+        myself.cast(())?;
+        Ok(BTreeMap::new())
+    }
+
+    async fn handle(
+        &self,
+        myself: ActorRef<()>,
+        _: (),
+        walks: &mut Self::State,
+    ) -> Result<(), ActorProcessingErr> {
+        let mut last_walks = std::mem::take(walks);
+        for (tenant, series) in self.services.head.tenant_series() {
+            let Some(ownership) = self.owned.ownership(&tenant) else { continue };
+            let last = last_walks.remove(&tenant).filter(|last| last.ownership.is_same(&ownership));
+            let has_strays = match last {
+                Some(last) if !last.is_due(series) => {
+                    walks.insert(tenant, last);
+                    continue;
+                }
+                Some(_) => self.release_copies(&tenant, &ownership).await?,
+                // The new owners cannot accept the series before their former ones release them.
+                None => !self.recount(&tenant, &ownership, |_| false).await?.is_empty(),
+            };
+            walks.insert(tenant, Walk { ownership, series, has_strays, at: Instant::now() });
+        }
+        myself.send_after(CHECK_EVERY, || ());
+        Ok(())
+    }
+}
+
+impl Walk {
+    fn is_due(&self, series: u64) -> bool {
+        let pause = CHECK_EVERY * u32::try_from(series / SERIES_PER_CHECK).unwrap_or(u32::MAX);
+        (self.has_strays || self.series != series) && self.at.elapsed() >= pause
+    }
+}
+
+impl RecountingActor {
+    /// Stops counting the series that their owners have. Returns whether other strays remain.
+    async fn release_copies(
+        &self,
+        tenant: &TenantName,
+        ownership: &Ownership,
+    ) -> Result<bool, NodeError> {
+        let strays = self.recount(tenant, ownership, |_| true).await?;
+        let mut copies = BTreeSet::new();
+        for ids in strays.chunks(QUESTION_MAX) {
+            copies.extend(self.ingester.router.held_by_owners(tenant, ids).await);
+        }
+        if copies.is_empty() {
+            return Ok(!strays.is_empty());
+        }
+        let strays = self.recount(tenant, ownership, move |id| !copies.contains(&id)).await?;
+        Ok(!strays.is_empty())
+    }
+
+    /// Counts the series that this node owns. Of the others, those that have counted so far go on
+    /// counting if they `stay`, and are returned.
+    async fn recount(
+        &self,
+        tenant: &TenantName,
+        ownership: &Ownership,
+        stay: impl Fn(SeriesId) -> bool + Send + 'static,
+    ) -> Result<Vec<SeriesId>, NodeError> {
+        let head = self.services.head.clone();
+        let tenant = tenant.clone();
+        let ownership = ownership.clone();
+        run_blocking(&*self.services.threads, move || {
+            let mut strays = Vec::new();
+            head.recount(&tenant, |id, is_counted| {
+                if ownership.owns(id) {
+                    return true;
+                }
+                let is_stray = is_counted && stay(id);
+                strays.extend(is_stray.then_some(id));
+                is_stray
+            });
+            strays
+        })
+        .await
+    }
+}
