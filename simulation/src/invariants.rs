@@ -40,6 +40,7 @@
 //! | I37 | a restore brings back what was uploaded and not deleted, and warns | `restores` |
 //! | I38 | a second cluster changes nothing in the bucket | `restores` |
 //! | I39 | while readers count zones, a sample is in W of them | `run::watching::zones` |
+//! | I40 | readers query all nodes that a tenant may be written to | `run::watching::placements` |
 //!
 //! I20, determinism, is checked over whole runs.
 

@@ -146,17 +146,16 @@ impl Plan {
     }
 
     /// A file with a percentage of the limits that nodes have to share. No tenant reaches its own:
-    /// the series of `a` fit although each node may have all of them, and the new ones of a lost
-    /// disk beside the old ones.
+    /// three copies of the series of `a` fit, but those on fallbacks and former nodes would not.
     pub fn limits(&self, percent: usize) -> String {
         let series = self.clients_per_tenant * self.series_per_client;
-        let series_max = (2 * series * self.hosts.len() + 64) * percent / 100;
+        let series_max = (4 * series + 48) * percent / 100;
         let rate = 20_000 * percent / 100;
         let tenants = serde_json::json!({
             "a": {"head_series_limit": series_max},
             "b": {"ingestion_rate": rate},
         });
-        format!("write: {{tenants: {tenants}}}")
+        serde_json::json!({"write": {"tenants": tenants}}).to_string()
     }
 
     /// The ring of a host.

@@ -27,6 +27,7 @@ mod health;
 mod raft_disk;
 mod reading;
 mod refusals;
+mod resizing;
 mod routes;
 mod shared;
 mod summary;

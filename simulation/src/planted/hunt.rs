@@ -71,7 +71,7 @@ const PROFILES: [(Profile, &[&str]); 6] = [
     (Profile::Bucket, &["G40", "G41", "G42", "G43", "G44", "G45", "G46", "G47", "G73"]),
     (Profile::Rules, &["G76", "G77", "G78", "G79", "G80", "G81", "G82", "G83", "G84", "G86"]),
     (Profile::Restores, &["G87", "G88", "G89"]),
-    (Profile::Zones, &["G90", "G91"]),
+    (Profile::Zones, &["G90", "G91", "G92", "G93"]),
 ];
 
 /// The seed that last caught a bug, unless it was 0. Copy it from the table that a hunt prints.

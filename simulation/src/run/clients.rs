@@ -10,7 +10,8 @@ use proto::wire::{Field, take_field};
 use tokio::time::{Instant, sleep};
 use turmoil::Sim;
 
-use super::{SharedCell, SharedState, reading, refusals, routes};
+use super::{SharedCell, SharedState, reading, refusals, resizing, routes};
+use crate::arguments::Profile;
 use crate::client::{self, SendError};
 use crate::host::{HTTP_PORT, WRITE_PORT};
 use crate::plan::Plan;
@@ -47,6 +48,10 @@ pub fn start(sim: &mut Sim<'static>, shared: &SharedCell, plan: &Rc<Plan>, seed:
         // Only in some runs, since several checks leave out a tenant that has moved.
         if seed % 3 == 1 {
             tokio::task::spawn_local(routes::edit(shared.clone(), plan.clone(), Random::new(seed)));
+        }
+        // In other runs, tenants stay on their first nodes for long enough to skip all others.
+        if !seed.is_multiple_of(4) && plan.profile != Profile::LongHaul {
+            tokio::task::spawn_local(resizing::resize(shared.clone(), Random::new(!seed)));
         }
         std::future::pending().await
     });

@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::ClusterState;
+use cluster::state::Placement;
+use cluster::{ClusterState, Hashring};
 use proto::NodeId;
 use tokio::time::sleep;
 
@@ -100,12 +101,15 @@ fn conditions(view: &View, ended_ms: i64, shared: &SharedState) -> Option<QueryC
     let names = |nodes: &BTreeSet<NodeId>| -> BTreeSet<String> {
         nodes.iter().map(|node| domains.of(*node).to_string()).collect()
     };
-    let rings = rings.map(|ring| RingDuring {
-        name: ring.name.clone(),
-        copies_needed: ring.read_copies() as usize,
-        replicas: names(&ring.nodes),
-        surely_able: &names(&able) - &names(&(&ring.nodes - &able)),
-        surely_unable: names(&(&ring.nodes & &unable)),
+    let rings = rings.map(|ring| {
+        let (surely, possibly) = queried(view, [before, &state], ring);
+        RingDuring {
+            name: ring.name.clone(),
+            copies_needed: ring.read_copies() as usize,
+            replicas: names(&possibly),
+            surely_able: &names(&able) - &names(&(&possibly - &able)),
+            surely_unable: names(&(&surely & &unable)),
+        }
     });
     let bucket_since_ms = shared.health.bucket_calm_since_ms;
     Some(QueryConditions {
@@ -115,6 +119,28 @@ fn conditions(view: &View, ended_ms: i64, shared: &SharedState) -> Option<QueryC
         had_no_lease: false,
         had_bucket: bucket_since_ms.is_some_and(|at| at <= view.started_ms - BUCKET_HEALTHY_MS),
     })
+}
+
+/// The nodes of a hashring that a query surely needed, and those that it may have needed. That
+/// depends on its times, and on the state at its start or its end.
+fn queried(
+    view: &View,
+    states: [&ClusterState; 2],
+    ring: &Hashring,
+) -> (BTreeSet<NodeId>, BTreeSet<NodeId>) {
+    let Some(tenant) = &view.tenant else { return (ring.nodes.clone(), ring.nodes.clone()) };
+    let placements = states.map(|state| state.placement(&ring.name, tenant.name.as_str()));
+    let replicas = |from_ms| {
+        let replicas = placements.map(|placement| placement?.replicas_from(from_ms));
+        replicas.map(|replicas| replicas.unwrap_or_else(|| ring.nodes.clone()))
+    };
+    let [newest_before, newest_after] = replicas(i64::MAX);
+    let [all_before, all_after] = replicas(i64::MIN);
+    let [version_before, version_after] = placements.map(|placed| placed.map(Placement::version));
+    if version_before != version_after {
+        return (BTreeSet::new(), ring.nodes.clone());
+    }
+    (&newest_before & &newest_after, &all_before | &all_after)
 }
 
 /// Name and nodes of each hashring.

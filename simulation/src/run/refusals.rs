@@ -37,8 +37,17 @@ fn refusal(
     }
     let able = completeness::able(shared, sent_ms - completeness::HEALTHY_MS);
     let domains = state.write_domains(ring);
-    let all = domains.count(ring.nodes.iter().copied());
-    let unhealthy = domains.count(&ring.nodes - &(&state.writable(ring) & &able));
+    let mut nodes = ring.nodes.clone();
+    // A tenant that was placed during an outage may have two nodes in one zone.
+    if let Some(placement) = state.placement(&ring.name, tenant.as_str()) {
+        let now_ms = running.cluster.lease().cluster_time_ms()?;
+        if placement.is_moving(now_ms) && !nodes.is_subset(&able) {
+            return None;
+        }
+        nodes.retain(|node| placement.nodes().contains(node));
+    }
+    let all = domains.count(nodes.iter().copied());
+    let unhealthy = domains.count(&nodes - &(&state.writable(ring) & &able));
     able.contains(&running.cluster.node_id()).then(|| Refusal {
         about: format!("push {} to {}, sent at {sent_ms},", push.number, shared.hosts[host].name),
         nodes: all,

@@ -20,7 +20,7 @@ const URGENT_ACKS_PERCENT: u64 = 4;
 const FAULT_FRESH_MS: i64 = 5_000;
 
 /// States that some runs should reach.
-pub const SOMETIMES: [&str; 29] = [
+pub const SOMETIMES: [&str; 31] = [
     "answer of PromQL exact",
     "blocks merged",
     "blocks merged by a node",
@@ -46,7 +46,9 @@ pub const SOMETIMES: [&str; 29] = [
     "start with damaged frames",
     "tenant deleted",
     "tenant deleted beside its job",
+    "tenant got other nodes",
     "tenant moved",
+    "tenant placed",
     "went on after a full disk",
     "window cut",
     "write refused for want of a lease",

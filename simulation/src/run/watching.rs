@@ -9,6 +9,7 @@ mod full_disks;
 mod heads;
 mod leases;
 mod lists;
+mod placements;
 mod raft;
 mod removals;
 mod replicas;
@@ -43,6 +44,7 @@ pub struct Watch {
     damage: damage::DamageWatch,
     replicas: replicas::ReplicaWatch,
     shares: shares::ShareWatch,
+    placements: placements::PlacementWatch,
     zones: zones::ZoneWatch,
 }
 
@@ -65,6 +67,7 @@ impl Watch {
         self.leases.look(fleet, nemesis, shared)?;
         self.replicas.look(fleet, shared)?;
         self.shares.look(fleet, shared)?;
+        self.placements.look(fleet, shared)?;
         self.damage.look(fleet)?;
         self.acks.look(fleet, shared, &mut self.seen, store)?;
         if plan.profile == Profile::Zones {
