@@ -19,6 +19,9 @@ const WHOLE_RING: usize = usize::MAX;
 const SHRINK_AFTER_MS: i64 = 24 * 3_600_000;
 /// After a move, the new nodes have received all series of a tenant within this time.
 const LOAD_SETTLES_MS: i64 = 300_000;
+/// How long the leader waits for the next node to return, and for one that replays its journal.
+const RETURN_WAIT_MS: i64 = 10_000;
+const REPLAY_WAIT_MS: i64 = 300_000;
 /// Most assignments in one entry of the log.
 const ASSIGNMENTS_MAX: usize = 1_000;
 /// No further tenant is placed while the state lists so many former nodes, about 35 bytes each. The
@@ -28,8 +31,33 @@ const FORMER_MAX: usize = 500_000;
 /// What the leader remembers between two rounds.
 #[derive(Debug, Default)]
 pub struct Balancer {
-    /// By hashring and tenant, when a tenant that may shrink last needed all of its nodes.
-    needed_ms: BTreeMap<String, BTreeMap<String, i64>>,
+    rings: BTreeMap<String, RingMemory>,
+}
+
+#[derive(Debug, Default)]
+struct RingMemory {
+    /// By tenant, when it last needed all of its nodes.
+    needed_ms: BTreeMap<String, i64>,
+    /// The most nodes that this leader has seen accept writes at once, and since when.
+    accepting_max: usize,
+    accepting_max_ms: i64,
+}
+
+impl RingMemory {
+    /// After an outage of many nodes, the first ones that return must not get all tenants.
+    fn may_substitute(&mut self, round: &Round<'_>, ring: &Hashring, nodes: &Nodes<'_>) -> bool {
+        let accepting = nodes.accepting();
+        if accepting > self.accepting_max {
+            self.accepting_max = accepting;
+            self.accepting_max_ms = round.now_ms;
+        }
+        let mut live = ring.nodes.intersection(round.live);
+        let is_any_starting = live.any(|id| round.loads.get(id).is_some_and(Option::is_none));
+        let wait_ms = if is_any_starting { REPLAY_WAIT_MS } else { RETURN_WAIT_MS };
+        let are_returning = self.accepting_max < nodes.len()
+            && round.now_ms.saturating_sub(self.accepting_max_ms) < wait_ms;
+        2 * accepting >= nodes.len() && !are_returning
+    }
 }
 
 /// What a round depends on.
@@ -46,7 +74,6 @@ struct Tenant<'a> {
     placement: Option<&'a Placement>,
     /// Its load on all nodes together.
     load: u64,
-    pinned: Option<usize>,
 }
 
 impl Tenant<'_> {
@@ -63,15 +90,17 @@ impl Balancer {
     /// The moves that should begin now.
     pub fn plan(&mut self, round: &Round<'_>) -> Vec<Assignment> {
         let state = round.state;
-        self.needed_ms.retain(|name, _| {
+        self.rings.retain(|name, _| {
             state.hashrings.get(name).is_some_and(|ring| state.places_tenants(ring))
         });
         let placements = state.hashrings.keys().flat_map(|ring| state.placements_in(ring));
         let former: usize = placements.map(|(_, placement)| placement.former_count()).sum();
         let mut assignments = Vec::new();
         for ring in state.hashrings.values().filter(|ring| state.places_tenants(ring)) {
-            let Some(nodes) = Nodes::of(round, ring) else { continue };
-            let needed_ms = self.needed_ms.entry(ring.name.clone()).or_default();
+            let Some(mut nodes) = Nodes::of(round, ring) else { continue };
+            let memory = self.rings.entry(ring.name.clone()).or_default();
+            nodes.may_substitute = memory.may_substitute(round, ring, &nodes);
+            let needed_ms = &mut memory.needed_ms;
             let plan = Plan { round, ring, nodes, needed_ms, may_place: former < FORMER_MAX };
             assignments.append(&mut plan.assignments());
         }
@@ -128,13 +157,12 @@ impl<'a> Plan<'a> {
             if placement.age_ms(self.round.now_ms) < LOAD_SETTLES_MS {
                 load = load.max(placement.load());
             }
-            tenants.insert(name, Tenant { name, placement: Some(placement), load, pinned: None });
+            tenants.insert(name, Tenant { name, placement: Some(placement), load });
         }
         for report in self.nodes.reports() {
             for (name, load) in &report.tenants {
-                let unplaced = Tenant { name, placement: None, load: 0, pinned: None };
+                let unplaced = Tenant { name, placement: None, load: 0 };
                 let tenant = tenants.entry(name).or_insert(unplaced);
-                tenant.pinned = tenant.pinned.max(report.pinned.get(name).copied());
                 if tenant.placement.is_none() {
                     tenant.load += load;
                 }
@@ -153,9 +181,9 @@ impl<'a> Plan<'a> {
             if size >= self.nodes.len() || !self.may_place {
                 return None;
             }
-            let chosen = self.nodes.choose(&[], size);
+            let chosen = self.nodes.choose(tenant.name, &[], size);
             let is_fit = chosen.len() == size
-                && self.nodes.accept_writes(&chosen)
+                && self.nodes.accept_writes(tenant.name, &chosen)
                 && self.nodes.have_room(tenant.name, &chosen, tenant.load);
             return is_fit.then_some(Target::Nodes(chosen));
         }
@@ -163,16 +191,21 @@ impl<'a> Plan<'a> {
         if size >= self.ring.nodes.len() {
             return Some(Target::WholeRing);
         }
-        let mut chosen = self.nodes.choose(tenant.nodes(), size);
+        let mut chosen = self.nodes.choose(tenant.name, tenant.nodes(), size);
         if size < tenant.size() && !self.nodes.have_room(tenant.name, &chosen, tenant.load) {
-            chosen = self.nodes.choose(tenant.nodes(), tenant.size());
+            chosen = self.nodes.choose(tenant.name, tenant.nodes(), tenant.size());
         }
         (chosen != tenant.nodes()).then_some(Target::Nodes(chosen))
     }
 
     fn wanted_size(&mut self, tenant: &Tenant<'_>) -> usize {
         let smallest = self.ring.smallest_set();
-        if let Some(pinned) = tenant.pinned {
+        // All nodes have a say, or a file that differs would move the tenant to and fro.
+        let pinned =
+            self.nodes.reports().filter_map(|report| report.pinned_size(tenant.name)).max();
+        if let Some(pinned) = pinned
+            && tenant.load > 0
+        {
             self.needed_ms.remove(tenant.name);
             return pinned.max(smallest);
         }
@@ -208,7 +241,7 @@ impl<'a> Plan<'a> {
     fn even_out(mut self, mut tenants: Vec<Tenant<'_>>) -> Vec<Assignment> {
         let mut assignments = Vec::new();
         for _ in 0..4 + tenants.len() / 200 {
-            let sets = tenants.iter().map(|tenant| (tenant.nodes(), tenant.load));
+            let sets = tenants.iter().map(|tenant| (tenant.name, tenant.nodes(), tenant.load));
             let Some((index, nodes)) = self.nodes.best_move(sets) else { break };
             let tenant = tenants.swap_remove(index);
             assignments.push(self.assign(&tenant, Target::Nodes(nodes)));

@@ -160,6 +160,19 @@ groups:
             loses its majority. Run `granary ring show` for the reason.
           runbook_url: https://example.org/granary/runbooks#granarynodisktospare
 
+      # A hashring that never had enough zones is not meant to survive one.
+      - alert: GranaryZoneToleranceLost
+        expr: |
+          max by (namespace, job, hashring) (granary_ring_zone_aware) == 0
+          and max by (namespace, job, hashring) (max_over_time(granary_ring_zone_aware[1d])) == 1
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            Hashring {{ $labels.hashring }} no longer survives the outage of a zone. Run
+            `granary ring show` for the reason.
+          runbook_url: https://example.org/granary/runbooks#granaryzonetolerancelost
+
       # A pod that is scaled away has 15 minutes for its drain. A leaving node that is silent
       # turns `lost` after --cluster.replace-after, so both states count.
       - alert: GranaryDrainStuck

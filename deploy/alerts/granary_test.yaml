@@ -392,6 +392,22 @@ tests:
               hashring="default"}
             value: 1
 
+  - name: GranaryZoneToleranceLost
+    interval: 1m
+    input_series:
+      - {series: 'granary_ready{instance="0"}', values: '1x60'}
+      - {series: 'granary_ring_zone_aware{hashring="default",instance="0"}', values: '1x9 0x50'}
+      - {series: 'granary_ring_zone_aware{hashring="one-zone",instance="0"}', values: '0x60'}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 39m}
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 41m
+        exp_samples:
+          - labels: >-
+              ALERTS{alertname="GranaryZoneToleranceLost",alertstate="firing",severity="warning",
+              hashring="default"}
+            value: 1
+
   - name: GranarySamplesLost
     interval: 1m
     input_series:

@@ -21,6 +21,8 @@ pub(super) struct Nodes<'a> {
     all: BTreeMap<NodeId, Node<'a>>,
     zones: usize,
     tenant_max: u64,
+    /// Whether nodes that do not accept writes may be replaced.
+    pub(super) may_substitute: bool,
 }
 
 struct Node<'a> {
@@ -35,8 +37,8 @@ struct Node<'a> {
 }
 
 impl Node<'_> {
-    fn is_usable(&self) -> bool {
-        self.report.is_some_and(|report| report.accepts_writes)
+    fn is_usable(&self, tenant: &str) -> bool {
+        self.report.is_some_and(|report| report.accepts(tenant))
     }
 
     fn lacks(&self, tenant: &str, share: u64) -> u64 {
@@ -60,7 +62,8 @@ impl<'a> Nodes<'a> {
         }
         let tenant_max = all.values().filter_map(|node| Some(node.report?.tenant_max)).min()?;
         let domains = round.state.write_domains(ring);
-        Some(Nodes { ring, domains, all, zones: zones.len(), tenant_max: tenant_max.max(1) })
+        let tenant_max = tenant_max.max(1);
+        Some(Nodes { ring, domains, all, zones: zones.len(), tenant_max, may_substitute: false })
     }
 
     pub(super) fn len(&self) -> usize {
@@ -79,8 +82,9 @@ impl<'a> Nodes<'a> {
         self.reports().count() == self.ring.nodes.len()
     }
 
-    fn is_usable(&self, id: NodeId) -> bool {
-        self.all.get(&id).is_some_and(Node::is_usable)
+    /// The number of nodes that accept writes.
+    pub(super) fn accepting(&self) -> usize {
+        self.reports().filter(|report| report.accepts_writes).count()
     }
 
     /// The load of a tenant on all nodes of its set, estimated from one typical owner.
@@ -141,27 +145,26 @@ impl<'a> Nodes<'a> {
 
     /// Whether these nodes can acknowledge every write. Two that are full may be all the fallbacks
     /// that a series gets.
-    pub(super) fn accept_writes(&self, set: &[NodeId]) -> bool {
-        let usable = set.iter().copied().filter(|id| self.is_usable(*id));
+    pub(super) fn accept_writes(&self, tenant: &str, set: &[NodeId]) -> bool {
+        let mut usable = set.to_vec();
+        usable.retain(|id| self.all.get(id).is_some_and(|node| node.is_usable(tenant)));
         let nodes = set.iter().filter_map(|id| self.all.get(id)?.report);
         self.domains.count(usable) >= self.ring.write_copies() as usize
-            && nodes.filter(|report| !report.accepts_writes).count() < 2
+            && nodes.filter(|report| !report.accepts(tenant)).count() < 2
     }
 
     /// A set of this size that is as close to the `current` one as possible. Nodes that are down
     /// stay in it as long as the others can acknowledge writes.
-    pub(super) fn choose(&self, current: &[NodeId], size: usize) -> Vec<NodeId> {
-        if current.len() == size && self.is_spread(current) && self.accept_writes(current) {
+    pub(super) fn choose(&self, tenant: &str, current: &[NodeId], size: usize) -> Vec<NodeId> {
+        if current.len() == size && self.is_spread(current) && self.accept_writes(tenant, current) {
             return current.to_vec();
         }
-        let chosen = self.pick(current, size, false);
-        // If most nodes are down or starting, the first ones that return must not get all tenants.
-        let usable = self.all.values().filter(|node| node.is_usable()).count();
-        if self.accept_writes(&chosen) || 2 * usable < self.len() {
+        let chosen = self.pick(tenant, current, size, false);
+        if self.accept_writes(tenant, &chosen) || !self.may_substitute {
             return chosen;
         }
-        let substitute = self.pick(current, size, true);
-        if self.accept_writes(&substitute) { substitute } else { chosen }
+        let substitute = self.pick(tenant, current, size, true);
+        if self.accept_writes(tenant, &substitute) { substitute } else { chosen }
     }
 
     /// Whether all nodes are active, and no zone has two more of them than another one.
@@ -177,16 +180,22 @@ impl<'a> Nodes<'a> {
         counts
     }
 
-    fn pick(&self, current: &[NodeId], size: usize, drops_unusable: bool) -> Vec<NodeId> {
+    fn pick(
+        &self,
+        tenant: &str,
+        current: &[NodeId],
+        size: usize,
+        drops_unusable: bool,
+    ) -> Vec<NodeId> {
         let mut picked = Vec::new();
         let mut counts = vec![0; self.zones];
         while picked.len() < size {
             let candidates = self.all.iter().filter(|(id, node)| {
-                !picked.contains(*id) && (node.is_usable() || current.contains(id))
+                !picked.contains(*id) && (node.is_usable(tenant) || current.contains(id))
             });
             let best = candidates.min_by_key(|(id, node)| {
                 let place = current.iter().position(|other| other == *id).unwrap_or(usize::MAX);
-                (drops_unusable && !node.is_usable(), counts[node.zone], place, node.load)
+                (drops_unusable && !node.is_usable(tenant), counts[node.zone], place, node.load)
             });
             let Some((id, node)) = best else { break };
             picked.push(*id);
@@ -214,10 +223,10 @@ impl<'a> Nodes<'a> {
     }
 
     /// The best move away from a node that is too full: the index of a tenant and its new set.
-    /// `tenants` has the set and the load of each.
+    /// `tenants` has the name, the set and the load of each.
     pub(super) fn best_move<'s>(
         &self,
-        tenants: impl Iterator<Item = (&'s [NodeId], u64)> + Clone,
+        tenants: impl Iterator<Item = (&'s str, &'s [NodeId], u64)> + Clone,
     ) -> Option<(usize, Vec<NodeId>)> {
         let mean = self.all.values().map(|node| node.load).sum::<u64>() / self.len() as u64;
         // Moving tenants is not worth its cost while all nodes are nearly empty.
@@ -226,12 +235,12 @@ impl<'a> Nodes<'a> {
         fullest.sort_by_key(|(_, node)| Reverse(node.load));
         fullest.into_iter().find_map(|(from, source)| {
             let mut best: Option<(u64, usize, Vec<NodeId>)> = None;
-            for (index, (set, load)) in tenants.clone().enumerate() {
+            for (index, (tenant, set, load)) in tenants.clone().enumerate() {
                 if !self.ring.owners_among(set).contains(from) {
                     continue;
                 }
                 let share = self.share(set, load);
-                for (to, target) in self.all.iter().filter(|(_, node)| node.is_usable()) {
+                for (to, target) in self.all.iter().filter(|(_, node)| node.is_usable(tenant)) {
                     let peak = (source.load - share).max(target.load + share);
                     let helps = target.load + share + mean * GAIN_PERCENT / 100 < source.load;
                     // Of moves that lower the peak equally, the one to the emptier node wins.

@@ -25,6 +25,10 @@ struct Play {
     now_ms: i64,
     series: BTreeMap<String, u64>,
     pinned: BTreeMap<String, usize>,
+    /// If set, only this node has the pins in its file.
+    pinning: Option<NodeId>,
+    with_tenants_max: Vec<NodeId>,
+    starting: Vec<NodeId>,
     down: Vec<NodeId>,
     full: Vec<NodeId>,
     room: Option<u64>,
@@ -110,12 +114,16 @@ impl Play {
             let owners = placed.map_or(&all[..], |placed| self.ring().owners_among(placed.nodes()));
             owners.contains(&node).then(|| (tenant.clone(), 2 * series / owners.len() as u64))
         });
+        let has_pins = self.pinning.is_none_or(|pinning| pinning == node);
+        let has_tenants_max = self.with_tenants_max.contains(&node);
         Load {
+            has_tenants_max,
+            pinned_default: None,
             accepts_writes: !self.full.contains(&node),
             room: self.room.unwrap_or(u64::MAX),
             tenant_max: TENANT_MAX,
-            tenants: tenants.collect(),
-            pinned: self.pinned.clone(),
+            tenants: if has_tenants_max { BTreeMap::new() } else { tenants.collect() },
+            pinned: if has_pins { self.pinned.clone() } else { BTreeMap::new() },
         }
     }
 
@@ -124,7 +132,10 @@ impl Play {
         self.now_ms += 1_000;
         let mut live = self.ring().nodes.clone();
         live.retain(|node| !self.down.contains(node));
-        let loads = live.iter().map(|node| (*node, Some(Arc::new(self.load(*node))))).collect();
+        let loads = live.iter().map(|node| {
+            (*node, (!self.starting.contains(node)).then(|| Arc::new(self.load(*node))))
+        });
+        let loads = loads.collect();
         let round = Round { state: &self.state, loads: &loads, live: &live, now_ms: self.now_ms };
         let moves = self.balancer.plan(&round);
         let count = moves.len();
@@ -297,6 +308,44 @@ fn the_first_nodes_that_return_do_not_get_all_tenants() {
     let mut play = Play::with_tenants(&TWELVE, 20, |_| 1_000);
     play.down = TWELVE.into_iter().filter(|id| id % 10 > 1).map(NodeId).collect();
     assert_eq!(play.settle(), 0);
+}
+
+#[test]
+fn a_new_leader_waits_for_nodes_that_are_returning() {
+    for (are_starting, wait_ms) in [(false, RETURN_WAIT_MS), (true, REPLAY_WAIT_MS)] {
+        let mut play = Play::with_tenants(&SIX, 20, |_| 1_000);
+        play.balancer = Balancer::default();
+        let late = play.placement("t0").nodes()[..2].to_vec();
+        *(if are_starting { &mut play.starting } else { &mut play.down }) = late;
+        assert_eq!(play.settle(), 0);
+        play.now_ms += wait_ms - 3_000;
+        assert_eq!(play.settle(), 0);
+        play.now_ms += 3_000;
+        assert!(play.settle() > 0);
+    }
+}
+
+#[test]
+fn nodes_with_too_many_tenants_get_no_other_one() {
+    let mut play = Play::new(&[1, 2, 3, 4, 5, 6]);
+    play.with_tenants_max = [1, 2, 3, 4].map(NodeId).to_vec();
+    play.series.insert("t0".to_owned(), 10);
+    play.settle();
+    assert_eq!(play.size("t0"), None);
+    play.with_tenants_max.pop();
+    play.settle();
+    assert_eq!(play.placement("t0").nodes(), [4, 5, 6].map(NodeId));
+    play.with_tenants_max = [4, 5].map(NodeId).to_vec();
+    play.settle();
+    assert!(play.placement("t0").nodes().iter().all(|node| !play.with_tenants_max.contains(node)));
+}
+
+#[test]
+fn a_file_that_differs_moves_a_tenant_once() {
+    let mut play = Play::with_tenants(&TWELVE, 1, |_| 140_000);
+    play.pinning = Some(play.placement("t0").nodes()[5]);
+    play.pinned.insert("t0".to_owned(), 3);
+    assert_eq!((play.settle(), play.size("t0")), (1, Some(3)));
 }
 
 #[test]

@@ -131,6 +131,16 @@ impl Placement {
             }
     }
 
+    /// Whether a node owns series of the tenant, or is about to.
+    pub fn is_or_will_be_owner(&self, ring: &Hashring, node: NodeId) -> bool {
+        ring.owners_among(&self.nodes).contains(&node)
+            || match &self.next {
+                Some(Target::Nodes(next)) => ring.owners_among(next).contains(&node),
+                Some(Target::WholeRing) => true,
+                None => false,
+            }
+    }
+
     /// Whether no move is under way, and all former nodes have reported what they hold.
     pub fn is_settled(&self) -> bool {
         self.next.is_none() && self.former.values().all(|last_ms| *last_ms != UNREPORTED)

@@ -89,12 +89,13 @@ impl PlacementActor {
         load.tenant_max = TENANT_SERIES_MAX.min(memory.bytes_max / SERIES_BYTES / TENANTS_PER_HEAD);
         load.room =
             (memory.bytes_max / 100 * CUT_PERCENT).saturating_sub(memory.bytes) / SERIES_BYTES;
-        for TenantStats { tenant, series, samples } in head.tenant_stats() {
+        let tenants = head.tenant_stats();
+        load.has_tenants_max = tenants.len() >= self.quota.limits().tenants_max();
+        (load.pinned_default, load.pinned) = self.quota.limits().shard_sizes();
+        for TenantStats { tenant, series, samples } in tenants {
             let placement = state.placement(&ring.name, tenant.as_str());
             if placement.is_none_or(|placed| ring.owners_among(placed.nodes()).contains(&node)) {
                 load.tenants.insert(tenant.to_string(), series.max(samples / SAMPLES_PER_SERIES));
-                let pinned = self.quota.settings_of(&tenant).shard_size;
-                load.pinned.extend(pinned.map(|size| (tenant.to_string(), size)));
             }
         }
         metrics.placement_load.set(load.tenants.values().sum::<u64>() as i64);

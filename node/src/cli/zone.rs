@@ -28,6 +28,8 @@ pub(super) async fn resolve(config: &mut Config) -> Result<(), String> {
 fn found_or_saved(found: Result<String, String>, data: &Path) -> Result<String, String> {
     let file = data.join(ZONE_FILE);
     match found.and_then(|zone| name_or_empty(&zone)) {
+        // Rewriting the file on a full disk would leave it empty.
+        Ok(zone) if read_file(&file).is_ok_and(|saved| saved == zone) => Ok(zone),
         Ok(zone) => {
             let saved = std::fs::create_dir_all(data).and_then(|()| std::fs::write(&file, &zone));
             if let Err(error) = saved {

@@ -255,6 +255,15 @@ impl Limits {
         *current.tenants.get(tenant).unwrap_or(&current.default)
     }
 
+    /// The default `ingestion_tenant_shard_size`, and the tenants that have another one.
+    pub(crate) fn shard_sizes(&self) -> (Option<usize>, BTreeMap<String, usize>) {
+        let current = self.current.read();
+        let default = current.default.shard_size;
+        let others = current.tenants.iter().filter(|(_, own)| own.shard_size != default);
+        let others = others.filter_map(|(tenant, own)| Some((tenant.to_string(), own.shard_size?)));
+        (default, others.collect())
+    }
+
     /// How long the bucket keeps blocks, with the flags' `default`; and a checksum of that.
     pub(crate) fn retentions(&self, default: Retention) -> (Retentions, u64) {
         let current = self.current.read();
@@ -384,8 +393,8 @@ mod tests {
     fn a_shard_size_of_zero_means_all_nodes() {
         let tenants = "{a: {ingestion_tenant_shard_size: 6}, b: {ingestion_tenant_shard_size: 0}}";
         let limits = Limits::fixed(&format!("write: {{tenants: {tenants}}}")).unwrap();
-        let found = ["a", "b", "c"].map(|t| limits.of_writes(&TenantName::new(t).unwrap()));
-        assert_eq!(found.map(|of| of.shard_size), [Some(6), Some(usize::MAX), None]);
+        let expected = [("a".to_owned(), 6), ("b".to_owned(), usize::MAX)];
+        assert_eq!(limits.shard_sizes(), (None, expected.into()));
     }
 
     #[test]

@@ -158,6 +158,11 @@ impl Quota {
         self.limits.of(tenant)
     }
 
+    /// The limits of all tenants.
+    pub(crate) fn limits(&self) -> &Limits {
+        &self.limits
+    }
+
     /// The limits of a tenant, and its other settings for writes.
     pub(crate) fn settings_of(&self, tenant: &TenantName) -> WriteSettings {
         self.limits.of_writes(tenant)
@@ -228,8 +233,10 @@ impl Quota {
     /// Whether series of a tenant may arrive here in a moment, because it moves.
     fn expects_series(&self, tenant: &TenantName) -> bool {
         let state = self.state.borrow().clone();
-        let placement = state.placement(state.ring_name_of(tenant), tenant.as_str());
-        placement.is_some_and(|placement| placement.is_or_will_be_on(self.node))
+        let Some(ring) = state.ring_of(tenant) else { return false };
+        // A spare would hold a share that the owners need.
+        let placement = state.placement(&ring.name, tenant.as_str());
+        placement.is_some_and(|placement| placement.is_or_will_be_owner(ring, self.node))
             && is_moving(&state, &self.lease, tenant)
     }
 

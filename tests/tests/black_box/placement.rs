@@ -18,8 +18,8 @@ const HOUR_MS: i64 = 3_600_000;
 const SHORT_WINDOWS: [&str; 3] =
     ["--tsdb.min-block-duration=20s", "--tsdb.window-grace=5s", "--compact.mode=off"];
 
-/// The first `running` nodes found the cluster, and the `later` ones are not started.
-fn start(running: usize, later: usize, flags: &[&str]) -> (Cluster, Vec<Node>) {
+/// The first `running` nodes will bootstrap the cluster, and the `later` ones can join it.
+fn make(running: usize, later: usize, flags: &[&str]) -> (Cluster, Vec<Node>) {
     let plan = ClusterPlan::of(running).ring("later", later);
     let mut cluster = flags.iter().fold(plan, |plan, flag| plan.flag(flag)).make();
     for (node, zone) in cluster.nodes.iter_mut().zip(ZONES.iter().cycle()) {
@@ -28,6 +28,11 @@ fn start(running: usize, later: usize, flags: &[&str]) -> (Cluster, Vec<Node>) {
         node.flags.push(format!("--node.zone={zone}"));
     }
     let later = cluster.nodes.split_off(running);
+    (cluster, later)
+}
+
+fn start(running: usize, later: usize, flags: &[&str]) -> (Cluster, Vec<Node>) {
+    let (mut cluster, later) = make(running, later, flags);
     cluster.nodes.iter_mut().for_each(Node::start);
     cluster.wait_ready();
     (cluster, later)
@@ -239,4 +244,35 @@ fn new_nodes_take_their_part_and_small_tenants_keep_two_blocks_per_window() {
         Ok(blocks)
     });
     assert_eq!(blocks.len(), 2 * sizes.len());
+}
+
+#[test]
+#[ignore = "needs the program of the last release in GRANARY_BEFORE"]
+fn a_rolling_update_refuses_no_write_and_then_places_the_tenants() {
+    let before = std::env::var_os("GRANARY_BEFORE").expect("GRANARY_BEFORE is set");
+    let (mut cluster, _) = make(6, 0, &[]);
+    for node in &mut cluster.nodes {
+        node.program = Some(before.clone().into());
+        node.start();
+    }
+    cluster.nodes.iter_mut().for_each(Node::wait_ready);
+    let all: Vec<SocketAddr> = cluster.nodes.iter().map(|node| node.at.write).collect();
+    let workload = Workload::start(all.clone(), &["a", "b", "c"], 200);
+    for node in &mut cluster.nodes {
+        workload.wait_more(50);
+        workload.aim(all.iter().copied().filter(|address| *address != node.at.write).collect());
+        node.terminate();
+        node.wait_end();
+        node.program = None;
+        node.start();
+        node.wait_ready();
+    }
+    assert_eq!(wait_placed(&cluster.nodes[0]).len(), 3);
+    workload.wait_more(50);
+    let history = workload.finish();
+    println!("{} samples", history.samples());
+    assert_eq!(history.refused, Vec::<String>::new());
+    for node in &cluster.nodes {
+        assert_eq!(history.is_read_by(node.at.http), Ok(()));
+    }
 }

@@ -123,6 +123,7 @@ fn work_quietly(nodes: &[Node], during: &str) {
 }
 
 #[test]
+#[ignore = "needs the whole machine for two minutes; .ci/nightly runs it"]
 fn no_request_of_a_quiet_tenant_fails_while_another_floods() {
     machine::reserve();
     let plan = ClusterPlan::of(2)
