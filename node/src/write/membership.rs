@@ -65,9 +65,11 @@ impl ClusterRouting {
 
     fn lacks_nodes(&self, state: &ClusterState, tenant: &TenantName) -> bool {
         let Some(ring) = state.ring_of(tenant) else { return false };
+        if state.placement(&ring.name, tenant.as_str()).is_none() {
+            return false;
+        }
         let table = self.tables.of(state, ring, tenant);
-        table.placement.is_some()
-            && table.domains.count(table.nodes.iter().copied()) < table.ack_copies
+        table.domains.count(table.nodes.iter().copied()) < table.ack_copies
     }
 }
 

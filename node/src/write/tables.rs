@@ -20,6 +20,8 @@ pub(crate) struct Tables(Mutex<BTreeMap<String, RingTables>>);
 /// The tables of one epoch.
 #[derive(Debug)]
 struct RingTables {
+    /// The first write of a hashring gives it its failure domains, within the same epoch.
+    is_used: bool,
     whole: Arc<RingView>,
     placed: BTreeMap<TenantName, Arc<RingView>>,
 }
@@ -60,9 +62,12 @@ fn current<'a>(
     state: &ClusterState,
     ring: &Hashring,
 ) -> &'a mut RingTables {
-    if rings.get(&ring.name).is_none_or(|tables| tables.whole.epoch != ring.epoch) {
+    if rings.get(&ring.name).is_none_or(|t| t.whole.epoch != ring.epoch || t.is_used != ring.used) {
         let whole = Arc::new(view_of(state, ring, &ring.shards, &state.writable(ring)));
-        rings.insert(ring.name.clone(), RingTables { whole, placed: BTreeMap::new() });
+        rings.insert(
+            ring.name.clone(),
+            RingTables { is_used: ring.used, whole, placed: BTreeMap::new() },
+        );
     }
     rings.get_mut(&ring.name).expect("the tables were just inserted")
 }
@@ -115,6 +120,9 @@ fn shard_table(nodes: &[(NodeId, &str)], copies: usize) -> Vec<Vec<NodeId>> {
 
 #[cfg(test)]
 mod tests {
+    use cluster::state::{HashringSpec, Registration, VERSION};
+    use cluster::{Command, Role, Times};
+
     use super::*;
 
     /// The tens of a node's number are its zone.
@@ -122,6 +130,38 @@ mod tests {
         let zones = ["", "a", "b", "c"];
         let nodes: Vec<_> = ids.iter().map(|id| (NodeId(*id), zones[*id as usize / 10])).collect();
         shard_table(&nodes, 2)
+    }
+
+    #[test]
+    fn a_table_from_before_the_first_write_does_not_hide_the_zones() {
+        let mut state = ClusterState::default();
+        let unshipped = Times { from_ms: 0, to_ms: 0 };
+        state.apply(1, &Command::RaiseVersion { version: VERSION, unshipped });
+        state.cluster_id = Some(proto::ClusterId(1));
+        for id in 1..=6 {
+            let hashring = HashringSpec {
+                name: "default".to_owned(),
+                replication_factor: 2,
+                ack_copies: None,
+                shards: 64,
+            };
+            let registration = Registration {
+                id: NodeId(id),
+                name: format!("node-{id}"),
+                address: format!("node-{id}:1"),
+                http_address: None,
+                zone: format!("zone-{}", id % 3),
+                roles: Role::all(),
+                hashring,
+                incarnation: proto::Incarnation(1),
+            };
+            state.apply(2 + id, &Command::RegisterMember(registration));
+        }
+        let tables = Tables::default();
+        tables.of_ring(&state, &state.hashrings["default"]);
+        state.apply(9, &Command::MarkRingUsed { hashring: "default".to_owned() });
+        let table = tables.of_ring(&state, &state.hashrings["default"]);
+        assert_eq!(table.domains.count(table.nodes.iter().copied()), 3);
     }
 
     #[test]

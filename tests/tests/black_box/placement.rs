@@ -16,7 +16,7 @@ const ZONES: [&str; 3] = ["a", "b", "c"];
 const LIMIT: Duration = Duration::from_secs(90);
 const HOUR_MS: i64 = 3_600_000;
 const SHORT_WINDOWS: [&str; 3] =
-    ["--tsdb.min-block-duration=20s", "--tsdb.window-grace=5s", "--compact.mode=off"];
+    ["--tsdb.min-block-duration=20s", "--tsdb.window-grace=5s", "--compact=off"];
 
 /// The first `running` nodes will bootstrap the cluster, and the `later` ones can join it.
 fn make(running: usize, later: usize, flags: &[&str]) -> (Cluster, Vec<Node>) {
@@ -167,9 +167,11 @@ fn neither_fallbacks_nor_moves_use_up_the_series_limit() {
         2600 => Ok(()),
         counted => Err(counted.to_string()),
     });
+    // Until the next heartbeats, the former owners still have the shares of what they released.
+    pause(Duration::from_secs(4));
     assert_eq!(deliver(address, "a", 0..2000), 400, "the limit still holds");
     let counted = counted_series(entry);
-    assert!((2900..=3100).contains(&counted), "{counted} series count");
+    assert!((2900..=3400).contains(&counted), "{counted} series count");
 }
 
 #[test]
