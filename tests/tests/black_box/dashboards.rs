@@ -166,6 +166,7 @@ fn make_cluster(alertmanager: SocketAddr) -> Cluster {
         .flag("--tsdb.late-part-interval=1s")
         .flag("--sync-block-duration=500ms")
         .flag("--query.enforce-tenancy")
+        .flag("--node.zone=a")
         .flag("--remote-write.client-server-name=granary.example")
         .make();
     Ca::create(cluster.folder()).sign("granary.example").save(cluster.folder(), "node");

@@ -155,7 +155,7 @@ function Loads(props: { all: NodeLoad[] }) {
   );
 }
 
-function nodesOf(placement: Placement | null | undefined, isAlone: boolean): string {
+function nodesOf(placement: Placement | null, isAlone: boolean): string {
   if (!placement) return 'all nodes';
   const { owners, spares, moving } = placement;
   const isLong = owners.length > NODES_NAMED && !isAlone;
@@ -178,7 +178,8 @@ function Row(props: { usage: Usage; nowMs: number; isAlone: boolean }) {
             {tenant}
           </a>
           <div class="faint">
-            {usage.hashring}: {nodesOf(usage.placement, props.isAlone)}
+            {usage.hashring}
+            {usage.placement !== undefined && `: ${nodesOf(usage.placement, props.isAlone)}`}
           </div>
         </td>
         <Use name="Series" used={usage.series} limit={limits.head_series_limit} />

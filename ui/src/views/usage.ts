@@ -35,7 +35,7 @@ export interface NodeLoad {
 export interface Usage {
   tenant: string;
   hashring: string;
-  /** Missing if the tenant uses all nodes of its hashring. */
+  /** `null` if the tenant uses all nodes of its hashring; missing if the user may not see them. */
   placement?: Placement | null;
   series: number;
   samples_per_second: number;

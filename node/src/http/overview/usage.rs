@@ -22,7 +22,7 @@ struct Answer {
     node_loads: Vec<NodeLoad>,
 }
 
-/// What a node owns of the tenants that the caller may see.
+/// What a node owns of the selected tenants.
 #[derive(Serialize)]
 struct NodeLoad {
     name: String,
@@ -37,7 +37,9 @@ struct Row {
     tenant: String,
     hashring: String,
     replication_factor: u64,
-    placement: Option<PlacementRow>,
+    /// Missing if the caller may not see the nodes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    placement: Option<Option<PlacementRow>>,
     series: u64,
     samples_per_second: f64,
     queries_per_second: f64,
@@ -80,7 +82,9 @@ fn answer(edge: &OverviewEdge, asked: &Asked, gathered: Gathered<UsageResponse>)
     let mut sums: BTreeMap<_, _> = known.map(|tenant| (tenant, TenantUsage::default())).collect();
     let mut node_loads = Vec::new();
     for (node, report) in gathered.reports {
-        node_loads.extend(load_of(&state, node, &report));
+        if asked.sees_all {
+            node_loads.extend(load_of(&state, node, &report));
+        }
         for mut usage in report.tenants {
             let Some(tenant) = seen(&asked.scope, &usage.tenant) else { continue };
             // After a move, the copies in the former hashring do not count for the limit.
@@ -96,7 +100,7 @@ fn answer(edge: &OverviewEdge, asked: &Asked, gathered: Gathered<UsageResponse>)
         tenant: tenant.to_string(),
         hashring: state.ring_name_of(&tenant).to_owned(),
         replication_factor: state.ring_of(&tenant).map_or(1, |ring| ring.replication_factor.into()),
-        placement: PlacementRow::of(&state, &tenant),
+        placement: asked.sees_all.then(|| PlacementRow::of(&state, &tenant)),
         series: sum.series,
         samples_per_second: sum.samples_per_second,
         queries_per_second: sum.queries_per_second,
