@@ -276,6 +276,18 @@ fn the_limits_file_pins_the_size() {
 }
 
 #[test]
+fn a_return_to_the_whole_ring_counts_as_a_move() {
+    let mut play = Play::with_tenants(&SIX, 1, |_| 1_000);
+    play.now_ms += 60_000;
+    assert!(!play.state.is_changing_nodes(RING, "t0", play.now_ms));
+    play.pinned.insert("t0".to_owned(), 6);
+    play.settle();
+    assert_eq!(play.size("t0"), None);
+    assert!(play.state.is_changing_nodes(RING, "t0", play.now_ms));
+    assert!(!play.state.is_changing_nodes(RING, "t0", play.now_ms + 60_000));
+}
+
+#[test]
 fn nodes_are_substituted_only_if_too_few_accept_writes() {
     for ids in [&TWELVE[..], &[1, 2, 3, 4, 5]] {
         let mut play = Play::with_tenants(ids, 1, |_| 1_000);

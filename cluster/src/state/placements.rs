@@ -29,6 +29,9 @@ pub(crate) struct Placements {
     pub(crate) by_ring: Arc<ByRing>,
     /// All nodes with a lease have applied the log up to this entry.
     settled: u64,
+    /// Tenants that have just gone back to their whole hashring, with the cluster time of that.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    spread_ms: BTreeMap<String, i64>,
 }
 
 /// The nodes of one tenant in one hashring.
@@ -114,11 +117,6 @@ impl Placement {
     /// Samples before this time may be only in the bucket, whatever the replicas report.
     pub fn bucket_until_ms(&self) -> i64 {
         self.bucket_until_ms
-    }
-
-    /// Whether the tenant is about to get other nodes, or has just got them.
-    pub fn is_moving(&self, now_ms: i64) -> bool {
-        self.next.is_some() || self.age_ms(now_ms) < MOVE_MS
     }
 
     /// Whether a node accepts the tenant's writes, or is about to.
@@ -213,13 +211,17 @@ impl Placements {
     /// Switches the writers of the moves that all nodes know.
     fn settle(&mut self, index: u64, applied: u64, time_ms: i64) {
         self.settled = self.settled.max(applied);
+        self.spread_ms.retain(|_, at_ms| time_ms.saturating_sub(*at_ms) < MOVE_MS);
         for tenants in Arc::make_mut(&mut self.by_ring).values_mut() {
-            tenants.retain(|_, placement| {
+            tenants.retain(|tenant, placement| {
                 if placement.next.is_none() || placement.since > applied {
                     return true;
                 }
                 let placement = Arc::make_mut(placement);
-                let Some(Target::Nodes(nodes)) = placement.next.take() else { return false };
+                let Some(Target::Nodes(nodes)) = placement.next.take() else {
+                    self.spread_ms.insert(tenant.clone(), time_ms);
+                    return false;
+                };
                 placement.switch_to(nodes, index, time_ms);
                 true
             });
@@ -250,6 +252,15 @@ impl ClusterState {
     /// The nodes of a tenant in a hashring, or `None` if it uses all of them.
     pub fn placement(&self, ring: &str, tenant: &str) -> Option<&Placement> {
         self.placements.by_ring.get(ring)?.get(tenant).map(Arc::as_ref)
+    }
+
+    /// Whether a tenant is about to get other nodes of a hashring, or has just got them.
+    pub fn is_changing_nodes(&self, ring: &str, tenant: &str, now_ms: i64) -> bool {
+        let Some(placement) = self.placement(ring, tenant) else {
+            let spread_ms = self.placements.spread_ms.get(tenant);
+            return spread_ms.is_some_and(|at_ms| now_ms.saturating_sub(*at_ms) < MOVE_MS);
+        };
+        placement.next.is_some() || placement.age_ms(now_ms) < MOVE_MS
     }
 
     /// The placed tenants of a hashring.

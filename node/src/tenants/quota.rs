@@ -277,8 +277,8 @@ pub fn is_used_up(lease: &Lease, tenant: &TenantName) -> bool {
 
 /// Whether a tenant is about to get other nodes, or has just got them.
 pub(crate) fn is_moving(state: &ClusterState, lease: &Lease, tenant: &TenantName) -> bool {
-    let placement = state.placement(state.ring_name_of(tenant), tenant.as_str());
-    placement.zip(lease.cluster_time_ms()).is_some_and(|(placed, now_ms)| placed.is_moving(now_ms))
+    let ring = state.ring_name_of(tenant);
+    lease.cluster_time_ms().is_some_and(|now| state.is_changing_nodes(ring, tenant.as_str(), now))
 }
 
 /// The key of `head_series_limit`.

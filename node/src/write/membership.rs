@@ -123,8 +123,7 @@ impl Routing for ClusterRouting {
     fn is_used_up(&self, tenant: &TenantName) -> bool {
         let lease = self.cluster.lease();
         // While series move, their copies may count twice, and shares have yet to follow them.
-        !self.tables.is_spreading(tenant)
-            && !quota::is_moving(&self.cluster.state(), &lease, tenant)
+        !quota::is_moving(&self.cluster.state(), &lease, tenant)
             && quota::is_used_up(&lease, tenant)
     }
 }

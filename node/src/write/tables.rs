@@ -3,19 +3,15 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 use cluster::{ClusterState, Hashring, MemberState};
 use parking_lot::Mutex;
 use proto::{NodeId, SeriesId, TenantName};
-use tokio::time::Instant;
 
 use super::split::RingView;
 
 /// Shards of a tenant that has more nodes than a series has owners.
 const SHARDS: u64 = 512;
-/// For how long a tenant that has gone back to the whole hashring counts as moving.
-const SPREADING: Duration = Duration::from_secs(30);
 
 /// A cache of the tables, by hashring.
 #[derive(Debug, Default)]
@@ -28,8 +24,6 @@ struct RingTables {
     is_used: bool,
     whole: Arc<RingView>,
     placed: BTreeMap<TenantName, Arc<RingView>>,
-    /// When tenants lost their placement. The cluster state does not record that.
-    unplaced: BTreeMap<TenantName, Instant>,
 }
 
 impl Tables {
@@ -43,10 +37,7 @@ impl Tables {
         let mut rings = self.0.lock();
         let tables = current(&mut rings, state, ring);
         let Some(placement) = state.placement(&ring.name, tenant.as_str()) else {
-            if tables.placed.remove(tenant).is_some() {
-                tables.unplaced.retain(|_, at| at.elapsed() < SPREADING);
-                tables.unplaced.insert(tenant.clone(), Instant::now());
-            }
+            tables.placed.remove(tenant);
             return tables.whole.clone();
         };
         let version = Some(placement.version());
@@ -58,13 +49,6 @@ impl Tables {
         let view = Arc::new(view);
         tables.placed.insert(tenant.clone(), view.clone());
         view
-    }
-
-    /// Whether this node has just seen a tenant go back to the whole hashring.
-    pub(crate) fn is_spreading(&self, tenant: &TenantName) -> bool {
-        let rings = self.0.lock();
-        let mut times = rings.values().filter_map(|tables| tables.unplaced.get(tenant));
-        times.any(|at| at.elapsed() < SPREADING)
     }
 
     /// The table of tenants that use the whole hashring.
@@ -82,12 +66,7 @@ fn current<'a>(
         let whole = Arc::new(view_of(state, ring, &ring.shards, &state.writable(ring)));
         rings.insert(
             ring.name.clone(),
-            RingTables {
-                is_used: ring.used,
-                whole,
-                placed: BTreeMap::new(),
-                unplaced: BTreeMap::new(),
-            },
+            RingTables { is_used: ring.used, whole, placed: BTreeMap::new() },
         );
     }
     rings.get_mut(&ring.name).expect("the tables were just inserted")

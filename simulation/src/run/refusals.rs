@@ -41,7 +41,7 @@ fn refusal(
     // A tenant that was placed during an outage may have two nodes in one zone.
     if let Some(placement) = state.placement(&ring.name, tenant.as_str()) {
         let now_ms = running.cluster.lease().cluster_time_ms()?;
-        if placement.is_moving(now_ms) && !nodes.is_subset(&able) {
+        if state.is_changing_nodes(&ring.name, tenant.as_str(), now_ms) && !nodes.is_subset(&able) {
             return None;
         }
         nodes.retain(|node| placement.nodes().contains(node));
