@@ -9,39 +9,32 @@
 //!    series id, and the real id may belong to other owners. That shows only when replicas do not
 //!    know the series, so these are written last, as a request of their own.
 //!
-//! Within an attempt, series that a node has no room for go to other nodes: the next [`Stage`].
-//!
-//! Each node judges by its share of `head_series_limit` whether a tenant gets a new series. It is
-//! refused if every node that was asked refuses it. If one of them has it or takes it, the next
-//! stage gives the others their copies beyond their shares: a tenant at its limit loses no samples
-//! of the series that it has, wherever their owners are by now. Such copies count on owners, and
-//! the leader leaves room for them (`cluster/src/lease/shares.rs`).
+//! Within an attempt, series that a node has no room for go to other nodes: the next `Stage`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use journal::planted;
 use proto::{KeyedMap, NodeId, SeriesId, TenantName};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::Instant;
 
 use super::alias::Aliases;
 use super::newest::Owners;
-use super::outcome::{Rejections, Unavailable, WriteOutcome};
+use super::outcome::{Unavailable, WriteOutcome};
 use super::recent_deltas::RecentDeltas;
-use super::replica::{ReplicaOutcome, Replicas};
+use super::replica::Replicas;
 use super::request::{Request, Sent};
 use super::slow::SlowNodes;
 use super::split::RingView;
-use super::tally::Decision;
-use crate::config::value::size_text;
 use crate::tenants::fair_budget::Held;
 
+mod progress;
 mod sending;
 mod stage;
 
-use stage::{ReplicaReply, Stage};
+use progress::Progress;
 
 /// How often a request is routed anew because its hashring changed.
 const REROUTES_MAX: usize = 8;
@@ -233,18 +226,7 @@ impl Router {
         deadline: Instant,
         outcome: &mut WriteOutcome,
     ) -> Result<Option<Request>, AttemptError> {
-        let mut progress = Progress {
-            router: self,
-            attempt,
-            stage: Stage::first(self, attempt),
-            conflicts,
-            series: BTreeMap::new(),
-            full_heads: BTreeSet::new(),
-            takers: Vec::new(),
-            needs_larger_share: false,
-            refused: 0,
-            last_error: "no answer".to_owned(),
-        };
+        let mut progress = Progress::start(self, attempt, conflicts);
         let copies = progress.until_durable(deadline).await;
         let mut is_current =
             self.routing.is_current_for(&attempt.request.tenant, &attempt.view.ring);
@@ -260,258 +242,6 @@ impl Router {
         outcome.epoch = attempt.view.ring.epoch.0;
         outcome.copies = outcome.copies.min(copies);
         Ok(progress.settle(outcome))
-    }
-}
-
-/// An attempt under way, and what replicas have answered so far. Series are indexes of the request.
-struct Progress<'a> {
-    router: &'a Router,
-    attempt: &'a Arc<Attempt>,
-    stage: Stage,
-    conflicts: &'a mut BTreeSet<(u32, i64)>,
-    /// The series that some replica did not store.
-    series: BTreeMap<u32, SeriesState>,
-    /// Nodes that stored their groups in this stage, apart from what they refused.
-    takers: Vec<(NodeId, Vec<usize>)>,
-    /// Nodes that refuse the tenant's new series because their heads are nearly full.
-    full_heads: BTreeSet<NodeId>,
-    /// Whether the tenant may have a refused series once the shares have changed, or may have it
-    /// already, which only its owners know.
-    needs_larger_share: bool,
-    refused: u64,
-    last_error: String,
-}
-
-/// Why replicas did not store a series, and what follows from that.
-#[derive(Default)]
-struct SeriesState {
-    /// Nodes that had no room for it.
-    full: BTreeSet<NodeId>,
-    /// Nodes that refused it in this stage, as it is beyond their share of the limit.
-    over_quota: BTreeSet<NodeId>,
-    /// Another node has it, so these nodes accept it beyond their shares.
-    is_known: bool,
-    /// The next stage must send it.
-    is_due: bool,
-    /// It is new, and the tenant may not have it.
-    is_rejected: bool,
-    /// A replica does not know it, and it has no canonical labels.
-    is_unknown: bool,
-}
-
-impl Progress<'_> {
-    /// Sends, asks fallbacks and counts until enough copies are durable; returns how many.
-    async fn until_durable(&mut self, deadline: Instant) -> Result<usize, Unavailable> {
-        let mut fewest = usize::MAX;
-        loop {
-            match self.stage.tally.decision() {
-                Decision::Durable { copies } => {
-                    fewest = fewest.min(copies);
-                    if self.judge_new_series() {
-                        if self.series.values().any(|state| state.is_due) {
-                            self.ask_other_nodes()?;
-                            continue;
-                        }
-                        // Only now, so that the leader counts all copies of the accepted series
-                        // before it hands out the rest of the limit.
-                        if self.needs_larger_share {
-                            let tenant = self.attempt.request.tenant.clone();
-                            return Err(Unavailable::ShareTooSmall(tenant));
-                        }
-                        return Ok(fewest);
-                    }
-                }
-                Decision::Exhausted => return Err(self.exhausted()),
-                Decision::Waiting => {}
-            }
-            let slow_at = self.stage.slow_at;
-            tokio::select! {
-                biased;
-                Some(reply) = self.stage.replies.recv() => {
-                    if self.stage.unanswered.remove(&reply.node) {
-                        self.router.slow.answered(reply.node);
-                    }
-                    self.record(reply);
-                }
-                () = sleep_until(deadline) => return Err(self.too_late()),
-                () = sleep_until(slow_at.unwrap_or(deadline)), if slow_at.is_some() => {
-                    self.stage.slow_at = None;
-                    for node in std::mem::take(&mut self.stage.unanswered) {
-                        self.router.slow.missed(node);
-                    }
-                    let asks = self.stage.tally.slow();
-                    self.stage.send(self.router, self.attempt, asks);
-                }
-            }
-        }
-    }
-
-    /// A node without room for a series is no copy of it: the next stage asks other nodes.
-    fn ask_other_nodes(&mut self) -> Result<(), Unavailable> {
-        self.stage = Stage::elsewhere(self.router, self.attempt, &self.series)?;
-        self.series.values_mut().for_each(|state| state.is_due = false);
-        self.takers.clear();
-        Ok(())
-    }
-
-    /// Decides on the series that nodes refused because of their shares. `false` while an owner
-    /// that may have one of them has time to answer.
-    fn judge_new_series(&mut self) -> bool {
-        let Attempt { request, view, .. } = &**self.attempt;
-        let start = proto::ids::tenant_start(view.seed);
-        let group_of = |series: u32| {
-            &view.ring.groups[view.ring.group_of(request.ids[series as usize], start, view.width)]
-        };
-        let is_awaited = |series: &u32| {
-            group_of(*series).owners.iter().any(|owner| self.stage.unanswered.contains(owner))
-        };
-        let mut refused = self.series.iter().filter(|(_, state)| !state.over_quota.is_empty());
-        if refused.any(|(series, _)| is_awaited(series)) {
-            return false;
-        }
-        for (&series, state) in &mut self.series {
-            let nodes = std::mem::take(&mut state.over_quota);
-            if nodes.is_empty() {
-                continue;
-            }
-            let mut others = self
-                .takers
-                .iter()
-                .filter(|(node, _)| !nodes.contains(node) && !state.full.contains(node));
-            if others.any(|(_, groups)| self.stage.contents.has(groups, series)) {
-                state.is_known = true;
-                state.is_due = true;
-                continue;
-            }
-            let is_new = group_of(series).owners.iter().any(|node| nodes.contains(node));
-            let is_final = !self.full_heads.is_disjoint(&nodes)
-                || self.router.routing.is_used_up(&request.tenant);
-            state.is_due = false;
-            state.is_rejected = is_new && is_final;
-            self.needs_larger_share |= !state.is_rejected;
-        }
-        true
-    }
-
-    fn record(&mut self, reply: ReplicaReply) {
-        let node = reply.node;
-        let durable = reply.result.is_ok();
-        match reply.result {
-            Ok(outcome) => {
-                self.takers.push((node, reply.groups.clone()));
-                self.record_outcome(node, outcome);
-            }
-            Err(error) => self.last_error = format!("node {node}: {error}"),
-        }
-        let asks = self.stage.tally.answer(node, &reply.groups, durable);
-        self.stage.send(self.router, self.attempt, asks);
-    }
-
-    fn record_outcome(&mut self, node: NodeId, outcome: ReplicaOutcome) {
-        self.conflicts.extend(outcome.conflicts);
-        for series in outcome.unknown {
-            self.series.entry(series).or_default().is_unknown = true;
-        }
-        if outcome.over_share {
-            self.full_heads.insert(node);
-        }
-        for series in outcome.over_quota {
-            self.series.entry(series).or_default().over_quota.insert(node);
-        }
-        self.refused = self.refused.max(outcome.refused);
-        if !outcome.over_limit.is_empty() {
-            let count = outcome.over_limit.len();
-            self.last_error = format!("node {node}: its head has no room for {count} series");
-        }
-        for series in outcome.over_limit {
-            let state = self.series.entry(series).or_default();
-            state.is_due = true;
-            state.full.insert(node);
-        }
-    }
-
-    /// Counts what can never be accepted. Returns the series that must be written under their real
-    /// ids.
-    fn settle(self, outcome: &mut WriteOutcome) -> Option<Request> {
-        let request = &self.attempt.request;
-        if planted!("hide-conflicts") {
-            self.conflicts.clear();
-        }
-        let mut rejections = Rejections::default();
-        let mut lost = Sent::default();
-        let mut last: Option<(u32, Sent)> = None;
-        for (series, timestamp) in self.conflicts.iter().copied() {
-            // Any sent value beats an added zero, and a total of deltas replaces an earlier one.
-            // The sender did nothing wrong.
-            let mut is_added = request.is_added(series, timestamp);
-            if planted!("added-zero-conflicts") {
-                is_added = false;
-            }
-            if is_added {
-                continue;
-            }
-            rejections.add_conflict(timestamp, || request.name_of(series as usize));
-            last.take_if(|(of, _)| *of != series);
-            let (_, sent) = last.get_or_insert_with(|| (series, request.sent_of(series as usize)));
-            lost.add(Sent { samples: 1, histograms: u64::from(sent.histograms == sent.samples) });
-        }
-        if self.refused > 0 {
-            let count = self.refused;
-            rejections.metadata.add(count, || {
-                format!(
-                    "metadata of {count} metric families: the tenant has too much, or memory is \
-                     nearly full (--head.bytes-max)"
-                )
-            });
-        }
-        for (series, _) in self.series.iter().filter(|(_, state)| state.is_rejected) {
-            let sent = request.sent_of(*series as usize);
-            let tenant = &request.tenant;
-            lost.add(sent);
-            let reason = if self.full_heads.is_empty() { "head_series_limit" } else { "head_full" };
-            rejections.add_for(reason, sent.samples, || match !self.full_heads.is_empty() {
-                true => format!(
-                    "{tenant} has its share of the memory for series, which is nearly full \
-                     (--head.bytes-max={}): new ones are refused",
-                    size_text(self.router.options.head_bytes_max)
-                ),
-                false => format!(
-                    "{tenant} has as many series as it may have (head_series_limit): new ones are \
-                     refused"
-                ),
-            });
-        }
-        let mut reencoded = None;
-        let unknown = self.series.iter().filter(|(_, state)| state.is_unknown);
-        let unknown: BTreeSet<u32> = unknown.map(|(series, _)| *series).collect();
-        if !unknown.is_empty() {
-            let seed = self.attempt.view.seed;
-            let mut found = request.reencoded(&unknown, seed, &self.router.aliases);
-            let invalid = std::mem::take(&mut found.rejections);
-            let all = unknown.iter().map(|series| request.sent_of(*series as usize));
-            let histograms = all.map(|sent| sent.histograms).sum::<u64>() - found.sent().histograms;
-            lost.add(Sent { samples: invalid.count, histograms });
-            rejections.merge(invalid);
-            reencoded = Some(found).filter(|found| found.series() > 0);
-        }
-        outcome.samples = outcome.samples.saturating_sub(lost.samples);
-        outcome.histograms = outcome.histograms.saturating_sub(lost.histograms);
-        outcome.rejections.merge(rejections);
-        reencoded
-    }
-
-    fn exhausted(&self) -> Unavailable {
-        let needed = self.attempt.view.ring.ack_copies;
-        let last = self.last_error.clone();
-        Unavailable::Exhausted { needed, last }
-    }
-
-    fn too_late(&self) -> Unavailable {
-        Unavailable::Deadline {
-            needed: self.attempt.view.ring.ack_copies,
-            seconds: self.router.options.request_timeout.as_secs(),
-            last: self.last_error.clone(),
-        }
     }
 }
 

@@ -10,8 +10,9 @@ use proto::{NodeId, SeriesId};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
+use super::progress::SeriesState;
 use super::sending::{Contents, send};
-use super::{Attempt, Router, SeriesState, View};
+use super::{Attempt, Router, View};
 use crate::config::value::size_text;
 use crate::write::outcome::Unavailable;
 use crate::write::replica::{ReplicaError, ReplicaOutcome};

@@ -11,7 +11,8 @@ use proto::{Epoch, Labels, SampleBatch, SeriesId};
 use super::*;
 use crate::tenants::fair_budget::FairBudget;
 use crate::tenants::limits::LABEL_LIMITS;
-use crate::write::replica::ReplicaError;
+use crate::write::outcome::Rejections;
+use crate::write::replica::{ReplicaError, ReplicaOutcome};
 use crate::write::request::AcceptedTime;
 
 /// How a scripted node behaves.
