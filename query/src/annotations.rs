@@ -6,7 +6,7 @@ mod raised;
 pub(crate) use note::{HistogramOperation, Note, NoteSet};
 pub(crate) use raised::RaisedBuckets;
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use crate::syntax::{line_column, quote};
 use raised::RaisedOfMetric;
@@ -33,8 +33,8 @@ struct StartOverlaps {
 
 #[derive(Clone, Debug, Default)]
 struct Texts {
-    /// Texts without their places.
-    seen: BTreeSet<String>,
+    /// Texts without their places, and their indexes.
+    seen: BTreeMap<String, usize>,
     texts: Vec<String>,
     left_out: usize,
 }
@@ -42,15 +42,24 @@ struct Texts {
 impl Texts {
     /// Adds `full_text`, unless an annotation with the same `text` is there.
     fn add(&mut self, text: &str, full_text: impl FnOnce() -> String) {
-        if self.seen.contains(text) {
+        if self.seen.contains_key(text) {
             return;
         }
         if self.texts.len() < ANNOTATIONS_MAX {
-            self.seen.insert(text.to_owned());
+            self.seen.insert(text.to_owned(), self.texts.len());
             self.texts.push(full_text());
         } else {
             self.left_out += 1;
         }
+    }
+
+    fn merge(&mut self, other: Texts) {
+        let mut seen = Vec::from_iter(other.seen);
+        seen.sort_by_key(|(_, index)| *index);
+        for ((text, _), full_text) in seen.into_iter().zip(other.texts) {
+            self.add(&text, || full_text);
+        }
+        self.left_out += other.left_out;
     }
 
     fn into_texts(mut self, kind: &str) -> Vec<String> {
@@ -126,6 +135,23 @@ impl Annotations {
     /// Adds an info of a source as it is.
     pub(crate) fn add_source_info(&mut self, text: &str) {
         self.infos.add(text, || text.to_owned());
+    }
+
+    /// Adds the annotations of another piece of the query.
+    pub(crate) fn merge(&mut self, other: Annotations) {
+        self.warnings.merge(other.warnings);
+        self.infos.merge(other.infos);
+        for StartOverlaps { metric, place, count } in other.overlaps {
+            self.add_overlaps(place, &metric, count);
+        }
+        other.raised.into_iter().for_each(|raised| self.merge_raised(raised));
+    }
+
+    fn merge_raised(&mut self, other: RaisedOfMetric) {
+        match self.raised.iter_mut().find(|raised| raised.metric == other.metric) {
+            Some(raised) => raised.merge(&other),
+            None => self.raised.push(other),
+        }
     }
 
     /// Returns the warnings, then the infos, each in order of appearance.

@@ -46,7 +46,7 @@ impl Engine {
     }
 }
 
-fn within_limits(plan: Plan) -> Result<Plan, QueryError> {
+pub(crate) fn within_limits(plan: Plan) -> Result<Plan, QueryError> {
     if plan.requests().len() > SELECTORS_MAX {
         return Err(QueryError::Limit(format!(
             "the query has more than {SELECTORS_MAX} different selectors"
@@ -92,7 +92,7 @@ pub fn evaluate(
     if selected.sets.len() != plan.requests().len() {
         return Err(QueryError::execution("the selects do not belong to the plan"));
     }
-    eval::evaluate(plan, selected, cancel)
+    eval::evaluate(plan, selected, Vec::new(), cancel)?.into_result(plan)
 }
 
 /// [`select`], then [`evaluate`] on the same thread.

@@ -21,11 +21,13 @@ mod labels;
 mod means;
 mod mixed;
 mod names;
+mod partial;
 mod ranges;
 mod scalars;
 mod selectors;
 mod sets;
 mod sorting;
+mod stitch;
 mod windows;
 
 use std::sync::Arc;
@@ -39,20 +41,24 @@ use crate::engine::Selected;
 use crate::error::QueryError;
 use crate::histogram_column::HistogramColumn;
 use crate::matrix::{LabelTable, Matrix, row_bytes};
-use crate::plan::{Grid, Plan, QueryKind, too_many_samples};
+use crate::plan::{Grid, Plan, QueryKind, Role, too_many_samples};
 use crate::queryable::SeriesSet;
-use crate::result::{QueryResult, ResultValue, SampleCounts};
+use crate::result::{ResultValue, SampleCounts};
 use crate::row::{
     ABSENT, Row, RowLabels, Value, ValueRef, Values, any_present, is_present, present, present_mut,
     put,
 };
 use crate::syntax::{Expr, ExprKind, Type};
 use account::{Account, Reservation};
+pub(crate) use partial::Partial;
+use partial::{Context, Input, State};
 use scalars::Scalar;
+pub(crate) use stitch::Stitch;
 use windows::SAMPLES_PER_LOOK;
 
 /// Labels that describe the metric. Operations whose result is a new metric drop them.
-const METADATA_LABELS: [&str; 4] = ["__name__", "__type__", "__unit__", TEMPORALITY_LABEL];
+pub(crate) const METADATA_LABELS: [&str; 4] =
+    ["__name__", "__type__", "__unit__", TEMPORALITY_LABEL];
 
 const SAME_LABELSET: &str = "vector cannot contain metrics with the same labelset";
 
@@ -67,6 +73,7 @@ struct Run<'q> {
     plan: &'q Plan,
     /// The selected series of each request of the plan.
     sets: &'q [SeriesSet],
+    inputs: Vec<Input<'q>>,
     names: Interner,
     notes: Annotations,
     cancel: &'q AtomicBool,
@@ -85,22 +92,24 @@ struct Run<'q> {
     delta: Option<PairId>,
 }
 
-/// Evaluates a plan over the selected series.
+/// Evaluates a plan over the selected series, and over the `inputs` that its legs have computed.
 pub(crate) fn evaluate(
     plan: &Plan,
     selected: Selected,
+    inputs: Vec<Partial>,
     cancel: &AtomicBool,
-) -> Result<QueryResult, QueryError> {
+) -> Result<Partial, QueryError> {
     let Selected { sets, dictionary, memory } = selected;
     let account = &Account::new(memory);
-    let mut names = dictionary.into_interner();
+    let mut context = Context { names: dictionary.into_interner(), ..Context::default() };
+    let inputs = Input::of_legs(plan, inputs, &mut context);
+    let Context { mut names, notes, counts, pieces } = context;
     let metadata = METADATA_LABELS.map(|name| names.intern_name(name));
     let delta = names.delta_pair();
-    let notes = Annotations::default();
-    let counts = SampleCounts::default();
     let mut run = Run {
         plan,
         sets: &sets,
+        inputs,
         names,
         notes,
         cancel,
@@ -118,13 +127,14 @@ pub(crate) fn evaluate(
     for info in sets.iter().flat_map(|set| &set.infos) {
         run.notes.add_source_info(info);
     }
-    let value = run.root()?;
+    let state = match &plan.role {
+        Role::Root(_) => State::Value(run.root()?),
+        Role::Leg(leg) => run.leg(leg)?,
+    };
     // A canceled sweep over windows ends early without an error.
     run.check_cancel()?;
-    let (warnings, infos) = run.notes.into_texts();
-    let samples = run.counts;
-    let workers = plan.options.workers;
-    Ok(QueryResult { value, names: run.names, warnings, infos, samples, timings: None, workers })
+    let Run { names, notes, counts, .. } = run;
+    Ok(Partial { state, context: Context { names, notes, counts, pieces: pieces + 1 } })
 }
 
 impl Run<'_> {
@@ -168,7 +178,10 @@ impl Run<'_> {
         if expr.invariant && grid.count > 1 {
             return self.stream_invariant(expr, grid, sink);
         }
-        if self.may_collide(expr) {
+        if let Some(index) = self.input_of(expr) {
+            return self.stream_input(index, grid, sink);
+        }
+        if self.plan.may_collide(expr) {
             let mut matrix = Matrix::new(grid.count);
             self.stream_node(expr, grid, &mut |run, row| run.keep(&mut matrix, row))?;
             let matrix = self.merged_rows(expr, matrix)?;
@@ -262,8 +275,12 @@ impl Run<'_> {
     }
 
     /// Streams the rows of a matrix and no longer counts its samples.
-    fn forward(&mut self, mut matrix: Matrix, sink: &mut Sink<'_>) -> Result<(), QueryError> {
+    fn forward(&mut self, matrix: Matrix, sink: &mut Sink<'_>) -> Result<(), QueryError> {
         self.release(&matrix);
+        self.emit_rows(matrix, sink)
+    }
+
+    fn emit_rows(&mut self, mut matrix: Matrix, sink: &mut Sink<'_>) -> Result<(), QueryError> {
         for index in 0..matrix.len() {
             self.advance(matrix.steps())?;
             if any_present(matrix.values(index)) {

@@ -18,6 +18,7 @@
 //!
 //! [`Engine::prepare`] parses a query into a [`Plan`]. [`select`] gets the series from a source;
 //! this is the only part that waits. [`evaluate`] computes the result, and [`json`] writes it.
+//! [`pieces::run`] does both, and splits a query whose input does not fit into memory.
 
 mod annotations;
 pub mod dictionary;
@@ -32,6 +33,7 @@ mod matrix;
 pub mod memory;
 pub mod notation;
 mod numbers;
+pub mod pieces;
 mod plan;
 pub mod queryable;
 mod result;

@@ -35,6 +35,11 @@ impl LabelTable {
         self.ends.len()
     }
 
+    /// Memory of rows with these labels, without their values.
+    pub(crate) fn row_bytes(&self) -> usize {
+        row_bytes(self.len(), self.pairs.len())
+    }
+
     pub(crate) fn get(&self, index: usize) -> &[PairId] {
         let start = if index == 0 { 0 } else { self.ends[index - 1] };
         &self.pairs[start..self.ends[index]]
@@ -102,7 +107,7 @@ impl Matrix {
 
     /// Memory of the rows without their values.
     pub(crate) fn row_bytes(&self) -> usize {
-        row_bytes(self.len(), self.labels.pairs.len())
+        self.labels.row_bytes()
     }
 
     pub(crate) fn labels(&self, index: usize) -> &[PairId] {

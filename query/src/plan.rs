@@ -3,10 +3,12 @@
 mod grid;
 mod info;
 mod instant;
+mod legs;
 mod resolution;
 mod statistics;
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::sync::Arc;
 
 use proto::{Matcher, Regexes};
@@ -16,9 +18,10 @@ use crate::in_order::Workers;
 use crate::queryable::{Aggregate, SelectRequest};
 use crate::syntax::{At, Expr, ExprKind, Extension, Selector, TimeShift, parse_with, resolve};
 use grid::grid_of;
-pub(crate) use grid::too_many_samples;
 pub use grid::{Grid, QueryKind, QueryTimes};
+pub(crate) use grid::{is_too_many_samples, too_many_samples};
 pub use instant::InstantQuery;
+pub(crate) use legs::{Leg, LegKind, Role};
 use statistics::of_statistics;
 
 /// Most different selectors of a query. Each one is a request to every replica.
@@ -34,6 +37,9 @@ pub struct Plan {
     pub(crate) expr: Arc<Expr>,
     pub(crate) kind: QueryKind,
     pub(crate) grid: Grid,
+    pub(crate) role: Role,
+    /// The value of `start()`. The grid of a piece begins later.
+    pub(crate) start_ms: i64,
     /// The value of `end()`. That of a range may be after the last step.
     pub(crate) end_ms: i64,
     pub(crate) options: EngineOptions,
@@ -90,12 +96,14 @@ impl Plan {
     }
 
     fn of(tree: Tree, kind: QueryKind, grid: Grid, end_ms: i64, options: EngineOptions) -> Plan {
-        let mut plan = Plan {
+        let plan = Plan {
             query: tree.query,
             statistics_only: of_statistics(&tree.expr),
             expr: tree.expr,
             kind,
             grid,
+            role: Role::Root(Vec::new()),
+            start_ms: grid.start_ms,
             end_ms,
             options,
             requests: Vec::new(),
@@ -103,12 +111,22 @@ impl Plan {
             aggregates: Vec::new(),
             regex_bytes: tree.regex_bytes,
         };
+        plan.with_requests()
+    }
+
+    /// The plan for some of the steps.
+    pub(crate) fn piece(&self, steps: Range<usize>) -> Plan {
+        let grid = Grid { start_ms: self.grid.at(steps.start), count: steps.len(), ..self.grid };
+        Plan { grid, requests: Vec::new(), ..self.clone() }.with_requests()
+    }
+
+    fn with_requests(mut self) -> Plan {
         let mut found = Vec::new();
-        plan.collect(&plan.expr, Times::of(grid), grid.step_ms, "", &mut found);
+        self.collect(&self.expr, Times::of(self.grid), self.grid.step_ms, "", &mut found);
         for (id, request) in found {
-            plan.add(id, request);
+            self.add(id, request);
         }
-        plan
+        self
     }
 
     /// The requests for all series that the evaluation needs, each once.
@@ -158,10 +176,30 @@ impl Plan {
         let fixed = match shift.at {
             None => time_ms,
             Some(At::Timestamp(at)) => at,
-            Some(At::Start) => self.grid.start_ms,
+            Some(At::Start) => self.start_ms,
             Some(At::End) => self.end_ms,
         };
         fixed.saturating_sub(shift.offset_ms)
+    }
+
+    /// The times at which a subquery is evaluated for all steps of the outer grid: multiples of its
+    /// own step. `None` if there are none.
+    pub(crate) fn subquery_grid(
+        &self,
+        shift: &TimeShift,
+        grid: Grid,
+        range_ms: i64,
+        step_ms: Option<i64>,
+    ) -> Option<Grid> {
+        let step = step_ms.unwrap_or(self.options.subquery_step_ms);
+        let after = self.shifted(shift, grid.start_ms).saturating_sub(range_ms);
+        let end = self.shifted(shift, grid.end_ms());
+        let start = after.div_euclid(step).saturating_add(1).saturating_mul(step);
+        if start > end {
+            return None;
+        }
+        let count = usize::try_from((end.abs_diff(start) / step.unsigned_abs()).saturating_add(1));
+        Some(Grid { start_ms: start, step_ms: step, count: count.unwrap_or(usize::MAX) })
     }
 
     fn add(&mut self, selector_id: usize, request: SelectRequest) {

@@ -26,6 +26,7 @@ pub struct QueryResult {
     pub timings: Option<Timings>,
     /// Threads that may write the result as JSON.
     pub(crate) workers: Workers,
+    pub(crate) pieces: usize,
 }
 
 /// Numbers of samples of an evaluation.
@@ -122,6 +123,11 @@ impl QueryResult {
     /// About how many bytes the labels of all selected series take, which the result keeps.
     pub fn label_bytes(&self) -> usize {
         self.names.bytes()
+    }
+
+    /// The number of pieces in which the query was evaluated; 1 unless it was split.
+    pub fn pieces(&self) -> usize {
+        self.pieces
     }
 
     /// The type of the value.

@@ -8,6 +8,7 @@
 //!   fails if `CI_REQUIRE_PARTS` is set.
 //!
 //! Each case also runs in the variants of upstream's runner, which must all pass: see `rerun`.
+//! Each query runs a second time, split into pieces of time and shards of series.
 //!
 //! `PROMQLTEST_FILE=name` runs one file.
 
@@ -23,6 +24,8 @@ mod script;
 mod self_test;
 #[path = "promqltest/storing.rs"]
 mod storing;
+#[path = "common/workspace.rs"]
+mod workspace;
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;

@@ -21,6 +21,9 @@ pub trait SharedMemory: Debug + Send + Sync {
     /// # Errors
     /// It gets no more now.
     fn take(&self, bytes: u64) -> Result<(), StorageError>;
+
+    /// Takes back bytes that the query no longer needs.
+    fn give_back(&self, _bytes: u64) {}
 }
 
 /// What a part of a budget has taken out of the whole; given back at the end.
@@ -36,11 +39,16 @@ impl SharedMemory for Part {
         *self.taken.lock() += bytes;
         Ok(())
     }
+
+    fn give_back(&self, bytes: u64) {
+        *self.taken.lock() -= bytes;
+        self.whole.give_back(bytes);
+    }
 }
 
 impl Drop for Part {
     fn drop(&mut self) {
-        self.whole.state.lock().used -= *self.taken.lock();
+        self.whole.give_back(*self.taken.lock());
     }
 }
 
@@ -49,48 +57,58 @@ impl Drop for Part {
 #[derive(Debug)]
 pub struct Budget {
     limit: u64,
+    /// Bytes that do not come out of the shared memory.
+    own: u64,
+    /// The least that it takes from the shared memory at once.
+    step: u64,
     shared: Option<Arc<dyn SharedMemory>>,
     state: Mutex<State>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct State {
     used: u64,
     /// Bytes that may be used without taking more from the shared memory.
     granted: u64,
     is_closed: bool,
+    has_refused: bool,
 }
 
 impl Budget {
     /// A budget of `limit` bytes of its own.
     pub fn new(limit: u64) -> Budget {
-        Budget {
-            limit,
-            shared: None,
-            state: Mutex::new(State { used: 0, granted: limit, is_closed: false }),
-        }
+        let state = Mutex::new(State { granted: limit, ..State::default() });
+        Budget { limit, own: limit, step: 0, shared: None, state }
     }
 
     /// A budget of `limit` bytes. The first `own` of them are there for sure, and the others come
     /// out of the shared memory.
     pub fn sharing(limit: u64, own: u64, shared: Arc<dyn SharedMemory>) -> Budget {
-        let state = Mutex::new(State { used: 0, granted: own, is_closed: false });
-        Budget { limit, shared: Some(shared), state }
+        let state = Mutex::new(State { granted: own, ..State::default() });
+        Budget { limit, own, step: STEP_BYTES, shared: Some(shared), state }
     }
 
     /// A part of the budget for work whose memory is free before the query ends.
-    pub(crate) fn part(self: &Arc<Budget>) -> Budget {
+    pub fn part(self: &Arc<Budget>) -> Budget {
         let part = Part { whole: self.clone(), taken: Mutex::new(0) };
-        Budget::sharing(self.limit, 0, Arc::new(part))
+        // What the part takes ahead is missing in the whole.
+        let step = STEP_BYTES.min(self.limit / 256);
+        Budget { step, ..Budget::sharing(self.limit, 0, Arc::new(part)) }
     }
 
-    /// Takes bytes out. They are not returned before the query ends.
+    /// Takes bytes out. They are returned when the budget is dropped.
     ///
     /// # Errors
     /// [`StorageError::OverBudget`] if fewer are left, and [`StorageError::NoMemory`] if other
     /// queries use the shared memory.
     pub fn take(&self, bytes: u64) -> Result<(), StorageError> {
         let mut state = self.state.lock();
+        let taken = self.take_with(&mut state, bytes);
+        state.has_refused |= taken.is_err();
+        taken
+    }
+
+    fn take_with(&self, state: &mut State, bytes: u64) -> Result<(), StorageError> {
         let used = state.used.saturating_add(bytes);
         if used > self.limit || state.is_closed {
             return Err(StorageError::OverBudget { limit: self.limit });
@@ -98,7 +116,7 @@ impl Budget {
         if used > state.granted {
             let lacking = used - state.granted;
             let Some(shared) = &self.shared else { return Err(StorageError::NoMemory) };
-            let step = lacking.max(STEP_BYTES);
+            let step = lacking.max(self.step);
             state.granted += match shared.take(step) {
                 Ok(()) => step,
                 Err(_) => shared.take(lacking).map(|()| lacking)?,
@@ -106,6 +124,22 @@ impl Budget {
         }
         state.used = used;
         Ok(())
+    }
+
+    /// Other queries may use the memory of a part that has ended.
+    fn give_back(&self, bytes: u64) {
+        let mut state = self.state.lock();
+        state.used -= bytes;
+        let surplus = state.granted.saturating_sub(state.used.max(self.own));
+        if let Some(shared) = self.shared.as_ref().filter(|_| surplus > 0) {
+            state.granted -= surplus;
+            shared.give_back(surplus);
+        }
+    }
+
+    /// Whether [`Budget::take`] has ever failed.
+    pub fn has_refused(&self) -> bool {
+        self.state.lock().has_refused
     }
 
     /// Refuses all further bytes, so that the sources of a canceled query end soon.
@@ -148,6 +182,24 @@ mod tests {
             *left = left.checked_sub(bytes).ok_or(StorageError::NoMemory)?;
             Ok(())
         }
+
+        fn give_back(&self, bytes: u64) {
+            *self.0.lock() += bytes;
+        }
+    }
+
+    #[test]
+    fn other_queries_get_the_memory_of_a_part_that_has_ended() {
+        let shared = Arc::new(Shared(Mutex::new(9 * STEP_BYTES)));
+        let whole = Arc::new(Budget::sharing(8 * STEP_BYTES, STEP_BYTES, shared.clone()));
+        whole.take(2 * STEP_BYTES).unwrap();
+        let part = Arc::new(whole.part());
+        part.part().take(5 * STEP_BYTES).unwrap();
+        assert_eq!(*shared.0.lock(), 8 * STEP_BYTES);
+        assert!(part.take(7 * STEP_BYTES).is_err() && part.has_refused());
+        part.take(6 * STEP_BYTES).unwrap();
+        drop(part);
+        assert_eq!(*shared.0.lock(), 8 * STEP_BYTES);
     }
 
     #[test]

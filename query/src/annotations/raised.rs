@@ -50,6 +50,13 @@ impl RaisedOfMetric {
         all.added_max = all.added_max.max(buckets.added_max);
     }
 
+    pub(super) fn merge(&mut self, other: &RaisedOfMetric) {
+        let samples = self.samples + other.samples;
+        self.add(other.first_ms, other.buckets);
+        self.add(other.last_ms, other.buckets);
+        self.samples = samples;
+    }
+
     /// The text without numbers and place, by which equal infos are recognised.
     pub(super) fn text(&self) -> String {
         let name = match self.metric.as_str() {

@@ -8,7 +8,8 @@ mod topk;
 mod with_parameter;
 
 use super::groups::{Groups, Keying};
-use super::{Reservation, Row, Run, Sink, Values, any_present};
+use super::partial::Translation;
+use super::{Reservation, Row, Run, SAMPLE_BYTES, Sink, Values, any_present};
 use crate::annotations::NoteSet;
 use crate::error::QueryError;
 use crate::matrix::row_bytes;
@@ -27,6 +28,74 @@ struct Aggregation<'e> {
     without: bool,
 }
 
+impl<'e> Aggregation<'e> {
+    fn of(expr: &'e Expr) -> Result<Aggregation<'e>, QueryError> {
+        let at = expr.span.start;
+        let ExprKind::Aggregate { op, expr, param, labels, without } = &expr.kind else {
+            return Err(QueryError::execution("the expression is no aggregation"));
+        };
+        Ok(Aggregation { op: *op, at, expr, param: param.as_deref(), labels, without: *without })
+    }
+}
+
+/// An aggregation that has folded some series. Folds of different series can be merged.
+pub(super) struct Fold {
+    op: AggregateOp,
+    steps: usize,
+    groups: Groups,
+    drop_name: Vec<bool>,
+    accumulators: Accumulators,
+    histograms: FoldedHistograms,
+    /// The notes of merges, and the metric with histograms that they are about.
+    notes: NoteSet,
+    metric: String,
+}
+
+impl Fold {
+    /// `None` if the operator needs all values of a group at once.
+    fn new(op: AggregateOp, steps: usize) -> Option<Fold> {
+        Some(Fold {
+            op,
+            steps,
+            groups: Groups::default(),
+            drop_name: Vec::new(),
+            accumulators: Accumulators::new(op)?,
+            histograms: FoldedHistograms::new(op),
+            notes: NoteSet::default(),
+            metric: String::new(),
+        })
+    }
+
+    /// The same aggregation without any series.
+    pub(super) fn emptied(&self) -> Fold {
+        Fold::new(self.op, self.steps).expect("the operator folds")
+    }
+
+    /// Adds the series of another fold.
+    pub(super) fn merge(&mut self, other: Fold, translation: &mut Translation<'_>) {
+        let Fold { groups, drop_name, accumulators, mut histograms, notes, metric, .. } = other;
+        if self.notes.is_empty() && !metric.is_empty() {
+            self.metric = metric;
+        }
+        notes.notes.into_iter().for_each(|note| self.notes.add(note));
+        for (from, part) in accumulators.into_groups().enumerate() {
+            let (group, new) = self.groups.number(translation.labels(groups.labels.get(from)));
+            if new {
+                self.drop_name.push(false);
+            }
+            self.drop_name[group] |= drop_name[from];
+            self.accumulators.merge(group, part);
+            self.histograms.merge(group, &mut histograms, from, &mut self.notes);
+        }
+    }
+
+    /// An upper bound for its memory.
+    pub(super) fn bytes(&self) -> usize {
+        let values = self.groups.len() * self.steps * self.accumulators.slot_bytes();
+        values + self.groups.labels.row_bytes() + self.histograms.samples * SAMPLE_BYTES
+    }
+}
+
 impl Run<'_> {
     pub(super) fn aggregate_rows(
         &mut self,
@@ -34,44 +103,47 @@ impl Run<'_> {
         grid: Grid,
         sink: &mut Sink<'_>,
     ) -> Result<(), QueryError> {
-        let at = expr.span.start;
-        let ExprKind::Aggregate { op, expr, param, labels, without } = &expr.kind else {
-            return Err(QueryError::execution("the expression is no aggregation"));
+        let mut memory = Reservation::default();
+        let Some(fold) = self.fold(expr, grid, &mut memory)? else {
+            return self.aggregate_with_parameter(Aggregation::of(expr)?, grid, sink);
         };
-        let aggregation =
-            Aggregation { op: *op, at, expr, param: param.as_deref(), labels, without: *without };
-        match Accumulators::new(*op) {
-            Some(accumulators) => self.fold(aggregation, accumulators, grid, sink),
-            None => self.aggregate_with_parameter(aggregation, grid, sink),
-        }
+        let samples = fold.groups.len() * grid.count + fold.histograms.samples;
+        self.emit_fold(fold, expr, grid, sink)?;
+        self.discharge(samples);
+        Ok(())
     }
 
-    fn fold(
+    /// Folds the series of an aggregation. `None` if it needs all values of a group at once.
+    pub(super) fn fold(
         &mut self,
-        aggregation: Aggregation<'_>,
-        mut accumulators: Accumulators,
+        expr: &Expr,
         grid: Grid,
-        sink: &mut Sink<'_>,
-    ) -> Result<(), QueryError> {
+        memory: &mut Reservation,
+    ) -> Result<Option<Box<Fold>>, QueryError> {
+        let aggregation = Aggregation::of(expr)?;
+        // Boxed, as each level of a nested query keeps one on the stack.
+        let Some(mut fold) = Fold::new(aggregation.op, grid.count).map(Box::new) else {
+            return Ok(None);
+        };
+        let Fold { groups, drop_name, accumulators, histograms, metric, .. } = &mut *fold;
         let keying = Keying::grouping(self, aggregation.labels, aggregation.without);
-        let mut groups = Groups::default();
-        let mut drop_name: Vec<bool> = Vec::new();
-        let mut folded = FoldedHistograms::new(aggregation.op);
-        let mut memory = Reservation::default();
         self.stream(aggregation.expr, grid, &mut |run, mut row| {
             let (group, new) = groups.number(keying.key(run, row.labels));
             if new {
                 run.charge(grid.count)?;
-                run.account.grow(&mut memory, row_bytes(1, groups.labels.get(group).len()))?;
+                run.account.grow(memory, row_bytes(1, groups.labels.get(group).len()))?;
                 drop_name.push(false);
             } else {
-                run.account.grow(&mut memory, accumulators.growth_bytes(group))?;
+                run.account.grow(memory, accumulators.growth_bytes(group))?;
             }
             drop_name[group] |= row.drop_name;
             if !row.histograms.is_empty() {
+                if metric.is_empty() {
+                    metric.push_str(run.metric_name(row.labels));
+                }
                 let mut notes = NoteSet::default();
-                let at_most = run.account.reserve(folded.growth_bytes(&row))?;
-                let samples = folded.take_from(&mut row, group, &mut notes);
+                let at_most = run.account.reserve(histograms.growth_bytes(&row))?;
+                let samples = histograms.take_from(&mut row, group, &mut notes);
                 drop(at_most);
                 run.charge(samples)?;
                 run.add_notes(aggregation.expr.span.start, notes, row.labels);
@@ -82,18 +154,29 @@ impl Run<'_> {
             }
             Ok(())
         })?;
-        for (group, (mut values, drop_name)) in accumulators.finish().zip(drop_name).enumerate() {
+        Ok(Some(fold))
+    }
+
+    /// Streams the groups of the aggregation `expr`.
+    pub(super) fn emit_fold(
+        &mut self,
+        mut fold: Box<Fold>,
+        expr: &Expr,
+        grid: Grid,
+        sink: &mut Sink<'_>,
+    ) -> Result<(), QueryError> {
+        let at = Aggregation::of(expr)?.expr.span.start;
+        self.notes.add_all(&self.plan.query, at, std::mem::take(&mut fold.notes), &fold.metric);
+        for (group, mut values) in fold.accumulators.finish().enumerate() {
             self.advance(grid.count)?;
             let mut notes = NoteSet::default();
-            let histograms = folded.finish(group, &mut values, &mut notes);
-            self.add_notes(aggregation.expr.span.start, notes, &[]);
+            let histograms = fold.histograms.finish(group, &mut values, &mut notes);
+            self.add_notes(at, notes, &[]);
             if any_present(&values) {
-                let labels = groups.labels.get(group);
-                let values = Values::Owned(values);
-                sink(self, Row { labels, drop_name, values, histograms })?;
+                let (labels, drop_name) = (fold.groups.labels.get(group), fold.drop_name[group]);
+                sink(self, Row { labels, drop_name, values: Values::Owned(values), histograms })?;
             }
         }
-        self.discharge(groups.len() * grid.count + folded.samples);
         Ok(())
     }
 }

@@ -34,6 +34,25 @@ impl Mean {
         self.sum.add(value / self.count);
     }
 
+    /// Adds the values of another mean.
+    pub(super) fn merge(&mut self, other: &Mean) {
+        if self.count == 0.0 || other.count == 0.0 {
+            *self = if self.count == 0.0 { *other } else { *self };
+            return;
+        }
+        let count = self.count + other.count;
+        let whole = both_of(self.sum, other.sum);
+        let incremental = self.incremental || other.incremental || whole.sum.is_infinite();
+        let sum = if incremental { both_of(self.share(count), other.share(count)) } else { whole };
+        *self = Mean { sum, count, incremental };
+    }
+
+    /// What these values add to a mean of `count` values.
+    fn share(&self, count: f64) -> Sum {
+        let divisor = if self.incremental { count / self.count } else { count };
+        Sum { sum: self.sum.sum / divisor, compensation: self.sum.compensation / divisor }
+    }
+
     pub(super) fn finish(&self) -> f64 {
         if self.incremental {
             return self.sum.sum + self.sum.compensation;
@@ -46,6 +65,12 @@ impl Mean {
         values.iter().for_each(|value| mean.add(*value));
         mean.finish()
     }
+}
+
+fn both_of(mut one: Sum, other: Sum) -> Sum {
+    one.compensation += other.compensation;
+    one.add(other.sum);
+    one
 }
 
 /// Mean of histograms, computed as [`Mean`] is.
@@ -82,6 +107,21 @@ impl HistogramMean {
         self.sum.add(&share)
     }
 
+    fn merge(&mut self, other: HistogramMean) -> Result<Merged, Incompatible> {
+        let count = self.count + other.count;
+        let divisor =
+            |mean: &HistogramMean| if mean.incremental { count / mean.count } else { count };
+        let other_divisor = divisor(&other);
+        let mut share = other.sum.finish();
+        if self.incremental || other.incremental || self.sum.may_overflow_with(&share) {
+            share.divide(other_divisor);
+            self.sum.divide(divisor(self));
+            self.incremental = true;
+        }
+        self.count = count;
+        self.sum.add(&share)
+    }
+
     fn finish(mut self) -> FloatHistogram {
         if !self.incremental {
             self.sum.divide(self.count);
@@ -112,6 +152,14 @@ impl HistogramFold {
         }
     }
 
+    /// Adds the histograms of another fold of the same kind.
+    pub(super) fn merge(&mut self, other: HistogramFold) -> Result<Merged, Incompatible> {
+        match (self, other) {
+            (HistogramFold::Mean(mean), HistogramFold::Mean(other)) => mean.merge(other),
+            (sum, other) => sum.add(&other.finish()),
+        }
+    }
+
     pub(super) fn finish(self) -> FloatHistogram {
         match self {
             HistogramFold::Sum(sum) => sum.finish(),
@@ -133,6 +181,11 @@ impl HintsSeen {
         self.not_reset |= histogram.counter_reset_hint == CounterResetHint::NotReset;
     }
 
+    pub(super) fn merge(&mut self, other: HintsSeen) {
+        self.reset |= other.reset;
+        self.not_reset |= other.not_reset;
+    }
+
     pub(super) fn conflict(self) -> bool {
         self.reset && self.not_reset
     }
@@ -149,5 +202,26 @@ mod tests {
         assert_eq!(Mean::of(&[f64::INFINITY, 0.0, 0.0]), f64::INFINITY);
         assert!(Mean::of(&[f64::INFINITY, f64::NEG_INFINITY]).is_nan());
         assert_eq!(Mean::of(&[52.0; 11]), 52.0);
+    }
+
+    #[test]
+    fn merged_means_survive_overflow_and_cancellation() {
+        let big = 2f64.powi(1023);
+        let table: [(&[f64], &[f64], f64); 5] = [
+            (&[big], &[big], big),
+            (&[big, big], &[0.0; 2], big / 2.0),
+            (&[1e100, 1.0], &[-1e100, 3.0], 1.0),
+            (&[], &[2.0], 2.0),
+            (&[f64::INFINITY], &[1.0], f64::INFINITY),
+        ];
+        for (one, other, expected) in table {
+            let [mut merged, rest] = [one, other].map(|values| {
+                let mut mean = Mean::default();
+                values.iter().for_each(|value| mean.add(*value));
+                mean
+            });
+            merged.merge(&rest);
+            assert_eq!(merged.finish(), expected, "{one:?} and {other:?}");
+        }
     }
 }

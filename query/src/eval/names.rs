@@ -5,12 +5,13 @@ use super::{METADATA_LABELS, Matrix, Row, RowLabels, Run, SAME_LABELSET, Sink};
 use crate::dictionary::{NameId, PairId};
 use crate::error::QueryError;
 use crate::functions::{Kind, Window};
+use crate::plan::Plan;
 use crate::syntax::{BinaryOp, Expr, ExprKind, Type};
 
-impl Run<'_> {
+impl Plan {
     /// Whether rows of this expression may have equal labels, so that they must be merged.
-    pub(super) fn may_collide(&self, expr: &Expr) -> bool {
-        let drops_at_once = !self.plan.options.delayed_name_removal;
+    pub(crate) fn may_collide(&self, expr: &Expr) -> bool {
+        let drops_at_once = !self.options.delayed_name_removal;
         match &expr.kind {
             ExprKind::Call { function, args } => match function.kind {
                 Kind::LabelReplace | Kind::LabelJoin | Kind::HistogramQuantiles => true,
@@ -62,8 +63,10 @@ impl Run<'_> {
             _ => false,
         }
     }
+}
 
-    /// Merges the rows of an expression that [may collide](Self::may_collide). As in Prometheus,
+impl Run<'_> {
+    /// Merges the rows of an expression that [may collide](Plan::may_collide). As in Prometheus,
     /// the rows of a window function must not be equal even if they have values at different steps.
     pub(super) fn merged_rows(
         &mut self,

@@ -15,7 +15,7 @@ use crate::matrix::row_bytes;
 use crate::plan::Grid;
 use crate::queryable::Columns;
 use crate::result::{RangeSeries, ResultValue};
-use crate::syntax::{Expr, ExprKind, Extension, Selector, TimeShift};
+use crate::syntax::{Expr, ExprKind, Extension, Selector};
 
 /// Memory for each step of a subquery: time and value, and as much again for the sums, queues or
 /// sorted values of the function that reads them.
@@ -71,8 +71,7 @@ impl<'q> Run<'q> {
                 self.selected_ranges(selector, windows, sink)
             }
             ExprKind::Subquery { expr, range_ms, step_ms, shift, .. } => {
-                let step = step_ms.unwrap_or(self.plan.options.subquery_step_ms);
-                let inner = self.subquery_grid(shift, grid, *range_ms, step);
+                let inner = self.plan.subquery_grid(shift, grid, *range_ms, *step_ms);
                 self.subquery_ranges(expr, inner, sink)
             }
             _ => Err(QueryError::execution("the expression is no range vector")),
@@ -108,20 +107,6 @@ impl<'q> Run<'q> {
             }
         }
         Ok(())
-    }
-
-    /// The times at which a subquery is evaluated for all steps of the outer grid: multiples of its
-    /// own step.
-    fn subquery_grid(&self, shift: &TimeShift, grid: Grid, range: i64, step: i64) -> Option<Grid> {
-        let windows = self.windows(shift, grid, range);
-        let after = windows.start(0);
-        let end = windows.last_end();
-        let start = after.div_euclid(step).saturating_add(1).saturating_mul(step);
-        if start > end {
-            return None;
-        }
-        let count = usize::try_from((end.abs_diff(start) / step.unsigned_abs()).saturating_add(1));
-        Some(Grid { start_ms: start, step_ms: step, count: count.unwrap_or(usize::MAX) })
     }
 
     fn subquery_ranges(

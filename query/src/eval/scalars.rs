@@ -71,7 +71,7 @@ impl Run<'_> {
     }
 
     fn scalar_call(&mut self, kind: Kind, args: &[Expr], grid: Grid) -> Result<Scalar, QueryError> {
-        let first = self.plan.grid.start_ms;
+        let first = self.plan.start_ms;
         let end = self.plan.end_ms;
         Ok(match kind {
             Kind::Time => {

@@ -5,9 +5,14 @@ use serde_json::json;
 use crate::result::{SampleCounts, Timings};
 
 /// Writes `,"stats":{…}`.
-pub(super) fn write_stats(timings: &Timings, samples: &SampleCounts, out: &mut Vec<u8>) {
+pub(super) fn write_stats(
+    timings: &Timings,
+    samples: &SampleCounts,
+    pieces: usize,
+    out: &mut Vec<u8>,
+) {
     let Timings { queue, preparation, evaluation } = *timings;
-    let stats = json!({
+    let mut stats = json!({
         "timings": {
             "evalTotalTime": preparation + evaluation,
             "resultSortTime": 0.0,
@@ -22,6 +27,9 @@ pub(super) fn write_stats(timings: &Timings, samples: &SampleCounts, out: &mut V
             "peakSamples": samples.peak,
         },
     });
+    if pieces > 1 {
+        stats["pieces"] = pieces.into();
+    }
     out.extend_from_slice(b",\"stats\":");
     out.extend_from_slice(stats.to_string().as_bytes());
 }

@@ -101,3 +101,8 @@ pub(crate) fn too_many_samples(samples_max: usize) -> QueryError {
          {samples_max} (--query.max-samples)"
     ))
 }
+
+/// Whether this is the error of [`too_many_samples`].
+pub(crate) fn is_too_many_samples(error: &QueryError, samples_max: usize) -> bool {
+    matches!(error, QueryError::Limit(text) if *text == too_many_samples(samples_max).to_string())
+}

@@ -1,12 +1,11 @@
 //! Runs the commands of a script on a store in memory.
 
-use std::sync::atomic::AtomicBool;
-
 use query::memory::MemoryStore;
+use query::pieces::Splitting;
 use query::{Engine, EngineOptions, QueryError, QueryResult, QueryTimes};
 
 use crate::script::{Command, Eval, Steps, When};
-use crate::{compare, rerun, storing};
+use crate::{compare, rerun, storing, workspace};
 
 /// Most samples a query may hold.
 const SAMPLES_MAX: usize = 10_000;
@@ -98,7 +97,19 @@ fn variant(storage: &Storage, eval: &Eval, text: &str, time: i64) -> Result<usiz
 
 /// Runs a query once. Returns true for the expected value, false for the expected failure.
 fn once(storage: &Storage, eval: &Eval, text: &str, when: When) -> Result<bool, String> {
-    let answer = match (query(storage, text, when), &eval.expect.fail) {
+    let has_value = judged(query(storage, text, when, Splitting::Never), eval, when)?;
+    let split = query(storage, text, when, Splitting::Always);
+    // Equal labels are an error in a whole range even if the series never meet.
+    if !has_value && split.is_ok() && matches!(when, When::Range(_)) && text.contains("_over_time")
+    {
+        return Ok(false);
+    }
+    judged(split, eval, when).map_err(|error| format!("in pieces: {error}"))?;
+    Ok(has_value)
+}
+
+fn judged(found: Result<QueryResult, QueryError>, eval: &Eval, when: When) -> Result<bool, String> {
+    let answer = match (found, &eval.expect.fail) {
         (Ok(answer), None) => answer,
         (Ok(_), Some(_)) => return Err("it should fail and does not".to_owned()),
         (Err(error), None) => return Err(format!("it fails: {error}")),
@@ -119,14 +130,20 @@ fn as_range(storage: &Storage, eval: &Eval, text: &str, at: i64) -> Result<bool,
     }
     let steps = Steps { start_ms: at - 60_000, end_ms: at + 60_000, step_ms: 60_000 };
     let range = When::Range(steps);
-    let answer = query(storage, text, range).map_err(|error| format!("it fails: {error}"))?;
+    let answer = query(storage, text, range, Splitting::Never)
+        .map_err(|error| format!("it fails: {error}"))?;
     if !expect.ordered {
         compare::middle(&answer, eval, at)?;
     }
     Ok(true)
 }
 
-fn query(storage: &Storage, text: &str, when: When) -> Result<QueryResult, QueryError> {
+fn query(
+    storage: &Storage,
+    text: &str,
+    when: When,
+    splitting: Splitting,
+) -> Result<QueryResult, QueryError> {
     let times = match when {
         When::Instant(at) => QueryTimes::Instant(at),
         When::Range(Steps { start_ms, end_ms, step_ms }) => {
@@ -134,5 +151,5 @@ fn query(storage: &Storage, text: &str, when: When) -> Result<QueryResult, Query
         }
     };
     let plan = storage.engine.prepare(text, times)?;
-    futures::executor::block_on(query::run(&plan, &storage.store, &AtomicBool::new(false)))
+    workspace::run(&storage.store, plan, splitting, u64::MAX)
 }

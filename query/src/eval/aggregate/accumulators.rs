@@ -9,7 +9,7 @@ use crate::syntax::AggregateOp;
 
 /// Count, mean, and sum of the squared distances from the mean (Welford's method).
 #[derive(Clone, Copy, Debug, Default)]
-struct Variance {
+pub(super) struct Variance {
     count: f64,
     mean: f64,
     squares: f64,
@@ -22,6 +22,19 @@ impl Variance {
         let delta = value - self.mean;
         self.mean += delta / self.count;
         self.squares += delta * (value - self.mean);
+    }
+
+    /// Chan's formula.
+    fn merge(&mut self, other: &Variance) {
+        if self.count == 0.0 {
+            *self = *other;
+        } else if other.count > 0.0 {
+            let count = self.count + other.count;
+            let delta = other.mean - self.mean;
+            self.mean += delta * (other.count / count);
+            self.squares += other.squares + delta * delta * (self.count * other.count / count);
+            self.count = count;
+        }
     }
 
     fn finish(&self) -> f64 {
@@ -49,7 +62,7 @@ pub(super) struct Accumulators {
 }
 
 /// The accumulators of a group at each step.
-enum Group {
+pub(super) enum Group {
     /// The values of the only row so far.
     One(Box<[f64]>),
     Sums {
@@ -95,12 +108,17 @@ impl Accumulators {
     #[inline]
     pub(super) fn growth_bytes(&self, group: usize) -> usize {
         let Group::One(first) = &self.groups[group] else { return 0 };
-        let slot_bytes = match self.fold {
+        first.len() * (self.slot_bytes() - SAMPLE_BYTES)
+    }
+
+    /// Memory of one step of a group with several rows.
+    #[inline]
+    pub(super) fn slot_bytes(&self) -> usize {
+        match self.fold {
             Fold::Avg => size_of::<Mean>(),
             Fold::Stddev | Fold::Stdvar => size_of::<Variance>(),
             Fold::Sum | Fold::Count | Fold::Min | Fold::Max | Fold::Group => SAMPLE_BYTES,
-        };
-        first.len() * (slot_bytes - SAMPLE_BYTES)
+        }
     }
 
     /// Adds a further row to a group.
@@ -111,6 +129,22 @@ impl Accumulators {
             *group = Group::of(self.fold, first);
         }
         group.add(self.fold, row);
+    }
+
+    /// Adds the rows of another aggregation's group. The next free number begins a group.
+    pub(super) fn merge(&mut self, group: usize, mut other: Group) {
+        let Some(own) = self.groups.get_mut(group) else { return self.groups.push(other) };
+        if matches!(own, Group::One(_)) {
+            std::mem::swap(own, &mut other);
+        }
+        match other {
+            Group::One(row) => self.add(group, &row),
+            other => own.merge(self.fold, &other),
+        }
+    }
+
+    pub(super) fn into_groups(self) -> impl Iterator<Item = Group> {
+        self.groups.into_iter()
     }
 
     /// The result of each group.
@@ -168,6 +202,32 @@ impl Group {
                 let slots = slots.iter_mut().zip(row).filter(|(_, v)| is_present(**v));
                 slots.for_each(|(slot, value)| *slot = plain(fold, *slot, *value));
             }
+        }
+    }
+
+    /// Both have several rows of the same aggregation.
+    fn merge(&mut self, fold: Fold, other: &Group) {
+        match (self, other) {
+            (Group::Sums { sums, lost }, Group::Sums { sums: others, lost: also_lost }) => {
+                add_to_sums(sums, lost, others);
+                lost.iter_mut().zip(also_lost).for_each(|(lost, also_lost)| *lost += also_lost);
+            }
+            (Group::Means(slots), Group::Means(others)) => {
+                slots.iter_mut().zip(others).for_each(|(slot, other)| slot.merge(other));
+            }
+            (Group::Variances(slots), Group::Variances(others)) => {
+                slots.iter_mut().zip(others).for_each(|(slot, other)| slot.merge(other));
+            }
+            (Group::Plain(slots), Group::Plain(others)) => {
+                for (slot, other) in slots.iter_mut().zip(others).filter(|(_, v)| is_present(**v)) {
+                    *slot = match fold {
+                        Fold::Count if is_present(*slot) => *slot + other,
+                        Fold::Count => *other,
+                        _ => plain(fold, *slot, *other),
+                    };
+                }
+            }
+            _ => unreachable!("groups of one aggregation have the same kind"),
         }
     }
 

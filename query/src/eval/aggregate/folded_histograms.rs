@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use proto::FloatHistogram;
-use proto::histogram::Incompatible;
+use proto::histogram::{Incompatible, Merged};
 
 use crate::annotations::{HistogramOperation, Note, NoteSet};
 use crate::eval::means::{HintsSeen, HistogramFold};
@@ -25,6 +25,30 @@ struct Slot {
     /// `None` if some have exponential buckets and others custom ones.
     sum: Option<HistogramFold>,
     hints: HintsSeen,
+    /// Weight of the first histogram, in float samples.
+    samples: usize,
+}
+
+impl Slot {
+    fn record(&mut self, added: Result<Merged, Incompatible>, notes: &mut NoteSet) {
+        match added {
+            Ok(merged) => notes.add_merged(merged, HistogramOperation::Aggregation),
+            Err(Incompatible) => {
+                notes.add(Note::MixedSchemas);
+                self.sum = None;
+            }
+        }
+    }
+
+    fn merge(&mut self, other: Slot, notes: &mut NoteSet) {
+        self.hints.merge(other.hints);
+        let Some((sum, other)) = self.sum.as_mut().zip(other.sum) else {
+            self.sum = None;
+            return;
+        };
+        let added = sum.merge(other);
+        self.record(added, notes);
+    }
 }
 
 impl FoldedHistograms {
@@ -91,19 +115,36 @@ impl FoldedHistograms {
     ) {
         let Some(slot) = &mut self.groups[group][step] else {
             let sum = Some(first(histogram.clone()));
-            let mut slot = Slot { sum, hints: HintsSeen::default() };
+            let mut slot = Slot { sum, hints: HintsSeen::default(), samples: weight(histogram) };
             slot.hints.add(histogram);
-            self.samples += weight(histogram);
+            self.samples += slot.samples;
             self.groups[group][step] = Some(Box::new(slot));
             return;
         };
         let Some(sum) = &mut slot.sum else { return };
         slot.hints.add(histogram);
-        match sum.add(histogram) {
-            Ok(merged) => notes.add_merged(merged, HistogramOperation::Aggregation),
-            Err(Incompatible) => {
-                notes.add(Note::MixedSchemas);
-                slot.sum = None;
+        let added = sum.add(histogram);
+        slot.record(added, notes);
+    }
+
+    /// Moves the histograms of group `from` of another aggregation into a group.
+    pub(super) fn merge(
+        &mut self,
+        group: usize,
+        other: &mut FoldedHistograms,
+        from: usize,
+        notes: &mut NoteSet,
+    ) {
+        let Some(others) = other.groups.get_mut(from).filter(|slots| !slots.is_empty()) else {
+            return;
+        };
+        self.groups.resize_with(self.groups.len().max(group + 1), Vec::new);
+        self.groups[group].resize_with(others.len(), || None);
+        for (slot, other) in self.groups[group].iter_mut().zip(others.drain(..)) {
+            match (slot, other) {
+                (Some(slot), Some(other)) => slot.merge(*other, notes),
+                (slot @ None, Some(other)) => self.samples += slot.insert(other).samples,
+                (_, None) => {}
             }
         }
     }

@@ -1,0 +1,371 @@
+//! Evaluates a query whose input does not fit into memory, one piece after the other.
+//!
+//! A query is first tried as a whole, so most queries are never split. If it lacks memory, a range
+//! query is divided into pieces of time. If even a short piece is too large, its legs
+//! (`plan/legs.rs`) are computed from one shard of series at a time. See ADR 0035.
+
+mod cut;
+mod pace;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use crate::engine::{Selected, select, within_limits};
+use crate::error::QueryError;
+use crate::eval::{self, Partial, Stitch};
+use crate::plan::{Plan, QueryKind, is_too_many_samples};
+use crate::queryable::{Queryable, SelectRequest, SourceError};
+use crate::result::QueryResult;
+use cut::Cut;
+use pace::Pace;
+
+/// Chunks are about this long, so shorter pieces of time would read the same ones again.
+const PIECE_MS_MIN: i64 = 2 * 3_600_000;
+/// Larger pieces would not be faster, and would only keep memory from other queries.
+const PIECE_BYTES_MAX: u64 = 128 << 20;
+
+/// The sources, memory and threads of a query.
+pub trait Workspace: Queryable + Clone + 'static {
+    /// A workspace that takes its memory from this one, and gives it back when it is dropped.
+    #[must_use]
+    fn part(&self) -> Self;
+
+    /// The bytes that it has taken.
+    fn used_bytes(&self) -> u64;
+
+    /// The bytes that its limit still allows.
+    fn left_bytes(&self) -> u64;
+
+    /// Whether some work was refused memory, here or in a source.
+    fn lacked_memory(&self) -> bool;
+
+    /// Ends the work of a part that has failed, and waits until its memory is free.
+    fn abandon(self) -> impl Future<Output = ()> + Send;
+
+    /// Selects the series of all requests of a plan.
+    fn select_all(&self, plan: &Plan) -> impl Future<Output = Result<Selected, QueryError>> + Send {
+        select(plan, self)
+    }
+
+    /// Runs a computation that may take long. It gets the flag that cancels the query.
+    fn compute<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&AtomicBool) -> T + Send + 'static,
+    ) -> impl Future<Output = Result<T, SourceError>> + Send;
+
+    /// Sees the series of each piece before its evaluation, within [`Workspace::compute`].
+    fn inspect(&self, _plan: &Plan, _selected: &Selected) -> Result<(), SourceError> {
+        Ok(())
+    }
+
+    /// Labels of the requested series, except those in which copies of one series may differ.
+    fn label_names(
+        &self,
+        request: &SelectRequest,
+    ) -> impl Future<Output = Result<BTreeSet<String>, SourceError>> + Send;
+
+    /// Values of a label of the requested series. Missing ones only make shards less even.
+    fn label_values(
+        &self,
+        name: &str,
+        request: &SelectRequest,
+    ) -> impl Future<Output = Result<BTreeSet<String>, SourceError>> + Send;
+}
+
+/// When a query is split.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Splitting {
+    /// A query that lacks memory fails.
+    Never,
+    /// If it lacks memory.
+    IfNeeded,
+    /// Even if it is small, for tests.
+    Always,
+}
+
+/// Why a piece failed.
+struct Failure {
+    error: QueryError,
+    cause: Cause,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Cause {
+    /// Its input is too large: fewer series or fewer steps may fit.
+    Input,
+    /// What it computes is too large: fewer steps may fit.
+    Values,
+    Other,
+}
+
+impl<E: Into<QueryError>> From<E> for Failure {
+    fn from(error: E) -> Failure {
+        Failure { error: error.into(), cause: Cause::Other }
+    }
+}
+
+/// Evaluates a plan. `finish` gets the result within [`Workspace::compute`].
+pub async fn run<T: Send + 'static, F: FnOnce(QueryResult) -> T + Send + 'static>(
+    plan: Plan,
+    workspace: &impl Workspace,
+    splitting: Splitting,
+    finish: F,
+) -> Result<T, QueryError> {
+    let plan = Arc::new(plan);
+    // An attempt that fails must leave it for the next one.
+    let finish = Arc::new(std::sync::Mutex::new(Some(finish)));
+    let finisher = || {
+        let (plan, finish) = (plan.clone(), finish.clone());
+        move |partial: Partial| {
+            let result = partial.into_result(&plan)?;
+            let finish = finish.lock().ok().and_then(|mut finish| finish.take());
+            Ok(finish.expect("only one attempt succeeds")(result))
+        }
+    };
+    let mut failure = None;
+    if splitting != Splitting::Always {
+        match attempt(plan.clone(), Vec::new(), workspace, finisher()).await {
+            Ok((finished, _)) => return Ok(finished),
+            Err(Failure { error, .. }) if splitting == Splitting::Never => return Err(error),
+            Err(failed) => failure = Some(failed),
+        }
+    }
+    // Boxed, so that small queries do not carry its state.
+    let result = Box::pin(in_pieces(&plan, workspace, failure)).await?;
+    let finish = finisher();
+    workspace.compute(move |_| finish(result)).await?
+}
+
+/// Selects and evaluates a plan in a part of the workspace. Also returns the bytes that it took.
+async fn attempt<T: Send + 'static>(
+    plan: Arc<Plan>,
+    inputs: Vec<Partial>,
+    workspace: &impl Workspace,
+    then: impl FnOnce(Partial) -> Result<T, QueryError> + Send + 'static,
+) -> Result<(T, u64), Failure> {
+    let room = workspace.left_bytes();
+    let samples_max = plan.options.samples_max;
+    let part = workspace.part();
+    let mut input_bytes = room;
+    let outcome = async {
+        let selected = part.select_all(&plan).await?;
+        input_bytes = part.used_bytes();
+        let own = part.clone();
+        let evaluated = part.compute(move |cancel| {
+            own.inspect(&plan, &selected)?;
+            then(eval::evaluate(&plan, selected, inputs, cancel)?)
+        });
+        evaluated.await?
+    };
+    let error = match outcome.await {
+        Ok(value) => return Ok((value, part.used_bytes())),
+        Err(error) => error,
+    };
+    let cause = match &error {
+        QueryError::Source(SourceError::Limit(_) | SourceError::Unavailable(_))
+            if part.lacked_memory() =>
+        {
+            if input_bytes >= room / 4 {
+                Cause::Input
+            } else {
+                Cause::Values
+            }
+        }
+        error if is_too_many_samples(error, samples_max) => Cause::Values,
+        _ => return Err(error.into()),
+    };
+    part.abandon().await;
+    Err(Failure { error, cause })
+}
+
+/// Evaluates a plan after its `failure` as a whole. Without one, it splits wherever it can.
+async fn in_pieces(
+    plan: &Plan,
+    workspace: &impl Workspace,
+    mut failure: Option<Failure>,
+) -> Result<Partial, QueryError> {
+    let is_forced = failure.is_none();
+    let limit = workspace.left_bytes();
+    let steps_min = steps_min(plan);
+    let has_legs = !plan.legs().0.is_empty();
+    let mut stitch = Stitch::new(plan, workspace.memory());
+    let mut pace = Pace::new(plan.grid.count);
+    let mut is_sharded = is_forced;
+    if is_forced {
+        pace.shrink(1);
+    }
+    while !pace.piece().is_empty() {
+        match failure.take() {
+            None => {}
+            Some(Failure { error, cause: Cause::Other }) => return Err(error),
+            Some(_) if pace.shrink(steps_min) => {}
+            Some(Failure { cause: Cause::Input, .. }) if has_legs && !is_sharded => {
+                is_sharded = true
+            }
+            Some(_) if pace.shrink(1) => {}
+            Some(Failure { error, .. }) => return Err(too_large(error, ONE_STEP, limit)),
+        }
+        let steps = pace.piece();
+        let piece = within_limits(plan.piece(steps.clone()))?;
+        let outcome = match is_sharded {
+            true => by_shards(&piece, workspace, is_forced).await,
+            false => attempt(Arc::new(piece), Vec::new(), workspace, Ok).await,
+        };
+        let (result, used) = match outcome {
+            Ok(done) => done,
+            Err(failed) => {
+                failure = Some(failed);
+                continue;
+            }
+        };
+        if plan.kind == QueryKind::Instant {
+            take(workspace, result.bytes()).map_err(|error| too_large(error, RESULT, limit))?;
+            return Ok(result);
+        }
+        let added = workspace.compute(move |_| stitch.add(steps.start, result).map(|()| stitch));
+        stitch = added.await?.map_err(|error| too_large(error, RESULT, limit))?;
+        let target = target_bytes(workspace, is_forced);
+        pace.advance(used, target);
+        is_sharded &= used >= target;
+    }
+    Ok(workspace.compute(move |_| stitch.finish()).await?)
+}
+
+/// Evaluates the legs of a plan, and then its root. Also returns the bytes of all shards together.
+async fn by_shards(
+    plan: &Plan,
+    workspace: &impl Workspace,
+    is_forced: bool,
+) -> Result<(Partial, u64), Failure> {
+    let (legs, rest) = plan.legs();
+    // If the only selector did not fit, there is no need to try it again.
+    let is_large = is_forced || legs.len() == 1 && rest.requests().is_empty();
+    let held = workspace.part();
+    let mut inputs = Vec::new();
+    let mut used = 0;
+    for leg in legs {
+        let first = if is_large { find_cut(&leg, &[], &held).await? } else { None };
+        let (input, bytes) = gather(leg, first.unwrap_or_else(Cut::none), &held, is_forced).await?;
+        inputs.push(input);
+        used += bytes;
+    }
+    let (result, bytes) = attempt(Arc::new(rest), inputs, &held, Ok).await?;
+    Ok((result, used + bytes))
+}
+
+/// Evaluates all shards of a leg. A shard with one value that is too large is cut by another label.
+async fn gather(
+    leg: Plan,
+    first: Cut,
+    held: &impl Workspace,
+    is_forced: bool,
+) -> Result<(Partial, u64), Failure> {
+    let mut cuts = vec![(leg, first)];
+    let mut gathered = None;
+    let (mut used, mut paid) = (0, 0);
+    while let Some((series, cut)) = cuts.last_mut() {
+        if cut.pace.piece().is_empty() {
+            cuts.pop();
+            continue;
+        }
+        let shard = Arc::new(series.shard(&cut.matchers()?));
+        match attempt(shard.clone(), Vec::new(), held, Ok).await {
+            Ok((result, bytes)) => {
+                let all = held.compute(move |_| result.added_to(gathered)).await?;
+                let growth = all.bytes().saturating_sub(paid);
+                take(held, growth).map_err(|error| Failure { error, cause: Cause::Values })?;
+                (gathered, used, paid) = (Some(all), used + bytes, paid + growth);
+                cut.pace.advance(bytes, target_bytes(held, is_forced));
+            }
+            Err(failure) if failure.cause != Cause::Input => return Err(failure),
+            Err(_) if cut.pace.shrink(1) => {}
+            Err(failure) => {
+                cut.pace.advance(1, 0);
+                let labels = Vec::from_iter(cuts.iter().map(|(_, cut)| cut.label.clone()));
+                let Some(inner) = find_cut(&shard, &labels, held).await? else {
+                    return Err(failure);
+                };
+                cuts.push((Plan::clone(&shard), inner));
+            }
+        }
+    }
+    Ok((gathered.expect("a leg has at least one shard"), used))
+}
+
+/// Cuts the series of a leg by their first label that has several values, except `used` labels.
+async fn find_cut(
+    leg: &Plan,
+    used: &[String],
+    held: &impl Workspace,
+) -> Result<Option<Cut>, Failure> {
+    let request = &leg.requests()[0];
+    let part = held.part();
+    let mut names = unless_too_large(part.label_names(request).await, part).await?;
+    if names.is_none() {
+        // Without matchers, a source needs no memory for the series.
+        let (all, part) = (SelectRequest { matchers: Vec::new(), ..request.clone() }, held.part());
+        names = unless_too_large(part.label_names(&all).await, part).await?;
+    }
+    for name in names.unwrap_or_default() {
+        if used.contains(&name) || !leg.may_shard_by(&name) {
+            continue;
+        }
+        let part = held.part();
+        let values = unless_too_large(part.label_values(&name, request).await, part).await?;
+        let Some(values) = values.filter(|values| values.len() > 1) else { continue };
+        if let Some(cut) = held.compute(move |_| Cut::by(&name, &values)).await? {
+            take(held, cut.bytes()).map_err(|error| Failure { error, cause: Cause::Values })?;
+            return Ok(Some(cut));
+        }
+    }
+    Ok(None)
+}
+
+/// The texts that a part has read, or `None` if they did not fit.
+async fn unless_too_large(
+    texts: Result<BTreeSet<String>, SourceError>,
+    part: impl Workspace,
+) -> Result<Option<BTreeSet<String>>, SourceError> {
+    if texts.is_err() && part.lacked_memory() {
+        part.abandon().await;
+        return Ok(None);
+    }
+    texts.map(Some)
+}
+
+fn take(workspace: &impl Workspace, bytes: usize) -> Result<(), QueryError> {
+    Ok(workspace.memory().map_or(Ok(()), |memory| memory.take(bytes))?)
+}
+
+/// What the next piece should take. It leaves room for denser data.
+fn target_bytes(workspace: &impl Workspace, is_forced: bool) -> u64 {
+    if is_forced { 0 } else { (workspace.left_bytes() / 3).min(PIECE_BYTES_MAX) }
+}
+
+/// The steps of the shortest piece that is worth reading by itself: one that is as long as the
+/// longest window, which the next piece reads again.
+fn steps_min(plan: &Plan) -> usize {
+    let one_step = plan.piece(0..1);
+    let windows = one_step.requests().iter().map(|r| r.end_ms.saturating_sub(r.start_ms));
+    let steps = windows.fold(PIECE_MS_MIN, i64::max) / plan.grid.step_ms.max(1);
+    usize::try_from(steps).unwrap_or(usize::MAX).max(1)
+}
+
+/// What is too large, and what helps.
+const RESULT: [&str; 2] =
+    ["the result of the query", "ask for fewer series, a shorter time or a larger step"];
+const ONE_STEP: [&str; 2] = [
+    "the result of the query, or of one of its operations at a single step,",
+    "select fewer series, or aggregate them",
+];
+
+/// Replaces the error about the limit on memory, which assumes that the input is the cause.
+fn too_large(error: QueryError, [what, remedy]: [&str; 2], limit: u64) -> QueryError {
+    let QueryError::Source(SourceError::Limit(_)) = error else { return error };
+    QueryError::Limit(format!(
+        "{what} needs more than {limit} bytes, which is the share of --query.max-bytes for one \
+         query; {remedy}"
+    ))
+}

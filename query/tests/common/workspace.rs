@@ -1,0 +1,144 @@
+//! A workspace over a store in memory, for queries that are split.
+
+use std::collections::BTreeSet;
+use std::future::ready;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+
+use async_trait::async_trait;
+use futures::executor::block_on;
+use query::memory::MemoryStore;
+use query::pieces::{self, Splitting, Workspace};
+use query::{
+    Aggregate, Columns, Dictionary, Memory, Plan, QueryError, QueryResult, Queryable,
+    SelectRequest, SeriesSet, SourceError,
+};
+
+/// Memory of a selected sample.
+pub const SAMPLE_BYTES: usize = 1024;
+
+/// Runs a query with at most `limit` bytes.
+pub fn run(
+    store: &MemoryStore,
+    plan: Plan,
+    splitting: Splitting,
+    limit: u64,
+) -> Result<QueryResult, QueryError> {
+    let budget =
+        Arc::new(Budget { limit, total: Arc::default(), used: 0.into(), lacked: false.into() });
+    let workspace = Limited { store: Arc::new(store.clone()), budget };
+    block_on(pieces::run(plan, &workspace, splitting, |result| result))
+}
+
+#[derive(Clone)]
+struct Limited {
+    store: Arc<MemoryStore>,
+    budget: Arc<Budget>,
+}
+
+struct Budget {
+    limit: u64,
+    /// What all parts use together.
+    total: Arc<AtomicU64>,
+    used: AtomicU64,
+    lacked: AtomicBool,
+}
+
+impl Memory for Budget {
+    fn take(&self, bytes: usize) -> Result<(), SourceError> {
+        if bytes as u64 > self.limit - self.total.load(Relaxed) {
+            self.lacked.store(true, Relaxed);
+            return Err(SourceError::Limit("no memory".to_owned()));
+        }
+        self.total.fetch_add(bytes as u64, Relaxed);
+        self.used.fetch_add(bytes as u64, Relaxed);
+        Ok(())
+    }
+}
+
+impl Drop for Budget {
+    fn drop(&mut self) {
+        self.total.fetch_sub(self.used.load(Relaxed), Relaxed);
+    }
+}
+
+#[async_trait]
+impl Queryable for Limited {
+    async fn select(
+        &self,
+        request: &SelectRequest,
+        dictionary: &Dictionary,
+    ) -> Result<SeriesSet, SourceError> {
+        let set = self.store.select(request, dictionary).await?;
+        let SelectRequest { start_ms, end_ms, .. } = *request;
+        for batch in &set.batches {
+            for index in 0..batch.len() {
+                let mut columns = Columns::default();
+                batch.read(index, start_ms, end_ms, Aggregate::Average, &mut columns)?;
+                self.budget.take(columns.len() * SAMPLE_BYTES)?;
+            }
+        }
+        Ok(set)
+    }
+
+    fn memory(&self) -> Option<Arc<dyn Memory>> {
+        Some(self.budget.clone())
+    }
+}
+
+impl Limited {
+    /// One text for each label pair of the requested series that `pick` takes.
+    async fn texts(
+        &self,
+        request: &SelectRequest,
+        pick: impl Fn(&str, &str) -> Option<String>,
+    ) -> Result<BTreeSet<String>, SourceError> {
+        let dictionary = Dictionary::new();
+        self.store.select(request, &dictionary).await?;
+        let names = dictionary.into_interner();
+        let pairs = (0..).take(names.pairs_len()).map(|pair| names.pair(pair));
+        Ok(pairs.filter_map(|(name, value)| pick(name, value)).collect())
+    }
+}
+
+impl Workspace for Limited {
+    fn part(&self) -> Limited {
+        let Budget { limit, ref total, .. } = *self.budget;
+        let budget = Budget { limit, total: total.clone(), used: 0.into(), lacked: false.into() };
+        Limited { store: self.store.clone(), budget: Arc::new(budget) }
+    }
+
+    fn used_bytes(&self) -> u64 {
+        self.budget.used.load(Relaxed)
+    }
+
+    fn left_bytes(&self) -> u64 {
+        self.budget.limit - self.budget.total.load(Relaxed)
+    }
+
+    fn lacked_memory(&self) -> bool {
+        self.budget.lacked.load(Relaxed)
+    }
+
+    async fn abandon(self) {}
+
+    fn compute<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&AtomicBool) -> T + Send + 'static,
+    ) -> impl Future<Output = Result<T, SourceError>> + Send {
+        ready(Ok(work(&AtomicBool::new(false))))
+    }
+
+    async fn label_names(&self, request: &SelectRequest) -> Result<BTreeSet<String>, SourceError> {
+        self.texts(request, |name, _| Some(name.to_owned())).await
+    }
+
+    async fn label_values(
+        &self,
+        name: &str,
+        request: &SelectRequest,
+    ) -> Result<BTreeSet<String>, SourceError> {
+        self.texts(request, |own, value| (own == name).then(|| value.to_owned())).await
+    }
+}
