@@ -286,6 +286,11 @@ impl ClusterState {
         self.version >= 6
     }
 
+    /// Whether all nodes accept several selects in one call.
+    pub fn joins_selects(&self) -> bool {
+        self.version >= 8
+    }
+
     /// Whether no node can go back to a release that lacks short frames in its journal.
     pub fn writes_short_frames(&self) -> bool {
         self.version >= 6

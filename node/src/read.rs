@@ -3,9 +3,9 @@
 //!
 //! Every protocol reads through [`Querier`].
 //!
-//! [`Fanout`] asks all sources at once, counts copies of a sample once, and hands the engine
-//! batches. [`completeness`] decides whether enough replicas answered. [`server`] answers the reads
-//! of peers.
+//! [`Fanout`] queries enough sources to see every sample, counts copies of a sample once, and hands
+//! the engine batches. [`completeness`] decides whether enough replicas answered. [`server`]
+//! answers the reads of peers.
 
 pub mod admission;
 pub mod cardinality;
@@ -41,6 +41,7 @@ pub mod sources;
 pub mod stored;
 pub(crate) mod views;
 mod wire;
+mod workspace;
 
 pub use admission::Admission;
 pub use error::ReadError;

@@ -10,7 +10,8 @@
 //! - A complete answer has every acknowledged sample that has not expired (I2).
 //! - An answer has no sample that was not tried for this tenant, series and timestamp, or that was
 //!   rejected for good (I3; I4 if it belongs to another tenant).
-//! - A sample that only may be there stays, once it was shown, while no node is disturbed (I3).
+//! - For a reader of all copies, a sample that only may be there stays once it was shown (I3).
+//!   Nodes skip replicas, so runs of a cluster do not check this.
 //! - An answer has a series and a timestamp once (I6).
 //! - No request with samples that can never be accepted gets a 2xx (I3), and no other samples are
 //!   rejected for good (I2). The zero that a node adds at a start is no reason to reject anything.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use cluster::Cluster;
 use node::blocks::shipping::Shipping;
-use node::config::NodeConfig;
+use node::config::{Config, NodeConfig};
 use node::damage::JournalDamage;
 use node::env::{Alertmanager, Env, LoadedFiles};
 use node::readiness::Readiness;
@@ -33,6 +33,9 @@ use crate::world::http::AckedEpochs;
 use crate::world::kv;
 use crate::world::net::Network;
 use crate::world::threads::{Slowness, Tasks};
+
+/// Share of the nodes that evaluate every query in pieces.
+const SPLITTING_PERCENT: u64 = 60;
 
 /// Port for other nodes.
 pub const GRPC_PORT: u16 = 10901;
@@ -286,7 +289,8 @@ impl Host {
         let seed = Random::new(self.seed ^ start.rotate_left(32)).bits();
         // The first process has nothing to read.
         self.slowness.set_starting(start > 0);
-        let mut config = self.config.clone();
+        let mut config = Config::from(self.config.clone());
+        config.splits_all_queries = Random::new(self.seed).percent(SPLITTING_PERCENT);
         config.cluster.seeds.extend(self.added_seeds.lock().iter().cloned());
         let mut env = self.env(seed);
         match *self.mistake.lock() {
@@ -296,7 +300,7 @@ impl Host {
             Some(Mistake::Zone(zone)) => config.node_zone = format!("zone-{zone}"),
             Some(Mistake::ClockAhead) | None => {}
         }
-        let started = Node::start(config, env).await;
+        let started = Node::start_with(config, env).await;
         self.slowness.set_starting(false);
         match started {
             Ok(node) => self.serve(node, start).await,

@@ -41,10 +41,6 @@ use majority::Recovered;
 pub use draw::draw_faults;
 pub use reach::Reach;
 
-/// How long all faults must have been over until a run counts as calm, milliseconds. Nodes need
-/// that long to notice broken connections and to make new ones.
-const CALM_AFTER_MS: i64 = 20_000;
-
 /// A fault that is on.
 struct Active {
     until_ms: i64,
@@ -109,8 +105,6 @@ pub struct Nemesis {
     store: Store,
     make_host: MakeHost,
     now_ms: i64,
-    /// When a fault was last on.
-    disturbed_ms: i64,
     trace: SharedTrace,
 }
 
@@ -139,7 +133,6 @@ impl Nemesis {
             store,
             make_host,
             now_ms: 0,
-            disturbed_ms: 0,
             trace,
         }
     }
@@ -194,11 +187,6 @@ impl Nemesis {
             && self.recovered.as_ref().is_none_or(|recovered| recovered.lost.is_empty())
     }
 
-    /// Whether that has been so for a while.
-    pub fn is_calm(&self) -> bool {
-        self.is_over() && self.now_ms >= self.disturbed_ms + CALM_AFTER_MS
-    }
-
     /// What the current faults touch.
     pub fn reach(&self) -> Reach {
         let down = self.hosts.iter().filter(|(_, host)| host.back_ms.is_some());
@@ -222,15 +210,11 @@ impl Nemesis {
         for host in self.hosts.values_mut() {
             host.back_ms = host.back_ms.map(|back_ms| back_ms - self.now_ms);
         }
-        self.disturbed_ms -= self.now_ms;
         self.now_ms = 0;
     }
 
     /// Advances the time.
     pub fn pass(&mut self, ms: i64) {
         self.now_ms += ms;
-        if !self.is_over() {
-            self.disturbed_ms = self.now_ms;
-        }
     }
 }

@@ -43,7 +43,8 @@ const fn bug(
 
 /// All planted bugs.
 static BUGS: LazyLock<Vec<Bug>> = LazyLock::new(|| {
-    [&bugs::BUGS[..], &bugs::rules::BUGS, &bugs::restores::BUGS, &bugs::zones::BUGS].concat()
+    use bugs::{reads, restores, rules, zones};
+    [&bugs::BUGS[..], &rules::BUGS, &restores::BUGS, &zones::BUGS, &reads::BUGS].concat()
 });
 
 /// Plants the bug that the arguments name in this process.

@@ -123,12 +123,10 @@ impl Run {
         self.fleet.step()?;
         self.nemesis.pass(self.fleet.elapsed_ms() - before_ms);
         self.nemesis.attend(&mut self.fleet);
-        let is_calm = self.nemesis.is_calm();
         let mut shared = self.shared.borrow_mut();
         if shared.hosts.len() < self.fleet.hosts.len() {
             shared.hosts.clone_from(&self.fleet.hosts);
         }
-        shared.record_calm(is_calm, self.fleet.now_ms());
         if let Some(violation) = shared.take_violation() {
             return Err(violation.into());
         }

@@ -1,10 +1,10 @@
-//! Settings that shorten waits in tests. Neither the help nor `docs/flags.md` shows them.
+//! Settings for tests. Neither the help nor `docs/flags.md` shows them.
 
 use std::time::Duration;
 
 use super::table::DefaultValue::Unset;
 use super::table::{Kind, Setting};
-use super::value::{duration_text, lasting, within};
+use super::value::{duration_text, lasting, switch, within};
 
 const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
 /// Raft counts in whole milliseconds, so its heartbeat must not shrink to zero.
@@ -58,5 +58,16 @@ pub(super) const DEBUG: &[Setting] = &[
             1 => Vec::new(),
             factor => vec![factor.to_string()],
         },
+    },
+    Setting {
+        name: "debug.split-queries",
+        kind: Kind::Bool,
+        default: Unset,
+        example: "true",
+        help: "Evaluates every query in pieces, however small it is.",
+        more: "",
+        hidden: true,
+        set: |config, values| values.put(&mut config.splits_all_queries, switch),
+        get: |config| Vec::from_iter(config.splits_all_queries.then(|| true.to_string())),
     },
 ];

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::Cluster;
+use proto::rpc::peer_reads_server::PeerReadsServer;
 use proto::rpc::peer_server::PeerServer;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
@@ -28,6 +29,9 @@ pub struct Links {
 impl Links {
     /// Serves Raft and `peers`, and starts to look for the cluster.
     pub fn open(incoming: Incoming, cluster: &Cluster, peers: Arc<PeerService>) -> Links {
+        let reads = PeerReadsServer::from_arc(peers.clone())
+            .max_decoding_message_size(MESSAGE_BYTES_MAX)
+            .max_encoding_message_size(MESSAGE_BYTES_MAX);
         let peers = PeerServer::from_arc(peers)
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
@@ -37,6 +41,7 @@ impl Links {
             .http2_keepalive_timeout(Some(PEER_KEEP_ALIVE))
             .add_service(cluster.service())
             .add_service(peers)
+            .add_service(reads)
             .serve_with_incoming_shutdown(incoming, async move {
                 // The signal is that the sender is dropped.
                 let _ = stopped.await;

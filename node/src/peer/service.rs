@@ -6,12 +6,13 @@ use std::sync::Arc;
 use cluster::Cluster;
 use futures::Stream;
 use proto::record::Record;
+use proto::rpc::peer_reads_server::PeerReads;
 use proto::rpc::peer_server::Peer;
 use proto::rpc::{
     AppendOutcome, AppendRequest, AppendResponse, BlocksResponse, Conflict, HeadSeriesRequest,
     HeadSeriesResponse, LabelsRequest, LabelsResponse, MetadataRequest, MetadataResponse,
-    ReportRequest, RulesResponse, SelectRequest, SelectResponse, TenantsRequest, TenantsResponse,
-    UsageResponse,
+    ReportRequest, RulesResponse, SelectAllRequest, SelectRequest, SelectResponse, TenantsRequest,
+    TenantsResponse, UsageResponse,
 };
 use proto::{SampleBatch, TenantName};
 use tokio::sync::SetOnce;
@@ -163,6 +164,21 @@ fn response_of(result: Result<ReplicaOutcome, ReplicaError>) -> AppendResponse {
 }
 
 type SelectStream = Pin<Box<dyn Stream<Item = Result<SelectResponse, Status>> + Send>>;
+
+#[tonic::async_trait]
+impl PeerReads for PeerService {
+    type SelectAllStream = SelectStream;
+
+    async fn select_all(
+        &self,
+        request: Request<SelectAllRequest>,
+    ) -> Result<Response<SelectStream>, Status> {
+        let SelectAllRequest { header, selects } = request.into_inner();
+        self.check(header.as_ref())?;
+        let PeerParts { replica, admission, .. } = self.parts_for_read().await?;
+        Ok(Response::new(read_server::select_all(replica.clone(), admission, selects).await?))
+    }
+}
 
 #[tonic::async_trait]
 impl Peer for PeerService {

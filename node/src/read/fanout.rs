@@ -1,14 +1,14 @@
-//! Asks all sources at once and decides whether their answers together are complete.
+//! Queries the sources of a read, and decides whether their responses together are complete.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use cluster::Domains;
-use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
 use journal::{Blocking, planted};
 use proto::{Matcher, NodeId};
 use tokio::time::{Instant, timeout, timeout_at};
@@ -16,16 +16,22 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::completeness::{
     BucketRead, ReplicaRead, judge_in, needed_until_ms, ring_needed_until_ms,
 };
+use super::server::judged;
 use super::sources::{
     BucketReader, BucketShare, Completeness, LocalReplica, ReadView, RemoteReplicas, RingReplicas,
     TenantView, TimeRange, Views,
 };
 use super::{QuerySlot, ReadError, TenantScope};
+use coverage::{Coverage, Next, Round};
+
+mod coverage;
 
 /// Time limit for a node that the cluster believes to be down.
 pub(super) const DOWN_NODE_DEADLINE: Duration = Duration::from_secs(2);
 /// Time that the other replicas still get once the answer is complete without them.
 const SPARE_REPLICA_TIME: Duration = Duration::from_millis(100);
+/// A replica is slow if it takes this much longer than the others, and three times as long.
+const HEDGE_AFTER_MIN: Duration = Duration::from_millis(250);
 
 /// All sources of a node.
 #[derive(Clone)]
@@ -74,6 +80,7 @@ pub struct Answer<T> {
 }
 
 type Reply<T> = Result<(T, Completeness), ReadError>;
+type Asked<'a, T> = BoxFuture<'a, (Source, Reply<T>)>;
 
 /// Asks the bucket for a share of its blocks.
 pub(super) struct BucketQuestion<'a, T> {
@@ -87,7 +94,7 @@ enum Source {
 }
 
 impl Fanout {
-    /// Asks the replicas that may hold these tenants and times, and the bucket.
+    /// Asks enough of the replicas that may hold these tenants and times, and the bucket.
     /// Asks the bucket again if more samples have left the nodes' disks than at the last answer.
     ///
     /// # Errors
@@ -101,23 +108,31 @@ impl Fanout {
         remote: impl Fn(NodeId) -> BoxFuture<'a, Reply<T>>,
         mut bucket: Option<BucketQuestion<'a, T>>,
     ) -> Result<Answer<T>, ReadError> {
-        let TenantView { mut view, domains, is_narrowed } =
+        let TenantView { mut view, domains, is_narrowed, owners } =
             self.sources.views.view_for(times, tenants);
         let all = view.remote_replicas();
         let others = self.take_other_rings(&mut view, tenants, times);
         // Other rings only help to guess the bucket's share, which narrowed reads do not do.
         let remotes = if is_narrowed { view.remote_replicas() } else { all };
-        let mut asked: Vec<BoxFuture<'a, (Source, Reply<T>)>> = Vec::new();
+        let reads_bucket = bucket.is_some();
+        let coverage = Coverage { view: &view, domains: &domains, times, reads_bucket };
+        let mut round = Round::default();
+        // What has no time is not kept as safely as samples are.
+        if times != TimeRange::TIMELESS {
+            let is_suspect = |node| !view.live.contains(&node) || self.slot.has_missed(node);
+            round.skipped = coverage.skipped(is_suspect, &owners);
+        }
+        round.awaited = &remotes - &round.skipped;
+        let ask_node =
+            |node| within(Source::Node(node), self.deadline_of(&view, node), remote(node));
+        let mut asked = Vec::from_iter(round.awaited.iter().copied().map(&ask_node));
         if !is_narrowed || view.rings.iter().any(|ring| ring.nodes.contains(&view.own)) {
             let own = self.local(times, local);
-            asked.push(within(Source::Node(view.own), self.deadline, Box::pin(own)));
+            asked.insert(0, within(Source::Node(view.own), self.deadline, Box::pin(own)));
+            round.awaited.insert(view.own);
         } else {
             // A read of the bucket may wait for it.
             drop(local);
-        }
-        for node in remotes.iter().copied() {
-            let until = self.deadline_of(&view, node);
-            asked.push(within(Source::Node(node), until, remote(node)));
         }
         if planted!("skip-bucket") {
             bucket = None;
@@ -131,7 +146,7 @@ impl Fanout {
         let version = self.bucket_version();
         let first = BucketShare { from_ms: i64::MIN, until_ms: known_ms };
         asked.extend(bucket.as_ref().map(|bucket| self.stored(bucket, first)));
-        let mut replies = self.replies(&view, &domains, times, remotes, asked).await;
+        let mut replies = self.replies(&coverage, round, asked, ask_node).await?;
         let needed_ms = needed_by(&view, &domains, &others, &replies);
         if let Some(bucket) = bucket {
             // `i64::MAX` means that too many nodes are silent. It says nothing about what has left
@@ -212,47 +227,78 @@ impl Fanout {
         &self,
         bucket: &BucketQuestion<'a, T>,
         share: BucketShare,
-    ) -> BoxFuture<'a, (Source, Reply<T>)> {
+    ) -> Asked<'a, T> {
         within(Source::Bucket, self.half_of_the_time(), (bucket.ask)(share))
     }
 
-    /// The replies in order of the sources. Once the answer is complete, the remaining replicas get
-    /// [`SPARE_REPLICA_TIME`]; those that are later count as missing.
-    async fn replies<T>(
+    /// The replies in the order in which the sources were asked. Once the response is complete, the
+    /// remaining replicas get [`SPARE_REPLICA_TIME`]; those that are later count as missing.
+    async fn replies<'a, T>(
         &self,
-        view: &ReadView,
-        domains: &Domains,
-        times: TimeRange,
-        mut silent: BTreeSet<NodeId>,
-        asked: Vec<BoxFuture<'_, (Source, Reply<T>)>>,
-    ) -> Vec<(Source, Reply<T>)> {
-        let numbered = asked.into_iter().enumerate();
-        let mut awaited: FuturesUnordered<_> =
-            numbered.map(|(number, asked)| async move { (number, asked.await) }).collect();
+        coverage: &Coverage<'_>,
+        mut round: Round,
+        asked: Vec<Asked<'a, T>>,
+        ask_node: impl Fn(NodeId) -> Asked<'a, T>,
+    ) -> Result<Vec<(Source, Reply<T>)>, ReadError> {
+        let began = Instant::now();
+        let mut numbers = 0..;
+        let mut numbered = |asked: Asked<'a, T>| {
+            let number = numbers.next();
+            asked.map(move |reply| (number, reply))
+        };
+        let mut pending: FuturesUnordered<_> = asked.into_iter().map(&mut numbered).collect();
         let mut replies = Vec::new();
-        let mut answers = BTreeMap::new();
-        let mut until = None;
+        let (mut hedge_at, mut finish_at) = (None, None);
         loop {
-            let next = next_before(&mut awaited, until).await;
-            let Some((number, (source, reply))) = next else { break };
+            let now = Instant::now();
+            let mut next = coverage.next(&round);
+            if next == Next::Hedge && hedge_at.is_some_and(|at| at <= now) {
+                next = Next::AskSkipped;
+            }
+            if planted!("never-ask-skipped") {
+                next = if next == Next::Finish { next } else { Next::Wait };
+            }
+            let until = match next {
+                Next::AskSkipped => {
+                    pending.extend(round.skipped.iter().copied().map(&ask_node).map(&mut numbered));
+                    round.awaited.append(&mut round.skipped);
+                    continue;
+                }
+                Next::Hedge => {
+                    Some(*hedge_at.get_or_insert(now + HEDGE_AFTER_MIN.max(2 * (now - began))))
+                }
+                // The bucket is always awaited.
+                Next::Finish if pending.len() == round.awaited.len() => {
+                    Some(*finish_at.get_or_insert(now + SPARE_REPLICA_TIME))
+                }
+                Next::Finish | Next::Wait => None,
+            };
+            let Some((number, (source, reply))) = next_before(&mut pending, until).await else {
+                if next == Next::Hedge {
+                    continue;
+                }
+                break;
+            };
+            if let Err(error @ ReadError::Limit(_)) = reply {
+                return Err(self.refused(error));
+            }
             if let Source::Node(node) = source {
-                silent.remove(&node);
-                answers.insert(node, replica_read(&reply));
+                round.awaited.remove(&node);
+                match replica_read(&reply) {
+                    ReplicaRead::Full(ms) => round.has_deleted |= ms > coverage.times.start_ms,
+                    ReplicaRead::Lacking(_) => drop(round.failed.insert(node)),
+                }
             }
             replies.push((number, (source, reply)));
-            // This node and the bucket are always awaited.
-            let only_replicas = awaited.len() == silent.len();
-            if until.is_none() && only_replicas && is_enough(view, domains, times, &answers) {
-                until = Some(Instant::now() + SPARE_REPLICA_TIME);
-            }
         }
+        self.slot.note_missed(round.failed.union(&round.awaited).copied());
         replies.sort_by_key(|(number, _)| *number);
         let mut replies: Vec<_> = replies.into_iter().map(|(_, reply)| reply).collect();
-        for node in silent {
+        for node in round.awaited {
             let late = ReadError::Unavailable("it was slower than the others".to_owned());
             replies.push((Source::Node(node), Err(late)));
         }
-        replies
+        Ok(replies)
     }
 
     async fn local<T: Send + 'static>(
@@ -262,11 +308,7 @@ impl Fanout {
     ) -> Reply<T> {
         let replica = self.sources.local.clone();
         let blocking = replica.blocking();
-        let asked = self.slot.run(&blocking, move || {
-            let before = replica.completeness(times);
-            let found = work(&*replica)?;
-            Ok((found, before.and(replica.completeness(times))))
-        });
+        let asked = self.slot.run(&blocking, move || judged(&*replica, times, || work(&*replica)));
         asked.await.unwrap_or_else(|| {
             Err(ReadError::Damaged("the local read ended without an answer".to_owned()))
         })
@@ -277,12 +319,20 @@ impl Fanout {
     fn deadline_of(&self, view: &ReadView, node: NodeId) -> Instant {
         let half = self.half_of_the_time();
         let is_down = view.is_lease_valid && !view.live.contains(&node);
-        if is_down { half.min(Instant::now() + DOWN_NODE_DEADLINE) } else { half }
+        let limit =
+            if self.slot.has_missed(node) { SPARE_REPLICA_TIME } else { DOWN_NODE_DEADLINE };
+        if is_down { half.min(Instant::now() + limit) } else { half }
     }
 
     fn half_of_the_time(&self) -> Instant {
         let now = Instant::now();
         now + self.deadline.saturating_duration_since(now) / 2
+    }
+
+    /// A source had no memory, so a smaller piece of the query may succeed.
+    fn refused(&self, error: ReadError) -> ReadError {
+        self.slot.note_refusal();
+        error
     }
 
     fn conclude<T>(
@@ -304,7 +354,7 @@ impl Fanout {
             }
             match reply {
                 Ok((part, _)) => parts.push(part),
-                Err(ReadError::Limit(text)) => return Err(ReadError::Limit(text)),
+                Err(error @ ReadError::Limit(_)) => return Err(self.refused(error)),
                 Err(error @ ReadError::Busy(_)) => busy = Some(error),
                 // The warnings say so.
                 Err(ReadError::Unavailable(_) | ReadError::Damaged(_) | ReadError::Canceled) => {}
@@ -317,7 +367,7 @@ impl Fanout {
         }
         // The same query is answered in full when there is memory again.
         if let Some(busy) = busy.filter(|_| !warnings.is_empty()) {
-            return Err(busy);
+            return Err(self.refused(busy));
         }
         if !warnings.is_empty() && !self.partial_response {
             return Err(ReadError::Unavailable(warnings.join("; ")));
@@ -362,18 +412,6 @@ fn replica_read<T>(reply: &Reply<T>) -> ReplicaRead {
     }
 }
 
-/// Whether an answer over these times is complete without the nodes that have not answered. It is
-/// not if it needs samples that other nodes have deleted: a late node may still have them.
-fn is_enough(
-    view: &ReadView,
-    domains: &Domains,
-    times: TimeRange,
-    answers: &BTreeMap<NodeId, ReplicaRead>,
-) -> bool {
-    needed_until_ms(view, domains, answers) <= times.start_ms
-        && judge_in(view, domains, times, answers, &BucketRead::Full).is_empty()
-}
-
 /// The next result; `None` if there are no more, or none comes in time.
 async fn next_before<F: Future>(
     awaited: &mut FuturesUnordered<F>,
@@ -389,7 +427,7 @@ fn within<'a, T: Send + 'static>(
     source: Source,
     until: Instant,
     asked: BoxFuture<'a, Reply<T>>,
-) -> BoxFuture<'a, (Source, Reply<T>)> {
+) -> Asked<'a, T> {
     Box::pin(async move {
         let time = until.saturating_duration_since(Instant::now());
         let reply = timeout(time, asked).await.unwrap_or_else(|_| {

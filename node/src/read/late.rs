@@ -53,6 +53,32 @@ pub(crate) struct Punctuality {
     pub is_partial: bool,
 }
 
+impl Punctuality {
+    /// Adds what another piece of the query has found.
+    pub(super) fn merge(&mut self, other: Punctuality) {
+        self.is_partial |= other.is_partial;
+        self.late = self.late.take().into_iter().chain(other.late).reduce(Late::and);
+        self.awaited = self.awaited.into_iter().chain(other.awaited).reduce(|a, b| Awaited {
+            due_ms: a.due_ms.max(b.due_ms),
+            position: a.position.wrapping_add(b.position),
+        });
+    }
+}
+
+impl Late {
+    fn and(mut self, mut other: Late) -> Late {
+        self.lag_ms = self.lag_ms.max(other.lag_ms);
+        self.labels.retain(|name, value| other.labels.get(name) == Some(value));
+        self.series.append(&mut other.series);
+        if self.series.len() > NAMED_MAX {
+            let least_ms = self.series.iter().map(|(_, lag_ms)| *lag_ms).min().unwrap_or(0);
+            let shared = Labels::from_pairs(&self.labels).unwrap_or_else(|_| Labels::empty());
+            self.series = vec![(shared, least_ms)];
+        }
+        self
+    }
+}
+
 /// A series that lacks a sample.
 struct Silent<'s> {
     labels: &'s [PairId],

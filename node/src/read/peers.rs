@@ -8,7 +8,11 @@ use bytes::Bytes;
 use cluster::{Channel, Cluster};
 use journal::Blocking;
 use proto::rpc::peer_client::PeerClient;
-use proto::rpc::{HeadPosition, HeadSeriesRequest, LabelsRequest, MetadataRequest, SelectRequest};
+use proto::rpc::peer_reads_client::PeerReadsClient;
+use proto::rpc::{
+    HeadPosition, HeadSeriesRequest, LabelsRequest, MetadataRequest, SelectAllRequest,
+    SelectRequest,
+};
 use proto::{Matcher, NodeId};
 use storage::packed::PackedGroup;
 use storage::{PackedSeries, Selection, StorageError};
@@ -19,16 +23,21 @@ use super::sources::{
     Completeness, FamilyMetadata, MetadataPage, MetadataSelection, NO_HEAD_PAGES, RemoteReplicas,
 };
 use super::{Budget, QuerySlot, ReadError, wire};
+use calls::{Calls, Selected};
+
+pub(super) mod calls;
 
 /// Most bytes of series that the thread of a request decodes itself; more would hold up the other
 /// requests of that thread.
 const DECODED_AT_ONCE_BYTES_MAX: usize = 32 << 10;
 
 type Client = Box<dyn Fn(NodeId) -> Option<PeerClient<Channel>> + Send + Sync>;
+type ReadsClient = fn(&Cluster, NodeId) -> Option<PeerReadsClient<Channel>>;
 
 /// [`RemoteReplicas`] over gRPC.
 pub struct PeerReplicas {
     client: Client,
+    reads: Option<ReadsClient>,
     cluster: Cluster,
     blocking: Blocking,
 }
@@ -40,11 +49,55 @@ impl PeerReplicas {
         cluster: Cluster,
         blocking: Blocking,
     ) -> PeerReplicas {
-        PeerReplicas { client: Box::new(client), cluster, blocking }
+        PeerReplicas { client: Box::new(client), reads: None, cluster, blocking }
+    }
+
+    /// Lets the selects of a query share one call.
+    pub(crate) fn joining(self, reads: ReadsClient) -> PeerReplicas {
+        PeerReplicas { reads: Some(reads), ..self }
     }
 
     fn client(&self, node: NodeId) -> Result<PeerClient<Channel>, ReadError> {
-        (self.client)(node).ok_or_else(|| ReadError::Unavailable("it has no address".to_owned()))
+        (self.client)(node).ok_or_else(no_address)
+    }
+
+    /// Makes one call with these selects. Returns their responses, as far as they are whole.
+    async fn send(
+        &self,
+        node: NodeId,
+        selects: Vec<SelectRequest>,
+        budget: &Option<Arc<Budget>>,
+        slot: &Arc<QuerySlot>,
+    ) -> Result<Vec<Selected>, ReadError> {
+        let called = if let [only] = &selects[..] {
+            let client = self.client(node)?;
+            let call = self.cluster.call(node, |header| {
+                let mut client = client.clone();
+                let request = SelectRequest { header: Some(header), ..only.clone() };
+                async move { client.select(request).await }
+            });
+            call.await
+        } else {
+            let client = self.reads.and_then(|reads| reads(&self.cluster, node));
+            let client = client.ok_or_else(no_address)?;
+            let call = self.cluster.call(node, |header| {
+                let mut client = client.clone();
+                let request = SelectAllRequest { header: Some(header), selects: selects.clone() };
+                async move { client.select_all(request).await }
+            });
+            call.await
+        };
+        let called = called.map_err(|status| select_error(status, budget.as_deref()));
+        let mut messages = called?.into_inner();
+        let (mut responses, mut series) = (Vec::new(), Vec::new());
+        while let Some(message) = messages.message().await? {
+            series.push(decode(message.series, budget.clone(), slot, &self.blocking).await?);
+            if message.completeness.is_some() {
+                responses
+                    .push((std::mem::take(&mut series), completeness_in(message.completeness)));
+            }
+        }
+        Ok(responses)
     }
 }
 
@@ -70,22 +123,11 @@ impl RemoteReplicas for PeerReplicas {
             cpu_payer: slot.cpu_payer(),
             except_blocks: selection.except_blocks.iter().flat_map(Ulid::to_bytes).collect(),
         };
-        let client = self.client(node)?;
-        let call = self.cluster.call(node, |header| {
-            let mut client = client.clone();
-            let request = SelectRequest { header: Some(header), ..request.clone() };
-            async move { client.select(request).await }
-        });
-        let mut answer = call.await.map_err(|status| select_error(status, budget))?.into_inner();
-        let mut series = Vec::new();
-        let mut completeness = None;
-        while let Some(message) = answer.message().await? {
-            completeness = message.completeness;
-            series.push(
-                decode(message.series, selection.budget.clone(), slot, &self.blocking).await?,
-            );
+        let send = |requests| self.send(node, requests, &selection.budget, slot);
+        if self.reads.is_some() && self.cluster.state().joins_selects() {
+            return slot.calls.select(node, request, send).await;
         }
-        Ok((series, completeness_in(completeness)))
+        Calls::default().select(node, request, send).await
     }
 
     async fn labels(
@@ -179,6 +221,10 @@ impl RemoteReplicas for PeerReplicas {
         let answer = answer?.into_inner();
         Ok((answer.page, completeness_in(answer.completeness)))
     }
+}
+
+fn no_address() -> ReadError {
+    ReadError::Unavailable("it has no address".to_owned())
 }
 
 /// A peer knows only what is left of the budget, so its message would name the wrong limit.

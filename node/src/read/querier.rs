@@ -8,8 +8,10 @@ use std::time::Duration;
 use cluster::WallClock;
 use journal::Blocking;
 use query::EngineOptions;
+use query::pieces::Splitting;
 use tokio::time::{Instant, timeout_at};
 
+use super::workspace::Settings;
 use super::{Admission, Fanout, QuerierError, QuerySlot, RunningQuery, Sources, TenantScope};
 use crate::config::QueryConfig;
 use crate::metrics::{Metrics, Reason};
@@ -64,12 +66,18 @@ pub struct QueryOptions {
 pub struct Querier {
     pub(crate) parts: QueryParts,
     tenant_slots: TenantSlots,
+    splitting: Splitting,
 }
 
 impl Querier {
     /// A querier over these parts. A node has one: it counts the queries of each tenant.
     pub fn new(parts: QueryParts) -> Querier {
-        Querier { parts, tenant_slots: TenantSlots::default() }
+        Querier { parts, tenant_slots: TenantSlots::default(), splitting: Splitting::IfNeeded }
+    }
+
+    /// Evaluates even small queries in pieces.
+    pub(crate) fn splitting_all(self) -> Querier {
+        Querier { splitting: Splitting::Always, ..self }
     }
 
     /// The default options of a reader who may see these tenants.
@@ -92,6 +100,7 @@ impl Querier {
         let deadline = arrived + options.timeout.min(self.parts.settings.timeout);
         let slot = Arc::new(self.slot(&options.scope, deadline).await?);
         let engine = self.engine_options(&options);
+        let settings = self.settings(&options.scope, &slot);
         let fanout = Fanout {
             sources: self.parts.sources.clone(),
             scope: options.scope,
@@ -105,7 +114,15 @@ impl Querier {
         self.parts.metrics.begin_query(&fanout.scope.payer());
         let began = Instant::now();
         let is_refused = AtomicBool::new(false);
-        Ok(RunningQuery { parts: &self.parts, fanout, engine, arrived, began, is_refused })
+        Ok(RunningQuery {
+            parts: &self.parts,
+            fanout,
+            engine,
+            settings,
+            arrived,
+            began,
+            is_refused,
+        })
     }
 
     /// Waits for a slot among the queries of the tenants, and then among all that run.
@@ -147,6 +164,16 @@ impl Querier {
         let limits = scope.named().map(|tenant| self.parts.limits.of_queries(tenant));
         let least = limits.map(|limits| limits.bytes_max(all)).min();
         least.unwrap_or_else(|| QueryLimits::default().bytes_max(all))
+    }
+
+    /// A tenant's own limit counts the bytes of all pieces, so it refuses what it refused whole.
+    fn settings(&self, scope: &TenantScope, slot: &QuerySlot) -> Settings {
+        let limits = scope.named().map(|tenant| self.parts.limits.of_queries(tenant));
+        let limits = limits.filter_map(|limits| limits.max_fetched_chunk_bytes_per_query);
+        let fetched_bytes_max = limits.filter(|limit| *limit > 0).min().unwrap_or(u64::MAX);
+        let may_split = fetched_bytes_max > slot.budget.limit();
+        let splitting = if may_split { self.splitting } else { Splitting::Never };
+        Settings { blocking: self.parts.blocking.clone(), splitting, fetched_bytes_max, rule: None }
     }
 
     fn engine_options(&self, options: &QueryOptions) -> EngineOptions {

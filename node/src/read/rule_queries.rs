@@ -1,26 +1,35 @@
 //! The queries of rules. Most take less time than the way to the pool and back, or than to parse
-//! them. So several go there together, and their trees are kept.
+//! them. So several go there together, their selects share calls, and their trees are kept.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::BuildHasher;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::FutureExt;
+use futures::stream::FuturesOrdered;
+use futures::{FutureExt, StreamExt};
 use parking_lot::Mutex;
-use query::{Engine, InstantQuery, QueryError, QueryResult};
+use proto::TenantName;
+use proto::maps::FixedHasher;
+use query::pieces::{self, Workspace};
+use query::{Engine, InstantQuery, Plan, QueryError, QueryResult};
 use tokio::time::Instant;
 
-use self::view::RuleView;
-use super::late::{Punctuality, punctuality};
+use super::late::Punctuality;
 use super::running::prepare_error;
+use super::workspace::{QuerySpace, Settings, Totals};
 use super::{Budget, Fanout, QuerierError, RunningQuery};
 
 #[cfg(test)]
 mod tests;
-mod view;
+pub(super) mod view;
 
 /// No further query of a batch begins after so long: other groups wait for the slot.
 const BATCH_TIME_MAX: Duration = Duration::from_millis(10);
+/// Most queries whose selects share a call. Those after a late one are read again.
+const TOGETHER_MAX: usize = 16;
+/// Most queries that are known to be small.
+const SMALL_MAX: usize = 1 << 20;
 /// Most memory of the kept trees.
 const PARSED_BYTES_MAX: usize = 64 << 20;
 
@@ -32,6 +41,8 @@ pub(crate) struct ParsedQueries(Mutex<Parsed>);
 struct Parsed {
     queries: BTreeMap<String, InstantQuery>,
     bytes: usize,
+    /// Hashes of tenant and text of the queries that were small when they last ran alone.
+    small: BTreeSet<u64>,
 }
 
 impl ParsedQueries {
@@ -50,6 +61,22 @@ impl ParsedQueries {
             parsed.queries.insert(text.to_owned(), query.clone());
         }
         Ok(query)
+    }
+
+    fn was_small(&self, key: u64) -> bool {
+        self.0.lock().small.contains(&key)
+    }
+
+    fn set_small(&self, key: u64, is_small: bool) {
+        let small = &mut self.0.lock().small;
+        if small.len() >= SMALL_MAX {
+            small.clear();
+        }
+        if is_small {
+            small.insert(key);
+        } else {
+            small.remove(&key);
+        }
     }
 }
 
@@ -82,8 +109,17 @@ impl RunningQuery<'_> {
         let began = Instant::now();
         // The replies before a query that times out still count.
         let replies = Arc::new(Mutex::new(Vec::new()));
-        let work = batch.run(Engine::new(self.engine), self.fanout.clone(), replies.clone());
-        let ended = self.in_time(self.slot().run_all(&self.parts.blocking, work.boxed())).await;
+        let rule = Some((batch.time_ms, batch.own.clone()));
+        let run = Run {
+            batch,
+            engine: Engine::new(self.engine),
+            fanout: self.fanout.clone(),
+            settings: Settings { rule, ..self.settings.clone() },
+            replies: replies.clone(),
+            replied: began,
+        };
+        let ended =
+            self.in_time(self.slot().run_all(&self.parts.blocking, run.all().boxed())).await;
         let mut replies = std::mem::take(&mut *replies.lock());
         let found = match ended {
             Ok(Some(Ok(()))) => return replies,
@@ -97,44 +133,118 @@ impl RunningQuery<'_> {
     }
 }
 
-impl<T: Send + 'static> Batch<T> {
-    async fn run(
-        self,
-        engine: Engine,
-        fanout: Fanout,
-        replies: Arc<Mutex<Vec<Reply<T>>>>,
-    ) -> Result<(), QuerierError> {
-        let first = Instant::now();
-        let mut began = first;
-        for text in &self.texts {
-            let (value, punctuality) = self.evaluate(text, &engine, &fanout).await?;
-            let is_late = punctuality.awaited.is_some();
-            let ended = Instant::now();
-            replies.lock().push(Reply { found: Ok((value, punctuality)), took: ended - began });
-            if is_late || ended - first > BATCH_TIME_MAX || !fanout.slot.is_small() {
-                break;
-            }
-            began = ended;
+/// A batch under way.
+struct Run<T> {
+    batch: Batch<T>,
+    engine: Engine,
+    fanout: Fanout,
+    settings: Settings,
+    replies: Arc<Mutex<Vec<Reply<T>>>>,
+    /// When the last reply was made.
+    replied: Instant,
+}
+
+impl<T: Send + 'static> Run<T> {
+    async fn all(mut self) -> Result<(), QuerierError> {
+        self.together().await?;
+        if self.replies.lock().is_empty() {
+            self.one_by_one().await?;
         }
         Ok(())
     }
 
-    async fn evaluate(
-        &self,
-        text: &str,
-        engine: &Engine,
-        fanout: &Fanout,
-    ) -> Result<(T, Punctuality), QuerierError> {
-        let Batch { time_ms, encode, .. } = *self;
-        let plan = self.parsed.get(text).and_then(|query| engine.prepare_at(&query, time_ms));
-        let plan = plan.map_err(prepare_error)?;
-        let selected = query::select(&plan, &RuleView(fanout)).await?;
-        let (slot, own) = (fanout.slot.clone(), self.own.clone());
-        let computed = fanout.compute(move || -> Result<_, QueryError> {
-            let punctuality = punctuality(&plan, &selected, time_ms, &own)?;
-            let result = query::evaluate(&plan, selected, slot.canceled())?;
-            Ok((encode(result, &slot.budget), punctuality))
-        });
-        Ok(computed.await??)
+    /// Evaluates the first queries if they were small the last time, with one call to each peer.
+    async fn together(&mut self) -> Result<(), QuerierError> {
+        let Batch { texts, parsed, .. } = &self.batch;
+        let keys = texts.iter().take(TOGETHER_MAX).map(|text| self.key_of(text));
+        let keys = Vec::from_iter(keys.take_while(|key| parsed.was_small(*key)));
+        if keys.len() < 2 {
+            return Ok(());
+        }
+        let plans = Vec::from_iter(texts[..keys.len()].iter().map_while(|t| self.plan(t).ok()));
+        let space = QuerySpace::new(self.fanout.clone(), self.settings.clone()).part();
+        let evaluated = self.evaluate_together(plans, &space).await;
+        let bytes_max = keys.len() as u64 * space.fanout.slot.small_bytes_max();
+        if evaluated.is_err() || space.used_bytes() > bytes_max {
+            keys.iter().for_each(|key| self.batch.parsed.set_small(*key, false));
+        }
+        match evaluated {
+            // Alone, the query has all the memory and can be split.
+            Err(error) if space.lacked_memory() || matches!(error, QueryError::Limit(_)) => {
+                space.abandon().await;
+                Ok(())
+            }
+            other => Ok(other?),
+        }
+    }
+
+    async fn evaluate_together(
+        &mut self,
+        plans: Vec<Plan>,
+        space: &QuerySpace,
+    ) -> Result<(), QueryError> {
+        let mut selects = FuturesOrdered::new();
+        for plan in plans {
+            selects
+                .push_back(async move { query::select(&plan, space).await.map(|it| (plan, it)) });
+        }
+        let mut first = None;
+        while let Some(next) = space.fanout.slot.calls.together(selects.next()).await {
+            let first = *first.get_or_insert_with(Instant::now);
+            let (plan, selected) = next?;
+            let (own, budget) = (space.clone(), self.fanout.slot.budget.clone());
+            let encode = self.batch.encode;
+            let computed = space.compute(move |cancel| -> Result<T, QueryError> {
+                own.inspect(&plan, &selected)?;
+                Ok(encode(query::evaluate(&plan, selected, cancel)?, &budget))
+            });
+            let value = computed.await??;
+            let Totals { punctuality, .. } = std::mem::take(&mut *space.totals.lock());
+            if !self.reply(value, punctuality, first) {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    async fn one_by_one(&mut self) -> Result<(), QuerierError> {
+        let first = Instant::now();
+        let space = QuerySpace::new(self.fanout.clone(), self.settings.clone());
+        let small_bytes_max = self.fanout.slot.small_bytes_max();
+        let mut bytes = 0;
+        for text in std::mem::take(&mut self.batch.texts) {
+            let plan = self.plan(&text).map_err(prepare_error)?;
+            let (encode, budget) = (self.batch.encode, self.fanout.slot.budget.clone());
+            let finish = move |result: QueryResult| (result.pieces(), encode(result, &budget));
+            let (pieces, value) = pieces::run(plan, &space, space.splitting(), finish).await?;
+            let Totals { punctuality, fetched_bytes, .. } =
+                std::mem::take(&mut *space.totals.lock());
+            let is_small = pieces == 1 && fetched_bytes < small_bytes_max;
+            self.batch.parsed.set_small(self.key_of(&text), is_small);
+            bytes += fetched_bytes;
+            let may_go_on = self.reply(value, punctuality, first);
+            if !may_go_on || bytes + space.used_bytes() >= small_bytes_max {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Records a result. Returns whether a batch that began at `first` may go on.
+    fn reply(&mut self, value: T, punctuality: Punctuality, first: Instant) -> bool {
+        let is_late = punctuality.awaited.is_some();
+        let now = Instant::now();
+        let took = now - std::mem::replace(&mut self.replied, now);
+        self.replies.lock().push(Reply { found: Ok((value, punctuality)), took });
+        !is_late && now - first <= BATCH_TIME_MAX
+    }
+
+    fn plan(&self, text: &str) -> Result<Plan, QueryError> {
+        self.engine.prepare_at(&self.batch.parsed.get(text)?, self.batch.time_ms)
+    }
+
+    fn key_of(&self, text: &str) -> u64 {
+        let tenant = self.fanout.scope.named().next().map(TenantName::as_str);
+        FixedHasher::default().hash_one((tenant, text))
     }
 }

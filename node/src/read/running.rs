@@ -6,13 +6,16 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use proto::Labels;
-use query::{Engine, EngineOptions, QueryError, QueryResult, QueryTimes, SourceError, Timings};
+use query::{
+    Engine, EngineOptions, QueryError, QueryResult, QueryTimes, SourceError, Timings, pieces,
+};
 use tokio::time::{Instant, timeout_at};
 
 use super::cardinality::Cardinality;
 use super::label_sets::LabelSets;
 use super::names::{Families, Found, Selectors};
 use super::sources::TimeRange;
+use super::workspace::{QuerySpace, Settings};
 use super::{Fanout, QueryParts, QuerySlot, ReadError};
 use crate::metrics::Reason;
 
@@ -75,6 +78,7 @@ pub struct RunningQuery<'a> {
     pub(super) parts: &'a QueryParts,
     pub(super) fanout: Fanout,
     pub(super) engine: EngineOptions,
+    pub(super) settings: Settings,
     pub(super) arrived: Instant,
     /// When the query got its slot.
     pub(super) began: Instant,
@@ -95,7 +99,8 @@ impl RunningQuery<'_> {
         &self.fanout.slot
     }
 
-    /// Evaluates PromQL. `encode` gets the result on the same thread, under the same CPU limit.
+    /// Evaluates PromQL, in pieces if its input does not fit into memory. `encode` gets the result
+    /// on the same thread, under the same CPU limit.
     pub async fn evaluate<T: Send + 'static>(
         &self,
         text: String,
@@ -105,22 +110,22 @@ impl RunningQuery<'_> {
         let engine = Engine::new(self.engine);
         let plan = self.parse(vec![text], move |texts| engine.prepare(&texts[0], times)).await?;
         let plan = plan.map_err(|error| self.counted(prepare_error(error)))?;
-        let selected = self.read(query::select(&plan, &self.fanout)).await?;
-        let queue = (self.began - self.arrived).as_secs_f64();
-        let preparation = self.began.elapsed().as_secs_f64();
+        let space = QuerySpace::new(self.fanout.clone(), self.settings.clone());
+        let (began, queue) = (self.began, (self.began - self.arrived).as_secs_f64());
         let has_stats = self.engine.count_samples;
-        let slot = self.slot().clone();
-        let encoded = self.compute(move || {
-            let began = Instant::now();
-            let mut result = query::evaluate(&plan, selected, slot.canceled())?;
+        let (slot, totals) = (self.slot().clone(), space.totals.clone());
+        let finish = move |mut result: QueryResult| {
             if slot.has_conflict() {
                 result.warnings.push(super::downsampled::CONFLICT.to_owned());
             }
-            let evaluation = began.elapsed().as_secs_f64();
-            result.timings = has_stats.then_some(Timings { queue, preparation, evaluation });
-            Ok(encode(result))
-        });
-        encoded.await?.map_err(|error| self.counted(error))
+            result.timings = has_stats.then(|| {
+                let evaluation = totals.lock().evaluation();
+                let preparation = began.elapsed().saturating_sub(evaluation).as_secs_f64();
+                Timings { queue, preparation, evaluation: evaluation.as_secs_f64() }
+            });
+            encode(result)
+        };
+        self.read(pieces::run(plan, &space, space.splitting(), finish)).await
     }
 
     /// The labels of the series that match any selector.

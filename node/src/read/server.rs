@@ -3,7 +3,7 @@
 use std::pin::Pin;
 use std::sync::Arc;
 
-use futures::stream::{self, Stream, StreamExt};
+use futures::stream::{self, Stream, StreamExt, TryStreamExt};
 use journal::Blocking;
 use prost::Message;
 use proto::rpc::{
@@ -20,7 +20,7 @@ use super::convert::{completeness_out, matchers_in, metadata_out, selection_in};
 use super::scope::payer_of;
 use super::sources::{Completeness, LocalReplica, MetadataPage, MetadataSelection, TimeRange};
 use super::{Admission, QuerySlot};
-use messages::{Messages, SeriesList};
+use messages::Responses;
 
 mod messages;
 
@@ -34,38 +34,51 @@ pub async fn select(
     admission: &Admission,
     request: SelectRequest,
 ) -> Result<SelectStream, Status> {
-    let times = match request.exemplars {
-        true => TimeRange::TIMELESS,
-        false => TimeRange { start_ms: request.start_ms, end_ms: request.end_ms },
-    };
-    let slot = enter(admission, &request.tenants, &request.cpu_payer, request.bytes_max).await;
+    select_all(replica, admission, vec![request]).await
+}
+
+/// The same for several selects of one reader, which share a slot and its memory.
+pub(crate) async fn select_all(
+    replica: Arc<dyn LocalReplica>,
+    admission: &Admission,
+    requests: Vec<SelectRequest>,
+) -> Result<SelectStream, Status> {
+    let first = requests.first().ok_or_else(|| Status::invalid_argument("there is no select"))?;
+    let slot = enter(admission, &first.tenants, &first.cpu_payer, first.bytes_max).await;
     let budget = slot.budget.clone();
     let blocking = replica.blocking();
-    let read = local(replica, slot.clone(), times, move |replica: &dyn LocalReplica| {
-        let SelectRequest { matchers, tenants, start_ms, end_ms, .. } = &request;
-        let mut selection = selection_in(matchers, tenants, *start_ms, *end_ms)?;
-        selection.labels_only = request.labels_only;
-        selection.latest_only = request.latest_only;
-        selection.exemplars = request.exemplars;
-        let (except, _) = request.except_blocks.as_chunks();
-        selection.except_blocks = except.iter().copied().map(Ulid::from_bytes).collect();
-        selection.budget = Some(budget);
-        let series = replica.select(&selection).map_err(status_of)?.series;
-        let mut rest = Messages::of_packed(series);
-        // Most answers have one message, and need no second turn on the pool.
-        Ok((rest.next_series_list(), rest))
+    let read = on_pool(replica, slot.clone(), move |replica: &dyn LocalReplica| {
+        let mut rest = Responses::default();
+        for request in &requests {
+            let selection = Selection { budget: Some(budget.clone()), ..selection_of(request)? };
+            let select = || replica.select(&selection).map_err(status_of);
+            let (found, completeness) = judged(replica, TimeRange::of_samples(&selection), select)?;
+            rest.push(found.series, completeness_out(completeness));
+        }
+        // Most responses are small, and need no second turn on the pool.
+        Ok((rest.next_messages(), rest))
     });
-    let ((first, rest), completeness) = read.await?;
-    let first = stream::iter([Ok(first)]);
+    let (first, rest) = read.await?;
     let encoding = slot.clone();
     let rest =
         stream::try_unfold(rest, move |rest| next_on(blocking.clone(), encoding.clone(), rest));
-    let completeness = completeness_out(completeness);
-    Ok(Box::pin(first.chain(rest).map(move |list| {
+    let turns = stream::iter([Ok(first)]).chain(rest).map_ok(move |messages| {
         let _slot = &slot;
-        let SeriesList { series, is_last } = list?;
-        Ok(SelectResponse { series, completeness: is_last.then(|| completeness.clone()) })
-    })))
+        stream::iter(messages).map(Ok)
+    });
+    Ok(Box::pin(turns.try_flatten()))
+}
+
+fn selection_of(request: &SelectRequest) -> Result<Selection, Status> {
+    let SelectRequest { matchers, tenants, start_ms, end_ms, .. } = request;
+    let (except, _) = request.except_blocks.as_chunks();
+    Ok(Selection {
+        labels_only: request.labels_only,
+        latest_only: request.latest_only,
+        exemplars: request.exemplars,
+        except_blocks: except.iter().copied().map(Ulid::from_bytes).collect(),
+        ..selection_in(matchers, tenants, *start_ms, *end_ms)?
+    })
 }
 
 /// Waits for a slot. The parameters are fields of the request; "" and 0 mean "no limit".
@@ -85,12 +98,12 @@ async fn enter(
 async fn next_on(
     blocking: Blocking,
     slot: Arc<QuerySlot>,
-    mut rest: Messages,
-) -> Result<Option<(SeriesList, Messages)>, Status> {
+    mut rest: Responses,
+) -> Result<Option<(Vec<SelectResponse>, Responses)>, Status> {
     if rest.has_ended() {
         return Ok(None);
     }
-    let next = slot.run(&blocking, move || Some((rest.next_series_list(), rest))).await;
+    let next = slot.run(&blocking, move || Some((rest.next_messages(), rest))).await;
     next.ok_or_else(|| Status::internal("the read ended without an answer"))
 }
 
@@ -195,14 +208,29 @@ async fn local<T: Send + 'static>(
     times: TimeRange,
     work: impl FnOnce(&dyn LocalReplica) -> Result<T, Status> + Send + 'static,
 ) -> Result<(T, Completeness), Status> {
+    on_pool(replica, slot, move |replica| judged(replica, times, || work(replica))).await
+}
+
+async fn on_pool<T: Send + 'static>(
+    replica: Arc<dyn LocalReplica>,
+    slot: Arc<QuerySlot>,
+    work: impl FnOnce(&dyn LocalReplica) -> Result<T, Status> + Send + 'static,
+) -> Result<T, Status> {
     let blocking = replica.blocking();
     let _cancel = CancelOnDrop(&slot);
-    let asked = slot.run(&blocking, move || {
-        let before = replica.completeness(times);
-        let found = work(&*replica)?;
-        Ok((found, before.and(replica.completeness(times))))
-    });
+    let asked = slot.run(&blocking, move || work(&*replica));
     asked.await.ok_or_else(|| Status::internal("the read ended without an answer"))?
+}
+
+/// Runs a read of these times, and says whether the replica had all of their samples.
+pub(super) fn judged<T, E>(
+    replica: &dyn LocalReplica,
+    times: TimeRange,
+    read: impl FnOnce() -> Result<T, E>,
+) -> Result<(T, Completeness), E> {
+    let before = replica.completeness(times);
+    let found = read()?;
+    Ok((found, before.and(replica.completeness(times))))
 }
 
 /// Ends a selection that the peer no longer waits for.

@@ -1,5 +1,6 @@
 //! A read's slot among those that run at the same time, and its memory.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
@@ -7,11 +8,13 @@ use std::task::{Context, Poll, Wake, Waker};
 use futures::future::BoxFuture;
 use journal::Blocking;
 use parking_lot::Mutex;
+use proto::NodeId;
 use query::{Memory, SourceError};
 use storage::{Budget, SharedMemory, StorageError};
 use tokio::sync::Notify;
 
 use super::ReadError;
+use super::peers::calls::Calls;
 use crate::tenants::cpu_quota::CpuQuota;
 use crate::tenants::fair_budget::{FairBudget, Held, Payer};
 use crate::threads::giving_way;
@@ -32,18 +35,29 @@ pub struct QuerySlot {
     pub budget: Arc<Budget>,
     /// The CPU that the work may use, if that is limited.
     pub cpu: Option<Arc<CpuQuota>>,
+    pub(super) calls: Calls,
+    query: Arc<Query>,
+    /// Most series of a selection, and the most samples of one series so far.
+    series: AtomicUsize,
+    decoded: AtomicUsize,
+    /// Whether a peer had no memory for it.
+    was_refused: AtomicBool,
+}
+
+/// What the pieces of a query share.
+#[derive(Debug, Default)]
+struct Query {
     extra: Option<Arc<Extra>>,
     /// The slots of tenants with a limit of their own, and last the slot among all reads.
     places: Mutex<Vec<Held>>,
     /// Most threads that decode samples at the same time.
     workers: usize,
-    /// Most series of a selection, and the most samples of one series so far.
-    series: AtomicUsize,
-    decoded: AtomicUsize,
     canceled: AtomicBool,
     /// Whether all of its work is polled on the pool.
     is_on_pool: AtomicBool,
     has_conflict: AtomicBool,
+    /// Nodes that have failed or were too slow.
+    missed: Mutex<BTreeSet<NodeId>>,
 }
 
 /// Memory beyond what comes with a slot.
@@ -52,11 +66,13 @@ pub(super) struct Extra {
     shared: Arc<FairBudget>,
     payer: Payer,
     held: Mutex<Option<Held>>,
+    /// Whether what it holds is for the response, which outlives the pieces of the query.
+    is_for_response: AtomicBool,
 }
 
 impl Extra {
     pub(super) fn new(shared: Arc<FairBudget>, payer: Payer) -> Extra {
-        Extra { shared, payer, held: Mutex::new(None) }
+        Extra { shared, payer, held: Mutex::new(None), is_for_response: AtomicBool::new(false) }
     }
 
     /// Holds exactly so many bytes from now on; `false` if it gets no more now.
@@ -84,6 +100,14 @@ impl SharedMemory for Extra {
             false => Err(StorageError::NoMemory),
         }
     }
+
+    fn give_back(&self, bytes: u64) {
+        if let Some(held) = &mut *self.held.lock()
+            && !self.is_for_response.load(Ordering::Relaxed)
+        {
+            held.shrink_to(held.amount().saturating_sub(bytes));
+        }
+    }
 }
 
 impl Default for QuerySlot {
@@ -101,23 +125,30 @@ impl QuerySlot {
         extra: Arc<Extra>,
         workers: usize,
     ) -> QuerySlot {
-        let places = Mutex::new(places);
-        QuerySlot { places, cpu, extra: Some(extra), workers, ..QuerySlot::within(budget) }
+        let query =
+            Query { places: places.into(), extra: Some(extra), workers, ..Query::default() };
+        QuerySlot::of(query.into(), budget, cpu)
     }
 
     /// For work that needs no slot.
     pub fn within(budget: Budget) -> QuerySlot {
+        QuerySlot::of(Query { workers: 1, ..Query::default() }.into(), budget, None)
+    }
+
+    /// The slot of a piece of the query. Its memory is given back when its work has ended.
+    pub(super) fn part(&self) -> QuerySlot {
+        QuerySlot::of(self.query.clone(), self.budget.part(), self.cpu.clone())
+    }
+
+    fn of(query: Arc<Query>, budget: Budget, cpu: Option<Arc<CpuQuota>>) -> QuerySlot {
         QuerySlot {
             budget: Arc::new(budget),
-            cpu: None,
-            extra: None,
-            places: Mutex::default(),
-            workers: 1,
+            cpu,
+            calls: Calls::default(),
+            query,
             series: AtomicUsize::new(1),
             decoded: AtomicUsize::new(0),
-            canceled: AtomicBool::new(false),
-            is_on_pool: AtomicBool::new(false),
-            has_conflict: AtomicBool::new(false),
+            was_refused: AtomicBool::new(false),
         }
     }
 
@@ -128,7 +159,7 @@ impl QuerySlot {
         blocking: &Blocking,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Option<T> {
-        if self.is_on_pool.load(Ordering::Relaxed) && self.is_small() {
+        if self.query.is_on_pool.load(Ordering::Relaxed) && self.is_small() {
             return Some(work());
         }
         let slot = self.clone();
@@ -146,21 +177,43 @@ impl QuerySlot {
         blocking: &Blocking,
         work: BoxFuture<'static, T>,
     ) -> Option<T> {
-        self.is_on_pool.store(self.cpu.is_none(), Ordering::Relaxed);
+        self.query.is_on_pool.store(self.cpu.is_none(), Ordering::Relaxed);
         self.poll_on(blocking, work).await
     }
 
     /// Whether the read has used next to no memory so far.
     pub(super) fn is_small(&self) -> bool {
-        let limit = self.budget.limit();
-        limit - self.budget.left() < SMALL_BYTES_MAX.min(limit / 64)
+        self.budget.limit() - self.budget.left() < self.small_bytes_max()
+    }
+
+    pub(super) fn small_bytes_max(&self) -> u64 {
+        SMALL_BYTES_MAX.min(self.budget.limit() / 64)
+    }
+
+    /// Records that a source had no memory for the read.
+    pub(super) fn note_refusal(&self) {
+        self.was_refused.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether any of its work was refused memory, here or on a peer.
+    pub(super) fn lacked_memory(&self) -> bool {
+        self.was_refused.load(Ordering::Relaxed) || self.budget.has_refused()
+    }
+
+    /// Records nodes that failed or were too slow, so that further reads do not wait for them.
+    pub(super) fn note_missed(&self, nodes: impl IntoIterator<Item = NodeId>) {
+        self.query.missed.lock().extend(nodes);
+    }
+
+    pub(super) fn has_missed(&self, node: NodeId) -> bool {
+        self.query.missed.lock().contains(&node)
     }
 
     /// A tenant without a quota gives way to other threads while it has more reads than the node
     /// has cores. Else each step of a write would wait for all of them.
     fn compute<T>(&self, work: impl FnOnce() -> T) -> T {
-        let reads = self.places.lock().last().map_or(0, Held::of_payer);
-        match self.cpu.is_none() && reads > self.workers as u64 {
+        let reads = self.query.places.lock().last().map_or(0, Held::of_payer);
+        match self.cpu.is_none() && reads > self.query.workers as u64 {
             true => giving_way(work),
             false => work(),
         }
@@ -200,8 +253,10 @@ impl QuerySlot {
     /// Gives the slot back when only an answer of so many bytes is left to be sent, and keeps
     /// memory for the answer. Without room for that in the shared memory, it keeps the slot.
     pub fn leave(&self, answer_bytes: usize) {
-        if self.extra.as_ref().is_some_and(|extra| extra.resize(answer_bytes as u64)) {
-            self.places.lock().clear();
+        let Some(extra) = &self.query.extra else { return };
+        extra.is_for_response.store(true, Ordering::Relaxed);
+        if extra.resize(answer_bytes as u64) {
+            self.query.places.lock().clear();
         }
     }
 
@@ -218,7 +273,7 @@ impl QuerySlot {
         // In steps, as this is called for every chunk.
         let samples = samples + DECODED_FREE;
         let before = self.decoded.fetch_max(samples, Ordering::Relaxed);
-        let threads = self.workers.min(self.series.load(Ordering::Relaxed));
+        let threads = self.query.workers.min(self.series.load(Ordering::Relaxed));
         let more = samples.saturating_sub(before) * DECODED_SAMPLE_BYTES * threads;
         Ok(self.budget.take(more as u64)?)
     }
@@ -226,16 +281,16 @@ impl QuerySlot {
     /// Records that copies of a downsampled window could not be joined. That shows only when the
     /// samples are decoded, after the sources have given their warnings.
     pub(super) fn note_conflict(&self) {
-        self.has_conflict.store(true, Ordering::Relaxed);
+        self.query.has_conflict.store(true, Ordering::Relaxed);
     }
 
     pub(super) fn has_conflict(&self) -> bool {
-        self.has_conflict.load(Ordering::Relaxed)
+        self.query.has_conflict.load(Ordering::Relaxed)
     }
 
     /// Tells all work for the query to end: nobody waits for its answer.
     pub fn cancel(&self) {
-        self.canceled.store(true, Ordering::Relaxed);
+        self.query.canceled.store(true, Ordering::Relaxed);
         // The tenant would have to wait for all that its selections still use.
         if self.cpu.is_some() {
             self.budget.close();
@@ -244,13 +299,13 @@ impl QuerySlot {
 
     /// The flag that [`QuerySlot::cancel`] raises.
     pub fn canceled(&self) -> &AtomicBool {
-        &self.canceled
+        &self.query.canceled
     }
 
     /// `Err` once the query is canceled. This is also a throttle point.
     pub fn check(&self) -> Result<(), ReadError> {
         proto::throttle::point();
-        if self.canceled.load(Ordering::Relaxed) { Err(ReadError::Canceled) } else { Ok(()) }
+        if self.query.canceled.load(Ordering::Relaxed) { Err(ReadError::Canceled) } else { Ok(()) }
     }
 }
 

@@ -349,6 +349,8 @@ pub struct TenantView {
     pub domains: Domains,
     /// Whether a hashring appears with only some of its nodes.
     pub is_narrowed: bool,
+    /// The nodes that own the series of placed tenants. Their other nodes hold little.
+    pub owners: BTreeSet<NodeId>,
 }
 
 /// Gives the current view.
@@ -361,7 +363,8 @@ pub trait Views: Send + Sync {
     }
     /// The same for a read of the tenants that the matchers select.
     fn view_for(&self, times: TimeRange, _tenants: &[Matcher]) -> TenantView {
-        TenantView { view: self.view_of(times), domains: Domains::default(), is_narrowed: false }
+        let (domains, owners) = Default::default();
+        TenantView { view: self.view_of(times), domains, is_narrowed: false, owners }
     }
     /// Whether a ring may have samples of these times of a tenant that the matchers select.
     fn may_have(&self, _ring: &str, _tenants: &[Matcher], _times: TimeRange) -> bool {

@@ -54,6 +54,20 @@ async fn a_select_travels_and_comes_back() {
 }
 
 #[tokio::test]
+async fn the_selects_of_one_call_have_their_responses_in_order() {
+    let of = |tenant: &str| SelectRequest {
+        tenants: vec![LabelMatcher { op: 2, name: "t".into(), value: tenant.into() }],
+        end_ms: 9,
+        ..SelectRequest::default()
+    };
+    let stream =
+        server::select_all(replica(), &admission(), ["a|b", "c", "b"].map(of).into()).await;
+    let messages = stream.unwrap().map(Result::unwrap);
+    let found = messages.map(|message| (message.series.len(), message.completeness.is_some()));
+    assert_eq!(found.collect::<Vec<_>>().await, [(2, true), (0, true), (1, true)]);
+}
+
+#[tokio::test]
 async fn a_read_of_a_peer_holds_its_slot_until_its_answer_is_taken() {
     let queries = Admission::of_queries(1, 1 << 20, 1);
     let peers = queries.of_peers();
@@ -335,7 +349,8 @@ async fn only_replicas_that_an_answer_needs_are_awaited() {
         let answer = fanout.series(&fanout.selection(&[], times(0, 9))).await.unwrap();
         let case = format!("W {w} of {nodes}, {hanging:?} hang: {:?}", answer.warnings);
         assert_eq!(answer.warnings.is_empty(), is_complete, "{case}");
-        assert_eq!(answer.parts.len(), nodes as usize - hanging.len(), "{case}");
+        // Of the nodes that respond, W - 1 are skipped unless they have to stand in.
+        assert_eq!(answer.parts.len(), nodes as usize - hanging.len().max(w - 1), "{case}");
         // The paused clock moves only while all tasks wait.
         assert_eq!(began.elapsed() < DOWN_NODE_DEADLINE, is_complete, "{case}");
     }

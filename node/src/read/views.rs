@@ -30,6 +30,7 @@ impl Views for ClusterViews {
         let state = self.0.state();
         let names = listed(tenants).unwrap_or_default();
         let mut is_narrowed = false;
+        let mut owners = BTreeSet::new();
         let mut view = ReadView {
             own: self.0.node_id(),
             is_lease_valid,
@@ -62,12 +63,15 @@ impl Views for ClusterViews {
             match narrowed(&state, ring, &replicas, &names, first_ms(times)) {
                 Some(mut sets) => {
                     is_narrowed = true;
+                    let placements =
+                        names.iter().filter_map(|name| state.placement(&ring.name, name));
+                    owners.extend(placements.flat_map(|placed| ring.owners_among(placed.nodes())));
                     view.rings.append(&mut sets);
                 }
                 None => view.rings.push(replicas),
             }
         }
-        TenantView { view, domains: state.read_domains(), is_narrowed }
+        TenantView { view, domains: state.read_domains(), is_narrowed, owners }
     }
 
     fn may_have(&self, ring: &str, tenants: &[Matcher], times: TimeRange) -> bool {

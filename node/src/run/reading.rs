@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicI64;
 
 use super::{Edges, Start};
-use crate::peer::client::client_of;
+use crate::peer::client::{client_of, reads_client_of};
 use crate::read::labeled::LabeledReplica;
 use crate::read::peers::PeerReplicas;
 use crate::read::sources::{BucketReader, ClusterViews};
@@ -26,7 +26,7 @@ impl Start {
     }
 
     pub(super) fn querier(&self, edges: &Edges, admission: Admission) -> Querier {
-        Querier::new(QueryParts {
+        let querier = Querier::new(QueryParts {
             sources: self.sources(edges),
             clock: Arc::new(QueryClock {
                 lease: edges.cluster.lease(),
@@ -40,7 +40,8 @@ impl Start {
             limits: self.env.limits.clone(),
             metrics: self.metrics.clone(),
             workers: self.env.threads.workers(),
-        })
+        });
+        if self.config.splits_all_queries { querier.splitting_all() } else { querier }
     }
 
     fn sources(&self, edges: &Edges) -> Sources {
@@ -64,7 +65,7 @@ impl Start {
         }
         Sources {
             local,
-            remote: Arc::new(remote),
+            remote: Arc::new(remote.joining(reads_client_of)),
             bucket,
             bucket_until_ms: Arc::new(AtomicI64::new(i64::MIN)),
             views: Arc::new(ClusterViews(edges.cluster.clone())),

@@ -2,6 +2,7 @@
 
 use super::{Bug, bug};
 
+pub mod reads;
 pub mod restores;
 pub mod rules;
 pub mod zones;

@@ -56,27 +56,19 @@ impl Run {
 
     /// Checks the answers of all nodes to queries for all samples, and the bucket.
     pub(super) fn check_at_rest(&mut self) -> Result<()> {
-        let mut answers = self.ask_until_complete()?;
+        let answers = self.ask_until_complete()?;
         let listed = self.wait_listed()?;
-        for (question, answer) in &answers {
-            self.shared.borrow_mut().history.judge(question, answer)?;
-        }
-        let judged = self.shared.borrow_mut().history.judge_at_rest(&answers);
-        if judged.is_err_and(|violation| violation.invariant == "I3") {
-            // A replica that is slower than the others is left out of an answer. Then a sample is
-            // missing that was never acknowledged and is only there.
-            answers = self.ask_until_complete()?;
-        }
         let mut shared = self.shared.borrow_mut();
         // Nothing repairs damaged disks yet. So answers are rightly incomplete after a second
         // damage in a ring.
         let is_whole = self.plan.rings.iter().all(|ring| self.losses(&ring.hosts) < 2);
         let must_be_complete = is_whole && !self.has_recorded_loss();
-        if must_be_complete {
-            shared.history.judge_at_rest(&answers)?;
-        }
-        for (question, answer) in &answers {
-            shared.history.judge(question, answer)?;
+        // Nodes skip different replicas, so they may differ in what was never acknowledged.
+        for asked in &answers {
+            shared.history.judge(&asked.0, &asked.1)?;
+            if must_be_complete {
+                shared.history.judge_at_rest(std::slice::from_ref(asked))?;
+            }
         }
         drop(shared);
         if must_be_complete {
@@ -103,7 +95,7 @@ impl Run {
             reading::query_exemplars(host, &shared).await;
             let mut result = exports::compare(host, &shared).await;
             if result.is_err() {
-                // As above, a slow replica may have been left out.
+                // A slow replica may have been left out of one response.
                 result = exports::compare(host, &shared).await;
             }
             outcome.replace(Some(result));

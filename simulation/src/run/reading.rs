@@ -185,9 +185,7 @@ async fn query_model(host: usize, shared: &SharedCell, random: &mut Random) -> O
     let at_ms = true_ms() + random.pick([0, 0, -20_000, -90_000, 60_000]);
     let (mut question, trace) = {
         let shared = shared.borrow();
-        let question = shape.question(&shared.hosts[host].name, at_ms);
-        let calm_since_ms = shared.calm_since_ms;
-        (Question { calm_since_ms, ..question }, shared.trace.clone())
+        (shape.question(&shared.hosts[host].name, at_ms), shared.trace.clone())
     };
     question.started_ms = true_ms();
     let body = get(host, shared, &shape.promql(), at_ms).await?;
@@ -216,7 +214,6 @@ pub fn question_for_all(shared: &SharedCell, host: usize) -> Question {
     let node = &shared.hosts[host].name;
     let mut question = Question::range(node, vec![matcher], at_ms, at_ms - (EPOCH_MS - PAST_MS));
     question.started_ms = now_ms;
-    question.calm_since_ms = shared.calm_since_ms;
     question
 }
 

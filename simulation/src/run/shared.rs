@@ -99,8 +99,6 @@ pub struct SharedState {
     clients_run: bool,
     /// Pushes without an answer yet.
     in_flight: usize,
-    /// Since when no fault is on.
-    pub calm_since_ms: Option<i64>,
 }
 
 impl SharedState {
@@ -128,7 +126,6 @@ impl SharedState {
             violation: None,
             clients_run: false,
             in_flight: 0,
-            calm_since_ms: None,
         }
     }
 
@@ -252,10 +249,5 @@ impl SharedState {
 
     pub fn take_violation(&mut self) -> Option<Violation> {
         self.violation.take()
-    }
-
-    /// Records whether a fault is on now.
-    pub fn record_calm(&mut self, is_calm: bool, now_ms: i64) {
-        self.calm_since_ms = is_calm.then(|| self.calm_since_ms.unwrap_or(now_ms));
     }
 }

@@ -19,7 +19,7 @@ const HOUR_MS: i64 = 3_600_000;
 pub struct Both {
     /// What was written, and the questions about it.
     pub run: Run,
-    /// One node.
+    /// Its first node is queried.
     pub cluster: Cluster,
     /// One Prometheus; its series have the label that a node shows the tenant by.
     pub prometheus: Prometheus,
@@ -30,10 +30,15 @@ pub struct Both {
 impl Both {
     /// Starts both and writes the data of the last whole hour; `None` without a Prometheus.
     pub fn start(test: &'static str, questions: u64) -> Option<Both> {
+        Both::start_with(test, questions, ClusterPlan::of(1))
+    }
+
+    /// The same with any cluster.
+    pub fn start_with(test: &'static str, questions: u64, plan: ClusterPlan) -> Option<Both> {
         let prometheus = program("prometheus")?;
         let folder = tempfile::tempdir().expect("a temporary directory");
         let prometheus = Prometheus::receiver(&prometheus, folder.path());
-        let cluster = ClusterPlan::of(1).flag("--receive.accept-age=4h").start();
+        let cluster = plan.flag("--receive.accept-age=4h").start();
         let run = Run::new(test, (now_ms() / HOUR_MS - 1) * HOUR_MS, questions);
         let series = run.series();
         prometheus.write(&series);

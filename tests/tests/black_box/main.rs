@@ -29,6 +29,7 @@ mod minio;
 mod otlp;
 mod outage;
 mod patterns;
+mod pieces;
 mod placement;
 mod pre_stop;
 mod prefix;

@@ -1,6 +1,7 @@
 //! A node and a real Prometheus give equal answers to random queries over the same data. This
 //! covers the whole path: remote write, head, encoded chunks, HTTP API.
 
+use tests::ClusterPlan;
 use tests::promql::both::Both;
 use tests::promql::run::ask;
 
@@ -9,5 +10,14 @@ const QUESTIONS: u64 = 1000;
 #[test]
 fn a_node_answers_random_questions_as_prometheus_does() {
     let Some(both) = Both::start("promql_node", QUESTIONS) else { return };
+    both.run.compare(|q| ask(both.node(), q), |q| ask(both.prometheus.address, q));
+}
+
+#[test]
+fn so_does_a_cluster_that_splits_every_query_and_has_a_node_down() {
+    let plan = ClusterPlan::of(3).flag("--receive.replication-factor=2");
+    let plan = plan.flag("--debug.split-queries");
+    let Some(mut both) = Both::start_with("promql_node", QUESTIONS / 10, plan) else { return };
+    both.cluster.nodes[1].kill();
     both.run.compare(|q| ask(both.node(), q), |q| ask(both.prometheus.address, q));
 }

@@ -15,6 +15,14 @@ const TIME_MS: i64 = 100_000;
 
 /// The number of series or the error of each reply, and how often the pool was used.
 async fn replies(texts: &[&str]) -> (Vec<Result<usize, String>>, usize) {
+    replies_with(texts, Arc::default(), BYTES_MAX).await
+}
+
+async fn replies_with(
+    texts: &[&str],
+    parsed: Arc<ParsedQueries>,
+    bytes_max: u64,
+) -> (Vec<Result<usize, String>>, usize) {
     let trips = Arc::new(AtomicUsize::new(0));
     let counter = trips.clone();
     let blocking = Blocking::new(move |work| {
@@ -37,13 +45,13 @@ async fn replies(texts: &[&str]) -> (Vec<Result<usize, String>>, usize) {
         tenant_label: "t".to_owned(),
         tenant_header: String::new(),
         settings: QueryConfig {
-            bytes_max: BYTES_MAX,
+            bytes_max,
             samples_max: 1_000_000,
             timeout: Duration::from_secs(60),
             lookback: Duration::from_secs(300),
             ..QueryConfig::default()
         },
-        admission: Admission::of_queries(1, BYTES_MAX, 1),
+        admission: Admission::of_queries(1, bytes_max, 1),
         limits: Arc::default(),
         metrics: Arc::default(),
         workers: query::Workers::one(),
@@ -52,7 +60,7 @@ async fn replies(texts: &[&str]) -> (Vec<Result<usize, String>>, usize) {
         texts: texts.iter().map(|text| (*text).to_owned()).collect(),
         time_ms: TIME_MS,
         own: Arc::default(),
-        parsed: Arc::default(),
+        parsed,
         encode: |result, _| result.series().count(),
     };
     let scope = TenantScope::Only([proto::TenantName::new("a").unwrap()].into());
@@ -74,6 +82,17 @@ async fn a_query_that_is_late_or_large_or_wrong_is_the_last() {
     assert_eq!(replies(&["punctual", "many", "punctual"]).await.0, [Ok(1), Ok(2_000)]);
     let (found, _) = replies(&["punctual", "sum(", "punctual"]).await;
     assert!(matches!(found[..], [Ok(1), Err(_)]), "{found:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rule_that_does_not_fit_into_memory_is_split_even_if_it_was_small_before() {
+    let parsed = Arc::new(ParsedQueries::default());
+    let texts = ["count(many) == 2000", "punctual"];
+    assert_eq!(replies_with(&texts, parsed.clone(), 1 << 30).await.0, [Ok(1), Ok(1)]);
+    assert_eq!(parsed.0.lock().small.len(), 2);
+    assert_eq!(replies_with(&texts, parsed.clone(), 1 << 30).await, (vec![Ok(1), Ok(1)], 1));
+    assert_eq!(replies_with(&texts, parsed.clone(), 1 << 20).await.0, [Ok(1)]);
+    assert!(parsed.0.lock().small.is_empty());
 }
 
 #[tokio::test(start_paused = true)]
@@ -99,6 +118,6 @@ fn the_kept_trees_have_bounded_memory() {
     for number in 0..200 {
         parsed.get(&format!("{long}{number}")).unwrap();
     }
-    let Parsed { queries, bytes } = &*parsed.0.lock();
+    let Parsed { queries, bytes, .. } = &*parsed.0.lock();
     assert!(*bytes <= PARSED_BYTES_MAX && (1..200).contains(&queries.len()), "{bytes}");
 }

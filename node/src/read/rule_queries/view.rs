@@ -19,7 +19,7 @@ use crate::read::late::AROUND_MS;
 use crate::read::merge::LabelRules;
 
 /// Selects more samples than a query needs, which tell whether a series is late.
-pub(super) struct RuleView<'a>(pub &'a Fanout);
+pub(in crate::read) struct RuleView<'a>(pub &'a Fanout);
 
 #[async_trait]
 impl Queryable for RuleView<'_> {

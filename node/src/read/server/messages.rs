@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use proto::rpc::{Completeness, SelectResponse};
 use storage::PackedSeries;
 use storage::packed::PackedGroup;
 
@@ -16,6 +17,37 @@ pub const MESSAGE_BYTES: usize = 512 << 10;
 
 /// So many groups give the expected size of a message.
 const GROUPS_COUNTED: usize = 16;
+
+/// The responses to the selects of one call, in order.
+#[derive(Default)]
+pub struct Responses(VecDeque<(Messages, Completeness)>);
+
+impl Responses {
+    pub fn push(&mut self, series: Vec<PackedSeries>, completeness: Completeness) {
+        self.0.push_back((Messages::of_packed(series), completeness));
+    }
+
+    pub fn has_ended(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Makes one large message, or several small ones.
+    pub fn next_messages(&mut self) -> Vec<SelectResponse> {
+        let mut made = Vec::new();
+        let mut bytes = 0;
+        while let Some((messages, _)) = self.0.front_mut().filter(|_| bytes < MESSAGE_BYTES) {
+            let SeriesList { series, is_last } = messages.next_series_list();
+            bytes += series.iter().map(Bytes::len).sum::<usize>();
+            if !is_last {
+                made.push(SelectResponse { series, completeness: None });
+                break;
+            }
+            let completeness = self.0.pop_front().map(|(_, completeness)| completeness);
+            made.push(SelectResponse { series, completeness });
+        }
+        made
+    }
+}
 
 /// The messages of an answer, made one by one. A series that does not fit into one message
 /// continues in the next.
@@ -39,11 +71,6 @@ impl Messages {
     /// Messages with these series.
     pub fn of_packed(parts: Vec<PackedSeries>) -> Messages {
         Messages { parts: parts.into(), group: 0, series: 0, chunk: 0, has_ended: false }
-    }
-
-    /// Whether the last message was made.
-    pub fn has_ended(&self) -> bool {
-        self.has_ended
     }
 
     /// Makes the next message.
@@ -117,7 +144,7 @@ mod tests {
 
     fn messages_of(series: Vec<SeriesChunks>) -> Vec<SeriesList> {
         let mut rest = Messages::of_packed(vec![PackedSeries::pack(series)]);
-        std::iter::from_fn(|| (!rest.has_ended()).then(|| rest.next_series_list())).collect()
+        std::iter::from_fn(|| (!rest.has_ended).then(|| rest.next_series_list())).collect()
     }
 
     #[test]

@@ -127,6 +127,26 @@ async fn a_query_has_the_least_bytes_of_its_tenants() {
 }
 
 #[actix_web::test]
+async fn a_large_query_is_split_unless_it_reads_more_than_its_tenant_may() {
+    let limit =
+        |bytes| format!("read: {{default: {{max_fetched_chunk_bytes_per_query: {bytes}}}}}");
+    let table = [
+        (String::new(), None),
+        (limit(0), None),
+        (limit(99_000_000), None),
+        (limit(9_000_000), Some("9000000 bytes (max_fetched_chunk_bytes_per_query")),
+        (limit(4_000_000), Some("4000000 bytes (max_fetched_chunk_bytes_per_query")),
+    ];
+    for (file, refusal) in table {
+        let api = "/api/v1/query?query=count(wide)&stats=true";
+        let (status, body) = get_as(limited(&file, wide(12_000)), api, Some("a")).await;
+        assert_eq!(status.as_u16(), if refusal.is_some() { 422 } else { 200 }, "{file}: {body}");
+        assert!(body.contains(refusal.unwrap_or("\"12000\"")), "{file}: {body}");
+        assert_eq!(body.contains("\"pieces\""), refusal.is_none(), "{file}: {body}");
+    }
+}
+
+#[actix_web::test]
 async fn when_others_use_the_memory_small_queries_go_on_and_large_ones_may_retry() {
     let parts = limited("", wide(1_200));
     let other = parts.admission.enter(&Some(tenant("b")), None, u64::MAX, Vec::new()).await;

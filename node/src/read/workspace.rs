@@ -1,0 +1,193 @@
+//! The sources, memory and threads in which the engine evaluates a query, whole or in pieces.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use journal::Blocking;
+use parking_lot::Mutex;
+use query::pieces::{Splitting, Workspace};
+use query::{
+    Dictionary, Memory, Plan, QueryError, Queryable, SelectRequest, Selected, SeriesSet,
+    SourceError,
+};
+use storage::StorageError;
+use tokio::time::{Instant, sleep};
+
+use super::late::{Punctuality, punctuality};
+use super::rule_queries::view::RuleView;
+use super::sources::TimeRange;
+use super::{Fanout, QuerierError, ReadError};
+
+/// Longest wait for the reads of a piece that has failed. They end at their next allocation.
+const ABANDON_WAIT_MAX: Duration = Duration::from_secs(2);
+const ABANDON_CHECK_INTERVAL: Duration = Duration::from_millis(2);
+
+/// What holds for all pieces of a query.
+#[derive(Clone)]
+pub(super) struct Settings {
+    pub blocking: Blocking,
+    pub splitting: Splitting,
+    /// The tenant's `max_fetched_chunk_bytes_per_query`.
+    pub fetched_bytes_max: u64,
+    /// For a rule, its time and the metrics that nobody waits for.
+    pub rule: Option<(i64, Arc<BTreeSet<String>>)>,
+}
+
+/// What the pieces of a query add up to.
+#[derive(Default)]
+pub(super) struct Totals {
+    pub fetched_bytes: u64,
+    pub punctuality: Punctuality,
+    computed: Duration,
+    computing_since: Option<Instant>,
+}
+
+impl Totals {
+    /// The time that the evaluation has taken so far, without reading.
+    pub(super) fn evaluation(&self) -> Duration {
+        self.computed + self.computing_since.map_or(Duration::ZERO, |since| since.elapsed())
+    }
+}
+
+/// A query, or one of its pieces.
+#[derive(Clone)]
+pub(super) struct QuerySpace {
+    pub fanout: Arc<Fanout>,
+    settings: Arc<Settings>,
+    pub totals: Arc<Mutex<Totals>>,
+    /// The bytes that the workspace around it had left.
+    room: u64,
+}
+
+impl QuerySpace {
+    pub(super) fn new(fanout: Fanout, settings: Settings) -> QuerySpace {
+        let room = fanout.slot.budget.limit();
+        QuerySpace {
+            fanout: fanout.into(),
+            settings: settings.into(),
+            totals: Arc::default(),
+            room,
+        }
+    }
+
+    pub(super) fn splitting(&self) -> Splitting {
+        self.settings.splitting
+    }
+
+    fn selectors_of(&self, request: &SelectRequest) -> (Vec<Vec<proto::Matcher>>, TimeRange) {
+        let mut matchers = request.matchers.clone();
+        if self.settings.rule.is_some() {
+            // Rules match this label in their own way.
+            matchers.retain(|matcher| matcher.name() != self.fanout.tenant_label);
+        }
+        (vec![matchers], TimeRange { start_ms: request.start_ms, end_ms: request.end_ms })
+    }
+}
+
+#[async_trait]
+impl Queryable for QuerySpace {
+    async fn select(
+        &self,
+        request: &SelectRequest,
+        dictionary: &Dictionary,
+    ) -> Result<SeriesSet, SourceError> {
+        match self.settings.rule {
+            Some(_) => RuleView(&self.fanout).select(request, dictionary).await,
+            None => self.fanout.select(request, dictionary).await,
+        }
+    }
+
+    fn memory(&self) -> Option<Arc<dyn Memory>> {
+        self.fanout.memory()
+    }
+}
+
+impl Workspace for QuerySpace {
+    fn part(&self) -> QuerySpace {
+        let fanout = Fanout { slot: self.fanout.slot.part().into(), ..Fanout::clone(&self.fanout) };
+        QuerySpace { fanout: fanout.into(), room: self.left_bytes(), ..self.clone() }
+    }
+
+    fn used_bytes(&self) -> u64 {
+        let budget = &self.fanout.slot.budget;
+        budget.limit() - budget.left()
+    }
+
+    fn left_bytes(&self) -> u64 {
+        self.room.saturating_sub(self.used_bytes())
+    }
+
+    fn lacked_memory(&self) -> bool {
+        self.fanout.slot.lacked_memory()
+    }
+
+    async fn abandon(self) {
+        self.fanout.slot.budget.close();
+        let budget = Arc::downgrade(&self.fanout.slot.budget);
+        drop(self);
+        let until = Instant::now() + ABANDON_WAIT_MAX;
+        while budget.strong_count() > 0 && Instant::now() < until {
+            sleep(ABANDON_CHECK_INTERVAL).await;
+        }
+    }
+
+    async fn select_all(&self, plan: &Plan) -> Result<Selected, QueryError> {
+        let selected = query::select(plan, self);
+        match plan.requests().len() {
+            0 | 1 => selected.await,
+            _ => self.fanout.slot.calls.together(selected).await,
+        }
+    }
+
+    async fn compute<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&AtomicBool) -> T + Send + 'static,
+    ) -> Result<T, SourceError> {
+        let (slot, totals) = (self.fanout.slot.clone(), self.totals.clone());
+        let computed = self.fanout.slot.run(&self.settings.blocking, move || {
+            totals.lock().computing_since = Some(Instant::now());
+            let value = work(slot.canceled());
+            let mut totals = totals.lock();
+            totals.computed = totals.evaluation();
+            totals.computing_since = None;
+            value
+        });
+        computed.await.ok_or_else(|| SourceError::Internal(QuerierError::Panicked.to_string()))
+    }
+
+    fn inspect(&self, plan: &Plan, selected: &Selected) -> Result<(), SourceError> {
+        let Settings { fetched_bytes_max: limit, ref rule, .. } = *self.settings;
+        let found = rule.as_ref().map(|(time_ms, own)| punctuality(plan, selected, *time_ms, own));
+        let mut totals = self.totals.lock();
+        totals.punctuality.merge(found.transpose()?.unwrap_or_default());
+        totals.fetched_bytes += self.used_bytes();
+        if totals.fetched_bytes > limit {
+            return Err(ReadError::from(StorageError::OverBudget { limit }).into());
+        }
+        Ok(())
+    }
+
+    async fn label_names(&self, request: &SelectRequest) -> Result<BTreeSet<String>, SourceError> {
+        let (selectors, times) = self.selectors_of(request);
+        let mut names = self.fanout.label_names(&selectors, times).await?.items;
+        let rules = self.fanout.rules();
+        // To a rule, a series with its own tenant's label is a copy of the one without it.
+        names.retain(|name| rules.exports_of(name).is_none());
+        if self.fanout.scope.payer().is_some() {
+            names.remove(&rules.tenant_label);
+        }
+        Ok(names)
+    }
+
+    async fn label_values(
+        &self,
+        name: &str,
+        request: &SelectRequest,
+    ) -> Result<BTreeSet<String>, SourceError> {
+        let (selectors, times) = self.selectors_of(request);
+        Ok(self.fanout.label_values(name, &selectors, times).await?.items)
+    }
+}

@@ -1,0 +1,103 @@
+//! Queries whose input does not fit into memory are evaluated in pieces, with the same results.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+
+use tests::clock::now_ms;
+use tests::query::{self, Answer, seconds};
+use tests::{ClusterPlan, Node, write};
+
+const MINUTE_MS: i64 = 60_000;
+const HOURS: i64 = 10;
+const HOSTS: i64 = 150;
+
+/// Two servers scrape four counters of each host every minute. The second one misses an hour.
+fn write_ha_pair(address: SocketAddr, start_ms: i64) {
+    for host in 0..HOSTS {
+        let mut series = Vec::new();
+        for (replica, cpu) in ["a", "b"].into_iter().flat_map(|r| (0..4).map(move |cpu| (r, cpu))) {
+            let minutes = (0..=HOURS * 60).filter(|minute| replica == "a" || minute / 60 != 3);
+            let samples = minutes.map(|minute| {
+                let value = (minute * (host + cpu + 1)) as f64 + (minute as f64).sqrt();
+                (start_ms + minute * MINUTE_MS, value)
+            });
+            let labels = write::labels(&[
+                ("__name__", "work_total"),
+                ("cpu", &cpu.to_string()),
+                ("host", &format!("host-{host}")),
+                ("prometheus_replica", replica),
+            ]);
+            series.push((labels, samples.collect()));
+        }
+        let response = write::write(address, Some("a"), &series).expect("the node responds");
+        assert!(response.is_success(), "{}", response.body);
+    }
+}
+
+/// A range query if there is a step, else an instant query at the end.
+fn ask(node: &Node, text: &str, end_ms: i64, step: Option<&str>) -> Result<Answer, String> {
+    let start_ms = end_ms - HOURS * 60 * MINUTE_MS;
+    let mut form = vec![("query", text.to_owned()), ("stats", "true".to_owned())];
+    form.extend(
+        [("time", end_ms), ("start", start_ms), ("end", end_ms)].map(|(k, t)| (k, seconds(t))),
+    );
+    form.extend(step.map(|step| ("step", step.to_owned())));
+    let path = if step.is_some() { "/api/v1/query_range" } else { "/api/v1/query" };
+    query::ask(node.at.http, path, &form, &[])?.complete()
+}
+
+fn values(answer: &Answer) -> BTreeMap<String, f64> {
+    let points = answer.series().into_iter().flat_map(|series| {
+        let points = series.points.into_iter();
+        points.map(move |(time, value)| {
+            (format!("{:?} at {time}", series.labels), value.parse().expect("a number"))
+        })
+    });
+    points.collect()
+}
+
+#[test]
+fn a_node_with_little_memory_has_the_results_of_one_with_much() {
+    let plan = ClusterPlan::of(3).ring("query", 1).flag("--receive.replication-factor=2");
+    let mut cluster = plan.make();
+    cluster.nodes[1].flags.push("--debug.split-queries".to_owned());
+    cluster.nodes[3].flags.extend(["--role=query", "--query.max-bytes=2MiB"].map(str::to_owned));
+    cluster.nodes.iter_mut().for_each(Node::start);
+    cluster.wait_ready();
+    let end_ms = now_ms() / MINUTE_MS * MINUTE_MS;
+    write_ha_pair(cluster.nodes[0].at.write, end_ms - HOURS * 60 * MINUTE_MS);
+
+    for is_one_down in [false, true] {
+        if is_one_down {
+            cluster.nodes[2].kill();
+        }
+        for (text, step) in [
+            ("sum by (cpu) (rate(work_total[5m]))", Some("30m")),
+            ("sum(increase(work_total[10h]))", None),
+            ("avg(rate(work_total[9h])) / stddev(work_total offset 1m)", None),
+            ("topk(1, max_over_time(work_total[10h]))", None),
+            ("quantile(0.9, increase(work_total[10h]))", None),
+        ] {
+            let whole = ask(&cluster.nodes[0], text, end_ms, step).unwrap();
+            assert!(whole.data["stats"]["pieces"].is_null(), "{text}");
+            let expected = values(&whole);
+            assert!(!expected.is_empty(), "{text}");
+            for node in [&cluster.nodes[1], &cluster.nodes[3]] {
+                let split = ask(node, text, end_ms, step).unwrap();
+                assert!(split.data["stats"]["pieces"].is_u64(), "{text} on {}", node.name);
+                let found = values(&split);
+                assert!(found.keys().eq(expected.keys()), "{text}: {found:?} and {expected:?}");
+                for ((point, found), expected) in found.iter().zip(expected.values()) {
+                    let is_close = (found - expected).abs() <= 1e-12 * expected.abs();
+                    assert!(is_close, "{text}, {point}: {found} instead of {expected}");
+                }
+            }
+        }
+    }
+
+    let refusal = ask(&cluster.nodes[3], "work_total", end_ms, Some("1m")).unwrap_err();
+    assert!(
+        refusal.contains("status 422") && refusal.contains("the result of the query"),
+        "{refusal}"
+    );
+}
