@@ -138,7 +138,9 @@ fn the_queries_of_a_tenant_get_only_its_cores_on_all_nodes() {
     let path = folder.path().join("limits.yml");
     let file = "read: {tenants: {a: {max_query_cores: 0.05}}}";
     std::fs::write(&path, file).expect("a temporary directory is writable");
+    // With two copies, a query would skip the peer.
     let cluster = ClusterPlan::of(2)
+        .flag("--receive.replication-factor=1")
         .flag(&format!("--receive.limits-config-file={}", path.display()))
         .start();
     let (node, peer) = (&cluster.nodes[0], &cluster.nodes[1]);
