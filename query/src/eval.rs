@@ -139,8 +139,12 @@ pub(crate) fn evaluate(
 
 impl Run<'_> {
     fn root(&mut self) -> Result<ResultValue, QueryError> {
-        let expr = &self.plan.expr;
+        let expr = self.plan.root();
         let grid = self.plan.grid;
+        if self.plan.is_subquery() {
+            let matrix = self.collect(expr, grid)?;
+            return Ok(ResultValue::Matrix { grid, matrix: self.merged(matrix)? });
+        }
         match (expr.value_type(), self.plan.kind) {
             (Type::String, _) => {
                 let text = self.bytes(expr)?;

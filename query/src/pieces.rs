@@ -11,6 +11,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+use futures::FutureExt;
+use futures::future::BoxFuture;
+
 use crate::engine::{Selected, select, within_limits};
 use crate::error::QueryError;
 use crate::eval::{self, Partial, Stitch};
@@ -24,6 +27,9 @@ use pace::Pace;
 const PIECE_MS_MIN: i64 = 2 * 3_600_000;
 /// Larger pieces would not be faster, and would only keep memory from other queries.
 const PIECE_BYTES_MAX: u64 = 128 << 20;
+
+/// A shard is cut again at most this many times.
+const CUTS_MAX: usize = 16;
 
 /// The sources, memory and threads of a query.
 pub trait Workspace: Queryable + Clone + 'static {
@@ -100,6 +106,31 @@ enum Cause {
     Other,
 }
 
+impl Failure {
+    fn of_values(error: QueryError) -> Failure {
+        Failure { error, cause: Cause::Values }
+    }
+
+    /// The error of a query that has failed even in its smallest pieces.
+    fn explained(self, limit: u64) -> QueryError {
+        let (what, remedy) = match (&self.error, self.cause) {
+            (QueryError::Source(SourceError::Limit(_)), Cause::Input) => (
+                "a part of the query's input that cannot be split",
+                "select fewer series or a shorter range",
+            ),
+            (QueryError::Source(SourceError::Limit(_)), Cause::Values) => (
+                "the result of the query, or of one of its operations,",
+                "aggregate, or ask for fewer series or steps",
+            ),
+            _ => return self.error,
+        };
+        QueryError::Limit(format!(
+            "{what} needs more than the {limit} bytes that one query may use (--query.max-bytes); \
+             {remedy}"
+        ))
+    }
+}
+
 impl<E: Into<QueryError>> From<E> for Failure {
     fn from(error: E) -> Failure {
         Failure { error: error.into(), cause: Cause::Other }
@@ -132,8 +163,9 @@ pub async fn run<T: Send + 'static, F: FnOnce(QueryResult) -> T + Send + 'static
             Err(failed) => failure = Some(failed),
         }
     }
-    // Boxed, so that small queries do not carry its state.
-    let result = Box::pin(in_pieces(&plan, workspace, failure)).await?;
+    let limit = workspace.left_bytes();
+    let split = in_pieces(&plan, workspace, failure, splitting == Splitting::Always);
+    let (result, _) = split.await.map_err(|failure| failure.explained(limit))?;
     let finish = finisher();
     workspace.compute(move |_| finish(result)).await?
 }
@@ -180,61 +212,67 @@ async fn attempt<T: Send + 'static>(
     Err(Failure { error, cause })
 }
 
-/// Evaluates a plan after its `failure` as a whole. Without one, it splits wherever it can.
-async fn in_pieces(
-    plan: &Plan,
-    workspace: &impl Workspace,
+/// Evaluates a plan, after its `failure` as a whole if it was tried. Also returns the bytes of all
+/// pieces together. Subqueries make it recursive.
+fn in_pieces<'p>(
+    plan: &'p Plan,
+    workspace: &'p impl Workspace,
     mut failure: Option<Failure>,
-) -> Result<Partial, QueryError> {
-    let is_forced = failure.is_none();
-    let limit = workspace.left_bytes();
+    is_forced: bool,
+) -> BoxFuture<'p, Result<(Partial, u64), Failure>> {
     let steps_min = steps_min(plan);
-    let has_legs = !plan.legs().0.is_empty();
+    let legs = plan.legs().0;
+    let legs_help = move |cause| legs.iter().any(|leg| cause == Cause::Input || leg.is_subquery());
     let mut stitch = Stitch::new(plan, workspace.memory());
     let mut pace = Pace::new(plan.grid.count);
     let mut is_sharded = is_forced;
     if is_forced {
         pace.shrink(1);
     }
-    while !pace.piece().is_empty() {
-        match failure.take() {
-            None => {}
-            Some(Failure { error, cause: Cause::Other }) => return Err(error),
-            Some(_) if pace.shrink(steps_min) => {}
-            Some(Failure { cause: Cause::Input, .. }) if has_legs && !is_sharded => {
-                is_sharded = true
+    let mut total = 0;
+    let evaluated = async move {
+        while !pace.piece().is_empty() {
+            match failure.take() {
+                None => {}
+                Some(failure) if failure.cause == Cause::Other => return Err(failure),
+                Some(_) if pace.shrink(steps_min) => {}
+                Some(failure) if !is_sharded && legs_help(failure.cause) => is_sharded = true,
+                Some(_) if pace.shrink(1) => {}
+                Some(failure) => return Err(failure),
             }
-            Some(_) if pace.shrink(1) => {}
-            Some(Failure { error, .. }) => return Err(too_large(error, ONE_STEP, limit)),
-        }
-        let steps = pace.piece();
-        let piece = within_limits(plan.piece(steps.clone()))?;
-        let outcome = match is_sharded {
-            true => by_shards(&piece, workspace, is_forced).await,
-            false => attempt(Arc::new(piece), Vec::new(), workspace, Ok).await,
-        };
-        let (result, used) = match outcome {
-            Ok(done) => done,
-            Err(failed) => {
-                failure = Some(failed);
-                continue;
+            let steps = pace.piece();
+            let piece = within_limits(plan.piece(steps.clone()))?;
+            let outcome = match is_sharded {
+                true => by_legs(&piece, workspace, is_forced).await,
+                false => attempt(Arc::new(piece), Vec::new(), workspace, Ok).await,
+            };
+            let (result, used) = match outcome {
+                Ok(done) => done,
+                Err(failed) => {
+                    failure = Some(failed);
+                    continue;
+                }
+            };
+            if plan.kind == QueryKind::Instant && !plan.is_subquery() {
+                take(workspace, result.bytes())?;
+                return Ok((result, used));
             }
-        };
-        if plan.kind == QueryKind::Instant {
-            take(workspace, result.bytes()).map_err(|error| too_large(error, RESULT, limit))?;
-            return Ok(result);
+            let added =
+                workspace.compute(move |_| stitch.add(steps.start, result).map(|()| stitch));
+            stitch = added.await?.map_err(Failure::of_values)?;
+            let target = target_bytes(workspace, is_forced);
+            pace.advance(used, target);
+            is_sharded &= used >= target;
+            total += used;
         }
-        let added = workspace.compute(move |_| stitch.add(steps.start, result).map(|()| stitch));
-        stitch = added.await?.map_err(|error| too_large(error, RESULT, limit))?;
-        let target = target_bytes(workspace, is_forced);
-        pace.advance(used, target);
-        is_sharded &= used >= target;
-    }
-    Ok(workspace.compute(move |_| stitch.finish()).await?)
+        let is_subquery = plan.is_subquery();
+        Ok((workspace.compute(move |_| stitch.finish(is_subquery)).await?, total))
+    };
+    evaluated.boxed()
 }
 
-/// Evaluates the legs of a plan, and then its root. Also returns the bytes of all shards together.
-async fn by_shards(
+/// Evaluates the legs of a plan, and then its root. Also returns the bytes of all pieces together.
+async fn by_legs(
     plan: &Plan,
     workspace: &impl Workspace,
     is_forced: bool,
@@ -246,8 +284,12 @@ async fn by_shards(
     let mut inputs = Vec::new();
     let mut used = 0;
     for leg in legs {
-        let first = if is_large { find_cut(&leg, &[], &held).await? } else { None };
-        let (input, bytes) = gather(leg, first.unwrap_or_else(Cut::none), &held, is_forced).await?;
+        let (input, bytes) = if leg.is_subquery() {
+            in_pieces(&leg, &held, None, is_forced).await?
+        } else {
+            let first = if is_large { find_cut(&leg, &held).await? } else { None };
+            gather(leg, first.unwrap_or_else(Cut::none), &held, is_forced).await?
+        };
         inputs.push(input);
         used += bytes;
     }
@@ -255,7 +297,7 @@ async fn by_shards(
     Ok((result, used + bytes))
 }
 
-/// Evaluates all shards of a leg. A shard with one value that is too large is cut by another label.
+/// Evaluates all shards of a leg. A shard that is too large with one range of values is cut again.
 async fn gather(
     leg: Plan,
     first: Cut,
@@ -275,7 +317,7 @@ async fn gather(
             Ok((result, bytes)) => {
                 let all = held.compute(move |_| result.added_to(gathered)).await?;
                 let growth = all.bytes().saturating_sub(paid);
-                take(held, growth).map_err(|error| Failure { error, cause: Cause::Values })?;
+                take(held, growth)?;
                 (gathered, used, paid) = (Some(all), used + bytes, paid + growth);
                 cut.pace.advance(bytes, target_bytes(held, is_forced));
             }
@@ -283,10 +325,9 @@ async fn gather(
             Err(_) if cut.pace.shrink(1) => {}
             Err(failure) => {
                 cut.pace.advance(1, 0);
-                let labels = Vec::from_iter(cuts.iter().map(|(_, cut)| cut.label.clone()));
-                let Some(inner) = find_cut(&shard, &labels, held).await? else {
-                    return Err(failure);
-                };
+                let inner =
+                    if cuts.len() < CUTS_MAX { find_cut(&shard, held).await? } else { None };
+                let Some(inner) = inner else { return Err(failure) };
                 cuts.push((Plan::clone(&shard), inner));
             }
         }
@@ -294,12 +335,8 @@ async fn gather(
     Ok((gathered.expect("a leg has at least one shard"), used))
 }
 
-/// Cuts the series of a leg by their first label that has several values, except `used` labels.
-async fn find_cut(
-    leg: &Plan,
-    used: &[String],
-    held: &impl Workspace,
-) -> Result<Option<Cut>, Failure> {
+/// Cuts the series of a leg by their first label that has several values.
+async fn find_cut(leg: &Plan, held: &impl Workspace) -> Result<Option<Cut>, Failure> {
     let request = &leg.requests()[0];
     let part = held.part();
     let mut names = unless_too_large(part.label_names(request).await, part).await?;
@@ -309,14 +346,14 @@ async fn find_cut(
         names = unless_too_large(part.label_names(&all).await, part).await?;
     }
     for name in names.unwrap_or_default() {
-        if used.contains(&name) || !leg.may_shard_by(&name) {
+        if !leg.may_shard_by(&name) {
             continue;
         }
         let part = held.part();
         let values = unless_too_large(part.label_values(&name, request).await, part).await?;
         let Some(values) = values.filter(|values| values.len() > 1) else { continue };
         if let Some(cut) = held.compute(move |_| Cut::by(&name, &values)).await? {
-            take(held, cut.bytes()).map_err(|error| Failure { error, cause: Cause::Values })?;
+            take(held, cut.bytes())?;
             return Ok(Some(cut));
         }
     }
@@ -335,8 +372,9 @@ async fn unless_too_large(
     texts.map(Some)
 }
 
-fn take(workspace: &impl Workspace, bytes: usize) -> Result<(), QueryError> {
-    Ok(workspace.memory().map_or(Ok(()), |memory| memory.take(bytes))?)
+fn take(workspace: &impl Workspace, bytes: usize) -> Result<(), Failure> {
+    let taken = workspace.memory().map_or(Ok(()), |memory| memory.take(bytes));
+    taken.map_err(|error| Failure::of_values(error.into()))
 }
 
 /// What the next piece should take. It leaves room for denser data.
@@ -351,21 +389,4 @@ fn steps_min(plan: &Plan) -> usize {
     let windows = one_step.requests().iter().map(|r| r.end_ms.saturating_sub(r.start_ms));
     let steps = windows.fold(PIECE_MS_MIN, i64::max) / plan.grid.step_ms.max(1);
     usize::try_from(steps).unwrap_or(usize::MAX).max(1)
-}
-
-/// What is too large, and what helps.
-const RESULT: [&str; 2] =
-    ["the result of the query", "ask for fewer series, a shorter time or a larger step"];
-const ONE_STEP: [&str; 2] = [
-    "the result of the query, or of one of its operations at a single step,",
-    "select fewer series, or aggregate them",
-];
-
-/// Replaces the error about the limit on memory, which assumes that the input is the cause.
-fn too_large(error: QueryError, [what, remedy]: [&str; 2], limit: u64) -> QueryError {
-    let QueryError::Source(SourceError::Limit(_)) = error else { return error };
-    QueryError::Limit(format!(
-        "{what} needs more than {limit} bytes, which is the share of --query.max-bytes for one \
-         query; {remedy}"
-    ))
 }

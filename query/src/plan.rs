@@ -38,8 +38,13 @@ pub struct Plan {
     pub(crate) kind: QueryKind,
     pub(crate) grid: Grid,
     pub(crate) role: Role,
-    /// The value of `start()`. The grid of a piece begins later.
+    /// Leads to the expression that it evaluates: the whole query, or the inside of a subquery.
+    root: Vec<usize>,
+    is_piece: bool,
+    has_last_step: bool,
+    /// The values of `start()` and `step()`. The grid of a piece may have others.
     pub(crate) start_ms: i64,
+    pub(crate) step_ms: i64,
     /// The value of `end()`. That of a range may be after the last step.
     pub(crate) end_ms: i64,
     pub(crate) options: EngineOptions,
@@ -96,14 +101,18 @@ impl Plan {
     }
 
     fn of(tree: Tree, kind: QueryKind, grid: Grid, end_ms: i64, options: EngineOptions) -> Plan {
-        let plan = Plan {
+        let mut plan = Plan {
             query: tree.query,
             statistics_only: of_statistics(&tree.expr),
             expr: tree.expr,
             kind,
             grid,
             role: Role::Root(Vec::new()),
+            root: Vec::new(),
+            is_piece: false,
+            has_last_step: true,
             start_ms: grid.start_ms,
+            step_ms: grid.step_ms,
             end_ms,
             options,
             requests: Vec::new(),
@@ -111,22 +120,45 @@ impl Plan {
             aggregates: Vec::new(),
             regex_bytes: tree.regex_bytes,
         };
-        plan.with_requests()
+        for (id, request) in plan.needed() {
+            plan.add(id, request);
+        }
+        plan
     }
 
     /// The plan for some of the steps.
     pub(crate) fn piece(&self, steps: Range<usize>) -> Plan {
-        let grid = Grid { start_ms: self.grid.at(steps.start), count: steps.len(), ..self.grid };
-        Plan { grid, requests: Vec::new(), ..self.clone() }.with_requests()
+        let mut piece = Plan {
+            grid: Grid { start_ms: self.grid.at(steps.start), count: steps.len(), ..self.grid },
+            requests: Vec::new(),
+            is_piece: true,
+            has_last_step: self.has_last_step && steps.end == self.grid.count,
+            ..self.clone()
+        };
+        // What is read of downsampled data also depends on the expressions around its root.
+        for (id, request) in piece.needed() {
+            let resolution_max_ms = self.requests[self.request_of[id]].resolution_max_ms;
+            piece.add(id, SelectRequest { resolution_max_ms, ..request });
+        }
+        piece.aggregates.clone_from(&self.aggregates);
+        piece
     }
 
-    fn with_requests(mut self) -> Plan {
+    /// The request of each selector, by its id.
+    fn needed(&self) -> Vec<(usize, SelectRequest)> {
         let mut found = Vec::new();
-        self.collect(&self.expr, Times::of(self.grid), self.grid.step_ms, "", &mut found);
-        for (id, request) in found {
-            self.add(id, request);
-        }
-        self
+        self.collect(self.root(), Times::of(self.grid), self.grid.step_ms, "", &mut found);
+        found
+    }
+
+    /// Whether it reads only some of the query's input.
+    pub fn is_piece(&self) -> bool {
+        self.is_piece
+    }
+
+    /// Whether its requests end where those of the whole query do.
+    pub fn has_last_step(&self) -> bool {
+        self.has_last_step
     }
 
     /// The requests for all series that the evaluation needs, each once.

@@ -82,7 +82,7 @@ impl Run<'_> {
     }
 
     /// Merges rows with equal labels. Fails if two of them have a value at the same step.
-    fn merged(&mut self, matrix: Matrix) -> Result<Matrix, QueryError> {
+    pub(super) fn merged(&mut self, matrix: Matrix) -> Result<Matrix, QueryError> {
         matrix.merge_equal_labels().map_err(|_| QueryError::execution(SAME_LABELSET))
     }
 

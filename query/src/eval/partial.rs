@@ -10,7 +10,7 @@ use crate::error::QueryError;
 use crate::matrix::Matrix;
 use crate::plan::{Grid, Leg, LegKind, Plan, Role};
 use crate::result::{QueryResult, ResultValue, SampleCounts};
-use crate::row::{Row, RowLabels};
+use crate::row::{ABSENT, Row, RowLabels, is_present};
 use crate::syntax::Expr;
 
 /// The result of evaluating one plan, or several shards of one leg.
@@ -45,7 +45,7 @@ pub(super) struct Translation<'t> {
 /// The result of a leg, until the evaluation of the root gets to it.
 pub(super) struct Input<'q> {
     expr: &'q Expr,
-    grid: Grid,
+    leg: &'q Leg,
     state: Option<State>,
 }
 
@@ -148,7 +148,7 @@ impl<'q> Input<'q> {
         let Role::Root(legs) = &plan.role else { return Vec::new() };
         let inputs = legs.iter().zip(results).map(|(leg, result)| Input {
             expr: leg.replaces(plan),
-            grid: leg.grid,
+            leg,
             state: Some(context.adopt(result)),
         });
         inputs.collect()
@@ -164,7 +164,11 @@ impl Run<'_> {
         {
             return Ok(State::Fold(fold));
         }
-        Ok(State::Rows(self.collect(expr, leg.grid)?))
+        let mut rows = self.collect(expr, leg.grid)?;
+        if leg.kind == LegKind::Absent && rows.len() == 0 {
+            self.keep_empty(&mut rows, &[], false)?;
+        }
+        Ok(State::Rows(rows))
     }
 
     /// The index of the input that is the value of an expression, if a leg has computed that.
@@ -178,8 +182,11 @@ impl Run<'_> {
         grid: Grid,
         sink: &mut Sink<'_>,
     ) -> Result<(), QueryError> {
-        let Input { expr, grid: computed, ref mut state } = self.inputs[index];
-        match state.take().filter(|_| computed == grid) {
+        let Input { expr, leg, ref mut state } = self.inputs[index];
+        match state.take().filter(|_| leg.grid == grid) {
+            Some(State::Rows(rows)) if leg.kind == LegKind::Absent => {
+                self.emit_rows(in_all_rows(rows), sink)
+            }
             Some(State::Fold(fold)) => self.emit_fold(fold, expr, grid, sink),
             Some(State::Rows(rows)) => self.emit_rows(rows, sink),
             Some(State::Value(_)) | None => {
@@ -187,4 +194,14 @@ impl Run<'_> {
             }
         }
     }
+}
+
+/// The first row, with only the steps at which all rows have a value.
+fn in_all_rows(mut rows: Matrix) -> Matrix {
+    for step in 0..rows.steps() {
+        if !(0..rows.len()).all(|row| is_present(rows.at(row, step))) {
+            rows.values_mut(0)[step] = ABSENT;
+        }
+    }
+    rows.reordered(&[0])
 }

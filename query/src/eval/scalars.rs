@@ -83,7 +83,7 @@ impl Run<'_> {
             Kind::QueryEnd => Scalar::Constant(seconds(end)),
             Kind::QueryRange => Scalar::Constant(seconds(end.saturating_sub(first))),
             Kind::QueryStep if self.plan.kind == QueryKind::Instant => Scalar::Constant(0.0),
-            Kind::QueryStep => Scalar::Constant(seconds(self.plan.grid.step_ms)),
+            Kind::QueryStep => Scalar::Constant(seconds(self.plan.step_ms)),
             Kind::MinOf | Kind::MaxOf => {
                 let a = self.scalar(&args[0], grid)?;
                 let b = self.scalar(&args[1], grid)?;

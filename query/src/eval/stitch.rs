@@ -1,4 +1,4 @@
-//! Joins the results of the pieces of a range query.
+//! Joins the results of the pieces of a range query or subquery.
 
 use std::sync::Arc;
 
@@ -58,7 +58,7 @@ impl Stitch {
             self.account.take(samples * SAMPLE_BYTES)?;
             if new {
                 self.account.take(row_bytes(1, row.labels.len()))?;
-                self.matrix.push_empty(self.rows.labels.get(number), false);
+                self.matrix.push_empty(self.rows.labels.get(number), row.drop_name);
             }
             self.matrix.values_mut(number)[first..][..row.values.len()]
                 .copy_from_slice(&row.values);
@@ -71,9 +71,12 @@ impl Stitch {
         self.account.take(self.context.names.bytes() - names_before)
     }
 
-    pub(crate) fn finish(self) -> Partial {
+    pub(crate) fn finish(self, is_subquery: bool) -> Partial {
         let Stitch { grid, matrix, mut context, samples, .. } = self;
         context.counts.peak = context.counts.peak.max(samples);
+        if is_subquery {
+            return Partial { state: State::Rows(matrix), context };
+        }
         let matrix = matrix.sorted_by_labels(&context.names);
         Partial { state: State::Value(ResultValue::Matrix { grid, matrix }), context }
     }

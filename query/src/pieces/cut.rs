@@ -12,13 +12,16 @@ use proto::{MatchOp, Matcher};
 use super::pace::Pace;
 use crate::error::QueryError;
 
-/// Values that agree in this many characters stay together. It bounds the size of the patterns.
+/// Values that agree in this many more characters than all of them do stay together. It bounds the
+/// size of the patterns.
 const BOUND_CHARS_MAX: usize = 64;
 
 /// The shards of some series.
 pub(super) struct Cut {
-    pub label: String,
-    /// The least value of each range but the first.
+    label: String,
+    /// The beginning that all known values have. Values without it are in the first range.
+    prefix: String,
+    /// The least value of each range but the first, without the prefix.
     bounds: Vec<String>,
     pub pace: Pace,
 }
@@ -26,15 +29,17 @@ pub(super) struct Cut {
 impl Cut {
     /// One shard with all series.
     pub(super) fn none() -> Cut {
-        Cut { label: String::new(), bounds: Vec::new(), pace: Pace::new(1) }
+        Cut { label: String::new(), prefix: String::new(), bounds: Vec::new(), pace: Pace::new(1) }
     }
 
     /// Divides series that are too many for one shard. `None` if the values do not tell them apart.
     pub(super) fn by(label: &str, values: &BTreeSet<String>) -> Option<Cut> {
-        let neighbours = values.iter().zip(values.iter().skip(1));
+        let prefix: String = shared(values.first()?, values.last()?).collect();
+        let rests = values.iter().map(|value| &value[prefix.len()..]);
+        let neighbours = rests.clone().zip(rests.skip(1));
         let bounds = Vec::from_iter(neighbours.filter_map(|(low, high)| bound_between(low, high)));
         let mut pace = Pace::new(bounds.len() + 1);
-        pace.shrink(1).then(|| Cut { label: label.to_owned(), bounds, pace })
+        pace.shrink(1).then(|| Cut { label: label.to_owned(), prefix, bounds, pace })
     }
 
     pub(super) fn bytes(&self) -> usize {
@@ -47,34 +52,42 @@ impl Cut {
         let lower = ranges.start.checked_sub(1).map(|at| (MatchOp::Regex, &self.bounds[at]));
         let upper = self.bounds.get(ranges.end - 1).map(|bound| (MatchOp::NotRegex, bound));
         let matchers = lower.into_iter().chain(upper).map(|(op, bound)| {
-            Matcher::new(&self.label, op, &at_least(bound))
+            Matcher::new(&self.label, op, &at_least(&self.prefix, bound))
                 .map_err(|error| QueryError::execution(format!("splitting the query: {error}")))
         });
         matchers.collect()
     }
 }
 
+fn shared<'t>(one: &'t str, other: &'t str) -> impl Iterator<Item = char> + 't {
+    one.chars().zip(other.chars()).take_while(|(a, b)| a == b).map(|(a, _)| a)
+}
+
 /// The shortest prefix of `high` that is greater than `low`.
 fn bound_between(low: &str, high: &str) -> Option<String> {
-    let shared = low.chars().zip(high.chars()).take_while(|(a, b)| a == b).count();
+    let shared = shared(low, high).count();
     (shared < BOUND_CHARS_MAX).then(|| high.chars().take(shared + 1).collect())
 }
 
-/// A pattern for all values that do not sort before `bound`.
-fn at_least(bound: &str) -> String {
-    let mut pattern = "(?s:".to_owned();
-    let mut prefix = String::new();
+/// A pattern for the values that have a prefix, and a rest that does not sort before `bound`.
+fn at_least(prefix: &str, bound: &str) -> String {
+    let mut pattern = format!("(?s:{}(?:", String::from_iter(prefix.chars().map(escaped)));
+    let mut equal = String::new();
     for character in bound.chars() {
-        let escaped = format!("\\x{{{:x}}}", u32::from(character));
         if character < char::MAX {
-            write!(pattern, "{prefix}[^\\x00-{escaped}].*|").expect("a string has room");
+            let last = escaped(character);
+            write!(pattern, "{equal}[^\\x00-{last}]|").expect("a string has room");
         }
-        match character.is_ascii_alphanumeric() {
-            true => prefix.push(character),
-            false => prefix.push_str(&escaped),
-        }
+        equal += &escaped(character);
     }
-    pattern + &prefix + ".*)"
+    pattern + &equal + ").*)"
+}
+
+fn escaped(character: char) -> String {
+    match character.is_ascii_alphanumeric() {
+        true => character.to_string(),
+        false => format!("\\x{{{:x}}}", u32::from(character)),
+    }
 }
 
 #[cfg(test)]
@@ -87,13 +100,11 @@ mod tests {
     const VALUE: &str = r"[ab.\\\n\x00é\u{d7ff}\u{e000}\u{10ffff}]{0,4}";
 
     #[test]
-    fn values_with_long_equal_beginnings_do_not_divide_series() {
-        let values = |shared| ["a", "b"].map(|end| "é".repeat(shared) + end).into();
-        assert_eq!(
-            Cut::by("l", &values(BOUND_CHARS_MAX - 1)).unwrap().matchers().unwrap().len(),
-            1
-        );
-        assert!(Cut::by("l", &values(BOUND_CHARS_MAX)).is_none());
+    fn long_equal_beginnings_count_only_if_some_values_lack_them() {
+        let [a, b] = ["a", "b"].map(|end| "é".repeat(2_000) + end);
+        let first = Cut::by("l", &[a.clone(), b.clone()].into()).unwrap().matchers().unwrap();
+        assert!(first[0].matches(&a) && !first[0].matches(&b));
+        assert_eq!(Cut::by("l", &["x".to_owned(), a, b].into()).unwrap().bounds, ["é"]);
     }
 
     proptest! {

@@ -1,7 +1,8 @@
 //! Finds the legs of a query: the parts that can be computed from one shard of series at a time.
 //!
-//! A leg has one selector and treats each of its series alone, up to a final aggregation. The rest
-//! of the query is evaluated once all shards of all legs are done.
+//! A leg has one selector and treats each of its series alone, up to a final aggregation. The
+//! inside of any other subquery is a leg too, which is split like a range query. The rest of the
+//! query is evaluated once all legs are done.
 
 use proto::Matcher;
 use proto::labels::METRIC_NAME;
@@ -40,12 +41,15 @@ pub(crate) enum LegKind {
     Fold,
     /// `topk` or `bottomk` chooses again among their rows.
     Top,
+    /// `absent` has a value where it has one in all shards.
+    Absent,
+    /// It is split by its steps, and those into legs.
+    Steps,
 }
 
 impl Leg {
     pub(crate) fn expr<'p>(&self, plan: &'p Plan) -> &'p Expr {
-        let child = |expr: &'p Expr, at: &usize| expr.children().nth(*at).expect("a valid path");
-        self.path.iter().fold(&*plan.expr, child)
+        plan.expr_at(&self.path)
     }
 
     /// The expression whose value the combined result is.
@@ -59,16 +63,36 @@ impl Leg {
 }
 
 impl Plan {
+    fn expr_at<'p>(&'p self, path: &[usize]) -> &'p Expr {
+        let child = |expr: &'p Expr, at: &usize| expr.children().nth(*at).expect("a valid path");
+        path.iter().fold(&*self.expr, child)
+    }
+
+    pub(crate) fn root(&self) -> &Expr {
+        self.expr_at(&self.root)
+    }
+
+    /// Whether it evaluates the inside of a subquery.
+    pub(crate) fn is_subquery(&self) -> bool {
+        !self.root.is_empty() && matches!(self.role, Role::Root(_))
+    }
+
     /// The plans of the legs, and the plan of the rest.
     pub(crate) fn legs(&self) -> (Vec<Plan>, Plan) {
         let mut legs = Vec::new();
-        self.find_legs(&self.expr, self.grid, &mut Vec::new(), &mut legs);
-        let mut others = selectors_of(&self.expr);
+        self.find_legs(self.root(), self.grid, &mut self.root.clone(), &mut legs);
+        let mut others = selectors_of(self.root());
         let mut plans = Vec::new();
         for leg in &legs {
             let own = selectors_of(leg.expr(self));
             others.retain(|id| !own.contains(id));
-            plans.push(self.reading(&own, Role::Leg(leg.clone())));
+            plans.push(match leg.kind {
+                LegKind::Steps => {
+                    let inside = self.reading(&own, Role::Root(Vec::new()));
+                    Plan { root: leg.path.clone(), grid: leg.grid, ..inside }
+                }
+                _ => self.reading(&own, Role::Leg(leg.clone())),
+            });
         }
         (plans, self.reading(&others, Role::Root(legs)))
     }
@@ -107,6 +131,8 @@ impl Plan {
             query: self.query.clone(),
             expr: self.expr.clone(),
             role,
+            root: self.root.clone(),
+            is_piece: true,
             requests: kept.iter().map(|index| self.requests[*index].clone()).collect(),
             request_of,
             aggregates: self.aggregates.clone(),
@@ -126,11 +152,25 @@ impl Plan {
         }
         let mut children = usize::MAX;
         match &expr.kind {
-            ExprKind::Subquery { range_ms, step_ms, shift, .. } => {
+            ExprKind::Subquery { expr, range_ms, step_ms, shift, .. } => {
                 let Some(inner) = self.subquery_grid(shift, grid, *range_ms, *step_ms) else {
                     return;
                 };
+                // It fails at once, whereas its pieces could take until the timeout.
+                if inner.count > self.options.samples_max {
+                    return;
+                }
                 grid = inner;
+                if !expr.invariant
+                    && !reads_nothing(expr)
+                    && kind_of(expr.without_parens()).is_none()
+                {
+                    return legs.push(Leg {
+                        path: [path, &[0][..]].concat(),
+                        grid,
+                        kind: LegKind::Steps,
+                    });
+                }
             }
             // It reads its second argument by itself.
             ExprKind::Call { function, .. } if matches!(function.kind, Kind::Info) => children = 1,
@@ -147,6 +187,11 @@ impl Plan {
 /// `None` if a vector expression is no leg.
 fn kind_of(expr: &Expr) -> Option<LegKind> {
     use AggregateOp::*;
+    if let ExprKind::Call { function, args } = &expr.kind
+        && matches!(function.kind, Kind::Absent | Kind::AbsentOverTime)
+    {
+        return args.iter().all(treats_series_alone).then_some(LegKind::Absent);
+    }
     let ExprKind::Aggregate { op, expr: argument, param, .. } = &expr.kind else {
         return treats_series_alone(expr).then_some(LegKind::Rows);
     };
@@ -217,13 +262,14 @@ mod tests {
             ("max_over_time(sum(x)[1h:1m])", "Fold sum(x)", 0),
             ("sum(label_replace(x, 'a', '', 'b', ''))", "Rows x", 0),
             ("info(x)", "Rows x", 1),
-            ("absent_over_time(x[1h])", "", 1),
+            ("absent_over_time(x[1h])", "Absent absent_over_time(x[1h])", 0),
+            ("max_over_time(sum(x / x)[1h:1m])", "Steps sum(x / x)", 0),
             ("x[1h]", "", 1),
         ] {
             let (legs, rest) = plan(query).legs();
             let found = legs.iter().map(|plan| {
-                let Role::Leg(leg) = &plan.role else { panic!("{query} has a root as a leg") };
                 assert_eq!(plan.requests().len(), 1, "{query}");
+                let Role::Leg(leg) = &plan.role else { return format!("Steps {}", plan.root()) };
                 format!("{:?} {}", leg.kind, leg.expr(plan))
             });
             assert_eq!(found.collect::<Vec<_>>().join(", "), expected);

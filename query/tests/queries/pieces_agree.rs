@@ -41,7 +41,7 @@ fn ask(
     splitting: Splitting,
     limit: u64,
 ) -> Result<QueryResult, QueryError> {
-    let samples_max = if limit == LIMIT { usize::MAX } else { SAMPLES_MAX };
+    let samples_max = if store.len() == LARGE.len() { usize::MAX } else { SAMPLES_MAX };
     let options = EngineOptions { samples_max, ..EngineOptions::default() };
     workspace::run(store, Engine::new(options).prepare(query, times)?, splitting, limit)
 }
@@ -81,6 +81,9 @@ fn queries_over_more_data_than_fits_have_their_whole_result() {
         ("max_over_time(sum(rate(x_total[30m]))[2d:10m])", AT_THE_END),
         ("count(x_total - on (cpu, host) x_total @ end() < 0)", HOURLY),
         ("increase(x_total[2d])", AT_THE_END),
+        ("max_over_time(sum(rate(x_total[30m]) / x_total)[2d:10m]) + step()", AT_THE_END),
+        ("avg_over_time(count(count by (host) (x_total))[1d:10m])", HOURLY),
+        ("absent_over_time(x_total[2d]) or absent(sum_over_time(x_total[2d]) < 0)", AT_THE_END),
     ] {
         assert!(ask(&LARGE, query, times, Splitting::Never, LIMIT).is_err(), "{query}");
         let whole = ask(&LARGE, query, times, Splitting::IfNeeded, u64::MAX).unwrap();
@@ -92,12 +95,15 @@ fn queries_over_more_data_than_fits_have_their_whole_result() {
 }
 
 #[test]
-fn a_result_that_is_too_large_is_refused_as_such() {
+fn a_refusal_says_what_is_too_large() {
     let often = QueryTimes::Range { start_ms: 0, end_ms: END_MS, step_ms: 120_000 };
-    for (query, times) in [("x_total", often), ("x_total[2d]", AT_THE_END)] {
+    for (query, times, cause) in [
+        ("x_total", often, "the result of the query"),
+        ("x_total[2d]", AT_THE_END, "input that cannot be split"),
+    ] {
         let error = ask(&LARGE, query, times, Splitting::IfNeeded, LIMIT).unwrap_err();
         let text = error.to_string();
-        assert!(text.starts_with("the result of the query"), "{query}: {text}");
+        assert!(text.contains(cause), "{query}: {text}");
         assert!(text.contains(&format!("{LIMIT} bytes")) && text.contains("--query.max-bytes"));
     }
 }
