@@ -53,83 +53,101 @@ pub(crate) struct Punctuality {
     pub is_partial: bool,
 }
 
-impl Punctuality {
-    /// Adds what another piece of the query has found.
-    pub(super) fn merge(&mut self, other: Punctuality) {
-        self.is_partial |= other.is_partial;
-        self.late = self.late.take().into_iter().chain(other.late).reduce(Late::and);
-        self.awaited = self.awaited.into_iter().chain(other.awaited).reduce(|a, b| Awaited {
-            due_ms: a.due_ms.max(b.due_ms),
-            position: a.position.wrapping_add(b.position),
-        });
-    }
-}
-
-impl Late {
-    fn and(mut self, mut other: Late) -> Late {
-        self.lag_ms = self.lag_ms.max(other.lag_ms);
-        self.labels.retain(|name, value| other.labels.get(name) == Some(value));
-        self.series.append(&mut other.series);
-        if self.series.len() > NAMED_MAX {
-            let least_ms = self.series.iter().map(|(_, lag_ms)| *lag_ms).min().unwrap_or(0);
-            let shared = Labels::from_pairs(&self.labels).unwrap_or_else(|_| Labels::empty());
-            self.series = vec![(shared, least_ms)];
-        }
-        self
-    }
-}
-
 /// A series that lacks a sample.
-struct Silent<'s> {
-    labels: &'s [PairId],
+struct Silent {
+    /// `None` beyond [`NAMED_MAX`] series.
+    labels: Option<Labels>,
+    sender: Sender,
     last_ms: i64,
     due_ms: i64,
     lag_ms: i64,
 }
 
-/// `own` are the metrics that nobody waits for.
-pub(super) fn punctuality(
-    plan: &Plan,
-    selected: &Selected,
-    time_ms: i64,
-    own: &BTreeSet<String>,
-) -> Result<Punctuality, SourceError> {
-    let is_partial = selected.sets.iter().any(|set| !set.warnings.is_empty());
-    let names = selected.dictionary.lock();
-    let mut silent = Vec::new();
-    let mut sender = Sender::default();
-    let mut senders = Senders::default();
-    each_series(plan, selected, time_ms, |labels, columns, end_ms| {
-        if let Some((last_ms, due_ms)) = last_and_due_ms(columns)
-            && due_ms <= end_ms
-            && !own.contains(metric_of(labels, &names))
-        {
-            sender.set(labels, &names);
-            senders.watch(&sender, last_ms);
-            silent.push(Silent { labels, last_ms, due_ms, lag_ms: end_ms - due_ms });
+/// What the pieces of a query have shown about its senders. A series and the proof that its sender
+/// has moved on may be in different pieces.
+#[derive(Default)]
+pub(super) struct Evidence {
+    silent: Vec<Silent>,
+    /// The labels that all silent series without labels of their own have.
+    unnamed: Option<BTreeMap<String, String>>,
+    senders: Senders,
+    is_partial: bool,
+}
+
+impl Evidence {
+    /// Adds a whole query or a piece. `own` are the metrics that nobody waits for.
+    pub(super) fn add(
+        &mut self,
+        plan: &Plan,
+        selected: &Selected,
+        time_ms: i64,
+        own: &BTreeSet<String>,
+    ) -> Result<(), SourceError> {
+        self.is_partial |= selected.sets.iter().any(|set| !set.warnings.is_empty());
+        if !plan.has_last_step() {
+            return Ok(());
         }
-    })?;
-    let Some(first_due_ms) = silent.iter().map(|series| series.due_ms).min() else {
-        return Ok(Punctuality { is_partial, ..Punctuality::default() });
-    };
-    each_series(plan, selected, time_ms, |labels, columns, _| {
-        if columns.timestamps.last() >= Some(&first_due_ms) {
-            sender.set(labels, &names);
-            senders.add(&sender, &columns.timestamps);
+        let names = selected.dictionary.lock();
+        each_series(plan, selected, time_ms, |labels, columns, end_ms| {
+            if let Some((last_ms, due_ms)) = last_and_due_ms(columns)
+                && due_ms <= end_ms
+                && !own.contains(metric_of(labels, &names))
+            {
+                let sender = Sender::of(labels, &names);
+                self.senders.watch(sender, &[last_ms]);
+                let labels = self.name(labels, &names);
+                self.silent.push(Silent {
+                    labels,
+                    sender,
+                    last_ms,
+                    due_ms,
+                    lag_ms: end_ms - due_ms,
+                });
+            }
+        })?;
+        // Any series of a piece may matter for a later one.
+        let first_due_ms = self.silent.iter().map(|series| series.due_ms).min();
+        let Some(from_ms) = plan.is_piece().then_some(i64::MIN).or(first_due_ms) else {
+            return Ok(());
+        };
+        each_series(plan, selected, time_ms, |labels, columns, _| {
+            if columns.timestamps.last() >= Some(&from_ms) {
+                let sender = Sender::of(labels, &names);
+                if plan.is_piece() {
+                    self.senders.watch(sender, &columns.timestamps);
+                }
+                self.senders.add(sender, &columns.timestamps);
+            }
+        })
+    }
+
+    fn name(&mut self, labels: &[PairId], names: &Interner) -> Option<Labels> {
+        if self.silent.len() < NAMED_MAX {
+            return Some(names.labels(labels).unwrap_or_else(|_| Labels::empty()));
         }
-    })?;
-    let mut awaited = None;
-    silent.retain(|Silent { labels, last_ms, due_ms, .. }| {
-        sender.set(labels, &names);
-        let newest_ms = senders.newest_ms(&sender, *last_ms);
-        if newest_ms < due_ms + SHARD_SKEW_MS {
-            let awaited = awaited.get_or_insert(Awaited { due_ms: *due_ms, position: 0 });
-            awaited.due_ms = awaited.due_ms.max(*due_ms);
-            awaited.position = awaited.position.wrapping_add(*due_ms);
-        }
-        newest_ms < *due_ms
-    });
-    Ok(Punctuality { late: late_of(&silent, &names), awaited, is_partial })
+        keep_shared(&mut self.unnamed, labels.iter().map(|pair| names.pair(*pair)));
+        None
+    }
+
+    /// About how much memory it takes, without labels.
+    pub(super) fn bytes(&self) -> usize {
+        self.senders.bytes() + size_of_val(self.silent.as_slice())
+    }
+
+    pub(super) fn punctuality(self) -> Punctuality {
+        let Evidence { mut silent, unnamed, senders, is_partial } = self;
+        let mut awaited = None;
+        silent.retain(|Silent { sender, last_ms, due_ms, .. }| {
+            let newest_ms = senders.newest_ms(*sender, *last_ms);
+            if newest_ms < due_ms + SHARD_SKEW_MS {
+                let awaited = awaited.get_or_insert(Awaited { due_ms: *due_ms, position: 0 });
+                awaited.due_ms = awaited.due_ms.max(*due_ms);
+                awaited.position = awaited.position.wrapping_add(*due_ms);
+            }
+            newest_ms < *due_ms
+        });
+        Punctuality { late: late_of(silent, unnamed), awaited, is_partial }
+    }
 }
 
 /// Passes the labels of each series, its samples around the end of its selector, and that end.
@@ -153,23 +171,29 @@ fn each_series<'s>(
     Ok(())
 }
 
-fn late_of(all: &[Silent<'_>], names: &Interner) -> Option<Late> {
-    let mut shared = all.first()?.labels.to_vec();
-    shared.retain(|pair| all.iter().all(|series| series.labels.contains(pair)));
+fn late_of(all: Vec<Silent>, unnamed: Option<BTreeMap<String, String>>) -> Option<Late> {
     let lags_ms = all.iter().map(|series| series.lag_ms);
-    let series: Vec<_> = match all.len() <= NAMED_MAX {
-        true => all.iter().map(|series| (series.labels, series.lag_ms)).collect(),
-        false => vec![(&shared[..], lags_ms.clone().min()?)],
-    };
-    let series = series
-        .into_iter()
-        .map(|(labels, lag_ms)| (names.labels(labels).unwrap_or_else(|_| Labels::empty()), lag_ms));
-    let pairs = shared.iter().map(|pair| names.pair(*pair));
-    Some(Late {
-        lag_ms: lags_ms.max()?,
-        labels: pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
-        series: series.collect(),
-    })
+    let (least_ms, lag_ms) = (lags_ms.clone().min()?, lags_ms.max()?);
+    let count = all.len();
+    let mut series = Vec::from_iter(all.into_iter().filter_map(|it| Some((it.labels?, it.lag_ms))));
+    let mut shared = unnamed.filter(|_| series.len() < count);
+    series.iter().for_each(|(labels, _)| keep_shared(&mut shared, labels.iter()));
+    let labels = shared?;
+    if series.len() < count {
+        series = vec![(Labels::from_pairs(&labels).unwrap_or_else(|_| Labels::empty()), least_ms)];
+    }
+    Some(Late { lag_ms, labels, series })
+}
+
+/// Narrows the labels that all series so far have by those of one more.
+fn keep_shared<'l>(
+    shared: &mut Option<BTreeMap<String, String>>,
+    pairs: impl Iterator<Item = (&'l str, &'l str)>,
+) {
+    let pairs = Vec::from_iter(pairs);
+    let owned =
+        || pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
+    shared.get_or_insert_with(owned).retain(|name, value| pairs.contains(&(name, value)));
 }
 
 fn metric_of<'n>(labels: &[PairId], names: &'n Interner) -> &'n str {

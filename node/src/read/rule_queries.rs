@@ -146,7 +146,7 @@ struct Run<T> {
 
 impl<T: Send + 'static> Run<T> {
     async fn all(mut self) -> Result<(), QuerierError> {
-        self.together().await?;
+        self.together().await;
         if self.replies.lock().is_empty() {
             self.one_by_one().await?;
         }
@@ -154,12 +154,12 @@ impl<T: Send + 'static> Run<T> {
     }
 
     /// Evaluates the first queries if they were small the last time, with one call to each peer.
-    async fn together(&mut self) -> Result<(), QuerierError> {
+    async fn together(&mut self) {
         let Batch { texts, parsed, .. } = &self.batch;
         let keys = texts.iter().take(TOGETHER_MAX).map(|text| self.key_of(text));
         let keys = Vec::from_iter(keys.take_while(|key| parsed.was_small(*key)));
         if keys.len() < 2 {
-            return Ok(());
+            return;
         }
         let plans = Vec::from_iter(texts[..keys.len()].iter().map_while(|t| self.plan(t).ok()));
         let space = QuerySpace::new(self.fanout.clone(), self.settings.clone()).part();
@@ -168,13 +168,9 @@ impl<T: Send + 'static> Run<T> {
         if evaluated.is_err() || space.used_bytes() > bytes_max {
             keys.iter().for_each(|key| self.batch.parsed.set_small(*key, false));
         }
-        match evaluated {
-            // Alone, the query has all the memory and can be split.
-            Err(error) if space.lacked_memory() || matches!(error, QueryError::Limit(_)) => {
-                space.abandon().await;
-                Ok(())
-            }
-            other => Ok(other?),
+        // The cause may be another query. Alone, each has its own error, and can be split.
+        if evaluated.is_err() {
+            space.abandon().await;
         }
     }
 
@@ -199,8 +195,8 @@ impl<T: Send + 'static> Run<T> {
                 Ok(encode(query::evaluate(&plan, selected, cancel)?, &budget))
             });
             let value = computed.await??;
-            let Totals { punctuality, .. } = std::mem::take(&mut *space.totals.lock());
-            if !self.reply(value, punctuality, first) {
+            let Totals { evidence, .. } = std::mem::take(&mut *space.totals.lock());
+            if !self.reply(value, evidence.punctuality(), first) {
                 break;
             }
         }
@@ -217,12 +213,11 @@ impl<T: Send + 'static> Run<T> {
             let (encode, budget) = (self.batch.encode, self.fanout.slot.budget.clone());
             let finish = move |result: QueryResult| (result.pieces(), encode(result, &budget));
             let (pieces, value) = pieces::run(plan, &space, space.splitting(), finish).await?;
-            let Totals { punctuality, fetched_bytes, .. } =
-                std::mem::take(&mut *space.totals.lock());
+            let Totals { evidence, fetched_bytes, .. } = std::mem::take(&mut *space.totals.lock());
             let is_small = pieces == 1 && fetched_bytes < small_bytes_max;
             self.batch.parsed.set_small(self.key_of(&text), is_small);
             bytes += fetched_bytes;
-            let may_go_on = self.reply(value, punctuality, first);
+            let may_go_on = self.reply(value, evidence.punctuality(), first);
             if !may_go_on || bytes + space.used_bytes() >= small_bytes_max {
                 break;
             }

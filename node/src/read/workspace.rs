@@ -16,10 +16,10 @@ use query::{
 use storage::StorageError;
 use tokio::time::{Instant, sleep};
 
-use super::late::{Punctuality, punctuality};
+use super::late::Evidence;
 use super::rule_queries::view::RuleView;
 use super::sources::TimeRange;
-use super::{Fanout, QuerierError, ReadError};
+use super::{Budget, Fanout, QuerierError, ReadError};
 
 /// Longest wait for the reads of a piece that has failed. They end at their next allocation.
 const ABANDON_WAIT_MAX: Duration = Duration::from_secs(2);
@@ -40,7 +40,7 @@ pub(super) struct Settings {
 #[derive(Default)]
 pub(super) struct Totals {
     pub fetched_bytes: u64,
-    pub punctuality: Punctuality,
+    pub evidence: Evidence,
     computed: Duration,
     computing_since: Option<Instant>,
 }
@@ -60,16 +60,20 @@ pub(super) struct QuerySpace {
     pub totals: Arc<Mutex<Totals>>,
     /// The bytes that the workspace around it had left.
     room: u64,
+    /// The budget of the whole query, and the time that it had left.
+    whole: Arc<Budget>,
+    timeout: Duration,
 }
 
 impl QuerySpace {
     pub(super) fn new(fanout: Fanout, settings: Settings) -> QuerySpace {
-        let room = fanout.slot.budget.limit();
         QuerySpace {
+            room: fanout.slot.budget.limit(),
+            whole: fanout.slot.budget.clone(),
+            timeout: fanout.deadline.saturating_duration_since(Instant::now()),
             fanout: fanout.into(),
             settings: settings.into(),
             totals: Arc::default(),
-            room,
         }
     }
 
@@ -107,7 +111,14 @@ impl Queryable for QuerySpace {
 
 impl Workspace for QuerySpace {
     fn part(&self) -> QuerySpace {
-        let fanout = Fanout { slot: self.fanout.slot.part().into(), ..Fanout::clone(&self.fanout) };
+        // Sources get a share of the time that is left. Near the end they would all be too slow,
+        // and the response would be partial. The query times out instead.
+        let deadline = Instant::now() + self.timeout;
+        let fanout = Fanout {
+            slot: self.fanout.slot.part().into(),
+            deadline,
+            ..Fanout::clone(&self.fanout)
+        };
         QuerySpace { fanout: fanout.into(), room: self.left_bytes(), ..self.clone() }
     }
 
@@ -160,9 +171,12 @@ impl Workspace for QuerySpace {
 
     fn inspect(&self, plan: &Plan, selected: &Selected) -> Result<(), SourceError> {
         let Settings { fetched_bytes_max: limit, ref rule, .. } = *self.settings;
-        let found = rule.as_ref().map(|(time_ms, own)| punctuality(plan, selected, *time_ms, own));
         let mut totals = self.totals.lock();
-        totals.punctuality.merge(found.transpose()?.unwrap_or_default());
+        if let Some((time_ms, own)) = rule {
+            let before = totals.evidence.bytes();
+            totals.evidence.add(plan, selected, *time_ms, own)?;
+            self.whole.take((totals.evidence.bytes() - before) as u64).map_err(ReadError::from)?;
+        }
         totals.fetched_bytes += self.used_bytes();
         if totals.fetched_bytes > limit {
             return Err(ReadError::from(StorageError::OverBudget { limit }).into());
@@ -175,7 +189,7 @@ impl Workspace for QuerySpace {
         let mut names = self.fanout.label_names(&selectors, times).await?.items;
         let rules = self.fanout.rules();
         // To a rule, a series with its own tenant's label is a copy of the one without it.
-        names.retain(|name| rules.exports_of(name).is_none());
+        names.retain(|name| self.settings.rule.is_none() || rules.exports_of(name).is_none());
         if self.fanout.scope.payer().is_some() {
             names.remove(&rules.tenant_label);
         }
@@ -189,5 +203,25 @@ impl Workspace for QuerySpace {
     ) -> Result<BTreeSet<String>, SourceError> {
         let (selectors, times) = self.selectors_of(request);
         Ok(self.fanout.label_values(name, &selectors, times).await?.items)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::read::fakes;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_sources_of_the_last_piece_have_as_much_time_as_those_of_the_first() {
+        let settings = Settings {
+            blocking: Blocking::inline(),
+            splitting: Splitting::IfNeeded,
+            fetched_bytes_max: u64::MAX,
+            rule: None,
+        };
+        let space = QuerySpace::new(fakes::fanout(fakes::sources(1, 1, vec![]), 1 << 20), settings);
+        let timeout = space.part().fanout.deadline - Instant::now();
+        sleep(timeout).await;
+        assert_eq!(space.part().part().fanout.deadline - Instant::now(), timeout);
     }
 }

@@ -6,7 +6,9 @@
 //! incomplete data, so only two kinds of evidence count: see [`Sender`].
 
 use std::collections::BTreeMap;
+use std::hash::{BuildHasher, Hash, Hasher};
 
+use proto::maps::FixedHasher;
 use query::{Interner, PairId};
 
 /// Labels that name a pod or a container. They never tell senders apart.
@@ -27,43 +29,48 @@ const WORKLOAD_LABELS: [&str; 13] = [
 ];
 const TARGET_LABELS: [&str; 3] = ["cluster", "instance", "job"];
 
+/// Memory of an entry in a map that is half empty.
+const ENTRY_BYTES: usize = 48;
+
 #[derive(Default)]
 pub(super) struct Senders {
     /// The newest sample of series that differ only in their workload, by their other labels.
-    of_workloads: BTreeMap<Vec<PairId>, i64>,
+    of_workloads: BTreeMap<u64, i64>,
     /// The newest sample of series that were in one scrape or export, by its target and its time.
-    of_scrapes: BTreeMap<Vec<PairId>, BTreeMap<i64, i64>>,
+    of_scrapes: BTreeMap<u64, BTreeMap<i64, i64>>,
+    entries: usize,
 }
 
-/// The labels by which a series is compared with others.
-#[derive(Default)]
+/// Hashes of the labels by which a series is compared with others. The pieces of a query do not
+/// share a dictionary.
+#[derive(Clone, Copy)]
 pub(super) struct Sender {
     /// All but those of its workload.
-    workloads: Vec<PairId>,
-    /// Those of its target; empty without the label `instance`.
-    target: Vec<PairId>,
+    workloads: u64,
+    /// Those of its target; `None` without the label `instance`.
+    target: Option<u64>,
 }
 
 impl Sender {
-    pub(super) fn set(&mut self, labels: &[PairId], names: &Interner) {
-        let pairs = labels.iter().map(|id| (*id, names.pair(*id)));
+    pub(super) fn of(labels: &[PairId], names: &Interner) -> Sender {
+        let pairs = labels.iter().map(|id| names.pair(*id));
         // cAdvisor has the path of a cgroup in `id`.
-        let is_cgroup =
-            pairs.clone().any(|(_, (name, value))| name == "id" && value.starts_with('/'));
-        self.workloads.clear();
-        self.target.clear();
+        let is_cgroup = pairs.clone().any(|(name, value)| name == "id" && value.starts_with('/'));
+        let [mut workloads, mut target] = [(); 2].map(|()| FixedHasher::default().build_hasher());
         let mut has_instance = false;
-        for (id, (name, value)) in pairs {
+        for pair @ (name, value) in pairs {
             let is_workload = WORKLOAD_LABELS.contains(&name)
                 || is_cgroup && ["id", "name"].contains(&name)
                 || name == "instance" && is_uuid(value);
-            self.workloads.extend((!is_workload).then_some(id));
-            self.target.extend(TARGET_LABELS.contains(&name).then_some(id));
+            if !is_workload {
+                pair.hash(&mut workloads);
+            }
+            if TARGET_LABELS.contains(&name) {
+                pair.hash(&mut target);
+            }
             has_instance |= name == "instance";
         }
-        if !has_instance {
-            self.target.clear();
-        }
+        Sender { workloads: workloads.finish(), target: has_instance.then(|| target.finish()) }
     }
 }
 
@@ -73,21 +80,30 @@ fn is_uuid(text: &str) -> bool {
 }
 
 impl Senders {
-    /// Starts to look for the sender of a series whose last sample has this time.
-    pub(super) fn watch(&mut self, sender: &Sender, last_ms: i64) {
-        self.of_workloads.insert(sender.workloads.clone(), i64::MIN);
-        if !sender.target.is_empty() {
-            self.of_scrapes.entry(sender.target.clone()).or_default().insert(last_ms, i64::MIN);
+    /// Starts to look for the sender of series whose last samples may have these times.
+    pub(super) fn watch(&mut self, sender: Sender, times_ms: &[i64]) {
+        let mut begin = || {
+            self.entries += 1;
+            i64::MIN
+        };
+        self.of_workloads.entry(sender.workloads).or_insert_with(&mut begin);
+        if let Some(target) = sender.target {
+            let scrapes = self.of_scrapes.entry(target).or_default();
+            for time_ms in times_ms {
+                scrapes.entry(*time_ms).or_insert_with(&mut begin);
+            }
         }
     }
 
     /// Adds the evidence of a series with samples at these times.
-    pub(super) fn add(&mut self, sender: &Sender, times_ms: &[i64]) {
+    pub(super) fn add(&mut self, sender: Sender, times_ms: &[i64]) {
         let Some(last_ms) = times_ms.last() else { return };
         if let Some(newest_ms) = self.of_workloads.get_mut(&sender.workloads) {
             *newest_ms = (*newest_ms).max(*last_ms);
         }
-        let Some(scrapes) = self.of_scrapes.get_mut(&sender.target) else { return };
+        let Some(scrapes) = sender.target.and_then(|it| self.of_scrapes.get_mut(&it)) else {
+            return;
+        };
         for time_ms in times_ms {
             if let Some(newest_ms) = scrapes.get_mut(time_ms) {
                 *newest_ms = (*newest_ms).max(*last_ms);
@@ -96,8 +112,13 @@ impl Senders {
     }
 
     /// The newest sample of the sender of a watched series.
-    pub(super) fn newest_ms(&self, sender: &Sender, last_ms: i64) -> i64 {
-        let of_scrape = self.of_scrapes.get(&sender.target).and_then(|times| times.get(&last_ms));
+    pub(super) fn newest_ms(&self, sender: Sender, last_ms: i64) -> i64 {
+        let of_scrape =
+            sender.target.and_then(|target| self.of_scrapes.get(&target)?.get(&last_ms));
         self.of_workloads.get(&sender.workloads).max(of_scrape).copied().unwrap_or(i64::MIN)
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.entries * ENTRY_BYTES
     }
 }

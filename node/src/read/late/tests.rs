@@ -15,7 +15,9 @@ async fn found(series: &[(String, i64)]) -> Punctuality {
     }
     let plan = Engine::default().prepare("cpu", QueryTimes::Instant(100_000)).unwrap();
     let selected = query::select(&plan, &store).await.unwrap();
-    punctuality(&plan, &selected, 100_000, &BTreeSet::new()).unwrap()
+    let mut evidence = Evidence::default();
+    evidence.add(&plan, &selected, 100_000, &BTreeSet::new()).unwrap();
+    evidence.punctuality()
 }
 
 #[tokio::test]

@@ -15,13 +15,14 @@ const TIME_MS: i64 = 100_000;
 
 /// The number of series or the error of each reply, and how often the pool was used.
 async fn replies(texts: &[&str]) -> (Vec<Result<usize, String>>, usize) {
-    replies_with(texts, Arc::default(), BYTES_MAX).await
+    replies_with(texts, Arc::default(), BYTES_MAX, false).await
 }
 
 async fn replies_with(
     texts: &[&str],
     parsed: Arc<ParsedQueries>,
     bytes_max: u64,
+    is_split: bool,
 ) -> (Vec<Result<usize, String>>, usize) {
     let trips = Arc::new(AtomicUsize::new(0));
     let counter = trips.clone();
@@ -37,6 +38,15 @@ async fn replies_with(
     }
     for id in 0..2_000 {
         replica.add("a", &[("__name__", "many"), ("id", &id.to_string())], &[(TIME_MS, 1.0)]);
+    }
+    for (container, last_ms) in [("a", 100_000), ("m", 50_000), ("z", 100_000)] {
+        let samples = Vec::from_iter((0..=last_ms).step_by(10_000).map(|time_ms| (time_ms, 1.0)));
+        let instance = if container == "a" { "other" } else { "i" };
+        replica.add(
+            "a",
+            &[("__name__", "ended"), ("c", container), ("instance", instance)],
+            &samples,
+        );
     }
     let querier = Querier::new(QueryParts {
         sources: sources(1, 1, vec![(1, replica)]),
@@ -56,6 +66,7 @@ async fn replies_with(
         metrics: Arc::default(),
         workers: query::Workers::one(),
     });
+    let querier = if is_split { querier.splitting_all() } else { querier };
     let batch = Batch {
         texts: texts.iter().map(|text| (*text).to_owned()).collect(),
         time_ms: TIME_MS,
@@ -88,11 +99,21 @@ async fn a_query_that_is_late_or_large_or_wrong_is_the_last() {
 async fn a_rule_that_does_not_fit_into_memory_is_split_even_if_it_was_small_before() {
     let parsed = Arc::new(ParsedQueries::default());
     let texts = ["count(many) == 2000", "punctual"];
-    assert_eq!(replies_with(&texts, parsed.clone(), 1 << 30).await.0, [Ok(1), Ok(1)]);
+    assert_eq!(replies_with(&texts, parsed.clone(), 1 << 30, false).await.0, [Ok(1), Ok(1)]);
     assert_eq!(parsed.0.lock().small.len(), 2);
-    assert_eq!(replies_with(&texts, parsed.clone(), 1 << 30).await, (vec![Ok(1), Ok(1)], 1));
-    assert_eq!(replies_with(&texts, parsed.clone(), 1 << 20).await.0, [Ok(1)]);
+    assert_eq!(replies_with(&texts, parsed.clone(), 1 << 30, false).await, (vec![Ok(1), Ok(1)], 1));
+    assert_eq!(replies_with(&texts, parsed.clone(), 1 << 20, false).await.0, [Ok(1)]);
     assert!(parsed.0.lock().small.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_series_is_not_late_if_another_piece_shows_that_its_sender_has_moved_on() {
+    for text in ["sum(ended)", "max_over_time(sum(ended / ended)[90s:10s])"] {
+        // A late query would be the last one.
+        let (found, _) =
+            replies_with(&[text, "late", "punctual"], Arc::default(), 1 << 30, true).await;
+        assert_eq!(found, [Ok(1), Ok(1)], "{text}");
+    }
 }
 
 #[tokio::test(start_paused = true)]
