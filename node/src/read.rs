@@ -30,6 +30,7 @@ pub mod peers;
 mod querier;
 pub mod queryable;
 pub(crate) mod replica_labels;
+pub(crate) mod restarts;
 pub(crate) mod rule_queries;
 mod running;
 mod samples;

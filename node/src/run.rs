@@ -24,6 +24,7 @@ use crate::metrics::Metrics;
 use crate::peer::links::Links;
 use crate::peer::service::{PeerParts, PeerService};
 use crate::read::local::StorageReplica;
+use crate::read::restarts::Restarts;
 use crate::read::sources::LocalReplica;
 use crate::read::{Admission, Querier};
 use crate::readiness::Readiness;
@@ -240,7 +241,8 @@ impl Start {
             // The retention raises this, as far as it trusts the clock.
             cluster.limit_expiry(0);
         }
-        let peer_service = Arc::new(PeerService::new(cluster.clone()));
+        let restarts = Arc::new(Restarts::new(&cluster, self.env.clock.now_ms()));
+        let peer_service = Arc::new(PeerService::new(cluster.clone()).telling(restarts.clone()));
         let links = Links::open(incoming, &cluster, peer_service.clone());
         tokio::spawn(report_files(self.env.loaded.clone(), cluster.clone()));
         self.record_lost_head(&cluster).await?;
@@ -279,7 +281,8 @@ impl Start {
             admission: admission.of_peers(),
             budget: FairBudget::with_reserve(self.config.receive.peer_bytes_max),
         };
-        let edges = Edges { cluster, head, blocks, lanes, replica, admission, blocking, quota };
+        let edges =
+            Edges { cluster, head, blocks, lanes, replica, admission, blocking, quota, restarts };
         let ingester = self.ingester(&edges).map(Arc::new);
         let querier = Arc::new(self.querier(&edges, edges.admission.clone()));
         let ruler = self.ruler(&edges, ingester.clone());

@@ -21,6 +21,7 @@ use tonic::{Request, Response, Status};
 
 use super::reports::{Reporter, scope_of};
 pub use crate::config::DECODED_FACTOR;
+use crate::read::restarts::Restarts;
 use crate::read::sources::LocalReplica;
 use crate::read::{Admission, server as read_server};
 use crate::tenants::fair_budget::FairBudget;
@@ -51,6 +52,7 @@ pub struct PeerService {
     reporter: SetOnce<Arc<Reporter>>,
     /// Until when reads wait for the parts.
     awaited_until: Option<Instant>,
+    restarts: Arc<Restarts>,
 }
 
 impl PeerService {
@@ -58,7 +60,22 @@ impl PeerService {
     pub fn new(cluster: Cluster) -> PeerService {
         let is_new = !cluster.state().members.contains_key(&cluster.node_id());
         let awaited_until = is_new.then(|| Instant::now() + FIRST_OPEN_MAX);
-        PeerService { cluster, parts: SetOnce::new(), reporter: SetOnce::new(), awaited_until }
+        PeerService {
+            cluster,
+            parts: SetOnce::new(),
+            reporter: SetOnce::new(),
+            awaited_until,
+            restarts: Arc::default(),
+        }
+    }
+
+    /// Tells readers when this node has restarted.
+    pub(crate) fn telling(self, restarts: Arc<Restarts>) -> PeerService {
+        PeerService { restarts, ..self }
+    }
+
+    fn read_response<T>(&self, message: T) -> Response<T> {
+        self.restarts.response(self.cluster.node_id(), message)
     }
 
     /// Starts serving. Only the first call counts.
@@ -176,7 +193,7 @@ impl PeerReads for PeerService {
         let SelectAllRequest { header, selects } = request.into_inner();
         self.check(header.as_ref())?;
         let PeerParts { replica, admission, .. } = self.parts_for_read().await?;
-        Ok(Response::new(read_server::select_all(replica.clone(), admission, selects).await?))
+        Ok(self.read_response(read_server::select_all(replica.clone(), admission, selects).await?))
     }
 }
 
@@ -208,7 +225,7 @@ impl Peer for PeerService {
         }
         let PeerParts { replica, admission, .. } = self.parts_for_read().await?;
         let answer = read_server::select(replica.clone(), admission, request);
-        Ok(Response::new(answer.await?))
+        Ok(self.read_response(answer.await?))
     }
 
     async fn labels(
@@ -219,7 +236,7 @@ impl Peer for PeerService {
         self.check(request.header.as_ref())?;
         let PeerParts { replica, admission, .. } = self.parts_for_read().await?;
         let answer = read_server::labels(replica.clone(), admission, request);
-        Ok(Response::new(answer.await?))
+        Ok(self.read_response(answer.await?))
     }
 
     async fn metadata(

@@ -119,7 +119,11 @@ impl Fanout {
         let mut round = Round::default();
         // What has no time is not kept as safely as samples are.
         if times != TimeRange::TIMELESS {
-            let is_suspect = |node| !view.live.contains(&node) || self.slot.has_missed(node);
+            let is_suspect = |node| {
+                !view.live.contains(&node)
+                    || self.slot.has_missed(node)
+                    || self.has_restarted(node, times)
+            };
             round.skipped = coverage.skipped(is_suspect, &owners);
         }
         round.awaited = &remotes - &round.skipped;
@@ -217,6 +221,10 @@ impl Fanout {
         })
     }
 
+    fn has_restarted(&self, node: NodeId, times: TimeRange) -> bool {
+        self.sources.remote.restarted_ms(node) > times.start_ms
+    }
+
     fn bucket_version(&self) -> Option<u64> {
         self.sources.bucket.as_ref().map(|bucket| bucket.version())
     }
@@ -284,6 +292,7 @@ impl Fanout {
             }
             if let Source::Node(node) = source {
                 round.awaited.remove(&node);
+                round.restarted.extend(self.has_restarted(node, coverage.times).then_some(node));
                 match replica_read(&reply) {
                     ReplicaRead::Full(ms) => round.has_deleted |= ms > coverage.times.start_ms,
                     ReplicaRead::Lacking(_) => drop(round.failed.insert(node)),

@@ -19,6 +19,7 @@ use storage::{PackedSeries, Selection, StorageError};
 use ulid::Ulid;
 
 use super::convert::{completeness_in, matchers_out, metadata_in};
+use super::restarts::Restarts;
 use super::sources::{
     Completeness, FamilyMetadata, MetadataPage, MetadataSelection, NO_HEAD_PAGES, RemoteReplicas,
 };
@@ -38,6 +39,7 @@ type ReadsClient = fn(&Cluster, NodeId) -> Option<PeerReadsClient<Channel>>;
 pub struct PeerReplicas {
     client: Client,
     reads: Option<ReadsClient>,
+    restarts: Arc<Restarts>,
     cluster: Cluster,
     blocking: Blocking,
 }
@@ -49,7 +51,18 @@ impl PeerReplicas {
         cluster: Cluster,
         blocking: Blocking,
     ) -> PeerReplicas {
-        PeerReplicas { client: Box::new(client), reads: None, cluster, blocking }
+        PeerReplicas {
+            client: Box::new(client),
+            reads: None,
+            restarts: Arc::default(),
+            cluster,
+            blocking,
+        }
+    }
+
+    /// Shares what the node knows about restarts.
+    pub(crate) fn knowing(self, restarts: Arc<Restarts>) -> PeerReplicas {
+        PeerReplicas { restarts, ..self }
     }
 
     /// Lets the selects of a query share one call.
@@ -88,7 +101,7 @@ impl PeerReplicas {
             call.await
         };
         let called = called.map_err(|status| select_error(status, budget.as_deref()));
-        let mut messages = called?.into_inner();
+        let mut messages = self.restarts.learn(node, called?);
         let (mut responses, mut series) = (Vec::new(), Vec::new());
         while let Some(message) = messages.message().await? {
             series.push(decode(message.series, budget.clone(), slot, &self.blocking).await?);
@@ -154,7 +167,8 @@ impl RemoteReplicas for PeerReplicas {
             let request = LabelsRequest { header: Some(header), ..request.clone() };
             async move { client.labels(request).await }
         });
-        let answer = call.await.map_err(|status| select_error(status, Some(budget)))?.into_inner();
+        let answer = call.await.map_err(|status| select_error(status, Some(budget)))?;
+        let answer = self.restarts.learn(node, answer);
         budget.take(answer.values.iter().map(|value| value.len() as u64).sum())?;
         Ok((answer.values.into_iter().collect(), completeness_in(answer.completeness)))
     }
@@ -193,6 +207,10 @@ impl RemoteReplicas for PeerReplicas {
         let families = answer.tenants.into_iter().map(metadata_in).collect::<Result<_, _>>()?;
         let page = MetadataPage { families, has_more: answer.has_more };
         Ok((page, completeness_in(answer.completeness)))
+    }
+
+    fn restarted_ms(&self, node: NodeId) -> i64 {
+        self.restarts.last_ms(node)
     }
 
     async fn head_page(

@@ -229,6 +229,11 @@ pub trait RemoteReplicas: Send + Sync {
         let (families, completeness) = self.metadata(node, &selection.tenants).await?;
         Ok((MetadataPage { families, has_more: false }, completeness))
     }
+    /// The latest time of a sample that a node, also this one, may have held before its last
+    /// restart. It is up to date once the node has responded.
+    fn restarted_ms(&self, _node: NodeId) -> i64 {
+        i64::MIN
+    }
     /// An encoded [`HeadPage`] of a node.
     async fn head_page(
         &self,

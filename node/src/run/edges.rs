@@ -20,6 +20,7 @@ use crate::http::{admin, assets, otlp, overview, query_api, receive, starting};
 use crate::metrics::ShownLimits;
 use crate::peer::replicas::ClusterReplicas;
 use crate::peer::reports::Reporter;
+use crate::read::restarts::Restarts;
 use crate::read::sources::LocalReplica;
 use crate::read::{Admission, Querier};
 use crate::ruler::Ruler;
@@ -51,6 +52,7 @@ pub(super) struct Edges {
     pub(super) admission: Admission,
     pub(super) blocking: Blocking,
     pub(super) quota: Arc<Quota>,
+    pub(super) restarts: Arc<Restarts>,
 }
 
 /// Stops apps at once.

@@ -65,7 +65,7 @@ impl Start {
         }
         Sources {
             local,
-            remote: Arc::new(remote.joining(reads_client_of)),
+            remote: Arc::new(remote.joining(reads_client_of).knowing(edges.restarts.clone())),
             bucket,
             bucket_until_ms: Arc::new(AtomicI64::new(i64::MIN)),
             views: Arc::new(ClusterViews(edges.cluster.clone())),

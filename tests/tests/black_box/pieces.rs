@@ -1,9 +1,11 @@
-//! Queries whose input does not fit into memory are evaluated in pieces, with the same results.
+//! Queries have the same results when they are evaluated in pieces, and when they skip a copy.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::process::Command;
+use std::time::Duration;
 
-use tests::clock::now_ms;
+use tests::clock::{now_ms, wait_for};
 use tests::query::{self, Answer, seconds};
 use tests::{ClusterPlan, Node, write};
 
@@ -77,6 +79,7 @@ fn a_node_with_little_memory_has_the_results_of_one_with_much() {
             ("avg(rate(work_total[9h])) / stddev(work_total offset 1m)", None),
             ("topk(1, max_over_time(work_total[10h]))", None),
             ("quantile(0.9, increase(work_total[10h]))", None),
+            ("max_over_time(count(count by (host) (work_total))[10h:30m])", None),
         ] {
             let whole = ask(&cluster.nodes[0], text, end_ms, step).unwrap();
             assert!(whole.data["stats"]["pieces"].is_null(), "{text}");
@@ -100,4 +103,37 @@ fn a_node_with_little_memory_has_the_results_of_one_with_much() {
         refusal.contains("status 422") && refusal.contains("the result of the query"),
         "{refusal}"
     );
+}
+
+#[test]
+fn the_other_copy_covers_a_node_that_has_lost_its_last_seconds() {
+    let mut cluster = ClusterPlan::of(3).flag("--receive.replication-factor=2").start();
+    let address = cluster.nodes[0].at.write;
+    let write = |numbers: std::ops::Range<u32>| {
+        let series = numbers.map(|number| {
+            (write::labels(&[("__name__", "m"), ("n", &number.to_string())]), vec![(now_ms(), 1.0)])
+        });
+        let response = write::write(address, Some("a"), &Vec::from_iter(series));
+        assert!(response.expect("the node responds").is_success());
+    };
+    write(0..60);
+    let snapshot = cluster.folder().join("snapshot");
+    let node = &mut cluster.nodes[1];
+    let head = node.data.join("head");
+    node.suspend();
+    assert!(Command::new("cp").arg("-a").args([&head, &snapshot]).status().unwrap().success());
+    node.resume();
+    write(60..120);
+    node.kill();
+    std::fs::remove_dir_all(&head).unwrap();
+    std::fs::rename(snapshot, head).unwrap();
+    node.start();
+    cluster.wait_ready();
+    for node in &cluster.nodes {
+        // A replica that is much slower than the others is left out of a response.
+        wait_for("all samples", Duration::from_secs(20), || {
+            let count = query::instant(node.at.http, "count(m)", None)?.complete()?.by_label("");
+            if count[""] == "120" { Ok(()) } else { Err(format!("{count:?}")) }
+        });
+    }
 }

@@ -25,6 +25,8 @@ pub(super) struct Round {
     pub skipped: BTreeSet<NodeId>,
     pub awaited: BTreeSet<NodeId>,
     pub failed: BTreeSet<NodeId>,
+    /// Replicas that may lack samples without knowing it; see `restarts.rs`.
+    pub restarted: BTreeSet<NodeId>,
     /// Whether a replica has deleted samples of the read's times.
     pub has_deleted: bool,
 }
@@ -40,7 +42,7 @@ pub(super) enum Next {
 }
 
 impl Coverage<'_> {
-    /// The replicas to skip. `suspects` are probably down; `owners` hold the most.
+    /// The replicas to skip. A suspect is down or cannot be relied on; `owners` hold the most.
     pub(super) fn skipped(
         &self,
         is_suspect: impl Fn(NodeId) -> bool,
@@ -54,8 +56,11 @@ impl Coverage<'_> {
             (!is_suspect(*node), !owners.contains(node), is_near, *node < own)
         });
         let mut skipped = BTreeSet::new();
+        let is_own_suspect = is_suspect(own);
         for node in candidates {
-            if self.can_do_without(|other| other == node || skipped.contains(&other)) {
+            if self.can_do_without(|other| {
+                other == node || skipped.contains(&other) || other == own && is_own_suspect
+            }) {
                 skipped.insert(node);
             } else if is_suspect(node) {
                 return BTreeSet::new();
@@ -65,18 +70,20 @@ impl Coverage<'_> {
     }
 
     pub(super) fn next(&self, round: &Round) -> Next {
-        let Round { skipped, awaited, failed, has_deleted } = round;
+        let Round { skipped, awaited, failed, restarted, has_deleted } = round;
+        // With all copies at hand, nothing is gained by doubting one.
+        let doubted = if skipped.is_empty() { skipped } else { restarted };
         // Without a bucket, any replica may still have what another one has deleted.
         let is_enough = |absent: &[&BTreeSet<NodeId>]| {
             (self.reads_bucket || !has_deleted)
                 && self.can_do_without(|node| absent.iter().any(|nodes| nodes.contains(&node)))
         };
         let has_own = !awaited.contains(&self.view.own);
-        if has_own && is_enough(&[failed, awaited, skipped]) {
+        if has_own && is_enough(&[failed, awaited, skipped, doubted]) {
             Next::Finish
         } else if skipped.is_empty() {
             Next::Wait
-        } else if !is_enough(&[failed, skipped]) {
+        } else if !is_enough(&[failed, skipped, doubted]) {
             Next::AskSkipped
         } else if has_own && is_enough(&[failed, awaited]) {
             Next::Hedge
@@ -138,7 +145,8 @@ mod tests {
     fn a_read_skips_one_zone_and_prefers_nodes_that_are_down_or_hold_most() {
         // This node, the replicas, those that are down, the owners, removals, the skipped ones.
         type Row<'a> = (u64, &'a [u64], &'a [u64], &'a [u64], &'a [i64], &'a [u64]);
-        let table: [Row; 9] = [
+        let table: [Row; 10] = [
+            (11, &SIX, &[11], &[], &[], &[12]),
             (11, &SIX, &[], &[], &[], &[21, 22]),
             (32, &SIX, &[], &[], &[], &[11, 12]),
             (11, &SIX, &[31], &[], &[], &[31, 32]),
@@ -176,9 +184,27 @@ mod tests {
         ];
         for (awaited, failed, has_deleted, expected) in table {
             let skipped = ids(&[21, 22]);
-            let round = Round { skipped, awaited: ids(awaited), failed: ids(failed), has_deleted };
+            let round = Round {
+                skipped,
+                awaited: ids(awaited),
+                failed: ids(failed),
+                has_deleted,
+                ..Round::default()
+            };
             assert_eq!(coverage.next(&round), expected, "{awaited:?} awaited, {failed:?} failed");
         }
+    }
+
+    #[test]
+    fn a_restarted_replica_counts_only_beside_the_other_copy() {
+        let (view, domains) = view(11, vec![RingReplicas::of("default", 2, ids(&SIX))]);
+        let coverage =
+            Coverage { view: &view, domains: &domains, times: TIMES, reads_bucket: true };
+        let mut round =
+            Round { skipped: ids(&[21, 22]), restarted: ids(&[31]), ..Round::default() };
+        assert_eq!(coverage.next(&round), Next::AskSkipped);
+        round.awaited = std::mem::take(&mut round.skipped);
+        assert_eq!(coverage.next(&round), Next::Finish);
     }
 
     fn ring() -> impl Strategy<Value = RingReplicas> {
