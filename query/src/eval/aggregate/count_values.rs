@@ -31,6 +31,7 @@ impl Run<'_> {
         };
         let name = self.names.intern_name(label);
         let keying = Keying::grouping(self, aggregation.labels, aggregation.without);
+        let is_left_out = keying.without && keying.names.contains(name);
         let mut groups = Groups::default();
         let mut out = Matrix::new(grid.count);
         self.stream(aggregation.expr, grid, &mut |run, row| {
@@ -41,7 +42,7 @@ impl Run<'_> {
                     None => go_float(value),
                 };
                 let pair = run.make_label(name, &text)?;
-                let key = with_label(run, &base, name, Some(pair));
+                let key = with_label(run, &base, name, (!is_left_out).then_some(pair));
                 let (group, new) = groups.number(key);
                 if new {
                     run.keep_empty(&mut out, groups.labels.get(group), row.drop_name)?;

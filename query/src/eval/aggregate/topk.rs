@@ -1,11 +1,17 @@
 //! topk and bottomk: the highest or lowest values of each step. As the rows stream in, only those
 //! are kept that are among the best so far at some step.
+//!
+//! Of equal values, the one whose labels sort first wins. The order of rows depends on the nodes
+//! that responded and on how the query was split, and a result must not.
 
+use std::cell::LazyCell;
 use std::cmp::Ordering;
 use std::collections::BinaryHeap;
+use std::rc::Rc;
 
 use super::Aggregation;
 use super::with_parameter::count_of;
+use crate::dictionary::{Interner, PairId};
 use crate::error::QueryError;
 use crate::eval::groups::{Groups, Keying};
 use crate::eval::scalars::Scalar;
@@ -20,13 +26,15 @@ struct Best {
     value: f64,
     /// Index among the kept rows.
     row: usize,
+    /// See [`sort_key`].
+    labels: Rc<String>,
     top: bool,
 }
 
 impl Ord for Best {
-    /// Of equal values, the one of the later row is removed first.
     fn cmp(&self, other: &Best) -> Ordering {
-        rank(self.top, self.value, other.value).then(self.row.cmp(&other.row))
+        rank(self.top, self.value, other.value)
+            .then_with(|| (&self.labels, self.row).cmp(&(&other.labels, other.row)))
     }
 }
 
@@ -82,8 +90,11 @@ impl Run<'_> {
             }
             let group = &mut groups[number];
             let capacity = group.capacity;
-            if group.offer(top, kept.len(), &row.values, &counts) {
-                run.account.grow(&mut memory, (group.capacity - capacity) * size_of::<Best>())?;
+            let labels = LazyCell::new(|| Rc::new(sort_key(&run.names, row.labels)));
+            if group.offer(top, kept.len(), &labels, &row.values, &counts) {
+                let bytes = (group.capacity - capacity) * size_of::<Best>() + labels.capacity();
+                drop(labels);
+                run.account.grow(&mut memory, bytes)?;
                 group.rows.push(kept.len());
                 run.keep(&mut kept, row)?;
             }
@@ -103,24 +114,33 @@ impl Run<'_> {
 
 impl Group {
     /// Adds the values of a row that are among the best. Returns whether there was any.
-    fn offer(&mut self, top: bool, row: usize, values: &[f64], counts: &[usize]) -> bool {
+    fn offer(
+        &mut self,
+        top: bool,
+        row: usize,
+        labels: &LazyCell<Rc<String>, impl FnOnce() -> Rc<String>>,
+        values: &[f64],
+        counts: &[usize],
+    ) -> bool {
         let mut taken = false;
         let slots = values.iter().zip(counts).zip(&mut self.steps);
         for ((value, count), heap) in slots.filter(|((value, _), _)| is_present(**value)) {
-            let value = Best { value: *value, row, top };
+            let best = || Best { value: *value, row, labels: Rc::clone(labels), top };
             if heap.len() < *count {
                 let capacity = heap.capacity();
                 if capacity == 0 {
                     // A push would make room for four, and most groups keep fewer.
                     heap.reserve_exact(1);
                 }
-                heap.push(value);
+                heap.push(best());
                 self.capacity += heap.capacity() - capacity;
                 taken = true;
             } else if let Some(mut worst) = heap.peek_mut()
-                && value < *worst
+                && rank(top, *value, worst.value)
+                    .then_with(|| (**labels).cmp(&worst.labels))
+                    .is_lt()
             {
-                *worst = value;
+                *worst = best();
                 taken = true;
             }
         }
@@ -148,6 +168,15 @@ fn best_only(kept: &Matrix, groups: Vec<Group>, ranked: bool) -> Matrix {
         }
     }
     best
+}
+
+/// A text that sorts as the labels do.
+fn sort_key(names: &Interner, labels: &[PairId]) -> String {
+    let pairs = labels.iter().map(|pair| names.pair(*pair));
+    let bytes = pairs.clone().map(|(name, value)| name.len() + value.len() + 2).sum();
+    let mut key = String::with_capacity(bytes);
+    key.extend(pairs.flat_map(|(name, value)| [name, "\0", value, "\0"]));
+    key
 }
 
 /// Orders by rank: the highest value first (the lowest, unless `top`), NaN last.

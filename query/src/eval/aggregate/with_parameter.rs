@@ -40,7 +40,12 @@ impl Run<'_> {
         let keying = Keying::grouping(self, aggregation.labels, aggregation.without);
         let mut groups = Groups::default();
         let mut members: Vec<Vec<usize>> = Vec::new();
-        for index in 0..matrix.len() {
+        // The choice of `limitk` must not depend on the order in which sources gave the series.
+        let order = match aggregation.op {
+            AggregateOp::Limitk => matrix.order_by_labels(&self.names),
+            _ => (0..matrix.len()).collect(),
+        };
+        for index in order {
             let (group, new) = groups.number(keying.key(self, matrix.labels(index)));
             if new {
                 members.push(Vec::new());
