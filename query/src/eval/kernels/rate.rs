@@ -70,6 +70,28 @@ impl Resets {
 pub(super) struct Layout {
     timestamps: Vec<i64>,
     windows: Vec<Placed>,
+    known: KnownFactors,
+}
+
+/// [`factors`] of recent shapes of windows. They take eight divisions, and a regular scrape
+/// interval has only a few shapes for any step.
+#[derive(Default)]
+struct KnownFactors([(Shape, (f64, f64)); 32]);
+
+/// All that [`Extent::factor`] depends on, if nothing is known of the counter's start.
+type Shape = (usize, i64, i64, i64);
+
+impl KnownFactors {
+    #[inline(always)]
+    fn of(&mut self, call: &Call, extent: &Extent) -> (f64, f64) {
+        let shape = extent.shape();
+        let hash = (shape.1 as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 59;
+        let known = &mut self.0[hash as usize];
+        if known.0 != shape {
+            *known = (shape, factors(call, extent));
+        }
+        known.1
+    }
 }
 
 /// A window with at least two samples.
@@ -91,7 +113,7 @@ impl Layout {
         }
         timestamps.clone_into(&mut self.timestamps);
         self.windows.clear();
-        place(call, timestamps, |placed| self.windows.push(placed));
+        place(call, timestamps, &mut self.known, |placed| self.windows.push(placed));
     }
 
     /// Extrapolates the `increase` from the first to the last sample of each window.
@@ -104,7 +126,7 @@ impl Layout {
         out: &mut [f64],
     ) {
         if call.windows.count > LAYOUT_WINDOWS_MAX {
-            return place(call, &columns.timestamps, |placed| {
+            return place(call, &columns.timestamps, &mut self.known, |placed| {
                 let increase = increase(placed.first, placed.last);
                 out[placed.step] = placed.extrapolated(call, columns, increase);
             });
@@ -142,20 +164,14 @@ impl Placed {
 
 /// Calls `take` with each window that has at least two samples.
 #[inline]
-fn place(call: &Call, timestamps: &[i64], mut take: impl FnMut(Placed)) {
-    // If the step is a multiple of the scrape interval, the samples lie alike in each window.
-    let mut shape = (0, 0, 0, 0);
-    let (mut factor, mut zero_far) = (0.0, 0.0);
+fn place(call: &Call, timestamps: &[i64], known: &mut KnownFactors, mut take: impl FnMut(Placed)) {
     call.windows.sweep(timestamps, |step, range| {
         if range.len() < 2 {
             return;
         }
         let first = range.start;
         let last = range.end - 1;
-        let extent = extent(call, timestamps, step, first, last);
-        if std::mem::replace(&mut shape, extent.shape()) != shape {
-            (factor, zero_far) = factors(call, &extent);
-        }
+        let (factor, zero_far) = known.of(call, &extent(call, timestamps, step, first, last));
         take(Placed { step, first, last, factor, zero_far });
     });
 }
@@ -214,9 +230,8 @@ struct ToEnds {
 }
 
 impl Extent {
-    /// All that [`Extent::factor`] depends on, if nothing is known of the counter's start.
     #[inline(always)]
-    fn shape(&self) -> (usize, i64, i64, i64) {
+    fn shape(&self) -> Shape {
         (
             self.samples,
             self.first_ms.saturating_sub(self.start_ms),
