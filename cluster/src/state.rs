@@ -291,6 +291,11 @@ impl ClusterState {
         self.version >= 8
     }
 
+    /// Whether series are routed by their keys, and all nodes evaluate parts of queries.
+    pub fn distributes_queries(&self) -> bool {
+        self.version >= 8
+    }
+
     /// Whether no node can go back to a release that lacks short frames in its journal.
     pub fn writes_short_frames(&self) -> bool {
         self.version >= 6

@@ -94,6 +94,10 @@ metrics! {
         "granary_receive_left_out",
         "Exemplars and metadata entries that were not stored, by kind"
     );
+    query_parts: Family<ResultLabels, Counter> = plain(
+        "granary_query_parts",
+        "Parts of queries that were sent to other nodes, by result"
+    );
     write_seconds: Histogram =
         seconds("granary_receive_request_duration", "Time that write requests took");
     samples_acknowledged: Counter =

@@ -292,6 +292,7 @@ impl Start {
         let actors = Actors::start(&services, readers.unwrap_or_default(), Some(parts)).await?;
         let reporter = self.reporter(&edges, ruler.clone());
         peer_service.report_with(reporter.clone());
+        peer_service.evaluate_with(self.evaluator(&edges));
         peer_service.open(peer_parts);
         // First, or a node that is ready could still refuse a request. Connections wait meanwhile.
         stop_all(early).await;

@@ -25,7 +25,7 @@ pub mod request;
 pub mod router;
 pub mod slow;
 pub mod split;
-mod tables;
+pub(crate) mod tables;
 pub mod tally;
 
 pub use builder::RequestBuilder;

@@ -21,6 +21,8 @@ mod resolution;
 mod trim;
 mod validity;
 
+use serde::{Deserialize, Serialize};
+
 pub use add::{CompensatedHistogram, Incompatible, Merged};
 pub use bounds::Bucket;
 pub use buckets::{Buckets, Span};
@@ -41,7 +43,7 @@ pub const EXPONENTIAL_SCHEMA_MIN: i32 = -4;
 pub const EXPONENTIAL_SCHEMA_MAX: i32 = 8;
 
 /// Whether a counter was reset between a histogram and the previous one.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CounterResetHint {
     /// Not known: compare the two histograms.
     #[default]
@@ -55,7 +57,7 @@ pub enum CounterResetHint {
 }
 
 /// A native histogram with float counts.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct FloatHistogram {
     /// Whether a counter was reset before this histogram.
     pub counter_reset_hint: CounterResetHint,
@@ -74,6 +76,7 @@ pub struct FloatHistogram {
     /// Buckets of negative values; none in the custom kind.
     pub negative: Buckets,
     /// Upper bounds of custom buckets: finite, strictly ascending, shared between histograms.
+    #[serde(with = "crate::serialized::shared_slice")]
     pub custom_values: Arc<[f64]>,
 }
 

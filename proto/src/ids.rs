@@ -8,6 +8,41 @@ use xxhash_rust::const_xxh3::const_custom_default_secret;
 use xxhash_rust::xxh3::{xxh3_64_with_seed, xxh3_128_with_secret, xxh3_128_with_seed};
 
 use crate::TenantName;
+use crate::labels::{TEMPORALITY_LABEL, split_label};
+
+/// Labels that are not part of a series' key. Queries may show series that differ only in these as
+/// one, so they must meet on one node. All nodes of a cluster must have the same list.
+pub const LABELS_OUTSIDE_KEY: [&str; 9] = [
+    "__replica__",
+    TEMPORALITY_LABEL,
+    "__type__",
+    "__unit__",
+    "prometheus_replica",
+    "receive_replica",
+    "replica",
+    "rule_replica",
+    "thanos_ruler_replica",
+];
+
+/// The name of the first label, and the labels behind it. Skipping the value of a short label
+/// unchecked makes this several times as fast as [`split_label`].
+#[inline(always)]
+fn split_name(labels: &[u8]) -> Option<(&[u8], &[u8])> {
+    if let [0x0a, length @ ..0x80, 0x0a, name_length @ ..0x80, ..] = *labels {
+        return labels
+            .get(4..4 + usize::from(name_length))
+            .zip(labels.get(2 + usize::from(length)..));
+    }
+    split_label(labels).map(|([name, _], rest)| (name, rest))
+}
+
+/// Whether a name is among the [`LABELS_OUTSIDE_KEY`].
+#[inline(always)]
+pub fn is_outside_key(name: &[u8]) -> bool {
+    // Nearly all names fail this first test.
+    matches!(name, [.., b'c', b'a'] | [b'_', b'_', b'r' | b't' | b'u', ..])
+        && LABELS_OUTSIDE_KEY.iter().any(|label| label.as_bytes() == name)
+}
 
 /// Id of a node: drawn at random once, persisted in its data directory, never reused.
 #[derive(
@@ -134,6 +169,28 @@ impl SeriesHasher {
         }
     }
 
+    /// The key of the series with this ID and these canonical labels: the ID that it would have
+    /// without the [`LABELS_OUTSIDE_KEY`]. It chooses the shard. `scratch` is any buffer.
+    #[inline]
+    pub fn key_of(&self, id: SeriesId, labels: &[u8], scratch: &mut Vec<u8>) -> SeriesId {
+        scratch.clear();
+        // The labels since the last one that was left out.
+        let mut kept = labels;
+        let mut rest = labels;
+        while let Some((name, after)) = split_name(rest) {
+            if is_outside_key(name) {
+                scratch.extend_from_slice(&kept[..kept.len() - rest.len()]);
+                kept = after;
+            }
+            rest = after;
+        }
+        if kept.len() == labels.len() {
+            return id;
+        }
+        scratch.extend_from_slice(kept);
+        self.id_of(scratch)
+    }
+
     /// The tenant's seed.
     pub fn seed(&self) -> u64 {
         self.seed
@@ -163,6 +220,26 @@ mod tests {
                 assert_eq!(hasher.id_of(labels), SeriesId::of(labels, seed));
             }
         }
+    }
+
+    #[test]
+    fn a_key_is_the_id_without_the_labels_outside_it() {
+        let hasher = SeriesHasher::new(7);
+        let long = "x".repeat(200);
+        let kept = [("A", "1"), ("__name__", "up"), ("path", &long), ("replicas", "2")];
+        let of = |more: &[&str]| {
+            let pairs = kept.into_iter().chain(more.iter().map(|name| (*name, "x")));
+            let labels = crate::Labels::from_pairs(pairs).unwrap();
+            let id = hasher.id_of(labels.as_bytes());
+            (id, hasher.key_of(id, labels.as_bytes(), &mut vec![1]))
+        };
+        let (plain, key) = of(&[]);
+        assert_eq!(key, plain);
+        for name in LABELS_OUTSIDE_KEY {
+            assert_eq!(of(&[name]).1, plain, "{name}");
+        }
+        assert_eq!(of(&LABELS_OUTSIDE_KEY).1, plain);
+        assert_eq!(of(&["my_replica", "replica"]).1, of(&["my_replica"]).0);
     }
 
     #[test]

@@ -1,7 +1,9 @@
 //! Compensated summation (Kahan, in Neumaier's form), as Prometheus sums.
 
+use serde::{Deserialize, Serialize};
+
 /// A sum and its rounding error.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub struct Sum {
     /// The rounded sum.
     pub sum: f64,

@@ -13,6 +13,7 @@ pub mod read_request;
 pub mod record;
 pub mod remote_write;
 pub mod sample;
+mod serialized;
 pub mod tenant;
 pub mod throttle;
 pub mod varint;

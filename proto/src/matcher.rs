@@ -10,6 +10,8 @@ mod syntax;
 mod wildcards;
 
 use automaton::Automaton;
+use serde::{Deserialize, Serialize};
+
 pub use regexes::{
     CLASSES_MAX, PATTERN_BYTES_MAX, REGEX_BYTES_MAX, REGEXES_BYTES_MAX, REGEXES_MAX, Regexes,
     check_pattern,
@@ -20,7 +22,7 @@ pub use replacement::Replacement;
 const SHOWN_CHARS: usize = 40;
 
 /// How a matcher compares.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub enum MatchOp {
     /// `=`
     Equal,

@@ -8,6 +8,8 @@ pub(crate) use raised::RaisedBuckets;
 
 use std::collections::BTreeMap;
 
+use serde::{Deserialize, Serialize};
+
 use crate::syntax::{line_column, quote};
 use raised::RaisedOfMetric;
 
@@ -15,7 +17,7 @@ use raised::RaisedOfMetric;
 pub const ANNOTATIONS_MAX: usize = 100;
 
 /// The annotations of one query. Each text occurs once, with the position where it came up first.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Annotations {
     warnings: Texts,
     infos: Texts,
@@ -24,14 +26,14 @@ pub(crate) struct Annotations {
 }
 
 /// Start timestamps of a metric that overlap with the sample before.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 struct StartOverlaps {
     metric: String,
     place: String,
     count: usize,
 }
 
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct Texts {
     /// Texts without their places, and their indexes.
     seen: BTreeMap<String, usize>,

@@ -29,6 +29,7 @@ mod sets;
 mod sorting;
 mod stitch;
 mod windows;
+mod wire;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -50,10 +51,10 @@ use crate::row::{
 };
 use crate::syntax::{Expr, ExprKind, Type};
 use account::{Account, Reservation};
-pub(crate) use partial::Partial;
+pub use partial::Partial;
 use partial::{Context, Input, State};
 use scalars::Scalar;
-pub(crate) use stitch::Stitch;
+pub use stitch::Stitch;
 use windows::SAMPLES_PER_LOOK;
 
 /// Labels that describe the metric. Operations whose result is a new metric drop them.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use proto::FloatHistogram;
 use proto::histogram::CounterResetHint;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// Bytes of a float sample: time and value.
 const SAMPLE_BYTES: usize = 16;
@@ -20,6 +21,19 @@ pub(crate) fn weight(histogram: &FloatHistogram) -> usize {
 #[derive(Clone, Debug, Default)]
 pub struct HistogramColumn {
     slots: Vec<Option<Arc<FloatHistogram>>>,
+}
+
+impl Serialize for HistogramColumn {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_seq(self.slots.iter().map(Option::as_deref))
+    }
+}
+
+impl<'de> Deserialize<'de> for HistogramColumn {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<HistogramColumn, D::Error> {
+        let slots = Vec::<Option<Box<FloatHistogram>>>::deserialize(deserializer)?;
+        Ok(HistogramColumn { slots: slots.into_iter().map(|slot| slot.map(Arc::from)).collect() })
+    }
 }
 
 impl HistogramColumn {

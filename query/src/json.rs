@@ -111,7 +111,7 @@ impl<R: Borrow<QueryResult> + Sync> Pieces<R> {
         if index + 1 == self.count() {
             out.push(b']');
             if let Some(timings) = &result.timings {
-                stats::write_stats(timings, &result.samples, result.pieces, out);
+                stats::write_stats(timings, result, out);
             }
             out.push(b'}');
         }

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use proto::KeyedMap;
+use serde::{Deserialize, Serialize};
 
 use crate::dictionary::{Interner, PairId};
 use crate::histogram_column::HistogramColumn;
@@ -19,7 +20,7 @@ pub(crate) fn row_bytes(rows: usize, labels: usize) -> usize {
 }
 
 /// Label sets of many series in one allocation.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct LabelTable {
     pairs: Vec<PairId>,
     ends: Vec<usize>,
@@ -47,7 +48,7 @@ impl LabelTable {
 }
 
 /// Some series over the steps of a grid.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Matrix {
     steps: usize,
     labels: LabelTable,

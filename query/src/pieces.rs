@@ -3,21 +3,28 @@
 //! A query is first tried as a whole, so most queries are never split. If it lacks memory, a range
 //! query is divided into pieces of time. If even a short piece is too large, its legs
 //! (`plan/legs.rs`) are computed from one shard of series at a time. See ADR 0035.
+//!
+//! A caller may also have steps or legs evaluated elsewhere: [`Recipe`] describes such a part,
+//! [`evaluate_part`] computes it, and [`Partial`] and [`Stitch`] put the results together.
 
 mod cut;
 mod pace;
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex};
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
 
+use serde::{Deserialize, Serialize};
+
 use crate::engine::{Selected, select, within_limits};
 use crate::error::QueryError;
-use crate::eval::{self, Partial, Stitch};
-use crate::plan::{Plan, QueryKind, is_too_many_samples};
+use crate::eval;
+pub use crate::eval::{Partial, Stitch};
+pub use crate::plan::Recipe;
+use crate::plan::{Plan, QueryKind, Role, is_too_many_samples};
 use crate::queryable::{Queryable, SelectRequest, SourceError};
 use crate::result::QueryResult;
 use cut::Cut;
@@ -80,7 +87,7 @@ pub trait Workspace: Queryable + Clone + 'static {
 }
 
 /// When a query is split.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Splitting {
     /// A query that lacks memory fails.
@@ -138,36 +145,122 @@ impl<E: Into<QueryError>> From<E> for Failure {
 }
 
 /// Evaluates a plan. `finish` gets the result within [`Workspace::compute`].
-pub async fn run<T: Send + 'static, F: FnOnce(QueryResult) -> T + Send + 'static>(
+pub async fn run<T: Send + 'static>(
     plan: Plan,
     workspace: &impl Workspace,
     splitting: Splitting,
-    finish: F,
+    finish: impl FnOnce(QueryResult) -> T + Send + 'static,
 ) -> Result<T, QueryError> {
-    let plan = Arc::new(plan);
-    // An attempt that fails must leave it for the next one.
-    let finish = Arc::new(std::sync::Mutex::new(Some(finish)));
-    let finisher = || {
-        let (plan, finish) = (plan.clone(), finish.clone());
-        move |partial: Partial| {
+    Query::new(plan, finish).run(workspace, splitting).await
+}
+
+/// A query that may take several attempts, and the function that gets its result.
+pub struct Query<F> {
+    plan: Arc<Plan>,
+    finish: Arc<Mutex<Option<F>>>,
+}
+
+impl<T: Send + 'static, F: FnOnce(QueryResult) -> T + Send + 'static> Query<F> {
+    /// `finish` runs within [`Workspace::compute`].
+    pub fn new(plan: Plan, finish: F) -> Query<F> {
+        Query { plan: Arc::new(plan), finish: Arc::new(Mutex::new(Some(finish))) }
+    }
+
+    /// Its plan.
+    pub fn plan(&self) -> &Plan {
+        &self.plan
+    }
+
+    /// Evaluates it as a whole. `None` if that lacks memory; after any other outcome it is done.
+    pub async fn try_whole(&self, workspace: &impl Workspace) -> Result<Option<T>, QueryError> {
+        match attempt(self.plan.clone(), Vec::new(), workspace, self.finisher()).await {
+            Ok((finished, _)) => Ok(Some(finished)),
+            Err(Failure { error, cause: Cause::Other }) => Err(error),
+            Err(_) => Ok(None),
+        }
+    }
+
+    /// Evaluates it, in pieces if `splitting` allows that.
+    pub async fn run(
+        self,
+        workspace: &impl Workspace,
+        splitting: Splitting,
+    ) -> Result<T, QueryError> {
+        let mut failure = None;
+        if splitting != Splitting::Always {
+            match attempt(self.plan.clone(), Vec::new(), workspace, self.finisher()).await {
+                Ok((finished, _)) => return Ok(finished),
+                Err(Failure { error, .. }) if splitting == Splitting::Never => return Err(error),
+                Err(failed) => failure = Some(failed),
+            }
+        }
+        let limit = workspace.left_bytes();
+        let split = in_pieces(&self.plan, workspace, failure, splitting == Splitting::Always);
+        let (result, _) = split.await.map_err(|failure| failure.explained(limit))?;
+        self.finish(result, workspace).await
+    }
+
+    /// Ends it with a result that the caller has put together.
+    pub async fn finish(
+        self,
+        result: Partial,
+        workspace: &impl Workspace,
+    ) -> Result<T, QueryError> {
+        let finish = self.finisher();
+        workspace.compute(move |_| finish(result)).await?
+    }
+
+    fn finisher(&self) -> impl FnOnce(Partial) -> Result<T, QueryError> + Send + use<T, F> {
+        let plan = self.plan.clone();
+        let finish = self.finish.clone();
+        move |partial| {
             let result = partial.into_result(&plan)?;
             let finish = finish.lock().ok().and_then(|mut finish| finish.take());
             Ok(finish.expect("only one attempt succeeds")(result))
         }
-    };
-    let mut failure = None;
-    if splitting != Splitting::Always {
-        match attempt(plan.clone(), Vec::new(), workspace, finisher()).await {
-            Ok((finished, _)) => return Ok(finished),
-            Err(Failure { error, .. }) if splitting == Splitting::Never => return Err(error),
-            Err(failed) => failure = Some(failed),
-        }
     }
-    let limit = workspace.left_bytes();
-    let split = in_pieces(&plan, workspace, failure, splitting == Splitting::Always);
-    let (result, _) = split.await.map_err(|failure| failure.explained(limit))?;
-    let finish = finisher();
-    workspace.compute(move |_| finish(result)).await?
+}
+
+/// Evaluates a leg or some steps of a query, in pieces if it lacks memory and `splitting` allows.
+pub async fn evaluate_part(
+    plan: Plan,
+    workspace: &impl Workspace,
+    splitting: Splitting,
+) -> Result<Partial, QueryError> {
+    let evaluated = async {
+        if splitting != Splitting::Never && matches!(plan.role, Role::Leg(_)) {
+            return gather(plan, Cut::none(), workspace, false).await;
+        }
+        let plan = Arc::new(plan);
+        match attempt(plan.clone(), Vec::new(), workspace, Ok).await {
+            Err(failure) if splitting != Splitting::Never => {
+                in_pieces(&plan, workspace, Some(failure), false).await
+            }
+            outcome => outcome,
+        }
+    };
+    evaluated.await.map(|(result, _)| result).map_err(|failure| failure.error)
+}
+
+/// Evaluates the rest of [`Plan::aggregating_legs`] as a whole, given the results of these legs.
+pub async fn evaluate_rest(
+    rest: Plan,
+    legs: Vec<Partial>,
+    workspace: &impl Workspace,
+) -> Result<Partial, QueryError> {
+    let evaluated = attempt(Arc::new(rest), legs, workspace, Ok).await;
+    evaluated.map(|(result, _)| result).map_err(|failure| failure.error)
+}
+
+/// Divides a leg into up to `count` shards, which are ranges of a label's values.
+pub async fn divide(
+    leg: &Plan,
+    count: usize,
+    workspace: &impl Workspace,
+) -> Result<Vec<Plan>, QueryError> {
+    let cut = find_cut(leg, &workspace.part()).await.map_err(|failure| failure.error)?;
+    let shards = workspace.compute(move |_| cut.unwrap_or_else(Cut::none).evenly(count)).await??;
+    Ok(shards.iter().map(|matchers| leg.shard(matchers)).collect())
 }
 
 /// Selects and evaluates a plan in a part of the workspace. Also returns the bytes that it took.
@@ -265,8 +358,7 @@ fn in_pieces<'p>(
             is_sharded &= used >= target;
             total += used;
         }
-        let is_subquery = plan.is_subquery();
-        Ok((workspace.compute(move |_| stitch.finish(is_subquery)).await?, total))
+        Ok((workspace.compute(move |_| stitch.finish()).await?, total))
     };
     evaluated.boxed()
 }

@@ -4,6 +4,7 @@ mod grid;
 mod info;
 mod instant;
 mod legs;
+mod recipe;
 mod resolution;
 mod statistics;
 
@@ -22,6 +23,7 @@ pub use grid::{Grid, QueryKind, QueryTimes};
 pub(crate) use grid::{is_too_many_samples, too_many_samples};
 pub use instant::InstantQuery;
 pub(crate) use legs::{Leg, LegKind, Role};
+pub use recipe::Recipe;
 use statistics::of_statistics;
 
 /// Most different selectors of a query. Each one is a request to every replica.
@@ -41,6 +43,8 @@ pub struct Plan {
     /// Leads to the expression that it evaluates: the whole query, or the inside of a subquery.
     root: Vec<usize>,
     is_piece: bool,
+    /// The matchers that narrow a leg to one shard.
+    shard: Vec<Matcher>,
     has_last_step: bool,
     /// The values of `start()` and `step()`. The grid of a piece may have others.
     pub(crate) start_ms: i64,
@@ -110,6 +114,7 @@ impl Plan {
             role: Role::Root(Vec::new()),
             root: Vec::new(),
             is_piece: false,
+            shard: Vec::new(),
             has_last_step: true,
             start_ms: grid.start_ms,
             step_ms: grid.step_ms,
@@ -127,7 +132,8 @@ impl Plan {
     }
 
     /// The plan for some of the steps.
-    pub(crate) fn piece(&self, steps: Range<usize>) -> Plan {
+    #[must_use]
+    pub fn piece(&self, steps: Range<usize>) -> Plan {
         let mut piece = Plan {
             grid: Grid { start_ms: self.grid.at(steps.start), count: steps.len(), ..self.grid },
             requests: Vec::new(),

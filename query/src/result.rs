@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use proto::{FloatHistogram, Labels, LabelsError};
+use serde::{Deserialize, Serialize};
 
 use crate::dictionary::{Interner, PairId};
 use crate::in_order::Workers;
@@ -27,10 +28,11 @@ pub struct QueryResult {
     /// Threads that may write the result as JSON.
     pub(crate) workers: Workers,
     pub(crate) pieces: usize,
+    pub(crate) more_stats: serde_json::Map<String, serde_json::Value>,
 }
 
 /// Numbers of samples of an evaluation.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SampleCounts {
     /// Samples that selectors saw, summed over all steps; 0 unless
     /// [`EngineOptions::count_samples`](crate::EngineOptions::count_samples) is set.
@@ -123,6 +125,11 @@ impl QueryResult {
     /// About how many bytes the labels of all selected series take, which the result keeps.
     pub fn label_bytes(&self) -> usize {
         self.names.bytes()
+    }
+
+    /// Adds a key to the statistics that [`crate::json`] writes.
+    pub fn add_stat(&mut self, key: &str, value: serde_json::Value) {
+        self.more_stats.insert(key.to_owned(), value);
     }
 
     /// The number of pieces in which the query was evaluated; 1 unless it was split.

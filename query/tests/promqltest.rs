@@ -8,7 +8,7 @@
 //!   fails if `CI_REQUIRE_PARTS` is set.
 //!
 //! Each case also runs in the variants of upstream's runner, which must all pass: see `rerun`.
-//! Each query runs a second time, split into pieces of time and shards of series.
+//! Each query also runs in pieces of time and shards of series, and in parts that are encoded.
 //!
 //! `PROMQLTEST_FILE=name` runs one file.
 

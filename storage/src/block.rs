@@ -34,6 +34,7 @@ use proto::TenantName;
 
 use crate::packed::KnownSeries;
 use crate::series::{Selection, SeriesChunks};
+use crate::shards::ShardFilter;
 use crate::{PackedSeries, StorageError};
 use format::{INDEX_FILE, Origin, SEGMENT_HEADER_BYTES, SEGMENT_MAGIC, segment_path};
 use reader::BlockReader;
@@ -143,7 +144,16 @@ impl Block {
         selection: &Selection,
         known: &KnownSeries,
     ) -> Result<PackedSeries, StorageError> {
-        at_once(self.reader.select_beyond(selection, known))
+        at_once(self.reader.select_beyond(selection, known, None))
+    }
+
+    /// The selected series that a filter lets through.
+    pub fn select_shards(
+        &self,
+        selection: &Selection,
+        filter: &ShardFilter,
+    ) -> Result<PackedSeries, StorageError> {
+        at_once(self.reader.select_beyond(selection, &KnownSeries::default(), Some(filter)))
     }
 
     /// Label names of the selected series, without external labels.

@@ -90,10 +90,16 @@ impl Budget {
 
     /// A part of the budget for work whose memory is free before the query ends.
     pub fn part(self: &Arc<Budget>) -> Budget {
+        self.part_within(self.limit)
+    }
+
+    /// A part that may take at most `limit` bytes.
+    pub fn part_within(self: &Arc<Budget>, limit: u64) -> Budget {
+        let limit = limit.min(self.limit);
         let part = Part { whole: self.clone(), taken: Mutex::new(0) };
         // What the part takes ahead is missing in the whole.
-        let step = STEP_BYTES.min(self.limit / 256);
-        Budget { step, ..Budget::sharing(self.limit, 0, Arc::new(part)) }
+        let step = STEP_BYTES.min(limit / 256);
+        Budget { step, ..Budget::sharing(limit, 0, Arc::new(part)) }
     }
 
     /// Takes bytes out. They are returned when the budget is dropped.

@@ -36,6 +36,7 @@ mod postings;
 mod replay;
 mod scan;
 mod select;
+mod shards;
 mod slab;
 mod stage;
 mod state_file;

@@ -14,6 +14,7 @@ pub mod objstore;
 pub mod packed;
 mod prefetch;
 pub mod series;
+pub mod shards;
 pub mod survey;
 pub mod timeline;
 

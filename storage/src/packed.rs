@@ -13,6 +13,7 @@ use proto::{Labels, SeriesId, TenantName};
 
 use crate::head::table::{Table, spread};
 use crate::series::{Chunk, ChunkView, SeriesChunks};
+use crate::shards::ShardFilter;
 
 pub use known::KnownSeries;
 pub use packer::SeriesPacker;
@@ -99,6 +100,28 @@ impl PackedSeries {
     /// Keeps the groups of the tenants for which `keep` is true.
     pub fn retain_tenants(&mut self, keep: impl Fn(&TenantName) -> bool) {
         self.groups.retain(|group| keep(&group.tenant));
+    }
+
+    /// Keeps the series that a filter lets through. The others' pairs and chunks stay in memory.
+    pub fn retain_shards(&mut self, filter: &ShardFilter) {
+        let mut labels = Vec::new();
+        for group in &mut self.groups {
+            let mut filter = filter.of(&group.tenant);
+            let mut kept = GroupBuilder::default();
+            for index in 0..group.len() {
+                proto::throttle::point();
+                labels.clear();
+                let numbers = group.numbers(index);
+                numbers.iter().for_each(|pair| labels.extend(self.pairs.bytes_of(*pair)));
+                if filter.takes_labels(&labels) {
+                    kept.numbers.extend_from_slice(numbers);
+                    kept.chunks.extend_from_slice(group.chunks_of(index));
+                    kept.push_series(group.id(index));
+                }
+            }
+            (group.chunks, group.numbers, group.series) = (kept.chunks, kept.numbers, kept.series);
+        }
+        self.groups.retain(|group| !group.is_empty());
     }
 
     /// Says that all chunks are downsampled to this resolution.

@@ -95,8 +95,8 @@ impl RecountingActor {
     ) -> Result<bool, NodeError> {
         let strays = self.recount(tenant, ownership, |_| true).await?;
         let mut copies = BTreeSet::new();
-        for ids in strays.chunks(QUESTION_MAX) {
-            copies.extend(self.ingester.router.held_by_owners(tenant, ids).await);
+        for routes in strays.chunks(QUESTION_MAX) {
+            copies.extend(self.ingester.router.held_by_owners(tenant, routes).await);
         }
         if copies.is_empty() {
             return Ok(!strays.is_empty());
@@ -106,24 +106,26 @@ impl RecountingActor {
     }
 
     /// Counts the series that this node owns. Of the others, those that have counted so far go on
-    /// counting if they `stay`, and are returned.
+    /// counting if they `stay`, and are returned with the hashes that choose their shards.
     async fn recount(
         &self,
         tenant: &TenantName,
         ownership: &Ownership,
         stay: impl Fn(SeriesId) -> bool + Send + 'static,
-    ) -> Result<Vec<SeriesId>, NodeError> {
+    ) -> Result<Vec<(SeriesId, SeriesId)>, NodeError> {
         let head = self.services.head.clone();
         let tenant = tenant.clone();
         let ownership = ownership.clone();
         run_blocking(&*self.services.threads, move || {
             let mut strays = Vec::new();
-            head.recount(&tenant, |id, is_counted| {
-                if ownership.owns(id) {
+            let mut scratch = Vec::new();
+            head.recount(&tenant, |id, labels, is_counted| {
+                let route = ownership.route_of(id, labels, &mut scratch);
+                if ownership.owns(route) {
                     return true;
                 }
                 let is_stray = is_counted && stay(id);
-                strays.extend(is_stray.then_some(id));
+                strays.extend(is_stray.then_some((id, route)));
                 is_stray
             });
             strays

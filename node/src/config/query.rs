@@ -165,6 +165,18 @@ pub(super) const QUERY: Section = Section {
             get: |config| vec![config.query.auto_downsampling.to_string()],
         },
         Setting {
+            name: "query.distributed",
+            kind: Kind::Bool,
+            default: Text("true"),
+            example: "false",
+            help: "Have other nodes evaluate parts of large queries and rules.",
+            more: "If this is off, the node fetches all samples and evaluates its queries alone. \
+                   It still evaluates parts for other nodes.",
+            hidden: false,
+            set: |config, values| values.put(&mut config.distributes_queries, switch),
+            get: |config| vec![config.distributes_queries.to_string()],
+        },
+        Setting {
             name: "query.partial-response",
             kind: Kind::Bool,
             default: Text("true"),

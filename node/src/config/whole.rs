@@ -19,6 +19,8 @@ pub struct Config {
     pub node: NodeConfig,
     /// The labels that the StoreAPI announces, by name; empty for none.
     pub thanos_labels: BTreeMap<String, String>,
+    /// Whether other nodes evaluate parts of large queries.
+    pub distributes_queries: bool,
     /// Whether even small queries are evaluated in pieces, for tests.
     pub splits_all_queries: bool,
     /// The file that the bucket's YAML was read from; empty for none.
@@ -34,6 +36,7 @@ impl Config {
         let mut config = Config {
             node: NodeConfig::unset(),
             thanos_labels: BTreeMap::new(),
+            distributes_queries: false,
             splits_all_queries: false,
             bucket_file: PathBuf::new(),
             kubernetes_node: String::new(),

@@ -16,6 +16,9 @@ use crate::env::Incoming;
 /// A connection of a peer that is silent for so long is asked for a sign of life, and closed when
 /// none comes in as long again.
 const PEER_KEEP_ALIVE: Duration = Duration::from_secs(10);
+/// A node that was paused finds many calls that their senders have given up. With more than the
+/// default of 20, h2 would close the connection.
+const CANCELED_CALLS_MAX: usize = 10_000;
 /// Longest wait for calls in flight. Their senders have other replicas.
 const GRACE_MAX: Duration = Duration::from_secs(5);
 
@@ -39,6 +42,7 @@ impl Links {
         let server = tonic::transport::Server::builder()
             .http2_keepalive_interval(Some(PEER_KEEP_ALIVE))
             .http2_keepalive_timeout(Some(PEER_KEEP_ALIVE))
+            .http2_max_pending_accept_reset_streams(Some(CANCELED_CALLS_MAX))
             .add_service(cluster.service())
             .add_service(peers)
             .add_service(reads)

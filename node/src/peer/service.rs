@@ -9,18 +9,21 @@ use proto::record::Record;
 use proto::rpc::peer_reads_server::PeerReads;
 use proto::rpc::peer_server::Peer;
 use proto::rpc::{
-    AppendOutcome, AppendRequest, AppendResponse, BlocksResponse, Conflict, HeadSeriesRequest,
-    HeadSeriesResponse, LabelsRequest, LabelsResponse, MetadataRequest, MetadataResponse,
-    ReportRequest, RulesResponse, SelectAllRequest, SelectRequest, SelectResponse, TenantsRequest,
-    TenantsResponse, UsageResponse,
+    AppendOutcome, AppendRequest, AppendResponse, BlocksResponse, Conflict, EvaluateRequest,
+    HeadSeriesRequest, HeadSeriesResponse, LabelsRequest, LabelsResponse, LocateRequest,
+    LocateResponse, MetadataRequest, MetadataResponse, ReportRequest, RulesResponse,
+    SelectAllRequest, SelectRequest, SelectResponse, TenantsRequest, TenantsResponse,
+    UsageResponse,
 };
 use proto::{SampleBatch, TenantName};
+use storage::shards::ShardFilter;
 use tokio::sync::SetOnce;
 use tokio::time::{Duration, Instant, timeout_at};
 use tonic::{Request, Response, Status};
 
 use super::reports::{Reporter, scope_of};
 pub use crate::config::DECODED_FACTOR;
+use crate::read::distributed::{self, EvaluateStream, Evaluator, unversioned};
 use crate::read::restarts::Restarts;
 use crate::read::sources::LocalReplica;
 use crate::read::{Admission, server as read_server};
@@ -50,6 +53,7 @@ pub struct PeerService {
     cluster: Cluster,
     parts: SetOnce<PeerParts>,
     reporter: SetOnce<Arc<Reporter>>,
+    evaluator: SetOnce<Arc<Evaluator>>,
     /// Until when reads wait for the parts.
     awaited_until: Option<Instant>,
     restarts: Arc<Restarts>,
@@ -64,6 +68,7 @@ impl PeerService {
             cluster,
             parts: SetOnce::new(),
             reporter: SetOnce::new(),
+            evaluator: SetOnce::new(),
             awaited_until,
             restarts: Arc::default(),
         }
@@ -86,6 +91,11 @@ impl PeerService {
     /// Starts to answer with reports.
     pub(crate) fn report_with(&self, reporter: Arc<Reporter>) {
         let _ = self.reporter.set(reporter);
+    }
+
+    /// Starts to evaluate parts of other nodes' queries.
+    pub(crate) fn evaluate_with(&self, evaluator: Evaluator) {
+        let _ = self.evaluator.set(Arc::new(evaluator));
     }
 
     fn reporter(&self) -> Result<&Arc<Reporter>, Status> {
@@ -185,15 +195,40 @@ type SelectStream = Pin<Box<dyn Stream<Item = Result<SelectResponse, Status>> + 
 #[tonic::async_trait]
 impl PeerReads for PeerService {
     type SelectAllStream = SelectStream;
+    type EvaluateStream = EvaluateStream;
 
     async fn select_all(
         &self,
         request: Request<SelectAllRequest>,
     ) -> Result<Response<SelectStream>, Status> {
-        let SelectAllRequest { header, selects } = request.into_inner();
+        let SelectAllRequest { header, selects, shards } = request.into_inner();
         self.check(header.as_ref())?;
         let PeerParts { replica, admission, .. } = self.parts_for_read().await?;
-        Ok(self.read_response(read_server::select_all(replica.clone(), admission, selects).await?))
+        let shards = shards.map(|shards| unversioned(Some(&shards))).transpose()?;
+        let filter = shards.map(|it| ShardFilter::new(it, self.cluster.state().cluster_seed.0));
+        let answer = read_server::select_all(replica.clone(), admission, selects, filter);
+        Ok(self.read_response(answer.await?))
+    }
+
+    async fn locate(
+        &self,
+        request: Request<LocateRequest>,
+    ) -> Result<Response<LocateResponse>, Status> {
+        let request = request.into_inner();
+        self.check(request.header.as_ref())?;
+        let PeerParts { replica, admission, .. } = self.parts_for_read().await?;
+        Ok(self.read_response(read_server::locate(replica.clone(), admission, request).await?))
+    }
+
+    async fn evaluate(
+        &self,
+        request: Request<EvaluateRequest>,
+    ) -> Result<Response<EvaluateStream>, Status> {
+        let EvaluateRequest { header, task } = request.into_inner();
+        self.check(header.as_ref())?;
+        let evaluator =
+            self.evaluator.get().ok_or_else(|| Status::unavailable("this node is starting"))?;
+        Ok(Response::new(distributed::evaluate(evaluator.clone(), task.as_ref())?))
     }
 }
 

@@ -102,6 +102,12 @@ impl Admission {
         }
     }
 
+    /// Lets in the parts of other nodes' queries. They wait only for reads, which have other slots.
+    /// All of their memory is shared.
+    pub(crate) fn of_parts(&self) -> Admission {
+        Admission { own_bytes: 0, ..self.of_peers() }
+    }
+
     /// Lets the queries of rules in, so many at the same time: dashboards cannot delay them.
     pub(crate) fn of_rules(&self, slots: u64) -> Admission {
         Admission {

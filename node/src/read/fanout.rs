@@ -31,7 +31,7 @@ pub(super) const DOWN_NODE_DEADLINE: Duration = Duration::from_secs(2);
 /// Time that the other replicas still get once the answer is complete without them.
 const SPARE_REPLICA_TIME: Duration = Duration::from_millis(100);
 /// A replica is slow if it takes this much longer than the others, and three times as long.
-const HEDGE_AFTER_MIN: Duration = Duration::from_millis(250);
+pub(super) const HEDGE_AFTER_MIN: Duration = Duration::from_millis(250);
 
 /// All sources of a node.
 #[derive(Clone)]
@@ -124,7 +124,8 @@ impl Fanout {
                     || self.slot.has_missed(node)
                     || self.has_restarted(node, times)
             };
-            round.skipped = coverage.skipped(is_suspect, &owners);
+            let owners = self.slot.sharded.as_ref().map_or(&owners, |sharded| &sharded.copies);
+            round.skipped = coverage.skipped(is_suspect, owners);
         }
         round.awaited = &remotes - &round.skipped;
         let ask_node =
@@ -193,7 +194,7 @@ impl Fanout {
 
     /// Takes the rings that cannot have the tenants' samples out of a view, so that their trouble
     /// neither flags nor delays the answer.
-    fn take_other_rings(
+    pub(super) fn take_other_rings(
         &self,
         view: &mut ReadView,
         tenants: &[Matcher],
@@ -222,7 +223,9 @@ impl Fanout {
     }
 
     fn has_restarted(&self, node: NodeId, times: TimeRange) -> bool {
-        self.sources.remote.restarted_ms(node) > times.start_ms
+        let empty = self.slot.sharded.as_ref().and_then(|sharded| sharded.empty.get(&node));
+        let told_ms = empty.map(|empty| empty.restarted_ms);
+        told_ms.unwrap_or_else(|| self.sources.remote.restarted_ms(node)) > times.start_ms
     }
 
     fn bucket_version(&self) -> Option<u64> {
@@ -333,7 +336,7 @@ impl Fanout {
         if is_down { half.min(Instant::now() + limit) } else { half }
     }
 
-    fn half_of_the_time(&self) -> Instant {
+    pub(super) fn half_of_the_time(&self) -> Instant {
         let now = Instant::now();
         now + self.deadline.saturating_duration_since(now) / 2
     }
@@ -422,7 +425,7 @@ fn replica_read<T>(reply: &Reply<T>) -> ReplicaRead {
 }
 
 /// The next result; `None` if there are no more, or none comes in time.
-async fn next_before<F: Future>(
+pub(super) async fn next_before<F: Future>(
     awaited: &mut FuturesUnordered<F>,
     until: Option<Instant>,
 ) -> Option<F::Output> {

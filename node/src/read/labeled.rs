@@ -8,6 +8,7 @@ use proto::Matcher;
 use proto::rpc::{HeadPage, HeadPosition};
 use query::Workers;
 use storage::head::TenantStats;
+use storage::shards::ShardFilter;
 use storage::{Selection, StorageError};
 use ulid::Ulid;
 
@@ -35,6 +36,13 @@ impl LabeledReplica {
                 || config.query.replica_labels.contains(name);
             !is_of_node && !value.is_empty()
         });
+        LabeledReplica::showing(replica, labels)
+    }
+
+    pub(super) fn showing(
+        replica: Arc<dyn LocalReplica>,
+        labels: BTreeMap<String, String>,
+    ) -> LabeledReplica {
         LabeledReplica { replica, labels }
     }
 }
@@ -46,6 +54,14 @@ impl LocalReplica for LabeledReplica {
 
     fn select(&self, selection: &Selection) -> Result<LocalSeries, StorageError> {
         self.replica.select(selection)
+    }
+
+    fn select_shards(
+        &self,
+        selection: &Selection,
+        filter: &ShardFilter,
+    ) -> Result<LocalSeries, StorageError> {
+        self.replica.select_shards(selection, filter)
     }
 
     fn blocks(&self, selection: &Selection) -> BTreeSet<Ulid> {

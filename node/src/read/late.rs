@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use proto::labels::METRIC_NAME;
 use proto::{Labels, is_stale};
 use query::{Aggregate, Columns, Interner, PairId, Plan, Selected, SourceError};
+use serde::{Deserialize, Serialize};
 
 use self::senders::{Sender, Senders};
 
@@ -54,6 +55,7 @@ pub(crate) struct Punctuality {
 }
 
 /// A series that lacks a sample.
+#[derive(Serialize, Deserialize)]
 struct Silent {
     /// `None` beyond [`NAMED_MAX`] series.
     labels: Option<Labels>,
@@ -65,7 +67,7 @@ struct Silent {
 
 /// What the pieces of a query have shown about its senders. A series and the proof that its sender
 /// has moved on may be in different pieces.
-#[derive(Default)]
+#[derive(Default, Serialize, Deserialize)]
 pub(super) struct Evidence {
     silent: Vec<Silent>,
     /// The labels that all silent series without labels of their own have.
@@ -119,6 +121,21 @@ impl Evidence {
                 self.senders.add(sender, &columns.timestamps);
             }
         })
+    }
+
+    /// Adds what other pieces have shown.
+    pub(super) fn merge(&mut self, other: Evidence) {
+        self.is_partial |= other.is_partial;
+        self.senders.merge(other.senders);
+        if let Some(labels) = &other.unnamed {
+            keep_shared(&mut self.unnamed, labels.iter().map(|(name, value)| (&**name, &**value)));
+        }
+        for mut series in other.silent {
+            if let Some(labels) = series.labels.take_if(|_| self.silent.len() >= NAMED_MAX) {
+                keep_shared(&mut self.unnamed, labels.iter());
+            }
+            self.silent.push(series);
+        }
     }
 
     fn name(&mut self, labels: &[PairId], names: &Interner) -> Option<Labels> {

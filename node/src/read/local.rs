@@ -11,6 +11,7 @@ use query::{Workers, in_order};
 use storage::block::LocalBlocks;
 use storage::head::{Head, TenantStats, TestedPairs};
 use storage::packed::{KnownSeries, PackedGroup};
+use storage::shards::ShardFilter;
 use storage::{PackedSeries, Selection, StorageError};
 
 use ulid::Ulid;
@@ -58,11 +59,69 @@ impl StorageReplica {
         StorageReplica { head, blocks, damage, tenant_label, blocking, workers }
     }
 
+    /// Reads the head first. Samples that are cut meanwhile are then found twice, and never missed.
+    fn select_within(
+        &self,
+        selection: &Selection,
+        filter: Option<&ShardFilter>,
+    ) -> Result<LocalSeries, StorageError> {
+        if selection.exemplars {
+            let series = vec![self.head.select_exemplars(selection)?];
+            return Ok(LocalSeries { series, ..LocalSeries::default() });
+        }
+        let partitions = if self.head.may_have(selection) { self.head.partitions() } else { 0 };
+        let mut series: Vec<PackedSeries> = Vec::with_capacity(partitions);
+        let mut found = 0;
+        let mut tested = TestedPairs::default();
+        while series.len() < partitions && found < FOUND_ALONE_MAX {
+            let part = self.select_partition(series.len(), selection, filter, &mut tested)?;
+            found += part.len();
+            series.push(part);
+        }
+        let done = series.len();
+        let rest = partitions - series.len();
+        in_order(
+            self.workers,
+            rest,
+            &|number: usize| {
+                self.select_partition(done + number, selection, filter, &mut tested.clone())
+            },
+            &mut |part| {
+                series.push(part?);
+                Ok::<_, StorageError>(())
+            },
+        )?;
+        let mut blocks = BTreeSet::new();
+        for (ulid, packed) in self.select_blocks(selection, filter, &series)? {
+            blocks.insert(ulid);
+            let except = &selection.except_blocks;
+            if except.is_empty() || !self.blocks.sources_of(ulid).iter().all(|s| except.contains(s))
+            {
+                series.push(packed);
+            }
+        }
+        Ok(LocalSeries { series, blocks })
+    }
+
+    fn select_partition(
+        &self,
+        number: usize,
+        selection: &Selection,
+        filter: Option<&ShardFilter>,
+        tested: &mut TestedPairs,
+    ) -> Result<PackedSeries, StorageError> {
+        match filter {
+            Some(filter) => self.head.select_shards(number, selection, tested, filter),
+            None => self.head.select_partition_with(number, selection, tested),
+        }
+    }
+
     /// The selected series of each block that is not damaged. Other threads help once it is much.
     /// Without chunks, the series of the `head` and of earlier blocks may be missing.
     fn select_blocks(
         &self,
         selection: &Selection,
+        filter: Option<&ShardFilter>,
         head: &[PackedSeries],
     ) -> Result<Vec<(Ulid, PackedSeries)>, StorageError> {
         let all = Vec::from_iter(self.blocks.blocks_for(selection));
@@ -73,7 +132,11 @@ impl StorageReplica {
         }
         let select = |ulid: Ulid, known: &KnownSeries| {
             proto::throttle::point();
-            match self.blocks.block(ulid).and_then(|block| block.select_beyond(selection, known)) {
+            let selected = self.blocks.block(ulid).and_then(|block| match filter {
+                Some(filter) => block.select_shards(selection, filter),
+                None => block.select_beyond(selection, known),
+            });
+            match selected {
                 Ok(packed) => Ok(Some((ulid, packed))),
                 Err(error @ (StorageError::OverBudget { .. } | StorageError::NoMemory)) => {
                     Err(error)
@@ -103,7 +166,12 @@ impl StorageReplica {
             Ok::<_, StorageError>(())
         })?;
         let read = found.iter().map(|(ulid, _)| *ulid).collect();
-        found.append(&mut self.blocks.select_others(selection, read)?);
+        for (ulid, mut packed) in self.blocks.select_others(selection, read)? {
+            if let Some(filter) = filter {
+                packed.retain_shards(filter);
+            }
+            found.push((ulid, packed));
+        }
         Ok(found)
     }
 
@@ -121,44 +189,16 @@ impl StorageReplica {
 }
 
 impl LocalReplica for StorageReplica {
-    /// Reads the head first. Samples that are cut meanwhile are then found twice, and never missed.
     fn select(&self, selection: &Selection) -> Result<LocalSeries, StorageError> {
-        if selection.exemplars {
-            let series = vec![self.head.select_exemplars(selection)?];
-            return Ok(LocalSeries { series, ..LocalSeries::default() });
-        }
-        let partitions = if self.head.may_have(selection) { self.head.partitions() } else { 0 };
-        let mut series: Vec<PackedSeries> = Vec::with_capacity(partitions);
-        let mut found = 0;
-        let mut tested = TestedPairs::default();
-        while series.len() < partitions && found < FOUND_ALONE_MAX {
-            let part = self.head.select_partition_with(series.len(), selection, &mut tested)?;
-            found += part.len();
-            series.push(part);
-        }
-        let done = series.len();
-        let rest = partitions - series.len();
-        in_order(
-            self.workers,
-            rest,
-            &|number: usize| {
-                self.head.select_partition_with(done + number, selection, &mut tested.clone())
-            },
-            &mut |part| {
-                series.push(part?);
-                Ok::<_, StorageError>(())
-            },
-        )?;
-        let mut blocks = BTreeSet::new();
-        for (ulid, packed) in self.select_blocks(selection, &series)? {
-            blocks.insert(ulid);
-            let except = &selection.except_blocks;
-            if except.is_empty() || !self.blocks.sources_of(ulid).iter().all(|s| except.contains(s))
-            {
-                series.push(packed);
-            }
-        }
-        Ok(LocalSeries { series, blocks })
+        self.select_within(selection, None)
+    }
+
+    fn select_shards(
+        &self,
+        selection: &Selection,
+        filter: &ShardFilter,
+    ) -> Result<LocalSeries, StorageError> {
+        self.select_within(selection, Some(filter))
     }
 
     fn blocks(&self, selection: &Selection) -> BTreeSet<Ulid> {

@@ -19,6 +19,7 @@ use storage::{PackedSeries, Selection, StorageError};
 use ulid::Ulid;
 
 use super::convert::{completeness_in, matchers_out, metadata_in};
+use super::distributed::versioned;
 use super::restarts::Restarts;
 use super::sources::{
     Completeness, FamilyMetadata, MetadataPage, MetadataSelection, NO_HEAD_PAGES, RemoteReplicas,
@@ -33,7 +34,7 @@ pub(super) mod calls;
 const DECODED_AT_ONCE_BYTES_MAX: usize = 32 << 10;
 
 type Client = Box<dyn Fn(NodeId) -> Option<PeerClient<Channel>> + Send + Sync>;
-type ReadsClient = fn(&Cluster, NodeId) -> Option<PeerReadsClient<Channel>>;
+pub(crate) type ReadsClient = fn(&Cluster, NodeId) -> Option<PeerReadsClient<Channel>>;
 
 /// [`RemoteReplicas`] over gRPC.
 pub struct PeerReplicas {
@@ -82,7 +83,8 @@ impl PeerReplicas {
         budget: &Option<Arc<Budget>>,
         slot: &Arc<QuerySlot>,
     ) -> Result<Vec<Selected>, ReadError> {
-        let called = if let [only] = &selects[..] {
+        let shards = slot.sharded.as_ref().map(|sharded| versioned(sharded.filter.wanted()));
+        let called = if let ([only], None) = (&selects[..], &shards) {
             let client = self.client(node)?;
             let call = self.cluster.call(node, |header| {
                 let mut client = client.clone();
@@ -95,7 +97,11 @@ impl PeerReplicas {
             let client = client.ok_or_else(no_address)?;
             let call = self.cluster.call(node, |header| {
                 let mut client = client.clone();
-                let request = SelectAllRequest { header: Some(header), selects: selects.clone() };
+                let request = SelectAllRequest {
+                    header: Some(header),
+                    selects: selects.clone(),
+                    shards: shards.clone(),
+                };
                 async move { client.select_all(request).await }
             });
             call.await
@@ -122,20 +128,7 @@ impl RemoteReplicas for PeerReplicas {
         selection: &Selection,
         slot: &Arc<QuerySlot>,
     ) -> Result<(Vec<PackedSeries>, Completeness), ReadError> {
-        let budget = selection.budget.as_deref();
-        let request = SelectRequest {
-            header: None,
-            matchers: matchers_out(&selection.matchers),
-            tenants: matchers_out(&selection.tenants),
-            start_ms: selection.start_ms,
-            end_ms: selection.end_ms,
-            labels_only: selection.labels_only,
-            latest_only: selection.latest_only,
-            exemplars: selection.exemplars,
-            bytes_max: budget.map_or(0, |budget| budget.left().max(1)),
-            cpu_payer: slot.cpu_payer(),
-            except_blocks: selection.except_blocks.iter().flat_map(Ulid::to_bytes).collect(),
-        };
+        let request = request_of(selection, slot);
         let send = |requests| self.send(node, requests, &selection.budget, slot);
         if self.reads.is_some() && self.cluster.state().joins_selects() {
             return slot.calls.select(node, request, send).await;
@@ -238,6 +231,22 @@ impl RemoteReplicas for PeerReplicas {
         });
         let answer = answer?.into_inner();
         Ok((answer.page, completeness_in(answer.completeness)))
+    }
+}
+
+pub(super) fn request_of(selection: &Selection, slot: &QuerySlot) -> SelectRequest {
+    SelectRequest {
+        header: None,
+        matchers: matchers_out(&selection.matchers),
+        tenants: matchers_out(&selection.tenants),
+        start_ms: selection.start_ms,
+        end_ms: selection.end_ms,
+        labels_only: selection.labels_only,
+        latest_only: selection.latest_only,
+        exemplars: selection.exemplars,
+        bytes_max: selection.budget.as_ref().map_or(0, |budget| budget.left().max(1)),
+        cpu_payer: slot.cpu_payer(),
+        except_blocks: selection.except_blocks.iter().flat_map(Ulid::to_bytes).collect(),
     }
 }
 

@@ -11,6 +11,7 @@ use query::EngineOptions;
 use query::pieces::Splitting;
 use tokio::time::{Instant, timeout_at};
 
+use super::distributed::Distributor;
 use super::workspace::Settings;
 use super::{Admission, Fanout, QuerierError, QuerySlot, RunningQuery, Sources, TenantScope};
 use crate::config::QueryConfig;
@@ -67,17 +68,28 @@ pub struct Querier {
     pub(crate) parts: QueryParts,
     tenant_slots: TenantSlots,
     splitting: Splitting,
+    distributor: Option<Arc<Distributor>>,
 }
 
 impl Querier {
     /// A querier over these parts. A node has one: it counts the queries of each tenant.
     pub fn new(parts: QueryParts) -> Querier {
-        Querier { parts, tenant_slots: TenantSlots::default(), splitting: Splitting::IfNeeded }
+        Querier {
+            parts,
+            tenant_slots: TenantSlots::default(),
+            splitting: Splitting::IfNeeded,
+            distributor: None,
+        }
     }
 
     /// Evaluates even small queries in pieces.
     pub(crate) fn splitting_all(self) -> Querier {
         Querier { splitting: Splitting::Always, ..self }
+    }
+
+    /// Has other nodes evaluate parts of large queries.
+    pub(crate) fn distributing(self, distributor: Distributor) -> Querier {
+        Querier { distributor: Some(Arc::new(distributor)), ..self }
     }
 
     /// The default options of a reader who may see these tenants.
@@ -173,7 +185,13 @@ impl Querier {
         let fetched_bytes_max = limits.filter(|limit| *limit > 0).min().unwrap_or(u64::MAX);
         let may_split = fetched_bytes_max > slot.budget.limit();
         let splitting = if may_split { self.splitting } else { Splitting::Never };
-        Settings { blocking: self.parts.blocking.clone(), splitting, fetched_bytes_max, rule: None }
+        Settings {
+            blocking: self.parts.blocking.clone(),
+            splitting,
+            fetched_bytes_max,
+            rule: None,
+            distributor: self.distributor.clone(),
+        }
     }
 
     fn engine_options(&self, options: &QueryOptions) -> EngineOptions {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use proto::Matcher;
+use proto::{Matcher, NodeId};
 use query::queryable::BATCH_SERIES_MAX;
 use query::{
     Aggregate, Columns, Dictionary, Memory, PairId, Queryable, SelectRequest, SeriesBatch,
@@ -16,6 +16,7 @@ use query::{
 use storage::packed::PackedGroup;
 use storage::{PackedSeries, Selection};
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 use ulid::Ulid;
 
 use super::downsampled::Reading;
@@ -69,6 +70,11 @@ impl Fanout {
         selection: &Selection,
     ) -> Result<Answer<Vec<PackedSeries>>, ReadError> {
         let own = self.selection_at(None, selection).into_owned();
+        let slot = self.slot.clone();
+        let counted_as = slot.costs().map(|_| self.sources.views.view().own);
+        if let Some(sharded) = &slot.sharded {
+            sharded.check_selection(selection)?;
+        }
         let (sender, read) = oneshot::channel();
         let read = read.map(|sent| sent.unwrap_or(Ok(BTreeSet::new()))).shared();
         let bucket = self.sources.bucket.as_ref().filter(|_| !selection.exemplars);
@@ -79,7 +85,12 @@ impl Fanout {
             TimeRange::of_samples(selection),
             &selection.tenants,
             move |replica| {
-                let found = replica.select(&own).map_err(ReadError::from);
+                let began = Instant::now();
+                let found = match &slot.sharded {
+                    Some(sharded) => replica.select_shards(&own, &sharded.filter),
+                    None => replica.select(&own),
+                };
+                let found = found.map_err(ReadError::from);
                 // Without a bucket nobody receives this.
                 let _ = sender.send(match &found {
                     Ok(LocalSeries { blocks, .. }) => Ok(blocks.clone()),
@@ -87,13 +98,11 @@ impl Fanout {
                     Err(error @ (ReadError::Limit(_) | ReadError::Busy(_))) => Err(error.clone()),
                     Err(_) => Ok(BTreeSet::new()),
                 });
-                Ok(found?.series)
+                let series = found?.series;
+                slot.count_read(counted_as, began, &series);
+                Ok(series)
             },
-            |node| {
-                let selection = self.selection_at(Some(node), selection);
-                async move { self.sources.remote.select(node, &selection, &self.slot).await }
-                    .boxed()
-            },
+            |node| self.select_remote(node, selection).boxed(),
             bucket,
         );
         let mut answer = asked.await?;
@@ -104,6 +113,22 @@ impl Fanout {
             }
         }
         Ok(answer)
+    }
+
+    async fn select_remote(
+        &self,
+        node: NodeId,
+        selection: &Selection,
+    ) -> Result<(Vec<PackedSeries>, Completeness), ReadError> {
+        if let Some(empty) = self.slot.sharded.as_ref().and_then(|it| it.empty.get(&node)) {
+            return Ok((Vec::new(), empty.completeness.clone()));
+        }
+        let began = Instant::now();
+        let selection = self.selection_at(Some(node), selection);
+        let (series, completeness) =
+            self.sources.remote.select(node, &selection, &self.slot).await?;
+        self.slot.count_read(Some(node), began, &series);
+        Ok((series, completeness))
     }
 
     /// The series of a share of the bucket's blocks, without the blocks that this node has on its
@@ -119,7 +144,7 @@ impl Fanout {
         let own = self.sources.local.blocks(selection);
         let pool = bucket.pool(selection, share);
         let (bucket, selection) = (bucket.clone(), selection.clone());
-        let selected = Box::pin(async move {
+        let selected = async move {
             let selection = &selection;
             let version = bucket.version();
             let (mut series, completeness) = bucket.select(selection, share, &own).await?;
@@ -137,8 +162,18 @@ impl Fanout {
             }
             series.append(&mut others);
             Ok((series, completeness.and(again)))
-        });
-        self.read_on(pool, selected)
+        };
+        let slot = self.slot.clone();
+        let counted = async move {
+            let began = Instant::now();
+            let (mut series, completeness) = selected.await?;
+            slot.count_read(None, began, &series);
+            if let Some(sharded) = &slot.sharded {
+                series.iter_mut().for_each(|packed| packed.retain_shards(&sharded.filter));
+            }
+            Ok((series, completeness))
+        };
+        self.read_on(pool, counted.boxed())
     }
 
     /// Runs a computation that may take long on the local replica's pool.
@@ -184,6 +219,9 @@ impl Fanout {
         let resolution_max_ms = selection.resolution_max_ms;
         let Answer { parts, mut warnings } = self.shown_series(selection).await?;
         let parts: Vec<PackedSeries> = parts.into_iter().flatten().collect();
+        if let Some(sharded) = &self.slot.sharded {
+            sharded.check_labels(&parts, &rules)?;
+        }
         // Rules, which hide the tenant, treat warnings as missing data.
         if !rules.hides_tenant {
             warnings.extend(self.replica_warnings(&parts));

@@ -11,14 +11,14 @@ use futures::{FutureExt, StreamExt};
 use parking_lot::Mutex;
 use proto::TenantName;
 use proto::maps::FixedHasher;
-use query::pieces::{self, Workspace};
+use query::pieces::Workspace;
 use query::{Engine, InstantQuery, Plan, QueryError, QueryResult};
 use tokio::time::Instant;
 
 use super::late::Punctuality;
 use super::running::prepare_error;
 use super::workspace::{QuerySpace, Settings, Totals};
-use super::{Budget, Fanout, QuerierError, RunningQuery};
+use super::{Budget, Fanout, QuerierError, RunningQuery, distributed};
 
 #[cfg(test)]
 mod tests;
@@ -212,7 +212,7 @@ impl<T: Send + 'static> Run<T> {
             let plan = self.plan(&text).map_err(prepare_error)?;
             let (encode, budget) = (self.batch.encode, self.fanout.slot.budget.clone());
             let finish = move |result: QueryResult| (result.pieces(), encode(result, &budget));
-            let (pieces, value) = pieces::run(plan, &space, space.splitting(), finish).await?;
+            let (pieces, value) = distributed::run(plan, &space, finish).await?;
             let Totals { evidence, fetched_bytes, .. } = std::mem::take(&mut *space.totals.lock());
             let is_small = pieces == 1 && fetched_bytes < small_bytes_max;
             self.batch.parsed.set_small(self.key_of(&text), is_small);

@@ -6,9 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use proto::Labels;
-use query::{
-    Engine, EngineOptions, QueryError, QueryResult, QueryTimes, SourceError, Timings, pieces,
-};
+use query::{Engine, EngineOptions, QueryError, QueryResult, QueryTimes, SourceError, Timings};
 use tokio::time::{Instant, timeout_at};
 
 use super::cardinality::Cardinality;
@@ -16,7 +14,7 @@ use super::label_sets::LabelSets;
 use super::names::{Families, Found, Selectors};
 use super::sources::TimeRange;
 use super::workspace::{QuerySpace, Settings};
-use super::{Fanout, QueryParts, QuerySlot, ReadError};
+use super::{Fanout, QueryParts, QuerySlot, ReadError, distributed};
 use crate::metrics::Reason;
 
 /// Sources that are silent at the timeout are left out. The answer of the others comes this much
@@ -114,18 +112,26 @@ impl RunningQuery<'_> {
         let (began, queue) = (self.began, (self.began - self.arrived).as_secs_f64());
         let has_stats = self.engine.count_samples;
         let (slot, totals) = (self.slot().clone(), space.totals.clone());
+        let view = has_stats.then(|| {
+            slot.count_costs();
+            self.fanout.sources.views.view()
+        });
         let finish = move |mut result: QueryResult| {
             if slot.has_conflict() {
                 result.warnings.push(super::downsampled::CONFLICT.to_owned());
             }
-            result.timings = has_stats.then(|| {
+            if let Some((view, costs)) = view.zip(slot.costs()) {
                 let evaluation = totals.lock().evaluation();
                 let preparation = began.elapsed().saturating_sub(evaluation).as_secs_f64();
-                Timings { queue, preparation, evaluation: evaluation.as_secs_f64() }
-            });
+                result.timings =
+                    Some(Timings { queue, preparation, evaluation: evaluation.as_secs_f64() });
+                let mut costs = costs.lock();
+                costs.add_evaluation(view.own, evaluation);
+                costs.write(&view, &mut result);
+            }
             encode(result)
         };
-        self.read(pieces::run(plan, &space, space.splitting(), finish)).await
+        self.read(distributed::run(plan, &space, finish)).await
     }
 
     /// The labels of the series that match any selector.

@@ -8,15 +8,17 @@ use journal::Blocking;
 use prost::Message;
 use proto::rpc::{
     HeadSeriesRequest, HeadSeriesResponse, LabelMatcher, LabelsRequest, LabelsResponse,
-    MetadataRequest, MetadataResponse, SelectRequest, SelectResponse, TenantStats, TenantsRequest,
-    TenantsResponse,
+    LocateRequest, LocateResponse, MetadataRequest, MetadataResponse, SelectRequest,
+    SelectResponse, TenantStats, TenantsRequest, TenantsResponse,
 };
 use proto::{Regexes, TenantName};
+use storage::shards::ShardFilter;
 use storage::{Selection, StorageError};
 use tonic::Status;
 use ulid::Ulid;
 
 use super::convert::{completeness_out, matchers_in, metadata_out, selection_in};
+use super::distributed::{Search, unversioned, versioned};
 use super::scope::payer_of;
 use super::sources::{Completeness, LocalReplica, MetadataPage, MetadataSelection, TimeRange};
 use super::{Admission, QuerySlot};
@@ -34,7 +36,7 @@ pub async fn select(
     admission: &Admission,
     request: SelectRequest,
 ) -> Result<SelectStream, Status> {
-    select_all(replica, admission, vec![request]).await
+    select_all(replica, admission, vec![request], None).await
 }
 
 /// The same for several selects of one reader, which share a slot and its memory.
@@ -42,6 +44,7 @@ pub(crate) async fn select_all(
     replica: Arc<dyn LocalReplica>,
     admission: &Admission,
     requests: Vec<SelectRequest>,
+    filter: Option<ShardFilter>,
 ) -> Result<SelectStream, Status> {
     let first = requests.first().ok_or_else(|| Status::invalid_argument("there is no select"))?;
     let slot = enter(admission, &first.tenants, &first.cpu_payer, first.bytes_max).await;
@@ -51,8 +54,11 @@ pub(crate) async fn select_all(
         let mut rest = Responses::default();
         for request in &requests {
             let selection = Selection { budget: Some(budget.clone()), ..selection_of(request)? };
-            let select = || replica.select(&selection).map_err(status_of);
-            let (found, completeness) = judged(replica, TimeRange::of_samples(&selection), select)?;
+            let read = judged(replica, TimeRange::of_samples(&selection), || match &filter {
+                Some(filter) => replica.select_shards(&selection, filter),
+                None => replica.select(&selection),
+            });
+            let (found, completeness) = read.map_err(status_of)?;
             rest.push(found.series, completeness_out(completeness));
         }
         // Most responses are small, and need no second turn on the pool.
@@ -67,6 +73,24 @@ pub(crate) async fn select_all(
         stream::iter(messages).map(Ok)
     });
     Ok(Box::pin(turns.try_flatten()))
+}
+
+/// The shards in which this node has series of a select.
+pub(crate) async fn locate(
+    replica: Arc<dyn LocalReplica>,
+    admission: &Admission,
+    request: LocateRequest,
+) -> Result<LocateResponse, Status> {
+    let search: Search = unversioned(request.search.as_ref())?;
+    let request = request.select.unwrap_or_default();
+    let slot = enter(admission, &request.tenants, &request.cpu_payer, request.bytes_max).await;
+    let budget = Some(slot.budget.clone());
+    let read = on_pool(replica, slot, move |replica: &dyn LocalReplica| {
+        search.run(replica, &Selection { budget, ..selection_of(&request)? }).map_err(status_of)
+    });
+    let (found, completeness) = read.await?;
+    let completeness = Some(completeness_out(completeness));
+    Ok(LocateResponse { completeness, found: found.as_ref().map(versioned) })
 }
 
 fn selection_of(request: &SelectRequest) -> Result<Selection, Status> {

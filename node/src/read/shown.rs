@@ -72,7 +72,7 @@ impl LabelRules {
     }
 
     /// Whether a label of this name may show another value than the stored one.
-    fn changes(&self, name: &str) -> bool {
+    pub(super) fn changes(&self, name: &str) -> bool {
         self.exports_of(name).is_some() || self.external_labels.contains_key(name)
     }
 

@@ -1,8 +1,8 @@
 //! A read's slot among those that run at the same time, and its memory.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, Wake, Waker};
 
 use futures::future::BoxFuture;
@@ -14,6 +14,8 @@ use storage::{Budget, SharedMemory, StorageError};
 use tokio::sync::Notify;
 
 use super::ReadError;
+use super::costs::Costs;
+use super::distributed::Sharded;
 use super::peers::calls::Calls;
 use crate::tenants::cpu_quota::CpuQuota;
 use crate::tenants::fair_budget::{FairBudget, Held, Payer};
@@ -36,6 +38,8 @@ pub struct QuerySlot {
     /// The CPU that the work may use, if that is limited.
     pub cpu: Option<Arc<CpuQuota>>,
     pub(super) calls: Calls,
+    /// Set if its reads are limited to some shards of series.
+    pub(super) sharded: Option<Arc<Sharded>>,
     query: Arc<Query>,
     /// Most series of a selection, and the most samples of one series so far.
     series: AtomicUsize,
@@ -58,6 +62,8 @@ struct Query {
     has_conflict: AtomicBool,
     /// Nodes that have failed or were too slow.
     missed: Mutex<BTreeSet<NodeId>>,
+    /// Set if the reader has asked for statistics.
+    costs: OnceLock<Mutex<Costs>>,
 }
 
 /// Memory beyond what comes with a slot.
@@ -136,8 +142,10 @@ impl QuerySlot {
     }
 
     /// The slot of a piece of the query. Its memory is given back when its work has ended.
-    pub(super) fn part(&self) -> QuerySlot {
-        QuerySlot::of(self.query.clone(), self.budget.part(), self.cpu.clone())
+    pub(super) fn part(&self, bytes_max: u64) -> QuerySlot {
+        let budget = self.budget.part_within(bytes_max);
+        let part = QuerySlot::of(self.query.clone(), budget, self.cpu.clone());
+        QuerySlot { sharded: self.sharded.clone(), ..part }
     }
 
     fn of(query: Arc<Query>, budget: Budget, cpu: Option<Arc<CpuQuota>>) -> QuerySlot {
@@ -145,6 +153,7 @@ impl QuerySlot {
             budget: Arc::new(budget),
             cpu,
             calls: Calls::default(),
+            sharded: None,
             query,
             series: AtomicUsize::new(1),
             decoded: AtomicUsize::new(0),
@@ -207,6 +216,19 @@ impl QuerySlot {
 
     pub(super) fn has_missed(&self, node: NodeId) -> bool {
         self.query.missed.lock().contains(&node)
+    }
+
+    pub(super) fn missed(&self) -> BTreeSet<NodeId> {
+        self.query.missed.lock().clone()
+    }
+
+    /// Begins to record what the query costs.
+    pub(super) fn count_costs(&self) {
+        self.query.costs.get_or_init(Mutex::default);
+    }
+
+    pub(super) fn costs(&self) -> Option<&Mutex<Costs>> {
+        self.query.costs.get()
     }
 
     /// A tenant without a quota gives way to other threads while it has more reads than the node

@@ -11,8 +11,10 @@ use journal::Blocking;
 use proto::rpc::{HeadPage, HeadPosition};
 use proto::{Matcher, MetadataEntry, NodeId, TenantName};
 use query::Workers;
+use serde::{Deserialize, Serialize};
 use storage::bucket::ListedBlock;
 use storage::head::TenantStats;
+use storage::shards::ShardFilter;
 use storage::{PackedSeries, Selection, StorageError};
 use ulid::Ulid;
 
@@ -44,7 +46,7 @@ impl TimeRange {
 }
 
 /// Whether a replica's answer counts towards completeness.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Completeness {
     /// Whether the answer has everything that this replica acknowledged.
     pub complete: bool,
@@ -153,6 +155,16 @@ pub struct LocalSeries {
 pub trait LocalReplica: Send + Sync {
     /// Selected series, within the selection's budget.
     fn select(&self, selection: &Selection) -> Result<LocalSeries, StorageError>;
+    /// Those of the selected series that a filter lets through.
+    fn select_shards(
+        &self,
+        selection: &Selection,
+        filter: &ShardFilter,
+    ) -> Result<LocalSeries, StorageError> {
+        let mut found = self.select(selection)?;
+        found.series.iter_mut().for_each(|packed| packed.retain_shards(filter));
+        Ok(found)
+    }
     /// Local blocks that the selection covers.
     fn blocks(&self, selection: &Selection) -> BTreeSet<Ulid>;
     /// Label names of the selected series, sorted.
@@ -254,6 +266,10 @@ pub trait BucketReader: Send + Sync {
     fn version(&self) -> u64;
     /// The pool that polls a read of this share, if the read may compute for long.
     fn pool(&self, _selection: &Selection, _share: BucketShare) -> Option<Blocking> {
+        None
+    }
+    /// The times of the blocks that a read of this share has to read, if there are any.
+    fn times_of(&self, _selection: &Selection, _share: BucketShare) -> Option<TimeRange> {
         None
     }
     /// The value for [`Selection::except_blocks`].

@@ -10,7 +10,7 @@ use storage::{PackedSeries, Selection};
 use ulid::Ulid;
 
 use super::ReadError;
-use super::sources::{BucketReader, BucketShare, Completeness};
+use super::sources::{BucketReader, BucketShare, Completeness, TimeRange};
 
 /// Says why the bucket's listing is stale, if it is. A stale listing may lack blocks that have left
 /// the nodes' disks.
@@ -61,6 +61,11 @@ impl BucketReader for StoredBlocks {
 
     fn pool(&self, selection: &Selection, share: BucketShare) -> Option<Blocking> {
         self.pool.clone().filter(|_| self.index.has_blocks(selection, |block| share.has(block)))
+    }
+
+    fn times_of(&self, selection: &Selection, share: BucketShare) -> Option<TimeRange> {
+        let (start_ms, end_ms) = self.index.times_of(selection, |block| share.has(block))?;
+        Some(TimeRange { start_ms, end_ms })
     }
 
     fn mixed_sources(&self, selection: &Selection) -> BTreeSet<Ulid> {

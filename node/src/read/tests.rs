@@ -61,7 +61,7 @@ async fn the_selects_of_one_call_have_their_responses_in_order() {
         ..SelectRequest::default()
     };
     let stream =
-        server::select_all(replica(), &admission(), ["a|b", "c", "b"].map(of).into()).await;
+        server::select_all(replica(), &admission(), ["a|b", "c", "b"].map(of).into(), None).await;
     let messages = stream.unwrap().map(Result::unwrap);
     let found = messages.map(|message| (message.series.len(), message.completeness.is_some()));
     assert_eq!(found.collect::<Vec<_>>().await, [(2, true), (0, true), (1, true)]);

@@ -13,13 +13,14 @@ use query::{
     Dictionary, Memory, Plan, QueryError, Queryable, SelectRequest, Selected, SeriesSet,
     SourceError,
 };
-use storage::StorageError;
+use storage::{Selection, StorageError};
 use tokio::time::{Instant, sleep};
 
+use super::distributed::{Distributor, Sharded};
 use super::late::Evidence;
-use super::rule_queries::view::RuleView;
+use super::rule_queries::view::{RuleView, times_read_for};
 use super::sources::TimeRange;
-use super::{Budget, Fanout, QuerierError, ReadError};
+use super::{Budget, Fanout, QuerierError, QuerySlot, ReadError};
 
 /// Longest wait for the reads of a piece that has failed. They end at their next allocation.
 const ABANDON_WAIT_MAX: Duration = Duration::from_secs(2);
@@ -34,6 +35,8 @@ pub(super) struct Settings {
     pub fetched_bytes_max: u64,
     /// For a rule, its time and the metrics that nobody waits for.
     pub rule: Option<(i64, Arc<BTreeSet<String>>)>,
+    /// `None` if it is evaluated on this node alone.
+    pub distributor: Option<Arc<Distributor>>,
 }
 
 /// What the pieces of a query add up to.
@@ -56,7 +59,7 @@ impl Totals {
 #[derive(Clone)]
 pub(super) struct QuerySpace {
     pub fanout: Arc<Fanout>,
-    settings: Arc<Settings>,
+    pub settings: Arc<Settings>,
     pub totals: Arc<Mutex<Totals>>,
     /// The bytes that the workspace around it had left.
     room: u64,
@@ -79,6 +82,71 @@ impl QuerySpace {
 
     pub(super) fn splitting(&self) -> Splitting {
         self.settings.splitting
+    }
+
+    /// A part that may take at most so many bytes.
+    pub(super) fn within(&self, bytes_max: u64) -> QuerySpace {
+        self.part_with(self.fanout.slot.part(bytes_max), |_| {})
+    }
+
+    /// A part in which a read fails unless it is complete, and finds only the `sharded` series.
+    pub(super) fn strict(&self, sharded: Option<Arc<Sharded>>) -> QuerySpace {
+        let mut slot = self.fanout.slot.part(u64::MAX);
+        slot.sharded = sharded;
+        self.part_with(slot, |fanout| fanout.partial_response = false)
+    }
+
+    fn part_with(&self, slot: QuerySlot, change: impl FnOnce(&mut Fanout)) -> QuerySpace {
+        // Sources get a share of the time that is left. Near the end they would all be too slow,
+        // and the response would be partial. The query times out instead.
+        let deadline = Instant::now() + self.timeout;
+        let room = self.left_bytes().min(slot.budget.limit());
+        let mut fanout = Fanout { slot: slot.into(), deadline, ..Fanout::clone(&self.fanout) };
+        change(&mut fanout);
+        QuerySpace { fanout: fanout.into(), room, ..self.clone() }
+    }
+
+    /// Adds what another node has read for the query.
+    pub(super) fn add_totals(&self, fetched_bytes: u64, more: Evidence) -> Result<(), SourceError> {
+        self.count(fetched_bytes, |evidence| {
+            evidence.merge(more);
+            Ok(())
+        })
+    }
+
+    /// Forgets the reads of an attempt that has failed.
+    pub(super) fn reset_totals(&self) {
+        let mut totals = self.totals.lock();
+        totals.fetched_bytes = 0;
+        totals.evidence = Evidence::default();
+    }
+
+    fn count(
+        &self,
+        fetched_bytes: u64,
+        add: impl FnOnce(&mut Evidence) -> Result<(), SourceError>,
+    ) -> Result<(), SourceError> {
+        let limit = self.settings.fetched_bytes_max;
+        let mut totals = self.totals.lock();
+        let before = totals.evidence.bytes();
+        add(&mut totals.evidence)?;
+        self.whole.take((totals.evidence.bytes() - before) as u64).map_err(ReadError::from)?;
+        totals.fetched_bytes += fetched_bytes;
+        if totals.fetched_bytes > limit {
+            return Err(ReadError::from(StorageError::OverBudget { limit }).into());
+        }
+        Ok(())
+    }
+
+    /// A selection by stored labels that finds all series of a request, and perhaps more.
+    pub(super) fn covering(&self, request: &SelectRequest) -> Selection {
+        let (mut selectors, mut times) = self.selectors_of(request);
+        if self.settings.rule.is_some() {
+            times = times_read_for(request);
+        }
+        let rules = self.fanout.rules();
+        selectors[0].retain(|matcher| !rules.changes(matcher.name()));
+        self.fanout.selection(&selectors[0], times)
     }
 
     fn selectors_of(&self, request: &SelectRequest) -> (Vec<Vec<proto::Matcher>>, TimeRange) {
@@ -111,15 +179,7 @@ impl Queryable for QuerySpace {
 
 impl Workspace for QuerySpace {
     fn part(&self) -> QuerySpace {
-        // Sources get a share of the time that is left. Near the end they would all be too slow,
-        // and the response would be partial. The query times out instead.
-        let deadline = Instant::now() + self.timeout;
-        let fanout = Fanout {
-            slot: self.fanout.slot.part().into(),
-            deadline,
-            ..Fanout::clone(&self.fanout)
-        };
-        QuerySpace { fanout: fanout.into(), room: self.left_bytes(), ..self.clone() }
+        self.within(u64::MAX)
     }
 
     fn used_bytes(&self) -> u64 {
@@ -170,18 +230,10 @@ impl Workspace for QuerySpace {
     }
 
     fn inspect(&self, plan: &Plan, selected: &Selected) -> Result<(), SourceError> {
-        let Settings { fetched_bytes_max: limit, ref rule, .. } = *self.settings;
-        let mut totals = self.totals.lock();
-        if let Some((time_ms, own)) = rule {
-            let before = totals.evidence.bytes();
-            totals.evidence.add(plan, selected, *time_ms, own)?;
-            self.whole.take((totals.evidence.bytes() - before) as u64).map_err(ReadError::from)?;
-        }
-        totals.fetched_bytes += self.used_bytes();
-        if totals.fetched_bytes > limit {
-            return Err(ReadError::from(StorageError::OverBudget { limit }).into());
-        }
-        Ok(())
+        self.count(self.used_bytes(), |evidence| match &self.settings.rule {
+            Some((time_ms, own)) => evidence.add(plan, selected, *time_ms, own),
+            None => Ok(()),
+        })
     }
 
     async fn label_names(&self, request: &SelectRequest) -> Result<BTreeSet<String>, SourceError> {
@@ -218,6 +270,7 @@ mod tests {
             splitting: Splitting::IfNeeded,
             fetched_bytes_max: u64::MAX,
             rule: None,
+            distributor: None,
         };
         let space = QuerySpace::new(fakes::fanout(fakes::sources(1, 1, vec![]), 1 << 20), settings);
         let timeout = space.part().fanout.deadline - Instant::now();

@@ -5,6 +5,7 @@ use std::sync::atomic::AtomicI64;
 
 use super::{Edges, Start};
 use crate::peer::client::{client_of, reads_client_of};
+use crate::read::distributed::{Distributor, Evaluator, Outcomes};
 use crate::read::labeled::LabeledReplica;
 use crate::read::peers::PeerReplicas;
 use crate::read::sources::{BucketReader, ClusterViews};
@@ -13,6 +14,7 @@ use crate::read::views::QueryClock;
 use crate::read::{Admission, Querier, QueryParts, Sources};
 use crate::ruler::{self, Ruler, RulerParts};
 use crate::write::Ingester;
+use crate::write::tables::Tables;
 
 impl Start {
     pub(super) fn ruler(&self, edges: &Edges, ingester: Option<Arc<Ingester>>) -> Arc<Ruler> {
@@ -26,7 +28,27 @@ impl Start {
     }
 
     pub(super) fn querier(&self, edges: &Edges, admission: Admission) -> Querier {
-        let querier = Querier::new(QueryParts {
+        let mut querier = Querier::new(self.query_parts(edges, admission));
+        if self.config.distributes_queries {
+            let tables = Tables::default();
+            querier = querier.distributing(Distributor {
+                cluster: edges.cluster.clone(),
+                client: reads_client_of,
+                restarts: edges.restarts.clone(),
+                owners: Box::new(move |state, tenant| tables.owners(state, tenant)),
+                metrics: self.metrics.clone(),
+                outcomes: Outcomes::default(),
+            });
+        }
+        if self.config.splits_all_queries { querier.splitting_all() } else { querier }
+    }
+
+    pub(super) fn evaluator(&self, edges: &Edges) -> Evaluator {
+        Evaluator::new(self.query_parts(edges, edges.admission.of_parts()))
+    }
+
+    fn query_parts(&self, edges: &Edges, admission: Admission) -> QueryParts {
+        QueryParts {
             sources: self.sources(edges),
             clock: Arc::new(QueryClock {
                 lease: edges.cluster.lease(),
@@ -40,8 +62,7 @@ impl Start {
             limits: self.env.limits.clone(),
             metrics: self.metrics.clone(),
             workers: self.env.threads.workers(),
-        });
-        if self.config.splits_all_queries { querier.splitting_all() } else { querier }
+        }
     }
 
     fn sources(&self, edges: &Edges) -> Sources {

@@ -14,30 +14,49 @@ pub const ALIASES_MAX: usize = 1 << 20;
 /// tenants cannot meet in it.
 #[derive(Debug, Default)]
 pub struct Aliases {
-    map: RwLock<FixedMap<SeriesId, SeriesId>>,
+    map: RwLock<Maps>,
+}
+
+#[derive(Debug, Default)]
+struct Maps {
+    ids: FixedMap<SeriesId, SeriesId>,
+    /// Only the keys that differ from their IDs.
+    keys: FixedMap<SeriesId, SeriesId>,
 }
 
 impl Aliases {
     /// Replaces raw hashes by their real ids. Ids without an alias stay.
     pub fn resolve_all(&self, ids: &mut [SeriesId]) {
+        self.resolve_with_keys(ids, &mut []);
+    }
+
+    /// The same for IDs and their keys, if there are any.
+    pub(super) fn resolve_with_keys(&self, ids: &mut [SeriesId], keys: &mut [SeriesId]) {
         let map = self.map.read();
-        if map.is_empty() {
+        if map.ids.is_empty() {
             return;
         }
-        for id in ids {
-            if let Some(real) = map.get(id) {
-                *id = *real;
+        for (index, id) in ids.iter_mut().enumerate() {
+            let Some(real) = map.ids.get(id) else { continue };
+            if let Some(key) = keys.get_mut(index) {
+                *key = *map.keys.get(id).unwrap_or(real);
             }
+            *id = *real;
         }
     }
 
     /// Adds an alias.
     pub fn insert(&self, raw: SeriesId, real: SeriesId) {
+        self.insert_with_key(raw, real, real);
+    }
+
+    pub(super) fn insert_with_key(&self, raw: SeriesId, real: SeriesId, key: SeriesId) {
         let mut map = self.map.write();
-        if map.len() >= ALIASES_MAX {
-            map.clear();
+        if map.ids.len() >= ALIASES_MAX {
+            *map = Maps::default();
         }
-        map.insert(raw, real);
+        map.ids.insert(raw, real);
+        map.keys.extend((key != real).then_some((raw, key)));
     }
 }
 
@@ -52,5 +71,15 @@ mod tests {
         let mut ids = [SeriesId(1), SeriesId(3)];
         aliases.resolve_all(&mut ids);
         assert_eq!(ids, [SeriesId(2), SeriesId(3)]);
+    }
+
+    #[test]
+    fn an_alias_also_gives_the_key() {
+        let aliases = Aliases::default();
+        aliases.insert(SeriesId(1), SeriesId(2));
+        aliases.insert_with_key(SeriesId(3), SeriesId(4), SeriesId(5));
+        let mut keys = [7, 8, 9].map(SeriesId);
+        aliases.resolve_with_keys(&mut [1, 3, 6].map(SeriesId), &mut keys);
+        assert_eq!(keys, [2, 5, 9].map(SeriesId));
     }
 }

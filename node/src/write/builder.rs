@@ -140,7 +140,8 @@ impl<'a> RequestBuilder<'a> {
             return None;
         }
         self.decoded_bytes = decoded_bytes;
-        self.request.push_float(rules.hasher.id_of(labels), time_ms, value);
+        self.request.push_id(rules, labels);
+        self.request.push_float(time_ms, value);
         Some(())
     }
 

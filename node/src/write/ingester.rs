@@ -166,6 +166,7 @@ impl Ingester {
             limits: &limits,
             adds_zeros: start_timestamps.unwrap_or(self.adds_start_zeros),
             is_updated: self.routing.stores_histograms(),
+            needs_keys: self.routing.needs_keys(),
             histogram_bytes_max: self.decoded_bytes_max,
         };
         let mut builder = RequestBuilder::new(self, tenant, rules);

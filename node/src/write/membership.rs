@@ -44,6 +44,11 @@ impl ClusterRouting {
         self.cluster.state().stores_histograms()
     }
 
+    /// Whether series may have different owners.
+    pub(super) fn needs_keys(&self) -> bool {
+        self.cluster.state().members.len() > 1
+    }
+
     /// The time in which samples are accepted now; needs a lease.
     pub fn accepted(&self) -> Result<AcceptedTime, Unavailable> {
         let now_ms = self.cluster.lease().cluster_time_ms().ok_or(Unavailable::NoLease)?;

@@ -39,16 +39,17 @@ pub(super) struct Owners<'a> {
 impl Owners<'_> {
     /// The newest timestamp of each series on any owner, or `i64::MIN` for a new series. If no
     /// owner responds it is `i64::MAX`: a missing zero does less harm than a false reset.
+    /// `routes` has the ID of each series, and the hash that chooses its shard.
     pub(super) async fn newest(
         &self,
         tenant: &TenantName,
-        ids: &BTreeSet<SeriesId>,
+        routes: &BTreeMap<SeriesId, SeriesId>,
     ) -> KeyedMap<SeriesId, i64> {
         let View { ring, live, seed, width } = self.view;
         let start = proto::ids::tenant_start(*seed);
         let mut by_node: BTreeMap<NodeId, Vec<SeriesId>> = BTreeMap::new();
-        for id in ids {
-            for node in &ring.groups[ring.group_of(*id, start, *width)].owners {
+        for (id, route) in routes {
+            for node in &ring.groups[ring.group_of(*route, start, *width)].owners {
                 if live.contains(node) && !self.slow.contains(node) {
                     by_node.entry(*node).or_default().push(*id);
                 }
@@ -71,7 +72,7 @@ impl Owners<'_> {
                 }
             }
         }
-        for id in ids {
+        for id in routes.keys() {
             newest.entry(*id).or_insert(i64::MAX);
         }
         newest

@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use cluster::{Cluster, ClusterState};
-use proto::ids::{tenant_seed, tenant_start};
-use proto::{NodeId, SeriesId, TenantName};
+use proto::ids::{SeriesHasher, tenant_seed, tenant_start};
+use proto::{Labels, NodeId, SeriesId, TenantName};
 use tokio::sync::watch;
 
 use super::split::RingView;
@@ -26,7 +26,7 @@ pub(crate) struct OwnedQuota {
 pub(crate) struct Ownership {
     node: NodeId,
     table: Arc<RingView>,
-    start: u32,
+    hasher: SeriesHasher,
     width: u32,
 }
 
@@ -44,14 +44,19 @@ impl OwnedQuota {
         let state = self.state.borrow().clone();
         let ring = state.ring_of(tenant).filter(|ring| ring.has_table())?;
         let table = self.tables.of(&state, ring, tenant);
-        let start = tenant_start(tenant_seed(tenant, state.cluster_seed.0));
-        Some(Ownership { node: self.node, width: table.width(ring, tenant), table, start })
+        let hasher = SeriesHasher::new(tenant_seed(tenant, state.cluster_seed.0));
+        Some(Ownership { node: self.node, width: table.width(ring, tenant), table, hasher })
     }
 }
 
 impl Ownership {
-    pub(crate) fn owns(&self, id: SeriesId) -> bool {
-        let group = self.table.group_of(id, self.start, self.width);
+    /// The hash that chooses the shard of a series. `scratch` is any buffer.
+    pub(crate) fn route_of(&self, id: SeriesId, labels: &[u8], scratch: &mut Vec<u8>) -> SeriesId {
+        if self.table.uses_keys { self.hasher.key_of(id, labels, scratch) } else { id }
+    }
+
+    pub(crate) fn owns(&self, route: SeriesId) -> bool {
+        let group = self.table.group_of(route, tenant_start(self.hasher.seed()), self.width);
         self.table.groups.get(group).is_some_and(|group| group.owners.contains(&self.node))
     }
 
@@ -65,8 +70,11 @@ impl storage::head::Quota for OwnedQuota {
         self.quota.series_max(tenant)
     }
 
-    fn counts_copy(&self, tenant: &TenantName, id: SeriesId) -> bool {
-        self.ownership(tenant).is_none_or(|ownership| ownership.owns(id))
+    fn counts_copy(&self, tenant: &TenantName, labels: &Labels) -> bool {
+        self.ownership(tenant).is_none_or(|ownership| {
+            let id = ownership.hasher.id_of(labels.as_bytes());
+            ownership.owns(ownership.route_of(id, labels.as_bytes(), &mut Vec::new()))
+        })
     }
 
     fn is_deleted(&self, tenant: &TenantName) -> bool {

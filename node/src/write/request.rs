@@ -17,6 +17,7 @@ use proto::{
 
 use super::alias::Aliases;
 use super::outcome::Rejections;
+use super::split::RingView;
 use crate::tenants::limits::{LabelLimits, TenantLimits};
 pub(super) use names::short_name_of;
 use names::{check_name, name_of, shown, valid_labels, why_invalid};
@@ -51,6 +52,8 @@ pub(super) struct SeriesRules<'a> {
     pub adds_zeros: bool,
     /// Whether all nodes can store histograms and exemplars.
     pub is_updated: bool,
+    /// Whether routing may need the keys of the series.
+    pub needs_keys: bool,
     /// Most bytes of histograms that are kept. A request with more is too large.
     pub histogram_bytes_max: usize,
 }
@@ -64,6 +67,9 @@ pub struct Request {
     pub ids: Vec<SeriesId>,
     /// Hash of the raw label bytes; equals the id for conforming senders.
     raw_ids: Vec<SeriesId>,
+    /// One key per series, unless routing needs none.
+    keys: Vec<SeriesId>,
+    scratch: Vec<u8>,
     pub(super) spans: LabelSpans,
     /// First sample of each series, and one more entry at the end.
     first: Vec<u32>,
@@ -191,6 +197,7 @@ impl Request {
             limits: &TenantLimits { labels: *limits, ..TenantLimits::default() },
             adds_zeros: true,
             is_updated: true,
+            needs_keys: true,
             histogram_bytes_max: usize::MAX,
         };
         request.take_version_1(body, &rules)?;
@@ -201,7 +208,7 @@ impl Request {
     /// Sets the ids, after the last series.
     pub(super) fn resolve(&mut self, aliases: &Aliases) {
         self.ids.clone_from(&self.raw_ids);
-        aliases.resolve_all(&mut self.ids);
+        aliases.resolve_with_keys(&mut self.ids, &mut self.keys);
         self.marks.sort_unstable();
     }
 
@@ -210,6 +217,8 @@ impl Request {
             tenant,
             ids: Vec::new(),
             raw_ids: Vec::new(),
+            keys: Vec::new(),
+            scratch: Vec::new(),
             spans: LabelSpans::default(),
             first: vec![0],
             timestamps: Vec::new(),
@@ -226,10 +235,24 @@ impl Request {
         }
     }
 
-    /// Adds a series with one float. Its labels must follow.
+    /// Begins a series with the hashes of its labels.
     #[inline(always)]
-    pub(super) fn push_float(&mut self, raw_id: SeriesId, time_ms: i64, value: f64) {
-        self.raw_ids.push(raw_id);
+    pub(super) fn push_id(&mut self, rules: &SeriesRules<'_>, labels: &[u8]) {
+        let id = rules.hasher.id_of(labels);
+        self.raw_ids.push(id);
+        if rules.needs_keys {
+            self.keys.push(rules.hasher.key_of(id, labels, &mut self.scratch));
+        }
+    }
+
+    /// For each series the hash that chooses its shard in a table.
+    pub(super) fn routes_in(&self, table: &RingView) -> &[SeriesId] {
+        if table.uses_keys && !self.keys.is_empty() { &self.keys } else { &self.ids }
+    }
+
+    /// Gives the series that was just begun one float. Its labels must follow.
+    #[inline(always)]
+    pub(super) fn push_float(&mut self, time_ms: i64, value: f64) {
         self.timestamps.push(time_ms);
         self.values.push(value);
         self.first.push(self.timestamps.len() as u32);
@@ -349,6 +372,7 @@ impl Request {
     /// those with invalid labels. `aliases` learns the ids.
     pub fn reencoded(&self, series: &BTreeSet<u32>, seed: u64, aliases: &Aliases) -> Request {
         let mut request = Request::empty(self.tenant.clone());
+        let hasher = SeriesHasher::new(seed);
         for index in series {
             let index = *index as usize;
             let (timestamps, values) = self.samples_of(index);
@@ -363,14 +387,16 @@ impl Request {
                     continue;
                 }
             };
-            let id = SeriesId::of(labels.as_bytes(), seed);
-            aliases.insert(self.raw_ids[index], id);
+            let id = hasher.id_of(labels.as_bytes());
+            let key = hasher.key_of(id, labels.as_bytes(), &mut request.scratch);
+            aliases.insert_with_key(self.raw_ids[index], id, key);
             let series = request.series();
             request.histograms.extend(series, &self.histograms, self.histograms.of_series(index));
             let marks = self.marks_of(index).iter();
             request.marks.extend(marks.map(|mark| Mark { series: series as u32, ..*mark }));
             request.ids.push(id);
             request.raw_ids.push(id);
+            request.keys.push(key);
             request.spans.push_copy(labels.as_bytes());
             request.timestamps.extend_from_slice(timestamps);
             request.values.extend_from_slice(values);

@@ -11,7 +11,7 @@
 //!
 //! Within an attempt, series that a node has no room for go to other nodes: the next `Stage`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -160,38 +160,42 @@ impl Router {
 
     /// Removes the zeros of start timestamps that would lie before stored samples.
     async fn check_starts(&self, request: &mut Request) -> Result<(), Unavailable> {
-        let ids = request.started_ids();
-        if ids.is_empty() {
+        let started = request.started();
+        if started.is_empty() {
             return Ok(());
         }
         let view = self.routing.view(&request.tenant).await?;
-        request.drop_late_starts(self.newest(&view, &request.tenant, &ids).await);
+        let routes = request.routes_in(&view.ring);
+        let routes = started.into_iter().map(|series| (request.ids[series], routes[series]));
+        let newest = self.newest(&view, &request.tenant, &routes.collect()).await;
+        request.drop_late_starts(newest);
         Ok(())
     }
 
     /// Those of a tenant's series that one of their owners has, as far as the owners respond.
+    /// Each comes as its ID and the hash that chooses its shard.
     pub(crate) async fn held_by_owners(
         &self,
         tenant: &TenantName,
-        ids: &[SeriesId],
+        routes: &[(SeriesId, SeriesId)],
     ) -> Vec<SeriesId> {
         let Ok(view) = self.routing.view(tenant).await else { return Vec::new() };
-        let newest = self.newest(&view, tenant, &ids.iter().copied().collect()).await;
+        let newest = self.newest(&view, tenant, &routes.iter().copied().collect()).await;
         let is_held =
             |id: &SeriesId| newest.get(id).is_some_and(|t| ![i64::MIN, i64::MAX].contains(t));
-        ids.iter().copied().filter(is_held).collect()
+        routes.iter().map(|(id, _)| *id).filter(is_held).collect()
     }
 
     async fn newest(
         &self,
         view: &View,
         tenant: &TenantName,
-        ids: &BTreeSet<SeriesId>,
+        routes: &BTreeMap<SeriesId, SeriesId>,
     ) -> KeyedMap<SeriesId, i64> {
         let slow = self.slow.passed_over();
         let time_limit = self.options.fallback_after;
         Owners { replicas: &*self.replicas, view, slow: &slow, time_limit }
-            .newest(tenant, ids)
+            .newest(tenant, routes)
             .await
     }
 

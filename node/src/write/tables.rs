@@ -6,12 +6,14 @@ use std::sync::Arc;
 
 use cluster::{ClusterState, Hashring, MemberState};
 use parking_lot::Mutex;
+use proto::ids::{tenant_seed, tenant_start};
 use proto::{NodeId, SeriesId, TenantName};
+use storage::shards::ShardSet;
 
 use super::split::RingView;
 
 /// Shards of a tenant that has more nodes than a series has owners.
-const SHARDS: u64 = 512;
+const SHARDS: u64 = storage::shards::SHARDS as u64;
 
 /// A cache of the tables, by hashring.
 #[derive(Debug, Default)]
@@ -51,6 +53,28 @@ impl Tables {
         view
     }
 
+    /// The shards of queries that each node owns of a tenant.
+    pub(crate) fn owners(
+        &self,
+        state: &ClusterState,
+        tenant: &TenantName,
+    ) -> BTreeMap<NodeId, ShardSet> {
+        let mut owned: BTreeMap<NodeId, ShardSet> = BTreeMap::new();
+        let Some(ring) = state.ring_of(tenant).filter(|ring| ring.has_table()) else {
+            return owned;
+        };
+        let table = self.of(state, ring, tenant);
+        let start = tenant_start(tenant_seed(tenant, state.cluster_seed.0));
+        let width = table.width(ring, tenant);
+        for shard in ShardSet::ALL.iter() {
+            let key = SeriesId(u128::from(shard) << 96);
+            for node in &table.groups[table.group_of(key, start, width)].owners {
+                owned.entry(*node).or_default().insert(shard);
+            }
+        }
+        owned
+    }
+
     /// The table of tenants that use the whole hashring.
     pub(crate) fn of_ring(&self, state: &ClusterState, ring: &Hashring) -> Arc<RingView> {
         current(&mut self.0.lock(), state, ring).whole.clone()
@@ -62,7 +86,8 @@ fn current<'a>(
     state: &ClusterState,
     ring: &Hashring,
 ) -> &'a mut RingTables {
-    if rings.get(&ring.name).is_none_or(|t| t.whole.epoch != ring.epoch || t.is_used != ring.used) {
+    let now = (ring.epoch, ring.used, state.distributes_queries());
+    if rings.get(&ring.name).is_none_or(|t| (t.whole.epoch, t.is_used, t.whole.uses_keys) != now) {
         let whole = Arc::new(view_of(state, ring, &ring.shards, &state.writable(ring)));
         rings.insert(
             ring.name.clone(),
@@ -81,6 +106,7 @@ fn view_of(
     let copies = ring.write_copies() as usize;
     let mut view = RingView::new(&ring.name, ring.epoch, copies, shards, nodes);
     view.domains = state.write_domains(ring);
+    view.uses_keys = state.distributes_queries();
     view
 }
 

@@ -1,5 +1,7 @@
 //! Addition and subtraction, plain or with compensation of rounding errors.
 
+use serde::{Deserialize, Serialize};
+
 use super::bounds::exponential_bound;
 use super::compensation::Compensation;
 use super::resolution::common_bounds;
@@ -142,7 +144,7 @@ impl FloatHistogram {
 }
 
 /// A sum of histograms that keeps its rounding errors, so that it does not lose small counts.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct CompensatedHistogram {
     histogram: FloatHistogram,
     lost: Compensation,
@@ -158,6 +160,21 @@ impl CompensatedHistogram {
     /// Adds a histogram.
     pub fn add(&mut self, other: &FloatHistogram) -> Result<Merged, Incompatible> {
         self.histogram.combine(other, 1.0, Some(&mut self.lost))
+    }
+
+    /// Adds another sum, and its rounding errors.
+    pub fn merge(&mut self, other: CompensatedHistogram) -> Result<Merged, Incompatible> {
+        let CompensatedHistogram { histogram, lost } = other;
+        let merged = self.add(&histogram)?;
+        self.add(&FloatHistogram {
+            zero_count: lost.zero_count,
+            count: lost.count,
+            sum: lost.sum,
+            positive: histogram.positive.with_counts(lost.positive),
+            negative: histogram.negative.with_counts(lost.negative),
+            ..histogram
+        })?;
+        Ok(merged)
     }
 
     /// Multiplies all counts and the sum.

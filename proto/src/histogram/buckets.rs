@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use serde::{Deserialize, Serialize};
+
 use super::HistogramError;
 use crate::sample::same_value;
 
@@ -18,8 +20,9 @@ pub struct Span {
 /// Buckets by ascending index, each with its count. A missing index means no observations; a
 /// present one may have none, too. Histograms of one series mostly have the same indices and share
 /// them.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Buckets {
+    #[serde(with = "crate::serialized::shared_slice")]
     indices: Arc<[i32]>,
     counts: Vec<f64>,
 }

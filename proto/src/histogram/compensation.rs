@@ -1,9 +1,11 @@
 //! The rounding errors of a compensated sum of histograms (Kahan, in Neumaier's form).
 
+use serde::{Deserialize, Serialize};
+
 use super::FloatHistogram;
 
 /// Rounding error of each count. The sides are aligned with the histogram's buckets.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Compensation {
     pub zero_count: f64,
     pub count: f64,

@@ -1,12 +1,14 @@
 //! The info that bucket counts of classic histograms had to be raised: one for each metric, over
 //! all its histograms and steps.
 
+use serde::{Deserialize, Serialize};
+
 use crate::functions::rfc3339;
 use crate::numbers::{go_general, go_two_digits};
 use crate::syntax::quote;
 
 /// Buckets whose cumulative counts were raised because they were lower than the count before.
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct RaisedBuckets {
     /// Upper bound of the first such bucket.
     pub first_bound: f64,
@@ -17,7 +19,7 @@ pub(crate) struct RaisedBuckets {
 }
 
 /// The raised buckets of a metric.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct RaisedOfMetric {
     pub metric: String,
     place: String,

@@ -7,10 +7,12 @@ mod folded_histograms;
 mod topk;
 mod with_parameter;
 
+use serde::{Deserialize, Serialize};
+
 use super::groups::{Groups, Keying};
 use super::partial::Translation;
 use super::{Reservation, Row, Run, SAMPLE_BYTES, Sink, Values, any_present};
-use crate::annotations::NoteSet;
+use crate::annotations::{Annotations, NoteSet};
 use crate::error::QueryError;
 use crate::matrix::row_bytes;
 use crate::plan::Grid;
@@ -39,6 +41,7 @@ impl<'e> Aggregation<'e> {
 }
 
 /// An aggregation that has folded some series. Folds of different series can be merged.
+#[derive(Serialize, Deserialize)]
 pub(super) struct Fold {
     op: AggregateOp,
     steps: usize,
@@ -47,6 +50,7 @@ pub(super) struct Fold {
     accumulators: Accumulators,
     histograms: FoldedHistograms,
     /// The notes of merges, and the metric with histograms that they are about.
+    #[serde(skip)]
     notes: NoteSet,
     metric: String,
 }
@@ -87,6 +91,18 @@ impl Fold {
             self.accumulators.merge(group, part);
             self.histograms.merge(group, &mut histograms, from, &mut self.notes);
         }
+    }
+
+    /// Moves the notes of merges to the annotations of a query, whose part `expr` it computes.
+    pub(super) fn report_notes(
+        &mut self,
+        query: &str,
+        expr: &Expr,
+        notes: &mut Annotations,
+    ) -> Result<(), QueryError> {
+        let at = Aggregation::of(expr)?.expr.span.start;
+        notes.add_all(query, at, std::mem::take(&mut self.notes), &self.metric);
+        Ok(())
     }
 
     /// An upper bound for its memory.
@@ -166,7 +182,7 @@ impl Run<'_> {
         sink: &mut Sink<'_>,
     ) -> Result<(), QueryError> {
         let at = Aggregation::of(expr)?.expr.span.start;
-        self.notes.add_all(&self.plan.query, at, std::mem::take(&mut fold.notes), &fold.metric);
+        fold.report_notes(&self.plan.query, expr, &mut self.notes)?;
         for (group, mut values) in fold.accumulators.finish().enumerate() {
             self.advance(grid.count)?;
             let mut notes = NoteSet::default();

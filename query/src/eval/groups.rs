@@ -2,6 +2,7 @@
 
 use proto::KeyedMap;
 use proto::labels::{METRIC_NAME, TEMPORALITY_LABEL};
+use serde::{Deserialize, Serialize};
 
 use super::{LabelTable, RowLabels, Run};
 use crate::dictionary::{NameId, PairId};
@@ -70,8 +71,10 @@ impl Keying {
 }
 
 /// Numbers the groups in order of first appearance.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Groups {
+    /// Not sent: decoded groups are only merged into others.
+    #[serde(skip)]
     numbers: KeyedMap<RowLabels, usize>,
     /// The key of each group.
     pub labels: LabelTable,

@@ -3,10 +3,11 @@
 use proto::FloatHistogram;
 use proto::histogram::{CompensatedHistogram, CounterResetHint, Incompatible, Merged};
 use proto::kahan::Sum;
+use serde::{Deserialize, Serialize};
 
 /// Mean of floats: the compensated sum divided by the count. If the sum overflows, the mean itself
 /// is updated with each further value.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Mean {
     sum: Sum,
     pub(super) count: f64,
@@ -74,7 +75,7 @@ fn both_of(mut one: Sum, other: Sum) -> Sum {
 }
 
 /// Mean of histograms, computed as [`Mean`] is.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct HistogramMean {
     sum: CompensatedHistogram,
     count: f64,
@@ -112,14 +113,14 @@ impl HistogramMean {
         let divisor =
             |mean: &HistogramMean| if mean.incremental { count / mean.count } else { count };
         let other_divisor = divisor(&other);
-        let mut share = other.sum.finish();
-        if self.incremental || other.incremental || self.sum.may_overflow_with(&share) {
+        let mut share = other.sum;
+        if self.incremental || other.incremental || self.sum.may_overflow_with(share.histogram()) {
             share.divide(other_divisor);
             self.sum.divide(divisor(self));
             self.incremental = true;
         }
         self.count = count;
-        self.sum.add(&share)
+        self.sum.merge(share)
     }
 
     fn finish(mut self) -> FloatHistogram {
@@ -131,6 +132,7 @@ impl HistogramMean {
 }
 
 /// A sum or mean of histograms.
+#[derive(Serialize, Deserialize)]
 pub(super) enum HistogramFold {
     Sum(CompensatedHistogram),
     Mean(HistogramMean),
@@ -156,6 +158,7 @@ impl HistogramFold {
     pub(super) fn merge(&mut self, other: HistogramFold) -> Result<Merged, Incompatible> {
         match (self, other) {
             (HistogramFold::Mean(mean), HistogramFold::Mean(other)) => mean.merge(other),
+            (HistogramFold::Sum(sum), HistogramFold::Sum(other)) => sum.merge(other),
             (sum, other) => sum.add(&other.finish()),
         }
     }
@@ -169,7 +172,7 @@ impl HistogramFold {
 }
 
 /// Remembers counter reset hints, to find those that contradict each other.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(super) struct HintsSeen {
     reset: bool,
     not_reset: bool,

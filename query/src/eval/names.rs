@@ -140,7 +140,9 @@ impl Run<'_> {
 fn has_one_name(expr: &Expr) -> bool {
     match &expr.kind {
         ExprKind::Selector(selector) | ExprKind::Range { selector, .. } => {
-            selector.metric_name().is_some()
+            let mut names = selector.matchers.iter().filter(|it| it.name() == METADATA_LABELS[0]);
+            names.any(|matcher| matcher.set_matches().is_some_and(|names| names.len() == 1))
+                || selector.metric_name().is_some()
         }
         ExprKind::Paren(expr) | ExprKind::Unary { expr, .. } | ExprKind::Subquery { expr, .. } => {
             has_one_name(expr)

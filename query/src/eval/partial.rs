@@ -14,7 +14,7 @@ use crate::row::{ABSENT, Row, RowLabels, is_present};
 use crate::syntax::Expr;
 
 /// The result of evaluating one plan, or several shards of one leg.
-pub(crate) struct Partial {
+pub struct Partial {
     pub(super) state: State,
     pub(super) context: Context,
 }
@@ -102,7 +102,8 @@ impl State {
 
 impl Partial {
     /// Adds a shard to the earlier ones of its leg.
-    pub(crate) fn added_to(self, earlier: Option<Partial>) -> Partial {
+    #[must_use]
+    pub fn added_to(self, earlier: Option<Partial>) -> Partial {
         let Some(Partial { mut state, mut context }) = earlier else {
             let mut context = Context::default();
             return Partial { state: context.adopt(self), context };
@@ -112,7 +113,7 @@ impl Partial {
     }
 
     /// About how much memory it takes.
-    pub(crate) fn bytes(&self) -> usize {
+    pub fn bytes(&self) -> usize {
         let values = match &self.state {
             State::Fold(fold) => fold.bytes(),
             State::Rows(matrix)
@@ -127,14 +128,25 @@ impl Partial {
         values + self.context.names.bytes()
     }
 
-    pub(crate) fn into_result(self, plan: &Plan) -> Result<QueryResult, QueryError> {
+    /// The result of the query, if `plan` is all of it.
+    pub fn into_result(self, plan: &Plan) -> Result<QueryResult, QueryError> {
         let State::Value(value) = self.state else {
             return Err(QueryError::execution("the plan computes only a part of its query"));
         };
         let Context { names, notes, counts: samples, pieces } = self.context;
         let (warnings, infos) = notes.into_texts();
         let workers = plan.options.workers;
-        Ok(QueryResult { value, names, warnings, infos, samples, timings: None, workers, pieces })
+        Ok(QueryResult {
+            value,
+            names,
+            warnings,
+            infos,
+            samples,
+            timings: None,
+            workers,
+            pieces,
+            more_stats: serde_json::Map::new(),
+        })
     }
 }
 
@@ -186,6 +198,9 @@ impl Run<'_> {
         match state.take().filter(|_| leg.grid == grid) {
             Some(State::Rows(rows)) if leg.kind == LegKind::Absent => {
                 self.emit_rows(in_all_rows(rows), sink)
+            }
+            Some(State::Rows(rows)) if leg.kind == LegKind::Counts => {
+                self.emit_rows(rows.add_equal_labels().expect("counts are floats"), sink)
             }
             Some(State::Fold(fold)) => self.emit_fold(fold, expr, grid, sink),
             Some(State::Rows(rows)) => self.emit_rows(rows, sink),

@@ -14,7 +14,7 @@ use crate::result::ResultValue;
 use crate::row::present;
 
 /// The result of a range query, as far as it is known.
-pub(crate) struct Stitch {
+pub struct Stitch {
     grid: Grid,
     matrix: Matrix,
     /// The number of each row in `matrix`.
@@ -23,10 +23,12 @@ pub(crate) struct Stitch {
     account: Account,
     samples: usize,
     samples_max: usize,
+    is_subquery: bool,
 }
 
 impl Stitch {
-    pub(crate) fn new(plan: &Plan, memory: Option<Arc<dyn Memory>>) -> Stitch {
+    /// An empty result for the steps of a plan.
+    pub fn new(plan: &Plan, memory: Option<Arc<dyn Memory>>) -> Stitch {
         Stitch {
             grid: plan.grid,
             matrix: Matrix::new(plan.grid.count),
@@ -35,12 +37,13 @@ impl Stitch {
             account: Account::new(memory),
             samples: 0,
             samples_max: plan.options.samples_max,
+            is_subquery: plan.is_subquery(),
         }
     }
 
     /// Adds the result of the piece that begins at step `first`. A series gets room for all steps
     /// at once, so a result that is too large fails early.
-    pub(crate) fn add(&mut self, first: usize, piece: Partial) -> Result<(), QueryError> {
+    pub fn add(&mut self, first: usize, piece: Partial) -> Result<(), QueryError> {
         let State::Value(ResultValue::Matrix { mut matrix, .. }) = piece.state else {
             return Err(QueryError::execution("a piece of the query has no matrix"));
         };
@@ -71,8 +74,9 @@ impl Stitch {
         self.account.take(self.context.names.bytes() - names_before)
     }
 
-    pub(crate) fn finish(self, is_subquery: bool) -> Partial {
-        let Stitch { grid, matrix, mut context, samples, .. } = self;
+    /// The result, once all pieces are added.
+    pub fn finish(self) -> Partial {
+        let Stitch { grid, matrix, mut context, samples, is_subquery, .. } = self;
         context.counts.peak = context.counts.peak.max(samples);
         if is_subquery {
             return Partial { state: State::Rows(matrix), context };

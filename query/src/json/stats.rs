@@ -2,15 +2,11 @@
 
 use serde_json::json;
 
-use crate::result::{SampleCounts, Timings};
+use crate::result::{QueryResult, Timings};
 
 /// Writes `,"stats":{…}`.
-pub(super) fn write_stats(
-    timings: &Timings,
-    samples: &SampleCounts,
-    pieces: usize,
-    out: &mut Vec<u8>,
-) {
+pub(super) fn write_stats(timings: &Timings, result: &QueryResult, out: &mut Vec<u8>) {
+    let QueryResult { samples, pieces, ref more_stats, .. } = *result;
     let Timings { queue, preparation, evaluation } = *timings;
     let mut stats = json!({
         "timings": {
@@ -29,6 +25,9 @@ pub(super) fn write_stats(
     });
     if pieces > 1 {
         stats["pieces"] = pieces.into();
+    }
+    for (key, value) in more_stats {
+        stats[key] = value.clone();
     }
     out.extend_from_slice(b",\"stats\":");
     out.extend_from_slice(stats.to_string().as_bytes());

@@ -1,11 +1,13 @@
 //! The times at which a query is evaluated.
 
+use serde::{Deserialize, Serialize};
+
 use super::EngineOptions;
 use crate::error::QueryError;
 use crate::syntax::{Expr, Type};
 
 /// The times at which a query is evaluated: `start_ms`, and a further one after each `step_ms`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Grid {
     /// First time, milliseconds since the Unix epoch.
     pub start_ms: i64,
@@ -43,7 +45,7 @@ pub enum QueryKind {
 }
 
 /// The times of a request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum QueryTimes {
     /// At one time, milliseconds since the Unix epoch.
     Instant(i64),

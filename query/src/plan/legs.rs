@@ -26,7 +26,7 @@ pub(crate) enum Role {
 #[derive(Clone, Debug)]
 pub(crate) struct Leg {
     /// Leads from the root to its expression, by the index of a child on each level.
-    path: Vec<usize>,
+    pub path: Vec<usize>,
     /// The times at which the evaluation of the root asks for it.
     pub grid: Grid,
     pub kind: LegKind,
@@ -43,11 +43,17 @@ pub(crate) enum LegKind {
     Top,
     /// `absent` has a value where it has one in all shards.
     Absent,
+    /// The rows of `count_values` are added up.
+    Counts,
     /// It is split by its steps, and those into legs.
     Steps,
 }
 
 impl Leg {
+    fn aggregates(&self) -> bool {
+        !matches!(self.kind, LegKind::Rows | LegKind::Steps)
+    }
+
     pub(crate) fn expr<'p>(&self, plan: &'p Plan) -> &'p Expr {
         plan.expr_at(&self.path)
     }
@@ -79,8 +85,26 @@ impl Plan {
 
     /// The plans of the legs, and the plan of the rest.
     pub(crate) fn legs(&self) -> (Vec<Plan>, Plan) {
+        self.with_legs(self.all_legs())
+    }
+
+    /// Whether the query has a leg that aggregates its series.
+    pub fn has_aggregating_leg(&self) -> bool {
+        self.all_legs().iter().any(Leg::aggregates)
+    }
+
+    /// The plans of the legs that aggregate, and the plan of the rest, which gets their results.
+    pub fn aggregating_legs(&self) -> (Vec<Plan>, Plan) {
+        self.with_legs(self.all_legs().into_iter().filter(Leg::aggregates).collect())
+    }
+
+    fn all_legs(&self) -> Vec<Leg> {
         let mut legs = Vec::new();
         self.find_legs(self.root(), self.grid, &mut self.root.clone(), &mut legs);
+        legs
+    }
+
+    fn with_legs(&self, legs: Vec<Leg>) -> (Vec<Plan>, Plan) {
         let mut others = selectors_of(self.root());
         let mut plans = Vec::new();
         for leg in &legs {
@@ -101,12 +125,13 @@ impl Plan {
     pub(crate) fn shard(&self, matchers: &[Matcher]) -> Plan {
         let mut shard = self.clone();
         shard.requests.iter_mut().for_each(|request| request.matchers.extend_from_slice(matchers));
+        shard.shard.extend_from_slice(matchers);
         shard
     }
 
     /// Whether series of a leg that differ in this label may be in different shards. Those that
     /// become equal when their name is dropped must meet.
-    pub(crate) fn may_shard_by(&self, label: &str) -> bool {
+    pub fn may_shard_by(&self, label: &str) -> bool {
         let Role::Leg(leg) = &self.role else { return false };
         match label {
             METRIC_NAME => !self.may_collide_within(leg.expr(self)),
@@ -133,6 +158,7 @@ impl Plan {
             role,
             root: self.root.clone(),
             is_piece: true,
+            shard: Vec::new(),
             requests: kept.iter().map(|index| self.requests[*index].clone()).collect(),
             request_of,
             aggregates: self.aggregates.clone(),
@@ -199,7 +225,8 @@ fn kind_of(expr: &Expr) -> Option<LegKind> {
         Sum | Avg | Stddev | Stdvar | Count | Min | Max | Group => LegKind::Fold,
         // The argument of an aggregation that changes over time may have a grid of its own.
         Topk | Bottomk if expr.invariant == argument.invariant => LegKind::Top,
-        Topk | Bottomk | Limitk | LimitRatio | CountValues | Quantile => return None,
+        CountValues => LegKind::Counts,
+        Topk | Bottomk | Limitk | LimitRatio | Quantile => return None,
     };
     (treats_series_alone(argument) && param.as_deref().is_none_or(reads_nothing)).then_some(kind)
 }
@@ -255,6 +282,7 @@ mod tests {
         for (query, expected, other_requests) in [
             ("sum(rate(x[5m]) * 2) / 3", "Fold sum(rate(x[5m]) * 2)", 0),
             ("topk(3, x) + on () max(sum by (a) (y))", "Top topk(3, x), Fold sum by (a) (y)", 0),
+            ("count_values('v', x)", "Counts count_values(\"v\", x)", 0),
             ("quantile(0.5, -x)", "Rows -x", 0),
             ("sum(x * y)", "Rows x, Rows y", 0),
             ("clamp_min(x, scalar(y))", "Rows x, Rows y", 0),
@@ -279,9 +307,13 @@ mod tests {
 
     #[test]
     fn series_that_may_collide_stay_in_one_shard() {
-        for (query, by_name) in
-            [("sum({job='a'})", true), ("sum(rate({job='a'}[5m]))", false), ("rate(x[5m])", true)]
-        {
+        for (query, by_name) in [
+            ("sum({job='a'})", true),
+            ("sum(rate({job='a'}[5m]))", false),
+            ("rate(x[5m])", true),
+            ("rate({__name__=~'x'}[5m])", true),
+            ("rate({__name__=~'x|y'}[5m])", false),
+        ] {
             let leg = plan(query).legs().0.remove(0);
             assert_eq!(leg.may_shard_by("__name__"), by_name, "{query}");
             assert!(leg.may_shard_by("job") && !leg.may_shard_by("__temporality__"));

@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use serde::{Deserialize, Serialize};
+
 use crate::functions::Type;
 
 /// Binary operators.
@@ -105,7 +107,7 @@ impl fmt::Display for BinaryOp {
 }
 
 /// Aggregation operators.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[allow(missing_docs)]
 pub enum AggregateOp {
     Sum,

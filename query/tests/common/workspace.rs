@@ -9,10 +9,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use async_trait::async_trait;
 use futures::executor::block_on;
 use query::memory::MemoryStore;
-use query::pieces::{self, Splitting, Workspace};
+use query::pieces::{self, Partial, Recipe, Splitting, Stitch, Workspace};
 use query::{
     Aggregate, Columns, Dictionary, Memory, Plan, QueryError, QueryResult, Queryable,
-    SelectRequest, SeriesSet, SourceError,
+    SelectRequest, SeriesSet, SourceError, Workers,
 };
 
 /// Memory of a selected sample.
@@ -25,10 +25,46 @@ pub fn run(
     splitting: Splitting,
     limit: u64,
 ) -> Result<QueryResult, QueryError> {
-    let budget =
-        Arc::new(Budget { limit, total: Arc::default(), used: 0.into(), lacked: false.into() });
-    let workspace = Limited { store: Arc::new(store.clone()), budget };
-    block_on(pieces::run(plan, &workspace, splitting, |result| result))
+    block_on(pieces::run(plan, &limited(store, limit), splitting, |result| result))
+}
+
+/// Runs a query as a cluster does. Each part is planned anew, and its result is encoded.
+pub fn run_in_parts(store: &MemoryStore, plan: &Plan) -> Result<QueryResult, QueryError> {
+    let workspace = &limited(store, u64::MAX);
+    let steps = plan.grid().count;
+    let result = if steps == 1 {
+        by_legs(plan, workspace)?
+    } else {
+        let mut stitch = Stitch::new(plan, None);
+        stitch.add(0, elsewhere(&plan.piece(0..steps / 2), workspace)?)?;
+        stitch.add(steps / 2, by_legs(&plan.piece(steps / 2..steps), workspace)?)?;
+        stitch.finish()
+    };
+    result.into_result(plan)
+}
+
+fn by_legs(plan: &Plan, workspace: &Limited) -> Result<Partial, QueryError> {
+    let (legs, rest) = plan.aggregating_legs();
+    let mut inputs = Vec::new();
+    for leg in legs {
+        let mut all = None;
+        for shard in block_on(pieces::divide(&leg, 3, workspace))? {
+            all = Some(elsewhere(&shard, workspace)?.added_to(all));
+        }
+        inputs.extend(all);
+    }
+    block_on(pieces::evaluate_rest(rest, inputs, workspace))
+}
+
+fn elsewhere(plan: &Plan, workspace: &Limited) -> Result<Partial, QueryError> {
+    let again = Recipe::of(plan).plan(Workers::one())?;
+    let result = block_on(pieces::evaluate_part(again.clone(), workspace, Splitting::IfNeeded))?;
+    Partial::decode(&result.encode(&again)?, plan)
+}
+
+fn limited(store: &MemoryStore, limit: u64) -> Limited {
+    let budget = Budget { limit, total: Arc::default(), used: 0.into(), lacked: false.into() };
+    Limited { store: Arc::new(store.clone()), budget: Arc::new(budget) }
 }
 
 #[derive(Clone)]

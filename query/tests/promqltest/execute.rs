@@ -105,6 +105,9 @@ fn once(storage: &Storage, eval: &Eval, text: &str, when: When) -> Result<bool, 
         return Ok(false);
     }
     judged(split, eval, when).map_err(|error| format!("in pieces: {error}"))?;
+    let in_parts = plan_of(storage, text, when)
+        .and_then(|plan| workspace::run_in_parts(&storage.store, &plan));
+    judged(in_parts, eval, when).map_err(|error| format!("in encoded parts: {error}"))?;
     Ok(has_value)
 }
 
@@ -144,12 +147,15 @@ fn query(
     when: When,
     splitting: Splitting,
 ) -> Result<QueryResult, QueryError> {
+    workspace::run(&storage.store, plan_of(storage, text, when)?, splitting, u64::MAX)
+}
+
+fn plan_of(storage: &Storage, text: &str, when: When) -> Result<query::Plan, QueryError> {
     let times = match when {
         When::Instant(at) => QueryTimes::Instant(at),
         When::Range(Steps { start_ms, end_ms, step_ms }) => {
             QueryTimes::Range { start_ms, end_ms, step_ms }
         }
     };
-    let plan = storage.engine.prepare(text, times)?;
-    workspace::run(&storage.store, plan, splitting, u64::MAX)
+    storage.engine.prepare(text, times)
 }

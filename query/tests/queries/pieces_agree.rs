@@ -77,6 +77,7 @@ fn queries_over_more_data_than_fits_have_their_whole_result() {
         ("sum(increase(x_total[2d]))", AT_THE_END),
         ("avg(rate(x_total[1d])) / stddev(x_total) + start() - end()", HOURLY),
         ("topk(3, increase(x_total[2d]))", AT_THE_END),
+        ("count_values('resets', resets(x_total[2d]))", AT_THE_END),
         ("quantile(0.9, increase(x_total[2d]))", AT_THE_END),
         ("max_over_time(sum(rate(x_total[30m]))[2d:10m])", AT_THE_END),
         ("count(x_total - on (cpu, host) x_total @ end() < 0)", HOURLY),
@@ -125,5 +126,9 @@ proptest! {
         };
         let split = ask(&SMALL, &query, times, Splitting::Always, u64::MAX);
         assert_agree(&whole, &split.unwrap_or_else(|error| panic!("{query}: {error}")), &query);
+        let options = EngineOptions { samples_max: SAMPLES_MAX, ..EngineOptions::default() };
+        let plan = Engine::new(options).prepare(&query, times).unwrap();
+        let parts = workspace::run_in_parts(&SMALL, &plan);
+        assert_agree(&whole, &parts.unwrap_or_else(|error| panic!("{query}: {error}")), &query);
     }
 }

@@ -21,6 +21,7 @@ use crate::budget::ENTRY_BYTES;
 use crate::chunk::CHUNK_BYTES_MAX;
 use crate::packed::{GroupBuilder, PackedChunk, PackedSeries, PairNumbers};
 use crate::series::Selection;
+use crate::shards::ShardFilter;
 
 /// Most series that a selection may take from a block.
 pub const SELECT_SERIES_MAX: usize = 10_000_000;
@@ -62,6 +63,7 @@ pub(crate) struct PlanOptions<'a> {
     pub(crate) labels: &'a [(String, String)],
     /// Series to leave out, by the ids of their labels in the index.
     pub(crate) except: Option<&'a KeyedMap<SeriesId, ()>>,
+    pub(crate) filter: Option<&'a ShardFilter>,
 }
 
 /// The selected series, and the chunks that are to be read.
@@ -120,6 +122,7 @@ impl Plan {
         let found = index.select(&selection.matchers).await?;
         selection.charge(size_of_val(found.ids.as_slice()) as u64)?;
         let is_enough = |chunk: &ChunkLocation| selection.labels_only && chunk.overlaps(selection);
+        let mut filter = options.filter.map(|filter| filter.of(options.tenant));
         for ids in found.ids.chunks(index.entries_at_once()) {
             let mut entries = index.series(ids, is_enough).await?;
             entries.retain(|entry| entry.chunks.iter().any(|chunk| chunk.overlaps(selection)));
@@ -131,9 +134,15 @@ impl Plan {
                 {
                     continue;
                 }
-                if index.matches(&found.unchecked, &entry.labels, &texts)? {
-                    plan.add(index, selection, &entry, &texts)?;
+                if !index.matches(&found.unchecked, &entry.labels, &texts)? {
+                    continue;
                 }
+                if let Some(filter) = &mut filter
+                    && !filter.takes_labels(plan.encoded(index, &entry.labels, &texts)?)
+                {
+                    continue;
+                }
+                plan.add(index, selection, &entry, &texts)?;
             }
         }
         plan.wanted.sort_by_key(|wanted| wanted.location.reference);
@@ -160,12 +169,23 @@ impl Plan {
         labels: &[LabelReference],
         texts: &Texts,
     ) -> Result<SeriesId, StorageError> {
+        self.encoded(index, labels, texts)?;
+        Ok(self.hasher.id_of(&self.hashed))
+    }
+
+    /// The canonical bytes of a series' labels.
+    fn encoded(
+        &mut self,
+        index: &Index,
+        labels: &[LabelReference],
+        texts: &Texts,
+    ) -> Result<&[u8], StorageError> {
         self.hashed.clear();
         for (name, value) in labels {
             let name = index.symbol(*name, texts)?.as_bytes();
             put_label(&mut self.hashed, name, index.symbol(*value, texts)?.as_bytes());
         }
-        Ok(self.hasher.id_of(&self.hashed))
+        Ok(&self.hashed)
     }
 
     /// Adds a series with its chunks.

@@ -15,6 +15,7 @@ use super::source::Source;
 use super::{BlockMeta, ReadOptions};
 use crate::packed::KnownSeries;
 use crate::series::Selection;
+use crate::shards::ShardFilter;
 use crate::{PackedSeries, StorageError};
 
 /// Segments that are read at once.
@@ -66,16 +67,17 @@ impl BlockReader {
 
     /// The selected series, packed, with the chunks that overlap the time.
     pub(crate) async fn select(&self, selection: &Selection) -> Result<PackedSeries, StorageError> {
-        self.select_beyond(selection, &KnownSeries::default()).await
+        self.select_beyond(selection, &KnownSeries::default(), None).await
     }
 
-    /// The same, where `known` series may be missing.
+    /// The same, where `known` series may be missing. A filter needs a block without added labels.
     pub(crate) async fn select_beyond(
         &self,
         selection: &Selection,
         known: &KnownSeries,
+        filter: Option<&ShardFilter>,
     ) -> Result<PackedSeries, StorageError> {
-        let Some(mut plan) = self.plan(selection, known).await? else {
+        let Some(mut plan) = self.plan(selection, known, filter).await? else {
             return Ok(PackedSeries::default());
         };
         let sizes: Vec<u64> = self.segments.iter().map(Source::size).collect();
@@ -123,6 +125,7 @@ impl BlockReader {
         &self,
         selection: &Selection,
         known: &KnownSeries,
+        filter: Option<&ShardFilter>,
     ) -> Result<Option<Plan>, StorageError> {
         let Some(selection) = self.within_block(selection) else { return Ok(None) };
         let stats = self.meta.thanos.as_ref().map(|thanos| thanos.index_stats.chunk_max_size);
@@ -132,6 +135,7 @@ impl BlockReader {
             entry_bytes_max: stats.unwrap_or(0),
             labels: &self.labels,
             except: known.of(&self.tenant).filter(|_| self.labels.is_empty()),
+            filter,
         };
         Ok(Some(Plan::make(&self.index, &selection, plan).await?))
     }

@@ -380,6 +380,17 @@ impl BucketIndex {
         !self.blocks_for(selection, wanted).is_empty()
     }
 
+    /// The first and the last time of the `wanted` blocks that a read has to read.
+    pub fn times_of(
+        &self,
+        selection: &Selection,
+        wanted: impl Fn(&ListedBlock) -> bool,
+    ) -> Option<(i64, i64)> {
+        let blocks = self.blocks_for(selection, wanted);
+        let first_ms = blocks.iter().map(|readable| readable.block.min_time).min();
+        first_ms.zip(blocks.iter().map(|readable| readable.block.max_time - 1).max())
+    }
+
     fn blocks_for(
         &self,
         selection: &Selection,

@@ -234,7 +234,7 @@ impl<S: Stage> Append<'_, S> {
         let slot = self.partition.create(self.shared, &batch.tenant, id, labels);
         // The series counts for itself now.
         drop(room);
-        if batch.beyond_quota && !self.shared.tenants.counts_copy(&batch.tenant, id) {
+        if batch.beyond_quota && !self.shared.tenants.counts_copy(&batch.tenant, labels) {
             self.partition.set_counted(slot, false);
         }
         self.partition.scratch.created.push(slot);

@@ -34,11 +34,22 @@ impl Partition {
 }
 
 impl Head {
-    /// Decides anew which series of a tenant count against its limit. `counts` gets each id, and
-    /// whether the series has counted so far. After a restart all series count.
-    pub fn recount(&self, tenant: &TenantName, mut counts: impl FnMut(SeriesId, bool) -> bool) {
+    /// Decides anew which series of a tenant count against its limit. `counts` gets the ID and
+    /// the canonical labels of each, and whether it has counted so far. After a restart all count.
+    pub fn recount(
+        &self,
+        tenant: &TenantName,
+        mut counts: impl FnMut(SeriesId, &[u8], bool) -> bool,
+    ) {
+        let mut labels = Vec::new();
         self.walk(tenant, |partition, slot| {
-            let is_counted = counts(partition.id_of(slot), !partition.uncounted.has(slot));
+            if !partition.hot.at(slot).is_live() {
+                return;
+            }
+            labels.clear();
+            let symbols = self.shared().symbols.read();
+            partition.pairs_of(slot).for_each(|pair| labels.extend_from_slice(symbols.pair(pair)));
+            let is_counted = counts(partition.id_of(slot), &labels, !partition.uncounted.has(slot));
             partition.set_counted(slot, is_counted);
         });
     }

@@ -349,16 +349,31 @@ impl Head {
         selection: &Selection,
         tested: &mut TestedPairs,
     ) -> Result<PackedSeries, StorageError> {
+        self.pack_found(number, selection, &self.find(number, selection, tested))
+    }
+
+    pub(super) fn find(
+        &self,
+        number: usize,
+        selection: &Selection,
+        tested: &mut TestedPairs,
+    ) -> Vec<Candidates> {
+        proto::throttle::point();
+        let partition = self.partition(number).lock();
+        let symbols = self.shared().symbols.read();
+        partition.candidates(selection, &symbols, tested)
+    }
+
+    pub(super) fn pack_found(
+        &self,
+        number: usize,
+        selection: &Selection,
+        found: &[Candidates],
+    ) -> Result<PackedSeries, StorageError> {
         let Selection { start_ms, end_ms, labels_only, latest_only, .. } = *selection;
         let wanted = Wanted::Time { start_ms, end_ms, labels_only, latest_only };
-        proto::throttle::point();
-        let found = {
-            let partition = self.partition(number).lock();
-            let symbols = self.shared().symbols.read();
-            partition.candidates(selection, &symbols, tested)
-        };
         let mut packer = Packer::new(Some(selection));
-        for candidates in &found {
+        for candidates in found {
             self.pack_candidates(number, candidates, wanted, &mut packer)?;
         }
         Ok(packer.packed)

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::RwLock;
-use proto::{SeriesId, TenantName};
+use proto::{Labels, TenantName};
 
 use super::{Head, StorageError};
 
@@ -17,7 +17,7 @@ pub trait Quota: Debug + Send + Sync {
     /// Most series of a tenant in this head. Asked before each new series.
     fn series_max(&self, tenant: &TenantName) -> u64;
     /// Whether a copy of a series that another node already has counts against the limit here.
-    fn counts_copy(&self, _tenant: &TenantName, _id: SeriesId) -> bool {
+    fn counts_copy(&self, _tenant: &TenantName, _labels: &Labels) -> bool {
         true
     }
     /// Whether the tenant is being deleted, so that nothing of it may be stored.
@@ -130,8 +130,8 @@ impl TenantCounts {
     }
 
     /// See [`Quota::counts_copy`].
-    pub fn counts_copy(&self, tenant: &TenantName, id: SeriesId) -> bool {
-        self.quota.get().is_none_or(|quota| quota.counts_copy(tenant, id))
+    pub fn counts_copy(&self, tenant: &TenantName, labels: &Labels) -> bool {
+        self.quota.get().is_none_or(|quota| quota.counts_copy(tenant, labels))
     }
 }
 

@@ -10,6 +10,7 @@ use std::hash::{BuildHasher, Hash, Hasher};
 
 use proto::maps::FixedHasher;
 use query::{Interner, PairId};
+use serde::{Deserialize, Serialize};
 
 /// Labels that name a pod or a container. They never tell senders apart.
 const WORKLOAD_LABELS: [&str; 13] = [
@@ -32,7 +33,7 @@ const TARGET_LABELS: [&str; 3] = ["cluster", "instance", "job"];
 /// Memory of an entry in a map that is half empty.
 const ENTRY_BYTES: usize = 48;
 
-#[derive(Default)]
+#[derive(Default, Serialize, Deserialize)]
 pub(super) struct Senders {
     /// The newest sample of series that differ only in their workload, by their other labels.
     of_workloads: BTreeMap<u64, i64>,
@@ -43,7 +44,7 @@ pub(super) struct Senders {
 
 /// Hashes of the labels by which a series is compared with others. The pieces of a query do not
 /// share a dictionary.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Serialize, Deserialize)]
 pub(super) struct Sender {
     /// All but those of its workload.
     workloads: u64,
@@ -79,6 +80,16 @@ fn is_uuid(text: &str) -> bool {
     text.split('-').map(str::len).eq([8, 4, 4, 4, 12])
 }
 
+/// Returns the number of new entries.
+fn keep_newest<K: Ord>(all: &mut BTreeMap<K, i64>, more: BTreeMap<K, i64>) -> usize {
+    let before = all.len();
+    for (key, time_ms) in more {
+        let newest_ms = all.entry(key).or_insert(time_ms);
+        *newest_ms = time_ms.max(*newest_ms);
+    }
+    all.len() - before
+}
+
 impl Senders {
     /// Starts to look for the sender of series whose last samples may have these times.
     pub(super) fn watch(&mut self, sender: Sender, times_ms: &[i64]) {
@@ -108,6 +119,14 @@ impl Senders {
             if let Some(newest_ms) = scrapes.get_mut(time_ms) {
                 *newest_ms = (*newest_ms).max(*last_ms);
             }
+        }
+    }
+
+    /// Adds the evidence of other pieces, which have watched all of their series.
+    pub(super) fn merge(&mut self, other: Senders) {
+        self.entries += keep_newest(&mut self.of_workloads, other.of_workloads);
+        for (target, scrapes) in other.of_scrapes {
+            self.entries += keep_newest(self.of_scrapes.entry(target).or_default(), scrapes);
         }
     }
 

@@ -17,9 +17,15 @@ use query::{
 use crate::read::Fanout;
 use crate::read::late::AROUND_MS;
 use crate::read::merge::LabelRules;
+use crate::read::sources::TimeRange;
 
 /// Selects more samples than a query needs, which tell whether a series is late.
 pub(in crate::read) struct RuleView<'a>(pub &'a Fanout);
+
+pub(in crate::read) fn times_read_for(request: &SelectRequest) -> TimeRange {
+    let start_ms = request.start_ms.min(request.end_ms.saturating_sub(AROUND_MS));
+    TimeRange { start_ms, end_ms: request.end_ms.saturating_add(AROUND_MS) }
+}
 
 #[async_trait]
 impl Queryable for RuleView<'_> {
@@ -30,8 +36,7 @@ impl Queryable for RuleView<'_> {
     ) -> Result<SeriesSet, SourceError> {
         let fanout = self.0;
         let needed_ms = request.start_ms;
-        let start_ms = needed_ms.min(request.end_ms.saturating_sub(AROUND_MS));
-        let end_ms = request.end_ms.saturating_add(AROUND_MS);
+        let TimeRange { start_ms, end_ms } = times_read_for(request);
         let mut request = SelectRequest { start_ms, end_ms, latest_only: false, ..request.clone() };
         let payer = fanout.scope.payer();
         let tenant = payer.as_ref().map_or("", |tenant| tenant.as_str());

@@ -259,7 +259,7 @@ impl<'a> SeriesWriter<'a> {
         }
         let request = self.request;
         if request.samples() > self.samples_before {
-            request.raw_ids.push(self.rules.hasher.id_of(self.labels));
+            request.push_id(self.rules, self.labels);
             keep(&mut request.spans);
             request.first.push(request.timestamps.len() as u32);
         }

@@ -9,14 +9,14 @@ use super::{Mark, MarkKind, Request};
 
 impl Request {
     /// The series that have an added zero.
-    pub(in crate::write) fn started_ids(&self) -> BTreeSet<SeriesId> {
+    pub(in crate::write) fn started(&self) -> BTreeSet<usize> {
         let starts = self.marks.iter().filter(|mark| mark.kind.is_start());
-        starts.map(|mark| self.ids[mark.series as usize]).collect()
+        starts.map(|mark| mark.series as usize).collect()
     }
 
     /// Keeps an added zero only if its series has no later sample, either in the cluster or earlier
     /// in the request. `newest` has the newest stored timestamp of each of the
-    /// [`Request::started_ids`].
+    /// [`Request::started`] series.
     pub(in crate::write) fn drop_late_starts(&mut self, mut newest: KeyedMap<SeriesId, i64>) {
         let mut dropped = vec![false; self.marks.len()];
         let mut first = vec![0];

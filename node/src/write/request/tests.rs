@@ -131,6 +131,7 @@ fn until_all_nodes_are_updated_floats_are_kept_and_histograms_wait() {
         limits: &TenantLimits::default(),
         adds_zeros: true,
         is_updated: false,
+        needs_keys: true,
         histogram_bytes_max: usize::MAX,
     };
     let mut request = Request::empty(TenantName::new("a").unwrap());

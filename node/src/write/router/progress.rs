@@ -137,8 +137,9 @@ impl<'a> Progress<'a> {
     fn judge_new_series(&mut self) -> bool {
         let Attempt { request, view, .. } = &**self.attempt;
         let start = proto::ids::tenant_start(view.seed);
+        let routes = request.routes_in(&view.ring);
         let group_of = |series: u32| {
-            &view.ring.groups[view.ring.group_of(request.ids[series as usize], start, view.width)]
+            &view.ring.groups[view.ring.group_of(routes[series as usize], start, view.width)]
         };
         let is_awaited = |series: &u32| {
             group_of(*series).owners.iter().any(|owner| self.stage.unanswered.contains(owner))

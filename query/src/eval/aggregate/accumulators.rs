@@ -1,6 +1,7 @@
 //! Dense accumulators `[group][step]` for the aggregations that fold one value after the other.
 
 use proto::kahan::Sum;
+use serde::{Deserialize, Serialize};
 
 use crate::eval::SAMPLE_BYTES;
 use crate::eval::means::Mean;
@@ -8,7 +9,7 @@ use crate::row::{ABSENT, Values, is_present, present_mut};
 use crate::syntax::AggregateOp;
 
 /// Count, mean, and sum of the squared distances from the mean (Welford's method).
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Variance {
     count: f64,
     mean: f64,
@@ -43,7 +44,7 @@ impl Variance {
 }
 
 /// The aggregations that fold one value after the other.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum Fold {
     Sum,
     Avg,
@@ -56,12 +57,14 @@ enum Fold {
 }
 
 /// The accumulators of an aggregation: one for each group and step.
+#[derive(Serialize, Deserialize)]
 pub(super) struct Accumulators {
     fold: Fold,
     groups: Vec<Group>,
 }
 
 /// The accumulators of a group at each step.
+#[derive(Serialize, Deserialize)]
 pub(super) enum Group {
     /// The values of the only row so far.
     One(Box<[f64]>),

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use proto::FloatHistogram;
 use proto::histogram::{Incompatible, Merged};
+use serde::{Deserialize, Serialize};
 
 use crate::annotations::{HistogramOperation, Note, NoteSet};
 use crate::eval::means::{HintsSeen, HistogramFold};
@@ -13,6 +14,7 @@ use crate::row::{ABSENT, Row, is_present, present};
 use crate::syntax::AggregateOp;
 
 /// The histograms of an aggregation `[group][step]`; groups without histograms are empty.
+#[derive(Serialize, Deserialize)]
 pub(super) struct FoldedHistograms {
     op: AggregateOp,
     groups: Vec<Vec<Option<Box<Slot>>>>,
@@ -21,6 +23,7 @@ pub(super) struct FoldedHistograms {
 }
 
 /// The histograms of a group at a step.
+#[derive(Serialize, Deserialize)]
 struct Slot {
     /// `None` if some have exponential buckets and others custom ones.
     sum: Option<HistogramFold>,

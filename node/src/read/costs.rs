@@ -1,0 +1,91 @@
+//! What a query costs on each node and in the bucket, for `stats=true`.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use proto::NodeId;
+use query::QueryResult;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use storage::PackedSeries;
+use storage::packed::PackedGroup;
+use tokio::time::Instant;
+
+use super::QuerySlot;
+use super::sources::ReadView;
+
+/// All reads and evaluations of a query, also those whose results it did not use.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(super) struct Costs {
+    /// `None` is the bucket.
+    reads: BTreeMap<Option<NodeId>, Reads>,
+    evaluations: BTreeMap<NodeId, Duration>,
+    /// Why no other node evaluated a part of it.
+    #[serde(skip)]
+    pub not_distributed: Option<&'static str>,
+}
+
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+struct Reads {
+    time: Duration,
+    series: usize,
+    bytes: usize,
+}
+
+impl Reads {
+    fn add(&mut self, other: Reads) {
+        self.time += other.time;
+        self.series += other.series;
+        self.bytes += other.bytes;
+    }
+
+    fn json(self) -> Value {
+        json!({"readTime": self.time.as_secs_f64(), "series": self.series, "bytes": self.bytes})
+    }
+}
+
+impl Costs {
+    pub(super) fn add_evaluation(&mut self, node: NodeId, time: Duration) {
+        *self.evaluations.entry(node).or_default() += time;
+    }
+
+    pub(super) fn add(&mut self, other: Costs) {
+        for (source, reads) in other.reads {
+            self.reads.entry(source).or_default().add(reads);
+        }
+        other.evaluations.into_iter().for_each(|(node, time)| self.add_evaluation(node, time));
+    }
+
+    /// Adds them to the statistics of a result.
+    pub(super) fn write(&self, view: &ReadView, result: &mut QueryResult) {
+        let mut nodes = serde_json::Map::new();
+        for node in self.reads.keys().flatten().chain(self.evaluations.keys()) {
+            let mut costs = self.reads.get(&Some(*node)).copied().unwrap_or_default().json();
+            let evaluation = self.evaluations.get(node).copied().unwrap_or_default();
+            costs["evalTime"] = evaluation.as_secs_f64().into();
+            nodes.insert(view.name_of(*node), costs);
+        }
+        result.add_stat("nodes", nodes.into());
+        if let Some(reads) = self.reads.get(&None) {
+            result.add_stat("bucket", reads.json());
+        }
+        if let Some(reason) = self.not_distributed {
+            result.add_stat("notDistributed", reason.into());
+        }
+    }
+}
+
+impl QuerySlot {
+    /// Records a read of a node, or of the bucket, that has just ended.
+    pub(super) fn count_read(&self, node: Option<NodeId>, began: Instant, found: &[PackedSeries]) {
+        let Some(costs) = self.costs() else { return };
+        let groups = found.iter().flat_map(PackedSeries::groups);
+        let pairs: usize = found.iter().map(|packed| packed.pairs().bytes()).sum();
+        let reads = Reads {
+            time: began.elapsed(),
+            series: groups.clone().map(PackedGroup::len).sum(),
+            bytes: pairs + groups.map(PackedGroup::bytes).sum::<usize>(),
+        };
+        costs.lock().reads.entry(node).or_default().add(reads);
+    }
+}

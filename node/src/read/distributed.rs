@@ -1,0 +1,180 @@
+//! Has several nodes evaluate a large query: aggregations where their series are, and history in
+//! pieces of time. See ADR 0036.
+//!
+//! Each part is an ordinary read that must be complete. A part that fails on another node is
+//! repeated on this one. If that fails too, the query is evaluated as if it were not distributed.
+
+mod assignment;
+mod coordinator;
+mod delegating;
+mod evaluator;
+mod history;
+mod locating;
+mod sharded;
+mod task;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::BuildHasher;
+use std::sync::Arc;
+use std::time::Duration;
+
+use cluster::{Cluster, ClusterState};
+use parking_lot::Mutex;
+use proto::maps::FixedHasher;
+use proto::{NodeId, TenantName};
+use query::pieces::Query;
+use query::{Plan, QueryError, QueryResult};
+use storage::shards::ShardSet;
+use tokio::time::Instant;
+
+use super::peers::ReadsClient;
+use super::restarts::Restarts;
+use super::workspace::QuerySpace;
+use crate::metrics::Metrics;
+use coordinator::{Coordinator, Stopped};
+pub(crate) use evaluator::{EvaluateStream, Evaluator, evaluate};
+pub(super) use locating::Search;
+pub(super) use sharded::Sharded;
+pub(crate) use task::{unversioned, versioned};
+
+/// A query that needs less memory is quicker on one node.
+const SMALL_BYTES_MAX: u64 = 2 << 20;
+/// How long a query stays on one node after it could not be distributed.
+const RETRY_AFTER: Duration = Duration::from_secs(30);
+/// With less time than this, a query's failure says nothing about others with its text.
+const TIMEOUT_MIN: Duration = Duration::from_secs(5);
+/// Most queries whose last outcome is remembered.
+const REMEMBERED_MAX: usize = 1 << 16;
+
+const DISABLED: &str = "--query.distributed is off";
+const SMALL: &str = "the query is small";
+
+/// The shards of a tenant that each node owns.
+type Owners = dyn Fn(&ClusterState, &TenantName) -> BTreeMap<NodeId, ShardSet> + Send + Sync;
+
+/// A node's access to the other nodes that can evaluate parts of its queries.
+pub(crate) struct Distributor {
+    pub cluster: Cluster,
+    pub client: ReadsClient,
+    pub restarts: Arc<Restarts>,
+    pub owners: Box<Owners>,
+    pub metrics: Arc<Metrics>,
+    pub outcomes: Outcomes,
+}
+
+/// How large queries went the last time, by a hash. Dashboards and rules repeat them.
+#[derive(Default)]
+pub(crate) struct Outcomes(Mutex<BTreeMap<u64, Outcome>>);
+
+#[derive(Clone, Copy)]
+enum Outcome {
+    Distributed,
+    Alone { reason: &'static str, until: Instant },
+}
+
+impl Outcomes {
+    fn get(&self, key: u64) -> Option<Outcome> {
+        let outcome = self.0.lock().get(&key).copied();
+        outcome.filter(|it| !matches!(it, Outcome::Alone { until, .. } if *until < Instant::now()))
+    }
+
+    fn forget(&self, key: u64) {
+        self.0.lock().remove(&key);
+    }
+
+    fn set(&self, key: u64, outcome: Outcome) {
+        let mut all = self.0.lock();
+        if all.len() >= REMEMBERED_MAX {
+            all.clear();
+        }
+        all.insert(key, outcome);
+    }
+}
+
+/// Evaluates a query, on several nodes if that pays. `finish` gets the result on the pool.
+pub(super) async fn run<T: Send + 'static>(
+    plan: Plan,
+    space: &QuerySpace,
+    finish: impl FnOnce(QueryResult) -> T + Send + 'static,
+) -> Result<T, QueryError> {
+    let query = Query::new(plan, finish);
+    let distributor = match distributor_for(query.plan(), space) {
+        Ok(distributor) => distributor,
+        Err(reason) => return alone(query, space, reason).await,
+    };
+    let key = key_of(query.plan(), space);
+    let was_large = match distributor.outcomes.get(key) {
+        _ if history::is_forced(space) => true,
+        Some(Outcome::Alone { reason, .. }) => return alone(query, space, reason).await,
+        Some(Outcome::Distributed) => true,
+        None => false,
+    };
+    if !was_large {
+        explain(space, Some(SMALL));
+        if let Some(done) = query.try_whole(&space.within(SMALL_BYTES_MAX)).await? {
+            return Ok(done);
+        }
+        space.reset_totals();
+    }
+    let began = Instant::now();
+    // Boxed, as most queries never get here.
+    match Box::pin(Coordinator::run(distributor, query.plan(), space)).await {
+        Ok(result) => {
+            distributor.outcomes.set(key, Outcome::Distributed);
+            explain(space, None);
+            query.finish(result, space).await
+        }
+        Err(Stopped::Failed(error)) => Err(error),
+        Err(Stopped::Declined(reason)) => {
+            // The same text may be large again for other times.
+            if was_large && reason == SMALL {
+                distributor.outcomes.forget(key);
+            } else if space.fanout.deadline > began + TIMEOUT_MIN {
+                let until = Instant::now() + RETRY_AFTER;
+                distributor.outcomes.set(key, Outcome::Alone { reason, until });
+            }
+            space.reset_totals();
+            alone(query, space, reason).await
+        }
+    }
+}
+
+async fn alone<T: Send + 'static>(
+    query: Query<impl FnOnce(QueryResult) -> T + Send + 'static>,
+    space: &QuerySpace,
+    reason: &'static str,
+) -> Result<T, QueryError> {
+    explain(space, Some(reason));
+    query.run(space, space.splitting()).await
+}
+
+/// The distributor, or the reason why this query is never distributed.
+fn distributor_for<'s>(
+    plan: &Plan,
+    space: &'s QuerySpace,
+) -> Result<&'s Arc<Distributor>, &'static str> {
+    let distributor = space.settings.distributor.as_ref().ok_or(DISABLED)?;
+    let state = distributor.cluster.state();
+    if state.members.len() < 2 {
+        Err("the cluster has one node")
+    } else if !state.distributes_queries() {
+        Err("not all nodes are updated")
+    } else if !plan.has_aggregating_leg() && !history::may_be_divided(plan, space) {
+        Err(coordinator::NO_AGGREGATION)
+    } else {
+        Ok(distributor)
+    }
+}
+
+fn explain(space: &QuerySpace, reason: Option<&'static str>) {
+    if let Some(costs) = space.fanout.slot.costs() {
+        costs.lock().not_distributed = reason;
+    }
+}
+
+/// Equal for the queries of one text and the same tenants, if their ranges are about equally long.
+fn key_of(plan: &Plan, space: &QuerySpace) -> u64 {
+    let tenants = BTreeSet::from_iter(space.fanout.scope.named());
+    let range = plan.grid().end_ms().abs_diff(plan.grid().start_ms).checked_ilog2();
+    FixedHasher::default().hash_one((tenants, plan.query(), range, &space.fanout.replica_labels))
+}

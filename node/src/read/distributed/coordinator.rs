@@ -1,0 +1,266 @@
+//! Divides one query into parts, sends them to their nodes, and puts the results together.
+
+use std::collections::BTreeMap;
+use std::hash::BuildHasher;
+use std::sync::Arc;
+
+use cluster::{Channel, Role};
+use futures::stream::{FuturesOrdered, FuturesUnordered};
+use futures::{FutureExt, TryStreamExt};
+use proto::NodeId;
+use proto::labels::METRIC_NAME;
+use proto::maps::FixedHasher;
+use proto::rpc::peer_reads_client::PeerReadsClient;
+use query::pieces::{self, Partial, Stitch, Workspace};
+use query::{Plan, QueryError, Queryable, SourceError};
+use storage::Selection;
+use tokio::sync::Mutex;
+use tokio::time::Instant;
+use tonic::Status;
+
+use super::assignment::assign;
+use super::history::{self, Piece, is_forced};
+use super::sharded::{SERIES_MAY_MERGE, Share};
+use super::task::take;
+use super::{Distributor, SMALL};
+use crate::read::sources::{BucketShare, TimeRange};
+use crate::read::workspace::QuerySpace;
+
+pub(super) const NO_AGGREGATION: &str =
+    "the query has no aggregation that can be computed in parts";
+/// Legs with fewer series, counting all copies, are small unless they cover a long time.
+const SMALL_SERIES_MAX: u64 = 2_000;
+/// The samples of this time cost as much as finding their series.
+const SERIES_COST_MS: u64 = 20 * 60_000;
+
+/// Why a query has no distributed result.
+pub(super) enum Stopped {
+    /// It may still succeed on one node.
+    Declined(&'static str),
+    Failed(QueryError),
+}
+
+impl<E: Into<QueryError>> From<E> for Stopped {
+    fn from(error: E) -> Stopped {
+        match error.into() {
+            QueryError::Source(SourceError::Internal(text)) if text == SERIES_MAY_MERGE => {
+                Stopped::Declined(SERIES_MAY_MERGE)
+            }
+            QueryError::Limit(_) | QueryError::Source(SourceError::Limit(_)) => {
+                Stopped::Declined("its parts exceeded a limit")
+            }
+            QueryError::Source(_) => Stopped::Declined("a part could not be read in full"),
+            error => Stopped::Failed(error),
+        }
+    }
+}
+
+/// One distributed evaluation.
+pub(super) struct Coordinator<'c> {
+    pub distributor: &'c Arc<Distributor>,
+    /// Pays for the results of the parts.
+    pub space: QuerySpace,
+    pub deadline: Instant,
+    /// Each node works on one part at a time, so that the memory limit of a query holds there.
+    pub turns: BTreeMap<NodeId, Mutex<()>>,
+}
+
+impl Coordinator<'_> {
+    pub(super) async fn run(
+        distributor: &Arc<Distributor>,
+        plan: &Plan,
+        whole: &QuerySpace,
+    ) -> Result<Partial, Stopped> {
+        let state = distributor.cluster.state();
+        let nodes = state.members.keys().copied().chain([distributor.cluster.node_id()]);
+        let coordinator = Coordinator {
+            distributor,
+            space: whole.strict(None),
+            deadline: whole.fanout.deadline,
+            turns: nodes.map(|node| (node, Mutex::new(()))).collect(),
+        };
+        let result = coordinator.by_time(plan).await;
+        let Coordinator { space, .. } = coordinator;
+        match &result {
+            Ok(result) => {
+                drop(space);
+                take(whole, result.bytes())?;
+            }
+            Err(_) => space.abandon().await,
+        }
+        result
+    }
+
+    pub(super) fn own(&self) -> NodeId {
+        self.distributor.cluster.node_id()
+    }
+
+    pub(super) fn cluster_seed(&self) -> u64 {
+        self.distributor.cluster.state().cluster_seed.0
+    }
+
+    pub(super) fn client(&self, node: NodeId) -> Result<PeerReadsClient<Channel>, Status> {
+        let client = (self.distributor.client)(&self.distributor.cluster, node);
+        client.ok_or_else(|| Status::unavailable("it has no address"))
+    }
+
+    /// Evaluates the steps that need the bucket in pieces, and the others by their legs.
+    async fn by_time(&self, plan: &Plan) -> Result<Partial, Stopped> {
+        let pieces = self.history_of(plan).await?;
+        let Some(recent) = pieces.last().map(|last| last.steps.end..plan.grid().count) else {
+            return self.by_legs(plan).await;
+        };
+        let mut stitch = Stitch::new(plan, self.space.memory());
+        let mut results = FuturesUnordered::new();
+        for Piece { steps, number } in pieces {
+            results.push(async move {
+                let held = self.space.part();
+                let piece = plan.piece(steps.clone());
+                let result = self.evaluate(self.node_for(number), &piece, &[], &held).await?;
+                Ok::<_, Stopped>((steps.start, result, held))
+            });
+        }
+        while let Some((first, result, _held)) = results.try_next().await? {
+            stitch =
+                self.space.compute(move |_| stitch.add(first, result).map(|()| stitch)).await??;
+        }
+        if !recent.is_empty() {
+            let piece = plan.piece(recent.clone());
+            let result = match self.by_legs(&piece).await {
+                Err(Stopped::Declined(_)) => {
+                    self.evaluate(self.own(), &piece, &[], &self.space).await
+                }
+                result => result,
+            }?;
+            let added = move |_: &_| stitch.add(recent.start, result).map(|()| stitch);
+            stitch = self.space.compute(added).await??;
+        }
+        Ok(self.space.compute(move |_| stitch.finish()).await?)
+    }
+
+    async fn history_of(&self, plan: &Plan) -> Result<Vec<Piece>, Stopped> {
+        if is_forced(&self.space) {
+            return Ok(history::forced_pieces(plan.grid()));
+        }
+        let selections = Vec::from_iter(plan.requests().iter().map(|it| self.space.covering(it)));
+        let stored = selections.iter().find(|it| self.stored(it, i64::MAX).is_some());
+        let Some(first) = stored.filter(|_| history::may_be_divided(plan, &self.space)) else {
+            return Ok(Vec::new());
+        };
+        let until_ms = self.locate(first, None).await?.bucket_until_ms;
+        let all = selections.iter().filter_map(|selection| self.stored(selection, until_ms));
+        let all = all.reduce(|a, b| TimeRange {
+            start_ms: a.start_ms.min(b.start_ms),
+            end_ms: a.end_ms.max(b.end_ms),
+        });
+        let nodes = self.query_nodes().len();
+        Ok(all.map_or_else(Vec::new, |stored| history::pieces_of(plan, stored, nodes)))
+    }
+
+    /// The times of the blocks that a selection reads from the bucket, if the nodes have deleted
+    /// their samples up to `until_ms`.
+    fn stored(&self, selection: &Selection, until_ms: i64) -> Option<TimeRange> {
+        let until_ms = if selection.start_ms < until_ms { until_ms } else { i64::MIN };
+        let share = BucketShare { from_ms: i64::MIN, until_ms };
+        self.space.fanout.sources.bucket.as_ref()?.times_of(selection, share)
+    }
+
+    fn query_nodes(&self) -> Vec<NodeId> {
+        let state = self.distributor.cluster.state();
+        let members = state.members.iter().filter(|(_, it)| it.roles.contains(&Role::Query));
+        members.map(|(id, _)| *id).filter(|id| !state.is_lost(*id)).collect()
+    }
+
+    /// The node for a piece of history. If it is down, the next one stands in, so that the other
+    /// pieces stay where they are cached.
+    fn node_for(&self, number: i64) -> NodeId {
+        let nodes = self.query_nodes();
+        let tenants = Vec::from_iter(self.space.fanout.scope.named());
+        let turn = FixedHasher::default().hash_one(tenants).wrapping_add_signed(number);
+        let first = turn.checked_rem(nodes.len() as u64).unwrap_or(0) as usize;
+        let live = self.distributor.cluster.lease().live();
+        let mut order = nodes.iter().cycle().skip(first).take(nodes.len()).copied();
+        let up =
+            order.find(|node| live.contains(node) && !self.space.fanout.slot.has_missed(*node));
+        up.unwrap_or_else(|| self.own())
+    }
+
+    /// Evaluates the legs that aggregate on several nodes, and then the rest of the query.
+    async fn by_legs(&self, plan: &Plan) -> Result<Partial, Stopped> {
+        let (legs, rest) = plan.aggregating_legs();
+        let mut divided = Vec::new();
+        for leg in &legs {
+            divided.push(self.parts_of(leg).await);
+        }
+        if !divided.iter().any(Result::is_ok) {
+            let first = divided.into_iter().find_map(Result::err);
+            return Err(first.unwrap_or(Stopped::Declined(NO_AGGREGATION)));
+        }
+        let held = self.space.part();
+        let mut inputs = Vec::new();
+        for (leg, parts) in legs.into_iter().zip(divided) {
+            let parts = parts.unwrap_or_else(|_| vec![(self.own(), leg, Vec::new())]);
+            inputs.push(self.gather(&parts, &held).await?);
+        }
+        let result = pieces::evaluate_rest(rest, inputs, &held).await?;
+        take(&self.space, result.bytes())?;
+        Ok(result)
+    }
+
+    /// Divides a leg by the keys of its series if they are on the nodes. From the bucket, each such
+    /// part would fetch nearly all pages, so there the parts are ranges of a label's values.
+    async fn parts_of(&self, leg: &Plan) -> Result<Vec<(NodeId, Plan, Vec<Share>)>, Stopped> {
+        let selection = self.space.covering(&leg.requests()[0]);
+        let Selection { start_ms, end_ms, .. } = selection;
+        let mut located = None;
+        if self.stored(&selection, i64::MIN).is_none() {
+            // A node that has kept less than this need not search: the bucket is read anyway.
+            let blocks = self.stored(&selection, i64::MAX);
+            let since_ms = blocks.map_or(i64::MAX, |blocks| blocks.start_ms.max(start_ms));
+            located = Some(self.locate(&selection, Some(since_ms)).await?);
+            located.take_if(|found| self.stored(&selection, found.bucket_until_ms).is_some());
+        }
+        let Some(located) = located else {
+            let shards = pieces::divide(leg, self.query_nodes().len(), &self.space).await?;
+            let parts = (0..).zip(shards).map(|(turn, it)| (self.node_for(turn), it, Vec::new()));
+            return Ok(parts.collect());
+        };
+        if !leg.may_shard_by(METRIC_NAME) {
+            return Err(Stopped::Declined("series of different metrics may get equal labels"));
+        }
+        let found = located.nodes.values().flat_map(|node| node.tenants.values());
+        let series: u64 = found.map(|found| found.series).sum();
+        let work = series.saturating_mul(1 + end_ms.abs_diff(start_ms) / SERIES_COST_MS);
+        if series == 0 || work < SMALL_SERIES_MAX && !is_forced(&self.space) {
+            return Err(Stopped::Declined(SMALL));
+        }
+        let distributor = self.distributor.clone();
+        let assigned = self.space.fanout.compute(move || {
+            let state = distributor.cluster.state();
+            assign(&located.nodes, &located.domains, |tenant| (distributor.owners)(&state, tenant))
+        });
+        let assigned = assigned.await.map_err(SourceError::from)?;
+        Ok(assigned.into_iter().map(|(node, shares)| (node, leg.clone(), shares)).collect())
+    }
+
+    /// Merges the parts of a leg in their order, so that rounding and ties do not depend on timing.
+    async fn gather(
+        &self,
+        parts: &[(NodeId, Plan, Vec<Share>)],
+        held: &QuerySpace,
+    ) -> Result<Partial, Stopped> {
+        let each = self.space.part();
+        let mut results = FuturesOrdered::new();
+        for (node, plan, shares) in parts {
+            results.push_back(self.evaluate(*node, plan, shares, &each).boxed());
+        }
+        let results: Vec<Partial> = results.try_collect().await?;
+        let merged = self.space.compute(move |_| {
+            results.into_iter().fold(None, |all, result| Some(result.added_to(all)))
+        });
+        let merged = merged.await?.expect("a leg has at least one part");
+        drop(each);
+        take(held, merged.bytes())?;
+        Ok(merged)
+    }
+}

@@ -1,0 +1,173 @@
+//! Evaluates a part of another node's query.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::FutureExt;
+use futures::stream::{self, Stream, StreamExt};
+use proto::rpc::{EvaluateResponse, Versioned};
+use query::pieces::Workspace;
+use query::{QueryError, Workers};
+use tokio::time::{Instant, timeout};
+use tonic::Status;
+
+use super::task::{Report, Task, evaluate_here, take, unversioned, versioned};
+use crate::read::labeled::LabeledReplica;
+use crate::read::workspace::{QuerySpace, Settings};
+use crate::read::{Admission, Fanout, QueryParts, QuerySlot, Sources, TenantScope};
+use crate::tenants::query_limits::TenantSlots;
+
+/// How often the coordinator hears that this node is still working, and not frozen.
+const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(250);
+/// The coordinator has a slot already. It is better off evaluating the part itself than waiting.
+const SLOT_WAIT_MAX: Duration = Duration::from_millis(100);
+const MESSAGE_BYTES_MAX: usize = 1 << 20;
+
+pub(crate) type EvaluateStream =
+    Pin<Box<dyn Stream<Item = Result<EvaluateResponse, Status>> + Send>>;
+
+/// Evaluates parts for other nodes. As on those, rules and each tenant have slots of their own.
+pub(crate) struct Evaluator {
+    parts: QueryParts,
+    of_rules: Admission,
+    tenant_slots: TenantSlots,
+}
+
+impl Evaluator {
+    /// `parts` has the slots for queries.
+    pub(crate) fn new(parts: QueryParts) -> Evaluator {
+        let of_rules = parts.admission.of_parts();
+        Evaluator { parts, of_rules, tenant_slots: TenantSlots::default() }
+    }
+
+    async fn slot(&self, task: &Task, scope: &TenantScope) -> QuerySlot {
+        let QueryParts { admission, limits, settings, .. } = &self.parts;
+        let (admission, own) = match task.rule {
+            Some(_) => (&self.of_rules, Vec::new()),
+            None => (admission, self.tenant_slots.take(scope.named(), limits).await),
+        };
+        let bytes_max = task.bytes_max.min(settings.bytes_max);
+        admission.enter(&scope.payer(), admission.cpu_of(scope.named()), bytes_max, own).await
+    }
+}
+
+/// Heartbeats, and then the result. Dropping the stream cancels the work.
+pub(crate) fn evaluate(
+    evaluator: Arc<Evaluator>,
+    task: Option<&Versioned>,
+) -> Result<EvaluateStream, Status> {
+    let mut task: Task = unversioned(task)?;
+    let work = async move {
+        let time_left = task.timeout;
+        let done = timeout(time_left, async {
+            let space = admit(&evaluator, &mut task).await?;
+            let messages = result_of(task, space, evaluator.parts.workers).await;
+            messages.map_err(|error| Status::aborted(error.to_string()))
+        });
+        match done.await {
+            Ok(Ok(messages)) => messages,
+            Ok(Err(status)) => stream::iter([Err(status)]).boxed(),
+            Err(_) => stream::iter([Err(Status::deadline_exceeded("the query timed out"))]).boxed(),
+        }
+    };
+    let turns = stream::unfold(Some(work.boxed()), |work| async move {
+        let mut work = work?;
+        Some(match timeout(HEARTBEAT_INTERVAL, &mut work).await {
+            Ok(messages) => (messages, None),
+            Err(_) => (stream::iter([Ok(EvaluateResponse::default())]).boxed(), Some(work)),
+        })
+    });
+    Ok(turns.flatten().boxed())
+}
+
+/// Keeps the slot until the last message is taken, and ends the work of a canceled query.
+struct Running(Arc<QuerySlot>);
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        self.0.cancel();
+    }
+}
+
+async fn result_of(
+    task: Task,
+    space: QuerySpace,
+    workers: Workers,
+) -> Result<EvaluateStream, QueryError> {
+    let running = Running(space.fanout.slot.clone());
+    let Task { recipe, shares, cluster_seed, .. } = task;
+    let plan = space.compute(move |_| recipe.plan(workers)).await??;
+    let result = evaluate_here(&plan, &shares, cluster_seed, &space).await?;
+    take(&space, result.bytes())?;
+    let own = space.clone();
+    let encoded = space.compute(move |_| -> Result<_, QueryError> {
+        Ok((Bytes::from(result.encode(&plan)?), versioned(&report_of(&own))))
+    });
+    let (mut rest, report) = encoded.await??;
+    let mut messages = Vec::new();
+    while rest.len() > MESSAGE_BYTES_MAX {
+        messages.push(EvaluateResponse { result: rest.split_to(MESSAGE_BYTES_MAX), report: None });
+    }
+    messages.push(EvaluateResponse { result: rest, report: Some(report) });
+    let messages = stream::iter(messages).map(move |message| {
+        let _running = &running;
+        Ok(message)
+    });
+    Ok(messages.boxed())
+}
+
+async fn admit(evaluator: &Evaluator, task: &mut Task) -> Result<QuerySpace, Status> {
+    let parts = &evaluator.parts;
+    let deadline = Instant::now() + task.timeout;
+    let Sources { local, bucket, .. } = parts.sources.clone();
+    if task.reads_bucket && bucket.is_none() {
+        return Err(Status::aborted("it has no bucket"));
+    }
+    let scope = task.tenants.take().map_or(TenantScope::All, TenantScope::Only);
+    let slot = timeout(SLOT_WAIT_MAX, evaluator.slot(task, &scope)).await;
+    let slot = slot.map_err(|_| Status::resource_exhausted("it has no free slot"))?;
+    slot.note_missed(task.missed.iter().copied());
+    if task.has_stats {
+        slot.count_costs();
+    }
+    let fanout = Fanout {
+        sources: Sources {
+            local: Arc::new(LabeledReplica::showing(local, task.external_labels.clone())),
+            bucket: bucket.filter(|_| task.reads_bucket),
+            ..parts.sources.clone()
+        },
+        scope,
+        tenant_label: task.tenant_label.clone(),
+        replica_labels: task.replica_labels.clone(),
+        resolution_max_ms: task.resolution_max_ms,
+        partial_response: false,
+        deadline,
+        slot: Arc::new(slot),
+    };
+    let settings = Settings {
+        blocking: parts.blocking.clone(),
+        splitting: task.splitting,
+        fetched_bytes_max: task.fetched_bytes_max,
+        rule: task.rule.take().map(|(time_ms, own)| (time_ms, Arc::new(own))),
+        distributor: None,
+    };
+    Ok(QuerySpace::new(fanout, settings))
+}
+
+fn report_of(space: &QuerySpace) -> Report {
+    let Fanout { slot, sources, .. } = &*space.fanout;
+    let mut totals = space.totals.lock();
+    let costs = slot.costs().map(|costs| {
+        let mut costs = std::mem::take(&mut *costs.lock());
+        costs.add_evaluation(sources.views.view().own, totals.evaluation());
+        costs
+    });
+    Report {
+        fetched_bytes: totals.fetched_bytes,
+        evidence: std::mem::take(&mut totals.evidence),
+        has_conflict: slot.has_conflict(),
+        costs: costs.unwrap_or_default(),
+    }
+}

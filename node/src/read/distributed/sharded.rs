@@ -1,0 +1,116 @@
+//! Limits the reads of one part of a query to some shards of series.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use proto::NodeId;
+use proto::ids::is_outside_key;
+use serde::{Deserialize, Serialize};
+use storage::shards::{ShardFilter, Shards};
+use storage::{PackedSeries, Selection};
+
+use crate::read::ReadError;
+use crate::read::shown::LabelRules;
+use crate::read::sources::Completeness;
+
+/// The error of a read whose series may have to be merged with those of other shards.
+pub(super) const SERIES_MAY_MERGE: &str = "series on different nodes may have to be merged, because \
+    of a custom replica label, a sent tenant label or an external label";
+
+/// The shards that one read of a leg is about, and what is known about their replicas.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Share {
+    pub shards: Shards,
+    pub copies: BTreeSet<NodeId>,
+    pub empty: BTreeMap<NodeId, Empty>,
+}
+
+/// A node's response that it has no series of the leg in these shards. It was given after the query
+/// began, so it counts as the response to a select.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(in crate::read) struct Empty {
+    pub completeness: Completeness,
+    pub restarted_ms: i64,
+}
+
+/// A [`Share`] that is being read.
+#[derive(Debug)]
+pub(in crate::read) struct Sharded {
+    pub filter: ShardFilter,
+    /// The nodes with the other copies, which the read should skip if it can.
+    pub copies: BTreeSet<NodeId>,
+    pub empty: BTreeMap<NodeId, Empty>,
+}
+
+impl Sharded {
+    pub(super) fn new(share: Share, cluster_seed: u64) -> Sharded {
+        let Share { shards, copies, empty } = share;
+        Sharded { filter: ShardFilter::new(shards, cluster_seed), copies, empty }
+    }
+
+    /// A merged block gives its series other labels, and nodes learn of it at different times.
+    pub(in crate::read) fn check_selection(&self, selection: &Selection) -> Result<(), ReadError> {
+        if selection.except_blocks.is_empty() { Ok(()) } else { Err(may_merge()) }
+    }
+
+    /// Fails if one of these series may show with the same labels as one with another key.
+    pub(in crate::read) fn check_labels(
+        &self,
+        parts: &[PackedSeries],
+        rules: &LabelRules,
+    ) -> Result<(), ReadError> {
+        for packed in parts {
+            let tenant = packed.groups().first().map_or("", |group| group.tenant().as_str());
+            if packed.pairs().texts().any(|(name, value)| merges(name, value, tenant, rules)) {
+                return Err(may_merge());
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Whether a stored series with this label may show like one without it, which has another key.
+fn merges(name: &str, value: &str, tenant: &str, rules: &LabelRules) -> bool {
+    if name == rules.tenant_label {
+        return match rules.hides_tenant {
+            true => value == tenant || rules.is_replica(name),
+            false => rules.replica_labels.iter().any(|label| rules.exports_of(label).is_some()),
+        };
+    }
+    !is_outside_key(name.as_bytes())
+        && (rules.is_replica(name)
+            || !rules.hides_tenant && rules.exports_of(name).is_some()
+            || rules.external_labels.get(name).is_some_and(|external| external == value))
+}
+
+fn may_merge() -> ReadError {
+    ReadError::Damaged(SERIES_MAY_MERGE.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_label_that_a_response_may_drop_or_add_must_be_outside_the_key() {
+        let rules = LabelRules {
+            tenant_label: "tenant_id".to_owned(),
+            hides_tenant: false,
+            replica_labels: vec!["prometheus_replica".to_owned(), "server".to_owned()],
+            external_labels: [("region".to_owned(), "eu".to_owned())].into(),
+        };
+        let of_rules = LabelRules { hides_tenant: true, ..rules.clone() };
+        for (name, value, in_queries, in_rules) in [
+            ("job", "a", false, false),
+            ("prometheus_replica", "0", false, false),
+            ("server", "0", true, true),
+            ("region", "eu", true, true),
+            ("region", "us", false, false),
+            ("tenant_id", "own", false, true),
+            ("tenant_id", "other", false, false),
+            ("exported_tenant_id", "other", true, false),
+        ] {
+            let found = [&rules, &of_rules].map(|rules| merges(name, value, "own", rules));
+            assert_eq!(found, [in_queries, in_rules], "{name}={value}");
+        }
+    }
+}

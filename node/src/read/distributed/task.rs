@@ -1,0 +1,99 @@
+//! What a node is told about its part of a query, and what it reports beside the result.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use proto::rpc::Versioned;
+use proto::{NodeId, TenantName};
+use query::pieces::{self, Partial, Recipe, Splitting, Workspace};
+use query::{Plan, QueryError};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use tonic::Status;
+
+use super::sharded::{Sharded, Share};
+use crate::read::ReadError;
+use crate::read::costs::Costs;
+use crate::read::late::Evidence;
+use crate::read::workspace::QuerySpace;
+
+/// Plans and partial results are internal types of the engine, which any release may change. Raise
+/// the last number when they change between releases.
+const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), "/1");
+
+/// The coordinator's settings apply, so the result does not depend on who evaluates a part.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Task {
+    pub recipe: Recipe,
+    /// None for all series.
+    pub shares: Vec<Share>,
+    pub cluster_seed: u64,
+    /// `None` for all tenants.
+    pub tenants: Option<BTreeSet<TenantName>>,
+    pub tenant_label: String,
+    pub replica_labels: Vec<String>,
+    pub external_labels: BTreeMap<String, String>,
+    pub resolution_max_ms: i64,
+    pub reads_bucket: bool,
+    pub timeout: Duration,
+    pub bytes_max: u64,
+    pub fetched_bytes_max: u64,
+    pub splitting: Splitting,
+    pub has_stats: bool,
+    /// See `Settings::rule`.
+    pub rule: Option<(i64, BTreeSet<String>)>,
+    /// Nodes that have failed or were too slow.
+    pub missed: BTreeSet<NodeId>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Report {
+    pub fetched_bytes: u64,
+    pub evidence: Evidence,
+    pub has_conflict: bool,
+    pub costs: Costs,
+}
+
+pub(crate) fn versioned<T: Serialize>(value: &T) -> Versioned {
+    let value = postcard::to_allocvec(value).expect("a vector has room");
+    Versioned { version: VERSION.to_owned(), value: value.into() }
+}
+
+pub(crate) fn unversioned<T: DeserializeOwned>(message: Option<&Versioned>) -> Result<T, Status> {
+    let message = message.filter(|message| message.version == VERSION);
+    let message = message.ok_or_else(|| Status::unimplemented(format!("this is {VERSION}")))?;
+    postcard::from_bytes(&message.value)
+        .map_err(|error| Status::invalid_argument(error.to_string()))
+}
+
+/// Evaluates a part on this node, one share after the other. `held` pays for the result.
+pub(super) async fn evaluate_here(
+    plan: &Plan,
+    shares: &[Share],
+    cluster_seed: u64,
+    held: &QuerySpace,
+) -> Result<Partial, QueryError> {
+    let shares = shares.iter().map(|share| Arc::new(Sharded::new(share.clone(), cluster_seed)));
+    let mut shares = shares.collect::<Vec<_>>().into_iter();
+    let mut all = evaluate_share(plan, shares.next(), held).await?;
+    for sharded in shares {
+        let more = evaluate_share(plan, Some(sharded), held).await?;
+        all = held.compute(move |_| more.added_to(Some(all))).await?;
+    }
+    take(held, all.bytes())?;
+    Ok(all)
+}
+
+async fn evaluate_share(
+    plan: &Plan,
+    sharded: Option<Arc<Sharded>>,
+    held: &QuerySpace,
+) -> Result<Partial, QueryError> {
+    pieces::evaluate_part(plan.clone(), &held.strict(sharded), held.splitting()).await
+}
+
+pub(super) fn take(space: &QuerySpace, bytes: usize) -> Result<(), QueryError> {
+    let taken = space.fanout.slot.budget.take(bytes as u64);
+    taken.map_err(|error| QueryError::Source(ReadError::from(error).into()))
+}
