@@ -10,6 +10,8 @@ mod expected;
 mod rate;
 mod window;
 
+use std::collections::BTreeSet;
+
 use proto::labels::TEMPORALITY_LABEL;
 use proto::{Labels, LabelsBuilder, Matcher};
 
@@ -115,6 +117,19 @@ impl Shape {
     /// The right answer to a `question` from [`Shape::question`]. Depends on whether `answer` is
     /// complete and when it arrived, but not on its series.
     pub fn expected(&self, history: &History, question: &Question, answer: &Answer) -> Expected {
+        self.expected_without(None, history, question, answer)
+    }
+
+    /// The same for a count that deduplicates by a replica label. The model does not know which
+    /// server of an HA pair is followed, so a pair counts once or not at all.
+    pub(crate) fn expected_without(
+        &self,
+        replica_label: Option<&str>,
+        history: &History,
+        question: &Question,
+        answer: &Answer,
+    ) -> Expected {
+        let mut pairs = BTreeSet::new();
         let invariant = match (self.aggregation, self.function) {
             (Aggregation::Count, _) => "I4",
             (_, Function::DeltaIncrease) => "I30",
@@ -124,6 +139,14 @@ impl Shape {
         let mut expected = Expected::new(invariant, about);
         for (key, slots) in history.series() {
             if !question.takes(key) {
+                continue;
+            }
+            if let Some(name) = replica_label.filter(|name| key.labels.get(name).is_some()) {
+                let others = Vec::from_iter(key.labels.iter().filter(|(other, _)| *other != name));
+                if pairs.insert((&key.tenant, others)) {
+                    let once = Bound { may_be_absent: true, low: 1.0, high: 1.0, slack: 0.0 };
+                    expected.add(self.row_of(key), once, self.aggregation);
+                }
                 continue;
             }
             let slots = slots.range(question.from_ms..=question.to_ms);

@@ -127,7 +127,7 @@ fn workload_of(plan: &Plan) -> WorkloadOptions {
         default_tenant: Some(tenant("cluster")),
         clients_per_tenant: plan.clients_per_tenant,
         series_per_client: plan.series_per_client,
-        replica_label: "replica",
+        replica_label: super::reading::REPLICA_LABEL,
         spans: plan.spans(),
         refused_percent: 6,
         retry_percent: 80,

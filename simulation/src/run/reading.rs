@@ -17,7 +17,7 @@ use crate::history::{Answer, Question, Reply, ShownExemplars};
 use crate::host::HTTP_PORT;
 use crate::invariants::i09_bucket_whole::DELETED_TENANT;
 use crate::invariants::i16_corruption::{Damage, check_failed, check_noticed};
-use crate::model::Shape;
+use crate::model::{Aggregation, Shape};
 use crate::random::Random;
 use crate::violation::Violation;
 use crate::world::clock::{EPOCH_MS, true_ms};
@@ -25,6 +25,8 @@ use crate::world::clock::{EPOCH_MS, true_ms};
 /// How long a client waits for an answer.
 pub const QUERY_LIMIT: Duration = Duration::from_secs(30);
 pub const TENANT_LABEL: &str = "tenant_id";
+/// Tells the servers of an HA pair apart.
+pub(super) const REPLICA_LABEL: &str = "replica";
 /// `--query.lookback-delta`.
 const LOOKBACK_MS: i64 = 5 * 60 * 1000;
 /// Longest range of a query that is compared with the model, milliseconds.
@@ -188,7 +190,12 @@ async fn query_model(host: usize, shared: &SharedCell, random: &mut Random) -> O
         (shape.question(&shared.hosts[host].name, at_ms), shared.trace.clone())
     };
     question.started_ms = true_ms();
-    let body = get(host, shared, &shape.promql(), at_ms).await?;
+    let replica_label =
+        (shape.aggregation == Aggregation::Count && at_ms % 2 == 0).then_some(REPLICA_LABEL);
+    let dedup =
+        replica_label.map_or("dedup=false".to_owned(), |it| format!("replicaLabels[]={it}"));
+    let body =
+        get_with(host, shared, &shape.promql(), at_ms, &format!("{dedup}&stats=true")).await?;
     let reply = Reply::parse(&body).ok()?;
     let ended_ms = true_ms();
     let is_complete = reply.warnings.is_empty();
@@ -196,10 +203,13 @@ async fn query_model(host: usize, shared: &SharedCell, random: &mut Random) -> O
     let rows = reply.rows();
     trace.event(format!("{} answers {} with {} rows", question.node, shape.promql(), rows.len()));
     let mut shared = shared.borrow_mut();
-    let expected = shape.expected(&shared.history, &question, &answer);
+    let expected = shape.expected_without(replica_label, &shared.history, &question, &answer);
     shared.checked(expected.invariant());
     if expected.is_exact() {
         shared.sometimes("answer of PromQL exact");
+    }
+    if !String::from_utf8_lossy(&body).contains("notDistributed") {
+        shared.sometimes("query evaluated on several nodes");
     }
     shared.keep_violation(expected.check(&rows));
     Some(is_complete)
@@ -238,8 +248,18 @@ async fn answer_of(host: usize, shared: &SharedCell, question: &Question) -> Opt
 
 /// Runs an instant query on a node. Returns the body of the answer; `None` if the query failed.
 pub async fn get(host: usize, shared: &SharedCell, query: &str, at_ms: i64) -> Option<Bytes> {
+    get_with(host, shared, query, at_ms, "dedup=false").await
+}
+
+async fn get_with(
+    host: usize,
+    shared: &SharedCell,
+    query: &str,
+    at_ms: i64,
+    options: &str,
+) -> Option<Bytes> {
     let time = at_ms as f64 / 1000.0;
-    let form = format!("dedup=false&time={time}&query={}", percent_encoded(query));
+    let form = format!("{options}&time={time}&query={}", percent_encoded(query));
     post(host, shared, "/api/v1/query", form).await
 }
 

@@ -20,7 +20,7 @@ const URGENT_ACKS_PERCENT: u64 = 4;
 const FAULT_FRESH_MS: i64 = 5_000;
 
 /// States that some runs should reach.
-pub const SOMETIMES: [&str; 31] = [
+pub const SOMETIMES: [&str; 32] = [
     "answer of PromQL exact",
     "blocks merged",
     "blocks merged by a node",
@@ -37,6 +37,7 @@ pub const SOMETIMES: [&str; 31] = [
     "push sent again and taken",
     "push taken by OTLP",
     "query complete with a node down",
+    "query evaluated on several nodes",
     "query flagged incomplete",
     "query had to be complete, but for its replicas",
     "replica removed",

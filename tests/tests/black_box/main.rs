@@ -13,6 +13,7 @@ mod compressed_queries;
 mod damage;
 mod dashboards;
 mod demo;
+mod distributed;
 mod drain;
 mod edges;
 mod full_disk;

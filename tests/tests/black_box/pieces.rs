@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::process::Command;
 use std::time::Duration;
 
@@ -11,11 +12,12 @@ use tests::{ClusterPlan, Node, write};
 
 const MINUTE_MS: i64 = 60_000;
 const HOURS: i64 = 10;
+pub const RANGE_MS: i64 = HOURS * 60 * MINUTE_MS;
 const HOSTS: i64 = 150;
 
 /// Two servers scrape four counters of each host every minute. The second one misses an hour.
-fn write_ha_pair(address: SocketAddr, start_ms: i64) {
-    for host in 0..HOSTS {
+pub fn write_ha_pair(address: SocketAddr, start_ms: i64, hosts: Range<i64>, label: &str) {
+    for host in hosts {
         let mut series = Vec::new();
         for (replica, cpu) in ["a", "b"].into_iter().flat_map(|r| (0..4).map(move |cpu| (r, cpu))) {
             let minutes = (0..=HOURS * 60).filter(|minute| replica == "a" || minute / 60 != 3);
@@ -27,7 +29,7 @@ fn write_ha_pair(address: SocketAddr, start_ms: i64) {
                 ("__name__", "work_total"),
                 ("cpu", &cpu.to_string()),
                 ("host", &format!("host-{host}")),
-                ("prometheus_replica", replica),
+                (label, replica),
             ]);
             series.push((labels, samples.collect()));
         }
@@ -37,8 +39,8 @@ fn write_ha_pair(address: SocketAddr, start_ms: i64) {
 }
 
 /// A range query if there is a step, else an instant query at the end.
-fn ask(node: &Node, text: &str, end_ms: i64, step: Option<&str>) -> Result<Answer, String> {
-    let start_ms = end_ms - HOURS * 60 * MINUTE_MS;
+pub fn ask(node: &Node, text: &str, end_ms: i64, step: Option<&str>) -> Result<Answer, String> {
+    let start_ms = end_ms - RANGE_MS;
     let mut form = vec![("query", text.to_owned()), ("stats", "true".to_owned())];
     form.extend(
         [("time", end_ms), ("start", start_ms), ("end", end_ms)].map(|(k, t)| (k, seconds(t))),
@@ -58,16 +60,27 @@ fn values(answer: &Answer) -> BTreeMap<String, f64> {
     points.collect()
 }
 
+pub fn assert_same(split: &Answer, whole: &Answer, text: &str) {
+    let [found, expected] = [split, whole].map(values);
+    assert!(!expected.is_empty(), "{text}");
+    assert!(found.keys().eq(expected.keys()), "{text}: {found:?} and {expected:?}");
+    for ((point, found), expected) in found.iter().zip(expected.values()) {
+        let is_close = (found - expected).abs() <= 1e-12 * expected.abs();
+        assert!(is_close, "{text}, {point}: {found} instead of {expected}");
+    }
+}
+
 #[test]
 fn a_node_with_little_memory_has_the_results_of_one_with_much() {
     let plan = ClusterPlan::of(3).ring("query", 1).flag("--receive.replication-factor=2");
     let mut cluster = plan.make();
+    cluster.nodes[0].flags.push("--query.distributed=false".to_owned());
     cluster.nodes[1].flags.push("--debug.split-queries".to_owned());
     cluster.nodes[3].flags.extend(["--role=query", "--query.max-bytes=2MiB"].map(str::to_owned));
     cluster.nodes.iter_mut().for_each(Node::start);
     cluster.wait_ready();
     let end_ms = now_ms() / MINUTE_MS * MINUTE_MS;
-    write_ha_pair(cluster.nodes[0].at.write, end_ms - HOURS * 60 * MINUTE_MS);
+    write_ha_pair(cluster.nodes[0].at.write, end_ms - RANGE_MS, 0..HOSTS, "prometheus_replica");
 
     for is_one_down in [false, true] {
         if is_one_down {
@@ -83,17 +96,10 @@ fn a_node_with_little_memory_has_the_results_of_one_with_much() {
         ] {
             let whole = ask(&cluster.nodes[0], text, end_ms, step).unwrap();
             assert!(whole.data["stats"]["pieces"].is_null(), "{text}");
-            let expected = values(&whole);
-            assert!(!expected.is_empty(), "{text}");
             for node in [&cluster.nodes[1], &cluster.nodes[3]] {
                 let split = ask(node, text, end_ms, step).unwrap();
                 assert!(split.data["stats"]["pieces"].is_u64(), "{text} on {}", node.name);
-                let found = values(&split);
-                assert!(found.keys().eq(expected.keys()), "{text}: {found:?} and {expected:?}");
-                for ((point, found), expected) in found.iter().zip(expected.values()) {
-                    let is_close = (found - expected).abs() <= 1e-12 * expected.abs();
-                    assert!(is_close, "{text}, {point}: {found} instead of {expected}");
-                }
+                assert_same(&split, &whole, text);
             }
         }
     }

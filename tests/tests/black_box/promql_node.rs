@@ -14,10 +14,11 @@ fn a_node_answers_random_questions_as_prometheus_does() {
 }
 
 #[test]
-fn so_does_a_cluster_that_splits_every_query_and_has_a_node_down() {
+fn so_does_a_cluster_that_splits_every_query_also_with_a_node_down() {
     let plan = ClusterPlan::of(3).flag("--receive.replication-factor=2");
     let plan = plan.flag("--debug.split-queries");
-    let Some(mut both) = Both::start_with("promql_node", QUESTIONS / 10, plan) else { return };
+    let Some(mut both) = Both::start_with("promql_node", QUESTIONS / 20, plan) else { return };
+    both.run.compare(|q| ask(both.node(), q), |q| ask(both.prometheus.address, q));
     both.cluster.nodes[1].kill();
     both.run.compare(|q| ask(both.node(), q), |q| ask(both.prometheus.address, q));
 }

@@ -2,7 +2,7 @@
 
 use super::{Bug, bug};
 
-pub const BUGS: [Bug; 2] = [
+pub const BUGS: [Bug; 4] = [
     bug(
         "G94",
         "skip-too-many",
@@ -16,5 +16,19 @@ pub const BUGS: [Bug; 2] = [
         "a query does not turn to the skipped replicas when another one fails",
         &["I5"],
         "responses are incomplete although only one node is down",
+    ),
+    bug(
+        "G96",
+        "trust-shard-owners",
+        "a node that evaluates shards assumes that no other node has samples of them",
+        &["I4", "I6", "I30"],
+        "aggregations lack the samples that a fallback took",
+    ),
+    bug(
+        "G97",
+        "key-with-replica-label",
+        "the shard of a series depends on its replica label",
+        &["I4"],
+        "the servers of an HA pair count twice",
     ),
 ];

@@ -1,5 +1,5 @@
-//! The histogram files of Prometheus' suite for PromQL pass through real nodes: from their heads,
-//! and from blocks. The samples that a case sees are those of a tenant of their own.
+//! Prometheus' suite for PromQL passes through real nodes: from their heads, from blocks, and on
+//! several nodes at once. The samples that a case sees are those of a tenant of their own.
 
 #[allow(dead_code, reason = "the engine's own test uses all of it")]
 #[path = "../../../../query/tests/promqltest"]
@@ -17,7 +17,7 @@ use proto::{FloatHistogram, Labels, STALE_NAN_BITS, Times};
 use serde_json::Value as Json;
 use tests::bucket::{Block, blocks};
 use tests::query::{ask, seconds};
-use tests::{Cluster, ClusterPlan, parts};
+use tests::{ClusterPlan, parts};
 
 use super::*;
 use query::notation::{SeriesLine, Value};
@@ -32,7 +32,7 @@ type Loaded = BTreeMap<(Labels, i64), Value>;
 type Numbers = BTreeMap<(Vec<(String, String)>, i64), Vec<f64>>;
 
 struct Case {
-    file: &'static str,
+    file: String,
     tenant: String,
     eval: Box<Eval>,
 }
@@ -51,11 +51,14 @@ fn the_histogram_files_pass_from_heads_and_from_blocks() {
     let mut samples = 0;
     for file in FILES {
         let text = std::fs::read_to_string(folder.join(file)).unwrap();
-        samples += load(&cluster.nodes[0], file, &text, &mut cases);
+        samples += load(file, &text, &mut cases, |tenant, loaded| {
+            let response = send(&cluster.nodes[0], tenant, &request_of(loaded, &[]));
+            assert_eq!(response.status, 204, "{file}: {response:?}");
+        });
     }
     assert!(cases.len() > 700, "{} cases", cases.len());
     assert!(blocks(&cluster.bucket()).is_empty());
-    assert_pass(&cluster, &cases, "heads");
+    assert_pass(&cluster.nodes, &cases, "heads");
 
     // After a start, parts with samples of long ago are due at once.
     cluster.nodes.iter_mut().for_each(Node::kill);
@@ -65,11 +68,53 @@ fn the_histogram_files_pass_from_heads_and_from_blocks() {
         let found: u64 = blocks(&cluster.bucket()).iter().map(Block::samples).sum();
         (found == 2 * samples).then_some(()).ok_or(format!("{found} of twice {samples}"))
     });
-    assert_pass(&cluster, &cases, "blocks");
+    assert_pass(&cluster.nodes, &cases, "blocks");
 }
 
-/// Writes the samples of a script and collects its cases. Returns the number of samples.
-fn load(node: &Node, file: &'static str, text: &str, cases: &mut Vec<Case>) -> u64 {
+/// The whole suite takes minutes, so `PROMQL_SUITE=all` has to ask for it.
+#[test]
+fn what_passes_on_one_node_passes_when_it_is_distributed() {
+    let Some(folder) = parts::data("PROMQLTEST_DIR") else { return };
+    let plan = ClusterPlan::of(3).ring("query", 1).flag("--receive.replication-factor=2");
+    let plan = plan.flag("--receive.accept-age=36500d").flag("--tsdb.min-block-duration=24h");
+    let mut cluster = plan.flag("--tsdb.late-part-interval=1h").make();
+    for node in &mut cluster.nodes[..3] {
+        node.flags.push("--debug.split-queries".to_owned());
+    }
+    cluster.nodes[3].flags.extend(["--role=query", "--query.distributed=false"].map(str::to_owned));
+    cluster.nodes.iter_mut().for_each(Node::start);
+    cluster.wait_ready();
+    let is_whole = std::env::var("PROMQL_SUITE").is_ok_and(|part| part == "all");
+    let mut files =
+        Vec::from_iter(std::fs::read_dir(&folder).unwrap().map(|it| it.unwrap().path()));
+    files.retain(|path| path.extension().is_some_and(|extension| extension == "test"));
+    files.retain(|path| is_whole || path.ends_with("aggregators.test"));
+    // One server of an HA pair writes while a node is frozen, so its series have fallback copies.
+    let mut cases = Vec::new();
+    for replica in ["a", "b"] {
+        cases.clear();
+        for path in &files {
+            let text = std::fs::read_to_string(path).unwrap();
+            load(&path.to_string_lossy(), &text, &mut cases, |tenant, loaded| {
+                send(&cluster.nodes[0], tenant, &request_of(loaded, &[("__replica__", replica)]));
+            });
+        }
+        match replica {
+            "a" => cluster.nodes[2].suspend(),
+            _ => cluster.nodes[2].resume(),
+        }
+    }
+    cluster.wait_ready();
+    let all = cases.len();
+    cases.retain(|case| case.eval.expect.string.is_none() && run(&cluster.nodes[3], case).is_ok());
+    assert!(cases.len() > all * 4 / 5, "{} of {all} cases pass on one node", cases.len());
+    assert_pass(&cluster.nodes[..3], &cases, "three nodes");
+    cluster.nodes[0].kill();
+    assert_pass(&cluster.nodes[1..3], &cases, "two of three nodes");
+}
+
+/// Has the samples of a script written, and collects its cases. Returns the number of samples.
+fn load(file: &str, text: &str, cases: &mut Vec<Case>, write: impl Fn(&str, &Loaded)) -> u64 {
     let mut loaded = Loaded::new();
     let mut tenant = None;
     let mut samples = 0;
@@ -86,12 +131,11 @@ fn load(node: &Node, file: &'static str, text: &str, cases: &mut Vec<Case>) -> u
             Command::Eval(eval) => {
                 let tenant = tenant.get_or_insert_with(|| {
                     let tenant = format!("t{}", cases.len());
-                    let response = send(node, &tenant, &request_of(&loaded));
-                    assert_eq!(response.status, 204, "{file}:{}: {response:?}", eval.line);
+                    write(&tenant, &loaded);
                     samples += loaded.len() as u64;
                     tenant
                 });
-                cases.push(Case { file, tenant: tenant.clone(), eval });
+                cases.push(Case { file: file.to_owned(), tenant: tenant.clone(), eval });
             }
         }
     }
@@ -115,9 +159,11 @@ fn add(loaded: &mut Loaded, interval_ms: i64, lines: &[SeriesLine], with_nhcb: b
     }
 }
 
-fn request_of(loaded: &Loaded) -> RequestWriter {
+fn request_of(loaded: &Loaded, added: &[(&str, &str)]) -> RequestWriter {
     let mut request = RequestWriter::default();
     for ((labels, time_ms), value) in loaded {
+        let labels = Labels::from_pairs(labels.iter().chain(added.iter().copied()));
+        let labels = &labels.expect("the labels are valid");
         let times = Times::at(*time_ms);
         let float = match value {
             Value::Number(value) => *value,
@@ -135,9 +181,9 @@ fn request_of(loaded: &Loaded) -> RequestWriter {
     request
 }
 
-fn assert_pass(cluster: &Cluster, cases: &[Case], place: &str) {
+fn assert_pass(nodes: &[Node], cases: &[Case], place: &str) {
     let mut failures = Vec::new();
-    for (case, node) in cases.iter().zip(cluster.nodes.iter().cycle()) {
+    for (case, node) in cases.iter().zip(nodes.iter().cycle()) {
         if let Err(why) = run(node, case) {
             failures.push(format!("{}:{}: {}: {why}", case.file, case.eval.line, case.eval.query));
         }
