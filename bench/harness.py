@@ -88,7 +88,7 @@ class Server:
 
     def get(self, path: str, **form: object) -> bytes:
         url = f"http://127.0.0.1:{self.port}{path}?{urllib.parse.urlencode(form)}"
-        with urllib.request.urlopen(url, timeout=120) as answer:
+        with urllib.request.urlopen(url, timeout=600) as answer:
             return bytes(answer.read())
 
     def ask(self, path: str, **form: object) -> Any:
