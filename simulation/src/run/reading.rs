@@ -191,7 +191,7 @@ async fn query_model(host: usize, shared: &SharedCell, random: &mut Random) -> O
     };
     question.started_ms = true_ms();
     let replica_label =
-        (shape.aggregation == Aggregation::Count && at_ms % 2 == 0).then_some(REPLICA_LABEL);
+        (shape.aggregation == Aggregation::Count && at_ms / 1000 % 2 == 0).then_some(REPLICA_LABEL);
     let dedup =
         replica_label.map_or("dedup=false".to_owned(), |it| format!("replicaLabels[]={it}"));
     let body =

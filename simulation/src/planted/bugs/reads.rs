@@ -27,8 +27,8 @@ pub const BUGS: [Bug; 4] = [
     bug(
         "G97",
         "key-with-replica-label",
-        "the shard of a series depends on its replica label",
-        &["I4"],
-        "the servers of an HA pair count twice",
+        "in the head, the key of a series includes its replica label and temporality",
+        &["I4", "I6", "I30"],
+        "the head and the blocks put one series into different shards",
     ),
 ];
