@@ -208,7 +208,7 @@ impl Coordinator<'_> {
     }
 
     /// Divides a leg by the keys of its series if they are on the nodes. From the bucket, each such
-    /// part would fetch nearly all pages, so there the parts are ranges of a label's values.
+    /// part would fetch nearly all pages.
     async fn parts_of(&self, leg: &Plan) -> Result<Vec<(NodeId, Plan, Vec<Share>)>, Stopped> {
         let selection = self.space.covering(&leg.requests()[0]);
         let Selection { start_ms, end_ms, .. } = selection;
@@ -221,9 +221,7 @@ impl Coordinator<'_> {
             located.take_if(|found| self.stored(&selection, found.bucket_until_ms).is_some());
         }
         let Some(located) = located else {
-            let shards = pieces::divide(leg, self.query_nodes().len(), &self.space).await?;
-            let parts = (0..).zip(shards).map(|(turn, it)| (self.node_for(turn), it, Vec::new()));
-            return Ok(parts.collect());
+            return Err(Stopped::Declined("it reads the bucket, and cannot be divided into days"));
         };
         if !leg.may_shard_by(METRIC_NAME) {
             return Err(Stopped::Declined("series of different metrics may get equal labels"));
