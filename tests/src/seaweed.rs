@@ -48,6 +48,8 @@ impl Seaweed {
         command.current_dir(&home).args(["server", "-ip=127.0.0.1", "-ip.bind=127.0.0.1"]);
         command.arg("-dir=data").args(["-filer", "-s3", "-volume.max=20"]);
         command.arg("-master.volumeSizeLimitMB=256");
+        // By default it refuses writes below 1% of free space, which may be many gigabytes.
+        command.arg("-volume.minFreeSpace=64MiB");
         // Its default port would keep a second server from starting.
         command.arg("-s3.port.iceberg=0");
         command.arg(format!("-s3.config={}", identities.display()));
