@@ -158,13 +158,27 @@ impl Joint {
     /// Corrects the float that was just appended.
     fn add(&mut self, sources: &[Source], source: usize, at: usize, columns: &mut Columns) {
         let Some(value) = columns.values.last_mut() else { return };
-        if let Some((other, before, total)) = self.last
-            && other != source
-        {
-            let increase = sources[other].increase_to(before, &sources[source], at);
-            self.more = total + increase - *value;
+        let own = &sources[source];
+        let counter = own.counters[at];
+        let mut is_reset = false;
+        if let Some((other, before, total)) = self.last {
+            if other == source {
+                is_reset = before + 1 == at && counter < own.counters[before];
+            } else {
+                let increase = sources[other].increase_to(before, own, at);
+                self.more = total + increase - *value;
+                is_reset = increase == counter;
+            }
+            is_reset &= own.resolution_ms == 0 && counter < total;
         }
-        *value += self.more;
+        if is_reset {
+            // Raw samples keep their resets: `resets` counts them, and `rate` does not extrapolate
+            // a counter to below zero.
+            self.more = counter - *value;
+            *value = counter;
+        } else {
+            *value += self.more;
+        }
         self.last = Some((source, at, *value));
     }
 }

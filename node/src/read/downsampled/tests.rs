@@ -136,9 +136,24 @@ fn a_counter_loses_no_increase_between_chunks_and_resolutions() {
     let recent = copy(&raw[borders[1]..], 0);
     for copies in [vec![whole], vec![hours, minutes, recent]] {
         let found = read(&copies, Aggregate::Counter, HOUR_MS, 0);
-        assert!(found.values.is_sorted(), "it never falls");
-        let increase = found.values.last().unwrap() - found.values[0];
+        let increase = increases(&samples_of(&found));
         assert!((increase - increases(&raw)).abs() < 1e-6, "{increase} {}", increases(&raw));
+    }
+}
+
+fn samples_of(columns: &Columns) -> Samples {
+    columns.timestamps.iter().copied().zip(columns.values.iter().copied()).collect()
+}
+
+#[test]
+fn raw_samples_keep_their_values_from_their_first_reset_on() {
+    let raw = raw(0, 8 * HOUR_MS);
+    let from = |time_ms: i64| raw.partition_point(|sample| sample.0 < time_ms);
+    let reset = from(5 * HOUR_MS);
+    for first in [from(4 * HOUR_MS), reset] {
+        let copies = [copy(&raw[..from(4 * HOUR_MS)], FIVE_MINUTES_MS), copy(&raw[first..], 0)];
+        let found = samples_of(&read(&copies, Aggregate::Counter, FIVE_MINUTES_MS, 0));
+        assert!(found.ends_with(&raw[reset..]), "raw samples from {first}");
     }
 }
 
@@ -152,8 +167,7 @@ fn a_change_between_two_copies_within_a_chunk_adds_no_increase() {
             let copies =
                 [copy(&with_gap, FIVE_MINUTES_MS), copy(&raw[from(late)..], resolution_ms)];
             let found = read(&copies, Aggregate::Counter, FIVE_MINUTES_MS, 0);
-            assert!(found.values.is_sorted(), "it never falls");
-            let increase = found.values.last().unwrap() - found.values[0];
+            let increase = increases(&samples_of(&found));
             let expected = increases(&raw);
             assert!((increase - expected).abs() < 1e-6, "{gap} {end}: {increase} {expected}");
         }
