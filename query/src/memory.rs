@@ -69,6 +69,11 @@ impl MemoryStore {
         (columns, at)
     }
 
+    /// Keeps the series with such labels.
+    pub fn retain(&mut self, mut keeps: impl FnMut(&Labels) -> bool) {
+        self.series.retain(|labels, _| keeps(labels));
+    }
+
     /// Number of series.
     pub fn len(&self) -> usize {
         self.series.len()

@@ -252,17 +252,6 @@ pub async fn evaluate_rest(
     evaluated.map(|(result, _)| result).map_err(|failure| failure.error)
 }
 
-/// Divides a leg into up to `count` shards, which are ranges of a label's values.
-pub async fn divide(
-    leg: &Plan,
-    count: usize,
-    workspace: &impl Workspace,
-) -> Result<Vec<Plan>, QueryError> {
-    let cut = find_cut(leg, &workspace.part()).await.map_err(|failure| failure.error)?;
-    let shards = workspace.compute(move |_| cut.unwrap_or_else(Cut::none).evenly(count)).await??;
-    Ok(shards.iter().map(|matchers| leg.shard(matchers)).collect())
-}
-
 /// Selects and evaluates a plan in a part of the workspace. Also returns the bytes that it took.
 async fn attempt<T: Send + 'static>(
     plan: Arc<Plan>,

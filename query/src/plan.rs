@@ -43,8 +43,6 @@ pub struct Plan {
     /// Leads to the expression that it evaluates: the whole query, or the inside of a subquery.
     root: Vec<usize>,
     is_piece: bool,
-    /// The matchers that narrow a leg to one shard.
-    shard: Vec<Matcher>,
     has_last_step: bool,
     /// The values of `start()` and `step()`. The grid of a piece may have others.
     pub(crate) start_ms: i64,
@@ -114,7 +112,6 @@ impl Plan {
             role: Role::Root(Vec::new()),
             root: Vec::new(),
             is_piece: false,
-            shard: Vec::new(),
             has_last_step: true,
             start_ms: grid.start_ms,
             step_ms: grid.step_ms,

@@ -6,7 +6,6 @@
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
-use std::ops::Range;
 
 use proto::{MatchOp, Matcher};
 
@@ -49,18 +48,7 @@ impl Cut {
 
     /// The matchers of the shard that is next.
     pub(super) fn matchers(&self) -> Result<Vec<Matcher>, QueryError> {
-        self.matchers_of(self.pace.piece())
-    }
-
-    /// The matchers of up to `count` shards with about equally many values.
-    pub(super) fn evenly(&self, count: usize) -> Result<Vec<Vec<Matcher>>, QueryError> {
-        let ranges = self.bounds.len() + 1;
-        let count = count.clamp(1, ranges);
-        let border = |shard| shard * ranges / count;
-        (0..count).map(|shard| self.matchers_of(border(shard)..border(shard + 1))).collect()
-    }
-
-    fn matchers_of(&self, ranges: Range<usize>) -> Result<Vec<Matcher>, QueryError> {
+        let ranges = self.pace.piece();
         let lower = ranges.start.checked_sub(1).map(|at| (MatchOp::Regex, &self.bounds[at]));
         let upper = self.bounds.get(ranges.end - 1).map(|bound| (MatchOp::NotRegex, bound));
         let matchers = lower.into_iter().chain(upper).map(|(op, bound)| {

@@ -125,7 +125,6 @@ impl Plan {
     pub(crate) fn shard(&self, matchers: &[Matcher]) -> Plan {
         let mut shard = self.clone();
         shard.requests.iter_mut().for_each(|request| request.matchers.extend_from_slice(matchers));
-        shard.shard.extend_from_slice(matchers);
         shard
     }
 
@@ -158,7 +157,6 @@ impl Plan {
             role,
             root: self.root.clone(),
             is_piece: true,
-            shard: Vec::new(),
             requests: kept.iter().map(|index| self.requests[*index].clone()).collect(),
             request_of,
             aggregates: self.aggregates.clone(),

@@ -1,13 +1,12 @@
 //! Describes a part of a query, so that another node of the same version can make the same plan.
 
-use proto::{MatchOp, Matcher};
 use serde::{Deserialize, Serialize};
 
 use super::{EngineOptions, Grid, Plan, QueryKind, QueryTimes, Role};
 use crate::error::QueryError;
 use crate::in_order::Workers;
 
-/// Some steps of a query, or a leg of these steps, or a shard of that leg.
+/// Some steps of a query, or a leg of these steps.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Recipe {
     query: String,
@@ -19,14 +18,12 @@ pub struct Recipe {
     delayed_name_removal: bool,
     steps: Grid,
     leg: Option<Vec<usize>>,
-    shard: Vec<(String, MatchOp, String)>,
 }
 
 impl Recipe {
     /// Describes a plan that is not inside a subquery.
     pub fn of(plan: &Plan) -> Recipe {
         let Plan { start_ms, end_ms, step_ms, options, .. } = *plan;
-        let shard = plan.shard.iter().map(|m| (m.name().to_owned(), m.op(), m.value().to_owned()));
         Recipe {
             query: plan.query().to_owned(),
             times: match plan.kind {
@@ -43,7 +40,6 @@ impl Recipe {
                 Role::Leg(leg) => Some(leg.path.clone()),
                 Role::Root(_) => None,
             },
-            shard: shard.collect(),
         }
     }
 
@@ -63,9 +59,6 @@ impl Recipe {
         let Some(path) = &self.leg else { return Ok(piece) };
         let mut legs = piece.legs().0.into_iter();
         let leg = legs.find(|leg| matches!(&leg.role, Role::Leg(leg) if leg.path == *path));
-        let leg = leg.ok_or_else(|| QueryError::execution("the query has no such part"))?;
-        let shard = self.shard.iter().map(|(name, op, value)| Matcher::new(name, *op, value));
-        let shard = shard.collect::<Result<Vec<_>, _>>();
-        Ok(leg.shard(&shard.map_err(|error| QueryError::execution(error.to_string()))?))
+        leg.ok_or_else(|| QueryError::execution("the query has no such part"))
     }
 }

@@ -8,6 +8,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use async_trait::async_trait;
 use futures::executor::block_on;
+use proto::Labels;
+use proto::ids::SeriesHasher;
+use proto::labels::METRIC_NAME;
 use query::memory::MemoryStore;
 use query::pieces::{self, Partial, Recipe, Splitting, Stitch, Workspace};
 use query::{
@@ -48,12 +51,21 @@ fn by_legs(plan: &Plan, workspace: &Limited) -> Result<Partial, QueryError> {
     let mut inputs = Vec::new();
     for leg in legs {
         let mut all = None;
-        for shard in block_on(pieces::divide(&leg, 3, workspace))? {
-            all = Some(elsewhere(&shard, workspace)?.added_to(all));
+        let shards = if leg.may_shard_by(METRIC_NAME) { 3 } else { 1 };
+        for shard in 0..shards {
+            let mut store = MemoryStore::clone(&workspace.store);
+            store.retain(|labels| shard_of(labels) % shards == shard);
+            all = Some(elsewhere(&leg, &limited(&store, u64::MAX))?.added_to(all));
         }
         inputs.extend(all);
     }
     block_on(pieces::evaluate_rest(rest, inputs, workspace))
+}
+
+fn shard_of(labels: &Labels) -> u32 {
+    let hasher = SeriesHasher::new(0);
+    let key = hasher.key_of(hasher.id_of(labels.as_bytes()), labels.as_bytes(), &mut Vec::new());
+    key.short()
 }
 
 fn elsewhere(plan: &Plan, workspace: &Limited) -> Result<Partial, QueryError> {
