@@ -147,7 +147,11 @@ impl TenantFilter<'_> {
 
     /// The same for all canonical labels of a series.
     pub(crate) fn takes_labels(&mut self, labels: &[u8]) -> bool {
-        let key = self.hasher.key_of(self.hasher.id_of(labels), labels, &mut self.scratch);
+        let id = self.hasher.id_of(labels);
+        if journal::planted!("key-with-replica-label") {
+            return self.takes_key(id);
+        }
+        let key = self.hasher.key_of(id, labels, &mut self.scratch);
         self.takes_key(key)
     }
 }

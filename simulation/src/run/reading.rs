@@ -73,6 +73,24 @@ pub async fn query(host: usize, shared: &SharedCell, random: &mut Random) {
     if random.percent(15) {
         query_exemplars(host, shared).await;
     }
+    if random.percent(15) {
+        query_duplicates(host, shared).await;
+    }
+}
+
+/// Checks that no series counts twice (I4). The model's bounds are too wide to show that for an HA
+/// pair, and this holds for incomplete responses too.
+async fn query_duplicates(host: usize, shared: &SharedCell) {
+    let query = "count without () (last_over_time(up[1h])) > 1";
+    let dedup = format!("replicaLabels[]={REPLICA_LABEL}");
+    let body = get_with(host, shared, query, true_ms(), &dedup).await;
+    let Some(Ok(reply)) = body.map(|body| Reply::parse(&body)) else { return };
+    let mut shared = shared.borrow_mut();
+    shared.checked("I4");
+    if let Some((labels, count)) = reply.rows().first() {
+        let evidence = format!("{} counts {labels} {count} times", shared.hosts[host].name);
+        shared.keep_violation(Err(Violation::new("I4", evidence)));
+    }
 }
 
 /// Queries all samples. Returns whether the answer is complete; `None` if the query failed.

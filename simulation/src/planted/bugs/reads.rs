@@ -27,8 +27,8 @@ pub const BUGS: [Bug; 4] = [
     bug(
         "G97",
         "key-with-replica-label",
-        "in the head, the key of a series includes its replica label and temporality",
+        "the key of a series includes its replica label and temporality",
         &["I4", "I6", "I30"],
-        "the head and the blocks put one series into different shards",
+        "the servers of an HA pair are in different shards, so their series counts twice",
     ),
 ];
