@@ -68,6 +68,7 @@ pub struct Budget {
 #[derive(Debug, Default)]
 struct State {
     used: u64,
+    used_max: u64,
     /// Bytes that may be used without taking more from the shared memory.
     granted: u64,
     is_closed: bool,
@@ -129,6 +130,7 @@ impl Budget {
             };
         }
         state.used = used;
+        state.used_max = state.used_max.max(used);
         Ok(())
     }
 
@@ -161,6 +163,11 @@ impl Budget {
     /// Bytes of the whole budget.
     pub fn limit(&self) -> u64 {
         self.limit
+    }
+
+    /// The most bytes that were in use at one time.
+    pub fn peak(&self) -> u64 {
+        self.state.lock().used_max
     }
 
     /// Bytes that are left.

@@ -28,6 +28,7 @@ mod index;
 mod lines;
 mod memory;
 mod metadata;
+mod metric_limits;
 mod newest;
 pub mod options;
 mod partition;
@@ -71,6 +72,7 @@ pub use cut::PartSeries;
 pub use exemplars::{ENCODING_EXEMPLARS, exemplars_in};
 pub use memory::{CUT_PERCENT, MemoryUse};
 pub use metadata::MetadataAppended;
+pub use metric_limits::{LimitedMetric, MetricLimit, MetricLimits, MetricRefusal};
 pub use options::{
     FRAME_LABEL_BYTES_MAX, HeadOptions, PARTITIONS_MAX, ReplayProgress, SEGMENT_BYTES_MIN,
     SERIES_CLOSED_CHUNKS_MAX,

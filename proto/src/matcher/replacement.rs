@@ -102,8 +102,18 @@ impl<'t> Replacement<'t> {
         if !self.captures.is_match() {
             return false;
         }
-        self.write_match(value, &mut write);
+        self.write_match(self.template, &self.captures, value, &mut write);
         true
+    }
+
+    /// The same with another template, for a pattern that threads share. It allocates.
+    pub fn expand_with(&self, template: &str, value: &str, mut write: impl FnMut(&str)) -> bool {
+        let mut captures = self.regex.create_captures();
+        self.regex.captures(value, &mut captures);
+        if captures.is_match() {
+            self.write_match(template, &captures, value, &mut write);
+        }
+        captures.is_match()
     }
 
     /// The place of the first match from byte `from` on. Calls `write` with the pieces of its text.
@@ -115,16 +125,22 @@ impl<'t> Replacement<'t> {
     ) -> Option<std::ops::Range<usize>> {
         self.regex.captures(Input::new(value).range(from..), &mut self.captures);
         let place = self.captures.get_match()?.range();
-        self.write_match(value, &mut write);
+        self.write_match(self.template, &self.captures, value, &mut write);
         Some(place)
     }
 
-    fn write_match(&self, value: &str, write: &mut impl FnMut(&str)) {
-        let mut rest = self.template;
+    fn write_match(
+        &self,
+        template: &str,
+        captures: &Captures,
+        value: &str,
+        write: &mut impl FnMut(&str),
+    ) {
+        let mut rest = template;
         while let Some((text, after)) = rest.split_once('$') {
             write(text);
             if let Some((name, after)) = reference(after) {
-                write(self.captured(name).map_or("", |span| &value[span.range()]));
+                write(self.captured(captures, name).map_or("", |span| &value[span.range()]));
                 rest = after;
             } else {
                 write("$");
@@ -136,12 +152,12 @@ impl<'t> Replacement<'t> {
 
     /// The text of a group by its number or name. Of several groups with one name, the first one
     /// counts that took part in the match.
-    fn captured(&self, name: &str) -> Option<Span> {
+    fn captured(&self, captures: &Captures, name: &str) -> Option<Span> {
         let is_number = name.len() < 10 && (name == "0" || !name.starts_with('0'));
         if is_number && let Ok(number) = name.parse() {
-            return self.captures.get_group(number);
+            return captures.get_group(number);
         }
-        self.named.get(name)?.iter().find_map(|number| self.captures.get_group(*number))
+        self.named.get(name)?.iter().find_map(|number| captures.get_group(*number))
     }
 }
 

@@ -14,6 +14,7 @@ use proto::{Labels, SampleBatch, SeriesId, greater_value};
 use super::Head;
 use super::chunks::AppliedFrame;
 use super::lines::{FLAG_AMBIGUOUS, FLAG_HISTOGRAMS, FLAG_NEW, FLAG_PENDING};
+use super::metric_limits::{MetricLimits, MetricRefusal};
 use super::options::{FRAME_LABEL_BYTES_MAX, FRAME_SAMPLES_MAX, SERIES_CLOSED_CHUNKS_MAX};
 use super::partition::{Partition, Shared, TenantIndex};
 use super::slab::{BLOCKS_MAX, NONE};
@@ -46,7 +47,7 @@ pub struct Appended {
     /// has an equal share of it or more.
     pub over_share: bool,
     /// Samples whose timestamp already had another value: series index and timestamp. The greater
-    /// value is kept.
+    /// value is kept. Some entries stand for a [`MetricRefusal`] instead.
     pub conflicts: Vec<(u32, i64)>,
     /// Samples newly stored (winners of conflicts included).
     pub stored: u64,
@@ -84,6 +85,8 @@ struct Append<'a, S: Stage> {
     flags: u8,
     /// Whether the head was full when the call began.
     is_full: bool,
+    /// Looked up for the first new series.
+    metric_limits: Option<MetricLimits>,
     out: Appended,
 }
 
@@ -141,13 +144,15 @@ impl Partition {
             label_bytes: 0,
             flags: 0,
             is_full,
+            metric_limits: None,
             out: Appended::default(),
         };
         let result = append.run(batch);
         let Append { record, out, .. } = append;
         self.scratch.record = Some(record);
         self.counters.duplicates += out.duplicates;
-        self.counters.conflicts += out.conflicts.len() as u64;
+        let times = out.conflicts.iter().map(|(_, time_ms)| MetricRefusal::of_timestamp(*time_ms));
+        self.counters.conflicts += times.filter(Option::is_none).count() as u64;
         result.map(|()| out)
     }
 }
@@ -235,7 +240,7 @@ impl<S: Stage> Append<'_, S> {
         // The series counts for itself now.
         drop(room);
         if batch.beyond_quota && !self.shared.tenants.counts_copy(&batch.tenant, labels) {
-            self.partition.set_counted(slot, false);
+            self.partition.set_counted(slot, false, &self.shared.symbols.read());
         }
         self.partition.scratch.created.push(slot);
         self.record.labels.push((self.record.ids.len() as u32, labels.clone()));
@@ -245,9 +250,14 @@ impl<S: Stage> Append<'_, S> {
 
     /// Room for a new series. If there is none, the answer names the series.
     fn room_for(&mut self, index: u32, batch: &SampleBatch, labels: &Labels) -> Option<Room> {
+        let has_quota = !batch.beyond_quota;
+        if has_quota && let Some(refusal) = self.metric_refusal(batch, labels) {
+            self.out.over_quota.push(index);
+            self.out.conflicts.push((index, refusal.timestamp()));
+            return None;
+        }
         let tenants = &self.shared.tenants;
         let memory = self.shared.memory.in_use();
-        let has_quota = !batch.beyond_quota;
         let room = if has_quota { tenants.room(&batch.tenant) } else { Some(Room::default()) };
         let has_numbers = (self.partition.series as usize) < BLOCKS_MAX
             && self.shared.symbols.read().len() < BLOCKS_MAX;
@@ -265,6 +275,16 @@ impl<S: Stage> Append<'_, S> {
             self.out.over_limit.push(index);
         }
         None
+    }
+
+    fn metric_refusal(&mut self, batch: &SampleBatch, labels: &Labels) -> Option<MetricRefusal> {
+        let tenant = &batch.tenant;
+        let limits =
+            *self.metric_limits.get_or_insert_with(|| self.shared.tenants.metric_limits(tenant));
+        if limits == MetricLimits::NONE {
+            return None;
+        }
+        self.partition.metric_refusal(self.shared, tenant, labels, limits)
     }
 
     /// Adds the new samples of a series to the record; stages it whenever a frame is full.

@@ -6,6 +6,7 @@ use proto::{SeriesId, TenantName};
 use super::Head;
 use super::options::LOCK_SLOTS_MAX;
 use super::partition::Partition;
+use super::symbols::Symbols;
 
 /// A set of slots, one bit for each.
 #[derive(Debug, Default)]
@@ -25,8 +26,9 @@ impl SlotSet {
 
 impl Partition {
     /// Sets whether a series counts against its tenant's limit.
-    pub(super) fn set_counted(&mut self, slot: u32, is_counted: bool) {
+    pub(super) fn set_counted(&mut self, slot: u32, is_counted: bool, symbols: &Symbols) {
         if self.uncounted.has(slot) == is_counted {
+            self.count_for_metric(slot, is_counted, symbols);
             self.uncounted.flip(slot);
             self.tenant(self.hot.at(slot).tenant).series.change_counted(is_counted);
         }
@@ -50,7 +52,7 @@ impl Head {
             let symbols = self.shared().symbols.read();
             partition.pairs_of(slot).for_each(|pair| labels.extend_from_slice(symbols.pair(pair)));
             let is_counted = counts(partition.id_of(slot), &labels, !partition.uncounted.has(slot));
-            partition.set_counted(slot, is_counted);
+            partition.set_counted(slot, is_counted, &symbols);
         });
     }
 

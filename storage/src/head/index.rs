@@ -49,6 +49,11 @@ impl Index {
         self.all.len()
     }
 
+    /// Number of series with a pair.
+    pub fn series_with(&self, name: NameId, pair: PairId) -> usize {
+        self.pairs.get(&(name, pair)).map_or(0, Postings::len)
+    }
+
     /// All series, ascending.
     pub fn all(&self) -> Vec<u32> {
         let mut slots = Vec::new();

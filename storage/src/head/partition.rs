@@ -222,6 +222,7 @@ impl Partition {
         }
         self.table.insert(spread(id.short().into()), slot);
         self.series += 1;
+        self.count_for_metric(slot, true, &shared.symbols.read());
         shared.tenants.add(&self.tenant(tenant).series, labels.as_bytes().len());
         self.count_bytes(shared);
         slot
@@ -268,8 +269,9 @@ impl Partition {
     /// Removes a series without samples.
     pub(super) fn remove(&mut self, shared: &Shared, slot: u32) {
         debug_assert!(self.is_vacant(slot), "only series without samples leave");
-        self.set_counted(slot, true);
         let mut symbols = shared.symbols.write();
+        self.set_counted(slot, true, &symbols);
+        self.count_for_metric(slot, false, &symbols);
         let pairs: Vec<_> = self.pairs_of(slot).map(|p| (symbols.name_of(p), p)).collect();
         let label_bytes = pairs.iter().map(|(_, pair)| symbols.pair(*pair).len()).sum();
         pairs.iter().for_each(|(_, pair)| symbols.release(*pair));

@@ -5,9 +5,10 @@ use std::fmt::Debug;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use proto::{Labels, TenantName};
 
+use super::metric_limits::{MetricCounts, MetricLimits};
 use super::{Head, StorageError};
 
 /// About how many bytes a series takes beside its labels.
@@ -16,6 +17,10 @@ const SERIES_BYTES: u64 = 365;
 pub trait Quota: Debug + Send + Sync {
     /// Most series of a tenant in this head. Asked before each new series.
     fn series_max(&self, tenant: &TenantName) -> u64;
+    /// What limits the series of a tenant's metrics in this head.
+    fn metric_limits(&self, _tenant: &TenantName) -> MetricLimits {
+        MetricLimits::NONE
+    }
     /// Whether a copy of a series that another node already has counts against the limit here.
     fn counts_copy(&self, _tenant: &TenantName, _labels: &Labels) -> bool {
         true
@@ -34,6 +39,8 @@ pub struct TenantSeries {
     counted: AtomicU64,
     /// What they weigh when tenants share the head.
     bytes: AtomicU64,
+    /// Locked after the symbols, never before them.
+    pub(super) metrics: Mutex<MetricCounts>,
 }
 
 impl TenantSeries {
@@ -58,10 +65,10 @@ impl Drop for Room {
     }
 }
 
-/// All tenants with series. Locked after a partition, never before one.
+/// All tenants with series. Locked after a partition and the symbols, never before them.
 #[derive(Debug, Default)]
 pub struct TenantCounts {
-    all: RwLock<BTreeMap<TenantName, Arc<TenantSeries>>>,
+    pub(super) all: RwLock<BTreeMap<TenantName, Arc<TenantSeries>>>,
     quota: OnceLock<Arc<dyn Quota>>,
     /// Sum of the tenants' bytes.
     bytes: AtomicU64,
@@ -79,6 +86,11 @@ impl TenantCounts {
             return known.clone();
         }
         self.all.write().entry(tenant.clone()).or_default().clone()
+    }
+
+    /// See [`Quota::metric_limits`].
+    pub fn metric_limits(&self, tenant: &TenantName) -> MetricLimits {
+        self.quota.get().map_or(MetricLimits::NONE, |quota| quota.metric_limits(tenant))
     }
 
     /// Forgets a tenant that has left a partition, unless it has series in another one.

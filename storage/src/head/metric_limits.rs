@@ -1,0 +1,367 @@
+//! Counts the series of each metric, and refuses new ones of a metric that is at its limit or
+//! exploding. See ADR 0038.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use proto::labels::METRIC_NAME;
+use proto::{KeyedMap, Labels, TenantName};
+
+use super::Head;
+use super::index::Index;
+use super::partition::{Partition, Shared};
+use super::symbols::{PairId, Symbols};
+
+/// A tenant is near its limit from this percentage on.
+const NEAR_PERCENT: u64 = 80;
+/// Growth is forgotten after this time, unless the metric was refused during it.
+const GROWTH_PERIOD_MS: i64 = 3_600_000;
+/// A metric is reported for this long after its last refusal.
+const REPORTED_MS: i64 = 300_000;
+/// Most refused metrics of a tenant whose label is remembered.
+const REFUSED_MAX: usize = 256;
+/// The label is chosen anew for the first refusals of a metric, and then for one in so many.
+const VOTES_EVERY: u64 = 64;
+/// More values of a label than this are not counted.
+const VALUES_COUNTED_MAX: usize = 512;
+
+/// This head's parts of a tenant's limits. `u64::MAX` means none.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MetricLimits {
+    per_metric: u64,
+    series: u64,
+}
+
+impl MetricLimits {
+    /// No metric is refused.
+    pub const NONE: MetricLimits = MetricLimits::new(u64::MAX, u64::MAX);
+
+    /// A metric may have `per_metric` series. Exploding metrics are refused when the tenant nears
+    /// `series`.
+    pub const fn new(per_metric: u64, series: u64) -> MetricLimits {
+        MetricLimits { per_metric, series }
+    }
+}
+
+/// Why a metric gets no new series.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum MetricLimit {
+    /// It has as many as it may.
+    Series,
+    /// It grows fast, and its tenant is near the limit.
+    Exploding,
+}
+
+impl MetricLimit {
+    /// Its key in the limits file.
+    pub fn key(self) -> &'static str {
+        match self {
+            MetricLimit::Series => "max_global_series_per_metric",
+            MetricLimit::Exploding => "limit_exploding_metrics",
+        }
+    }
+}
+
+/// Why a series in [`super::Appended::over_quota`] was refused. It travels among the conflicts, as
+/// a timestamp that no sample has, because the released types and messages cannot get new fields.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct MetricRefusal {
+    /// The limit.
+    pub limit: MetricLimit,
+    /// The position, among the labels of the series, of the one that causes the growth.
+    pub label: Option<u8>,
+}
+
+impl MetricRefusal {
+    /// The refusal that the timestamp of a conflict stands for, if any.
+    pub fn of_timestamp(time_ms: i64) -> Option<MetricRefusal> {
+        let code = u16::try_from(time_ms.abs_diff(i64::MIN)).ok().filter(|code| code >> 10 == 1)?;
+        let limit = if code & 0x200 == 0 { MetricLimit::Series } else { MetricLimit::Exploding };
+        Some(MetricRefusal { limit, label: (code & 0x100 != 0).then_some(code as u8) })
+    }
+
+    pub(super) fn timestamp(self) -> i64 {
+        let limit = if self.limit == MetricLimit::Series { 0 } else { 0x200 };
+        i64::MIN + 0x400 + limit + self.label.map_or(0, |at| 0x100 + i64::from(at))
+    }
+}
+
+/// A metric whose new series were refused in the last minutes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct LimitedMetric {
+    /// Its tenant.
+    pub tenant: TenantName,
+    /// Its name.
+    pub metric: String,
+    /// The label that causes its growth; empty if it has none.
+    pub label: String,
+    /// Why it was refused.
+    pub limit: MetricLimit,
+    /// Its series in this head.
+    pub series: u64,
+}
+
+/// The counted series of one tenant, by the pair of their metric name.
+#[derive(Debug, Default)]
+pub(super) struct MetricCounts {
+    total: u64,
+    series: KeyedMap<PairId, u64>,
+    /// While the tenant is near its limit: when the current period began.
+    period_ms: Option<i64>,
+    /// The series that each metric has gained in that period.
+    growth: KeyedMap<PairId, u64>,
+    refused: BTreeMap<PairId, Refused>,
+}
+
+#[derive(Debug)]
+struct Refused {
+    limit: MetricLimit,
+    last_ms: i64,
+    count: u64,
+    label: Option<Arc<str>>,
+    /// By how many votes `label` leads, as in the majority vote of Boyer and Moore.
+    lead: u64,
+}
+
+impl Refused {
+    fn vote(&mut self, label: Option<&str>) {
+        if self.label.as_deref() == label {
+            self.lead = (self.lead + 1).min(VOTES_EVERY / 4);
+        } else if self.lead > 0 {
+            self.lead -= 1;
+        } else {
+            self.label = label.map(Arc::from);
+        }
+    }
+}
+
+/// Whether a metric has grown by over a tenth, and by over half of the room that is left. A metric
+/// that only takes part in a rollout stays below one of the two.
+fn is_exploding(series: u64, growth: u64, room: u64, limit: u64) -> bool {
+    growth > series.saturating_sub(growth) / 10 && growth > (room / 2).max(limit / 100)
+}
+
+impl MetricCounts {
+    /// Records that one more series of a metric counts, or one fewer.
+    pub fn change(&mut self, metric: PairId, is_counted: bool) {
+        if is_counted {
+            self.total += 1;
+            *self.series.entry(metric).or_default() += 1;
+            if self.period_ms.is_some() {
+                *self.growth.entry(metric).or_default() += 1;
+            }
+            return;
+        }
+        self.total -= 1;
+        decrease(&mut self.growth, metric);
+        if decrease(&mut self.series, metric) {
+            // The pair may be freed, and then stand for another metric.
+            self.refused.remove(&metric);
+        }
+    }
+
+    /// The limit that one more series of a metric would exceed.
+    fn exceeded(
+        &mut self,
+        metric: PairId,
+        limits: MetricLimits,
+        now_ms: i64,
+    ) -> Option<MetricLimit> {
+        self.watch(limits.series, now_ms);
+        let series = *self.series.get(&metric)?;
+        if series >= limits.per_metric {
+            return Some(MetricLimit::Series);
+        }
+        let room = limits.series.saturating_sub(self.total);
+        is_exploding(series, *self.growth.get(&metric)?, room, limits.series)
+            .then_some(MetricLimit::Exploding)
+    }
+
+    /// Begins or ends a period of growth.
+    fn watch(&mut self, limit: u64, now_ms: i64) {
+        if self.total.saturating_mul(100) < limit.saturating_mul(NEAR_PERCENT) {
+            self.period_ms = None;
+            self.growth = KeyedMap::default();
+            return;
+        }
+        let began_ms = *self.period_ms.get_or_insert(now_ms);
+        if now_ms.saturating_sub(began_ms) >= GROWTH_PERIOD_MS {
+            self.refused.retain(|_, it| now_ms.saturating_sub(it.last_ms) < GROWTH_PERIOD_MS);
+            self.growth.retain(|metric, _| self.refused.contains_key(metric));
+            self.period_ms = Some(now_ms);
+        }
+    }
+
+    /// Records a refusal, and returns the label that most votes have named.
+    fn refuse<'l>(
+        &mut self,
+        metric: PairId,
+        limit: MetricLimit,
+        now_ms: i64,
+        vote: impl FnOnce() -> Option<&'l str>,
+    ) -> Option<Arc<str>> {
+        if self.refused.len() >= REFUSED_MAX && !self.refused.contains_key(&metric) {
+            let oldest = self.refused.iter().min_by_key(|(_, refused)| refused.last_ms);
+            let oldest = *oldest?.0;
+            self.refused.remove(&oldest);
+        }
+        let first = Refused { limit, last_ms: now_ms, count: 0, label: None, lead: 0 };
+        let refused = self.refused.entry(metric).or_insert(first);
+        if refused.count < VOTES_EVERY || refused.count.is_multiple_of(VOTES_EVERY) {
+            refused.vote(vote());
+        }
+        refused.limit = limit;
+        refused.last_ms = now_ms;
+        refused.count += 1;
+        refused.label.clone()
+    }
+}
+
+/// Returns whether the count has reached zero.
+fn decrease(counts: &mut KeyedMap<PairId, u64>, metric: PairId) -> bool {
+    let Some(count) = counts.get_mut(&metric) else { return false };
+    *count -= 1;
+    *count == 0 && counts.remove(&metric).is_some()
+}
+
+/// The label of a new series whose value is the rarest, and of equals the one with the most values.
+fn rarest_label<'l>(labels: &'l Labels, index: &Index, symbols: &Symbols) -> Option<&'l str> {
+    let others = labels.iter().filter(|(name, _)| *name != METRIC_NAME);
+    let rarest = others.min_by_key(|(name, value)| {
+        let pair = symbols.lookup(name, value);
+        let series = pair.map_or(0, |pair| index.series_with(symbols.name_of(pair), pair));
+        let values = symbols.name(name).map(|name| index.pairs_of(name).take(VALUES_COUNTED_MAX));
+        (series, std::cmp::Reverse(values.map_or(0, Iterator::count)))
+    });
+    rarest.map(|(name, _)| name)
+}
+
+impl Partition {
+    /// Records that a series begins or ceases to count for its metric.
+    pub(super) fn count_for_metric(&self, slot: u32, is_counted: bool, symbols: &Symbols) {
+        let is_name = |pair: &PairId| &**symbols.name_text(symbols.name_of(*pair)) == METRIC_NAME;
+        if let Some(metric) = self.pairs_of(slot).find(is_name) {
+            self.tenant(self.hot.at(slot).tenant).series.metrics.lock().change(metric, is_counted);
+        }
+    }
+
+    /// Why the tenant may not have a new series with these labels.
+    pub(super) fn metric_refusal(
+        &self,
+        shared: &Shared,
+        tenant: &TenantName,
+        labels: &Labels,
+        limits: MetricLimits,
+    ) -> Option<MetricRefusal> {
+        let symbols = shared.symbols.read();
+        let all = shared.tenants.all.read();
+        let series = all.get(tenant)?;
+        let metric = symbols.lookup(METRIC_NAME, labels.metric_name())?;
+        let now_ms = shared.now_ms.load(Ordering::Relaxed);
+        let mut counts = series.metrics.lock();
+        let limit = counts.exceeded(metric, limits, now_ms)?;
+        let label = counts.refuse(metric, limit, now_ms, || {
+            let none = Index::default();
+            let own = self.tenants_by_name.get(tenant).map(|own| &self.tenant(*own).index);
+            rarest_label(labels, own.unwrap_or(&none), &symbols)
+        });
+        let label = label.and_then(|label| labels.iter().position(|(name, _)| name == &*label));
+        Some(MetricRefusal { limit, label: label.and_then(|at| u8::try_from(at).ok()) })
+    }
+}
+
+impl Head {
+    /// The metrics whose new series were refused in the last five minutes.
+    pub fn limited_metrics(&self) -> Vec<LimitedMetric> {
+        let shared = self.shared();
+        let since_ms = shared.now_ms.load(Ordering::Relaxed).saturating_sub(REPORTED_MS);
+        let mut limited = Vec::new();
+        for (tenant, _) in self.tenant_series() {
+            let symbols = shared.symbols.read();
+            let all = shared.tenants.all.read();
+            let Some(series) = all.get(&tenant) else { continue };
+            let counts = series.metrics.lock();
+            let recent = counts.refused.iter().filter(|(_, refused)| refused.last_ms >= since_ms);
+            limited.extend(recent.map(|(metric, refused)| LimitedMetric {
+                tenant: tenant.clone(),
+                metric: symbols.value(*metric).to_owned(),
+                label: refused.label.as_deref().unwrap_or_default().to_owned(),
+                limit: refused.limit,
+                series: counts.series.get(metric).copied().unwrap_or(0),
+            }));
+        }
+        limited
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LIMITS: MetricLimits = MetricLimits::new(u64::MAX, 10_000);
+
+    /// Offers new series of some metrics in turns. Returns how many were accepted.
+    fn offer(counts: &mut MetricCounts, metrics: &[PairId], each: u64, now_ms: i64) -> u64 {
+        let mut accepted = 0;
+        for metric in (0..each).flat_map(|_| metrics) {
+            match counts.exceeded(*metric, LIMITS, now_ms) {
+                Some(limit) => _ = counts.refuse(*metric, limit, now_ms, || Some("id")),
+                None => {
+                    counts.change(*metric, true);
+                    accepted += 1;
+                }
+            }
+        }
+        accepted
+    }
+
+    #[test]
+    fn exploding_metrics_leave_room_for_a_rollout_however_full_the_tenant_was() {
+        let healthy = Vec::from_iter(0..10);
+        for percent in [10, 50, 79, 85, 90] {
+            for exploding in [&[0][..], &[100], &[100, 101]] {
+                let mut counts = MetricCounts::default();
+                assert_eq!(offer(&mut counts, &healthy, percent * 10, 0), percent * 100);
+                offer(&mut counts, exploding, 100_000, GROWTH_PERIOD_MS);
+                let rollout = percent / 2;
+                assert_eq!(
+                    offer(&mut counts, &healthy[1..], rollout, GROWTH_PERIOD_MS),
+                    9 * rollout
+                );
+                assert_eq!(offer(&mut counts, &[200], 20, GROWTH_PERIOD_MS), 20);
+                assert!(counts.total < 10_000, "{percent}%, {exploding:?}: {}", counts.total);
+            }
+        }
+    }
+
+    #[test]
+    fn a_metric_stays_refused_while_it_explodes_and_recovers_when_its_series_leave() {
+        let mut counts = MetricCounts::default();
+        offer(&mut counts, &[0], 8_000, 0);
+        let accepted = offer(&mut counts, &[1], 10_000, 0);
+        assert_eq!(accepted, 667);
+        for minutes in (30..300).step_by(30) {
+            assert_eq!(offer(&mut counts, &[1], 100, minutes * 60_000), 0, "{minutes}");
+        }
+        (0..accepted).for_each(|_| counts.change(1, false));
+        assert!(counts.refused.is_empty() && counts.growth.is_empty());
+        assert_eq!(offer(&mut counts, &[1], 100, 300 * 60_000), 100);
+    }
+
+    #[test]
+    fn only_the_timestamps_of_refusals_are_read_as_refusals() {
+        for limit in [MetricLimit::Series, MetricLimit::Exploding] {
+            for label in [None, Some(0), Some(255)] {
+                let refusal = MetricRefusal { limit, label };
+                assert_eq!(MetricRefusal::of_timestamp(refusal.timestamp()), Some(refusal));
+            }
+        }
+        for time_ms in [i64::MIN, i64::MIN + 0x800, -1, 0, 0x400, i64::MAX] {
+            assert_eq!(MetricRefusal::of_timestamp(time_ms), None);
+        }
+    }
+}
