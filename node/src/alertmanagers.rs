@@ -15,14 +15,13 @@ use reqwest::header::CONTENT_TYPE;
 use tokio::time::Instant;
 
 use self::discovery::TargetFiles;
-use self::relabel::Relabeling;
 use crate::client;
 use crate::config::{RulesConfig, read_file};
 use crate::env::{Alertmanager, Alertmanagers, PostError};
+use crate::relabel::Relabeling;
 
 mod discovery;
 mod file;
-mod relabel;
 #[cfg(test)]
 mod tests;
 
@@ -202,7 +201,19 @@ impl Alertmanager for Server {
     }
 
     fn relabel(&self, alerts: Vec<Labels>) -> Vec<Option<Labels>> {
-        self.shared.relabeling.apply(alerts)
+        let relabeling = &self.shared.relabeling;
+        if relabeling.is_empty() {
+            return alerts.into_iter().map(Some).collect();
+        }
+        let relabeled = alerts.into_iter().map(|old| {
+            let valid = relabeling.of_labels(&old)?.ok().filter(|labels| !labels.is_empty());
+            // No step said to drop the alert, and one with its old labels is better than none.
+            valid.or_else(|| {
+                tracing::warn!(labels = %old, "alert_relabel_configs leave no valid labels: these are sent");
+                Some(old)
+            })
+        });
+        relabeled.collect()
     }
 
     async fn post(&self, alerts: Vec<u8>) -> Result<(), PostError> {

@@ -21,6 +21,8 @@ mod kubernetes;
 mod memory;
 mod node;
 mod pre_stop;
+mod preview;
+mod queries;
 mod restore;
 mod ring;
 mod rules;
@@ -89,6 +91,9 @@ fn run(
         },
         ("node", arguments) => finish(node::run(arguments, run_node)),
         ("rules", arguments) => rules::run(arguments),
+        ("config", arguments) => {
+            finish(settings::text_of(arguments, wall_clock_ms()).and_then(|text| print(&text)))
+        }
         ("import", arguments) => finish(import::run(arguments, wall_clock_ms)),
         (name, arguments) => finish(text_of(name, arguments).and_then(|text| print(&text))),
     }
@@ -110,7 +115,7 @@ fn text_of(name: &str, arguments: &ArgMatches) -> Result<String, CliError> {
         "version" => Ok(format!("granary {}\n", env!("CARGO_PKG_VERSION"))),
         "completions" => Ok(completions::text_of(arguments)),
         "status" => status::show(arguments),
-        "config" => settings::text_of(arguments),
+        "queries" => queries::text_of(arguments),
         "cluster" => match chosen(arguments) {
             ("restore", arguments) => restore::text_of(arguments),
             (_, arguments) => cluster::recover(arguments),

@@ -4,6 +4,7 @@ pub mod admin;
 pub mod assets;
 pub(crate) mod otlp;
 pub(crate) mod overview;
+pub(crate) mod profile;
 pub mod query_api;
 pub mod receive;
 pub mod starting;

@@ -17,6 +17,7 @@ pub mod peer;
 pub mod process;
 pub mod read;
 pub mod readiness;
+mod relabel;
 mod ruler;
 pub mod run;
 mod server;
@@ -24,6 +25,7 @@ pub mod telemetry;
 pub mod tenants;
 mod thanos;
 mod threads;
+mod tracking;
 pub mod write;
 
 pub use error::NodeError;

@@ -1,9 +1,9 @@
-//! The node's metrics, as `/metrics` prints them. Their names begin with `granary_` and end with
-//! the unit.
+//! The node's metrics, as `/metrics` prints them. Their names begin with `granary_`, except for the
+//! standard ones of the process, and end with the unit.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::OnceLock;
 use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -17,12 +17,15 @@ use proto::TenantName;
 use storage::objstore::CountedRequest;
 use tokio::time::Instant;
 
+use crate::tenants::fair_budget::FairBudget;
+use crate::tracking::Tracker;
 use activity::Activity;
 use tenants::LimitsOf;
 
 mod activity;
 mod labels;
 pub(crate) mod placement;
+mod process;
 mod rules;
 mod tenants;
 
@@ -32,8 +35,9 @@ pub use labels::{
     HandlerLabels, JobLabels, KindLabels, ListenerLabels, LiveLabels, ReplicaLabels, RequestLabels,
     ResultLabels, RingLabels, TenantLabels, WorkerLabels,
 };
-pub use tenants::RefusalLabels;
+pub use process::{BudgetLabels, BuildLabels};
 pub(crate) use tenants::ShownLimits;
+pub use tenants::{LimitedMetricLabels, RefusalLabels, StoredLabels};
 
 /// Most tenants with metrics of their own.
 const TENANTS_MAX: usize = 1_000;
@@ -58,6 +62,8 @@ macro_rules! metrics {
             /// The reasons of all refusals so far.
             reasons: Mutex<BTreeSet<Reason>>,
             limits: OnceLock<LimitsOf>,
+            budgets: Mutex<BTreeMap<&'static str, Arc<FairBudget>>>,
+            pub(crate) tracker: Tracker,
             $(#[doc = $help] pub $field: $kind,)*
         }
 
@@ -72,6 +78,8 @@ macro_rules! metrics {
                     activity: Mutex::default(),
                     reasons: Mutex::default(),
                     limits: OnceLock::new(),
+                    budgets: Mutex::default(),
+                    tracker: Tracker::default(),
                     $($field,)*
                 }
             }
@@ -98,6 +106,8 @@ metrics! {
         "granary_query_parts",
         "Parts of queries that were sent to other nodes, by result"
     );
+    query_seconds: Family<HandlerLabels, Histogram, fn() -> Histogram> =
+        query_seconds("granary_query_duration", "Time until a query's response began, by handler");
     write_seconds: Histogram =
         seconds("granary_receive_request_duration", "Time that write requests took");
     samples_acknowledged: Counter =
@@ -109,6 +119,16 @@ metrics! {
     tenant_rejected_samples: Family<TenantLabels, Counter> = plain(
         "granary_tenant_rejected_samples",
         "Samples that can never be accepted, by tenant"
+    );
+    tenant_dropped_samples: Family<TenantLabels, Counter> = plain(
+        "granary_tenant_relabel_dropped_samples",
+        "Samples that relabel rules dropped, by tenant"
+    );
+    tenant_stored_bytes: Family<StoredLabels, Gauge> =
+        bytes("granary_tenant_stored", "Size of blocks on this disk or in the bucket, by tenant");
+    tenant_limited_metrics: Family<LimitedMetricLabels, Gauge> = plain(
+        "granary_tenant_limited_metric_series",
+        "Series on this node of a metric whose new series were refused in the last 5 minutes"
     );
     tenant_series: Family<TenantLabels, Gauge> =
         plain("granary_tenant_series", "Series in this node's memory, by tenant");
@@ -132,7 +152,7 @@ metrics! {
         plain("granary_tenant_query_seconds", "Time that queries ran, by tenant");
     tenant_query_cpu_seconds: Family<TenantLabels, Counter<f64, AtomicU64>> = plain(
         "granary_tenant_query_cpu_seconds",
-        "CPU time that counted against max_query_cores, by tenant"
+        "CPU time of queries and rules, by tenant"
     );
     single_copy_acks: Counter = plain(
         "granary_receive_single_copy_acks",
@@ -280,6 +300,20 @@ metrics! {
         "granary_disk_free",
         "Free space on the disk with the data directory; at 0 writes are refused"
     );
+    build_info: Family<BuildLabels, Gauge> = plain("granary_build_info", "1, with the version");
+    memory_limit: Gauge = bytes("granary_memory_limit", "The value of --memory.limit");
+    memory_budget: Family<BudgetLabels, Gauge> =
+        bytes("granary_memory_budget", "Size of a share of the memory");
+    memory_used: Family<BudgetLabels, Gauge> =
+        bytes("granary_memory_used", "What is in use of a share of the memory");
+    process_cpu_seconds: Counter<f64, AtomicU64> =
+        whole_seconds("process_cpu", "User and system CPU time");
+    process_resident_memory: Gauge = bytes("process_resident_memory", "Resident memory");
+    process_virtual_memory: Gauge = bytes("process_virtual_memory", "Virtual memory");
+    process_open_fds: Gauge = plain("process_open_fds", "Open file descriptors");
+    process_max_fds: Gauge = plain("process_max_fds", "Limit on open file descriptors");
+    process_threads: Gauge = plain("process_threads", "Threads");
+    process_start_time: Gauge = whole_seconds("process_start_time", "Start, in Unix time");
 }
 
 fn plain<M: Metric + Clone + Default>(registry: &mut Registry, name: &str, help: &str) -> M {
@@ -313,6 +347,18 @@ fn seconds(registry: &mut Registry, name: &str, help: &str) -> Histogram {
     histogram
 }
 
+/// Buckets from 1 ms to 262 s.
+fn query_seconds(
+    registry: &mut Registry,
+    name: &str,
+    help: &str,
+) -> Family<HandlerLabels, Histogram, fn() -> Histogram> {
+    let new: fn() -> Histogram = || Histogram::new(exponential_buckets(0.001, 2.0, 19));
+    let family = Family::new_with_constructor(new);
+    registry.register_with_unit(name, help, Unit::Seconds, family.clone());
+    family
+}
+
 impl Metrics {
     /// The label of a tenant.
     pub(crate) fn tenant_labels(&self, tenant: &TenantName) -> TenantLabels {
@@ -337,6 +383,8 @@ impl Metrics {
         for family in [&self.tenant_series, &self.tenant_series_limit, &self.tenant_rate_limit] {
             family.remove(&labels);
         }
+        self.tenant_dropped_samples.remove(&labels);
+        self.tracker.forget(tenant);
         self.forget_refusals(tenant);
         self.forget_evaluations(tenant);
         self.tenant_query_seconds.remove(&labels);
@@ -367,10 +415,7 @@ impl Metrics {
 
     /// Counts a query that has ended. Those over several tenants count for the others.
     pub fn count_query(&self, payer: &Option<TenantName>, time: Duration) {
-        let labels = match payer {
-            Some(tenant) => self.tenant_labels(tenant),
-            None => TenantLabels { tenant: OTHER_TENANTS.to_owned() },
-        };
+        let labels = self.payer_labels(payer);
         if let Some(tenant) = payer {
             self.activity.lock().end_query(tenant);
         }
@@ -378,10 +423,22 @@ impl Metrics {
         self.tenant_query_seconds.get_or_create(&labels).inc_by(time.as_secs_f64());
     }
 
+    fn payer_labels(&self, payer: &Option<TenantName>) -> TenantLabels {
+        match payer {
+            Some(tenant) => self.tenant_labels(tenant),
+            None => TenantLabels { tenant: OTHER_TENANTS.to_owned() },
+        }
+    }
+
+    /// Counts CPU time of a read. That of one over several tenants counts for the others.
+    pub(crate) fn count_read_cpu(&self, payer: &Option<TenantName>, time: Duration) {
+        let labels = self.payer_labels(payer);
+        self.tenant_query_cpu_seconds.get_or_create(&labels).inc_by(time.as_secs_f64());
+    }
+
     /// Counts CPU time of a tenant that has `max_query_cores`.
     pub fn count_query_cpu(&self, tenant: &TenantName, time: Duration) {
-        let labels = self.tenant_labels(tenant);
-        self.tenant_query_cpu_seconds.get_or_create(&labels).inc_by(time.as_secs_f64());
+        self.count_read_cpu(&Some(tenant.clone()), time);
     }
 
     /// Sets the series of each tenant.
@@ -417,6 +474,7 @@ impl Metrics {
     /// The page of `/metrics` in the OpenMetrics text format.
     pub fn page(&self) -> Result<String, std::fmt::Error> {
         self.refresh_limits();
+        self.refresh_process();
         let mut page = String::new();
         encode(&mut page, &self.registry)?;
         Ok(page)

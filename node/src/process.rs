@@ -11,9 +11,12 @@ use crate::env::{Reloads, watch_memory};
 use crate::error::NodeError;
 use crate::run::Node;
 
+mod changes;
 mod files;
+mod running_queries;
 
 pub(crate) use files::OperatorFiles;
+use running_queries::RunningQueries;
 
 /// Runs a node until it is told to stop: the whole of `granary node`.
 pub async fn run_node(config: NodeConfig) -> Result<(), NodeError> {
@@ -30,6 +33,7 @@ pub async fn run_node_with(config: Config) -> Result<(), NodeError> {
     let files = Arc::new(OperatorFiles::open(&config).map_err(NodeError::Config)?);
     let env = files.env()?;
     let _lock = lock_directory(&config.tsdb.path)?;
+    let queries = RunningQueries::recover(&config.tsdb.path);
     let interval = config.debug.reload_interval;
     let (reloader, reloads) = Reloads::channel();
     let reloading = tokio::spawn(files.keep_current(reloader, interval, hangup));
@@ -41,12 +45,15 @@ pub async fn run_node_with(config: Config) -> Result<(), NodeError> {
         // replay still runs on its thread.
         () = told_to_stop(&mut stop) => std::process::exit(0),
     };
+    let recording = tokio::spawn(queries.keep_current(node.querier().parts.metrics.clone()));
     let reason = tokio::select! {
         reason = node.failed() => Some(reason),
         () = told_to_stop(&mut stop) => None,
     };
     node.stop(grace).await;
     reloading.abort();
+    recording.abort();
+    queries.remove();
     reason.map_or(Ok(()), |text| Err(NodeError::Fatal(text)))
 }
 

@@ -37,6 +37,7 @@ pub(crate) mod rule_queries;
 mod running;
 mod samples;
 pub mod scope;
+mod screening;
 pub mod server;
 mod shown;
 mod slot;

@@ -1,10 +1,12 @@
 //! A node's life: start leaves first, serve, stop edges first.
 
+use std::hash::BuildHasher;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::{Cluster, ClusterDeps};
+use proto::maps::FixedHasher;
 use storage::StorageError;
 use storage::cut::CutPolicy;
 use storage::head::{Head, HeadOptions, ReplayProgress};
@@ -33,6 +35,7 @@ use crate::tenants::cpu_quota::CpuQuotas;
 use crate::tenants::fair_budget::FairBudget;
 use crate::tenants::quota::{Quota, Usage};
 use crate::thanos::{StoreApi, ThanosServer};
+use crate::tracking;
 use crate::write::Ingester;
 use crate::write::lanes::{LaneReader, Lanes};
 use crate::write::ownership::OwnedQuota;
@@ -218,7 +221,15 @@ impl Start {
         let is_local = config.http_address.ip().is_loopback() && !config.http_anonymous;
         let guard = Guard::new(env.users.clone(), env.threads.blocking(), is_local);
         let guard = Arc::new(guard);
-        Start { config, env, listeners, metrics: Arc::default(), readiness, guard, reloads: None }
+        let metrics = Arc::new(Metrics::default());
+        metrics.memory_limit.set(config.memory_bytes as i64);
+        metrics.tracker.configure(tracking::Settings {
+            node: config.node_name.clone(),
+            first_id: FixedHasher::default().hash_one(("queries", env.seed)),
+            started_ms: env.clock.now_ms(),
+            slow: config.slow_query,
+        });
+        Start { config, env, listeners, metrics, readiness, guard, reloads: None }
     }
 
     async fn run(
@@ -284,6 +295,11 @@ impl Start {
         let edges =
             Edges { cluster, head, blocks, lanes, replica, admission, blocking, quota, restarts };
         let ingester = self.ingester(&edges).map(Arc::new);
+        self.metrics.show_budget("queries", edges.admission.shared_memory());
+        if let Some(ingester) = &ingester {
+            self.metrics.show_budget("writes", ingester.budget.clone());
+            self.metrics.show_budget("peer_writes", peer_parts.budget.clone());
+        }
         let querier = Arc::new(self.querier(&edges, edges.admission.clone()));
         let ruler = self.ruler(&edges, ingester.clone());
         let replica = edges.replica.clone();

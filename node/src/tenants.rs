@@ -1,5 +1,6 @@
 //! Who may do what, and limits of tenants.
 
+pub(crate) mod blocked_queries;
 pub mod certificate;
 pub mod cpu_quota;
 pub mod fair_budget;
@@ -9,6 +10,7 @@ pub mod limits_file;
 pub mod otlp_file;
 pub mod query_limits;
 pub mod quota;
+pub(crate) mod relabel_file;
 pub(crate) mod retention;
 pub(crate) mod roles;
 pub mod rule_files;

@@ -10,7 +10,7 @@ use crate::error::NodeError;
 
 mod cpu;
 
-pub(crate) use cpu::{give_way, giving_way, metered, spread};
+pub(crate) use cpu::{CpuTime, give_way, giving_way, metered, spread};
 
 /// Starts threads and runs blocking work.
 pub trait Threads: Send + Sync {

@@ -19,12 +19,14 @@ pub(crate) mod newest;
 pub mod outcome;
 pub(crate) mod ownership;
 pub(crate) mod recent_deltas;
+pub(crate) mod relabeling;
 mod remote_write;
 pub mod replica;
 pub mod request;
 pub mod router;
 pub mod slow;
 pub mod split;
+mod splitting;
 pub(crate) mod tables;
 pub mod tally;
 

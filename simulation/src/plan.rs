@@ -151,9 +151,16 @@ impl Plan {
         let series = self.clients_per_tenant * self.series_per_client;
         let series_max = (4 * series + 48) * percent / 100;
         let rate = 20_000 * percent / 100;
+        // These rules encode each series anew, with the labels that it had.
+        let relabeling = serde_json::json!([
+            {"source_labels": ["__name__", "__meta_tenant_id"], "target_label": "old"},
+            {"target_label": "__name__", "replacement": ""},
+            {"source_labels": ["old"], "regex": "(.*);b", "target_label": "__name__"},
+            {"action": "labeldrop", "regex": "old"},
+        ]);
         let tenants = serde_json::json!({
-            "a": {"head_series_limit": series_max},
-            "b": {"ingestion_rate": rate},
+            "a": {"head_series_limit": series_max, "max_global_series_per_metric": series_max},
+            "b": {"ingestion_rate": rate, "metric_relabel_configs": relabeling},
         });
         serde_json::json!({"write": {"tenants": tenants}}).to_string()
     }

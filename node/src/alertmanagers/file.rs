@@ -8,13 +8,13 @@ use std::time::Duration;
 use serde::Deserialize;
 
 use super::discovery::{FileDiscovery, StaticConfig, TargetFiles, check_path, check_scheme};
-use super::relabel::Relabeling;
 use super::{Shared, Target};
 use crate::client::login::{self, HttpConfig};
 use crate::client::{self, ClientError};
 use crate::config::alertmanager_url;
 use crate::config::value::{lasting, tenant};
 use crate::config::yaml::{self, given, or_default};
+use crate::relabel::RelabelConfigs;
 
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
 /// Keys that Prometheus has elsewhere, and what to do with them.
@@ -53,7 +53,7 @@ struct Entry {
     api_version: Option<String>,
     tenants: Option<Vec<String>>,
     #[serde(deserialize_with = "or_default")]
-    alert_relabel_configs: Relabeling,
+    alert_relabel_configs: RelabelConfigs,
 }
 
 /// The targets of a configuration, and what was read for them. Paths are relative to `folder`.
@@ -138,10 +138,10 @@ fn shared(entry: Entry, folder: &Path) -> Result<Shared, String> {
         return Err("tenants takes exact names, at least one; leave it out for all".to_owned());
     }
     let names = names.map(|names| names.iter().map(|name| tenant(name)).collect());
-    entry.alert_relabel_configs.check().map_err(|why| format!("alert_relabel_configs: {why}"))?;
+    let relabeling = entry.alert_relabel_configs.compile("alert");
     Ok(Shared {
         client: client.map_err(|error| format!("http_config: {error}"))?,
         tenants: names.transpose().map_err(|why| format!("a name in tenants {why}"))?,
-        relabeling: entry.alert_relabel_configs,
+        relabeling: relabeling.map_err(|why| format!("alert_relabel_configs: {why}"))?,
     })
 }

@@ -67,7 +67,8 @@ impl Question {
     /// The same to `/api/v1/<path>`.
     pub fn below_api(arguments: &ArgMatches, path: &[&str]) -> Result<Question, CliError> {
         let text = arguments.get_one::<String>("node").map(String::as_str).unwrap_or_default();
-        let json = arguments.get_one::<String>("output").is_some_and(|format| format == "json");
+        let json =
+            matches!(arguments.try_get_one::<String>("output"), Ok(Some(it)) if it == "json");
         let mut node = node_url(text)?;
         node.path_segments_mut()
             .expect("http addresses have paths")
@@ -96,7 +97,10 @@ impl Question {
     }
 
     /// Asks, and prints the answer as it came or as `table` shows it.
-    pub fn ask<T: DeserializeOwned>(self, table: fn(&T) -> String) -> Result<String, CliError> {
+    pub fn ask<T: DeserializeOwned>(
+        self,
+        table: impl Fn(&T) -> String,
+    ) -> Result<String, CliError> {
         let body = self.fetch()?;
         let text = String::from_utf8(body).map_err(|error| self.strange(&error))?;
         let answer: T = serde_json::from_str(&text).map_err(|error| self.strange(&error))?;

@@ -1,17 +1,20 @@
 //! Reads the files that a configuration names, as a start does.
 
+use std::sync::Arc;
+
 use storage::objstore::ObjstoreConfig;
 
 use super::node::chain;
-use crate::config::{BucketConfig, NodeConfig};
+use crate::config::{BucketConfig, Config};
 use crate::process::OperatorFiles;
+use crate::tenants::limits_file::Limits;
 use crate::tenants::retention;
 
-/// Opens no connection and creates nothing.
+/// Opens no connection and creates nothing. Returns the limits.
 ///
 /// # Errors
 /// The text that a start would end with, or why a running node would refuse a file.
-pub(super) fn files(config: &NodeConfig) -> Result<(), String> {
+pub(super) fn files(config: &Config) -> Result<Arc<Limits>, String> {
     let files = OperatorFiles::open(config)?;
     let refusals = files.refusals_at_start();
     if let Some(reason) = refusals.into_values().flatten().next() {
@@ -22,10 +25,10 @@ pub(super) fn files(config: &NodeConfig) -> Result<(), String> {
     {
         tracing::warn!("{text}");
     }
-    match &config.bucket {
-        BucketConfig::Objstore(yaml) => bucket(yaml),
-        BucketConfig::Absent => Ok(()),
+    if let BucketConfig::Objstore(yaml) = &config.bucket {
+        bucket(yaml)?;
     }
+    Ok(files.limits)
 }
 
 fn bucket(yaml: &str) -> Result<(), String> {

@@ -38,7 +38,7 @@ pub fn granary() -> Command {
         .arg_required_else_help(true)
         .disable_help_subcommand(true)
         .subcommands([node(), demo(), bench(), ring(), tenant(), bucket(), status(), cluster()])
-        .subcommands([super::rules::command(), super::import::command()])
+        .subcommands([super::queries::command(), super::rules::command(), super::import::command()])
         .subcommands([pre_stop(), config(), completions(), version()])
 }
 
@@ -376,10 +376,19 @@ fn config() -> Command {
         .about("Validate the flags, the environment and the files that they name")
         .long_about(
             "Validate the flags, the environment and the files that they name, as a node does\n\
-             at startup. This opens no connections and creates no files.",
+             at startup. This creates no files, and without --preview opens no connections.",
         )
+        .arg(Arg::new("preview").long("preview").action(ArgAction::SetTrue).help(
+            "Show which current series the relabel rules would drop or merge, and which rules \
+             read them",
+        ))
+        .args(node_arguments())
+        .mut_arg("node", |node| node.requires("preview"))
         .args(flags())
-        .after_long_help(example("  granary config check --config.file=granary.yml"));
+        .after_long_help(example(
+            "  granary config check --config.file=granary.yml\n  \
+             granary config check --receive.limits-config-file=limits.yml --preview",
+        ));
     let print = Command::new("print")
         .about("Print the effective settings as a configuration file, with secrets hidden")
         .args(flags())
@@ -413,7 +422,7 @@ fn version() -> Command {
     Command::new("version").about("Print the version").after_long_help(EXIT_STATUS)
 }
 
-fn group(name: &'static str, about: &'static str, lines: &str) -> Command {
+pub(super) fn group(name: &'static str, about: &'static str, lines: &str) -> Command {
     Command::new(name)
         .about(about)
         .after_long_help(example(lines))
@@ -424,6 +433,10 @@ fn group(name: &'static str, about: &'static str, lines: &str) -> Command {
 
 /// Adds the flags that all commands have which ask a running node.
 pub(super) fn asks_a_node(command: Command) -> Command {
+    command.args(node_arguments()).arg(output(&["table", "json"]))
+}
+
+fn node_arguments() -> [Arg; 2] {
     let node = Arg::new("node")
         .long("node")
         .value_name("URL")
@@ -434,7 +447,7 @@ pub(super) fn asks_a_node(command: Command) -> Command {
         .env(crate::config::LOGIN_VARIABLE)
         .value_name("PATH")
         .help("Credentials file in promtool's format, with basic_auth or authorization");
-    command.arg(node).arg(login).arg(output(&["table", "json"]))
+    [node, login]
 }
 
 /// `-o`, with the first format as the default.

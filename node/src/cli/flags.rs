@@ -15,10 +15,11 @@ pub(super) fn prepare(mut arguments: Vec<OsString>) -> Result<Vec<OsString>, Cli
     let words: Vec<String> = arguments.iter().map(|a| a.to_string_lossy().into_owned()).collect();
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
     let mut problems = Vec::new();
-    let mut own = "";
+    let mut own: &[&str] = &[];
     match words[..] {
-        [_, "node", ..] | [_, "config", "check", ..] => {}
-        [_, "config", "print", ..] => own = "output",
+        [_, "node", ..] => {}
+        [_, "config", "check", ..] => own = &["preview", "node", "http.config.file"],
+        [_, "config", "print", ..] => own = &["output"],
         [_, command, ..] => match thanos::COMMANDS.iter().find(|(name, _)| *name == command) {
             Some((_, advice)) => {
                 problems.push(format!("{command} is a command of Thanos: {advice}"))
@@ -36,7 +37,7 @@ pub(super) fn prepare(mut arguments: Vec<OsString>) -> Result<Vec<OsString>, Cli
         let name = flag.split_once('=').map_or(flag, |(name, _)| name);
         if let Some(switch) = flag.strip_prefix("no-").filter(|name| is_switch(name)) {
             *argument = format!("--{switch}=false").into();
-        } else if find(name).is_none() && name != own {
+        } else if find(name).is_none() && !own.contains(&name) {
             problems.push(unknown(name));
         }
     }

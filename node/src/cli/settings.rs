@@ -1,17 +1,20 @@
 //! Reads the configuration out of flags, environment and file; `granary config ...`.
 
+use std::sync::Arc;
+
 use clap::ArgMatches;
 use clap::parser::ValueSource;
 
 use super::memory::memory_bytes;
-use super::{CliError, check, chosen, print};
+use super::{CliError, check, chosen, preview, print};
 pub(super) use crate::config::read_file;
 use crate::config::table::{find, settings};
 use crate::config::{
-    Config, ConfigError, Effective, Given, Inputs, Layer, LogConfig, LogLevel, NodeConfig, Origin,
-    flags_page, thanos,
+    Config, ConfigError, Effective, Given, Inputs, Layer, LogConfig, LogLevel, Origin, flags_page,
+    thanos,
 };
 use crate::telemetry;
+use crate::tenants::limits_file::Limits;
 
 /// Where the system keeps the host name.
 const HOST_NAME_FILES: [&str; 2] = ["/proc/sys/kernel/hostname", "/etc/hostname"];
@@ -48,28 +51,32 @@ fn host_name() -> String {
 }
 
 /// What `granary config ...` prints.
-pub(super) fn text_of(arguments: &ArgMatches) -> Result<String, CliError> {
+pub(super) fn text_of(arguments: &ArgMatches, now_ms: i64) -> Result<String, CliError> {
     match chosen(arguments) {
         ("docs", arguments) if arguments.get_flag("thanos") => Ok(thanos::page()),
         ("docs", _) => Ok(flags_page()),
         ("check", arguments) => {
             let config = load(arguments)?;
-            check_files(&config)?;
+            let limits = check_files(&config)?;
             let mut lines = vec!["the configuration is valid".to_owned()];
             lines.extend(config.warnings());
-            Ok(lines.join("\n") + "\n")
+            print(&(lines.join("\n") + "\n"))?;
+            match arguments.get_flag("preview") {
+                true => preview::text_of(arguments, &config, &limits, now_ms),
+                false => Ok(String::new()),
+            }
         }
         (_, arguments) => {
             let config = load(arguments)?;
             let json = arguments.get_one::<String>("output").is_some_and(|format| format == "json");
             // The settings come first: they are of use also on a machine without the node's files.
             print(&if json { as_json(&config) } else { as_yaml(&config.settings_to_show()) })?;
-            check_files(&config).map(|()| String::new())
+            check_files(&config).map(|_| String::new())
         }
     }
 }
 
-fn check_files(config: &NodeConfig) -> Result<(), CliError> {
+fn check_files(config: &Config) -> Result<Arc<Limits>, CliError> {
     // The loaders log their warnings.
     telemetry::start(&LogConfig { level: LogLevel::Warn, ..config.log });
     check::files(config).map_err(CliError::Usage)
@@ -113,6 +120,7 @@ fn as_yaml(settings: &[Effective]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::NodeConfig;
 
     #[test]
     fn what_is_printed_is_a_configuration_file() {

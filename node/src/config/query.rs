@@ -7,7 +7,9 @@ use proto::{MatchOp, Matcher};
 
 use super::table::DefaultValue::{Computed, Text, Unset};
 use super::table::{Kind, Section, Setting};
-use super::value::{Reason, duration_text, label_name, lasting, size, size_text, switch, within};
+use super::value::{
+    Reason, duration, duration_text, label_name, lasting, size, size_text, switch, within,
+};
 
 /// Largest limit that can be set for the samples of a query.
 const SAMPLES_MAX: u64 = 1_000_000_000_000;
@@ -177,6 +179,21 @@ pub(super) const QUERY: Section = Section {
             get: |config| vec![config.distributes_queries.to_string()],
         },
         Setting {
+            name: "query-frontend.log-queries-longer-than",
+            kind: Kind::Duration,
+            default: Text("10s"),
+            example: "2s",
+            help: "Log queries that take longer than this.",
+            more: "0 logs no slow queries, and a negative value such as -1s logs all queries. \
+                   Failed queries are logged in any case.",
+            hidden: false,
+            set: |config, values| values.put(&mut config.slow_query, slow_query),
+            get: |config| match config.slow_query {
+                Some(Duration::ZERO) => vec!["-1s".to_owned()],
+                slow => vec![duration_text(slow.unwrap_or_default())],
+            },
+        },
+        Setting {
             name: "query.partial-response",
             kind: Kind::Bool,
             default: Text("true"),
@@ -237,6 +254,11 @@ pub(super) const QUERY: Section = Section {
         },
     ],
 };
+
+fn slow_query(text: &str) -> Result<Option<Duration>, Reason> {
+    let time = duration(text.strip_prefix('-').unwrap_or(text))?;
+    Ok((!time.is_zero()).then_some(if text.starts_with('-') { Duration::ZERO } else { time }))
+}
 
 /// Names of labels, separated by commas. Unlike external labels, they may begin with `__`.
 fn replica_labels(text: &str) -> Result<Vec<String>, Reason> {

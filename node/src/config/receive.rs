@@ -136,6 +136,40 @@ pub(super) const RECEIVE: Section = Section {
             get: |config| path_text(&config.receive.limits_file),
         },
         Setting {
+            name: "receive.relabel-config",
+            kind: Kind::Yaml,
+            default: Unset,
+            example: "[{action: labeldrop, regex: request_id}]",
+            help: "Relabel rules for the series of all senders, in Prometheus' syntax.",
+            more: "They apply before the metric_relabel_configs of --receive.limits-config-file.",
+            hidden: false,
+            set: |config, values| values.put(&mut config.relabel_config, text),
+            get: |config| given(&config.relabel_config),
+        },
+        Setting {
+            name: "receive.relabel-config-file",
+            kind: Kind::Path,
+            default: Unset,
+            example: "/etc/granary/relabel.yml",
+            help: "File with relabel rules, as for --receive.relabel-config.",
+            more: "All nodes need the same file. It is reloaded when it changes.",
+            hidden: false,
+            set: |config, values| values.put(&mut config.relabel_file, path),
+            get: |config| path_text(&config.relabel_file),
+        },
+        Setting {
+            name: "receive.split-tenant-label-name",
+            kind: Kind::Text,
+            default: Unset,
+            example: "team",
+            help: "Label that names the tenant of a series, instead of the tenant header.",
+            more: "The label is removed. The sender needs the permission to write as each tenant \
+                that it names.",
+            hidden: false,
+            set: |config, values| values.put(&mut config.split_tenant_label, label_name_or_empty),
+            get: |config| given(&config.split_tenant_label),
+        },
+        Setting {
             name: "receive.otlp-config-file",
             kind: Kind::Path,
             default: Unset,
@@ -335,6 +369,18 @@ pub(super) const RECEIVE: Section = Section {
         },
     ],
 };
+
+fn text(text: &str) -> Result<String, Reason> {
+    Ok(text.to_owned())
+}
+
+fn label_name_or_empty(text: &str) -> Result<String, Reason> {
+    if text.is_empty() { Ok(String::new()) } else { label_name(text) }
+}
+
+fn given(text: &str) -> Vec<String> {
+    Vec::from_iter((!text.is_empty()).then(|| text.to_owned()))
+}
 
 /// What a budget of `full` bytes has with the memory of this node, in whole MiB.
 fn in_proportion(config: &NodeConfig, full: u64) -> u64 {

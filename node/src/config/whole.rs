@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::{Deref, DerefMut};
 use std::path::PathBuf;
+use std::time::Duration;
 
 use super::table::{self, DefaultValue, Kind, SECTIONS, Surroundings, settings};
 use super::{ConfigError, Effective, Inputs, Layer, MASK, NodeConfig, layers, rules};
@@ -27,6 +28,13 @@ pub struct Config {
     pub(super) bucket_file: PathBuf,
     /// The Kubernetes node whose label has the zone; empty for none.
     pub(crate) kubernetes_node: String,
+    /// Relabel rules for all senders as YAML, or their file; empty for none.
+    pub(crate) relabel_config: String,
+    pub(crate) relabel_file: PathBuf,
+    /// The label that names the tenant of a series; empty for none.
+    pub(crate) split_tenant_label: String,
+    /// Queries that take at least this long are logged.
+    pub(crate) slow_query: Option<Duration>,
 }
 
 impl Config {
@@ -40,6 +48,10 @@ impl Config {
             splits_all_queries: false,
             bucket_file: PathBuf::new(),
             kubernetes_node: String::new(),
+            relabel_config: String::new(),
+            relabel_file: PathBuf::new(),
+            split_tenant_label: String::new(),
+            slow_query: None,
         };
         for setting in settings() {
             setting.resolve(&mut config, &surroundings)?;

@@ -38,9 +38,14 @@ impl LoadedFiles {
         ];
         let hashes =
             files.map(|(kind, hash)| (kind.to_owned(), hash.unwrap_or_else(|| NO_FILE.to_owned())));
+        let relabel =
+            limits.relabel_file().text().map(|it| ("relabel".to_owned(), short_hash(&it)));
         let ends = [("http", clients.certificate_ends_at()), ("grpc", tls.certificate_ends_at())];
         let ends = ends.into_iter().filter_map(|(listener, end)| Some((listener, end?)));
-        LoadedFiles { hashes: hashes.into(), certificate_ends: ends.collect() }
+        LoadedFiles {
+            hashes: hashes.into_iter().chain(relabel).collect(),
+            certificate_ends: ends.collect(),
+        }
     }
 
     /// Adds the hashrings file. A node without one differs from no other.

@@ -11,6 +11,7 @@ use storage::head::Head;
 use tokio::sync::watch;
 
 use super::guard::caller_of;
+use super::overview::OverviewEdge;
 use crate::blocks::Blocks;
 use crate::env::LoadedFiles;
 use crate::metrics::{FileLabels, ListenerLabels, LiveLabels, Metrics, ReplicaLabels, RingLabels};
@@ -110,6 +111,9 @@ async fn ready(edge: web::Data<AdminEdge>) -> HttpResponse {
 async fn metrics(request: HttpRequest, edge: web::Data<AdminEdge>) -> HttpResponse {
     edge.refresh_gauges();
     files::refresh_gauge(&request, &edge.metrics);
+    if let Some(overview) = request.app_data::<web::Data<OverviewEdge>>() {
+        overview.refresh_gauges();
+    }
     match edge.metrics.page() {
         Ok(page) => HttpResponse::Ok()
             .content_type("application/openmetrics-text; version=1.0.0; charset=utf-8")
@@ -206,7 +210,9 @@ impl AdminEdge {
         let head = self.head.stats();
         let lease = self.cluster.lease();
         self.metrics.head_series.set(head.series() as i64);
-        self.metrics.head_bytes.set(self.head.memory().bytes as i64);
+        let memory = self.head.memory();
+        self.metrics.head_bytes.set(memory.bytes as i64);
+        self.metrics.set_budget("head", memory.bytes, memory.bytes_max);
         self.metrics.set_tenant_series(self.head.tenant_series());
         let counted = self.head.counted_series();
         let residents = residents(&self.cluster.state(), self.cluster.node_id(), counted);

@@ -8,6 +8,9 @@ use actix_web::{HttpResponse, web};
 const POLICY: &str = "default-src 'self'; style-src 'self' 'unsafe-inline'; img-src 'self' data:; \
                       base-uri 'none'; frame-ancestors 'self'; form-action 'self'";
 
+const VIEWS: [&str; 8] =
+    ["/graph", "/query", "/cluster", "/tenants", "/queries", "/cardinality", "/blocks", "/alerts"];
+
 const INDEX: &[u8] = include_bytes!("../../../ui/dist/index.html");
 const SCRIPT: &[u8] = include_bytes!("../../../ui/dist/app.js");
 const STYLE: &[u8] = include_bytes!("../../../ui/dist/app.css");
@@ -15,7 +18,7 @@ const ICON: &[u8] = include_bytes!("../../../ui/dist/favicon.svg");
 
 /// Mounts the page and its files.
 pub fn configure(config: &mut web::ServiceConfig) {
-    for path in ["/graph", "/query", "/cluster", "/tenants", "/cardinality", "/blocks", "/alerts"] {
+    for path in VIEWS {
         config.route(path, web::get().to(|| async { file("text/html; charset=utf-8", INDEX) }));
     }
     config

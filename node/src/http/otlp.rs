@@ -1,5 +1,7 @@
 //! The edge for OpenTelemetry: OTLP over HTTP, on the port for writes.
 
+use std::cell::Cell;
+
 use actix_web::http::StatusCode;
 use actix_web::http::header::{CONTENT_ENCODING, CONTENT_TYPE, HeaderMap, RETRY_AFTER};
 use actix_web::{HttpRequest, HttpResponse, web};
@@ -8,6 +10,7 @@ use proto::histogram::FlatHistogram;
 use proto::{MetricType, Times};
 use tokio::time::Instant;
 
+use super::guard::caller_of;
 use super::receive::{Refusal, durable_header, length_of, observe, writer_of};
 use crate::server::endpoints::{OTLP_PATHS, write_refusal};
 use crate::tenants::otlp_file::OtlpFile;
@@ -61,17 +64,18 @@ async fn write(
     let tenant = writer_of(ingester, request)?;
     let format = format_of(request.headers())?;
     let settings = file.of(&tenant);
-    let mut counts = Counts::default();
-    let mut left_out = None;
-    let written = ingester.write_body(&tenant, length_of(request), payload, |builder, body| {
-        let recent = ingester.router.recent_deltas();
-        let mut sink = BuilderSink { builder, recent, totals_ms: Vec::new(), left_out: None };
-        let decoded = otlp::decode(body, format, &settings, &mut sink);
-        left_out = sink.left_out;
-        counts = decoded.map_err(write_error)?;
-        Ok(())
-    });
+    let translated = Cell::new((Counts::default(), None));
+    let caller = caller_of(request);
+    let written =
+        ingester.receive(caller, &tenant, length_of(request), payload, |builder, body| {
+            let recent = ingester.router.recent_deltas();
+            let mut sink = BuilderSink { builder, recent, totals_ms: Vec::new(), left_out: None };
+            let decoded = otlp::decode(body, format, &settings, &mut sink);
+            translated.set((decoded.map_err(write_error)?, sink.left_out));
+            Ok(())
+        });
     let outcome = written.await?;
+    let (counts, left_out) = translated.into_inner();
     Ok(Exported { encoding: format.encoding, counts, left_out, outcome })
 }
 

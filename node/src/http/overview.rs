@@ -21,7 +21,9 @@ use crate::tenants::limits_file::Limits;
 use crate::tenants::users::{Caller, Permission, Tenants};
 
 mod blocks;
+mod gauges;
 mod jobs;
+mod queries;
 mod usage;
 
 /// Answers that are made at the same time. Each holds the reports of all nodes.
@@ -41,6 +43,9 @@ pub(crate) struct OverviewEdge {
 
 pub(crate) fn configure(config: &mut web::ServiceConfig) {
     config
+        .route("/api/v1/status/active_queries", web::get().to(queries::active))
+        .route("/api/v1/status/top_queries", web::get().to(queries::top))
+        .route("/api/v1/granary/queries/{id}/cancel", web::post().to(queries::cancel))
         .route("/api/v1/granary/usage", web::get().to(usage::show))
         .route("/api/v1/granary/blocks", web::get().to(blocks::show));
 }
@@ -79,7 +84,7 @@ impl Asked {
     }
 }
 
-/// The keys that both answers have.
+/// The keys that all responses have.
 #[derive(Serialize)]
 struct Coverage {
     time_ms: i64,

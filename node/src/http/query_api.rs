@@ -16,6 +16,7 @@ mod federate;
 mod form;
 mod labels;
 mod language;
+mod metric_reads;
 mod multipart;
 mod params;
 mod remote_read;
@@ -71,6 +72,7 @@ pub fn configure(config: &mut web::ServiceConfig) {
         .route("/status/runtimeinfo", web::get().to(status::runtime_info))
         .route("/status/walreplay", web::get().to(status::replayed))
         .route("/status/tsdb", web::get().to(cardinality::tsdb))
+        .route("/status/metric_names_stats", web::get().to(metric_reads::show))
         .route("/status/config", web::get().to(status::config))
         .route("/status/flags", web::get().to(status::flags))
         .default_service(web::to(unrouted));

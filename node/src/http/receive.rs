@@ -92,8 +92,8 @@ pub(super) fn observe(
     if let Some(refusal) = refusal
         && ingester.metrics.is_log_due("refused write")
     {
-        let address = request.peer_addr();
-        tracing::warn!(?address, "a write was refused: {refusal}");
+        let address = request.peer_addr().map(tracing::field::display);
+        tracing::warn!(address, "a write was refused: {refusal}");
     }
     ingester.metrics.write_seconds.observe(started.elapsed().as_secs_f64());
 }
@@ -106,11 +106,17 @@ async fn write(
     check_origin(request)?;
     let version = version_of(request.headers())?;
     let tenant = writer_of(ingester, request)?;
-    let written =
-        ingester.write_body(&tenant, length_of(request), payload, |builder, body| match version {
+    let caller = caller_of(request);
+    let written = ingester.receive(
+        caller,
+        &tenant,
+        length_of(request),
+        payload,
+        |builder, body| match version {
             Version::One => builder.remote_write(body),
             Version::Two => builder.remote_write_2(body),
-        });
+        },
+    );
     Ok(written.await?)
 }
 

@@ -5,8 +5,13 @@ use std::collections::BTreeMap;
 use prometheus_client::encoding::EncodeLabelSet;
 use proto::TenantName;
 use proto::rpc::TenantUsage;
+use storage::head::LimitedMetric;
 
-use super::{Metrics, Reason, TenantLabels};
+use super::{Metrics, OTHER_TENANTS, Reason, TENANTS_MAX, TenantLabels};
+
+/// Most limited metrics that the page names, for one tenant and for all.
+const LIMITED_OF_TENANT_MAX: usize = 10;
+const LIMITED_MAX: usize = 200;
 
 /// The limits of a tenant that have a gauge; `u64::MAX` for none.
 pub(crate) struct ShownLimits {
@@ -24,6 +29,30 @@ pub struct RefusalLabels {
     /// `rejected`, `dropped`, `retried`, `query`.
     pub kind: &'static str,
     /// The key of a limit, or a fixed word.
+    pub reason: &'static str,
+}
+
+/// Labels of the size of a tenant's blocks.
+#[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
+#[non_exhaustive]
+pub struct StoredLabels {
+    /// As in [`TenantLabels`].
+    pub tenant: String,
+    /// `disk`, `bucket`.
+    pub place: &'static str,
+}
+
+/// Labels of a metric whose new series are refused.
+#[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
+#[non_exhaustive]
+pub struct LimitedMetricLabels {
+    /// Its tenant.
+    pub tenant: String,
+    /// Its name.
+    pub metric: String,
+    /// The label that causes its growth.
+    pub label: String,
+    /// The key of the limit.
     pub reason: &'static str,
 }
 
@@ -66,6 +95,39 @@ impl Metrics {
     /// From now on the page has the limits of the tenants that have a label.
     pub(crate) fn show_limits(&self, limits_of: LimitsOf) {
         self.limits.get_or_init(|| limits_of);
+    }
+
+    /// Sets the bytes of each tenant in each place. The smallest of very many count as others.
+    pub(crate) fn set_stored_bytes(&self, places: [(&'static str, Vec<(TenantName, u64)>); 2]) {
+        let mut all: BTreeMap<(String, &str), i64> = BTreeMap::new();
+        for (place, mut tenants) in places {
+            tenants.sort_by_key(|(_, bytes)| std::cmp::Reverse(*bytes));
+            for (rank, (tenant, bytes)) in tenants.into_iter().enumerate() {
+                let tenant = if rank < TENANTS_MAX { tenant.as_str() } else { OTHER_TENANTS };
+                *all.entry((tenant.to_owned(), place)).or_default() += bytes as i64;
+            }
+        }
+        self.tenant_stored_bytes.clear();
+        for ((tenant, place), bytes) in all {
+            self.tenant_stored_bytes.get_or_create(&StoredLabels { tenant, place }).set(bytes);
+        }
+    }
+
+    /// Shows the first of these metrics.
+    pub(crate) fn set_limited_metrics(&self, mut all: Vec<LimitedMetric>) {
+        let mut counts: BTreeMap<TenantName, usize> = BTreeMap::new();
+        all.retain(|limited| {
+            let count = counts.entry(limited.tenant.clone()).or_default();
+            *count += 1;
+            *count <= LIMITED_OF_TENANT_MAX
+        });
+        all.truncate(LIMITED_MAX);
+        self.tenant_limited_metrics.clear();
+        for LimitedMetric { tenant, metric, label, limit, series, .. } in all {
+            let tenant = tenant.to_string();
+            let labels = LimitedMetricLabels { tenant, metric, label, reason: limit.key() };
+            self.tenant_limited_metrics.get_or_create(&labels).set(series as i64);
+        }
     }
 
     pub(super) fn refresh_limits(&self) {

@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::{Channel, Cluster};
+use bytes::Bytes;
+use cluster::Cluster;
 use futures::future::join_all;
 use journal::Blocking;
-use proto::rpc::peer_client::PeerClient;
 use proto::rpc::{
-    BlocksResponse, LocalBlock, ReportRequest, RulesResponse, TenantBlocks, TenantUsage,
-    UsageResponse,
+    BlocksResponse, InspectRequest, InspectResponse, LocalBlock, ReportRequest, RulesResponse,
+    TenantBlocks, TenantUsage, UsageResponse,
 };
 use proto::{NodeId, TenantName};
 use storage::block::LocalBlocks;
@@ -20,9 +20,10 @@ use tokio::time::timeout;
 use tonic::{Response, Status};
 use ulid::Ulid;
 
-use super::client::client_of;
+use super::client::{client_of, reads_client_of};
 use crate::metrics::Metrics;
 use crate::read::TenantScope;
+use crate::tracking::{Question, Report};
 
 /// Time limit for the report of a peer.
 const PEER_DEADLINE: Duration = Duration::from_secs(2);
@@ -54,7 +55,13 @@ pub(crate) struct Gathered<T> {
 impl Reporter {
     pub(crate) async fn gather_usage(&self, scope: &TenantScope) -> Gathered<UsageResponse> {
         let own = async { Some(self.usage(scope)) };
-        self.gather(scope, own, |mut client, asked| async move { client.usage(asked).await }).await
+        self.gather(
+            scope,
+            own,
+            client_of,
+            |mut client, asked| async move { client.usage(asked).await },
+        )
+        .await
     }
 
     pub(crate) async fn gather_blocks(
@@ -62,7 +69,13 @@ impl Reporter {
         scope: &TenantScope,
     ) -> Gathered<BlocksResponse> {
         let own = self.blocks(scope.clone());
-        self.gather(scope, own, |mut client, asked| async move { client.blocks(asked).await }).await
+        self.gather(
+            scope,
+            own,
+            client_of,
+            |mut client, asked| async move { client.blocks(asked).await },
+        )
+        .await
     }
 
     pub(crate) async fn gather_rules(
@@ -70,7 +83,45 @@ impl Reporter {
         scope: &TenantScope,
     ) -> Gathered<RulesResponse> {
         let own = self.rules(scope.clone());
-        self.gather(scope, own, |mut client, asked| async move { client.rules(asked).await }).await
+        self.gather(
+            scope,
+            own,
+            client_of,
+            |mut client, asked| async move { client.rules(asked).await },
+        )
+        .await
+    }
+
+    pub(crate) async fn gather_queries(
+        &self,
+        scope: &TenantScope,
+        question: Question,
+    ) -> Gathered<Report> {
+        let asked = Bytes::from(serde_json::to_vec(&question).expect("it has no map"));
+        let own = self.inspect(scope.clone(), question);
+        let gathered = self.gather(scope, own, reads_client_of, |mut client, scope| {
+            let request = InspectRequest { scope: Some(scope), question: asked.clone() };
+            async move { client.inspect(request).await }
+        });
+        let reports = gathered.await.reports;
+        let decoded = self.blocking.run(move || {
+            let all = reports.into_iter().filter_map(|(node, response)| {
+                Some((node, serde_json::from_slice(&response.report).ok()?))
+            });
+            all.collect()
+        });
+        self.gathered(decoded.await.unwrap_or_default())
+    }
+
+    /// `None` if the node is stopping.
+    pub(super) async fn inspect(
+        &self,
+        scope: TenantScope,
+        question: Question,
+    ) -> Option<InspectResponse> {
+        let metrics = self.metrics.clone();
+        let report = move || serde_json::to_vec(&metrics.tracker.report(&scope, &question)).ok();
+        Some(InspectResponse { report: self.blocking.run(report).await??.into() })
     }
 
     /// `None` if the node is stopping.
@@ -81,20 +132,24 @@ impl Reporter {
 
     /// Asks only live nodes, so that dead ones cost no time. Without a lease no other is known to
     /// be live.
-    async fn gather<T, F: Future<Output = Result<Response<T>, Status>>>(
+    async fn gather<C: Clone, T, F: Future<Output = Result<Response<T>, Status>>>(
         &self,
         scope: &TenantScope,
         own: impl Future<Output = Option<T>>,
-        send: impl Fn(PeerClient<Channel>, ReportRequest) -> F,
+        client_of: fn(&Cluster, NodeId) -> Option<C>,
+        send: impl Fn(C, ReportRequest) -> F,
     ) -> Gathered<T> {
         let id = self.cluster.node_id();
         let lease = self.cluster.lease();
         let live = if lease.valid() { lease.live() } else { Arc::default() };
         let others = live.iter().filter(|node| **node != id);
-        let others = join_all(others.map(|node| self.ask(*node, scope, &send)));
+        let others = others.filter_map(|node| Some((*node, client_of(&self.cluster, *node)?)));
+        let others = join_all(others.map(|(node, client)| self.ask(node, client, scope, &send)));
         let (others, own) = futures::join!(others, own);
-        let reports: Vec<_> =
-            others.into_iter().flatten().chain(own.map(|own| (id, own))).collect();
+        self.gathered(others.into_iter().flatten().chain(own.map(|own| (id, own))).collect())
+    }
+
+    fn gathered<T>(&self, reports: Vec<(NodeId, T)>) -> Gathered<T> {
         let state = self.cluster.state();
         let silent = state.members.iter().filter(|(id, _)| reports.iter().all(|(of, _)| of != *id));
         let mut missing: Vec<String> = silent.map(|(_, member)| member.name.clone()).collect();
@@ -102,13 +157,13 @@ impl Reporter {
         Gathered { reports, missing }
     }
 
-    async fn ask<T, F: Future<Output = Result<Response<T>, Status>>>(
+    async fn ask<C: Clone, T, F: Future<Output = Result<Response<T>, Status>>>(
         &self,
         node: NodeId,
+        client: C,
         scope: &TenantScope,
-        send: impl Fn(PeerClient<Channel>, ReportRequest) -> F,
+        send: impl Fn(C, ReportRequest) -> F,
     ) -> Option<(NodeId, T)> {
-        let client = client_of(&self.cluster, node)?;
         let call = self.cluster.call(node, |header| {
             let tenants = scope.named().map(ToString::to_string).collect();
             let all_tenants = *scope == TenantScope::All;

@@ -10,10 +10,10 @@ use proto::rpc::peer_reads_server::PeerReads;
 use proto::rpc::peer_server::Peer;
 use proto::rpc::{
     AppendOutcome, AppendRequest, AppendResponse, BlocksResponse, Conflict, EvaluateRequest,
-    HeadSeriesRequest, HeadSeriesResponse, LabelsRequest, LabelsResponse, LocateRequest,
-    LocateResponse, MetadataRequest, MetadataResponse, ReportRequest, RulesResponse,
-    SelectAllRequest, SelectRequest, SelectResponse, TenantsRequest, TenantsResponse,
-    UsageResponse,
+    HeadSeriesRequest, HeadSeriesResponse, InspectRequest, InspectResponse, LabelsRequest,
+    LabelsResponse, LocateRequest, LocateResponse, MetadataRequest, MetadataResponse,
+    ReportRequest, RulesResponse, SelectAllRequest, SelectRequest, SelectResponse, TenantsRequest,
+    TenantsResponse, UsageResponse,
 };
 use proto::{SampleBatch, TenantName};
 use storage::shards::ShardFilter;
@@ -229,6 +229,19 @@ impl PeerReads for PeerService {
         let evaluator =
             self.evaluator.get().ok_or_else(|| Status::unavailable("this node is starting"))?;
         Ok(Response::new(distributed::evaluate(evaluator.clone(), task.as_ref())?))
+    }
+
+    async fn inspect(
+        &self,
+        request: Request<InspectRequest>,
+    ) -> Result<Response<InspectResponse>, Status> {
+        let InspectRequest { scope, question } = request.into_inner();
+        let scope = scope.unwrap_or_default();
+        self.check(scope.header.as_ref())?;
+        let question = serde_json::from_slice(&question)
+            .map_err(|error| Status::invalid_argument(error.to_string()))?;
+        let report = self.reporter()?.inspect(scope_of(&scope), question).await;
+        report.map(Response::new).ok_or_else(|| Status::unavailable("this node is stopping"))
     }
 }
 

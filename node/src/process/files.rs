@@ -7,13 +7,15 @@ use std::time::Duration;
 use tokio::signal::unix::Signal;
 use tokio::sync::watch;
 
+use super::changes;
 use crate::alertmanagers::Configured;
-use crate::config::NodeConfig;
+use crate::config::Config;
 use crate::env::{Clients, Env, LoadedFiles, PeerTls, Refusals, Reloader};
 use crate::error::NodeError;
 use crate::tenants::hashrings_file::HashringsFile;
 use crate::tenants::limits_file::Limits;
 use crate::tenants::otlp_file::OtlpFile;
+use crate::tenants::relabel_file::RelabelFile;
 use crate::tenants::rule_files::RuleFiles;
 
 const ALERTMANAGERS: &str = "alertmanagers";
@@ -27,7 +29,18 @@ struct Kind {
     change: &'static str,
 }
 
-const KINDS: [Kind; 7] = [
+/// The files of which the audit log names the changed keys: their kind, their text, and whether it
+/// shows the values. An OTLP file may be a whole `prometheus.yml`, with its passwords.
+type Compared = (&'static str, fn(&OperatorFiles) -> Option<String>, bool);
+
+const COMPARED: [Compared; 4] = [
+    ("users", |files| Some(files.clients.users.rights()), true),
+    ("limits", |files| files.limits.text(), true),
+    ("relabel", |files| files.limits.relabel_file().text(), true),
+    ("otlp", |files| files.otlp.text(), false),
+];
+
+const KINDS: [Kind; 8] = [
     Kind {
         name: "secret",
         reload: |files| {
@@ -46,6 +59,11 @@ const KINDS: [Kind; 7] = [
         name: "limits",
         reload: |files| files.limits.reload(),
         change: "the limits of tenants have changed",
+    },
+    Kind {
+        name: "relabel",
+        reload: |files| files.limits.relabel_file().reload(),
+        change: "the relabel rules for all tenants have changed",
     },
     Kind {
         name: "hashrings",
@@ -79,14 +97,15 @@ pub(crate) struct OperatorFiles {
 
 impl OperatorFiles {
     /// Reads all files. Opens no connection and creates nothing.
-    pub(crate) fn open(config: &NodeConfig) -> Result<OperatorFiles, String> {
+    pub(crate) fn open(config: &Config) -> Result<OperatorFiles, String> {
         let tls = PeerTls::open(config.cluster.trust())?;
         let clients = Clients::open(&config.http_config, config.receive.tenant_certificate_field)?;
         config.check_logins(!clients.users.is_empty())?;
+        let limits = Limits::open(&config.receive.limits_file)?;
         let files = OperatorFiles {
             tls,
             clients,
-            limits: Arc::new(Limits::open(&config.receive.limits_file)?),
+            limits: Arc::new(limits.with_relabel_file(RelabelFile::open(config)?)),
             hashrings: Arc::new(HashringsFile::open(&config.receive)?),
             otlp: Arc::new(OtlpFile::open(&config.receive.otlp_file)?),
             rule_files: Arc::new(RuleFiles::open(config)?),
@@ -117,9 +136,14 @@ impl OperatorFiles {
     /// Reads all files again. The last valid version of a refused file stays in effect.
     fn reload(&self) -> Refusals {
         let refusals = self.refusals(|kind| {
+            let compared = COMPARED.iter().find(|(name, ..)| *name == kind.name);
+            let before = compared.and_then(|(_, text, _)| text(self)).unwrap_or_default();
             let reloaded = (kind.reload)(self);
             if reloaded == Ok(true) {
-                tracing::info!(audit = true, "{}", kind.change);
+                let changes = compared.map(|(_, text, shows_values)| {
+                    changes::between(&before, &text(self).unwrap_or_default(), *shows_values)
+                });
+                tracing::info!(audit = true, changes, "{}", kind.change);
             }
             reloaded.err()
         });

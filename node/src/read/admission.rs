@@ -134,7 +134,16 @@ impl Admission {
         let extra = Arc::new(Extra::new(self.shared.clone(), payer.clone()));
         let shared: Arc<dyn SharedMemory> = extra.clone();
         let budget = Budget::sharing(bytes_max, self.own_bytes, shared);
-        QuerySlot::new(places, budget, cpu, extra, self.workers)
+        let slot = QuerySlot::new(places, budget, cpu, extra, self.workers);
+        if let Some(quotas) = self.cpu.as_ref().filter(|_| slot.cpu.is_none()) {
+            slot.count_cpu_in(quotas, payer);
+        }
+        slot
+    }
+
+    /// The memory that all reads share.
+    pub(crate) fn shared_memory(&self) -> Arc<FairBudget> {
+        self.shared.clone()
     }
 
     /// Slots that are in use.

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use prost::Message;
-use proto::labels::METRIC_NAME;
+use proto::labels::{METRIC_NAME, split_label};
 use proto::rpc::{HeadGroup, HeadPage, HeadPosition};
 use proto::{KeyedMap, Labels, Matcher, NodeId};
 
@@ -21,6 +21,8 @@ use super::{Budget, QuerySlot, ReadError};
 /// Memory of an id, and of a label or tenant beside its text, in tables that are growing.
 const ID_BYTES: usize = 56;
 const ENTRY_BYTES: usize = 192;
+/// Each has a bit in [`Sieve`].
+const MATCHERS_MAX: usize = 64;
 
 /// A name with its count.
 pub type Count = (String, u64);
@@ -51,6 +53,8 @@ pub struct Cardinality {
 
 #[derive(Default)]
 struct Tally {
+    /// Only the series that match all of these count.
+    matchers: Vec<Matcher>,
     ids: KeyedMap<u128, ()>,
     /// Series of each label.
     pairs: KeyedMap<Labels, u64>,
@@ -69,6 +73,37 @@ struct Addition<'p> {
     chunks: u64,
 }
 
+/// Applies matchers to the series of a page, with one bit for each matcher.
+#[derive(Default)]
+struct Sieve {
+    /// The matchers that a series without labels fails.
+    failed: u64,
+    /// For each label of the page, those whose result it reverses.
+    reversed: Vec<u64>,
+}
+
+impl Sieve {
+    fn of(page: &HeadPage, matchers: &[Matcher]) -> Sieve {
+        let mut sieve = Sieve { failed: 0, reversed: vec![0; page.pairs.len()] };
+        for (bit, matcher) in matchers.iter().enumerate() {
+            let matches_empty = matcher.matches_empty();
+            sieve.failed |= u64::from(!matches_empty) << bit;
+            for (pair, reversed) in page.pairs.iter().zip(&mut sieve.reversed) {
+                let Some(([name, value], _)) = split_label(pair) else { continue };
+                let reverses = name == matcher.name().as_bytes()
+                    && matcher.matches_bytes(value) != matches_empty;
+                *reversed |= u64::from(reverses) << bit;
+            }
+        }
+        sieve
+    }
+
+    fn takes(&self, pairs: &[u32]) -> bool {
+        let reversed = pairs.iter().filter_map(|pair| self.reversed.get(*pair as usize));
+        reversed.fold(self.failed, |failed, bits| failed ^ bits) == 0
+    }
+}
+
 fn invalid_page() -> ReadError {
     ReadError::Damaged("a page of series in the answer is invalid".to_owned())
 }
@@ -78,8 +113,9 @@ impl Tally {
     /// bring the same series.
     fn add(&mut self, page: &HeadPage, budget: &Budget) -> Result<(), ReadError> {
         let mut new = Addition { pairs: vec![0; page.pairs.len()], ..Addition::default() };
+        let sieve = Sieve::of(page, &self.matchers);
         for group in &page.groups {
-            self.find_new(group, &mut new).ok_or_else(invalid_page)?;
+            self.find_new(group, &sieve, &mut new).ok_or_else(invalid_page)?;
         }
         let mut bytes = new.ids.len() * ID_BYTES;
         let mut pairs = Vec::new();
@@ -112,13 +148,18 @@ impl Tally {
     }
 
     /// `None` if the columns of the group do not fit together.
-    fn find_new<'p>(&self, group: &'p HeadGroup, new: &mut Addition<'p>) -> Option<()> {
+    fn find_new<'p>(
+        &self,
+        group: &'p HeadGroup,
+        sieve: &Sieve,
+        new: &mut Addition<'p>,
+    ) -> Option<()> {
         let before = new.ids.len();
         let mut rest = group.pairs.as_slice();
         for (index, [low, high]) in group.ids.as_chunks().0.iter().enumerate() {
             let pairs = rest.split_off(..*group.lengths.get(index)? as usize)?;
             let id = u128::from(*high) << 64 | u128::from(*low);
-            if self.ids.contains_key(&id) {
+            if self.ids.contains_key(&id) || !sieve.takes(pairs) {
                 continue;
             }
             new.ids.push(id);
@@ -127,7 +168,8 @@ impl Tally {
                 *new.pairs.get_mut(*number as usize)? += 1;
             }
         }
-        new.tenants.push((&group.tenant, (new.ids.len() - before) as u64));
+        let series = (new.ids.len() - before) as u64;
+        new.tenants.extend((series > 0).then_some((group.tenant.as_str(), series)));
         Some(())
     }
 
@@ -231,17 +273,20 @@ impl PageReader {
 impl Fanout {
     /// The series in memory of the reader's tenants, with lists of at most `limit` entries.
     pub async fn cardinality(&self, limit: usize) -> Result<Found<Cardinality>, ReadError> {
-        self.cardinality_of(&[], limit).await
+        self.cardinality_of(self.split(&[]).0, Vec::new(), limit).await
     }
 
-    /// The same for those tenants that match the matchers on the tenant label.
+    /// The same for the tenants and the stored labels that match.
     pub(super) async fn cardinality_of(
         &self,
-        matchers: &[Matcher],
+        tenants: Vec<Matcher>,
+        matchers: Vec<Matcher>,
         limit: usize,
     ) -> Result<Found<Cardinality>, ReadError> {
-        let (tenants, _) = self.split(matchers);
-        let tally: Arc<Mutex<Tally>> = Arc::default();
+        if matchers.len() > MATCHERS_MAX {
+            return Err(ReadError::Limit(format!("the selector has over {MATCHERS_MAX} matchers")));
+        }
+        let tally = Arc::new(Mutex::new(Tally { matchers, ..Tally::default() }));
         let own = self.page_reader(None, &tenants, &tally);
         let asked = self.ask(
             TimeRange::TIMELESS,
@@ -291,6 +336,22 @@ mod tests {
 
     fn counts(counts: &[(&str, u64)]) -> Vec<Count> {
         counts.iter().map(|(name, count)| ((*name).to_owned(), *count)).collect()
+    }
+
+    #[test]
+    fn only_series_that_match_all_matchers_count() {
+        for (selector, series) in [
+            (r#"up{job="y"}"#, 2),
+            (r#"up{job!="y", job!="w", none=""}"#, 1),
+            (r#"up{none="1"}"#, 0),
+            (r#"{job=~".+"}"#, 4),
+        ] {
+            let matchers = crate::read::selectors_of(selector).unwrap();
+            let mut tally = Tally { matchers: matchers.concat(), ..Tally::default() };
+            let all = page(&[(1, "x"), (2, "y"), (3, "y"), (4, "w")]);
+            tally.add(&all, &Budget::new(u64::MAX)).unwrap();
+            assert_eq!(tally.ids.len(), series, "{selector}");
+        }
     }
 
     #[test]

@@ -92,6 +92,7 @@ impl RunningQuery<'_> {
         request: ExportRequest,
         write: impl FnOnce(&Export) -> Result<T, ReadError> + Send + 'static,
     ) -> Result<Found<T>, QuerierError> {
+        self.screen_export(&request).await?;
         let Found { items: parts, warnings } = self.read(self.select_parts(&request)).await?;
         let resolution_max_ms = self.fanout.resolution_max_ms;
         let rules = self.fanout.rules();

@@ -12,12 +12,14 @@ use query::pieces::Splitting;
 use tokio::time::{Instant, timeout_at};
 
 use super::distributed::Distributor;
+use super::running::unless_canceled;
 use super::workspace::Settings;
 use super::{Admission, Fanout, QuerierError, QuerySlot, RunningQuery, Sources, TenantScope};
 use crate::config::QueryConfig;
 use crate::metrics::{Metrics, Reason};
 use crate::tenants::limits_file::Limits;
 use crate::tenants::query_limits::{QueryLimits, TenantSlots};
+use crate::tracking::{Origin, Tracked};
 
 /// Settings and sources of a [`Querier`].
 pub struct QueryParts {
@@ -61,6 +63,8 @@ pub struct QueryOptions {
     pub lookback: Duration,
     /// Whether the result has timings and counts of samples.
     pub stats: bool,
+    /// Without one, the query is in no list.
+    pub(crate) origin: Option<Origin>,
 }
 
 /// Admits the queries of tenants.
@@ -103,14 +107,20 @@ impl Querier {
             timeout: settings.timeout,
             lookback: settings.lookback,
             stats: false,
+            origin: None,
         }
     }
 
     /// Waits until the query may run.
-    pub async fn admit(&self, options: QueryOptions) -> Result<RunningQuery<'_>, QuerierError> {
+    pub async fn admit(&self, mut options: QueryOptions) -> Result<RunningQuery<'_>, QuerierError> {
         let arrived = Instant::now();
         let deadline = arrived + options.timeout.min(self.parts.settings.timeout);
-        let slot = Arc::new(self.slot(&options.scope, deadline).await?);
+        let origin = options.origin.take();
+        let tracked =
+            origin.map(|it| Tracked::begin(&self.parts.metrics, it, options.scope.clone()));
+        let slot = unless_canceled(tracked.as_ref(), self.slot(&options.scope, deadline)).await;
+        let slot = slot.flatten().inspect_err(|error| tracked.iter().for_each(|it| it.fail(error)));
+        let slot = Arc::new(slot?);
         let engine = self.engine_options(&options);
         let settings = self.settings(&options.scope, &slot);
         let fanout = Fanout {
@@ -125,6 +135,7 @@ impl Querier {
         };
         self.parts.metrics.begin_query(&fanout.scope.payer());
         let began = Instant::now();
+        tracked.iter().for_each(|tracked| tracked.admit(&fanout.slot, began));
         let is_refused = AtomicBool::new(false);
         Ok(RunningQuery {
             parts: &self.parts,
@@ -134,6 +145,7 @@ impl Querier {
             arrived,
             began,
             is_refused,
+            tracked,
         })
     }
 

@@ -12,13 +12,16 @@ use parking_lot::Mutex;
 use proto::TenantName;
 use proto::maps::FixedHasher;
 use query::pieces::Workspace;
-use query::{Engine, InstantQuery, Plan, QueryError, QueryResult};
+use query::{Engine, InstantQuery, Plan, QueryError, QueryResult, QueryTimes};
 use tokio::time::Instant;
 
 use super::late::Punctuality;
 use super::running::prepare_error;
 use super::workspace::{QuerySpace, Settings, Totals};
 use super::{Budget, Fanout, QuerierError, RunningQuery, distributed};
+use crate::metrics::Metrics;
+use crate::tracking::reads::Reads;
+use crate::tracking::{Origin, RULE, Tracked};
 
 #[cfg(test)]
 mod tests;
@@ -82,6 +85,8 @@ impl ParsedQueries {
 
 /// Instant queries of one time.
 pub(crate) struct Batch<T> {
+    /// The name of their group.
+    pub group: String,
     pub texts: Vec<String>,
     pub time_ms: i64,
     /// The metrics that nobody waits for.
@@ -113,6 +118,7 @@ impl RunningQuery<'_> {
         let run = Run {
             batch,
             engine: Engine::new(self.engine),
+            metrics: self.parts.metrics.clone(),
             fanout: self.fanout.clone(),
             settings: Settings { rule, ..self.settings.clone() },
             replies: replies.clone(),
@@ -137,6 +143,7 @@ impl RunningQuery<'_> {
 struct Run<T> {
     batch: Batch<T>,
     engine: Engine,
+    metrics: Arc<Metrics>,
     fanout: Fanout,
     settings: Settings,
     replies: Arc<Mutex<Vec<Reply<T>>>>,
@@ -212,7 +219,9 @@ impl<T: Send + 'static> Run<T> {
             let plan = self.plan(&text).map_err(prepare_error)?;
             let (encode, budget) = (self.batch.encode, self.fanout.slot.budget.clone());
             let finish = move |result: QueryResult| (result.pieces(), encode(result, &budget));
-            let (pieces, value) = distributed::run(plan, &space, finish).await?;
+            let tracked = self.track(&text);
+            let evaluated = distributed::run(plan, &space, finish).await;
+            let (pieces, value) = evaluated.inspect_err(|error| tracked.fail(error))?;
             let Totals { evidence, fetched_bytes, .. } = std::mem::take(&mut *space.totals.lock());
             let is_small = pieces == 1 && fetched_bytes < small_bytes_max;
             self.batch.parsed.set_small(self.key_of(&text), is_small);
@@ -235,7 +244,22 @@ impl<T: Send + 'static> Run<T> {
     }
 
     fn plan(&self, text: &str) -> Result<Plan, QueryError> {
-        self.engine.prepare_at(&self.batch.parsed.get(text)?, self.batch.time_ms)
+        let plan = self.engine.prepare_at(&self.batch.parsed.get(text)?, self.batch.time_ms)?;
+        let Fanout { scope, tenant_label, .. } = &self.fanout;
+        let reads = Reads::by_rule(self.batch.time_ms);
+        for request in plan.requests() {
+            self.metrics.tracker.reads.record(scope, tenant_label, &request.matchers, reads);
+        }
+        Ok(plan)
+    }
+
+    /// Only queries that run alone are listed. The others are small.
+    fn track(&self, text: &str) -> Tracked {
+        let mut origin = Origin::new(RULE, text, &self.batch.group);
+        origin.times = Some(QueryTimes::Instant(self.batch.time_ms));
+        let tracked = Tracked::begin(&self.metrics, origin, self.fanout.scope.clone());
+        tracked.admit(&self.fanout.slot, Instant::now());
+        tracked
     }
 
     fn key_of(&self, text: &str) -> u64 {

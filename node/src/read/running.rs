@@ -1,6 +1,7 @@
 //! A query that was admitted: its reads and computations, within its deadline.
 
 use std::collections::BTreeSet;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -16,6 +17,7 @@ use super::sources::TimeRange;
 use super::workspace::{QuerySpace, Settings};
 use super::{Fanout, QueryParts, QuerySlot, ReadError, distributed};
 use crate::metrics::Reason;
+use crate::tracking::Tracked;
 
 /// Sources that are silent at the timeout are left out. The answer of the others comes this much
 /// later at most.
@@ -37,6 +39,12 @@ pub enum QuerierError {
     /// The expression is not valid.
     #[error("{0}")]
     Invalid(String),
+    /// The limits file forbids the query.
+    #[error("{0}")]
+    Blocked(String),
+    /// Somebody has canceled the query.
+    #[error("{0}")]
+    Canceled(String),
     /// The evaluation failed.
     #[error(transparent)]
     Engine(#[from] QueryError),
@@ -64,6 +72,8 @@ impl QuerierError {
             }
             QuerierError::NoSlot(_)
             | QuerierError::Invalid(_)
+            | QuerierError::Blocked(_)
+            | QuerierError::Canceled(_)
             | QuerierError::Engine(_)
             | QuerierError::Read(_)
             | QuerierError::Panicked => None,
@@ -82,6 +92,7 @@ pub struct RunningQuery<'a> {
     pub(super) began: Instant,
     /// Whether it was counted as refused.
     pub(super) is_refused: AtomicBool,
+    pub(super) tracked: Option<Tracked>,
 }
 
 impl Drop for RunningQuery<'_> {
@@ -108,6 +119,7 @@ impl RunningQuery<'_> {
         let engine = Engine::new(self.engine);
         let plan = self.parse(vec![text], move |texts| engine.prepare(&texts[0], times)).await?;
         let plan = plan.map_err(|error| self.counted(prepare_error(error)))?;
+        self.screen_plan(&plan, times).await?;
         let space = QuerySpace::new(self.fanout.clone(), self.settings.clone());
         let (began, queue) = (self.began, (self.began - self.arrived).as_secs_f64());
         let has_stats = self.engine.count_samples;
@@ -188,7 +200,18 @@ impl RunningQuery<'_> {
         matchers: &[proto::Matcher],
         limit: usize,
     ) -> Result<Found<Cardinality>, QuerierError> {
-        self.read(self.fanout.cardinality_of(matchers, limit)).await
+        let (tenants, _) = self.fanout.split(matchers);
+        self.read(self.fanout.cardinality_of(tenants, Vec::new(), limit)).await
+    }
+
+    /// The same for the series that match all matchers.
+    pub(crate) async fn cardinality_matching(
+        &self,
+        matchers: &[proto::Matcher],
+        limit: usize,
+    ) -> Result<Found<Cardinality>, QuerierError> {
+        let (tenants, labels) = self.fanout.split(matchers);
+        self.read(self.fanout.cardinality_of(tenants, labels, limit)).await
     }
 
     /// Parses texts of PromQL. Short ones take less time than the way to the pool and back, unless
@@ -224,6 +247,7 @@ impl RunningQuery<'_> {
 
     /// Counts the query as refused for its tenant, once.
     pub(super) fn counted(&self, error: QuerierError) -> QuerierError {
+        self.tracked.iter().for_each(|tracked| tracked.fail(&error));
         if let Some(reason) = error.reason(self.slot().cpu.is_some())
             && let Some(tenant) = self.fanout.scope.payer()
             && !self.is_refused.swap(true, Ordering::Relaxed)
@@ -238,7 +262,10 @@ impl RunningQuery<'_> {
         &self,
         step: impl Future<Output = T>,
     ) -> Result<T, QuerierError> {
-        let ended = timeout_at(self.fanout.deadline + PARTIAL_ANSWER_TIME, step).await;
+        let step = pin!(step);
+        let step = timeout_at(self.fanout.deadline + PARTIAL_ANSWER_TIME, step);
+        let ended = unless_canceled(self.tracked.as_ref(), step).await;
+        let ended = ended.map_err(|error| self.counted(error))?;
         let text = "query timed out in expression evaluation";
         ended.map_err(|_| {
             self.counted(match &self.slot().cpu {
@@ -246,6 +273,17 @@ impl RunningQuery<'_> {
                 None => QuerierError::Timeout(text.to_owned()),
             })
         })
+    }
+}
+
+pub(super) async fn unless_canceled<T>(
+    tracked: Option<&Tracked>,
+    step: impl Future<Output = T>,
+) -> Result<T, QuerierError> {
+    let step = pin!(step);
+    match tracked {
+        Some(tracked) => tracked.unless_canceled(step).await.map_err(QuerierError::Canceled),
+        None => Ok(step.await),
     }
 }
 

@@ -1,9 +1,10 @@
 //! A read's slot among those that run at the same time, and its memory.
 
 use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, Wake, Waker};
+use std::time::Duration;
 
 use futures::future::BoxFuture;
 use journal::Blocking;
@@ -17,9 +18,9 @@ use super::ReadError;
 use super::costs::Costs;
 use super::distributed::Sharded;
 use super::peers::calls::Calls;
-use crate::tenants::cpu_quota::CpuQuota;
+use crate::tenants::cpu_quota::{CpuAccount, CpuQuota, CpuQuotas};
 use crate::tenants::fair_budget::{FairBudget, Held, Payer};
-use crate::threads::giving_way;
+use crate::threads::{CpuTime, giving_way};
 
 /// Memory of a decoded sample: its time and value, and a copy of them while copies of a series are
 /// merged.
@@ -64,6 +65,11 @@ struct Query {
     missed: Mutex<BTreeSet<NodeId>>,
     /// Set if the reader has asked for statistics.
     costs: OnceLock<Mutex<Costs>>,
+    cpu_time: CpuTime,
+    /// That of the parts that other nodes have evaluated, and counted.
+    cpu_time_elsewhere: AtomicU64,
+    /// Where the CPU time is counted at the end, unless a quota counts it as it goes.
+    account: OnceLock<CpuAccount>,
 }
 
 /// Memory beyond what comes with a slot.
@@ -235,10 +241,27 @@ impl QuerySlot {
     /// has cores. Else each step of a write would wait for all of them.
     fn compute<T>(&self, work: impl FnOnce() -> T) -> T {
         let reads = self.query.places.lock().last().map_or(0, Held::of_payer);
-        match self.cpu.is_none() && reads > self.query.workers as u64 {
-            true => giving_way(work),
-            false => work(),
-        }
+        self.query.cpu_time.count(|| {
+            match self.cpu.is_none() && reads > self.query.workers as u64 {
+                true => giving_way(work),
+                false => work(),
+            }
+        })
+    }
+
+    /// The CPU time of the computations that have ended, here and on other nodes.
+    pub(crate) fn cpu_time(&self) -> Duration {
+        let elsewhere = self.query.cpu_time_elsewhere.load(Ordering::Relaxed);
+        self.query.cpu_time.get() + Duration::from_nanos(elsewhere)
+    }
+
+    pub(super) fn add_cpu_time_elsewhere(&self, nanoseconds: u64) {
+        self.query.cpu_time_elsewhere.fetch_add(nanoseconds, Ordering::Relaxed);
+    }
+
+    /// Counts the CPU time for the payer when all work has ended.
+    pub(super) fn count_cpu_in(&self, quotas: &CpuQuotas, payer: &Payer) {
+        self.query.account.get_or_init(|| quotas.account(payer, &self.query.cpu_time));
     }
 
     /// Polls a read on the pool. A read that waits takes no thread. Once it has
@@ -256,7 +279,7 @@ impl QuerySlot {
             let (slot, waker) = (self.clone(), Waker::from(woken.clone()));
             let poll = move || (future.as_mut().poll(&mut Context::from_waker(&waker)), future);
             let polled = blocking.run(move || match slot.cpu.clone() {
-                Some(cpu) => cpu.on_credit(poll),
+                Some(cpu) => cpu.on_credit(|| slot.compute(poll)),
                 None => slot.compute(poll),
             });
             match polled.await? {

@@ -272,7 +272,8 @@ impl<'a> TenantSource<'a> {
                 if self.patience == Patience::WithoutBucket {
                     running.leave_out_bucket();
                 }
-                running.evaluate_batch(Batch { texts, time_ms, own, parsed, encode }).await
+                let group = self.definition.key.name.clone();
+                running.evaluate_batch(Batch { group, texts, time_ms, own, parsed, encode }).await
             }
             Err(error) => vec![Reply { found: Err(error), took: Duration::ZERO }],
         }

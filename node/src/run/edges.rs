@@ -13,10 +13,11 @@ use crate::blocks::Blocks;
 use crate::error::NodeError;
 use crate::http::admin::AdminEdge;
 use crate::http::overview::OverviewEdge;
+use crate::http::profile::ProfilerDirectory;
 use crate::http::query_api::rules::RulesApi;
 use crate::http::query_api::{QueryApi, rules_config};
 use crate::http::serving::{HttpApp, HttpServing};
-use crate::http::{admin, assets, otlp, overview, query_api, receive, starting};
+use crate::http::{admin, assets, otlp, overview, profile, query_api, receive, starting};
 use crate::metrics::ShownLimits;
 use crate::peer::replicas::ClusterReplicas;
 use crate::peer::reports::Reporter;
@@ -106,6 +107,7 @@ impl Start {
             self.env.clock.clone(),
             admin_edge.enforced_header.clone(),
         ));
+        let profiler = web::Data::new(ProfilerDirectory(self.config.tsdb.path.join("profiler")));
         let reloads = self.reloads.clone();
         let http = HttpApp::new(self.guard.clone(), move |config| {
             if let Some(reloads) = &reloads {
@@ -116,6 +118,8 @@ impl Start {
                 .app_data(admin_edge.clone())
                 .app_data(overview.clone())
                 .app_data(rules.clone())
+                .app_data(profiler.clone())
+                .configure(profile::configure)
                 .configure(rules_config::configure)
                 .configure(admin::configure)
                 .configure(overview::configure)

@@ -8,6 +8,7 @@ use actix_web::dev::{ServiceRequest, ServiceResponse};
 use actix_web::http::Method;
 use actix_web::middleware::Next;
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 use super::endpoints::{RECEIVE, handler_of};
 use crate::metrics::{HandlerLabels, Metrics, RequestLabels};
@@ -17,6 +18,7 @@ const CLIENT_LEFT: u16 = 499;
 
 /// The handlers that read samples or names.
 const READERS: [&str; 6] = ["query", "query_range", "series", "labels", "label_values", "metadata"];
+const OTHER_READERS: [&str; 3] = ["query_exemplars", "read", "federate"];
 
 /// In the extensions of a response that warns that it may be incomplete.
 pub(crate) struct IncompleteAnswer;
@@ -29,9 +31,21 @@ struct RequestCount {
     metrics: Arc<Metrics>,
     handler: &'static str,
     code: u16,
+    /// Until the response begins or the client leaves, if this is a query.
+    timed_since: Option<Instant>,
 }
 
 impl RequestCount {
+    fn stop_timing(&mut self) {
+        if let Some(since) = self.timed_since.take() {
+            let labels = HandlerLabels { handler: self.handler };
+            self.metrics
+                .query_seconds
+                .get_or_create(&labels)
+                .observe(since.elapsed().as_secs_f64());
+        }
+    }
+
     fn finish(mut self, code: u16) {
         self.code = code;
     }
@@ -39,6 +53,7 @@ impl RequestCount {
 
 impl Drop for RequestCount {
     fn drop(&mut self) {
+        self.stop_timing();
         self.metrics.count_request(self.handler, self.code);
     }
 }
@@ -65,7 +80,9 @@ pub(super) async fn count<B: MessageBody>(
     // A sender with a wrong path loses its samples, too.
     let is_write = is_write_port && request.method() == Method::POST;
     let handler = if is_write { RECEIVE } else { handler_of(request.method(), request.path()) };
-    let count = RequestCount { metrics, handler, code: CLIENT_LEFT };
+    let is_query = READERS.contains(&handler) || OTHER_READERS.contains(&handler);
+    let timed_since = is_query.then(Instant::now);
+    let mut count = RequestCount { metrics, handler, code: CLIENT_LEFT, timed_since };
     let mut response = match next.call(request).await {
         Ok(response) => response,
         Err(error) => {
@@ -73,6 +90,7 @@ pub(super) async fn count<B: MessageBody>(
             return Err(error);
         }
     };
+    count.stop_timing();
     let code = response.status().as_u16();
     if response.response().extensions().contains::<IncompleteAnswer>() {
         count.metrics.incomplete_answers.get_or_create(&HandlerLabels { handler }).inc();

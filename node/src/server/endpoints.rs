@@ -29,6 +29,8 @@ pub(super) enum Need {
     Rules,
     /// To see its own tenants, or all of them as an administrator.
     Tenants,
+    /// The same, to cancel one of their queries.
+    Cancel,
     /// To see the whole cluster: all tenants, or administration.
     Cluster,
     /// To change the cluster.
@@ -50,6 +52,7 @@ const ENDPOINTS: &[(&str, Need)] = &[
     ("/cardinality", Need::Nothing),
     ("/blocks", Need::Nothing),
     ("/alerts", Need::Nothing),
+    ("/queries", Need::Nothing),
     ("/assets/*", Need::Nothing),
     ("/api/v1/receive", Need::Write),
     ("/api/v1/write", Need::Write),
@@ -75,12 +78,15 @@ const ENDPOINTS: &[(&str, Need)] = &[
     ("/api/v1/targets/metadata", Need::Read),
     ("/api/v1/scrape_pools", Need::Read),
     ("/api/v1/alertmanagers", Need::Read),
+    ("/api/v1/status/active_queries", Need::Tenants),
+    ("/api/v1/status/top_queries", Need::Tenants),
     ("/api/v1/status/*", Need::Read),
     (RULES_PATHS[0], Need::Rules),
     (RULES_PATHS[1], Need::Rules),
     ("/api/v1/granary/tenants", Need::Tenants),
     ("/api/v1/granary/usage", Need::Tenants),
     ("/api/v1/granary/blocks", Need::Tenants),
+    ("/api/v1/granary/queries/*", Need::Cancel),
     ("/api/v1/granary/status", Need::Cluster),
     ("/api/v1/granary/ring", Need::Cluster),
     ("/api/v1/granary/bucket", Need::Cluster),
@@ -122,7 +128,7 @@ impl Need {
             Need::Write => caller.may(Permission::Write),
             Need::Read => caller.may(Permission::Read),
             Need::Rules => caller.may(Permission::Rules) || caller.may(Permission::Read),
-            Need::Tenants => is_admin || caller.may(Permission::Read),
+            Need::Tenants | Need::Cancel => is_admin || caller.may(Permission::Read),
             Need::Cluster => {
                 is_admin || caller.may(Permission::Read) && caller.tenants == Tenants::All
             }
@@ -132,13 +138,14 @@ impl Need {
     }
 
     pub(super) fn is_change(self, method: &Method) -> bool {
-        matches!(self, Need::Admin | Need::AdminOfAll | Need::Rules) && method != Method::GET
+        matches!(self, Need::Admin | Need::AdminOfAll | Need::Rules | Need::Cancel)
+            && method != Method::GET
     }
 
     pub(super) fn words(self) -> &'static str {
         match self {
             Need::Write => "write",
-            Need::Read | Need::Tenants => "read",
+            Need::Read | Need::Tenants | Need::Cancel => "read",
             Need::Rules => "see or change rules",
             Need::Cluster => "see the whole cluster",
             Need::Nothing | Need::Admin => "administrate the cluster",
@@ -170,7 +177,7 @@ pub(crate) fn handler_of(method: &Method, path: &str) -> &'static str {
     match endpoint_of(path) {
         Some((_, Need::Write)) if method == Method::POST => RECEIVE,
         Some(("/api/v1/label/*", _)) => "label_values",
-        Some(("/api/v1/status/*", _)) => "status",
+        Some((known, _)) if known.starts_with("/api/v1/status/") => "status",
         Some(("/federate", _)) => "federate",
         Some(("/metrics", _)) => "metrics",
         Some(("/-/healthy" | "/-/ready", _)) => "health",
@@ -178,7 +185,7 @@ pub(crate) fn handler_of(method: &Method, path: &str) -> &'static str {
         Some((_, Need::Rules)) => "rules_config",
         _ if path.starts_with("/api/v1/granary/") => "admin",
         Some((known, Need::Read | Need::Cluster)) => known.trim_start_matches("/api/v1/"),
-        Some((_, Need::Write | Need::Tenants | Need::Admin | Need::AdminOfAll)) | None => "other",
+        Some(_) | None => "other",
     }
 }
 
@@ -200,7 +207,8 @@ fn methods_of(path: &str) -> &'static str {
     match (Need::of(path), names.map(|names| names.skip(1).count())) {
         (Need::Rules, Some(1)) => "GET, POST, DELETE",
         (Need::Rules, Some(2)) => "GET, DELETE",
-        (Need::Write | Need::Admin, _) => "POST",
+        _ if path.starts_with("/debug/") => "GET",
+        (Need::Write | Need::Admin | Need::Cancel, _) => "POST",
         _ if path == "/api/v1/read" => "POST",
         _ => "GET",
     }

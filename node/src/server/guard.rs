@@ -105,7 +105,8 @@ impl Guard {
                 return Ok(request.into_response(not_found()).map_into_right_body());
             }
             Err(refusal) => {
-                self.tell(request.peer_addr(), request.path(), &refusal);
+                let user = self.known_user_of(request.headers());
+                self.tell_of(user, request.peer_addr(), request.path(), &refusal);
                 let response = refusal.response(request.request(), need);
                 return Ok(request.into_response(response).map_into_right_body());
             }
@@ -193,15 +194,34 @@ impl Guard {
         Ok(())
     }
 
+    /// The name of a login, unless no user has it: it may then be a mistyped password.
+    fn known_user_of(&self, headers: &HeaderMap) -> Option<String> {
+        match credentials_of(headers.get(AUTHORIZATION)?.to_str().ok()?)? {
+            Credentials::Password(name, _) if self.users.has(&name) => Some(name),
+            _ => None,
+        }
+    }
+
     /// Logs a failed login, once in a while.
     pub(crate) fn tell(&self, address: Option<SocketAddr>, path: &str, refusal: &Refusal) {
+        self.tell_of(None, address, path, refusal);
+    }
+
+    fn tell_of(
+        &self,
+        user: Option<String>,
+        address: Option<SocketAddr>,
+        path: &str,
+        refusal: &Refusal,
+    ) {
         if !matches!(refusal, Refusal::Unknown | Refusal::Forbidden(..)) {
             return;
         }
         let mut told = self.told.lock();
         if told.is_none_or(|at| at.elapsed() >= TELL_EVERY) {
             *told = Some(Instant::now());
-            tracing::warn!(audit = true, ?address, path, "a request was refused: {refusal}");
+            let address = address.map(tracing::field::display);
+            tracing::warn!(audit = true, user, address, path, "a request was refused: {refusal}");
         }
     }
 }

@@ -10,10 +10,11 @@ use proto::TenantName;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 
+use super::fair_budget::Payer;
 use super::limits_file::Limits;
 use super::query_limits::Cores;
 use crate::metrics::Metrics;
-use crate::threads::{Threads, give_way, metered};
+use crate::threads::{CpuTime, Threads, give_way, metered};
 
 /// After a pause, a tenant may use the CPU time of this long at once.
 const BURST: Duration = Duration::from_secs(2);
@@ -43,7 +44,30 @@ pub struct CpuQuota {
     metrics: Arc<Metrics>,
 }
 
+/// Counts the CPU time of a read without a quota when it is dropped.
+pub(crate) struct CpuAccount {
+    payer: Payer,
+    time: CpuTime,
+    metrics: Arc<Metrics>,
+}
+
+impl Drop for CpuAccount {
+    fn drop(&mut self) {
+        self.metrics.count_read_cpu(&self.payer, self.time.get());
+    }
+}
+
+impl std::fmt::Debug for CpuAccount {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("CpuAccount").field("payer", &self.payer).finish_non_exhaustive()
+    }
+}
+
 impl CpuQuotas {
+    pub(crate) fn account(&self, payer: &Payer, time: &CpuTime) -> CpuAccount {
+        CpuAccount { payer: payer.clone(), time: time.clone(), metrics: self.metrics.clone() }
+    }
+
     /// Quotas that follow these limits.
     pub fn new(limits: Arc<Limits>, threads: Arc<dyn Threads>, metrics: Arc<Metrics>) -> CpuQuotas {
         CpuQuotas { limits, threads, metrics, tenants: Mutex::default() }

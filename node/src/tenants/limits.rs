@@ -48,6 +48,10 @@ pub(crate) struct WriteSettings {
     pub start_timestamps: Option<bool>,
     /// `ingestion_tenant_shard_size`: its number of nodes, unless the leader decides.
     pub shard_size: Option<usize>,
+    /// `max_global_series_per_metric`, without copies.
+    pub metric_series_max: Option<u64>,
+    /// `limit_exploding_metrics`
+    pub limits_exploding_metrics: bool,
 }
 
 impl Default for TenantLimits {

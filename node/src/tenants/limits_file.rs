@@ -11,13 +11,18 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use storage::bucket::compaction::{Retention, Retentions};
 
+use super::blocked_queries::{Blocked, QueryPolicy, milliseconds};
 use super::limits::{LABEL_LIMITS, LabelLimits, TenantLimits, WriteSettings};
 use super::otlp_file::on_or_off;
-use super::query_limits::QueryLimits;
+use super::query_limits::{Cores, QueryLimits};
+use super::relabel_file::RelabelFile;
 use super::retention::{RetentionSection, TenantRetentions};
 use super::rule_limits::{RuleLimits, RulesSection};
 use crate::config::read_file;
 use crate::config::yaml::{self, by_name, count, or_default};
+use crate::read::TenantScope;
+use crate::relabel::{RelabelConfigs, Relabeling};
+use crate::write::relabeling::Relabeler;
 
 /// Tenants of a node without a limit in the file. Each costs a block in each window.
 const TENANTS_MAX: usize = 10_000;
@@ -28,6 +33,20 @@ pub struct Limits {
     /// The file; empty for none.
     path: PathBuf,
     current: RwLock<Arc<Table>>,
+    relabel_file: RelabelFile,
+}
+
+/// A value for each tenant.
+#[derive(Debug, Default)]
+struct ByTenant<T> {
+    default: T,
+    tenants: BTreeMap<TenantName, T>,
+}
+
+impl<T> ByTenant<T> {
+    fn of(&self, tenant: &TenantName) -> &T {
+        self.tenants.get(tenant).unwrap_or(&self.default)
+    }
 }
 
 #[derive(Debug, Default)]
@@ -37,8 +56,8 @@ struct Table {
     max_tenants: Option<usize>,
     default: WriteSettings,
     tenants: BTreeMap<TenantName, WriteSettings>,
-    read_default: QueryLimits,
-    read_tenants: BTreeMap<TenantName, QueryLimits>,
+    relabelings: ByTenant<Arc<Relabeling>>,
+    reads: ByTenant<(QueryLimits, QueryPolicy)>,
     retentions: TenantRetentions,
     rules: RulesSection,
 }
@@ -60,9 +79,39 @@ struct File {
 #[serde(default, deny_unknown_fields)]
 struct ReadLimits {
     #[serde(deserialize_with = "or_default")]
-    default: QueryLimits,
+    default: ReadEntry,
     #[serde(deserialize_with = "by_name")]
-    tenants: BTreeMap<String, QueryLimits>,
+    tenants: BTreeMap<String, ReadEntry>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct ReadEntry {
+    #[serde(deserialize_with = "count")]
+    max_concurrent_queries: Option<u64>,
+    #[serde(deserialize_with = "count")]
+    max_fetched_chunk_bytes_per_query: Option<u64>,
+    max_query_cores: Option<Cores>,
+    #[serde(deserialize_with = "milliseconds")]
+    max_total_query_length: Option<i64>,
+    blocked_queries: Option<Vec<Blocked>>,
+}
+
+impl ReadEntry {
+    /// These settings where the entry has any, and the others elsewhere.
+    fn over(self, others: &(QueryLimits, QueryPolicy)) -> (QueryLimits, QueryPolicy) {
+        let (limits, policy) = others;
+        let own = QueryLimits {
+            max_concurrent_queries: self.max_concurrent_queries,
+            max_fetched_chunk_bytes_per_query: self.max_fetched_chunk_bytes_per_query,
+            max_query_cores: self.max_query_cores,
+        };
+        let policy = QueryPolicy {
+            blocked: self.blocked_queries.map_or_else(|| policy.blocked.clone(), Arc::from),
+            length_ms_max: self.max_total_query_length.unwrap_or(policy.length_ms_max),
+        };
+        (own.over(*limits), policy)
+    }
 }
 
 #[derive(Default, Deserialize)]
@@ -90,11 +139,16 @@ struct Global {
 }
 
 /// What the file says of a tenant. 0 means "no limit".
-#[derive(Clone, Copy, Default, Deserialize)]
+#[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 struct Entry {
     #[serde(deserialize_with = "count")]
     head_series_limit: Option<u64>,
+    #[serde(deserialize_with = "count")]
+    max_global_series_per_metric: Option<u64>,
+    #[serde(deserialize_with = "on_or_off")]
+    limit_exploding_metrics: Option<bool>,
+    metric_relabel_configs: Option<RelabelConfigs>,
     #[serde(deserialize_with = "count")]
     ingestion_rate: Option<u64>,
     #[serde(deserialize_with = "count")]
@@ -133,7 +187,7 @@ struct RequestEntry {
 
 impl Entry {
     /// These settings where the entry has any, and the others elsewhere.
-    fn over(self, others: &WriteSettings) -> WriteSettings {
+    fn over(&self, others: &WriteSettings) -> WriteSettings {
         WriteSettings {
             limits: self.limits_over(&others.limits),
             start_timestamps: self.start_timestamps.or(others.start_timestamps),
@@ -141,10 +195,15 @@ impl Entry {
                 Some(0) => Some(usize::MAX),
                 given => given.or(others.shard_size),
             },
+            metric_series_max: (self.max_global_series_per_metric.or(others.metric_series_max))
+                .filter(|limit| *limit > 0),
+            limits_exploding_metrics: self
+                .limit_exploding_metrics
+                .unwrap_or(others.limits_exploding_metrics),
         }
     }
 
-    fn limits_over(self, others: &TenantLimits) -> TenantLimits {
+    fn limits_over(&self, others: &TenantLimits) -> TenantLimits {
         let labels = &others.labels;
         TenantLimits {
             series_max: match self.head_series_limit {
@@ -192,7 +251,7 @@ impl Limits {
     /// What is wrong with the text.
     pub fn fixed(text: &str) -> Result<Limits, String> {
         let table = parse(text.to_owned())?;
-        Ok(Limits { path: PathBuf::new(), current: RwLock::new(Arc::new(table)) })
+        Ok(Limits { current: RwLock::new(Arc::new(table)), ..Limits::default() })
     }
 
     /// Reads the file; without one, the defaults count.
@@ -200,9 +259,24 @@ impl Limits {
     /// # Errors
     /// What is wrong with it.
     pub fn open(path: &Path) -> Result<Limits, String> {
-        let limits = Limits { path: path.to_owned(), current: RwLock::default() };
+        let limits = Limits { path: path.to_owned(), ..Limits::default() };
         limits.reload()?;
         Ok(limits)
+    }
+
+    /// Adds the relabel rules for all tenants.
+    pub(crate) fn with_relabel_file(self, relabel_file: RelabelFile) -> Limits {
+        Limits { relabel_file, ..self }
+    }
+
+    pub(crate) fn relabel_file(&self) -> &RelabelFile {
+        &self.relabel_file
+    }
+
+    /// Applies the rules for all tenants, and those of this one.
+    pub(crate) fn relabeler(&self, tenant: &TenantName) -> Relabeler {
+        let own = self.current.read().relabelings.of(tenant).clone();
+        Relabeler::new(tenant.clone(), self.relabel_file.rules(), own)
     }
 
     /// Reads the file again; whether it has changed. After an error the old limits stay.
@@ -282,8 +356,16 @@ impl Limits {
 
     /// The limits of a tenant's queries.
     pub fn of_queries(&self, tenant: &TenantName) -> QueryLimits {
-        let current = self.current.read();
-        *current.read_tenants.get(tenant).unwrap_or(&current.read_default)
+        self.current.read().reads.of(tenant).0
+    }
+
+    /// What refuses the queries of a reader: the policy of each of its tenants, or the default one
+    /// if it may read all.
+    pub(crate) fn policies(&self, scope: &TenantScope) -> Vec<QueryPolicy> {
+        let reads = &self.current.read().reads;
+        let own = scope.named().map(|tenant| reads.of(tenant));
+        let all = own.chain((*scope == TenantScope::All).then_some(&reads.default));
+        all.map(|(_, policy)| policy).filter(|policy| !policy.is_empty()).cloned().collect()
     }
 }
 
@@ -308,21 +390,42 @@ fn parse(text: String) -> Result<Table, String> {
     }
     let default = file.write.default.over(&WriteSettings::default());
     let mut tenants = BTreeMap::new();
+    let mut compiled = BTreeMap::new();
+    let of_default = file.write.default.metric_relabel_configs.unwrap_or_default();
+    let mut relabelings =
+        ByTenant { default: compile(of_default, "default", &mut compiled)?, ..ByTenant::default() };
     for (name, entry) in file.write.tenants {
-        let name = TenantName::new(&name).map_err(|error| error.to_string())?;
-        tenants.insert(name, entry.over(&default));
+        let tenant = TenantName::new(&name).map_err(|error| error.to_string())?;
+        tenants.insert(tenant.clone(), entry.over(&default));
+        if let Some(configs) = entry.metric_relabel_configs {
+            relabelings.tenants.insert(tenant, compile(configs, &name, &mut compiled)?);
+        }
     }
-    let read_default = file.read.default;
-    let mut read_tenants = BTreeMap::new();
-    for (name, limits) in file.read.tenants {
+    let mut reads =
+        ByTenant { default: file.read.default.over(&Default::default()), ..ByTenant::default() };
+    for (name, entry) in file.read.tenants {
         let name = TenantName::new(&name).map_err(|error| error.to_string())?;
-        read_tenants.insert(name, limits.over(read_default));
+        reads.tenants.insert(name, entry.over(&reads.default));
     }
     let max_tenants = global.max_tenants;
     let retentions = file.retention.parse()?;
     let rules = file.rules;
     rules.check()?;
-    Ok(Table { text, max_tenants, default, tenants, read_default, read_tenants, retentions, rules })
+    Ok(Table { text, max_tenants, default, tenants, relabelings, reads, retentions, rules })
+}
+
+/// Many tenants may share their rules through a YAML anchor, so equal ones are compiled once.
+fn compile(
+    configs: RelabelConfigs,
+    owner: &str,
+    compiled: &mut BTreeMap<RelabelConfigs, Arc<Relabeling>>,
+) -> Result<Arc<Relabeling>, String> {
+    if let Some(known) = compiled.get(&configs) {
+        return Ok(known.clone());
+    }
+    let rules = configs.clone().compile("series");
+    let rules = rules.map_err(|why| format!("metric_relabel_configs of {owner}: {why}"))?;
+    Ok(compiled.entry(configs).or_insert(rules.into()).clone())
 }
 
 #[cfg(test)]
@@ -368,7 +471,7 @@ mod tests {
         assert_eq!(series, [1000, 2500, 1000, 1000, u64::MAX, u64::MAX]);
         assert_eq!(of(&table, "no").rate_max, 5);
         assert_eq!(of(&table, "01").request_bytes_max, 10_000_000);
-        assert_eq!(table.read_default.max_fetched_chunk_bytes_per_query, Some(1_000_000_000));
+        assert_eq!(table.reads.default.0.max_fetched_chunk_bytes_per_query, Some(1_000_000_000));
         for text in ["write:", "write:\n  tenants:\n", "read:\n  tenants:\n  default:", "# none"] {
             assert_eq!(
                 of(&parse(text.to_owned()).unwrap(), "a"),
@@ -449,6 +552,10 @@ mod tests {
             ("read: {tenants: {a/b: {}}}", "a/b"),
             ("read: {default: {head_series_limit: 5}}", "head_series_limit"),
             ("write: {global: {max_tenant: 5}}", "max_tenant"),
+            (
+                "write: {tenants: {a: {metric_relabel_configs: [{}]}}}",
+                "of a: step 1: its action needs",
+            ),
         ] {
             let error = parse(text.to_owned()).unwrap_err();
             assert!(error.contains(part), "{text}: {error}");

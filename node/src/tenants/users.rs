@@ -204,6 +204,26 @@ impl Users {
         *self.list.write() = Arc::new(list);
     }
 
+    /// Whether a user of this name logs in with a password.
+    pub(crate) fn has(&self, name: &str) -> bool {
+        self.list.read().passwords.contains_key(name)
+    }
+
+    /// Each user's tenants and permissions as JSON, without any credentials.
+    pub(crate) fn rights(&self) -> String {
+        let list = self.list.read();
+        let passwords = list.passwords.values().map(|(_, caller)| caller);
+        let certificates = list.certificates.iter().map(|(_, caller)| caller);
+        let rights = passwords.chain(list.tokens.values()).chain(certificates).map(|caller| {
+            let tenants = match &caller.tenants {
+                Tenants::All => "*".to_owned(),
+                Tenants::Some(own) => Vec::from_iter(own.iter().map(TenantName::as_str)).join("|"),
+            };
+            (caller.name.clone(), format!("{:?} for {tenants}", caller.permissions))
+        });
+        serde_json::Value::from_iter(rights).to_string()
+    }
+
     /// Whether nobody has to log in.
     pub fn is_empty(&self) -> bool {
         self.list.read().is_empty()

@@ -19,6 +19,7 @@ use tonic::{Request, Response, Status};
 use super::StoreApi;
 use crate::read::{QuerierError, QueryOptions, QuerySlot, ReadError, RunningQuery, TenantScope};
 use crate::tenants::users::{Caller, Tenants};
+use crate::tracking::Origin;
 
 /// Thanos names the tenant by this key, whatever header its own clients use.
 const TENANT_KEY: &str = "thanos-tenant";
@@ -47,6 +48,7 @@ impl StoreApi {
         let caller = caller.ok_or_else(|| Status::internal("the call has no caller"))?;
         let is_enforced = self.querier.parts.settings.enforce_tenancy;
         let mut options = self.querier.options(scope_of(caller, request.metadata(), is_enforced)?);
+        options.origin = Some(Origin::new("thanos", "", &caller.name));
         options.replica_labels.clear();
         options.partial_response = strategy == i32::from(PartialResponseStrategy::Warn);
         options.timeout = timeout_of(request.metadata()).unwrap_or(options.timeout);
@@ -137,7 +139,7 @@ pub(super) fn failed(error: impl Into<QuerierError>) -> Status {
     let error = error.into();
     let text = error.to_string();
     match error {
-        QuerierError::Invalid(_) => Status::invalid_argument(text),
+        QuerierError::Invalid(_) | QuerierError::Blocked(_) => Status::invalid_argument(text),
         QuerierError::Timeout(_) => Status::deadline_exceeded(text),
         QuerierError::Read(ReadError::Limit(_)) => Status::resource_exhausted(text),
         // The answer is incomplete, and the client asked for ABORT.
@@ -145,7 +147,9 @@ pub(super) fn failed(error: impl Into<QuerierError>) -> Status {
         QuerierError::NoSlot(_) | QuerierError::Read(ReadError::Busy(_)) => {
             Status::unavailable(text)
         }
-        QuerierError::Read(ReadError::Canceled) => Status::cancelled(text),
+        QuerierError::Canceled(_) | QuerierError::Read(ReadError::Canceled) => {
+            Status::cancelled(text)
+        }
         QuerierError::Read(ReadError::Damaged(_))
         | QuerierError::Engine(_)
         | QuerierError::Panicked => Status::internal(text),

@@ -2,6 +2,7 @@
 
 use std::cell::RefCell;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -16,6 +17,43 @@ pub type Pay = Arc<dyn Fn(Duration) + Send + Sync>;
 
 thread_local! {
     static METER: RefCell<Option<Meter>> = const { RefCell::new(None) };
+    static COUNTED: RefCell<Option<CpuTime>> = const { RefCell::new(None) };
+}
+
+/// The CPU time of some computations and their helpers. Clones share it.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct CpuTime(Arc<AtomicU64>);
+
+/// Adds the time since `began` when it is dropped, also after a panic.
+struct Counting {
+    began: Duration,
+}
+
+impl CpuTime {
+    /// Runs `work` and adds its time, unless this thread is being counted already.
+    pub(crate) fn count<T>(&self, work: impl FnOnce() -> T) -> T {
+        let _counting = COUNTED.with_borrow(Option::is_none).then(|| {
+            COUNTED.set(Some(self.clone()));
+            Counting { began: thread_cpu_time() }
+        });
+        work()
+    }
+
+    pub(crate) fn add(&self, time: Duration) {
+        self.0.fetch_add(time.as_nanos() as u64, Ordering::Relaxed);
+    }
+
+    pub(crate) fn get(&self) -> Duration {
+        Duration::from_nanos(self.0.load(Ordering::Relaxed))
+    }
+}
+
+impl Drop for Counting {
+    fn drop(&mut self) {
+        if let Some(counted) = COUNTED.take() {
+            counted.add(thread_cpu_time().saturating_sub(self.began));
+        }
+    }
 }
 
 struct Meter {
@@ -91,6 +129,8 @@ pub fn spread(helpers: usize, help: &(dyn Fn() + Sync), lead: &mut dyn FnMut()) 
         Some(pay) => metered(pay.clone(), 0, help),
         None => help(),
     };
+    let counted = COUNTED.with_borrow(Clone::clone).unwrap_or_default();
+    let help = || counted.count(help);
     std::thread::scope(|scope| {
         for _ in 0..helpers {
             // If a thread cannot be started, the work only takes longer.

@@ -1,11 +1,15 @@
 //! Collects the series of one write, within the size limits of its tenant and the memory budget.
 
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
 use proto::{KeyedMap, Labels, MetadataEntry, MetricType, SeriesId, TenantName, Times};
 use tokio::time::Instant;
 
 use super::SeriesWriter;
 use super::ingester::{Ingester, WriteError, no_room};
 use super::metadata::{MetadataKey, key_of};
+use super::relabeling::{Relabeler, Split};
 use super::request::{
     AcceptedTime, LabelSpans, METADATA_ENTRIES_MAX, METADATA_ENTRY_BYTES_MAX, REQUEST_SERIES_MAX,
     Request, SeriesRules,
@@ -22,6 +26,10 @@ pub struct RequestBuilder<'a> {
     ingester: &'a Ingester,
     pub(super) rules: SeriesRules<'a>,
     pub(super) request: Request,
+    /// `None` if the series stay as they are.
+    pub(super) relabeler: Option<Relabeler>,
+    /// The body of remote write, which the passes for several tenants share.
+    pub(super) decompressed: Option<Bytes>,
     /// Memory of the decoded request.
     permit: Option<Held>,
     /// Bytes of the decompressed body.
@@ -53,6 +61,8 @@ impl<'a> RequestBuilder<'a> {
             ingester,
             rules,
             request: Request::empty(tenant.clone()),
+            relabeler: None,
+            decompressed: None,
             permit: None,
             body_bytes: 0,
             decoded_bytes: 0,
@@ -60,6 +70,28 @@ impl<'a> RequestBuilder<'a> {
             metadata: KeyedMap::default(),
             began: Instant::now(),
         }
+    }
+
+    /// Applies the relabel rules to the series that follow.
+    pub(super) fn relabel(&mut self, split: Option<Split>) {
+        let mut relabeler = self.ingester.quota.limits().relabeler(&self.request.tenant);
+        relabeler.split = split;
+        self.relabeler = Some(relabeler).filter(|relabeler| !relabeler.is_idle());
+    }
+
+    /// The other tenants that the series have named.
+    pub(super) fn take_other_tenants(&mut self) -> BTreeSet<TenantName> {
+        let split = self.relabeler.as_mut().and_then(|relabeler| relabeler.split.as_mut());
+        split.map(|split| std::mem::take(&mut split.others)).unwrap_or_default()
+    }
+
+    pub(super) fn decoded_bytes(&self) -> usize {
+        self.decoded_bytes
+    }
+
+    /// See [`Relabeler::is_later_pass`].
+    pub(super) fn is_later_pass(&self) -> bool {
+        self.relabeler.as_ref().is_some_and(Relabeler::is_later_pass)
     }
 
     /// The time in which samples are accepted.
@@ -79,12 +111,18 @@ impl<'a> RequestBuilder<'a> {
 
     /// Adds timestamps and values of one series.
     pub fn series(&mut self, labels: &Labels, samples: &[(i64, f64)]) -> Result<(), WriteError> {
-        self.check_series()?;
-        self.reserve_body(labels.as_bytes().len() + size_of_val(samples))?;
-        let mut writer = SeriesWriter::new(&mut self.request, &self.rules, labels.as_bytes());
-        samples.iter().for_each(|(time_ms, value)| writer.sample(Times::at(*time_ms), *value));
-        writer.finish(|spans| spans.push_copy(labels.as_bytes()));
-        Ok(())
+        let labels = labels.as_bytes();
+        self.reserve_body(labels.len() + size_of_val(samples))?;
+        let added = self.add_series(
+            labels,
+            |spans| spans.push_copy(labels),
+            |writer| {
+                samples
+                    .iter()
+                    .for_each(|(time_ms, value)| writer.sample(Times::at(*time_ms), *value));
+            },
+        );
+        added.map(drop)
     }
 
     /// Adds what `fill` writes of one series. `labels` are entries as in remote write 1.0, at best
@@ -95,23 +133,29 @@ impl<'a> RequestBuilder<'a> {
         labels: &[u8],
         fill: impl FnOnce(&mut SeriesWriter<'_>),
     ) -> Result<(), WriteError> {
-        self.add_series(labels, |spans| spans.push_copy(labels), fill)?;
+        if !self.add_series(labels, |spans| spans.push_copy(labels), fill)? && self.is_later_pass()
+        {
+            return Ok(());
+        }
         let bytes = self.request.spans.charge_copy(labels.len(), self.body_bytes);
         let grown = self.take_rich_bytes();
         self.reserve(bytes + grown)
     }
 
-    /// The same for labels that `keep` adds.
+    /// The same for labels that `keep` adds. Returns `false` if another pass takes the series.
     #[inline]
     pub(super) fn series_kept_by(
         &mut self,
         labels: &[u8],
         keep: impl FnOnce(&mut LabelSpans),
         fill: impl FnOnce(&mut SeriesWriter<'_>),
-    ) -> Result<(), WriteError> {
-        self.add_series(labels, keep, fill)?;
-        let grown = self.take_rich_bytes();
-        self.reserve(labels.len() + grown)
+    ) -> Result<bool, WriteError> {
+        let is_own = self.add_series(labels, keep, fill)?;
+        if is_own || !self.is_later_pass() {
+            let grown = self.take_rich_bytes();
+            self.reserve(labels.len() + grown)?;
+        }
+        Ok(is_own)
     }
 
     #[inline]
@@ -120,12 +164,9 @@ impl<'a> RequestBuilder<'a> {
         labels: &[u8],
         keep: impl FnOnce(&mut LabelSpans),
         fill: impl FnOnce(&mut SeriesWriter<'_>),
-    ) -> Result<(), WriteError> {
+    ) -> Result<bool, WriteError> {
         self.check_series()?;
-        let mut writer = SeriesWriter::new(&mut self.request, &self.rules, labels);
-        fill(&mut writer);
-        writer.finish(keep);
-        Ok(())
+        Ok(self.request.add_series(&self.rules, self.relabeler.as_mut(), labels, keep, fill))
     }
 
     /// Adds a series with one float, but not its labels. `None` if that needs a check, more memory
@@ -158,7 +199,9 @@ impl<'a> RequestBuilder<'a> {
 
     /// Adds the metadata of a metric family, unless this node has lately stored the same.
     pub fn metadata(&mut self, family: &str, metric_type: MetricType, help: &str, unit: &str) {
-        self.raw_metadata(metric_type, [family, help, unit].map(str::as_bytes));
+        if !self.is_later_pass() {
+            self.raw_metadata(metric_type, [family, help, unit].map(str::as_bytes));
+        }
     }
 
     /// `texts` are family, help and unit.
@@ -186,7 +229,9 @@ impl<'a> RequestBuilder<'a> {
 
     /// Counts samples that can never be accepted. `reason` is the key of a limit or a fixed word.
     pub fn reject(&mut self, reason: &'static str, count: u64, why: impl FnOnce() -> String) {
-        self.request.rejections.add_for(reason, count, why);
+        if !self.is_later_pass() {
+            self.request.rejections.add_for(reason, count, why);
+        }
     }
 
     /// Charges bytes of the decompressed body, before they are allocated.

@@ -41,6 +41,13 @@ impl Metrics {
         self.count_left_out(tenant, "metadata", &written.rejections.metadata);
     }
 
+    /// Counts samples that relabel rules have dropped.
+    pub(super) fn count_dropped(&self, tenant: &TenantName, samples: u64) {
+        if samples > 0 {
+            self.tenant_dropped_samples.get_or_create(&self.tenant_labels(tenant)).inc_by(samples);
+        }
+    }
+
     /// Counts a write request of which nothing was acknowledged.
     pub(super) fn count_failed_write(&self, tenant: &TenantName, error: &WriteError) {
         self.count_refusal(tenant, reason_of(error), 1, &error.to_string());

@@ -23,7 +23,7 @@ use crate::tenants::limits::{TenantLimits, WriteSettings};
 use crate::tenants::quota::Quota;
 
 /// Time limit for reading a body and for its turn to be parsed: it holds memory meanwhile.
-const BODY_DEADLINE: Duration = Duration::from_secs(15);
+pub(super) const BODY_DEADLINE: Duration = Duration::from_secs(15);
 /// A body reserves its part of the budget in steps of so many bytes.
 const BODY_STEP_BYTES: usize = 64 << 10;
 
@@ -104,7 +104,7 @@ impl Ingester {
     }
 
     /// Reads a body within the memory budget, and writes the series that `decode` finds in it.
-    /// `length` is the size that the sender announced.
+    /// `length` is the size that the sender announced. Relabel rules apply to these series.
     pub async fn write_body(
         &self,
         tenant: &TenantName,
@@ -130,6 +130,7 @@ impl Ingester {
         self.commit(tenant, accepted, deadline, false, move |builder| {
             // Body and permit are freed here, before the wait for the replicas.
             let _permit = permit;
+            builder.relabel(None);
             decode(builder, &body)
         })
         .await
@@ -174,11 +175,12 @@ impl Ingester {
         fill(&mut builder)?;
         let Built { request, permit, metadata } = builder.finish()?;
         let Deferred { histograms, exemplars } = request.deferred;
+        let dropped = request.dropped;
         if !self.quota.may_send(tenant, &limits, request.samples()) {
             return Err(too_fast(tenant, &limits));
         }
         drop(slot);
-        let written = self.router.write(request, permit).await?;
+        let mut written = self.router.write(request, permit).await?;
         self.sent_metadata.add(&metadata);
         if histograms + exemplars > 0 {
             let why = "native histograms and exemplars are stored once all nodes of the cluster \
@@ -186,6 +188,11 @@ impl Ingester {
             return Err(Unavailable::NotReady(why.to_owned()).into());
         }
         self.metrics.count_written(tenant, &written);
+        self.metrics.count_dropped(tenant, dropped.samples);
+        // A sender of remote write 2.0 takes a response without written samples for a failure.
+        written.samples += dropped.samples;
+        written.histograms += dropped.histograms;
+        written.exemplars += dropped.exemplars;
         Ok(written)
     }
 
@@ -196,7 +203,7 @@ impl Ingester {
     /// Reads the body up to its limit. A body reserves its part of the budget as it arrives, so
     /// that idle connections hold nothing. If the budget has no room, the body is refused at once
     /// and frees its part: if bodies waited for each other, all of them might wait.
-    async fn read(
+    pub(super) async fn read(
         &self,
         tenant: &TenantName,
         length: Option<usize>,

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use cluster::{Cluster, ClusterState};
 use proto::ids::{SeriesHasher, tenant_seed, tenant_start};
 use proto::{Labels, NodeId, SeriesId, TenantName};
+use storage::head::MetricLimits;
 use tokio::sync::watch;
 
 use super::split::RingView;
@@ -38,7 +39,8 @@ impl OwnedQuota {
 
     /// `None` if it does not matter, because the tenant has no limit on series.
     pub(crate) fn ownership(&self, tenant: &TenantName) -> Option<Ownership> {
-        if self.quota.limits_of(tenant).series_max == u64::MAX {
+        let settings = self.quota.settings_of(tenant);
+        if settings.limits.series_max == u64::MAX && settings.metric_series_max.is_none() {
             return None;
         }
         let state = self.state.borrow().clone();
@@ -68,6 +70,28 @@ impl Ownership {
 impl storage::head::Quota for OwnedQuota {
     fn series_max(&self, tenant: &TenantName) -> u64 {
         self.quota.series_max(tenant)
+    }
+
+    /// Series are spread by their hashes, so each node enforces its part of a limit by itself.
+    fn metric_limits(&self, tenant: &TenantName) -> MetricLimits {
+        let settings = self.quota.settings_of(tenant);
+        let series_max = Some(settings.limits.series_max)
+            .filter(|limit| settings.limits_exploding_metrics && *limit < u64::MAX);
+        let is_limited = series_max.is_some() || settings.metric_series_max.is_some();
+        let Some(ownership) = is_limited.then(|| self.ownership(tenant)).flatten() else {
+            return MetricLimits::NONE;
+        };
+        let Ownership { table, hasher, width, .. } = ownership;
+        let (mut own, copies) = table.owned_part(self.node, tenant_start(hasher.seed()), width);
+        if own == 0.0 {
+            // A fallback stands in for any owner.
+            own = 1.0;
+        }
+        let part = |limit: Option<u64>, part: f64| {
+            limit.map_or(u64::MAX, |limit| (limit as f64 * part).ceil() as u64)
+        };
+        // `head_series_limit` counts copies, and the limit of a metric does not.
+        MetricLimits::new(part(settings.metric_series_max, own), part(series_max, own / copies))
     }
 
     fn counts_copy(&self, tenant: &TenantName, labels: &Labels) -> bool {

@@ -8,11 +8,12 @@ use proto::histogram::{FlatHistogram, InvalidHistogram};
 use proto::labels::{DELTA, METRIC_NAME, TEMPORALITY_LABEL};
 use proto::remote_write::v2::{self, RawMetadata, ReferenceError, SYMBOL_BYTES, SYMBOLS_MAX};
 use proto::remote_write::{
-    Entry, Part, WalkError, raw_labels, read_exemplar, read_histogram, walk,
+    Entry, Part, RawSeries, WalkError, raw_labels, read_exemplar, read_histogram, walk,
 };
 use proto::{MetricType, Times};
 
 use super::builder::check_count;
+use super::relabeling::Relabeler;
 use super::request::{REQUEST_SERIES_MAX, Request, SeriesRules, Source, is_young, short_name_of};
 use super::{RequestBuilder, SeriesWriter, WriteError};
 
@@ -42,7 +43,9 @@ impl Request {
         &mut self,
         body: &Bytes,
         rules: &SeriesRules<'_>,
+        mut relabeler: Option<&mut Relabeler>,
     ) -> Result<(), WalkError> {
+        let is_later_pass = relabeler.as_ref().is_some_and(|it| it.is_later_pass());
         let mut scratch = Scratch::default();
         self.spans.begin(Source::Entries(body.clone()));
         for part in walk(body) {
@@ -52,30 +55,24 @@ impl Request {
                     return Err(WalkError { what, offset: series.offset() });
                 }
                 Part::Series(series) => series,
+                Part::Metadata(_) if is_later_pass => continue,
                 Part::Metadata(entry) => {
                     self.take_metadata(entry);
                     continue;
                 }
             };
-            let mut writer = SeriesWriter::new(self, rules, &series.labels);
-            for entry in series.entries() {
-                match entry? {
-                    Entry::Sample(times, value) => writer.sample(times, value),
-                    Entry::Histogram(message) => {
-                        let times = read_histogram(message, &mut scratch.histogram);
-                        let times = times.map(|times| Times::at(times.time_ms));
-                        scratch.add_histogram(times, &mut writer);
-                    }
-                    Entry::Exemplar(message) => {
-                        let found = read_exemplar(message, &mut scratch.exemplar_labels);
-                        scratch.add_exemplar(found, &mut writer);
-                    }
-                }
-            }
-            writer.finish(|spans| match &series.labels {
-                Cow::Borrowed(entries) => spans.push_part(body, entries),
-                Cow::Owned(entries) => spans.push_copy(entries),
-            });
+            let mut walked = Ok(());
+            self.add_series(
+                rules,
+                relabeler.as_deref_mut(),
+                &series.labels,
+                |spans| match &series.labels {
+                    Cow::Borrowed(entries) => spans.push_part(body, entries),
+                    Cow::Owned(entries) => spans.push_copy(entries),
+                },
+                |writer| walked = scratch.add_version_1(&series, writer),
+            );
+            walked?;
         }
         // A sender of 1.0 cannot tell that only exemplars are missing, and would hold back all its
         // samples until the update has ended.
@@ -88,6 +85,28 @@ impl Request {
 }
 
 impl Scratch {
+    #[inline(always)]
+    fn add_version_1(
+        &mut self,
+        series: &RawSeries<'_>,
+        writer: &mut SeriesWriter<'_>,
+    ) -> Result<(), WalkError> {
+        for entry in series.entries() {
+            match entry? {
+                Entry::Sample(times, value) => writer.sample(times, value),
+                Entry::Histogram(message) => {
+                    let times = read_histogram(message, &mut self.histogram);
+                    self.add_histogram(times.map(|times| Times::at(times.time_ms)), writer);
+                }
+                Entry::Exemplar(message) => {
+                    let found = read_exemplar(message, &mut self.exemplar_labels);
+                    self.add_exemplar(found, writer);
+                }
+            }
+        }
+        Ok(())
+    }
+
     fn add_histogram(
         &mut self,
         times: Result<Times, InvalidHistogram>,
@@ -186,7 +205,7 @@ impl RequestBuilder<'_> {
     /// Adds the series and metadata of a remote write 1.0 body in snappy's block format.
     pub fn remote_write(&mut self, body: &[u8]) -> Result<(), WriteError> {
         let decoded = self.decompress(body)?;
-        let taken = self.request.take_version_1(&decoded, &self.rules);
+        let taken = self.request.take_version_1(&decoded, &self.rules, self.relabeler.as_mut());
         taken.map_err(|error| WriteError::Invalid(error.to_string()))
     }
 
@@ -205,8 +224,9 @@ impl RequestBuilder<'_> {
             scratch: Scratch::default(),
         };
         for message in request.messages() {
-            if self.take_usual_series(message, &mut walk).is_none() {
-                self.take_series(message, &mut walk)?;
+            match self.take_usual_series(message, &mut walk) {
+                Some(taken) => taken?,
+                None => self.take_series(message, &mut walk)?,
             }
         }
         Ok(())
@@ -214,7 +234,11 @@ impl RequestBuilder<'_> {
 
     /// Takes a series with one float that needs no further thought; `None` for any other.
     #[inline(always)]
-    fn take_usual_series(&mut self, message: &[u8], walk: &mut Walk<'_>) -> Option<()> {
+    fn take_usual_series(
+        &mut self,
+        message: &[u8],
+        walk: &mut Walk<'_>,
+    ) -> Option<Result<(), WriteError>> {
         let series = v2::RawSeries::parse_usual(message)?;
         let (times, value) = series.only_float().filter(|(times, _)| !is_young(*times))?;
         let name = walk.written.write_usual(walk.symbols, &series)?;
@@ -223,9 +247,17 @@ impl RequestBuilder<'_> {
             return None;
         }
         let labels = walk.written.entries();
+        if self.relabeler.is_some() {
+            let taken = self.series_kept_by(
+                labels,
+                |spans| spans.push_part(walk.symbols.body(), message),
+                |writer| writer.sample(Times::at(times.time_ms), value),
+            );
+            return Some(taken.map(drop));
+        }
         self.add_float(labels, times.time_ms, value)?;
         self.request.spans.push_part(walk.symbols.body(), message);
-        Some(())
+        Some(Ok(()))
     }
 
     #[inline(never)]
@@ -238,13 +270,13 @@ impl RequestBuilder<'_> {
         };
         let labels = written.entries();
         let mut walked = Ok(());
-        self.series_kept_by(
+        let is_own = self.series_kept_by(
             labels,
             |spans| spans.push_part(symbols.body(), message),
             |writer| walked = scratch.add_entries(&series, symbols, labels, writer),
         )?;
         walked.map_err(invalid)?;
-        if let Some(name) = name.filter(|_| series.metadata != RawMetadata::default())
+        if let Some(name) = name.filter(|_| is_own && series.metadata != RawMetadata::default())
             && !std::mem::replace(&mut is_described[name as usize], true)
         {
             self.describe(symbols, name, series.metadata, scratch.has_histograms);
@@ -253,13 +285,16 @@ impl RequestBuilder<'_> {
     }
 
     fn decompress(&mut self, body: &[u8]) -> Result<Bytes, WriteError> {
+        if let Some(decompressed) = self.decompressed.as_ref().filter(|_| self.is_later_pass()) {
+            return Ok(decompressed.clone());
+        }
         let length = snap::raw::decompress_len(body).map_err(not_snappy)?;
         self.reserve_body(length)?;
         let mut decoded = vec![0; length];
         let written =
             snap::raw::Decoder::new().decompress(body, &mut decoded).map_err(not_snappy)?;
         decoded.truncate(written);
-        Ok(decoded.into())
+        Ok(self.decompressed.insert(decoded.into()).clone())
     }
 
     /// Rejects a series of which only the first `labels` could be written out.
@@ -270,6 +305,9 @@ impl RequestBuilder<'_> {
         labels: &[u8],
         error: ReferenceError,
     ) -> Result<(), WriteError> {
+        if self.is_later_pass() {
+            return Ok(());
+        }
         // Else a small body could have long labels written out again and again.
         self.reserve(labels.len())?;
         let reason = match error {

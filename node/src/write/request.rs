@@ -19,8 +19,8 @@ use super::alias::Aliases;
 use super::outcome::Rejections;
 use super::split::RingView;
 use crate::tenants::limits::{LabelLimits, TenantLimits};
-pub(super) use names::short_name_of;
-use names::{check_name, name_of, shown, valid_labels, why_invalid};
+use names::{check_name, name_of, valid_labels, why_invalid};
+pub(super) use names::{short_name_of, shown};
 pub use series::SeriesWriter;
 pub(super) use series::is_young;
 pub(super) use spans::{LabelSpans, Source};
@@ -84,6 +84,10 @@ pub struct Request {
     exemplars_kept_max: u64,
     /// What must be sent again when all nodes are updated.
     pub(super) deferred: Deferred,
+    /// What relabel rules have dropped.
+    pub(super) dropped: Skipped,
+    /// By how much they have made labels longer.
+    pub(super) relabeled_bytes: usize,
     /// Whether the limits of its tenant on series and rate do not count.
     pub(super) is_exempt: bool,
     /// Metadata of the request.
@@ -147,6 +151,23 @@ pub(super) struct Deferred {
     pub exemplars: u64,
 }
 
+/// Numbers of what is not stored on purpose.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Skipped {
+    /// Floats and histograms.
+    pub samples: u64,
+    pub histograms: u64,
+    pub exemplars: u64,
+}
+
+impl Skipped {
+    pub fn add(&mut self, other: Skipped) {
+        self.samples += other.samples;
+        self.histograms += other.histograms;
+        self.exemplars += other.exemplars;
+    }
+}
+
 /// Numbers of samples as their sender counts them: without added zeros.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Sent {
@@ -200,7 +221,7 @@ impl Request {
             needs_keys: true,
             histogram_bytes_max: usize::MAX,
         };
-        request.take_version_1(body, &rules)?;
+        request.take_version_1(body, &rules, None)?;
         request.resolve(aliases);
         Ok(request)
     }
@@ -229,6 +250,8 @@ impl Request {
             exemplar_bytes: 0,
             exemplars_kept_max: 0,
             deferred: Deferred::default(),
+            dropped: Skipped::default(),
+            relabeled_bytes: 0,
             is_exempt: false,
             metadata: Vec::new(),
             rejections: Rejections::default(),
@@ -297,9 +320,9 @@ impl Request {
         self.histograms.len()
     }
 
-    /// Bytes of memory for histograms and exemplars, which may be larger than in the body.
+    /// Memory for histograms, exemplars and labels, which may be larger than in the body.
     pub(super) fn rich_bytes(&self) -> usize {
-        self.histograms.bytes() + self.exemplar_bytes
+        self.histograms.bytes() + self.exemplar_bytes + self.relabeled_bytes
     }
 
     /// The samples of all series.

@@ -143,6 +143,19 @@ impl RingView {
         if self.placement.is_some() { 0 } else { ring.width_of(tenant) }
     }
 
+    /// The part of a tenant's series that a node owns, and the parts of all nodes together.
+    pub(crate) fn owned_part(&self, node: NodeId, start: u32, width: u32) -> (f64, f64) {
+        let shards = self.group_of_shard.len();
+        let width = if width == 0 { shards } else { shards.min(width as usize) };
+        let used = self.group_of_shard.iter().cycle().skip(start as usize % shards).take(width);
+        let (mut own, mut all) = (0, 0);
+        for owners in used.map(|group| &self.groups[usize::from(*group)].owners) {
+            own += usize::from(owners.contains(&node));
+            all += owners.len();
+        }
+        (own as f64 / width as f64, all as f64 / width as f64)
+    }
+
     /// Indexes of `ids` by group, without empty groups.
     pub fn split(&self, ids: &[SeriesId], start: u32, width: u32) -> Vec<(usize, Vec<u32>)> {
         if self.groups.len() == 1 && !ids.is_empty() {

@@ -24,6 +24,9 @@ write:
   tenants:
     a: {head_series_limit: 1000, ingestion_rate: 1000, request: {samples_limit: 2}}
     slow: {ingestion_rate: 1, ingestion_burst_size: 1}
+    wide:
+      max_global_series_per_metric: 1
+      metric_relabel_configs: [{source_labels: [id], regex: '0', action: drop}]
 read:
   tenants:
     a: {max_query_cores: 1}
@@ -223,6 +226,12 @@ fn work(node: &Node) -> Result<(), String> {
     send(node, "a", &[now - 1000 * DAY_MS])?;
     send(node, "a", &[now + 1, now + 2, now + 3])?;
     send(node, "slow", &(now - 20..now).collect::<Vec<_>>())?;
+    let ids = (0..20).map(|id| write::labels(&[("__name__", "m"), ("id", &id.to_string())]));
+    write::write(
+        node.at.write,
+        Some("wide"),
+        &Vec::from_iter(ids.map(|id| (id, vec![(now, 1.0)]))),
+    )?;
     ask(node, "slow").ok();
     ask(node, "a").map(drop)
 }
@@ -269,7 +278,8 @@ fn wrong_names(queries: &[Query], prometheus: SocketAddr, node: &Node) -> Vec<St
 
 /// A selector without both variables would mix clusters.
 fn assert_one_cluster(query: &Query) {
-    let selectors = query.expr.matches("granary_").count() + query.expr.matches("up{").count();
+    let selectors = ["granary_", "process_", "up{"].map(|it| query.expr.matches(it).count());
+    let selectors: usize = selectors.iter().sum();
     let narrowed = query.expr.matches(r#"{job="$job",namespace="$namespace""#).count();
     assert_eq!(selectors, narrowed, "{} mixes clusters", query.place);
 }

@@ -27,6 +27,7 @@ mod large_answers;
 mod lose_disks;
 mod meaning;
 mod minio;
+mod on_call;
 mod otlp;
 mod outage;
 mod patterns;

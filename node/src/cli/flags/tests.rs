@@ -33,8 +33,8 @@ const THANOS: [(&str, &[&str]); 6] = [
     ),
     (
         "config check --tsdb.out-of-order.time-window=1h --remote-write.server-tls-cert=a \
-         --receive.relabel-config-file=r.yml --no-tsdb.wal-compression",
-        &["--receive.accept-age", "--http.config", "write_relabel_configs", "not needed"],
+         --alert.relabel-config-file=r.yml --no-tsdb.wal-compression",
+        &["--receive.accept-age", "--http.config", "alert_relabel_configs", "not needed"],
     ),
     (
         "node --query.tenant-header=X --tsdb.retnetion=1d --colour=secret --output=json",

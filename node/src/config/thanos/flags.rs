@@ -83,7 +83,7 @@ pub(super) const FLAGS: &[(&str, &str)] = &[
     ("tracing.config tracing.config-file", "leave it out: granary sends no traces"),
     (
         "request.logging-config request.logging-config-file log.request.decision",
-        "leave it out: granary does not log requests, but counts them in /metrics",
+        "use --query-frontend.log-queries-longer-than; other requests are only counted in /metrics",
     ),
     (
         "enable-auto-gomemlimit auto-gomemlimit.ratio chunk-pool-size",
@@ -135,15 +135,6 @@ pub(super) const FLAGS: &[(&str, &str)] = &[
     ("receive-forward-timeout", "use --receive.request-timeout"),
     ("receive.limits-config", "put the text into a file, and use --receive.limits-config-file"),
     ("receive.limits-config-reload-timer", "not needed: a node reads its files again every 10s"),
-    (
-        "receive.relabel-config receive.relabel-config-file",
-        "granary does not relabel: use write_relabel_configs in Prometheus",
-    ),
-    (
-        "receive.split-tenant-label-name",
-        "a write has one tenant: give Prometheus a remote_write for each tenant, with \
-         write_relabel_configs and the header of --receive.tenant-header",
-    ),
     (
         "receive.otlp-enable-target-info receive.otlp-promote-resource-attributes",
         "use promote_resource_attributes in --receive.otlp-config-file; target_info is always \
@@ -258,7 +249,7 @@ pub(super) const FLAGS: &[(&str, &str)] = &[
         "query.metadata.default-time-range",
         "leave it out: send the parameters start and end with queries for labels and series",
     ),
-    ("query.active-query-path", "leave it out: granary keeps no file of running queries"),
+    ("query.active-query-path", "not needed: a node records its running queries in --tsdb.path"),
     (
         "query.conn-metric.label query.telemetry.request-duration-seconds-quantiles \
          query.telemetry.request-samples-quantiles \

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::QueryApi;
 use super::answer::Answer;
-use super::params::Params;
+use super::params::{Params, invalid, parse_filters};
 use super::reply::{ApiError, respond, written};
 use crate::read::cardinality::{Cardinality, Count};
 use crate::read::names::Found;
@@ -27,8 +27,14 @@ impl QueryApi {
         let limit = limit.filter(|limit| (1..=LIMIT_MAX).contains(limit)).ok_or_else(|| {
             ApiError::bad_data(format!("limit must be a positive number, at most {LIMIT_MAX}"))
         })?;
+        let mut texts = params.selector_texts()?;
+        texts.retain(|text| !text.trim().is_empty());
+        if texts.len() > 1 {
+            return Err(invalid("match[]", "give at most one selector"));
+        }
         let running = self.querier.admit(options).await?;
-        let Found { items, warnings } = running.cardinality(limit).await?;
+        let matchers = running.parse(texts, |texts| parse_filters(&texts)).await??.concat();
+        let Found { items, warnings } = running.cardinality_matching(&matchers, limit).await?;
         let body = running.compute(move || written(&data_of(items), warnings)).await??;
         Ok(Answer::written(body, running.slot().clone()).response(self.parts().blocking.clone()))
     }

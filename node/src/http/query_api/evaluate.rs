@@ -90,6 +90,7 @@ impl QueryApi {
         options.resolution_max_ms =
             resolution_max_ms(&params, times, self.parts().settings.auto_downsampling)?;
         options.lookback = lookback(&params)?.unwrap_or(options.lookback);
+        options.origin.iter_mut().for_each(|origin| origin.times = Some(times));
         options.stats = response.stats.is_some();
         let running = self.querier.admit(options).await?;
         let slot = running.slot().clone();

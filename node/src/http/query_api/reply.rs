@@ -139,6 +139,8 @@ impl From<QuerierError> for ApiError {
             QuerierError::NoSlot(_) => ApiError::busy(error.to_string()),
             QuerierError::Timeout(text) => ApiError::timeout(text),
             QuerierError::Invalid(text) => invalid("query", &text),
+            QuerierError::Blocked(text) => ApiError::bad_data(text),
+            QuerierError::Canceled(text) => ApiError { text, ..QueryError::Canceled.into() },
             QuerierError::Engine(error) => error.into(),
             QuerierError::Read(error) => error.into(),
             QuerierError::Panicked => ApiError::internal(error.to_string()),

@@ -1,8 +1,10 @@
 //! The tenants that a request may see, and its other options.
 
+use std::borrow::Cow;
 use std::time::Duration;
 
 use actix_web::HttpRequest;
+use actix_web::http::header::HeaderName;
 use proto::TenantName;
 
 use super::QueryApi;
@@ -11,10 +13,15 @@ use super::reply::ApiError;
 use crate::http::guard::caller_of;
 use crate::http::tenant::{report_ignored, tenants_of};
 use crate::read::{QueryOptions, TenantScope};
+use crate::server::endpoints::handler_of;
 use crate::tenants::users::{Caller, Permission, Tenants};
+use crate::tracking::Origin;
 
 /// Most extra replica labels of a request.
 const REPLICA_LABELS_MAX: usize = 64;
+/// Grafana names the dashboard and the panel of a query in these headers.
+static DASHBOARD: HeaderName = HeaderName::from_static("x-dashboard-uid");
+static PANEL: HeaderName = HeaderName::from_static("x-panel-id");
 
 impl QueryApi {
     /// The options that the user, headers and parameters of a request give.
@@ -30,6 +37,7 @@ impl QueryApi {
         let used: Vec<&TenantName> = scope.iter().flat_map(TenantScope::named).collect();
         report_ignored(request, &self.parts().tenant_header, &used, &self.parts().metrics);
         let mut options = self.querier.options(scope?);
+        options.origin = Some(origin_of(request, params)?);
         options.replica_labels = self.replica_labels(params)?;
         options.partial_response = params.flag("partial_response", options.partial_response)?;
         if let Some(ms) = params.duration("timeout")? {
@@ -136,4 +144,20 @@ impl QueryApi {
         }
         Ok(if given.is_empty() { self.parts().settings.replica_labels.clone() } else { given })
     }
+}
+
+fn origin_of(request: &HttpRequest, params: &Params) -> Result<Origin, ApiError> {
+    let text = match params.get("query") {
+        Some(query) => Cow::Borrowed(query),
+        None => Vec::from_iter(params.all("match[]")).join(" or ").into(),
+    };
+    let api = handler_of(request.method(), request.path());
+    let mut origin = Origin::new(api, &text, &caller_of(request).name);
+    origin.client = request.peer_addr();
+    origin.is_uncounted = !params.flag("count_as_read", true)?;
+    let [dashboard, panel] = [&DASHBOARD, &PANEL].map(|name| {
+        request.headers().get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
+    });
+    origin.set_panel(dashboard, panel);
+    Ok(origin)
 }

@@ -63,6 +63,7 @@ async fn handle(
     let answer = async {
         let call = Call {
             tenant: tenant(&request, &api, &rules)?,
+            user: caller_of(&request).name.clone(),
             place: place.into_inner(),
             api: &api,
             rules: &rules,
@@ -120,6 +121,7 @@ fn tenant(request: &HttpRequest, api: &QueryApi, rules: &RulesApi) -> Result<Ten
 
 struct Call<'a> {
     tenant: TenantName,
+    user: String,
     place: Place,
     api: &'a QueryApi,
     rules: &'a RulesApi,
@@ -205,13 +207,12 @@ impl Call<'_> {
         {
             return Ok(accepted());
         }
-        self.propose(Command::SetRuleGroup {
-            key,
-            packed,
-            groups_max: limits.groups_max as u64,
-            time_ms,
-        })
-        .await
+        let is_known = self.rules.reporter.cluster.state().rules.get(&key).is_some();
+        let group = key.name.clone();
+        let groups_max = limits.groups_max as u64;
+        self.propose(Command::SetRuleGroup { key, packed, groups_max, time_ms }).await?;
+        self.audit(Some(&group), if is_known { "replaced" } else { "added" });
+        Ok(accepted())
     }
 
     async fn remove(&self) -> Result<HttpResponse, ApiError> {
@@ -224,10 +225,17 @@ impl Call<'_> {
             namespace,
             name: self.place.group.clone(),
         })
-        .await
+        .await?;
+        self.audit(self.place.group.as_deref(), "deleted");
+        Ok(accepted())
     }
 
-    async fn propose(&self, command: Command) -> Result<HttpResponse, ApiError> {
+    fn audit(&self, group: Option<&str>, change: &str) {
+        let Call { user, tenant, place: Place { namespace, .. }, .. } = self;
+        tracing::info!(audit = true, user, %tenant, namespace, group, "rules were {change}");
+    }
+
+    async fn propose(&self, command: Command) -> Result<(), ApiError> {
         let cluster = &self.rules.reporter.cluster;
         // Alloy does not try again after a 4xx.
         if !cluster.state().keeps_rules() {
@@ -236,7 +244,7 @@ impl Call<'_> {
             ));
         }
         match cluster.propose(command).await.map_err(|error| ApiError::busy(error.to_string()))? {
-            Answer::Done => Ok(accepted()),
+            Answer::Done => Ok(()),
             Answer::Refused(why) => Err(ApiError::bad_data(why)),
         }
     }

@@ -145,8 +145,9 @@ impl Coordinator<'_> {
     }
 
     async fn accept(&self, report: Report) -> Result<(), Stopped> {
-        let Report { fetched_bytes, evidence, has_conflict, costs } = report;
+        let Report { fetched_bytes, evidence, has_conflict, costs, cpu_nanoseconds } = report;
         let slot = &self.space.fanout.slot;
+        slot.add_cpu_time_elsewhere(u64::from_le_bytes(cpu_nanoseconds));
         if has_conflict {
             slot.note_conflict();
         }

@@ -169,5 +169,6 @@ fn report_of(space: &QuerySpace) -> Report {
         evidence: std::mem::take(&mut totals.evidence),
         has_conflict: slot.has_conflict(),
         costs: costs.unwrap_or_default(),
+        cpu_nanoseconds: (slot.cpu_time().as_nanos() as u64).to_le_bytes(),
     }
 }

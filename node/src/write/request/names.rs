@@ -61,7 +61,7 @@ pub(in crate::write) fn short_name_of(entries: &[u8]) -> String {
 }
 
 /// The beginning of a name of any length.
-pub(super) fn shown(name: &[u8]) -> String {
+pub(in crate::write) fn shown(name: &[u8]) -> String {
     let start = &name[..name.len().min(SHOWN_NAME_BYTES_MAX)];
     format!("{:?}", String::from_utf8_lossy(start))
 }

@@ -7,7 +7,7 @@ use proto::remote_write::parse_labels;
 use proto::{Exemplar, Labels, STALE_NAN_BITS, Times, is_stale};
 
 use super::names::{check_name, name_of, short_name_of, valid_labels};
-use super::{AcceptedTime, LabelSpans, Mark, MarkKind, Request, SeriesRules};
+use super::{AcceptedTime, LabelSpans, Mark, MarkKind, Request, SeriesRules, Skipped};
 use crate::tenants::limits::OverLimit;
 
 /// A sample brings the zero of its start along for so long. By then one of them has arrived.
@@ -35,6 +35,8 @@ pub struct SeriesWriter<'a> {
     added_ms: i64,
     /// The labels once an exemplar needed them; `Some(None)` if they are invalid.
     parsed: Option<Option<Labels>>,
+    /// Set if the series is only counted.
+    skipped: Option<Skipped>,
 }
 
 /// Samples of one series that are rejected for one reason.
@@ -82,7 +84,20 @@ impl<'a> SeriesWriter<'a> {
             too_new: Rejected::default(),
             added_ms: 0,
             parsed: None,
+            skipped: None,
         }
+    }
+
+    /// From now on it only counts what it gets.
+    pub(in crate::write) fn skip(&mut self) {
+        self.accepted = AcceptedTime::NEVER;
+        self.skipped = Some(Skipped::default());
+    }
+
+    /// What it has got since [`SeriesWriter::skip`].
+    #[inline]
+    pub(in crate::write) fn skipped(&self) -> Option<Skipped> {
+        self.skipped
     }
 
     /// Adds a float.
@@ -115,6 +130,9 @@ impl<'a> SeriesWriter<'a> {
     /// Adds a native histogram, which may be changed on the way.
     pub fn histogram(&mut self, times: Times, histogram: &mut FlatHistogram) {
         let Times { time_ms, start_ms } = times;
+        if let Some(skipped) = &mut self.skipped {
+            skipped.histograms += 1;
+        }
         if !self.accepted.has(time_ms) {
             return self.reject_age(time_ms);
         }
@@ -153,7 +171,7 @@ impl<'a> SeriesWriter<'a> {
     /// Rejects a histogram.
     #[cold]
     pub fn reject_histogram(&mut self, invalid: &InvalidHistogram) {
-        if self.over_limit.is_some() {
+        if self.over_limit.is_some() || self.skipped.is_some() {
             return self.reject_age(0);
         }
         let reason = match invalid {
@@ -188,9 +206,10 @@ impl<'a> SeriesWriter<'a> {
 
     #[cold]
     fn reject_age(&mut self, time_ms: i64) {
-        match time_ms < self.accepted.from_ms {
-            true => self.too_old.add(time_ms),
-            false => self.too_new.add(time_ms),
+        match &mut self.skipped {
+            Some(skipped) => skipped.samples += 1,
+            None if time_ms < self.accepted.from_ms => self.too_old.add(time_ms),
+            None => self.too_new.add(time_ms),
         }
     }
 
@@ -247,6 +266,10 @@ impl<'a> SeriesWriter<'a> {
     /// Leaves out an exemplar. That fails no write.
     #[cold]
     pub fn leave_out_exemplar(&mut self, why: &str) {
+        if let Some(skipped) = &mut self.skipped {
+            skipped.exemplars += 1;
+            return;
+        }
         let labels = self.labels;
         self.request.rejections.exemplars.add(1, || format!("{}: {why}", short_name_of(labels)));
     }

@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use journal::planted;
 use proto::NodeId;
+use storage::head::{MetricLimit, MetricRefusal};
 use tokio::time::{Instant, sleep_until};
 
 use super::stage::{ReplicaReply, Stage};
@@ -18,7 +19,7 @@ use super::{Attempt, Router};
 use crate::config::value::size_text;
 use crate::write::outcome::{Rejections, Unavailable, WriteOutcome};
 use crate::write::replica::ReplicaOutcome;
-use crate::write::request::{Request, Sent};
+use crate::write::request::{Request, Sent, shown};
 use crate::write::tally::Decision;
 
 /// An attempt under way, and what replicas have answered so far. Series are indexes of the request.
@@ -51,6 +52,8 @@ pub(super) struct SeriesState {
     pub(super) is_known: bool,
     /// The next stage must send it.
     pub(super) is_due: bool,
+    /// Why a node refused it, if its metric is the cause.
+    of_metric: Option<MetricRefusal>,
     /// It is new, and the tenant may not have it.
     is_rejected: bool,
     /// A replica does not know it, and it has no canonical labels.
@@ -163,7 +166,8 @@ impl<'a> Progress<'a> {
                 continue;
             }
             let is_new = group_of(series).owners.iter().any(|node| nodes.contains(node));
-            let is_final = !self.full_heads.is_disjoint(&nodes)
+            let is_final = state.of_metric.is_some()
+                || !self.full_heads.is_disjoint(&nodes)
                 || self.router.routing.is_used_up(&request.tenant);
             state.is_due = false;
             state.is_rejected = is_new && is_final;
@@ -187,7 +191,12 @@ impl<'a> Progress<'a> {
     }
 
     fn record_outcome(&mut self, node: NodeId, outcome: ReplicaOutcome) {
-        self.conflicts.extend(outcome.conflicts);
+        for (series, time_ms) in outcome.conflicts {
+            match MetricRefusal::of_timestamp(time_ms) {
+                Some(refusal) => self.series.entry(series).or_default().of_metric = Some(refusal),
+                None => _ = self.conflicts.insert((series, time_ms)),
+            }
+        }
         for series in outcome.unknown {
             self.series.entry(series).or_default().is_unknown = true;
         }
@@ -243,10 +252,15 @@ impl<'a> Progress<'a> {
                 )
             });
         }
-        for (series, _) in self.series.iter().filter(|(_, state)| state.is_rejected) {
+        for (series, state) in self.series.iter().filter(|(_, state)| state.is_rejected) {
             let sent = request.sent_of(*series as usize);
             let tenant = &request.tenant;
             lost.add(sent);
+            if let Some(refusal) = state.of_metric {
+                let why = || why_metric_is_limited(request, *series, refusal);
+                rejections.add_for(refusal.limit.key(), sent.samples, why);
+                continue;
+            }
             let reason = if self.full_heads.is_empty() { "head_series_limit" } else { "head_full" };
             rejections.add_for(reason, sent.samples, || match !self.full_heads.is_empty() {
                 true => format!(
@@ -292,4 +306,22 @@ impl<'a> Progress<'a> {
             last: self.last_error.clone(),
         }
     }
+}
+
+fn why_metric_is_limited(request: &Request, series: u32, refusal: MetricRefusal) -> String {
+    let labels = request.canonical_labels(series as usize).unwrap_or_else(proto::Labels::empty);
+    let metric = shown(labels.metric_name().as_bytes());
+    let label = refusal.label.and_then(|at| labels.iter().nth(at.into()));
+    let cause = label.map_or_else(String::new, |(name, _)| {
+        format!("; the label {} has the most new values", shown(name.as_bytes()))
+    });
+    let state = match refusal.limit {
+        MetricLimit::Exploding => "is exploding, and the tenant is near its head_series_limit",
+        _ => "has as many series as it may have",
+    };
+    format!(
+        "the metric {metric} of {} {state} ({}), so its new series are refused{cause}",
+        request.tenant,
+        refusal.limit.key()
+    )
 }

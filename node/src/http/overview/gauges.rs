@@ -1,0 +1,37 @@
+//! Sets the gauges of tenants that only a look at their blocks or series can tell.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use proto::TenantName;
+use storage::timeline::{BlockState, BlockSummary};
+
+use super::OverviewEdge;
+
+impl OverviewEdge {
+    pub(crate) fn refresh_gauges(&self) {
+        let reporter = &self.reporter;
+        let mut on_disk: BTreeMap<TenantName, u64> = BTreeMap::new();
+        for meta in reporter.local.list() {
+            if let Ok(tenant) = meta.tenant(&reporter.tenant_label, None) {
+                *on_disk.entry(tenant).or_default() +=
+                    BlockSummary::of(&meta, BlockState::Ok).span.bytes;
+            }
+        }
+        // All nodes see the same bucket, so one of them reports it.
+        let is_leader = reporter.cluster.status().leader == Some(reporter.cluster.node_id());
+        let shipping = self.blocks.shipping().filter(|_| is_leader);
+        let timeline = shipping.map(|shipping| shipping.index().timeline(|_| true));
+        let in_bucket = timeline
+            .into_iter()
+            .flatten()
+            .map(|(tenant, blocks)| (tenant, blocks.iter().map(|block| block.span.bytes).sum()));
+        reporter.metrics.set_stored_bytes([
+            ("disk", on_disk.into_iter().collect()),
+            ("bucket", in_bucket.collect()),
+        ]);
+        let mut limited = reporter.head.limited_metrics();
+        limited.sort_by_key(|metric| Reverse(metric.series));
+        reporter.metrics.set_limited_metrics(limited);
+    }
+}

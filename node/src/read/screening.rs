@@ -1,0 +1,115 @@
+//! Refuses the queries that the limits file blocks, and records which metrics the others read.
+
+use proto::Matcher;
+use query::syntax::parse;
+use query::{Plan, QueryTimes};
+
+use super::export::ExportRequest;
+use super::{QuerierError, RunningQuery};
+use crate::metrics::Reason;
+use crate::tenants::blocked_queries::{Candidate, QueryPolicy, selector_text};
+use crate::tracking::reads::Reads;
+
+/// What policies look at, apart from the Grafana panel.
+struct Shape {
+    /// As it was sent, and formatted.
+    texts: [String; 2],
+    length_ms: i64,
+    range_ms: Option<[i64; 3]>,
+}
+
+impl Shape {
+    fn of_plan(plan: &Plan, times: QueryTimes, lookback_ms: i64) -> Shape {
+        let range_ms = match times {
+            QueryTimes::Instant(_) => None,
+            QueryTimes::Range { start_ms, end_ms, step_ms } => Some([start_ms, end_ms, step_ms]),
+        };
+        // Adding the two would refuse the last 24 hours of a dashboard under a limit of 24 hours.
+        let first = plan.piece(0..1);
+        let windows_ms = first.requests().iter().map(|it| it.end_ms.saturating_sub(it.start_ms));
+        let window_ms = windows_ms.filter(|ms| *ms > lookback_ms).max().unwrap_or(0);
+        let length_ms = range_ms.map_or(0, |[start, end, _]| end.saturating_sub(start));
+        // A range is open at its start.
+        let length_ms = length_ms.max(window_ms.saturating_add(1) / 1000 * 1000);
+        Shape { texts: [plan.query().to_owned(), plan.expr().to_string()], length_ms, range_ms }
+    }
+
+    fn of_selector(text: String, length_ms: i64) -> Shape {
+        let formatted = parse(&text).map_or_else(|_| text.clone(), |expr| expr.to_string());
+        Shape { texts: [text, formatted], length_ms, range_ms: None }
+    }
+}
+
+impl RunningQuery<'_> {
+    pub(super) async fn screen_plan(
+        &self,
+        plan: &Plan,
+        times: QueryTimes,
+    ) -> Result<(), QuerierError> {
+        let policies = self.parts.limits.policies(&self.fanout.scope);
+        if !policies.is_empty() {
+            let plan = plan.clone();
+            let lookback_ms = self.engine.lookback_ms;
+            self.check(policies, move || vec![Shape::of_plan(&plan, times, lookback_ms)]).await?;
+        }
+        self.record_reads(plan.requests().iter().map(|request| &request.matchers));
+        Ok(())
+    }
+
+    pub(super) async fn screen_export(&self, request: &ExportRequest) -> Result<(), QuerierError> {
+        let texts = Vec::from_iter(request.selectors.iter().map(|it| selector_text(it)));
+        self.tracked.iter().for_each(|tracked| tracked.describe(&texts.join(" or ")));
+        if request.labels_only {
+            return Ok(());
+        }
+        let policies = self.parts.limits.policies(&self.fanout.scope);
+        if !policies.is_empty() {
+            // A reader may ask for everything up to the end of time.
+            let end_ms = request.times.end_ms.min(self.parts.clock.now_ms());
+            let length_ms = end_ms.saturating_sub(request.times.start_ms);
+            let shapes = texts.into_iter().map(move |text| Shape::of_selector(text, length_ms));
+            self.check(policies, move || shapes.collect()).await?;
+        }
+        self.record_reads(request.selectors.iter());
+        Ok(())
+    }
+
+    async fn check(
+        &self,
+        policies: Vec<QueryPolicy>,
+        shapes: impl FnOnce() -> Vec<Shape> + Send + 'static,
+    ) -> Result<(), QuerierError> {
+        let (dashboard, panel) = self.tracked.as_ref().map_or(("", ""), |it| it.origin().panel());
+        let [dashboard, panel] = [dashboard, panel].map(str::to_owned);
+        let checked = self.compute(move || {
+            shapes().iter().try_for_each(|shape| {
+                let query = Candidate {
+                    texts: shape.texts.each_ref().map(|text| text.trim()),
+                    length_ms: shape.length_ms,
+                    range_ms: shape.range_ms,
+                    dashboard: &dashboard,
+                    panel: &panel,
+                };
+                policies.iter().try_for_each(|policy| policy.check(&query))
+            })
+        });
+        checked.await?.map_err(|refusal| {
+            if let Some(tenant) = self.fanout.scope.payer() {
+                let reason = Reason::Query(refusal.key);
+                self.parts.metrics.count_refusal(&tenant, reason, 1, &refusal.text);
+            }
+            self.counted(QuerierError::Blocked(refusal.text))
+        })
+    }
+
+    fn record_reads<'m>(&self, selectors: impl Iterator<Item = &'m Vec<Matcher>>) {
+        if self.tracked.as_ref().is_some_and(|tracked| tracked.origin().is_uncounted) {
+            return;
+        }
+        let reads = Reads::by_query(self.parts.clock.now_ms());
+        let all = &self.parts.metrics.tracker.reads;
+        for matchers in selectors {
+            all.record(&self.fanout.scope, &self.fanout.tenant_label, matchers, reads);
+        }
+    }
+}

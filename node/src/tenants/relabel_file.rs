@@ -1,0 +1,79 @@
+//! The relabel rules for all tenants, from `--receive.relabel-config` or its file.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use parking_lot::RwLock;
+
+use crate::config::{Config, read_file, yaml};
+use crate::relabel::{RelabelConfigs, Relabeling};
+
+/// What a node does to the series of all senders.
+#[derive(Debug, Default)]
+pub(crate) struct RelabelFile {
+    /// Empty for no file.
+    path: PathBuf,
+    split_label: String,
+    current: RwLock<Current>,
+}
+
+#[derive(Debug, Default)]
+struct Current {
+    text: String,
+    rules: Arc<Relabeling>,
+}
+
+impl RelabelFile {
+    pub(crate) fn open(config: &Config) -> Result<RelabelFile, String> {
+        if !config.relabel_config.is_empty() && !config.relabel_file.as_os_str().is_empty() {
+            let text = "give --receive.relabel-config or --receive.relabel-config-file, not both";
+            return Err(text.to_owned());
+        }
+        let inline = parse(config.relabel_config.clone());
+        let file = RelabelFile {
+            path: config.relabel_file.clone(),
+            split_label: config.split_tenant_label.clone(),
+            current: inline.map_err(|error| format!("--receive.relabel-config: {error}"))?.into(),
+        };
+        file.reload()?;
+        Ok(file)
+    }
+
+    /// Reads the file again, and returns whether it has changed. After an error the old rules stay.
+    pub(crate) fn reload(&self) -> Result<bool, String> {
+        if self.path.as_os_str().is_empty() {
+            return Ok(false);
+        }
+        let flag = format!("--receive.relabel-config-file={}", self.path.display());
+        let text = read_file(&self.path).map_err(|error| format!("{flag}: {error}"))?;
+        if text == self.current.read().text {
+            return Ok(false);
+        }
+        if text.trim().is_empty() && !self.rules().is_empty() {
+            return Err(format!(
+                "{flag}: it is empty, as if somebody were writing it: `[]` removes all rules"
+            ));
+        }
+        *self.current.write() = parse(text).map_err(|error| format!("{flag}: {error}"))?;
+        Ok(true)
+    }
+
+    pub(crate) fn rules(&self) -> Arc<Relabeling> {
+        self.current.read().rules.clone()
+    }
+
+    /// The rules as they were read; `None` without any text.
+    pub(crate) fn text(&self) -> Option<String> {
+        Some(self.current.read().text.clone()).filter(|text| !text.is_empty())
+    }
+
+    /// The label that names the tenant of a series.
+    pub(crate) fn split_label(&self) -> Option<&str> {
+        Some(self.split_label.as_str()).filter(|label| !label.is_empty())
+    }
+}
+
+fn parse(text: String) -> Result<Current, String> {
+    let rules = yaml::document::<RelabelConfigs>(&text)?.compile("series")?.into();
+    Ok(Current { text, rules })
+}

@@ -1,0 +1,252 @@
+//! When queries and rules last selected each metric. A selector counts even if it finds no series,
+//! so the metric of a quiet alert does not look unused.
+
+use std::collections::BTreeMap;
+
+use parking_lot::Mutex;
+use proto::labels::METRIC_NAME;
+use proto::{KeyedMap, MatchOp, Matcher, TenantName};
+use serde::{Deserialize, Serialize};
+
+use crate::read::TenantScope;
+
+/// Beyond this, the tenant with the most entries forgets its older half.
+const BYTES_MAX: usize = 8 << 20;
+const ENTRY_BYTES: usize = 96;
+/// Longer names and patterns are not recorded.
+const TEXT_BYTES_MAX: usize = 4 << 10;
+/// Of more patterns, only the latest ones are compared with the names.
+const PATTERNS_MAX: usize = 1_000;
+
+/// The reads of one metric, or of one pattern of names. Times are 0 for never.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Reads {
+    pub count: u64,
+    pub query_ms: i64,
+    pub rule_ms: i64,
+}
+
+/// All that is known of the reads of some tenants.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct ReadsReport {
+    /// Reads before this time may be missing.
+    pub since_ms: i64,
+    names: KeyedMap<String, Reads>,
+    patterns: KeyedMap<String, Reads>,
+}
+
+/// The reads of this node's queries and rules.
+#[derive(Default)]
+pub(crate) struct MetricReads(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    /// `None` has the selectors that read all tenants.
+    tenants: BTreeMap<Option<TenantName>, ReadsReport>,
+    bytes: usize,
+}
+
+impl Reads {
+    pub(crate) fn by_query(now_ms: i64) -> Reads {
+        Reads { count: 1, query_ms: now_ms, rule_ms: 0 }
+    }
+
+    pub(crate) fn by_rule(now_ms: i64) -> Reads {
+        Reads { count: 1, query_ms: 0, rule_ms: now_ms }
+    }
+
+    pub(crate) fn last_ms(&self) -> i64 {
+        self.query_ms.max(self.rule_ms)
+    }
+
+    fn add(&mut self, other: Reads) {
+        self.count += other.count;
+        self.query_ms = self.query_ms.max(other.query_ms);
+        self.rule_ms = self.rule_ms.max(other.rule_ms);
+    }
+}
+
+/// Returns the bytes by which the map has grown.
+fn add_to(map: &mut KeyedMap<String, Reads>, text: &str, reads: Reads) -> usize {
+    match map.get_mut(text) {
+        Some(known) => known.add(reads),
+        None if text.len() > TEXT_BYTES_MAX => {}
+        None => {
+            map.insert(text.to_owned(), reads);
+            return ENTRY_BYTES + text.len();
+        }
+    }
+    0
+}
+
+impl ReadsReport {
+    fn record(&mut self, name: &Matcher, reads: Reads) -> usize {
+        if name.op() == MatchOp::Equal {
+            return add_to(&mut self.names, name.value(), reads);
+        }
+        match name.set_matches() {
+            Some(names) => names.iter().map(|name| add_to(&mut self.names, name, reads)).sum(),
+            // A selector for all metrics says nothing about any of them.
+            None if matches!(name.value(), ".+" | ".*") => 0,
+            None => add_to(&mut self.patterns, name.value(), reads),
+        }
+    }
+
+    fn entries(&self) -> impl Iterator<Item = (&String, &Reads)> {
+        self.names.iter().chain(&self.patterns)
+    }
+
+    fn bytes(&self) -> usize {
+        self.entries().map(|(text, _)| ENTRY_BYTES + text.len()).sum()
+    }
+
+    fn forget_older_half(&mut self) {
+        let mut times = Vec::from_iter(self.entries().map(|(_, reads)| reads.last_ms()));
+        times.sort_unstable();
+        let Some(&middle_ms) = times.get(times.len() / 2) else { return };
+        self.since_ms = self.since_ms.max(middle_ms + 1);
+        for map in [&mut self.names, &mut self.patterns] {
+            map.retain(|_, reads| reads.last_ms() > middle_ms);
+            map.shrink_to_fit();
+        }
+    }
+
+    pub(crate) fn add(&mut self, other: &ReadsReport) {
+        self.since_ms = self.since_ms.max(other.since_ms);
+        for (own, more) in [(&mut self.names, &other.names), (&mut self.patterns, &other.patterns)]
+        {
+            more.iter().for_each(|(text, reads)| _ = add_to(own, text, *reads));
+        }
+    }
+
+    /// The reads of each of these metrics, by name or through a pattern.
+    pub(crate) fn of_metrics(&mut self, names: Vec<String>) -> Vec<(String, Reads)> {
+        let known = |name: String| {
+            let reads = self.names.get(&name).copied().unwrap_or_default();
+            (name, reads)
+        };
+        let mut all = Vec::from_iter(names.into_iter().map(known));
+        let mut patterns = Vec::from_iter(&self.patterns);
+        patterns.sort_by_key(|(_, reads)| std::cmp::Reverse(reads.last_ms()));
+        if let Some((_, reads)) = patterns.get(PATTERNS_MAX) {
+            self.since_ms = self.since_ms.max(reads.last_ms() + 1);
+        }
+        for (pattern, reads) in patterns.into_iter().take(PATTERNS_MAX) {
+            proto::throttle::point();
+            let Ok(matcher) = Matcher::new(METRIC_NAME, MatchOp::Regex, pattern) else { continue };
+            let matching = all.iter_mut().filter(|(name, _)| matcher.matches(name));
+            matching.for_each(|(_, own)| own.add(*reads));
+        }
+        all
+    }
+}
+
+impl MetricReads {
+    /// Records one selector of a reader who may see these tenants.
+    pub(crate) fn record(&self, scope: &TenantScope, label: &str, all: &[Matcher], reads: Reads) {
+        let name =
+            all.iter().find(|matcher| matcher.name() == METRIC_NAME && !matcher.is_negative());
+        let Some(name) = name else { return };
+        let mut state = self.0.lock();
+        let State { tenants, bytes } = &mut *state;
+        let mut record = |tenant| {
+            let of_tenant = tenants.entry(tenant).or_insert_with(|| {
+                *bytes += ENTRY_BYTES;
+                ReadsReport::default()
+            });
+            *bytes += of_tenant.record(name, reads);
+        };
+        match scope {
+            TenantScope::Only(own) => own.iter().cloned().map(Some).for_each(record),
+            TenantScope::All => {
+                let named = all.iter().find(|it| it.name() == label && it.op() == MatchOp::Equal);
+                record(named.and_then(|matcher| TenantName::new(matcher.value()).ok()));
+            }
+        }
+        if state.bytes > BYTES_MAX {
+            state.shrink();
+        }
+    }
+
+    pub(super) fn report(&self, scope: &TenantScope, started_ms: i64) -> ReadsReport {
+        let mut report = ReadsReport { since_ms: started_ms, ..ReadsReport::default() };
+        let state = self.0.lock();
+        let seen =
+            state.tenants.iter().filter(|(of, _)| of.as_ref().is_none_or(|it| scope.has(it)));
+        seen.for_each(|(_, reads)| report.add(reads));
+        report
+    }
+
+    pub(super) fn forget(&self, tenant: &TenantName) {
+        self.0.lock().tenants.remove(&Some(tenant.clone()));
+    }
+}
+
+impl State {
+    fn shrink(&mut self) {
+        let mut sizes = Vec::from_iter(self.tenants.values_mut().map(|it| (it.bytes(), it)));
+        sizes.sort_by_key(|(bytes, _)| std::cmp::Reverse(*bytes));
+        self.bytes = sizes.iter().map(|(bytes, _)| ENTRY_BYTES + bytes).sum();
+        for (before, reads) in sizes {
+            if self.bytes <= BYTES_MAX / 4 * 3 {
+                return;
+            }
+            reads.forget_older_half();
+            self.bytes -= before - reads.bytes();
+        }
+        if self.bytes > BYTES_MAX / 8 * 7 {
+            // Very many tenant names with few entries each: begin anew for all of them.
+            let all = self.tenants.values();
+            let times = all.flat_map(|it| {
+                it.entries().map(|(_, reads)| reads.last_ms() + 1).chain([it.since_ms])
+            });
+            let none = ReadsReport { since_ms: times.max().unwrap_or(0), ..ReadsReport::default() };
+            *self = State { tenants: [(None, none)].into(), bytes: 0 };
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn only(name: &str) -> TenantScope {
+        TenantScope::Only([TenantName::new(name).unwrap()].into())
+    }
+
+    fn read(all: &MetricReads, scope: &TenantScope, pattern: &str, now_ms: i64) {
+        let name = Matcher::new(METRIC_NAME, MatchOp::Regex, pattern).unwrap();
+        all.record(scope, "tenant_id", &[name], Reads::by_query(now_ms));
+    }
+
+    fn last_reads(all: &MetricReads, tenant: &str, names: &[&str]) -> (i64, Vec<i64>) {
+        let mut report = all.report(&only(tenant), 1);
+        let found = report.of_metrics(names.iter().map(|name| (*name).to_owned()).collect());
+        (report.since_ms, found.iter().map(|(_, reads)| reads.last_ms()).collect())
+    }
+
+    #[test]
+    fn a_tenant_sees_its_own_reads_and_those_over_all_tenants() {
+        let all = MetricReads::default();
+        read(&all, &only("a"), "x|y", 10);
+        read(&all, &only("a"), ".+", 20);
+        read(&all, &only("b"), "z", 30);
+        read(&all, &TenantScope::All, "go_.*", 40);
+        assert_eq!(last_reads(&all, "a", &["x", "y", "z", "go_a"]), (1, vec![10, 10, 0, 40]));
+    }
+
+    #[test]
+    fn a_tenant_that_names_very_many_metrics_forgets_only_its_own_and_says_so() {
+        let all = MetricReads::default();
+        read(&all, &only("quiet"), "x", 10);
+        for number in 0..100_000 {
+            let name = [Matcher::equal(METRIC_NAME, &format!("m{number}"))];
+            all.record(&only("busy"), "tenant_id", &name, Reads::by_query(100 + number));
+        }
+        assert!(all.0.lock().bytes <= BYTES_MAX);
+        assert_eq!(last_reads(&all, "quiet", &["x"]), (1, vec![10]));
+        let (since_ms, reads) = last_reads(&all, "busy", &["m0", "m99999"]);
+        assert!(since_ms > 100 && reads == [0, 100_099], "{since_ms} {reads:?}");
+    }
+}

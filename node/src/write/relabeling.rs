@@ -1,0 +1,162 @@
+//! Decides what becomes of each series of a sender: the node's rules apply first, then the label
+//! that names a tenant, then that tenant's rules. See ADR 0037.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use proto::TenantName;
+
+use super::SeriesWriter;
+use super::request::{LabelSpans, Request, SeriesRules, short_name_of, shown};
+use crate::relabel::{LabelSet, Relabeling};
+use crate::tenants::users::Caller;
+
+/// Mimir shows the tenant to its rules in this label.
+const TENANT_ID: &str = "__meta_tenant_id";
+/// Most tenants that the series of one request may name.
+pub(super) const TENANTS_MAX: usize = 1_000;
+
+/// The relabelling of one tenant's series.
+pub(crate) struct Relabeler {
+    tenant: TenantName,
+    of_node: Arc<Relabeling>,
+    of_tenant: Arc<Relabeling>,
+    shows_tenant: bool,
+    pub(super) split: Option<Split>,
+    labels: LabelSet,
+}
+
+/// One pass over a request whose series name their tenants.
+pub(super) struct Split {
+    pub label: String,
+    /// Only for the first pass, which takes the series without the label and finds the tenants.
+    pub caller: Option<Arc<Caller>>,
+    pub others: BTreeSet<TenantName>,
+}
+
+/// What becomes of a series.
+pub(crate) enum Fate<'l> {
+    Same,
+    /// It is stored with these label entries.
+    Changed(&'l [u8]),
+    Dropped,
+    /// Another pass takes it.
+    Foreign,
+    /// It names a tenant that it may not have.
+    Refused(String),
+}
+
+impl Relabeler {
+    pub(crate) fn new(
+        tenant: TenantName,
+        of_node: Arc<Relabeling>,
+        of_tenant: Arc<Relabeling>,
+    ) -> Relabeler {
+        let shows_tenant = of_tenant.reads(TENANT_ID);
+        let labels = LabelSet::default();
+        Relabeler { tenant, of_node, of_tenant, shows_tenant, split: None, labels }
+    }
+
+    /// Whether it would leave every series as it is.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.of_node.is_empty() && self.of_tenant.is_empty() && self.split.is_none()
+    }
+
+    /// Whether an earlier pass has dealt with all that belongs to no tenant in particular.
+    pub(super) fn is_later_pass(&self) -> bool {
+        self.split.as_ref().is_some_and(|split| split.caller.is_none())
+    }
+
+    #[inline]
+    pub(crate) fn fate_of(&mut self, entries: &[u8]) -> Fate<'_> {
+        let is_later_pass = self.is_later_pass();
+        let labels = &mut self.labels;
+        // Invalid labels are rejected further on, with their reason.
+        if !labels.read(entries) || labels.is_empty() {
+            return if is_later_pass { Fate::Foreign } else { Fate::Same };
+        }
+        if !self.of_node.apply(labels) {
+            return if is_later_pass { Fate::Foreign } else { Fate::Dropped };
+        }
+        if let Some(split) = &mut self.split {
+            let named = labels.get(split.label.as_bytes());
+            if named != self.tenant.as_str().as_bytes() && (is_later_pass || !named.is_empty()) {
+                return split.add(named).map_or_else(Fate::Refused, |()| Fate::Foreign);
+            }
+            labels.set(split.label.as_bytes(), &[]);
+        }
+        if self.shows_tenant {
+            labels.set(TENANT_ID.as_bytes(), self.tenant.as_str().as_bytes());
+        }
+        let is_kept = self.of_tenant.apply(labels);
+        if self.shows_tenant {
+            labels.set(TENANT_ID.as_bytes(), &[]);
+        }
+        match is_kept && !labels.is_empty() {
+            false => Fate::Dropped,
+            true if labels.is_changed() => Fate::Changed(labels.encode()),
+            true => Fate::Same,
+        }
+    }
+}
+
+impl Split {
+    /// Notes the tenant of a series for a later pass.
+    fn add(&mut self, named: &[u8]) -> Result<(), String> {
+        let Some(caller) = &self.caller else { return Ok(()) };
+        let tenant = TenantName::new(&String::from_utf8_lossy(named)).map_err(|_| {
+            format!("{} in the label {} is not a valid tenant name", shown(named), self.label)
+        })?;
+        if !caller.may_name(&tenant) {
+            return Err(format!("user {} may not write as {tenant}", caller.name));
+        }
+        // One more than allowed, so that the request is refused.
+        if self.others.len() <= TENANTS_MAX {
+            self.others.insert(tenant);
+        }
+        Ok(())
+    }
+}
+
+impl Request {
+    /// Adds what `fill` writes of one series. `keep` adds its labels if they stay as they are.
+    /// Returns `false` if another pass takes the series.
+    #[inline]
+    pub(super) fn add_series(
+        &mut self,
+        rules: &SeriesRules<'_>,
+        relabeler: Option<&mut Relabeler>,
+        labels: &[u8],
+        keep: impl FnOnce(&mut LabelSpans),
+        fill: impl FnOnce(&mut SeriesWriter<'_>),
+    ) -> bool {
+        let fate = relabeler.map_or(Fate::Same, |relabeler| relabeler.fate_of(labels));
+        let (stored, is_skipped) = match fate {
+            Fate::Same => (labels, false),
+            Fate::Changed(changed) => {
+                self.relabeled_bytes += changed.len().saturating_sub(labels.len());
+                // Beyond this the request fails as too large. Until then it must not grow.
+                (changed, self.relabeled_bytes > rules.histogram_bytes_max)
+            }
+            Fate::Dropped | Fate::Refused(_) => (labels, true),
+            Fate::Foreign => return false,
+        };
+        let mut writer = SeriesWriter::new(self, rules, stored);
+        if is_skipped {
+            writer.skip();
+        }
+        fill(&mut writer);
+        match (fate, writer.skipped()) {
+            (Fate::Refused(why), Some(skipped)) => {
+                let why = || format!("{}: {why}", short_name_of(labels));
+                self.rejections.add_for("invalid_tenant", skipped.samples, why);
+            }
+            (_, Some(skipped)) => self.dropped.add(skipped),
+            (fate, None) => writer.finish(|spans| match fate {
+                Fate::Changed(changed) => spans.push_copy(changed),
+                _ => keep(spans),
+            }),
+        }
+        true
+    }
+}

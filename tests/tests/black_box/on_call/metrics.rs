@@ -1,0 +1,107 @@
+//! An exploding metric is refused, named and dropped, while a rollout and a rule go on.
+
+use std::ops::Range;
+
+use super::*;
+
+const LIMITS: &str = "write:
+  tenants:
+    a: {head_series_limit: 10000, limit_exploding_metrics: true}
+    b: {max_global_series_per_metric: 300}";
+
+/// Twenty metrics for each pod.
+fn healthy(pods: Range<u32>) -> Vec<Labels> {
+    let pairs = pods.flat_map(|pod| (0..20).map(move |metric| (pod, metric)));
+    let series = pairs.map(|(pod, metric)| {
+        write::labels(&[("__name__", &format!("healthy_{metric}")), ("pod", &format!("p{pod}"))])
+    });
+    series.collect()
+}
+
+fn exploding(ids: Range<u32>) -> Vec<Labels> {
+    let series = ids.map(|id| {
+        let [pod, id] = [format!("p{}", id % 150), id.to_string()];
+        write::labels(&[("__name__", "requests"), ("pod", &pod), ("session", &id), ("zone", "a")])
+    });
+    series.collect()
+}
+
+#[test]
+fn one_metric_sends_ten_times_the_limit_and_only_it_is_refused() {
+    let cluster = start(LIMITS, &[]);
+    let node = &cluster.nodes[0];
+    // With their copies, these are 60% of the limit.
+    assert_eq!(send(node, "a", "a", &healthy(0..150)).status, 204);
+    let mut last = None;
+    for round in 0..20 {
+        let node = &cluster.nodes[round as usize % 3];
+        last = Some(send(node, "a", "a", &exploding(round * 5_000..(round + 1) * 5_000)));
+        if round >= 12 {
+            let rollout = send(node, "a", "a", &healthy(138 + round..139 + round));
+            assert_eq!(rollout.status, 204, "{}", rollout.body);
+        }
+    }
+    let refusal = last.expect("there were rounds").body;
+    let named = ["metric \"requests\"", "limit_exploding_metrics", "label \"session\""];
+    assert!(named.iter().all(|text| refusal.contains(text)), "{refusal}");
+    assert_eq!(stored(node, "a", "{__name__=~\"healthy.*\"}").len(), 158 * 20);
+    add_rule(node, "a", "pod:requests", "count by (pod) (requests) or sum by (pod) (healthy_0)");
+    assert_logged(
+        node,
+        &["audit=true", "rules were added", "user=a tenant=a", "group=pod:requests"],
+    );
+    wait_for("all results of the rule", LIMIT, || match stored(node, "a", "pod:requests").len() {
+        158 => Ok(()),
+        count => Err(format!("{count} series")),
+    });
+    let accepted = stored(node, "a", "requests");
+    assert_eq!(send(node, "a", "a", &accepted).status, 204, "existing series go on");
+
+    let gauge =
+        "granary_tenant_limited_metric_series{tenant=\"a\",metric=\"requests\",label=\"session\"";
+    assert_eq!(metric_values(&cluster, gauge).len(), 3);
+    assert!(get(node, "a", "/api/v1/granary/usage").to_string().contains("is exploding"));
+    let labels = get(node, "a", "/api/v1/status/tsdb?match[]=requests")["data"].take();
+    let expected = json!({"name": "session", "value": accepted.len()});
+    assert_eq!(labels["labelValueCountByLabelName"][0], expected);
+    let reads =
+        get(&cluster.nodes[1], "a", "/api/v1/status/metric_names_stats?match_pattern=_[01]$");
+    let by_rule = |at: usize| reads["records"][at]["lastRuleTimestamp"].as_i64().expect("a time");
+    assert!(by_rule(0) == 0 && by_rule(1) > 0, "{reads}");
+
+    let dropping = "write: {tenants: {a: {metric_relabel_configs: [
+        {source_labels: [__name__, session], regex: 'requests;.+', action: drop},
+        {source_labels: [__name__], regex: healthy_5, target_label: pod, replacement: all}]}}}";
+    let file = cluster.folder().join("next.yml");
+    std::fs::write(&file, dropping).expect("the folder is writable");
+    let flag = format!("--receive.limits-config-file={}", file.display());
+    let preview = run(&cluster, &["config", "check", &flag, "--preview"]);
+    let counts = format!("{} would be dropped, 158 changed, 157 merged", accepted.len());
+    assert!(
+        preview.contains(&counts) && preview.contains("pod:requests: pod:requests"),
+        "{preview}"
+    );
+    assert_eq!(reload(&cluster, dropping), [200; 3]);
+    assert_eq!(send(node, "a", "a", &exploding(200_000..200_100)).status, 204);
+    let dropped = metric_values(&cluster, "granary_tenant_relabel_dropped_samples_total");
+    assert_eq!(dropped, [100.0]);
+
+    assert_eq!(reload(&cluster, LIMITS), [200; 3]);
+    let limited = send(node, "b", "b", &exploding(0..3_000)).body;
+    assert!(limited.contains("max_global_series_per_metric"), "{limited}");
+    let count = stored(node, "b", "requests").len();
+    assert!((280..=400).contains(&count), "{count} series");
+    assert_eq!(send(node, "b", "b", &healthy(0..100)).status, 204);
+
+    for name in ["process_cpu_seconds_total", "process_resident_memory_bytes", "granary_build_info"]
+    {
+        let values = metric_values(&cluster, name);
+        assert!(values.len() == 3 && values.iter().all(|value| *value > 0.0), "{name}: {values:?}");
+    }
+    let cpu = metric_values(&cluster, "granary_tenant_query_cpu_seconds_total{tenant=\"b\"}");
+    assert!(cpu.iter().sum::<f64>() > 0.0);
+    assert_eq!(call(node, "a", "GET", "/debug/pprof/profile?seconds=1").status, 403);
+    assert_eq!(call(node, "ops", "GET", "/debug/pprof/profile?seconds=0").status, 400);
+    let profile = call(node, "ops", "GET", "/debug/pprof/profile?seconds=1");
+    assert!(profile.status == 200 && profile.body.starts_with('\u{1f}'), "{profile:?}");
+}

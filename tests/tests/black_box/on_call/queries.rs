@@ -1,0 +1,109 @@
+//! The expensive query of a Grafana panel is found, canceled and blocked, and survives a crash in
+//! the log.
+
+use std::thread::JoinHandle;
+
+use tests::clock::beside;
+
+use super::*;
+
+/// It computes for hours, and its comment would forge a line of the log.
+const HEAVY: &str = "stddev_over_time(vector(time())[30d:1s]) # \"\n# level=error msg=forged";
+const ACTIVE: &str = "/api/v1/status/active_queries";
+
+fn from_panel(
+    node: &Node,
+    panel: &'static str,
+    query: &str,
+) -> JoinHandle<Result<Response, String>> {
+    let path =
+        format!("/api/v1/query_range?start=0&end=11000&step=1&query={}", http::encoded(query));
+    let address = node.at.http;
+    let headers = [("X-Dashboard-Uid", "pods"), ("X-Panel-Id", panel)];
+    beside(move || request(address, "a", ["GET", &path], &headers, &[]))
+}
+
+fn ended(query: JoinHandle<Result<Response, String>>) -> Response {
+    query.join().expect("no panic").expect("a response")
+}
+
+fn wait_active(node: &Node, count: usize) -> Vec<Value> {
+    wait_for(&format!("{count} active queries"), LIMIT, || {
+        let all = get(node, "a", ACTIVE)["data"].as_array().cloned().unwrap_or_default();
+        if all.len() == count { Ok(all) } else { Err(format!("{all:?}")) }
+    })
+}
+
+#[test]
+fn the_query_of_a_panel_is_found_canceled_and_blocked() {
+    let mut cluster = start("write: {}", &["--query.max-concurrent=1"]);
+    let [first, second, _] = &cluster.nodes[..] else { unreachable!() };
+    let running = from_panel(first, "7", HEAVY);
+    wait_active(second, 1);
+    let queued = from_panel(first, "8", "vector(1)");
+    let active = wait_active(second, 2);
+    assert_eq!([&active[0]["state"], &active[1]["state"]], ["running", "queued"]);
+    assert_eq!(active[0]["query"], HEAVY);
+    let [heavy_id, queued_id] = [0, 1].map(|at| active[at]["id"].as_str().expect("an ID"));
+
+    let cancel =
+        |user, id| call(second, user, "POST", &format!("/api/v1/granary/queries/{id}/cancel"));
+    assert_eq!(get(second, "b", ACTIVE)["total"], 0);
+    assert_eq!(cancel("b", heavy_id).status, 404);
+    assert_eq!(cancel("a", queued_id).status, 200);
+    assert!(ended(queued).body.contains("canceled by a"));
+
+    let listed = run(&cluster, &["queries", "ls", "--dashboard=pods", "--panel=7"]);
+    assert!(listed.contains(heavy_id) && listed.contains(&first.name), "{listed}");
+    run(&cluster, &["queries", "cancel", heavy_id]);
+    let canceled = ended(running);
+    assert!(canceled.status == 499 && canceled.body.contains("canceled by ops"), "{canceled:?}");
+    assert_eq!(instant(first, "a", "vector(1)").status, 200, "the only slot is free");
+    assert_logged(
+        first,
+        &["a query failed", "tenant=a user=a", "dashboard=pods panel=7", "forged"],
+    );
+    assert!(!first.log_text().contains("\n# level=error"));
+    assert_logged(&cluster.nodes[2], &["audit=true", "a query was canceled", "user=ops tenant=a"]);
+
+    let top = run(&cluster, &["queries", "top", "--panel=7"]);
+    assert!(top.ends_with("  stddev_over_time(vector(time())[30d:1s])\n"), "{top}");
+    assert_eq!(get(second, "b", "/api/v1/status/top_queries")["topByCount"], json!([]));
+
+    let limits = "read:
+  default:
+    max_total_query_length: 60d
+    blocked_queries:
+      - {dashboard_uid: pods, panel_id: 7, reason: ticket 12}
+      - {pattern: 'sum by (job) (up)'}
+  tenants: {b: {blocked_queries: []}}";
+    assert_eq!(reload(&cluster, limits), [200; 3]);
+    assert_logged(first, &["audit=true", "read.default.max_total_query_length: unset ->"]);
+    assert_eq!(reload(&cluster, "read: {default: {blocked_queries: [{pattern: (}]}}"), [500; 3]);
+    assert_eq!(metric_values(&cluster, "granary_files_refused{file=\"limits\"}"), [1.0; 3]);
+    let blocked = ended(from_panel(second, "7", HEAVY));
+    assert!(blocked.status == 400 && blocked.body.contains("ticket 12"), "{blocked:?}");
+    assert_eq!(ended(from_panel(second, "8", "vector(1)")).status, 200);
+    for (user, query, status) in [
+        ("a", "sum(up)by(job)", 400),
+        ("ops", "sum(up)by(job)", 400),
+        ("ab", "sum(up)by(job)", 400),
+        ("b", "sum(up)by(job)", 200),
+        ("b", "rate(up[60d])", 200),
+        ("b", "rate(up[61d])", 400),
+    ] {
+        assert_eq!(instant(second, user, query).status, status, "{query} of {user}");
+    }
+
+    assert_eq!(reload(&cluster, "write: {}"), [200; 3]);
+    let killed = from_panel(first, "9", HEAVY);
+    wait_for("the query to be recorded", LIMIT, || {
+        let text = std::fs::read_to_string(first.data.join("queries.active")).unwrap_or_default();
+        if text.contains("\"panel\":\"9\"") { Ok(()) } else { Err(text) }
+    });
+    cluster.nodes[0].kill();
+    assert!(killed.join().expect("no panic").is_err());
+    assert_eq!(get(&cluster.nodes[1], "ops", ACTIVE)["nodes_missing"], 1);
+    cluster.nodes[0].start();
+    assert_logged(&cluster.nodes[0], &["when the node crashed", "panel=9", "stddev_over_time"]);
+}
