@@ -2,7 +2,7 @@
 import { readFileSync } from 'node:fs';
 import { gzipSync } from 'node:zlib';
 
-const FIRST_PAINT_BYTES = 60_000;
+const FIRST_PAINT_BYTES = 64_000;
 
 let total = 0;
 for (const name of ['app.js', 'app.css']) {

@@ -65,6 +65,11 @@ export function queryInstant(options: PanelOptions, signal: AbortSignal): Promis
   return post('api/v1/query', form, signal);
 }
 
+/** Evaluates at one time, with these parameters of the API. */
+export function queryWith(form: URLSearchParams, signal: AbortSignal): Promise<Answer> {
+  return post('api/v1/query', form, signal);
+}
+
 /** Evaluates from start to end (milliseconds), every step (seconds). */
 export function queryRange(
   options: PanelOptions,
@@ -99,8 +104,8 @@ export async function nodeState(signal: AbortSignal): Promise<NodeState> {
 }
 
 /** The JSON object at a path, in the form that the caller expects of that route. */
-export async function getJson<T>(path: string, signal: AbortSignal): Promise<T> {
-  const { response, text } = await send(path, { signal, cache: 'no-store' });
+export async function getJson<T>(path: string, signal: AbortSignal, method = 'GET'): Promise<T> {
+  const { response, text } = await send(path, { method, signal, cache: 'no-store' });
   const body = parseObject(text);
   if (response.ok && body !== null) return body as T;
   const said = body?.['error'];

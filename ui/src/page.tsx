@@ -10,9 +10,10 @@ import { Alerts } from './views/alerts';
 import { Blocks } from './views/blocks';
 import { Cardinality } from './views/cardinality';
 import { Cluster } from './views/cluster';
+import { Queries } from './views/queries';
 import { Tenants } from './views/tenants';
 
-const VIEWS = { Graph, Alerts, Cluster, Tenants, Cardinality, Blocks };
+const VIEWS = { Graph, Alerts, Cluster, Tenants, Queries, Cardinality, Blocks };
 const NAMES = Object.keys(VIEWS) as (keyof typeof VIEWS)[];
 
 /** Only the end of the path counts, since any prefix may stand before it. */

@@ -98,6 +98,35 @@ function cardinality(limit) {
   };
 }
 
+/** Has the keys of both an active and a top query. */
+function query(at, now) {
+  const seconds = 40 / (at + 1);
+  return {
+    id: String(at),
+    query: `sum by (pod) (\n  rate(http_requests_total{path="${MARKUP}"}[5m])\n)`,
+    api: at === 1 ? 'rule' : 'query_range',
+    tenants: at === 2 ? null : [NAMES[at]],
+    user: 'grafana',
+    dashboard: at % 2 ? '' : 'k8s-pods',
+    panel: String(at),
+    node: 'granary-0',
+    remote_addr: '10.0.0.7:41234',
+    state: at < 18 ? 'running' : 'queued',
+    start: now - 24 * HOUR_MS,
+    end: now,
+    timeRangeSeconds: 86_400,
+    count: 10,
+    failures: at % 3,
+    durationSeconds: seconds,
+    avgDurationSeconds: seconds,
+    sumDurationSeconds: 10 * seconds,
+    cpuSeconds: seconds,
+    sumCpuSeconds: 10 * seconds,
+    memoryBytes: 3e8,
+    avgMemoryBytes: 3e8,
+  };
+}
+
 /** As many spans as a node sends at most: 64 in each resolution. */
 function spans(now) {
   return [0, 300_000, HOUR_MS].flatMap((resolution_ms) =>
@@ -152,6 +181,7 @@ export function viewRoutes() {
   const now = Date.now();
   const rings = hashrings(now);
   const tenants = usage(now);
+  const queries = Array.from({ length: 20 }, (_, at) => query(at, now));
   const coverage = { time_ms: now, nodes_missing: 2, nodes_missing_names: ['hard-1', MARKUP] };
   return {
     '/api/v1/granary/status': () => [200, status(rings)],
@@ -161,6 +191,22 @@ export function viewRoutes() {
       return [200, { ...coverage, tenants: tenants.filter((row) => !only || row.tenant === only) }];
     },
     '/api/v1/granary/blocks': (params) => [200, { ...coverage, ...blocks(params, now) }],
+    '/api/v1/status/active_queries': () => [200, { ...coverage, total: 300, data: queries }],
+    '/api/v1/status/top_queries': () => [200, { ...coverage, topBySumDuration: queries }],
+    '/api/v1/granary/queries/0/cancel': () => [404, { error: `no such query ${MARKUP}` }],
+    '/api/v1/status/metric_names_stats': () => {
+      const read = Math.floor(now / 1000) - 600;
+      const records = [
+        { metricName: 'my.metric', lastRequestTimestamp: read, lastRuleTimestamp: read },
+        { metricName: 'http_request_1_seconds_bucket', lastRequestTimestamp: 0 },
+      ];
+      return [200, { statsCollectedSince: read - 86_400, warnings: [], records }];
+    },
+    '/api/v1/query': (params) => {
+      const hours = Math.round((now / 1000 - params.get('time')) / 3600);
+      const result = [{ metric: { __name__: 'my.metric' }, value: [0, `${9e5 - 1000 * hours}`] }];
+      return [200, { status: 'success', data: { resultType: 'vector', result } }];
+    },
     '/api/v1/status/tsdb': (params) => {
       const data = cardinality(Number(params.get('limit')));
       return [200, { status: 'success', data, warnings: [`${MARKUP} did not answer`] }];

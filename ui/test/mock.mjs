@@ -4,7 +4,8 @@ import { readFile } from 'node:fs/promises';
 
 const DIST = new URL('../dist/', import.meta.url);
 const CSP = "default-src 'self'; style-src 'self' 'unsafe-inline'";
-const PAGES = ['/graph', '/query', '/alerts', '/cluster', '/tenants', '/cardinality', '/blocks'];
+const VIEWS = ['/alerts', '/cluster', '/tenants', '/queries', '/cardinality', '/blocks'];
+const PAGES = ['/graph', '/query', ...VIEWS];
 const TYPES = {
   html: 'text/html; charset=utf-8',
   js: 'text/javascript',

@@ -54,8 +54,24 @@ const cases = {
     assert.match(own, /head_series_limit[^]*timeout[^]*too_old/);
   },
 
-  async 'cardinality links to queries'(page, { base }) {
-    await open(page, `${base}/cardinality?tenant=a`);
+  async 'a query leads to its panel, and a failed cancellation says why'(page, mock) {
+    await open(page, `${mock.base}/queries`);
+    assert.equal((await tiles(page))['Waiting for a slot'], '2');
+    assert.equal(await page.getByRole('button', { name: 'Cancel' }).count(), 19, 'one is a rule');
+    await page.getByRole('button', { name: 'Cancel' }).first().click();
+    await page.getByText(`no such query ${MARKUP}`).waitFor();
+    await follow(page, page.getByRole('link', { name: 'k8s-pods, panel 4' }).first());
+    assert.equal(lastAsked(mock, 'top_queries').get('panel'), '4');
+  },
+
+  async 'cardinality shows growth and reads, and links to queries'(page, mock) {
+    await open(page, `${mock.base}/cardinality?tenant=a`);
+    const metrics = await page.locator('.metrics[aria-busy=false]').innerText();
+    assert.match(metrics, /my.metric\s+900,000\s+\+1,000\s+\+24,000\s+10 min ago, by a rule/);
+    assert.match(metrics, /_1_seconds_bucket\s+450,000\s+0\s+0\s+not read/);
+    assert.equal(lastAsked(mock, 'query').get('count_as_read'), 'false');
+    await follow(page, page.getByRole('link', { name: 'my.metric' }));
+    assert.equal(lastAsked(mock, 'tsdb').get('match[]'), '{"my.metric"}');
     const metric = await addressOf(page.getByRole('link', { name: 'my.metric' }));
     assert.equal(metric.get('g0.expr'), 'count by (job) ({"my.metric"})');
     assert.equal(metric.get('g0.tenant'), 'a');

@@ -2,7 +2,7 @@
 // node test/views-on-nodes.mjs path/to/granary
 import assert from 'node:assert/strict';
 import { needChromium, rows, withPage } from './browser.mjs';
-import { ask, PASSWORD, until, withNodes, write } from './nodes.mjs';
+import { ask, OPERATOR, PASSWORD, until, withNodes, write } from './nodes.mjs';
 import { follow, look, MARKUP, open, shown, tenantNames, tiles, VIEWS } from './views.mjs';
 
 const HOUR_MS = 3_600_000;
@@ -102,8 +102,28 @@ async function healthyForOperator(page, base) {
   assert.match(await go('Cardinality'), /requests_total\s+20\s[^]*secret_of_b\s+5\s/);
   const ofTenant = await follow(page, page.getByRole('link', { name: 'team-a' }));
   assert.doesNotMatch(ofTenant, /secret_of_b/);
+  const metrics = await page.locator('.metrics[aria-busy=false]').innerText();
+  assert.match(metrics, /requests_total\s+20\s+\+20\s+\+20\s+not read/);
+  const ofMetric = await follow(page, page.getByRole('link', { name: 'up', exact: true }));
+  assert.doesNotMatch(ofMetric, /requests_total/);
+  assert.equal((await tiles(page))['Series in memory'], '9');
   await page.getByRole('link', { name: `path=${MARKUP}` }).click();
   assert.deepEqual(await rows(page), [['up', '9']]);
+}
+
+/** The page of one node cancels a query that runs on another. */
+async function cancelQuery(page, base, other) {
+  const query = `stddev_over_time(vector(time())[30d:1s]) # ${MARKUP}`;
+  const body = new URLSearchParams({ query, tenant: 'team-a', start: 0, end: 11_000, step: 1 });
+  const headers = { ...OPERATOR, 'x-dashboard-uid': 'pods', 'x-panel-id': '7' };
+  const running = fetch(`${other.base}/api/v1/query_range`, { method: 'POST', headers, body });
+  const active = 'api/v1/status/active_queries?dashboard=pods';
+  await until('the query runs', async () => (await ask(other, active)).total);
+  const text = await open(page, `${base}/queries?dashboard=pods`);
+  assert.ok(text.includes(query) && text.includes('user ops'), text);
+  await page.getByRole('button', { name: 'Cancel' }).click();
+  assert.equal((await (await running).json()).error, 'the query was canceled by team-a');
+  await page.getByText('No query is running').waitFor();
 }
 
 async function onlyOwn(page, base, state) {
@@ -141,7 +161,7 @@ async function brokenForOperator(page, base) {
   await look(page, 'broken-cluster');
   for (const view of VIEWS.slice(1)) {
     const text = await open(page, `${base}/${view}`);
-    assert.match(text, /incomplete[^]*team-a/);
+    assert.match(text, view === 'queries' ? /incomplete/ : /incomplete[^]*team-a/);
     if (view !== 'cardinality') assert.match(text, /No data from 2 nodes \(granary-\d, granary-\d\)/);
     await look(page, `broken-${view}`);
   }
@@ -158,6 +178,7 @@ async function scenario(nodes, operator, user) {
   await fill(first);
   await healthyForOperator(operator, first.base);
   await healthyForUser(user, second.base);
+  await cancelQuery(user, second.base, first);
   console.log('ok: the views of a healthy cluster');
   await open(operator, `${survivor.base}/cluster`);
   await open(user, `${first.base}/tenants`);

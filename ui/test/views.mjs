@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import path from 'node:path';
 
-export const VIEWS = ['cluster', 'tenants', 'cardinality', 'blocks'];
+export const VIEWS = ['cluster', 'tenants', 'queries', 'cardinality', 'blocks'];
 
 /** If the page took this for markup, it would have an image and throw. */
 export const MARKUP = '<img src=x onerror=stumble()>';

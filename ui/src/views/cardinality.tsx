@@ -1,10 +1,11 @@
 /** The view of the series in memory: by tenant, metric, label and label pair. */
 
 import { getJson } from '../api';
-import { labelName, metricSelector } from '../format';
+import { labelName } from '../format';
 import { Notices } from '../notices';
-import { graphHref, href, param } from './address';
+import { change, graphHref, href, param } from './address';
 import { count, size } from './figures';
+import { Metrics } from './metrics';
 import { Choice, chosen, Frame, Grid, Meter, TenantField, Tile, when } from './parts';
 import { usePoll } from './poll';
 
@@ -30,7 +31,9 @@ interface Answer {
 /** The greatest counts of all tenants that the user may see, or of the one in the address. */
 export function Cardinality() {
   const tenant = param('tenant');
-  const path = href('api/v1/status/tsdb', { tenant, limit: chosen<string>('limit', LIMITS) });
+  const selector = param('selector');
+  const limit = chosen<string>('limit', LIMITS);
+  const path = href('api/v1/status/tsdb', { tenant, limit, 'match[]': selector });
   return (
     <Frame
       title="Cardinality"
@@ -39,16 +42,26 @@ export function Cardinality() {
       controls={
         <>
           <TenantField key={tenant} tenant={tenant} />
+          <label class="field" key={selector}>
+            <span>Selector</span>
+            <input
+              type="search"
+              class="selector"
+              placeholder='{job="api"}'
+              defaultValue={selector}
+              onChange={(event) => change({ selector: event.currentTarget.value.trim() })}
+            />
+          </label>
           <Choice label="Top" name="limit" options={LIMITS} />
         </>
       }
-      body={(answer) => <Lists answer={answer} tenant={tenant} />}
+      body={(answer) => <Lists answer={answer} tenant={tenant} selector={selector} />}
     />
   );
 }
 
-function valuesOf(label: string): string {
-  return `topk(20, count by (${labelName(label)}) ({${labelName(label)}!=""}))`;
+function valuesOf(label: string, selector: string): string {
+  return `topk(20, count by (${labelName(label)}) (${selector || `{${labelName(label)}!=""}`}))`;
 }
 
 function metricsOf(pair: string): string {
@@ -57,8 +70,8 @@ function metricsOf(pair: string): string {
   return `topk(20, count by (__name__) ({${labelName(pair.slice(0, at))}=${value}}))`;
 }
 
-function Lists(props: { answer: Answer; tenant: string }) {
-  const { tenant } = props;
+function Lists(props: { answer: Answer; tenant: string; selector: string }) {
+  const { tenant, selector } = props;
   const { data, warnings = [] } = props.answer;
   const { numSeries, numLabelPairs, chunkCount, minTime } = data.headStats;
   return (
@@ -74,25 +87,25 @@ function Lists(props: { answer: Answer; tenant: string }) {
           note={numSeries > 0 ? when(minTime).slice(0, 10) : ''}
         />
       </dl>
+      <Metrics
+        top={data.seriesCountByMetricName}
+        total={numSeries}
+        tenant={tenant}
+        selector={selector}
+      />
       <div class="tops">
         {!tenant && data.seriesCountByTenant.length > 1 && (
           <List
             headings={['Tenant', '#Series']}
             top={data.seriesCountByTenant}
             total={numSeries}
-            link={(name) => href('cardinality', { tenant: name })}
+            link={(name) => href('cardinality', { tenant: name, selector })}
           />
         )}
         <List
-          headings={['Metric', '#Series']}
-          top={data.seriesCountByMetricName}
-          total={numSeries}
-          link={(name) => graphHref(tenant, `count by (job) (${metricSelector(name)})`)}
-        />
-        <List
           headings={['Label', '#Values']}
           top={data.labelValueCountByLabelName}
-          link={(name) => graphHref(tenant, valuesOf(name))}
+          link={(name) => graphHref(tenant, valuesOf(name, selector))}
         />
         <List
           headings={['Label pair', '#Series']}
@@ -104,7 +117,7 @@ function Lists(props: { answer: Answer; tenant: string }) {
           headings={['Label', '#Memory']}
           top={data.memoryInBytesByLabelName}
           show={size}
-          link={(name) => graphHref(tenant, valuesOf(name))}
+          link={(name) => graphHref(tenant, valuesOf(name, selector))}
         />
       </div>
     </>

@@ -19,13 +19,16 @@ export function size(bytes: number): string {
   return `${count(bytes / 1024 ** power)} ${power > 0 ? `${' KMGTP'[power]}i` : ''}B`;
 }
 
-/** How long ago something was, in one unit. */
-export function ago(ms: number): string {
+/** A length of time, in one unit. */
+export function span(ms: number): string {
   const seconds = Math.max(0, Math.round(ms / 1000));
-  if (seconds < 120) return `${seconds} s ago`;
-  return seconds < 7200
-    ? `${Math.floor(seconds / 60)} min ago`
-    : `${Math.floor(seconds / 3600)} h ago`;
+  if (seconds < 120) return `${seconds} s`;
+  return seconds < 7200 ? `${Math.floor(seconds / 60)} min` : `${Math.floor(seconds / 3600)} h`;
+}
+
+/** How long ago something was. */
+export function ago(ms: number): string {
+  return `${span(ms)} ago`;
 }
 
 /** The sum of one figure of each item. */
