@@ -10,7 +10,8 @@ COPY . .
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/src/target \
     cargo build --release --locked --bin granary \
-    && install -D --strip target/release/granary /out/granary \
+    && install -D target/release/granary /out/granary \
+    && strip --strip-debug /out/granary \
     && mkdir /out/data
 
 FROM ${BASE}

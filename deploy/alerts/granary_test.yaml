@@ -792,3 +792,47 @@ tests:
               ALERTS{alertname="GranaryAlertsUndelivered",alertstate="firing",severity="warning",
               instance="1"}
             value: 1
+
+  - name: GranaryMemoryHigh
+    interval: 1m
+    input_series:
+      - {series: 'granary_ready{instance="0"}', values: '1x60'}
+      - {series: 'granary_memory_limit_bytes{instance="0"}', values: '100x60'}
+      - {series: 'process_resident_memory_bytes{instance="0"}', values: '95x5 80x5 95x50'}
+      - {series: 'process_resident_memory_bytes{instance="another program"}', values: '500x60'}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 20m}
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 30m
+        exp_samples:
+          - labels: >-
+              ALERTS{alertname="GranaryMemoryHigh",alertstate="firing",severity="warning",
+              instance="0"}
+            value: 1
+
+  - name: GranaryTenantNearLimit and GranaryMetricLimited
+    interval: 1m
+    input_series:
+      - {series: 'granary_ready{instance="0"}', values: '1x60'}
+      - {series: 'granary_tenant_series_limit{instance="0",tenant="a"}', values: '100x60'}
+      - {series: 'granary_tenant_series_limit{instance="1",tenant="a"}', values: '100x60'}
+      - {series: 'granary_tenant_counted_series{instance="0",tenant="a"}', values: '40x20 46x40'}
+      - {series: 'granary_tenant_counted_series{instance="1",tenant="a"}', values: '46x60'}
+      - {series: 'granary_tenant_counted_series{instance="1",tenant="b"}', values: '900x60'}
+      - series: >-
+          granary_tenant_limited_metric_series{instance="0",tenant="a",metric="m",label="id",
+          reason="limit_exploding_metrics"}
+        values: _x21 9x39
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 20m}
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 40m
+        exp_samples:
+          - labels: >-
+              ALERTS{alertname="GranaryTenantNearLimit",alertstate="firing",severity="warning",
+              tenant="a"}
+            value: 1
+          - labels: >-
+              ALERTS{alertname="GranaryMetricLimited",alertstate="firing",severity="warning",
+              tenant="a",metric="m",label="id",reason="limit_exploding_metrics"}
+            value: 1

@@ -363,6 +363,40 @@ groups:
             or is out of CPU.
           runbook_url: https://example.org/granary/runbooks#granarywritesslow
 
+      - alert: GranaryMemoryHigh
+        expr: process_resident_memory_bytes / granary_memory_limit_bytes > 0.9
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            {{ $labels.instance }} uses {{ $value | humanizePercentage }} of its memory limit, and
+            may be killed.
+          runbook_url: https://example.org/granary/runbooks#granarymemoryhigh
+
+      - alert: GranaryTenantNearLimit
+        expr: |
+          sum by (namespace, job, tenant) (granary_tenant_counted_series)
+            / max by (namespace, job, tenant) (granary_tenant_series_limit) > 0.9
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            Tenant {{ $labels.tenant }} uses {{ $value | humanizePercentage }} of its
+            head_series_limit. At the limit, all of its new series are rejected.
+          runbook_url: https://example.org/granary/runbooks#granarytenantnearlimit
+
+      - alert: GranaryMetricLimited
+        expr: |
+          sum by (namespace, job, tenant, metric, label, reason) (
+            granary_tenant_limited_metric_series
+          ) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            New series of {{ $labels.metric }} of tenant {{ $labels.tenant }} are rejected
+            ({{ $labels.reason }}). The label {{ $labels.label }} has the most new values.
+          runbook_url: https://example.org/granary/runbooks#granarymetriclimited
+
       - alert: GranaryFilesDiffer
         expr: max by (namespace, job, file) (granary_files_differ) > 0
         for: 15m
