@@ -249,7 +249,7 @@ impl QuerySlot {
         })
     }
 
-    /// The CPU time of the computations that have ended, here and on other nodes.
+    /// The CPU time so far, here and on other nodes.
     pub(crate) fn cpu_time(&self) -> Duration {
         let elsewhere = self.query.cpu_time_elsewhere.load(Ordering::Relaxed);
         self.query.cpu_time.get() + Duration::from_nanos(elsewhere)

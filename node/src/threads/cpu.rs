@@ -2,9 +2,9 @@
 
 use std::cell::RefCell;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// A metered thread pays after this long. Other threads wait about as long for its core.
@@ -22,10 +22,18 @@ thread_local! {
 
 /// The CPU time of some computations and their helpers. Clones share it.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct CpuTime(Arc<AtomicU64>);
+pub(crate) struct CpuTime(Arc<Mutex<Computations>>);
 
-/// Adds the time since `began` when it is dropped, also after a panic.
+#[derive(Debug, Default)]
+struct Computations {
+    ended: Duration,
+    /// The CPU clock of each thread that is computing, and its time when the thread began.
+    running: Vec<(libc::clockid_t, Duration)>,
+}
+
+/// Ends a computation when it is dropped, also after a panic.
 struct Counting {
+    clock: Option<libc::clockid_t>,
     began: Duration,
 }
 
@@ -34,24 +42,27 @@ impl CpuTime {
     pub(crate) fn count<T>(&self, work: impl FnOnce() -> T) -> T {
         let _counting = COUNTED.with_borrow(Option::is_none).then(|| {
             COUNTED.set(Some(self.clone()));
-            Counting { began: thread_cpu_time() }
+            let (clock, began) = (shared_clock(), thread_cpu_time());
+            self.0.lock().running.extend(clock.map(|clock| (clock, began)));
+            Counting { clock, began }
         });
         work()
     }
 
-    pub(crate) fn add(&self, time: Duration) {
-        self.0.fetch_add(time.as_nanos() as u64, Ordering::Relaxed);
-    }
-
+    /// Includes the computations that are running, since the worst queries never finish theirs.
     pub(crate) fn get(&self) -> Duration {
-        Duration::from_nanos(self.0.load(Ordering::Relaxed))
+        let all = self.0.lock();
+        let running = all.running.iter().map(|(clock, began)| read(*clock).saturating_sub(*began));
+        all.ended + running.sum::<Duration>()
     }
 }
 
 impl Drop for Counting {
     fn drop(&mut self) {
         if let Some(counted) = COUNTED.take() {
-            counted.add(thread_cpu_time().saturating_sub(self.began));
+            let mut all = counted.0.lock();
+            all.running.retain(|(clock, _)| Some(*clock) != self.clock);
+            all.ended += thread_cpu_time().saturating_sub(self.began);
         }
     }
 }
@@ -112,9 +123,26 @@ fn pay_if_due() {
 }
 
 fn thread_cpu_time() -> Duration {
+    read(libc::CLOCK_THREAD_CPUTIME_ID)
+}
+
+/// The clock by which other threads read the CPU time of this one, while it exists.
+#[cfg(target_os = "linux")]
+fn shared_clock() -> Option<libc::clockid_t> {
+    let mut clock = 0;
+    // SAFETY: the thread exists, and the pointer is valid for the write.
+    (unsafe { libc::pthread_getcpuclockid(libc::pthread_self(), &mut clock) } == 0).then_some(clock)
+}
+
+#[cfg(not(target_os = "linux"))]
+fn shared_clock() -> Option<libc::clockid_t> {
+    None
+}
+
+fn read(clock: libc::clockid_t) -> Duration {
     let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
-    // SAFETY: the pointer is valid for the write. Every thread has this clock.
-    unsafe { libc::clock_gettime(libc::CLOCK_THREAD_CPUTIME_ID, &mut time) };
+    // SAFETY: the pointer is valid for the write.
+    unsafe { libc::clock_gettime(clock, &mut time) };
     Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
 }
 
@@ -149,8 +177,6 @@ pub fn give_way(used: Duration) {
 
 #[cfg(test)]
 mod tests {
-    use parking_lot::Mutex;
-
     use super::*;
 
     const WORK: Duration = Duration::from_millis(5);
@@ -160,6 +186,20 @@ mod tests {
         while thread_cpu_time() < end {
             proto::throttle::point();
         }
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn another_thread_sees_the_time_of_a_computation_that_is_running() {
+        let time = CpuTime::default();
+        let seen = time.count(|| {
+            compute();
+            std::thread::scope(|scope| scope.spawn(|| time.get()).join().unwrap())
+        });
+        assert!(WORK <= seen && seen <= time.get(), "{seen:?}");
+        let ended = time.get();
+        compute();
+        assert_eq!(time.get(), ended);
     }
 
     #[test]

@@ -141,7 +141,8 @@ impl Entry {
         let admitted = self.admitted.get();
         Cost {
             time: now - self.arrived,
-            cpu: admitted.map_or(Duration::ZERO, |it| it.slot.cpu_time() - it.cpu_before),
+            cpu: admitted
+                .map_or(Duration::ZERO, |it| it.slot.cpu_time().saturating_sub(it.cpu_before)),
             memory_bytes: admitted.map_or(0, |it| it.slot.budget.peak()),
         }
     }

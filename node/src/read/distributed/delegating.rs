@@ -94,9 +94,13 @@ impl Coordinator<'_> {
         let mut messages = timeout(SILENCE_MAX, call).await.map_err(silent)??.into_inner();
         let received = held.part();
         let mut bytes = Vec::new();
+        let mut counted = 0;
         let report = loop {
             let message = timeout(SILENCE_MAX, messages.message()).await.map_err(silent)??;
             let message = message.ok_or_else(|| Status::unavailable("its response ended early"))?;
+            let cpu = message.cpu_nanoseconds.saturating_sub(counted);
+            self.space.fanout.slot.add_cpu_time_elsewhere(cpu);
+            counted += cpu;
             // Once for the bytes, and once for what they decode to.
             take(&received, 2 * message.result.len()).map_err(aborted)?;
             bytes.extend_from_slice(&message.result);
@@ -145,9 +149,8 @@ impl Coordinator<'_> {
     }
 
     async fn accept(&self, report: Report) -> Result<(), Stopped> {
-        let Report { fetched_bytes, evidence, has_conflict, costs, cpu_nanoseconds } = report;
+        let Report { fetched_bytes, evidence, has_conflict, costs } = report;
         let slot = &self.space.fanout.slot;
-        slot.add_cpu_time_elsewhere(u64::from_le_bytes(cpu_nanoseconds));
         if has_conflict {
             slot.note_conflict();
         }

@@ -1,12 +1,12 @@
 //! Evaluates a part of another node's query.
 
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt;
-use futures::stream::{self, Stream, StreamExt};
+use futures::stream::{self, Stream, StreamExt, TryStreamExt};
 use proto::rpc::{EvaluateResponse, Versioned};
 use query::pieces::Workspace;
 use query::{QueryError, Workers};
@@ -59,10 +59,13 @@ pub(crate) fn evaluate(
     task: Option<&Versioned>,
 ) -> Result<EvaluateStream, Status> {
     let mut task: Task = unversioned(task)?;
+    let slot = Arc::new(OnceLock::new());
+    let admitted = slot.clone();
     let work = async move {
         let time_left = task.timeout;
         let done = timeout(time_left, async {
             let space = admit(&evaluator, &mut task).await?;
+            admitted.get_or_init(|| Arc::downgrade(&space.fanout.slot));
             let messages = result_of(task, space, evaluator.parts.workers).await;
             messages.map_err(|error| Status::aborted(error.to_string()))
         });
@@ -79,7 +82,13 @@ pub(crate) fn evaluate(
             Err(_) => (stream::iter([Ok(EvaluateResponse::default())]).boxed(), Some(work)),
         })
     });
-    Ok(turns.flatten().boxed())
+    let messages = turns.flatten().map_ok(move |message| {
+        let time = slot.get().and_then(Weak::upgrade).map(|slot| slot.cpu_time());
+        // Zero would be left out, and simulated messages must not depend on the real machine.
+        let cpu_nanoseconds = (time.unwrap_or_default().as_nanos() as u64).max(1);
+        EvaluateResponse { cpu_nanoseconds, ..message }
+    });
+    Ok(messages.boxed())
 }
 
 /// Keeps the slot until the last message is taken, and ends the work of a canceled query.
@@ -108,9 +117,10 @@ async fn result_of(
     let (mut rest, report) = encoded.await??;
     let mut messages = Vec::new();
     while rest.len() > MESSAGE_BYTES_MAX {
-        messages.push(EvaluateResponse { result: rest.split_to(MESSAGE_BYTES_MAX), report: None });
+        let result = rest.split_to(MESSAGE_BYTES_MAX);
+        messages.push(EvaluateResponse { result, ..EvaluateResponse::default() });
     }
-    messages.push(EvaluateResponse { result: rest, report: Some(report) });
+    messages.push(EvaluateResponse { result: rest, report: Some(report), cpu_nanoseconds: 0 });
     let messages = stream::iter(messages).map(move |message| {
         let _running = &running;
         Ok(message)
@@ -169,6 +179,5 @@ fn report_of(space: &QuerySpace) -> Report {
         evidence: std::mem::take(&mut totals.evidence),
         has_conflict: slot.has_conflict(),
         costs: costs.unwrap_or_default(),
-        cpu_nanoseconds: (slot.cpu_time().as_nanos() as u64).to_le_bytes(),
     }
 }

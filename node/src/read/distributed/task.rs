@@ -53,8 +53,6 @@ pub(super) struct Report {
     pub evidence: Evidence,
     pub has_conflict: bool,
     pub costs: Costs,
-    /// Of fixed length, so that simulated messages do not depend on the real machine.
-    pub cpu_nanoseconds: [u8; 8],
 }
 
 pub(crate) fn versioned<T: Serialize>(value: &T) -> Versioned {
