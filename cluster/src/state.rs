@@ -296,6 +296,11 @@ impl ClusterState {
         self.version >= 8
     }
 
+    /// Whether all nodes understand that another one has refused a series because of its metric.
+    pub fn limits_metrics(&self) -> bool {
+        self.version >= 8
+    }
+
     /// Whether no node can go back to a release that lacks short frames in its journal.
     pub fn writes_short_frames(&self) -> bool {
         self.version >= 6

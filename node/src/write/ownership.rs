@@ -77,7 +77,8 @@ impl storage::head::Quota for OwnedQuota {
         let settings = self.quota.settings_of(tenant);
         let series_max = Some(settings.limits.series_max)
             .filter(|limit| settings.limits_exploding_metrics && *limit < u64::MAX);
-        let is_limited = series_max.is_some() || settings.metric_series_max.is_some();
+        let is_limited = (series_max.is_some() || settings.metric_series_max.is_some())
+            && self.state.borrow().limits_metrics();
         let Some(ownership) = is_limited.then(|| self.ownership(tenant)).flatten() else {
             return MetricLimits::NONE;
         };

@@ -1,12 +1,12 @@
 //! Counts the series of each metric, and refuses new ones of a metric that is at its limit or
 //! exploding. See ADR 0038.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use proto::labels::METRIC_NAME;
-use proto::{KeyedMap, Labels, TenantName};
+use proto::{KeyedMap, Labels, SeriesId, TenantName};
 
 use super::Head;
 use super::index::Index;
@@ -15,7 +15,7 @@ use super::symbols::{PairId, Symbols};
 
 /// A tenant is near its limit from this percentage on.
 const NEAR_PERCENT: u64 = 80;
-/// Growth is forgotten after this time, unless the metric was refused during it.
+/// Growth is forgotten after this time, unless many series of the metric were refused during it.
 const GROWTH_PERIOD_MS: i64 = 3_600_000;
 /// A metric is reported for this long after its last refusal.
 const REPORTED_MS: i64 = 300_000;
@@ -25,6 +25,11 @@ const REFUSED_MAX: usize = 256;
 const VOTES_EVERY: u64 = 64;
 /// More values of a label than this are not counted.
 const VALUES_COUNTED_MAX: usize = 512;
+
+/// Hashes that estimate the number of a metric's refused series, to about a fifth.
+const HASHES_MAX: usize = 32;
+/// All alerts share these metrics, and one of them must not cost the others their state.
+const EXEMPT: [&str; 2] = ["ALERTS", "ALERTS_FOR_STATE"];
 
 /// This head's parts of a tenant's limits. `u64::MAX` means none.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -125,9 +130,27 @@ struct Refused {
     label: Option<Arc<str>>,
     /// By how many votes `label` leads, as in the majority vote of Boyer and Moore.
     lead: u64,
+    /// The smallest hashes of the series that were refused in this period.
+    hashes: BTreeSet<u64>,
 }
 
 impl Refused {
+    fn add(&mut self, hash: u64) {
+        if self.hashes.len() < HASHES_MAX {
+            self.hashes.insert(hash);
+        } else if self.hashes.last() > Some(&hash) && self.hashes.insert(hash) {
+            self.hashes.pop_last();
+        }
+    }
+
+    /// About how many different series were refused. The more there are, the smaller the hashes.
+    fn series(&self) -> u64 {
+        match self.hashes.last().filter(|_| self.hashes.len() == HASHES_MAX) {
+            Some(largest) => u64::MAX / (largest / HASHES_MAX as u64).max(1),
+            None => self.hashes.len() as u64,
+        }
+    }
+
     fn vote(&mut self, label: Option<&str>) {
         if self.label.as_deref() == label {
             self.lead = (self.lead + 1).min(VOTES_EVERY / 4);
@@ -188,10 +211,15 @@ impl MetricCounts {
             self.growth = KeyedMap::default();
             return;
         }
+        // The head learns the time a moment after its start.
+        self.period_ms.take_if(|began_ms| *began_ms == i64::MIN);
         let began_ms = *self.period_ms.get_or_insert(now_ms);
         if now_ms.saturating_sub(began_ms) >= GROWTH_PERIOD_MS {
             self.refused.retain(|_, it| now_ms.saturating_sub(it.last_ms) < GROWTH_PERIOD_MS);
-            self.growth.retain(|metric, _| self.refused.contains_key(metric));
+            let room = limit.saturating_sub(self.total);
+            let is_large = |refused: &Refused| refused.series() > room / 2;
+            self.growth.retain(|metric, _| self.refused.get(metric).is_some_and(is_large));
+            self.refused.values_mut().for_each(|refused| refused.hashes.clear());
             self.period_ms = Some(now_ms);
         }
     }
@@ -200,6 +228,7 @@ impl MetricCounts {
     fn refuse<'l>(
         &mut self,
         metric: PairId,
+        series: SeriesId,
         limit: MetricLimit,
         now_ms: i64,
         vote: impl FnOnce() -> Option<&'l str>,
@@ -209,8 +238,10 @@ impl MetricCounts {
             let oldest = *oldest?.0;
             self.refused.remove(&oldest);
         }
-        let first = Refused { limit, last_ms: now_ms, count: 0, label: None, lead: 0 };
+        let hashes = BTreeSet::new();
+        let first = Refused { limit, last_ms: now_ms, count: 0, label: None, lead: 0, hashes };
         let refused = self.refused.entry(metric).or_insert(first);
+        refused.add(series.0 as u64);
         if refused.count < VOTES_EVERY || refused.count.is_multiple_of(VOTES_EVERY) {
             refused.vote(vote());
         }
@@ -257,6 +288,9 @@ impl Partition {
         labels: &Labels,
         limits: MetricLimits,
     ) -> Option<MetricRefusal> {
+        if EXEMPT.contains(&labels.metric_name()) {
+            return None;
+        }
         let symbols = shared.symbols.read();
         let all = shared.tenants.all.read();
         let series = all.get(tenant)?;
@@ -264,7 +298,8 @@ impl Partition {
         let now_ms = shared.now_ms.load(Ordering::Relaxed);
         let mut counts = series.metrics.lock();
         let limit = counts.exceeded(metric, limits, now_ms)?;
-        let label = counts.refuse(metric, limit, now_ms, || {
+        let id = SeriesId::of(labels.as_bytes(), 0);
+        let label = counts.refuse(metric, id, limit, now_ms, || {
             let none = Index::default();
             let own = self.tenants_by_name.get(tenant).map(|own| &self.tenant(*own).index);
             rarest_label(labels, own.unwrap_or(&none), &symbols)
@@ -307,9 +342,10 @@ mod tests {
     /// Offers new series of some metrics in turns. Returns how many were accepted.
     fn offer(counts: &mut MetricCounts, metrics: &[PairId], each: u64, now_ms: i64) -> u64 {
         let mut accepted = 0;
-        for metric in (0..each).flat_map(|_| metrics) {
+        for (number, metric) in (0..each).flat_map(|_| metrics).enumerate() {
+            let id = SeriesId::of(&number.to_le_bytes(), 0);
             match counts.exceeded(*metric, LIMITS, now_ms) {
-                Some(limit) => _ = counts.refuse(*metric, limit, now_ms, || Some("id")),
+                Some(limit) => _ = counts.refuse(*metric, id, limit, now_ms, || Some("id")),
                 None => {
                     counts.change(*metric, true);
                     accepted += 1;
@@ -345,11 +381,30 @@ mod tests {
         let accepted = offer(&mut counts, &[1], 10_000, 0);
         assert_eq!(accepted, 667);
         for minutes in (30..300).step_by(30) {
-            assert_eq!(offer(&mut counts, &[1], 100, minutes * 60_000), 0, "{minutes}");
+            assert_eq!(offer(&mut counts, &[1], 2_000, minutes * 60_000), 0, "{minutes}");
         }
         (0..accepted).for_each(|_| counts.change(1, false));
         assert!(counts.refused.is_empty() && counts.growth.is_empty());
         assert_eq!(offer(&mut counts, &[1], 100, 300 * 60_000), 100);
+    }
+
+    #[test]
+    fn series_that_are_sent_again_and_again_are_accepted_after_an_hour_if_they_fit() {
+        let mut counts = MetricCounts::default();
+        offer(&mut counts, &[0], 8_000, 0);
+        let refused = 900 - offer(&mut counts, &[1], 900, 0);
+        for minute in 1..60 {
+            assert_eq!(offer(&mut counts, &[1], refused, minute * 60_000), 0);
+        }
+        assert_eq!(offer(&mut counts, &[1], refused, GROWTH_PERIOD_MS), refused);
+    }
+
+    #[test]
+    fn growth_before_the_head_knows_the_time_is_not_forgotten() {
+        let mut counts = MetricCounts::default();
+        offer(&mut counts, &[0], 8_000, i64::MIN);
+        offer(&mut counts, &[1], 700, i64::MIN);
+        assert_eq!(offer(&mut counts, &[1], 10, 0), 0);
     }
 
     #[test]
