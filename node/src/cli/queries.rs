@@ -165,7 +165,8 @@ fn top_table(top: &Top, order: &str) -> String {
         grid.row(with_who(cells, &query.of));
     }
     let text = if rows.is_empty() {
-        "no such query has ended in that time\n".into()
+        "no such query has ended in that time; `granary queries ls` lists those that are running\n"
+            .into()
     } else {
         grid.render()
     };

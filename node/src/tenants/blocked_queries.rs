@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use proto::labels::METRIC_NAME;
+use proto::labels::{METRIC_NAME, TEMPORALITY_LABEL};
 use proto::{MatchOp, Matcher};
 use query::syntax::{duration_text, parse, parse_duration_ms};
-use serde::de::Error;
+use serde::de::{Error, IgnoredAny};
 use serde::{Deserialize, Deserializer};
 
 use crate::config::yaml::{given, is_on};
@@ -38,6 +38,17 @@ struct Entry {
     dashboard_uid: Option<String>,
     #[serde(deserialize_with = "given")]
     panel_id: Option<String>,
+    // Notes for people. As in Mimir, an entry does not expire by itself.
+    #[serde(rename = "id")]
+    _id: IgnoredAny,
+    #[serde(rename = "note")]
+    _note: IgnoredAny,
+    #[serde(rename = "created_by")]
+    _created_by: IgnoredAny,
+    #[serde(rename = "created_at")]
+    _created_at: IgnoredAny,
+    #[serde(rename = "expires_at")]
+    _expires_at: IgnoredAny,
 }
 
 /// Blocks the queries that meet all of its conditions.
@@ -93,6 +104,13 @@ impl TryFrom<Entry> for Blocked {
                         with `regex: true` matches every query"
                 .to_owned());
         }
+        let panel = entry.panel_id.as_deref().map(panel_id);
+        if let Some(panel) = panel.filter(|panel| panel.parse::<i64>().is_err()) {
+            return Err(format!(
+                "panel_id in blocked_queries must be a number, as in the column PANEL of `granary \
+                 queries top`, and not {panel:?}"
+            ));
+        }
         let pattern = entry.pattern.map(|pattern| matcher_of(pattern.trim(), entry.regex));
         Ok(Blocked {
             pattern: pattern.transpose()?,
@@ -101,9 +119,14 @@ impl TryFrom<Entry> for Blocked {
             step_below_ms: entry.step_size_shorter_than.filter(|ms| *ms > 0),
             is_for_unaligned: entry.unaligned_range_queries,
             dashboard: entry.dashboard_uid,
-            panel: entry.panel_id,
+            panel: panel.map(str::to_owned),
         })
     }
+}
+
+/// Grafana has `panel-7` in its URLs, and sends `7` with the panel's queries.
+pub(crate) fn panel_id(text: &str) -> &str {
+    text.strip_prefix("panel-").unwrap_or(text)
 }
 
 fn matcher_of(pattern: &str, is_regex: bool) -> Result<Matcher, String> {
@@ -127,10 +150,9 @@ impl Blocked {
                 .step_below_ms
                 .is_none_or(|ms| query.range_ms.is_some_and(|[.., step]| step < ms))
             && (!self.is_for_unaligned || query.range_ms.is_some_and(is_unaligned))
-            && self
-                .pattern
-                .as_ref()
-                .is_none_or(|it| query.texts.iter().any(|text| it.matches(text)))
+            && self.pattern.as_ref().is_none_or(|it| {
+                query.texts.iter().any(|text| it.value() == *text || it.matches(text))
+            })
     }
 }
 
@@ -159,9 +181,15 @@ impl QueryPolicy {
 
 /// A selector as people write it, for readers that send only matchers.
 pub(crate) fn selector_text(matchers: &[Matcher]) -> String {
-    let is_name =
-        |matcher: &Matcher| matcher.name() == METRIC_NAME && matcher.op() == MatchOp::Equal;
-    let name = matchers.iter().position(is_name);
+    // Federation adds this to what its client has sent.
+    let matchers = match matchers {
+        [sent @ .., it] if it.name() == TEMPORALITY_LABEL && it.op() == MatchOp::NotEqual => sent,
+        all => all,
+    };
+    let is_plain = |name: &str| name.chars().all(|c| c.is_ascii_alphanumeric() || "_:".contains(c));
+    let name = matchers.iter().position(|matcher| {
+        matcher.name() == METRIC_NAME && matcher.op() == MatchOp::Equal && is_plain(matcher.value())
+    });
     let others = matchers.iter().enumerate().filter(|(at, _)| Some(*at) != name);
     let others = Vec::from_iter(others.map(|(_, matcher)| matcher.to_string())).join(",");
     format!("{}{{{others}}}", name.map_or("", |at| matchers[at].value()))
@@ -194,6 +222,9 @@ mod tests {
             (r"{pattern: '.*\[5m\].*', regex: true}", None, true),
             (r"{pattern: '.*\[300s\].*', regex: yes}", None, true),
             ("{dashboard_uid: d, panel_id: 7}", None, true),
+            ("{dashboard_uid: d, panel_id: panel-7}", None, true),
+            ("{dashboard_uid: d, id: a, note: b, expires_at: 2020-01-01T00:00:00Z}", None, true),
+            (r#"{pattern: 'sum by (pod) (rate(x{job="a"}[5m]))', regex: true}"#, None, true),
             ("{dashboard_uid: d, panel_id: 70}", None, false),
             ("{dashboard_uid: d, time_range_longer_than: 23h}", day, true),
             ("{dashboard_uid: d, time_range_longer_than: 1d}", day, false),
@@ -207,12 +238,22 @@ mod tests {
     }
 
     #[test]
+    fn the_matchers_of_a_reader_become_the_selector_that_people_write() {
+        let no_deltas = Matcher::new(TEMPORALITY_LABEL, MatchOp::NotEqual, "delta").unwrap();
+        for (name, pattern) in [("foo", "foo"), ("my.m", r#"{__name__="my.m"}"#)] {
+            let text = selector_text(&[Matcher::equal(METRIC_NAME, name), no_deltas.clone()]);
+            assert!(blocks(&format!("pattern: '{pattern}'"), &text, None), "{text}");
+        }
+    }
+
+    #[test]
     fn an_entry_that_could_never_match_or_would_match_all_is_refused() {
         for (entry, part) in [
             ("pattern: .*x.*", "`regex` is not true"),
             ("{pattern: '(', regex: true}", "invalid"),
             ("reason: slow", "needs pattern or dashboard_uid"),
             ("{pattern: x, panel_id: 1}", "needs dashboard_uid"),
+            ("{dashboard_uid: d, panel_id: panel-7-clone-1}", "must be a number"),
             ("{pattern: x, time_range_longer_than: 5}", "no duration"),
         ] {
             let error = yaml::document::<Vec<Blocked>>(&format!("- {entry}")).unwrap_err();

@@ -82,7 +82,8 @@ pub(super) const FLAGS: &[(&str, &str)] = &[
     ("debug.name", "use --node.name"),
     ("tracing.config tracing.config-file", "leave it out: granary sends no traces"),
     (
-        "request.logging-config request.logging-config-file log.request.decision",
+        "request.logging-config request.logging-config-file log.request.decision \
+         query-frontend.slow-query-logs-user-header query-frontend.force-query-stats",
         "use --query-frontend.log-queries-longer-than; other requests are only counted in /metrics",
     ),
     (

@@ -10,6 +10,7 @@ use serde_json::json;
 use super::{Asked, Failure, OverviewEdge, bad_request, caller_of};
 use crate::peer::reports::Gathered;
 use crate::read::TenantScope;
+use crate::tenants::blocked_queries::panel_id;
 use crate::tenants::users::Tenants;
 use crate::tracking::top::{AGE_MAX, ORDERS, ranking, summed};
 use crate::tracking::{ACTIVE_MAX, ActiveQuery, Filter, Question, RULE, Report};
@@ -30,9 +31,8 @@ fn asked(edge: &OverviewEdge, request: &HttpRequest) -> Result<Asked, Failure> {
 }
 
 fn filter_of(asked: &Asked) -> Filter {
-    let [dashboard, panel] =
-        ["dashboard", "panel"].map(|name| asked.get(name).unwrap_or("").into());
-    Filter { dashboard, panel }
+    let [dashboard, panel] = ["dashboard", "panel"].map(|name| asked.get(name).unwrap_or(""));
+    Filter { dashboard: dashboard.to_owned(), panel: panel_id(panel).to_owned() }
 }
 
 /// The longest-running queries of all reports.

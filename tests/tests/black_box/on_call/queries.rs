@@ -53,7 +53,11 @@ fn the_query_of_a_panel_is_found_canceled_and_blocked() {
     assert_eq!(cancel("a", queued_id).status, 200);
     assert!(ended(queued).body.contains("canceled by a"));
 
-    let listed = run(&cluster, &["queries", "ls", "--dashboard=pods", "--panel=7"]);
+    wait_for("the CPU time of the running query", LIMIT, || {
+        let seconds = wait_active(second, 1)[0]["cpuSeconds"].as_f64();
+        if seconds > Some(0.2) { Ok(()) } else { Err(format!("{seconds:?}")) }
+    });
+    let listed = run(&cluster, &["queries", "ls", "--dashboard=pods", "--panel=panel-7"]);
     assert!(listed.contains(heavy_id) && listed.contains(&first.name), "{listed}");
     run(&cluster, &["queries", "cancel", heavy_id]);
     let canceled = ended(running);
@@ -76,6 +80,7 @@ fn the_query_of_a_panel_is_found_canceled_and_blocked() {
     blocked_queries:
       - {dashboard_uid: pods, panel_id: 7, reason: ticket 12}
       - {pattern: 'sum by (job) (up)'}
+      - {pattern: secret}
   tenants: {b: {blocked_queries: []}}";
     assert_eq!(reload(&cluster, limits), [200; 3]);
     assert_logged(first, &["audit=true", "read.default.max_total_query_length: unset ->"]);
@@ -84,6 +89,7 @@ fn the_query_of_a_panel_is_found_canceled_and_blocked() {
     let blocked = ended(from_panel(second, "7", HEAVY));
     assert!(blocked.status == 400 && blocked.body.contains("ticket 12"), "{blocked:?}");
     assert_eq!(ended(from_panel(second, "8", "vector(1)")).status, 200);
+    assert_eq!(call(second, "a", "GET", "/federate?match[]=secret").status, 400);
     for (user, query, status) in [
         ("a", "sum(up)by(job)", 400),
         ("ops", "sum(up)by(job)", 400),
