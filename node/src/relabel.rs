@@ -43,9 +43,15 @@ impl Relabeling {
         self.steps.is_empty()
     }
 
-    /// Whether a rule has this label among its sources.
+    /// Whether the result of a rule may depend on this label.
     pub(crate) fn reads(&self, label: &str) -> bool {
-        self.steps.iter().any(|step| step.config.source_labels.iter().any(|name| name == label))
+        self.steps.iter().any(|Step { config, pattern, .. }| match config.action {
+            Action::LabelMap => {
+                pattern::with_memo(|memo, _| pattern.is_match(label.as_bytes(), memo))
+            }
+            Action::KeepEqual | Action::DropEqual if config.target_label == label => true,
+            _ => config.source_labels.iter().any(|name| name == label),
+        })
     }
 
     /// Changes the labels. Returns `false` if a rule drops them.
@@ -187,6 +193,20 @@ mod tests {
                 "target_label": target, "replacement": replacement,
             }),
         })
+    }
+
+    #[test]
+    fn a_rule_reads_its_sources_and_the_labels_that_it_compares_or_maps() {
+        for (rule, expected) in [
+            (json!({"action": "drop", "source_labels": ["a", "meta"]}), true),
+            (json!({"action": "keepequal", "source_labels": ["a"], "target_label": "meta"}), true),
+            (json!({"action": "labelmap", "regex": "me(.*)"}), true),
+            (json!({"action": "labelmap", "regex": "a(.*)"}), false),
+            (json!({"source_labels": ["a"], "target_label": "meta"}), false),
+        ] {
+            let configs: RelabelConfigs = serde_json::from_value(json!([rule])).unwrap();
+            assert_eq!(configs.compile("series").unwrap().reads("meta"), expected, "{rule}");
+        }
     }
 
     proptest! {

@@ -14,6 +14,7 @@ use super::admin::Question;
 use super::grid::{Grid, printable};
 use crate::config::Config;
 use crate::read::selectors_of;
+use crate::tenants::limits::LabelLimits;
 use crate::tenants::limits_file::Limits;
 use crate::write::relabeling::{Fate, Relabeler};
 
@@ -45,6 +46,8 @@ struct Group {
 #[derive(Deserialize)]
 struct Rule {
     name: String,
+    #[serde(rename = "type")]
+    kind: String,
     query: String,
 }
 
@@ -62,6 +65,7 @@ struct Counts {
 /// The preview of one tenant.
 struct Preview {
     relabeler: Relabeler,
+    label_limits: LabelLimits,
     /// The names of the rules that read no affected series so far, and their selectors.
     unaffected: Vec<(String, Vec<Vec<Matcher>>)>,
     affected: Vec<String>,
@@ -78,7 +82,9 @@ impl Preview {
             Fate::Same => (Some(labels.clone()), false),
             Fate::Changed(changed) => {
                 let valid = Labels::from_canonical(changed.to_vec().into()).ok();
-                let valid = valid.filter(|labels| !labels.metric_name().is_empty());
+                let valid = valid.filter(|labels| {
+                    !labels.metric_name().is_empty() && self.label_limits.check(changed).is_ok()
+                });
                 *if valid.is_some() { &mut counts.changed } else { &mut counts.invalid } += 1;
                 (valid, true)
             }
@@ -88,6 +94,7 @@ impl Preview {
             }
         };
         if stored
+            .as_ref()
             .is_some_and(|it| self.results.insert(SeriesId::of(it.as_bytes(), 0), ()).is_some())
         {
             counts.merged += 1;
@@ -95,8 +102,10 @@ impl Preview {
         }
         if is_affected {
             let reading = self.unaffected.extract_if(.., |(_, selectors)| {
-                let matches = |it: &Matcher| it.matches(labels.get(it.name()).unwrap_or(""));
-                selectors.iter().any(|matchers| matchers.iter().all(matches))
+                [labels].into_iter().chain(&stored).any(|labels| {
+                    let matches = |it: &Matcher| it.matches(labels.get(it.name()).unwrap_or(""));
+                    selectors.iter().any(|matchers| matchers.iter().all(matches))
+                })
             });
             self.affected.extend(reading.map(|(name, _)| name));
         }
@@ -170,6 +179,7 @@ impl Reader<'_> {
     fn preview(
         &mut self,
         relabeler: Relabeler,
+        label_limits: LabelLimits,
         tenant: &str,
         label: &str,
     ) -> Result<Preview, CliError> {
@@ -178,6 +188,7 @@ impl Reader<'_> {
         let rules = groups.iter().flat_map(|group| group.rules.iter().map(move |it| (group, it)));
         let mut preview = Preview {
             relabeler,
+            label_limits,
             unaffected: Vec::new(),
             affected: Vec::new(),
             metrics: BTreeMap::new(),
@@ -186,7 +197,9 @@ impl Reader<'_> {
         // Rules write these, and their results are not relabelled.
         let mut recorded = BTreeSet::from(["ALERTS", "ALERTS_FOR_STATE"]);
         for (group, rule) in rules {
-            recorded.insert(&rule.name);
+            if rule.kind == "recording" {
+                recorded.insert(&rule.name);
+            }
             let mut selectors = selectors_of(&rule.query).unwrap_or_default();
             selectors.iter_mut().for_each(|matchers| matchers.retain(|it| it.name() != label));
             preview.unaffected.push((format!("{}: {}", group.name, rule.name), selectors));
@@ -222,11 +235,20 @@ pub(super) fn text_of(
         let Ok(tenant) = TenantName::new(&name) else { continue };
         let relabeler = limits.relabeler(&tenant);
         if !relabeler.is_idle() {
-            text += &reader.preview(relabeler, &name, label)?.text(&tenant);
+            text +=
+                &reader.preview(relabeler, limits.of(&tenant).labels, &name, label)?.text(&tenant);
         }
     }
     if text.is_empty() {
         text += "no tenant with current series has relabel rules\n";
+    }
+    let file = limits.relabel_file();
+    if let Some(label) = file.split_label().filter(|label| file.rules().reads(label)) {
+        let _ = writeln!(
+            text,
+            "warning: the preview is wrong for rules that read {label}, because that label is not \
+             stored (--receive.split-tenant-label-name)"
+        );
     }
     for warning in reader.warnings {
         let _ = writeln!(text, "warning: the preview may lack series: {}", printable(&warning));

@@ -49,7 +49,8 @@ impl RelabelFile {
         if text == self.current.read().text {
             return Ok(false);
         }
-        if text.trim().is_empty() && !self.rules().is_empty() {
+        let is_blank = matches!(yaml::document::<Option<RelabelConfigs>>(&text), Ok(None));
+        if is_blank && !self.rules().is_empty() {
             return Err(format!(
                 "{flag}: it is empty, as if somebody were writing it: `[]` removes all rules"
             ));
@@ -76,4 +77,26 @@ impl RelabelFile {
 fn parse(text: String) -> Result<Current, String> {
     let rules = yaml::document::<RelabelConfigs>(&text)?.compile("series")?.into();
     Ok(Current { text, rules })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_explicit_empty_list_removes_the_rules() {
+        let path = tempfile::NamedTempFile::new().unwrap();
+        let file = RelabelFile { path: path.path().to_owned(), ..RelabelFile::default() };
+        for (text, is_valid, has_rules) in [
+            ("# nothing yet", true, false),
+            ("[{action: labeldrop, regex: id}]", true, true),
+            ("", false, true),
+            ("---\n# generated\n", false, true),
+            ("[]", true, false),
+        ] {
+            std::fs::write(&path, text).unwrap();
+            let found = (file.reload().is_ok(), !file.rules().is_empty());
+            assert_eq!(found, (is_valid, has_rules), "{text:?}");
+        }
+    }
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::channel::oneshot;
-use futures::{Stream, StreamExt, stream};
+use futures::{Stream, StreamExt, TryFutureExt, stream};
 use proto::TenantName;
 use tokio::time::{Instant, timeout_at};
 
@@ -62,10 +62,11 @@ impl Ingester {
         let others = async {
             let (tenants, decompressed) = tenants.await.unwrap_or_default();
             let passes = stream::iter(&tenants).map(|tenant| {
-                self.write(tenant, |builder| {
+                let written = self.write(tenant, |builder| {
                     builder.decompressed.clone_from(&decompressed);
                     pass(builder, None)
-                })
+                });
+                written.map_err(move |error| of_tenant(tenant, error))
             });
             passes.buffered(PASSES_MAX).collect::<Vec<_>>().await
         };
@@ -83,6 +84,11 @@ fn check_size(tenants: usize, bytes: usize) -> Result<(), WriteError> {
         "a request of {bytes} bytes may name at most {most} tenants, so send fewer samples at once \
          (--receive.split-tenant-label-name)"
     )))
+}
+
+fn of_tenant(tenant: &TenantName, error: WriteError) -> WriteError {
+    let WriteError::TooLarge(text) = error else { return error };
+    WriteError::TooLarge(format!("the series of tenant {tenant} were not stored: {text}"))
 }
 
 /// An error after which the sender tries again wins, so that no tenant loses samples because of
