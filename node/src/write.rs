@@ -19,6 +19,7 @@ pub(crate) mod newest;
 pub mod outcome;
 pub(crate) mod ownership;
 pub(crate) mod recent_deltas;
+mod recorded;
 pub(crate) mod relabeling;
 mod remote_write;
 pub mod replica;

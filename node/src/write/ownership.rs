@@ -9,6 +9,7 @@ use proto::{Labels, NodeId, SeriesId, TenantName};
 use storage::head::MetricLimits;
 use tokio::sync::watch;
 
+use super::recorded::RecordedMetrics;
 use super::split::RingView;
 use super::tables::Tables;
 use crate::tenants::quota::Quota;
@@ -20,6 +21,7 @@ pub(crate) struct OwnedQuota {
     state: watch::Receiver<Arc<ClusterState>>,
     node: NodeId,
     tables: Tables,
+    recorded: RecordedMetrics,
 }
 
 /// The series of one tenant that this node owns at one moment.
@@ -33,8 +35,8 @@ pub(crate) struct Ownership {
 
 impl OwnedQuota {
     pub(crate) fn new(quota: Arc<Quota>, cluster: &Cluster) -> OwnedQuota {
-        let tables = Tables::default();
-        OwnedQuota { quota, state: cluster.watch(), node: cluster.node_id(), tables }
+        let (tables, recorded) = Default::default();
+        OwnedQuota { quota, state: cluster.watch(), node: cluster.node_id(), tables, recorded }
     }
 
     /// `None` if it does not matter, because the tenant has no limit on series.
@@ -93,6 +95,12 @@ impl storage::head::Quota for OwnedQuota {
         };
         // `head_series_limit` counts copies, and the limit of a metric does not.
         MetricLimits::new(part(settings.metric_series_max, own), part(series_max, own / copies))
+    }
+
+    /// A new rule grows as an explosion does, and one noisy alert must not cost others their state.
+    fn is_exempt(&self, tenant: &TenantName, metric: &str) -> bool {
+        let state = self.state.borrow().clone();
+        self.recorded.has(&state.rules, tenant, metric)
     }
 
     fn counts_copy(&self, tenant: &TenantName, labels: &Labels) -> bool {

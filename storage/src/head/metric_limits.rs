@@ -28,8 +28,6 @@ const VALUES_COUNTED_MAX: usize = 512;
 
 /// Hashes that estimate the number of a metric's refused series, to about a fifth.
 const HASHES_MAX: usize = 32;
-/// All alerts share these metrics, and one of them must not cost the others their state.
-const EXEMPT: [&str; 2] = ["ALERTS", "ALERTS_FOR_STATE"];
 
 /// This head's parts of a tenant's limits. `u64::MAX` means none.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -288,9 +286,6 @@ impl Partition {
         labels: &Labels,
         limits: MetricLimits,
     ) -> Option<MetricRefusal> {
-        if EXEMPT.contains(&labels.metric_name()) {
-            return None;
-        }
         let symbols = shared.symbols.read();
         let all = shared.tenants.all.read();
         let series = all.get(tenant)?;
@@ -298,6 +293,9 @@ impl Partition {
         let now_ms = shared.now_ms.load(Ordering::Relaxed);
         let mut counts = series.metrics.lock();
         let limit = counts.exceeded(metric, limits, now_ms)?;
+        if shared.tenants.is_exempt(tenant, labels.metric_name()) {
+            return None;
+        }
         let id = SeriesId::of(labels.as_bytes(), 0);
         let label = counts.refuse(metric, id, limit, now_ms, || {
             let none = Index::default();
@@ -314,13 +312,16 @@ impl Head {
     pub fn limited_metrics(&self) -> Vec<LimitedMetric> {
         let shared = self.shared();
         let since_ms = shared.now_ms.load(Ordering::Relaxed).saturating_sub(REPORTED_MS);
+        // Refusals from before the head learned the time count as made at that moment.
+        let started_ms = shared.started_ms.load(Ordering::Relaxed);
         let mut limited = Vec::new();
         for (tenant, _) in self.tenant_series() {
             let symbols = shared.symbols.read();
             let all = shared.tenants.all.read();
             let Some(series) = all.get(&tenant) else { continue };
             let counts = series.metrics.lock();
-            let recent = counts.refused.iter().filter(|(_, refused)| refused.last_ms >= since_ms);
+            let recent =
+                counts.refused.iter().filter(|(_, it)| it.last_ms.max(started_ms) >= since_ms);
             limited.extend(recent.map(|(metric, refused)| LimitedMetric {
                 tenant: tenant.clone(),
                 metric: symbols.value(*metric).to_owned(),

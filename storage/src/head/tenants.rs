@@ -21,6 +21,10 @@ pub trait Quota: Debug + Send + Sync {
     fn metric_limits(&self, _tenant: &TenantName) -> MetricLimits {
         MetricLimits::NONE
     }
+    /// Whether a metric is exempt from those limits. Asked only for a metric that exceeds one.
+    fn is_exempt(&self, _tenant: &TenantName, _metric: &str) -> bool {
+        false
+    }
     /// Whether a copy of a series that another node already has counts against the limit here.
     fn counts_copy(&self, _tenant: &TenantName, _labels: &Labels) -> bool {
         true
@@ -91,6 +95,11 @@ impl TenantCounts {
     /// See [`Quota::metric_limits`].
     pub fn metric_limits(&self, tenant: &TenantName) -> MetricLimits {
         self.quota.get().map_or(MetricLimits::NONE, |quota| quota.metric_limits(tenant))
+    }
+
+    /// See [`Quota::is_exempt`].
+    pub fn is_exempt(&self, tenant: &TenantName, metric: &str) -> bool {
+        self.quota.get().is_some_and(|quota| quota.is_exempt(tenant, metric))
     }
 
     /// Forgets a tenant that has left a partition, unless it has series in another one.

@@ -54,6 +54,7 @@ fn one_metric_sends_ten_times_the_limit_and_only_it_is_refused() {
         158 => Ok(()),
         count => Err(format!("{count} series")),
     });
+    assert!(cluster.nodes.iter().all(|node| !node.log_text().contains("a rule has failed")));
     let accepted = stored(node, "a", "requests");
     assert_eq!(send(node, "a", "a", &accepted).status, 204, "existing series go on");
 
@@ -92,9 +93,6 @@ fn one_metric_sends_ten_times_the_limit_and_only_it_is_refused() {
     let count = stored(node, "b", "requests").len();
     assert!((280..=400).contains(&count), "{count} series");
     assert_eq!(send(node, "b", "b", &healthy(0..100)).status, 204);
-    let alerts =
-        (0..600).map(|id| write::labels(&[("__name__", "ALERTS"), ("id", &id.to_string())]));
-    assert_eq!(send(node, "b", "b", &Vec::from_iter(alerts)).status, 204);
 
     for name in ["process_cpu_seconds_total", "process_resident_memory_bytes", "granary_build_info"]
     {
