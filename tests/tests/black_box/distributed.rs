@@ -18,6 +18,7 @@ const RATES: &str = "sum by (cpu) (rate(work_total[5m]))";
 fn start(plan: ClusterPlan) -> (Cluster, i64) {
     // Once in the bucket, samples from before the cluster's start would be divided as history.
     let plan = plan.flag("--tsdb.min-block-duration=24h").flag("--tsdb.late-part-interval=1h");
+    let plan = plan.flag("--tsdb.window-grace=24h");
     let mut cluster = plan.ring("query", 1).flag("--receive.replication-factor=2").make();
     cluster.nodes[3].flags.extend(["--role=query", "--query.distributed=false"].map(str::to_owned));
     cluster.nodes.iter_mut().for_each(Node::start);
