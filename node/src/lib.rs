@@ -20,6 +20,7 @@ pub mod readiness;
 mod relabel;
 mod ruler;
 pub mod run;
+mod scope;
 mod server;
 pub mod telemetry;
 pub mod tenants;

@@ -17,7 +17,6 @@ use proto::TenantName;
 use storage::objstore::CountedRequest;
 use tokio::time::Instant;
 
-use crate::tenants::fair_budget::FairBudget;
 use crate::tracking::Tracker;
 use activity::Activity;
 use tenants::LimitsOf;
@@ -62,8 +61,8 @@ macro_rules! metrics {
             /// The reasons of all refusals so far.
             reasons: Mutex<BTreeSet<Reason>>,
             limits: OnceLock<LimitsOf>,
-            budgets: Mutex<BTreeMap<&'static str, Arc<FairBudget>>>,
-            pub(crate) tracker: Tracker,
+            budgets: Mutex<BTreeMap<&'static str, process::Budget>>,
+            pub(crate) tracker: Arc<Tracker>,
             $(#[doc = $help] pub $field: $kind,)*
         }
 
@@ -79,7 +78,7 @@ macro_rules! metrics {
                     reasons: Mutex::default(),
                     limits: OnceLock::new(),
                     budgets: Mutex::default(),
-                    tracker: Tracker::default(),
+                    tracker: Arc::default(),
                     $($field,)*
                 }
             }

@@ -295,10 +295,13 @@ impl Start {
         let edges =
             Edges { cluster, head, blocks, lanes, replica, admission, blocking, quota, restarts };
         let ingester = self.ingester(&edges).map(Arc::new);
-        self.metrics.show_budget("queries", edges.admission.shared_memory());
+        let show_budget = |name, budget: Arc<FairBudget>| {
+            self.metrics.show_budget(name, Box::new(move || (budget.used(), budget.total())));
+        };
+        show_budget("queries", edges.admission.shared_memory());
         if let Some(ingester) = &ingester {
-            self.metrics.show_budget("writes", ingester.budget.clone());
-            self.metrics.show_budget("peer_writes", peer_parts.budget.clone());
+            show_budget("writes", ingester.budget.clone());
+            show_budget("peer_writes", peer_parts.budget.clone());
         }
         let querier = Arc::new(self.querier(&edges, edges.admission.clone()));
         let ruler = self.ruler(&edges, ingester.clone());

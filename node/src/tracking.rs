@@ -16,8 +16,8 @@ use query::QueryTimes;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
-use crate::read::TenantScope;
-pub(crate) use active::{ActiveQuery, Tracked};
+use crate::scope::TenantScope;
+pub(crate) use active::{ActiveQuery, Metered, Tracked};
 use active::{Entry, LogBudget};
 use reads::{MetricReads, ReadsReport};
 use top::{TopQueries, TopQuery};
@@ -223,7 +223,6 @@ impl Tracker {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metrics::Metrics;
 
     fn only(names: &[&str]) -> TenantScope {
         TenantScope::Only(names.iter().map(|name| TenantName::new(name).unwrap()).collect())
@@ -231,11 +230,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_query_shows_only_to_those_who_may_read_all_of_its_tenants() {
-        let metrics = Arc::new(Metrics::default());
-        let tracker = &metrics.tracker;
+        let tracker = Arc::new(Tracker::default());
         let scopes = [("a", only(&["a"])), ("ab", only(&["a", "b"])), ("all", TenantScope::All)];
         let running = scopes.each_ref().map(|(text, scope)| {
-            Tracked::begin(&metrics, Origin::new("query", text, ""), scope.clone())
+            Tracked::begin(&tracker, Origin::new("query", text, ""), scope.clone())
         });
         let active = Question::Active(Filter::default());
         let all = tracker.report(&TenantScope::All, &active).active;

@@ -233,7 +233,7 @@ pub(super) fn text_of(
     let mut text = String::new();
     for name in reader.get::<Vec<String>>(&["label", label, "values"], &[])? {
         let Ok(tenant) = TenantName::new(&name) else { continue };
-        let relabeler = limits.relabeler(&tenant);
+        let relabeler = Relabeler::new(tenant.clone(), limits);
         if !relabeler.is_idle() {
             text +=
                 &reader.preview(relabeler, limits.of(&tenant).labels, &name, label)?.text(&tenant);

@@ -36,15 +36,20 @@ struct Top {
     lists: serde_json::Map<String, serde_json::Value>,
 }
 
-fn option(name: &'static str, value: &'static str, help: &'static str) -> Arg {
-    Arg::new(name).long(name).value_name(value).help(help)
-}
-
 fn list(name: &'static str) -> Command {
     asks_a_node(Command::new(name)).args([
-        option("tenant", "NAME", "Show only the queries of this tenant"),
-        option("dashboard", "UID", "Show only the queries of this Grafana dashboard"),
-        option("panel", "ID", "Show only the queries of this Grafana panel"),
+        Arg::new("tenant")
+            .long("tenant")
+            .value_name("NAME")
+            .help("Show only the queries of this tenant"),
+        Arg::new("dashboard")
+            .long("dashboard")
+            .value_name("UID")
+            .help("Show only the queries of this Grafana dashboard"),
+        Arg::new("panel")
+            .long("panel")
+            .value_name("ID")
+            .help("Show only the queries of this Grafana panel"),
     ])
 }
 
@@ -52,14 +57,25 @@ pub(super) fn command() -> Command {
     let ls = list("ls")
         .about("List the queries that are running or waiting on any node")
         .after_long_help(example("  granary queries ls --tenant=team-a"));
-    let by = option("by", "MEASURE", "What to sort by; time and cpu are totals over all runs");
+    let by = Arg::new("by")
+        .long("by")
+        .value_name("MEASURE")
+        .help("What to sort by; time and cpu are totals over all runs");
     let top = list("top")
         .about("List the most expensive recent queries of all nodes")
         .args([
             by.value_parser(PossibleValuesParser::new(ORDERS.map(|(name, _)| name)))
                 .default_value("time"),
-            option("since", "DURATION", "How far to look back, at most 1h").default_value("10m"),
-            option("limit", "COUNT", "How many queries to list").default_value("20"),
+            Arg::new("since")
+                .long("since")
+                .value_name("DURATION")
+                .help("How far to look back, at most 1h")
+                .default_value("10m"),
+            Arg::new("limit")
+                .long("limit")
+                .value_name("COUNT")
+                .help("How many queries to list")
+                .default_value("20"),
         ])
         .after_long_help(example("  granary queries top --dashboard=k8s-pods --panel=7"));
     let cancel = asks_a_node(Command::new("cancel"))

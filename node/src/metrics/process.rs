@@ -1,12 +1,13 @@
 //! The standard metrics of the process, and its memory budgets.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use prometheus_client::encoding::EncodeLabelSet;
 
 use super::Metrics;
-use crate::tenants::fair_budget::FairBudget;
+
+/// Returns the bytes in use and the size of a memory budget.
+pub(super) type Budget = Box<dyn Fn() -> (u64, u64) + Send + Sync>;
 
 /// Labels of the build.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
@@ -63,7 +64,7 @@ fn system_constant(name: libc::c_int) -> u64 {
 
 impl Metrics {
     /// From now on the page shows how much of a budget is in use.
-    pub(crate) fn show_budget(&self, name: &'static str, budget: Arc<FairBudget>) {
+    pub(crate) fn show_budget(&self, name: &'static str, budget: Budget) {
         self.budgets.lock().insert(name, budget);
     }
 
@@ -76,7 +77,8 @@ impl Metrics {
     pub(super) fn refresh_process(&self) {
         self.build_info.get_or_create(&BuildLabels { version: env!("CARGO_PKG_VERSION") }).set(1);
         for (name, budget) in self.budgets.lock().iter() {
-            self.set_budget(name, budget.used(), budget.total());
+            let (used, total) = budget();
+            self.set_budget(name, used, total);
         }
         if let Ok(files) = std::fs::read_dir("/proc/self/fd") {
             self.process_open_fds.set(files.count() as i64);

@@ -117,7 +117,7 @@ impl Querier {
         let deadline = arrived + options.timeout.min(self.parts.settings.timeout);
         let origin = options.origin.take();
         let tracked =
-            origin.map(|it| Tracked::begin(&self.parts.metrics, it, options.scope.clone()));
+            origin.map(|it| Tracked::begin(&self.parts.metrics.tracker, it, options.scope.clone()));
         let slot = unless_canceled(tracked.as_ref(), self.slot(&options.scope, deadline)).await;
         let slot = slot.flatten().inspect_err(|error| tracked.iter().for_each(|it| it.fail(error)));
         let slot = Arc::new(slot?);
@@ -135,7 +135,7 @@ impl Querier {
         };
         self.parts.metrics.begin_query(&fanout.scope.payer());
         let began = Instant::now();
-        tracked.iter().for_each(|tracked| tracked.admit(&fanout.slot, began));
+        tracked.iter().for_each(|tracked| tracked.admit(fanout.slot.clone(), began));
         let is_refused = AtomicBool::new(false);
         Ok(RunningQuery {
             parts: &self.parts,

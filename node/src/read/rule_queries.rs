@@ -257,8 +257,8 @@ impl<T: Send + 'static> Run<T> {
     fn track(&self, text: &str) -> Tracked {
         let mut origin = Origin::new(RULE, text, &self.batch.group);
         origin.times = Some(QueryTimes::Instant(self.batch.time_ms));
-        let tracked = Tracked::begin(&self.metrics, origin, self.fanout.scope.clone());
-        tracked.admit(&self.fanout.slot, Instant::now());
+        let tracked = Tracked::begin(&self.metrics.tracker, origin, self.fanout.scope.clone());
+        tracked.admit(self.fanout.slot.clone(), Instant::now());
         tracked
     }
 

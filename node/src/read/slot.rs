@@ -21,6 +21,7 @@ use super::peers::calls::Calls;
 use crate::tenants::cpu_quota::{CpuAccount, CpuQuota, CpuQuotas};
 use crate::tenants::fair_budget::{FairBudget, Held, Payer};
 use crate::threads::{CpuTime, giving_way};
+use crate::tracking::Metered;
 
 /// Memory of a decoded sample: its time and value, and a copy of them while copies of a series are
 /// merged.
@@ -249,12 +250,6 @@ impl QuerySlot {
         })
     }
 
-    /// The CPU time so far, here and on other nodes.
-    pub(crate) fn cpu_time(&self) -> Duration {
-        let elsewhere = self.query.cpu_time_elsewhere.load(Ordering::Relaxed);
-        self.query.cpu_time.get() + Duration::from_nanos(elsewhere)
-    }
-
     pub(super) fn add_cpu_time_elsewhere(&self, nanoseconds: u64) {
         self.query.cpu_time_elsewhere.fetch_add(nanoseconds, Ordering::Relaxed);
     }
@@ -351,6 +346,17 @@ impl QuerySlot {
     pub fn check(&self) -> Result<(), ReadError> {
         proto::throttle::point();
         if self.query.canceled.load(Ordering::Relaxed) { Err(ReadError::Canceled) } else { Ok(()) }
+    }
+}
+
+impl Metered for QuerySlot {
+    fn cpu_time(&self) -> Duration {
+        let elsewhere = self.query.cpu_time_elsewhere.load(Ordering::Relaxed);
+        self.query.cpu_time.get() + Duration::from_nanos(elsewhere)
+    }
+
+    fn peak_bytes(&self) -> u64 {
+        self.budget.peak()
     }
 }
 

@@ -64,8 +64,10 @@ impl std::fmt::Debug for CpuAccount {
 }
 
 impl CpuQuotas {
+    /// For a read without a quota. A tenant that has one shows only what was charged against it.
     pub(crate) fn account(&self, payer: &Payer, time: &CpuTime) -> CpuAccount {
-        CpuAccount { payer: payer.clone(), time: time.clone(), metrics: self.metrics.clone() }
+        let payer = payer.clone().filter(|tenant| self.limits.of_queries(tenant).cores().is_none());
+        CpuAccount { payer, time: time.clone(), metrics: self.metrics.clone() }
     }
 
     /// Quotas that follow these limits.

@@ -20,9 +20,8 @@ use super::retention::{RetentionSection, TenantRetentions};
 use super::rule_limits::{RuleLimits, RulesSection};
 use crate::config::read_file;
 use crate::config::yaml::{self, by_name, count, or_default};
-use crate::read::TenantScope;
 use crate::relabel::{RelabelConfigs, Relabeling};
-use crate::write::relabeling::Relabeler;
+use crate::scope::TenantScope;
 
 /// Tenants of a node without a limit in the file. Each costs a block in each window.
 const TENANTS_MAX: usize = 10_000;
@@ -273,10 +272,9 @@ impl Limits {
         &self.relabel_file
     }
 
-    /// Applies the rules for all tenants, and those of this one.
-    pub(crate) fn relabeler(&self, tenant: &TenantName) -> Relabeler {
-        let own = self.current.read().relabelings.of(tenant).clone();
-        Relabeler::new(tenant.clone(), self.relabel_file.rules(), own)
+    /// The tenant's `metric_relabel_configs`.
+    pub(crate) fn relabeling(&self, tenant: &TenantName) -> Arc<Relabeling> {
+        self.current.read().relabelings.of(tenant).clone()
     }
 
     /// Reads the file again; whether it has changed. After an error the old limits stay.

@@ -14,9 +14,8 @@ use tokio::sync::SetOnce;
 use tokio::time::Instant;
 
 use super::top::Cost;
-use super::{Description, Origin, RULE, Settings, TEXT_BYTES_MAX, shortened};
-use crate::metrics::Metrics;
-use crate::read::{QuerySlot, TenantScope};
+use super::{Description, Origin, RULE, Settings, TEXT_BYTES_MAX, Tracker, shortened};
+use crate::scope::TenantScope;
 
 /// Most lines a second about queries that failed without being slow.
 const FAILURES_PER_SECOND: u32 = 10;
@@ -58,16 +57,23 @@ pub(super) struct Entry {
     canceled: SetOnce<String>,
 }
 
+/// The slot of a query, which knows what the query has cost so far.
+pub(crate) trait Metered: Send + Sync {
+    /// Here and on other nodes.
+    fn cpu_time(&self) -> Duration;
+    fn peak_bytes(&self) -> u64;
+}
+
 struct Admitted {
     at: Instant,
-    slot: Arc<QuerySlot>,
+    slot: Arc<dyn Metered>,
     /// The queries of a rule group share a slot.
     cpu_before: Duration,
 }
 
 /// Keeps a query in the list of active ones until it is dropped.
 pub(crate) struct Tracked {
-    metrics: Arc<Metrics>,
+    tracker: Arc<Tracker>,
     entry: Arc<Entry>,
     error: OnceLock<String>,
     /// Stays set if the caller stops waiting for a step.
@@ -143,7 +149,7 @@ impl Entry {
             time: now - self.arrived,
             cpu: admitted
                 .map_or(Duration::ZERO, |it| it.slot.cpu_time().saturating_sub(it.cpu_before)),
-            memory_bytes: admitted.map_or(0, |it| it.slot.budget.peak()),
+            memory_bytes: admitted.map_or(0, |it| it.slot.peak_bytes()),
         }
     }
 
@@ -185,9 +191,9 @@ impl Entry {
 }
 
 impl Tracked {
-    pub(crate) fn begin(metrics: &Arc<Metrics>, origin: Origin, scope: TenantScope) -> Tracked {
+    pub(crate) fn begin(tracker: &Arc<Tracker>, origin: Origin, scope: TenantScope) -> Tracked {
         let arrived = Instant::now();
-        let mut state = metrics.tracker.state.lock();
+        let mut state = tracker.state.lock();
         state.count += 1;
         let entry = Arc::new(Entry {
             number: state.count,
@@ -200,9 +206,9 @@ impl Tracked {
         });
         state.active.insert(entry.number, entry.clone());
         drop(state);
-        metrics.tracker.began.notify_one();
+        tracker.began.notify_one();
         let is_waiting = AtomicBool::new(false);
-        Tracked { metrics: metrics.clone(), entry, error: OnceLock::new(), is_waiting }
+        Tracked { tracker: tracker.clone(), entry, error: OnceLock::new(), is_waiting }
     }
 
     pub(crate) fn origin(&self) -> &Origin {
@@ -210,8 +216,8 @@ impl Tracked {
     }
 
     /// Records that the query has got its slot.
-    pub(crate) fn admit(&self, slot: &Arc<QuerySlot>, at: Instant) {
-        let admitted = Admitted { at, slot: slot.clone(), cpu_before: slot.cpu_time() };
+    pub(crate) fn admit(&self, slot: Arc<dyn Metered>, at: Instant) {
+        let admitted = Admitted { at, cpu_before: slot.cpu_time(), slot };
         self.entry.admitted.get_or_init(|| admitted);
     }
 
@@ -245,8 +251,7 @@ impl Drop for Tracked {
         if *self.is_waiting.get_mut() {
             self.fail(&"the client stopped waiting");
         }
-        let Tracked { metrics, entry, error, .. } = self;
-        let tracker = &metrics.tracker;
+        let Tracked { tracker, entry, error, .. } = self;
         let now = Instant::now();
         let cost = entry.cost(now);
         let range_seconds = entry.range_seconds();

@@ -8,7 +8,7 @@ use proto::labels::METRIC_NAME;
 use proto::{KeyedMap, MatchOp, Matcher, TenantName};
 use serde::{Deserialize, Serialize};
 
-use crate::read::TenantScope;
+use crate::scope::TenantScope;
 
 /// Beyond this, the tenant with the most entries forgets its older half.
 const BYTES_MAX: usize = 8 << 20;

@@ -74,7 +74,8 @@ impl<'a> RequestBuilder<'a> {
 
     /// Applies the relabel rules to the series that follow.
     pub(super) fn relabel(&mut self, split: Option<Split>) {
-        let mut relabeler = self.ingester.quota.limits().relabeler(&self.request.tenant);
+        let mut relabeler =
+            Relabeler::new(self.request.tenant.clone(), self.ingester.quota.limits());
         relabeler.split = split;
         self.relabeler = Some(relabeler).filter(|relabeler| !relabeler.is_idle());
     }

@@ -9,6 +9,7 @@ use proto::TenantName;
 use super::SeriesWriter;
 use super::request::{LabelSpans, Request, SeriesRules, short_name_of, shown};
 use crate::relabel::{LabelSet, Relabeling};
+use crate::tenants::limits_file::Limits;
 use crate::tenants::users::Caller;
 
 /// Mimir shows the tenant to its rules in this label.
@@ -47,11 +48,8 @@ pub(crate) enum Fate<'l> {
 }
 
 impl Relabeler {
-    pub(crate) fn new(
-        tenant: TenantName,
-        of_node: Arc<Relabeling>,
-        of_tenant: Arc<Relabeling>,
-    ) -> Relabeler {
+    pub(crate) fn new(tenant: TenantName, limits: &Limits) -> Relabeler {
+        let (of_node, of_tenant) = (limits.relabel_file().rules(), limits.relabeling(&tenant));
         let shows_tenant = of_tenant.reads(TENANT_ID);
         let labels = LabelSet::default();
         Relabeler { tenant, of_node, of_tenant, shows_tenant, split: None, labels }

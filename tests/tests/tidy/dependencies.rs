@@ -5,9 +5,9 @@ use std::process::Command;
 use super::*;
 
 /// A module may use those before it.
-const NODE_MODULES: &str = "error config readiness damage telemetry threads metrics tenants server \
-    env write read peer blocks ruler http thanos actors run client alertmanagers process bench \
-    demo cli lib main";
+const NODE_MODULES: &str = "error config readiness damage telemetry threads relabel scope tracking \
+    metrics tenants server env write read peer blocks ruler http thanos actors run client \
+    alertmanagers process bench demo cli lib main";
 
 fn rank(module: &str) -> Option<usize> {
     NODE_MODULES.split_whitespace().position(|known| known == module)
@@ -43,7 +43,8 @@ fn the_modules_of_node_have_no_cycle() {
 /// Each package that cargo would build for these arguments, with its features.
 fn packages(arguments: &str) -> BTreeSet<String> {
     let mut cargo = Command::new(env!("CARGO"));
-    cargo.args(["tree", "--locked", "--prefix=none", "--format={p} {f}"]);
+    // Without a target, it shows a package once even if build scripts need another build of it.
+    cargo.args(["tree", "--locked", "--prefix=none", "--format={p} {f}", "--target=host-tuple"]);
     let output = cargo.args(arguments.split(' ')).current_dir(repository()).output();
     let output = output.expect("cargo runs");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));

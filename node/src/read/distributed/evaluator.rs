@@ -18,6 +18,7 @@ use crate::read::labeled::LabeledReplica;
 use crate::read::workspace::{QuerySpace, Settings};
 use crate::read::{Admission, Fanout, QueryParts, QuerySlot, Sources, TenantScope};
 use crate::tenants::query_limits::TenantSlots;
+use crate::tracking::Metered;
 
 /// How often the coordinator hears that this node is still working, and not frozen.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(250);

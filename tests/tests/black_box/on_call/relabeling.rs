@@ -17,7 +17,8 @@ const VERSION_2: (&str, &str) =
 /// Every action, and the corners of their templates.
 const RULES: &str = r"[
   {source_labels: [__name__, code], regex: 'm_1;5..', action: drop},
-  {source_labels: [path], regex: '/api/(?P<version>v\d)/(.*)', target_label: api_$version, replacement: '${2}_x$1x'},
+  {source_labels: [path], regex: '/api/(?P<version>v\d)/(.*)',
+   target_label: api_$version, replacement: '${2}_x$1x'},
   {source_labels: [missing], target_label: code},
   {regex: 'k8s_(.+)', action: labelmap},
   {regex: 'k8s_.*', action: labeldrop},
@@ -26,7 +27,8 @@ const RULES: &str = r"[
   {source_labels: [id], modulus: 3, target_label: shard, action: hashmod},
   {source_labels: [shard], target_label: id, action: dropequal},
   {source_labels: [app], target_label: app, action: keepequal},
-  {source_labels: [__name__], regex: 'm_(\d)|other', target_label: __name__, replacement: 'renamed_$1'},
+  {source_labels: [__name__], regex: 'm_(\d)|other',
+   target_label: __name__, replacement: 'renamed_$1'},
   {source_labels: [id], regex: '.|[12].', action: keep},
   {regex: 'job|instance|[^ji].*|id', action: labelkeep}]";
 

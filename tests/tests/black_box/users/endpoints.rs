@@ -41,6 +41,8 @@ enum Kind {
     /// A read with the same answer for all tenants.
     Fixed,
     Tenants,
+    /// Shows or cancels the queries of the user's own tenants.
+    Queries,
     Cluster,
     Change,
     /// A change that may destroy samples of tenants that only `*` covers.
@@ -90,6 +92,9 @@ const ENDPOINTS: &[(&str, Kind, u16)] = &[
     ("/api/v1/granary/tenants", Kind::Tenants, 200),
     ("/api/v1/granary/usage", Kind::Tenants, 200),
     ("/api/v1/granary/blocks", Kind::Tenants, 200),
+    ("/api/v1/status/active_queries", Kind::Queries, 200),
+    ("/api/v1/status/top_queries", Kind::Queries, 200),
+    ("/api/v1/granary/queries/0/cancel", Kind::Queries, 404),
     ("/api/v1/granary/status", Kind::Cluster, 200),
     ("/api/v1/granary/ring", Kind::Cluster, 200),
     ("/api/v1/granary/bucket", Kind::Cluster, 200),
@@ -131,7 +136,7 @@ impl User {
             Kind::Write => self.may("write") && is_own,
             Kind::Data | Kind::Language => self.may("read") && is_own,
             Kind::Fixed => self.may("read"),
-            Kind::Tenants => self.may("read") || self.may("admin"),
+            Kind::Tenants | Kind::Queries => self.may("read") || self.may("admin"),
             Kind::Cluster if path == "/api/v1/stores" && !is_own => false,
             Kind::Cluster => self.may("admin") || self.may("read") && self.has_all(),
             Kind::Change => self.may("admin"),
@@ -148,6 +153,7 @@ impl User {
             Kind::Data if self.has_all() => Some(true),
             Kind::Data => Some(self.has(tenant) && named.is_none_or(|named| named == tenant)),
             Kind::Tenants => Some(self.has(tenant) || self.may("admin")),
+            Kind::Queries => (!self.has(tenant)).then_some(false),
             Kind::Cluster => None,
             Kind::Open | Kind::Write | Kind::Language | Kind::Fixed => Some(false),
             Kind::Change | Kind::Destruction | Kind::Unknown => Some(false),
@@ -224,8 +230,9 @@ fn ask(node: &Node, token: &str, path: &str, kind: Kind, named: &[(&str, &str)])
     let times = format!("start={}&end={}&step=60", seconds(now - 300_000), seconds(now));
     let takes_selectors = ["/api/v1/series", "/federate"].contains(&path);
     let selector = if takes_selectors { "match%5B%5D=up" } else { "query=up" };
+    let is_post = matches!(kind, Kind::Change | Kind::Destruction) || path.ends_with("/cancel");
     let path = format!("{path}?{selector}&{times}");
-    let method = if matches!(kind, Kind::Change | Kind::Destruction) { "POST" } else { "GET" };
+    let method = if is_post { "POST" } else { "GET" };
     let request = Request { method, path: &path, headers: &headers, body: &[], framing };
     http::send(node.at.http, &request).expect("an answer")
 }
