@@ -3,8 +3,10 @@
 
 mod config;
 mod label_set;
+mod outcomes;
 mod pattern;
 
+use std::cell::RefCell;
 use std::io::Write;
 
 use md5::{Digest, Md5};
@@ -14,11 +16,17 @@ use proto::{Labels, LabelsError};
 pub(crate) use config::RelabelConfigs;
 use config::{Action, Config};
 pub(crate) use label_set::LabelSet;
+use outcomes::Outcomes;
 use pattern::{Memo, Pattern, Template};
+
+thread_local! {
+    static OUTCOMES: RefCell<Outcomes> = RefCell::default();
+}
 
 /// Compiled rules.
 #[derive(Debug, Default)]
 pub(crate) struct Relabeling {
+    id: u64,
     steps: Vec<Step>,
 }
 
@@ -56,10 +64,12 @@ impl Relabeling {
 
     /// Changes the labels. Returns `false` if a rule drops them.
     pub(crate) fn apply(&self, labels: &mut LabelSet) -> bool {
-        self.is_empty()
-            || pattern::with_memo(|memo, buffers| {
+        let apply = |labels: &mut LabelSet| {
+            pattern::with_memo(|memo, buffers| {
                 self.steps.iter().all(|step| step.apply(labels, memo, buffers))
             })
+        };
+        self.is_empty() || OUTCOMES.with_borrow_mut(|known| known.apply(self.id, labels, apply))
     }
 
     /// The same for parsed labels. `None` if a rule drops them.
@@ -175,6 +185,11 @@ mod tests {
         match config.action {
             Action::Drop => return expand("", &source).is_none(),
             Action::LabelDrop => labels.retain(|name, _| expand("", name).is_none()),
+            Action::LabelMap => {
+                let mapped = labels.iter().filter(|(name, _)| name.as_str() == config.regex);
+                let value = mapped.map(|(_, value)| value.clone()).next();
+                labels.extend(value.map(|value| (config.replacement.clone(), value)));
+            }
             _ => labels.extend(
                 expand(&config.target_label, &source).zip(expand(&config.replacement, &source)),
             ),
@@ -184,10 +199,11 @@ mod tests {
     }
 
     fn rule() -> impl Strategy<Value = serde_json::Value> {
-        let parts = (0..4, vec(NAME, 0..3), REGEX, "[abc]|\\$1", TEMPLATE);
-        parts.prop_map(|(kind, sources, regex, target, replacement)| match kind {
+        let parts = (0..5, vec(NAME, 0..3), REGEX, "[abc]|\\$1", TEMPLATE, NAME, NAME);
+        parts.prop_map(|(kind, sources, regex, target, replacement, from, to)| match kind {
             0 => json!({"action": "drop", "source_labels": sources, "regex": regex}),
             1 => json!({"action": "labeldrop", "regex": regex}),
+            2 => json!({"action": "labelmap", "regex": from, "replacement": to}),
             _ => json!({
                 "source_labels": sources, "regex": regex,
                 "target_label": target, "replacement": replacement,
@@ -213,11 +229,12 @@ mod tests {
         #[test]
         fn shortcuts_and_the_memo_change_no_result(
             rules in vec(rule(), 1..5),
-            all in vec(btree_map(NAME, "[ab\n]{1,3}", 0..4), 1..12),
+            all in vec(btree_map(NAME, "[ab]|[ab\n]{1,3}", 0..4), 1..40),
         ) {
             let configs: RelabelConfigs = serde_json::from_value(rules.into()).unwrap();
             let relabeling = configs.compile("series").unwrap();
-            for mut labels in all {
+            // The later rounds find outcomes that the earlier ones have left.
+            for mut labels in [all.clone(), all.clone(), all].concat() {
                 let found = relabeling.of_labels(&Labels::from_pairs(&labels).unwrap());
                 let is_kept = relabeling.steps.iter().all(|step| model(&step.config, &mut labels));
                 prop_assert_eq!(found, is_kept.then(|| Labels::from_pairs(&labels)));

@@ -3,6 +3,7 @@
 use proto::matcher::Replacement;
 use serde::Deserialize;
 
+use super::pattern::new_id;
 use super::{Relabeling, Step};
 use crate::config::yaml::{count, or_default};
 
@@ -107,7 +108,7 @@ impl RelabelConfigs {
         let steps = (1..).zip(self.0).map(|(number, config)| {
             config.compile(what).map_err(|error| format!("step {number}: {error}"))
         });
-        Ok(Relabeling { steps: steps.collect::<Result<_, _>>()? })
+        Ok(Relabeling { id: new_id(), steps: steps.collect::<Result<_, _>>()? })
     }
 }
 

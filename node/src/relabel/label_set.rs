@@ -1,5 +1,6 @@
 //! The labels of one series while rules change them. They need not be valid or sorted.
 
+use std::cell::Cell;
 use std::ops::Range;
 
 use proto::labels::{LABELS_MAX, put_label, split_label};
@@ -16,6 +17,8 @@ pub(crate) struct LabelSet {
     pairs: Vec<Pair>,
     is_changed: bool,
     encoded: Vec<u8>,
+    /// The [bits](Pair::bit) of the labels whose values were looked at.
+    read: Cell<u64>,
 }
 
 /// Positions in [`LabelSet::entries`]. An entry ends with its value.
@@ -24,6 +27,8 @@ struct Pair {
     start: usize,
     name: Range<usize>,
     value: Range<usize>,
+    /// Stands for its position when tracing began; 0 if it was set later.
+    bit: u64,
 }
 
 impl Pair {
@@ -35,6 +40,21 @@ impl Pair {
     /// The entry that begins at `start`.
     #[inline]
     fn at(entries: &[u8], start: usize) -> Option<Pair> {
+        // Nearly all entries are so short that each of their lengths is one byte.
+        if let [0x0a, length @ ..0x80, 0x0a, name_length, ..] = entries[start..] {
+            let name = start + 4..start + 4 + usize::from(name_length);
+            let value = name.end + 2..start + 2 + usize::from(length);
+            if value.start <= value.end
+                && value.end <= entries.len()
+                && entries[name.end..value.start] == [0x12, value.len() as u8]
+            {
+                return Some(Pair { start, name, value, bit: 0 });
+            }
+        }
+        Pair::any_at(entries, start)
+    }
+
+    fn any_at(entries: &[u8], start: usize) -> Option<Pair> {
         let ([name, value], rest) = split_label(&entries[start..])?;
         let name_start = name.as_ptr().addr() - entries.as_ptr().addr();
         let end = entries.len() - rest.len();
@@ -43,6 +63,7 @@ impl Pair {
             start,
             name: name_start..name_start + name.len(),
             value: end - value.len()..end,
+            bit: 0,
         })
     }
 }
@@ -81,6 +102,61 @@ impl LabelSet {
         self.is_changed
     }
 
+    pub(super) fn len(&self) -> usize {
+        self.pairs.len()
+    }
+
+    #[inline]
+    pub(super) fn names(&self) -> impl Iterator<Item = &[u8]> {
+        self.pairs.iter().map(|pair| pair.name(&self.entries))
+    }
+
+    /// Appends the entries whose positions have their bit set.
+    #[inline]
+    pub(super) fn write_entries(&self, mut positions: u64, out: &mut Vec<u8>) {
+        while positions != 0 {
+            let pair = &self.pairs[positions.trailing_zeros() as usize];
+            out.extend_from_slice(&self.entries[pair.start..pair.value.end]);
+            positions &= positions - 1;
+        }
+    }
+
+    /// Gives each of at most 64 labels the bit of its position, and returns all of these bits.
+    pub(super) fn begin_tracing(&mut self) -> u64 {
+        self.read.set(0);
+        self.pairs.iter_mut().enumerate().for_each(|(at, pair)| pair.bit = 1 << at);
+        self.pairs.iter().fold(0, |all, pair| all | pair.bit)
+    }
+
+    /// The bits of the labels that were looked at, and of those that are left. Appends the others.
+    pub(super) fn end_tracing(&mut self, added: &mut Vec<u8>) -> (u64, u64) {
+        // As after `repeat`, because the order can matter to later rules.
+        self.pairs.sort_by_key(|pair| pair.bit == 0);
+        for pair in self.pairs.iter().filter(|pair| pair.bit == 0) {
+            added.extend_from_slice(&self.entries[pair.start..pair.value.end]);
+        }
+        (self.read.get(), self.pairs.iter().fold(0, |all, pair| all | pair.bit))
+    }
+
+    /// Makes the changes that were traced for another series.
+    pub(super) fn repeat(&mut self, kept: u64, added: &[u8]) {
+        self.is_changed = true;
+        let mut positions = 0..;
+        self.pairs.retain(|_| positions.next().is_some_and(|at| kept >> at & 1 == 1));
+        let mut start = self.entries.len();
+        self.entries.extend_from_slice(added);
+        while let Some(pair) = Pair::at(&self.entries, start) {
+            start = pair.value.end;
+            self.pairs.push(pair);
+        }
+    }
+
+    #[inline]
+    fn value(&self, pair: &Pair) -> &[u8] {
+        self.read.set(self.read.get() | pair.bit);
+        &self.entries[pair.value.clone()]
+    }
+
     #[inline]
     fn position(&self, name: &[u8]) -> Option<usize> {
         let has_name =
@@ -91,13 +167,13 @@ impl LabelSet {
     /// The value of a label; empty if there is none.
     #[inline]
     pub(crate) fn get(&self, name: &[u8]) -> &[u8] {
-        self.position(name).map_or(&[], |at| &self.entries[self.pairs[at].value.clone()])
+        self.position(name).map_or(&[], |at| self.value(&self.pairs[at]))
     }
 
     /// An empty value removes the label, and an empty name changes nothing.
     pub(crate) fn set(&mut self, name: &[u8], value: &[u8]) {
         let at = self.position(name);
-        let old = at.map_or(&[][..], |at| &self.entries[self.pairs[at].value.clone()]);
+        let old = at.map_or(&[][..], |at| self.value(&self.pairs[at]));
         if name.is_empty() || old == value {
             return;
         }
@@ -127,7 +203,7 @@ impl LabelSet {
         for pair in &self.pairs {
             name.clear();
             if rename(pair.name(&self.entries), &mut name) {
-                put_label(&mut copies, &name, &self.entries[pair.value.clone()]);
+                put_label(&mut copies, &name, self.value(pair));
             }
         }
         let mut rest = &copies[..];

@@ -58,7 +58,7 @@ pub(super) fn with_memo<T>(work: impl FnOnce(&mut Memo, &mut Buffers) -> T) -> T
     STATE.with_borrow_mut(|(memo, buffers)| work(memo, buffers))
 }
 
-fn new_id() -> u64 {
+pub(super) fn new_id() -> u64 {
     static NEXT: AtomicU64 = AtomicU64::new(1);
     NEXT.fetch_add(1, Ordering::Relaxed)
 }

@@ -1,0 +1,167 @@
+//! Remembers what a whole list of rules does to a series. That depends only on the names of its
+//! labels and on the values that the rules look at, and many series agree in those.
+
+use std::ops::Range;
+
+use proto::maps::HashKey;
+use proto::{KeyedMap, SeriesId};
+
+use super::LabelSet;
+
+/// With these bounds a thread takes at most about 8 MiB. When one is reached, it begins anew.
+const OUTCOMES_MAX: usize = 100_000;
+const LAYOUTS_MAX: usize = 4_096;
+const BYTES_MAX: usize = 2 << 20;
+
+/// What one thread remembers, for all lists of rules.
+#[derive(Default)]
+pub(super) struct Outcomes {
+    /// By a hash that need not be unique.
+    layouts: KeyedMap<u64, Layout>,
+    last_id: u64,
+    /// By a hash of the values, which is as long and as secret as the ID of a series.
+    outcomes: KeyedMap<[u64; 2], Outcome>,
+    /// The names of layouts, and the entries of outcomes.
+    bytes: Vec<u8>,
+    values: Vec<u8>,
+}
+
+/// The series that have the same label names in the same order, for one list of rules.
+struct Layout {
+    rules: u64,
+    names: Range<usize>,
+    /// The labels whose values the rules have looked at so far, one bit for each.
+    read: u64,
+    /// Keeps its outcomes apart from all others, and changes with `read`.
+    id: u64,
+}
+
+#[derive(Clone, Copy)]
+enum Outcome {
+    Same,
+    Dropped,
+    /// See [`LabelSet::repeat`].
+    Changed {
+        kept: u64,
+        added: [u32; 2],
+    },
+}
+
+impl Outcomes {
+    /// Calls `apply`, unless it is known what the list with the ID `rules` does to such a series.
+    #[inline]
+    pub(super) fn apply(
+        &mut self,
+        rules: u64,
+        labels: &mut LabelSet,
+        apply: impl FnOnce(&mut LabelSet) -> bool,
+    ) -> bool {
+        if labels.len() > u64::BITS as usize {
+            return apply(labels);
+        }
+        let hint = labels.names().fold(rules, |hash, name| {
+            let word = name.len() << 8 | usize::from(name.last().copied().unwrap_or(0));
+            (hash ^ word as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(29)
+        });
+        let layout = self.layouts.get(&hint);
+        let layout = layout
+            .filter(|it| it.rules == rules && has_names(labels, &self.bytes[it.names.clone()]));
+        let key = layout.map(|it| key_of(labels, it, &mut self.values));
+        match key.and_then(|key| self.outcomes.get(&key)) {
+            Some(Outcome::Same) => true,
+            Some(Outcome::Dropped) => false,
+            Some(&Outcome::Changed { kept, added: [start, end] }) => {
+                labels.repeat(kept, &self.bytes[start as usize..end as usize]);
+                true
+            }
+            None => self.learn(rules, hint, key, labels, apply),
+        }
+    }
+
+    /// `key` is that of the series if its layout is known.
+    fn learn(
+        &mut self,
+        rules: u64,
+        hint: u64,
+        mut key: Option<[u64; 2]>,
+        labels: &mut LabelSet,
+        apply: impl FnOnce(&mut LabelSet) -> bool,
+    ) -> bool {
+        if self.outcomes.len() >= OUTCOMES_MAX
+            || self.layouts.len() >= LAYOUTS_MAX
+            || self.bytes.len() >= BYTES_MAX
+        {
+            self.layouts.clear();
+            self.outcomes.clear();
+            self.bytes.clear();
+            key = None;
+        }
+        if key.is_none() {
+            let start = self.bytes.len();
+            for name in labels.names() {
+                self.bytes.extend_from_slice(&(name.len() as u32).to_le_bytes());
+                self.bytes.extend_from_slice(name);
+            }
+            let names = start..self.bytes.len();
+            let id = self.next_id();
+            self.layouts.insert(hint, Layout { rules, names, read: 0, id });
+        }
+        let all = labels.begin_tracing();
+        let is_kept = apply(labels);
+        let start = self.bytes.len();
+        let (read, kept) = labels.end_tracing(&mut self.bytes);
+        let outcome = match is_kept {
+            false => Outcome::Dropped,
+            true if kept == all && self.bytes.len() == start => Outcome::Same,
+            true => Outcome::Changed { kept, added: [start as u32, self.bytes.len() as u32] },
+        };
+        let id = self.next_id();
+        let layout = self.layouts.get_mut(&hint).expect("it was found or added");
+        if read & !layout.read != 0 {
+            // The key lacks a value that has decided the outcome.
+            layout.read |= read;
+            layout.id = id;
+        } else if let Some(key) = key {
+            self.outcomes.insert(key, outcome);
+        }
+        is_kept
+    }
+
+    fn next_id(&mut self) -> u64 {
+        self.last_id += 1;
+        self.last_id
+    }
+}
+
+#[inline]
+fn has_names(labels: &LabelSet, mut known: &[u8]) -> bool {
+    labels.names().all(|name| {
+        let Some((length, rest)) = known.split_first_chunk() else { return false };
+        let Some((own, rest)) = rest.split_at_checked(name.len()) else { return false };
+        known = rest;
+        u32::from_le_bytes(*length) as usize == name.len() && is_equal(own, name)
+    }) && known.is_empty()
+}
+
+/// For texts of equal length. Most names are so short that calling `memcmp` would double the time.
+#[inline]
+fn is_equal(a: &[u8], b: &[u8]) -> bool {
+    fn ends<const N: usize>(text: &[u8]) -> [Option<[u8; N]>; 2] {
+        [text.first_chunk().copied(), text.last_chunk().copied()]
+    }
+    match a.len() {
+        2..4 => ends::<2>(a) == ends::<2>(b),
+        4..8 => ends::<4>(a) == ends::<4>(b),
+        8..=16 => ends::<8>(a) == ends::<8>(b),
+        _ => a == b,
+    }
+}
+
+#[inline]
+fn key_of(labels: &LabelSet, layout: &Layout, values: &mut Vec<u8>) -> [u64; 2] {
+    values.clear();
+    values.extend_from_slice(&layout.id.to_le_bytes());
+    labels.write_entries(layout.read, values);
+    let hash = SeriesId::of(values, HashKey::default().hash_bytes(&[])).0;
+    [hash as u64, (hash >> 64) as u64]
+}
