@@ -50,9 +50,8 @@ impl QueryApi {
 /// Mounts `/api/v1`, `/federate`, and a 404 or 405 for all other requests: mount other services
 /// before. Needs a `web::Data<QueryApi>`.
 pub fn configure(config: &mut web::ServiceConfig) {
+    configure_evaluation(config);
     let scope = web::scope("/api/v1")
-        .service(web::resource("/query").get(evaluate::instant).post(evaluate::instant))
-        .service(web::resource("/query_range").get(evaluate::range).post(evaluate::range))
         .service(web::resource("/series").get(labels::series).post(labels::series))
         .service(web::resource("/labels").get(labels::names).post(labels::names))
         .route("/label/{name}/values", web::get().to(labels::values))
@@ -78,6 +77,14 @@ pub fn configure(config: &mut web::ServiceConfig) {
         .default_service(web::to(unrouted));
     config.route("/federate", web::get().to(federate::federate));
     config.service(scope).default_service(web::to(unrouted));
+}
+
+/// The most frequent routes of [`configure`]. Mount them first too: routes are tried in order, and
+/// each one with a parameter costs a regular expression.
+pub(crate) fn configure_evaluation(config: &mut web::ServiceConfig) {
+    config
+        .service(web::resource("/api/v1/query").get(evaluate::instant).post(evaluate::instant))
+        .service(web::resource("/api/v1/query_range").get(evaluate::range).post(evaluate::range));
 }
 
 #[cfg(test)]

@@ -119,6 +119,7 @@ impl Start {
                 .app_data(overview.clone())
                 .app_data(rules.clone())
                 .app_data(profiler.clone())
+                .configure(query_api::configure_evaluation)
                 .configure(profile::configure)
                 .configure(rules_config::configure)
                 .configure(admin::configure)
