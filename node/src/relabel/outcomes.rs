@@ -9,25 +9,34 @@ use proto::{KeyedMap, SeriesId};
 use super::LabelSet;
 
 /// With these bounds a thread takes at most about 8 MiB. When one is reached, it begins anew.
-const OUTCOMES_MAX: usize = 100_000;
+const OUTCOMES_MAX: usize = 57_000;
 const LAYOUTS_MAX: usize = 4_096;
 const BYTES_MAX: usize = 2 << 20;
+
+/// A hash of a layout and its values, which is as long and as secret as the ID of a series.
+type Key = [u64; 2];
 
 /// What one thread remembers, for all lists of rules.
 #[derive(Default)]
 pub(super) struct Outcomes {
-    /// By a hash that need not be unique.
+    /// By [`hint_of`].
     layouts: KeyedMap<u64, Layout>,
+    /// A copy of that of the last series.
+    layout: Layout,
     last_id: u64,
-    /// By a hash of the values, which is as long and as secret as the ID of a series.
-    outcomes: KeyedMap<[u64; 2], Outcome>,
+    outcomes: Vec<(Key, Outcome)>,
+    positions: KeyedMap<Key, usize>,
+    /// The position after the last outcome that was found.
+    next: usize,
     /// The names of layouts, and the entries of outcomes.
     bytes: Vec<u8>,
     values: Vec<u8>,
 }
 
 /// The series that have the same label names in the same order, for one list of rules.
+#[derive(Clone, Default)]
 struct Layout {
+    /// No list has the ID 0.
     rules: u64,
     names: Range<usize>,
     /// The labels whose values the rules have looked at so far, one bit for each.
@@ -59,31 +68,53 @@ impl Outcomes {
         if labels.len() > u64::BITS as usize {
             return apply(labels);
         }
-        let hint = labels.names().fold(rules, |hash, name| {
-            let word = name.len() << 8 | usize::from(name.last().copied().unwrap_or(0));
-            (hash ^ word as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(29)
-        });
-        let layout = self.layouts.get(&hint);
-        let layout = layout
-            .filter(|it| it.rules == rules && has_names(labels, &self.bytes[it.names.clone()]));
-        let key = layout.map(|it| key_of(labels, it, &mut self.values));
-        match key.and_then(|key| self.outcomes.get(&key)) {
+        let key = self.find_layout(rules, labels).then(|| self.key_of(labels));
+        match key.and_then(|key| self.find_outcome(key)) {
             Some(Outcome::Same) => true,
             Some(Outcome::Dropped) => false,
-            Some(&Outcome::Changed { kept, added: [start, end] }) => {
+            Some(Outcome::Changed { kept, added: [start, end] }) => {
                 labels.repeat(kept, &self.bytes[start as usize..end as usize]);
                 true
             }
-            None => self.learn(rules, hint, key, labels, apply),
+            None => self.learn(rules, key, labels, apply),
         }
+    }
+
+    /// Makes the layout of a series the current one, if it is known.
+    #[inline]
+    fn find_layout(&mut self, rules: u64, labels: &LabelSet) -> bool {
+        let fits =
+            |it: &Layout| it.rules == rules && has_names(labels, &self.bytes[it.names.clone()]);
+        if fits(&self.layout) {
+            return true;
+        }
+        let found = self.layouts.get(&hint_of(rules, labels)).filter(|it| fits(it));
+        found.map(|layout| self.layout.clone_from(layout)).is_some()
+    }
+
+    #[inline]
+    fn key_of(&mut self, labels: &LabelSet) -> Key {
+        self.values.clear();
+        self.values.extend_from_slice(&self.layout.id.to_le_bytes());
+        labels.write_entries(self.layout.read, &mut self.values);
+        let hash = SeriesId::of(&self.values, HashKey::default().hash_bytes(&[])).0;
+        [hash as u64, (hash >> 64) as u64]
+    }
+
+    #[inline]
+    fn find_outcome(&mut self, key: Key) -> Option<Outcome> {
+        // Senders repeat the order of their series, and a lookup would miss the CPU's cache.
+        let is_next = self.outcomes.get(self.next).is_some_and(|(next, _)| *next == key);
+        let at = if is_next { self.next } else { *self.positions.get(&key)? };
+        self.next = at + 1;
+        Some(self.outcomes[at].1)
     }
 
     /// `key` is that of the series if its layout is known.
     fn learn(
         &mut self,
         rules: u64,
-        hint: u64,
-        mut key: Option<[u64; 2]>,
+        mut key: Option<Key>,
         labels: &mut LabelSet,
         apply: impl FnOnce(&mut LabelSet) -> bool,
     ) -> bool {
@@ -93,9 +124,11 @@ impl Outcomes {
         {
             self.layouts.clear();
             self.outcomes.clear();
+            self.positions.clear();
             self.bytes.clear();
             key = None;
         }
+        let hint = hint_of(rules, labels);
         if key.is_none() {
             let start = self.bytes.len();
             for name in labels.names() {
@@ -104,7 +137,7 @@ impl Outcomes {
             }
             let names = start..self.bytes.len();
             let id = self.next_id();
-            self.layouts.insert(hint, Layout { rules, names, read: 0, id });
+            self.layout = Layout { rules, names, read: 0, id };
         }
         let all = labels.begin_tracing();
         let is_kept = apply(labels);
@@ -115,15 +148,15 @@ impl Outcomes {
             true if kept == all && self.bytes.len() == start => Outcome::Same,
             true => Outcome::Changed { kept, added: [start as u32, self.bytes.len() as u32] },
         };
-        let id = self.next_id();
-        let layout = self.layouts.get_mut(&hint).expect("it was found or added");
-        if read & !layout.read != 0 {
+        if read & !self.layout.read != 0 {
             // The key lacks a value that has decided the outcome.
-            layout.read |= read;
-            layout.id = id;
+            self.layout.read |= read;
+            self.layout.id = self.next_id();
         } else if let Some(key) = key {
-            self.outcomes.insert(key, outcome);
+            self.positions.insert(key, self.outcomes.len());
+            self.outcomes.push((key, outcome));
         }
+        self.layouts.insert(hint, self.layout.clone());
         is_kept
     }
 
@@ -157,11 +190,10 @@ fn is_equal(a: &[u8], b: &[u8]) -> bool {
     }
 }
 
-#[inline]
-fn key_of(labels: &LabelSet, layout: &Layout, values: &mut Vec<u8>) -> [u64; 2] {
-    values.clear();
-    values.extend_from_slice(&layout.id.to_le_bytes());
-    labels.write_entries(layout.read, values);
-    let hash = SeriesId::of(values, HashKey::default().hash_bytes(&[])).0;
-    [hash as u64, (hash >> 64) as u64]
+/// Tells most layouts apart.
+fn hint_of(rules: u64, labels: &LabelSet) -> u64 {
+    labels.names().fold(rules, |hash, name| {
+        let word = name.len() << 8 | usize::from(name.last().copied().unwrap_or(0));
+        (hash ^ word as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(29)
+    })
 }

@@ -88,7 +88,9 @@ fn one_metric_sends_ten_times_the_limit_and_only_it_is_refused() {
     assert_eq!(dropped, [100.0]);
 
     assert_eq!(reload(&cluster, LIMITS), [200; 3]);
-    let limited = send(node, "b", "b", &exploding(0..3_000)).body;
+    let batches = exploding(0..3_000);
+    let responses = Vec::from_iter(batches.chunks(100).map(|batch| send(node, "b", "b", batch)));
+    let limited = &responses[responses.len() - 1].body;
     assert!(limited.contains("max_global_series_per_metric"), "{limited}");
     let count = stored(node, "b", "requests").len();
     assert!((280..=400).contains(&count), "{count} series");
