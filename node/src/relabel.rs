@@ -65,9 +65,11 @@ impl Relabeling {
     /// Changes the labels. Returns `false` if a rule drops them.
     pub(crate) fn apply(&self, labels: &mut LabelSet) -> bool {
         let apply = |labels: &mut LabelSet| {
-            pattern::with_memo(|memo, buffers| {
-                self.steps.iter().all(|step| step.apply(labels, memo, buffers))
-            })
+            // Such a series is rejected later, and no rule may choose one of its values before.
+            labels.has_duplicates()
+                || pattern::with_memo(|memo, buffers| {
+                    self.steps.iter().all(|step| step.apply(labels, memo, buffers))
+                })
         };
         self.is_empty() || OUTCOMES.with_borrow_mut(|known| known.apply(self.id, labels, apply))
     }
@@ -165,6 +167,7 @@ mod tests {
 
     use proptest::collection::{btree_map, vec};
     use proptest::prelude::*;
+    use serde::Deserialize;
     use serde_json::json;
 
     use super::*;
@@ -222,6 +225,21 @@ mod tests {
         ] {
             let configs: RelabelConfigs = serde_json::from_value(json!([rule])).unwrap();
             assert_eq!(configs.compile("series").unwrap().reads("meta"), expected, "{rule}");
+        }
+    }
+
+    #[test]
+    fn rules_do_not_make_a_series_with_a_duplicate_label_valid() {
+        let rules = json!([{"target_label": "a", "replacement": ""}]);
+        let relabeling = RelabelConfigs::deserialize(rules).unwrap().compile("series").unwrap();
+        let mut entries = Vec::new();
+        for name in [b"a", b"b", b"a"] {
+            proto::labels::put_label(&mut entries, name, b"1");
+        }
+        let mut labels = LabelSet::default();
+        for _ in 0..3 {
+            assert!(labels.read(&entries) && relabeling.apply(&mut labels));
+            assert!(!labels.is_changed());
         }
     }
 

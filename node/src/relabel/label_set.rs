@@ -111,6 +111,11 @@ impl LabelSet {
         self.pairs.iter().map(|pair| pair.name(&self.entries))
     }
 
+    pub(super) fn has_duplicates(&self) -> bool {
+        !self.names().is_sorted_by(|a, b| a < b)
+            && self.names().enumerate().any(|(at, name)| self.position(name) != Some(at))
+    }
+
     /// Appends the entries whose positions have their bit set.
     #[inline]
     pub(super) fn write_entries(&self, mut positions: u64, out: &mut Vec<u8>) {
