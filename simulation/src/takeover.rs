@@ -82,7 +82,7 @@ fn system_clock() -> ClockGettime {
     })
 }
 
-/// Reads the simulated wall clock, or the stopped monotonic one; all others are the system's.
+/// Reads the simulated wall clock. The monotonic clock and the CPU clocks of threads stand still.
 ///
 /// # Safety
 /// `time` is writable.
@@ -91,7 +91,10 @@ unsafe extern "C" fn clock_gettime(
     clock: libc::clockid_t,
     time: *mut libc::timespec,
 ) -> libc::c_int {
-    if let Some(stopped_at) = STOPPED_AT.get().filter(|_| clock == libc::CLOCK_MONOTONIC) {
+    // Nodes tell each other their CPU time. The clocks of other threads have negative numbers.
+    let is_stopped =
+        clock < 0 || [libc::CLOCK_MONOTONIC, libc::CLOCK_THREAD_CPUTIME_ID].contains(&clock);
+    if let Some(stopped_at) = STOPPED_AT.get().filter(|_| is_stopped) {
         // SAFETY: by the contract of clock_gettime(2) `time` is the caller's to be written.
         unsafe { time.write(stopped_at) };
         return 0;
