@@ -20,8 +20,8 @@ use crate::options::{Channel, ClusterDeps, ClusterOptions, Keeping};
 use crate::raft::{LogOutline, Standing};
 use crate::service::RaftService;
 use crate::state::{
-    Answer, Backup, Change, ClusterState, Command, Hashring, MemberState, Part, Remains, Restore,
-    Times,
+    Answer, Backup, Change, ClusterState, Command, DeletionChange, Hashring, MemberState, Part,
+    Remains, Restore, Times,
 };
 use crate::status::Status;
 use crate::tasks::{asking, discovery, incarnation, leading, placing, reconciling, registration};
@@ -256,6 +256,14 @@ impl Cluster {
     /// it may be proposed again.
     pub async fn propose(&self, command: Command) -> Result<Answer> {
         self.membership.propose(command).await
+    }
+
+    /// Proposes a change of the deletions of series.
+    ///
+    /// # Errors
+    /// As [`Cluster::propose`].
+    pub async fn change_deletions(&self, change: DeletionChange) -> Result<Answer> {
+        self.membership.propose(Change::DeleteSeries(change)).await
     }
 
     /// Whether this node leads.

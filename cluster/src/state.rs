@@ -22,6 +22,7 @@ mod placements;
 mod restore;
 mod routes;
 mod rules;
+mod series_deletions;
 mod settings;
 mod zones;
 
@@ -41,6 +42,9 @@ pub use routes::{FileRoutes, GLOBS_MAX, GlobRoute, RouteSource};
 pub use rules::{
     AgreedFiles, Evaluators, GROUP_BYTES_MAX, GroupKey, RULES_BYTES_MAX, RulerReport, Rules,
     StoredGroup, TenantRules,
+};
+pub use series_deletions::{
+    DeletionChange, DeletionPhase, Effect, Findings, SERIES_DELETION_BYTES_MAX, SeriesDeletion,
 };
 pub use settings::{BucketKind, LostDisk, NodeSettings, Settings};
 
@@ -106,7 +110,7 @@ pub struct ClusterState {
     /// bucket; from version 5 on, they share settings, record changes of routes, take routes
     /// from a file and delete tenants; from version 6 on, they store histograms and exemplars,
     /// and keep rules; from version 7 on, they keep a backup in the bucket; from version 8 on,
-    /// zones are failure domains and tenants are placed on a few nodes.
+    /// zones are failure domains, tenants are placed on a few nodes, and series can be deleted.
     #[serde(default)]
     pub version: u32,
     /// How blocks of others are read; `None` leaves out those that name no tenant.
@@ -134,6 +138,9 @@ pub struct ClusterState {
     /// See [`ClusterState::deletions`].
     #[serde(default, skip_serializing_if = "deletions::Deletions::is_empty")]
     deletions: deletions::Deletions,
+    /// See [`ClusterState::series_deletions`].
+    #[serde(default, skip_serializing_if = "series_deletions::SeriesDeletions::is_empty")]
+    series_deletions: series_deletions::SeriesDeletions,
     /// See [`ClusterState::generation`].
     #[serde(default, skip_serializing_if = "restore::Generations::is_empty")]
     generations: restore::Generations,

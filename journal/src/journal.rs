@@ -260,6 +260,39 @@ impl Journal {
     /// # Errors
     /// `Io`: the journal still works; a later call continues.
     pub fn release(&self, before: Position) -> Result<usize> {
+        self.release_by(before, SpareFiles::recycle)
+    }
+
+    /// The first step to get rid of the bytes of old frames: replaces the spare files, which may be
+    /// recycled segments, and begins a new segment. Then stage whatever is still needed, and call
+    /// [`Journal::erase`]. Nothing may be released in between.
+    ///
+    /// # Errors
+    /// `NoSpace`, `Io`: the journal still works; retry in a while.
+    pub fn start_afresh(&self, pause: Option<&dyn Fn()>) -> Result<()> {
+        let first_new = {
+            let _writer = self.writer.lock();
+            self.spares.abandon()
+        };
+        self.spares.remove_below(first_new)?;
+        self.spares.prepare(pause)?;
+        self.writer.lock().retire();
+        Ok(())
+    }
+
+    /// Like [`Journal::release`], but removes the files instead of recycling them.
+    ///
+    /// # Errors
+    /// `Io`: the journal still works; a later call continues.
+    pub fn erase(&self, before: Position) -> Result<usize> {
+        self.release_by(before, SpareFiles::remove_segment)
+    }
+
+    fn release_by(
+        &self,
+        before: Position,
+        dispose: fn(&SpareFiles, u64) -> Result<()>,
+    ) -> Result<usize> {
         let _releasing = self.releasing.lock();
         let mut released = 0;
         loop {
@@ -277,7 +310,7 @@ impl Journal {
                 }
                 *oldest
             };
-            self.spares.recycle(oldest.sequence)?;
+            dispose(&self.spares, oldest.sequence)?;
             self.live.lock().pop_front();
             released += 1;
         }

@@ -203,6 +203,34 @@ impl SpareFiles {
         }
     }
 
+    /// Removes a released segment, durably.
+    pub fn remove_segment(&self, sequence: u64) -> Result<()> {
+        match self.files.remove_file(&SegmentName::Live(sequence).path(&self.dir)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            removed => removed?,
+        }
+        Ok(self.files.sync_dir(&self.dir)?)
+    }
+
+    /// Stops using the present spares. Returns a number above theirs, and below all later ones.
+    pub fn abandon(&self) -> u64 {
+        let _naming = self.naming.lock();
+        self.stock.lock().clear()
+    }
+
+    /// Removes the files of abandoned spares, durably.
+    pub fn remove_below(&self, first_kept: u64) -> Result<()> {
+        for entry in self.files.list(&self.dir)? {
+            if let Some(name @ SegmentName::Spare(sequence)) = SegmentName::parse(&entry.name)
+                && name != UNFINISHED
+                && sequence < first_kept
+            {
+                self.files.remove_file(&name.path(&self.dir))?;
+            }
+        }
+        Ok(self.files.sync_dir(&self.dir)?)
+    }
+
     fn keep_or_remove(&self, name: SegmentName, bytes: u64) -> Result<()> {
         let pool = self.stock.lock().pool_for(bytes);
         match pool {

@@ -24,6 +24,7 @@ mod compaction;
 pub mod cut;
 mod deletion;
 mod early_cut;
+mod erasure;
 mod flush;
 mod healing;
 mod ingest;

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 use cluster::Cluster;
+use cluster::state::Effect;
 use journal::files::Files;
 use parking_lot::Mutex;
 use proto::Epoch;
@@ -13,7 +14,7 @@ use rand::{RngExt, SeedableRng};
 use storage::StorageError;
 use storage::block::{LocalBlocks, ReadOptions, TimeFile, tagged};
 use storage::bucket::{CacheDir, DiskPages};
-use storage::cut::{CutTarget, Due, PacedFiles, Pause, cut_part, turn_ms};
+use storage::cut::{CutTarget, Due, PacedFiles, Pause, cut_part_erasing, turn_ms};
 use storage::head::Head;
 use ulid::Ulid;
 
@@ -31,6 +32,7 @@ use shipping::{OpenBucket, Shipping};
 
 pub(crate) mod compactor;
 mod deleting;
+pub(crate) mod erasing;
 mod expiry;
 pub(crate) mod jobs;
 pub mod listings;
@@ -68,6 +70,7 @@ pub struct Blocks {
     random: Mutex<StdRng>,
     cuts: tokio::sync::Mutex<()>,
     expiry: Mutex<ExpiryClock>,
+    delete_delay: std::time::Duration,
     /// Whether the node had never been in a cluster when this process started.
     is_new: bool,
 }
@@ -122,6 +125,7 @@ impl Blocks {
             random: Mutex::new(StdRng::seed_from_u64(env.seed ^ 0x756c_6964)),
             cuts: tokio::sync::Mutex::default(),
             expiry: Mutex::new(ExpiryClock::open(expiry, newest_ms)),
+            delete_delay: config.compact.delete_delay,
             is_new: newest_ms.is_none() && cluster.is_new(),
         }))
     }
@@ -189,7 +193,8 @@ impl Blocks {
             draw_ulid: &mut || self.draw_ulid(now_ms),
             has_turn: &|tenant| waited_ms >= turn_ms(node, tenant, head.window_ms()),
         };
-        let mut part = cut_part(head, due.id, &mut target);
+        let tombstones = state.all_tombstones(Effect::Erased, |_| true);
+        let mut part = cut_part_erasing(head, due.id, &mut target, &tombstones);
         if journal::planted!("drop-part-without-block") {
             part = Ok(part.unwrap_or_default());
         }

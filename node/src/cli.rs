@@ -26,6 +26,7 @@ mod queries;
 mod restore;
 mod ring;
 mod rules;
+mod series;
 mod settings;
 mod status;
 mod tenant;
@@ -115,6 +116,7 @@ fn text_of(name: &str, arguments: &ArgMatches) -> Result<String, CliError> {
         "version" => Ok(format!("granary {}\n", env!("CARGO_PKG_VERSION"))),
         "completions" => Ok(completions::text_of(arguments)),
         "status" => status::show(arguments),
+        "series" => series::text_of(arguments),
         "queries" => queries::text_of(arguments),
         "cluster" => match chosen(arguments) {
             ("restore", arguments) => restore::text_of(arguments),

@@ -229,6 +229,8 @@ metrics! {
     lists_bytes: Gauge =
         bytes("granary_block_lists", "Memory for the lists of local blocks and of the bucket");
     tenants_deleting: Gauge = plain("granary_tenants_deleting", "Tenants that are being deleted");
+    series_erasing: Gauge =
+        plain("granary_series_deletions_erasing", "Deletions of series that are final and not done");
     disk_cache_bytes: Gauge =
         plain("granary_bucket_disk_cache_bytes", "Most disk space that cached pages take now");
     bucket_list_age: Gauge = whole_seconds(

@@ -21,6 +21,7 @@ pub mod export;
 mod fanout;
 mod ha_pairs;
 mod head_pages;
+mod hiding;
 pub(crate) mod label_sets;
 pub(crate) mod labeled;
 pub(crate) mod late;

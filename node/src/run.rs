@@ -272,14 +272,17 @@ impl Start {
         }
         let services = self.services(&cluster, &head, &blocks, &damage, fatal_sender);
         let blocking = self.env.threads.blocking();
-        let replica: Arc<dyn LocalReplica> = Arc::new(StorageReplica::new(
-            head.clone(),
-            blocks.local().clone(),
-            damage.clone(),
-            &self.config.receive.tenant_label,
-            blocking.clone(),
-            self.env.threads.workers(),
-        ));
+        let replica: Arc<dyn LocalReplica> = Arc::new(
+            StorageReplica::new(
+                head.clone(),
+                blocks.local().clone(),
+                damage.clone(),
+                &self.config.receive.tenant_label,
+                blocking.clone(),
+                self.env.threads.workers(),
+            )
+            .hiding(Arc::new(crate::read::sources::ClusterViews(cluster.clone()))),
+        );
         let query = &self.config.query;
         let workers = self.env.threads.workers().count;
         let admission = Admission::of_queries(query.concurrent_max, query.bytes_max, workers);

@@ -16,6 +16,7 @@ pub mod sample;
 mod serialized;
 pub mod tenant;
 pub mod throttle;
+pub mod tombstones;
 pub mod varint;
 pub mod wire;
 

@@ -150,6 +150,18 @@ impl Matcher {
         hit != self.is_negative()
     }
 
+    /// The matcher that matches exactly the other values.
+    #[must_use]
+    pub fn negated(&self) -> Matcher {
+        let op = match self.op {
+            MatchOp::Equal => MatchOp::NotEqual,
+            MatchOp::NotEqual => MatchOp::Equal,
+            MatchOp::Regex => MatchOp::NotRegex,
+            MatchOp::NotRegex => MatchOp::Regex,
+        };
+        Matcher { op, ..self.clone() }
+    }
+
     /// Whether a series without this label matches.
     pub fn matches_empty(&self) -> bool {
         self.matches("")

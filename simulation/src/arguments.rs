@@ -42,6 +42,8 @@ pub enum Profile {
     Restores,
     /// Six or nine nodes in three zones, which fail, are cut off and lose their disks.
     Zones,
+    /// Series are deleted beside cuts, jobs, kills, late writes and restored disks.
+    Deletions,
 }
 
 impl fmt::Display for Profile {
@@ -57,6 +59,7 @@ impl fmt::Display for Profile {
             Profile::Rules => "rules",
             Profile::Restores => "restores",
             Profile::Zones => "zones",
+            Profile::Deletions => "deletions",
         })
     }
 }

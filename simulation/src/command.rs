@@ -61,6 +61,7 @@ fn run_one(seed: u64, arguments: &Arguments) -> bool {
         Profile::Bucket => bucket::run(seed),
         Profile::Rules => crate::rules::run(seed),
         Profile::Restores => crate::restores::run(seed),
+        Profile::Deletions => crate::restores::series::run(seed),
         Profile::Default
         | Profile::Race
         | Profile::LongHaul

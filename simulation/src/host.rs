@@ -291,6 +291,7 @@ impl Host {
         self.slowness.set_starting(start > 0);
         let mut config = Config::from(self.config.clone());
         config.splits_all_queries = Random::new(self.seed).percent(SPLITTING_PERCENT);
+        config.has_admin_api = true;
         config.cluster.seeds.extend(self.added_seeds.lock().iter().cloned());
         let mut env = self.env(seed);
         match *self.mistake.lock() {

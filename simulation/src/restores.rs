@@ -20,6 +20,7 @@ use crate::world::disk::CrashKind;
 use crate::world::store::{BucketFault, Store};
 
 mod operator;
+pub mod series;
 
 type Result<T> = std::result::Result<T, SimulationError>;
 
@@ -72,12 +73,13 @@ struct Run {
     /// Numbers writes, rule groups and requests.
     counter: u64,
     counts: BTreeMap<Step, u64>,
+    delete_delay: Option<Duration>,
 }
 
 /// Runs a seed.
 pub fn run(seed: u64) -> Ending {
     takeover::seed(seed);
-    let mut run = Run::new(seed);
+    let mut run = Run::new(seed, None);
     let outcome = run.execute();
     let mut summary = format!("seed {seed}: {} s of restores\n", run.fleet.elapsed_ms() / 1000);
     for (_, step) in WEIGHTS {
@@ -88,7 +90,7 @@ pub fn run(seed: u64) -> Ending {
 }
 
 impl Run {
-    fn new(seed: u64) -> Run {
+    fn new(seed: u64, delete_delay: Option<Duration>) -> Run {
         let mut random = Random::new(seed);
         let trace = SharedTrace::default();
         let knobs = NetworkKnobs { tick: TICK, latency_min: Duration::ZERO, latency_max: TICK };
@@ -103,6 +105,7 @@ impl Run {
             snapshots: None,
             counter: 0,
             counts: BTreeMap::new(),
+            delete_delay,
         };
         run.nodes = run.start_cluster(&["node-0", "node-1", "node-2"], Duration::ZERO);
         run
@@ -122,6 +125,8 @@ impl Run {
             config.tsdb.late_part_interval = WINDOW / 8;
             config.store.sync_interval = Duration::from_secs(2);
             config.debug.compact_range = Some(2 * WINDOW);
+            // The least that the nodes allow is 40 s.
+            config.compact.delete_delay = self.delete_delay.unwrap_or(config.compact.delete_delay);
             config.compact.retention_raw = retention;
             config.compact.retention_5m = retention;
             config.compact.retention_1h = retention;
@@ -139,8 +144,7 @@ impl Run {
         self.write_and_upload()?;
         for _ in 0..STEPS {
             if self.snapshots.is_none() {
-                let disks = self.nodes.iter().map(|host| host.disk.durable());
-                self.snapshots = Some((self.fleet.now_ms(), disks.collect()));
+                self.take_snapshots();
                 self.write_and_upload()?;
             }
             let step = self.random.weighted(WEIGHTS);
@@ -157,6 +161,11 @@ impl Run {
             self.check()?;
         }
         Ok(())
+    }
+
+    fn take_snapshots(&mut self) {
+        let disks = self.nodes.iter().map(|host| host.disk.durable());
+        self.snapshots = Some((self.fleet.now_ms(), disks.collect()));
     }
 
     fn write_and_upload(&mut self) -> Result<()> {

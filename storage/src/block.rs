@@ -31,6 +31,7 @@ use std::path::Path;
 use futures::FutureExt;
 use journal::files::Files;
 use proto::TenantName;
+use proto::tombstones::Tombstone;
 
 use crate::packed::KnownSeries;
 use crate::series::{Selection, SeriesChunks};
@@ -154,6 +155,11 @@ impl Block {
         filter: &ShardFilter,
     ) -> Result<PackedSeries, StorageError> {
         at_once(self.reader.select_beyond(selection, &KnownSeries::default(), Some(filter)))
+    }
+
+    /// Whether the block has samples that a tombstone of its tenant covers.
+    pub fn has_deleted(&self, tombstone: &Tombstone) -> Result<bool, StorageError> {
+        at_once(self.reader.has_deleted(tombstone))
     }
 
     /// Label names of the selected series, without external labels.

@@ -18,6 +18,7 @@ pub(crate) mod pages;
 mod private_list;
 mod readable;
 mod records;
+pub mod remnants;
 mod resolution;
 mod retention;
 mod saved;

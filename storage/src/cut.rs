@@ -11,11 +11,14 @@ use std::path::Path;
 use std::sync::Arc;
 
 use journal::files::Files;
+use proto::tombstones::Tombstones;
 use proto::{Epoch, NodeId, TenantName};
 use ulid::Ulid;
 
 use crate::StorageError;
 use crate::block::{BlockMeta, BlockSpec, BlockWriter, CREATION_SUFFIX, LocalBlocks};
+use crate::chunk::merge_chunks;
+use crate::erase::{self, TenantTombstones};
 use crate::head::{Head, PartId};
 use crate::series::SeriesChunks;
 
@@ -64,6 +67,19 @@ pub fn cut_part(
     id: PartId,
     target: &mut CutTarget<'_>,
 ) -> Result<PartBlocks, StorageError> {
+    cut_part_erasing(head, id, target, &TenantTombstones::new())
+}
+
+/// Like [`cut_part`], but the blocks lack the samples that tombstones cover.
+///
+/// # Errors
+/// As [`cut_part`].
+pub fn cut_part_erasing(
+    head: &Head,
+    id: PartId,
+    target: &mut CutTarget<'_>,
+    tombstones: &TenantTombstones,
+) -> Result<PartBlocks, StorageError> {
     head.check_part(id)?;
     let earlier = blocks_of_part(head, id, target);
     let mut part = PartBlocks::default();
@@ -76,7 +92,7 @@ pub fn cut_part(
             part.waiting += 1;
             continue;
         }
-        match cut_tenant(head, id, &tenant, target) {
+        match cut_tenant(head, id, &tenant, tombstones.get(&tenant).map(Arc::as_ref), target) {
             Ok(meta) => part.blocks.extend(meta),
             Err(error) => {
                 tracing::error!(%tenant, %error, "a tenant's block could not be cut");
@@ -125,6 +141,7 @@ fn cut_tenant(
     head: &Head,
     id: PartId,
     tenant: &TenantName,
+    tombstones: Option<&Tombstones>,
     target: &mut CutTarget<'_>,
 ) -> Result<Option<Arc<BlockMeta>>, StorageError> {
     let mut series = head.cut(id, tenant)?.peekable();
@@ -136,10 +153,11 @@ fn cut_tenant(
     let ulid = (target.draw_ulid)();
     let spec = BlockSpec { ulid, labels, extension: section(head, id, target) };
     let dir = target.blocks.dir();
-    let written = write_series(target.files.clone(), dir, spec, series).inspect_err(|_| {
-        // The next attempt draws another ULID. If this fails, the next start removes the directory.
-        let _ = target.files.remove_dir_all(&dir.join(format!("{ulid}{CREATION_SUFFIX}")));
-    })?;
+    let written =
+        write_series(target.files.clone(), dir, spec, series, tombstones).inspect_err(|_| {
+            // The next attempt draws another ULID. If this fails, the next start removes the directory.
+            let _ = target.files.remove_dir_all(&dir.join(format!("{ulid}{CREATION_SUFFIX}")));
+        })?;
     written.map(|meta| target.blocks.add(meta.ulid)).transpose()
 }
 
@@ -148,10 +166,16 @@ fn write_series(
     dir: &Path,
     spec: BlockSpec,
     series: impl Iterator<Item = Result<SeriesChunks, StorageError>>,
+    tombstones: Option<&Tombstones>,
 ) -> Result<Option<BlockMeta>, StorageError> {
     let mut writer = BlockWriter::create(files, dir, spec)?;
     for series in series {
-        let SeriesChunks { labels, chunks, .. } = series?;
+        let SeriesChunks { labels, mut chunks, .. } = series?;
+        let deleted = tombstones.map(|tombstones| tombstones.times_of(labels.as_bytes()));
+        if let Some(deleted) = deleted.filter(|deleted| !deleted.is_empty()) {
+            // Merged first, or the writer might join chunks across a deleted range.
+            chunks = erase::trim(merge_chunks(chunks)?, &deleted, 0)?;
+        }
         writer.add(&labels, chunks)?;
     }
     writer.finish()

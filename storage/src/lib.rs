@@ -6,6 +6,7 @@ pub mod bucket;
 pub mod budget;
 pub mod chunk;
 pub mod cut;
+pub mod erase;
 mod error;
 pub mod head;
 pub mod import;

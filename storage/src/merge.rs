@@ -6,7 +6,8 @@
 //! does.
 
 pub mod disk;
-mod downsample;
+pub(crate) mod downsample;
+mod erasing;
 mod input;
 mod series;
 mod staging;
@@ -25,6 +26,7 @@ use crate::block::verify::give_way;
 use crate::block::{BlockMeta, BlockSpec, Compaction, META_FILE, MergedSymbols, MergedWriter};
 use crate::bucket::object_path;
 use crate::bucket::upload::{fetch_meta, put, size_of, verify_size};
+pub(crate) use erasing::Erasing;
 use input::{Input, InputFiles, Location};
 use series::{SeriesMerge, Treatment};
 use staging::Staging;
@@ -100,20 +102,27 @@ impl From<StorageError> for MergeError {
 /// lacks twice the room that the staging may need. After an error the bucket has no result, unless
 /// the error came from the upload of `meta.json`.
 pub async fn merge(job: &MergeJob, place: &Workplace) -> Result<BlockMeta, MergeError> {
-    merge_into_segments(job, place, SEGMENT_BYTES_MAX).await
+    merge_into_segments(job, place, Erasing::NOTHING, SEGMENT_BYTES_MAX).await
 }
 
-async fn merge_into_segments(
+pub(crate) async fn merge_into_segments(
     job: &MergeJob,
     place: &Workplace,
+    erasing: Erasing<'_>,
     segment_bytes_max: u64,
 ) -> Result<BlockMeta, MergeError> {
     let mut staging = Staging::new(place, job.ulid);
     check_job(job, place).await?;
     let metas = fetch_metas(job, place).await?;
     let treatment = treatment(job, &metas)?;
-    let merge =
-        Merge { job, metas, treatment, memory_bytes: place.memory_bytes, segment_bytes_max };
+    let merge = Merge {
+        job,
+        metas,
+        treatment,
+        erasing,
+        memory_bytes: place.memory_bytes,
+        segment_bytes_max,
+    };
     let local = merge.local_copies(place);
     let mut written = merge.write_or_discard(place, &mut staging, &local).await;
     if let Err(error) = &written
@@ -180,7 +189,7 @@ fn treatment(job: &MergeJob, metas: &[BlockMeta]) -> Result<Treatment, StorageEr
     match (from_ms, to_ms) {
         (0, 0) => Ok(Treatment::Merge),
         (0, _) if RESOLUTIONS_MS.contains(&to_ms) => Ok(Treatment::Downsample(to_ms)),
-        _ if from_ms == to_ms => Ok(Treatment::Copy),
+        _ if from_ms == to_ms => Ok(Treatment::Copy(to_ms)),
         _ => {
             let text = format!("a resolution of {from_ms} ms cannot become one of {to_ms} ms");
             Err(StorageError::Invalid(text))
@@ -194,6 +203,7 @@ struct Merge<'a> {
     /// Of the inputs, sorted by time.
     metas: Vec<BlockMeta>,
     treatment: Treatment,
+    erasing: Erasing<'a>,
     memory_bytes: u64,
     segment_bytes_max: u64,
 }
@@ -221,7 +231,7 @@ impl Merge<'_> {
             } else {
                 Location::Bucket(&place.store)
             };
-            let files = InputFiles::find(meta, location).await;
+            let files = self.find(meta, location).await;
             if journal::planted!("name-unread-source") && files.is_err() && !found.is_empty() {
                 continue;
             }
@@ -232,6 +242,17 @@ impl Merge<'_> {
             staging.discard_uploads().await;
         }
         written
+    }
+
+    async fn find(
+        &self,
+        meta: &BlockMeta,
+        location: Location<'_>,
+    ) -> Result<InputFiles, MergeError> {
+        let mut files = InputFiles::find(meta, location).await?;
+        let whole = self.meta_without_content();
+        files.erasure = self.erasing.of_input(meta, location, &whole).await?;
+        Ok(files)
     }
 
     /// Writes all files but the meta, which it returns.
@@ -263,7 +284,7 @@ impl Merge<'_> {
     /// The most that the staging may need: segments, the index, and its temporary files.
     fn staging_bytes(&self, found: &[InputFiles], keeps_segments: bool) -> u64 {
         let growth = match self.treatment {
-            Treatment::Copy => 1,
+            Treatment::Copy(_) => 1,
             // Other encodings may be shorter than those of a result.
             Treatment::Merge => 2,
             // A sample that is alone in its window becomes five aggregates.
@@ -285,7 +306,7 @@ impl Merge<'_> {
         let mut symbols = MergedSymbols::create(staging.files.clone(), &staging.dir)?;
         let mut inputs = Vec::new();
         for files in found {
-            inputs.push(Input::open(files, &mut symbols, ahead_bytes).await?);
+            inputs.push(Input::open(files, |text| symbols.number_of(text), ahead_bytes).await?);
             give_way().await;
         }
         let (writer, ranks) = symbols.finish(self.segment_bytes_max)?;

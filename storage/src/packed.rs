@@ -1,6 +1,7 @@
 //! Many series in little memory: each label pair is stored once, and chunks share buffers. All
 //! sources of a query answer in this form.
 
+mod hiding;
 mod known;
 mod packer;
 

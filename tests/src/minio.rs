@@ -82,6 +82,27 @@ impl Minio {
         )
     }
 
+    /// Copies the blocks below a prefix into a folder, with curl.
+    pub fn download_blocks(&self, prefix: &str, to: &Path) {
+        for block in std::fs::read_dir(self.folder_of(prefix)).into_iter().flatten().flatten() {
+            let name = block.file_name().to_string_lossy().into_owned();
+            for file in ["chunks/000001", "index", "deletion-mark.json", "meta.json"] {
+                if !block.path().join(file).exists() {
+                    continue;
+                }
+                let mut curl = Command::new("curl");
+                curl.args(["--silent", "--fail", "--create-dirs", "--noproxy", "*", "--cacert"]);
+                curl.arg(&self.ca_file).args(["--aws-sigv4", "aws:amz:eu-west-1:s3", "--user"]);
+                curl.arg(format!("{ACCESS_KEY}:{SECRET_KEY}"));
+                curl.args(["--header", "x-amz-content-sha256: UNSIGNED-PAYLOAD", "--output"]);
+                curl.arg(to.join(&name).join(file));
+                // A job may delete the block meanwhile.
+                curl.arg(format!("https://{}/{BUCKET}/{prefix}/{name}/{file}", self.s3));
+                curl.status().expect("curl can be run");
+            }
+        }
+    }
+
     /// The folder in which the server keeps an object, or all objects of a prefix.
     pub fn folder_of(&self, key: &str) -> PathBuf {
         self.data.join(BUCKET).join(key)

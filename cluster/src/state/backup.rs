@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::{ClusterState, Deletion, ForeignBlocks, GroupKey, StoredGroup};
+use super::{ClusterState, Deletion, ForeignBlocks, GroupKey, SeriesDeletion, StoredGroup};
 
 /// A backup of the agreed state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,6 +26,9 @@ pub struct Backup {
     pub owns_foreign: bool,
     /// The last deletion of each tenant.
     pub deletions: BTreeMap<String, Deletion>,
+    /// The deletions of series.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub series_deletions: Vec<SeriesDeletion>,
     /// The rule groups that were created through the API.
     pub rule_groups: Vec<(GroupKey, StoredGroup)>,
     /// The names of the rule groups that come from files.
@@ -115,6 +118,7 @@ impl ClusterState {
             foreign_blocks: self.foreign_blocks.clone(),
             owns_foreign: self.settings.owns_foreign,
             deletions: self.deletions().clone(),
+            series_deletions: self.series_deletions().cloned().collect(),
             rule_groups: of_api.into_iter().map(|(key, group)| (key, group.clone())).collect(),
             file_groups: of_files.into_iter().map(|(key, _)| key).collect(),
             retentions: self.settings.of_nodes.values().map(|node| node.bucket_retention).collect(),

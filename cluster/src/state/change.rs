@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::placements::{Assignment, PLACEMENT_VERSION, Remains};
 use super::restore::{Part, Restore};
+use super::series_deletions::{DeletionChange, SERIES_DELETIONS_VERSION};
 use super::zones::ZONES_VERSION;
 use super::{Answer, ClusterState, Command};
 
@@ -49,6 +50,8 @@ pub enum Change {
         settled: u64,
         remains: Remains,
     },
+    /// Changes the deletions of series.
+    DeleteSeries(DeletionChange),
     /// Has no tag of its own, so its bytes are those that earlier releases write and read.
     #[serde(untagged)]
     Command(Command),
@@ -58,7 +61,11 @@ impl Change {
     /// See [`Command::version`].
     pub fn version(&self) -> u32 {
         match self {
+            Change::Restore { part, .. } if matches!(**part, Part::SeriesDeletions(_)) => {
+                SERIES_DELETIONS_VERSION
+            }
             Change::NextGeneration { .. } | Change::Restore { .. } => 7,
+            Change::DeleteSeries(_) => SERIES_DELETIONS_VERSION,
             Change::SwitchDomain { .. } => ZONES_VERSION,
             Change::Place { .. } | Change::ReportRemains { .. } => PLACEMENT_VERSION,
             Change::Command(command) => command.version(),
@@ -72,6 +79,7 @@ impl Change {
             Change::Restore { part, .. } => part.bytes(),
             Change::Place { moves, .. } => moves.len() * TENANT_BYTES,
             Change::ReportRemains { remains, .. } => remains.tenants.len() * TENANT_BYTES,
+            Change::DeleteSeries(change) => change.bytes(),
             Change::Command(command) => command.rule_bytes(),
         }
     }
@@ -90,6 +98,8 @@ impl fmt::Display for Change {
             Change::Restore { restore, .. } => write!(f, "{restore:?}"),
             Change::Place { moves, .. } => write!(f, "Place {} tenants", moves.len()),
             Change::ReportRemains { node, .. } => write!(f, "ReportRemains of {node}"),
+            // Its selectors may be secrets.
+            Change::DeleteSeries(_) => f.write_str("DeleteSeries"),
             Change::Command(command) => command.fmt(f),
         }
     }
@@ -98,7 +108,7 @@ impl fmt::Display for Change {
 impl ClusterState {
     /// Applies entry `index` of the log. A refused change has no effect.
     pub(crate) fn apply_change(&mut self, index: u64, change: &Change) -> Answer {
-        match change {
+        let answer = match change {
             Change::NextGeneration { seen, time_ms } => self.next_generation(*seen, *time_ms),
             Change::Restore { restore, part } => {
                 self.restore(index, restore, part);
@@ -116,8 +126,13 @@ impl ClusterState {
                 self.record_remains(*node, *settled, remains);
                 Answer::Done
             }
+            Change::DeleteSeries(change) => self
+                .change_series_deletions(index, change)
+                .map_or_else(Answer::Refused, |()| Answer::Done),
             Change::Command(command) => self.apply(index, command),
-        }
+        };
+        self.follow_members_with_deletions();
+        answer
     }
 }
 

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Answer, Backup, ClusterState, Deletion, ForeignBlocks, GROUP_BYTES_MAX, GroupKey, Loss,
-    REPLICATION_FACTOR_MAX, StoredGroup, Times,
+    REPLICATION_FACTOR_MAX, SERIES_DELETION_BYTES_MAX, SeriesDeletion, StoredGroup, Times,
 };
 
 /// The most that a route or a deletion adds to an entry, in bytes.
@@ -50,7 +50,9 @@ pub enum Restore {
 /// A piece of a backup that fits into one entry of the log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Part {
-    /// Comes first: acknowledged samples of these times may be missing from the disks.
+    /// Comes first, so that nothing that the later parts bring back shows deleted samples.
+    SeriesDeletions(Vec<SeriesDeletion>),
+    /// Acknowledged samples of these times may be missing from the disks.
     Loss(Times),
     Settings {
         foreign_blocks: Option<ForeignBlocks>,
@@ -66,7 +68,10 @@ pub enum Part {
 impl Part {
     /// The entries that restore a backup, if there is one. `lost` ends at the current time.
     pub fn all(backup: Option<&Backup>, lost: Times) -> Vec<Part> {
-        let mut parts = vec![Part::Loss(lost)];
+        let deletions = backup.map_or(&[][..], |backup| &backup.series_deletions);
+        let chunks = deletions.chunks(GROUP_BYTES_MAX / SERIES_DELETION_BYTES_MAX);
+        let mut parts = Vec::from_iter(chunks.map(|some| Part::SeriesDeletions(some.to_vec())));
+        parts.push(Part::Loss(lost));
         if let Some(backup) = backup {
             parts.push(Part::Settings {
                 foreign_blocks: backup.foreign_blocks.clone(),
@@ -96,6 +101,7 @@ impl Part {
     pub fn bytes(&self) -> usize {
         match self {
             Part::Loss(_) | Part::End => 0,
+            Part::SeriesDeletions(all) => all.iter().map(|one| ITEM_BYTES_MAX + one.bytes()).sum(),
             Part::Settings { deletions, .. } => deletions.len() * ITEM_BYTES_MAX,
             Part::Routes(routes) => routes.len() * ITEM_BYTES_MAX,
             Part::RuleGroups(groups) => groups.iter().map(|(k, group)| group_bytes(k, group)).sum(),
@@ -147,6 +153,10 @@ impl ClusterState {
             return;
         }
         match part {
+            Part::SeriesDeletions(_) if journal::planted!("restore-forgets-deleted-series") => {}
+            Part::SeriesDeletions(all) => {
+                all.iter().for_each(|saved| self.series_deletions.restore(index, saved));
+            }
             Part::Loss(times) => self.restore_loss(index, *times),
             Part::Settings { foreign_blocks, owns_foreign, deletions } => {
                 if is_rollback || self.foreign_blocks.is_none() {
@@ -188,6 +198,7 @@ impl ClusterState {
         self.settings.bucket_claim = Some(index);
         self.settings.owns_foreign = false;
         self.lists_from = self.lists_from.max(index);
+        self.series_deletions.forget_findings();
         let ahead_ms = self.settings.of_nodes.values().map(|node| node.ahead_ms).max();
         let last_ms = times.to_ms.saturating_add(ahead_ms.unwrap_or(0));
         for ring in self.hashrings.values_mut() {

@@ -86,6 +86,13 @@ impl Stock {
         }
     }
 
+    /// Forgets all files. Returns the number that the next one gets.
+    pub fn clear(&mut self) -> u64 {
+        self.spares.clear();
+        self.starts.clear();
+        self.next_sequence
+    }
+
     pub fn lacks_for_starts(&self) -> bool {
         self.starts.len() < START_SPARES
     }

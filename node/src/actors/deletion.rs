@@ -1,5 +1,6 @@
 //! Compaction's worker for deleted tenants. Each node clears its head and disk, and the leader
 //! clears the bucket. `cluster/src/state/deletions.rs` says when a deletion ends.
+//! The worker also has the leader's part in the [`erasure`] of series.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,8 +13,10 @@ use storage::StorageError;
 use ulid::Ulid;
 
 use super::Services;
+use super::erasure;
 use super::flush::cut;
 use crate::blocks::ClearedRecord;
+use crate::blocks::erasing::BucketSearch;
 use crate::env::run_blocking;
 use crate::error::NodeError;
 
@@ -38,6 +41,7 @@ pub(super) struct Progress {
     cleared_ms: BTreeMap<u64, i64>,
     /// What the bucket was last searched for: the time of the list, and the state.
     searched: Option<(i64, u64)>,
+    series: BucketSearch,
 }
 
 impl Actor for DeletionActor {
@@ -54,6 +58,7 @@ impl Actor for DeletionActor {
             deleted_ms: None,
             cleared_ms: BTreeMap::new(),
             searched: None,
+            series: BucketSearch::default(),
         })
     }
 
@@ -66,6 +71,10 @@ impl Actor for DeletionActor {
         let mut pause = CHECK_EVERY;
         if let Err(error) = progress.advance(&self.0).await {
             tracing::error!(%error, "a deleted tenant is not gone yet; it is tried again");
+            pause = RETRY;
+        }
+        if let Err(error) = erasure::lead(&self.0, &mut progress.series).await {
+            tracing::error!(%error, "the bucket could not be searched for deleted series; retrying");
             pause = RETRY;
         }
         myself.send_after(pause, || ());

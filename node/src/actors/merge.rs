@@ -1,8 +1,10 @@
-//! Compaction's worker for the jobs on the disk and in the bucket. It runs one at a time.
+//! Compaction's worker for the jobs on the disk and in the bucket. It runs one at a time, and erases
+//! deleted series from the disk in between.
 
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 
 use super::Services;
+use super::erasure::DiskErasure;
 use crate::blocks::compactor::Rounds;
 use crate::blocks::jobs::Retries;
 
@@ -12,6 +14,7 @@ pub(super) struct MergeActor(pub Services);
 pub(super) struct State {
     on_disk: Retries,
     in_bucket: Rounds,
+    erasure: DiskErasure,
 }
 
 impl Actor for MergeActor {
@@ -31,6 +34,7 @@ impl Actor for MergeActor {
         state: &mut State,
     ) -> Result<(), ActorProcessingErr> {
         let Services { blocks, sync_interval, metrics, .. } = &self.0;
+        state.erasure.advance(&self.0).await;
         // The bucket goes first: its jobs read the blocks of the disk while those are there.
         if let Some(compactor) = blocks.compactor() {
             state.in_bucket.run(compactor, *sync_interval, metrics).await;

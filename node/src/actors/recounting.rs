@@ -7,6 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use cluster::state::Effect;
+use proto::tombstones::Tombstones;
 use proto::{SeriesId, TenantName};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::time::Instant;
@@ -33,9 +35,10 @@ pub(super) struct RecountingActor {
 /// The last walk over a tenant's series.
 pub(super) struct Walk {
     ownership: Ownership,
+    tombstones: Option<Arc<Tombstones>>,
     series: u64,
-    /// Whether some series that this node does not own still count.
-    has_strays: bool,
+    /// Whether some series count that this node does not own, or do not count since they are deleted.
+    may_change: bool,
     at: Instant,
 }
 
@@ -63,46 +66,70 @@ impl Actor for RecountingActor {
         for (tenant, series) in self.services.head.tenant_series() {
             let Some(ownership) = self.owned.ownership(&tenant) else { continue };
             let last = last_walks.remove(&tenant).filter(|last| last.ownership.is_same(&ownership));
-            let has_strays = match last {
-                Some(last) if !last.is_due(series) => {
+            let tombstones = self.tombstones(&tenant);
+            let may_change = match last {
+                Some(last) if !last.is_due(series) && last.has(tombstones.as_ref()) => {
                     walks.insert(tenant, last);
                     continue;
                 }
                 Some(_) => self.release_copies(&tenant, &ownership).await?,
                 // The new owners cannot accept the series before their former ones release them.
-                None => !self.recount(&tenant, &ownership, |_| false).await?.is_empty(),
+                None => self.recount(&tenant, &ownership, |_| false).await?.may_change(),
             };
-            walks.insert(tenant, Walk { ownership, series, has_strays, at: Instant::now() });
+            walks.insert(
+                tenant,
+                Walk { ownership, tombstones, series, may_change, at: Instant::now() },
+            );
         }
         myself.send_after(CHECK_EVERY, || ());
         Ok(())
     }
 }
 
+/// What a walk has found.
+struct Recounted {
+    strays: Vec<(SeriesId, SeriesId)>,
+    /// A new sample makes such a series count again.
+    has_deleted: bool,
+}
+
+impl Recounted {
+    fn may_change(&self) -> bool {
+        self.has_deleted || !self.strays.is_empty()
+    }
+}
+
 impl Walk {
+    fn has(&self, tombstones: Option<&Arc<Tombstones>>) -> bool {
+        self.tombstones.as_ref().map(Arc::as_ptr) == tombstones.map(Arc::as_ptr)
+    }
+
     fn is_due(&self, series: u64) -> bool {
         let pause = CHECK_EVERY * u32::try_from(series / SERIES_PER_CHECK).unwrap_or(u32::MAX);
-        (self.has_strays || self.series != series) && self.at.elapsed() >= pause
+        (self.may_change || self.series != series) && self.at.elapsed() >= pause
     }
 }
 
 impl RecountingActor {
-    /// Stops counting the series that their owners have. Returns whether other strays remain.
+    fn tombstones(&self, tenant: &TenantName) -> Option<Arc<Tombstones>> {
+        self.services.cluster.state().tombstones(tenant.as_str(), Effect::Hidden)
+    }
+
+    /// Stops counting the series that their owners have. Returns [`Recounted::may_change`].
     async fn release_copies(
         &self,
         tenant: &TenantName,
         ownership: &Ownership,
     ) -> Result<bool, NodeError> {
-        let strays = self.recount(tenant, ownership, |_| true).await?;
+        let found = self.recount(tenant, ownership, |_| true).await?;
         let mut copies = BTreeSet::new();
-        for routes in strays.chunks(QUESTION_MAX) {
+        for routes in found.strays.chunks(QUESTION_MAX) {
             copies.extend(self.ingester.router.held_by_owners(tenant, routes).await);
         }
         if copies.is_empty() {
-            return Ok(!strays.is_empty());
+            return Ok(found.may_change());
         }
-        let strays = self.recount(tenant, ownership, move |id| !copies.contains(&id)).await?;
-        Ok(!strays.is_empty())
+        Ok(self.recount(tenant, ownership, move |id| !copies.contains(&id)).await?.may_change())
     }
 
     /// Counts the series that this node owns. Of the others, those that have counted so far go on
@@ -112,23 +139,25 @@ impl RecountingActor {
         tenant: &TenantName,
         ownership: &Ownership,
         stay: impl Fn(SeriesId) -> bool + Send + 'static,
-    ) -> Result<Vec<(SeriesId, SeriesId)>, NodeError> {
+    ) -> Result<Recounted, NodeError> {
+        let tombstones = self.tombstones(tenant);
         let head = self.services.head.clone();
         let tenant = tenant.clone();
         let ownership = ownership.clone();
         run_blocking(&*self.services.threads, move || {
             let mut strays = Vec::new();
             let mut scratch = Vec::new();
-            head.recount(&tenant, |id, labels, is_counted| {
-                let route = ownership.route_of(id, labels, &mut scratch);
-                if ownership.owns(route) {
-                    return true;
-                }
-                let is_stray = is_counted && stay(id);
-                strays.extend(is_stray.then_some((id, route)));
-                is_stray
-            });
-            strays
+            let has_deleted =
+                head.recount_without(&tenant, tombstones.as_deref(), |id, labels, is_counted| {
+                    let route = ownership.route_of(id, labels, &mut scratch);
+                    if ownership.owns(route) {
+                        return true;
+                    }
+                    let is_stray = is_counted && stay(id);
+                    strays.extend(is_stray.then_some((id, route)));
+                    is_stray
+                });
+            Recounted { strays, has_deleted }
         })
         .await
     }

@@ -11,9 +11,10 @@ use parking_lot::Mutex;
 use proto::TenantName;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
+use storage::StorageError;
 use storage::block::TimeFile;
 use storage::bucket::compaction::{
-    Job, RANGE_MS, Retention, Rules, expired_local_blocks, other_compactor, plan,
+    Erasure, Job, RANGE_MS, Retention, Rules, expired_local_blocks, other_compactor, plan_erasing,
 };
 use storage::survey::ForeignSummary;
 
@@ -48,6 +49,8 @@ pub(crate) struct Compactor {
     range_ms: i64,
     /// This node's own; see [`Compactor::agreed_delete_delay`].
     delete_delay: Duration,
+    /// See [`kept_min`].
+    kept_min: Duration,
     disk_retention: Duration,
     replica_labels: Vec<String>,
     staging: PathBuf,
@@ -94,6 +97,7 @@ impl Compactor {
             retention,
             range_ms,
             delete_delay: compact.delete_delay.max(kept_min(config)),
+            kept_min: kept_min(config),
             disk_retention: config.tsdb.retention,
             replica_labels: config.query.replica_labels.clone(),
             staging: config.tsdb.path.join(STAGING_DIRECTORY),
@@ -191,7 +195,29 @@ impl Compactor {
     /// Why no job may run.
     pub(crate) fn plan(&self) -> Result<Plan, String> {
         let (rules, checksum) = self.rules()?;
-        Ok(Plan { jobs: plan(&self.shipping.index().listing(), &rules), rules, checksum })
+        let state = self.cluster.state();
+        let found = state.findings_in_bucket_of(self.cluster.node_id()).into_iter();
+        let mut erasure = Erasure::default();
+        erasure.blocks = found.flat_map(|found| &found.blocks).flat_map(|id| id.parse()).collect();
+        erasure.delay_ms = millis(self.kept_min);
+        let jobs = plan_erasing(&self.shipping.index().listing(), &rules, &erasure);
+        Ok(Plan { jobs, rules, checksum })
+    }
+
+    /// Cluster time that never jumps ahead. Without jobs, nothing keeps that clock running.
+    pub(super) fn guarded_ms(&self, now_ms: i64) -> i64 {
+        let has_jobs = self.cluster.state().compactors().next().is_some();
+        if has_jobs { self.clock.lock().advance(now_ms) } else { now_ms }
+    }
+
+    /// Removes what a killed job has left on the disk. No job may be running. The call blocks.
+    pub(super) fn remove_staging(&self) -> Result<(), StorageError> {
+        match self.resources.files.remove_dir_all(&self.staging) {
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
+            removed => {
+                removed.map_err(|error| StorageError::io("remove the files of a job", error))
+            }
+        }
     }
 
     /// Tells the uploads which local blocks the bucket no longer wants. Returns whether that is

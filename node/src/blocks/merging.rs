@@ -6,7 +6,7 @@ use std::sync::Arc;
 use storage::StorageError;
 use storage::block::BlockMeta;
 use storage::bucket::compaction::{RANGE_MS, other_compactor};
-use storage::merge::disk::{DiskJob, DiskRules, merge_on_disk, plan_disk};
+use storage::merge::disk::{DiskJob, DiskRules, merge_on_disk_erasing, plan_disk};
 use tokio::time::{Duration, Instant};
 use ulid::Ulid;
 
@@ -111,22 +111,28 @@ impl Blocks {
         }))
     }
 
-    fn is_flushing(&self) -> bool {
+    pub(super) fn is_flushing(&self) -> bool {
         self.cluster.state().flush_wanted(self.cluster.node_id()).is_some()
     }
 
-    fn damaged_blocks(&self) -> BTreeSet<Ulid> {
+    pub(super) fn damaged_blocks(&self) -> BTreeSet<Ulid> {
         self.local.damaged().into_iter().map(|(ulid, _)| ulid).collect()
     }
 
-    async fn merge(self: &Arc<Self>, inputs: Vec<Arc<BlockMeta>>) -> Result<(), NodeError> {
+    pub(super) async fn merge(
+        self: &Arc<Self>,
+        inputs: Vec<Arc<BlockMeta>>,
+    ) -> Result<(), NodeError> {
         let replaced: Vec<Ulid> = inputs.iter().map(|meta| meta.ulid).collect();
         let result = self.draw_ulid(self.cluster.lease().cluster_time_ms().unwrap_or(0));
         let files = self.resources.files.clone();
         let memory_bytes = self.resources.memory_bytes;
         let local = self.local.clone();
+        let tombstones = self.final_tombstones(&inputs[0]);
         let staged = self.resources.on_own_thread(async move {
-            let staged = merge_on_disk(files, local.dir(), &inputs, result, memory_bytes).await;
+            let dir = local.dir();
+            let staged =
+                merge_on_disk_erasing(files, dir, &inputs, result, memory_bytes, &tombstones).await;
             // The next plan goes on without a damaged block, which heals as any other.
             if let Some(input) = staged.as_ref().err().and_then(|failure| failure.input) {
                 local.verify(input).await;

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use clap::ArgMatches;
 use proto::NodeId;
+use reqwest::header::{CONTENT_TYPE, HeaderMap};
 use reqwest::{Client, Response, Url};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -54,6 +55,8 @@ pub(super) struct Question {
     node: Url,
     json: bool,
     post: bool,
+    /// Whether the parameters go into the body, where proxies do not log them.
+    is_form: bool,
     /// The file of `--http.config.file`.
     login: Option<PathBuf>,
 }
@@ -77,7 +80,7 @@ impl Question {
             .extend(path);
         let login = arguments.get_one::<String>("http.config.file");
         let login = login.filter(|path| !path.is_empty()).map(PathBuf::from);
-        Ok(Question { node, json, post: false, login })
+        Ok(Question { node, json, post: false, is_form: false, login })
     }
 
     /// A question that changes something.
@@ -91,9 +94,28 @@ impl Question {
         self
     }
 
+    /// The question as a POST with its parameters in a form.
+    pub fn in_form(self) -> Question {
+        Question { post: true, is_form: true, ..self }
+    }
+
+    /// Asks, and returns a header of the response; "" if it is missing.
+    pub fn response_header(&self, name: &str) -> Result<String, CliError> {
+        let (headers, _) = self.fetch()?;
+        Ok(headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or("").to_owned())
+    }
+
+    /// What to print for a response without a body.
+    pub fn outcome(&self, id: &str, text: &str) -> String {
+        match self.json {
+            true => format!("{}\n", serde_json::json!({ "request_id": id })),
+            false => format!("{text}\n"),
+        }
+    }
+
     /// Asks, and returns the answer.
     pub fn answer_of<T: DeserializeOwned>(&self) -> Result<T, CliError> {
-        serde_json::from_slice(&self.fetch()?).map_err(|error| self.strange(&error))
+        serde_json::from_slice(&self.fetch()?.1).map_err(|error| self.strange(&error))
     }
 
     /// Asks, and prints the answer as it came or as `table` shows it.
@@ -101,7 +123,7 @@ impl Question {
         self,
         table: impl Fn(&T) -> String,
     ) -> Result<String, CliError> {
-        let body = self.fetch()?;
+        let (_, body) = self.fetch()?;
         let text = String::from_utf8(body).map_err(|error| self.strange(&error))?;
         let answer: T = serde_json::from_str(&text).map_err(|error| self.strange(&error))?;
         match self.json {
@@ -110,7 +132,7 @@ impl Question {
         }
     }
 
-    fn fetch(&self) -> Result<Vec<u8>, CliError> {
+    fn fetch(&self) -> Result<(HeaderMap, Vec<u8>), CliError> {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()
@@ -118,7 +140,7 @@ impl Question {
         runtime.block_on(self.answer())
     }
 
-    async fn answer(&self) -> Result<Vec<u8>, CliError> {
+    async fn answer(&self) -> Result<(HeaderMap, Vec<u8>), CliError> {
         let client = Client::builder()
             .connect_timeout(CONNECT_TIMEOUT)
             .timeout(ANSWER_TIMEOUT)
@@ -136,14 +158,23 @@ impl Question {
             .build()
             .map_err(|error| CliError::Failed(format!("cannot make an HTTP client: {error}")))?;
         let request = match self.post {
+            true if self.is_form => {
+                let mut url = self.node.clone();
+                url.set_query(None);
+                let form = self.node.query().unwrap_or_default().to_owned();
+                client
+                    .post(url)
+                    .header(CONTENT_TYPE, "application/x-www-form-urlencoded")
+                    .body(form)
+            }
             true => client.post(self.node.clone()),
             false => client.get(self.node.clone()),
         };
         let response = request.send().await.map_err(|error| self.unanswered(&error))?;
-        let status = response.status();
+        let (status, headers) = (response.status(), response.headers().clone());
         let body = self.body(response).await?;
         match status.is_success() {
-            true => Ok(body),
+            true => Ok((headers, body)),
             false => Err(self.refused(status.as_u16(), &body)),
         }
     }

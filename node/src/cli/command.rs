@@ -38,7 +38,8 @@ pub fn granary() -> Command {
         .arg_required_else_help(true)
         .disable_help_subcommand(true)
         .subcommands([node(), demo(), bench(), ring(), tenant(), bucket(), status(), cluster()])
-        .subcommands([super::queries::command(), super::rules::command(), super::import::command()])
+        .subcommands([super::series::command(), super::queries::command()])
+        .subcommands([super::rules::command(), super::import::command()])
         .subcommands([pre_stop(), config(), completions(), version()])
 }
 

@@ -123,7 +123,8 @@ pub(super) const COMPACT: Section = Section {
             default: Text("2d"),
             example: "12h",
             help: "How long to keep a block in the bucket after it is marked for deletion.",
-            more: "Within this time, a longer retention brings it back. The cluster uses the \
+            more: "Within this time, a longer retention brings it back, and a deletion of series \
+                can be undone. The cluster uses the \
                 longest delay of all nodes, and at least ten times --sync-block-duration plus 20s.",
             hidden: false,
             set: |config, values| values.put(&mut config.compact.delete_delay, duration),

@@ -227,6 +227,18 @@ pub(super) const QUERY: Section = Section {
             get: |config| config.query.cors_origin.iter().cloned().collect(),
         },
         Setting {
+            name: "web.enable-admin-api",
+            kind: Kind::Bool,
+            default: Text("false"),
+            example: "true",
+            help: "Let anyone delete series if nobody has to log in.",
+            more: "With users in --http.config, only those with the permission delete may do it, \
+                   whatever this flag says.",
+            hidden: false,
+            set: |config, values| values.put(&mut config.has_admin_api, switch),
+            get: |config| vec![config.has_admin_api.to_string()],
+        },
+        Setting {
             name: "web.external-prefix",
             kind: Kind::Text,
             default: Text("/"),

@@ -35,6 +35,8 @@ pub struct Config {
     pub(crate) split_tenant_label: String,
     /// Queries that take at least this long are logged.
     pub(crate) slow_query: Option<Duration>,
+    /// Whether series may be deleted although nobody has to log in.
+    pub has_admin_api: bool,
 }
 
 impl Config {
@@ -52,6 +54,7 @@ impl Config {
             relabel_file: PathBuf::new(),
             split_tenant_label: String::new(),
             slow_query: None,
+            has_admin_api: false,
         };
         for setting in settings() {
             setting.resolve(&mut config, &surroundings)?;

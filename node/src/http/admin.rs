@@ -200,7 +200,7 @@ fn failed(code: u16, text: &str) -> HttpResponse {
 impl AdminEdge {
     /// The header that limits this caller to one tenant. It does not limit an administrator who has
     /// logged in.
-    fn enforced_header(&self, request: &HttpRequest) -> Option<&str> {
+    pub(super) fn enforced_header(&self, request: &HttpRequest) -> Option<&str> {
         let caller = caller_of(request);
         let is_admin = caller.may(Permission::Admin) && !caller.name.is_empty();
         self.enforced_header.as_deref().filter(|_| !is_admin)

@@ -10,6 +10,7 @@ use crate::server::endpoints::unrouted;
 
 mod answer;
 mod cardinality;
+pub(crate) mod deletion;
 mod evaluate;
 mod exemplars;
 mod federate;

@@ -35,7 +35,7 @@ impl Fanout {
     }
 
     /// The new matchers go first: the last one says who pays for a read.
-    fn without(&self, hidden: Vec<String>, mut tenants: Vec<Matcher>) -> Vec<Matcher> {
+    pub(super) fn without(&self, hidden: Vec<String>, mut tenants: Vec<Matcher>) -> Vec<Matcher> {
         let others = hidden.iter().map(|tenant| {
             Matcher::new(&self.tenant_label, MatchOp::NotEqual, tenant)
                 .expect("only regular expressions can fail")

@@ -2,8 +2,10 @@
 
 use bytes::Bytes;
 use proto::rpc::{HeadGroup, HeadPage, HeadPosition};
+use proto::tombstones::{DeletedTimes, label_texts};
 use proto::{KeyedMap, Matcher};
 use storage::Selection;
+use storage::erase::TenantTombstones;
 use storage::head::{Head, ScanPosition, ScannedSeries};
 
 /// A page ends once it takes so much memory.
@@ -57,13 +59,24 @@ impl PageBuilder {
     }
 }
 
-/// The page that begins at `from`, with the series of the tenants that match.
-pub(super) fn page_of(head: &Head, tenants: &[Matcher], from: &HeadPosition) -> HeadPage {
+/// The page that begins at `from`, with the series of the tenants that match. It lacks the series
+/// whose samples in the head are all deleted.
+pub(super) fn page_of(
+    head: &Head,
+    tenants: &[Matcher],
+    tombstones: &TenantTombstones,
+    from: &HeadPosition,
+) -> HeadPage {
     let selection = Selection { tenants: tenants.to_vec(), ..Selection::default() };
     let HeadPosition { partition, tenant, slot } = from.clone();
     let mut builder = PageBuilder::default();
     let next = head.scan(&selection, &ScanPosition { partition, tenant, slot }, &mut |series| {
-        builder.add(series);
+        let labels = series.pairs.iter().flat_map(|pair| label_texts(pair));
+        let deleted =
+            tombstones.get(series.tenant).map(|own| DeletedTimes::from_iter(own.covering(labels)));
+        if !deleted.is_some_and(|deleted| deleted.covers(series.min_ms, series.max_ms)) {
+            builder.add(series);
+        }
         builder.bytes < PAGE_BYTES
     });
     let next = next.map(|ScanPosition { partition, tenant, slot }| HeadPosition {

@@ -28,6 +28,10 @@ impl LabelSets {
         LabelSets { merged, names, order }
     }
 
+    pub(crate) fn len(&self) -> usize {
+        self.order.len()
+    }
+
     /// Keeps the first sets. Returns whether there were more.
     pub(crate) fn truncate(&mut self, limit: usize) -> bool {
         let has_more = self.order.len() > limit;

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 
+use cluster::state::Effect;
 use journal::Blocking;
 use proto::rpc::{HeadPage, HeadPosition};
 use proto::{Matcher, TenantName};
@@ -20,7 +21,7 @@ use super::head_pages::page_of;
 use super::metadata::held_bytes;
 use super::sources::{
     Completeness, FamilyMetadata, LocalReplica, LocalSeries, MetadataPage, MetadataSelection,
-    TimeRange,
+    TimeRange, Views,
 };
 use crate::damage::JournalDamage;
 
@@ -41,6 +42,8 @@ pub struct StorageReplica {
     tenant_label: String,
     blocking: Blocking,
     workers: Workers,
+    /// Says which series are deleted.
+    views: Option<Arc<dyn Views>>,
 }
 
 impl StorageReplica {
@@ -56,7 +59,12 @@ impl StorageReplica {
         workers: Workers,
     ) -> StorageReplica {
         let tenant_label = tenant_label.to_owned();
-        StorageReplica { head, blocks, damage, tenant_label, blocking, workers }
+        StorageReplica { head, blocks, damage, tenant_label, blocking, workers, views: None }
+    }
+
+    /// Leaves deleted series out of the pages of the head. Readers hide them from all else.
+    pub(crate) fn hiding(self, views: Arc<dyn Views>) -> StorageReplica {
+        StorageReplica { views: Some(views), ..self }
     }
 
     /// Reads the head first. Samples that are cut meanwhile are then found twice, and never missed.
@@ -294,7 +302,8 @@ impl LocalReplica for StorageReplica {
         tenants: &[Matcher],
         from: &HeadPosition,
     ) -> Result<HeadPage, StorageError> {
-        Ok(page_of(&self.head, tenants, from))
+        let tombstones = self.views.as_ref().map(|views| views.tombstones(tenants, Effect::Hidden));
+        Ok(page_of(&self.head, tenants, &tombstones.unwrap_or_default(), from))
     }
 
     fn blocking(&self) -> Blocking {

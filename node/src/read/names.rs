@@ -223,7 +223,7 @@ impl Fanout {
         Ok(Found { items, warnings })
     }
 
-    async fn strings_of(
+    pub(super) async fn stored_strings(
         &self,
         name: &str,
         selection: &Selection,

@@ -64,8 +64,8 @@ impl Fanout {
         }
     }
 
-    /// The selected series of all sources, not merged yet.
-    pub(super) async fn series(
+    /// The selected series of all sources, with their deleted samples and not merged yet.
+    pub(super) async fn stored_series(
         &self,
         selection: &Selection,
     ) -> Result<Answer<Vec<PackedSeries>>, ReadError> {

@@ -165,6 +165,16 @@ impl RunningQuery<'_> {
         self.read(self.fanout.encode_label_sets(selectors, times, encode)).await
     }
 
+    /// A selector as matchers on stored labels. A series must match all matchers of one list.
+    pub(crate) async fn stored_matchers(
+        &self,
+        shown: &[proto::Matcher],
+    ) -> Result<Selectors, QuerierError> {
+        let shown = self.fanout.selection(shown, TimeRange::ALWAYS);
+        let stored = self.read(self.fanout.stored_selections(shown)).await?;
+        Ok(stored.into_iter().map(|selection| selection.matchers).collect())
+    }
+
     /// The label names of the series that match any selector, or of all if there is none.
     pub async fn label_names(
         &self,

@@ -181,11 +181,7 @@ impl Fanout {
         }
         let asked = selections.iter().map(|selection| self.series(selection));
         let mut all = Answer { parts: Vec::new(), warnings: Vec::new() };
-        for Answer { parts, mut warnings } in ask_all(asked.collect()).await? {
-            all.parts.extend(parts);
-            warnings.retain(|warning| !all.warnings.contains(warning));
-            all.warnings.extend(warnings);
-        }
+        ask_all(asked.collect()).await?.into_iter().for_each(|answer| all.add(answer));
         Ok(all)
     }
 }

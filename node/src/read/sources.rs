@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use cluster::state::Effect;
 use cluster::{Domains, Loss};
 use journal::Blocking;
 use proto::rpc::{HeadPage, HeadPosition};
@@ -13,6 +14,7 @@ use proto::{Matcher, MetadataEntry, NodeId, TenantName};
 use query::Workers;
 use serde::{Deserialize, Serialize};
 use storage::bucket::ListedBlock;
+use storage::erase::TenantTombstones;
 use storage::head::TenantStats;
 use storage::shards::ShardFilter;
 use storage::{PackedSeries, Selection, StorageError};
@@ -398,6 +400,10 @@ pub trait Views: Send + Sync {
     /// The tenants of which a node has only deleted samples; `None` is this node.
     fn tenants_to_clear(&self, _node: Option<NodeId>) -> Vec<String> {
         Vec::new()
+    }
+    /// The tombstones of the tenants that the matchers select.
+    fn tombstones(&self, _tenants: &[Matcher], _effect: Effect) -> TenantTombstones {
+        TenantTombstones::new()
     }
     /// Whether all nodes can be asked for exemplars. Until then none are stored.
     fn stores_exemplars(&self) -> bool {

@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cluster::state::LostDisk;
+use cluster::state::{Effect, LostDisk};
 use cluster::{Cluster, ClusterState, Hashring, Keeping, WallClock};
 use proto::{Matcher, NodeId};
+use storage::erase::TenantTombstones;
 
 use super::sources::{ReadView, RingReplicas, TenantView, TimeRange, Views};
 
@@ -91,6 +92,10 @@ impl Views for ClusterViews {
         let state = self.0.state();
         let all = state.tenants_to_clear(node.unwrap_or_else(|| self.0.node_id()));
         all.map(|(tenant, _)| tenant.clone()).collect()
+    }
+
+    fn tombstones(&self, tenants: &[Matcher], effect: Effect) -> TenantTombstones {
+        self.0.state().all_tombstones(effect, |name| tenants.iter().all(|it| it.matches(name)))
     }
 
     fn stores_exemplars(&self) -> bool {

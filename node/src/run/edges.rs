@@ -15,7 +15,7 @@ use crate::http::admin::AdminEdge;
 use crate::http::overview::OverviewEdge;
 use crate::http::profile::ProfilerDirectory;
 use crate::http::query_api::rules::RulesApi;
-use crate::http::query_api::{QueryApi, rules_config};
+use crate::http::query_api::{QueryApi, deletion, rules_config};
 use crate::http::serving::{HttpApp, HttpServing};
 use crate::http::{admin, assets, otlp, overview, profile, query_api, receive, starting};
 use crate::metrics::ShownLimits;
@@ -108,6 +108,7 @@ impl Start {
             admin_edge.enforced_header.clone(),
         ));
         let profiler = web::Data::new(ProfilerDirectory(self.config.tsdb.path.join("profiler")));
+        let allows_anyone = self.config.has_admin_api;
         let reloads = self.reloads.clone();
         let http = HttpApp::new(self.guard.clone(), move |config| {
             if let Some(reloads) = &reloads {
@@ -119,7 +120,9 @@ impl Start {
                 .app_data(overview.clone())
                 .app_data(rules.clone())
                 .app_data(profiler.clone())
+                .app_data(deletion::AnonymousDeletion(allows_anyone))
                 .configure(query_api::configure_evaluation)
+                .configure(deletion::configure)
                 .configure(profile::configure)
                 .configure(rules_config::configure)
                 .configure(admin::configure)

@@ -5,7 +5,7 @@ use actix_web::http::{Method, Uri};
 use actix_web::{HttpRequest, HttpResponse};
 use otlp::Encoding;
 
-use crate::tenants::users::{Caller, Permission, Tenants};
+use crate::tenants::users::{Caller, Permission, Tenants, Users};
 
 /// The handler of writes in metrics.
 pub(crate) const RECEIVE: &str = "receive";
@@ -15,6 +15,13 @@ pub(crate) const OTLP_PATHS: [&str; 4] =
 
 /// Where Mimir takes rules.
 pub(crate) const RULES_PATHS: [&str; 2] = ["/config/v1/rules*", "/prometheus/config/v1/rules*"];
+
+/// Where series are deleted, where that is undone, and where it is made final.
+pub(crate) const DELETION_PATHS: [&str; 3] = [
+    "/api/v1/admin/tsdb/delete_series",
+    "/api/v1/admin/tsdb/cancel_delete_request",
+    "/api/v1/admin/tsdb/clean_tombstones",
+];
 
 /// What a request needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,6 +38,8 @@ pub(super) enum Need {
     Tenants,
     /// The same, to cancel one of their queries.
     Cancel,
+    /// To delete series of its own tenants, or to see the deletions.
+    Delete,
     /// To see the whole cluster: all tenants, or administration.
     Cluster,
     /// To change the cluster.
@@ -83,6 +92,9 @@ const ENDPOINTS: &[(&str, Need)] = &[
     ("/api/v1/status/*", Need::Read),
     (RULES_PATHS[0], Need::Rules),
     (RULES_PATHS[1], Need::Rules),
+    (DELETION_PATHS[0], Need::Delete),
+    (DELETION_PATHS[1], Need::Delete),
+    (DELETION_PATHS[2], Need::Delete),
     ("/api/v1/granary/tenants", Need::Tenants),
     ("/api/v1/granary/usage", Need::Tenants),
     ("/api/v1/granary/blocks", Need::Tenants),
@@ -114,14 +126,17 @@ impl Need {
 
     /// Routes match the decoded path, so an encoded one must not need less.
     pub(super) fn of_request(request: &HttpRequest) -> Need {
-        if is_destructive(request.match_info().as_str()) {
+        let decoded = request.match_info().as_str();
+        if is_destructive(decoded) {
             Need::AdminOfAll
+        } else if DELETION_PATHS.contains(&decoded) {
+            Need::Delete
         } else {
             Need::of(request.path())
         }
     }
 
-    pub(super) fn is_met_by(self, caller: &Caller) -> bool {
+    pub(super) fn is_met_by(self, caller: &Caller, users: &Users) -> bool {
         let is_admin = caller.may(Permission::Admin);
         match self {
             Need::Nothing => true,
@@ -132,13 +147,14 @@ impl Need {
             Need::Cluster => {
                 is_admin || caller.may(Permission::Read) && caller.tenants == Tenants::All
             }
+            Need::Delete => users.may_delete(caller),
             Need::Admin => is_admin,
             Need::AdminOfAll => is_admin && caller.tenants == Tenants::All,
         }
     }
 
     pub(super) fn is_change(self, method: &Method) -> bool {
-        matches!(self, Need::Admin | Need::AdminOfAll | Need::Rules | Need::Cancel)
+        matches!(self, Need::Admin | Need::AdminOfAll | Need::Rules | Need::Cancel | Need::Delete)
             && method != Method::GET
     }
 
@@ -147,6 +163,7 @@ impl Need {
             Need::Write => "write",
             Need::Read | Need::Tenants | Need::Cancel => "read",
             Need::Rules => "see or change rules",
+            Need::Delete => "delete series: that needs the permission delete",
             Need::Cluster => "see the whole cluster",
             Need::Nothing | Need::Admin => "administrate the cluster",
             Need::AdminOfAll => {
@@ -183,6 +200,7 @@ pub(crate) fn handler_of(method: &Method, path: &str) -> &'static str {
         Some(("/-/healthy" | "/-/ready", _)) => "health",
         Some((_, Need::Nothing)) => "page",
         Some((_, Need::Rules)) => "rules_config",
+        Some((_, Need::Delete)) => "admin",
         _ if path.starts_with("/api/v1/granary/") => "admin",
         Some((known, Need::Read | Need::Cluster)) => known.trim_start_matches("/api/v1/"),
         Some(_) | None => "other",
@@ -208,7 +226,7 @@ fn methods_of(path: &str) -> &'static str {
         (Need::Rules, Some(1)) => "GET, POST, DELETE",
         (Need::Rules, Some(2)) => "GET, DELETE",
         _ if path.starts_with("/debug/") => "GET",
-        (Need::Write | Need::Admin | Need::Cancel, _) => "POST",
+        (Need::Write | Need::Admin | Need::Cancel | Need::Delete, _) => "POST",
         _ if path == "/api/v1/read" => "POST",
         _ => "GET",
     }

@@ -167,7 +167,7 @@ impl Guard {
         let credentials = credentials.ok_or(Refusal::Unknown)?;
         let caller = self.users.identify(credentials, &self.blocking).await?;
         let caller = caller.ok_or(Refusal::Unknown)?;
-        match need.is_met_by(&caller) {
+        match need.is_met_by(&caller, &self.users) {
             true => Ok(caller),
             false => Err(Refusal::Forbidden(caller.name.clone(), need.words())),
         }

@@ -123,11 +123,18 @@ pub struct UserList {
     pub(super) tokens: BTreeMap<Digest, Arc<Caller>>,
     /// By a name in their certificate.
     pub(super) certificates: Vec<(ServerName<'static>, Arc<Caller>)>,
+    /// The users who may delete series. [`Permission`] is public, and cannot get a variant.
+    pub(super) deleters: Vec<Arc<Caller>>,
     /// The field that names the tenant in certificates of clients that are no users.
     pub tenant_field: Option<TenantField>,
 }
 
 impl UserList {
+    fn may_delete(&self, caller: &Caller) -> bool {
+        // Users with tokens may have equal names.
+        self.deleters.iter().any(|deleter| std::ptr::eq(deleter.as_ref(), caller))
+    }
+
     /// Whether nobody has to log in.
     pub fn is_empty(&self) -> bool {
         self.passwords.is_empty()
@@ -209,6 +216,11 @@ impl Users {
         self.list.read().passwords.contains_key(name)
     }
 
+    /// Whether a user that [`Users::identify`] returned may delete series.
+    pub(crate) fn may_delete(&self, caller: &Caller) -> bool {
+        self.list.read().may_delete(caller)
+    }
+
     /// Each user's tenants and permissions as JSON, without any credentials.
     pub(crate) fn rights(&self) -> String {
         let list = self.list.read();
@@ -219,7 +231,8 @@ impl Users {
                 Tenants::All => "*".to_owned(),
                 Tenants::Some(own) => Vec::from_iter(own.iter().map(TenantName::as_str)).join("|"),
             };
-            (caller.name.clone(), format!("{:?} for {tenants}", caller.permissions))
+            let more = if list.may_delete(caller) { " and Delete" } else { "" };
+            (caller.name.clone(), format!("{:?}{more} for {tenants}", caller.permissions))
         });
         serde_json::Value::from_iter(rights).to_string()
     }

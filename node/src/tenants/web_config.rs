@@ -54,7 +54,30 @@ struct Entry {
     bearer_token_sha256: Option<String>,
     client_san: Option<String>,
     tenants: Vec<String>,
-    permissions: BTreeSet<Permission>,
+    permissions: BTreeSet<Grant>,
+}
+
+/// A permission as the file names it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Grant {
+    Write,
+    Read,
+    Rules,
+    Admin,
+    Delete,
+}
+
+impl Grant {
+    fn permission(self) -> Option<Permission> {
+        match self {
+            Grant::Write => Some(Permission::Write),
+            Grant::Read => Some(Permission::Read),
+            Grant::Rules => Some(Permission::Rules),
+            Grant::Admin => Some(Permission::Admin),
+            Grant::Delete => None,
+        }
+    }
 }
 
 impl WebConfig {
@@ -94,9 +117,15 @@ impl WebConfig {
 
 fn add(users: &mut UserList, entry: Entry) -> Result<(), String> {
     let Entry { username, password, bearer_token_sha256, client_san, tenants, permissions } = entry;
+    let may_delete = permissions.contains(&Grant::Delete);
+    if may_delete && username.is_empty() {
+        return Err("a user with the permission delete needs a name".to_owned());
+    }
+    let permissions = permissions.into_iter().filter_map(Grant::permission).collect();
     let caller =
         Caller { name: username.clone(), tenants: named(&username, &tenants)?, permissions };
     let caller = Arc::new(caller);
+    users.deleters.extend(may_delete.then(|| caller.clone()));
     match (password, bearer_token_sha256, client_san) {
         (Some(hash), None, None) => add_password(users, caller, hash),
         (None, Some(digest), None) => {

@@ -178,7 +178,8 @@ impl<'a> RequestBuilder<'a> {
         let has_room =
             decoded_bytes <= self.held_bytes() && self.request.series() < REQUEST_SERIES_MAX;
         let rules = &self.rules;
-        if !has_room || !rules.accepted.has(time_ms) || rules.limits.labels.check(labels).is_err() {
+        let is_timely = rules.accepted.has(time_ms) && time_ms > rules.erased_until_ms;
+        if !has_room || !is_timely || rules.limits.labels.check(labels).is_err() {
             return None;
         }
         self.decoded_bytes = decoded_bytes;

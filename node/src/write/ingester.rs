@@ -161,7 +161,10 @@ impl Ingester {
         let slot = timeout_at(deadline, self.parsing.take(&Some(tenant.clone()), 1)).await;
         let slot =
             slot.map_err(|_| overloaded("too many writes of this tenant wait to be parsed"))?;
+        let erased = self.routing.final_tombstones(tenant);
         let rules = SeriesRules {
+            erased: erased.as_deref(),
+            erased_until_ms: erased.as_ref().and_then(|all| all.last_ms()).unwrap_or(i64::MIN),
             hasher: &proto::ids::SeriesHasher::new(self.routing.seed(tenant)),
             accepted,
             limits: &limits,

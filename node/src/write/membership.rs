@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use cluster::state::Placement;
+use cluster::state::{Effect, Placement};
 use cluster::{Answer, Cluster, ClusterState, Hashring};
 use proto::ids::tenant_seed;
+use proto::tombstones::Tombstones;
 use proto::{NodeId, TenantName};
 use tokio::time::{Duration, timeout};
 
@@ -42,6 +43,10 @@ impl ClusterRouting {
     /// Whether all nodes can store native histograms and exemplars.
     pub(super) fn stores_histograms(&self) -> bool {
         self.cluster.state().stores_histograms()
+    }
+
+    pub(super) fn final_tombstones(&self, tenant: &TenantName) -> Option<Arc<Tombstones>> {
+        self.cluster.state().tombstones(tenant.as_str(), Effect::Erased)
     }
 
     /// Whether series may have different owners.

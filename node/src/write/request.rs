@@ -11,6 +11,7 @@ use bytes::Bytes;
 use proto::ids::SeriesHasher;
 use proto::record::{ExemplarBatch, HistogramColumns, MetadataBatch};
 use proto::remote_write::WalkError;
+use proto::tombstones::Tombstones;
 use proto::{
     Epoch, Exemplar, Labels, LabelsError, MetadataEntry, SampleBatch, SeriesId, TenantName,
 };
@@ -56,6 +57,10 @@ pub(super) struct SeriesRules<'a> {
     pub needs_keys: bool,
     /// Most bytes of histograms that are kept. A request with more is too large.
     pub histogram_bytes_max: usize,
+    /// Samples under these tombstones are dropped, so that a late write stores nothing erased.
+    pub erased: Option<&'a Tombstones>,
+    /// The last time that they cover; `i64::MIN` without any.
+    pub erased_until_ms: i64,
 }
 
 /// The series of a request as columns, with their labels still in the body.
@@ -84,7 +89,7 @@ pub struct Request {
     exemplars_kept_max: u64,
     /// What must be sent again when all nodes are updated.
     pub(super) deferred: Deferred,
-    /// What relabel rules have dropped.
+    /// What relabel rules and final deletions have dropped.
     pub(super) dropped: Skipped,
     /// By how much they have made labels longer.
     pub(super) relabeled_bytes: usize,
@@ -220,6 +225,8 @@ impl Request {
             is_updated: true,
             needs_keys: true,
             histogram_bytes_max: usize::MAX,
+            erased: None,
+            erased_until_ms: i64::MIN,
         };
         request.take_version_1(body, &rules, None)?;
         request.resolve(aliases);

@@ -24,7 +24,7 @@ const SERIES: usize = 12;
 
 impl Run {
     /// The body of a successful response.
-    fn send(
+    pub(super) fn send(
         &mut self,
         host: &Host,
         port: u16,
@@ -51,7 +51,13 @@ impl Run {
         Ok(response.ok().map(|response| response.body))
     }
 
-    fn post(&mut self, port: u16, path: &str, header: [&str; 2], body: &Bytes) -> Result<()> {
+    pub(super) fn post(
+        &mut self,
+        port: u16,
+        path: &str,
+        header: [&str; 2],
+        body: &Bytes,
+    ) -> Result<()> {
         let posted = self.retry(&format!("{path} fails"), |run| {
             let host = run.any_node();
             run.send(&host, port, Request::post(path).header(header[0], header[1]), body.clone())

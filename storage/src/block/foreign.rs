@@ -105,7 +105,7 @@ impl BlockMeta {
 
     /// The labels that all series of the block get: its external ones, as in Thanos. Those of
     /// granary's blocks only tell its nodes apart.
-    pub(super) fn labels_of_all(&self, options: &ReadOptions) -> Vec<(String, String)> {
+    pub(crate) fn labels_of_all(&self, options: &ReadOptions) -> Vec<(String, String)> {
         if self.is_of_nodes() {
             return Vec::new();
         }

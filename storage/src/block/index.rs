@@ -1,5 +1,6 @@
 //! Reads an index file (versions 1 and 2) by ranges. Every byte is checked with a CRC32C.
 
+mod deleted;
 mod labels;
 mod scan;
 mod verify;

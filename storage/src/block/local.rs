@@ -259,13 +259,22 @@ impl LocalBlocks {
     /// Deletes the blocks of a tenant, also those that were set aside and still name it.
     pub fn delete_tenant(&self, tenant: &TenantName) -> Result<(), StorageError> {
         self.of_tenant(tenant).into_iter().try_for_each(|ulid| self.delete(ulid))?;
+        self.delete_set_aside_of(|owner| owner == Some(tenant))
+    }
+
+    /// Deletes the blocks that were set aside and whose tenant is `wanted`. That is `None` if their
+    /// meta no longer tells.
+    pub fn delete_set_aside_of(
+        &self,
+        wanted: impl Fn(Option<&TenantName>) -> bool,
+    ) -> Result<(), StorageError> {
         let failed = StorageError::failed("delete damaged blocks in", self.dir.display());
         let entries = self.files.list(&self.dir).map_err(&failed)?;
         for entry in entries.iter().filter(|entry| entry.name.ends_with(DAMAGED_SUFFIX)) {
             let dir = self.dir.join(&entry.name);
             let json = self.files.read(&dir.join(META_FILE)).unwrap_or_default();
             let meta = BlockMeta::parse(META_FILE, &json).ok();
-            if meta.and_then(|meta| tenant_of(&meta, &self.options)).as_ref() == Some(tenant) {
+            if wanted(meta.and_then(|meta| tenant_of(&meta, &self.options)).as_ref()) {
                 self.files.remove_dir_all(&dir).map_err(&failed)?;
             }
         }

@@ -8,11 +8,13 @@ use bytes::Bytes;
 use futures::stream::{self, StreamExt, TryStreamExt};
 use proto::TenantName;
 use proto::ids::tenant_seed;
+use proto::tombstones::Tombstone;
 
 use super::index::Index;
 use super::plan::{ChunkRead, Plan, PlanOptions, bytes_of};
 use super::source::Source;
 use super::{BlockMeta, ReadOptions};
+use crate::erase::{may_have, touches};
 use crate::packed::KnownSeries;
 use crate::series::Selection;
 use crate::shards::ShardFilter;
@@ -214,6 +216,31 @@ impl BlockReader {
                 None => BTreeSet::new(),
             },
         })
+    }
+
+    /// Whether the block has samples that a tombstone covers.
+    pub(crate) async fn has_deleted(&self, tombstone: &Tombstone) -> Result<bool, StorageError> {
+        let resolution_ms = self.meta.resolution_ms();
+        if !may_have(tombstone, self.meta.min_time, self.meta.max_time, resolution_ms) {
+            return Ok(false);
+        }
+        if self.index.has_deleted(tombstone, &self.labels).await? {
+            return Ok(true);
+        }
+        if resolution_ms == 0 {
+            return Ok(false);
+        }
+        // The index does not show how far back the first window of a chunk reaches.
+        let selection = Selection {
+            matchers: tombstone.matchers.clone(),
+            start_ms: tombstone.end_ms,
+            end_ms: tombstone.end_ms.saturating_add(resolution_ms),
+            ..Selection::default()
+        };
+        let deleted = [tombstone].into_iter().collect();
+        let found = self.select(&selection).await?;
+        let mut series = found.groups().iter().flat_map(|g| (0..g.len()).map(|at| g.chunks(at)));
+        Ok(series.any(|mut chunks| chunks.any(|chunk| touches(chunk, &deleted, resolution_ms))))
     }
 
     fn share_of(&self, selection: &Selection) -> Share {

@@ -10,7 +10,7 @@ mod plan;
 mod retention;
 mod run;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use proto::{SeriesId, TenantName};
 use ulid::Ulid;
@@ -21,9 +21,9 @@ use crate::block::ReadOptions;
 
 pub use super::marks::set_aside;
 pub use family::mixed_blocks;
-pub use plan::{blocks_set_aside, other_compactor, plan};
+pub use plan::{blocks_set_aside, other_compactor, plan, plan_erasing};
 pub use retention::{Retention, Retentions, expired_local_blocks};
-pub use run::{JobContext, JobError, run};
+pub use run::{JobContext, JobError, run, run_erasing};
 
 /// The resolutions of downsampled blocks, milliseconds.
 const DOWNSAMPLED_MS: [i64; 2] = [300_000, 3_600_000];
@@ -56,6 +56,19 @@ pub struct Rules {
     pub guarded_ms: i64,
 }
 
+/// The kind of a job that rewrites a block without its deleted samples.
+const ERASE: &str = "erase";
+
+/// The blocks with samples of deleted series.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Erasure {
+    /// The blocks.
+    pub blocks: BTreeSet<Ulid>,
+    /// How long they stay once they are replaced, in place of [`Rules::delete_delay_ms`].
+    pub delay_ms: i64,
+}
+
 /// A piece of work on the blocks of one tenant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Job {
@@ -78,6 +91,8 @@ enum Work {
     },
     Delete {
         proofs: Vec<Ulid>,
+        /// Replaces the delete delay.
+        delay_ms: Option<i64>,
     },
     Unmark,
     Clean,
@@ -91,12 +106,12 @@ struct Output {
     labels: BTreeMap<String, String>,
     is_of_nodes: bool,
     is_imported: bool,
-    /// Damaged results that it replaces.
+    /// Damaged results that it replaces, and the block that it erases samples from.
     repaired: Vec<Ulid>,
 }
 
 impl Job {
-    /// `compact`, `grow`, `downsample`, `mark`, `unmark`, `delete` or `clean`.
+    /// `compact`, `grow`, `downsample`, `erase`, `mark`, `unmark`, `delete` or `clean`.
     pub fn kind(&self) -> &'static str {
         match &self.work {
             Work::Write(output) => output.kind,

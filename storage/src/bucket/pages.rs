@@ -97,7 +97,7 @@ struct Part {
 }
 
 impl Pages {
-    pub(super) fn new(store: Arc<dyn ObjectStore>, bytes_max: usize) -> Pages {
+    pub(crate) fn new(store: Arc<dyn ObjectStore>, bytes_max: usize) -> Pages {
         let store = Arc::new(LimitStore::new(store, REQUESTS_MAX));
         Pages { store, bytes_max, state: Mutex::default(), disk: None }
     }
@@ -110,7 +110,7 @@ impl Pages {
 
     /// The file `name` of a block, which has `size` bytes. Each file of a block needs its own
     /// `number`.
-    pub(super) fn file(
+    pub(crate) fn file(
         self: &Arc<Pages>,
         ulid: Ulid,
         name: &str,

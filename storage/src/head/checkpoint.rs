@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use journal::Position;
+use journal::{Journal, Position};
 use proto::TenantName;
 use tracing::warn;
 
@@ -88,6 +88,22 @@ impl Head {
     /// # Errors
     /// `Invalid` when its last frame is not durable yet. `Io`, `Journal`: nothing is lost; retry.
     pub fn finish_checkpoint(&self, done: Checkpointed) -> Result<(), StorageError> {
+        self.finish_checkpoint_by(done, Journal::release)
+    }
+
+    /// The same, but the files of older frames are removed; see [`Journal::start_afresh`].
+    ///
+    /// # Errors
+    /// As [`Head::finish_checkpoint`].
+    pub fn finish_checkpoint_erasing(&self, done: Checkpointed) -> Result<(), StorageError> {
+        self.finish_checkpoint_by(done, Journal::erase)
+    }
+
+    fn finish_checkpoint_by(
+        &self,
+        done: Checkpointed,
+        release: fn(&Journal, Position) -> journal::Result<usize>,
+    ) -> Result<(), StorageError> {
         if self.journal().durable() < done.last {
             return Err(StorageError::Invalid("the checkpoint is not durable yet".into()));
         }
@@ -97,7 +113,7 @@ impl Head {
         next.position_floor = next.position_floor.max(done.last);
         next.write(&*self.files, &self.dir)?;
         *state = next;
-        self.journal().release(next.checkpoint)?;
+        release(self.journal(), next.checkpoint)?;
         self.checkpointed_bytes.fetch_max(done.journaled_bytes, Ordering::Relaxed);
         Ok(())
     }

@@ -1,6 +1,7 @@
 //! Walks over the series of one tenant: which of them count against its limit, and how new they
 //! are.
 
+use proto::tombstones::Tombstones;
 use proto::{SeriesId, TenantName};
 
 use super::Head;
@@ -38,12 +39,20 @@ impl Partition {
 impl Head {
     /// Decides anew which series of a tenant count against its limit. `counts` gets the ID and
     /// the canonical labels of each, and whether it has counted so far. After a restart all count.
-    pub fn recount(
+    pub fn recount(&self, tenant: &TenantName, counts: impl FnMut(SeriesId, &[u8], bool) -> bool) {
+        self.recount_without(tenant, None, counts);
+    }
+
+    /// The same, where a series does not count if all its samples are deleted. Returns whether
+    /// there is such a series.
+    pub fn recount_without(
         &self,
         tenant: &TenantName,
+        tombstones: Option<&Tombstones>,
         mut counts: impl FnMut(SeriesId, &[u8], bool) -> bool,
-    ) {
+    ) -> bool {
         let mut labels = Vec::new();
+        let mut has_deleted = false;
         self.walk(tenant, |partition, slot| {
             if !partition.hot.at(slot).is_live() {
                 return;
@@ -51,9 +60,14 @@ impl Head {
             labels.clear();
             let symbols = self.shared().symbols.read();
             partition.pairs_of(slot).for_each(|pair| labels.extend_from_slice(symbols.pair(pair)));
-            let is_counted = counts(partition.id_of(slot), &labels, !partition.uncounted.has(slot));
+            let is_deleted =
+                tombstones.is_some_and(|all| partition.is_deleted(slot, &all.times_of(&labels)));
+            has_deleted |= is_deleted;
+            let is_counted = !is_deleted
+                && counts(partition.id_of(slot), &labels, !partition.uncounted.has(slot));
             partition.set_counted(slot, is_counted, &symbols);
         });
+        has_deleted
     }
 
     /// The timestamp of the newest sample of a tenant's series, if the head has any.

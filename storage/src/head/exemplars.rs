@@ -9,6 +9,7 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use journal::Position;
 use proto::record::ExemplarBatch;
+use proto::tombstones::{Tombstones, label_texts};
 use proto::{Epoch, Exemplar, Labels, SeriesId, TenantName};
 
 use super::frame::KIND_RECORD;
@@ -158,6 +159,37 @@ impl Exemplars {
 
     pub(super) fn remove(&mut self, tenant: &TenantName, memory: &Memory) {
         self.tenants.remove(tenant);
+        self.recount();
+        memory.set_exemplars(self.all_bytes());
+    }
+
+    /// Adds the deletions that cover exemplars of a tenant to `found`.
+    pub(super) fn find_deleted(
+        &self,
+        tenant: &TenantName,
+        tombstones: &Tombstones,
+        found: &mut BTreeSet<String>,
+    ) {
+        for series in self.tenants.get(tenant).iter().flat_map(|own| own.series.values()) {
+            for tombstone in tombstones.covering(label_texts(series.labels.as_bytes())) {
+                let mut times = series.exemplars.iter().map(|exemplar| exemplar.timestamp_ms);
+                if times.any(|time_ms| tombstone.overlaps(time_ms, time_ms)) {
+                    found.insert(tombstone.deletion.clone());
+                }
+            }
+        }
+    }
+
+    pub(super) fn erase(&mut self, name: &TenantName, tombstones: &Tombstones, memory: &Memory) {
+        let Some(tenant) = self.tenants.get_mut(name) else { return };
+        let before = std::mem::take(tenant);
+        tenant.kept_max = before.kept_max;
+        for Series { labels, exemplars } in before.series.into_values() {
+            let deleted = tombstones.times_of(labels.as_bytes());
+            let kept =
+                exemplars.into_iter().filter(|e| !deleted.covers(e.timestamp_ms, e.timestamp_ms));
+            kept.for_each(|exemplar| tenant.insert(labels.clone(), exemplar));
+        }
         self.recount();
         memory.set_exemplars(self.all_bytes());
     }

@@ -217,7 +217,7 @@ impl Head {
 
     /// Removes series without samples. The frame about it is staged under the same lock, so that no
     /// later frame has samples of a series that replay has removed.
-    fn remove_vacant(
+    pub(super) fn remove_vacant(
         &self,
         number: usize,
         partition: &mut Partition,

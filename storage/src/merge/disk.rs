@@ -8,12 +8,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use journal::files::Files;
+use proto::tombstones::Tombstone;
 use ulid::Ulid;
 
-use super::input::{InputFiles, Location};
+use super::input::Location;
 use super::series::Treatment;
 use super::staging::Staging;
-use super::{INDEX_BYTES_MAX, INPUTS_MAX, Merge, MergeError, MergeJob};
+use super::{Erasing, INDEX_BYTES_MAX, INPUTS_MAX, Merge, MergeError, MergeJob};
 use crate::StorageError;
 use crate::block::format::{INDEX_FILE, SEGMENT_BYTES_MAX};
 use crate::block::{BlockMeta, CREATION_SUFFIX, publish};
@@ -144,6 +145,18 @@ pub async fn merge_on_disk(
     ulid: Ulid,
     memory_bytes: u64,
 ) -> Result<StagedBlock, MergeError> {
+    merge_on_disk_erasing(files, dir, inputs, ulid, memory_bytes, &[]).await
+}
+
+/// The same, but the result lacks the samples that these tombstones of its tenant cover.
+pub async fn merge_on_disk_erasing(
+    files: Arc<dyn Files>,
+    dir: &Path,
+    inputs: &[Arc<BlockMeta>],
+    ulid: Ulid,
+    memory_bytes: u64,
+    tombstones: &[Tombstone],
+) -> Result<StagedBlock, MergeError> {
     let first = inputs.first().and_then(|meta| meta.thanos.as_ref());
     let first = first.ok_or_else(|| StorageError::Invalid("a merge needs blocks".to_owned()))?;
     let job = MergeJob {
@@ -154,17 +167,18 @@ pub async fn merge_on_disk(
         resolution_ms: 0,
         repaired: Vec::new(),
     };
-    let mut found = Vec::new();
-    for meta in inputs {
-        found.push(InputFiles::find(meta, Location::Disk(files.as_ref(), dir)).await?);
-    }
     let merge = Merge {
         job: &job,
         metas: inputs.iter().map(|meta| BlockMeta::clone(meta)).collect(),
         treatment: Treatment::Merge,
+        erasing: Erasing { tombstones, options: None },
         memory_bytes,
         segment_bytes_max: SEGMENT_BYTES_MAX,
     };
+    let mut found = Vec::new();
+    for meta in inputs {
+        found.push(merge.find(meta, Location::Disk(files.as_ref(), dir)).await?);
+    }
     // The next start removes a folder of this name.
     let mut staging = Staging::on_disk(files, dir.join(format!("{ulid}{CREATION_SUFFIX}")));
     let meta = merge.write(&mut staging, found).await?;

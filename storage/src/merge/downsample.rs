@@ -26,7 +26,7 @@ const OUTAGE_SAMPLES_MIN: i64 = 10;
 
 /// Downsamples sorted chunks that do not overlap. Stale markers, NaN and samples that go back in
 /// time are left out, so the result may be empty.
-pub(super) fn downsample(chunks: &[Chunk], resolution_ms: i64) -> Result<Vec<Chunk>, StorageError> {
+pub(crate) fn downsample(chunks: &[Chunk], resolution_ms: i64) -> Result<Vec<Chunk>, StorageError> {
     if resolution_ms <= 0 {
         let message = format!("the resolution {resolution_ms} ms must be greater than zero");
         return Err(StorageError::Invalid(message));

@@ -6,16 +6,19 @@ use std::sync::Arc;
 
 use journal::files::Files;
 use object_store::ObjectStore;
+use proto::tombstones::Tombstone;
 use ulid::Ulid;
 
 use super::MergeError;
+use super::erasing::InputErasure;
 use crate::StorageError;
 use crate::block::ahead::ReadAhead;
 use crate::block::format::{CHUNKS_DIR, INDEX_FILE, segment_path};
 use crate::block::index::{LabelReference, SeriesScan};
 use crate::block::source::{ObjectFile, Source};
-use crate::block::{BlockMeta, BlockStats, FileSource, MergedSymbols, SEGMENTS_MAX, samples_of};
+use crate::block::{BlockMeta, BlockStats, FileSource, SEGMENTS_MAX, samples_of};
 use crate::bucket::object_path;
+use crate::bucket::remnants::private_pages;
 use crate::bucket::upload::size_of;
 use crate::series::Chunk;
 
@@ -33,6 +36,7 @@ pub(super) struct InputFiles {
     stats: BlockStats,
     index: Source,
     segments: Vec<Source>,
+    pub(super) erasure: InputErasure,
 }
 
 /// An input, at one of its series.
@@ -42,10 +46,11 @@ pub(super) struct Input {
     series: SeriesScan,
     segments: ReadAhead,
     has_series: bool,
+    erasure: InputErasure,
 }
 
 /// Names the input if its content is the cause of the error.
-fn blame(ulid: Ulid, error: StorageError) -> MergeError {
+pub(super) fn blame(ulid: Ulid, error: StorageError) -> MergeError {
     let is_of_content = matches!(error, StorageError::Corrupt { .. } | StorageError::Chunk(_));
     MergeError { input: is_of_content.then_some(ulid), error }
 }
@@ -86,7 +91,23 @@ impl InputFiles {
             return Err(blame(ulid, StorageError::corrupt(format!("{ulid}/{name}"), reason)));
         }
         let index = sources.remove(0);
-        Ok(InputFiles { ulid, stats: meta.stats.clone(), index, segments: sources })
+        Ok(InputFiles {
+            ulid,
+            stats: meta.stats.clone(),
+            index,
+            segments: sources,
+            erasure: InputErasure::default(),
+        })
+    }
+
+    /// The index for lookups, which need many small reads.
+    pub(super) fn into_index(self) -> Source {
+        match self.index {
+            Source::Object(file) => {
+                private_pages(file.store).file(self.ulid, INDEX_FILE, 0, file.size)
+            }
+            index => index,
+        }
     }
 
     pub(super) fn index_bytes(&self) -> u64 {
@@ -116,18 +137,23 @@ async fn open_object(
 }
 
 impl Input {
-    /// Adds the symbols of an input to those of the result. Its chunks get a buffer of
-    /// `ahead_bytes`, its series a quarter of that.
+    /// Gives the symbols of an input that the result needs to `number_of`. Its chunks get a buffer
+    /// of `ahead_bytes`, its series a quarter of that.
     pub(super) async fn open(
         files: InputFiles,
-        symbols: &mut MergedSymbols,
+        mut number_of: impl FnMut(&str) -> Result<u32, StorageError>,
         ahead_bytes: u64,
     ) -> Result<Input, MergeError> {
-        let InputFiles { ulid, stats, index, segments } = files;
-        let series = SeriesScan::open(index, ahead_bytes / 4, |text| symbols.number_of(text));
-        let series = series.await.map_err(|error| blame(ulid, error))?;
+        let InputFiles { ulid, stats, index, segments, mut erasure } = files;
+        let mut is_used = std::mem::take(&mut erasure.used_symbols).into_iter();
+        let series = SeriesScan::open(index, ahead_bytes / 4, |text| match is_used.next() {
+            Some(false) => Ok(SeriesScan::UNUSED),
+            _ => number_of(text),
+        });
+        let mut series = series.await.map_err(|error| blame(ulid, error))?;
+        series.skip(std::mem::take(&mut erasure.gone));
         let segments = ReadAhead::new(segments, ahead_bytes);
-        Ok(Input { ulid, stats, series, segments, has_series: false })
+        Ok(Input { ulid, stats, series, segments, has_series: false, erasure })
     }
 
     /// Goes to the first series. `ranks` is the order of the result's symbols.
@@ -148,6 +174,15 @@ impl Input {
     /// The labels of the series, as ranks; `None` after the last one.
     pub(super) fn labels(&self) -> Option<&[LabelReference]> {
         self.has_series.then(|| self.series.entry().labels.as_slice())
+    }
+
+    pub(super) fn series(&self) -> &SeriesScan {
+        &self.series
+    }
+
+    /// The tombstones that match the series.
+    pub(super) fn tombstones(&self) -> impl Iterator<Item = &Tombstone> {
+        self.erasure.tombstones_of(self.series.id())
     }
 
     /// Appends those chunks of the series that have samples. They must be within `times_ms`.

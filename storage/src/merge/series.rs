@@ -3,6 +3,8 @@
 use std::cmp::Ordering;
 use std::ops::RangeInclusive;
 
+use proto::tombstones::DeletedTimes;
+
 use super::MergeError;
 use super::downsample::downsample;
 use super::input::Input;
@@ -10,6 +12,7 @@ use crate::StorageError;
 use crate::block::MergedWriter;
 use crate::block::index::LabelReference;
 use crate::chunk::{for_each_sample, join_floats, merge_chunks};
+use crate::erase::trim;
 use crate::series::Chunk;
 
 /// What happens to the chunks of a series.
@@ -19,16 +22,25 @@ pub(super) enum Treatment {
     Merge,
     /// Raw chunks are merged, then downsampled to so many milliseconds.
     Downsample(i64),
-    /// Downsampled chunks stay as they are.
-    Copy,
+    /// Chunks that are downsampled to so many milliseconds stay as they are.
+    Copy(i64),
 }
 
 impl Treatment {
-    fn apply(self, chunks: Vec<Chunk>) -> Result<Vec<Chunk>, StorageError> {
+    fn apply(self, chunks: Vec<Chunk>, deleted: &DeletedTimes) -> Result<Vec<Chunk>, StorageError> {
         match self {
-            Treatment::Merge => join_floats(merge_chunks(chunks)?),
-            Treatment::Downsample(to_ms) => downsample(&merge_chunks(chunks)?, to_ms),
-            Treatment::Copy => Ok(chunks),
+            Treatment::Merge => trim(join_floats(merge_chunks(chunks)?)?, deleted, 0),
+            Treatment::Downsample(to_ms) => {
+                // No chunk may span a deleted range, or the result would be rewritten again.
+                let raw = trim(merge_chunks(chunks)?, deleted, 0)?;
+                let side_of = |chunk: &Chunk| deleted.ranges_before(chunk.min_ms);
+                let mut all = Vec::new();
+                for side in raw.chunk_by(|a, b| side_of(a) == side_of(b)) {
+                    all.append(&mut downsample(side, to_ms)?);
+                }
+                Ok(all)
+            }
+            Treatment::Copy(resolution_ms) => trim(chunks, deleted, resolution_ms),
         }
     }
 }
@@ -70,7 +82,9 @@ impl SeriesMerge {
             if !writer.accepts(&self.labels) {
                 return Err(self.inputs[*first].damaged("a label is empty or too long"));
             }
-            let chunks = match self.treatment.apply(self.read_chunks().await?) {
+            let deleted =
+                self.members.iter().flat_map(|at| self.inputs[*at].tombstones()).collect();
+            let chunks = match self.treatment.apply(self.read_chunks().await?, &deleted) {
                 Ok(chunks) => chunks,
                 Err(error) => return Err(self.find_cause(error).await),
             };
@@ -109,7 +123,7 @@ impl SeriesMerge {
             let input = &mut self.inputs[*member];
             let last = chunks.len().saturating_sub(1);
             input.read_chunks(&self.times_ms, &mut chunks).await?;
-            if self.treatment == Treatment::Copy
+            if matches!(self.treatment, Treatment::Copy(_))
                 && !chunks[last..].is_sorted_by(|a, b| a.max_ms < b.min_ms)
             {
                 return Err(input.damaged("downsampled chunks of a series overlap"));

@@ -143,7 +143,8 @@ impl Fixture {
 
     /// The error of a job, which must leave nothing behind.
     async fn failure(&self, job: &MergeJob) -> MergeError {
-        let error = merge_into_segments(job, &self.place, 4_000).await.unwrap_err();
+        let error =
+            merge_into_segments(job, &self.place, Erasing::NOTHING, 4_000).await.unwrap_err();
         let left = self.store.list_with_delimiter(None).await.unwrap().common_prefixes;
         assert!(!left.contains(&job.ulid.to_string().into()), "{error}");
         assert!(!self.disk.exists(&self.place.staging).unwrap(), "{error}");
@@ -195,7 +196,9 @@ async fn a_result_has_the_union_of_its_inputs_and_the_greater_value_wins() {
         }
         let job = job(inputs, RESULT, 0);
         let segment_bytes = random.random_range(100..20_000);
-        let meta = merge_into_segments(&job, &fixture.place, segment_bytes).await.unwrap();
+        let meta = merge_into_segments(&job, &fixture.place, Erasing::NOTHING, segment_bytes)
+            .await
+            .unwrap();
         assert_eq!(samples(&fixture.read(&meta).await), expected, "seed {seed}");
     }
 }
@@ -232,7 +235,9 @@ async fn segments_leave_the_disk_one_by_one_and_can_be_merged_again() {
     let capacity_bytes = 4 * sizes[INDEX_FILE] + 10_000;
     assert!(capacity_bytes < sizes["chunks/000001"]);
     fixture.disk.set_capacity_bytes(Some(capacity_bytes));
-    let meta = merge_into_segments(&job([1], 2, 0), &fixture.place, 4_000).await.unwrap();
+    let meta = merge_into_segments(&job([1], 2, 0), &fixture.place, Erasing::NOTHING, 4_000)
+        .await
+        .unwrap();
     assert!(meta.thanos.as_ref().unwrap().segment_files.len() > 20);
     assert_eq!(samples(&fixture.read(&meta).await), samples(&series));
     fixture.disk.set_capacity_bytes(None);

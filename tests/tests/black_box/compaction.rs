@@ -8,6 +8,7 @@ mod histograms;
 mod interruptions;
 mod kinds;
 mod retention;
+mod series;
 
 use std::collections::BTreeMap;
 use std::ops::Range;

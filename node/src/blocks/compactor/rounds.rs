@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use cluster::state::Effect;
 use rand::RngExt;
 use storage::bucket::compaction::{
-    Job, JobContext, JobError, Rules, blocks_set_aside, run, set_aside,
+    Job, JobContext, JobError, Rules, blocks_set_aside, run_erasing, set_aside,
 };
 use storage::merge::Workplace;
 use tokio::time::{Duration, Instant};
@@ -182,5 +183,8 @@ async fn run_one(
     let ulid = Ulid::from_parts(time_ms, compactor.random.lock().random());
     let context = JobContext { bucket, place, rules: Rules { now_ms, ..rules.clone() }, ulid };
     let job = job.clone();
-    compactor.resources.on_own_thread(async move { run(&job, &context).await }).await?
+    let tombstones = compactor.cluster.state().tombstones(&job.tenant, Effect::Erased);
+    let tombstones = tombstones.unwrap_or_default();
+    let running = async move { run_erasing(&job, &context, tombstones.all()).await };
+    compactor.resources.on_own_thread(running).await?
 }

@@ -44,7 +44,7 @@ pub(crate) struct Saved {
 }
 
 impl Listings {
-    pub(super) fn is_compared(&self) -> bool {
+    pub(crate) fn is_compared(&self) -> bool {
         *self.comparison.lock() == Comparison::Current
     }
 

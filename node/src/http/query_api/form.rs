@@ -18,7 +18,7 @@ const FORM_BYTES_MAX: usize = 1 << 20;
 /// Time limit for reading a form.
 const FORM_DEADLINE: Duration = Duration::from_secs(15);
 
-/// The body of a POST; empty with other methods. actix' own extractors would decompress the body
+/// The body of a POST or PUT; empty with other methods. actix' own extractors would decompress the body
 /// before they check its size.
 pub struct Form(Vec<u8>);
 
@@ -38,7 +38,7 @@ impl FromRequest for Form {
         let mut encodings = request.headers().get_all(header::CONTENT_ENCODING);
         let is_encoded = encodings
             .any(|name| !name.is_empty() && !name.as_bytes().eq_ignore_ascii_case(b"identity"));
-        let has_form = request.method() == Method::POST;
+        let has_form = [Method::POST, Method::PUT].contains(request.method());
         let payload = web::Payload::from_request(request, payload);
         Box::pin(async move {
             if is_encoded {

@@ -16,19 +16,40 @@ mod times;
 /// Most selectors (`match[]`) in a request.
 const SELECTORS_MAX: usize = 256;
 
-/// Parameters of the form, with POST, and then those of the URL.
+/// Parameters of the form, with POST or PUT, and then those of the URL.
 pub struct Params(Vec<(String, String)>);
 
 impl Params {
     /// Reads the parameters of a request.
     pub fn of(request: &HttpRequest, body: &[u8]) -> Result<Params, ApiError> {
-        let is_post = request.method() == Method::POST;
-        let mut all = if is_post { form_pairs(request, body)? } else { Vec::new() };
+        let has_form = [Method::POST, Method::PUT].contains(request.method());
+        let mut all = if has_form { form_pairs(request, body)? } else { Vec::new() };
         let query = crate::server::urls::query_of(request).ok_or_else(|| {
             ApiError::bad_data("the URL is too long for this connection: send a form by POST")
         })?;
         all.append(&mut pairs(query)?);
         Ok(Params(all))
+    }
+
+    pub fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    /// Refuses other parameters than these, empty values, and repeats of any but a list.
+    pub fn check_names(&self, known: &[&str]) -> Result<(), ApiError> {
+        for (name, value) in &self.0 {
+            let why = if !known.contains(&name.as_str()) {
+                format!("it is unknown; the parameters are {}", known.join(", "))
+            } else if value.is_empty() {
+                "it is empty".to_owned()
+            } else if !name.ends_with("[]") && self.all(name).nth(1).is_some() {
+                "it is given more than once".to_owned()
+            } else {
+                continue;
+            };
+            return Err(invalid(name, &why));
+        }
+        Ok(())
     }
 
     /// The first value of a parameter; an empty one counts as absent.

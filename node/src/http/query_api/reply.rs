@@ -68,6 +68,21 @@ impl ApiError {
         ApiError::new(StatusCode::FORBIDDEN, "forbidden", text)
     }
 
+    pub fn not_found(text: impl Into<String>) -> ApiError {
+        ApiError::new(StatusCode::NOT_FOUND, "not_found", text)
+    }
+
+    /// The cluster's state does not allow the change.
+    pub fn conflict(text: impl Into<String>) -> ApiError {
+        ApiError::new(StatusCode::CONFLICT, "conflict", text)
+    }
+
+    /// The caller should retry.
+    pub fn unavailable(text: impl Into<String>) -> ApiError {
+        let error = ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", text);
+        ApiError { may_retry: true, ..error }
+    }
+
     /// A defect.
     pub fn internal(text: impl Into<String>) -> ApiError {
         ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "internal", text)

@@ -33,7 +33,7 @@ pub struct SeriesWriter<'a> {
     too_new: Rejected,
     /// The last start that was added as a sample.
     added_ms: i64,
-    /// The labels once an exemplar needed them; `Some(None)` if they are invalid.
+    /// The labels once they were needed; `Some(None)` if they are invalid.
     parsed: Option<Option<Labels>>,
     /// Set if the series is only counted.
     skipped: Option<Skipped>,
@@ -106,6 +106,9 @@ impl<'a> SeriesWriter<'a> {
         if !self.accepted.has(times.time_ms) {
             return self.reject_age(times.time_ms);
         }
+        if self.drops(times.time_ms) {
+            return;
+        }
         if times.start_ms != 0 && !is_stale(value) && self.adds_start(times, MarkKind::Zero) {
             self.push(times.start_ms, 0.0);
         }
@@ -116,6 +119,9 @@ impl<'a> SeriesWriter<'a> {
     pub(crate) fn total(&mut self, time_ms: i64, value: f64) {
         if !self.accepted.has(time_ms) {
             return self.reject_age(time_ms);
+        }
+        if self.drops(time_ms) {
+            return;
         }
         self.mark(time_ms, MarkKind::Total);
         self.push(time_ms, value);
@@ -135,6 +141,10 @@ impl<'a> SeriesWriter<'a> {
         }
         if !self.accepted.has(time_ms) {
             return self.reject_age(time_ms);
+        }
+        if self.drops(time_ms) {
+            self.request.dropped.histograms += 1;
+            return;
         }
         if is_stale(histogram.sum) {
             self.mark(time_ms, MarkKind::StaleHistogram);
@@ -182,13 +192,41 @@ impl<'a> SeriesWriter<'a> {
         self.request.rejections.add_for(reason, 1, || format!("{}: {invalid}", name_of(labels)));
     }
 
+    /// Counts a sample as dropped if a final deletion covers it.
+    #[inline(always)]
+    fn drops(&mut self, time_ms: i64) -> bool {
+        let is_erased = self.is_erased(time_ms);
+        self.request.dropped.samples += u64::from(is_erased);
+        is_erased
+    }
+
+    #[inline(always)]
+    fn is_erased(&mut self, time_ms: i64) -> bool {
+        time_ms <= self.rules.erased_until_ms
+            && self
+                .rules
+                .erased
+                .zip(self.parsed())
+                .is_some_and(|(all, own)| all.covers(own, time_ms))
+    }
+
+    #[cold]
+    fn parsed(&mut self) -> Option<&Labels> {
+        let parsed = self.parsed.get_or_insert_with(|| {
+            let canonical = canonical(self.labels).filter(|labels| check_name(labels).is_ok());
+            canonical.or_else(|| valid_labels(self.labels).ok())
+        });
+        parsed.as_ref()
+    }
+
     /// Whether the start of a sample becomes a sample now.
     fn adds_start(&mut self, times: Times, kind: MarkKind) -> bool {
         let start_ms = times.start_ms;
         let is_new = self.rules.adds_zeros
             && is_young(times)
             && self.accepted.has(start_ms)
-            && start_ms != self.added_ms;
+            && start_ms != self.added_ms
+            && !self.is_erased(start_ms);
         if is_new {
             self.added_ms = start_ms;
             self.mark(start_ms, kind);
@@ -219,6 +257,10 @@ impl<'a> SeriesWriter<'a> {
             Ok(both) => both,
             Err(why) => return self.leave_out_exemplar(why),
         };
+        if self.is_erased(time_ms) {
+            self.request.dropped.exemplars += 1;
+            return;
+        }
         if !self.rules.is_updated {
             self.request.deferred.exemplars += 1;
             return;
@@ -249,11 +291,8 @@ impl<'a> SeriesWriter<'a> {
         } else if labels.len() > EXEMPLAR_LABEL_BYTES_MAX {
             return Err(TOO_LONG);
         }
-        let series = self.parsed.get_or_insert_with(|| {
-            let canonical = canonical(self.labels).filter(|labels| check_name(labels).is_ok());
-            canonical.or_else(|| valid_labels(self.labels).ok())
-        });
-        let series = series.clone().ok_or("the series of an exemplar has invalid labels")?;
+        let series =
+            self.parsed().cloned().ok_or("the series of an exemplar has invalid labels")?;
         let own = canonical(labels).or_else(|| parse_labels(labels).ok());
         let own = own.ok_or("an exemplar has invalid labels")?;
         let characters = own.iter().map(|(name, value)| name.chars().chain(value.chars()).count());

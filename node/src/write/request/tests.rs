@@ -126,6 +126,8 @@ fn until_all_nodes_are_updated_floats_are_kept_and_histograms_wait() {
     writer.histograms(&series, &[(2, proto::histogram::FlatHistogram::default())]);
     writer.exemplars(&series, &[Exemplar { timestamp_ms: 1, value: 1.0, labels: Labels::empty() }]);
     let rules = SeriesRules {
+        erased: None,
+        erased_until_ms: i64::MIN,
         hasher: &SeriesHasher::new(7),
         accepted: ALL,
         limits: &TenantLimits::default(),

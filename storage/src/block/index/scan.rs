@@ -27,6 +27,8 @@ pub(crate) struct SeriesScan {
     labels_before: Vec<LabelReference>,
     series: u64,
     chunks: u64,
+    /// The ids of series that are left out, in descending order. `None` if there never were any.
+    skipped: Option<Vec<u32>>,
 }
 
 /// What the other index calls each symbol.
@@ -65,11 +67,14 @@ impl SymbolMap {
             Some(offsets) => offsets.binary_search(&reference.into()).ok()?,
             None => reference as usize,
         };
-        self.targets.get(at).copied()
+        self.targets.get(at).copied().filter(|target| *target != SeriesScan::UNUSED)
     }
 }
 
 impl SeriesScan {
+    /// The number for a symbol that only skipped series have.
+    pub(crate) const UNUSED: u32 = u32::MAX;
+
     /// Opens an index, and gives each of its symbols to `number_of`.
     pub(crate) async fn open(
         source: Source,
@@ -96,13 +101,26 @@ impl SeriesScan {
             labels_before: Vec::new(),
             series: 0,
             chunks: 0,
+            skipped: None,
         })
     }
 
     /// Replaces the numbers of the symbols by their ranks, which sort like the texts. Call this
     /// once, before the first series is read.
     pub(crate) fn rank_symbols(&mut self, ranks: &[u32]) {
-        self.symbols.targets.iter_mut().for_each(|target| *target = ranks[*target as usize]);
+        let used = self.symbols.targets.iter_mut().filter(|target| **target != SeriesScan::UNUSED);
+        used.for_each(|target| *target = ranks[*target as usize]);
+    }
+
+    /// Leaves out the series with these ascending ids. The counts are not checked then.
+    pub(crate) fn skip(&mut self, mut ids: Vec<u32>) {
+        ids.reverse();
+        self.skipped = Some(ids).filter(|ids| !ids.is_empty());
+    }
+
+    /// The id of the series that was read last.
+    pub(crate) fn id(&self) -> u32 {
+        self.id as u32
     }
 
     /// The series that was read last.
@@ -117,10 +135,16 @@ impl SeriesScan {
 
     /// Reads the next series. Returns `false` if there is none.
     pub(crate) async fn advance(&mut self) -> Result<bool, StorageError> {
-        let mut rest = &self.steps[self.steps_taken..];
-        let Some(step) = take_uvarint(&mut rest) else { return Ok(false) };
-        self.steps_taken = self.steps.len() - rest.len();
-        self.id += step;
+        loop {
+            let mut rest = &self.steps[self.steps_taken..];
+            let Some(step) = take_uvarint(&mut rest) else { return Ok(false) };
+            self.steps_taken = self.steps.len() - rest.len();
+            self.id += step;
+            let id = self.id();
+            if self.skipped.as_mut().and_then(|ids| ids.pop_if(|next| *next == id)).is_none() {
+                break;
+            }
+        }
         let content = self.file.series(self.id * self.id_bytes).await?;
         std::mem::swap(&mut self.entry.labels, &mut self.labels_before);
         self.parse(&content)?;
@@ -160,7 +184,7 @@ impl SeriesScan {
         let counts =
             [("series", self.series, stats.num_series), ("chunks", self.chunks, stats.num_chunks)];
         for (what, found, stated) in counts {
-            if stated != 0 && stated != found {
+            if stated != 0 && stated != found && self.skipped.is_none() {
                 let reason = format!("it has {found} {what}, the meta says {stated}");
                 return Err(StorageError::corrupt(self.file.origin(0).file, reason));
             }

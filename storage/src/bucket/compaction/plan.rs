@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ulid::Ulid;
 
 use super::family::{Family, Member, families};
-use super::{DOWNSAMPLED_MS, HOUR_MS, Job, Output, Retention, Rules, Work};
+use super::{DOWNSAMPLED_MS, ERASE, Erasure, HOUR_MS, Job, Output, Retention, Rules, Work};
 use crate::block::{is_tagged, is_tagged_as_import};
 use crate::bucket::Listing;
 use crate::bucket::marks::{NoCompact, Reason};
@@ -22,12 +22,18 @@ const OTHER_COMPACTOR_MS: i64 = 72 * HOUR_MS;
 
 /// The jobs that are due. Each tenant's oldest range goes first, and tenants take turns.
 pub fn plan(listing: &Listing, rules: &Rules) -> Vec<Job> {
+    plan_erasing(listing, rules, &Erasure::default())
+}
+
+/// The same, with the jobs that get rid of deleted samples.
+pub fn plan_erasing(listing: &Listing, rules: &Rules, erasure: &Erasure) -> Vec<Job> {
     let mut jobs = Vec::new();
     for family in families(listing, rules) {
         let retention = rules.retention_of(&family.tenant);
-        let mut planner = Planner { family: &family, rules, retention, jobs: &mut jobs };
+        let mut planner = Planner { family: &family, rules, erasure, retention, jobs: &mut jobs };
         let kept = planner.remove();
-        let unmerged = planner.merge(kept);
+        let unmerged = planner.merge(kept.clone());
+        planner.erase(&kept);
         planner.downsample(&unmerged);
     }
     jobs.extend(abandoned(listing, rules));
@@ -84,6 +90,7 @@ fn abandoned(listing: &Listing, rules: &Rules) -> Vec<Job> {
 struct Planner<'p, 'a> {
     family: &'p Family<'a>,
     rules: &'p Rules,
+    erasure: &'p Erasure,
     retention: Retention,
     jobs: &'p mut Vec<Job>,
 }
@@ -102,14 +109,18 @@ impl<'p, 'a> Planner<'p, 'a> {
                 Some(replacement) => Some((Reason::Replaced, vec![replacement])),
                 None => expiry.map(|proofs| (Reason::Expired, proofs)),
             };
+            let is_erased = replacement.is_some() && self.erasure.blocks.contains(&block.ulid);
+            let delay_ms = is_erased.then_some(self.erasure.delay_ms);
             let work = match (block.marked_s, cause) {
                 (None, Some((reason, proofs))) => Work::Mark { reason, proofs },
                 (None, None) => {
                     kept.extend(block.is_reliable().then_some(member));
                     continue;
                 }
-                (Some(marked_s), Some((_, proofs))) if self.rules.is_due(marked_s) => {
-                    Work::Delete { proofs }
+                (Some(marked_s), Some((_, proofs)))
+                    if self.rules.is_due_after(marked_s, delay_ms) =>
+                {
+                    Work::Delete { proofs, delay_ms }
                 }
                 // The guarded clock of the node that marked it may be ahead of this node's.
                 (Some(_), None)
@@ -168,6 +179,38 @@ impl<'p, 'a> Planner<'p, 'a> {
         }
         blocks.retain(|member| !busy.contains(&member.block.min_time.div_euclid(long_ms)));
         blocks
+    }
+
+    /// Plans a rewrite of each block with deleted samples, unless a merge is about to drop them.
+    fn erase(&mut self, blocks: &[&Member<'_>]) {
+        let affected = blocks.iter().filter(|m| self.erasure.blocks.contains(&m.block.ulid));
+        for member in affected.filter(|m| m.block.no_compact.is_none() && !m.is_beyond_proof()) {
+            let block = member.block;
+            let mut merges = self.jobs.iter().filter(|job| {
+                matches!(&job.work, Work::Write(out) if out.resolution_ms == block.resolution_ms)
+            });
+            // The result must also win against earlier attempts that turned out damaged.
+            let failed = self.family.members.iter().filter(|other| {
+                let other_block = other.block;
+                other_block.resolution_ms == block.resolution_ms
+                    && other.sources == member.sources
+                    && other_block.marked_s.is_none()
+                    && !other_block.is_reliable()
+            });
+            let repaired = Vec::from_iter(failed.chain([*member]).map(|other| other.block.ulid));
+            if repaired.len() > REPAIRS_MAX || merges.any(|job| job.blocks.contains(&block.ulid)) {
+                continue;
+            }
+            let output = Output {
+                kind: ERASE,
+                resolution_ms: block.resolution_ms,
+                labels: self.family.labels_of(&[member], self.rules),
+                is_of_nodes: self.family.is_of_nodes,
+                is_imported: block.is_imported(),
+                repaired,
+            };
+            self.add(&[member], Work::Write(output));
+        }
     }
 
     /// The blocks that lie within a closed range, by resolution and start of the range.
@@ -276,9 +319,10 @@ impl<'p, 'a> Planner<'p, 'a> {
 }
 
 impl Rules {
-    /// Whether the delay after a mark has passed.
-    pub(super) fn is_due(&self, marked_s: i64) -> bool {
-        marked_s.saturating_mul(1_000).saturating_add(self.delete_delay_ms) <= self.guarded_ms
+    /// Whether the delete delay has passed since a mark, or another delay if there is one.
+    pub(super) fn is_due_after(&self, marked_s: i64, delay_ms: Option<i64>) -> bool {
+        let delay_ms = delay_ms.unwrap_or(self.delete_delay_ms);
+        marked_s.saturating_mul(1_000).saturating_add(delay_ms) <= self.guarded_ms
     }
 }
 

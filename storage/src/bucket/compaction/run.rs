@@ -2,20 +2,21 @@
 
 use futures::TryStreamExt;
 use object_store::path::Path as ObjectPath;
+use proto::tombstones::Tombstone;
 use ulid::Ulid;
 
 use super::plan::UPLOAD_MS_MAX;
-use super::{Job, Output, Rules, Work};
+use super::{ERASE, Job, Output, Rules, Work};
 use crate::StorageError;
 use crate::block::damage::is_damage;
-use crate::block::format::INDEX_FILE;
+use crate::block::format::{INDEX_FILE, SEGMENT_BYTES_MAX};
 use crate::block::{META_FILE, tagged, tagged_as_import};
 use crate::bucket::deleted::erasure::{JOB_FILE, delete_job_note, put_job_note};
 use crate::bucket::listing::files_of;
 use crate::bucket::marks::{deletion_mark, mark, unmark};
 use crate::bucket::verify::verify_one;
 use crate::bucket::{delete_block, is_marked};
-use crate::merge::{MergeError, MergeJob, Workplace, merge};
+use crate::merge::{Erasing, MergeError, MergeJob, Workplace, merge_into_segments};
 use crate::objstore::Bucket;
 
 /// What a job needs.
@@ -47,9 +48,18 @@ impl From<StorageError> for JobError {
 
 /// Runs a job, and returns the bytes of the block that it wrote. It may be canceled at any await.
 pub async fn run(job: &Job, context: &JobContext) -> Result<u64, JobError> {
+    run_erasing(job, context, &[]).await
+}
+
+/// The same, but a block that it writes lacks the samples that these tombstones cover.
+pub async fn run_erasing(
+    job: &Job,
+    context: &JobContext,
+    tombstones: &[Tombstone],
+) -> Result<u64, JobError> {
     let store = context.bucket.store().as_ref();
     match &job.work {
-        Work::Write(output) => return write(job, output, context).await,
+        Work::Write(output) => return write(job, output, context, tombstones).await,
         Work::Mark { reason, proofs } => {
             let mut proofs = proofs.as_slice();
             if journal::planted!("mark-before-read-back") {
@@ -63,7 +73,7 @@ pub async fn run(job: &Job, context: &JobContext) -> Result<u64, JobError> {
                 }
             }
         }
-        Work::Delete { proofs } => delete(job, proofs, context).await?,
+        Work::Delete { proofs, delay_ms } => delete(job, proofs, *delay_ms, context).await?,
         Work::Unmark => {
             for ulid in &job.blocks {
                 unmark(store, *ulid).await?;
@@ -78,12 +88,17 @@ pub async fn run(job: &Job, context: &JobContext) -> Result<u64, JobError> {
     Ok(0)
 }
 
-async fn write(job: &Job, output: &Output, context: &JobContext) -> Result<u64, JobError> {
+async fn write(
+    job: &Job,
+    output: &Output,
+    context: &JobContext,
+    tombstones: &[Tombstone],
+) -> Result<u64, JobError> {
     let mut ulid = context.ulid;
     let mut repaired = output.repaired.clone();
     // A downsampled block with a source that no other resolution has could never expire. So it
-    // replaces the damaged ones by the lower ULID.
-    if output.resolution_ms > 0
+    // replaces the damaged ones by the lower ULID. So does a rewrite, which keeps its sources.
+    if (output.resolution_ms > 0 || output.kind == ERASE)
         && let Some(oldest) = repaired.drain(..).min()
     {
         ulid = Ulid::from_parts(oldest.timestamp_ms().saturating_sub(1), ulid.random());
@@ -103,8 +118,10 @@ async fn write(job: &Job, output: &Output, context: &JobContext) -> Result<u64, 
         repaired,
     };
     let store = context.bucket.store().as_ref();
-    put_job_note(store, ulid, &job.tenant, output.kind).await?;
-    let merged = merge(&merge_job, &context.place).await;
+    let deletions = tombstones.iter().map(|tombstone| tombstone.deletion.as_str()).collect();
+    put_job_note(store, ulid, &job.tenant, output.kind, &deletions).await?;
+    let erasing = Erasing { tombstones, options: Some(&context.rules.options) };
+    let merged = merge_into_segments(&merge_job, &context.place, erasing, SEGMENT_BYTES_MAX).await;
     if let Err(error) = delete_job_note(store, ulid, merged.is_ok()).await {
         tracing::warn!(block = %ulid, %error, "the note of a job stays in the bucket");
     }
@@ -137,7 +154,12 @@ async fn blame(bucket: &Bucket, block: Option<Ulid>, error: StorageError) -> Job
     JobError { block: block.filter(|_| is_there), error }
 }
 
-async fn delete(job: &Job, proofs: &[Ulid], context: &JobContext) -> Result<(), JobError> {
+async fn delete(
+    job: &Job,
+    proofs: &[Ulid],
+    delay_ms: Option<i64>,
+    context: &JobContext,
+) -> Result<(), JobError> {
     let store = context.bucket.store().as_ref();
     let mut proofs = proofs;
     if journal::planted!("delete-without-second-look") {
@@ -154,7 +176,7 @@ async fn delete(job: &Job, proofs: &[Ulid], context: &JobContext) -> Result<(), 
     let mut outcome = Ok(());
     for ulid in &job.blocks {
         let mark = deletion_mark(store, *ulid).await?;
-        if mark.is_some_and(|mark| context.rules.is_due(mark.time_s)) {
+        if mark.is_some_and(|mark| context.rules.is_due_after(mark.time_s, delay_ms)) {
             outcome = outcome.and(delete_block(store, *ulid).await);
         }
     }

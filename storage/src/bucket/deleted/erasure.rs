@@ -3,7 +3,7 @@
 //! Only `meta.json` has the labels of a block. A folder without one names its tenant in the
 //! deletion mark, or in the note that a compaction job uploads before anything else.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures::stream::{self, StreamExt, TryStreamExt};
 use object_store::{ObjectStore, ObjectStoreExt};
@@ -80,14 +80,18 @@ async fn named_tenant(
     Ok(None)
 }
 
-/// Uploads the [`JOB_FILE`] of a block.
+/// Uploads the [`JOB_FILE`] of a block. The job leaves out the samples of `deletions`.
 pub(in crate::bucket) async fn put_job_note(
     store: &dyn ObjectStore,
     ulid: Ulid,
     tenant: &str,
     kind: &str,
+    deletions: &BTreeSet<&str>,
 ) -> Result<(), StorageError> {
-    let note = serde_json::json!({ "version": 1, "tenant": tenant, "job": kind });
+    let mut note = serde_json::json!({ "version": 1, "tenant": tenant, "job": kind });
+    if !deletions.is_empty() {
+        note["deletions"] = serde_json::json!(deletions);
+    }
     put(store, &object_path(ulid, JOB_FILE), note.to_string().into()).await
 }
 

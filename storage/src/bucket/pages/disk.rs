@@ -131,6 +131,12 @@ impl DiskPages {
         self.tidy();
     }
 
+    /// Whether the files of all forgotten pages are gone.
+    pub fn is_tidy(&self) -> bool {
+        let state = self.state.lock();
+        state.dropped.is_empty() && !state.is_writing
+    }
+
     fn write_waiting(&self) {
         loop {
             let pages_max = self.pages_max();

@@ -14,7 +14,7 @@ async fn the_files_of_a_killed_job_are_no_fault_and_leave_with_their_tenant() {
         store.delete(&object_path(ulid(1), META_FILE)).await.unwrap();
         // Jobs that were killed, ended, and failed before their first upload.
         for number in 1..=3 {
-            put_job_note(store, ulid(number), "a", "compact").await.unwrap();
+            put_job_note(store, ulid(number), "a", "compact", &[].into()).await.unwrap();
             delete_job_note(store, ulid(number), number == 2).await.unwrap();
         }
         assert_eq!(verify_bucket(&bucket, |_, _| ()).await.unwrap(), []);

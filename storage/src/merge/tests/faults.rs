@@ -199,7 +199,9 @@ async fn a_local_copy_is_read_unless_it_is_damaged() {
     flip(fixture.disk.as_ref(), &fixture.dir(1).join(SEGMENT), last, 1);
     assert_eq!(fixture.failure(&job([1], 3, 0)).await.input, None);
     *fixture.store.unreadable.lock() = None;
-    let from_bucket = merge_into_segments(&job([1], 3, 0), &fixture.place, 4_000).await.unwrap();
+    let from_bucket = merge_into_segments(&job([1], 3, 0), &fixture.place, Erasing::NOTHING, 4_000)
+        .await
+        .unwrap();
     assert_eq!(samples(&fixture.read(&from_bucket).await), expected);
 }
 

@@ -19,7 +19,8 @@ struct User {
     permissions: &'static [&'static str],
 }
 
-const USERS: [User; 8] = [
+const USERS: [User; 9] = [
+    User { name: "deletes-one", tenants: &["team-a"], permissions: &["delete"] },
     User { name: "writes-one", tenants: &["team-a"], permissions: &["write"] },
     User { name: "writes-two", tenants: &["team-a", "team-b"], permissions: &["write"] },
     User { name: "writes-all", tenants: &["*"], permissions: &["write"] },
@@ -47,6 +48,8 @@ enum Kind {
     Change,
     /// A change that may destroy samples of tenants that only `*` covers.
     Destruction,
+    /// Deletes series.
+    Deletion,
     /// No route has the path.
     Unknown,
 }
@@ -112,6 +115,10 @@ const ENDPOINTS: &[(&str, Kind, u16)] = &[
     // The other parameters are refused, so nothing is deleted.
     ("/api/v1/granary/tenants/x/delete", Kind::Destruction, 400),
     ("/api/v1/granary/tenants/team-a/delete", Kind::Change, 400),
+    ("/api/v1/admin/tsdb/delete_series", Kind::Deletion, 400),
+    ("/api/v1/admin/tsdb/%64elete_series", Kind::Deletion, 400),
+    ("/api/v1/admin/tsdb/cancel_delete_request", Kind::Deletion, 400),
+    ("/api/v1/admin/tsdb/clean_tombstones", Kind::Deletion, 400),
     ("/unknown", Kind::Unknown, 404),
 ];
 
@@ -139,6 +146,7 @@ impl User {
             Kind::Tenants | Kind::Queries => self.may("read") || self.may("admin"),
             Kind::Cluster if path == "/api/v1/stores" && !is_own => false,
             Kind::Cluster => self.may("admin") || self.may("read") && self.has_all(),
+            Kind::Deletion => self.may("delete"),
             Kind::Change => self.may("admin"),
             Kind::Destruction => self.may("admin") && self.has_all(),
         };
@@ -156,7 +164,7 @@ impl User {
             Kind::Queries => (!self.has(tenant)).then_some(false),
             Kind::Cluster => None,
             Kind::Open | Kind::Write | Kind::Language | Kind::Fixed => Some(false),
-            Kind::Change | Kind::Destruction | Kind::Unknown => Some(false),
+            Kind::Change | Kind::Destruction | Kind::Deletion | Kind::Unknown => Some(false),
         }
     }
 }
@@ -230,7 +238,8 @@ fn ask(node: &Node, token: &str, path: &str, kind: Kind, named: &[(&str, &str)])
     let times = format!("start={}&end={}&step=60", seconds(now - 300_000), seconds(now));
     let takes_selectors = ["/api/v1/series", "/federate"].contains(&path);
     let selector = if takes_selectors { "match%5B%5D=up" } else { "query=up" };
-    let is_post = matches!(kind, Kind::Change | Kind::Destruction) || path.ends_with("/cancel");
+    let is_post = matches!(kind, Kind::Change | Kind::Destruction | Kind::Deletion)
+        || path.ends_with("/cancel");
     let path = format!("{path}?{selector}&{times}");
     let method = if is_post { "POST" } else { "GET" };
     let request = Request { method, path: &path, headers: &headers, body: &[], framing };

@@ -1,0 +1,184 @@
+//! Erases deleted series. Each node clears its own disk, and the leader searches the bucket.
+//! `cluster/src/state/series_deletions.rs` says when a deletion is done.
+
+use std::sync::Arc;
+
+use cluster::Answer;
+use cluster::state::{DeletionChange, DeletionPhase, Findings};
+use storage::StorageError;
+use storage::head::DeletedInHead;
+
+use super::Services;
+use super::cut::pause;
+use super::flush::cut;
+use crate::blocks::erasing::{BucketSearch, Erasures, Searched};
+use crate::env::run_blocking;
+use crate::error::NodeError;
+
+/// Time for which the writing of new journal files pauses between two steps.
+const JOURNAL_PAUSE: std::time::Duration = std::time::Duration::from_millis(2);
+
+/// Clears this node's disk. It runs between jobs, so none that began earlier can bring samples back.
+#[derive(Default)]
+pub(super) struct DiskErasure {
+    searched: Searched,
+    /// The log entry for whose deletions this process has cleared the journal.
+    journal_through: Option<u64>,
+}
+
+impl DiskErasure {
+    pub(super) async fn advance(&mut self, services: &Services) {
+        // In this order: without a lease the state may be old, and lack this node's own report.
+        let has_lease = services.cluster.lease().valid();
+        let Some(erasures) = Erasures::of(services.cluster.state()).filter(|_| has_lease) else {
+            return;
+        };
+        let erasures = Arc::new(erasures);
+        match self.erase(services, &erasures).await {
+            Ok(findings) => _ = report(services, findings).await,
+            Err(error) => tracing::error!(%error, "deleted series are not erased yet; retrying"),
+        }
+    }
+
+    async fn erase(
+        &mut self,
+        services: &Services,
+        erasures: &Arc<Erasures>,
+    ) -> Result<Findings, NodeError> {
+        self.clear_head(services, erasures).await?;
+        let Services { blocks, metrics, .. } = services;
+        let mut findings = erasures.nothing_found();
+        blocks
+            .erase_from_blocks(erasures, &mut self.searched, metrics)
+            .await?
+            .report(&mut findings);
+        findings.cached = blocks.cached_deletions(erasures);
+        Ok(findings)
+    }
+
+    /// The journal may have series that left the head long ago, so it is rewritten in any case.
+    async fn clear_head(
+        &mut self,
+        services: &Services,
+        erasures: &Arc<Erasures>,
+    ) -> Result<(), NodeError> {
+        let Services { head, blocks, threads, .. } = services;
+        // A cut that began before the deletion was final has added its blocks by then.
+        let _cuts = blocks.lock_cuts().await;
+        let found = find_in_head(services, erasures).await?;
+        let reported = reported(services).unwrap_or_default();
+        let is_reported = reported.through >= erasures.through && reported.left.is_empty();
+        if found.deletions.is_empty()
+            && (is_reported || self.journal_through == Some(erasures.through))
+        {
+            return Ok(());
+        }
+        self.journal_through = None;
+        if !found.deletions.is_empty() {
+            // After a crash, only this report would show that the journal has more than the head.
+            let mut findings = reported;
+            let places = vec!["the head and the journal".to_owned()];
+            findings.left.extend(found.deletions.into_iter().map(|id| (id, places.clone())));
+            if !report(services, findings).await {
+                return Err(StorageError::Invalid("the leader does not respond".to_owned()).into());
+            }
+        }
+        cut(&mut Vec::from_iter(found.parts), services).await;
+        let (own_head, own) = (head.clone(), erasures.clone());
+        let forget =
+            move || own.tombstones.iter().try_for_each(|(t, it)| own_head.forget_deleted(t, it));
+        run_blocking(&**threads, forget).await??;
+        if !find_in_head(services, erasures).await?.deletions.is_empty() {
+            return Err(StorageError::Invalid("the head still has some".to_owned()).into());
+        }
+        let journal = head.journal().clone();
+        journal.wait_durable(journal.last_staged()).await.map_err(StorageError::from)?;
+        let (own_blocks, own, pause) = (blocks.clone(), erasures.clone(), pause(services));
+        let start_afresh = move || {
+            own_blocks.remove_spare_files(&own.tombstones)?;
+            if journal::planted!("keep-spare-segments") {
+                return Ok(());
+            }
+            journal.start_afresh(Some(&|| pause(JOURNAL_PAUSE))).map_err(StorageError::from)
+        };
+        run_blocking(&**threads, start_afresh).await??;
+        head.finish_checkpoint_erasing(head.checkpoint().await?)?;
+        self.journal_through = Some(erasures.through);
+        tracing::info!("the head and the journal have nothing left of deleted series");
+        Ok(())
+    }
+}
+
+async fn find_in_head(
+    services: &Services,
+    erasures: &Arc<Erasures>,
+) -> Result<DeletedInHead, NodeError> {
+    let (head, erasures) = (services.head.clone(), erasures.clone());
+    let found = run_blocking(&*services.threads, move || {
+        let mut found = DeletedInHead::default();
+        for (tenant, tombstones) in &erasures.tombstones {
+            head.find_deleted(tenant, tombstones, &mut found)?;
+        }
+        Ok::<_, StorageError>(found)
+    });
+    Ok(found.await??)
+}
+
+fn reported(services: &Services) -> Option<Findings> {
+    let state = services.cluster.state();
+    let own = state.findings_on_disks().find(|(node, _)| *node == services.cluster.node_id());
+    own.map(|(_, findings)| findings.clone())
+}
+
+/// Returns whether the cluster has these findings now.
+async fn report(services: &Services, findings: Findings) -> bool {
+    reported(services).as_ref() == Some(&findings)
+        || propose(services, DeletionChange::OnDisk(services.cluster.node_id(), findings)).await
+}
+
+async fn propose(services: &Services, change: DeletionChange) -> bool {
+    let answer = services.cluster.change_deletions(change).await;
+    let is_done = matches!(answer, Ok(Answer::Done));
+    if !is_done {
+        tracing::debug!(?answer, "a step of a deletion of series was not reported");
+    }
+    is_done
+}
+
+/// The leader makes deletions final and searches the bucket. A node with a bucket of its own
+/// searches that itself.
+pub(super) async fn lead(
+    services: &Services,
+    search: &mut BucketSearch,
+) -> Result<(), StorageError> {
+    let Services { cluster, blocks, metrics, .. } = services;
+    let lease = cluster.lease();
+    let now_ms = lease.cluster_time_ms().filter(|_| lease.valid());
+    let state = cluster.state();
+    let erasing = state.series_deletions().filter(|it| it.phase == DeletionPhase::Erasing).count();
+    metrics.series_erasing.set(erasing as i64);
+    let Some(time_ms) = now_ms else { return Ok(()) };
+    let ids = if cluster.leads() { blocks.due_deletions(&state, time_ms) } else { Vec::new() };
+    if !ids.is_empty() {
+        // The state of restored disks may lack an undo that the bucket has on record.
+        match blocks.shipping() {
+            Some(shipping) => shipping.listings().check_owner().await?,
+            None if state.bucket().is_some() => return Ok(()),
+            None => {}
+        }
+        tracing::info!(?ids, "the time to undo deletions of series is over");
+        propose(services, DeletionChange::Finalize { ids, time_ms }).await;
+    }
+    let node = cluster.node_id();
+    let shipping = blocks.shipping().filter(|shipping| cluster.leads() || shipping.is_private());
+    let Some(shipping) = shipping else { return Ok(()) };
+    let Some(erasures) = Erasures::of(cluster.state()) else { return Ok(()) };
+    let Some(findings) = search.advance(blocks, shipping, &erasures, time_ms).await? else {
+        return Ok(());
+    };
+    let is_known = cluster.state().findings_in_bucket_of(node) == Some(&findings);
+    if !is_known && !propose(services, DeletionChange::InBucket(node, findings)).await {
+        search.repeat();
+    }
+    Ok(())
+}

@@ -1,0 +1,252 @@
+//! Searches for the samples of deleted series, and erases them from local blocks. Jobs erase them
+//! from the bucket. See docs/dev/adr/0040.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use cluster::ClusterState;
+use cluster::state::{DeletionPhase, Effect, Findings};
+use proto::tombstones::Tombstone;
+use proto::{Matcher, TenantName};
+use storage::block::BlockMeta;
+use storage::erase::{TenantTombstones, may_have};
+use storage::{Selection, StorageError};
+use ulid::Ulid;
+
+use super::Blocks;
+use crate::env::run_blocking;
+use crate::error::NodeError;
+use crate::metrics::Metrics;
+
+mod bucket;
+
+pub(crate) use bucket::BucketSearch;
+
+/// Most blocks that a report names for one cause.
+const NAMED_MAX: usize = 3;
+
+/// The final deletions of one state of the cluster.
+pub(crate) struct Erasures {
+    pub(crate) state: Arc<ClusterState>,
+    pub(crate) tombstones: TenantTombstones,
+    /// The log entry that made each of them final.
+    entries: BTreeMap<String, u64>,
+    /// The last of these entries.
+    pub(crate) through: u64,
+}
+
+/// What was found in blocks. A block never changes, so it is searched once for each deletion.
+#[derive(Default)]
+pub(crate) struct Searched(BTreeMap<Ulid, (u64, BTreeSet<String>)>);
+
+/// The blocks that have the samples of each deletion, by the reason why they are still there.
+#[derive(Default)]
+pub(crate) struct Remnants(BTreeMap<(String, &'static str), Vec<Ulid>>);
+
+impl Erasures {
+    /// `None` if no deletion is final.
+    pub(crate) fn of(state: Arc<ClusterState>) -> Option<Erasures> {
+        let all = state.series_deletions().filter(|deletion| deletion.has(Effect::Erased));
+        let entries: BTreeMap<_, _> = all.map(|one| (one.id.clone(), one.final_entry)).collect();
+        let through = *entries.values().max()?;
+        let tombstones = state.all_tombstones(Effect::Erased, |_| true);
+        Some(Erasures { state, tombstones, entries, through })
+    }
+
+    /// The tombstones of a tenant, or of all, that became final after a log entry.
+    fn after(&self, entry: u64, tenant: Option<&TenantName>) -> Vec<&Tombstone> {
+        let own = self.tombstones.iter().filter(|(name, _)| tenant.is_none_or(|it| it == *name));
+        let all = own.flat_map(|(_, tombstones)| tombstones.all());
+        all.filter(|tombstone| self.entries.get(&tombstone.deletion) > Some(&entry)).collect()
+    }
+
+    /// A block that cannot be read holds up only these. The others were searched for before.
+    fn are_open(&self, tombstones: &[&Tombstone]) -> BTreeSet<String> {
+        let open = self.state.series_deletions().filter(|it| it.phase == DeletionPhase::Erasing);
+        let ids = open.map(|deletion| deletion.id.clone());
+        ids.filter(|id| tombstones.iter().any(|tombstone| tombstone.deletion == *id)).collect()
+    }
+
+    /// A report that nothing was found.
+    pub(crate) fn nothing_found(&self) -> Findings {
+        let mut findings = Findings::default();
+        findings.through = self.through;
+        findings
+    }
+}
+
+impl Searched {
+    fn through(&self, block: Ulid) -> u64 {
+        self.0.get(&block).map_or(0, |(through, _)| *through)
+    }
+
+    /// Returns all deletions whose samples the block has.
+    fn add(&mut self, block: Ulid, through: u64, found: BTreeSet<String>) -> BTreeSet<String> {
+        let known = self.0.entry(block).or_default();
+        known.0 = through;
+        known.1.extend(found);
+        known.1.clone()
+    }
+
+    fn keep(&mut self, blocks: &BTreeSet<Ulid>) {
+        self.0.retain(|block, _| blocks.contains(block));
+    }
+}
+
+impl Remnants {
+    fn add(&mut self, deletions: BTreeSet<String>, block: Ulid, why: &'static str) {
+        deletions.into_iter().for_each(|id| self.0.entry((id, why)).or_default().push(block));
+    }
+
+    pub(crate) fn report(self, findings: &mut Findings) {
+        for ((id, why), blocks) in self.0 {
+            let named = Vec::from_iter(blocks.iter().take(NAMED_MAX).map(Ulid::to_string));
+            let text = match blocks.len() {
+                1 => format!("block {}: {why}", named[0]),
+                count if count <= NAMED_MAX => format!("blocks {}: {why}", named.join(", ")),
+                count => format!("{count} blocks, such as {}: {why}", named[0]),
+            };
+            findings.left.entry(id).or_default().push(text);
+        }
+    }
+}
+
+impl Blocks {
+    /// The tombstones that a block of this tenant must honor when it is written.
+    pub(super) fn final_tombstones(&self, meta: &BlockMeta) -> Vec<Tombstone> {
+        let tenant = meta.tenant(&self.tenant_label, None).ok();
+        let own =
+            tenant.and_then(|it| self.cluster.state().tombstones(it.as_str(), Effect::Erased));
+        own.map(|tombstones| tombstones.all().to_vec()).unwrap_or_default()
+    }
+
+    /// Rewrites the local blocks that have deleted samples. Returns those that remain.
+    pub(crate) async fn erase_from_blocks(
+        self: &Arc<Self>,
+        erasures: &Erasures,
+        searched: &mut Searched,
+        metrics: &Metrics,
+    ) -> Result<Remnants, NodeError> {
+        let mut remnants = Remnants::default();
+        let metas = self.local.list();
+        searched.keep(&metas.iter().map(|meta| meta.ulid).collect());
+        for meta in metas {
+            let ulid = meta.ulid;
+            let found = self.search_local(&meta, erasures, searched.through(ulid)).await?;
+            let Some(found) = found else { continue };
+            let found = searched.add(ulid, erasures.through, found);
+            if found.is_empty() || self.damaged_blocks().contains(&ulid) {
+                continue;
+            }
+            // The result stands in for the block only if the bucket has that.
+            let waits = self.shipping.iter().any(|shipping| shipping.waiting().contains(&ulid));
+            if waits || self.is_flushing() {
+                remnants.add(found, ulid, "not rewritten before the node's uploads are finished");
+                continue;
+            }
+            let rewritten = self.merge(vec![meta]).await;
+            metrics.count_job("disk", rewritten.is_ok());
+            if let Err(error) = rewritten {
+                tracing::error!(block = %ulid, %error, "deleted series could not be erased");
+            }
+            if self.local.meta(ulid).is_some() {
+                remnants.add(found, ulid, "the rewrite failed (see the node's log)");
+            }
+        }
+        for (tenant, tombstones) in &erasures.tombstones {
+            for tombstone in tombstones.all() {
+                let selection = Selection {
+                    tenants: vec![Matcher::equal(&self.tenant_label, tenant.as_str())],
+                    start_ms: tombstone.start_ms,
+                    end_ms: tombstone.end_ms,
+                    ..Selection::default()
+                };
+                for (ulid, _) in self.local.damaged_for(&selection) {
+                    remnants.add(erasures.are_open(&[tombstone]), ulid, "damaged");
+                }
+            }
+        }
+        Ok(remnants)
+    }
+
+    /// The deletions after a log entry whose samples a block has; `None` if it is damaged or gone.
+    async fn search_local(
+        &self,
+        meta: &BlockMeta,
+        erasures: &Erasures,
+        after: u64,
+    ) -> Result<Option<BTreeSet<String>>, NodeError> {
+        let Ok(tenant) = meta.tenant(&self.tenant_label, None) else { return Ok(None) };
+        let mut new = erasures.after(after, Some(&tenant));
+        new.retain(|tombstone| may_have(tombstone, meta.min_time, meta.max_time, 0));
+        if new.is_empty() {
+            return Ok(Some(BTreeSet::new()));
+        }
+        let (local, ulid) = (self.local.clone(), meta.ulid);
+        let new = Vec::from_iter(new.into_iter().cloned());
+        let found = run_blocking(&*self.threads, move || {
+            let block = local.block(ulid)?;
+            let mut found = BTreeSet::new();
+            for tombstone in new {
+                found.extend(block.has_deleted(&tombstone)?.then_some(tombstone.deletion));
+            }
+            Ok::<_, StorageError>(found)
+        });
+        let error = match found.await? {
+            Ok(found) => return Ok(Some(found)),
+            Err(error) => error,
+        };
+        if !self.damaged_blocks().contains(&ulid) {
+            self.local.verify(ulid).await;
+        }
+        let is_excused = self.local.meta(ulid).is_none() || self.damaged_blocks().contains(&ulid);
+        if is_excused { Ok(None) } else { Err(error.into()) }
+    }
+
+    /// Removes files that nothing needs: damaged blocks that were set aside, and what a killed job
+    /// has left. No job may be running. The call blocks.
+    pub(crate) fn remove_spare_files(
+        &self,
+        tombstones: &TenantTombstones,
+    ) -> Result<(), StorageError> {
+        self.local
+            .delete_set_aside_of(|tenant| tenant.is_none_or(|it| tombstones.contains_key(it)))?;
+        self.compactor.iter().try_for_each(|compactor| compactor.remove_staging())
+    }
+
+    /// The deletions whose samples this node may have cached from the bucket.
+    pub(crate) fn cached_deletions(&self, erasures: &Erasures) -> BTreeSet<String> {
+        let Some(shipping) = &self.shipping else { return BTreeSet::new() };
+        let is_fresh = shipping.listings().why_stale().is_none();
+        if is_fresh {
+            self.pages.keep_only(&shipping.index().list().into_iter().collect());
+        }
+        let is_current = is_fresh && self.pages.is_tidy();
+        let state = &erasures.state;
+        let bucket = state.findings_in_bucket_of(self.cluster.node_id());
+        let open = state.series_deletions().filter(|it| it.phase == DeletionPhase::Erasing);
+        let cached =
+            open.filter(|it| !is_current || bucket.is_some_and(|all| !all.is_clear_of(it)));
+        cached.map(|deletion| deletion.id.clone()).collect()
+    }
+
+    /// How long a deletion can be undone: `--delete-delay`, or the longest one of all nodes.
+    pub(crate) fn undo_delay_ms(&self) -> i64 {
+        let agreed = self.compactor.as_ref().map(|compactor| compactor.agreed_delete_delay());
+        crate::config::millis(agreed.unwrap_or(self.delete_delay))
+    }
+
+    /// The pending deletions whose time for an undo is over, by a clock that never jumps ahead.
+    pub(crate) fn due_deletions(&self, state: &ClusterState, now_ms: i64) -> Vec<String> {
+        let pending = state.series_deletions().filter(|it| it.phase == DeletionPhase::Pending);
+        let mut due = Vec::from_iter(pending.filter(|deletion| deletion.final_ms <= now_ms));
+        if !due.is_empty() {
+            let guarded_ms = match &self.compactor {
+                Some(compactor) => compactor.guarded_ms(now_ms),
+                None => self.expiry.lock().advance(now_ms),
+            };
+            due.retain(|deletion| deletion.final_ms <= guarded_ms);
+        }
+        due.into_iter().map(|deletion| deletion.id.clone()).collect()
+    }
+}

@@ -1,0 +1,210 @@
+//! `granary series ...`.
+
+use std::collections::BTreeMap;
+
+use clap::{Arg, ArgAction, ArgMatches, Command};
+use proto::Labels;
+use query::functions::rfc3339;
+use serde::Deserialize;
+
+use super::admin::Question;
+use super::cluster::is_confirmed;
+use super::command::{asks_a_node, example, group};
+use super::grid::{Grid, printable};
+use super::{CliError, chosen};
+use crate::http::query_api::deletion::ID_HEADER;
+
+#[derive(Deserialize)]
+struct Response<T> {
+    data: T,
+    #[serde(default)]
+    warnings: Vec<String>,
+}
+
+#[derive(Deserialize)]
+struct Preview {
+    tenant: String,
+    start_ms: Option<i64>,
+    end_ms: i64,
+    final_ms: i64,
+    series: usize,
+    active_series: usize,
+    examples: Vec<BTreeMap<String, String>>,
+    rules: Vec<Rule>,
+}
+
+#[derive(Deserialize)]
+struct Rule {
+    namespace: String,
+    group: String,
+    name: String,
+}
+
+#[derive(Deserialize)]
+struct Deletion {
+    request_id: String,
+    tenant: String,
+    selectors: Vec<String>,
+    start_ms: Option<i64>,
+    end_ms: i64,
+    final_ms: i64,
+    state: String,
+    waits_for: Vec<String>,
+}
+
+fn tenant(help: &'static str) -> Arg {
+    Arg::new("tenant").long("tenant").value_name("NAME").help(help)
+}
+
+pub(super) fn command() -> Command {
+    let switch = |arg: Arg| arg.action(ArgAction::SetTrue);
+    let delete = asks_a_node(Command::new("delete"))
+        .about("Hide the samples of some series at once, and erase them after --delete-delay")
+        .args([
+            Arg::new("SELECTOR").required(true).num_args(1..).help("Selectors of the series"),
+            tenant("Tenant of the series").required(true),
+            Arg::new("start")
+                .long("start")
+                .value_name("TIME")
+                .help("First time to delete, in RFC 3339 or Unix seconds [default: the earliest]"),
+            Arg::new("end")
+                .long("end")
+                .value_name("TIME")
+                .help("Last time to delete [default: now]"),
+            switch(Arg::new("skip-delay").long("skip-delay"))
+                .help("Start erasing at once; the deletion cannot be undone"),
+            switch(Arg::new("dry-run").long("dry-run")).help("Only show what would be deleted"),
+            switch(Arg::new("yes").long("yes")).help("Skip confirmation"),
+        ])
+        .after_long_help(example("  granary series delete --tenant=team-a '{email=~\".+\"}'"));
+    let ls = asks_a_node(Command::new("ls"))
+        .about("List deletions of series, and what still has their samples")
+        .arg(tenant("Show only the deletions of this tenant"))
+        .after_long_help(example("  granary series ls --tenant=team-a"));
+    let undo = asks_a_node(Command::new("undo"))
+        .about("Take back a deletion that is still pending")
+        .arg(Arg::new("ID").required(true).help("ID of the deletion, from `granary series ls`"))
+        .after_long_help(example("  granary series undo 5d1f02aa00c4e1b7"));
+    group("series", "Delete series, and undo or follow deletions", "  granary series ls")
+        .subcommands([delete, ls, undo])
+}
+
+fn question(arguments: &ArgMatches, route: &str, names: &[&str]) -> Result<Question, CliError> {
+    let mut question = Question::below_api(arguments, &["admin", "tsdb", route])?;
+    for name in names {
+        for value in arguments.get_many::<String>(name).into_iter().flatten() {
+            let name = match *name {
+                "SELECTOR" => "match[]",
+                "ID" => "request_id",
+                name => name,
+            };
+            question = question.with(name, value);
+        }
+    }
+    Ok(question)
+}
+
+pub(super) fn text_of(arguments: &ArgMatches) -> Result<String, CliError> {
+    match chosen(arguments) {
+        ("delete", arguments) => delete(arguments),
+        ("undo", arguments) => {
+            let question = question(arguments, "cancel_delete_request", &["ID"])?.in_form();
+            question.response_header(ID_HEADER)?;
+            let id = arguments.get_one::<String>("ID").map_or("", String::as_str);
+            Ok(question.outcome(id, "the deletion is undone, and its samples are visible again"))
+        }
+        (_, arguments) => question(arguments, "delete_series", &["tenant"])?
+            .ask(|all: &Response<Vec<Deletion>>| table(&all.data)),
+    }
+}
+
+fn delete(arguments: &ArgMatches) -> Result<String, CliError> {
+    let skips_delay = arguments.get_flag("skip-delay");
+    let ask = || {
+        let question =
+            question(arguments, "delete_series", &["SELECTOR", "tenant", "start", "end"])?;
+        Ok::<_, CliError>(question.with("skip_delay", &skips_delay.to_string()).in_form())
+    };
+    let preview = ask()?.with("dry_run", "true");
+    if arguments.get_flag("dry-run") {
+        return preview.ask(|found: &Response<Preview>| found.text(skips_delay));
+    }
+    let found: Response<Preview> = preview.answer_of()?;
+    if found.data.series == 0 && found.warnings.is_empty() {
+        let text = "no series with samples in that time match; nothing was deleted";
+        return Err(CliError::Failed(text.to_owned()));
+    }
+    eprint!("{}", found.text(skips_delay));
+    if !arguments.get_flag("yes") && !is_confirmed()? {
+        return Err(CliError::Failed("nothing was deleted; --yes skips the question".to_owned()));
+    }
+    let question = ask()?;
+    let id = printable(&question.response_header(ID_HEADER)?);
+    let next = match skips_delay {
+        true => "`granary series ls` shows the progress of erasing".to_owned(),
+        false => format!("`granary series undo {id}` takes it back"),
+    };
+    Ok(question.outcome(&id, &format!("deletion {id} has hidden the samples; {next}")))
+}
+
+fn time(ms: i64) -> String {
+    rfc3339(ms.div_euclid(1000))
+}
+
+impl Response<Preview> {
+    fn text(&self, skips_delay: bool) -> String {
+        let Preview { tenant, start_ms, end_ms, final_ms, series, active_series, examples, rules } =
+            &self.data;
+        let from = start_ms.map(|ms| format!(" from {}", time(ms))).unwrap_or_default();
+        let mut text = format!(
+            "This deletes the samples of {series} series of tenant {}{from} until {}:\n",
+            printable(tenant),
+            time(*end_ms)
+        );
+        for labels in examples.iter().filter_map(|pairs| Labels::from_pairs(pairs).ok()) {
+            text += &format!("  {}\n", printable(&labels.to_string()));
+        }
+        if *series > examples.len() {
+            text += &format!("  and {} more\n", series - examples.len());
+        }
+        if !rules.is_empty() {
+            text += "These rules read them. What they have recorded is not deleted:\n";
+        }
+        for Rule { namespace, group, name } in rules {
+            text += &format!("  {}\n", printable(&format!("{name} in {namespace}/{group}")));
+        }
+        if *active_series > 0 {
+            text += &format!(
+                "{active_series} matching series had samples in the last two minutes. Later samples \
+                 are kept, with their labels:\nstop the sender or add a relabel rule first.\n"
+            );
+        }
+        for warning in &self.warnings {
+            text += &format!("warning: more series may match: {}\n", printable(warning));
+        }
+        text + &match skips_delay {
+            true => "The deletion cannot be undone.\n".to_owned(),
+            false => format!("The deletion can be undone until {}.\n", time(*final_ms)),
+        }
+    }
+}
+
+fn table(deletions: &[Deletion]) -> String {
+    if deletions.is_empty() {
+        return "no series have been deleted\n".to_owned();
+    }
+    let mut grid = Grid::new(&["ID", "TENANT", "STATE", "UNDO UNTIL", "START", "END", "SELECTORS"]);
+    let mut waits = String::new();
+    for deletion in deletions {
+        let Deletion { request_id: id, tenant, state, .. } = deletion;
+        let undo = if state == "pending" { time(deletion.final_ms) } else { String::new() };
+        let times = [deletion.start_ms.map(time).unwrap_or_default(), time(deletion.end_ms)];
+        let cells = [id.clone(), tenant.clone(), state.clone(), undo].into_iter().chain(times);
+        grid.row(cells.chain([deletion.selectors.join(" or ")]).collect());
+        if !deletion.waits_for.is_empty() {
+            waits += &format!("\n{} waits for:\n", printable(id));
+        }
+        deletion.waits_for.iter().for_each(|what| waits += &format!("- {}\n", printable(what)));
+    }
+    grid.render() + &waits
+}

@@ -1,0 +1,142 @@
+//! Checks the selectors of a deletion, and shows what it would delete.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use actix_web::HttpResponse;
+use cluster::ClusterState;
+use cluster::state::SeriesDeletion;
+use proto::labels::METRIC_NAME;
+use proto::{Labels, MatchOp, Matcher, TenantName};
+use serde_json::{Value, json};
+
+use crate::http::query_api::labels::LabelObject;
+use crate::http::query_api::params::invalid;
+use crate::http::query_api::reply::{ApiError, found};
+use crate::read::names::{Found, Selectors};
+use crate::read::sources::TimeRange;
+use crate::read::{RunningQuery, selectors_of};
+use crate::tenants::stored_group::unpack;
+
+const EXAMPLES_MAX: usize = 10;
+const RULES_MAX: usize = 100;
+/// A series with a sample this close to the time of the request is probably still being written.
+const ACTIVE_MS: i64 = 120_000;
+/// A pattern that matches all of these is taken to match any name or value.
+const PROBES: [&str; 6] = ["a", "up", "Z_9", "go_gc:rate5m", "node_cpu_seconds_total", "x1"];
+
+/// Refuses a selector that matches all series of the tenant, or that names another tenant.
+pub(super) fn check_selector(
+    text: &str,
+    matchers: &[Matcher],
+    tenant: &TenantName,
+    tenant_label: &str,
+) -> Result<(), ApiError> {
+    let (of_tenant, others): (Vec<_>, Vec<_>) =
+        matchers.iter().partition(|matcher| matcher.name() == tenant_label);
+    let why = if of_tenant.iter().any(|matcher| !matcher.matches(tenant.as_str())) {
+        format!("{text} matches no series of the tenant {tenant}")
+    } else if others.iter().all(|matcher| matches_all(matcher)) {
+        format!("{text} matches all series; to delete those, run `granary tenant delete {tenant}`")
+    } else if others.iter().all(|matcher| matcher.matches_empty()) {
+        format!("{text} needs a matcher that does not match the empty value")
+    } else {
+        return Ok(());
+    };
+    Err(invalid("match[]", &why))
+}
+
+fn matches_all(matcher: &Matcher) -> bool {
+    let names_exceptions = matcher.is_negative() && !matcher.value().is_empty();
+    matcher.op() != MatchOp::Equal
+        && !names_exceptions
+        && (matcher.name() == METRIC_NAME || matcher.matches_empty())
+        && PROBES.iter().all(|probe| matcher.matches(probe))
+}
+
+pub(super) async fn of(
+    running: &RunningQuery<'_>,
+    state: Arc<ClusterState>,
+    deletion: &SeriesDeletion,
+    selectors: &Selectors,
+    times: TimeRange,
+) -> Result<HttpResponse, ApiError> {
+    let Found { items: series, warnings } = running.label_sets(selectors, times).await?;
+    let recent = TimeRange { start_ms: deletion.created_ms - ACTIVE_MS, end_ms: i64::MAX };
+    let active =
+        running.encode_label_sets(selectors, recent, |found| Ok(found.items.len())).await?;
+    let mut preview = json!({
+        "tenant": deletion.tenant,
+        "start_ms": Some(times.start_ms).filter(|start_ms| *start_ms > i64::MIN),
+        "end_ms": times.end_ms,
+        "final_ms": deletion.final_ms,
+        "series": series.len(),
+        "active_series": active,
+        "examples": Vec::from_iter(series.iter().take(EXAMPLES_MAX).map(LabelObject)),
+    });
+    let tenant = deletion.tenant.clone();
+    preview["rules"] = running.compute(move || rules_reading(&state, &tenant, &series)).await?;
+    found(&preview, warnings)
+}
+
+fn rules_reading(state: &ClusterState, tenant: &str, series: &[Labels]) -> Value {
+    let mut by_metric: BTreeMap<&str, Vec<&Labels>> = BTreeMap::new();
+    series
+        .iter()
+        .for_each(|labels| by_metric.entry(labels.metric_name()).or_default().push(labels));
+    let selects_some = |matchers: &Vec<Matcher>| {
+        let mut metrics = by_metric.iter().filter(|(metric, _)| {
+            matchers.iter().all(|matcher| matcher.name() != METRIC_NAME || matcher.matches(metric))
+        });
+        metrics.any(|(_, series)| {
+            series.iter().any(|labels| {
+                proto::throttle::point();
+                matchers.iter().all(|it| it.matches(labels.get(it.name()).unwrap_or("")))
+            })
+        })
+    };
+    let mut rules = Vec::new();
+    for (key, stored) in state.rules.of(tenant) {
+        for rule in unpack(&stored.packed).map(|group| group.rules).unwrap_or_default() {
+            if rules.len() < RULES_MAX
+                && selectors_of(&rule.expr).iter().flatten().any(selects_some)
+            {
+                rules.push(
+                    json!({"namespace": key.namespace, "group": key.name, "name": rule.name}),
+                );
+            }
+        }
+    }
+    rules.into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::http::query_api::params::parse_filters;
+
+    #[test]
+    fn selectors_that_match_everything_point_to_the_deletion_of_the_tenant() {
+        for (text, refusal) in [
+            (r#"{__name__=~".+"}"#, "tenant delete a"),
+            (r#"{__name__!=""}"#, "tenant delete a"),
+            (r#"{__name__=~"\\w.*", job=~".*"}"#, "tenant delete a"),
+            (r#"{tenant_id="a"}"#, "tenant delete a"),
+            ("{}", "tenant delete a"),
+            (r#"up{tenant_id="b"}"#, "no series of the tenant a"),
+            (r#"{tenant_id="a", job!="keep"}"#, "needs a matcher"),
+            (r#"{__name__=~".+", job!="keep"}"#, ""),
+            (r#"{password=~".+"}"#, ""),
+            (r#"up{tenant_id="a"}"#, ""),
+        ] {
+            let matchers = parse_filters(&[text.to_owned()]).unwrap().concat();
+            let checked =
+                check_selector(text, &matchers, &TenantName::new("a").unwrap(), "tenant_id");
+            let error = checked.err().map(|error| error.to_string()).unwrap_or_default();
+            assert!(
+                error.contains(refusal) && error.is_empty() == refusal.is_empty(),
+                "{text}: {error}"
+            );
+        }
+    }
+}

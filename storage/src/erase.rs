@@ -1,0 +1,167 @@
+//! Removes deleted samples from chunks. Queries, cuts and jobs all do it in this way, so a query
+//! returns the same before and after its samples are erased.
+//!
+//! No chunk of a result spans a deleted range. The index of a block therefore shows whether it
+//! still has deleted samples.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use proto::TenantName;
+use proto::tombstones::{DeletedTimes, Tombstone, Tombstones};
+
+use crate::StorageError;
+use crate::chunk::{
+    self, Aggregates, ChunkError, ChunkWriter, ENCODING_AGGREGATES, Value, encode_histograms,
+    for_each_sample,
+};
+use crate::head::{ENCODING_EXEMPLARS, exemplars_in};
+use crate::series::{Chunk, ChunkView};
+
+/// The tombstones of each tenant that has some.
+pub type TenantTombstones = BTreeMap<TenantName, Arc<Tombstones>>;
+
+/// Whether a block from `min_time` until before `max_time` may have samples under a tombstone.
+pub fn may_have(tombstone: &Tombstone, min_time: i64, max_time: i64, resolution_ms: i64) -> bool {
+    tombstone.overlaps(window_start(min_time, resolution_ms), max_time.saturating_sub(1))
+}
+
+fn window_start(time_ms: i64, resolution_ms: i64) -> i64 {
+    time_ms.saturating_sub(time_ms.checked_rem_euclid(resolution_ms).unwrap_or(0))
+}
+
+/// Whether [`trim`] changes a chunk.
+pub(crate) fn touches(chunk: ChunkView<'_>, deleted: &DeletedTimes, resolution_ms: i64) -> bool {
+    deleted.overlaps(chunk.min_ms, chunk.max_ms)
+        || chunk.encoding == ENCODING_AGGREGATES
+            && deleted.overlaps(window_start(chunk.min_ms, resolution_ms), chunk.min_ms)
+            && Aggregates::of(chunk)
+                .and_then(|parts| windows_of(&parts, resolution_ms))
+                .map_or(true, |windows| {
+                    windows.first().is_some_and(|(from, to)| deleted.overlaps(*from, *to))
+                })
+}
+
+/// The chunks without their deleted samples. A downsampled window goes if any part of it is deleted.
+pub(crate) fn trim(
+    chunks: Vec<Chunk>,
+    deleted: &DeletedTimes,
+    resolution_ms: i64,
+) -> Result<Vec<Chunk>, StorageError> {
+    if deleted.is_empty() {
+        return Ok(chunks);
+    }
+    let mut kept = Vec::new();
+    for chunk in chunks {
+        proto::throttle::point();
+        let is_gone = deleted.covers(chunk.min_ms, chunk.max_ms)
+            || journal::planted!("erase-whole-chunks")
+                && deleted.overlaps(chunk.min_ms, chunk.max_ms);
+        match chunk.encoding {
+            _ if is_gone => {}
+            _ if !touches(chunk.view(), deleted, resolution_ms) => kept.push(chunk),
+            ENCODING_EXEMPLARS => kept.extend(trim_exemplars(&chunk, deleted)?),
+            ENCODING_AGGREGATES => kept.append(&mut trim_windows(&chunk, deleted, resolution_ms)?),
+            _ => kept.append(&mut trim_raw(&chunk, deleted)?),
+        }
+    }
+    Ok(kept)
+}
+
+fn samples_of(chunk: ChunkView<'_>) -> Result<Vec<(i64, Value)>, ChunkError> {
+    let ChunkView { min_ms, max_ms, encoding, data } = chunk;
+    let chunk = Chunk { min_ms, max_ms, encoding, data: data.to_vec().into() };
+    let mut samples = Vec::new();
+    for_each_sample(&chunk, |time_ms, value| samples.push((time_ms, value)))?;
+    Ok(samples)
+}
+
+fn trim_raw(chunk: &Chunk, deleted: &DeletedTimes) -> Result<Vec<Chunk>, ChunkError> {
+    let mut samples = samples_of(chunk.view())?;
+    samples.retain(|(time_ms, _)| !deleted.covers(*time_ms, *time_ms));
+    let sides = samples.chunk_by(|a, b| deleted.ranges_before(a.0) == deleted.ranges_before(b.0));
+    let chunks = sides.flat_map(|side| {
+        let mut writer = ChunkWriter::default();
+        side.iter().for_each(|(time_ms, value)| writer.push(*time_ms, value));
+        writer.finish()
+    });
+    Ok(chunks.collect())
+}
+
+fn trim_exemplars(chunk: &Chunk, deleted: &DeletedTimes) -> Result<Option<Chunk>, ChunkError> {
+    let mut exemplars = exemplars_in(chunk.view()).ok_or(ChunkError::Unknown(chunk.encoding))?;
+    exemplars.retain(|exemplar| !deleted.covers(exemplar.timestamp_ms, exemplar.timestamp_ms));
+    let mut data = Vec::new();
+    exemplars.iter().for_each(|exemplar| exemplar.encode(&mut data));
+    Ok(exemplars.first().zip(exemplars.last()).map(|(first, last)| Chunk {
+        min_ms: first.timestamp_ms,
+        max_ms: last.timestamp_ms,
+        encoding: ENCODING_EXEMPLARS,
+        data: data.into(),
+    }))
+}
+
+/// For each window, the earliest time that a raw sample in it may have, and its own time.
+fn windows_of(parts: &Aggregates<'_>, resolution_ms: i64) -> Result<Vec<(i64, i64)>, ChunkError> {
+    let counts = samples_of(parts.count.ok_or(ChunkError::Aggregate("count"))?)?;
+    let mut windows =
+        Vec::from_iter(counts.iter().map(|(t, _)| (window_start(*t, resolution_ms), *t)));
+    if let (Some((time_ms, count)), Some(first_ms)) = (counts.first(), parts.first_ms())
+        && (first_ms < *time_ms || matches!(count, Value::Float(1.0)))
+    {
+        windows[0].0 = first_ms;
+    }
+    Ok(windows)
+}
+
+fn trim_windows(
+    chunk: &Chunk,
+    deleted: &DeletedTimes,
+    resolution_ms: i64,
+) -> Result<Vec<Chunk>, ChunkError> {
+    let parts = Aggregates::of(chunk.view())?;
+    let mut windows = windows_of(&parts, resolution_ms)?;
+    let ends_ms = [windows.first(), windows.last()].map(|window| window.map(|(_, to_ms)| *to_ms));
+    windows.retain(|(from_ms, to_ms)| !deleted.overlaps(*from_ms, *to_ms));
+    let mut chunks = Vec::new();
+    for side in windows.chunk_by(|a, b| deleted.ranges_before(a.1) == deleted.ranges_before(b.1)) {
+        let (min_ms, max_ms) = (side[0].1, side[side.len() - 1].1);
+        let [is_first, is_last] = [ends_ms[0] == Some(min_ms), ends_ms[1] == Some(max_ms)];
+        let slice = |part: Option<ChunkView<'_>>| -> Result<_, ChunkError> {
+            let mut samples = part.map(samples_of).transpose()?.unwrap_or_default();
+            samples.retain(|(time_ms, _)| (is_first || *time_ms >= min_ms) && *time_ms <= max_ms);
+            Ok(samples)
+        };
+        // A counter of floats also has the first and the last raw value. At a new end of a chunk,
+        // the counter's own value keeps readers from seeing a reset.
+        let mut counter = slice(parts.counter)?;
+        if let [first @ (_, Value::Float(_)), ..] = &counter[..] {
+            let (first, last) = (first.clone(), counter.last().cloned());
+            counter.splice(0..0, Some(first).filter(|_| !is_first));
+            counter.extend(last.filter(|_| !is_last));
+        }
+        let all =
+            [slice(parts.count)?, slice(parts.sum)?, slice(parts.min)?, slice(parts.max)?, counter];
+        let all = all.map(encode);
+        let [count, sum, min, max, counter] = all.each_ref().map(|it| it.as_ref().map(Chunk::view));
+        let data = Aggregates { count, sum, min, max, counter }.encode().into();
+        chunks.push(Chunk { min_ms, max_ms, encoding: ENCODING_AGGREGATES, data });
+    }
+    Ok(chunks)
+}
+
+/// One chunk of an aggregate, which has either floats or histograms.
+fn encode(samples: Vec<(i64, Value)>) -> Option<Chunk> {
+    let mut floats = Vec::new();
+    let mut histograms = Vec::new();
+    for (time_ms, value) in samples {
+        match value {
+            Value::Float(value) => floats.push((time_ms, value)),
+            Value::Histogram(histogram) => histograms.push((time_ms, histogram)),
+        }
+    }
+    encode_histograms(&histograms, &[]).or_else(|| chunk::encode(floats).ok().flatten())
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,68 @@
+use proptest::collection::{btree_set, vec};
+use proptest::prelude::*;
+
+use super::*;
+use crate::merge::downsample::downsample;
+
+const RESOLUTION_MS: i64 = 10;
+
+fn times(ranges: &[(i64, i64)]) -> DeletedTimes {
+    let all = ranges.iter().map(|(at, more)| Tombstone::new("d", Vec::new(), *at, at + more));
+    Vec::from_iter(all).iter().collect()
+}
+
+fn floats(chunks: impl IntoIterator<Item = Vec<(i64, Value)>>) -> Vec<(i64, f64)> {
+    let all = chunks.into_iter().flatten().map(|(time_ms, value)| match value {
+        Value::Float(value) => (time_ms, value),
+        Value::Histogram(_) => unreachable!(),
+    });
+    all.collect()
+}
+
+fn aggregate(chunks: &[Chunk], number: usize) -> Vec<(i64, f64)> {
+    floats(chunks.iter().map(|chunk| {
+        let Aggregates { count, sum, min, max, counter } = Aggregates::of(chunk.view()).unwrap();
+        samples_of([count, sum, min, max, counter][number].unwrap()).unwrap()
+    }))
+}
+
+proptest! {
+    #[test]
+    fn exactly_the_deleted_samples_go_and_no_chunk_spans_them(
+        stamps in btree_set(0..300_i64, 1..100),
+        ranges in vec((0..300_i64, 0..40_i64), 1..4),
+    ) {
+        let deleted = times(&ranges);
+        let mut samples = Vec::from_iter(stamps.iter().map(|ms| (*ms, *ms as f64)));
+        let chunk = chunk::encode(samples.clone()).unwrap().unwrap();
+        let kept = trim(vec![chunk], &deleted, 0).unwrap();
+        samples.retain(|(ms, _)| !deleted.covers(*ms, *ms));
+        prop_assert_eq!(floats(kept.iter().map(|c| samples_of(c.view()).unwrap())), samples);
+        prop_assert!(!kept.iter().any(|chunk| touches(chunk.view(), &deleted, 0)));
+    }
+
+    #[test]
+    fn windows_with_deleted_samples_go_and_those_outside_the_ranges_stay(
+        stamps in btree_set(0..300_i64, 1..100),
+        ranges in vec((0..300_i64, 0..40_i64), 1..4),
+    ) {
+        let deleted = times(&ranges);
+        let raw = chunk::encode(stamps.iter().map(|ms| (*ms, *ms as f64))).unwrap().unwrap();
+        let before = downsample(&[raw], RESOLUTION_MS).unwrap();
+        let after = trim(before.clone(), &deleted, RESOLUTION_MS).unwrap();
+        prop_assert!(!after.iter().any(|chunk| touches(chunk.view(), &deleted, RESOLUTION_MS)));
+        for number in 0..4 {
+            let (before, after) = (aggregate(&before, number), aggregate(&after, number));
+            prop_assert!(after.iter().all(|window| before.contains(window)));
+            for window in before {
+                let from_ms = window_start(window.0, RESOLUTION_MS);
+                let has_deleted = stamps.range(from_ms..=window.0).any(|ms| deleted.covers(*ms, *ms));
+                prop_assert!(!has_deleted || !after.contains(&window));
+                prop_assert!(deleted.overlaps(from_ms, window.0) || after.contains(&window));
+            }
+        }
+        let counter = aggregate(&after, 4);
+        prop_assert_eq!(counter.len(), aggregate(&after, 0).len() + 2 * after.len());
+        prop_assert!(counter.is_sorted_by(|a, b| a.1 <= b.1), "a counter gets no reset");
+    }
+}

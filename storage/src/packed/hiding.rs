@@ -1,0 +1,126 @@
+//! Takes deleted samples out of the series that a read has found.
+
+use std::collections::BTreeSet;
+
+use proto::TenantName;
+use proto::tombstones::{DeletedTimes, Tombstone, Tombstones, label_texts};
+
+use super::{GroupBuilder, PackedChunk, PackedGroup, PackedPairs, PackedSeries};
+use crate::StorageError;
+use crate::erase::{touches, trim};
+use crate::series::{Chunk, Selection};
+
+/// New chunks for the series at a position, or `None` to drop it.
+type Edit = (usize, Option<Vec<Chunk>>);
+
+impl PackedSeries {
+    /// A quick test whether any series of a tenant may match one of its tombstones.
+    pub fn may_match(&self, tenant: &TenantName, tombstones: &Tombstones) -> bool {
+        self.groups.iter().any(|group| group.tenant == *tenant)
+            && self.pairs.raw_texts().any(|[n, v]| tombstones.keyed_by(n, v).next().is_some())
+    }
+
+    /// Removes a tenant's deleted samples, and the series that have no others in the selection.
+    /// Without chunks that is unknown, so each series goes that has deleted times in the selection.
+    ///
+    /// Returns the deleted ranges of the series that have changed.
+    pub fn hide(
+        &mut self,
+        tenant: &TenantName,
+        tombstones: &Tombstones,
+        selection: &Selection,
+    ) -> Result<BTreeSet<(i64, i64)>, StorageError> {
+        let keys = Keys::of(&self.pairs, tombstones);
+        let mut ranges = BTreeSet::new();
+        for group in self.groups.iter_mut().filter(|group| group.tenant == *tenant) {
+            let Selection { start_ms, end_ms, .. } = selection.at_resolution(group.resolution_ms);
+            let mut edits = Vec::new();
+            for index in 0..group.len() {
+                proto::throttle::point();
+                let deleted = keys.times_of(group.numbers(index), &self.pairs);
+                if deleted.is_empty() {
+                    continue;
+                }
+                if selection.labels_only && deleted.overlaps(selection.start_ms, selection.end_ms) {
+                    edits.push((index, None));
+                } else if group.chunks(index).any(|c| touches(c, &deleted, group.resolution_ms)) {
+                    let mut kept = trim(group.shared_chunks(index), &deleted, group.resolution_ms)?;
+                    kept.retain(|chunk| chunk.overlaps(start_ms, end_ms));
+                    edits.push((index, Some(kept).filter(|kept| !kept.is_empty())));
+                } else {
+                    continue;
+                }
+                ranges.extend(deleted.ranges());
+            }
+            group.edit(edits);
+        }
+        self.groups.retain(|group| !group.is_empty());
+        Ok(ranges)
+    }
+
+    /// Keeps only the labels of the series.
+    pub fn drop_chunks(&mut self) {
+        for group in &mut self.groups {
+            group.chunks.clear();
+            group.series.iter_mut().for_each(|series| series.chunks_end = 0);
+        }
+    }
+}
+
+/// The tombstones whose key matches each pair.
+struct Keys<'t> {
+    /// By number of the pair, where its tombstones end in `tombstones`.
+    ends: Vec<u32>,
+    tombstones: Vec<&'t Tombstone>,
+}
+
+impl<'t> Keys<'t> {
+    fn of(pairs: &'t PackedPairs, tombstones: &'t Tombstones) -> Keys<'t> {
+        let mut keys = Keys { ends: vec![0], tombstones: Vec::new() };
+        for [name, value] in pairs.raw_texts() {
+            keys.tombstones.extend(tombstones.keyed_by(name, value));
+            keys.ends.push(keys.tombstones.len() as u32);
+        }
+        keys
+    }
+
+    #[inline]
+    fn times_of(&self, numbers: &[u32], pairs: &PackedPairs) -> DeletedTimes {
+        let range =
+            |pair: &u32| self.ends[*pair as usize] as usize..self.ends[*pair as usize + 1] as usize;
+        if numbers.iter().all(|pair| range(pair).is_empty()) {
+            return DeletedTimes::default();
+        }
+        let labels = numbers.iter().flat_map(|pair| label_texts(pairs.bytes_of(*pair)));
+        let keyed = numbers.iter().flat_map(|pair| &self.tombstones[range(pair)]);
+        keyed.copied().filter(|tombstone| tombstone.matches(labels.clone())).collect()
+    }
+}
+
+impl PackedGroup {
+    fn edit(&mut self, edits: Vec<Edit>) {
+        if edits.is_empty() {
+            return;
+        }
+        let mut edits = edits.into_iter().peekable();
+        let mut kept = GroupBuilder::default();
+        let buffer = self.buffers.len() as u32;
+        for index in 0..self.len() {
+            match edits.next_if(|(at, _)| *at == index) {
+                None => kept.chunks.extend_from_slice(self.chunks_of(index)),
+                Some((_, None)) => continue,
+                Some((_, Some(chunks))) => {
+                    for Chunk { min_ms, max_ms, encoding, data } in chunks {
+                        let bytes = kept.data.len()..kept.data.len() + data.len();
+                        kept.data.extend_from_slice(&data);
+                        kept.chunks.push(PackedChunk { min_ms, max_ms, buffer, bytes, encoding });
+                    }
+                }
+            }
+            kept.numbers.extend_from_slice(self.numbers(index));
+            kept.push_series(self.id(index));
+        }
+        self.buffers.push(kept.data.into());
+        (self.chunks, self.numbers, self.series) = (kept.chunks, kept.numbers, kept.series);
+    }
+}
