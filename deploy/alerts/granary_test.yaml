@@ -589,6 +589,21 @@ tests:
               job="granary"}
             value: 1
 
+  - name: GranarySeriesDeletionStuck
+    interval: 4m
+    input_series:
+      - {series: 'granary_ready{job="granary",instance="0"}', values: '1x370'}
+      - {series: 'granary_series_deletions_erasing{job="granary",instance="0"}', values: '1x370'}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 23h}
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 24h5m
+        exp_samples:
+          - labels: >-
+              ALERTS{alertname="GranarySeriesDeletionStuck",alertstate="firing",severity="warning",
+              job="granary"}
+            value: 1
+
   - name: GranaryWritesSlow
     interval: 1m
     input_series:
