@@ -350,6 +350,15 @@ groups:
             The deletion of {{ $value }} tenants is stuck. Run `granary tenant ls` for the reason.
           runbook_url: https://example.org/granary/runbooks#granarytenantdeletionstuck
 
+      - alert: GranarySeriesDeletionStuck
+        expr: max by (namespace, job) (granary_series_deletions_erasing) > 0
+        for: 1d
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            {{ $value }} deletions of series are stuck. Run `granary series ls` for the reason.
+          runbook_url: https://example.org/granary/runbooks#granaryseriesdeletionstuck
+
       - alert: GranaryWritesSlow
         expr: |
           histogram_quantile(0.99, sum by (namespace, job, le) (
