@@ -132,22 +132,34 @@ fn trim_windows(
             samples.retain(|(time_ms, _)| (is_first || *time_ms >= min_ms) && *time_ms <= max_ms);
             Ok(samples)
         };
-        // A counter of floats also has the first and the last raw value. At a new end of a chunk,
-        // the counter's own value keeps readers from seeing a reset.
-        let mut counter = slice(parts.counter)?;
-        if let [first @ (_, Value::Float(_)), ..] = &counter[..] {
-            let (first, last) = (first.clone(), counter.last().cloned());
-            counter.splice(0..0, Some(first).filter(|_| !is_first));
-            counter.extend(last.filter(|_| !is_last));
-        }
-        let all =
-            [slice(parts.count)?, slice(parts.sum)?, slice(parts.min)?, slice(parts.max)?, counter];
+        let (max, mut counter) = (slice(parts.max)?, slice(parts.counter)?);
+        close_counter(&mut counter, &max, [is_first, is_last]);
+        let all = [slice(parts.count)?, slice(parts.sum)?, slice(parts.min)?, max, counter];
         let all = all.map(encode);
         let [count, sum, min, max, counter] = all.each_ref().map(|it| it.as_ref().map(Chunk::view));
         let data = Aggregates { count, sum, min, max, counter }.encode().into();
         chunks.push(Chunk { min_ms, max_ms, encoding: ENCODING_AGGREGATES, data });
     }
     Ok(chunks)
+}
+
+/// A counter of floats begins and ends with a raw value, and includes all resets in between. This
+/// gives it raw values at its new ends, so that a reset in deleted windows no longer counts. The
+/// maximum of a window stands for its last raw value.
+fn close_counter(counter: &mut Vec<(i64, Value)>, max: &[(i64, Value)], has_ends: [bool; 2]) {
+    let Some(&(first_ms, Value::Float(first))) = counter.first() else { return };
+    let [has_first, has_last] = has_ends;
+    let raw_last = if has_last { counter.pop() } else { max.last().or(counter.last()).cloned() };
+    if !has_first {
+        let raw_first = if let Some((_, Value::Float(raw))) = max.first() { *raw } else { first };
+        for (_, value) in counter.iter_mut() {
+            if let Value::Float(value) = value {
+                *value = raw_first + (*value - first);
+            }
+        }
+        counter.insert(0, (first_ms, Value::Float(raw_first)));
+    }
+    counter.extend(raw_last);
 }
 
 /// One chunk of an aggregate, which has either floats or histograms.

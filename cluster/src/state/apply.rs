@@ -132,6 +132,7 @@ impl ClusterState {
             }
             Command::SetForeignBlocks { foreign } => {
                 foreign.iter().try_for_each(ForeignBlocks::check)?;
+                self.check_labels_of_deletions(foreign.as_ref())?;
                 self.foreign_blocks.clone_from(foreign);
                 // The blocks may now fall under the retention of another tenant.
                 self.settings.owns_foreign = false;
@@ -172,8 +173,7 @@ impl ClusterState {
                 Ok(())
             }
             Command::EndDeletion { number, time_ms } => {
-                let deletion = self.deletions.under_way(*number);
-                deletion.into_iter().for_each(|deletion| deletion.ended_ms = Some(*time_ms));
+                self.end_deletion(*number, *time_ms);
                 Ok(())
             }
             Command::SettleMoves { applied, last_ms } => {

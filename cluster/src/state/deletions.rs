@@ -124,6 +124,16 @@ impl ClusterState {
         }
     }
 
+    /// The next tenant of that name must not inherit the deletions of series.
+    pub(super) fn end_deletion(&mut self, number: u64, time_ms: i64) {
+        for (tenant, deletion) in &mut self.deletions.tenants {
+            if deletion.number == number && deletion.ended_ms.is_none() {
+                deletion.ended_ms = Some(time_ms);
+                self.series_deletions.forget_tenant(tenant);
+            }
+        }
+    }
+
     /// Ends a deletion that waits for nothing. All nodes with a lease have `applied` this entry.
     pub(crate) fn next_of_deletions(&self, applied: u64, time_ms: i64) -> Option<Command> {
         let mut open = self.deletions().values().filter(|deletion| deletion.ended_ms.is_none());

@@ -11,7 +11,7 @@ use proto::tombstones::{Tombstone, Tombstones};
 use proto::{MatchOp, Matcher, NodeId, TenantName};
 use serde::{Deserialize, Serialize};
 
-use super::{BucketKind, ClusterState};
+use super::{BucketKind, ClusterState, ForeignBlocks};
 
 pub(super) const SERIES_DELETIONS_VERSION: u32 = 8;
 /// Most deletions on record for a tenant, and for the cluster. Old ones that have ended make room.
@@ -261,7 +261,10 @@ impl SeriesDeletions {
         });
         let oldest = ended.min_by_key(|deletion| (deletion.phase, deletion.created_ms)).cloned();
         let oldest = oldest.ok_or_else(|| match is_own_full {
-            true => format!("{OF_TENANT_MAX} deletions of this tenant are under way: wait for one"),
+            true => format!(
+                "{OF_TENANT_MAX} deletions of this tenant are not done yet: undo one, or erase \
+                 them now with clean_tombstones. One deletion can have many selectors"
+            ),
             false => format!("the cluster has {OF_CLUSTER_MAX} deletions of series on record"),
         })?;
         self.edit(&oldest.tenant, |all| all.retain(|deletion| deletion.id != oldest.id));
@@ -300,6 +303,13 @@ impl SeriesDeletions {
         if self.get(&saved.id).is_none_or(|known| known.phase < phase) {
             let final_entry = if phase == DeletionPhase::Erasing { index } else { 0 };
             self.put(SeriesDeletion { phase, final_entry, ..saved.clone() });
+        }
+    }
+
+    pub(super) fn forget_tenant(&mut self, tenant: &str) {
+        self.tenants.remove(tenant);
+        if self.is_empty() {
+            self.forget_findings();
         }
     }
 
@@ -374,6 +384,29 @@ impl ClusterState {
     /// What was found in the bucket that a node uses.
     pub fn findings_in_bucket_of(&self, node: NodeId) -> Option<&Findings> {
         self.series_deletions.buckets.get(&self.bucket_of(node)).map(Arc::as_ref)
+    }
+
+    /// Selectors match the external labels that queries show. So showing or hiding one would make a
+    /// deletion that names it cover other series than its user has seen.
+    pub(super) fn check_labels_of_deletions(
+        &self,
+        next: Option<&ForeignBlocks>,
+    ) -> Result<(), String> {
+        let hides = |rule: Option<&ForeignBlocks>, label: &str| {
+            rule.is_some_and(|rule| rule.without.contains(label))
+        };
+        for deletion in self.series_deletions().filter(|deletion| deletion.has(Effect::Hidden)) {
+            for (label, ..) in deletion.matchers.iter().flatten() {
+                if hides(self.foreign_blocks.as_ref(), label) != hides(next, label) {
+                    let SeriesDeletion { id, tenant, .. } = deletion;
+                    return Err(format!(
+                        "the deletion {id} of tenant {tenant} selects series by the label {label}, \
+                         so --without-label cannot change for that label"
+                    ));
+                }
+            }
+        }
+        Ok(())
     }
 
     fn bucket_of(&self, node: NodeId) -> NodeId {

@@ -70,7 +70,7 @@ pub(super) fn command() -> Command {
             Arg::new("end")
                 .long("end")
                 .value_name("TIME")
-                .help("Last time to delete [default: now]"),
+                .help("Last time to delete, no later than now [default: now]"),
             switch(Arg::new("skip-delay").long("skip-delay"))
                 .help("Start erasing at once; the deletion cannot be undone"),
             switch(Arg::new("dry-run").long("dry-run")).help("Only show what would be deleted"),
@@ -131,8 +131,11 @@ fn delete(arguments: &ArgMatches) -> Result<String, CliError> {
     }
     let found: Response<Preview> = preview.answer_of()?;
     if found.data.series == 0 && found.warnings.is_empty() {
-        let text = "no series with samples in that time match; nothing was deleted";
-        return Err(CliError::Failed(text.to_owned()));
+        let (tenant, end) = (printable(&found.data.tenant), time(found.data.end_ms));
+        return Err(CliError::Failed(format!(
+            "no matching series of tenant {tenant} has samples in the range that ends at {end}; \
+             nothing was deleted"
+        )));
     }
     eprint!("{}", found.text(skips_delay));
     if !arguments.get_flag("yes") && !is_confirmed()? {
@@ -168,7 +171,7 @@ impl Response<Preview> {
             text += &format!("  and {} more\n", series - examples.len());
         }
         if !rules.is_empty() {
-            text += "These rules read them. What they have recorded is not deleted:\n";
+            text += "These rules read them. Their results stay, unless a selector matches those:\n";
         }
         for Rule { namespace, group, name } in rules {
             text += &format!("  {}\n", printable(&format!("{name} in {namespace}/{group}")));

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use cluster::state::Effect;
 use proto::histogram::FlatHistogram;
 use proto::{Labels, Times, is_stale};
 use rules::{Sample, Value};
@@ -90,7 +91,15 @@ impl<'a> Results<'a> {
         &mut self,
         is_current: impl Fn(&Labels) -> bool,
     ) -> Result<(), Obstacle> {
-        let ended = self.ended.drain(..).filter(|labels| !is_current(labels));
+        // A marker for a series that has just been deleted would store its labels again.
+        let Definition { tenant, interval_ms, .. } = self.definition;
+        let tombstones = self.ruler.cluster.state().tombstones(tenant.as_str(), Effect::Hidden);
+        let previous_ms = self.time_ms - interval_ms;
+        let is_deleted = |labels: &Labels| {
+            tombstones.as_ref().is_some_and(|all| all.covers(labels, previous_ms))
+        };
+        let ended =
+            self.ended.drain(..).filter(|labels| !is_current(labels) && !is_deleted(labels));
         self.pending.extend(ended.map(|labels| (labels, Value::STALE)));
         self.write_pending().await?;
         self.rules.clear();

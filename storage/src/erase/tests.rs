@@ -66,3 +66,16 @@ proptest! {
         prop_assert!(counter.is_sorted_by(|a, b| a.1 <= b.1), "a counter gets no reset");
     }
 }
+
+#[test]
+fn a_deleted_spike_leaves_no_trace_in_the_downsampled_counter() {
+    let value =
+        |ms: i64| if (42..45).contains(&ms) || (71..73).contains(&ms) { 1e9 } else { ms as f64 };
+    let raw = chunk::encode((0..100).map(|ms| (ms, value(ms)))).unwrap().unwrap();
+    let windows = downsample(&[raw], RESOLUTION_MS).unwrap();
+    let after = trim(windows, &times(&[(42, 2), (71, 1)]), RESOLUTION_MS).unwrap();
+    assert_eq!(after.len(), 3);
+    for (ms, counter) in aggregate(&after, 4) {
+        assert_eq!(counter, ms as f64);
+    }
+}

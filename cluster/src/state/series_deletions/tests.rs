@@ -1,7 +1,7 @@
 use super::DeletionPhase::{Done, Erasing, Pending, Undone};
 use super::*;
 use crate::state::{
-    Answer, Change, Command, HashringSpec, Part, Registration, Restore, Role, Times,
+    Answer, Change, Command, ForeignTenant, HashringSpec, Part, Registration, Restore, Role, Times,
 };
 
 struct Log {
@@ -143,4 +143,36 @@ fn only_a_tenants_own_ended_deletions_make_room() {
     assert!(log.request("more", "a", 0));
     let has = |id| log.state.series_deletions().any(|deletion| deletion.id == id);
     assert_eq!([has("0"), has("1"), has("other")], [false, true, true]);
+}
+
+#[test]
+fn a_label_that_a_deletion_names_is_neither_hidden_nor_shown_afterwards() {
+    let mut log = Log::new();
+    let adopt = |log: &mut Log, labels: &[&str]| {
+        let without = labels.iter().map(|label| (*label).to_owned()).collect();
+        let foreign = Some(ForeignBlocks { tenant: ForeignTenant::Named("a".into()), without });
+        log.apply(Command::SetForeignBlocks { foreign }.into())
+    };
+    log.request("x", "a", 10);
+    assert!(!adopt(&mut log, &["job"]) && adopt(&mut log, &["env"]));
+    assert!(log.undo("x", 0) && adopt(&mut log, &["job"]));
+    log.request("y", "a", 0);
+    log.report_all_clear();
+    assert!(!adopt(&mut log, &[]) && adopt(&mut log, &["job", "env"]));
+    assert!(!log.apply(Command::SetForeignBlocks { foreign: None }.into()));
+}
+
+#[test]
+fn the_next_tenant_of_a_name_inherits_no_deletions() {
+    let mut log = Log::new();
+    log.request("x", "a", 0);
+    log.request("y", "b", 0);
+    for (number, tenant) in [(1, "a"), (2, "b")] {
+        log.apply(Command::DeleteTenant { tenant: tenant.into(), after: 0, time_ms: 0 }.into());
+        assert!(log.state.tombstones(tenant, Effect::Hidden).is_some());
+        log.apply(Command::EndDeletion { number, time_ms: 1 }.into());
+        assert!(log.state.tombstones(tenant, Effect::Hidden).is_none());
+    }
+    let stored = serde_json::to_string(&log.state).unwrap();
+    assert_eq!(serde_json::from_str::<ClusterState>(&stored).unwrap(), log.state);
 }

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::hash::BuildHasher;
+use std::ops::Range;
 use std::time::Duration;
 
 use actix_web::{HttpRequest, HttpResponse, web};
@@ -31,6 +32,8 @@ mod status;
 pub(crate) const ID_HEADER: &str = "X-Granary-Request-Id";
 /// Most bytes of all selectors of a deletion. Every node keeps them for good.
 const SELECTOR_BYTES_MAX: usize = 4 << 10;
+/// Milliseconds of the years 2001 to 2286, if they are read as seconds.
+const MISREAD_MS: Range<i64> = 10_i64.pow(15)..10_i64.pow(16);
 const BUCKET_CHECK_MAX: Duration = Duration::from_secs(10);
 
 /// Whether `--web.enable-admin-api` is set.
@@ -67,7 +70,10 @@ async fn finalize(request: HttpRequest, body: Form, api: Api, edge: Edge) -> Htt
 }
 
 async fn list(request: HttpRequest, api: Api, edge: Edge) -> HttpResponse {
-    respond(Call::of(&request, &[], &api, &edge, &[]).and_then(|call| {
+    respond(Call::of(&request, &[], &api, &edge, &["match[]"]).and_then(|call| {
+        if call.params.get("match[]").is_some() {
+            return Err(ApiError::bad_data("GET only lists deletions; use POST to delete series"));
+        }
         let scope = call.scope()?;
         let state = edge.cluster.state();
         let own = state.series_deletions().filter(|deletion| is_in(&scope, deletion));
@@ -159,6 +165,16 @@ impl<'a> Call<'a> {
         now_ms.ok_or_else(|| ApiError::unavailable("this node has no lease"))
     }
 
+    /// An end in milliseconds would mean now, and delete more than was meant.
+    fn time(&self, name: &str) -> Result<Option<i64>, ApiError> {
+        match self.params.time(name)? {
+            Some(ms) if MISREAD_MS.contains(&ms) => {
+                Err(invalid(name, "it seems to be in milliseconds; give seconds or RFC 3339"))
+            }
+            time => Ok(time),
+        }
+    }
+
     async fn delete(&self) -> Result<HttpResponse, ApiError> {
         let tenant = self.tenant()?;
         let texts = self.params.selector_texts()?;
@@ -171,8 +187,8 @@ impl<'a> Call<'a> {
             return Err(invalid("match[]", &why));
         }
         let now_ms = self.now_ms()?;
-        let start_ms = self.params.time("start")?.unwrap_or(i64::MIN);
-        let end_ms = self.params.time("end")?.unwrap_or(now_ms).min(now_ms);
+        let start_ms = self.time("start")?.unwrap_or(i64::MIN);
+        let end_ms = self.time("end")?.unwrap_or(now_ms).min(now_ms);
         if start_ms > end_ms {
             return Err(invalid("start", "it is after the end, or in the future"));
         }
@@ -215,7 +231,7 @@ impl<'a> Call<'a> {
         deletion.id = format!("{:016x}", FixedHasher::default().hash_one(key));
         let SeriesDeletion { id, user, selectors, .. } = deletion.clone();
         let selectors = json!(selectors).to_string();
-        tracing::warn!(audit = true, user, %tenant, id, selectors, start_ms, end_ms, skips_delay, "series are being deleted");
+        tracing::warn!(audit = true, user, %tenant, id, selectors, start_ms, end_ms, skips_delay, "a deletion is requested");
         self.propose(DeletionChange::Request(Box::new(deletion))).await?;
         Ok(HttpResponse::NoContent().insert_header((ID_HEADER, id)).finish())
     }
@@ -234,7 +250,7 @@ impl<'a> Call<'a> {
             audit = true,
             user = caller_of(self.request).name,
             id,
-            "a deletion is being undone"
+            "an undo is requested"
         );
         self.propose(DeletionChange::Undo { id, time_ms }).await?;
         Ok(HttpResponse::NoContent().finish())
@@ -251,7 +267,7 @@ impl<'a> Call<'a> {
         let ids = Vec::from_iter(pending.map(|deletion| deletion.id.clone()));
         if !ids.is_empty() {
             let user = &caller_of(self.request).name;
-            tracing::warn!(audit = true, user, %tenant, ?ids, "deletions are being made final");
+            tracing::warn!(audit = true, user, %tenant, ?ids, "erasing is requested");
             self.propose(DeletionChange::Finalize { ids, time_ms }).await?;
         }
         Ok(HttpResponse::NoContent().finish())
@@ -274,6 +290,8 @@ impl<'a> Call<'a> {
         match self.edge.cluster.change_deletions(change).await {
             Ok(Answer::Done) => Ok(()),
             Ok(Answer::Refused(why)) | Err(ClusterError::Refused(why)) => {
+                let user = &caller_of(self.request).name;
+                tracing::warn!(audit = true, user, why, "the request was refused");
                 Err(ApiError::conflict(why))
             }
             Err(error) => Err(ApiError::unavailable(format!(

@@ -238,6 +238,7 @@ fn a_deletion_takes_only_its_tenant_and_time_and_frees_the_limit() {
         ("match[]=logins&dryrun=true", "it is unknown"),
         ("match[]=logins&start=", "it is empty"),
         ("match[]=logins&start=2&end=1", "after the end"),
+        ("match[]=logins&end=1700000000000", "in milliseconds"),
         ("match[]=logins&tenant=b", "names another one"),
     ] {
         let response = delete(form);
@@ -272,6 +273,30 @@ fn a_deletion_takes_only_its_tenant_and_time_and_frees_the_limit() {
     let undo =
         call(node, "POST", &format!("{API}/cancel_delete_request?request_id={id}"), &headers, b"");
     assert_eq!(undo.status, 409, "{undo:?}");
+}
+
+#[test]
+fn rules_do_not_write_the_labels_of_deleted_series_again() {
+    let cluster = ClusterPlan::of(1).flag("--web.enable-admin-api").start();
+    let node = &cluster.nodes[0];
+    send_login(node, "a", SECRET, now_ms());
+    let group = b"{name: g, interval: 2s, rules: [{alert: In, expr: logins}, \
+        {record: by_email, expr: logins}, {record: clock, expr: time()}]}";
+    let stored = call(node, "POST", "/config/v1/rules/n", &[("X-Scope-OrgID", "a")], group);
+    assert!(stored.is_success(), "{stored:?}");
+    let wait_for_evaluations = |count: i64| {
+        let query = format!("clock > {}", now_ms() / 1000 + 2 * count - 1);
+        wait_for("an evaluation", LIMIT, || {
+            let rows = query::instant(node.at.http, &query, None)?.by_label("tenant_id");
+            (!rows.is_empty()).then_some(()).ok_or(query.clone())
+        });
+    };
+    wait_for_evaluations(1);
+    let series = || call(node, "GET", "/api/v1/series?match[]=%7Bemail!=%22%22%7D", &[], b"").body;
+    assert!(series().contains("by_email") && series().contains("ALERTS"), "{}", series());
+    node.ask_json(&["series", "delete", "--tenant=a", "{email!=\"\"}", "--yes"]);
+    wait_for_evaluations(2);
+    assert!(!series().contains(SECRET), "{}", series());
 }
 
 #[test]

@@ -37,7 +37,10 @@ pub(super) fn check_selector(
     let why = if of_tenant.iter().any(|matcher| !matcher.matches(tenant.as_str())) {
         format!("{text} matches no series of the tenant {tenant}")
     } else if others.iter().all(|matcher| matches_all(matcher)) {
-        format!("{text} matches all series; to delete those, run `granary tenant delete {tenant}`")
+        format!(
+            "{text} matches all series. To delete a time range, name a label, as in \
+             {{job=~\".+\"}}. To delete the whole history, run `granary tenant delete {tenant}`"
+        )
     } else if others.iter().all(|matcher| matcher.matches_empty()) {
         format!("{text} needs a matcher that does not match the empty value")
     } else {
