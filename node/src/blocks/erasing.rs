@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use cluster::ClusterState;
-use cluster::state::{DeletionPhase, Effect, Findings};
+use cluster::state::{DeletionPhase, Effect, Findings, SeriesDeletion};
 use proto::tombstones::Tombstone;
 use proto::{Matcher, TenantName};
 use storage::block::BlockMeta;
@@ -223,10 +223,18 @@ impl Blocks {
         }
         let is_current = is_fresh && self.pages.is_tidy();
         let state = &erasures.state;
-        let bucket = state.findings_in_bucket_of(self.cluster.node_id());
+        let own = self.cluster.node_id();
+        let bucket = state.findings_in_bucket_of(own);
+        // Other blocks come and go all the time, so one moment with a tidy cache must be enough.
+        let was_clear = |deletion: &SeriesDeletion| {
+            state.findings_on_disks().any(|(node, found)| {
+                node == own && found.is_clear_of(deletion) && !found.cached.contains(&deletion.id)
+            })
+        };
         let open = state.series_deletions().filter(|it| it.phase == DeletionPhase::Erasing);
-        let cached =
-            open.filter(|it| !is_current || bucket.is_some_and(|all| !all.is_clear_of(it)));
+        let cached = open.filter(|it| {
+            !(is_current || was_clear(it)) || bucket.is_some_and(|all| !all.is_clear_of(it))
+        });
         cached.map(|deletion| deletion.id.clone()).collect()
     }
 

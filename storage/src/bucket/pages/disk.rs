@@ -42,6 +42,8 @@ struct State {
     waiting_bytes: usize,
     /// How often blocks were forgotten. A write that began before may have the wrong bytes.
     forgotten: u64,
+    /// The value of `forgotten` up to which the files are gone.
+    removed: u64,
     /// Whether a thread changes files. Only one does at a time.
     is_writing: bool,
 }
@@ -134,7 +136,7 @@ impl DiskPages {
     /// Whether the files of all forgotten pages are gone.
     pub fn is_tidy(&self) -> bool {
         let state = self.state.lock();
-        state.dropped.is_empty() && !state.is_writing
+        state.removed == state.forgotten
     }
 
     fn write_waiting(&self) {
@@ -181,13 +183,14 @@ impl DiskPages {
         {
             state.drop_page(oldest);
         }
-        let dropped = std::mem::take(&mut state.dropped);
+        let (dropped, forgotten) = (std::mem::take(&mut state.dropped), state.forgotten);
         drop(state);
         for key in dropped {
             if let Err(error) = self.cache.files.remove_file(&self.path(key)) {
                 tracing::debug!(%error, "a cached page stays until the next start");
             }
         }
+        self.state.lock().removed = forgotten;
     }
 
     fn write_file(&self, slots: &Slots, is_new: bool) -> io::Result<()> {
@@ -314,8 +317,10 @@ mod tests {
         put(&disk, 1);
         disk.queue(key(1), 0, Bytes::from_static(b"wrong"));
         disk.forget(Ulid(1));
-        assert!(!has(&disk, 1));
+        assert!(!has(&disk, 1) && !disk.is_tidy());
         disk.tidy();
         assert_eq!(files.all_files(), []);
+        disk.state.lock().is_writing = true;
+        assert!(disk.is_tidy(), "a thread that has nothing to remove does not matter");
     }
 }

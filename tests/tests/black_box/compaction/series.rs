@@ -280,12 +280,12 @@ fn rules_do_not_write_the_labels_of_deleted_series_again() {
     let cluster = ClusterPlan::of(1).flag("--web.enable-admin-api").start();
     let node = &cluster.nodes[0];
     send_login(node, "a", SECRET, now_ms());
-    let group = b"{name: g, interval: 2s, rules: [{alert: In, expr: logins}, \
+    let group = b"{name: g, interval: 5s, rules: [{alert: In, expr: logins}, \
         {record: by_email, expr: logins}, {record: clock, expr: time()}]}";
     let stored = call(node, "POST", "/config/v1/rules/n", &[("X-Scope-OrgID", "a")], group);
     assert!(stored.is_success(), "{stored:?}");
     let wait_for_evaluations = |count: i64| {
-        let query = format!("clock > {}", now_ms() / 1000 + 2 * count - 1);
+        let query = format!("clock > {}", now_ms() / 1000 + 5 * count - 4);
         wait_for("an evaluation", LIMIT, || {
             let rows = query::instant(node.at.http, &query, None)?.by_label("tenant_id");
             (!rows.is_empty()).then_some(()).ok_or(query.clone())
