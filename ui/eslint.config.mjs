@@ -4,10 +4,9 @@ import globals from 'globals';
 import typescript from 'typescript-eslint';
 
 const OLDER = [
-  '{budget,build}.mjs',
-  'src/{api,completion,format,functions,names,panels,plot,preferences,styles.d,time,tokens,url}.ts',
-  'src/{chart,controls,editor,graph,header,icons,main,notices,page,panel,series}.tsx',
-  'src/{suggestions,table,welcome}.tsx',
+  'build.mjs',
+  'src/{api,format,panels,preferences,styles.d,time,url}.ts',
+  'src/{controls,header,icons,main,notices,page,panel,series,table,welcome}.tsx',
   'test/{browser,details,graph,mock,unit}.mjs',
 ];
 

@@ -1,8 +1,9 @@
 //! `granary demo`: runs the whole system on one machine, as real processes of this executable.
 //!
 //! Three nodes in the hashring `default`, three in `hashring-0` with the hard tenants `a` and `b`,
-//! RF 2, one bucket directory, and built-in targets that remote-write over HTTP. All printed
-//! numbers come over HTTP from nodes that took no writes.
+//! RF 2, one bucket directory, and built-in targets that remote-write over HTTP. Once the
+//! table is printed, they also write a day of history. All printed numbers come over HTTP from
+//! nodes that took no writes.
 //!
 //! ```text
 //! options -> plan (names, ports, flags) -> fleet (child processes) -> startup (ready, routes)
@@ -11,6 +12,7 @@
 
 mod directory;
 mod fleet;
+mod metrics;
 mod options;
 mod plan;
 mod ports;

@@ -12,6 +12,7 @@ mod json;
 mod lexer;
 mod literals;
 mod operators;
+mod outline;
 mod parser;
 mod postfix;
 mod pretty;
@@ -26,6 +27,7 @@ pub use durations::{duration_text, parse_duration_ms};
 pub use json::tree_json;
 pub(crate) use literals::quote;
 pub use operators::{AggregateOp, BinaryOp};
+pub use outline::outline_json;
 pub use parser::{NESTING_MAX, QUERY_BYTES_MAX, SELECTORS_MAX, parse, parse_filter, parse_with};
 pub use pretty::pretty;
 

@@ -1,17 +1,17 @@
 /** The query API of the node that served this page; relative, to work under any path prefix. */
 
 import { signal as observable } from '@preact/signals';
-import type { Labels } from './format';
+import { parseValue, type Bucket, type Labels } from './format';
 import type { PanelOptions } from './url';
 
 /** Time in seconds and value as text. */
 export type Point = [number, string];
 
-/** A native histogram: totals, and buckets as (boundary rule, low, high, count). */
+/** A native histogram. */
 export interface Histogram {
   count: string;
   sum: string;
-  buckets?: [number, string, string, string][];
+  buckets?: Bucket[];
 }
 
 /** One series of an answer for one time. */
@@ -39,7 +39,73 @@ export interface Answer {
   data: Data;
   warnings: string[];
   infos: string[];
+  /** Only if they were requested. */
+  stats?: Stats;
 }
+
+/** What a query has cost one node or the bucket. Times are in seconds. */
+export interface Cost {
+  series: number;
+  bytes: number;
+  readTime: number;
+  evalTime?: number;
+}
+
+/** The statistics of a query. */
+export interface Stats {
+  timings?: { execTotalTime?: number };
+  samples?: { totalQueryableSamples?: number };
+  nodes?: Record<string, Cost>;
+  bucket?: Cost;
+  pieces?: number;
+  notDistributed?: string;
+}
+
+/** The time that a graph covers (milliseconds) and the seconds between its points. */
+export interface Window {
+  start: number;
+  end: number;
+  step: number;
+}
+
+/** A range query if it has a window, or else an instant query. */
+export interface Request {
+  options: PanelOptions;
+  window: Window | null;
+}
+
+/** An exemplar with its own labels and those of its series. The time is in seconds. */
+export interface Exemplar {
+  series: Labels;
+  labels: Labels;
+  time: number;
+  value: number;
+}
+
+/** The type and help text of a metric. */
+export interface Metadata {
+  type: string;
+  help: string;
+}
+
+/** One part of a parsed query. Its operands follow it, one level deeper. */
+export interface OutlinePart {
+  depth: number;
+  label: string;
+  query: string;
+  type: Data['resultType'];
+  literal: boolean;
+  join?: { op: string; on: boolean; labels: string[] };
+}
+
+/** Label names or values. With warnings, some may be missing. */
+export interface Names {
+  names: string[];
+  warnings: string[];
+}
+
+/** Parameters of a request. Empty ones are left out. */
+type Params = Record<string, string>;
 
 /** What went wrong, in the words of the node where it gave any. */
 export class ApiError extends Error {
@@ -58,11 +124,19 @@ const FOREIGN_TEXT_MAX = 300;
 /** How far the node's clock is ahead of the browser's, in milliseconds, to about a second. */
 export const clockAhead = observable(0);
 
-/** Evaluates at one time; without a time the node takes its own now. */
-export function queryInstant(options: PanelOptions, signal: AbortSignal): Promise<Answer> {
-  const form = queryForm(options);
-  if (options.end !== null) form.set('time', seconds(options.end));
-  return post('api/v1/query', form, signal);
+/** Runs a query. Without a time, the node takes its own now. */
+export function evaluate(request: Request, signal: AbortSignal, more?: Params): Promise<Answer> {
+  const { options, window } = request;
+  const times: Params = window
+    ? { start: seconds(window.start), end: seconds(window.end), step: String(window.step) }
+    : { time: options.end === null ? '' : seconds(options.end) };
+  const form = queryForm(options, {
+    ...times,
+    max_source_resolution: options.resolution,
+    stats: options.tab === 'explain' ? 'true' : '',
+    ...more,
+  });
+  return post(window ? 'api/v1/query_range' : 'api/v1/query', form, signal);
 }
 
 /** Evaluates at one time, with these parameters of the API. */
@@ -70,27 +144,56 @@ export function queryWith(form: URLSearchParams, signal: AbortSignal): Promise<A
   return post('api/v1/query', form, signal);
 }
 
-/** Evaluates from start to end (milliseconds), every step (seconds). */
-export function queryRange(
+/** The exemplars of the series that a query reads, the largest first. */
+export async function queryExemplars(
   options: PanelOptions,
-  window: { start: number; end: number; step: number },
+  window: Window,
   signal: AbortSignal,
-): Promise<Answer> {
-  const form = queryForm(options);
-  form.set('start', seconds(window.start));
-  form.set('end', seconds(window.end));
-  form.set('step', String(window.step));
-  return post('api/v1/query_range', form, signal);
+): Promise<{ exemplars: Exemplar[]; warnings: string[] }> {
+  type Found = {
+    seriesLabels: Labels;
+    exemplars: { labels: Labels; value: string; timestamp: number }[];
+  };
+  const body = queryForm(options, { start: seconds(window.start), end: seconds(window.end) });
+  const found = await envelope('api/v1/query_exemplars', { method: 'POST', body, signal });
+  const all = (found.data as Found[]).flatMap(({ seriesLabels: series, exemplars }) =>
+    exemplars.map(({ labels, value, timestamp: time }) => {
+      return { series, labels, time, value: parseValue(value) };
+    }),
+  );
+  const exemplars = all.filter((it) => Number.isFinite(it.value)).sort((a, b) => b.value - a.value);
+  return { exemplars, warnings: texts(found.warnings) };
 }
 
-/** Values of a label, over all tenants or one, of the series that a selector picks. */
-export function labelValues(label: string, tenant: string, match?: string): Promise<string[]> {
-  return strings(`api/v1/label/${encodeURIComponent(label)}/values`, tenant, match);
+/** The query over several lines, without its comments. */
+export async function formatQuery(options: PanelOptions): Promise<string> {
+  const body = queryForm(options, {});
+  return String((await envelope('api/v1/format_query', { method: 'POST', body })).data);
 }
 
-/** Names of labels, over all tenants or one, of the series that a selector picks. */
-export function labelNames(tenant: string, match?: string): Promise<string[]> {
-  return strings('api/v1/labels', tenant, match);
+/** The parts of a query, beginning with the whole. */
+export async function outline(options: PanelOptions, signal: AbortSignal): Promise<OutlinePart[]> {
+  const body = queryForm(options, { outline: 'true' });
+  const { data } = await envelope('api/v1/parse_query', { method: 'POST', body, signal });
+  if (!Array.isArray(data)) throw new ApiError('bad response', 'The node runs an older version.');
+  return data as OutlinePart[];
+}
+
+/** The values of a label. */
+export function labelValues(label: string, params: Params): Promise<Names> {
+  return strings(`api/v1/label/${encodeURIComponent(label)}/values`, params);
+}
+
+/** The names of labels. */
+export function labelNames(params: Params): Promise<Names> {
+  return strings('api/v1/labels', params);
+}
+
+/** The metadata of each metric family. */
+export async function metadata(tenant: string): Promise<Map<string, Metadata>> {
+  const { data } = await envelope(`api/v1/metadata?${formOf({ tenant })}`, {});
+  const families = Object.entries(data as Record<string, Metadata[]>);
+  return new Map(families.flatMap(([name, [first]]) => (first ? [[name, first] as const] : [])));
 }
 
 /** How a node that answers is doing. With `no writes` it is ready, but a hashring refuses writes. */
@@ -117,28 +220,25 @@ function seconds(ms: number): string {
   return (ms / 1000).toFixed(3);
 }
 
-function queryForm(options: PanelOptions): URLSearchParams {
-  const form = new URLSearchParams({
-    query: options.expr,
-    dedup: String(options.dedup),
-    partial_response: String(options.partial),
-  });
-  if (options.tenant !== '') form.set('tenant', options.tenant);
-  return form;
+function formOf(params: Params): URLSearchParams {
+  return new URLSearchParams(Object.entries(params).filter(([, value]) => value !== ''));
+}
+
+function queryForm(options: PanelOptions, more: Params): URLSearchParams {
+  const { expr: query, dedup, partial, tenant } = options;
+  return formOf({ query, dedup: `${dedup}`, partial_response: `${partial}`, tenant, ...more });
 }
 
 async function post(path: string, form: URLSearchParams, signal: AbortSignal): Promise<Answer> {
-  const body = await envelope(path, { method: 'POST', body: form, signal });
-  if (!isData(body.data)) throw new ApiError('bad response', 'The response format is unknown.');
-  return { data: body.data, warnings: texts(body.warnings), infos: texts(body.infos) };
+  const { data, warnings, infos } = await envelope(path, { method: 'POST', body: form, signal });
+  if (!isData(data)) throw new ApiError('bad response', 'The response format is unknown.');
+  const { stats } = data as { stats?: Stats };
+  return { data, warnings: texts(warnings), infos: texts(infos), stats };
 }
 
-async function strings(path: string, tenant: string, match?: string): Promise<string[]> {
-  const params = new URLSearchParams();
-  if (tenant !== '') params.set('tenant', tenant);
-  if (match !== undefined) params.set('match[]', match);
-  const body = await envelope(params.size > 0 ? `${path}?${params}` : path, {});
-  return texts(body.data);
+async function strings(path: string, params: Params): Promise<Names> {
+  const { data, warnings } = await envelope(`${path}?${formOf(params)}`, {});
+  return { names: texts(data), warnings: texts(warnings) };
 }
 
 async function envelope(path: string, init: RequestInit): Promise<Record<string, unknown>> {

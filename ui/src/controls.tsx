@@ -1,12 +1,21 @@
 /** The settings of a panel: time, range, resolution, tenant and the switches. */
 
+import type { ComponentChildren } from 'preact';
 import { useEffect } from 'preact/hooks';
 import { signal } from '@preact/signals';
 import { CrossIcon, LeftIcon, MinusIcon, PlusIcon, RightIcon } from './icons';
 import { tenants } from './names';
-import type { Panel } from './panels';
+import { hasRange, type Panel } from './panels';
 import { utc } from './preferences';
 import { autoStep, formatDuration, fromField, parseDuration, stepRange, toField } from './time';
+
+const RESOLUTIONS = {
+  '': 'default',
+  auto: 'auto',
+  '0s': 'raw data',
+  '5m': 'up to 5m',
+  '1h': 'up to 1h',
+};
 
 const tenantNames = signal<string[]>([]);
 
@@ -18,10 +27,16 @@ async function refreshTenants(): Promise<void> {
 /** Whom to ask for, and how strictly. */
 export function AnswerSettings(props: { panel: Panel }) {
   const { panel } = props;
-  const { dedup, partial } = panel.options.value;
+  const { dedup, partial, resolution } = panel.options.value;
   return (
     <div class="settings">
       <TenantSelect panel={panel} />
+      <Select
+        label="Downsampling"
+        value={resolution}
+        options={RESOLUTIONS}
+        onChange={(value) => panel.change({ resolution: value })}
+      />
       <Switch
         label="Deduplication"
         hint="Merge the series of Prometheus HA pairs"
@@ -64,6 +79,31 @@ function TenantSelect(props: { panel: Panel }) {
   );
 }
 
+interface SelectProps {
+  label: string;
+  value: string;
+  /** The text of each value. A value from the URL that is not among them is added. */
+  options: Record<string, string>;
+  onChange(value: string): void;
+}
+
+/** A choice among a few values. */
+export function Select({ label, value, options, onChange }: SelectProps) {
+  const all = value in options ? options : { ...options, [value]: value };
+  return (
+    <label class="field">
+      <span>{label}</span>
+      <select value={value} onChange={(event) => onChange(event.currentTarget.value)}>
+        {Object.entries(all).map(([key, text]) => (
+          <option key={key} value={key}>
+            {text}
+          </option>
+        ))}
+      </select>
+    </label>
+  );
+}
+
 interface SwitchProps {
   label: string;
   hint: string;
@@ -71,7 +111,8 @@ interface SwitchProps {
   onChange(on: boolean): void;
 }
 
-function Switch(props: SwitchProps) {
+/** A setting that is on or off. */
+export function Switch(props: SwitchProps) {
   return (
     <label class="switch" title={props.hint}>
       <input
@@ -88,7 +129,7 @@ function Switch(props: SwitchProps) {
 /** When: the time of evaluation of a table, or range, end and resolution of a graph. */
 export function TimeSettings(props: { panel: Panel }) {
   const { panel } = props;
-  if (panel.options.value.tab === 'table') {
+  if (!hasRange(panel.options.value)) {
     return (
       <div class="times">
         <InstantField panel={panel} label="Evaluation time" />
@@ -112,7 +153,7 @@ function RangeField(props: { panel: Panel }) {
     <div class="field" role="group" aria-label="Range">
       <span>Range</span>
       <div class="joined">
-        <Button label="Shorter range" onClick={() => step(-1)} icon={<MinusIcon />} />
+        <IconButton label="Shorter range" onClick={() => step(-1)} icon={<MinusIcon />} />
         <DurationInput
           name="range"
           label="Range"
@@ -120,7 +161,7 @@ function RangeField(props: { panel: Panel }) {
           placeholder=""
           onChange={(seconds) => seconds !== null && panel.change({ range: seconds })}
         />
-        <Button label="Longer range" onClick={() => step(1)} icon={<PlusIcon />} />
+        <IconButton label="Longer range" onClick={() => step(1)} icon={<PlusIcon />} />
       </div>
     </div>
   );
@@ -184,7 +225,7 @@ function InstantField(props: { panel: Panel; label: string }) {
     <div class="field" role="group" aria-label={label}>
       <span>{label}</span>
       <div class="joined">
-        <Button label="Earlier" onClick={() => shift(-1)} icon={<LeftIcon />} />
+        <IconButton label="Earlier" onClick={() => shift(-1)} icon={<LeftIcon />} />
         <input
           type="datetime-local"
           step={1}
@@ -202,19 +243,20 @@ function InstantField(props: { panel: Panel; label: string }) {
           </span>
         )}
         {end !== null && (
-          <Button
+          <IconButton
             label="Back to now"
             onClick={() => panel.change({ end: null })}
             icon={<CrossIcon />}
           />
         )}
-        <Button label="Later" onClick={() => shift(1)} icon={<RightIcon />} />
+        <IconButton label="Later" onClick={() => shift(1)} icon={<RightIcon />} />
       </div>
     </div>
   );
 }
 
-function Button(props: { label: string; onClick(): void; icon: preact.ComponentChildren }) {
+/** A button with only an icon. */
+export function IconButton(props: { label: string; onClick(): void; icon: ComponentChildren }) {
   return (
     <button
       type="button"

@@ -1,121 +1,90 @@
-/** The field for an expression: coloured while typing, with completion and history. */
+/** The field for an expression, with its tools. */
 
-import { useEffect, useMemo, useRef } from 'preact/hooks';
-import { HistoryIcon } from './icons';
-import { namesOf } from './names';
+import { useSignal } from '@preact/signals';
+import { useEffect, useRef } from 'preact/hooks';
+import type { Field, Host } from './codemirror';
+import { IconButton } from './controls';
+import { Explorer } from './explorer';
+import { FormatIcon, HistoryIcon, SearchIcon } from './icons';
 import type { Panel } from './panels';
-import { Suggestions, SuggestionList } from './suggestions';
-import { tokenize } from './tokens';
+import { history } from './preferences';
 
-/** The expression of a panel; Enter executes it. */
+const HINT = 'Expression (Enter to execute, Shift+Enter for a new line)';
+
+function loadCodeMirror(): Promise<{ mount(host: Host): Field }> {
+  return import(new URL('assets/editor.js', document.baseURI).href);
+}
+
+/** A plain text area stands in until the editor has loaded, or if it cannot be loaded. */
 export function Editor(props: { panel: Panel; number: number }) {
-  const { panel, number } = props;
-  const area = useRef<HTMLTextAreaElement>(null);
-  const paint = useRef<HTMLPreElement>(null);
-  const list = useMemo(() => new Suggestions(() => namesOf(panel.options.peek().tenant)), [panel]);
-  const listId = `suggestions-${panel.id}`;
+  const { panel } = props;
+  const label = `Expression of panel ${props.number}`;
+  const frame = useRef<HTMLDivElement>(null);
+  const standIn = useRef<HTMLTextAreaElement>(null);
+  const explores = useSignal(false);
+  const [field, draft] = [panel.field.value, panel.draft.value];
+
   useEffect(() => {
-    if (panel.draft.peek() === '') area.current?.focus();
+    if (panel.wantsFocus) standIn.current?.focus();
+    loadCodeMirror().then(({ mount }) => {
+      if (frame.current === null) return;
+      const mounted = mount({
+        parent: frame.current,
+        text: panel.draft.peek(),
+        label,
+        hint: HINT,
+        tenant: () => panel.options.peek().tenant,
+        history: () => history.peek(),
+        onChange: (text) => (panel.draft.value = text),
+        onExecute: () => panel.execute(),
+      });
+      const area = standIn.current;
+      if (area !== null && area === document.activeElement) mounted.focusAt(area.selectionEnd);
+      panel.field.value = mounted;
+    }, console.warn);
+    return () => panel.field.peek()?.destroy();
   }, [panel]);
-  const open = list.open.value;
-  const active = list.active.value;
+  useEffect(() => field?.setText(panel.draft.peek()), [field, draft]);
+  useEffect(() => field?.setLabel(label), [field, label]);
+
   return (
     <div class="editor">
-      <pre class="editor-paint" aria-hidden="true" ref={paint}>
-        <Painted text={panel.draft.value} />
-        {'\n'}
-      </pre>
-      <textarea
-        ref={area}
-        id={`expr-${panel.id}`}
-        name="expr"
-        rows={1}
-        spellcheck={false}
-        autocomplete="off"
-        autocapitalize="off"
-        placeholder="Expression (Enter to execute, Alt+Enter for a new line)"
-        aria-label={`Expression of panel ${number}`}
-        aria-autocomplete="list"
-        aria-controls={open ? listId : undefined}
-        aria-activedescendant={open && active >= 0 ? `${listId}-${active}` : undefined}
-        value={panel.draft.value}
-        onInput={(event) => {
-          panel.draft.value = event.currentTarget.value;
-          void list.typed(event.currentTarget);
-        }}
-        onKeyDown={(event) => onKey(event, panel, list)}
-        onBlur={() => list.close()}
-        onClick={() => list.close()}
-      />
-      <button
-        type="button"
-        class="quiet icon-button"
-        aria-label="Earlier expressions"
-        title="Earlier expressions"
-        onMouseDown={(event) => event.preventDefault()}
-        onClick={() => area.current && list.showHistory(area.current)}
-      >
-        <HistoryIcon />
-      </button>
-      {open && <SuggestionList id={listId} list={list} area={area} paint={paint} />}
+      <div class="editor-text" ref={frame} />
+      {field === null && (
+        <textarea
+          ref={standIn}
+          class="editor-text"
+          rows={1}
+          spellcheck={false}
+          placeholder={HINT}
+          aria-label={label}
+          value={draft}
+          onInput={(event) => (panel.draft.value = event.currentTarget.value)}
+          onKeyDown={(event) => {
+            if (event.key !== 'Enter' || event.shiftKey || event.isComposing) return;
+            event.preventDefault();
+            panel.execute();
+          }}
+        />
+      )}
+      <div class="editor-tools">
+        <IconButton
+          label="Explore metrics"
+          onClick={() => (explores.value = true)}
+          icon={<SearchIcon />}
+        />
+        <IconButton
+          label="Format expression"
+          onClick={() => void panel.format()}
+          icon={<FormatIcon />}
+        />
+        <IconButton
+          label="Earlier expressions"
+          onClick={() => field?.showHistory()}
+          icon={<HistoryIcon />}
+        />
+      </div>
+      {explores.value && <Explorer panel={panel} onClose={() => (explores.value = false)} />}
     </div>
   );
-}
-
-function Painted(props: { text: string }) {
-  return (
-    <>
-      {tokenize(props.text).map((token) => (
-        <span key={token.start} class={`t-${token.kind}`}>
-          {token.text}
-        </span>
-      ))}
-    </>
-  );
-}
-
-type AreaKey = KeyboardEvent & { currentTarget: HTMLTextAreaElement };
-
-function onKey(event: AreaKey, panel: Panel, list: Suggestions): void {
-  if (event.isComposing) return;
-  if (event.key === 'Enter') onEnter(event, panel, list);
-  else if (event.key === ' ' && event.ctrlKey) void list.ask(event.currentTarget);
-  else if (!list.open.peek() || !onListKey(event, list)) return;
-  event.preventDefault();
-}
-
-function onEnter(event: AreaKey, panel: Panel, list: Suggestions): void {
-  const plain = !event.ctrlKey && !event.shiftKey && !event.metaKey;
-  if (event.altKey) return insertText(event.currentTarget, '\n');
-  if (plain && list.open.peek() && list.active.peek() >= 0) {
-    return list.accept(list.active.peek(), event.currentTarget);
-  }
-  list.close();
-  panel.execute();
-}
-
-function insertText(area: HTMLTextAreaElement, text: string): void {
-  document.execCommand('insertText', false, text);
-  area.focus();
-}
-
-/** Whether the key was meant for the list. */
-function onListKey(event: AreaKey, list: Suggestions): boolean {
-  switch (event.key) {
-    case 'ArrowDown':
-      list.move(1);
-      return true;
-    case 'ArrowUp':
-      list.move(-1);
-      return true;
-    case 'Tab':
-      if (event.shiftKey) return false;
-      list.accept(Math.max(0, list.active.peek()), event.currentTarget);
-      return true;
-    case 'Escape':
-      list.close();
-      return true;
-    default:
-      return false;
-  }
 }

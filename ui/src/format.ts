@@ -3,6 +3,9 @@
 /** Labels of a series, as the API gives them. */
 export type Labels = Record<string, string>;
 
+/** A bucket of a native histogram: which bounds it includes, the bounds, and the count. */
+export type Bucket = [number, string, string, string];
+
 /** A place in an expression that a message speaks of; both count from 1. */
 export interface Position {
   line: number;
@@ -56,12 +59,17 @@ const SCALES: [number, string][] = [
 
 /** A number for an axis: short, with a metric prefix. */
 export function axisNumber(value: number): string {
-  const size = Math.abs(value);
-  if (size === 0 || !Number.isFinite(size)) return String(value);
-  const [factor, prefix] = SCALES.find(([least]) => size >= least * 0.9999) ?? [0, ''];
+  return compactNumber(value, 5);
+}
+
+/** A number with at most so many digits, and a metric prefix. */
+export function compactNumber(value: number, digits: number): string {
+  const size = Math.abs(Number(value.toPrecision(digits)));
+  if (size === 0 || !Number.isFinite(size)) return shortNumber(value);
+  const [factor, prefix] = SCALES.find(([least]) => size >= least) ?? [0, ''];
   if (factor === 0 || size >= 1e27) return value.toExponential(2);
   const scaled = prefix === '' ? value : value / factor;
-  return `${Number(scaled.toPrecision(5))}${prefix}`;
+  return `${Number(scaled.toPrecision(digits))}${prefix}`;
 }
 
 /** A number for a legend or tooltip: whole where it is, else six digits. */
@@ -71,8 +79,27 @@ export function shortNumber(value: number): string {
   return String(Number(value.toPrecision(6)));
 }
 
+const READABLE = new Intl.NumberFormat('en', {
+  maximumSignificantDigits: 6,
+  maximumFractionDigits: 0,
+  roundingPriority: 'morePrecision',
+} as Intl.NumberFormatOptions);
+
+/** A number with its thousands apart. Fractions are rounded to six digits in all. */
+export function readableNumber(value: number): string {
+  const size = Math.abs(value);
+  return size >= 1e-5 && size < 1e18 ? READABLE.format(value) : shortNumber(value);
+}
+
+/** A bucket as an interval, such as `(0.5, 1]`. */
+export function bucketText([rule, low, high]: Bucket, show = (bound: string) => bound): string {
+  const [open, close] = [rule === 1 || rule === 3 ? '[' : '(', rule === 0 || rule === 3 ? ']' : ')'];
+  return `${open}${show(low)}, ${show(high)}${close}`;
+}
+
 /** Milliseconds that something took. */
 export function loadTime(ms: number): string {
+  if (ms < 10) return `${ms.toFixed(1)} ms`;
   return ms < 1000 ? `${Math.round(ms)} ms` : `${(ms / 1000).toFixed(2)} s`;
 }
 

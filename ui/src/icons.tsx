@@ -52,6 +52,20 @@ export const HistoryIcon = () => (
   </Icon>
 );
 
+/** Looking for a metric. */
+export const SearchIcon = () => (
+  <Icon>
+    <path d="M11 7a4 4 0 1 1-8 0 4 4 0 0 1 8 0m-1 3 3.5 3.5" />
+  </Icon>
+);
+
+/** Indented lines. */
+export const FormatIcon = () => (
+  <Icon>
+    <path d="M3 3.5h8m-5 3h7m-7 3h5m-8 3h3" />
+  </Icon>
+);
+
 /** The sign of granary. */
 export const Logo = () => (
   <svg class="logo" viewBox="0 0 32 32" aria-hidden="true" focusable="false">

@@ -10,10 +10,11 @@ import { Alerts } from './views/alerts';
 import { Blocks } from './views/blocks';
 import { Cardinality } from './views/cardinality';
 import { Cluster } from './views/cluster';
+import { Flags } from './views/flags';
 import { Queries } from './views/queries';
 import { Tenants } from './views/tenants';
 
-const VIEWS = { Graph, Alerts, Cluster, Tenants, Queries, Cardinality, Blocks };
+const VIEWS = { Graph, Alerts, Cluster, Tenants, Queries, Cardinality, Blocks, Flags };
 const NAMES = Object.keys(VIEWS) as (keyof typeof VIEWS)[];
 
 /** Only the end of the path counts, since any prefix may stand before it. */
@@ -40,7 +41,7 @@ function Graph() {
         <PanelCard key={panel.id} panel={panel} number={index + 1} />
       ))}
       {panels.value.length < PANELS_MAX && (
-        <button type="button" class="quiet add" onClick={addPanel}>
+        <button type="button" class="quiet add" onClick={() => addPanel()}>
           <PlusIcon /> Add panel
         </button>
       )}

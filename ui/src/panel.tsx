@@ -2,15 +2,19 @@
 
 import { AnswerSettings, TimeSettings } from './controls';
 import { Editor } from './editor';
+import { Explain } from './explain/explain';
 import { loadTime } from './format';
-import { ResultGraph } from './graph';
+import { ResultGraph } from './graph/graph';
 import { CrossIcon } from './icons';
 import { ErrorNotice, missingData, Notices } from './notices';
-import { removePanel, type Outcome, type Panel } from './panels';
+import { removePanel, type Finished, type Outcome, type Panel } from './panels';
 import { ResultTable } from './table';
 import { formatDuration } from './time';
+import { Toolbar } from './toolbar';
 import type { Tab } from './url';
 import { Welcome } from './welcome';
+
+const TABS: Tab[] = ['table', 'graph', 'explain'];
 
 /** A panel as a card. */
 export function PanelCard(props: { panel: Panel; number: number }) {
@@ -48,6 +52,7 @@ export function PanelCard(props: { panel: Panel; number: number }) {
         <Tabs panel={panel} />
         <TimeSettings panel={panel} />
       </div>
+      {panel.outcome.value.kind !== 'idle' && <Toolbar panel={panel} />}
       <div
         class={loading ? 'result stale' : 'result'}
         role="tabpanel"
@@ -65,7 +70,8 @@ function Tabs(props: { panel: Panel }) {
   const chosen = panel.options.value.tab;
   const onKey = (event: KeyboardEvent) => {
     if (event.key !== 'ArrowLeft' && event.key !== 'ArrowRight') return;
-    const next: Tab = chosen === 'table' ? 'graph' : 'table';
+    const step = event.key === 'ArrowLeft' ? -1 : 1;
+    const next = TABS.at((TABS.indexOf(chosen) + step) % TABS.length) ?? chosen;
     panel.change({ tab: next });
     document.getElementById(`tab-${next}-${panel.id}`)?.focus();
   };
@@ -86,6 +92,7 @@ function Tabs(props: { panel: Panel }) {
     <div class="tabs" role="tablist" aria-label="View" onKeyDown={onKey}>
       {tab('table', 'Table')}
       {tab('graph', 'Graph')}
+      {tab('explain', 'Explain')}
     </div>
   );
 }
@@ -94,16 +101,18 @@ function Statistics(props: { outcome: Outcome }) {
   const { outcome } = props;
   if (outcome.kind !== 'answer') return null;
   const { data, warnings } = outcome.answer;
+  const { window } = outcome.request;
   const list = data.resultType === 'vector' || data.resultType === 'matrix';
   return (
     <dl class="statistics">
       {missingData(warnings).length > 0 && (
         <div>
+          <dt class="unseen">Result</dt>
           <dd class="badge">incomplete</dd>
         </div>
       )}
       <Figure name="Load time" value={loadTime(outcome.ms)} />
-      {outcome.window && <Figure name="Resolution" value={formatDuration(outcome.window.step)} />}
+      {window && <Figure name="Resolution" value={formatDuration(window.step)} />}
       <Figure name="Series" value={String(list ? data.result.length : 1)} />
     </dl>
   );
@@ -121,28 +130,31 @@ function Figure(props: { name: string; value: string }) {
 function Result(props: { panel: Panel }) {
   const { panel } = props;
   const outcome = panel.outcome.value;
-  const onGo = (offset: number) => goTo(panel, offset);
-  switch (outcome.kind) {
-    case 'idle':
-      return <Idle panel={panel} />;
-    case 'cancelled':
-      return <p class="nothing">Cancelled. Click Execute to retry.</p>;
-    case 'error':
-      return <ErrorNotice error={outcome.error} expr={outcome.expr} onGo={onGo} />;
-    case 'answer': {
-      const { answer, expr, window } = outcome;
-      return (
-        <>
-          <Notices expr={expr} warnings={answer.warnings} infos={answer.infos} onGo={onGo} />
-          {window ? (
-            <ResultGraph panel={panel} data={answer.data} window={window} />
-          ) : (
-            <ResultTable data={answer.data} />
-          )}
-        </>
-      );
-    }
-  }
+  if (outcome.kind === 'idle') return <Idle panel={panel} />;
+  if (outcome.kind === 'cancelled') return <p class="nothing">Cancelled. Click Execute to retry.</p>;
+  const about = {
+    expr: outcome.request.options.expr,
+    onGo: (offset: number) => panel.field.peek()?.focusAt(offset),
+  };
+  return (
+    <>
+      {outcome.kind === 'error' ? (
+        <ErrorNotice error={outcome.error} {...about} />
+      ) : (
+        <Notices warnings={outcome.answer.warnings} infos={outcome.answer.infos} {...about} />
+      )}
+      <View panel={panel} outcome={outcome} />
+    </>
+  );
+}
+
+function View({ panel, outcome }: { panel: Panel; outcome: Finished }) {
+  const { options, window } = outcome.request;
+  if (options.tab === 'explain') return <Explain outcome={outcome} />;
+  if (outcome.kind === 'error') return null;
+  const { answer, exemplars } = outcome;
+  if (!window) return <ResultTable data={answer.data} exact={panel.options.value.exact} />;
+  return <ResultGraph {...{ panel, window, exemplars }} data={answer.data} />;
 }
 
 function Idle(props: { panel: Panel }) {
@@ -154,11 +166,4 @@ function Idle(props: { panel: Panel }) {
 function pick(panel: Panel, expr: string): void {
   panel.draft.value = expr;
   panel.execute();
-}
-
-function goTo(panel: Panel, offset: number): void {
-  const area = document.getElementById(`expr-${panel.id}`);
-  if (!(area instanceof HTMLTextAreaElement)) return;
-  area.focus();
-  area.setSelectionRange(offset, offset);
 }

@@ -1,28 +1,26 @@
 /** The panels of the page: what each asks, what came back, and their place in the address. */
 
 import { signal, type Signal } from '@preact/signals';
-import { ApiError, queryInstant, queryRange, type Answer } from './api';
+import { ApiError, clockAhead, evaluate, formatQuery, queryExemplars } from './api';
+import type { Answer, Exemplar, Request, Window } from './api';
+import type { Field } from './codemirror';
 import { remember } from './preferences';
 import { autoStep, wholeSteps } from './time';
 import { decodePanels, DEFAULTS, encodePanels, PANELS_MAX, type PanelOptions } from './url';
 
-/** The time that a graph covers (milliseconds) and the seconds between its points. */
-export interface Window {
-  start: number;
-  end: number;
-  step: number;
-}
+/** How a request has ended. */
+export type Finished =
+  | { kind: 'answer'; request: Request; answer: Answer; exemplars: Exemplar[]; ms: number }
+  | { kind: 'error'; request: Request; error: ApiError };
 
 /** What a panel shows. */
-export type Outcome =
-  | { kind: 'idle' }
-  | { kind: 'cancelled' }
-  | { kind: 'answer'; answer: Answer; expr: string; ms: number; window: Window | null }
-  | { kind: 'error'; error: ApiError; expr: string };
+export type Outcome = { kind: 'idle' } | { kind: 'cancelled' } | Finished;
 
 /** One expression with its settings and its outcome. */
 export class Panel {
   readonly id = nextId++;
+  /** Whether its editor takes the focus when it appears. */
+  wantsFocus: boolean;
   readonly options: Signal<PanelOptions>;
   /** What stands in the editor; becomes `options.expr` when it is executed. */
   readonly draft: Signal<string>;
@@ -30,18 +28,24 @@ export class Panel {
   readonly loading = signal(false);
   /** Ranges to go back to after zooming in. */
   readonly zoomedFrom = signal<Pick<PanelOptions, 'range' | 'end'>[]>([]);
+  /** The editor, once it has loaded. */
+  readonly field = signal<Field | null>(null);
   private running: AbortController | null = null;
+  private refresh: ReturnType<typeof setTimeout> | undefined;
 
   constructor(options: PanelOptions) {
     this.options = signal(options);
     this.draft = signal(options.expr);
+    this.wantsFocus = options.expr === '';
   }
 
   /** Takes the draft, keeps the address in step, and asks. */
   execute(): void {
     const expr = this.draft.peek();
     if (expr.trim() === '') return;
-    this.options.value = { ...this.options.peek(), expr };
+    const before = this.options.peek();
+    const lines = expr === before.expr ? {} : { only: [], hide: [] };
+    this.options.value = { ...before, ...lines, expr };
     remember(expr.trim());
     saveAddress();
     void this.run();
@@ -52,6 +56,32 @@ export class Panel {
     this.options.value = { ...this.options.peek(), ...settings };
     if (this.draft.peek().trim() !== '') this.execute();
     else saveAddress();
+  }
+
+  /** Changes how the result is shown, without running the query again. */
+  show(settings: Partial<PanelOptions>): void {
+    this.options.value = { ...this.options.peek(), ...settings };
+    saveAddress();
+  }
+
+  /** Puts text at the cursor. */
+  insert(text: string): void {
+    const field = this.field.peek();
+    if (field === null) this.draft.value += text;
+    else field.insert(text);
+  }
+
+  /** Lets the node format the draft. */
+  async format(): Promise<void> {
+    const options = { ...this.options.peek(), expr: this.draft.peek() };
+    if (options.expr.trim() === '') return;
+    try {
+      const formatted = await formatQuery(options);
+      if (this.draft.peek() === options.expr) this.draft.value = formatted;
+    } catch (error) {
+      const request = { options: { ...options, tab: DEFAULTS.tab }, window: null };
+      this.outcome.value = { kind: 'error', request, error: asApiError(error) };
+    }
   }
 
   /** Looks closer: a part of the graph becomes its whole range. */
@@ -72,6 +102,7 @@ export class Panel {
 
   /** Stops waiting; what an older question brought is not passed off as the answer. */
   cancel(): void {
+    clearTimeout(this.refresh);
     if (this.running === null) return;
     this.running.abort();
     this.running = null;
@@ -80,33 +111,71 @@ export class Panel {
   }
 
   /** Asks for what the options say; an older question is given up. */
-  async run(): Promise<void> {
+  async run(isRefresh = false): Promise<void> {
+    clearTimeout(this.refresh);
     this.running?.abort();
     const running = new AbortController();
     this.running = running;
-    this.loading.value = true;
+    this.loading.value = !isRefresh;
     const outcome = await ask(this.options.peek(), running.signal);
     if (this.running !== running) return;
     this.running = null;
     this.loading.value = false;
     if (outcome !== null) this.outcome.value = outcome;
+    // Each further 401 would open the browser's login dialog again.
+    if (outcome?.kind !== 'error' || !/401|unauthorized/.test(outcome.error.kind)) this.runLater();
+  }
+
+  /** Counts from the end of a run, so that slow queries do not pile up. */
+  private runLater(): void {
+    const { refresh, tab } = this.options.peek();
+    if (refresh === null || tab === 'explain') return;
+    const again = () => (document.hidden ? this.runLater() : void this.run(true));
+    this.refresh = setTimeout(again, refresh * 1000);
   }
 }
 
 /** Null if the question was given up. */
-async function ask(options: PanelOptions, signal: AbortSignal): Promise<Outcome | null> {
+async function ask(options: PanelOptions, signal: AbortSignal): Promise<Finished | null> {
   const started = performance.now();
-  const window = options.tab === 'graph' ? windowOf(options) : null;
+  const request = requestOf(options);
   try {
-    const answer = await (window
-      ? queryRange(options, window, signal)
-      : queryInstant(options, signal));
-    const ms = performance.now() - started;
-    return { kind: 'answer', answer, expr: options.expr, ms, window };
+    const [answer, { exemplars, warnings }] = await Promise.all([
+      evaluate(request, signal),
+      exemplarsOf(request, signal),
+    ]);
+    answer.warnings = [...new Set([...answer.warnings, ...warnings])];
+    return { kind: 'answer', request, answer, exemplars, ms: performance.now() - started };
   } catch (error) {
     if (error instanceof DOMException && error.name === 'AbortError') return null;
-    return { kind: 'error', error: asApiError(error), expr: options.expr };
+    return { kind: 'error', request, error: asApiError(error) };
   }
+}
+
+/** Whether these settings make a range query. */
+export function hasRange(options: PanelOptions): boolean {
+  return options.tab === 'graph' || (options.tab === 'explain' && options.explainsRange);
+}
+
+function requestOf(options: PanelOptions): Request {
+  if (hasRange(options)) return { options, window: windowOf(options) };
+  if (options.tab !== 'explain' || options.end !== null) return { options, window: null };
+  // All parts must run for the same time. The skew is only known to a second or two.
+  const skew = Math.abs(clockAhead.peek()) > 2000 ? clockAhead.peek() : 0;
+  return { options: { ...options, end: Date.now() + skew }, window: null };
+}
+
+/** The graph is still drawn if its exemplars fail. */
+async function exemplarsOf(
+  { options, window }: Request,
+  signal: AbortSignal,
+): Promise<{ exemplars: Exemplar[]; warnings: string[] }> {
+  if (!window || !options.exemplars || options.tab !== 'graph') {
+    return { exemplars: [], warnings: [] };
+  }
+  return queryExemplars(options, window, signal).catch((error: unknown) => {
+    return { exemplars: [], warnings: [`no exemplars: ${asApiError(error).message}`] };
+  });
 }
 
 /** Any failure as an error that the page can show. */
@@ -125,12 +194,15 @@ let nextId = 1;
 /** All panels, in order. */
 export const panels = signal<Panel[]>([]);
 
-/** Adds an empty panel which keeps the settings of the last one. */
-export function addPanel(): void {
+/** Adds a panel and runs it. By default it is empty, with the settings of the last one. */
+export function addPanel(options?: PanelOptions): void {
   if (panels.value.length >= PANELS_MAX) return;
   const last = panels.value.at(-1)?.options.peek() ?? DEFAULTS;
-  panels.value = [...panels.value, new Panel({ ...last, expr: '' })];
+  const panel = new Panel(options ?? { ...last, expr: '' });
+  panel.wantsFocus = true;
+  panels.value = [...panels.value, panel];
   saveAddress();
+  if (options) void panel.run();
 }
 
 /** Takes a panel away; the last one is emptied instead. */

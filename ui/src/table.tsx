@@ -3,10 +3,11 @@
 import { useSignal } from '@preact/signals';
 import type { ComponentChildren } from 'preact';
 import type { Data, Histogram, MatrixSeries, Point, VectorSeries } from './api';
-import { seriesText } from './format';
+import { bucketText, parseValue, readableNumber, seriesText } from './format';
 import { utc } from './preferences';
 import { SeriesName } from './series';
 import { showInstant } from './time';
+import { Meter } from './views/parts';
 
 /** Rows that are shown before anybody asks for more: more would make the page slow. */
 const ROWS_SHOWN = 500;
@@ -14,20 +15,25 @@ const ROWS_SHOWN = 500;
 /** Samples of one series that are shown, the newest ones. */
 const SAMPLES_SHOWN = 200;
 
+/** Writes a number of the API. */
+type Show = (value: string) => string;
+
 /** The table of any answer. */
-export function ResultTable(props: { data: Data }) {
-  const { data } = props;
+export function ResultTable(props: { data: Data; exact: boolean }) {
+  const { data, exact } = props;
+  const show: Show = (value) =>
+    exact || data.resultType === 'string' ? value : readableNumber(parseValue(value));
   switch (data.resultType) {
     case 'vector':
-      return <Series series={data.result} value={vectorValue} />;
+      return <Series series={data.result} value={(one) => vectorValue(one, show)} />;
     case 'matrix':
-      return <Series series={data.result} value={matrixValue} />;
+      return <Series series={data.result} value={(one) => matrixValue(one, show)} />;
     default:
       return (
         <Table caption={data.resultType}>
           <tr>
             <td>{data.resultType}</td>
-            <td class="value">{data.result[1]}</td>
+            <td class="value">{show(data.result[1])}</td>
           </tr>
         </Table>
       );
@@ -88,17 +94,17 @@ function Table(props: { caption: string; children: ComponentChildren }) {
   );
 }
 
-function vectorValue(series: VectorSeries): ComponentChildren {
-  if (series.value) return series.value[1];
-  return series.histogram ? histogram(series.histogram[1]) : '';
+function vectorValue(series: VectorSeries, show: Show): ComponentChildren {
+  if (series.value) return <span title={series.value[1]}>{show(series.value[1])}</span>;
+  return series.histogram ? histogram(series.histogram[1], show) : '';
 }
 
-function matrixValue(series: MatrixSeries): ComponentChildren {
+function matrixValue(series: MatrixSeries, show: Show): ComponentChildren {
   const points: [number, ComponentChildren][] = [
-    ...(series.values ?? []).map(([time, value]: Point): [number, string] => [time, value]),
+    ...(series.values ?? []).map(([time, value]: Point): [number, string] => [time, show(value)]),
     ...(series.histograms ?? []).map(([time, h]): [number, ComponentChildren] => [
       time,
-      histogram(h),
+      histogram(h, show),
     ]),
   ];
   points.sort(([a], [b]) => a - b);
@@ -119,17 +125,18 @@ function matrixValue(series: MatrixSeries): ComponentChildren {
   );
 }
 
-function histogram(value: Histogram): ComponentChildren {
+function histogram({ count, sum, buckets = [] }: Histogram, show: Show): ComponentChildren {
+  const most = buckets.reduce((max, bucket) => Math.max(max, parseValue(bucket[3])), 0);
   return (
     <details class="histogram">
       <summary>
-        count {value.count}, sum {value.sum}
+        count {show(count)}, sum {show(sum)}
       </summary>
-      {(value.buckets ?? []).map(([rule, low, high, count]) => (
-        <div key={low}>
-          {rule === 1 || rule === 3 ? '[' : '('}
-          {low}, {high}
-          {rule === 0 || rule === 3 ? ']' : ')'} {count}
+      {buckets.map((bucket) => (
+        <div key={bucket[1]} class="bucket">
+          <span class="at">{bucketText(bucket, show)}</span>
+          <Meter share={parseValue(bucket[3]) / most} />
+          <span>{show(bucket[3])}</span>
         </div>
       ))}
     </details>

@@ -3,7 +3,19 @@
 import { formatDuration, formatInstant, parseDuration, parseInstant } from './time';
 
 /** Which view of an answer a panel shows. */
-export type Tab = 'table' | 'graph';
+export type Tab = 'table' | 'graph' | 'explain';
+
+export const DISPLAYS = ['lines', 'stacked', 'heatmap'] as const;
+/** How a graph is drawn. */
+export type Display = (typeof DISPLAYS)[number];
+
+/** The values by which a legend can be sorted. */
+export const SORTS = ['min', 'max', 'last'] as const;
+
+/** A link must not make a page query more often than this, in seconds. */
+const REFRESH_MIN = 5;
+/** A longer time would overflow the browser's timers. */
+const REFRESH_MAX = 86_400;
 
 /** Everything of a panel that its address keeps. */
 export interface PanelOptions {
@@ -19,6 +31,20 @@ export interface PanelOptions {
   partial: boolean;
   /** Empty asks all tenants. */
   tenant: string;
+  /** `max_source_resolution`; empty leaves it to the node. */
+  resolution: string;
+  /** Seconds between runs; null runs the query once. */
+  refresh: number | null;
+  display: Display;
+  exemplars: boolean;
+  /** Whether numbers have all their digits. */
+  exact: boolean;
+  sort: (typeof SORTS)[number] | '';
+  /** IDs of the only lines to draw, and of lines to leave out. */
+  only: string[];
+  hide: string[];
+  /** Whether Explain runs a range query. */
+  explainsRange: boolean;
 }
 
 /** Panels that an address can open; the rest is left out. */
@@ -34,6 +60,15 @@ export const DEFAULTS: PanelOptions = {
   dedup: true,
   partial: true,
   tenant: '',
+  resolution: '',
+  refresh: null,
+  display: 'lines',
+  exemplars: false,
+  exact: false,
+  sort: '',
+  only: [],
+  hide: [],
+  explainsRange: false,
 };
 
 /** The panels that a query string describes, in order. */
@@ -60,6 +95,7 @@ function readOption(panel: PanelOptions, name: string, value: string): void {
       break;
     case 'tab':
       panel.tab = value === '0' || value === 'graph' ? 'graph' : 'table';
+      if (value === 'explain') panel.tab = value;
       break;
     case 'range_input':
       panel.range = parseDuration(value) ?? DEFAULTS.range;
@@ -82,6 +118,36 @@ function readOption(panel: PanelOptions, name: string, value: string): void {
     case 'tenant':
       panel.tenant = value;
       break;
+    case 'max_source_resolution':
+      panel.resolution = ['auto', '0s'].includes(value) || parseDuration(value) ? value : '';
+      break;
+    case 'refresh': {
+      const seconds = parseDuration(value);
+      panel.refresh = seconds && Math.min(REFRESH_MAX, Math.max(REFRESH_MIN, seconds));
+      break;
+    }
+    case 'display_mode':
+      panel.display = DISPLAYS.find((display) => display === value) ?? panel.display;
+      break;
+    case 'stacked':
+      if (value === '1') panel.display = 'stacked';
+      break;
+    case 'show_exemplars':
+      panel.exemplars = value === '1';
+      break;
+    case 'exact':
+      panel.exact = value === '1';
+      break;
+    case 'sort':
+      panel.sort = SORTS.find((sort) => sort === value) ?? '';
+      break;
+    case 'only':
+    case 'hide':
+      panel[name] = value.split('.').filter((id) => id !== '');
+      break;
+    case 'explain_range':
+      panel.explainsRange = value === '1';
+      break;
   }
 }
 
@@ -91,13 +157,25 @@ export function encodePanels(panels: PanelOptions[]): string {
   panels.forEach((panel, index) => {
     const set = (name: string, value: string) => params.set(`g${index}.${name}`, value);
     set('expr', panel.expr);
-    set('tab', panel.tab === 'table' ? '1' : '0');
+    set('tab', { table: '1', graph: '0', explain: 'explain' }[panel.tab]);
     set('range_input', formatDuration(panel.range));
     set('end_input', panel.end === null ? '' : formatInstant(panel.end));
     set('step_input', panel.step === null ? '' : String(panel.step));
     set('deduplicate', panel.dedup ? '1' : '0');
     set('partial_response', panel.partial ? '1' : '0');
     set('tenant', panel.tenant);
+    const optional = {
+      max_source_resolution: panel.resolution,
+      refresh: panel.refresh !== null && formatDuration(panel.refresh),
+      display_mode: panel.display !== DEFAULTS.display && panel.display,
+      show_exemplars: panel.exemplars && '1',
+      exact: panel.exact && '1',
+      sort: panel.sort,
+      only: panel.only.join('.'),
+      hide: panel.hide.join('.'),
+      explain_range: panel.explainsRange && '1',
+    };
+    for (const [name, value] of Object.entries(optional)) if (value) set(name, value);
   });
   return `?${params}`;
 }

@@ -1,7 +1,5 @@
 /** What an empty panel shows: expressions to begin with. */
 
-import { tokenize } from './tokens';
-
 const EXAMPLES: [string, string][] = [
   ['count (up) by (tenant_id)', 'Scrape targets of every tenant'],
   ['up == 0', 'Targets that are down'],
@@ -20,20 +18,14 @@ export function Welcome(props: { onPick(expr: string): void }) {
         {EXAMPLES.map(([expr, text]) => (
           <li key={expr}>
             <button type="button" onClick={() => props.onPick(expr)}>
-              <code>
-                {tokenize(expr).map((token) => (
-                  <span key={token.start} class={`t-${token.kind}`}>
-                    {token.text}
-                  </span>
-                ))}
-              </code>
+              <code class="t-metric">{expr}</code>
               <span>{text}</span>
             </button>
           </li>
         ))}
       </ul>
       <p class="keys">
-        <kbd>Enter</kbd> executes, <kbd>Alt</kbd>+<kbd>Enter</kbd> adds a new line,{' '}
+        <kbd>Enter</kbd> executes, <kbd>Shift</kbd>+<kbd>Enter</kbd> adds a new line,{' '}
         <kbd>Ctrl</kbd>+<kbd>Space</kbd> suggests, <kbd>Tab</kbd> accepts.
       </p>
     </div>

@@ -80,9 +80,13 @@ export async function rows(page) {
 
 /** Types an expression into the first panel and executes it. */
 export async function execute(page, expr) {
-  const field = page.getByRole('textbox', { name: /^Expression of panel/ }).first();
-  await field.fill(expr);
-  await field.press('Control+Enter');
+  await editor(page).fill(expr);
+  await editor(page).press('Control+Enter');
+}
+
+/** The editor of the first panel, once it has replaced the plain field. */
+export function editor(page) {
+  return page.locator('.cm-content').first();
 }
 
 /** A folder for screenshots: SCREENSHOTS, or a new one under the system's temporary folder. */

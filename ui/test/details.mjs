@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict';
 import path from 'node:path';
 import {
+  editor as field,
   execute,
   needChromium,
   rows,
@@ -13,14 +14,13 @@ import { startMock } from './mock.mjs';
 
 needChromium();
 const folder = await screenshotFolder();
-const field = (page) => page.getByRole('textbox', { name: /^Expression of panel/ }).first();
 const notice = (page, kind) => page.locator(`.notice.${kind}`);
 
 const cases = {
   async 'answers of every type'(page, base) {
     await page.goto(`${base}/graph`);
     await execute(page, 'pi()');
-    assert.deepEqual(await rows(page), [['scalar', '3.141592653589793']]);
+    assert.deepEqual(await rows(page), [['scalar', '3.14159']]);
     await execute(page, '"text"');
     await page.getByRole('cell', { name: 'string', exact: true }).waitFor();
     assert.deepEqual(await rows(page), [['string', 'text']]);
@@ -35,11 +35,13 @@ const cases = {
 
   async 'errors point into the expression'(page, base) {
     await page.goto(`${base}/graph?g0.expr=1+%2B`);
+    await field(page).waitFor();
     await notice(page, 'error').waitFor();
     assert.match(await notice(page, 'error').innerText(), /bad_data[^]*unexpected end of input/);
     assert.equal(await page.locator('.excerpt').innerText(), '1 +\n   ▲');
     await page.getByRole('button', { name: 'Go to line 1, column 4' }).click();
-    assert.equal(await field(page).evaluate((area) => area.selectionStart), 3);
+    await page.keyboard.type('2');
+    assert.equal(await field(page).innerText(), '1 +2');
     await page.screenshot({ path: path.join(folder, 'error.png') });
     await execute(page, 'broken');
     await page.getByText('HTTP 502').waitFor();
@@ -171,34 +173,29 @@ const cases = {
     await page.getByText('Drag in the graph').waitFor();
   },
 
-  async 'completion knows functions, metrics, labels and values'(page, base) {
+  async 'completion quotes a name that needs it'(page, base) {
     await page.goto(`${base}/graph`);
-    await field(page).click();
-    await page.keyboard.type('sum(proc');
-    await page.getByRole('option', { name: /process_cpu_seconds_total/ }).waitFor();
-    await page.screenshot({ path: path.join(folder, 'completion.png') });
-    await page.keyboard.press('Tab');
-    assert.equal(await field(page).inputValue(), 'sum(process_cpu_seconds_total');
-    await page.keyboard.type('{jo');
-    await page.getByRole('option', { name: /job/ }).waitFor();
+    await field(page).pressSequentially('dotted');
+    await page.getByRole('option', { name: 'my.dotted.metric' }).click();
+    assert.equal(await field(page).innerText(), '{"my.dotted.metric"}');
+  },
+
+  async 'queries work if the editor does not load'(page, base) {
+    await page.route('**/editor.js', (route) => route.abort());
+    await page.goto(`${base}/graph`);
+    await page.getByRole('textbox').fill('pi()');
     await page.keyboard.press('Enter');
-    await page.getByRole('option', { name: /node/ }).waitFor();
-    await page.keyboard.press('ArrowDown');
-    await page.keyboard.press('Enter');
-    assert.equal(await field(page).inputValue(), 'sum(process_cpu_seconds_total{job="node"');
-    await page.keyboard.type('}) by (ten');
-    await page.getByRole('option', { name: /tenant_id/ }).waitFor();
-    await page.keyboard.press('Escape');
-    await page.getByRole('listbox').waitFor({ state: 'detached' });
+    assert.equal((await rows(page)).length, 1);
   },
 
   async 'earlier expressions are kept'(page, base) {
     await page.goto(`${base}/graph`);
     await execute(page, 'pi()');
-    await page.reload();
+    await page.goto(`${base}/graph`);
+    await field(page).waitFor();
     await page.getByRole('button', { name: 'Earlier expressions' }).click();
     await page.getByRole('option', { name: 'pi()' }).click();
-    assert.equal(await field(page).inputValue(), 'pi()');
+    assert.equal(await field(page).innerText(), 'pi()');
   },
 
   async 'the theme is chosen and kept'(page, base) {

@@ -35,7 +35,7 @@ try {
 
       await page.getByRole('tab', { name: 'Graph' }).click();
       await page.locator('.chart canvas').waitFor();
-      assert.equal(await page.locator('.legend li').count(), 3);
+      assert.equal(await page.locator('.legend-line').count(), 3);
       assert.match(page.url(), /g0\.tab=0/);
       // A node that has just started has no line to point at yet.
       if (mock) {

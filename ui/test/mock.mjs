@@ -4,7 +4,7 @@ import { readFile } from 'node:fs/promises';
 
 const DIST = new URL('../dist/', import.meta.url);
 const CSP = "default-src 'self'; style-src 'self' 'unsafe-inline'";
-const VIEWS = ['/alerts', '/cluster', '/tenants', '/queries', '/cardinality', '/blocks'];
+const VIEWS = ['/alerts', '/cluster', '/tenants', '/queries', '/cardinality', '/blocks', '/flags'];
 const PAGES = ['/graph', '/query', ...VIEWS];
 const TYPES = {
   html: 'text/html; charset=utf-8',
@@ -81,6 +81,7 @@ function api(path, params, response) {
   if (path === '/api/v1/label/tenant_id/values') return good(['a', 'b', 'cluster']);
   if (/^\/api\/v1\/label\/[^/]+\/values$/.test(path)) return good(['node', 'prometheus']);
   if (path === '/api/v1/labels') return good(['__name__', 'instance', 'job', 'tenant_id']);
+  if (path === '/api/v1/metadata') return good({});
   if (path === '/api/v1/query') return instant(params.get('query'), params, response, good);
   if (path === '/api/v1/query_range') return range(params, response, good);
   return reply(response, 404, 'text/plain', 'no such route');

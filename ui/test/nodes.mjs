@@ -126,19 +126,20 @@ function field(number, ...parts) {
   return Buffer.concat([varint(number * 8 + 2), varint(content.length), content]);
 }
 
-function encodeSeries(labels, timesMs) {
+function encodeSeries(labels, timesMs, value) {
   const pairs = Object.entries(labels).sort(([a], [b]) => (a < b ? -1 : 1));
-  const one = Buffer.from(new Float64Array([1]).buffer);
+  const bytes = Buffer.from(new Float64Array([value]).buffer);
   return field(
     1,
     ...pairs.map(([name, value]) => field(1, field(1, name), field(2, value))),
-    ...timesMs.map((ms) => field(2, [0x09], one, [0x10], varint(ms))),
+    ...timesMs.map((ms) => field(2, [0x09], bytes, [0x10], varint(ms))),
   );
 }
 
-/** Writes a 1 for each label set and time, again after a 503, and returns the last status. */
-export async function write(node, tenant, labelSets, timesMs = [Date.now()]) {
-  const message = Buffer.concat(labelSets.map((labels) => encodeSeries(labels, timesMs)));
+/** Writes a value for each label set and time, again after a 503, and returns the last status. */
+export async function write(node, tenant, labelSets, timesMs = [Date.now()], valueOf = () => 1) {
+  const series = labelSets.map((labels, at) => encodeSeries(labels, timesMs, valueOf(at)));
+  const message = Buffer.concat(series);
   // Snappy without compression: the length, and one literal whose length takes four bytes.
   const literal = Buffer.from([63 << 2, 0, 0, 0, 0]);
   literal.writeUInt32LE(message.length - 1, 1);

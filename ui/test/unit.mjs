@@ -1,26 +1,11 @@
-// The parts of the page that need no page: addresses, times, positions, completion.
+// The parts of the page that need no page: addresses, times, positions, figures.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { build } from 'esbuild';
-
-async function load(name) {
-  const entry = new URL(`../src/${name}.ts`, import.meta.url).pathname;
-  const { outputFiles } = await build({
-    entryPoints: [entry],
-    bundle: true,
-    write: false,
-    format: 'esm',
-  });
-  return import(
-    `data:text/javascript;base64,${Buffer.from(outputFiles[0].contents).toString('base64')}`
-  );
-}
+import { load } from './source.mjs';
 
 const time = await load('time');
 const url = await load('url');
 const format = await load('format');
-const tokens = await load('tokens');
-const completion = await load('completion');
 
 test('durations', () => {
   const table = [
@@ -118,68 +103,6 @@ test('numbers and series', () => {
   assert.equal(format.seriesText({ __name__: 'up', b: 'x"y', a: '1' }), 'up{a="1", b="x\\"y"}');
   assert.equal(format.seriesText({}), '{}');
   assert.equal(format.metricSelector('my.metric'), '{"my.metric"}');
-});
-
-test('colouring keeps every character', () => {
-  const samples = [
-    '',
-    'rate(up{a="b\\"c"}[5m]) # x',
-    '"open',
-    '{',
-    '💥 ^^ \u0000',
-    "sum by (a) (b) > bool 1e3\n'x",
-  ];
-  for (const text of samples) {
-    assert.equal(
-      tokens
-        .tokenize(text)
-        .map((token) => token.text)
-        .join(''),
-      text,
-    );
-  }
-  const kinds = tokens.tokenize('sum by (by) (up)').map((token) => token.kind);
-  assert.deepEqual(kinds.filter((kind) => kind === 'function').length, 1);
-  const words = tokens.tokenize('sum by (a) (b{c="d"})').filter(({ text }) => /^[abc]$/.test(text));
-  assert.deepEqual(
-    words.map(({ kind }) => kind),
-    ['label', 'word', 'label'],
-  );
-});
-
-test('what is wanted at the cursor', () => {
-  const table = [
-    ['ra', 'expression', 'ra'],
-    ['rate(up', 'expression', 'up'],
-    ['up{', 'label', ''],
-    ['up{jo', 'label', 'jo'],
-    ['up{job="n', 'value', 'n'],
-    ['up{job="n"', 'nothing', ''],
-    ['sum by (ten', 'label', 'ten'],
-    ['sum(up) by (a, ', 'label', ''],
-    ['rate(up[', 'duration', ''],
-    ['rate(up[5', 'nothing', ''],
-    ['"te', 'nothing', ''],
-    ['# te', 'nothing', ''],
-  ];
-  for (const [text, kind, typed] of table) {
-    const context = completion.contextAt(text, text.length);
-    assert.deepEqual([context.wanted.kind, context.typed], [kind, typed], text);
-  }
-  assert.equal(completion.contextAt('up{job="n', 9).wanted.metric, 'up');
-});
-
-test('candidates: exact first, then prefixes, then parts', () => {
-  const candidates = ['xrate', 'rated', 'rate'].map((label) => ({
-    label,
-    insert: label,
-    kind: 'metric',
-    detail: '',
-  }));
-  assert.deepEqual(
-    completion.rank(candidates, 'rate').map(({ label }) => label),
-    ['rate', 'rated', 'xrate'],
-  );
 });
 
 const figures = await load('views/figures');

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { needChromium, rows, withPage } from './browser.mjs';
 import { ask, OPERATOR, PASSWORD, until, withNodes, write } from './nodes.mjs';
-import { follow, look, MARKUP, open, shown, tenantNames, tiles, VIEWS } from './views.mjs';
+import { follow, look, MARKUP, open, shown, tenantNames, tiles, useFreshPage, VIEWS } from './views.mjs';
 
 const HOUR_MS = 3_600_000;
 // So that old samples are in the bucket within seconds.
@@ -214,16 +214,8 @@ function withLogin(nodes, username, steps) {
   const options = { colorScheme: 'light', httpCredentials: { username, password: PASSWORD } };
   const bases = nodes.map((node) => node.base);
   return withPage(bases, options, async (page) => {
-    if (process.env.FRESH_PAGE) await serveDist(page);
+    await useFreshPage(page);
     await steps(page);
-  });
-}
-
-/** Shows dist/ in place of the page in the program, which saves a build of the node. */
-function serveDist(page) {
-  return page.route(/\/assets\/app\.\w+$/, (route) => {
-    const name = route.request().url().split('/').at(-1);
-    return route.fulfill({ path: new URL(`../dist/${name}`, import.meta.url).pathname });
   });
 }
 

@@ -1,6 +1,7 @@
 // Steps that the tests of the views share.
 import assert from 'node:assert/strict';
 import path from 'node:path';
+import axe from 'axe-core';
 
 export const VIEWS = ['cluster', 'tenants', 'queries', 'cardinality', 'blocks'];
 
@@ -43,6 +44,28 @@ export function tenantNames(page) {
   return page.locator('a.tenant').allInnerTexts();
 }
 
+/** With FRESH_PAGE, shows dist/ in place of the page in the program, which saves a build. */
+export async function useFreshPage(page) {
+  if (!process.env.FRESH_PAGE) return;
+  await page.route(/\/assets\/\w+\.(js|css)$/, (route) => {
+    const name = route.request().url().split('/').at(-1);
+    return route.fulfill({ path: new URL(`../dist/${name}`, import.meta.url).pathname });
+  });
+}
+
+/** Fails on serious or critical findings of axe-core, in light and in dark mode. */
+export async function checkAccess(page, name) {
+  if (!(await page.evaluate(() => 'axe' in window))) await page.evaluate(axe.source);
+  for (const colorScheme of ['dark', 'light']) {
+    await page.emulateMedia({ colorScheme, reducedMotion: 'reduce' });
+    await page.locator(`[data-theme=${colorScheme}]`).waitFor();
+    const { violations } = await page.evaluate(() => window.axe.run({ resultTypes: ['violations'] }));
+    const serious = violations.filter(({ impact }) => ['serious', 'critical'].includes(impact));
+    const found = serious.flatMap(({ id, nodes }) => nodes.map(({ html }) => `${id}: ${html}`));
+    assert.deepEqual(found, [], `${name} in ${colorScheme} mode`);
+  }
+}
+
 /** Checks that the view fits a phone. With SCREENSHOTS it saves it light, dark and narrow. */
 export async function look(page, name) {
   const save = async (how) => {
@@ -63,6 +86,8 @@ export async function look(page, name) {
   }
   const before = page.viewportSize();
   await page.setViewportSize({ width: 390, height: 800 });
+  // A graph follows the new width one frame later.
+  await page.evaluate(() => new Promise((done) => requestAnimationFrame(() => setTimeout(done))));
   const wide = await page.evaluate(() => document.documentElement.scrollWidth);
   await save('phone');
   assert.ok(wide <= 390, `${name} is ${wide} pixels wide on a phone`);

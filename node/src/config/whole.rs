@@ -85,7 +85,7 @@ impl Config {
             if table::find(name).is_some_and(|setting| setting.kind == Kind::Yaml) {
                 *values = vec![MASK.to_owned()];
             }
-            if *name == "alertmanagers.url" {
+            if ["alertmanagers.url", "alert.query-url"].contains(name) {
                 values.iter_mut().for_each(|url| *url = rules::without_login(url));
             }
         }

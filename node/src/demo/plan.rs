@@ -38,6 +38,17 @@ const FLAGS_PER_NODE: [&str; 9] = [
     "--cluster.advertise-address",
 ];
 
+/// Let the nodes accept a day of history, and move it into blocks within seconds.
+const HISTORY_FLAGS: [&str; 2] = ["--receive.accept-age=26h", "--tsdb.late-part-interval=10s"];
+/// With one of these flags, the history might be refused or fill thousands of blocks.
+const FLAGS_WITHOUT_HISTORY: [&str; 5] = [
+    "--receive.accept-age",
+    "--tsdb.min-block-duration",
+    "--tsdb.retention",
+    "--retention.resolution-raw",
+    "--config.file",
+];
+
 /// One node to start.
 #[derive(Clone, Debug)]
 pub(super) struct NodePlan {
@@ -104,7 +115,7 @@ impl Plan {
             .map(|((ring, number), listen)| {
                 let name = format!("{ring}-{number}");
                 let log = logs.join(format!("{name}.log"));
-                let args = arguments(&name, ring, listen, &seeds, data, &options.node_flags);
+                let args = arguments(&name, ring, listen, &seeds, data, options);
                 NodePlan { name, number, listen, args, log }
             })
             .collect();
@@ -115,6 +126,12 @@ impl Plan {
     pub(super) fn writers(&self) -> Vec<&NodePlan> {
         self.nodes.iter().filter(|node| !node.only_answers()).collect()
     }
+}
+
+/// Whether the targets also write the past day.
+pub(super) fn has_history(options: &DemoOptions) -> bool {
+    let mut names = options.node_flags.iter().map(|flag| flag_name(flag));
+    !options.once && !names.any(|name| FLAGS_WITHOUT_HISTORY.contains(&name))
 }
 
 fn flag_name(flag: &str) -> &str {
@@ -187,8 +204,9 @@ fn arguments(
     listen: Addresses,
     seeds: &[String],
     data: &Path,
-    node_flags: &[String],
+    options: &DemoOptions,
 ) -> Vec<String> {
+    let node_flags = &options.node_flags;
     let mut flags = vec![
         format!("--node.name={name}"),
         format!("--hashring={ring}"),
@@ -211,6 +229,9 @@ fn arguments(
     if ring == DEFAULT_RING {
         // The seeds found the cluster; the other nodes join it.
         flags.push(format!("--cluster.bootstrap-expect={}", seeds.len()));
+    }
+    if has_history(options) {
+        flags.extend(HISTORY_FLAGS.map(str::to_owned));
     }
     let given: Vec<_> = node_flags.iter().map(|flag| flag_name(flag)).collect();
     flags.retain(|flag| !given.contains(&flag_name(flag)));

@@ -1,15 +1,18 @@
 //! The built-in targets. They write what a Prometheus would scrape from a small cluster: over HTTP,
 //! one request for each target and round.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
+use proto::histogram::FlatHistogram;
 use proto::labels::METRIC_NAME;
 use proto::remote_write::RequestWriter;
-use proto::{Labels, LabelsError, TenantName};
+use proto::{Labels, TenantName};
 use reqwest::Client;
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 
+use super::metrics::{BOUNDS, CLASSIC, NATIVE, SERIES, exemplar, latencies, metadata, upper_bound};
 use super::options::DemoOptions;
 use super::plan::{HARD_TENANTS, Plan};
 use crate::client::ClientError;
@@ -41,95 +44,110 @@ const JOBS: [(&str, u16); 17] = [
     ("prometheus-operator", 8080),
 ];
 
-/// How the values of a series change from round to round.
-#[derive(Clone, Copy, Debug)]
-enum Course {
-    /// This value in every round.
-    Constant(f64),
-    /// Grows by this much each round.
-    Counter(f64),
-    /// Oscillates around the first number, by the second.
-    Gauge(f64, f64),
-}
-
-/// Metric name, one more label if it has one, course.
-type SeriesPlan = (&'static str, Option<(&'static str, &'static str)>, Course);
-
-/// The series of each target.
-const SERIES: [SeriesPlan; 9] = [
-    ("up", None, Course::Constant(1.0)),
-    ("scrape_duration_seconds", None, Course::Gauge(0.012, 0.006)),
-    ("scrape_samples_scraped", None, Course::Constant(9.0)),
-    ("process_cpu_seconds_total", None, Course::Counter(0.11)),
-    ("process_resident_memory_bytes", None, Course::Gauge(6.4e7, 3.0e6)),
-    ("process_open_fds", None, Course::Gauge(24.0, 8.0)),
-    ("http_requests_total", Some(("code", "200")), Course::Counter(37.0)),
-    ("http_requests_total", Some(("code", "404")), Course::Counter(2.0)),
-    ("http_requests_total", Some(("code", "500")), Course::Counter(1.0)),
-];
+/// Jobs whose targets have histograms and exemplars.
+const JOBS_WITH_HISTOGRAMS: [&str; 3] = ["apiserver", "coredns", "prometheus"];
+/// This job has so many errors that an alert fires.
+const FAILING_JOB: &str = "kube-state-metrics";
+/// Metadata expires, so it is sent again after so many rounds.
+const METADATA_ROUNDS: u64 = 12;
+/// The parts of the history: how far back each begins, and the time between its samples.
+const HISTORY_MS: [(i64, i64); 2] = [(25 * 3_600_000, 60_000), (2 * 3_600_000, 15_000)];
 
 /// A target with its series.
 #[derive(Debug)]
 pub(super) struct Target {
     /// `None` for the default tenant, whose writes have no header.
     tenant: Option<TenantName>,
-    name: String,
+    job: &'static str,
+    instance: String,
     phase: f64,
-    series: Vec<(Labels, Course)>,
 }
 
 impl Target {
-    fn new(tenant: Option<&str>, job: &str, instance: &str, phase: f64) -> Option<Target> {
-        let series: Result<Vec<_>, LabelsError> = SERIES
-            .iter()
-            .map(|&(metric, more, course): &SeriesPlan| {
-                let pairs = [(METRIC_NAME, metric), ("job", job), ("instance", instance)];
-                Labels::from_pairs(pairs.into_iter().chain(more)).map(|labels| (labels, course))
-            })
-            .collect();
-        Some(Target {
-            tenant: tenant.map(TenantName::new).transpose().ok()?,
-            name: format!("{job} {instance}"),
-            phase,
-            series: series.ok()?,
-        })
+    fn labels(&self, metric: &str, more: (&str, &str)) -> Option<Labels> {
+        let pairs = [(METRIC_NAME, metric), ("job", self.job), ("instance", &self.instance), more];
+        Labels::from_pairs(pairs.into_iter().filter(|(_, value)| !value.is_empty())).ok()
     }
 
-    /// The request of one round.
-    pub(super) fn scrape(&self, round: u64, timestamp_ms: i64) -> RequestWriter {
+    /// The request for scrapes at these times.
+    fn scrape(&self, times_ms: &[i64]) -> Option<RequestWriter> {
         let mut request = RequestWriter::default();
-        for (labels, course) in &self.series {
-            let value = course.value(round, self.phase);
-            request.series(labels, &[(timestamp_ms, value)]);
+        self.add_floats(&mut request, times_ms)?;
+        if JOBS_WITH_HISTOGRAMS.contains(&self.job) {
+            self.add_histograms(&mut request, times_ms)?;
         }
-        request
+        Some(request)
+    }
+
+    fn add_floats(&self, request: &mut RequestWriter, times_ms: &[i64]) -> Option<()> {
+        for (metric, code, course) in SERIES {
+            let factor = if code == "500" && self.job == FAILING_JOB { 8.0 } else { 1.0 };
+            let samples = times_ms.iter().map(|ms| (*ms, factor * course.value(*ms, self.phase)));
+            request.series(&self.labels(metric, ("code", code))?, &Vec::from_iter(samples));
+        }
+        Some(())
+    }
+
+    fn add_histograms(&self, request: &mut RequestWriter, times_ms: &[i64]) -> Option<()> {
+        let native = Vec::from_iter(times_ms.iter().map(|ms| (*ms, latencies(*ms, self.phase))));
+        let exemplars = Vec::from_iter(times_ms.iter().filter_map(|ms| exemplar(*ms, self.phase)));
+        let floats = |value: &dyn Fn(&FlatHistogram) -> f64| {
+            Vec::from_iter(native.iter().map(|(ms, histogram)| (*ms, value(histogram))))
+        };
+        let add_exemplars = |request: &mut RequestWriter, labels: &Labels, low: f64, high: f64| {
+            let inside = exemplars.iter().filter(|it| low < it.value && it.value <= high);
+            let inside = Vec::from_iter(inside.cloned());
+            if !inside.is_empty() {
+                request.exemplars(labels, &inside);
+            }
+        };
+        let classic = |suffix: &str, le| self.labels(&format!("{CLASSIC}_{suffix}"), ("le", le));
+        let labels = self.labels(NATIVE, ("le", ""))?;
+        request.histograms(&labels, &native);
+        add_exemplars(request, &labels, 0.0, f64::INFINITY);
+        request.series(&classic("count", "")?, &floats(&|histogram| histogram.count));
+        request.series(&classic("sum", "")?, &floats(&|histogram| histogram.sum));
+        let mut low = 0.0;
+        for le in BOUNDS {
+            let (labels, high) = (classic("bucket", le)?, le.parse().ok()?);
+            let count = |histogram: &FlatHistogram| {
+                let buckets = histogram.positive.iter();
+                buckets.filter(|it| upper_bound(f64::from(it.0)) <= high).map(|it| it.1).sum()
+            };
+            request.series(&labels, &floats(&count));
+            add_exemplars(request, &labels, low, high);
+            low = high;
+        }
+        Some(())
     }
 }
 
-impl Course {
-    fn value(self, round: u64, phase: f64) -> f64 {
-        let time = round as f64;
-        match self {
-            Course::Constant(value) => value,
-            Course::Counter(step) => ((time + phase) * step * 1000.0).round() / 1000.0,
-            Course::Gauge(middle, swing) => middle + swing * (time / 7.0 + phase).sin(),
-        }
-    }
+/// The times of the history. They are multiples of its intervals, so that a second run in the same
+/// directory repeats samples instead of adding some.
+fn history_times(now_ms: i64) -> Vec<i64> {
+    let times = HISTORY_MS.iter().flat_map(|&(back_ms, interval_ms)| {
+        ((now_ms - back_ms) / interval_ms..=now_ms / interval_ms).map(move |at| at * interval_ms)
+    });
+    Vec::from_iter(BTreeSet::from_iter(times))
 }
 
 /// The targets that run: `options.targets` of tenant `cluster` without the stopped one, and one of
 /// each hard tenant.
 pub(super) fn targets(options: &DemoOptions) -> Vec<Target> {
-    let cluster = (1..=options.targets)
-        .filter(|number| options.stop_target != Some(*number))
-        .filter_map(|number| {
+    let cluster =
+        (1..=options.targets).filter(|number| options.stop_target != Some(*number)).map(|number| {
             let (job, port) = JOBS[(number as usize - 1) % JOBS.len()];
             let instance = format!("10.0.{}.{}:{port}", number / 250, number % 250 + 1);
-            Target::new(None, job, &instance, f64::from(number))
+            Target { tenant: None, job, instance, phase: f64::from(number) }
         });
-    let hard = HARD_TENANTS.iter().filter_map(|tenant| {
+    let hard = HARD_TENANTS.iter().zip([0.5, 2.5]).filter_map(|(tenant, phase)| {
         let instance = format!("prometheus-tenant-{tenant}:9090");
-        Target::new(Some(tenant), "prometheus", &instance, 0.5)
+        Some(Target {
+            tenant: Some(TenantName::new(tenant).ok()?),
+            job: "prometheus",
+            instance,
+            phase,
+        })
     });
     cluster.chain(hard).collect()
 }
@@ -183,7 +201,8 @@ impl Feeder {
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         for round in 0.. {
             tick.tick().await;
-            let writes = self.targets.iter().enumerate().map(|(i, t)| self.write(i, t, round));
+            let (now_ms, with_metadata) = ([(self.now_ms)()], round % METADATA_ROUNDS == 0);
+            let writes = (0..self.targets.len()).map(|at| self.write(at, &now_ms, with_metadata));
             let failures: Vec<_> =
                 futures::future::join_all(writes).await.into_iter().flatten().collect();
             let reason = failures.first().cloned().unwrap_or_default();
@@ -191,12 +210,29 @@ impl Feeder {
         }
     }
 
+    /// Writes the past day, and returns the first failure. Only the targets of a default run have
+    /// one, so that `--targets` does not multiply the work.
+    pub(super) async fn write_history(&self) -> Option<String> {
+        let times_ms = history_times((self.now_ms)());
+        for (at, target) in self.targets.iter().enumerate() {
+            if (at < JOBS.len() || target.tenant.is_some())
+                && let Some(failure) = self.write(at, &times_ms, false).await
+            {
+                return Some(failure);
+            }
+        }
+        None
+    }
+
     /// Writes one target and returns the failure, if there was one.
-    async fn write(&self, i: usize, target: &Target, round: u64) -> Option<String> {
-        let body = compress(&target.scrape(round, (self.now_ms)()))?;
+    async fn write(&self, i: usize, times_ms: &[i64], with_metadata: bool) -> Option<String> {
+        let target = &self.targets[i];
+        let mut request = target.scrape(times_ms)?;
+        metadata().filter(|_| with_metadata).for_each(|entry| request.metadata(&entry));
+        let body = compress(&request)?;
         let tenant = target.tenant.as_ref();
         let Delivery { result, .. } = self.writer.send(&self.urls, i, tenant, body.into()).await;
-        result.err().map(|error| format!("{}: {error}", target.name))
+        result.err().map(|error| format!("{} {}: {error}", target.job, target.instance))
     }
 }
 

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use super::fleet::Fleet;
 use super::options::DemoOptions;
-use super::plan::{NodePlan, Plan};
+use super::plan::{NodePlan, Plan, has_history};
 use super::report;
 use super::startup;
 use super::table::{self, EXPRESSION};
@@ -59,7 +59,15 @@ pub(super) async fn drive(
             return once(options, plan, http).await;
         }
         let shown = first_table(options, plan, fleet, http).await;
-        keep_watching(plan, fleet, http, fed, shown).await
+        let history = async {
+            if has_history(options) {
+                progress(&match feeder.write_history().await {
+                    None => "a day of history is written".to_owned(),
+                    Some(failure) => format!("the history is incomplete: {failure}"),
+                });
+            }
+        };
+        tokio::join!(keep_watching(plan, fleet, http, fed, shown), history).0
     };
     tokio::select! {
         end = show => end,

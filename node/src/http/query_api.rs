@@ -25,7 +25,7 @@ mod reply;
 mod request;
 pub(crate) mod rules;
 pub(crate) mod rules_config;
-mod status;
+pub(crate) mod status;
 
 /// The API, shared by all workers of the HTTP port.
 pub struct QueryApi {

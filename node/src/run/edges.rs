@@ -108,6 +108,7 @@ impl Start {
             admin_edge.enforced_header.clone(),
         ));
         let profiler = web::Data::new(ProfilerDirectory(self.config.tsdb.path.join("profiler")));
+        let flags = web::Data::new(query_api::status::ShownFlags::of(&self.config));
         let allows_anyone = self.config.has_admin_api;
         let reloads = self.reloads.clone();
         let http = HttpApp::new(self.guard.clone(), move |config| {
@@ -120,6 +121,7 @@ impl Start {
                 .app_data(overview.clone())
                 .app_data(rules.clone())
                 .app_data(profiler.clone())
+                .app_data(flags.clone())
                 .app_data(deletion::AnonymousDeletion(allows_anyone))
                 .configure(query_api::configure_evaluation)
                 .configure(deletion::configure)

@@ -62,6 +62,7 @@ const ENDPOINTS: &[(&str, Need)] = &[
     ("/blocks", Need::Nothing),
     ("/alerts", Need::Nothing),
     ("/queries", Need::Nothing),
+    ("/flags", Need::Nothing),
     ("/assets/*", Need::Nothing),
     ("/api/v1/receive", Need::Write),
     ("/api/v1/write", Need::Write),
@@ -144,9 +145,7 @@ impl Need {
             Need::Read => caller.may(Permission::Read),
             Need::Rules => caller.may(Permission::Rules) || caller.may(Permission::Read),
             Need::Tenants | Need::Cancel => is_admin || caller.may(Permission::Read),
-            Need::Cluster => {
-                is_admin || caller.may(Permission::Read) && caller.tenants == Tenants::All
-            }
+            Need::Cluster => sees_cluster(caller),
             Need::Delete => users.may_delete(caller),
             Need::Admin => is_admin,
             Need::AdminOfAll => is_admin && caller.tenants == Tenants::All,
@@ -171,6 +170,11 @@ impl Need {
             }
         }
     }
+}
+
+/// Whether a caller meets [`Need::Cluster`].
+pub(crate) fn sees_cluster(caller: &Caller) -> bool {
+    caller.may(Permission::Admin) || caller.may(Permission::Read) && caller.tenants == Tenants::All
 }
 
 fn is_destructive(path: &str) -> bool {

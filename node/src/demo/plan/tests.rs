@@ -87,3 +87,13 @@ fn a_node_that_listens_everywhere_is_reached_over_loopback() {
     assert!(advertised.starts_with("127.0.0.1:"));
     assert!(flag(first, "--cluster.seeds").unwrap().starts_with(advertised));
 }
+
+#[test]
+fn the_history_gives_way_to_the_flags_of_the_user() {
+    let free = ["--http-address", "--grpc-address", "--remote-write.address"];
+    let free = free.map(|flag| format!("{flag}=127.0.0.1:0"));
+    for (more, age) in [("--log.level=info", Some("26h")), ("--tsdb.min-block-duration=1m", None)] {
+        let plan = plan(&[&free[0], &free[1], &free[2], more]).unwrap();
+        assert_eq!(flag(&plan.nodes[0], "--receive.accept-age"), age);
+    }
+}

@@ -18,7 +18,9 @@ fn count_up(targets: &[Target]) -> BTreeMap<String, usize> {
     let mut up: BTreeMap<String, std::collections::BTreeSet<Labels>> = BTreeMap::new();
     for target in targets {
         let tenant = target.tenant.as_ref().map_or("", |tenant| tenant.as_str());
-        let body = compress(&target.scrape(3, 1_700_000_000_000)).unwrap();
+        let mut request = RequestWriter::default();
+        target.add_floats(&mut request, &[1_700_000_000_000]).unwrap();
+        let body = compress(&request).unwrap();
         for (labels, samples) in decode(&body) {
             if labels.metric_name() == "up" {
                 assert_eq!(samples, [(1_700_000_000_000, 1.0)]);
@@ -46,16 +48,10 @@ fn a_stopped_target_is_absent() {
 }
 
 #[test]
-fn counters_grow_and_constants_stay() {
-    for target in targets_of(&[]) {
-        for (labels, course) in &target.series {
-            let before = course.value(4, target.phase);
-            let after = course.value(5, target.phase);
-            match course {
-                Course::Counter(_) => assert!(after > before, "{labels}"),
-                Course::Constant(_) => assert_eq!(after, before),
-                Course::Gauge(..) => assert!(after > 0.0, "{labels}"),
-            }
-        }
-    }
+fn the_history_covers_a_day_and_every_target_can_be_written() {
+    let now_ms = 1_700_000_000_123;
+    let times = history_times(now_ms);
+    assert!(times[0] <= now_ms - 86_400_000 && times.is_sorted());
+    assert!((now_ms - 15_000..=now_ms).contains(&times[times.len() - 1]));
+    assert!(targets_of(&[]).iter().all(|target| target.scrape(&times[..20]).is_some()));
 }

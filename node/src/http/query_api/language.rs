@@ -1,7 +1,7 @@
 //! Formats and parses queries. No data is read.
 
 use actix_web::{HttpRequest, HttpResponse, web};
-use query::syntax::{Expr, parse, pretty, tree_json};
+use query::syntax::{Expr, outline_json, parse, pretty, tree_json};
 
 use super::QueryApi;
 use super::form::Form;
@@ -20,7 +20,14 @@ pub async fn format(request: HttpRequest, body: Form, api: web::Data<QueryApi>) 
 
 /// `parse_query`.
 pub async fn tree(request: HttpRequest, body: Form, api: web::Data<QueryApi>) -> HttpResponse {
-    respond(api.language(&request, &body, |expr| tree_json(expr, ANSWER_BYTES_MAX)).await)
+    let parsed = async {
+        let show: fn(&Expr) -> _ = match Params::of(&request, &body)?.flag("outline", false)? {
+            true => |expr| outline_json(expr, ANSWER_BYTES_MAX),
+            false => |expr| tree_json(expr, ANSWER_BYTES_MAX),
+        };
+        api.language(&request, &body, show).await
+    };
+    respond(parsed.await)
 }
 
 /// The query over several lines, as JSON.

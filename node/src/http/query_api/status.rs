@@ -7,7 +7,9 @@ use serde_json::{Value, json};
 
 use super::QueryApi;
 use super::reply::{ApiError, found, respond};
+use crate::config::Config;
 use crate::http::guard::caller_of;
+use crate::server::endpoints::sees_cluster;
 use crate::tenants::users::Permission;
 
 fn data(value: &Value) -> HttpResponse {
@@ -59,9 +61,24 @@ pub async fn config() -> HttpResponse {
     data(&json!({"yaml": "global: {}\n"}))
 }
 
-/// Flags are not shown.
-pub async fn flags() -> HttpResponse {
-    data(&json!({}))
+/// The settings in effect by flag, without secrets.
+pub(crate) struct ShownFlags(Value);
+
+impl ShownFlags {
+    pub(crate) fn of(config: &Config) -> ShownFlags {
+        let all = config.settings_to_show().into_iter();
+        ShownFlags(Value::from_iter(all.map(|(name, values)| (name, values.join(",")))))
+    }
+}
+
+/// Flags can name other tenants. Grafana asks for them as any user, so those who may not see the
+/// cluster get none instead of an error.
+pub async fn flags(request: HttpRequest) -> HttpResponse {
+    let shown = request.app_data::<web::Data<ShownFlags>>();
+    match shown.filter(|_| sees_cluster(&caller_of(&request))) {
+        Some(shown) => data(&shown.0),
+        None => data(&json!({})),
+    }
 }
 
 /// The nodes that queries ask, per hashring.

@@ -67,6 +67,7 @@ const ENDPOINTS: &[(&str, Kind, u16)] = &[
     ("/cardinality", Kind::Open, 200),
     ("/blocks", Kind::Open, 200),
     ("/alerts", Kind::Open, 200),
+    ("/flags", Kind::Open, 200),
     ("/assets/favicon.svg", Kind::Open, 200),
     ("/api/v1/receive", Kind::Write, 204),
     ("/api/v1/write", Kind::Write, 204),

@@ -1,0 +1,221 @@
+/** The result of a range query as lines, stacked areas or a heatmap. */
+
+import { useSignal } from '@preact/signals';
+import { useMemo } from 'preact/hooks';
+import type { Data, Exemplar, MatrixSeries, Window } from '../api';
+import { compactNumber, readableNumber } from '../format';
+import type { Panel } from '../panels';
+import { isDark, utc } from '../preferences';
+import { SeriesName } from '../series';
+import { showInstant } from '../time';
+import type { Display } from '../url';
+import { count, plural } from '../views/figures';
+import { Chart, type Drawing } from './chart';
+import { heatColors, lineColor } from './colors';
+import { hasBuckets, heatmapOf, heightOf, type Heatmap } from './heatmap';
+import { Legend, shownLines } from './legend';
+import { linesOf, stacked, stepTimes, type Line } from './lines';
+import { heatLayers, lineLayers } from './plot';
+
+const LINES_MAX = 1000;
+const EXEMPLARS_DRAWN = 1000;
+const EXEMPLARS_LISTED = 50;
+
+interface Props {
+  panel: Panel;
+  series: MatrixSeries[];
+  window: Window;
+  exemplars: Exemplar[];
+}
+
+function hasFloats(series: MatrixSeries): boolean {
+  return (series.values ?? []).length > 0;
+}
+
+/** The chosen display if it can show the result, or else one that can. */
+export function displayOf(data: Data | undefined, chosen: Display): Display {
+  if (data?.resultType !== 'matrix' || data.result.length === 0) return chosen;
+  if (!data.result.some(hasFloats)) return 'heatmap';
+  return chosen === 'heatmap' && !data.result.some(hasBuckets) ? 'lines' : chosen;
+}
+
+/** The graph of a result, with its legend. `exemplars` are sorted by value, the largest first. */
+export function ResultGraph(props: Omit<Props, 'series'> & { data: Data }) {
+  const { panel, data, exemplars } = props;
+  const series = data.resultType === 'matrix' ? data.result : [];
+  const drawn = useMemo(() => thinned(exemplars), [exemplars]);
+  if (series.length === 0) {
+    return <p class="nothing">No series match this expression in this range.</p>;
+  }
+  const View = displayOf(data, panel.options.value.display) === 'heatmap' ? HeatGraph : LineGraph;
+  return (
+    <>
+      <View {...props} series={series} exemplars={drawn} />
+      {panel.options.value.exemplars && <Exemplars all={exemplars} drawn={drawn.length} />}
+    </>
+  );
+}
+
+/** An even sample of the exemplars, which includes the largest. */
+function thinned(exemplars: Exemplar[]): Exemplar[] {
+  const every = Math.ceil(exemplars.length / (EXEMPLARS_DRAWN - EXEMPLARS_LISTED));
+  return exemplars.filter((_, at) => at < EXEMPLARS_LISTED || at % every === 0);
+}
+
+function LineGraph({ panel, series, window, exemplars }: Props) {
+  const { display, only, hide, exact } = panel.options.value;
+  const [stacks, dark] = [display === 'stacked', isDark.value];
+  const floats = useMemo(() => series.filter(hasFloats), [series]);
+  const lines = useMemo(() => linesOf(floats.slice(0, LINES_MAX), window), [floats]);
+  const shown = useMemo(() => shownLines(lines, { only, hide }), [lines, only, hide]);
+  const drawing = useMemo(
+    () => lineDrawing(shown, exemplars, { stacks, dark, exact }),
+    [shown, exemplars, stacks, dark, exact],
+  );
+  const focused = useSignal<number | null>(null);
+  return (
+    <>
+      <Chart {...{ panel, drawing, exemplars, window, focused }} />
+      <div class="remarks">
+        <Zoom panel={panel} />
+        {lines.length < floats.length && (
+          <strong>
+            Only {count(lines.length)} of {count(floats.length)} series are drawn. Use topk() or a
+            narrower selector.
+          </strong>
+        )}
+        {series.some(hasBuckets) && (
+          <button type="button" class="link" onClick={() => panel.show({ display: 'heatmap' })}>
+            Show the histograms of this result as a heatmap
+          </button>
+        )}
+        {display === 'heatmap' && (
+          <strong>A heatmap needs native histograms, or series with the label le.</strong>
+        )}
+      </div>
+      <Legend {...{ panel, lines, shown, focused }} />
+    </>
+  );
+}
+
+function lineDrawing(
+  lines: Line[],
+  exemplars: Exemplar[],
+  { stacks, dark, exact }: { stacks: boolean; dark: boolean; exact: boolean },
+): Drawing {
+  const values = lines.map((line) => line.values);
+  const columns = stacks ? stacked(values) : values;
+  return {
+    label: `Graph of ${count(lines.length)} series`,
+    layers: lineLayers(lines, stacks, exemplars.map((it) => it.value), dark),
+    columns,
+    rows: lines.length,
+    heightAt: (row, step) => (values[row]?.[step] == null ? null : (columns[row]?.[step] ?? null)),
+    heightOf: (value) => value,
+    describe(row, step) {
+      const value = values[row]?.[step];
+      return (
+        <>
+          <div class="tooltip-value">
+            <span class="swatch" style={{ color: lineColor(lines[row]?.index ?? 0, dark) }} />
+            {value == null ? 'no value' : exact ? String(value) : readableNumber(value)}
+          </div>
+          <SeriesName labels={lines[row]?.labels ?? {}} />
+        </>
+      );
+    },
+  };
+}
+
+function HeatGraph({ panel, series, window, exemplars }: Props) {
+  const dark = isDark.value;
+  const heatmap = useMemo(() => heatmapOf(series, window), [series]);
+  const drawing = useMemo(() => heatDrawing(heatmap, window, dark), [heatmap, dark]);
+  const used = series.filter(hasBuckets).length;
+  return (
+    <>
+      <Chart {...{ panel, drawing, exemplars, window }} />
+      <div class="remarks">
+        <span class="heat-scale">
+          0
+          <span style={{ background: `linear-gradient(90deg, ${heatColors(dark).join()})` }} />
+          {compactNumber(heatmap.max, 3)}
+        </span>
+        {used > 1 && <span>The buckets of {count(used)} series are added up.</span>}
+        {used < series.length && (
+          <strong>{count(series.length - used)} series without buckets are not drawn.</strong>
+        )}
+        <Zoom panel={panel} />
+      </div>
+    </>
+  );
+}
+
+function heatDrawing(heatmap: Heatmap, window: Window, dark: boolean): Drawing {
+  const { bounds, rows } = heatmap;
+  const bound = (at: number) => compactNumber(bounds[at] ?? NaN, 4);
+  return {
+    label: `Heatmap of ${plural(rows.length, 'bucket')}`,
+    layers: heatLayers(heatmap, window, dark),
+    columns: [stepTimes(window).map(() => null)],
+    rows: rows.length,
+    heightAt: (row) => row + 0.5,
+    heightOf: (value) => heightOf(bounds, value),
+    describe: (row, step) => (
+      <>
+        <div class="tooltip-value">{readableNumber(rows[row]?.[step] ?? 0)}</div>
+        from {bound(row)} to {bound(row + 1)}
+      </>
+    ),
+  };
+}
+
+function Zoom({ panel }: { panel: Panel }) {
+  if (panel.zoomedFrom.value.length === 0) return <span>Drag in the graph to zoom in.</span>;
+  return (
+    <button type="button" class="link" onClick={() => panel.zoomOut()}>
+      Zoom out
+    </button>
+  );
+}
+
+/** A list, so that trace IDs can be copied and reached without a mouse. */
+function Exemplars({ all, drawn }: { all: Exemplar[]; drawn: number }) {
+  if (all.length === 0) return <p class="more">There are no exemplars in this range.</p>;
+  return (
+    <details class="exemplars">
+      <summary>
+        {plural(all.length, 'exemplar')}
+        {drawn < all.length && `, of which ${count(drawn)} are drawn`}
+      </summary>
+      <table>
+        <caption class="unseen">The largest exemplars</caption>
+        <thead>
+          <tr>
+            <th scope="col">Labels</th>
+            <th scope="col">Series</th>
+            <th scope="col" class="value">
+              Largest values
+            </th>
+          </tr>
+        </thead>
+        <tbody>
+          {all.slice(0, EXEMPLARS_LISTED).map(({ labels, series, value, time }) => (
+            <tr>
+              <td>
+                <SeriesName labels={labels} />
+              </td>
+              <td>
+                <SeriesName labels={series} />
+              </td>
+              <td class="value">
+                {readableNumber(value)}
+                <div class="at">{showInstant(time * 1000, utc.value)}</div>
+              </td>
+            </tr>
+          ))}
+        </tbody>
+      </table>
+    </details>
+  );
+}

@@ -1,0 +1,114 @@
+/** The legend of a line graph. It chooses the lines, and sorts them by their values. */
+
+import { useSignal, type Signal } from '@preact/signals';
+import { compactNumber } from '../format';
+import type { Panel } from '../panels';
+import { isDark } from '../preferences';
+import { SeriesName } from '../series';
+import { SORTS, type PanelOptions } from '../url';
+import { count } from '../views/figures';
+import { lineColor } from './colors';
+import type { Line } from './lines';
+
+/** Rows that are shown at first. A thousand take longer to lay out than the graph to draw. */
+const ROWS_SHOWN = 100;
+
+const TITLES = { min: 'Min', max: 'Max', last: 'Last' };
+
+/** The lines that the legend has not hidden. */
+export function shownLines(lines: Line[], options: Pick<PanelOptions, 'only' | 'hide'>): Line[] {
+  const only = lines.filter((line) => options.only.includes(line.id));
+  return only.length > 0 ? only : lines.filter((line) => !options.hide.includes(line.id));
+}
+
+interface Props {
+  panel: Panel;
+  lines: Line[];
+  shown: Line[];
+  /** A position in `shown`. */
+  focused: Signal<number | null>;
+}
+
+/** A row for each line. */
+export function Legend({ panel, lines, shown, focused }: Props) {
+  const showsAll = useSignal(false);
+  const { sort, only, exact } = panel.options.value;
+  const rank = (line: Line) => (sort === '' || Number.isNaN(line[sort]) ? -Infinity : line[sort]);
+  const sorted = [...lines].sort((a, b) => rank(b) - rank(a) || 0);
+  const rows = showsAll.value ? sorted : sorted.slice(0, ROWS_SHOWN);
+  const toggle = (toggled: Line) => {
+    const ids = (isOn: boolean) =>
+      lines.filter((it) => (shown.includes(it) !== (it === toggled)) === isOn).map((it) => it.id);
+    panel.show(only.length > 0 ? { only: ids(true), hide: [] } : { hide: ids(false) });
+  };
+  // Standing out redraws all lines.
+  const point = (line: Line | null) => {
+    const row = line === null || shown.length > ROWS_SHOWN ? -1 : shown.indexOf(line);
+    focused.value = row < 0 ? null : row;
+  };
+  return (
+    <div class="legend" onMouseLeave={() => point(null)}>
+      <table aria-label="Legend">
+        <thead>
+          <tr>
+            <th scope="col">
+              Series{' '}
+              {shown.length < lines.length && (
+                <button type="button" class="link" onClick={() => panel.show({ only: [], hide: [] })}>
+                  Show all
+                </button>
+              )}
+            </th>
+            {SORTS.map((by) => (
+              <th scope="col" class="value" aria-sort={by === sort ? 'descending' : undefined}>
+                <button
+                  type="button"
+                  class="quiet"
+                  onClick={() => panel.show({ sort: by === sort ? '' : by })}
+                >
+                  {TITLES[by]}
+                </button>
+              </th>
+            ))}
+          </tr>
+        </thead>
+        <tbody>
+          {rows.map((line) => (
+            <tr key={line.index} onMouseEnter={() => point(line)}>
+              <td>
+                <div class="legend-name">
+                  <button
+                    type="button"
+                    class="legend-line"
+                    aria-pressed={shown.includes(line)}
+                    onClick={() => toggle(line)}
+                  >
+                    <span class="swatch" style={{ color: lineColor(line.index, isDark.value) }} />
+                    <SeriesName labels={line.labels} />
+                  </button>
+                  <button
+                    type="button"
+                    class="link only"
+                    onClick={() => panel.show({ only: [line.id], hide: [] })}
+                  >
+                    only
+                  </button>
+                </div>
+              </td>
+              {SORTS.map((by) => (
+                <td class="value" title={String(line[by])}>
+                  {exact ? String(line[by]) : compactNumber(line[by], 4)}
+                </td>
+              ))}
+            </tr>
+          ))}
+        </tbody>
+      </table>
+      {rows.length < lines.length && (
+        <button type="button" class="link" onClick={() => (showsAll.value = true)}>
+          List all {count(lines.length)} series
+        </button>
+      )}
+    </div>
+  );
+}

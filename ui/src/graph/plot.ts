@@ -1,0 +1,164 @@
+/** The settings of uPlot for lines and heatmaps. */
+
+import uPlot from 'uplot';
+import type { Window } from '../api';
+import { axisNumber, compactNumber } from '../format';
+import { heatColors, lineColor } from './colors';
+import type { Heatmap } from './heatmap';
+import type { Line } from './lines';
+
+/** With more lines, they are drawn one pixel wide, which is many times faster. */
+const THICK_LINES_MAX = 50;
+
+/** Least distance between two labels of the time axis. The widest, a date, has about 70 pixels. */
+const TIME_LABEL_PIXELS = 80;
+const BOUND_LABEL_PIXELS = 26;
+const HEAT_SHADES = 64;
+
+/** The parts of uPlot's settings that depend on what is drawn. */
+export interface Layers {
+  series: uPlot.Series[];
+  bands: uPlot.Band[];
+  scale: uPlot.Scale;
+  axis: uPlot.Axis;
+  paint?(plot: uPlot): void;
+}
+
+/** The settings that all graphs share. */
+export function frameOptions(
+  layers: Layers,
+  window: Window,
+  look: { dark: boolean; utc: boolean },
+): Omit<uPlot.Options, 'width' | 'height'> {
+  const zone = (seconds: number) => new Date(seconds * 1000);
+  const line = { stroke: look.dark ? '#343a46' : '#e6e3dc', width: 1 };
+  const axis: uPlot.Axis = {
+    stroke: look.dark ? '#a3adbd' : '#5d6470',
+    font: '12px system-ui, sans-serif',
+    grid: line,
+    ticks: line,
+  };
+  const size: uPlot.Axis.Size = (_, values) =>
+    24 + 7 * Math.max(2, ...(values ?? []).map((text) => text?.length ?? 0));
+  return {
+    legend: { show: false },
+    padding: [12, 28, 0, 0],
+    tzDate: look.utc ? (seconds) => uPlot.tzDate(zone(seconds), 'Etc/UTC') : zone,
+    scales: { x: { min: window.start / 1000, max: window.end / 1000 }, y: layers.scale },
+    focus: { alpha: 0.25 },
+    series: [{}, ...layers.series],
+    bands: layers.bands,
+    axes: [
+      { ...axis, space: TIME_LABEL_PIXELS, values: TIME_FORMATS },
+      { ...axis, size, ...layers.axis },
+    ],
+  };
+}
+
+/** Lines, or stacked areas. The axis also covers the values `beside` them. */
+export function lineLayers(lines: Line[], stacks: boolean, beside: number[], dark: boolean): Layers {
+  const width = lines.length > THICK_LINES_MAX ? 1 / devicePixelRatio : 1.75;
+  const series = lines.map(({ index }): uPlot.Series => {
+    const stroke = lineColor(index, dark);
+    const points = { show: false, size: 4, filter: lonePoints };
+    return { stroke, width, points, fill: stacks ? `${stroke}77` : undefined };
+  });
+  const bands = lines.slice(1).map((_, at): uPlot.Band => ({ series: [at + 2, at + 1] }));
+  const range: uPlot.Range.Function = (_, min, max) => {
+    const all = [min, max, ...beside, ...(stacks ? [0] : [])].filter(Number.isFinite);
+    return all.length === 0 ? [0, 1] : uPlot.rangeNum(Math.min(...all), Math.max(...all), 0.1, true);
+  };
+  const axis: uPlot.Axis = { values: (_, splits) => splits.map(axisNumber) };
+  return { series, bands: stacks ? bands : [], scale: { range }, axis };
+}
+
+/** A point without neighbours makes no line: it is drawn as a dot. */
+function lonePoints(plot: uPlot, index: number): number[] | null {
+  const line = plot.data[index];
+  if (!line) return null;
+  const lone: number[] = [];
+  for (let at = 0; at < line.length; at += 1) {
+    const before = at > 0 ? line[at - 1] : null;
+    const after = at + 1 < line.length ? line[at + 1] : null;
+    if (line[at] != null && before == null && after == null) lone.push(at);
+  }
+  return lone.length > 0 ? lone : null;
+}
+
+/** A heatmap on an axis on which each row measures 1. */
+export function heatLayers(heatmap: Heatmap, window: Window, dark: boolean): Layers {
+  const { bounds, rows } = heatmap;
+  const image = heatImage(heatmap, dark);
+  const axis: uPlot.Axis = {
+    splits: (plot) => {
+      const every = Math.ceil((rows.length * BOUND_LABEL_PIXELS) / plot.height);
+      return bounds.map((_, at) => at).filter((at) => at % every === 0);
+    },
+    values: (_, splits) => splits.map((at) => compactNumber(bounds[at] ?? NaN, 3)),
+  };
+  const paint = (plot: uPlot): void => {
+    const { ctx, bbox } = plot;
+    // A cell is centered on its step.
+    const edge = (step: number) =>
+      plot.valToPos(window.start / 1000 + (step - 0.5) * window.step, 'x', true);
+    ctx.imageSmoothingEnabled = false;
+    ctx.drawImage(image, edge(0), bbox.top, edge(image.width) - edge(0), bbox.height);
+  };
+  return { series: [{}], bands: [], scale: { range: [0, rows.length] }, axis, paint };
+}
+
+/** One pixel for each cell. The shade follows the square root, so that outliers stay visible. */
+function heatImage({ rows, max }: Heatmap, dark: boolean): HTMLCanvasElement {
+  const image = document.createElement('canvas');
+  [image.width, image.height] = [rows[0]?.length ?? 1, rows.length];
+  const shades = heatShades(dark);
+  const pixels = new ImageData(image.width, image.height);
+  rows.forEach((row, at) => {
+    row.forEach((count, step) => {
+      if (count <= 0) return;
+      const shade = 4 * Math.round(Math.sqrt(count / max) * (HEAT_SHADES - 1));
+      const pixel = (rows.length - 1 - at) * image.width + step;
+      pixels.data.set(shades.subarray(shade, shade + 4), 4 * pixel);
+    });
+  });
+  image.getContext('2d')?.putImageData(pixels, 0, 0);
+  return image;
+}
+
+function heatShades(dark: boolean): Uint8ClampedArray {
+  const context = document.createElement('canvas').getContext('2d');
+  if (context === null) return new Uint8ClampedArray();
+  const gradient = context.createLinearGradient(0, 0, HEAT_SHADES, 0);
+  heatColors(dark).forEach((color, at, all) => gradient.addColorStop(at / (all.length - 1), color));
+  context.fillStyle = gradient;
+  context.fillRect(0, 0, HEAT_SHADES, 1);
+  return context.getImageData(0, 0, HEAT_SHADES, 1).data;
+}
+
+/** Draws a diamond at each time and height. */
+export function paintExemplars(plot: uPlot, points: [number, number][], dark: boolean): void {
+  const { ctx } = plot;
+  const size = 4.5 * uPlot.pxRatio;
+  [ctx.fillStyle, ctx.strokeStyle] = dark ? ['#5fe3e0', '#14171c'] : ['#0b7f86', '#ffffff'];
+  ctx.lineWidth = uPlot.pxRatio;
+  for (const [time, height] of points) {
+    const [x, y] = [plot.valToPos(time, 'x', true), plot.valToPos(height, 'y', true)];
+    ctx.beginPath();
+    ctx.moveTo(x, y - size);
+    ctx.lineTo(x + size, y);
+    ctx.lineTo(x, y + size);
+    ctx.lineTo(x - size, y);
+    ctx.closePath();
+    ctx.fill();
+    ctx.stroke();
+  }
+}
+
+/** Times in 24 hours: from a distance of ticks (seconds) on, what each and a new day show. */
+const TIME_FORMATS: uPlot.Axis.Values = [
+  [86_400 * 365, '{YYYY}', null, null, null, null, null, null, 1],
+  [86_400 * 28, '{YYYY}-{MM}', null, null, null, null, null, null, 1],
+  [86_400, '{MM}-{DD}', '\n{YYYY}', null, null, null, null, null, 1],
+  [60, '{HH}:{mm}', '\n{YYYY}-{MM}-{DD}', null, '\n{MM}-{DD}', null, null, null, 1],
+  [1, '{HH}:{mm}:{ss}', '\n{YYYY}-{MM}-{DD}', null, '\n{MM}-{DD}', null, null, null, 1],
+];

@@ -1,0 +1,39 @@
+/** Builds the expressions that the metrics explorer offers. */
+
+import type { Metadata } from './api';
+import { labelName, metricSelector } from './format';
+
+/** The chosen values of each label. */
+export type Chosen = ReadonlyMap<string, string[]>;
+
+/** The metadata of a metric, which for `x_bucket` is that of the family `x`. */
+export function metadataOf(all: Map<string, Metadata>, name: string): Metadata | undefined {
+  return all.get(name) ?? all.get(name.replace(/_(bucket|count|sum|total)$/, ''));
+}
+
+/** A selector for the series of a metric that have one of the chosen values of each label. */
+export function selectorOf(name: string, chosen: Chosen): string {
+  const matchers = [...chosen].flatMap(([label, values]) => {
+    const pattern = values.map((value) => value.replace(/[\\.+*?()|[\]{}^$]/g, '\\$&')).join('|');
+    if (values.length > 1) return `${labelName(label)}=~${JSON.stringify(pattern)}`;
+    return values.map((value) => `${labelName(label)}=${JSON.stringify(value)}`);
+  });
+  if (metricSelector(name) !== name) return `{${[JSON.stringify(name), ...matchers].join(', ')}}`;
+  return matchers.length === 0 ? name : `${name}{${matchers.join(', ')}}`;
+}
+
+/** The usual way to graph a metric of this type. */
+export function usualQuery(
+  name: string,
+  type: string | undefined,
+  selector: string,
+): { expr: string; isHistogram: boolean } {
+  const rate = `rate(${selector}[5m])`;
+  if (type === 'gauge') return { expr: selector, isHistogram: false };
+  if (name.endsWith('_bucket')) return { expr: `sum by (le) (${rate})`, isHistogram: true };
+  if (type === 'counter' || /_(total|count|sum)$/.test(name)) {
+    return { expr: rate, isHistogram: false };
+  }
+  const isHistogram = type === 'histogram';
+  return { expr: isHistogram ? `sum(${rate})` : selector, isHistogram };
+}

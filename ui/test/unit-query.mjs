@@ -1,0 +1,129 @@
+// The calculations behind graphs, exports, the explorer and Explain.
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { load } from './source.mjs';
+
+const { toCsv } = await load('csv');
+const format = await load('format');
+const { heatmapOf, heightOf } = await load('graph/heatmap');
+const { linesOf, stacked } = await load('graph/lines');
+const { compareSides } = await load('explain/join');
+const { selectorOf, usualQuery } = await load('selectors');
+const url = await load('url');
+
+const WINDOW = { start: 0, end: 20_000, step: 10 };
+const floats = (metric, ...values) => ({
+  metric,
+  values: values.flatMap((value, at) => (value === null ? [] : [[10 * at, String(value)]])),
+});
+const native = (...buckets) => ({
+  metric: {},
+  histograms: [[0, { count: '0', sum: '0', buckets: buckets.map((it) => [0, ...it.map(String)]) }]],
+});
+
+/** Draws whole numbers below a limit, the same ones in each run. */
+function seeded(state) {
+  return (limit) => (state = (state * 48_271) % 2_147_483_647) % limit;
+}
+
+test('every setting survives the URL, and bad ones are ignored', () => {
+  const panel = {
+    ...url.DEFAULTS,
+    ...{ tab: 'explain', resolution: '5m', refresh: 60, display: 'heatmap', exemplars: true },
+    ...{ exact: true, sort: 'max', only: ['a', 'b'], hide: ['c'], explainsRange: true },
+  };
+  assert.deepEqual(url.decodePanels(url.encodePanels([panel])), [panel]);
+  const bad = 'g0.max_source_resolution=x&g0.refresh=y&g0.display_mode=z&g0.sort=constructor';
+  assert.deepEqual(url.decodePanels(bad), [url.DEFAULTS]);
+  const [thanos] = url.decodePanels('g0.stacked=1&g0.max_source_resolution=0s&g0.refresh=1ms');
+  assert.deepEqual([thanos.display, thanos.resolution, thanos.refresh], ['stacked', '0s', 5]);
+});
+
+test('readable numbers keep all digits before the point', () => {
+  const values = [1234567.891, 0.30000000000000004, -12, 1e-9, 1e21, NaN, -Infinity, 0];
+  const texts = ['1,234,568', '0.3', '-12', '1e-9', '1e+21', 'NaN', '-Inf', '0'];
+  assert.deepEqual(values.map(format.readableNumber), texts);
+  const compact = [999_999, 64_123_456, Infinity].map((value) => format.compactNumber(value, 4));
+  assert.deepEqual(compact, ['1M', '64.12M', '+Inf']);
+});
+
+test('lines have gaps, and a stack closes them', () => {
+  const lines = linesOf([floats({}, 3, 'NaN', 1), floats({ a: 'b' }, '+Inf', null, 5)], WINDOW);
+  const figures = lines.map(({ min, max, last }) => [min, max, last]);
+  assert.deepEqual(figures.flat(), [1, 3, 1, 5, Infinity, 5]);
+  assert.notEqual(lines[0].id, lines[1].id);
+  assert.deepEqual(stacked(lines.map((line) => line.values)).flat(), [3, null, 1, 3, null, 6]);
+});
+
+test('classic buckets lose what the lower ones have, for each histogram', () => {
+  const series = [
+    floats({ job: 'a', le: '+Inf' }, 10, 4),
+    floats({ job: 'a', le: '10' }, 7, null),
+    floats({ job: 'a', le: '2' }, 1, 1),
+    floats({ job: 'b', le: '2' }, 5),
+    floats({ job: 'b', le: '2.0' }, null, 2),
+    floats({ job: 'no bucket' }, 99),
+  ];
+  const { bounds, rows, max } = heatmapOf(series, WINDOW);
+  assert.deepEqual(bounds, [0, 2, 10, Infinity]);
+  assert.deepEqual(rows.map((row) => [...row].join()), ['6,3,0', '6,1.5,0', '3,1.5,0']);
+  assert.equal(max, 6);
+  assert.deepEqual([-1, 1, 2, 99].map((value) => heightOf(bounds, value)), [0, 0.5, 1, 2.5]);
+});
+
+test('a heatmap keeps every observation, whatever the bounds are', () => {
+  const draw = seeded(7);
+  for (let round = 0; round < 200; round += 1) {
+    const buckets = Array.from({ length: draw(400) }, () => {
+      const low = draw(1000) - 500;
+      return [low, low + draw(5), draw(9)];
+    });
+    const { rows } = heatmapOf([native(...buckets)], WINDOW);
+    const lost = buckets.reduce((sum, it) => sum + it[2], 0) - rows.reduce((s, r) => s + r[0], 0);
+    assert.ok(Math.abs(lost) < 1e-6 && rows.length <= 160, `round ${round}`);
+  }
+});
+
+test('CSV has a column for each series and bucket', () => {
+  const result = [floats({ __name__: 'MAR1' }, 1, '-Inf'), floats({ a: '007' }, null, 2)];
+  const lines = toCsv({ resultType: 'matrix', result: [...result, native([1, 2, 3])] });
+  assert.deepEqual(lines.split('\r\n'), [
+    '\uFEFFtime,"MAR1{}","{a=""007""}","{} count","{} sum","{} (1, 2]"',
+    '1970-01-01T00:00:00.000Z,1,,0,0,3',
+    "1970-01-01T00:00:10.000Z,'-Inf,2,,,",
+    '',
+  ]);
+});
+
+test('no name or label begins a formula, with any separator', () => {
+  const draw = seeded(11);
+  const text = () => Array.from({ length: 1 + draw(6) }, () => '=+-@;"\t\r\n a'[draw(11)]).join('');
+  for (let round = 0; round < 2000; round += 1) {
+    const metric = { __name__: text(), [text()]: text() };
+    const vector = { resultType: 'vector', result: [{ metric, value: [0, '1'] }] };
+    for (const data of [vector, { resultType: 'string', result: [0, text()] }]) {
+      const csv = toCsv(data);
+      assert.equal(csv.split(/[\r\n]+/).length, 3, csv);
+      assert.doesNotMatch(csv, /(^|[;\t]) *"?[=+\-@]/m);
+    }
+  }
+});
+
+test('the labels that prevent a match come first', () => {
+  const left = [{ code: '500', job: 'a' }];
+  const { matched, labels } = compareSides(left, [{ job: 'a' }, { job: 'b' }]);
+  assert.equal(matched, 0);
+  assert.deepEqual(labels, [
+    { name: 'code', left: ['500'], right: [''], overlaps: false },
+    { name: 'job', left: ['a'], right: ['a', 'b'], overlaps: true },
+  ]);
+  assert.equal(compareSides(left, [{ job: 'a', code: '500' }]).matched, 1);
+});
+
+test('the explorer quotes and escapes what it selects', () => {
+  const chosen = new Map(Object.entries({ 'a.b': ['x"'], c: ['1.5', 'y|z'], d: [] }));
+  assert.equal(selectorOf('m.n', chosen), '{"m.n", "a.b"="x\\"", c=~"1\\\\.5|y\\\\|z"}');
+  assert.equal(selectorOf('up', new Map()), 'up');
+  assert.equal(usualQuery('x_count', 'histogram', 's').expr, 'rate(s[5m])');
+  assert.equal(usualQuery('x_count', 'gauge', 's').expr, 's');
+});
