@@ -42,7 +42,7 @@
 //! | I39 | while readers count zones, a sample is in W of them | `run::watching::zones` |
 //! | I40 | readers query all nodes that a tenant may be written to | `run::watching::placements` |
 //! | I41 | deleted series stay hidden, and are in no file once that is done | `restores::series` |
-//! | I42 | a deletion of series takes nothing else, and an undo loses nothing | `restores::series` |
+//! | I42 | a deletion takes nothing else, and an undo loses nothing | `restores::series` |
 //!
 //! I20, determinism, is checked over whole runs.
 

@@ -155,7 +155,7 @@ fn cut_tenant(
     let dir = target.blocks.dir();
     let written =
         write_series(target.files.clone(), dir, spec, series, tombstones).inspect_err(|_| {
-            // The next attempt draws another ULID. If this fails, the next start removes the directory.
+            // The next attempt draws another ULID. If this fails, the next start cleans up.
             let _ = target.files.remove_dir_all(&dir.join(format!("{ulid}{CREATION_SUFFIX}")));
         })?;
     written.map(|meta| target.blocks.add(meta.ulid)).transpose()

@@ -42,7 +42,7 @@ pub(crate) fn touches(chunk: ChunkView<'_>, deleted: &DeletedTimes, resolution_m
                 })
 }
 
-/// The chunks without their deleted samples. A downsampled window goes if any part of it is deleted.
+/// The chunks without their deleted samples. A downsampled window goes if a part of it does.
 pub(crate) fn trim(
     chunks: Vec<Chunk>,
     deleted: &DeletedTimes,

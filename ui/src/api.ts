@@ -1,7 +1,8 @@
 /** The query API of the node that served this page; relative, to work under any path prefix. */
 
 import { signal as observable } from '@preact/signals';
-import { parseValue, type Bucket, type Labels } from './format';
+import { labelInPath, parseValue, type Bucket, type Labels } from './format';
+import { parseJson } from './json';
 import type { PanelOptions } from './url';
 
 /** Time in seconds and value as text. */
@@ -24,6 +25,7 @@ export interface VectorSeries {
 /** One series of an answer over time. */
 export interface MatrixSeries {
   metric: Labels;
+  /** Each access parses them: see `json.ts`. */
   values?: Point[];
   histograms?: [number, Histogram][];
 }
@@ -181,7 +183,7 @@ export async function outline(options: PanelOptions, signal: AbortSignal): Promi
 
 /** The values of a label. */
 export function labelValues(label: string, params: Params): Promise<Names> {
-  return strings(`api/v1/label/${encodeURIComponent(label)}/values`, params);
+  return strings(`api/v1/label/${labelInPath(label)}/values`, params);
 }
 
 /** The names of labels. */
@@ -243,6 +245,8 @@ async function strings(path: string, params: Params): Promise<Names> {
 
 async function envelope(path: string, init: RequestInit): Promise<Record<string, unknown>> {
   const { response, text } = await send(path, init);
+  // As in Prometheus, for the exemplars of a query without selectors.
+  if (response.status === 204) return { data: [] };
   const body = parseObject(text);
   if (body === null) {
     const said = text.trim().slice(0, FOREIGN_TEXT_MAX) || 'nothing';
@@ -278,7 +282,7 @@ function noteClock(response: Response): void {
 
 function parseObject(text: string): Record<string, unknown> | null {
   try {
-    const value: unknown = JSON.parse(text);
+    const value: unknown = parseJson(text);
     return isObject(value) ? value : null;
   } catch {
     return null;

@@ -9,25 +9,17 @@ import {
   moveCompletionSelection,
   selectedCompletion,
   startCompletion,
-  type Completion,
   type CompletionContext,
   type CompletionResult,
 } from '@codemirror/autocomplete';
 import { defaultKeymap, history, historyKeymap, insertNewline } from '@codemirror/commands';
-import {
-  bracketMatching,
-  HighlightStyle,
-  syntaxHighlighting,
-  syntaxTree,
-} from '@codemirror/language';
+import { bracketMatching, HighlightStyle, syntaxHighlighting } from '@codemirror/language';
 import { lintKeymap } from '@codemirror/lint';
 import { Prec } from '@codemirror/state';
 import { EditorView, keymap, placeholder, type KeyBinding } from '@codemirror/view';
-import type { SyntaxNode } from '@lezer/common';
 import { tags } from '@lezer/highlight';
-import { newCompleteStrategy, PromQLExtension } from '@prometheus-io/codemirror-promql';
-import type { CompleteStrategy } from '@prometheus-io/codemirror-promql';
-import { labelName, metricSelector } from './format';
+import { PromQLExtension } from '@prometheus-io/codemirror-promql';
+import { suggest } from './suggestions';
 
 /** What the editor needs from its panel. */
 export interface Host {
@@ -53,9 +45,6 @@ export interface Field {
   destroy(): void;
 }
 
-/** How long the names of metrics, labels and values are cached. */
-const FRESH_MS = 30_000;
-
 const COLORS = HighlightStyle.define([
   { tag: tags.variableName, class: 't-metric' },
   { tag: tags.labelName, class: 't-label' },
@@ -68,16 +57,11 @@ const COLORS = HighlightStyle.define([
 
 /** Puts an editor into the host's element. */
 export function mount(host: Host): Field {
-  const strategies = new Map<string, CompleteStrategy>();
   let showsHistory = false;
 
   async function complete(context: CompletionContext): Promise<CompletionResult | null> {
     if (showsHistory) return earlier(host.history(), context);
-    const tenant = host.tenant();
-    const strategy = strategies.get(tenant) ?? strategyOf(tenant);
-    strategies.set(tenant, strategy);
-    const result = await strategy.promQL(context);
-    return result && { ...result, options: withQuotes(result.options, context) };
+    return suggest(host.tenant(), context);
   }
 
   const view = new EditorView({
@@ -125,10 +109,7 @@ export function mount(host: Host): Field {
       showsHistory = true;
       startCompletion(view);
     },
-    destroy() {
-      strategies.forEach((strategy) => strategy.destroy?.());
-      view.destroy();
-    },
+    destroy: () => view.destroy(),
   };
 }
 
@@ -151,30 +132,7 @@ function keys(host: Host): KeyBinding[] {
   ];
 }
 
-function strategyOf(tenant: string): CompleteStrategy {
-  const fetchFn = (input: RequestInfo, init?: RequestInit): Promise<Response> => {
-    const url = new URL(String(input), document.baseURI);
-    if (tenant !== '') url.searchParams.set('tenant', tenant);
-    return fetch(url, init);
-  };
-  const cache = { maxAge: FRESH_MS };
-  return newCompleteStrategy({ remote: { url: '', apiPrefix: 'api/v1', fetchFn, cache } });
-}
-
 function earlier(expressions: string[], context: CompletionContext): CompletionResult {
   const options = expressions.map((label) => ({ label }));
   return { from: 0, to: context.state.doc.length, options, filter: false };
-}
-
-/** The library inserts names as they are, but one such as `http.server.duration` needs quotes. */
-function withQuotes(options: readonly Completion[], context: CompletionContext): Completion[] {
-  const around = new Set<string>();
-  let node: SyntaxNode | null = syntaxTree(context.state).resolve(context.pos, -1);
-  for (; node !== null; node = node.parent) around.add(node.name);
-  const isLabel = around.has('LabelMatchers') || around.has('GroupingLabels');
-  return options.map((option) => {
-    const isName = option.type === 'constant' && /^[^\d+-]/.test(option.label);
-    if (!isName || option.apply || around.has('StringLiteral')) return option;
-    return { ...option, apply: (isLabel ? labelName : metricSelector)(option.label) };
-  });
 }

@@ -6,7 +6,7 @@ import { labelNames, labelValues, metadata, type ApiError, type Metadata } from 
 import { IconButton } from './controls';
 import { metricSelector } from './format';
 import { CrossIcon } from './icons';
-import { Notice, Notices } from './notices';
+import { missingData, Notice, Notices } from './notices';
 import { asApiError, type Panel } from './panels';
 import { metadataOf, selectorOf, usualQuery, type Chosen } from './selectors';
 import { count } from './views/figures';
@@ -63,11 +63,7 @@ export function Explorer(props: { panel: Panel; onClose(): void }) {
             All metrics
           </button>
         )}
-        <IconButton
-          label="Close"
-          onClick={close}
-          icon={<CrossIcon />}
-        />
+        <IconButton label="Close" onClick={close} icon={<CrossIcon />} />
         <input
           ref={input}
           aria-label={what}
@@ -95,7 +91,10 @@ export function Explorer(props: { panel: Panel; onClose(): void }) {
 
 function matches(search: string, text: string): boolean {
   const lower = text.toLowerCase();
-  return search.toLowerCase().split(/\s+/).every((word) => lower.includes(word));
+  return search
+    .toLowerCase()
+    .split(/\s+/)
+    .every((word) => lower.includes(word));
 }
 
 function Metrics(props: {
@@ -152,8 +151,11 @@ function Metric(props: {
     <Loaded
       key={label}
       load={() => labelValues(label, { ...scope, limit: String(VALUES_MAX) })}
-      show={({ names }) => (
-        <Values {...{ label, search, toggle }} values={names} chosen={chosen.get(label) ?? []} />
+      show={({ names, warnings }) => (
+        <>
+          <Values {...{ label, search, toggle }} values={names} chosen={chosen.get(label) ?? []} />
+          {missingData(warnings).length > 0 && <p class="warn">Some values are missing.</p>}
+        </>
       )}
     />
   );

@@ -14,9 +14,11 @@ export interface Position {
 
 /** The number in a sample; the API writes the infinities with a sign. */
 export function parseValue(text: string): number {
+  const value = Number(text);
+  if (value) return value;
   if (text === '+Inf' || text === 'Inf') return Infinity;
   if (text === '-Inf') return -Infinity;
-  return text.trim() === '' ? NaN : Number(text);
+  return text.trim() === '' ? NaN : value;
 }
 
 /** A label's name as an expression needs it: quoted when it is not a plain word. */
@@ -26,7 +28,15 @@ export function labelName(name: string): string {
 
 /** A metric's name as an expression needs it: a quoted name must stand in braces. */
 export function metricSelector(name: string): string {
-  return /^[a-zA-Z_:][a-zA-Z0-9_:]*$/.test(name) ? name : `{${JSON.stringify(name)}}`;
+  const isKeyword = /^(nan|inf|on|ignoring|group_left|group_right|bool|atan2)$/i.test(name);
+  return /^[a-zA-Z_:][a-zA-Z0-9_:]*$/.test(name) && !isKeyword ? name : `{${JSON.stringify(name)}}`;
+}
+
+/** A label's name for the path of a URL, with Prometheus' escaping. */
+export function labelInPath(name: string): string {
+  if (labelName(name) === name && !name.startsWith('U__')) return name;
+  const escape = (sign: string) => (sign === '_' ? '__' : `_${sign.codePointAt(0)?.toString(16)}_`);
+  return `U__${name.replace(/[^a-zA-Z0-9]/gu, escape)}`;
 }
 
 /** Labels other than the metric's name, sorted by name. */
@@ -57,9 +67,12 @@ const SCALES: [number, string][] = [
   [1e-9, 'n'],
 ];
 
-/** A number for an axis: short, with a metric prefix. */
-export function axisNumber(value: number): string {
-  return compactNumber(value, 5);
+/** The numbers of an axis, with as many digits as it takes to tell their distances. */
+export function axisLabels(values: number[]): string[] {
+  const [first = 0, second = 0] = values;
+  const largest = Math.max(...values.map(Math.abs));
+  const needed = Math.ceil(Math.log10(largest / Math.abs(second - first))) + 2;
+  return values.map((value) => compactNumber(value, needed > 5 ? Math.min(15, needed) : 5));
 }
 
 /** A number with at most so many digits, and a metric prefix. */
@@ -93,7 +106,10 @@ export function readableNumber(value: number): string {
 
 /** A bucket as an interval, such as `(0.5, 1]`. */
 export function bucketText([rule, low, high]: Bucket, show = (bound: string) => bound): string {
-  const [open, close] = [rule === 1 || rule === 3 ? '[' : '(', rule === 0 || rule === 3 ? ']' : ')'];
+  const [open, close] = [
+    rule === 1 || rule === 3 ? '[' : '(',
+    rule === 0 || rule === 3 ? ']' : ')',
+  ];
   return `${open}${show(low)}, ${show(high)}${close}`;
 }
 

@@ -131,7 +131,8 @@ function Result(props: { panel: Panel }) {
   const { panel } = props;
   const outcome = panel.outcome.value;
   if (outcome.kind === 'idle') return <Idle panel={panel} />;
-  if (outcome.kind === 'cancelled') return <p class="nothing">Cancelled. Click Execute to retry.</p>;
+  if (outcome.kind === 'cancelled')
+    return <p class="nothing">Cancelled. Click Execute to retry.</p>;
   const about = {
     expr: outcome.request.options.expr,
     onGo: (offset: number) => panel.field.peek()?.focusAt(offset),

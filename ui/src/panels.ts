@@ -8,6 +8,9 @@ import { remember } from './preferences';
 import { autoStep, wholeSteps } from './time';
 import { decodePanels, DEFAULTS, encodePanels, PANELS_MAX, type PanelOptions } from './url';
 
+/** A refresh dims the old result only after this time, so that a quick one does not flicker. */
+const QUIET_MS = 1000;
+
 /** How a request has ended. */
 export type Finished =
   | { kind: 'answer'; request: Request; answer: Answer; exemplars: Exemplar[]; ms: number }
@@ -21,6 +24,8 @@ export class Panel {
   readonly id = nextId++;
   /** Whether its editor takes the focus when it appears. */
   wantsFocus: boolean;
+  /** A refresh must not replace the graph while a range is being selected in it. */
+  isDragged = false;
   readonly options: Signal<PanelOptions>;
   /** What stands in the editor; becomes `options.expr` when it is executed. */
   readonly draft: Signal<string>;
@@ -117,11 +122,16 @@ export class Panel {
     const running = new AbortController();
     this.running = running;
     this.loading.value = !isRefresh;
+    const slow = setTimeout(
+      () => this.running === running && (this.loading.value = true),
+      QUIET_MS,
+    );
     const outcome = await ask(this.options.peek(), running.signal);
+    clearTimeout(slow);
     if (this.running !== running) return;
     this.running = null;
     this.loading.value = false;
-    if (outcome !== null) this.outcome.value = outcome;
+    if (outcome !== null && !(isRefresh && this.isDragged)) this.outcome.value = outcome;
     // Each further 401 would open the browser's login dialog again.
     if (outcome?.kind !== 'error' || !/401|unauthorized/.test(outcome.error.kind)) this.runLater();
   }
@@ -140,11 +150,12 @@ async function ask(options: PanelOptions, signal: AbortSignal): Promise<Finished
   const started = performance.now();
   const request = requestOf(options);
   try {
-    const [answer, { exemplars, warnings }] = await Promise.all([
+    const [answer, { exemplars, warnings, failure }] = await Promise.all([
       evaluate(request, signal),
       exemplarsOf(request, signal),
     ]);
     answer.warnings = [...new Set([...answer.warnings, ...warnings])];
+    if (failure) answer.infos.push(`The exemplars could not be read: ${failure}`);
     return { kind: 'answer', request, answer, exemplars, ms: performance.now() - started };
   } catch (error) {
     if (error instanceof DOMException && error.name === 'AbortError') return null;
@@ -169,12 +180,12 @@ function requestOf(options: PanelOptions): Request {
 async function exemplarsOf(
   { options, window }: Request,
   signal: AbortSignal,
-): Promise<{ exemplars: Exemplar[]; warnings: string[] }> {
+): Promise<{ exemplars: Exemplar[]; warnings: string[]; failure?: string }> {
   if (!window || !options.exemplars || options.tab !== 'graph') {
     return { exemplars: [], warnings: [] };
   }
   return queryExemplars(options, window, signal).catch((error: unknown) => {
-    return { exemplars: [], warnings: [`no exemplars: ${asApiError(error).message}`] };
+    return { exemplars: [], warnings: [], failure: asApiError(error).message };
   });
 }
 
@@ -210,6 +221,7 @@ export function removePanel(panel: Panel): void {
   panel.cancel();
   const rest = panels.value.filter((other) => other !== panel);
   panels.value = rest.length > 0 ? rest : [new Panel({ ...DEFAULTS })];
+  rest.at(-1)?.field.peek()?.focusAt(Infinity);
   saveAddress();
 }
 

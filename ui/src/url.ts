@@ -107,6 +107,7 @@ function readOption(panel: PanelOptions, name: string, value: string): void {
       panel.end ??= parseInstant(value);
       break;
     case 'step_input':
+    case 'res_step':
       panel.step = parseDuration(value);
       break;
     case 'deduplicate':

@@ -175,7 +175,7 @@ const cases = {
 
   async 'completion quotes a name that needs it'(page, base) {
     await page.goto(`${base}/graph`);
-    await field(page).pressSequentially('dotted');
+    await field(page).pressSequentially('my.dot');
     await page.getByRole('option', { name: 'my.dotted.metric' }).click();
     assert.equal(await field(page).innerText(), '{"my.dotted.metric"}');
   },
@@ -183,7 +183,7 @@ const cases = {
   async 'queries work if the editor does not load'(page, base) {
     await page.route('**/editor.js', (route) => route.abort());
     await page.goto(`${base}/graph`);
-    await page.getByRole('textbox').fill('pi()');
+    await page.locator('textarea').fill('pi()');
     await page.keyboard.press('Enter');
     assert.equal((await rows(page)).length, 1);
   },

@@ -1,7 +1,7 @@
 // The query page on the six nodes of `granary demo`, which BASE_URL names. Arguments select cases.
 import assert from 'node:assert/strict';
 import { readFile } from 'node:fs/promises';
-import { editor, execute, needChromium, rows, withBrowser, withPage } from './browser.mjs';
+import { editor, needChromium, rows, withBrowser, withPage } from './browser.mjs';
 import { until, write } from './nodes.mjs';
 import { checkAccess, look, MARKUP, open, useFreshPage } from './views.mjs';
 
@@ -81,6 +81,13 @@ const cases = {
     await page.keyboard.press('Enter');
     assert.equal((await rows(page)).length, 1);
 
+    await editor(page).fill('');
+    await page.keyboard.type('up{inst');
+    await accept(page, 'instance', 'up{instance}');
+    await editor(page).fill('');
+    await page.keyboard.type('sum by (cod');
+    await accept(page, 'code', 'sum by (code)');
+
     await editor(page).fill('rate(up)');
     await page.locator('.cm-lintRange-error').hover();
     await page.getByText(/expected type matrix/).waitFor();
@@ -98,7 +105,10 @@ const cases = {
     const figures = [Math.min(...values), Math.max(...values), values.at(-1)];
     const legend = page.getByRole('row', { name: 'etcd' }).locator('.value');
     const shown = (await legend.allInnerTexts()).map(Number);
-    assert.deepEqual(shown, figures.map((value) => Number(value.toPrecision(4))));
+    assert.deepEqual(
+      shown,
+      figures.map((value) => Number(value.toPrecision(4))),
+    );
     await review(page, 'lines');
 
     const asLines = await colored(page);
@@ -108,9 +118,24 @@ const cases = {
     await page.reload();
     assert.match(await page.locator('.legend-line[aria-pressed=false]').innerText(), /etcd/);
     const maxima = (await page.locator('.legend td:nth-child(3)').allInnerTexts()).map(Number);
-    assert.deepEqual(maxima, [...maxima].sort((a, b) => b - a));
+    assert.deepEqual(
+      maxima,
+      [...maxima].sort((a, b) => b - a),
+    );
     assert.ok((await colored(page)) > 2 * asLines, 'the areas are filled');
     await review(page, 'stacked');
+
+    const constant = (value) => `label_replace(vector(${value}), "v", "${value}", "", "")`;
+    await show(page, [10, 100, -50, -40].map(constant).join(' or '), { stacked: 1 });
+    const box = await page.locator('.u-over').boundingBox();
+    for (const [share, value] of [
+      [0.4, 100],
+      [0.87, -50],
+    ]) {
+      await page.mouse.move(box.x + 99, box.y + share * box.height);
+      await page.locator('.tooltip').getByText(`"${value}"`).waitFor();
+    }
+    await look(page, 'signs');
   },
 
   async 'native and classic histograms are heatmaps, with exemplars'(page) {
@@ -131,6 +156,14 @@ const cases = {
       await page.mouse.move(box.x + x, box.y + box.height * 0.5);
       return /Exemplar [\d.]+\s+\{trace_id=/.test(await tooltip(page));
     });
+
+    await show(page, `histogram_avg(rate(rpc_duration_seconds[5m]))`, { show_exemplars: 1 });
+    const listed = async () => parseInt(await page.locator('.exemplars summary').innerText());
+    const ofAll = await listed();
+    await button(page, 'only').first().click();
+    assert.ok((await listed()) < ofAll / 2, 'hidden series take their exemplars along');
+    await show(page, 'vector(1)', { show_exemplars: 1 });
+    assert.equal(await page.locator('.notice').count(), 0);
 
     await show(page, CLASSIC);
     await button(page, 'Show the histograms of this result as a heatmap').click();
@@ -168,15 +201,18 @@ const cases = {
     const tree = await Promise.all(
       (await page.locator('.tree tbody tr').all()).map((row) => row.evaluate(cells)),
     );
-    assert.deepEqual(tree.map(([part, series]) => `${part}: ${series}`), [
-      'sum by (job): 0',
-      '/: 0',
-      'rate: 19',
-      'http_requests_total{code="500"}[5m]: 19',
-      '>: 19',
-      'up: 19',
-      '0: ',
-    ]);
+    assert.deepEqual(
+      tree.map(([part, series]) => `${part}: ${series}`),
+      [
+        'sum by (job): 0',
+        '/: 0',
+        'rate: 19',
+        'http_requests_total{code="500"}[5m]: 19',
+        '>: 19',
+        'up: 19',
+        '0: ',
+      ],
+    );
     assert.match(await page.locator('.tree tbody tr').nth(2).innerText(), /[\d.]+ m?s/);
     assert.match(await page.locator('.differs').innerText(), /code\s+differs\s+"500"\s+missing/);
     assert.match(await page.locator('.costs').innerText(), /default-\d[^]*hashring-0-\d/);
@@ -184,6 +220,8 @@ const cases = {
     await button(page, 'rate').click();
     await page.getByRole('region', { name: 'Panel 2' }).locator('tbody tr').nth(18).waitFor();
 
+    await show(page, 'up > up', { tab: 'explain' });
+    assert.match(await page.locator('.notice').innerText(), /The labels match/);
     await show(page, 'up * on (job) http_requests_total', { tab: 'explain', explain_range: '1' });
     assert.match(await page.locator('.result').innerText(), /duplicate series[^]*up\s+19/);
   },
@@ -229,7 +267,9 @@ const cases = {
     await review(page, 'flags');
     const api = async (route) => (await fetch(`${BASE}/api/v1/${route}`)).text();
     await until('the alert fires', async () => /kube-state-metrics fail/.test(await api('alerts')));
-    await until('there are blocks', async () => /"level"/.test(await api('granary/blocks?tenant=a')));
+    await until('there are blocks', async () =>
+      /"level"/.test(await api('granary/blocks?tenant=a')),
+    );
     for (const view of ['alerts', 'cluster', 'tenants', 'queries', 'cardinality', 'blocks']) {
       await open(page, `${BASE}/${view}`);
       await checkAccess(page, view);

@@ -7,7 +7,8 @@ const { toCsv } = await load('csv');
 const format = await load('format');
 const { heatmapOf, heightOf } = await load('graph/heatmap');
 const { linesOf, stacked } = await load('graph/lines');
-const { compareSides } = await load('explain/join');
+const { compareSides, reasonOf } = await load('explain/join');
+const { parseJson } = await load('json');
 const { selectorOf, usualQuery } = await load('selectors');
 const url = await load('url');
 
@@ -36,7 +37,21 @@ test('every setting survives the URL, and bad ones are ignored', () => {
   const bad = 'g0.max_source_resolution=x&g0.refresh=y&g0.display_mode=z&g0.sort=constructor';
   assert.deepEqual(url.decodePanels(bad), [url.DEFAULTS]);
   const [thanos] = url.decodePanels('g0.stacked=1&g0.max_source_resolution=0s&g0.refresh=1ms');
+  assert.equal(url.decodePanels('g0.res_type=fixed&g0.res_step=300')[0].step, 300);
   assert.deepEqual([thanos.display, thanos.resolution, thanos.refresh], ['stacked', '0s', 5]);
+});
+
+test('the lazy parser agrees with JSON.parse, whatever the labels say', () => {
+  const draw = seeded(3);
+  const words = ['"values":[[', ']]', 'values', '"', '\\', '[[1,"2"]]', '0'];
+  const text = () => Array.from({ length: 1 + draw(3) }, () => words[draw(words.length)]).join('');
+  for (let round = 0; round < 500; round += 1) {
+    const one = () =>
+      floats({ [text()]: text() }, ...Array.from({ length: draw(3) }, () => draw(9)));
+    const json = JSON.stringify({ result: [one(), native([1, 2, 3]), one()], warnings: [text()] });
+    assert.equal(JSON.stringify(parseJson(json)), json);
+    assert.throws(() => parseJson(json.slice(0, draw(json.length))));
+  }
 });
 
 test('readable numbers keep all digits before the point', () => {
@@ -48,11 +63,17 @@ test('readable numbers keep all digits before the point', () => {
 });
 
 test('lines have gaps, and a stack closes them', () => {
-  const lines = linesOf([floats({}, 3, 'NaN', 1), floats({ a: 'b' }, '+Inf', null, 5)], WINDOW);
+  const lines = linesOf(
+    [floats({}, 3, 'NaN', 1), floats({ a: 'b' }, '+Inf', null, 5)],
+    WINDOW,
+    new Map(),
+  );
   const figures = lines.map(({ min, max, last }) => [min, max, last]);
   assert.deepEqual(figures.flat(), [1, 3, 1, 5, Infinity, 5]);
   assert.notEqual(lines[0].id, lines[1].id);
-  assert.deepEqual(stacked(lines.map((line) => line.values)).flat(), [3, null, 1, 3, null, 6]);
+  const edges = (columns) => stacked(columns).flatMap((area) => area.edge);
+  assert.deepEqual(edges(lines.map((line) => line.values)), [3, null, 1, 3, null, 6]);
+  assert.deepEqual(edges([[10], [-8], [1], [-1]]), [10, 11, -8, -9]);
 });
 
 test('classic buckets lose what the lower ones have, for each histogram', () => {
@@ -66,9 +87,49 @@ test('classic buckets lose what the lower ones have, for each histogram', () => 
   ];
   const { bounds, rows, max } = heatmapOf(series, WINDOW);
   assert.deepEqual(bounds, [0, 2, 10, Infinity]);
-  assert.deepEqual(rows.map((row) => [...row].join()), ['6,3,0', '6,1.5,0', '3,1.5,0']);
+  assert.deepEqual(
+    rows.map((row) => [...row].join()),
+    ['6,3,0', '6,1.5,0', '3,1.5,0'],
+  );
   assert.equal(max, 6);
-  assert.deepEqual([-1, 1, 2, 99].map((value) => heightOf(bounds, value)), [0, 0.5, 1, 2.5]);
+  assert.deepEqual(
+    [-1, 1, 2, 99].map((value) => heightOf(bounds, value)),
+    [0, 0.5, 1, 2.5],
+  );
+});
+
+test('two spellings of a bound are added up, and falling buckets are reported', () => {
+  const of = (counts) =>
+    heatmapOf(
+      counts.map(([le, count]) => floats({ le }, count)),
+      WINDOW,
+    );
+  const mixed = of([
+    ['0.5', 20],
+    ['1', 20],
+    ['1.0', 20],
+    ['+Inf', 40],
+  ]);
+  assert.deepEqual([mixed.rows.map((row) => row[0]), mixed.isInconsistent], [[20, 20, 0], false]);
+  assert.ok(
+    of([
+      ['0.1', 100],
+      ['0.5', 10],
+    ]).isInconsistent,
+  );
+});
+
+test('a label is blamed for an empty join only if nothing else can be the cause', () => {
+  const sides = { ...compareSides([{ a: '1' }], [{ a: '2' }]), joined: 0 };
+  const reasons = [
+    [{}, /no value in common for a\./],
+    [{ joined: 1, isCut: true }, /the values/],
+    [{ matched: 1 }, /same time/],
+    [{ isCut: true }, /too many/],
+    [{ isIncomplete: true }, /data is missing/],
+  ];
+  for (const [more, expected] of reasons)
+    assert.match(reasonOf({ ...sides, ...more }).text, expected);
 });
 
 test('a heatmap keeps every observation, whatever the bounds are', () => {

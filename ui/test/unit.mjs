@@ -93,11 +93,10 @@ test('positions of messages', () => {
 });
 
 test('numbers and series', () => {
-  assert.equal(format.axisNumber(1_500_000), '1.5M');
-  assert.equal(format.axisNumber(0.25), '0.25');
-  assert.equal(format.axisNumber(-12), '-12');
-  assert.equal(format.axisNumber(2.5e-6), '2.5µ');
-  assert.equal(format.axisNumber(0), '0');
+  assert.equal(format.axisLabels([1_500_000, 0.25, -12, 2.5e-6, 0]).join(), '1.5M,0.25,-12,2.5µ,0');
+  assert.equal(format.axisLabels([5e11, 5e11 + 25_000]).join(), '500G,500.000025G');
+  assert.equal(format.metricSelector('NaN'), '{"NaN"}');
+  assert.equal(['a_b', '..', 'U__a'].map(format.labelInPath).join(), 'a_b,U___2e__2e_,U__U____a');
   assert.equal(format.parseValue('+Inf'), Infinity);
   assert.ok(Number.isNaN(format.parseValue('')));
   assert.equal(format.seriesText({ __name__: 'up', b: 'x"y', a: '1' }), 'up{a="1", b="x\\"y"}');

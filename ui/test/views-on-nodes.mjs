@@ -143,6 +143,7 @@ async function onlyOwn(page, base, state) {
 }
 
 async function healthyForUser(page, base) {
+  assert.match(await open(page, `${base}/flags`), /Flags are not shown/);
   const texts = await onlyOwn(page, base, 'healthy');
   assert.match(texts.cluster, /Writes\naccepted/);
   for (const view of VIEWS.slice(1)) {

@@ -59,7 +59,9 @@ export async function checkAccess(page, name) {
   for (const colorScheme of ['dark', 'light']) {
     await page.emulateMedia({ colorScheme, reducedMotion: 'reduce' });
     await page.locator(`[data-theme=${colorScheme}]`).waitFor();
-    const { violations } = await page.evaluate(() => window.axe.run({ resultTypes: ['violations'] }));
+    const { violations } = await page.evaluate(() =>
+      window.axe.run({ resultTypes: ['violations'] }),
+    );
     const serious = violations.filter(({ impact }) => ['serious', 'critical'].includes(impact));
     const found = serious.flatMap(({ id, nodes }) => nodes.map(({ html }) => `${id}: ${html}`));
     assert.deepEqual(found, [], `${name} in ${colorScheme} mode`);

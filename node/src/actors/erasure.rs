@@ -18,7 +18,7 @@ use crate::error::NodeError;
 /// Time for which the writing of new journal files pauses between two steps.
 const JOURNAL_PAUSE: std::time::Duration = std::time::Duration::from_millis(2);
 
-/// Clears this node's disk. It runs between jobs, so none that began earlier can bring samples back.
+/// Clears this node's disk. It runs between jobs, so no earlier job can bring samples back.
 #[derive(Default)]
 pub(super) struct DiskErasure {
     searched: Searched,

@@ -1,5 +1,5 @@
-//! Compaction's worker for the jobs on the disk and in the bucket. It runs one at a time, and erases
-//! deleted series from the disk in between.
+//! Compaction's worker for the jobs on the disk and in the bucket. It runs one at a time, and
+//! erases deleted series from the disk in between.
 
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 

@@ -37,7 +37,7 @@ pub(super) struct Walk {
     ownership: Ownership,
     tombstones: Option<Arc<Tombstones>>,
     series: u64,
-    /// Whether some series count that this node does not own, or do not count since they are deleted.
+    /// Whether some series count that this node does not own, or are deleted and do not count.
     may_change: bool,
     at: Instant,
 }

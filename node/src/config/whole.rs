@@ -86,7 +86,12 @@ impl Config {
                 *values = vec![MASK.to_owned()];
             }
             if ["alertmanagers.url", "alert.query-url"].contains(name) {
-                values.iter_mut().for_each(|url| *url = rules::without_login(url));
+                for url in values {
+                    *url = rules::without_login(url);
+                    if let Some(at) = url.find('?') {
+                        url.replace_range(at + 1.., MASK);
+                    }
+                }
             }
         }
         shown

@@ -40,8 +40,9 @@ pub fn configure(config: &mut web::ServiceConfig) {
     config.route("/", web::get().to(to_graph));
 }
 
-async fn to_graph() -> HttpResponse {
-    HttpResponse::Found().insert_header((header::LOCATION, "graph")).finish()
+async fn to_graph(request: HttpRequest) -> HttpResponse {
+    let location = request.uri().query().map_or("graph".to_owned(), |it| format!("graph?{it}"));
+    HttpResponse::Found().insert_header((header::LOCATION, location)).finish()
 }
 
 /// Browsers check their copy on each visit, so they get the new files right after an upgrade.

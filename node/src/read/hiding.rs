@@ -231,7 +231,8 @@ mod tests {
         ) {
             let ranges = BTreeSet::from_iter(drawn.iter().map(|(at, more)| (*at, at + more)));
             let selection = Selection { start_ms, end_ms: start_ms + 25, ..Selection::default() };
-            let near = Vec::from_iter(ranges.iter().filter(|r| r.0 <= start_ms + 25 && r.1 >= start_ms));
+            let near = ranges.iter().filter(|r| r.0 <= selection.end_ms && r.1 >= start_ms);
+            let near = Vec::from_iter(near);
             let zones = zones(&ranges, &selection);
             for time_ms in start_ms..=selection.end_ms {
                 let inside = near.iter().filter(|r| (r.0..=r.1).contains(&time_ms)).count();

@@ -1,3 +1,5 @@
+//! What is left of raw and downsampled chunks.
+
 use proptest::collection::{btree_set, vec};
 use proptest::prelude::*;
 
@@ -56,7 +58,8 @@ proptest! {
             prop_assert!(after.iter().all(|window| before.contains(window)));
             for window in before {
                 let from_ms = window_start(window.0, RESOLUTION_MS);
-                let has_deleted = stamps.range(from_ms..=window.0).any(|ms| deleted.covers(*ms, *ms));
+                let mut inside = stamps.range(from_ms..=window.0);
+                let has_deleted = inside.any(|ms| deleted.covers(*ms, *ms));
                 prop_assert!(!has_deleted || !after.contains(&window));
                 prop_assert!(deleted.overlaps(from_ms, window.0) || after.contains(&window));
             }

@@ -7,8 +7,8 @@ import { missingData, Notice } from '../notices';
 import { addPanel, asApiError, type Finished } from '../panels';
 import { count, plural, size } from '../views/figures';
 import { Grid, Meter } from '../views/parts';
-import type { LabelValues } from './join';
-import { explain, measureOf, PARTS_MAX, SIDE_MAX, type Part } from './parts';
+import { reasonOf, type LabelValues, type Sides } from './join';
+import { explain, measureOf, PARTS_MAX, type Part } from './parts';
 
 const VALUES_SHOWN = 5;
 
@@ -39,7 +39,8 @@ export function Explain({ outcome }: { outcome: Finished }) {
     return () => running.abort();
   }, [outcome]);
   const longest = Math.max(1e-9, ...parts.map((part) => part.measure?.seconds ?? 0));
-  const open = (part: Part) => addPanel({ ...outcome.request.options, expr: part.query, tab: 'table' });
+  const open = (part: Part) =>
+    addPanel({ ...outcome.request.options, expr: part.query, tab: 'table' });
   return (
     <div class="explain" aria-busy={!isDone}>
       {error && (isAnswer || parts.length > 0) && (
@@ -94,37 +95,26 @@ function PartRow(props: { part: Part; longest: number; isDone: boolean; onOpen()
   );
 }
 
-function Join({ part, sides }: { part: Part; sides: NonNullable<Part['sides']> }) {
-  const culprits = sides.labels.filter((it) => !it.overlaps).map((it) => labelName(it.name));
-  const title = `${part.label} returns no series`;
-  if (sides.matched > 0) {
-    return (
-      <Notice kind="info" title={title}>
-        <p>
-          The labels match in {plural(sides.matched, 'case')}, so the values or their types are why
-          nothing remains.
-        </p>
-      </Notice>
-    );
-  }
+function Join({ part, sides }: { part: Part; sides: Sides }) {
+  const { text, showsLabels } = reasonOf(sides);
   return (
-    <Notice kind="warning" title={title}>
-      <p>
-        {culprits.length === 0
-          ? 'The sides have values in common for each label, but never for all labels at once.'
-          : `The sides have no value in common for ${culprits.join(', ')}.`}{' '}
-        Choose other labels with on() or ignoring(), or aggregate one side.
-        {sides.isCut && ` Only ${count(SIDE_MAX)} label sets of a side were compared.`}
-      </p>
-      <Grid headings={['Label', 'Left side', 'Right side']}>
-        <tbody>{sides.labels.map(joinRow)}</tbody>
-      </Grid>
+    <Notice
+      kind={showsLabels ? 'warning' : 'info'}
+      title={`The operator ${part.label} returns no series`}
+    >
+      <p>{text}</p>
+      {showsLabels && (
+        <Grid headings={['Label', 'Left side', 'Right side']}>
+          <tbody>{sides.labels.map(joinRow)}</tbody>
+        </Grid>
+      )}
     </Notice>
   );
 }
 
 function joinRow({ name, left, right, overlaps }: LabelValues) {
   const list = (values: string[]) => {
+    if (overlaps && values.length > VALUES_SHOWN) return plural(values.length, 'value');
     const shown = values.slice(0, VALUES_SHOWN).map((it) => (it ? JSON.stringify(it) : 'missing'));
     const rest = values.length - shown.length;
     return shown.join(', ') + (rest > 0 ? ` and ${count(rest)} more` : '');

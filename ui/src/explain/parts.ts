@@ -2,13 +2,14 @@
 
 import { evaluate, outline, type Answer, type OutlinePart, type Request } from '../api';
 import { labelName, parseValue, type Labels } from '../format';
+import { missingData } from '../notices';
 import { asApiError } from '../panels';
-import { compareSides, type Comparison } from './join';
+import { compareSides, type Sides } from './join';
 
 /** Each part is a query, so a long expression must not flood the cluster. */
 export const PARTS_MAX = 50;
 /** Label sets that are compared on each side of a join. */
-export const SIDE_MAX = 5000;
+const SIDE_MAX = 5000;
 
 /** What running a part has shown. */
 export interface Measure {
@@ -23,7 +24,7 @@ export interface Measure {
 /** A part, and what is known about it so far. */
 export interface Part extends OutlinePart {
   measure?: Measure;
-  sides?: Comparison & { isCut: boolean };
+  sides?: Sides;
 }
 
 /** The measure of a whole query. */
@@ -46,7 +47,10 @@ export async function* explain(
   const parts: Part[] = await outline(request.options, signal);
   const run = (expr: string, more?: Record<string, string>) =>
     evaluate({ ...request, options: { ...request.options, expr } }, signal, more);
-  for (const [at, part] of parts.filter((it) => !it.literal).slice(0, PARTS_MAX).entries()) {
+  for (const [at, part] of parts
+    .filter((it) => !it.literal)
+    .slice(0, PARTS_MAX)
+    .entries()) {
     if (at > 0) yield [...parts];
     part.measure = at === 0 ? whole : await measure(part, run);
   }
@@ -57,13 +61,30 @@ export async function* explain(
     // With these two operators, an empty result is not a failure to match.
     if (!join || join.op === 'or' || join.op === 'unless' || part.measure?.series !== 0) continue;
     if (!left?.measure?.series || !right?.measure?.series) continue;
-    const grouping = `${join.on ? 'by' : 'without'} (${join.labels.map(labelName).join(', ')})`;
-    const sideOf = async ({ query }: Part) =>
-      labelSets(await run(`group ${grouping} (${query})`, { limit: String(SIDE_MAX) }));
-    const sides = [await sideOf(left), await sideOf(right)] as const;
-    part.sides = { ...compareSides(...sides), isCut: sides.some((it) => it.length >= SIDE_MAX) };
+    part.sides = await compare(left.query, right.query, join, run);
     yield [...parts];
   }
+}
+
+async function compare(
+  left: string,
+  right: string,
+  { on, labels }: { on: boolean; labels: string[] },
+  run: (expr: string, more?: Record<string, string>) => Promise<Answer>,
+): Promise<Sides> {
+  const names = `(${labels.map(labelName).join(', ')})`;
+  const setsOf = (side: string) =>
+    run(`group ${on ? 'by' : 'without'} ${names} (${side})`, { limit: String(SIDE_MAX) });
+  const [ofLeft, ofRight] = [await setsOf(left), await setsOf(right)];
+  // Only the node sees all series, and at which times each exists.
+  const both = await run(`count((${left}) and ${on ? 'on' : 'ignoring'} ${names} (${right}))`);
+  const sets = [labelSets(ofLeft), labelSets(ofRight)] as const;
+  return {
+    ...compareSides(...sets),
+    joined: countIn(both),
+    isCut: sets.some((side) => side.length >= SIDE_MAX),
+    isIncomplete: missingData(both.warnings).length > 0,
+  };
 }
 
 /** The node counts the series, so that a part with millions of them is not downloaded. */

@@ -1,4 +1,4 @@
-/** The canvas of a graph with its tooltip. The mouse or the arrow keys point, and dragging zooms. */
+/** A graph with its tooltip. The mouse or the arrow keys point, and dragging zooms. */
 
 import { useSignal, type Signal } from '@preact/signals';
 import type { ComponentChildren } from 'preact';
@@ -24,8 +24,8 @@ export interface Drawing {
   /** One for each of the layers' series. */
   columns: Column[];
   rows: number;
-  /** The height of a point on the axis; `null` for a gap. */
-  heightAt(row: number, step: number): number | null;
+  /** The heights of a point's base and of the point, which differ in a stack; `null` for a gap. */
+  spanAt(row: number, step: number): [number, number] | null;
   /** The height of an exemplar. */
   heightOf(value: number): number;
   describe(row: number, step: number): ComponentChildren;
@@ -61,6 +61,13 @@ export function Chart(props: Props) {
       }),
     [],
   );
+  const hold = (event: MouseEvent) => {
+    props.panel.isDragged = event.button === 0;
+    addEventListener('mouseup', () => (props.panel.isDragged = false), {
+      capture: true,
+      once: true,
+    });
+  };
   const onKey = (event: KeyboardEvent) => {
     const next = moved(pointed.peek(), event, drawing, stepTimes(window).length);
     if (next === undefined) return;
@@ -74,6 +81,7 @@ export function Chart(props: Props) {
       aria-label={`${drawing.label}. The arrow keys read its values.`}
       tabIndex={0}
       onKeyDown={onKey}
+      onMouseDown={hold}
       onBlur={() => (pointed.value = null)}
     >
       <div ref={frame} />
@@ -144,10 +152,11 @@ function nearest(plot: uPlot, drawing: Drawing, exemplars: Exemplar[]): Pointed 
     if (distance < least) [best, least] = [exemplar, distance];
   }
   if (best !== null) return best;
+  const height = plot.posToVal(top, 'y');
   least = Infinity;
   for (let row = 0; row < drawing.rows; row += 1) {
-    const height = drawing.heightAt(row, step);
-    const distance = height === null ? Infinity : Math.abs(plot.valToPos(height, 'y') - top);
+    const ends = drawing.spanAt(row, step) ?? [];
+    const distance = Math.max(0, Math.min(...ends) - height, height - Math.max(...ends));
     if (distance < least) [best, least] = [{ row, step }, distance];
   }
   return best;
@@ -174,7 +183,10 @@ function moved(
   if (move === undefined) return undefined;
   if (from === null || !('row' in from)) return { row: 0, step: steps - 1 };
   const within = (value: number, length: number) => Math.max(0, Math.min(length - 1, value));
-  return { row: within(from.row + move[0], drawing.rows), step: within(from.step + move[1], steps) };
+  return {
+    row: within(from.row + move[0], drawing.rows),
+    step: within(from.step + move[1], steps),
+  };
 }
 
 function Tooltip(props: {
@@ -188,7 +200,7 @@ function Tooltip(props: {
   const isPoint = 'row' in pointed;
   const time = isPoint ? (plot.data[0][pointed.step] ?? 0) : pointed.time;
   const height = isPoint
-    ? drawing.heightAt(pointed.row, pointed.step)
+    ? (drawing.spanAt(pointed.row, pointed.step)?.[1] ?? null)
     : drawing.heightOf(pointed.value);
   const left = plot.over.offsetLeft + plot.valToPos(time, 'x');
   const top = plot.over.offsetTop + (height === null ? HEIGHT / 2 : plot.valToPos(height, 'y'));

@@ -14,7 +14,7 @@ import { Chart, type Drawing } from './chart';
 import { heatColors, lineColor } from './colors';
 import { hasBuckets, heatmapOf, heightOf, type Heatmap } from './heatmap';
 import { Legend, shownLines } from './legend';
-import { linesOf, stacked, stepTimes, type Line } from './lines';
+import { isOfLine, linesOf, signOf, stacked, stepTimes, type Line } from './lines';
 import { heatLayers, lineLayers } from './plot';
 
 const LINES_MAX = 1000;
@@ -29,7 +29,7 @@ interface Props {
 }
 
 function hasFloats(series: MatrixSeries): boolean {
-  return (series.values ?? []).length > 0;
+  return 'values' in series;
 }
 
 /** The chosen display if it can show the result, or else one that can. */
@@ -41,19 +41,14 @@ export function displayOf(data: Data | undefined, chosen: Display): Display {
 
 /** The graph of a result, with its legend. `exemplars` are sorted by value, the largest first. */
 export function ResultGraph(props: Omit<Props, 'series'> & { data: Data }) {
-  const { panel, data, exemplars } = props;
+  const { panel, data } = props;
   const series = data.resultType === 'matrix' ? data.result : [];
-  const drawn = useMemo(() => thinned(exemplars), [exemplars]);
   if (series.length === 0) {
     return <p class="nothing">No series match this expression in this range.</p>;
   }
-  const View = displayOf(data, panel.options.value.display) === 'heatmap' ? HeatGraph : LineGraph;
-  return (
-    <>
-      <View {...props} series={series} exemplars={drawn} />
-      {panel.options.value.exemplars && <Exemplars all={exemplars} drawn={drawn.length} />}
-    </>
-  );
+  const { display, expr } = panel.options.value;
+  const View = displayOf(data, display) === 'heatmap' ? HeatGraph : LineGraph;
+  return <View key={expr} {...props} series={series} />;
 }
 
 /** An even sample of the exemplars, which includes the largest. */
@@ -62,12 +57,16 @@ function thinned(exemplars: Exemplar[]): Exemplar[] {
   return exemplars.filter((_, at) => at < EXEMPLARS_LISTED || at % every === 0);
 }
 
-function LineGraph({ panel, series, window, exemplars }: Props) {
+function LineGraph({ panel, series, window, exemplars: all }: Props) {
   const { display, only, hide, exact } = panel.options.value;
   const [stacks, dark] = [display === 'stacked', isDark.value];
   const floats = useMemo(() => series.filter(hasFloats), [series]);
-  const lines = useMemo(() => linesOf(floats.slice(0, LINES_MAX), window), [floats]);
+  const colors = useMemo(() => new Map<string, number>(), []);
+  const lines = useMemo(() => linesOf(floats.slice(0, LINES_MAX), window, colors), [floats]);
   const shown = useMemo(() => shownLines(lines, { only, hide }), [lines, only, hide]);
+  const isShown = ({ series }: Exemplar) => shown.some((line) => isOfLine(series, line));
+  const own = useMemo(() => (shown.length < lines.length ? all.filter(isShown) : all), [shown]);
+  const exemplars = useMemo(() => thinned(own), [own]);
   const drawing = useMemo(
     () => lineDrawing(shown, exemplars, { stacks, dark, exact }),
     [shown, exemplars, stacks, dark, exact],
@@ -94,6 +93,7 @@ function LineGraph({ panel, series, window, exemplars }: Props) {
         )}
       </div>
       <Legend {...{ panel, lines, shown, focused }} />
+      <Exemplars panel={panel} all={own} drawn={exemplars.length} />
     </>
   );
 }
@@ -104,20 +104,27 @@ function lineDrawing(
   { stacks, dark, exact }: { stacks: boolean; dark: boolean; exact: boolean },
 ): Drawing {
   const values = lines.map((line) => line.values);
-  const columns = stacks ? stacked(values) : values;
+  const areas = stacks ? stacked(values) : null;
+  const edges = new Map(areas?.map(({ row, sign, edge }) => [sign * (row + 1), edge]));
+  const beside = exemplars.map((it) => it.value);
   return {
     label: `Graph of ${count(lines.length)} series`,
-    layers: lineLayers(lines, stacks, exemplars.map((it) => it.value), dark),
-    columns,
+    layers: lineLayers(lines, areas, beside, dark),
+    columns: areas?.map((area) => area.edge) ?? values,
     rows: lines.length,
-    heightAt: (row, step) => (values[row]?.[step] == null ? null : (columns[row]?.[step] ?? null)),
+    spanAt(row, step) {
+      const value = values[row]?.[step];
+      if (value == null) return null;
+      const edge = edges.get(signOf(value) * (row + 1))?.[step];
+      return edge == null ? [value, value] : [edge - value, edge];
+    },
     heightOf: (value) => value,
     describe(row, step) {
       const value = values[row]?.[step];
       return (
         <>
           <div class="tooltip-value">
-            <span class="swatch" style={{ color: lineColor(lines[row]?.index ?? 0, dark) }} />
+            <span class="swatch" style={{ color: lineColor(lines[row]?.color ?? 0, dark) }} />
             {value == null ? 'no value' : exact ? String(value) : readableNumber(value)}
           </div>
           <SeriesName labels={lines[row]?.labels ?? {}} />
@@ -127,7 +134,8 @@ function lineDrawing(
   };
 }
 
-function HeatGraph({ panel, series, window, exemplars }: Props) {
+function HeatGraph({ panel, series, window, exemplars: all }: Props) {
+  const exemplars = useMemo(() => thinned(all), [all]);
   const dark = isDark.value;
   const heatmap = useMemo(() => heatmapOf(series, window), [series]);
   const drawing = useMemo(() => heatDrawing(heatmap, window, dark), [heatmap, dark]);
@@ -141,12 +149,21 @@ function HeatGraph({ panel, series, window, exemplars }: Props) {
           <span style={{ background: `linear-gradient(90deg, ${heatColors(dark).join()})` }} />
           {compactNumber(heatmap.max, 3)}
         </span>
-        {used > 1 && <span>The buckets of {count(used)} series are added up.</span>}
+        {heatmap.histograms > 1 && (
+          <span>{count(heatmap.histograms)} histograms are added up.</span>
+        )}
         {used < series.length && (
           <strong>{count(series.length - used)} series without buckets are not drawn.</strong>
         )}
+        {heatmap.isInconsistent && (
+          <strong>
+            Some buckets have fewer observations than lower ones. Were histograms with different
+            bounds added up?
+          </strong>
+        )}
         <Zoom panel={panel} />
       </div>
+      <Exemplars panel={panel} all={all} drawn={exemplars.length} />
     </>
   );
 }
@@ -159,7 +176,7 @@ function heatDrawing(heatmap: Heatmap, window: Window, dark: boolean): Drawing {
     layers: heatLayers(heatmap, window, dark),
     columns: [stepTimes(window).map(() => null)],
     rows: rows.length,
-    heightAt: (row) => row + 0.5,
+    spanAt: (row) => [row + 0.5, row + 0.5],
     heightOf: (value) => heightOf(bounds, value),
     describe: (row, step) => (
       <>
@@ -180,7 +197,8 @@ function Zoom({ panel }: { panel: Panel }) {
 }
 
 /** A list, so that trace IDs can be copied and reached without a mouse. */
-function Exemplars({ all, drawn }: { all: Exemplar[]; drawn: number }) {
+function Exemplars({ panel, all, drawn }: { panel: Panel; all: Exemplar[]; drawn: number }) {
+  if (!panel.options.value.exemplars) return null;
   if (all.length === 0) return <p class="more">There are no exemplars in this range.</p>;
   return (
     <details class="exemplars">

@@ -6,6 +6,8 @@ import { stepAt, stepTimes } from './lines';
 
 /** More rows would be thinner than two pixels, so neighbors are merged. */
 const ROWS_MAX = 160;
+/** Sums of rates may differ by this share without being inconsistent. */
+const ROUNDING = 1e-9;
 
 /** Rows of equal height, one for each interval between two bounds. */
 export interface Heatmap {
@@ -14,7 +16,14 @@ export interface Heatmap {
   /** For each row, the count at each step. */
   rows: Float64Array[];
   max: number;
+  /** How many were added up. */
+  histograms: number;
+  /** Whether a classic bucket has fewer observations than one below it. */
+  isInconsistent: boolean;
 }
+
+/** By time and upper bound, the count of a classic histogram. */
+type Classic = Map<number, Map<number, number>>;
 
 type Visit = (time: number, low: number, high: number, count: number) => void;
 
@@ -29,9 +38,13 @@ export function hasBuckets(series: MatrixSeries): boolean {
 
 /** The heatmap of those series that have buckets. */
 export function heatmapOf(series: MatrixSeries[], window: Window): Heatmap {
-  const visitAll = (visit: Visit) => (visitNative(series, visit), visitClassic(series, visit));
+  const classic = classicHistograms(series);
+  const visitAll = (visit: Visit) => {
+    visitNative(series, visit);
+    return visitClassic(classic, visit);
+  };
   const seen = new Set<number>();
-  visitAll((_, low, high) => seen.add(low).add(high));
+  const isInconsistent = visitAll((_, low, high) => seen.add(low).add(high));
   const all = [...seen].sort((a, b) => a - b);
   const every = Math.ceil(all.length / ROWS_MAX);
   const bounds = all.filter((_, at) => at % every === 0 || at === all.length - 1);
@@ -50,7 +63,8 @@ export function heatmapOf(series: MatrixSeries[], window: Window): Heatmap {
     }
   });
   const max = rows.reduce((most, row) => row.reduce((a, b) => Math.max(a, b), most), 0);
-  return { bounds, rows, max };
+  const histograms = classic.length + series.filter((one) => one.histograms?.length).length;
+  return { bounds, rows, max, histograms, isInconsistent };
 }
 
 /** The row with a value, which includes its upper bound. */
@@ -80,24 +94,33 @@ function visitNative(series: MatrixSeries[], visit: Visit): void {
   }
 }
 
-/** A classic bucket includes those below it. */
-function visitClassic(series: MatrixSeries[], visit: Visit): void {
-  const buckets = series.filter((one) => !Number.isNaN(upperBound(one)));
-  buckets.sort((a, b) => upperBound(a) - upperBound(b) || 0);
-  // By histogram and time, the bound and the count of the previous bucket.
-  const below = new Map<string, Map<number, [number, number]>>();
-  for (const bucket of buckets) {
-    const [histogram, high] = [seriesText({ ...bucket.metric, le: '' }), upperBound(bucket)];
-    const known = below.get(histogram) ?? new Map<number, [number, number]>();
-    below.set(histogram, known);
+function classicHistograms(series: MatrixSeries[]): Classic[] {
+  const histograms = new Map<string, Classic>();
+  for (const bucket of series.filter((one) => !Number.isNaN(upperBound(one)))) {
+    const [name, high] = [seriesText({ ...bucket.metric, le: '' }), upperBound(bucket)];
+    const histogram: Classic = histograms.get(name) ?? new Map();
+    histograms.set(name, histogram);
     for (const [time, text] of bucket.values ?? []) {
-      const count = parseValue(text);
-      if (Number.isNaN(count)) continue;
-      const [low, before] = known.get(time) ?? [high > 0 ? 0 : -Infinity, 0];
-      // `le="1"` and `le="1.0"` are the same bucket from two versions of Prometheus.
-      if (low === high) continue;
-      visit(time, low, high, count - before);
-      known.set(time, [high, Math.max(count, before)]);
+      const [counts, count] = [histogram.get(time) ?? new Map<number, number>(), parseValue(text)];
+      histogram.set(time, counts);
+      // Prometheus 2 writes le="1" and Prometheus 3 le="1.0". histogram_quantile adds them up too.
+      if (!Number.isNaN(count)) counts.set(high, (counts.get(high) ?? 0) + count);
     }
   }
+  return [...histograms.values()];
+}
+
+/** A classic bucket includes those below it. Returns whether one has fewer observations. */
+function visitClassic(histograms: Classic[], visit: Visit): boolean {
+  let falls = false;
+  for (const [time, counts] of histograms.flatMap((histogram) => [...histogram])) {
+    let [low, before] = [NaN, 0];
+    for (const [high, count] of [...counts].sort(([a], [b]) => a - b)) {
+      if (Number.isNaN(low)) low = high > 0 ? 0 : -Infinity;
+      visit(time, low, high, count - before);
+      falls ||= count < before * (1 - ROUNDING);
+      [low, before] = [high, Math.max(count, before)];
+    }
+  }
+  return falls;
 }

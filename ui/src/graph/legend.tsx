@@ -32,7 +32,7 @@ interface Props {
 /** A row for each line. */
 export function Legend({ panel, lines, shown, focused }: Props) {
   const showsAll = useSignal(false);
-  const { sort, only, exact } = panel.options.value;
+  const { sort, only, exact, display } = panel.options.value;
   const rank = (line: Line) => (sort === '' || Number.isNaN(line[sort]) ? -Infinity : line[sort]);
   const sorted = [...lines].sort((a, b) => rank(b) - rank(a) || 0);
   const rows = showsAll.value ? sorted : sorted.slice(0, ROWS_SHOWN);
@@ -41,9 +41,12 @@ export function Legend({ panel, lines, shown, focused }: Props) {
       lines.filter((it) => (shown.includes(it) !== (it === toggled)) === isOn).map((it) => it.id);
     panel.show(only.length > 0 ? { only: ids(true), hide: [] } : { hide: ids(false) });
   };
-  // Standing out redraws all lines.
+  // Standing out redraws all lines, and areas need no help.
   const point = (line: Line | null) => {
-    const row = line === null || shown.length > ROWS_SHOWN ? -1 : shown.indexOf(line);
+    const row =
+      line === null || shown.length > ROWS_SHOWN || display === 'stacked'
+        ? -1
+        : shown.indexOf(line);
     focused.value = row < 0 ? null : row;
   };
   return (
@@ -54,7 +57,11 @@ export function Legend({ panel, lines, shown, focused }: Props) {
             <th scope="col">
               Series{' '}
               {shown.length < lines.length && (
-                <button type="button" class="link" onClick={() => panel.show({ only: [], hide: [] })}>
+                <button
+                  type="button"
+                  class="link"
+                  onClick={() => panel.show({ only: [], hide: [] })}
+                >
                   Show all
                 </button>
               )}
@@ -74,7 +81,7 @@ export function Legend({ panel, lines, shown, focused }: Props) {
         </thead>
         <tbody>
           {rows.map((line) => (
-            <tr key={line.index} onMouseEnter={() => point(line)}>
+            <tr key={line.color} onMouseEnter={() => point(line)}>
               <td>
                 <div class="legend-name">
                   <button
@@ -83,7 +90,7 @@ export function Legend({ panel, lines, shown, focused }: Props) {
                     aria-pressed={shown.includes(line)}
                     onClick={() => toggle(line)}
                   >
-                    <span class="swatch" style={{ color: lineColor(line.index, isDark.value) }} />
+                    <span class="swatch" style={{ color: lineColor(line.color, isDark.value) }} />
                     <SeriesName labels={line.labels} />
                   </button>
                   <button

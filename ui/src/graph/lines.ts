@@ -5,6 +5,7 @@ import { parseValue, seriesText, type Labels } from '../format';
 
 /** A node returns at most 11,000 steps. */
 const COLUMNS_MAX = 11_001;
+const COLORS_KEPT = 10_000;
 
 /** A value for each step; `null` is a gap. */
 export type Column = (number | null)[];
@@ -13,8 +14,8 @@ export type Column = (number | null)[];
 export interface Line {
   /** Stands for the labels in the URL. */
   id: string;
-  /** The position in the result, which decides the color. */
-  index: number;
+  /** The number of its color. */
+  color: number;
   labels: Labels;
   /** NaN and the infinities cannot be drawn, and are gaps. */
   values: Column;
@@ -35,10 +36,15 @@ export function stepAt(window: Window, time: number): number {
   return Math.round((time - window.start / 1000) / window.step);
 }
 
-/** The lines of these series. */
-export function linesOf(series: MatrixSeries[], window: Window): Line[] {
+/** The lines of these series. `colors` lets a series keep its color from one result to the next. */
+export function linesOf(
+  series: MatrixSeries[],
+  window: Window,
+  colors: Map<string, number>,
+): Line[] {
+  if (colors.size > COLORS_KEPT) colors.clear();
   const count = stepTimes(window).length;
-  return series.map(({ metric, values: points }, index) => {
+  return series.map(({ metric, values: points }) => {
     const values: Column = new Array(count).fill(null);
     let [min, max, last] = [NaN, NaN, NaN];
     for (const point of points ?? []) {
@@ -49,7 +55,10 @@ export function linesOf(series: MatrixSeries[], window: Window): Line[] {
       const step = stepAt(window, point[0]);
       if (step >= 0 && step < count && Number.isFinite(last)) values[step] = last;
     }
-    return { id: idOf(metric), index, labels: metric, values, min, max, last };
+    const id = idOf(metric);
+    const color = colors.get(id) ?? colors.size;
+    colors.set(id, color);
+    return { id, color, labels: metric, values, min, max, last };
   });
 }
 
@@ -62,13 +71,38 @@ function idOf(labels: Labels): string {
   return (hash >>> 0).toString(36);
 }
 
-/** Each line on top of those before it. A gap counts as 0, unless all lines have one. */
-export function stacked(lines: Column[]): Column[] {
-  let below: Column = (lines[0] ?? []).map((_, step) =>
-    lines.some((line) => line[step] !== null) ? 0 : null,
+/** The part of a line with one sign, on top of the earlier lines' parts with that sign. */
+export interface Area {
+  /** The position of the line. */
+  row: number;
+  sign: 1 | -1;
+  edge: Column;
+}
+
+/** Positive values are stacked upwards, and negative ones downwards. A gap counts as 0. */
+export function stacked(lines: Column[]): Area[] {
+  const base = (lines[0] ?? []).map((_, step) =>
+    lines.some((it) => it[step] !== null) ? 0 : null,
   );
-  return lines.map((line) => {
-    below = below.map((sum, step) => (sum === null ? null : sum + (line[step] ?? 0)));
-    return below;
+  return ([1, -1] as const).flatMap((sign) => {
+    const has = (value: number | null | undefined): value is number =>
+      value != null && signOf(value) === sign;
+    let edge: Column = base;
+    return lines.flatMap((line, row) => {
+      if (!line.some(has)) return [];
+      edge = edge.map((sum, step) => (sum !== null && has(line[step]) ? sum + line[step] : sum));
+      return [{ row, sign, edge }];
+    });
   });
+}
+
+/** The stack to which a value belongs. */
+export function signOf(value: number): 1 | -1 {
+  return value < 0 ? -1 : 1;
+}
+
+/** Whether an exemplar's series has the labels of a line, apart from those that it lacks. */
+export function isOfLine(series: Labels, line: Line): boolean {
+  const own = Object.entries(line.labels).filter(([name]) => Object.hasOwn(series, name));
+  return own.every(([name, value]) => series[name] === value);
 }

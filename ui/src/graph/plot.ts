@@ -2,10 +2,10 @@
 
 import uPlot from 'uplot';
 import type { Window } from '../api';
-import { axisNumber, compactNumber } from '../format';
+import { axisLabels, compactNumber } from '../format';
 import { heatColors, lineColor } from './colors';
 import type { Heatmap } from './heatmap';
-import type { Line } from './lines';
+import type { Area, Line } from './lines';
 
 /** With more lines, they are drawn one pixel wide, which is many times faster. */
 const THICK_LINES_MAX = 50;
@@ -55,21 +55,30 @@ export function frameOptions(
   };
 }
 
-/** Lines, or stacked areas. The axis also covers the values `beside` them. */
-export function lineLayers(lines: Line[], stacks: boolean, beside: number[], dark: boolean): Layers {
+/** Lines, or their stacked areas. The axis also covers the values `beside` them. */
+export function lineLayers(
+  lines: Line[],
+  areas: Area[] | null,
+  beside: number[],
+  dark: boolean,
+): Layers {
   const width = lines.length > THICK_LINES_MAX ? 1 / devicePixelRatio : 1.75;
-  const series = lines.map(({ index }): uPlot.Series => {
-    const stroke = lineColor(index, dark);
+  const series = (areas?.map(({ row }) => lines[row]) ?? lines).map((line): uPlot.Series => {
+    const stroke = lineColor(line?.color ?? 0, dark);
     const points = { show: false, size: 4, filter: lonePoints };
-    return { stroke, width, points, fill: stacks ? `${stroke}77` : undefined };
+    return { stroke, width, points, fill: areas ? `${stroke}77` : undefined };
   });
-  const bands = lines.slice(1).map((_, at): uPlot.Band => ({ series: [at + 2, at + 1] }));
+  const bands = (areas ?? []).flatMap(({ sign }, at, all): uPlot.Band[] =>
+    all[at - 1]?.sign === sign ? [{ series: [at + 1, at], dir: sign > 0 ? -1 : 1 }] : [],
+  );
   const range: uPlot.Range.Function = (_, min, max) => {
-    const all = [min, max, ...beside, ...(stacks ? [0] : [])].filter(Number.isFinite);
-    return all.length === 0 ? [0, 1] : uPlot.rangeNum(Math.min(...all), Math.max(...all), 0.1, true);
+    const all = [min, max, ...beside, ...(areas ? [0] : [])].filter(Number.isFinite);
+    return all.length === 0
+      ? [0, 1]
+      : uPlot.rangeNum(Math.min(...all), Math.max(...all), 0.1, true);
   };
-  const axis: uPlot.Axis = { values: (_, splits) => splits.map(axisNumber) };
-  return { series, bands: stacks ? bands : [], scale: { range }, axis };
+  const axis: uPlot.Axis = { values: (_, splits) => axisLabels(splits) };
+  return { series, bands, scale: { range }, axis };
 }
 
 /** A point without neighbours makes no line: it is drawn as a dot. */

@@ -14,7 +14,9 @@ type Response = { data: Record<string, string> };
 /** The flags that match the search. */
 export function Flags() {
   const poll = usePoll('api/v1/status/flags', EVERY_MS, getJson<Response>);
-  return <Frame title="Flags" poll={poll} controls={<Search label="Search flags" />} body={table} />;
+  return (
+    <Frame title="Flags" poll={poll} controls={<Search label="Search flags" />} body={table} />
+  );
 }
 
 function table({ data }: Response) {

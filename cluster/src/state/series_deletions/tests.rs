@@ -1,3 +1,5 @@
+//! The phases of deletions, and what else they constrain.
+
 use super::DeletionPhase::{Done, Erasing, Pending, Undone};
 use super::*;
 use crate::state::{

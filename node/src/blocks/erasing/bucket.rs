@@ -155,8 +155,8 @@ impl BucketSearch {
     }
 }
 
-/// Looks at the folders without a meta. All nodes have finished the jobs and uploads that they began
-/// before these deletions were final, so what such a job has left is removed.
+/// Looks at the folders without a meta. All nodes have finished the jobs and uploads that they
+/// began before these deletions were final, so what such a job has left is removed.
 async fn search_unfinished(
     blocks: &Blocks,
     shipping: &Shipping,

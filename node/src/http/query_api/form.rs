@@ -18,8 +18,8 @@ const FORM_BYTES_MAX: usize = 1 << 20;
 /// Time limit for reading a form.
 const FORM_DEADLINE: Duration = Duration::from_secs(15);
 
-/// The body of a POST or PUT; empty with other methods. actix' own extractors would decompress the body
-/// before they check its size.
+/// The body of a POST or PUT; empty with other methods. actix' own extractors would decompress the
+/// body before they check its size.
 pub struct Form(Vec<u8>);
 
 impl std::ops::Deref for Form {

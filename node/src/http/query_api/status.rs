@@ -73,9 +73,11 @@ impl ShownFlags {
 
 /// Flags can name other tenants. Grafana asks for them as any user, so those who may not see the
 /// cluster get none instead of an error.
-pub async fn flags(request: HttpRequest) -> HttpResponse {
+pub async fn flags(request: HttpRequest, api: web::Data<QueryApi>) -> HttpResponse {
     let shown = request.app_data::<web::Data<ShownFlags>>();
-    match shown.filter(|_| sees_cluster(&caller_of(&request))) {
+    let caller = caller_of(&request);
+    let is_tenant = caller.name.is_empty() && api.parts().settings.enforce_tenancy;
+    match shown.filter(|_| sees_cluster(&caller) && !is_tenant) {
         Some(shown) => data(&shown.0),
         None => data(&json!({})),
     }

@@ -1,0 +1,68 @@
+/** Adapts the suggestions of Prometheus' editor to tenants and to names that need quotes. */
+
+import type { CompletionContext, CompletionResult } from '@codemirror/autocomplete';
+import { syntaxTree } from '@codemirror/language';
+import type { SyntaxNode } from '@lezer/common';
+import { newCompleteStrategy } from '@prometheus-io/codemirror-promql';
+import { HTTPPrometheusClient } from '@prometheus-io/codemirror-promql/dist/esm/client/prometheus';
+import type { Matcher } from '@prometheus-io/codemirror-promql/dist/esm/types';
+import { labelInPath, labelName, metricSelector } from './format';
+
+/** How long a response is cached. */
+const FRESH_MS = 30_000;
+
+/** By URL. The library's own cache would return the labels of one metric for all. */
+const responses = new Map<string, Promise<Response>>();
+
+async function cachedFetch(url: string): Promise<Response> {
+  const response = responses.get(url) ?? fetch(url);
+  if (!responses.has(url)) setTimeout(() => responses.delete(url), FRESH_MS);
+  responses.set(url, response);
+  return (await response).clone();
+}
+
+class Client extends HTTPPrometheusClient {
+  constructor(tenant: string) {
+    const fetchFn = (input: RequestInfo): Promise<Response> => {
+      const url = new URL(String(input), document.baseURI);
+      if (tenant !== '') url.searchParams.set('tenant', tenant);
+      return cachedFetch(url.href);
+    };
+    super({ url: '', apiPrefix: 'api/v1', httpMethod: 'GET', fetchFn });
+  }
+
+  override labelValues(label: string, metric?: string, matchers?: Matcher[]): Promise<string[]> {
+    const others = matchers?.filter((matcher) => matcher.name !== label);
+    return super.labelValues(labelInPath(label), metric, others);
+  }
+}
+
+/** The suggestions at the cursor, from the series of a tenant or, with "", of all. */
+export async function suggest(
+  tenant: string,
+  context: CompletionContext,
+): Promise<CompletionResult | null> {
+  const client = new Client(tenant);
+  // To the parser, a name such as `http.server.duration` ends at its first dot.
+  const dotted = context.matchBefore(/\b[a-zA-Z_][\w:]*\.[\w.:]*/);
+  const around = new Set<string>();
+  const at = dotted ? dotted.from + 1 : context.pos;
+  let node: SyntaxNode | null = syntaxTree(context.state).resolve(at, -1);
+  for (; node !== null; node = node.parent) around.add(node.name);
+  const library = () => newCompleteStrategy({ remote: client }).promQL(context);
+  if (around.has('StringLiteral') || around.has('LineComment')) return library();
+
+  const isLabel = around.has('LabelMatchers') || around.has('GroupingLabels');
+  const quoted = isLabel ? labelName : metricSelector;
+  if (dotted) {
+    const names = await (isLabel ? client.labelNames() : client.metricNames());
+    return { from: dotted.from, options: names.map((label) => ({ label, apply: quoted(label) })) };
+  }
+  const result = await library();
+  const options = (result?.options ?? []).map((option) => {
+    const isName =
+      option.type === 'constant' && !option.apply && !/^(nan|inf)$/i.test(option.label);
+    return isName ? { ...option, apply: quoted(option.label) } : option;
+  });
+  return result && { ...result, options };
+}
