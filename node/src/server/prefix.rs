@@ -11,8 +11,9 @@ use actix_web::middleware::Next;
 use actix_web::{Error, HttpResponse};
 
 /// Probes and commands need not know the prefix; nor do scrapes.
-const UNPREFIXED: [&str; 2] = ["/-/", "/api/v1/granary/"];
-const UNPREFIXED_PATHS: [&str; 2] = ["/metrics", "/api/v1/rules"];
+const UNPREFIXED: [&str; 4] = ["/-/", "/api/v1/granary/", "/api/v1/admin/tsdb/", "/debug/pprof/"];
+const UNPREFIXED_PATHS: [&str; 4] =
+    ["/metrics", "/api/v1/rules", "/api/v1/status/active_queries", "/api/v1/status/top_queries"];
 
 /// Both are empty, or begin with a slash and do not end with one.
 #[derive(Debug, Default)]
@@ -80,7 +81,9 @@ pub(super) async fn strip<B: MessageBody>(
             return Ok(response.map_into_left_body());
         }
         Target::Page => {
-            HttpResponse::Found().insert_header((LOCATION, format!("{external}/graph"))).finish()
+            let query = request.uri().query().map(|it| format!("?{it}")).unwrap_or_default();
+            let location = format!("{external}/graph{query}");
+            HttpResponse::Found().insert_header((LOCATION, location)).finish()
         }
         Target::Outside => HttpResponse::NotFound()
             .content_type("text/plain; charset=utf-8")
@@ -111,6 +114,8 @@ mod tests {
             ("/query", "/api/v1/query", Target::Outside),
             ("/query", "/-/ready", Target::Route("/-/ready")),
             ("/query", "/api/v1/granary/ring", Target::Route("/api/v1/granary/ring")),
+            ("/query", "/api/v1/admin/tsdb/x", Target::Route("/api/v1/admin/tsdb/x")),
+            ("/query", "/api/v1/status/top_queries", Target::Route("/api/v1/status/top_queries")),
             ("/metrics", "/metrics", Target::Route("/metrics")),
             ("/metrics", "/metrics/graph", Target::Route("/graph")),
             ("", "/graph", Target::Route("/graph")),

@@ -11,6 +11,11 @@ pub(super) const SAME: &[(&str, &str)] = &[
          alert.query-url eval-interval alertmanagers.url",
         "none",
     ),
+    (
+        "receive.relabel-config receive.relabel-config-file receive.split-tenant-label-name",
+        "see docs/how-to/relabel.md",
+    ),
+    ("query-frontend.log-queries-longer-than", "see docs/how-to/stop-a-query.md"),
     ("rule-file", "the rules see one tenant: the default one, or that of TENANT=GLOB"),
     (
         "alertmanagers.config alertmanagers.config-file",
@@ -234,7 +239,7 @@ pub(super) const FLAGS: &[(&str, &str)] = &[
     (
         "query.promql-engine query.mode query.disable-fallback query.partition-label \
          query.distributed-with-overlapping-interval",
-        "not needed: granary has one engine, which runs on the node that gets the query",
+        "not needed: granary has one engine, and distributes large queries by itself",
     ),
     ("query.enable-x-functions", "leave it out: granary has no xrate, xincrease and xdelta"),
     (
