@@ -35,7 +35,10 @@ fn one_metric_sends_ten_times_the_limit_and_only_it_is_refused() {
     let mut last = None;
     for round in 0..20 {
         let node = &cluster.nodes[round as usize % 3];
-        last = Some(send(node, "a", "a", &exploding(round * 5_000..(round + 1) * 5_000)));
+        // A metric can overshoot by part of a request, so each must be smaller than the room left.
+        for batch in exploding(round * 5_000..(round + 1) * 5_000).chunks(500) {
+            last = Some(send(node, "a", "a", batch));
+        }
         if round >= 12 {
             let rollout = send(node, "a", "a", &healthy(138 + round..139 + round));
             assert_eq!(rollout.status, 204, "{}", rollout.body);
