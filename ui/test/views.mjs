@@ -88,10 +88,9 @@ export async function look(page, name) {
   }
   const before = page.viewportSize();
   await page.setViewportSize({ width: 390, height: 800 });
-  // A graph follows the new width one frame later.
-  await page.evaluate(() => new Promise((done) => requestAnimationFrame(() => setTimeout(done))));
-  const wide = await page.evaluate(() => document.documentElement.scrollWidth);
+  // A graph follows the new width a few frames later.
+  const fits = () => document.documentElement.scrollWidth <= 390;
+  await page.waitForFunction(fits).catch(() => assert.fail(`${name} is too wide for a phone`));
   await save('phone');
-  assert.ok(wide <= 390, `${name} is ${wide} pixels wide on a phone`);
   await page.setViewportSize(before);
 }

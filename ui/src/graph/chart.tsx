@@ -135,6 +135,7 @@ function draw(
   const observer = new ResizeObserver(() => {
     if (frame.clientWidth > 0 && frame.clientWidth !== plot.width) {
       plot.setSize({ width: frame.clientWidth, height: HEIGHT });
+      pointed.value = null;
     }
   });
   observer.observe(frame);
