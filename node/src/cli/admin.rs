@@ -22,6 +22,14 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 /// Largest answer in bytes.
 const ANSWER_BYTES_MAX: usize = 64 << 20;
 
+/// The envelope of Prometheus' HTTP API.
+#[derive(Deserialize)]
+pub(super) struct ApiResponse<T> {
+    pub(super) data: T,
+    #[serde(default)]
+    pub(super) warnings: Vec<String>,
+}
+
 /// Id of a node or a cluster. Nodes write it as text; a number means the same in hexadecimal.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(from = "WrittenId")]

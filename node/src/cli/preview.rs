@@ -10,7 +10,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use super::CliError;
-use super::admin::Question;
+use super::admin::{ApiResponse, Question};
 use super::grid::{Grid, printable};
 use crate::config::Config;
 use crate::read::selectors_of;
@@ -24,13 +24,6 @@ const CURRENT_SECONDS: i64 = 15 * 60;
 const SERIES_MAX: usize = 100_000;
 /// Most metrics and rules that are listed for a tenant.
 const LISTED_MAX: usize = 50;
-
-#[derive(Deserialize)]
-struct Response<T> {
-    data: T,
-    #[serde(default)]
-    warnings: Vec<String>,
-}
 
 #[derive(Deserialize)]
 struct Groups {
@@ -171,7 +164,7 @@ impl Reader<'_> {
     ) -> Result<T, CliError> {
         let question = Question::below_api(self.arguments, path)?.with("start", &self.start);
         let question = params.iter().fold(question, |question, (name, it)| question.with(name, it));
-        let response: Response<T> = question.answer_of()?;
+        let response: ApiResponse<T> = question.answer_of()?;
         self.warnings.extend(response.warnings);
         Ok(response.data)
     }

@@ -7,19 +7,12 @@ use proto::Labels;
 use query::functions::rfc3339;
 use serde::Deserialize;
 
-use super::admin::Question;
+use super::admin::{ApiResponse, Question};
 use super::cluster::is_confirmed;
 use super::command::{asks_a_node, example, group};
 use super::grid::{Grid, printable};
 use super::{CliError, chosen};
 use crate::http::query_api::deletion::ID_HEADER;
-
-#[derive(Deserialize)]
-struct Response<T> {
-    data: T,
-    #[serde(default)]
-    warnings: Vec<String>,
-}
 
 #[derive(Deserialize)]
 struct Preview {
@@ -114,7 +107,7 @@ pub(super) fn text_of(arguments: &ArgMatches) -> Result<String, CliError> {
             Ok(question.outcome(id, "the deletion is undone, and its samples are visible again"))
         }
         (_, arguments) => question(arguments, "delete_series", &["tenant"])?
-            .ask(|all: &Response<Vec<Deletion>>| table(&all.data)),
+            .ask(|all: &ApiResponse<Vec<Deletion>>| table(&all.data)),
     }
 }
 
@@ -127,9 +120,9 @@ fn delete(arguments: &ArgMatches) -> Result<String, CliError> {
     };
     let preview = ask()?.with("dry_run", "true");
     if arguments.get_flag("dry-run") {
-        return preview.ask(|found: &Response<Preview>| found.text(skips_delay));
+        return preview.ask(|found: &ApiResponse<Preview>| found.text(skips_delay));
     }
-    let found: Response<Preview> = preview.answer_of()?;
+    let found: ApiResponse<Preview> = preview.answer_of()?;
     if found.data.series == 0 && found.warnings.is_empty() {
         let (tenant, end) = (printable(&found.data.tenant), time(found.data.end_ms));
         return Err(CliError::Failed(format!(
@@ -154,7 +147,7 @@ fn time(ms: i64) -> String {
     rfc3339(ms.div_euclid(1000))
 }
 
-impl Response<Preview> {
+impl ApiResponse<Preview> {
     fn text(&self, skips_delay: bool) -> String {
         let Preview { tenant, start_ms, end_ms, final_ms, series, active_series, examples, rules } =
             &self.data;
