@@ -3,6 +3,7 @@
 
 mod crash_points;
 mod damage;
+mod erasing;
 mod failures;
 mod files;
 mod full_disk;

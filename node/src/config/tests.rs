@@ -458,6 +458,15 @@ fn what_is_written_back_resolves_to_the_same() {
 }
 
 #[test]
+fn shown_urls_have_no_login_and_no_parameters() {
+    let url = "https://user:s3cret@example.org/path?token=s3cret";
+    let config = flags(&[("alertmanagers.url", url), ("alert.query-url", url)]).expect("valid");
+    let shown = format!("{:?}", config.settings_to_show());
+    assert!(!shown.contains("s3cret"), "{shown}");
+    assert_eq!(shown.matches("example.org/path").count(), 2, "{shown}");
+}
+
+#[test]
 fn every_setting_with_a_default_is_written_back() {
     let written: Vec<&str> = NodeConfig::default().settings().iter().map(|(n, _)| *n).collect();
     for setting in settings() {

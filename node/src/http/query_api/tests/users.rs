@@ -93,3 +93,22 @@ async fn with_enforced_tenancy_only_admins_and_single_tenants_may_leave_out_the_
         assert_eq!(found, seen, "{:?} {header:?} {uri}: {body}", caller.tenants);
     }
 }
+
+#[actix_web::test]
+async fn flags_are_shown_only_to_callers_who_may_see_all_tenants() {
+    for (is_enforced, caller, is_shown) in [
+        (false, Caller::anyone(), true),
+        (true, Caller::anyone(), false),
+        (false, user_of(&["a"]), false),
+        (true, Caller { tenants: Tenants::All, ..user_of(&[]) }, true),
+    ] {
+        let parts = if is_enforced { enforced() } else { parts(three(&[1])) };
+        let flags = web::Data::new(status::ShownFlags::of(&crate::config::Config::default()));
+        let app = App::new().app_data(web::Data::new(QueryApi::new(parts))).app_data(flags);
+        let app = test::init_service(app.configure(configure)).await;
+        let request = test::TestRequest::get().uri("/api/v1/status/flags");
+        let body: Value =
+            test::call_and_read_body_json(&app, as_caller(request, caller.clone())).await;
+        assert_eq!(body["data"] != json!({}), is_shown, "{is_enforced} {caller:?}: {body}");
+    }
+}
