@@ -12,7 +12,7 @@ use tests::balancer::Balancer;
 use tests::clock::{now_ms, pause, wait_for};
 use tests::node::granary;
 use tests::process::Process;
-use tests::{Cluster, ClusterPlan, Node};
+use tests::{Cluster, ClusterPlan, Node, query};
 
 /// Longest wait for a step of the cluster.
 const LIMIT: Duration = Duration::from_secs(600);
@@ -83,7 +83,8 @@ impl Years {
         Years { scale, cluster, balancer, began_ms: now_ms() }
     }
 
-    /// The load: two tenants, whose samples are read back in the end.
+    /// The load: two tenants, whose samples are read back in the end. Returns when both have
+    /// written, because the first write into a hashring must wait for all nodes.
     fn load(&self) -> Process {
         let mut command = granary();
         command.args(["bench", "write", "--real-time", "--tenants=2", "--duration=24h"]);
@@ -91,7 +92,17 @@ impl Years {
         command.arg(format!("--interval-ms={}", self.scale.interval_ms));
         command.arg(format!("--url=http://{}/api/v1/receive", self.balancer.write));
         command.arg(format!("--verify=http://{}", self.balancer.http));
-        Process::start("bench", &mut command, &self.cluster.folder().join("bench.log"))
+        let load = Process::start("bench", &mut command, &self.cluster.folder().join("bench.log"));
+        wait_for("both tenants to write", LIMIT, || {
+            let form = [("match[]", "{__name__=~'.+'}".to_owned())];
+            let path = "/api/v1/label/tenant_id/values";
+            let tenants = query::ask_by_get(self.cluster.nodes[0].at.http, path, &form, &[])?.data;
+            match tenants.as_array().map(Vec::len) {
+                Some(2) => Ok(()),
+                _ => Err(tenants.to_string()),
+            }
+        });
+        load
     }
 
     /// Lets the load run for a moment before the next step.
@@ -132,8 +143,11 @@ impl Years {
         let node = &mut self.cluster.nodes[2];
         node.suspend();
         pause(self.scale.hang);
+        // The node has lost its lease, and would rightly refuse a request that still waits for it.
+        self.balancer.remove(node.at);
         node.resume();
         wait_ready(node);
+        self.balancer.add(node.at);
     }
 
     /// Starts two more nodes of the ring `default`.
