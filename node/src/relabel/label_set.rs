@@ -1,7 +1,8 @@
 //! The labels of one series while rules change them. They need not be valid or sorted.
 
-use std::cell::Cell;
 use std::ops::Range;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 
 use proto::labels::{LABELS_MAX, put_label, split_label};
 use proto::remote_write::parse_labels;
@@ -17,8 +18,9 @@ pub(crate) struct LabelSet {
     pairs: Vec<Pair>,
     is_changed: bool,
     encoded: Vec<u8>,
-    /// The [bits](Pair::bit) of the labels whose values were looked at.
-    read: Cell<u64>,
+    /// The [bits](Pair::bit) of the labels whose values were looked at. One thread uses it, but a
+    /// `Cell` would take `Sync` from the public [`crate::write::RequestBuilder`].
+    read: AtomicU64,
 }
 
 /// Positions in [`LabelSet::entries`]. An entry ends with its value.
@@ -128,7 +130,7 @@ impl LabelSet {
 
     /// Gives each of at most 64 labels the bit of its position, and returns all of these bits.
     pub(super) fn begin_tracing(&mut self) -> u64 {
-        self.read.set(0);
+        *self.read.get_mut() = 0;
         self.pairs.iter_mut().enumerate().for_each(|(at, pair)| pair.bit = 1 << at);
         self.pairs.iter().fold(0, |all, pair| all | pair.bit)
     }
@@ -140,7 +142,7 @@ impl LabelSet {
         for pair in self.pairs.iter().filter(|pair| pair.bit == 0) {
             added.extend_from_slice(&self.entries[pair.start..pair.value.end]);
         }
-        (self.read.get(), self.pairs.iter().fold(0, |all, pair| all | pair.bit))
+        (*self.read.get_mut(), self.pairs.iter().fold(0, |all, pair| all | pair.bit))
     }
 
     /// Makes the changes that were traced for another series.
@@ -158,7 +160,7 @@ impl LabelSet {
 
     #[inline]
     fn value(&self, pair: &Pair) -> &[u8] {
-        self.read.set(self.read.get() | pair.bit);
+        self.read.store(self.read.load(Relaxed) | pair.bit, Relaxed);
         &self.entries[pair.value.clone()]
     }
 

@@ -314,3 +314,12 @@ pub(super) fn check_count(
         "the request has {found} {what}; at most {max} are allowed ({limit})"
     )))
 }
+
+#[cfg(test)]
+mod tests {
+    /// Releases promise it, and a private field can take it away.
+    const _: () = {
+        const fn is_shared<T: Send + Sync>() {}
+        is_shared::<super::RequestBuilder<'_>>();
+    };
+}
