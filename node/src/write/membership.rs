@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use cluster::state::{Effect, Placement};
-use cluster::{Answer, Cluster, ClusterState, Hashring};
+use cluster::{Answer, Cluster, ClusterState, Hashring, MemberState};
 use proto::ids::tenant_seed;
 use proto::tombstones::Tombstones;
 use proto::{NodeId, TenantName};
@@ -65,7 +65,7 @@ impl ClusterRouting {
 
     /// Waits until the leader has replaced those of a tenant's nodes that are leaving. That takes a
     /// few heartbeats, so draining several nodes at once refuses no write.
-    async fn await_substitutes(&self, tenant: &TenantName) -> Arc<ClusterState> {
+    async fn await_enough_nodes(&self, tenant: &TenantName) -> Arc<ClusterState> {
         let mut states = self.cluster.watch();
         let replaced = states.wait_for(|state| !self.lacks_nodes(state, tenant));
         // If the time runs out, the caller's check names the cause.
@@ -97,7 +97,7 @@ impl Routing for ClusterRouting {
             )));
         }
         if self.lacks_nodes(&state, tenant) {
-            state = self.await_substitutes(tenant).await;
+            state = self.await_enough_nodes(tenant).await;
         }
         if !takes_writes(&state, tenant)? {
             state = open(&self.cluster, tenant).await?;
@@ -126,6 +126,11 @@ impl Routing for ClusterRouting {
         self.is_current(ring) && placement.map(Placement::version) == ring.placement
     }
 
+    async fn await_substitutes(&self, tenant: &TenantName) -> bool {
+        has_leaving_node(&self.cluster.state(), tenant)
+            && self.cluster.watch().wait_for(|state| !has_leaving_node(state, tenant)).await.is_ok()
+    }
+
     fn may_acknowledge(&self) -> bool {
         self.cluster.lease().valid()
     }
@@ -136,6 +141,12 @@ impl Routing for ClusterRouting {
         !quota::is_moving(&self.cluster.state(), &lease, tenant)
             && quota::is_used_up(&lease, tenant)
     }
+}
+
+fn has_leaving_node(state: &ClusterState, tenant: &TenantName) -> bool {
+    let placement = state.placement(state.ring_name_of(tenant), tenant.as_str());
+    let nodes = placement.into_iter().flat_map(Placement::nodes);
+    nodes.filter_map(|id| state.members.get(id)).any(|member| member.state == MemberState::Leaving)
 }
 
 fn check_live(ring: &RingView, live: &BTreeSet<NodeId>) -> Result<(), Unavailable> {

@@ -4,7 +4,8 @@
 //! 1. **A replica lacks labels** (`sending::introduce`). Samples go without labels, as replicas
 //!    know nearly all series. The replica gets the series that it does not know again, with labels.
 //! 2. **The tenant's nodes changed** ([`Router::route`]). Copies on replicas that take no writes
-//!    any more do not count, so the whole request is routed anew.
+//!    any more do not count, so the whole request is routed anew. A request that finds too few
+//!    nodes waits for this change if one of them is about to be replaced.
 //! 3. **The sender encodes labels in its own way** ([`Router::write`]). The hash of its bytes is no
 //!    series id, and the real id may belong to other owners. That shows only when replicas do not
 //!    know the series, so these are written last, as a request of their own.
@@ -18,7 +19,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use journal::planted;
 use proto::{KeyedMap, NodeId, SeriesId, TenantName};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
 use super::alias::Aliases;
 use super::newest::Owners;
@@ -63,6 +64,11 @@ pub trait Routing: Send + Sync {
     /// The same, and whether the tenant still has these nodes.
     fn is_current_for(&self, _tenant: &TenantName, ring: &RingView) -> bool {
         self.is_current(ring)
+    }
+    /// Waits until those of the tenant's nodes that are leaving have been replaced. Returns `false`
+    /// at once if there are none.
+    async fn await_substitutes(&self, _tenant: &TenantName) -> bool {
+        false
     }
     /// Whether this node still holds its lease: asked once more right before an ack.
     fn may_acknowledge(&self) -> bool;
@@ -138,7 +144,7 @@ impl Router {
     ) -> Result<WriteOutcome, Unavailable> {
         let deadline = Instant::now() + self.options.request_timeout;
         let permit = permit.map(Arc::new);
-        self.check_starts(&mut request).await?;
+        self.check_starts(&mut request, deadline).await?;
         let Sent { samples, histograms } = request.sent();
         let mut outcome = WriteOutcome {
             copies: usize::MAX,
@@ -158,13 +164,32 @@ impl Router {
         Ok(outcome)
     }
 
+    async fn view(&self, tenant: &TenantName, deadline: Instant) -> Result<View, Unavailable> {
+        match self.routing.view(tenant).await {
+            Err(Unavailable::NotReady(_)) if self.gets_substitutes(tenant, deadline).await => {
+                self.routing.view(tenant).await
+            }
+            view => view,
+        }
+    }
+
+    /// While a node is drained, its tenants have no spare until they get a substitute. A restart of
+    /// another node in these seconds should delay their writes, not fail them.
+    async fn gets_substitutes(&self, tenant: &TenantName, deadline: Instant) -> bool {
+        timeout_at(deadline, self.routing.await_substitutes(tenant)).await == Ok(true)
+    }
+
     /// Removes the zeros of start timestamps that would lie before stored samples.
-    async fn check_starts(&self, request: &mut Request) -> Result<(), Unavailable> {
+    async fn check_starts(
+        &self,
+        request: &mut Request,
+        deadline: Instant,
+    ) -> Result<(), Unavailable> {
         let started = request.started();
         if started.is_empty() {
             return Ok(());
         }
-        let view = self.routing.view(&request.tenant).await?;
+        let view = self.view(&request.tenant, deadline).await?;
         let routes = request.routes_in(&view.ring);
         let routes = started.into_iter().map(|series| (request.ids[series], routes[series]));
         let newest = self.newest(&view, &request.tenant, &routes.collect()).await;
@@ -212,13 +237,16 @@ impl Router {
         // equal one and no conflict.
         let mut conflicts = BTreeSet::new();
         for _ in 0..REROUTES_MAX {
-            let view = self.routing.view(&request.tenant).await?;
+            let view = self.view(&request.tenant, deadline).await?;
             let attempt = Arc::new(Attempt { request, view, _permit: permit.clone() });
             match self.try_once(&attempt, &mut conflicts, deadline, outcome).await {
                 Ok(reencoded) => return Ok(reencoded),
+                Err(AttemptError::RingChanged) => {}
+                Err(AttemptError::Unavailable(Unavailable::Exhausted { .. }))
+                    if self.gets_substitutes(&attempt.request.tenant, deadline).await => {}
                 Err(AttemptError::Unavailable(unavailable)) => return Err(unavailable),
-                Err(AttemptError::RingChanged) => request = attempt.request.clone(),
             }
+            request = attempt.request.clone();
         }
         Err(Unavailable::NotReady("the hashring keeps changing".to_owned()))
     }

@@ -132,6 +132,31 @@ fn two_of_24_nodes_fail_under_200_tenants() {
     two_nodes_in_different_zones_fail(24, 200);
 }
 
+/// As in an upgrade that also scales down.
+#[test]
+fn a_restart_at_the_start_of_a_drain_refuses_no_write() {
+    let (mut cluster, _) = start(4, 0, &["--receive.request-timeout=25s"]);
+    assert_eq!(deliver(cluster.nodes[0].at.write, "a", 0..20), 204);
+    let set = wait_placed(&cluster.nodes[0]).remove("a").unwrap();
+    let position = |name: &str| cluster.nodes.iter().position(|node| node.name == name).unwrap();
+    let (restarted, entry) = (position(&set[1]), cluster.nodes[position(&set[2])].at);
+    let workload = Workload::start(vec![entry.write], &["a"], 20);
+    workload.wait_more(5);
+
+    let path = format!("/api/v1/granary/nodes/{}/drain", set[0]);
+    let response = tests::http::post_form(entry.http, &path, "").unwrap();
+    assert!(response.is_success(), "{}", response.body);
+    let node = &mut cluster.nodes[restarted];
+    node.kill();
+    node.start();
+    node.wait_ready();
+
+    workload.wait_more(5);
+    let history = workload.finish();
+    assert_eq!(history.refused, Vec::<String>::new());
+    wait_for("all samples to be read", LIMIT, || history.is_read_by(entry.http));
+}
+
 fn counted_series(node: &Node) -> u64 {
     let usage = tests::http::get(node.at.http, "/api/v1/granary/usage").expect("the node responds");
     let usage: Value = serde_json::from_str(&usage.body).expect("JSON");

@@ -114,12 +114,15 @@ struct FixedRouting {
     epochs: Mutex<Vec<u64>>,
     lease: bool,
     is_used_up: Mutex<bool>,
+    /// The view that follows once a leaving node is replaced, and how long that takes.
+    substitution: Mutex<Option<(Duration, View)>>,
+    substituted: Mutex<Option<View>>,
 }
 
 #[async_trait]
 impl Routing for FixedRouting {
     async fn view(&self, _tenant: &TenantName) -> Result<View, Unavailable> {
-        let mut view = self.view.clone();
+        let mut view = self.substituted.lock().as_ref().unwrap_or(&self.view).clone();
         let mut ring = (*view.ring).clone();
         ring.epoch = Epoch(self.epochs.lock()[0]);
         view.ring = Arc::new(ring);
@@ -132,6 +135,13 @@ impl Routing for FixedRouting {
             epochs.remove(0);
         }
         Epoch(epochs[0]) == ring.epoch
+    }
+
+    async fn await_substitutes(&self, _tenant: &TenantName) -> bool {
+        let Some((delay, view)) = self.substitution.lock().take() else { return false };
+        tokio::time::sleep(delay).await;
+        *self.substituted.lock() = Some(view);
+        true
     }
 
     fn may_acknowledge(&self) -> bool {
@@ -164,6 +174,8 @@ fn bench_of(shards: &[[u64; 2]], live: BTreeSet<NodeId>, ack_copies: usize, leas
         epochs: Mutex::new(vec![4]),
         lease,
         is_used_up: Mutex::new(true),
+        substitution: Mutex::default(),
+        substituted: Mutex::default(),
     });
     let replicas = Arc::new(Scripted::default());
     let options = RouterOptions {
@@ -385,6 +397,28 @@ async fn conflicts_are_counted_once_when_the_ring_changes() {
     *bench.routing.epochs.lock() = vec![4, 5, 5];
     let outcome = bench.router.write(request(2.0), None).await.unwrap();
     assert_eq!((outcome.epoch, outcome.rejections.count), (5, 40));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_request_without_a_spare_waits_for_the_substitute_until_its_deadline() {
+    for (takes, waits, is_acknowledged) in
+        [(None, 0, false), (Some(3), 3, true), (Some(60), 10, false)]
+    {
+        let bench = bench_of(&[[1, 2]], [1, 2].map(NodeId).into(), 2, true);
+        bench.replicas.nodes.lock().insert(NodeId(2), Node::Refuses);
+        let nodes: BTreeSet<NodeId> = [1, 2, 3].map(NodeId).into();
+        let next = RingView::new("default", Epoch(4), 2, &[vec![NodeId(1), NodeId(2)]], &nodes);
+        let next = View { ring: Arc::new(next), live: Arc::new(nodes), seed: 7, width: 0 };
+        *bench.routing.substitution.lock() = takes.map(|it| (Duration::from_secs(it), next));
+
+        let began = Instant::now();
+        let outcome = bench.router.write(request(1.0), None).await;
+        assert_eq!(began.elapsed().as_secs(), waits);
+        match is_acknowledged {
+            true => assert_eq!((outcome, bench.replicas.samples_on(3)), (done(2, 4), 40)),
+            false => assert!(matches!(outcome, Err(Unavailable::Exhausted { .. })), "{outcome:?}"),
+        }
+    }
 }
 
 /// A request with labels in the wrong order. The router writes it in two parts.
