@@ -168,9 +168,14 @@ impl State {
         let lease = cluster.lease();
         if !lease.valid() {
             let status = cluster.status();
+            let state = cluster.state();
+            let own = state.members.get(&cluster.node_id());
             let damage = match status.is_log_recovering {
                 true => "; the Raft log is damaged, a leader has to send again what it lost",
-                false if cluster.state().cluster_id.is_some() => {
+                false if own.is_some_and(|own| own.state == MemberState::Leaving) => {
+                    "; it was drained, so this is normal for some seconds before its removal"
+                }
+                false if state.cluster_id.is_some() => {
                     "; if most voters are gone for good, see `granary cluster recover`"
                 }
                 false => "",
@@ -231,9 +236,11 @@ impl State {
         }
         let state = self.arguments.cluster.state();
         for id in self.live.symmetric_difference(&live) {
-            let name = state.members.get(id).map_or("?", |member| member.name.as_str());
+            let member = state.members.get(id);
+            let name = member.map_or("?", |member| member.name.as_str());
             match live.contains(id) {
                 true => tracing::info!(node = %id, name, "a member of the cluster is up"),
+                false if member.is_none() => tracing::info!(node = %id, "a member was removed"),
                 false => tracing::warn!(node = %id, name, "a member of the cluster is down"),
             }
         }

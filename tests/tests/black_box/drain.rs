@@ -42,12 +42,17 @@ fn a_node_joins_and_another_one_goes_with_its_disk() {
     workload.wait_more(WRITES_BETWEEN);
 
     let drained = cluster.nodes.remove(0);
+    let drained_id = drained.id();
     let output = cluster.nodes[0].ask(&["ring", "drain", &drained.name]);
     let error = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{error}");
     let text = String::from_utf8_lossy(&output.stdout);
     assert!(text.contains("can be stopped"), "{text}");
     assert!(error.contains("waits until"), "progress is shown: {error}");
+    let log = drained.log_text();
+    let since_drain = log.split_once("it was drained").map_or("", |(_, rest)| rest);
+    assert!(!since_drain.contains("cluster recover"), "{since_drain}");
+    cluster.nodes[0].wait_log(&format!("a member was removed\" node={drained_id}"), LIMIT);
     drop(drained);
     std::fs::remove_dir_all(cluster.folder().join("default-0")).expect("the disk is not needed");
     workload.wait_more(WRITES_BETWEEN);
