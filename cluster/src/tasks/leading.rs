@@ -63,8 +63,7 @@ async fn lead_term(membership: &Arc<Membership>, term: u64) {
         let mut withheld = membership.withheld(&state, &membership.progress());
         // A removed node stays in the Raft group for a moment. Barriers would wait for its lease.
         withheld.extend(nodes.iter().filter(|id| !state.members.contains_key(id)));
-        // A voter hands over its vote first. The leader needs its lease for that.
-        withheld.retain(|id| !voters.all().contains(id));
+        withheld.retain(|id| !needs_lease(*id, membership.node_id(), &voters.all()));
         let now = Instant::now();
         let heartbeats = leader.lock().next_round(Round {
             now,
@@ -87,6 +86,12 @@ async fn lead_term(membership: &Arc<Membership>, term: u64) {
         wait(membership, &leader, &voters, granted).await;
     }
     membership.heard_loads.lock().clear();
+}
+
+/// Whether a node that is about to be removed still gets a lease. A voter first hands over its
+/// vote. The leader changes nothing without a lease, so it could not even step down.
+fn needs_lease(id: NodeId, leader: NodeId, voters: &BTreeSet<NodeId>) -> bool {
+    id == leader || voters.contains(&id)
 }
 
 fn new_leader(membership: &Membership, term: u64) -> Heartbeats {
@@ -161,6 +166,14 @@ mod tests {
 
     fn incarnations(of: &[(u64, u64)]) -> BTreeMap<NodeId, Incarnation> {
         of.iter().map(|(id, incarnation)| (NodeId(*id), Incarnation(*incarnation))).collect()
+    }
+
+    #[test]
+    fn a_leader_keeps_its_lease_after_it_has_handed_over_its_vote() {
+        let [leader, voter, learner] = [1, 2, 3].map(NodeId);
+        let voters = BTreeSet::from([voter]);
+        let kept = [leader, voter, learner].map(|id| needs_lease(id, leader, &voters));
+        assert_eq!(kept, [true, true, false]);
     }
 
     #[test]
