@@ -245,7 +245,7 @@ impl Run {
                 has_worked |= self.work_to_the_end(number)?;
             }
             let is_marked = self.watch.blocks.values().any(|block| block.marked_ms.is_some());
-            if !has_worked && !is_marked && !self.is_deleting() {
+            if !has_worked && !is_marked && !self.is_deleting() && !self.delete_corrupt()? {
                 TENANTS.into_iter().try_for_each(|tenant| self.query_of(0, tenant))?;
                 return self.watch.check_rest(&self.model, self.now_ms);
             }

@@ -128,6 +128,18 @@ impl Run {
         }
     }
 
+    /// No job reads a finished downsampled block, so none notices its damage. The operator deletes
+    /// it as the manual says, and jobs must make it again. Returns whether there was such a block.
+    pub(super) fn delete_corrupt(&mut self) -> Result<bool, Violation> {
+        let mut blocks = self.watch.blocks.values();
+        let corrupt = blocks.find(|block| !block.is_whole() && block.meta.resolution_ms() > 0);
+        let Some(ulid) = corrupt.map(|block| block.meta.ulid) else { return Ok(false) };
+        self.trace.event(format!("the operator deletes {ulid}"));
+        self.store.remove_block(&ulid.to_string());
+        self.watch.look_at(ulid, &self.store, &self.model, self.now_ms)?;
+        Ok(true)
+    }
+
     /// Deletes the tenant once, while a node writes a block of it. That node pauses.
     fn delete_tenant(&mut self) {
         let writer = self.nodes.iter().position(|node| {
