@@ -7,18 +7,25 @@ use super::shared::{SOMETIMES, WITH_ZONES};
 use super::{Result, Run};
 use crate::arguments::Profile;
 use crate::error::SimulationError;
-use crate::fault::{KINDS, ZONE_KINDS};
+use crate::fault::{Fault, KINDS, ZONE_KINDS};
 use crate::report::Ending;
 use crate::world::disk::Barrier;
+
+/// The percentage of samples that must be acknowledged. A change of the voters can take the
+/// majority away for nearly half of a run, also if it ends without a split. A second outage may
+/// then leave little time for writes.
+fn acked_percent_min<'a>(faults: impl Iterator<Item = &'a Fault> + Clone) -> usize {
+    let changes = faults.clone().filter(|fault| matches!(fault, Fault::SplitVoters)).count();
+    let crashes = faults.filter(|fault| matches!(fault, Fault::CrashRing { .. })).count();
+    if changes > 0 && changes + crashes > 1 { 10 } else { 50 }
+}
 
 impl Run {
     /// Fails if the run did too little to prove anything.
     pub(super) fn check_worth(&self) -> Result<()> {
         let counts = self.shared.borrow().history.counts;
         let (acked, sent) = self.shared.borrow().history.acked_of_sent();
-        // Each of these can take the majority away for nearly half of a run.
-        let splits = self.nemesis.fired().get("split while voters change").copied().unwrap_or(0);
-        let percent_min = if splits > 1 { 10 } else { 50 };
+        let percent_min = acked_percent_min(self.plan.faults.iter().map(|planned| &planned.fault));
         if acked * 100 < sent * percent_min {
             let text = format!("{acked} of {sent} different samples were acknowledged");
             return Err(SimulationError::Idle(text));
@@ -93,5 +100,26 @@ impl Run {
             writeln!(text, "sometimes {what}: {count}")?;
         }
         write!(text, "trace hash: {:016x}", self.trace.hash())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::world::disk::CrashKind;
+
+    #[test]
+    fn fewer_acknowledgements_suffice_only_with_a_change_of_voters_and_a_second_outage() {
+        let crash = || Fault::CrashRing { ring: 0, kind: CrashKind::ProcessKill };
+        let plans = [
+            (vec![], 50),
+            (vec![Fault::SplitVoters, Fault::RollingRestart], 50),
+            (vec![crash(), crash()], 50),
+            (vec![crash(), Fault::SplitVoters], 10),
+            (vec![Fault::SplitVoters, Fault::SplitVoters], 10),
+        ];
+        for (faults, percent) in plans {
+            assert_eq!(acked_percent_min(faults.iter()), percent, "{faults:?}");
+        }
     }
 }
