@@ -258,8 +258,30 @@ impl LocalBlocks {
 
     /// Deletes the blocks of a tenant, also those that were set aside and still name it.
     pub fn delete_tenant(&self, tenant: &TenantName) -> Result<(), StorageError> {
+        self.add_unlisted_of(tenant)?;
         self.of_tenant(tenant).into_iter().try_for_each(|ulid| self.delete(ulid))?;
         self.delete_set_aside_of(|owner| owner == Some(tenant))
+    }
+
+    /// Adds a tenant's blocks that a disk error kept out of the list, at the start or after they
+    /// were written. The next start would find them.
+    fn add_unlisted_of(&self, tenant: &TenantName) -> Result<(), StorageError> {
+        let failed = StorageError::failed("list the blocks in", self.dir.display());
+        let entries = self.files.list(&self.dir).map_err(&failed)?;
+        let ulids = entries.iter().filter_map(|entry| Ulid::from_string(&entry.name).ok());
+        for ulid in ulids.filter(|ulid| self.meta(*ulid).is_none()) {
+            match read_meta(self.files.as_ref(), &self.path(ulid)) {
+                Ok(meta) if tenant_of(&meta, &self.options).as_ref() == Some(tenant) => {
+                    self.add(ulid)?;
+                }
+                // Permanent damage must not hold up all deletions.
+                Err(error) if !is_damage(&error) && !self.state.lock().damaged.has(ulid) => {
+                    return Err(error);
+                }
+                _ => {}
+            }
+        }
+        Ok(())
     }
 
     /// Deletes the blocks that were set aside and whose tenant is `wanted`. That is `None` if their

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use journal::files::faulty::{FaultyFiles, Operation};
 use journal::files::memory::MemoryFiles;
 use journal::files::{Files, OpenMode};
 use proptest::prelude::*;
@@ -335,6 +336,28 @@ fn the_set_of_local_blocks() {
     let blocks = LocalBlocks::open(files, path, options()).unwrap();
     assert_eq!((blocks.damaged().len(), blocks.damaged_for(&all).len()), (1, 1));
     assert!(blocks.select(&all).unwrap().is_empty());
+}
+
+#[test]
+fn a_deleted_tenant_loses_the_blocks_whose_metas_could_not_be_read_earlier() {
+    let (files, _, meta) = written(sample_series(5));
+    let tenant = meta.tenant(&options().tenant_label, None).unwrap();
+    let path = Path::new(DIR);
+    let faulty = Arc::new(FaultyFiles::new(files.clone()));
+    let is_meta = |path: &Path| path.ends_with(META_FILE);
+    faulty.faults().fail_all(Operation::Read, std::io::ErrorKind::Other, is_meta);
+    let blocks = LocalBlocks::open(faulty.clone(), path, options()).unwrap();
+    assert_eq!(blocks.damaged().len(), 1);
+    blocks.delete_tenant(&tenant).expect("a damaged block does not hold up a deletion");
+    let cut = write_block(files.clone(), path, spec(2), sample_series(8)).unwrap().unwrap();
+    blocks.add(cut.ulid).unwrap_err();
+    blocks.delete_tenant(&tenant).expect_err("the new block may be the tenant's");
+
+    faulty.faults().heal();
+    blocks.delete_tenant(&TenantName::new("other").unwrap()).unwrap();
+    assert_eq!(files.list(path).unwrap().len(), 2);
+    blocks.delete_tenant(&tenant).unwrap();
+    assert_eq!((files.list(path).unwrap().len(), blocks.damaged().len()), (0, 0));
 }
 
 #[test]
