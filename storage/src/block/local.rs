@@ -1,6 +1,7 @@
 //! The blocks of a data directory.
 
 mod metas;
+mod removal;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -16,17 +17,14 @@ use super::damage::{Damage, DamagedBlocks, is_damage};
 use super::inventory::{Inventory, unless_gone};
 use super::verify::verify_block;
 use super::{
-    Block, BlockMeta, CREATION_SUFFIX, META_FILE, ReadOptions, TimeFile, at_once, merge_series,
-    read_meta,
+    Block, BlockMeta, CREATION_SUFFIX, ReadOptions, TimeFile, at_once, merge_series, read_meta,
 };
 use crate::series::{Selection, SeriesChunks};
 use crate::{PackedSeries, StorageError};
-use metas::{Metas, tenant_of};
+use metas::Metas;
 
 /// Suffix of a directory that is being deleted.
 pub const DELETION_SUFFIX: &str = ".tmp-for-deletion";
-/// Suffix of a damaged block whose samples are in the bucket.
-const DAMAGED_SUFFIX: &str = ".damaged";
 /// File in a block's directory with the name of the bucket that has the block.
 const UPLOADED_FILE: &str = "uploaded-to";
 /// File with the time of [`LocalBlocks::kept_since_ms`].
@@ -133,11 +131,6 @@ impl LocalBlocks {
         self.state.lock().missing.clone()
     }
 
-    fn remove_from_inventory(&self, ulid: Ulid) -> Result<(), StorageError> {
-        let removed = self.inventory.iter().try_for_each(|inventory| inventory.remove(ulid));
-        removed.map_err(StorageError::failed("remove from the inventory the block", ulid))
-    }
-
     /// The directory.
     pub fn dir(&self) -> &Path {
         &self.dir
@@ -218,91 +211,6 @@ impl LocalBlocks {
         verified.map(drop)
     }
 
-    /// Moves a damaged block aside, under a name that is not read any more. Somebody may want to
-    /// save what is left of it, until [`LocalBlocks::delete_set_aside`].
-    pub fn set_aside(&self, ulid: Ulid) -> Result<(), StorageError> {
-        let failed = StorageError::failed("set aside the block", ulid);
-        let aside = self.dir.join(format!("{ulid}{DAMAGED_SUFFIX}"));
-        self.remove_from_inventory(ulid)?;
-        // Somebody may have removed the block, or set it aside by hand.
-        if self.files.exists(&self.path(ulid)).map_err(&failed)? {
-            if self.files.exists(&aside).map_err(&failed)? {
-                self.files.remove_dir_all(&aside).map_err(&failed)?;
-            }
-            self.files.rename(&self.path(ulid), &aside).map_err(&failed)?;
-        }
-        self.files.sync_dir(&self.dir).map_err(&failed)?;
-        self.open.remove(ulid);
-        let mut state = self.state.lock();
-        state.metas.remove(ulid, &self.options);
-        state.missing.remove(&ulid);
-        state.damaged.remove(ulid);
-        state.uploaded.remove(&ulid);
-        tracing::warn!(path = %aside.display(), "a damaged block is not needed any more");
-        Ok(())
-    }
-
-    /// Deletes the blocks that were set aside and are older than this.
-    pub fn delete_set_aside(&self, before_ms: i64) -> Result<(), StorageError> {
-        let failed = StorageError::failed("delete damaged blocks in", self.dir.display());
-        for entry in self.files.list(&self.dir).map_err(&failed)? {
-            let stem = entry.name.strip_suffix(DAMAGED_SUFFIX);
-            let ulid = stem.and_then(|stem| Ulid::from_string(stem).ok());
-            let made_ms = ulid.map(|ulid| i64::try_from(ulid.timestamp_ms()).unwrap_or(i64::MAX));
-            if made_ms.is_some_and(|made_ms| made_ms < before_ms) {
-                self.files.remove_dir_all(&self.dir.join(&entry.name)).map_err(&failed)?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Deletes the blocks of a tenant, also those that were set aside and still name it.
-    pub fn delete_tenant(&self, tenant: &TenantName) -> Result<(), StorageError> {
-        self.add_unlisted_of(tenant)?;
-        self.of_tenant(tenant).into_iter().try_for_each(|ulid| self.delete(ulid))?;
-        self.delete_set_aside_of(|owner| owner == Some(tenant))
-    }
-
-    /// Adds a tenant's blocks that a disk error kept out of the list, at the start or after they
-    /// were written. The next start would find them.
-    fn add_unlisted_of(&self, tenant: &TenantName) -> Result<(), StorageError> {
-        let failed = StorageError::failed("list the blocks in", self.dir.display());
-        let entries = self.files.list(&self.dir).map_err(&failed)?;
-        let ulids = entries.iter().filter_map(|entry| Ulid::from_string(&entry.name).ok());
-        for ulid in ulids.filter(|ulid| self.meta(*ulid).is_none()) {
-            match read_meta(self.files.as_ref(), &self.path(ulid)) {
-                Ok(meta) if tenant_of(&meta, &self.options).as_ref() == Some(tenant) => {
-                    self.add(ulid)?;
-                }
-                // Permanent damage must not hold up all deletions.
-                Err(error) if !is_damage(&error) && !self.state.lock().damaged.has(ulid) => {
-                    return Err(error);
-                }
-                _ => {}
-            }
-        }
-        Ok(())
-    }
-
-    /// Deletes the blocks that were set aside and whose tenant is `wanted`. That is `None` if their
-    /// meta no longer tells.
-    pub fn delete_set_aside_of(
-        &self,
-        wanted: impl Fn(Option<&TenantName>) -> bool,
-    ) -> Result<(), StorageError> {
-        let failed = StorageError::failed("delete damaged blocks in", self.dir.display());
-        let entries = self.files.list(&self.dir).map_err(&failed)?;
-        for entry in entries.iter().filter(|entry| entry.name.ends_with(DAMAGED_SUFFIX)) {
-            let dir = self.dir.join(&entry.name);
-            let json = self.files.read(&dir.join(META_FILE)).unwrap_or_default();
-            let meta = BlockMeta::parse(META_FILE, &json).ok();
-            if wanted(meta.and_then(|meta| tenant_of(&meta, &self.options)).as_ref()) {
-                self.files.remove_dir_all(&dir).map_err(&failed)?;
-            }
-        }
-        Ok(())
-    }
-
     /// Adds a block that was written into the directory.
     pub fn add(&self, ulid: Ulid) -> Result<Arc<BlockMeta>, StorageError> {
         let meta = Arc::new(read_meta(self.files.as_ref(), &self.path(ulid))?);
@@ -353,27 +261,6 @@ impl LocalBlocks {
         let path = self.path(ulid).join(UPLOADED_FILE);
         let removed = unless_gone(self.files.remove_file(&path));
         removed.map_err(StorageError::failed("remove", path.display()))
-    }
-
-    /// Deletes a block durably, if it exists. Reads that have it open can finish.
-    pub fn delete(&self, ulid: Ulid) -> Result<(), StorageError> {
-        self.remove_from_inventory(ulid)?;
-        let known = self.state.lock().metas.remove(ulid, &self.options);
-        let Some(meta) = known else { return Ok(()) };
-        self.open.remove(ulid);
-        let doomed = self.dir.join(format!("{ulid}{DELETION_SUFFIX}"));
-        let failed = StorageError::failed("delete the block", ulid);
-        if let Err(error) = unless_gone(self.files.rename(&self.path(ulid), &doomed)) {
-            self.state.lock().metas.insert(meta, &self.options);
-            return Err(failed(error));
-        }
-        let mut state = self.state.lock();
-        state.damaged.remove(ulid);
-        state.uploaded.remove(&ulid);
-        drop(state);
-        self.files.sync_dir(&self.dir).map_err(&failed)?;
-        unless_gone(self.files.remove_dir_all(&doomed)).map_err(&failed)?;
-        self.files.sync_dir(&self.dir).map_err(&failed)
     }
 
     /// Opens a block, unless it is open already.
