@@ -127,6 +127,7 @@ fn a_node_stays_below_its_memory_limit() {
 
 /// The allocator keeps freed memory for the thread that had it, and other threads take new memory.
 #[test]
+#[ignore = "needs the whole machine for 90 seconds; .ci/nightly runs it"]
 fn memory_that_a_cut_and_queries_have_freed_does_not_add_up() {
     machine::reserve();
     let limit = limit_mib();
