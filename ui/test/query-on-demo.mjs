@@ -38,6 +38,21 @@ function colored(page) {
   });
 }
 
+/** Whether the top left, top right, bottom left and bottom right of the graph have a color. */
+function inkedQuarters(page) {
+  return page.locator('.chart canvas').evaluate((canvas) => {
+    const [width, height] = [canvas.width * 0.4, canvas.height / 2];
+    return [0, height].flatMap((top) =>
+      [0, canvas.width - width].map((left) => {
+        const { data } = canvas.getContext('2d').getImageData(left, top, width, height);
+        // Faint pixels at the edges of text have arbitrary colors.
+        const isInk = (red, at) => data[at + 3] === 255 && Math.abs(red - data[at + 2]) > 60;
+        return data.some((red, at) => at % 4 === 0 && isInk(red, at));
+      }),
+    );
+  });
+}
+
 async function tabTo(page, target, key = 'Tab') {
   for (let presses = 0; presses < 60; presses += 1) {
     if (await target.evaluate((element) => element === document.activeElement)) return;
@@ -315,6 +330,13 @@ const cases = {
     console.log(`the response took ${loaded} ms, and was drawn ${drawn} ms later`);
     assert.ok((await colored(page)) > 0.2);
     if (process.env.SCREENSHOTS) await look(page, 'thousand');
+    // Only the first half of the time has values, and only one line is high.
+    const half = `many + 9000 * (many == bool 7) and on () vector(time()) < ${end - 500}`;
+    await show(page, half, settings);
+    assert.deepEqual(await inkedQuarters(page), [true, false, true, false]);
+    const { x, y } = await page.locator('.u-over').boundingBox();
+    await page.mouse.move(x + 100, y + 5);
+    assert.match(await tooltip(page), /9,007/);
   },
 };
 

@@ -8,7 +8,8 @@ const format = await load('format');
 const { heatmapOf, heightOf } = await load('graph/heatmap');
 const { linesOf, stacked } = await load('graph/lines');
 const { compareSides, reasonOf } = await load('explain/join');
-const { parseJson } = await load('json');
+const { inkOf, shade, trace } = await load('graph/raster');
+const { eachPoint, parseJson } = await load('json');
 const { selectorOf, usualQuery } = await load('selectors');
 const url = await load('url');
 
@@ -52,6 +53,39 @@ test('the lazy parser agrees with JSON.parse, whatever the labels say', () => {
     assert.equal(JSON.stringify(parseJson(json)), json);
     assert.throws(() => parseJson(json.slice(0, draw(json.length))));
   }
+});
+
+test('the points of a response are read as JSON.parse reads them', () => {
+  const draw = seeded(5);
+  const times = [0, -1.5, 1e21, 1700000000.123];
+  const texts = ['0', '-0.30000000000000004', '1e-9', 'NaN', '+Inf', '-Inf'];
+  const number = (text) => Number(text.replace('Inf', 'Infinity'));
+  for (let round = 0; round < 500; round += 1) {
+    const values = Array.from({ length: draw(5) }, () => [times[draw(4)], texts[draw(6)]]);
+    const read = [];
+    eachPoint(parseJson(JSON.stringify({ values })), (...point) => read.push(point));
+    assert.deepEqual(
+      read,
+      values.map(([time, text]) => [time, number(text)]),
+    );
+  }
+});
+
+test('a raster has lines, dots and areas where the values are, and nothing in gaps', () => {
+  const picture = (columns, paint) => {
+    const pixels = new Uint32Array(9 * 5);
+    paint({ pixels, height: 5, top: 4.5, bottom: -0.5, columns });
+    const row = (y) => Array.from({ length: 9 }, (_, x) => pixels[x * 5 + y] || '.').join('');
+    return [0, 1, 2, 3, 4].map(row);
+  };
+  const line = picture([0, 2, 3, 5, 8], (raster) => trace(raster, [0, 0, 3, null, 4], 1));
+  assert.deepEqual(line, ['.......11', '..11...11', '..1......', '..1......', '111......']);
+  const dense = picture([0, 0, 0, 1], (raster) => trace(raster, [1, 4, 1, 1], 1));
+  assert.deepEqual(dense, ['1........', '1........', '1........', '11.......', '.........']);
+  const area = picture([0, 3, 5, 8], (raster) => shade(raster, [1, 4, null, 4], [1, 1], 2));
+  assert.deepEqual(area, ['.........', '..2......', '.22......', '222......', '.........']);
+  const bytes = (color) => [...new Uint8Array(Uint32Array.of(inkOf(color)).buffer)];
+  assert.deepEqual([...bytes('#0102f0'), ...bytes('#00000077')], [1, 2, 240, 255, 0, 0, 0, 119]);
 });
 
 test('readable numbers keep all digits before the point', () => {

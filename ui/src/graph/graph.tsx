@@ -13,11 +13,13 @@ import { count, plural } from '../views/figures';
 import { Chart, type Drawing } from './chart';
 import { heatColors, lineColor } from './colors';
 import { hasBuckets, heatmapOf, heightOf, type Heatmap } from './heatmap';
-import { Legend, shownLines } from './legend';
+import { Legend, ROWS_SHOWN, shownLines } from './legend';
 import { isOfLine, linesOf, signOf, stacked, stepTimes, type Line } from './lines';
-import { heatLayers, lineLayers } from './plot';
+import { heatLayers, lineLayers, rasterLayers } from './plot';
 
 const LINES_MAX = 1000;
+/** Lines with more points in all are drawn without antialiasing. */
+const SMOOTH_POINTS_MAX = 300_000;
 const EXEMPLARS_DRAWN = 1000;
 const EXEMPLARS_LISTED = 50;
 
@@ -107,10 +109,13 @@ function lineDrawing(
   const areas = stacks ? stacked(values) : null;
   const edges = new Map(areas?.map(({ row, sign, edge }) => [sign * (row + 1), edge]));
   const beside = exemplars.map((it) => it.value);
+  const steps = values[0] ?? [];
+  // With fewer lines, the legend highlights the one under the pointer, which needs paths.
+  const isRaster = lines.length > ROWS_SHOWN && lines.length * steps.length > SMOOTH_POINTS_MAX;
   return {
     label: `Graph of ${count(lines.length)} series`,
-    layers: lineLayers(lines, areas, beside, dark),
-    columns: areas?.map((area) => area.edge) ?? values,
+    layers: (isRaster ? rasterLayers : lineLayers)(lines, areas, beside, dark),
+    columns: isRaster ? [steps.map(() => null)] : (areas?.map((area) => area.edge) ?? values),
     rows: lines.length,
     spanAt(row, step) {
       const value = values[row]?.[step];

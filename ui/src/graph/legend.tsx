@@ -11,7 +11,7 @@ import { lineColor } from './colors';
 import type { Line } from './lines';
 
 /** Rows that are shown at first. A thousand take longer to lay out than the graph to draw. */
-const ROWS_SHOWN = 100;
+export const ROWS_SHOWN = 100;
 
 const TITLES = { min: 'Min', max: 'Max', last: 'Last' };
 

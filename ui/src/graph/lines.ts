@@ -1,7 +1,8 @@
 /** Turns the series of a range query into the columns of a line graph. */
 
 import type { MatrixSeries, Window } from '../api';
-import { parseValue, seriesText, type Labels } from '../format';
+import { seriesText, type Labels } from '../format';
+import { eachPoint } from '../json';
 
 /** A node returns at most 11,000 steps. */
 const COLUMNS_MAX = 11_001;
@@ -44,22 +45,30 @@ export function linesOf(
 ): Line[] {
   if (colors.size > COLORS_KEPT) colors.clear();
   const count = stepTimes(window).length;
-  return series.map(({ metric, values: points }) => {
-    const values: Column = new Array(count).fill(null);
-    let [min, max, last] = [NaN, NaN, NaN];
-    for (const point of points ?? []) {
-      last = parseValue(point[1]);
-      if (Number.isNaN(last)) continue;
-      if (!(min <= last)) min = last;
-      if (!(max >= last)) max = last;
-      const step = stepAt(window, point[0]);
-      if (step >= 0 && step < count && Number.isFinite(last)) values[step] = last;
-    }
-    const id = idOf(metric);
+  return series.map((one) => {
+    const id = idOf(one.metric);
     const color = colors.get(id) ?? colors.size;
     colors.set(id, color);
-    return { id, color, labels: metric, values, min, max, last };
+    return { id, color, labels: one.metric, ...readFloats(one, window, count) };
   });
+}
+
+function readFloats(series: MatrixSeries, window: Window, count: number) {
+  // An array that never held `null` stores its numbers in place, which spares the collector.
+  const values: Column = new Array(count).fill(NaN);
+  const figures = { min: NaN, max: NaN, last: NaN };
+  eachPoint(series, (time, value) => {
+    figures.last = value;
+    if (Number.isNaN(value)) return;
+    if (!(figures.min <= value)) figures.min = value;
+    if (!(figures.max >= value)) figures.max = value;
+    const step = stepAt(window, time);
+    if (step >= 0 && step < count) values[step] = value;
+  });
+  for (let step = 0; step < count; step += 1) {
+    if (!Number.isFinite(values[step])) values[step] = null;
+  }
+  return { values, ...figures };
 }
 
 /** FNV-1a. */

@@ -5,7 +5,8 @@ import type { Window } from '../api';
 import { axisLabels, compactNumber } from '../format';
 import { heatColors, lineColor } from './colors';
 import type { Heatmap } from './heatmap';
-import type { Area, Line } from './lines';
+import type { Area, Column, Line } from './lines';
+import { inkOf, shade, trace, type Raster } from './raster';
 
 /** With more lines, they are drawn one pixel wide, which is many times faster. */
 const THICK_LINES_MAX = 50;
@@ -13,6 +14,7 @@ const THICK_LINES_MAX = 50;
 /** Least distance between two labels of the time axis. The widest, a date, has about 70 pixels. */
 const TIME_LABEL_PIXELS = 80;
 const BOUND_LABEL_PIXELS = 26;
+const AREA_OPACITY = '77';
 const HEAT_SHADES = 64;
 
 /** The parts of uPlot's settings that depend on what is drawn. */
@@ -66,19 +68,71 @@ export function lineLayers(
   const series = (areas?.map(({ row }) => lines[row]) ?? lines).map((line): uPlot.Series => {
     const stroke = lineColor(line?.color ?? 0, dark);
     const points = { show: false, size: 4, filter: lonePoints };
-    return { stroke, width, points, fill: areas ? `${stroke}77` : undefined };
+    return { stroke, width, points, fill: areas ? stroke + AREA_OPACITY : undefined };
   });
   const bands = (areas ?? []).flatMap(({ sign }, at, all): uPlot.Band[] =>
     all[at - 1]?.sign === sign ? [{ series: [at + 1, at], dir: sign > 0 ? -1 : 1 }] : [],
   );
+  return { series, bands, ...valueAxis(areas ? [...beside, 0] : beside) };
+}
+
+/** Like `lineLayers`, but as one image without antialiasing, in which no line can stand out. */
+export function rasterLayers(
+  lines: Line[],
+  areas: Area[] | null,
+  beside: number[],
+  dark: boolean,
+): Layers {
+  const edges = areas?.map((area) => area.edge) ?? lines.map((line) => line.values);
+  const colors = (areas?.map(({ row }) => lines[row]) ?? lines).map((line) =>
+    lineColor(line?.color ?? 0, dark),
+  );
+  const paint = (plot: uPlot): void => {
+    const { ctx, bbox } = plot;
+    const [width, height] = [Math.round(bbox.width), Math.round(bbox.height)];
+    if (width < 1 || height < 1) return;
+    const image = new ImageData(height, width);
+    const { min: bottom = 0, max: top = 1 } = plot.scales['y'] ?? {};
+    const columns = Array.from(plot.data[0], (time) =>
+      Math.min(width - 1, Math.round(plot.valToPos(time, 'x', true) - bbox.left)),
+    );
+    const pixels = new Uint32Array(image.data.buffer);
+    const raster: Raster = { pixels, height, top, bottom, columns };
+    areas?.forEach(({ sign, edge }, at) => {
+      const below = areas[at - 1];
+      shade(raster, edge, below?.sign === sign ? below.edge : [], inkOf(colors[at] + AREA_OPACITY));
+    });
+    edges.forEach((edge, at) => trace(raster, edge, inkOf(colors[at] ?? '')));
+    const canvas = new OffscreenCanvas(height, width);
+    canvas.getContext('2d')?.putImageData(image, 0, 0);
+    ctx.save();
+    // The rows of the image are the columns of the graph.
+    ctx.transform(0, 1, 1, 0, Math.round(bbox.left), Math.round(bbox.top));
+    ctx.drawImage(canvas, 0, 0);
+    ctx.restore();
+  };
+  const covered = [...beside, ...edges.flatMap(extent), ...(areas ? [0] : [])];
+  return { series: [{}], bands: [], paint, ...valueAxis(covered) };
+}
+
+function extent(values: Column): [number, number] {
+  let [min, max] = [Infinity, -Infinity];
+  for (const value of values) {
+    if (value !== null && value < min) min = value;
+    if (value !== null && value > max) max = value;
+  }
+  return [min, max];
+}
+
+/** An axis that covers the series, and the values `beside` them. */
+function valueAxis(beside: number[]): Pick<Layers, 'scale' | 'axis'> {
   const range: uPlot.Range.Function = (_, min, max) => {
-    const all = [min, max, ...beside, ...(areas ? [0] : [])].filter(Number.isFinite);
+    const all = [min, max, ...beside].filter(Number.isFinite);
     return all.length === 0
       ? [0, 1]
       : uPlot.rangeNum(Math.min(...all), Math.max(...all), 0.1, true);
   };
-  const axis: uPlot.Axis = { values: (_, splits) => axisLabels(splits) };
-  return { series, bands, scale: { range }, axis };
+  return { scale: { range }, axis: { values: (_, splits) => axisLabels(splits) } };
 }
 
 /** A point without neighbours makes no line: it is drawn as a dot. */
