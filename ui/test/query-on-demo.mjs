@@ -302,6 +302,15 @@ const cases = {
     assert.equal((await exported(page))[0], `time,"{a=""=${MARKUP}\\x3b=1""}"`);
   },
 
+  async 'a step is rounded as the node rounds it'(page) {
+    await show(page, 'vector(1)', { range_input: '1s', step_input: '0.0015' });
+    await page.locator('.chart').focus();
+    for (let steps = 0; steps < 8; steps += 1) {
+      await page.keyboard.press('ArrowLeft');
+      assert.doesNotMatch(await tooltip(page), /no value/);
+    }
+  },
+
   async 'a thousand series of a thousand points are drawn'(page) {
     const node = { name: 'the demo', receive: process.env.WRITE_URL };
     const series = Array.from({ length: 1000 }, (_, at) => ({ __name__: 'many', n: `${at}` }));

@@ -6,7 +6,7 @@ import { load } from './source.mjs';
 const { toCsv } = await load('csv');
 const format = await load('format');
 const { heatmapOf, heightOf } = await load('graph/heatmap');
-const { linesOf, stacked } = await load('graph/lines');
+const { linesOf, shortPieces, stacked } = await load('graph/lines');
 const { compareSides, reasonOf } = await load('explain/join');
 const { inkOf, shade, trace } = await load('graph/raster');
 const { eachPoint, parseJson } = await load('json');
@@ -74,14 +74,16 @@ test('the points of a response are read as JSON.parse reads them', () => {
 test('a raster has lines, dots and areas where the values are, and nothing in gaps', () => {
   const picture = (columns, paint) => {
     const pixels = new Uint32Array(9 * 5);
-    paint({ pixels, height: 5, top: 4.5, bottom: -0.5, columns });
+    paint({ pixels, height: 5, top: 4.5, bottom: -0.5, columns, dotRadius: 1 });
     const row = (y) => Array.from({ length: 9 }, (_, x) => pixels[x * 5 + y] || '.').join('');
     return [0, 1, 2, 3, 4].map(row);
   };
   const line = picture([0, 2, 3, 5, 8], (raster) => trace(raster, [0, 0, 3, null, 4], 1));
-  assert.deepEqual(line, ['.......11', '..11...11', '..1......', '..1......', '111......']);
-  const dense = picture([0, 0, 0, 1], (raster) => trace(raster, [1, 4, 1, 1], 1));
-  assert.deepEqual(dense, ['1........', '1........', '1........', '11.......', '.........']);
+  assert.deepEqual(line, ['.......11', '..1....11', '..1......', '..1......', '111......']);
+  const thirds = Array.from({ length: 15 }, (_, step) => Math.floor(step / 3));
+  const spikeAndGap = [1, 4, 1, 1, 1, 1, 1, null, null, 1, 1, 1, 1, 1, 0];
+  const dense = picture(thirds, (raster) => trace(raster, spikeAndGap, 1));
+  assert.deepEqual(dense, ['1........', '1........', '1........', '11.11....', '....1....']);
   const area = picture([0, 3, 5, 8], (raster) => shade(raster, [1, 4, null, 4], [1, 1], 2));
   assert.deepEqual(area, ['.........', '..2......', '.22......', '222......', '.........']);
   const bytes = (color) => [...new Uint8Array(Uint32Array.of(inkOf(color)).buffer)];
@@ -108,6 +110,12 @@ test('lines have gaps, and a stack closes them', () => {
   const edges = (columns) => stacked(columns).flatMap((area) => area.edge);
   assert.deepEqual(edges(lines.map((line) => line.values)), [3, null, 1, 3, null, 6]);
   assert.deepEqual(edges([[10], [-8], [1], [-1]]), [10, 11, -8, -9]);
+});
+
+test('pieces that are too short for a line become dots', () => {
+  const values = [1, null, 1, 1, null, null, 1, 1, 1, null, 0];
+  assert.deepEqual(shortPieces(values, 0.2), [0, 10]);
+  assert.deepEqual(shortPieces(values, 1.5), [0, 2, 10]);
 });
 
 test('classic buckets lose what the lower ones have, for each histogram', () => {

@@ -71,6 +71,17 @@ function readFloats(series: MatrixSeries, window: Window, count: number) {
   return { values, ...figures };
 }
 
+/** The first step of each piece between gaps whose ends are at most `steps` apart. */
+export function shortPieces(values: Column, steps: number): number[] {
+  const found: number[] = [];
+  for (let start = 0, at = 0; at <= values.length; at += 1) {
+    if (at < values.length && values[at] !== null) continue;
+    if (at > start && at - 1 - start <= steps) found.push(start);
+    start = at + 1;
+  }
+  return found;
+}
+
 /** FNV-1a. */
 function idOf(labels: Labels): string {
   let hash = 0x811c9dc5;

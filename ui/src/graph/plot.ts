@@ -5,7 +5,7 @@ import type { Window } from '../api';
 import { axisLabels, compactNumber } from '../format';
 import { heatColors, lineColor } from './colors';
 import type { Heatmap } from './heatmap';
-import type { Area, Column, Line } from './lines';
+import { shortPieces, type Area, type Column, type Line } from './lines';
 import { inkOf, shade, trace, type Raster } from './raster';
 
 /** With more lines, they are drawn one pixel wide, which is many times faster. */
@@ -97,7 +97,8 @@ export function rasterLayers(
       Math.min(width - 1, Math.round(plot.valToPos(time, 'x', true) - bbox.left)),
     );
     const pixels = new Uint32Array(image.data.buffer);
-    const raster: Raster = { pixels, height, top, bottom, columns };
+    const dotRadius = Math.round(1.4 * uPlot.pxRatio);
+    const raster: Raster = { pixels, height, top, bottom, columns, dotRadius };
     areas?.forEach(({ sign, edge }, at) => {
       const below = areas[at - 1];
       shade(raster, edge, below?.sign === sign ? below.edge : [], inkOf(colors[at] + AREA_OPACITY));
@@ -135,16 +136,10 @@ function valueAxis(beside: number[]): Pick<Layers, 'scale' | 'axis'> {
   return { scale: { range }, axis: { values: (_, splits) => axisLabels(splits) } };
 }
 
-/** A point without neighbours makes no line: it is drawn as a dot. */
+/** A piece of a line that is narrower than a pixel would not show, so it is drawn as a dot. */
 function lonePoints(plot: uPlot, index: number): number[] | null {
-  const line = plot.data[index];
-  if (!line) return null;
-  const lone: number[] = [];
-  for (let at = 0; at < line.length; at += 1) {
-    const before = at > 0 ? line[at - 1] : null;
-    const after = at + 1 < line.length ? line[at + 1] : null;
-    if (line[at] != null && before == null && after == null) lone.push(at);
-  }
+  const line = (plot.data[index] ?? []) as Column;
+  const lone = shortPieces(line, line.length / plot.bbox.width);
   return lone.length > 0 ? lone : null;
 }
 
@@ -224,4 +219,5 @@ const TIME_FORMATS: uPlot.Axis.Values = [
   [86_400, '{MM}-{DD}', '\n{YYYY}', null, null, null, null, null, 1],
   [60, '{HH}:{mm}', '\n{YYYY}-{MM}-{DD}', null, '\n{MM}-{DD}', null, null, null, 1],
   [1, '{HH}:{mm}:{ss}', '\n{YYYY}-{MM}-{DD}', null, '\n{MM}-{DD}', null, null, null, 1],
+  [0.001, ':{ss}.{fff}', '\n{HH}:{mm}', null, null, null, '\n{HH}:{mm}', null, 1],
 ];

@@ -11,6 +11,8 @@ export interface Raster {
   bottom: number;
   /** The column of each step. */
   columns: number[];
+  /** The pixels of a dot on each side of its center. */
+  dotRadius: number;
 }
 
 /** The pixel of a color such as `#2f6fb7`, or `#2f6fb777` with its opacity. */
@@ -19,27 +21,30 @@ export function inkOf(color: string): number {
   return new Uint32Array(Uint8Array.from(channels).buffer)[0] ?? 0;
 }
 
-/** Draws a line that is one pixel wide, and a dot for each point without neighbors. */
+/** Draws a line that is one pixel wide. A piece that fits into one column also gets a dot. */
 export function trace(raster: Raster, values: Column, ink: number): void {
-  const { columns, top } = raster;
+  const { columns, top, dotRadius } = raster;
   const scale = raster.height / (top - raster.bottom);
+  let start = -1;
   for (let step = 0; step < values.length; step += 1) {
     const value = values[step];
     if (value == null) continue;
     const x = columns[step] ?? 0;
     const y = (top - value) * scale;
+    if (start < 0) start = x;
     const next = step + 1 < values.length ? values[step + 1] : null;
-    if (next != null) {
-      const length = Math.max(1, (columns[step + 1] ?? 0) - x);
-      const slope = ((value - next) * scale) / length;
-      for (let at = 0; at < length; at += 1) {
-        fillColumn(raster, x + at, y + slope * at, y + slope * (at + 1), ink);
+    if (next == null) {
+      for (let at = -dotRadius; x === start && at <= dotRadius; at += 1) {
+        fillColumn(raster, x + at, y - dotRadius, y + dotRadius, ink);
       }
-    } else {
-      const radius = values[step - 1] == null ? 1 : 0;
-      for (let at = -radius; at <= radius; at += 1) {
-        fillColumn(raster, x + at, y - radius, y + radius, ink);
-      }
+      start = -1;
+      continue;
+    }
+    const rise = (value - next) * scale;
+    // The last column of a flat piece stays empty, so that a short gap shows.
+    const length = (columns[step + 1] ?? 0) - x || Number((y | 0) !== ((y + rise) | 0));
+    for (let at = 0; at < length; at += 1) {
+      fillColumn(raster, x + at, y + (rise * at) / length, y + (rise * (at + 1)) / length, ink);
     }
   }
 }
