@@ -33,6 +33,10 @@ pub struct HostHealth {
     /// When a fault last took durable data from it.
     pub damaged_ms: Option<i64>,
     damages: usize,
+    had_failing_disk: bool,
+    /// Whether its node has taken a block for damaged since its disk first failed. A read error at
+    /// the start is enough for that, and the cluster then counts the copy as lost.
+    had_unreadable_block: bool,
 }
 
 /// See the module.
@@ -69,6 +73,7 @@ impl Health {
             let record = nemesis.host(index);
             health.has_old_disk = nemesis.is_outdated(index, host);
             health.is_disk_failing = nemesis.has_failing_disk(index);
+            health.had_failing_disk |= health.is_disk_failing;
             health.update_running(host, now_ms);
             if record.damages > health.damages {
                 health.damages = record.damages;
@@ -88,6 +93,7 @@ impl HostHealth {
             return;
         };
         self.idle_since_ms = None;
+        self.had_unreadable_block |= self.had_failing_disk && !running.blocks.damaged().is_empty();
         self.nodes.insert(running.cluster.node_id());
         let before = self.running_since.filter(|(_, start)| *start == running.start);
         self.running_since = Some(before.unwrap_or((now_ms, running.start)));
@@ -96,6 +102,7 @@ impl HostHealth {
     /// Whether its node has run without faults since a time, and never lost durable data.
     pub fn is_healthy_since(&self, ms: i64) -> bool {
         self.damaged_ms.is_none()
+            && !self.had_unreadable_block
             && self.running_since.is_some_and(|(since_ms, _)| since_ms <= ms)
             && self.calm_since_ms.is_some_and(|since_ms| since_ms <= ms)
     }
