@@ -52,6 +52,12 @@ impl DiskErasure {
             .erase_from_blocks(erasures, &mut self.searched, metrics)
             .await?
             .report(&mut findings);
+        if !is_reported_clear(services, erasures) {
+            // A damaged block may have been set aside since the head was cleared.
+            let (blocks, own) = (blocks.clone(), erasures.clone());
+            let remove = move || blocks.remove_spare_files(&own.tombstones);
+            run_blocking(&*services.threads, remove).await??;
+        }
         findings.cached = blocks.cached_deletions(erasures);
         Ok(findings)
     }
@@ -66,8 +72,7 @@ impl DiskErasure {
         // A cut that began before the deletion was final has added its blocks by then.
         let _cuts = blocks.lock_cuts().await;
         let found = find_in_head(services, erasures).await?;
-        let reported = reported(services).unwrap_or_default();
-        let is_reported = reported.through >= erasures.through && reported.left.is_empty();
+        let is_reported = is_reported_clear(services, erasures);
         if found.deletions.is_empty()
             && (is_reported || self.journal_through == Some(erasures.through))
         {
@@ -76,7 +81,7 @@ impl DiskErasure {
         self.journal_through = None;
         if !found.deletions.is_empty() {
             // After a crash, only this report would show that the journal has more than the head.
-            let mut findings = reported;
+            let mut findings = reported(services).unwrap_or_default();
             let places = vec!["the head and the journal".to_owned()];
             findings.left.extend(found.deletions.into_iter().map(|id| (id, places.clone())));
             if !report(services, findings).await {
@@ -95,6 +100,7 @@ impl DiskErasure {
         journal.wait_durable(journal.last_staged()).await.map_err(StorageError::from)?;
         let (own_blocks, own, pause) = (blocks.clone(), erasures.clone(), pause(services));
         let start_afresh = move || {
+            own_blocks.add_unlisted(&own.tombstones)?;
             own_blocks.remove_spare_files(&own.tombstones)?;
             if journal::planted!("keep-spare-segments") {
                 return Ok(());
@@ -128,6 +134,10 @@ fn reported(services: &Services) -> Option<Findings> {
     let state = services.cluster.state();
     let own = state.findings_on_disks().find(|(node, _)| *node == services.cluster.node_id());
     own.map(|(_, findings)| findings.clone())
+}
+
+fn is_reported_clear(services: &Services, erasures: &Erasures) -> bool {
+    reported(services).is_some_and(|it| it.through >= erasures.through && it.left.is_empty())
 }
 
 /// Returns whether the cluster has these findings now.

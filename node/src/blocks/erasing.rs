@@ -203,6 +203,12 @@ impl Blocks {
         if is_excused { Ok(None) } else { Err(error.into()) }
     }
 
+    /// Lets the search see blocks that a failed cut or merge has left. No cut may be running. The
+    /// call blocks.
+    pub(crate) fn add_unlisted(&self, tombstones: &TenantTombstones) -> Result<(), StorageError> {
+        self.local.add_unlisted(|tenant| tombstones.contains_key(tenant))
+    }
+
     /// Removes files that nothing needs: damaged blocks that were set aside, and what a killed job
     /// has left. No job may be running. The call blocks.
     pub(crate) fn remove_spare_files(

@@ -61,6 +61,8 @@ pub struct LocalBlocks {
     /// Held while a block is opened. That takes several MiB, which no budget counts, and many
     /// queries may want the same new block.
     opening: Mutex<()>,
+    /// Held while a block is being removed, when the list and the disk disagree about it.
+    removing: Mutex<()>,
     kept_since: TimeFile,
     inventory: Option<Inventory>,
 }
@@ -104,6 +106,7 @@ impl LocalBlocks {
             open,
             read_filter: OnceLock::new(),
             opening,
+            removing: Mutex::new(()),
             kept_since,
             inventory: None,
         })

@@ -361,6 +361,22 @@ fn a_deleted_tenant_loses_the_blocks_whose_metas_could_not_be_read_earlier() {
 }
 
 #[test]
+fn an_unlisted_block_is_added_if_it_is_wanted_and_counts_as_damaged_if_it_is_corrupt() {
+    let (files, _, _) = written(sample_series(5));
+    let path = Path::new(DIR);
+    let blocks = LocalBlocks::open(files.clone(), path, options()).unwrap();
+    let [whole, corrupt] = [2, 3].map(|number| {
+        write_block(files.clone(), path, spec(number), sample_series(8)).unwrap().unwrap().ulid
+    });
+    flip(files.as_ref(), &blocks.path(corrupt).join(META_FILE), 0, 1);
+    blocks.add_unlisted(|_| false).unwrap();
+    assert_eq!(blocks.meta(whole), None);
+    blocks.add_unlisted(|_| true).unwrap();
+    assert!(blocks.meta(whole).is_some());
+    assert_eq!(Vec::from_iter(blocks.damaged().into_iter().map(|(ulid, _)| ulid)), [corrupt]);
+}
+
+#[test]
 fn a_damaged_block_lacks_only_where_it_belongs() {
     let (files, dir, meta) = written(sample_series(5));
     let path = Path::new(DIR);

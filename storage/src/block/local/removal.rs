@@ -6,7 +6,7 @@ use ulid::Ulid;
 use super::metas::tenant_of;
 use super::{DELETION_SUFFIX, LocalBlocks};
 use crate::StorageError;
-use crate::block::damage::is_damage;
+use crate::block::damage::{Damage, is_damage};
 use crate::block::inventory::unless_gone;
 use crate::block::{BlockMeta, META_FILE, read_meta};
 
@@ -16,6 +16,7 @@ const DAMAGED_SUFFIX: &str = ".damaged";
 impl LocalBlocks {
     /// Deletes a block durably, if it exists. Reads that have it open can finish.
     pub fn delete(&self, ulid: Ulid) -> Result<(), StorageError> {
+        let _removing = self.removing.lock();
         self.remove_from_inventory(ulid)?;
         let known = self.state.lock().metas.remove(ulid, &self.options);
         let Some(meta) = known else { return Ok(()) };
@@ -40,6 +41,7 @@ impl LocalBlocks {
     pub fn set_aside(&self, ulid: Ulid) -> Result<(), StorageError> {
         let failed = StorageError::failed("set aside the block", ulid);
         let aside = self.dir.join(format!("{ulid}{DAMAGED_SUFFIX}"));
+        let _removing = self.removing.lock();
         self.remove_from_inventory(ulid)?;
         // Somebody may have removed the block, or set it aside by hand.
         if self.files.exists(&self.path(ulid)).map_err(&failed)? {
@@ -75,35 +77,65 @@ impl LocalBlocks {
 
     /// Deletes the blocks of a tenant, also those that were set aside and still name it.
     pub fn delete_tenant(&self, tenant: &TenantName) -> Result<(), StorageError> {
-        self.add_unlisted_of(tenant)?;
+        self.add_unlisted(|owner| owner == tenant)?;
+        self.add_damaged_of(tenant)?;
         self.of_tenant(tenant).into_iter().try_for_each(|ulid| self.delete(ulid))?;
         self.delete_set_aside_of(|owner| owner == Some(tenant))
     }
 
-    /// Adds a tenant's blocks that a disk error kept out of the list, at the start or after they
-    /// were written. The next start would find them.
-    fn add_unlisted_of(&self, tenant: &TenantName) -> Result<(), StorageError> {
-        let failed = StorageError::failed("list the blocks in", self.dir.display());
-        let entries = self.files.list(&self.dir).map_err(&failed)?;
-        let ulids = entries.iter().filter_map(|entry| Ulid::from_string(&entry.name).ok());
-        for ulid in ulids.filter(|ulid| self.meta(*ulid).is_none()) {
-            match read_meta(self.files.as_ref(), &self.path(ulid)) {
-                Ok(meta) if tenant_of(&meta, &self.options).as_ref() == Some(tenant) => {
+    /// Adds the blocks of the `wanted` tenants that a disk error kept out of the list after they
+    /// were written. A deletion must not miss them, since the next start would find them. No block
+    /// may be in the making meanwhile.
+    pub fn add_unlisted(&self, wanted: impl Fn(&TenantName) -> bool) -> Result<(), StorageError> {
+        let _removing = self.removing.lock();
+        for ulid in self.unlisted()? {
+            if self.state.lock().damaged.has(ulid) {
+                continue;
+            }
+            match self.read_tenant(ulid) {
+                Ok(tenant) if tenant.as_ref().is_some_and(&wanted) => {
+                    // The error may have come before the block's name was durable.
+                    let synced = self.files.sync_dir(&self.dir);
+                    synced.map_err(StorageError::failed("add the block", ulid))?;
                     self.add(ulid)?;
                 }
                 Ok(_) => {}
-                // Permanent damage must not hold up all deletions.
-                Err(error) if is_damage(&error) || self.state.lock().damaged.has(ulid) => {
-                    tracing::warn!(
-                        %tenant, path = %self.path(ulid).display(), %error,
-                        "cannot tell whether a damaged block belongs to the tenant that is being \
-                         deleted; the block stays on the disk"
-                    );
+                Err(error) if is_damage(&error) => {
+                    self.state.lock().damaged.add(ulid, Damage::unknown(&error));
                 }
                 Err(error) => return Err(error),
             }
         }
         Ok(())
+    }
+
+    /// Adds a tenant's damaged blocks whose metas have become readable.
+    fn add_damaged_of(&self, tenant: &TenantName) -> Result<(), StorageError> {
+        let _removing = self.removing.lock();
+        for ulid in self.unlisted()? {
+            match self.read_tenant(ulid) {
+                Ok(owner) if owner.as_ref() == Some(tenant) => _ = self.add(ulid)?,
+                Ok(_) => {}
+                // Permanent damage must not hold up all deletions.
+                Err(error) => tracing::warn!(
+                    %tenant, path = %self.path(ulid).display(), %error,
+                    "cannot tell whether a damaged block belongs to the tenant that is being \
+                     deleted; the block stays on the disk"
+                ),
+            }
+        }
+        Ok(())
+    }
+
+    fn unlisted(&self) -> Result<Vec<Ulid>, StorageError> {
+        let failed = StorageError::failed("list the blocks in", self.dir.display());
+        let entries = self.files.list(&self.dir).map_err(failed)?;
+        let ulids = entries.iter().filter_map(|entry| Ulid::from_string(&entry.name).ok());
+        Ok(ulids.filter(|ulid| self.meta(*ulid).is_none()).collect())
+    }
+
+    fn read_tenant(&self, ulid: Ulid) -> Result<Option<TenantName>, StorageError> {
+        Ok(tenant_of(&read_meta(self.files.as_ref(), &self.path(ulid))?, &self.options))
     }
 
     /// Deletes the blocks that were set aside and whose tenant is `wanted`. That is `None` if their
