@@ -80,7 +80,7 @@ export function compactNumber(value: number, digits: number): string {
   const size = Math.abs(Number(value.toPrecision(digits)));
   if (size === 0 || !Number.isFinite(size)) return shortNumber(value);
   const [factor, prefix] = SCALES.find(([least]) => size >= least) ?? [0, ''];
-  if (factor === 0 || size >= 1e27) return value.toExponential(2);
+  if (factor === 0 || size >= 1e27) return Number(value.toPrecision(digits)).toExponential();
   const scaled = prefix === '' ? value : value / factor;
   return `${Number(scaled.toPrecision(digits))}${prefix}`;
 }

@@ -195,8 +195,8 @@ export function asApiError(error: unknown): ApiError {
 }
 
 function windowOf(options: PanelOptions): Window {
-  const end = options.end ?? Date.now();
-  // The node rounds the step to milliseconds. Points between the graph's steps would leave gaps.
+  // The node rounds times to milliseconds. Points between the graph's steps would leave gaps.
+  const end = Math.round(options.end ?? Date.now());
   const step = Math.max(1, Math.round((options.step ?? autoStep(options.range)) * 1000)) / 1000;
   return { start: end - wholeSteps(options.range, step) * 1000, end, step };
 }

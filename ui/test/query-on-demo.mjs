@@ -28,14 +28,16 @@ async function review(page, name) {
   await look(page, name);
 }
 
-/** The share of the canvas that has a color. Axes and the grid are gray. */
-function colored(page) {
-  return page.locator('.chart canvas').evaluate((canvas) => {
+/** The share of the canvas that has a color, at least so opaque. Axes and the grid are gray. */
+function colored(page, opacity = 0) {
+  return page.locator('.chart canvas').evaluate((canvas, opacity) => {
     const { data } = canvas.getContext('2d').getImageData(0, 0, canvas.width, canvas.height);
     let count = 0;
-    for (let at = 0; at < data.length; at += 4) count += Math.abs(data[at] - data[at + 2]) > 30;
+    for (let at = 0; at < data.length; at += 4) {
+      count += data[at + 3] >= opacity && Math.abs(data[at] - data[at + 2]) > 30;
+    }
     return count / (data.length / 4);
-  });
+  }, opacity);
 }
 
 /** Whether the top left, top right, bottom left and bottom right of the graph have a color. */
@@ -51,6 +53,17 @@ function inkedQuarters(page) {
       }),
     );
   });
+}
+
+/** Opens a graph, and returns the labels of its axes. */
+async function labelsOf(page, expr, settings) {
+  await page.addInitScript(() => {
+    window.labels = [];
+    CanvasRenderingContext2D.prototype.fillText = (text) => window.labels.push(text);
+  });
+  await show(page, expr, settings);
+  await page.waitForFunction(() => window.labels.length > 0);
+  return page.evaluate(() => window.labels);
 }
 
 async function tabTo(page, target, key = 'Tab') {
@@ -303,12 +316,53 @@ const cases = {
   },
 
   async 'a step is rounded as the node rounds it'(page) {
-    await show(page, 'vector(1)', { range_input: '1s', step_input: '0.0015' });
-    await page.locator('.chart').focus();
-    for (let steps = 0; steps < 8; steps += 1) {
-      await page.keyboard.press('ArrowLeft');
-      assert.doesNotMatch(await tooltip(page), /no value/);
+    for (const odd of [{ step_input: '0.0015' }, { step_input: '0.001', end_input: '1000.0005' }]) {
+      await show(page, 'vector(1)', { range_input: '1s', ...odd });
+      await page.locator('.chart').focus();
+      for (const key of [...Array(8).fill('ArrowLeft'), 'Home', 'ArrowRight']) {
+        await page.keyboard.press(key);
+        assert.doesNotMatch(await tooltip(page), /no value/);
+      }
     }
+  },
+
+  async 'a step that is longer than the range shows its one value'(page) {
+    for (const display_mode of ['lines', 'stacked', 'heatmap']) {
+      await show(page, CLASSIC, { range_input: '5m', step_input: '3600', display_mode });
+      assert.ok((await colored(page, 255)) > 0, display_mode);
+    }
+  },
+
+  async 'labels in UTC ignore a change of the local clock'(page) {
+    const browser = await page.context().newCDPSession(page);
+    await browser.send('Emulation.setTimezoneOverride', { timezoneId: 'America/New_York' });
+    await page.addInitScript(() => localStorage.setItem('granary.utc', '1'));
+    for (const day of ['2026-03-08', '2026-11-01']) {
+      const settings = { range_input: '8h', end_input: `${day} 09:00:00`, step_input: '60' };
+      const labels = await labelsOf(page, 'vector(1)', settings);
+      const hours = Array.from({ length: 9 }, (_, at) => `0${at + 1}:00`);
+      assert.deepEqual(labels.filter((text) => text.endsWith(':00')).slice(0, 9), hours);
+    }
+  },
+
+  async 'huge and tiny values have an axis'(page) {
+    assert.ok((await labelsOf(page, 'vector(3e38)')).includes('3e+38'));
+    assert.ok((await labelsOf(page, 'vector(3e-28)')).includes('3e-28'));
+  },
+
+  async 'a stack has no outline for a series that is absent'(page) {
+    const lower = 'label_replace(vector(1), "n", "1", "", "")';
+    const upper = 'label_replace(vector(time()) < 1600 > 0, "n", "2", "", "") / 1e3';
+    const rightHalf = async (expr) => {
+      await show(page, expr, { range_input: '1h', end_input: '5000', display_mode: 'stacked' });
+      return page.locator('.chart canvas').evaluate((canvas) => {
+        const { data } = canvas.getContext('2d').getImageData(canvas.width / 2, 0, 99, 330);
+        return data.some((red, at) => at % 4 === 0 && red > data[at + 2] + 30 && data[at + 3] > 99);
+      });
+    };
+    // The first color is blue, and the second one orange.
+    assert.equal(await rightHalf(`${lower} or ${upper}`), false);
+    assert.equal(await rightHalf(`${lower} or ${upper.replace('1600', '9000')}`), true);
   },
 
   async 'a thousand series of a thousand points are drawn'(page) {
@@ -329,16 +383,19 @@ const cases = {
       }).observe(document, { childList: true, subtree: true });
     });
     const settings = { range_input: '999s', step_input: '1', end_input: end };
-    await show(page, 'many + 30 * sin(many * (time() % 1e4) / 997)', settings);
-    await page.getByRole('application', { name: 'Graph of 1,000 series' }).waitFor();
-    await page.waitForFunction(() => window.drawn);
-    const [loaded, drawn] = await page.evaluate(() => {
-      const query = performance.getEntries().find(({ name }) => name.endsWith('query_range'));
-      return [query.duration, window.drawn - query.responseEnd].map(Math.round);
-    });
-    console.log(`the response took ${loaded} ms, and was drawn ${drawn} ms later`);
-    assert.ok((await colored(page)) > 0.2);
-    if (process.env.SCREENSHOTS) await look(page, 'thousand');
+    const waves = 'many + 30 * sin(many * (time() % 1e4) / 997)';
+    for (const display_mode of ['lines', 'stacked']) {
+      await show(page, waves, { ...settings, display_mode });
+      await page.getByRole('application', { name: 'Graph of 1,000 series' }).waitFor();
+      await page.waitForFunction(() => window.drawn);
+      const [loaded, drawn] = await page.evaluate(() => {
+        const query = performance.getEntries().find(({ name }) => name.endsWith('query_range'));
+        return [query.duration, window.drawn - query.responseEnd].map(Math.round);
+      });
+      console.log(`${display_mode}: the response took ${loaded} ms, drawn ${drawn} ms later`);
+      assert.ok((await colored(page)) > 0.2);
+      if (process.env.SCREENSHOTS) await look(page, `thousand-${display_mode}`);
+    }
     // Only the first half of the time has values, and only one line is high.
     const half = `many + 9000 * (many == bool 7) and on () vector(time()) < ${end - 500}`;
     await show(page, half, settings);

@@ -5,6 +5,7 @@ import { load } from './source.mjs';
 
 const { toCsv } = await load('csv');
 const format = await load('format');
+const { utcTicks, valueRange, valueTicks } = await load('graph/axes');
 const { heatmapOf, heightOf } = await load('graph/heatmap');
 const { linesOf, shortPieces, stacked } = await load('graph/lines');
 const { compareSides, reasonOf } = await load('explain/join');
@@ -80,14 +81,44 @@ test('a raster has lines, dots and areas where the values are, and nothing in ga
   };
   const line = picture([0, 2, 3, 5, 8], (raster) => trace(raster, [0, 0, 3, null, 4], 1));
   assert.deepEqual(line, ['.......11', '..1....11', '..1......', '..1......', '111......']);
-  const thirds = Array.from({ length: 15 }, (_, step) => Math.floor(step / 3));
-  const spikeAndGap = [1, 4, 1, 1, 1, 1, 1, null, null, 1, 1, 1, 1, 1, 0];
+  const thirds = Array.from({ length: 18 }, (_, step) => Math.floor(step / 3));
+  const spikeAndGap = [1, 4, 1, 1, 1, 1, 1, null, null, 1, 1, 1, 1, 1, 1, 1, 1, 0];
   const dense = picture(thirds, (raster) => trace(raster, spikeAndGap, 1));
-  assert.deepEqual(dense, ['1........', '1........', '1........', '11.11....', '....1....']);
+  assert.deepEqual(dense, ['1........', '1........', '1........', '11.111...', '.....1...']);
+  const short = picture([3, 4, 8], (raster) => trace(raster, [2, 2, 2], 1, [0, 0, null]));
+  assert.deepEqual(short, ['.........', '...111...', '...111...', '...111...', '.........']);
   const area = picture([0, 3, 5, 8], (raster) => shade(raster, [1, 4, null, 4], [1, 1], 2));
   assert.deepEqual(area, ['.........', '..2......', '.22......', '222......', '.........']);
   const bytes = (color) => [...new Uint8Array(Uint32Array.of(inkOf(color)).buffer)];
   assert.deepEqual([...bytes('#0102f0'), ...bytes('#00000077')], [1, 2, 240, 255, 0, 0, 0, 119]);
+});
+
+test('ticks are at round values of any size, and at round times of UTC', () => {
+  const labels = (min, max) => format.axisLabels(valueTicks(min, max, 4)).join(' ');
+  assert.equal(labels(-0.1, 0.3), '-0.1 0 0.1 0.2 0.3');
+  assert.equal(labels(0, 9e-40), '0 2.5e-40 5e-40 7.5e-40');
+  assert.equal(labels(-Number.MAX_VALUE, Number.MAX_VALUE), '-1e+308 0 1e+308');
+  const days = (from, to, distance) =>
+    utcTicks(Date.parse(from) / 1000, Date.parse(to) / 1000, distance * 86_400)
+      .map((time) => new Date(time * 1000).toISOString().replace('T00:00:00.000Z', ''))
+      .join(' ');
+  assert.equal(days('2026-03-07T05:00Z', '2026-03-09', 1), '2026-03-08 2026-03-09');
+  assert.equal(days('2025-10-02', '2026-04-01', 90), '2026-01-01 2026-04-01');
+  assert.equal(days('2021-10-02', '2025-04-01', 730), '2022-01-01 2024-01-01');
+});
+
+test('a value axis covers its values, and has several labels that all differ', () => {
+  const draw = seeded(7);
+  for (let round = 0; round < 5000; round += 1) {
+    const one = (draw(199) - 99) * 10 ** (draw(600) - 300);
+    const other = one + one * (draw(99) - 49) * 10 ** -draw(18);
+    const [min, max] = [Math.min(one, other), Math.max(one, other)];
+    const [bottom, top] = valueRange(min, max);
+    const labels = format.axisLabels(valueTicks(bottom, top, 10));
+    const context = `${min} to ${max}: ${labels}`;
+    assert.ok(bottom <= min && max <= top && labels.length >= 4 && labels.length <= 11, context);
+    assert.equal(new Set(labels).size, labels.length, context);
+  }
 });
 
 test('readable numbers keep all digits before the point', () => {

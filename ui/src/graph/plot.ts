@@ -3,6 +3,7 @@
 import uPlot from 'uplot';
 import type { Window } from '../api';
 import { axisLabels, compactNumber } from '../format';
+import { timeRange, UtcDate, utcTicks, valueRange, valueTicks } from './axes';
 import { heatColors, lineColor } from './colors';
 import type { Heatmap } from './heatmap';
 import { shortPieces, type Area, type Column, type Line } from './lines';
@@ -13,6 +14,7 @@ const THICK_LINES_MAX = 50;
 
 /** Least distance between two labels of the time axis. The widest, a date, has about 70 pixels. */
 const TIME_LABEL_PIXELS = 80;
+const VALUE_LABEL_PIXELS = 36;
 const BOUND_LABEL_PIXELS = 26;
 const AREA_OPACITY = '77';
 const HEAT_SHADES = 64;
@@ -32,7 +34,6 @@ export function frameOptions(
   window: Window,
   look: { dark: boolean; utc: boolean },
 ): Omit<uPlot.Options, 'width' | 'height'> {
-  const zone = (seconds: number) => new Date(seconds * 1000);
   const line = { stroke: look.dark ? '#343a46' : '#e6e3dc', width: 1 };
   const axis: uPlot.Axis = {
     stroke: look.dark ? '#a3adbd' : '#5d6470',
@@ -42,16 +43,17 @@ export function frameOptions(
   };
   const size: uPlot.Axis.Size = (_, values) =>
     24 + 7 * Math.max(2, ...(values ?? []).map((text) => text?.length ?? 0));
+  const splits: uPlot.Axis.Splits = (_, __, min, max, distance) => utcTicks(min, max, distance);
   return {
     legend: { show: false },
     padding: [12, 28, 0, 0],
-    tzDate: look.utc ? (seconds) => uPlot.tzDate(zone(seconds), 'Etc/UTC') : zone,
-    scales: { x: { min: window.start / 1000, max: window.end / 1000 }, y: layers.scale },
+    tzDate: (seconds) => new (look.utc ? UtcDate : Date)(Math.round(seconds * 1000)),
+    scales: { x: timeRange(window), y: layers.scale },
     focus: { alpha: 0.25 },
     series: [{}, ...layers.series],
     bands: layers.bands,
     axes: [
-      { ...axis, space: TIME_LABEL_PIXELS, values: TIME_FORMATS },
+      { ...axis, space: TIME_LABEL_PIXELS, values: TIME_FORMATS, ...(look.utc && { splits }) },
       { ...axis, size, ...layers.axis },
     ],
   };
@@ -68,12 +70,28 @@ export function lineLayers(
   const series = (areas?.map(({ row }) => lines[row]) ?? lines).map((line): uPlot.Series => {
     const stroke = lineColor(line?.color ?? 0, dark);
     const points = { show: false, size: 4, filter: lonePoints };
-    return { stroke, width, points, fill: areas ? stroke + AREA_OPACITY : undefined };
+    const area = areas && { fill: stroke + AREA_OPACITY, paths: areaPaths(line?.values ?? []) };
+    return { stroke, width, points, ...area };
   });
   const bands = (areas ?? []).flatMap(({ sign }, at, all): uPlot.Band[] =>
     all[at - 1]?.sign === sign ? [{ series: [at + 1, at], dir: sign > 0 ? -1 : 1 }] : [],
   );
   return { series, bands, ...valueAxis(areas ? [...beside, 0] : beside) };
+}
+
+/** An area that has an outline only where its own series has values. */
+function areaPaths(own: Column): uPlot.Series.PathBuilder {
+  return (plot, index, first, last) => {
+    const stroke = new Path2D();
+    plot.data[0].forEach((time, step) => {
+      if (own[step] == null) return;
+      const x = plot.valToPos(time, 'x', true);
+      const y = plot.valToPos(plot.data[index]?.[step] ?? 0, 'y', true);
+      if (own[step - 1] == null) stroke.moveTo(x, y);
+      else stroke.lineTo(x, y);
+    });
+    return { ...uPlot.paths.linear?.()(plot, index, first, last), stroke };
+  };
 }
 
 /** Like `lineLayers`, but as one image without antialiasing, in which no line can stand out. */
@@ -84,9 +102,8 @@ export function rasterLayers(
   dark: boolean,
 ): Layers {
   const edges = areas?.map((area) => area.edge) ?? lines.map((line) => line.values);
-  const colors = (areas?.map(({ row }) => lines[row]) ?? lines).map((line) =>
-    lineColor(line?.color ?? 0, dark),
-  );
+  const owners = areas?.map(({ row }) => lines[row]) ?? lines;
+  const colors = owners.map((line) => lineColor(line?.color ?? 0, dark));
   const paint = (plot: uPlot): void => {
     const { ctx, bbox } = plot;
     const [width, height] = [Math.round(bbox.width), Math.round(bbox.height)];
@@ -103,7 +120,7 @@ export function rasterLayers(
       const below = areas[at - 1];
       shade(raster, edge, below?.sign === sign ? below.edge : [], inkOf(colors[at] + AREA_OPACITY));
     });
-    edges.forEach((edge, at) => trace(raster, edge, inkOf(colors[at] ?? '')));
+    edges.forEach((edge, at) => trace(raster, edge, inkOf(colors[at] ?? ''), owners[at]?.values));
     const canvas = new OffscreenCanvas(height, width);
     canvas.getContext('2d')?.putImageData(image, 0, 0);
     ctx.save();
@@ -129,11 +146,16 @@ function extent(values: Column): [number, number] {
 function valueAxis(beside: number[]): Pick<Layers, 'scale' | 'axis'> {
   const range: uPlot.Range.Function = (_, min, max) => {
     const all = [min, max, ...beside].filter(Number.isFinite);
-    return all.length === 0
-      ? [0, 1]
-      : uPlot.rangeNum(Math.min(...all), Math.max(...all), 0.1, true);
+    return all.length === 0 ? [0, 1] : valueRange(Math.min(...all), Math.max(...all));
   };
-  return { scale: { range }, axis: { values: (_, splits) => axisLabels(splits) } };
+  const axis: uPlot.Axis = {
+    // uPlot draws no axis unless one of these distances is wide enough.
+    incrs: [Infinity],
+    splits: (plot, _, min, max) =>
+      valueTicks(min, max, plot.height / VALUE_LABEL_PIXELS),
+    values: (_, splits) => axisLabels(splits),
+  };
+  return { scale: { range }, axis };
 }
 
 /** A piece of a line that is narrower than a pixel would not show, so it is drawn as a dot. */
