@@ -8,7 +8,7 @@ use cluster::Cluster;
 use cluster::state::Effect;
 use journal::files::Files;
 use parking_lot::Mutex;
-use proto::Epoch;
+use proto::{Epoch, TenantName};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use storage::StorageError;
@@ -26,7 +26,7 @@ use crate::read::Admission;
 use compactor::Compactor;
 use deleting::deleted_tenants;
 use expiry::ExpiryClock;
-use jobs::Resources;
+use jobs::{Resources, Running};
 use merging::DiskMerges;
 use shipping::{OpenBucket, Shipping};
 
@@ -60,6 +60,8 @@ pub struct Blocks {
     shipping: Option<Arc<Shipping>>,
     compactor: Option<Arc<Compactor>>,
     disk_merges: Option<DiskMerges>,
+    /// The result and the tenant of the merge that is running on the disk.
+    merging: Running<(Ulid, Option<TenantName>)>,
     resources: Resources,
     /// The reads whose memory the lists of blocks take.
     reads: OnceLock<Admission>,
@@ -106,16 +108,23 @@ impl Blocks {
         let shipping = bucket
             .map(|bucket| Shipping::new(config, env, cluster, &local, read, pages.clone(), bucket));
         let shipping = shipping.map(Arc::new);
-        let compactor =
-            shipping.clone().map(|shipping| Compactor::new(config, env, cluster, shipping));
+        let compactor = shipping
+            .clone()
+            .map(|shipping| Arc::new(Compactor::new(config, env, cluster, shipping)));
+        if let Some(jobs) = compactor.clone()
+            && let Err(error) = run_blocking(&*env.threads, move || jobs.remove_staging()).await?
+        {
+            tracing::warn!(%error, "the files of an interrupted job stay on the disk");
+        }
         Ok(Arc::new(Blocks {
             files: env.files.clone(),
             threads: env.threads.clone(),
             cluster: cluster.clone(),
             local,
             shipping,
-            compactor: compactor.map(Arc::new),
+            compactor,
             disk_merges: DiskMerges::of(config),
+            merging: Running::default(),
             resources: Resources::new(config, env),
             reads: OnceLock::new(),
             pages,

@@ -95,7 +95,7 @@ impl Progress {
         self.clear_node(services, &state).await?;
         let reported = self.report_cleared(services, &state).await;
         self.clear_bucket(services, &state).await?;
-        Ok(reported?)
+        reported
     }
 
     /// Clears head and disk of the deletions that this disk has not seen yet.
@@ -143,17 +143,17 @@ impl Progress {
         &mut self,
         services: &Services,
         state: &ClusterState,
-    ) -> Result<(), StorageError> {
+    ) -> Result<(), NodeError> {
         let blocks = &services.blocks;
         let node = services.cluster.node_id();
         let numbers = state.tenants_to_clear(node).map(|(_, deletion)| deletion.number);
         let Some(number) = numbers.max() else { return Ok(()) };
-        let compactor = blocks.compactor();
-        if compactor.is_some_and(|jobs| jobs.is_running(|tenant| state.must_clear(node, tenant)))
+        if blocks.has_running_job(|tenant| state.must_clear(node, tenant))
             || blocks.is_uploading(&self.unfinished)
         {
             return Ok(());
         }
+        blocks.remove_leftovers().await?;
         blocks.erase(self.unfinished.clone()).await?;
         self.unfinished.clear();
         tracing::info!(number, "this node has nothing left of deleted tenants");

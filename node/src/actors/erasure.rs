@@ -48,16 +48,14 @@ impl DiskErasure {
         self.clear_head(services, erasures).await?;
         let Services { blocks, metrics, .. } = services;
         let mut findings = erasures.nothing_found();
-        blocks
-            .erase_from_blocks(erasures, &mut self.searched, metrics)
-            .await?
-            .report(&mut findings);
+        let mut remnants = blocks.erase_from_blocks(erasures, &mut self.searched, metrics).await?;
+        // Last, since a block may be set aside or half deleted until then.
         if !is_reported_clear(services, erasures) {
-            // A damaged block may have been set aside since the head was cleared.
-            let (blocks, own) = (blocks.clone(), erasures.clone());
-            let remove = move || blocks.remove_spare_files(&own.tombstones);
-            run_blocking(&*services.threads, remove).await??;
+            let before = reported(services).unwrap_or_default();
+            blocks.erase_set_aside(erasures, &before, &mut remnants).await?;
+            blocks.remove_leftovers().await?;
         }
+        remnants.report(&mut findings);
         findings.cached = blocks.cached_deletions(erasures);
         Ok(findings)
     }
@@ -101,7 +99,6 @@ impl DiskErasure {
         let (own_blocks, own, pause) = (blocks.clone(), erasures.clone(), pause(services));
         let start_afresh = move || {
             own_blocks.add_unlisted(&own.tombstones)?;
-            own_blocks.remove_spare_files(&own.tombstones)?;
             if journal::planted!("keep-spare-segments") {
                 return Ok(());
             }

@@ -53,7 +53,8 @@ pub(crate) struct Compactor {
     kept_min: Duration,
     disk_retention: Duration,
     replica_labels: Vec<String>,
-    staging: PathBuf,
+    /// Locked by the job that is running.
+    staging: tokio::sync::Mutex<PathBuf>,
     part_bytes: u64,
     clock: Mutex<ExpiryClock>,
     random: Mutex<StdRng>,
@@ -100,7 +101,7 @@ impl Compactor {
             kept_min: kept_min(config),
             disk_retention: config.tsdb.retention,
             replica_labels: config.query.replica_labels.clone(),
-            staging: config.tsdb.path.join(STAGING_DIRECTORY),
+            staging: config.tsdb.path.join(STAGING_DIRECTORY).into(),
             part_bytes: config.store.part_bytes,
             clock: Mutex::new(ExpiryClock::open(time, None)),
             random: Mutex::new(StdRng::seed_from_u64(env.seed ^ 0x6a6f_6273)),
@@ -210,9 +211,11 @@ impl Compactor {
         if has_jobs { self.clock.lock().advance(now_ms) } else { now_ms }
     }
 
-    /// Removes what a killed job has left on the disk. No job may be running. The call blocks.
+    /// Removes what a killed or failed job has left on the disk. The call blocks.
     pub(super) fn remove_staging(&self) -> Result<(), StorageError> {
-        match self.resources.files.remove_dir_all(&self.staging) {
+        // A job empties the folder before it uses it.
+        let Ok(staging) = self.staging.try_lock() else { return Ok(()) };
+        match self.resources.files.remove_dir_all(&staging) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
             removed => {
                 removed.map_err(|error| StorageError::io("remove the files of a job", error))

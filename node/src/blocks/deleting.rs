@@ -61,6 +61,24 @@ impl Blocks {
         self.shipping.iter().any(|shipping| blocks.keys().any(|id| shipping.is_uploading(*id)))
     }
 
+    /// Whether a job whose tenant `matches` is running, on the disk or in the bucket.
+    pub(crate) fn has_running_job(&self, matches: impl Fn(&str) -> bool) -> bool {
+        self.merging.any(|(_, tenant)| tenant.as_ref().is_some_and(|it| matches(it.as_str())))
+            || self.compactor.iter().any(|compactor| compactor.is_running(&matches))
+    }
+
+    /// Removes the files that failed cuts, jobs and removals have left. They may be any tenant's.
+    pub(crate) async fn remove_leftovers(self: &Arc<Self>) -> Result<(), NodeError> {
+        let _cuts = self.lock_cuts().await;
+        let blocks = self.clone();
+        let removed = run_blocking(&*self.threads, move || {
+            let in_use = |ulid| blocks.merging.any(|(result, _)| *result == ulid);
+            blocks.local.remove_leftovers(in_use)?;
+            blocks.compactor.iter().try_for_each(|compactor| compactor.remove_staging())
+        });
+        Ok(removed.await??)
+    }
+
     /// Deletes blocks of deleted tenants from the bucket. If one fails, the others go on.
     pub(crate) async fn erase(
         &self,

@@ -19,6 +19,7 @@ use crate::error::NodeError;
 use crate::metrics::Metrics;
 
 mod bucket;
+mod set_aside;
 
 pub(crate) use bucket::BucketSearch;
 
@@ -41,7 +42,7 @@ pub(crate) struct Searched(BTreeMap<Ulid, (u64, BTreeSet<String>)>);
 
 /// The blocks that have the samples of each deletion, by the reason why they are still there.
 #[derive(Default)]
-pub(crate) struct Remnants(BTreeMap<(String, &'static str), Vec<Ulid>>);
+pub(crate) struct Remnants(BTreeMap<(String, &'static str), BTreeSet<Ulid>>);
 
 impl Erasures {
     /// `None` if no deletion is final.
@@ -95,7 +96,7 @@ impl Searched {
 
 impl Remnants {
     fn add(&mut self, deletions: BTreeSet<String>, block: Ulid, why: &'static str) {
-        deletions.into_iter().for_each(|id| self.0.entry((id, why)).or_default().push(block));
+        deletions.into_iter().for_each(|id| _ = self.0.entry((id, why)).or_default().insert(block));
     }
 
     pub(crate) fn report(self, findings: &mut Findings) {
@@ -162,7 +163,13 @@ impl Blocks {
                     ..Selection::default()
                 };
                 for (ulid, _) in self.local.damaged_for(&selection) {
-                    remnants.add(erasures.are_open(&[tombstone]), ulid, "damaged");
+                    let (local, open) = (self.local.clone(), erasures.are_open(&[tombstone]));
+                    // An operator may have moved it away.
+                    if !open.is_empty()
+                        && run_blocking(&*self.threads, move || local.has_files(ulid)).await??
+                    {
+                        remnants.add(open, ulid, "damaged");
+                    }
                 }
             }
         }
@@ -207,17 +214,6 @@ impl Blocks {
     /// call blocks.
     pub(crate) fn add_unlisted(&self, tombstones: &TenantTombstones) -> Result<(), StorageError> {
         self.local.add_unlisted(|tenant| tombstones.contains_key(tenant))
-    }
-
-    /// Removes files that nothing needs: damaged blocks that were set aside, and what a killed job
-    /// has left. No job may be running. The call blocks.
-    pub(crate) fn remove_spare_files(
-        &self,
-        tombstones: &TenantTombstones,
-    ) -> Result<(), StorageError> {
-        self.local
-            .delete_set_aside_of(|tenant| tenant.is_none_or(|it| tombstones.contains_key(it)))?;
-        self.compactor.iter().try_for_each(|compactor| compactor.remove_staging())
     }
 
     /// The deletions whose samples this node may have cached from the bucket.

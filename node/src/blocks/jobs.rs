@@ -68,7 +68,7 @@ impl Resources {
     }
 }
 
-/// Jobs or uploads that may still write to the bucket. The deletion of a tenant waits for them.
+/// Jobs or uploads that may still write samples. The deletion of a tenant waits for them.
 #[derive(Default)]
 pub(super) struct Running<K>(Mutex<Vec<K>>);
 

@@ -125,6 +125,8 @@ impl Blocks {
     ) -> Result<(), NodeError> {
         let replaced: Vec<Ulid> = inputs.iter().map(|meta| meta.ulid).collect();
         let result = self.draw_ulid(self.cluster.lease().cluster_time_ms().unwrap_or(0));
+        let _running =
+            self.merging.begin((result, inputs[0].tenant(&self.tenant_label, None).ok()));
         let files = self.resources.files.clone();
         let memory_bytes = self.resources.memory_bytes;
         let local = self.local.clone();

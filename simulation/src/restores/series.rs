@@ -200,6 +200,9 @@ impl Deleting {
 
     fn delete_under_faults(&mut self) -> Result<()> {
         self.write(3)?;
+        let host = &self.run.nodes[self.deletions.len() % self.run.nodes.len()];
+        let copied = host.disk.leave_copies_of_blocks();
+        copied.map_err(|error| SimulationError::Stuck(format!("copying blocks: {error}")))?;
         self.run.store.fail(BucketFault::Slow, 50);
         let skips_delay = self.run.random.percent(60);
         self.delete(skips_delay)?;

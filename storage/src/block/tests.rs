@@ -377,6 +377,43 @@ fn an_unlisted_block_is_added_if_it_is_wanted_and_counts_as_damaged_if_it_is_cor
 }
 
 #[test]
+fn an_empty_directory_or_a_file_with_the_name_of_a_block_is_no_damage() {
+    let (files, _, _) = written(sample_series(5));
+    let blocks = LocalBlocks::open(files.clone(), Path::new(DIR), options()).unwrap();
+    files.create_dir_durable(&blocks.path(spec(2).ulid)).unwrap();
+    files.write_atomic(&blocks.path(spec(3).ulid), b"a note").unwrap();
+    blocks.add_unlisted(|_| true).unwrap();
+    assert_eq!(blocks.damaged(), []);
+}
+
+#[test]
+fn a_read_error_does_not_make_the_owner_of_a_set_aside_block_unknown() {
+    let (files, _, meta) = written(sample_series(5));
+    let tenant = meta.tenant(&options().tenant_label, None).unwrap();
+    let faulty = Arc::new(FaultyFiles::new(files.clone()));
+    let blocks = LocalBlocks::open(faulty.clone(), Path::new(DIR), options()).unwrap();
+    blocks.set_aside(meta.ulid).unwrap();
+    faulty.faults().fail_all(Operation::Read, std::io::ErrorKind::Other, |_| true);
+    blocks.delete_tenant(&tenant).expect_err("the block may be the tenant's");
+    faulty.faults().heal();
+    blocks.delete_tenant(&tenant).unwrap();
+    assert_eq!(files.list(Path::new(DIR)).unwrap(), []);
+}
+
+#[test]
+fn leftovers_are_removed_unless_they_are_in_use() {
+    let (files, _, meta) = written(sample_series(5));
+    let path = Path::new(DIR);
+    let blocks = LocalBlocks::open(files.clone(), path, options()).unwrap();
+    let names = [(2, CREATION_SUFFIX), (3, CREATION_SUFFIX), (4, DELETION_SUFFIX)]
+        .map(|(number, suffix)| format!("{}{suffix}", spec(number).ulid));
+    names.iter().for_each(|name| files.create_dir_durable(&path.join(name)).unwrap());
+    blocks.remove_leftovers(|ulid| ulid == spec(2).ulid).unwrap();
+    let left = Vec::from_iter(files.list(path).unwrap().into_iter().map(|entry| entry.name));
+    assert_eq!(left, [meta.ulid.to_string(), names[0].clone()]);
+}
+
+#[test]
 fn a_damaged_block_lacks_only_where_it_belongs() {
     let (files, dir, meta) = written(sample_series(5));
     let path = Path::new(DIR);

@@ -170,10 +170,11 @@ async fn run_one(
 ) -> Result<u64, JobError> {
     compactor.shipping.listings().check_sole_user().await?;
     let bucket = compactor.shipping.index().bucket().clone();
+    let staging = compactor.staging.lock().await;
     let place = Workplace {
         store: bucket.store().clone(),
         files: compactor.resources.files.clone(),
-        staging: compactor.staging.clone(),
+        staging: staging.clone(),
         local_blocks: compactor.shipping.local().dir().to_owned(),
         memory_bytes: compactor.resources.memory_bytes,
         part_bytes: compactor.part_bytes,

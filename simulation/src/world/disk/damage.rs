@@ -1,8 +1,11 @@
 //! Damage at rest: flipped bits, zeroed sectors, truncated files.
 
+use std::io;
 use std::path::{Path, PathBuf};
 
 use journal::files::{Files, parent};
+use storage::block::{CREATION_SUFFIX, DELETION_SUFFIX};
+use ulid::Ulid;
 
 use super::Disk;
 use super::barrier::is_within;
@@ -106,6 +109,23 @@ impl Disk {
         };
         let is_checked = area == Area::Chunks && offset >= CHUNKS_HEADER_BYTES;
         Some(Damaged { path: path.clone(), is_checked, words })
+    }
+
+    /// Copies each block to a directory such as a failed cut, a failed removal or damage leaves.
+    pub(crate) fn leave_copies_of_blocks(&self) -> io::Result<()> {
+        let suffixes = [CREATION_SUFFIX, DELETION_SUFFIX, ".damaged"].into_iter().cycle();
+        for ((meta, _), suffix) in self.files_of(Area::Meta).into_iter().zip(suffixes) {
+            let block = parent(&meta);
+            let name = block.file_name().and_then(|name| name.to_str()).unwrap_or_default();
+            let Ok(ulid) = Ulid::from_string(name) else { continue };
+            let copy = block.with_file_name(format!("{}{suffix}", Ulid(ulid.0 ^ 1)));
+            self.memory.create_dir_durable(&copy)?;
+            for file in ["index", "meta.json"] {
+                self.memory
+                    .write_atomic(&copy.join(file), &self.memory.read(&block.join(file))?)?;
+            }
+        }
+        Ok(())
     }
 
     /// An offset with content if 16 tries find one, because segments are filled with zeros in

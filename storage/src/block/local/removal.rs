@@ -1,5 +1,9 @@
 //! Deletes the blocks of a data directory, and sets damaged ones aside.
 
+use std::io;
+use std::io::ErrorKind::{NotADirectory, NotFound};
+use std::path::{Path, PathBuf};
+
 use proto::TenantName;
 use ulid::Ulid;
 
@@ -8,9 +12,9 @@ use super::{DELETION_SUFFIX, LocalBlocks};
 use crate::StorageError;
 use crate::block::damage::{Damage, is_damage};
 use crate::block::inventory::unless_gone;
-use crate::block::{BlockMeta, META_FILE, read_meta};
+use crate::block::{BlockMeta, CREATION_SUFFIX, META_FILE, read_meta};
 
-/// Suffix of a damaged block whose samples are in the bucket.
+/// Suffix of a damaged block that is not read any more.
 const DAMAGED_SUFFIX: &str = ".damaged";
 
 impl LocalBlocks {
@@ -21,7 +25,7 @@ impl LocalBlocks {
         let known = self.state.lock().metas.remove(ulid, &self.options);
         let Some(meta) = known else { return Ok(()) };
         self.open.remove(ulid);
-        let doomed = self.dir.join(format!("{ulid}{DELETION_SUFFIX}"));
+        let doomed = self.doomed_path(ulid);
         let failed = StorageError::failed("delete the block", ulid);
         if let Err(error) = unless_gone(self.files.rename(&self.path(ulid), &doomed)) {
             self.state.lock().metas.insert(meta, &self.options);
@@ -40,7 +44,7 @@ impl LocalBlocks {
     /// save what is left of it, until [`LocalBlocks::delete_set_aside`].
     pub fn set_aside(&self, ulid: Ulid) -> Result<(), StorageError> {
         let failed = StorageError::failed("set aside the block", ulid);
-        let aside = self.dir.join(format!("{ulid}{DAMAGED_SUFFIX}"));
+        let aside = self.aside_path(ulid);
         let _removing = self.removing.lock();
         self.remove_from_inventory(ulid)?;
         // Somebody may have removed the block, or set it aside by hand.
@@ -63,16 +67,63 @@ impl LocalBlocks {
 
     /// Deletes the blocks that were set aside and are older than this.
     pub fn delete_set_aside(&self, before_ms: i64) -> Result<(), StorageError> {
-        let failed = StorageError::failed("delete damaged blocks in", self.dir.display());
-        for entry in self.files.list(&self.dir).map_err(&failed)? {
-            let stem = entry.name.strip_suffix(DAMAGED_SUFFIX);
-            let ulid = stem.and_then(|stem| Ulid::from_string(stem).ok());
-            let made_ms = ulid.map(|ulid| i64::try_from(ulid.timestamp_ms()).unwrap_or(i64::MAX));
-            if made_ms.is_some_and(|made_ms| made_ms < before_ms) {
-                self.files.remove_dir_all(&self.dir.join(&entry.name)).map_err(&failed)?;
+        let mut old = self.named_with(DAMAGED_SUFFIX)?;
+        old.retain(|ulid| i64::try_from(ulid.timestamp_ms()).is_ok_and(|ms| ms < before_ms));
+        old.into_iter().try_for_each(|ulid| self.remove_set_aside(ulid))
+    }
+
+    /// The blocks that were set aside, with their metas unless those are damaged too.
+    pub fn list_set_aside(&self) -> Result<Vec<(Ulid, Option<BlockMeta>)>, StorageError> {
+        let mut found = Vec::new();
+        for ulid in self.named_with(DAMAGED_SUFFIX)? {
+            let dir = self.aside_path(ulid);
+            let json = self.files.read(&dir.join(META_FILE));
+            let json = json.map_err(StorageError::failed("read the meta in", dir.display()));
+            match json.and_then(|json| BlockMeta::parse(META_FILE, &json)) {
+                Ok(meta) => found.push((ulid, Some(meta))),
+                Err(_) if !self.is_filled(&dir)? => {}
+                Err(error) if is_damage(&error) => found.push((ulid, None)),
+                Err(error) => return Err(error),
             }
         }
+        Ok(found)
+    }
+
+    /// Deletes a block that was set aside, durably.
+    pub fn remove_set_aside(&self, ulid: Ulid) -> Result<(), StorageError> {
+        let (aside, doomed) = (self.aside_path(ulid), self.doomed_path(ulid));
+        let _removing = self.removing.lock();
+        // Renamed first, or a crash could leave the samples without the meta of their tenant.
+        let remove = || {
+            self.remove_entry(&doomed)?;
+            unless_gone(self.files.rename(&aside, &doomed))?;
+            self.files.sync_dir(&self.dir)?;
+            self.remove_entry(&doomed)?;
+            self.files.sync_dir(&self.dir)
+        };
+        remove().map_err(StorageError::failed("delete", aside.display()))?;
+        tracing::warn!(path = %aside.display(), "deleted a damaged block that was set aside");
         Ok(())
+    }
+
+    /// Durably removes the blocks that are half written or half deleted, except those that are
+    /// `in_use`. No cut may be running.
+    pub fn remove_leftovers(&self, in_use: impl Fn(Ulid) -> bool) -> Result<(), StorageError> {
+        let failed = StorageError::failed("remove unfinished blocks in", self.dir.display());
+        let _removing = self.removing.lock();
+        for suffix in [CREATION_SUFFIX, DELETION_SUFFIX] {
+            for ulid in self.named_with(suffix)?.into_iter().filter(|ulid| !in_use(*ulid)) {
+                let directory = format!("{ulid}{suffix}");
+                tracing::info!(directory, "removing a block that is half written or half deleted");
+                self.remove_entry(&self.dir.join(directory)).map_err(&failed)?;
+            }
+        }
+        self.files.sync_dir(&self.dir).map_err(&failed)
+    }
+
+    /// Whether anything is left in a block's directory.
+    pub fn has_files(&self, ulid: Ulid) -> Result<bool, StorageError> {
+        self.is_filled(&self.path(ulid))
     }
 
     /// Deletes the blocks of a tenant, also those that were set aside and still name it.
@@ -80,7 +131,14 @@ impl LocalBlocks {
         self.add_unlisted(|owner| owner == tenant)?;
         self.add_damaged_of(tenant)?;
         self.of_tenant(tenant).into_iter().try_for_each(|ulid| self.delete(ulid))?;
-        self.delete_set_aside_of(|owner| owner == Some(tenant))
+        for (ulid, meta) in self.list_set_aside()? {
+            match meta.and_then(|meta| tenant_of(&meta, &self.options)) {
+                Some(owner) if owner == *tenant => self.remove_set_aside(ulid)?,
+                Some(_) => {}
+                None => warn_of_unknown_owner(tenant, &self.aside_path(ulid)),
+            }
+        }
+        Ok(())
     }
 
     /// Adds the blocks of the `wanted` tenants that a disk error kept out of the list after they
@@ -100,6 +158,8 @@ impl LocalBlocks {
                     self.add(ulid)?;
                 }
                 Ok(_) => {}
+                // It never was in the list, so nothing is lost.
+                Err(_) if !self.has_files(ulid)? => {}
                 Err(error) if is_damage(&error) => {
                     self.state.lock().damaged.add(ulid, Damage::unknown(&error));
                 }
@@ -117,48 +177,63 @@ impl LocalBlocks {
                 Ok(owner) if owner.as_ref() == Some(tenant) => _ = self.add(ulid)?,
                 Ok(_) => {}
                 // Permanent damage must not hold up all deletions.
-                Err(error) => tracing::warn!(
-                    %tenant, path = %self.path(ulid).display(), %error,
-                    "cannot tell whether a damaged block belongs to the tenant that is being \
-                     deleted; the block stays on the disk"
-                ),
+                Err(_) => warn_of_unknown_owner(tenant, &self.path(ulid)),
             }
         }
         Ok(())
     }
 
     fn unlisted(&self) -> Result<Vec<Ulid>, StorageError> {
+        let mut ulids = self.named_with("")?;
+        ulids.retain(|ulid| self.meta(*ulid).is_none());
+        Ok(ulids)
+    }
+
+    /// The ULIDs of the directory's entries that have this suffix.
+    fn named_with(&self, suffix: &str) -> Result<Vec<Ulid>, StorageError> {
         let failed = StorageError::failed("list the blocks in", self.dir.display());
         let entries = self.files.list(&self.dir).map_err(failed)?;
-        let ulids = entries.iter().filter_map(|entry| Ulid::from_string(&entry.name).ok());
-        Ok(ulids.filter(|ulid| self.meta(*ulid).is_none()).collect())
+        let stems = entries.iter().filter_map(|entry| entry.name.strip_suffix(suffix));
+        Ok(stems.filter_map(|stem| Ulid::from_string(stem).ok()).collect())
     }
 
     fn read_tenant(&self, ulid: Ulid) -> Result<Option<TenantName>, StorageError> {
         Ok(tenant_of(&read_meta(self.files.as_ref(), &self.path(ulid))?, &self.options))
     }
 
-    /// Deletes the blocks that were set aside and whose tenant is `wanted`. That is `None` if their
-    /// meta no longer tells.
-    pub fn delete_set_aside_of(
-        &self,
-        wanted: impl Fn(Option<&TenantName>) -> bool,
-    ) -> Result<(), StorageError> {
-        let failed = StorageError::failed("delete damaged blocks in", self.dir.display());
-        let entries = self.files.list(&self.dir).map_err(&failed)?;
-        for entry in entries.iter().filter(|entry| entry.name.ends_with(DAMAGED_SUFFIX)) {
-            let dir = self.dir.join(&entry.name);
-            let json = self.files.read(&dir.join(META_FILE)).unwrap_or_default();
-            let meta = BlockMeta::parse(META_FILE, &json).ok();
-            if wanted(meta.and_then(|meta| tenant_of(&meta, &self.options)).as_ref()) {
-                self.files.remove_dir_all(&dir).map_err(&failed)?;
-            }
+    fn is_filled(&self, dir: &Path) -> Result<bool, StorageError> {
+        match self.files.list(dir) {
+            Ok(entries) => Ok(!entries.is_empty()),
+            Err(error) if matches!(error.kind(), NotFound | NotADirectory) => Ok(false),
+            Err(error) => Err(StorageError::failed("list", dir.display())(error)),
         }
-        Ok(())
+    }
+
+    fn remove_entry(&self, path: &Path) -> io::Result<()> {
+        match self.files.remove_dir_all(path) {
+            Err(error) if error.kind() == NotADirectory => self.files.remove_file(path),
+            removed => unless_gone(removed),
+        }
+    }
+
+    fn aside_path(&self, ulid: Ulid) -> PathBuf {
+        self.dir.join(format!("{ulid}{DAMAGED_SUFFIX}"))
+    }
+
+    fn doomed_path(&self, ulid: Ulid) -> PathBuf {
+        self.dir.join(format!("{ulid}{DELETION_SUFFIX}"))
     }
 
     fn remove_from_inventory(&self, ulid: Ulid) -> Result<(), StorageError> {
         let removed = self.inventory.iter().try_for_each(|inventory| inventory.remove(ulid));
         removed.map_err(StorageError::failed("remove from the inventory the block", ulid))
     }
+}
+
+fn warn_of_unknown_owner(tenant: &TenantName, block: &Path) {
+    tracing::warn!(
+        %tenant, path = %block.display(),
+        "cannot tell whether a damaged block belongs to the tenant that is being deleted; the \
+         block stays on the disk"
+    );
 }

@@ -1,5 +1,7 @@
 //! `granary series delete` hides samples at once, can be undone, and in the end leaves no byte.
 
+mod disk;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
@@ -208,46 +210,6 @@ fn a_label_value_leaves_head_journal_caches_and_blocks_of_all_resolutions() {
     let dump = promtool::dump(&promtool, &folder);
     let logins = Vec::from_iter(dump.iter().filter(|(labels, _)| labels.contains("logins")));
     assert!(logins.len() == 1 && logins[0].1.len() >= history.samples(1).len(), "{logins:?}");
-}
-
-#[test]
-fn blocks_that_are_unlisted_or_set_aside_meanwhile_are_erased_too() {
-    let cluster = plan(1).flag("--tsdb.retention=0d").flag("--web.enable-admin-api").start();
-    let node = &cluster.nodes[0];
-    for email in [SECRET, "kept"] {
-        send_login(node, "a", email, now_ms() - 3 * DAY_MS);
-    }
-    let local = node.data.join("blocks");
-    let mut block = wait_for("a block with the series", LIMIT, || {
-        let mut found = blocks(&local).into_iter();
-        found.find(|it| !files_with_secret(&it.folder).is_empty()).ok_or("none".to_owned())
-    });
-    // A cut leaves a twin if it cannot read its block back, and tries again. The first one has the
-    // checksum of the original, so the node finds it damaged and sets it aside.
-    let twins = ["0000", "0001"].map(|end| format!("{}{end}", &block.ulid[..22]));
-    for ulid in &twins {
-        let twin = local.join(ulid);
-        std::fs::create_dir_all(twin.join("chunks")).expect("the data directory is writable");
-        for file in ["index", "chunks/000001"] {
-            std::fs::copy(block.folder.join(file), twin.join(file)).expect("the block is there");
-        }
-        block.meta["compaction"]["sources"] = json!([ulid]);
-        block.meta["ulid"] = json!(ulid);
-        std::fs::write(twin.join("meta.json"), block.meta.to_string()).expect("it is writable");
-        let extensions = block.meta["thanos"]["extensions"].as_object_mut().expect("an object");
-        extensions.remove("granary_crc32c");
-    }
-
-    run(node, &["delete", "--tenant=a", &format!("{{email={SECRET:?}}}"), "--yes", "--skip-delay"]);
-    wait_for("the deletion to be done", LIMIT, || {
-        let row = last_deletion(node);
-        (row["state"] == "done").then_some(()).ok_or(row.to_string())
-    });
-    for folder in [&node.data, &cluster.bucket()] {
-        assert_eq!(files_with_secret(folder), [""; 0].map(PathBuf::from));
-    }
-    let was_damaged = twins.map(|ulid| node.log_text().contains(&format!("{ulid}.damaged")));
-    assert_eq!(was_damaged, [true, false]);
 }
 
 #[test]
