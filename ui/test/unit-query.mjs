@@ -5,7 +5,7 @@ import { load } from './source.mjs';
 
 const { toCsv } = await load('csv');
 const format = await load('format');
-const { utcTicks, valueRange, valueTicks } = await load('graph/axes');
+const { localTicks, utcTicks, valueRange, valueTicks } = await load('graph/axes');
 const { heatmapOf, heightOf } = await load('graph/heatmap');
 const { linesOf, shortPieces, stacked } = await load('graph/lines');
 const { compareSides, reasonOf } = await load('explain/join');
@@ -85,7 +85,7 @@ test('a raster has lines, dots and areas where the values are, and nothing in ga
   const spikeAndGap = [1, 4, 1, 1, 1, 1, 1, null, null, 1, 1, 1, 1, 1, 1, 1, 1, 0];
   const dense = picture(thirds, (raster) => trace(raster, spikeAndGap, 1));
   assert.deepEqual(dense, ['1........', '1........', '1........', '11.111...', '.....1...']);
-  const short = picture([3, 4, 8], (raster) => trace(raster, [2, 2, 2], 1, [0, 0, null]));
+  const short = picture([3, 4, 8], (raster) => trace(raster, [2, 2, null], 1));
   assert.deepEqual(short, ['.........', '...111...', '...111...', '...111...', '.........']);
   const area = picture([0, 3, 5, 8], (raster) => shade(raster, [1, 4, null, 4], [1, 1], 2));
   assert.deepEqual(area, ['.........', '..2......', '.22......', '222......', '.........']);
@@ -105,6 +105,20 @@ test('ticks are at round values of any size, and at round times of UTC', () => {
   assert.equal(days('2026-03-07T05:00Z', '2026-03-09', 1), '2026-03-08 2026-03-09');
   assert.equal(days('2025-10-02', '2026-04-01', 90), '2026-01-01 2026-04-01');
   assert.equal(days('2021-10-02', '2025-04-01', 730), '2022-01-01 2024-01-01');
+});
+
+test('local ticks stay at midnight when the clock changes', () => {
+  const hours = (zone, from, days, distance) => {
+    process.env.TZ = zone;
+    const min = Date.parse(from) / 1000;
+    const ticks = localTicks(min, min + days * 86_400, distance);
+    return ticks.map((time) => new Date(time * 1000).getHours());
+  };
+  assert.deepEqual(hours('Europe/Berlin', '2026-10-25T10:00Z', 3, 86_400), [0, 0, 0]);
+  assert.deepEqual(hours('Europe/Berlin', '2026-10-24T23:00Z', 1 / 8, 3600), [1, 2, 2, 3]);
+  // That midnight does not exist.
+  assert.deepEqual(hours('America/Santiago', '2026-09-04T10:00Z', 3, 86_400), [0, 1, 0]);
+  delete process.env.TZ;
 });
 
 test('a value axis covers its values, and has several labels that all differ', () => {
@@ -141,6 +155,8 @@ test('lines have gaps, and a stack closes them', () => {
   const edges = (columns) => stacked(columns).flatMap((area) => area.edge);
   assert.deepEqual(edges(lines.map((line) => line.values)), [3, null, 1, 3, null, 6]);
   assert.deepEqual(edges([[10], [-8], [1], [-1]]), [10, 11, -8, -9]);
+  const outlines = stacked([[3, 3, 3], [1, null, -1]]).flatMap((area) => area.outline);
+  assert.deepEqual(outlines, [3, 3, 3, 4, null, null, null, null, -1]);
 });
 
 test('pieces that are too short for a line become dots', () => {

@@ -34,13 +34,26 @@ export function utcTicks(min: number, max: number, distance: number): number[] {
   return ticks.map((month) => seconds(Date.UTC(1970, month))).filter((time) => time >= min);
 }
 
+/** The same in local time. Those of uPlot drift if the clock changes on the first day. */
+export function localTicks(min: number, max: number, distance: number): number[] {
+  const offset = (time: number) => -60 * new Date(time * 1000).getTimezoneOffset();
+  const ahead = offset(min);
+  // So that an hour that occurs twice has ticks both times.
+  if (distance <= 3600) return utcTicks(min + ahead, max + ahead, distance).map((at) => at - ahead);
+  const ticks = utcTicks(min + ahead, max + offset(max), distance).map((onClock) => {
+    const at = new UtcDate(onClock * 1000);
+    return seconds(+new Date(at.getFullYear(), at.getMonth(), at.getDate(), at.getHours()));
+  });
+  return ticks.filter((time) => time >= min && time <= max);
+}
+
 /** The ends of a value axis, with a margin that does not cross 0. */
 export function valueRange(min: number, max: number): [number, number] {
   const size = Math.max(-min, max);
   if (size === 0) return [0, 1];
   const tenth = max / 10 - min / 10;
   // Values that differ only by rounding errors count as equal.
-  const margin = tenth > size * 1e-13 ? tenth : size;
+  const margin = tenth > size * 5e-15 ? tenth : size;
   return [
     Math.max(min - margin, min < 0 ? -Number.MAX_VALUE : 0),
     Math.min(max + margin, max > 0 ? Number.MAX_VALUE : 0),

@@ -97,6 +97,8 @@ export interface Area {
   row: number;
   sign: 1 | -1;
   edge: Column;
+  /** The edge, with gaps where the line has no value of this sign. */
+  outline: Column;
 }
 
 /** Positive values are stacked upwards, and negative ones downwards. A gap counts as 0. */
@@ -111,7 +113,8 @@ export function stacked(lines: Column[]): Area[] {
     return lines.flatMap((line, row) => {
       if (!line.some(has)) return [];
       edge = edge.map((sum, step) => (sum !== null && has(line[step]) ? sum + line[step] : sum));
-      return [{ row, sign, edge }];
+      const outline = line.every(has) ? edge : edge.map((y, step) => (has(line[step]) ? y : null));
+      return [{ row, sign, edge, outline }];
     });
   });
 }

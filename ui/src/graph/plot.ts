@@ -3,7 +3,7 @@
 import uPlot from 'uplot';
 import type { Window } from '../api';
 import { axisLabels, compactNumber } from '../format';
-import { timeRange, UtcDate, utcTicks, valueRange, valueTicks } from './axes';
+import { localTicks, timeRange, UtcDate, utcTicks, valueRange, valueTicks } from './axes';
 import { heatColors, lineColor } from './colors';
 import type { Heatmap } from './heatmap';
 import { shortPieces, type Area, type Column, type Line } from './lines';
@@ -18,6 +18,7 @@ const VALUE_LABEL_PIXELS = 36;
 const BOUND_LABEL_PIXELS = 26;
 const AREA_OPACITY = '77';
 const HEAT_SHADES = 64;
+const DOTS = { show: false, size: 4 };
 
 /** The parts of uPlot's settings that depend on what is drawn. */
 export interface Layers {
@@ -43,7 +44,8 @@ export function frameOptions(
   };
   const size: uPlot.Axis.Size = (_, values) =>
     24 + 7 * Math.max(2, ...(values ?? []).map((text) => text?.length ?? 0));
-  const splits: uPlot.Axis.Splits = (_, __, min, max, distance) => utcTicks(min, max, distance);
+  const splits: uPlot.Axis.Splits = (_, __, min, max, distance) =>
+    (look.utc ? utcTicks : localTicks)(min, max, distance);
   return {
     legend: { show: false },
     padding: [12, 28, 0, 0],
@@ -53,7 +55,7 @@ export function frameOptions(
     series: [{}, ...layers.series],
     bands: layers.bands,
     axes: [
-      { ...axis, space: TIME_LABEL_PIXELS, values: TIME_FORMATS, ...(look.utc && { splits }) },
+      { ...axis, space: TIME_LABEL_PIXELS, values: TIME_FORMATS, splits },
       { ...axis, size, ...layers.axis },
     ],
   };
@@ -67,28 +69,29 @@ export function lineLayers(
   dark: boolean,
 ): Layers {
   const width = lines.length > THICK_LINES_MAX ? 1 / devicePixelRatio : 1.75;
-  const series = (areas?.map(({ row }) => lines[row]) ?? lines).map((line): uPlot.Series => {
-    const stroke = lineColor(line?.color ?? 0, dark);
-    const points = { show: false, size: 4, filter: lonePoints };
-    const area = areas && { fill: stroke + AREA_OPACITY, paths: areaPaths(line?.values ?? []) };
-    return { stroke, width, points, ...area };
-  });
+  const styled = (line: Line | undefined, drawn: Column) => {
+    const filter = (plot: uPlot) => lonePoints(drawn, plot.bbox.width);
+    return { stroke: lineColor(line?.color ?? 0, dark), width, points: { ...DOTS, filter } };
+  };
+  const series: uPlot.Series[] =
+    areas?.map(({ row, outline }) => {
+      const style = styled(lines[row], outline);
+      return { ...style, fill: style.stroke + AREA_OPACITY, paths: areaPaths(outline) };
+    }) ?? lines.map((line) => styled(line, line.values));
   const bands = (areas ?? []).flatMap(({ sign }, at, all): uPlot.Band[] =>
     all[at - 1]?.sign === sign ? [{ series: [at + 1, at], dir: sign > 0 ? -1 : 1 }] : [],
   );
   return { series, bands, ...valueAxis(areas ? [...beside, 0] : beside) };
 }
 
-/** An area that has an outline only where its own series has values. */
-function areaPaths(own: Column): uPlot.Series.PathBuilder {
+/** An area whose outline has gaps of its own. */
+function areaPaths(outline: Column): uPlot.Series.PathBuilder {
   return (plot, index, first, last) => {
     const stroke = new Path2D();
-    plot.data[0].forEach((time, step) => {
-      if (own[step] == null) return;
-      const x = plot.valToPos(time, 'x', true);
-      const y = plot.valToPos(plot.data[index]?.[step] ?? 0, 'y', true);
-      if (own[step - 1] == null) stroke.moveTo(x, y);
-      else stroke.lineTo(x, y);
+    outline.forEach((value, step) => {
+      if (value === null) return;
+      const x = plot.valToPos(plot.data[0][step] ?? 0, 'x', true);
+      stroke[outline[step - 1] == null ? 'moveTo' : 'lineTo'](x, plot.valToPos(value, 'y', true));
     });
     return { ...uPlot.paths.linear?.()(plot, index, first, last), stroke };
   };
@@ -101,9 +104,10 @@ export function rasterLayers(
   beside: number[],
   dark: boolean,
 ): Layers {
-  const edges = areas?.map((area) => area.edge) ?? lines.map((line) => line.values);
-  const owners = areas?.map(({ row }) => lines[row]) ?? lines;
-  const colors = owners.map((line) => lineColor(line?.color ?? 0, dark));
+  const edges = areas?.map((area) => area.outline) ?? lines.map((line) => line.values);
+  const colors = (areas?.map(({ row }) => lines[row]) ?? lines).map((line) =>
+    lineColor(line?.color ?? 0, dark),
+  );
   const paint = (plot: uPlot): void => {
     const { ctx, bbox } = plot;
     const [width, height] = [Math.round(bbox.width), Math.round(bbox.height)];
@@ -120,7 +124,7 @@ export function rasterLayers(
       const below = areas[at - 1];
       shade(raster, edge, below?.sign === sign ? below.edge : [], inkOf(colors[at] + AREA_OPACITY));
     });
-    edges.forEach((edge, at) => trace(raster, edge, inkOf(colors[at] ?? ''), owners[at]?.values));
+    edges.forEach((edge, at) => trace(raster, edge, inkOf(colors[at] ?? '')));
     const canvas = new OffscreenCanvas(height, width);
     canvas.getContext('2d')?.putImageData(image, 0, 0);
     ctx.save();
@@ -159,9 +163,8 @@ function valueAxis(beside: number[]): Pick<Layers, 'scale' | 'axis'> {
 }
 
 /** A piece of a line that is narrower than a pixel would not show, so it is drawn as a dot. */
-function lonePoints(plot: uPlot, index: number): number[] | null {
-  const line = (plot.data[index] ?? []) as Column;
-  const lone = shortPieces(line, line.length / plot.bbox.width);
+function lonePoints(line: Column, pixels: number): number[] | null {
+  const lone = shortPieces(line, line.length / pixels);
   return lone.length > 0 ? lone : null;
 }
 

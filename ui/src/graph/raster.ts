@@ -21,21 +21,18 @@ export function inkOf(color: string): number {
   return new Uint32Array(Uint8Array.from(channels).buffer)[0] ?? 0;
 }
 
-/**
- * Draws a line that is one pixel wide, where `own` has values. A piece that is at most a pixel long
- * also gets a dot.
- */
-export function trace(raster: Raster, values: Column, ink: number, own = values): void {
+/** Draws a line that is one pixel wide. A piece that is at most a pixel long also gets a dot. */
+export function trace(raster: Raster, values: Column, ink: number): void {
   const { columns, top, dotRadius } = raster;
   const scale = raster.height / (top - raster.bottom);
   let start = -1;
   for (let step = 0; step < values.length; step += 1) {
     const value = values[step];
-    if (value == null || own[step] == null) continue;
+    if (value == null) continue;
     const x = columns[step] ?? 0;
     const y = (top - value) * scale;
     if (start < 0) start = x;
-    const next = step + 1 < own.length && own[step + 1] != null ? values[step + 1] : null;
+    const next = step + 1 < values.length ? values[step + 1] : null;
     if (next == null) {
       for (let at = -dotRadius; x - start <= 1 && at <= dotRadius; at += 1) {
         fillColumn(raster, x + at, y - dotRadius, y + dotRadius, ink);
