@@ -26,7 +26,7 @@ use crate::read::Admission;
 use compactor::Compactor;
 use deleting::deleted_tenants;
 use expiry::ExpiryClock;
-use jobs::{Resources, Running};
+use jobs::{Resources, Running, Staging};
 use merging::DiskMerges;
 use shipping::{OpenBucket, Shipping};
 
@@ -59,6 +59,7 @@ pub struct Blocks {
     local: Arc<LocalBlocks>,
     shipping: Option<Arc<Shipping>>,
     compactor: Option<Arc<Compactor>>,
+    staging: Arc<Staging>,
     disk_merges: Option<DiskMerges>,
     /// The result and the tenant of the merge that is running on the disk.
     merging: Running<(Ulid, Option<TenantName>)>,
@@ -108,21 +109,22 @@ impl Blocks {
         let shipping = bucket
             .map(|bucket| Shipping::new(config, env, cluster, &local, read, pages.clone(), bucket));
         let shipping = shipping.map(Arc::new);
-        let compactor = shipping
-            .clone()
-            .map(|shipping| Arc::new(Compactor::new(config, env, cluster, shipping)));
-        if let Some(jobs) = compactor.clone()
-            && let Err(error) = run_blocking(&*env.threads, move || jobs.remove_staging()).await?
-        {
+        let staging = Arc::new(Staging::of(config));
+        let (own, files) = (staging.clone(), env.files.clone());
+        if let Err(error) = run_blocking(&*env.threads, move || own.clear(&*files)).await? {
             tracing::warn!(%error, "the files of an interrupted job stay on the disk");
         }
+        let compactor = shipping
+            .clone()
+            .map(|shipping| Compactor::new(config, env, cluster, shipping, staging.clone()));
         Ok(Arc::new(Blocks {
             files: env.files.clone(),
             threads: env.threads.clone(),
             cluster: cluster.clone(),
             local,
             shipping,
-            compactor,
+            compactor: compactor.map(Arc::new),
+            staging,
             disk_merges: DiskMerges::of(config),
             merging: Running::default(),
             resources: Resources::new(config, env),

@@ -17,6 +17,8 @@ use crate::error::NodeError;
 
 /// Time for which the writing of new journal files pauses between two steps.
 const JOURNAL_PAUSE: std::time::Duration = std::time::Duration::from_millis(2);
+/// Tenants read this, and the error may be about the data of another one.
+const FAILED: &str = "erasing failed (see the node's log)";
 
 /// Clears this node's disk. It runs between jobs, so no earlier job can bring samples back.
 #[derive(Default)]
@@ -34,10 +36,14 @@ impl DiskErasure {
             return;
         };
         let erasures = Arc::new(erasures);
-        match self.erase(services, &erasures).await {
-            Ok(findings) => _ = report(services, findings).await,
-            Err(error) => tracing::error!(%error, "deleted series are not erased yet; retrying"),
-        }
+        let findings = self.erase(services, &erasures).await.unwrap_or_else(|error| {
+            tracing::error!(%error, "deleted series are not erased yet; retrying");
+            let mut findings = reported(services).unwrap_or_default();
+            let open = erasures.not_cleared(&findings).into_iter();
+            findings.left.extend(open.map(|id| (id, vec![FAILED.to_owned()])));
+            findings
+        });
+        report(services, findings).await;
     }
 
     async fn erase(

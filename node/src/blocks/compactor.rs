@@ -1,7 +1,6 @@
 //! Plans the jobs in the bucket from this node's list, flags and clock.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,7 +10,6 @@ use parking_lot::Mutex;
 use proto::TenantName;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
-use storage::StorageError;
 use storage::block::TimeFile;
 use storage::bucket::compaction::{
     Erasure, Job, RANGE_MS, Retention, Rules, expired_local_blocks, other_compactor, plan_erasing,
@@ -20,7 +18,7 @@ use storage::survey::ForeignSummary;
 
 use super::deleting::deleted_tenants;
 use super::expiry::ExpiryClock;
-use super::jobs::{Resources, Running};
+use super::jobs::{Resources, Running, Staging};
 use super::shipping::{Shipping, kept_min};
 use crate::config::{CompactMode, NodeConfig, millis};
 use crate::env::Env;
@@ -35,8 +33,6 @@ pub(crate) use rounds::Rounds;
 
 /// File with the time by which blocks in the bucket expire.
 const EXPIRY_FILE: &str = "bucket-expiry-time";
-/// Folder of the block that a job writes.
-const STAGING_DIRECTORY: &str = "compaction";
 
 /// The jobs in a node's bucket.
 pub(crate) struct Compactor {
@@ -53,8 +49,7 @@ pub(crate) struct Compactor {
     kept_min: Duration,
     disk_retention: Duration,
     replica_labels: Vec<String>,
-    /// Locked by the job that is running.
-    staging: tokio::sync::Mutex<PathBuf>,
+    staging: Arc<Staging>,
     part_bytes: u64,
     clock: Mutex<ExpiryClock>,
     random: Mutex<StdRng>,
@@ -76,6 +71,7 @@ impl Compactor {
         env: &Env,
         cluster: &Cluster,
         shipping: Arc<Shipping>,
+        staging: Arc<Staging>,
     ) -> Compactor {
         let compact = config.compact;
         let time = TimeFile::new(env.files.clone(), config.tsdb.path.join(EXPIRY_FILE));
@@ -101,7 +97,7 @@ impl Compactor {
             kept_min: kept_min(config),
             disk_retention: config.tsdb.retention,
             replica_labels: config.query.replica_labels.clone(),
-            staging: config.tsdb.path.join(STAGING_DIRECTORY).into(),
+            staging,
             part_bytes: config.store.part_bytes,
             clock: Mutex::new(ExpiryClock::open(time, None)),
             random: Mutex::new(StdRng::seed_from_u64(env.seed ^ 0x6a6f_6273)),
@@ -209,18 +205,6 @@ impl Compactor {
     pub(super) fn guarded_ms(&self, now_ms: i64) -> i64 {
         let has_jobs = self.cluster.state().compactors().next().is_some();
         if has_jobs { self.clock.lock().advance(now_ms) } else { now_ms }
-    }
-
-    /// Removes what a killed or failed job has left on the disk. The call blocks.
-    pub(super) fn remove_staging(&self) -> Result<(), StorageError> {
-        // A job empties the folder before it uses it.
-        let Ok(staging) = self.staging.try_lock() else { return Ok(()) };
-        match self.resources.files.remove_dir_all(&staging) {
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
-            removed => {
-                removed.map_err(|error| StorageError::io("remove the files of a job", error))
-            }
-        }
     }
 
     /// Tells the uploads which local blocks the bucket no longer wants. Returns whether that is

@@ -74,7 +74,7 @@ impl Blocks {
         let removed = run_blocking(&*self.threads, move || {
             let in_use = |ulid| blocks.merging.any(|(result, _)| *result == ulid);
             blocks.local.remove_leftovers(in_use)?;
-            blocks.compactor.iter().try_for_each(|compactor| compactor.remove_staging())
+            blocks.staging.clear(&*blocks.files)
         });
         Ok(removed.await??)
     }

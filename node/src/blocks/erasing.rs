@@ -68,6 +68,12 @@ impl Erasures {
         ids.filter(|id| tombstones.iter().any(|tombstone| tombstone.deletion == *id)).collect()
     }
 
+    /// The IDs of those that a disk is not clear of, by its last report.
+    pub(crate) fn not_cleared(&self, report: &Findings) -> BTreeSet<String> {
+        let all = self.state.series_deletions().filter(|it| it.has(Effect::Erased));
+        all.filter(|it| !report.is_clear_of(it)).map(|it| it.id.clone()).collect()
+    }
+
     /// A report that nothing was found.
     pub(crate) fn nothing_found(&self) -> Findings {
         let mut findings = Findings::default();
@@ -112,6 +118,11 @@ impl Remnants {
     }
 }
 
+/// Whether a merge has written `result` from all sources of `block`.
+fn covers(result: &BlockMeta, block: &BlockMeta) -> bool {
+    result.is_result() && block.origins().all(|source| result.origins().any(|it| it == source))
+}
+
 impl Blocks {
     /// The tombstones that a block of this tenant must honor when it is written.
     pub(super) fn final_tombstones(&self, meta: &BlockMeta) -> Vec<Tombstone> {
@@ -131,12 +142,18 @@ impl Blocks {
         let mut remnants = Remnants::default();
         let metas = self.local.list();
         searched.keep(&metas.iter().map(|meta| meta.ulid).collect());
+        let (mut clean, mut affected) = (Vec::new(), Vec::new());
         for meta in metas {
-            let ulid = meta.ulid;
-            let found = self.search_local(&meta, erasures, searched.through(ulid)).await?;
-            let Some(found) = found else { continue };
-            let found = searched.add(ulid, erasures.through, found);
-            if found.is_empty() || self.damaged_blocks().contains(&ulid) {
+            let found = self.search_local(&meta, erasures, searched.through(meta.ulid)).await?;
+            match found.map(|found| searched.add(meta.ulid, erasures.through, found)) {
+                Some(found) if found.is_empty() => clean.push(meta),
+                Some(found) => affected.push((meta, found)),
+                None => {}
+            }
+        }
+        for (meta, found) in affected {
+            let (ulid, damaged) = (meta.ulid, self.damaged_blocks());
+            if damaged.contains(&ulid) || self.local.meta(ulid).is_none() {
                 continue;
             }
             // The result stands in for the block only if the bucket has that.
@@ -145,7 +162,12 @@ impl Blocks {
                 remnants.add(found, ulid, "not rewritten before the node's uploads are finished");
                 continue;
             }
-            let rewritten = self.merge(vec![meta]).await;
+            // If only the removal has failed, each new rewrite would take more of the disk.
+            let earlier = clean.iter().find(|it| !damaged.contains(&it.ulid) && covers(it, &meta));
+            let rewritten = match earlier {
+                Some(result) => self.replace(result.ulid, vec![ulid]).await,
+                None => self.merge(vec![meta]).await,
+            };
             metrics.count_job("disk", rewritten.is_ok());
             if let Err(error) = rewritten {
                 tracing::error!(block = %ulid, %error, "deleted series could not be erased");

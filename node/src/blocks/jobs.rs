@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use futures::FutureExt;
@@ -65,6 +66,32 @@ impl Resources {
         let spawned = self.threads.spawn("compact", Box::pin(work));
         spawned.map_err(|error| StorageError::io("start the thread of a job", error))?;
         receiver.await.map_err(|_| StorageError::Invalid("the job has panicked".to_owned()))
+    }
+}
+
+/// The folder in which a job of the bucket writes its block.
+pub(super) struct Staging(tokio::sync::Mutex<PathBuf>);
+
+impl Staging {
+    pub(super) fn of(config: &NodeConfig) -> Staging {
+        Staging(config.tsdb.path.join("compaction").into())
+    }
+
+    /// A job holds this while it runs.
+    pub(super) async fn lock(&self) -> tokio::sync::MutexGuard<'_, PathBuf> {
+        self.0.lock().await
+    }
+
+    /// Removes what a killed or failed job has left. The call blocks.
+    pub(super) fn clear(&self, files: &dyn Files) -> Result<(), StorageError> {
+        // A job empties the folder before it uses it.
+        let Ok(folder) = self.0.try_lock() else { return Ok(()) };
+        match files.remove_dir_all(&folder) {
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
+            removed => {
+                removed.map_err(|error| StorageError::io("remove the files of a job", error))
+            }
+        }
     }
 }
 

@@ -153,7 +153,7 @@ impl Blocks {
         self.replace(result, replaced).await
     }
 
-    async fn replace(
+    pub(super) async fn replace(
         self: &Arc<Self>,
         result: Ulid,
         mut replaced: Vec<Ulid>,

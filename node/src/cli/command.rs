@@ -225,6 +225,12 @@ fn tenant() -> Command {
         .about("Permanently delete all data of a tenant from the nodes and the bucket")
         .arg(Arg::new("TENANT").required(true).help("Name of the tenant"))
         .arg(Arg::new("yes").long("yes").action(ArgAction::SetTrue).help("Skip confirmation"))
+        .arg(
+            Arg::new("allow-empty")
+                .long("allow-empty")
+                .action(ArgAction::SetTrue)
+                .help("Delete even if no samples are found"),
+        )
         .after_long_help(example("  granary tenant delete team-a"));
     group("tenant", "List, route and delete tenants", "  granary tenant ls")
         .subcommands([ls, route, unroute, delete])

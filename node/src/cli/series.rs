@@ -67,6 +67,8 @@ pub(super) fn command() -> Command {
             switch(Arg::new("skip-delay").long("skip-delay"))
                 .help("Start erasing at once; the deletion cannot be undone"),
             switch(Arg::new("dry-run").long("dry-run")).help("Only show what would be deleted"),
+            switch(Arg::new("allow-empty").long("allow-empty"))
+                .help("Delete even if queries find no series, such as from damaged blocks"),
             switch(Arg::new("yes").long("yes")).help("Skip confirmation"),
         ])
         .after_long_help(example("  granary series delete --tenant=team-a '{email=~\".+\"}'"));
@@ -123,11 +125,12 @@ fn delete(arguments: &ArgMatches) -> Result<String, CliError> {
         return preview.ask(|found: &ApiResponse<Preview>| found.text(skips_delay));
     }
     let found: ApiResponse<Preview> = preview.answer_of()?;
-    if found.data.series == 0 && found.warnings.is_empty() {
+    if found.data.series == 0 && found.warnings.is_empty() && !arguments.get_flag("allow-empty") {
         let (tenant, end) = (printable(&found.data.tenant), time(found.data.end_ms));
         return Err(CliError::Failed(format!(
             "no matching series of tenant {tenant} has samples in the range that ends at {end}; \
-             nothing was deleted"
+             nothing was deleted. --allow-empty erases what journals and damaged blocks may still \
+             have"
         )));
     }
     eprint!("{}", found.text(skips_delay));

@@ -82,7 +82,13 @@ impl LocalBlocks {
         for entry in files.list(dir).map_err(&failed)? {
             if is_leftover(&entry.name) {
                 tracing::info!(directory = entry.name, "removing what an earlier run left");
-                files.remove_dir_all(&dir.join(&entry.name)).map_err(&failed)?;
+                match removal::remove_entry(files.as_ref(), &dir.join(&entry.name)) {
+                    // Such as a block that was restored as root. It is never read.
+                    Err(error) if error.kind() == std::io::ErrorKind::PermissionDenied => {
+                        tracing::warn!(%error, "an unfinished block stays on the disk");
+                    }
+                    removed => removed.map_err(&failed)?,
+                }
             } else if let Ok(ulid) = Ulid::from_string(&entry.name) {
                 let block = dir.join(&entry.name);
                 state.add(ulid, read_own_meta(files.as_ref(), &block), &options);

@@ -401,6 +401,25 @@ fn a_read_error_does_not_make_the_owner_of_a_set_aside_block_unknown() {
 }
 
 #[test]
+fn directories_of_another_user_stop_neither_the_start_nor_the_deletion_of_a_tenant() {
+    let (files, _, meta) = written(sample_series(5));
+    let path = Path::new(DIR);
+    for suffix in [DELETION_SUFFIX, ".damaged"] {
+        let dir = path.join(format!("{}{suffix}", spec(2).ulid));
+        files.create_dir_durable(&dir).unwrap();
+        files.write_atomic(&dir.join(META_FILE), b"{}").unwrap();
+    }
+    let faulty = Arc::new(FaultyFiles::new(files.clone()));
+    let is_foreign = |path: &Path| path.to_string_lossy().contains(&spec(2).ulid.to_string());
+    for operation in [Operation::Read, Operation::Look, Operation::Remove] {
+        faulty.faults().fail_all(operation, std::io::ErrorKind::PermissionDenied, is_foreign);
+    }
+    let blocks = LocalBlocks::open(faulty, path, options()).unwrap();
+    blocks.delete_tenant(&meta.tenant(&options().tenant_label, None).unwrap()).unwrap();
+    assert_eq!((blocks.list().len(), files.list(path).unwrap().len()), (0, 2));
+}
+
+#[test]
 fn leftovers_are_removed_unless_they_are_in_use() {
     let (files, _, meta) = written(sample_series(5));
     let path = Path::new(DIR);

@@ -86,9 +86,9 @@ impl Listing {
         })
     }
 
-    /// The folders that have an index, but nothing that names their tenant.
+    /// The folders without a meta, such as those of an interrupted upload or removal.
     pub fn unfinished_uploads(&self) -> impl Iterator<Item = Ulid> {
-        self.indexed.iter().copied()
+        self.partial.iter().copied()
     }
 }
 

@@ -167,7 +167,10 @@ async fn search_unfinished(
     let index = shipping.index();
     let listing = index.listing();
     let mut abandoned = BTreeMap::new();
-    for (ulid, tenant) in listing.leftovers(index.bucket().store().as_ref()).await? {
+    let with_tenant = listing.leftovers(index.bucket().store().as_ref()).await?;
+    let mut without_tenant = Vec::from_iter(listing.unfinished_uploads());
+    without_tenant.retain(|ulid| !with_tenant.contains_key(ulid));
+    for (ulid, tenant) in with_tenant {
         let own = Vec::from_iter(deletions.iter().filter(|it| it.tenant == tenant.as_str()));
         if !own.is_empty() {
             let honored = index.deletions_of_earlier_job(ulid).await?;
@@ -177,7 +180,7 @@ async fn search_unfinished(
         }
     }
     blocks.erase(abandoned).await?;
-    for ulid in Vec::from_iter(listing.unfinished_uploads()) {
+    for ulid in without_tenant {
         let mut tombstones = erasures.after(0, None);
         tombstones.retain(|tombstone| deletions.iter().any(|it| it.id == tombstone.deletion));
         let found = index.deletions_in_upload(ulid, &tombstones).await?;

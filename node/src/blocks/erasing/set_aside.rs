@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use cluster::state::Findings;
-use proto::TenantName;
+use proto::{Matcher, TenantName};
+use storage::Selection;
 use storage::block::BlockMeta;
 use storage::erase::may_have;
 
@@ -21,8 +22,7 @@ impl Erasures {
         tenant: Option<&TenantName>,
         meta: Option<&BlockMeta>,
     ) -> BTreeSet<String> {
-        let open = self.state.series_deletions().filter(|it| !before.is_clear_of(it));
-        let open = BTreeSet::from_iter(open.map(|deletion| &deletion.id));
+        let open = self.not_cleared(before);
         let mut all = self.after(0, tenant);
         all.retain(|it| meta.is_none_or(|meta| may_have(it, meta.min_time, meta.max_time, 0)));
         all.into_iter().map(|it| it.deletion.clone()).filter(|id| open.contains(id)).collect()
@@ -40,13 +40,10 @@ impl Blocks {
     ) -> Result<(), NodeError> {
         let local = self.local.clone();
         let blocks = run_blocking(&*self.threads, move || local.list_set_aside()).await??;
-        // After the list: a loss is on record before its blocks are set aside.
-        let state = self.cluster.state();
-        let has_loss = state.ring_with(self.cluster.node_id()).is_some_and(|it| it.loss.is_some());
         for (ulid, meta) in blocks {
             let tenant = meta.as_ref().and_then(|it| it.tenant(&self.tenant_label, None).ok());
             let deletions = erasures.of_set_aside(before, tenant.as_ref(), meta.as_ref());
-            if has_loss || self.shipping.is_none() {
+            if !self.bucket_has_all_of(tenant.as_ref(), meta.as_ref()) {
                 remnants.add(deletions, ulid, "set aside as damaged, and perhaps the only copy");
             } else if !deletions.is_empty() {
                 let local = self.local.clone();
@@ -54,5 +51,23 @@ impl Blocks {
             }
         }
         Ok(())
+    }
+
+    /// A node sets a block aside once the bucket has its samples or their loss is on record. The
+    /// bucket may have lost them since.
+    fn bucket_has_all_of(&self, tenant: Option<&TenantName>, meta: Option<&BlockMeta>) -> bool {
+        let Some(shipping) = &self.shipping else { return false };
+        let selection = Selection {
+            tenants: Vec::from_iter(
+                tenant.map(|it| Matcher::equal(&self.tenant_label, it.as_str())),
+            ),
+            start_ms: meta.map_or(i64::MIN, |meta| meta.min_time),
+            end_ms: meta.map_or(i64::MAX, |meta| meta.max_time.saturating_sub(1)),
+            ..Selection::default()
+        };
+        let state = self.cluster.state();
+        state.ring_with(self.cluster.node_id()).is_none_or(|ring| ring.loss.is_none())
+            && shipping.listings().why_stale().is_none()
+            && shipping.index().damaged_for(&selection, |_| true).is_empty()
     }
 }

@@ -37,8 +37,11 @@ pub(super) fn delete(arguments: &ArgMatches, tenant: &TenantName) -> Result<Stri
     let path = ["tenants", tenant.as_str(), "delete"];
     let found: Found = Question::post(arguments, &path)?.with("dry_run", "true").answer_of()?;
     let has_none = found.nodes.is_empty() && found.blocks + found.foreign_blocks == 0;
-    if has_none && found.nodes_away.is_empty() {
-        let text = format!("no samples of {tenant} were found: see `granary tenant ls`");
+    if has_none && found.nodes_away.is_empty() && !arguments.get_flag("allow-empty") {
+        let text = format!(
+            "no samples of {tenant} were found: see `granary tenant ls`. --allow-empty deletes its \
+             rules and damaged blocks"
+        );
         return Err(CliError::Failed(text));
     }
     eprint!("{}", found.text());

@@ -1,9 +1,10 @@
 //! Deletes the blocks of a data directory, and sets damaged ones aside.
 
 use std::io;
-use std::io::ErrorKind::{NotADirectory, NotFound};
+use std::io::ErrorKind::{DirectoryNotEmpty, NotADirectory, NotFound, PermissionDenied};
 use std::path::{Path, PathBuf};
 
+use journal::files::Files;
 use proto::TenantName;
 use ulid::Ulid;
 
@@ -29,6 +30,10 @@ impl LocalBlocks {
         let failed = StorageError::failed("delete the block", ulid);
         if let Err(error) = unless_gone(self.files.rename(&self.path(ulid), &doomed)) {
             self.state.lock().metas.insert(meta, &self.options);
+            if error.kind() == DirectoryNotEmpty {
+                // Or the next attempt would fail too.
+                remove_entry(&*self.files, &doomed).map_err(&failed)?;
+            }
             return Err(failed(error));
         }
         let mut state = self.state.lock();
@@ -61,7 +66,7 @@ impl LocalBlocks {
         state.missing.remove(&ulid);
         state.damaged.remove(ulid);
         state.uploaded.remove(&ulid);
-        tracing::warn!(path = %aside.display(), "a damaged block is not needed any more");
+        tracing::warn!(path = %aside.display(), "set a damaged block aside; it is not read any more");
         Ok(())
     }
 
@@ -76,12 +81,9 @@ impl LocalBlocks {
     pub fn list_set_aside(&self) -> Result<Vec<(Ulid, Option<BlockMeta>)>, StorageError> {
         let mut found = Vec::new();
         for ulid in self.named_with(DAMAGED_SUFFIX)? {
-            let dir = self.aside_path(ulid);
-            let json = self.files.read(&dir.join(META_FILE));
-            let json = json.map_err(StorageError::failed("read the meta in", dir.display()));
-            match json.and_then(|json| BlockMeta::parse(META_FILE, &json)) {
+            match self.read_set_aside(ulid) {
                 Ok(meta) => found.push((ulid, Some(meta))),
-                Err(_) if !self.is_filled(&dir)? => {}
+                Err(_) if !self.is_filled(&self.aside_path(ulid))? => {}
                 Err(error) if is_damage(&error) => found.push((ulid, None)),
                 Err(error) => return Err(error),
             }
@@ -95,10 +97,10 @@ impl LocalBlocks {
         let _removing = self.removing.lock();
         // Renamed first, or a crash could leave the samples without the meta of their tenant.
         let remove = || {
-            self.remove_entry(&doomed)?;
+            remove_entry(&*self.files, &doomed)?;
             unless_gone(self.files.rename(&aside, &doomed))?;
             self.files.sync_dir(&self.dir)?;
-            self.remove_entry(&doomed)?;
+            remove_entry(&*self.files, &doomed)?;
             self.files.sync_dir(&self.dir)
         };
         remove().map_err(StorageError::failed("delete", aside.display()))?;
@@ -115,7 +117,7 @@ impl LocalBlocks {
             for ulid in self.named_with(suffix)?.into_iter().filter(|ulid| !in_use(*ulid)) {
                 let directory = format!("{ulid}{suffix}");
                 tracing::info!(directory, "removing a block that is half written or half deleted");
-                self.remove_entry(&self.dir.join(directory)).map_err(&failed)?;
+                remove_entry(&*self.files, &self.dir.join(directory)).map_err(&failed)?;
             }
         }
         self.files.sync_dir(&self.dir).map_err(&failed)
@@ -131,11 +133,14 @@ impl LocalBlocks {
         self.add_unlisted(|owner| owner == tenant)?;
         self.add_damaged_of(tenant)?;
         self.of_tenant(tenant).into_iter().try_for_each(|ulid| self.delete(ulid))?;
-        for (ulid, meta) in self.list_set_aside()? {
-            match meta.and_then(|meta| tenant_of(&meta, &self.options)) {
-                Some(owner) if owner == *tenant => self.remove_set_aside(ulid)?,
-                Some(_) => {}
-                None => warn_of_unknown_owner(tenant, &self.aside_path(ulid)),
+        for ulid in self.named_with(DAMAGED_SUFFIX)? {
+            match self.read_set_aside(ulid).map(|meta| tenant_of(&meta, &self.options)) {
+                Ok(owner) if owner.as_ref() == Some(tenant) => self.remove_set_aside(ulid)?,
+                Ok(_) => {}
+                Err(error) if is_lasting(&error) => {
+                    warn_of_unknown_owner(tenant, &self.aside_path(ulid), &error);
+                }
+                Err(error) => return Err(error),
             }
         }
         Ok(())
@@ -177,7 +182,7 @@ impl LocalBlocks {
                 Ok(owner) if owner.as_ref() == Some(tenant) => _ = self.add(ulid)?,
                 Ok(_) => {}
                 // Permanent damage must not hold up all deletions.
-                Err(_) => warn_of_unknown_owner(tenant, &self.path(ulid)),
+                Err(error) => warn_of_unknown_owner(tenant, &self.path(ulid), &error),
             }
         }
         Ok(())
@@ -194,7 +199,8 @@ impl LocalBlocks {
         let failed = StorageError::failed("list the blocks in", self.dir.display());
         let entries = self.files.list(&self.dir).map_err(failed)?;
         let stems = entries.iter().filter_map(|entry| entry.name.strip_suffix(suffix));
-        Ok(stems.filter_map(|stem| Ulid::from_string(stem).ok()).collect())
+        let own = |stem: &str| Ulid::from_string(stem).ok().filter(|it| it.to_string() == stem);
+        Ok(stems.filter_map(own).collect())
     }
 
     fn read_tenant(&self, ulid: Ulid) -> Result<Option<TenantName>, StorageError> {
@@ -209,11 +215,10 @@ impl LocalBlocks {
         }
     }
 
-    fn remove_entry(&self, path: &Path) -> io::Result<()> {
-        match self.files.remove_dir_all(path) {
-            Err(error) if error.kind() == NotADirectory => self.files.remove_file(path),
-            removed => unless_gone(removed),
-        }
+    fn read_set_aside(&self, ulid: Ulid) -> Result<BlockMeta, StorageError> {
+        let path = self.aside_path(ulid).join(META_FILE);
+        let json = self.files.read(&path).map_err(StorageError::failed("read", path.display()))?;
+        BlockMeta::parse(META_FILE, &json)
     }
 
     fn aside_path(&self, ulid: Ulid) -> PathBuf {
@@ -230,9 +235,23 @@ impl LocalBlocks {
     }
 }
 
-fn warn_of_unknown_owner(tenant: &TenantName, block: &Path) {
+/// Removes a directory or a file, if it exists.
+pub(super) fn remove_entry(files: &dyn Files, path: &Path) -> io::Result<()> {
+    match files.remove_dir_all(path) {
+        Err(error) if error.kind() == NotADirectory => files.remove_file(path),
+        removed => unless_gone(removed),
+    }
+}
+
+/// Whether another attempt would fail too, unless an operator steps in.
+fn is_lasting(error: &StorageError) -> bool {
+    let StorageError::Io { source, .. } = error else { return is_damage(error) };
+    is_damage(error) || matches!(source.kind(), NotADirectory | PermissionDenied)
+}
+
+fn warn_of_unknown_owner(tenant: &TenantName, block: &Path, error: &StorageError) {
     tracing::warn!(
-        %tenant, path = %block.display(),
+        %tenant, path = %block.display(), %error,
         "cannot tell whether a damaged block belongs to the tenant that is being deleted; the \
          block stays on the disk"
     );

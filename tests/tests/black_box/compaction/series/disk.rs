@@ -91,8 +91,17 @@ fn unlisted_blocks_are_erased_and_an_only_copy_waits_until_its_loss_is_accepted(
 
     delete(node, "a", SECRET, &[]);
     wait_listed(node, "0000: set aside as damaged, and perhaps the only copy");
-    assert_eq!(twins.map(|twin| twin.with_extension("damaged").exists()), [true, false]);
+    assert_eq!(twins.each_ref().map(|twin| twin.with_extension("damaged").exists()), [true, false]);
+    // Thanos removes the meta of a block first, and its mark last.
+    let half_deleted = cluster.bucket().join(format!("{}0002", &block.ulid[..22]));
+    copy(&Block { folder: twins[0].with_extension("damaged"), ..block }, &half_deleted);
+    fs::remove_file(half_deleted.join("meta.json")).expect("it was copied");
+    let mark =
+        json!({"id": half_deleted.file_name().unwrap().to_str(), "deletion_time": 1, "version": 1});
+    fs::write(half_deleted.join("deletion-mark.json"), mark.to_string()).expect("it is writable");
     node.ask_json(&["ring", "accept-loss", "default"]);
+    wait_listed(node, "0002: an upload without a meta.json");
+    fs::remove_dir_all(half_deleted).expect("it is there");
     wait_done(node);
     for folder in [&node.data, &cluster.bucket()] {
         assert_eq!(files_with_secret(folder), NONE);
@@ -113,6 +122,8 @@ fn a_deletion_removes_leftovers_and_only_the_set_aside_blocks_that_may_have_its_
     let block = block_with(node, "a", SECRET, time_ms);
     let ends = ["0000.damaged", "0001.damaged", "0002.tmp-for-creation", "0003.tmp-for-deletion"];
     let doomed = ends.map(|end| twin(&block, end));
+    // This makes the first removal of the block fail, which must not cause a second rewrite.
+    copy(&block, &block.folder.with_extension("tmp-for-deletion"));
     fs::remove_file(doomed[1].join("meta.json")).expect("it was copied");
     for end in ["0004", "0005.damaged"] {
         let file = block.folder.with_file_name(format!("{}{end}", &block.ulid[..22]));
@@ -122,6 +133,9 @@ fn a_deletion_removes_leftovers_and_only_the_set_aside_blocks_that_may_have_its_
     delete(node, "a", SECRET, &[&format!("--start={}", (time_ms - DAY_MS) / 1000)]);
     wait_done(node);
     assert_eq!(files_with_secret(&node.data), NONE);
+    let mut left = blocks(&node.data.join("blocks"));
+    left.retain(|it| it.label("tenant_id") == "a" && it.times() == block.times());
+    assert_eq!(left.len(), 1);
     assert!(of_other_tenant.exists() && of_other_time.exists());
     assert!(
         doomed
@@ -140,11 +154,44 @@ fn a_deleted_tenant_is_not_left_in_the_files_of_failed_jobs() {
         twin(&block, end);
     }
     copy(&block, &node.data.join("compaction"));
+    let mut other = block_with(node, "b", "other", now_ms() - 3 * DAY_MS);
+    other.meta["thanos"]["labels"]["tenant_id"] = json!("lost");
+    other.meta["thanos"]["extensions"] = json!({});
+    let only_block = twin(&other, "0000.damaged");
+    fs::write(only_block.join("meta.json"), other.meta.to_string()).expect("it is writable");
     node.ask_json(&["tenant", "delete", "a", "--yes"]);
     node.wait_log("this node has nothing left of deleted tenants", LIMIT);
     for folder in ["blocks", "compaction"] {
         assert_eq!(files_with_secret(&node.data.join(folder)), NONE);
     }
+    assert!(only_block.exists());
+    node.ask_json(&["tenant", "delete", "lost", "--yes", "--allow-empty"]);
+    wait_for("its set-aside block to go", LIMIT, || {
+        (!only_block.exists()).then_some(()).ok_or("it is there".to_owned())
+    });
+}
+
+#[test]
+fn a_set_aside_block_stays_if_the_bucket_has_lost_its_copy() {
+    let plan = plan(1).flag("--tsdb.retention=0d").flag("--web.enable-admin-api");
+    let mut cluster = plan.flag("--compact=off").start();
+    let bucket = cluster.bucket();
+    let node = &mut cluster.nodes[0];
+    let block = block_with(node, "a", SECRET, now_ms() - 3 * DAY_MS);
+    wait_for("the upload", LIMIT, || {
+        fs::metadata(block.folder.join("uploaded-to")).map_err(|e| e.to_string())
+    });
+    node.kill();
+    fs::write(block.folder.join("meta.json"), "{").expect("it is writable");
+    start(node);
+    node.wait_log("set a damaged block aside", LIMIT);
+    fs::remove_dir_all(bucket.join(&block.ulid)).expect("it was uploaded");
+    node.kill();
+    start(node);
+
+    delete(node, "a", "unrelated", &["--allow-empty"]);
+    wait_listed(node, "perhaps the only copy");
+    assert!(block.folder.with_extension("damaged").exists());
 }
 
 #[test]
