@@ -122,7 +122,7 @@ fn a_deletion_removes_leftovers_and_only_the_set_aside_blocks_that_may_have_its_
     let block = block_with(node, "a", SECRET, time_ms);
     let ends = ["0000.damaged", "0001.damaged", "0002.tmp-for-creation", "0003.tmp-for-deletion"];
     let doomed = ends.map(|end| twin(&block, end));
-    // This makes the first removal of the block fail, which must not cause a second rewrite.
+    // This makes the first removal of the block fail.
     copy(&block, &block.folder.with_extension("tmp-for-deletion"));
     fs::remove_file(doomed[1].join("meta.json")).expect("it was copied");
     for end in ["0004", "0005.damaged"] {
@@ -133,9 +133,6 @@ fn a_deletion_removes_leftovers_and_only_the_set_aside_blocks_that_may_have_its_
     delete(node, "a", SECRET, &[&format!("--start={}", (time_ms - DAY_MS) / 1000)]);
     wait_done(node);
     assert_eq!(files_with_secret(&node.data), NONE);
-    let mut left = blocks(&node.data.join("blocks"));
-    left.retain(|it| it.label("tenant_id") == "a" && it.times() == block.times());
-    assert_eq!(left.len(), 1);
     assert!(of_other_tenant.exists() && of_other_time.exists());
     assert!(
         doomed
@@ -214,4 +211,30 @@ fn without_a_bucket_a_damaged_block_holds_up_a_deletion_until_it_is_moved_away()
     assert_eq!(last_deletion(node)["state"], "erasing");
     fs::rename(damaged.with_extension("damaged"), away).expect("it was not removed");
     wait_done(node);
+}
+
+#[test]
+fn failures_are_listed_and_a_block_that_cannot_be_removed_is_rewritten_only_once() {
+    let mut cluster = one_node();
+    let node = &mut cluster.nodes[0];
+    node.flags.retain(|flag| !flag.starts_with("--objstore"));
+    start(node);
+    let block = block_with(node, "a", SECRET, now_ms() - 3 * DAY_MS);
+    // A file in place of a directory cannot be removed, nor the reverse, even by root.
+    let (start_ms, end_ms) = block.times();
+    let record = node.data.join(format!("block-inventory/{}_{start_ms}_{end_ms}", block.ulid));
+    wait_for("the block's record", LIMIT, || fs::remove_file(&record).map_err(|e| e.to_string()));
+    fs::create_dir(&record).expect("the data directory is writable");
+    fs::write(node.data.join("compaction"), "").expect("the data directory is writable");
+
+    delete(node, "a", SECRET, &[]);
+    wait_listed(node, "erasing failed");
+    fs::remove_file(node.data.join("compaction")).expect("it is there");
+    wait_listed(node, "the rewrite failed");
+    let mut local = blocks(&node.data.join("blocks"));
+    local.retain(|other| other.times() == block.times());
+    assert_eq!(local.len(), 2);
+    fs::remove_dir(record).expect("it is there");
+    wait_done(node);
+    assert_eq!(files_with_secret(&node.data), NONE);
 }
