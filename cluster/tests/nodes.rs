@@ -1,4 +1,5 @@
-//! Whole clusters in one process: real Raft, real files, real gRPC over loopback.
+//! Whole clusters in one process: real Raft and gRPC with the product's timeouts. The clock is
+//! paused, and files and network are in memory, so a slow machine cannot end a lease.
 
 // The lint lets tests unwrap, but does not know what only tests call.
 #![allow(clippy::unwrap_used)]
@@ -8,5 +9,6 @@ mod nodes {
     pub mod failures;
     pub mod harness;
     pub mod lies;
+    pub mod network;
     pub mod voters;
 }

@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use cluster::{Answer, Command, Phase};
 use proto::{NodeId, TenantName};
 
-use super::harness::{Cut, Node, Place, listen, start_all, until, until_ready};
+use super::harness::{Node, Place, start_all, until, until_ready};
+use super::network::{Cut, listen};
 
 fn places(rings: &[&str], cut: &Cut) -> Vec<Place> {
     rings
@@ -19,12 +20,11 @@ fn ids(nodes: &[Node]) -> BTreeSet<NodeId> {
     nodes.iter().map(|n| n.cluster.node_id()).collect()
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn one_node_is_a_cluster_at_once() {
     let cut = Cut::default();
     let mut place = Place::new("alone", "default", 1, &cut);
-    let node =
-        place.start_with(listen().await, &[], 0, |options| options.replication_factor = 1).await;
+    let node = place.start_with(listen(), &[], 0, |options| options.replication_factor = 1).await;
     until("a member", || node.cluster.status().phase == Phase::Member).await;
     until("a lease", || node.cluster.lease().valid()).await;
     let state = node.cluster.state();
@@ -35,8 +35,7 @@ async fn one_node_is_a_cluster_at_once() {
     let cluster_id = node.cluster.status().cluster_id;
     node.kill().await;
 
-    let node =
-        place.start_with(listen().await, &[], 0, |options| options.replication_factor = 3).await;
+    let node = place.start_with(listen(), &[], 0, |options| options.replication_factor = 3).await;
     until("back", || node.cluster.status().phase == Phase::Member).await;
     assert_eq!(node.cluster.node_id(), id);
     assert_eq!(node.cluster.status().cluster_id, cluster_id);
@@ -45,7 +44,7 @@ async fn one_node_is_a_cluster_at_once() {
     node.kill().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn six_nodes_make_two_rings_and_route_tenants() {
     let cut = Cut::default();
     let rings = ["default", "default", "default", "hashring-0", "hashring-0", "hashring-0"];
@@ -86,7 +85,7 @@ async fn six_nodes_make_two_rings_and_route_tenants() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_fourth_node_joins_a_used_ring_and_takes_over_shards() {
     let cut = Cut::default();
     let mut places = places(&["default", "default", "default"], &cut);
@@ -97,7 +96,7 @@ async fn a_fourth_node_joins_a_used_ring_and_takes_over_shards() {
     let seeds: Vec<String> = vec![nodes[2].address.clone()];
     assert_eq!(nodes[0].cluster.voters(), ids(&nodes));
     let mut late = Place::new("late", "default", 77, &cut);
-    nodes.push(late.start(listen().await, &seeds, 0).await);
+    nodes.push(late.start(listen(), &seeds, 0).await);
     until_ready(&nodes).await;
     let late = nodes[3].cluster.node_id();
     until("it owns shards", || {
@@ -110,7 +109,25 @@ async fn a_fourth_node_joins_a_used_ring_and_takes_over_shards() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+/// The stopped node may still answer queries without asking the ring.
+#[tokio::test(start_paused = true)]
+async fn a_ring_opens_only_when_the_lease_of_a_stopped_node_has_ended() {
+    let mut places = places(&["default", "default", "default"], &Cut::default());
+    let mut nodes = start_all(&mut places).await;
+    until_ready(&nodes).await;
+    let follower = nodes.iter().position(|node| !node.cluster.leads()).unwrap();
+    let stopped = nodes.remove(follower);
+    let lease = stopped.cluster.lease();
+    stopped.kill().await;
+    assert!(lease.valid());
+    assert_eq!(nodes[0].cluster.open_ring("default").await.unwrap(), Answer::Done);
+    assert!(!lease.valid());
+    for node in nodes {
+        node.kill().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_node_comes_back_as_itself_at_another_address() {
     let cut = Cut::default();
     let mut places = places(&["default", "default", "default"], &cut);
@@ -122,7 +139,7 @@ async fn a_node_comes_back_as_itself_at_another_address() {
     gone.kill().await;
     until("it is down", || !nodes[0].cluster.lease().live().contains(&id)).await;
 
-    let back = places[2].start(listen().await, &seeds, 3).await;
+    let back = places[2].start(listen(), &seeds, 3).await;
     assert_eq!(back.cluster.node_id(), id);
     let address = back.address.clone();
     nodes.push(back);
@@ -137,7 +154,7 @@ async fn a_node_comes_back_as_itself_at_another_address() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn all_nodes_restart_at_other_addresses() {
     let cut = Cut::default();
     let mut places = places(&["default", "default", "default"], &cut);
@@ -162,13 +179,13 @@ async fn all_nodes_restart_at_other_addresses() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_node_of_another_cluster_is_refused() {
     let cut = Cut::default();
     let mut ours = Place::new("ours", "default", 1, &cut);
     let mut theirs = Place::new("theirs", "default", 2, &cut);
-    let here = ours.start(listen().await, &[], 0).await;
-    let there = theirs.start(listen().await, &[], 0).await;
+    let here = ours.start(listen(), &[], 0).await;
+    let there = theirs.start(listen(), &[], 0).await;
     until("two clusters", || {
         [&here, &there].iter().all(|n| n.cluster.status().phase == Phase::Member)
     })
@@ -179,7 +196,7 @@ async fn a_node_of_another_cluster_is_refused() {
     there.kill().await;
 
     let seeds = vec![here.address.clone()];
-    let there = theirs.start(listen().await, &seeds, 0).await;
+    let there = theirs.start(listen(), &seeds, 0).await;
     until("it says so", || there.cluster.status().message.contains("refused")).await;
     assert_eq!(here.cluster.state().members.len(), 1);
     here.kill().await;

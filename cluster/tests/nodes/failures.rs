@@ -6,9 +6,10 @@ use cluster::{Answer, ClusterError, Command, Phase};
 use journal::files::faulty::Operation;
 use tokio::time::Instant;
 
-use super::harness::{Cut, Node, Place, listen, start_all, until, until_ready};
+use super::harness::{Node, Place, start_all, until, until_ready};
+use super::network::{Cut, listen};
 
-/// Worst time without a leader, at the product's speed.
+/// Worst time without a leader.
 const ELECTION_MAX: Duration = Duration::from_secs(5);
 
 async fn three(cut: &Cut) -> (Vec<Place>, Vec<Node>) {
@@ -24,7 +25,7 @@ fn leader(nodes: &[Node]) -> usize {
     nodes.iter().position(|n| n.cluster.node_id() == id).expect("the leader is one of them")
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn losing_the_leader_loses_no_lease() {
     let (_places, mut nodes) = three(&Cut::default()).await;
     let gone = nodes.remove(leader(&nodes));
@@ -49,7 +50,7 @@ async fn losing_the_leader_loses_no_lease() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_leader_that_is_cut_off_loses_its_lease_and_gets_it_back() {
     let cut = Cut::default();
     let (_places, nodes) = three(&cut).await;
@@ -74,7 +75,7 @@ async fn a_leader_that_is_cut_off_loses_its_lease_and_gets_it_back() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn without_a_majority_nothing_is_agreed_and_the_caller_is_told() {
     let (_places, mut nodes) = three(&Cut::default()).await;
     let last = nodes.pop().expect("there are three");
@@ -94,10 +95,10 @@ async fn without_a_majority_nothing_is_agreed_and_the_caller_is_told() {
     last.kill().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_failing_disk_is_fatal_and_agrees_to_nothing() {
     let mut place = Place::new("alone", "default", 1, &Cut::default());
-    let node = place.start_with(listen().await, &[], 0, |o| o.replication_factor = 1).await;
+    let node = place.start_with(listen(), &[], 0, |o| o.replication_factor = 1).await;
     until("a member", || node.cluster.status().phase == Phase::Member).await;
     node.faults.fail_all(Operation::Sync, std::io::ErrorKind::Other, |_| true);
     let route = Command::RouteTenant { tenant: "t".to_owned(), hashring: "default".to_owned() };
@@ -129,7 +130,7 @@ async fn come_back_with_a_damaged_log(of_leader: bool) {
     assert!(place.damage_log(b"\"t9\"") > 0);
 
     let seeds: Vec<String> = nodes.iter().map(|node| node.address.clone()).collect();
-    let back = place.start(listen().await, &seeds, 0).await;
+    let back = place.start(listen(), &seeds, 0).await;
     assert_eq!(back.cluster.node_id(), id);
     until("it is a member again", || back.cluster.status().phase == Phase::Member).await;
     until("with a lease", || back.cluster.lease().valid()).await;
@@ -141,20 +142,20 @@ async fn come_back_with_a_damaged_log(of_leader: bool) {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_follower_whose_log_was_damaged_is_sent_again_what_it_lost() {
     come_back_with_a_damaged_log(false).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_leader_whose_log_was_damaged_is_sent_again_what_it_lost() {
     come_back_with_a_damaged_log(true).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_node_that_joins_late_gets_a_snapshot() {
     let mut place = Place::new("first", "default", 1, &Cut::default());
-    let first = place.start_with(listen().await, &[], 0, |o| o.replication_factor = 1).await;
+    let first = place.start_with(listen(), &[], 0, |o| o.replication_factor = 1).await;
     until("a member", || first.cluster.status().phase == Phase::Member).await;
     for n in 0..400 {
         let route =
@@ -163,12 +164,12 @@ async fn a_node_that_joins_late_gets_a_snapshot() {
     }
     let mut late = Place::new("late", "default", 9, &Cut::default());
     let seeds = vec![first.address.clone()];
-    let second = late.start(listen().await, &seeds, 0).await;
+    let second = late.start(listen(), &seeds, 0).await;
     until("it has everything", || *second.cluster.state() == *first.cluster.state()).await;
     assert_eq!(second.cluster.state().routes.len(), 400);
     second.kill().await;
 
-    let second = late.start(listen().await, &seeds, 0).await;
+    let second = late.start(listen(), &seeds, 0).await;
     until("and after a restart", || second.cluster.status().phase == Phase::Member).await;
     assert_eq!(second.cluster.state().routes.len(), 400);
     first.kill().await;

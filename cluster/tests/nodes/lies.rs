@@ -2,14 +2,15 @@
 
 use bytes::Bytes;
 use cluster::state::{HashringSpec, Registration};
-use cluster::{Command, MemberState, Role, Times};
+use cluster::{Channel, Command, Dial, MemberState, Role, Times};
 use futures::FutureExt;
 use proto::rpc::raft_client::RaftClient;
 use proto::rpc::{Header, RaftMessage};
 use proto::{Incarnation, NodeId};
 use serde_json::{Value, json};
 
-use super::harness::{Cut, Node, Place, listen, start_all, until, until_ready};
+use super::harness::{Node, Place, start_all, until, until_ready};
+use super::network::{Cut, Dialer, listen};
 
 const NEVER_REACHED: u64 = u64::MAX;
 
@@ -69,9 +70,13 @@ fn registration(of: &Node) -> Registration {
     }
 }
 
+fn client_of(node: &Node) -> RaftClient<Channel> {
+    RaftClient::new(Dialer::default().channel(&node.address).unwrap())
+}
+
 /// Says about `victim` to `called` what would end the victim if it were true.
 async fn lie(called: &Node, victim: &Node) {
-    let mut client = RaftClient::connect(format!("http://{}", called.address)).await.unwrap();
+    let mut client = client_of(called);
     let id = victim.cluster.node_id();
     let term = called.cluster.status().term;
     for term in [term, NEVER_REACHED] {
@@ -91,7 +96,7 @@ async fn lie(called: &Node, victim: &Node) {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_lying_member_ends_no_node() {
     let mut places: Vec<Place> =
         (0..3).map(|n| Place::new(&format!("n{n}"), "default", n, &Cut::default())).collect();
@@ -102,8 +107,7 @@ async fn a_lying_member_ends_no_node() {
         for victim in nodes.iter().filter(|node| node.address != called.address) {
             lie(called, victim).await;
             let outdated = Lie::of(victim, json!({})).about(called).message();
-            let mut client =
-                RaftClient::connect(format!("http://{}", called.address)).await.unwrap();
+            let mut client = client_of(called);
             let refused = client.pre_vote(outdated).await.unwrap_err();
             assert!(refused.message().contains("whether its disk is an old copy"), "{refused}");
         }
@@ -117,7 +121,7 @@ async fn a_lying_member_ends_no_node() {
 
     let seeds: Vec<String> = nodes.iter().map(|node| node.address.clone()).collect();
     nodes.remove(0).kill().await;
-    let again = places[0].start(listen().await, &seeds, 3).await;
+    let again = places[0].start(listen(), &seeds, 3).await;
     assert_eq!(again.cluster.node_id(), ids[0], "its disk is not marked as an old copy");
     nodes.push(again);
     until_ready(&nodes).await;

@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use cluster::{Answer, Command, MemberState};
 use proto::NodeId;
 
-use super::harness::{Cut, Node, Place, listen, start_all, until, until_ready};
+use super::harness::{Node, Place, start_all, until, until_ready};
+use super::network::{Cut, listen};
 
 fn ids(nodes: &[Node]) -> BTreeSet<NodeId> {
     nodes.iter().map(|n| n.cluster.node_id()).collect()
@@ -28,7 +29,7 @@ async fn replace_first(places: &mut Vec<Place>, nodes: &mut Vec<Node>, seed: u64
     lost.kill().await;
     let old = places.remove(0);
     let mut place = Place::new(old.name(), "default", seed, &Cut::default());
-    nodes.push(place.start(listen().await, &seeds, 0).await);
+    nodes.push(place.start(listen(), &seeds, 0).await);
     places.push(place);
     let wanted = ids(nodes);
     until("the new node votes in place of the lost one", || {
@@ -38,7 +39,7 @@ async fn replace_first(places: &mut Vec<Place>, nodes: &mut Vec<Node>, seed: u64
     old
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_cluster_of_three_outlives_the_disks_of_all() {
     let mut places = three();
     let mut nodes = start_all(&mut places).await;
@@ -62,7 +63,7 @@ async fn a_cluster_of_three_outlives_the_disks_of_all() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_removed_node_that_comes_back_joins_again() {
     let mut places = three();
     let mut nodes = start_all(&mut places).await;
@@ -75,7 +76,7 @@ async fn a_removed_node_that_comes_back_joins_again() {
     .await;
 
     let seeds: Vec<String> = nodes.iter().map(|n| n.address.clone()).collect();
-    let back = old.start(listen().await, &seeds, 0).await;
+    let back = old.start(listen(), &seeds, 0).await;
     assert_eq!(back.cluster.node_id(), id);
     until("it has a lease again", || back.cluster.lease().valid()).await;
     agree(&back, "t").await;
@@ -90,14 +91,14 @@ async fn a_removed_node_that_comes_back_joins_again() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_silent_voter_is_replaced_by_a_node_that_follows() {
     let mut places = three();
     let mut nodes = start_all(&mut places).await;
     until_ready(&nodes).await;
     let seeds: Vec<String> = nodes.iter().map(|n| n.address.clone()).collect();
     let mut fourth = Place::new("n3", "default", 77, &Cut::default());
-    nodes.push(fourth.start(listen().await, &seeds, 0).await);
+    nodes.push(fourth.start(listen(), &seeds, 0).await);
     until_ready(&nodes).await;
     let silent = nodes.remove(0);
     let id = silent.cluster.node_id();
@@ -105,7 +106,7 @@ async fn a_silent_voter_is_replaced_by_a_node_that_follows() {
     let wanted = ids(&nodes);
     until("the fourth votes", || nodes.iter().all(|n| n.cluster.voters() == wanted)).await;
 
-    let back = places[0].start(listen().await, &seeds[1..], 0).await;
+    let back = places[0].start(listen(), &seeds[1..], 0).await;
     assert_eq!(back.cluster.node_id(), id);
     until("it has a lease again", || back.cluster.lease().valid()).await;
     assert!(!back.cluster.state().is_lost(id), "its disk is there");
@@ -114,7 +115,7 @@ async fn a_silent_voter_is_replaced_by_a_node_that_follows() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_leader_that_is_drained_hands_over_and_is_removed() {
     let mut places = three();
     let mut nodes = start_all(&mut places).await;
@@ -123,9 +124,8 @@ async fn a_leader_that_is_drained_hands_over_and_is_removed() {
     let leader = nodes[0].cluster.status().leader.unwrap();
     let drained = nodes.iter().position(|n| n.cluster.node_id() == leader).unwrap();
     let drained = nodes.remove(drained);
-    let (from, to) = (MemberState::Active, MemberState::Leaving);
-    let left = nodes[0].cluster.change_member(leader, from, to).await;
-    assert_eq!(left.unwrap(), Answer::Done);
+    let left = nodes[0].cluster.change_member(leader, MemberState::Active, MemberState::Leaving);
+    assert_eq!(left.await.unwrap(), Answer::Done);
     until("the others have removed it", || {
         nodes.iter().all(|n| !n.cluster.state().members.contains_key(&leader))
     })
@@ -138,7 +138,7 @@ async fn a_leader_that_is_drained_hands_over_and_is_removed() {
 }
 
 /// Else every barrier would wait for that lease, once the node is switched off.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_drained_node_gets_no_lease_after_its_removal() {
     let mut places = three();
     let nodes = start_all(&mut places).await;
@@ -147,7 +147,7 @@ async fn a_drained_node_gets_no_lease_after_its_removal() {
     // A heartbeat must fall between the removal and the end of its place in the Raft group.
     for number in 3..9 {
         let mut place = Place::new(&format!("n{number}"), "default", number, &Cut::default());
-        let node = place.start(listen().await, &seeds, 0).await;
+        let node = place.start(listen(), &seeds, 0).await;
         let id = node.cluster.node_id();
         let state = || nodes[0].cluster.state().members.get(&id).map(|member| member.state);
         // A node that is drained before it has seen itself take part joins again.
@@ -159,7 +159,7 @@ async fn a_drained_node_gets_no_lease_after_its_removal() {
         let left = nodes[0].cluster.change_member(id, MemberState::Active, MemberState::Leaving);
         assert_eq!(left.await.unwrap(), Answer::Done);
         until("it is removed", || state().is_none()).await;
-        for _ in 0..25 {
+        for _ in 0..100 {
             assert!(!node.cluster.lease().valid(), "n{number} has a lease as {:?}", state());
             tokio::time::sleep(std::time::Duration::from_millis(20)).await;
         }
