@@ -45,7 +45,7 @@ pub struct CutTarget<'a> {
     pub has_turn: &'a dyn Fn(&TenantName) -> bool,
 }
 
-/// The blocks of a part after [`cut_part`].
+/// The blocks of a part after [`cut_part_erasing`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct PartBlocks {
     /// All durable blocks of the part, also those of earlier calls.
@@ -56,12 +56,11 @@ pub struct PartBlocks {
     pub waiting: usize,
 }
 
-/// Writes a block for each tenant of a part whose turn has come. The part must be durably closed,
-/// see [`Head::close_part`]. The call blocks on the disk.
+/// Calls [`cut_part_erasing`] without tombstones.
 ///
 /// # Errors
-/// `Invalid`: the part is not durably closed. Otherwise the first error of a tenant; the blocks of
-/// the other tenants are written. Do not drop the part; retry.
+/// As [`cut_part_erasing`].
+#[deprecated(since = "0.5.0", note = "it keeps deleted samples; use `cut_part_erasing`")]
 pub fn cut_part(
     head: &Head,
     id: PartId,
@@ -70,10 +69,13 @@ pub fn cut_part(
     cut_part_erasing(head, id, target, &TenantTombstones::new())
 }
 
-/// Like [`cut_part`], but the blocks lack the samples that tombstones cover.
+/// Writes a block for each tenant of a part whose turn has come, without the samples that
+/// tombstones cover. The part must be durably closed, see [`Head::close_part`]. The call blocks on
+/// the disk.
 ///
 /// # Errors
-/// As [`cut_part`].
+/// `Invalid`: the part is not durably closed. Otherwise the first error of a tenant; the blocks of
+/// the other tenants are written. Do not drop the part; retry.
 pub fn cut_part_erasing(
     head: &Head,
     id: PartId,

@@ -401,7 +401,8 @@ pub trait Views: Send + Sync {
     fn tenants_to_clear(&self, _node: Option<NodeId>) -> Vec<String> {
         Vec::new()
     }
-    /// The tombstones of the tenants that the matchers select.
+    /// The tombstones of the tenants that the matchers select. The default is for a view without
+    /// deletions: a view that wraps another one must forward this, or deleted series show again.
     fn tombstones(&self, _tenants: &[Matcher], _effect: Effect) -> TenantTombstones {
         TenantTombstones::new()
     }

@@ -139,7 +139,8 @@ impl Node {
             kind: job.kind(),
             tenant: job.tenant.clone(),
             block: job.blocks[0],
-            work: async move { compaction::run(&job, &context).await.map(drop) }.boxed_local(),
+            work: async move { compaction::run_erasing(&job, &context, &[]).await.map(drop) }
+                .boxed_local(),
         }
     }
 }

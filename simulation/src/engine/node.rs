@@ -10,7 +10,8 @@ use journal::files::Files;
 use proto::{Epoch, NodeId};
 use storage::StorageError;
 use storage::block::{BlockMeta, LocalBlocks, ReadOptions};
-use storage::cut::{CutTarget, cut_part};
+use storage::cut::{CutTarget, cut_part_erasing};
+use storage::erase::TenantTombstones;
 use storage::head::{Head, HeadOptions, PartId};
 use ulid::Ulid;
 
@@ -101,6 +102,6 @@ impl Node {
             },
             has_turn: &|_| true,
         };
-        Ok(cut_part(&self.head, part, &mut target)?.blocks)
+        Ok(cut_part_erasing(&self.head, part, &mut target, &TenantTombstones::new())?.blocks)
     }
 }

@@ -137,7 +137,8 @@ impl StagedBlock {
     }
 }
 
-/// Writes the result of a [`DiskJob::Merge`] of blocks in `dir`. It blocks between awaits.
+/// Calls [`merge_on_disk_erasing`] without tombstones.
+#[deprecated(since = "0.5.0", note = "it keeps deleted samples; use `merge_on_disk_erasing`")]
 pub async fn merge_on_disk(
     files: Arc<dyn Files>,
     dir: &Path,
@@ -148,7 +149,8 @@ pub async fn merge_on_disk(
     merge_on_disk_erasing(files, dir, inputs, ulid, memory_bytes, &[]).await
 }
 
-/// The same, but the result lacks the samples that these tombstones of its tenant cover.
+/// Writes the result of a [`DiskJob::Merge`] of blocks in `dir`, without the samples that the
+/// tombstones of its tenant cover. It blocks between awaits.
 pub async fn merge_on_disk_erasing(
     files: Arc<dyn Files>,
     dir: &Path,

@@ -2,7 +2,9 @@
 
 use std::task::Poll;
 
-use storage::bucket::compaction::{JobError, expired_local_blocks, plan, set_aside};
+use storage::bucket::compaction::{
+    Erasure, JobError, expired_local_blocks, plan_erasing, set_aside,
+};
 
 use super::{NODES, Run};
 use crate::bucket::model::{DAY_MS, HOUR_MS, options};
@@ -30,7 +32,7 @@ impl Run {
         let rules = self.rules();
         let node = &self.nodes[number];
         let mut tasks = Vec::new();
-        for job in plan(&node.index.listing(), &rules) {
+        for job in plan_erasing(&node.index.listing(), &rules, &Erasure::default()) {
             let place = self.random.index(tasks.len() + 1);
             tasks.insert(place, node.job(job, &rules, self.random.bits()));
         }

@@ -20,12 +20,14 @@ pub(super) const UPLOAD_MS_MAX: i64 = 48 * HOUR_MS;
 /// Another compactor counts as working for so long after its last result.
 const OTHER_COMPACTOR_MS: i64 = 72 * HOUR_MS;
 
-/// The jobs that are due. Each tenant's oldest range goes first, and tenants take turns.
+/// Calls [`plan_erasing`] without deletions.
+#[deprecated(since = "0.5.0", note = "it ignores deleted series; use `plan_erasing`")]
 pub fn plan(listing: &Listing, rules: &Rules) -> Vec<Job> {
     plan_erasing(listing, rules, &Erasure::default())
 }
 
-/// The same, with the jobs that get rid of deleted samples.
+/// The jobs that are due, including those that erase deleted samples. Each tenant's oldest range
+/// goes first, and tenants take turns.
 pub fn plan_erasing(listing: &Listing, rules: &Rules, erasure: &Erasure) -> Vec<Job> {
     let mut jobs = Vec::new();
     for family in families(listing, rules) {
