@@ -1,6 +1,7 @@
 //! Who may do what, and limits of tenants.
 
 pub(crate) mod blocked_queries;
+mod by_tenant;
 pub mod certificate;
 pub mod cpu_quota;
 pub mod fair_budget;

@@ -12,6 +12,7 @@ use serde::de::IgnoredAny;
 use storage::bucket::compaction::{Retention, Retentions};
 
 use super::blocked_queries::{Blocked, QueryPolicy, milliseconds};
+use super::by_tenant::ByTenant;
 use super::limits::{LABEL_LIMITS, LabelLimits, TenantLimits, WriteSettings};
 use super::otlp_file::on_or_off;
 use super::query_limits::{Cores, QueryLimits};
@@ -35,30 +36,16 @@ pub struct Limits {
     relabel_file: RelabelFile,
 }
 
-/// A value for each tenant.
-#[derive(Debug, Default)]
-struct ByTenant<T> {
-    default: T,
-    tenants: BTreeMap<TenantName, T>,
-}
-
-impl<T> ByTenant<T> {
-    fn of(&self, tenant: &TenantName) -> &T {
-        self.tenants.get(tenant).unwrap_or(&self.default)
-    }
-}
-
 #[derive(Debug, Default)]
 struct Table {
     /// The file as it was read.
     text: String,
     max_tenants: Option<usize>,
-    default: WriteSettings,
-    tenants: BTreeMap<TenantName, WriteSettings>,
+    writes: ByTenant<WriteSettings>,
     relabelings: ByTenant<Arc<Relabeling>>,
     reads: ByTenant<(QueryLimits, QueryPolicy)>,
     retentions: TenantRetentions,
-    rules: RulesSection,
+    rules: ByTenant<RuleLimits>,
 }
 
 #[derive(Default, Deserialize)]
@@ -236,7 +223,8 @@ impl Entry {
     }
 }
 
-fn limit(given: Option<usize>, other: usize) -> usize {
+/// A limit of the file, where 0 means none, or else `other`.
+pub(super) fn limit(given: Option<usize>, other: usize) -> usize {
     match given {
         Some(0) => usize::MAX,
         given => given.unwrap_or(other),
@@ -323,15 +311,14 @@ impl Limits {
 
     /// The limits of a tenant, and its other settings for writes.
     pub(crate) fn of_writes(&self, tenant: &TenantName) -> WriteSettings {
-        let current = self.current.read();
-        *current.tenants.get(tenant).unwrap_or(&current.default)
+        *self.current.read().writes.of(tenant)
     }
 
     /// The default `ingestion_tenant_shard_size`, and the tenants that have another one.
     pub(crate) fn shard_sizes(&self) -> (Option<usize>, BTreeMap<String, usize>) {
-        let current = self.current.read();
-        let default = current.default.shard_size;
-        let others = current.tenants.iter().filter(|(_, own)| own.shard_size != default);
+        let writes = &self.current.read().writes;
+        let default = writes.default.shard_size;
+        let others = writes.tenants.iter().filter(|(_, own)| own.shard_size != default);
         let others = others.filter_map(|(tenant, own)| Some((tenant.to_string(), own.shard_size?)));
         (default, others.collect())
     }
@@ -349,7 +336,7 @@ impl Limits {
 
     /// The limits of a tenant's rules.
     pub(crate) fn of_rules(&self, tenant: &TenantName) -> RuleLimits {
-        self.current.read().rules.of(tenant)
+        *self.current.read().rules.of(tenant)
     }
 
     /// The limits of a tenant's queries.
@@ -386,30 +373,25 @@ fn parse(text: String) -> Result<Table, String> {
             "max_concurrency and meta_monitoring_* in --receive.limits-config-file change nothing"
         );
     }
-    let default = file.write.default.over(&WriteSettings::default());
-    let mut tenants = BTreeMap::new();
+    let WriteLimits { default, mut tenants, .. } = file.write;
+    let own_rules = tenants
+        .iter_mut()
+        .filter_map(|(name, entry)| Some((name.clone(), entry.metric_relabel_configs.take()?)));
     let mut compiled = BTreeMap::new();
-    let of_default = file.write.default.metric_relabel_configs.unwrap_or_default();
-    let mut relabelings =
-        ByTenant { default: compile(of_default, "default", &mut compiled)?, ..ByTenant::default() };
-    for (name, entry) in file.write.tenants {
-        let tenant = TenantName::new(&name).map_err(|error| error.to_string())?;
-        tenants.insert(tenant.clone(), entry.over(&default));
-        if let Some(configs) = entry.metric_relabel_configs {
-            relabelings.tenants.insert(tenant, compile(configs, &name, &mut compiled)?);
-        }
-    }
-    let mut reads =
-        ByTenant { default: file.read.default.over(&Default::default()), ..ByTenant::default() };
-    for (name, entry) in file.read.tenants {
-        let name = TenantName::new(&name).map_err(|error| error.to_string())?;
-        reads.tenants.insert(name, entry.over(&reads.default));
-    }
+    let default_rules = default.metric_relabel_configs.clone().unwrap_or_default();
+    let default_rules = compile(default_rules, "default", &mut compiled)?;
+    let relabelings = ByTenant::parse(default_rules, own_rules, |name, configs, _| {
+        compile(configs, name, &mut compiled)
+    })?;
+    let default = default.over(&WriteSettings::default());
+    let writes = ByTenant::parse(default, tenants, |_, entry, default| Ok(entry.over(default)))?;
+    let default = file.read.default.over(&Default::default());
+    let reads =
+        ByTenant::parse(default, file.read.tenants, |_, entry, default| Ok(entry.over(default)))?;
     let max_tenants = global.max_tenants;
     let retentions = file.retention.parse()?;
-    let rules = file.rules;
-    rules.check()?;
-    Ok(Table { text, max_tenants, default, tenants, relabelings, reads, retentions, rules })
+    let rules = file.rules.parse()?;
+    Ok(Table { text, max_tenants, writes, relabelings, reads, retentions, rules })
 }
 
 /// Many tenants may share their rules through a YAML anchor, so equal ones are compiled once.
@@ -432,7 +414,7 @@ mod tests {
 
     fn of(table: &Table, tenant: &str) -> TenantLimits {
         let tenant = TenantName::new(tenant).unwrap();
-        table.tenants.get(&tenant).unwrap_or(&table.default).limits
+        table.writes.of(&tenant).limits
     }
 
     #[test]
@@ -505,7 +487,7 @@ mod tests {
             let entry = if tenant % 2 == 0 { "*d" } else { "{<<: *d}" };
             text += &format!("    t{tenant}: {entry}\n");
         }
-        assert_eq!(parse(text).unwrap().tenants.len(), TENANTS_MAX);
+        assert_eq!(parse(text).unwrap().writes.tenants.len(), TENANTS_MAX);
     }
 
     #[test]

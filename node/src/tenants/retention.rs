@@ -7,6 +7,7 @@ use proto::TenantName;
 use serde::Deserialize;
 use storage::bucket::compaction::{Retention, Retentions};
 
+use super::by_tenant::ByTenant;
 use crate::config::value::duration_text;
 use crate::config::yaml::by_name;
 use crate::config::{millis, retention};
@@ -32,14 +33,14 @@ struct Entry {
 /// What the file says of raw, 5m and 1h blocks, in milliseconds.
 #[derive(Debug, Default)]
 pub(super) struct TenantRetentions {
-    tenants: BTreeMap<TenantName, [Option<i64>; 3]>,
+    /// The default is always empty: the flags give it.
+    times: ByTenant<[Option<i64>; 3]>,
     checksum: u64,
 }
 
 impl RetentionSection {
     pub(super) fn parse(self) -> Result<TenantRetentions, String> {
-        let mut tenants = BTreeMap::new();
-        for (name, entry) in self.tenants {
+        let times = ByTenant::parse([None; 3], self.tenants, |name, entry, _| {
             let texts = [entry.resolution_raw, entry.resolution_5m, entry.resolution_1h];
             let mut times = [None; 3];
             for (time_ms, text) in times.iter_mut().zip(texts) {
@@ -48,17 +49,17 @@ impl RetentionSection {
                     .map_err(|why| format!("the retention {text:?} of tenant {name:?} {why}"))?;
                 *time_ms = Some(millis(parsed));
             }
-            tenants.insert(TenantName::new(&name).map_err(|error| error.to_string())?, times);
-        }
-        let each = tenants.iter().map(|(name, times)| checksum_of(name.as_str(), *times));
-        Ok(TenantRetentions { checksum: each.fold(0, u64::wrapping_add), tenants })
+            Ok(times)
+        })?;
+        let each = times.tenants.iter().map(|(name, times)| checksum_of(name.as_str(), *times));
+        Ok(TenantRetentions { checksum: each.fold(0, u64::wrapping_add), times })
     }
 }
 
 impl TenantRetentions {
     /// With the flags' `default` where the file is silent.
     pub(super) fn over(&self, default: Retention) -> Retentions {
-        let tenants = self.tenants.iter().map(|(name, [raw, five_minutes, hour])| {
+        let tenants = self.times.tenants.iter().map(|(name, [raw, five_minutes, hour])| {
             let own = Retention {
                 raw_ms: raw.unwrap_or(default.raw_ms),
                 five_minutes_ms: five_minutes.unwrap_or(default.five_minutes_ms),

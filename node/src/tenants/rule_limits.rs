@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use proto::TenantName;
 use serde::Deserialize;
 
+use super::by_tenant::ByTenant;
+use super::limits_file::limit;
 use crate::config::yaml::{by_name, count, or_default};
 
 /// Limits on the rules of a tenant.
@@ -16,6 +17,12 @@ pub(crate) struct RuleLimits {
     pub rules_max: usize,
     /// Most results of one evaluation of a rule.
     pub results_max: usize,
+}
+
+impl Default for RuleLimits {
+    fn default() -> RuleLimits {
+        RuleLimits { groups_max: 1_000, rules_max: 500, results_max: 100_000 }
+    }
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -39,22 +46,39 @@ struct Entry {
     results: Option<usize>,
 }
 
-impl RulesSection {
-    pub(super) fn check(&self) -> Result<(), String> {
-        let mut names = self.tenants.keys();
-        names.try_for_each(|name| TenantName::new(name).map(drop).map_err(|e| e.to_string()))
-    }
-
-    pub(super) fn of(&self, tenant: &TenantName) -> RuleLimits {
+impl Entry {
+    /// These limits where the entry has any, and the others elsewhere.
+    fn over(&self, others: &RuleLimits) -> RuleLimits {
         RuleLimits {
-            groups_max: self.limit(tenant, |entry| entry.groups).unwrap_or(1_000),
-            rules_max: self.limit(tenant, |entry| entry.rules).unwrap_or(500),
-            results_max: self.limit(tenant, |entry| entry.results).unwrap_or(100_000),
+            groups_max: limit(self.groups, others.groups_max),
+            rules_max: limit(self.rules, others.rules_max),
+            results_max: limit(self.results, others.results_max),
         }
     }
+}
 
-    fn limit(&self, tenant: &TenantName, key: fn(&Entry) -> Option<usize>) -> Option<usize> {
-        let given = self.tenants.get(tenant.as_str()).and_then(key).or(key(&self.default));
-        given.map(|limit| if limit == 0 { usize::MAX } else { limit })
+impl RulesSection {
+    pub(super) fn parse(self) -> Result<ByTenant<RuleLimits>, String> {
+        let default = self.default.over(&RuleLimits::default());
+        ByTenant::parse(default, self.tenants, |_, entry, default| Ok(entry.over(default)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proto::TenantName;
+
+    use super::*;
+    use crate::tenants::limits_file::Limits;
+
+    #[test]
+    fn each_key_of_a_tenant_overrides_the_default_of_the_file() {
+        let text = "rules:\n  default: {ruler_max_rules_per_rule_group: 7}\n  \
+                    tenants: {a: {ruler_max_rule_groups_per_tenant: 0}}";
+        let limits = Limits::fixed(text).unwrap();
+        let [a, b] = ["a", "b"].map(|name| limits.of_rules(&TenantName::new(name).unwrap()));
+        assert_eq!(b, RuleLimits { groups_max: 1_000, rules_max: 7, results_max: 100_000 });
+        assert_eq!(a, RuleLimits { groups_max: usize::MAX, ..b });
+        assert!(Limits::fixed("rules: {tenants: {a/b: {}}}").unwrap_err().contains("a/b"));
     }
 }
