@@ -30,6 +30,7 @@ use jobs::{Resources, Running, Staging};
 use merging::DiskMerges;
 use shipping::{OpenBucket, Shipping};
 
+pub(crate) mod backup;
 pub(crate) mod compactor;
 mod deleting;
 pub(crate) mod erasing;
@@ -37,6 +38,7 @@ mod expiry;
 pub(crate) mod jobs;
 pub mod listings;
 mod merging;
+pub(crate) mod rebuild;
 mod retention;
 pub mod shipping;
 

@@ -7,7 +7,7 @@ use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::time::{Duration, Instant};
 
 use super::Services;
-use crate::blocks::listings::Saved;
+use crate::blocks::backup::Saved;
 
 /// Time between two checks for changes.
 const CHECK_EVERY: Duration = Duration::from_secs(1);

@@ -20,18 +20,14 @@ use tokio::sync::watch;
 use tokio::time::{Duration, Instant};
 use ulid::Ulid;
 
+use super::backup::Backups;
 use super::deleting::deleted_tenants;
 use crate::env::Env;
 
-mod backup;
 mod owner;
-mod rebuild;
 mod status;
 
-use backup::Comparison;
-pub(crate) use backup::Saved;
 use owner::Neighbour;
-pub(crate) use rebuild::Rebuilt;
 pub use status::BucketStatus;
 
 /// Pause after a failed attempt.
@@ -62,7 +58,7 @@ pub struct Listings {
     is_private: bool,
     known: watch::Sender<Known>,
     /// Whether somebody waits for a new list.
-    is_wanted: AtomicBool,
+    is_wanted: Arc<AtomicBool>,
     /// Maximum age of a list.
     age_max: Duration,
     began: Instant,
@@ -78,7 +74,7 @@ pub struct Listings {
     dropped: Mutex<Option<Arc<Listing>>>,
     /// The last list of all blocks that was [`Standing::Overtaken`] here.
     overtaken_ms: AtomicI64,
-    comparison: Mutex<Comparison>,
+    pub(super) backups: Backups,
     neighbour: Mutex<Option<Neighbour>>,
     random: Mutex<StdRng>,
 }
@@ -156,14 +152,17 @@ impl Listings {
             dir: data_directory.join(DIRECTORY),
             blocking: env.threads.blocking(),
         };
+        let is_wanted = Arc::new(AtomicBool::new(false));
+        let store = index.bucket().store().clone();
         Listings {
+            backups: Backups::new(cluster.clone(), store, is_wanted.clone()),
             cluster: cluster.clone(),
             index: index.clone(),
             copies,
             saved: OnceLock::new(),
             is_private,
             known: watch::Sender::default(),
-            is_wanted: AtomicBool::new(false),
+            is_wanted,
             age_max,
             began: Instant::now(),
             has_listed_all: AtomicBool::new(false),
@@ -172,7 +171,6 @@ impl Listings {
             lost_list: Mutex::default(),
             dropped: Mutex::default(),
             overtaken_ms: AtomicI64::new(0),
-            comparison: Mutex::default(),
             neighbour: Mutex::default(),
             random: Mutex::new(StdRng::seed_from_u64(env.seed ^ 0x6c69_7374)),
         }
@@ -250,7 +248,7 @@ impl Listings {
                 return Ok(());
             }
             self.leave_foreign_bucket().await?;
-            if !self.catch_up().await? {
+            if !self.backups.catch_up().await? {
                 return Ok(());
             }
         }

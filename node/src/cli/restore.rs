@@ -6,7 +6,7 @@ use query::functions::rfc3339;
 use super::CliError;
 use super::admin::Question;
 use super::grid::{Grid, printable};
-use crate::blocks::listings::Rebuilt;
+use crate::blocks::rebuild::Rebuilt;
 
 pub(super) fn text_of(arguments: &ArgMatches) -> Result<String, CliError> {
     let mut question = Question::post(arguments, &["cluster", "restore"])?;

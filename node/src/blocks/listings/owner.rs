@@ -8,8 +8,8 @@ use storage::StorageError;
 use storage::bucket::{Listing, Marker, belongs_to, owners, take_over};
 use tokio::time::{Duration, Instant};
 
-use super::backup::{Comparison, done, try_again};
 use super::{FULL_INTERVAL, Known, Listings};
+use crate::blocks::backup::{Saved, done, try_again};
 
 /// A marker of this age is written anew, milliseconds. A lifecycle rule removes objects after a
 /// day at the earliest.
@@ -76,7 +76,7 @@ impl Listings {
     }
 
     /// Whether this is the id of this cluster, now or before its last recovery.
-    pub(super) fn is_own(&self, cluster: &str) -> bool {
+    pub(in crate::blocks) fn is_own(&self, cluster: &str) -> bool {
         let state = self.cluster.state();
         let ids = [state.cluster_id, state.former_cluster_id];
         ids.iter().flatten().any(|id| id.to_string() == cluster)
@@ -97,10 +97,16 @@ impl Listings {
             self.want();
             return Err(StorageError::Invalid(why));
         }
-        if self.cluster.state().version == 0 || !self.catch_up().await? {
+        if self.cluster.state().version == 0 || !self.backups.catch_up().await? {
             return Err(try_again("this node has not compared its state with the bucket yet"));
         }
         Ok(())
+    }
+
+    /// Writes the cluster's heartbeat and backup, if it owns the bucket.
+    pub(crate) async fn save_backup(&self, last: Option<Saved>) -> Result<Saved, StorageError> {
+        self.check_owner().await?;
+        self.backups.save(&self.marking_cluster().unwrap_or_default(), last).await
     }
 
     /// Drops the list and fails if the bucket belongs to another cluster.
@@ -112,7 +118,7 @@ impl Listings {
         if self.known.borrow().at.is_some() {
             *self.dropped.lock() = Some(self.index.listing());
         }
-        *self.comparison.lock() = Comparison::Unknown;
+        self.backups.forget_comparison();
         self.known.send_replace(Known { stranger: Some(why.clone()), ..Known::default() });
         self.index.adopt(Listing::default(), 0);
         Err(StorageError::Invalid(why))
@@ -140,7 +146,7 @@ impl Listings {
     }
 
     /// Id of the cluster, if its nodes mark their bucket.
-    pub(super) fn marking_cluster(&self) -> Option<String> {
+    pub(in crate::blocks) fn marking_cluster(&self) -> Option<String> {
         let state = self.cluster.state();
         let marks = if self.is_private { state.shares_settings() } else { state.shares_lists() };
         state.cluster_id.filter(|_| marks).map(|id| id.to_string())
@@ -237,7 +243,10 @@ impl Listings {
     }
 
     /// Refuses to take the bucket from an owner that the operator has not named.
-    pub(super) async fn check_claim(&self, from: Option<&str>) -> Result<(), StorageError> {
+    pub(in crate::blocks) async fn check_claim(
+        &self,
+        from: Option<&str>,
+    ) -> Result<(), StorageError> {
         let owners = owners(self.index.bucket().store().as_ref()).await?;
         match owners.iter().find(|id| !self.is_own(id) && Some(id.as_str()) != from) {
             None => Ok(()),
@@ -248,7 +257,7 @@ impl Listings {
     }
 
     /// Replaces the markers of all other clusters. Their nodes then stop using the bucket.
-    pub(super) async fn take_bucket(&self, own: &str) -> Result<(), StorageError> {
+    pub(in crate::blocks) async fn take_bucket(&self, own: &str) -> Result<(), StorageError> {
         let store = self.index.bucket().store().as_ref();
         self.mark(own).await?;
         for marker in [Marker::Owner, Marker::Private] {

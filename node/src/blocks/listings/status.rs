@@ -3,7 +3,8 @@
 use serde::Serialize;
 use tokio::time::Duration;
 
-use super::{Comparison, FIRST_LIST, Listings};
+use super::{FIRST_LIST, Listings};
+use crate::blocks::backup::Comparison;
 
 /// The bucket as this node knows it.
 #[derive(Debug, Serialize)]
@@ -33,6 +34,26 @@ impl Listings {
         if known.at.is_some() { self.age_of(&known) } else { self.began.elapsed() }
     }
 
+    /// Whether this node has compared the cluster's state with the bucket's heartbeat.
+    pub(crate) fn is_compared(&self) -> bool {
+        self.backups.comparison() == Comparison::Current
+    }
+
+    /// Whether this node has a list.
+    pub(in crate::blocks) fn has_list(&self) -> bool {
+        self.known.borrow().at.is_some()
+    }
+
+    /// Waits for a list that shows all blocks that the cluster relies on.
+    pub(in crate::blocks) async fn wait_current(&self) {
+        let mut known = self.known.subscribe();
+        let listed = known.wait_for(|known| {
+            known.at.is_some() && known.applied >= self.cluster.state().lists_from
+        });
+        // The sender is `self.known`, which outlives this call.
+        let _ = listed.await;
+    }
+
     /// When the last list began, in cluster time; 0 without one.
     pub(crate) fn listed_ms(&self) -> i64 {
         self.known.borrow().listed_ms.unwrap_or(0)
@@ -45,7 +66,7 @@ impl Listings {
 
     /// Why a node that has just started should not serve yet, as far as the bucket matters.
     pub fn obstacle(&self) -> Option<String> {
-        let comparison = *self.comparison.lock();
+        let comparison = self.backups.comparison();
         if comparison == Comparison::Behind {
             return Some("its disk is older than the bucket, and it is catching up".to_owned());
         }

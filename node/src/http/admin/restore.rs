@@ -7,6 +7,7 @@ use storage::StorageError;
 
 use super::ring::refusal;
 use super::{AdminEdge, failed};
+use crate::blocks::rebuild::Rebuild;
 
 /// Takes over the bucket of the cluster `from`, and restores its backup.
 pub(super) async fn restore(
@@ -25,7 +26,9 @@ pub(super) async fn restore(
         Some("true") => true,
         Some(_) => return failed(400, "the parameter force must be true or false"),
     };
-    match shipping.listings().rebuild(query.get("from").map(String::as_str), force).await {
+    let rebuild =
+        Rebuild { cluster: &edge.cluster, index: shipping.index(), listings: shipping.listings() };
+    match rebuild.run(query.get("from").map(String::as_str), force).await {
         Ok(rebuilt) => HttpResponse::Ok().json(rebuilt),
         Err(StorageError::Invalid(text)) => failed(409, &text),
         Err(error) => failed(503, &error.to_string()),

@@ -1,14 +1,17 @@
 //! Keeps a backup of the cluster's state in the bucket, and restores it if the disks of all nodes
 //! were rolled back. See docs/dev/adr/0032.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use cluster::state::{Backup, Restore};
 use cluster::{Answer, Cluster, ClusterError};
+use object_store::ObjectStore;
+use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use storage::StorageError;
 use storage::bucket::ClusterRecord;
-
-use super::Listings;
 
 /// The content of [`ClusterRecord::Heartbeat`].
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
@@ -36,23 +39,45 @@ pub(super) enum Comparison {
     Current,
 }
 
-/// What one call of [`Listings::save_backup`] has written.
+/// What one call of [`Backups::save`] has written.
 #[derive(Debug)]
 pub(crate) struct Saved {
     generation: u64,
     pub state: Backup,
 }
 
-impl Listings {
-    pub(crate) fn is_compared(&self) -> bool {
-        *self.comparison.lock() == Comparison::Current
+/// The cluster's heartbeat and backup in its bucket.
+pub(super) struct Backups {
+    cluster: Cluster,
+    store: Arc<dyn ObjectStore>,
+    comparison: Mutex<Comparison>,
+    /// Set after a rollback, which needs a new list of all blocks.
+    wants_list: Arc<AtomicBool>,
+}
+
+impl Backups {
+    pub(super) fn new(
+        cluster: Cluster,
+        store: Arc<dyn ObjectStore>,
+        wants_list: Arc<AtomicBool>,
+    ) -> Backups {
+        Backups { cluster, store, comparison: Mutex::default(), wants_list }
+    }
+
+    pub(super) fn comparison(&self) -> Comparison {
+        *self.comparison.lock()
+    }
+
+    /// Makes the next [`Backups::catch_up`] read the bucket again.
+    pub(super) fn forget_comparison(&self) {
+        *self.comparison.lock() = Comparison::Unknown;
     }
 
     /// Compares the cluster's state with the bucket once per process, and repairs a rollback.
     /// Until this returns `true`, the node must not change the bucket or trust a list of it. Check
     /// the bucket's marker first: a directory that is not mounted has no heartbeat either.
     pub(super) async fn catch_up(&self) -> Result<bool, StorageError> {
-        if self.is_compared() {
+        if self.comparison() == Comparison::Current {
             return Ok(true);
         }
         let (source, heartbeat) = self.last_heartbeat().await?;
@@ -67,11 +92,10 @@ impl Listings {
         Ok(true)
     }
 
-    /// Writes a heartbeat, and the backup unless the bucket still has that of `last`.
-    pub(crate) async fn save_backup(&self, last: Option<Saved>) -> Result<Saved, StorageError> {
-        self.check_owner().await?;
-        let own = self.marking_cluster().unwrap_or_default();
-        let store = self.index.bucket().store().as_ref();
+    /// Writes a heartbeat as the cluster `own`, and the backup unless the bucket still has that of
+    /// `last`. Check first that the cluster owns the bucket.
+    pub(super) async fn save(&self, own: &str, last: Option<Saved>) -> Result<Saved, StorageError> {
+        let store = self.store.as_ref();
         let (source, found) = self.last_heartbeat().await?;
         self.next_generation(&source, found).await?;
         let state = self.cluster.state();
@@ -81,13 +105,13 @@ impl Listings {
         }
         // The heartbeat goes first: a backup that is ahead of it could be overwritten unnoticed.
         let heartbeat = Heartbeat { generation, time_ms: state.generation_ms().unwrap_or(0) };
-        ClusterRecord::Heartbeat.write(store, &own, &heartbeat).await?;
+        ClusterRecord::Heartbeat.write(store, own, &heartbeat).await?;
         let backup = SavedBackup { generation, state: state.backup() };
         // Another generation means that another node has written since, or the bucket was emptied.
         let is_there = last
             .is_some_and(|last| last.generation == found.generation && last.state == backup.state);
         if !is_there {
-            ClusterRecord::Backup.write(store, &own, &backup).await?;
+            ClusterRecord::Backup.write(store, own, &backup).await?;
         }
         Ok(Saved { generation, state: backup.state })
     }
@@ -117,7 +141,7 @@ impl Listings {
         }
         *self.comparison.lock() = Comparison::Behind;
         self.repair_rollback(source, found).await?;
-        self.want();
+        self.wants_list.store(true, Ordering::Relaxed);
         *self.comparison.lock() = Comparison::Current;
         done(self.cluster.next_generation(found.generation).await)
     }
@@ -150,7 +174,7 @@ impl Listings {
         record: ClusterRecord,
         cluster: &str,
     ) -> Result<Option<T>, StorageError> {
-        match record.read(self.index.bucket().store().as_ref(), cluster).await {
+        match record.read(self.store.as_ref(), cluster).await {
             Err(error @ StorageError::Corrupt { .. }) => {
                 tracing::error!(%error, "ignoring a damaged record in the bucket");
                 Ok(None)

@@ -2,16 +2,17 @@
 
 use std::collections::BTreeMap;
 
+use cluster::Cluster;
 use cluster::state::{Backup, Restore};
 use query::functions::rfc3339;
 use serde::{Deserialize, Serialize};
 use storage::StorageError;
-use storage::bucket::{ClusterRecord, Marker};
+use storage::bucket::{BucketIndex, ClusterRecord, Marker};
 use storage::timeline::BlockState;
 use tokio::time::{Duration, timeout};
 
-use super::Listings;
 use super::backup::{Heartbeat, SavedBackup, done, try_again};
+use super::listings::Listings;
 
 /// A cluster that wrote a heartbeat this recently may still be running, milliseconds.
 const RUNNING_MS: i64 = 3 * 60 * 1_000;
@@ -39,19 +40,26 @@ pub(crate) struct Rebuilt {
     pub losses: Vec<String>,
 }
 
-impl Listings {
+/// The parts of a node that a rebuild works with.
+pub(crate) struct Rebuild<'a> {
+    pub cluster: &'a Cluster,
+    pub index: &'a BucketIndex,
+    pub listings: &'a Listings,
+}
+
+impl Rebuild<'_> {
     /// Takes over the bucket of the lost cluster `from`, and restores its backup.
     ///
     /// # Errors
     /// `Invalid` if that cluster seems to be running and `force` is not set, or if the flags of
     /// this one would hide its history. The call may be repeated after any error.
-    pub(crate) async fn rebuild(
+    pub(crate) async fn run(
         &self,
         from: Option<&str>,
         force: bool,
     ) -> Result<Rebuilt, StorageError> {
         let lease = self.cluster.lease();
-        let own = self.marking_cluster().filter(|_| self.cluster.state().keeps_backups());
+        let own = self.listings.marking_cluster().filter(|_| self.cluster.state().keeps_backups());
         let Some((own, now_ms)) = own.zip(lease.cluster_time_ms()) else {
             return Err(try_again("the new cluster has not formed, or runs an earlier release"));
         };
@@ -63,16 +71,17 @@ impl Listings {
             let candidates = self.name_candidates(&own).await?;
             return Err(StorageError::Invalid(format!("{from:?} is unknown here; {candidates}")));
         }
-        self.check_claim(Some(from)).await?;
+        self.listings.check_claim(Some(from)).await?;
         let mut users = Marker::Private.clusters(store).await?;
         users.extend(Marker::Owner.clusters(store).await?);
-        let last_user = users.iter().find(|id| !self.is_own(id));
+        let last_user = users.iter().find(|id| !self.listings.is_own(id));
         if let Some(last) = last_user.filter(|_| !users.contains(from)) {
             let text = format!("the cluster {last} has used the bucket since {from}: restore that");
             return Err(StorageError::Invalid(text));
         }
         let mut missing = Vec::new();
-        let heartbeat = self.read_or_skip::<Heartbeat>(ClusterRecord::Heartbeat, from).await?;
+        let heartbeat =
+            self.listings.backups.read_or_skip::<Heartbeat>(ClusterRecord::Heartbeat, from).await?;
         let ran_until_ms = heartbeat.map(|heartbeat| heartbeat.time_ms);
         let mut backup = match ClusterRecord::Backup.read::<SavedBackup>(store, from).await {
             Ok(saved) => saved.map(|saved| saved.state),
@@ -94,7 +103,7 @@ impl Listings {
                  Releases before 0.4 wrote none"
                     .to_owned(),
             ),
-            Some(backup) if self.known.borrow().at.is_some() && !is_repeated => {
+            Some(backup) if self.listings.has_list() && !is_repeated => {
                 missing.extend(end_deletions(backup, ran_until_ms.unwrap_or(0)));
             }
             Some(_) => {}
@@ -105,7 +114,7 @@ impl Listings {
         let lost_from_ms = ran_until_ms.map_or(i64::MIN, |at_ms| keeping.unshipped(at_ms).from_ms);
         let restore = Restore::Rebuild(from.to_owned());
         done(self.cluster.restore(restore, backup.as_ref(), lost_from_ms).await)?;
-        self.take_bucket(&own).await?;
+        self.listings.take_bucket(&own).await?;
 
         let history_until_ms = self.history_ends().await;
         let state = self.cluster.state();
@@ -133,8 +142,11 @@ impl Listings {
         let store = self.index.bucket().store().as_ref();
         let mut found = Vec::new();
         for cluster in Marker::all_clusters(store).await?.iter().filter(|id| *id != own) {
-            let heartbeat =
-                self.read_or_skip::<Heartbeat>(ClusterRecord::Heartbeat, cluster).await?;
+            let heartbeat = self
+                .listings
+                .backups
+                .read_or_skip::<Heartbeat>(ClusterRecord::Heartbeat, cluster)
+                .await?;
             found.push(match heartbeat {
                 Some(last) => {
                     format!("{cluster} (ran until {})", rfc3339(last.time_ms.div_euclid(1_000)))
@@ -150,11 +162,7 @@ impl Listings {
 
     /// Waits for a list that was made after the restore.
     async fn history_ends(&self) -> Option<BTreeMap<String, i64>> {
-        let mut known = self.known.subscribe();
-        let listed = known.wait_for(|known| {
-            known.at.is_some() && known.applied >= self.cluster.state().lists_from
-        });
-        timeout(LIST_WAIT, listed).await.ok()?.ok()?;
+        timeout(LIST_WAIT, self.listings.wait_current()).await.ok()?;
         let ends = self.index.timeline(|_| true).into_iter().filter_map(|(tenant, blocks)| {
             let readable = blocks.iter().filter(|block| block.state == BlockState::Ok);
             Some((tenant.as_str().to_owned(), readable.map(|block| block.span.to_ms).max()?))
