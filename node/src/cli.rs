@@ -52,13 +52,13 @@ pub struct Process {
     pub wall_clock_ms: fn() -> i64,
 }
 
-/// Runs the command that the arguments of the process ask for. A node gets only the settings of
-/// [`NodeConfig`](crate::config::NodeConfig).
+/// Like [`main_with`], but a node gets only a [`NodeConfig`](crate::config::NodeConfig). It refuses
+/// to start with a setting that this type cannot hold.
 pub fn main(process: Process) -> ExitCode {
-    main_with(&|config| (process.run_node)(config.node), process.wall_clock_ms)
+    main_with(&|config| node::run_released(config, process.run_node), process.wall_clock_ms)
 }
 
-/// The same for a node that gets all settings.
+/// Runs the command that the arguments of the process ask for.
 pub fn main_with(run_node: &dyn Fn(Config) -> RunFuture, wall_clock_ms: fn() -> i64) -> ExitCode {
     // An error means that a provider is installed already, and any provider will do.
     rustls::crypto::ring::default_provider().install_default().ok();

@@ -28,7 +28,24 @@ pub(super) fn run(
         .build()
         .map_err(|error| CliError::Failed(format!("cannot start the runtime: {error}")))?;
     runtime.block_on(zone::resolve(&mut config)).map_err(CliError::Failed)?;
-    runtime.block_on(run_node(config)).map_err(|error| CliError::Failed(chain(&*error)))
+    runtime.block_on(run_node(config)).map_err(|error| match error.downcast() {
+        Ok(refusal) => *refusal,
+        Err(error) => CliError::Failed(chain(&*error)),
+    })
+}
+
+/// Runs a node that gets only a [`NodeConfig`], unless it would then ignore a setting.
+pub(super) fn run_released(config: Config, run_node: RunNode) -> RunFuture {
+    let flags = Vec::from_iter(config.beyond_node_config().iter().map(|name| format!("--{name}")));
+    if flags.is_empty() {
+        return run_node(config.node);
+    }
+    let refusal = CliError::Usage(format!(
+        "this program would ignore {}, because it calls node::cli::main. Leave out these \
+         settings, or change it to call node::cli::main_with",
+        flags.join(", ")
+    ));
+    Box::pin(std::future::ready(Err(refusal.into())))
 }
 
 /// The error and its causes, on one line.
@@ -54,6 +71,21 @@ mod tests {
     #[derive(Debug, thiserror::Error)]
     #[error("cannot open the journal")]
     struct Outer(#[source] std::io::Error);
+
+    #[tokio::test]
+    async fn a_node_that_would_ignore_a_setting_does_not_start() {
+        fn run_node(_: NodeConfig) -> RunFuture {
+            Box::pin(async { Err("it ran".into()) })
+        }
+        let mut config = Config::default();
+        assert_eq!(run_released(config.clone(), run_node).await.unwrap_err().to_string(), "it ran");
+        config.relabel_file = "relabel.yml".into();
+        config.has_admin_api = true;
+        let error = run_released(config, run_node).await.unwrap_err();
+        let CliError::Usage(text) = *error.downcast().unwrap() else { panic!("no usage error") };
+        let flags = "--receive.relabel-config-file, --web.enable-admin-api";
+        assert!(text.contains(flags) && text.contains("main_with"), "{text}");
+    }
 
     #[test]
     fn an_error_names_each_cause_once() {

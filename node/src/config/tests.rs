@@ -24,6 +24,10 @@ struct Case {
 
 impl Case {
     fn load(&self) -> Result<NodeConfig, ConfigError> {
+        Ok(self.load_whole()?.node)
+    }
+
+    fn load_whole(&self) -> Result<Config, ConfigError> {
         let mut layer = Layer::new();
         for (name, value) in &self.flags {
             let name = find(name).expect("a test gives a setting that exists").name;
@@ -35,7 +39,7 @@ impl Case {
         if self.file.is_some() {
             environment.push(("GRANARY_CONFIG_FILE".into(), "granary.yml".into()));
         }
-        load(&Inputs {
+        Config::load(&Inputs {
             flags: layer,
             environment,
             host_name: "host-7".to_owned(),
@@ -492,5 +496,21 @@ fn every_example_is_accepted() {
         ]);
         let together = matches!(&result, Err(ConfigError::Contradiction(_)));
         assert!(result.is_ok() || together, "{}: {result:?}", setting.name);
+    }
+}
+
+#[test]
+fn the_settings_that_a_node_config_would_lose_are_named() {
+    for (flag, is_lost) in [
+        (("tsdb.retention", "3d"), false),
+        (("objstore.config-file", "bucket.yml"), false),
+        (("query.distributed", "true"), false),
+        (("query.distributed", "false"), true),
+        (("receive.relabel-config", "[{action: labeldrop, regex: pod}]"), true),
+        (("receive.split-tenant-label-name", "team"), true),
+        (("web.enable-admin-api", "true"), true),
+    ] {
+        let config = Case { flags: vec![flag], ..Case::default() }.load_whole().unwrap();
+        assert_eq!(config.beyond_node_config(), Vec::from_iter(is_lost.then_some(flag.0)));
     }
 }

@@ -78,6 +78,16 @@ impl Config {
         written
     }
 
+    /// The names of the settings that a node would lose if it got only the [`NodeConfig`].
+    pub(crate) fn beyond_node_config(&self) -> Vec<&'static str> {
+        let mut kept = Config::from(self.node.clone());
+        // These have had their effect: the bucket's YAML and the zone are in the `NodeConfig`.
+        kept.bucket_file.clone_from(&self.bucket_file);
+        kept.kubernetes_node.clone_from(&self.kubernetes_node);
+        let lost = settings().filter(|setting| (setting.get)(self) != (setting.get)(&kept));
+        lost.map(|setting| setting.name).collect()
+    }
+
     /// Like [`Config::settings`], but safe to show: the bucket's YAML is masked.
     pub fn settings_to_show(&self) -> Vec<Effective> {
         let mut shown = self.settings();
