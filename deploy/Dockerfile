@@ -1,4 +1,4 @@
-# docker build -f deploy/Dockerfile -t granary:0.4.0 .
+# docker build -f deploy/Dockerfile -t granary:0.5.0 .
 ARG RUST=rust:1.95-bookworm
 # Any base with glibc 2.36 or later will do, also one without a shell.
 ARG BASE=debian:bookworm-slim
@@ -9,7 +9,7 @@ COPY . .
 # `target` is a cache that does not last beyond this command, so the binary is copied out of it.
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/src/target \
-    cargo build --release --locked --bin granary \
+    cargo build --release --locked -p node \
     && install -D target/release/granary /out/granary \
     && strip --strip-debug /out/granary \
     && mkdir /out/data

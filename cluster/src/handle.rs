@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use proto::NodeId;
 use proto::rpc::Header;
@@ -47,10 +48,20 @@ impl Cluster {
     /// # Errors
     /// `Options`: fix the configuration. `Damaged`: the node must be replaced by an empty one.
     pub async fn open(options: ClusterOptions, deps: ClusterDeps) -> Result<Cluster> {
-        let membership = Arc::new(Membership::open(options, deps).await?);
-        let failed = watch::Sender::new(None);
-        let is_new = membership.raft.is_pristine();
-        Ok(Cluster { membership, tasks: Arc::default(), failed, is_new })
+        Cluster::open_boxed(options, deps).await
+    }
+
+    /// An `async fn` is compiled in each crate that polls it. Behind a box, Raft is compiled once.
+    fn open_boxed(
+        options: ClusterOptions,
+        deps: ClusterDeps,
+    ) -> BoxFuture<'static, Result<Cluster>> {
+        Box::pin(async move {
+            let membership = Arc::new(Membership::open(options, deps).await?);
+            let failed = watch::Sender::new(None);
+            let is_new = membership.raft.is_pristine();
+            Ok(Cluster { membership, tasks: Arc::default(), failed, is_new })
+        })
     }
 
     /// Whether this node had never been in a cluster when it was opened.

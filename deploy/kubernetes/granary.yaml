@@ -204,7 +204,7 @@ spec:
               granary/hashring: "default"
       containers:
         - name: granary
-          image: "granary:0.4.0"
+          image: "granary:0.5.0"
           imagePullPolicy: IfNotPresent
           args: ["node"]
           env:

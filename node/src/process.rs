@@ -23,7 +23,7 @@ pub async fn run_node(config: NodeConfig) -> Result<(), NodeError> {
     run_node_with(config.into()).await
 }
 
-/// The same with all settings.
+/// Like [`run_node`], with the settings that were added after 0.3.
 pub async fn run_node_with(config: Config) -> Result<(), NodeError> {
     // First of all: the first process of a container ignores signals that have no handler.
     let mut stop = [listen(SignalKind::terminate())?, listen(SignalKind::interrupt())?];

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::{Cluster, ClusterDeps};
+use futures::future::LocalBoxFuture;
 use proto::maps::FixedHasher;
 use storage::StorageError;
 use storage::cut::CutPolicy;
@@ -90,13 +91,22 @@ impl Node {
         Node::start_with(config.into(), env).await
     }
 
-    /// The same with all settings.
+    /// Like [`Node::start`], with the settings that were added after 0.3.
     pub async fn start_with(config: Config, env: Env) -> Result<Node, NodeError> {
         Node::start_with_reloads(config, env, None).await
     }
 
-    /// The same in a process that reloads the operator's files.
-    pub(crate) async fn start_with_reloads(
+    /// Starts a node in a process that reloads the operator's files. An `async fn` is compiled in
+    /// each crate that polls it, so the box keeps callers from compiling the whole node again.
+    pub(crate) fn start_with_reloads(
+        config: Config,
+        env: Env,
+        reloads: Option<Reloads>,
+    ) -> LocalBoxFuture<'static, Result<Node, NodeError>> {
+        Box::pin(Node::listen_and_start(config, env, reloads))
+    }
+
+    async fn listen_and_start(
         config: Config,
         env: Env,
         reloads: Option<Reloads>,
@@ -167,7 +177,7 @@ impl Node {
         self.readiness.check()
     }
 
-    /// The same for whoever asks again and again.
+    /// The source of [`Node::ready`], for callers that poll it.
     pub fn readiness(&self) -> &Arc<Readiness> {
         &self.readiness
     }
@@ -286,7 +296,8 @@ impl Start {
         let query = &self.config.query;
         let workers = self.env.threads.workers().count;
         let admission = Admission::of_queries(query.concurrent_max, query.bytes_max, workers);
-        let (limits, threads) = (self.env.limits.clone(), self.env.threads.clone());
+        let limits = self.env.limits.clone();
+        let threads = self.env.threads.clone();
         let admission = admission.with_cpu(CpuQuotas::new(limits, threads, self.metrics.clone()));
         blocks.charge_lists_to(admission.clone());
         let peer_parts = PeerParts {

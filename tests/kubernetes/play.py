@@ -59,7 +59,7 @@ CHECKS = [
     Check("a prefix, an Ingress, Grafana's objects and the notes", changes.add_ons, is_long=True),
     Check("the plain manifest updates that of the last release", manifest.update, is_long=True),
     Check("pods join by dns+, dnssrv+ and dnssrvnoa+", changes.discovery),
-    Check("a release of the last chart upgrades unchanged", released.upgrade, is_long=True),
+    Check("a release of an earlier chart upgrades unchanged", released.upgrade, is_long=True),
 ]
 
 

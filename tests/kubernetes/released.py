@@ -1,4 +1,4 @@
-"""Checks that a release of the last chart upgrades with its values unchanged."""
+"""Checks that a release of the chart of 0.3 upgrades with its values unchanged."""
 
 import json
 

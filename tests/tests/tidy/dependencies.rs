@@ -54,8 +54,18 @@ fn packages(arguments: &str) -> BTreeSet<String> {
 #[test]
 fn a_build_and_the_tests_of_one_crate_reuse_the_dependencies_of_all_tests() {
     let all = packages("--workspace");
-    for arguments in ["-p node -e no-dev", "-p node", "-p storage", "-p cluster", "-p tests"] {
+    for arguments in ["-e no-dev", "-p node", "-p storage", "-p cluster", "-p tests"] {
         let other = packages(arguments).difference(&all).cloned().collect();
         assert_none(&format!("{arguments} has other features; see features/Cargo.toml"), other);
     }
+}
+
+#[test]
+fn the_product_is_built_without_what_only_tests_need() {
+    let product = packages("-p node -e no-dev");
+    assert!(product.iter().any(|package| package.starts_with("tokio ")), "{product:?}");
+    let of_tests = product
+        .into_iter()
+        .filter(|package| package.contains("test-util") || package.starts_with("opentelemetry"));
+    assert_none("in the product, but only for tests", of_tests.collect());
 }
