@@ -9,7 +9,7 @@ use cluster::{Answer, Cluster, ClusterState, Hashring, MemberState};
 use proto::ids::tenant_seed;
 use proto::tombstones::Tombstones;
 use proto::{NodeId, TenantName};
-use tokio::time::{Duration, timeout};
+use tokio::time::{Duration, Instant, timeout, timeout_at};
 
 use super::outcome::Unavailable;
 use super::request::AcceptedTime;
@@ -18,8 +18,8 @@ use super::split::RingView;
 use super::tables::Tables;
 use crate::tenants::quota;
 
-/// The first write into a ring, or after a change of its route, waits at most this long.
-const OPEN_DEADLINE: Duration = Duration::from_secs(5);
+/// Longest wait for a tenant's new nodes, and for its ring if the caller has no deadline.
+const WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// [`Routing`] over the node's cluster handle.
 pub struct ClusterRouting {
@@ -69,7 +69,7 @@ impl ClusterRouting {
         let mut states = self.cluster.watch();
         let replaced = states.wait_for(|state| !self.lacks_nodes(state, tenant));
         // If the time runs out, the caller's check names the cause.
-        let _ = timeout(OPEN_DEADLINE, replaced).await;
+        let _ = timeout(WAIT_MAX, replaced).await;
         self.cluster.state()
     }
 
@@ -86,6 +86,10 @@ impl ClusterRouting {
 #[async_trait]
 impl Routing for ClusterRouting {
     async fn view(&self, tenant: &TenantName) -> Result<View, Unavailable> {
+        self.view_by(tenant, Instant::now() + WAIT_MAX).await
+    }
+
+    async fn view_by(&self, tenant: &TenantName, deadline: Instant) -> Result<View, Unavailable> {
         let lease = self.cluster.lease();
         if !lease.valid() {
             return Err(Unavailable::NoLease);
@@ -100,7 +104,7 @@ impl Routing for ClusterRouting {
             state = self.await_enough_nodes(tenant).await;
         }
         if !takes_writes(&state, tenant)? {
-            state = open(&self.cluster, tenant).await?;
+            state = open(&self.cluster, tenant, deadline).await?;
         }
         let hashring = ring_with_table(&state, state.ring_name_of(tenant))?;
         let ring = self.tables.of(&state, hashring, tenant);
@@ -150,7 +154,8 @@ fn has_leaving_node(state: &ClusterState, tenant: &TenantName) -> bool {
 }
 
 fn check_live(ring: &RingView, live: &BTreeSet<NodeId>) -> Result<(), Unavailable> {
-    let (name, needed) = (&ring.name, ring.ack_copies);
+    let name = &ring.name;
+    let needed = ring.ack_copies;
     let live = ring.nodes.intersection(live).copied();
     let zones = ring.domains.count(live.clone());
     if zones >= needed {
@@ -197,7 +202,12 @@ fn takes_writes(state: &ClusterState, tenant: &TenantName) -> Result<bool, Unava
 }
 
 /// Opens a tenant's ring for its first write, and waits until all nodes know the tenant's route.
-async fn open(cluster: &Cluster, tenant: &TenantName) -> Result<Arc<ClusterState>, Unavailable> {
+/// That includes a node that has just stopped, until it is back or its lease has ended.
+async fn open(
+    cluster: &Cluster,
+    tenant: &TenantName,
+    deadline: Instant,
+) -> Result<Arc<ClusterState>, Unavailable> {
     let ring = cluster.state().ring_name_of(tenant).to_owned();
     let opening = async {
         let answer = cluster.open_ring(&ring).await;
@@ -207,7 +217,7 @@ async fn open(cluster: &Cluster, tenant: &TenantName) -> Result<Arc<ClusterState
         }
         answer
     };
-    let reason = match timeout(OPEN_DEADLINE, opening).await {
+    let reason = match timeout_at(deadline, opening).await {
         Ok(Ok(Answer::Done)) => {
             let state = cluster.state();
             if takes_writes(&state, tenant)? {
@@ -217,7 +227,20 @@ async fn open(cluster: &Cluster, tenant: &TenantName) -> Result<Arc<ClusterState
         }
         Ok(Ok(Answer::Refused(text))) => text,
         Ok(Err(error)) => error.to_string(),
-        Err(_) => "the cluster did not agree in time to use it".to_owned(),
+        Err(_) => why_not_open(&cluster.state(), &cluster.lease().live()),
     };
     Err(Unavailable::NotReady(format!("hashring {ring:?}: {reason}")))
+}
+
+fn why_not_open(state: &ClusterState, live: &BTreeSet<NodeId>) -> String {
+    let down = state.members.iter().filter(|(id, _)| !live.contains(id));
+    let names = Vec::from_iter(down.map(|(_, member)| member.name.as_str()));
+    let cause = match names.is_empty() {
+        true => String::new(),
+        false => format!(
+            ", and waits for nodes that are down to lose their leases: {}",
+            names.join(", ")
+        ),
+    };
+    format!("the cluster did not agree in time to use it (--receive.request-timeout){cause}")
 }

@@ -58,6 +58,10 @@ pub struct View {
 pub trait Routing: Send + Sync {
     /// The tenant's ring now. An error when this node may not acknowledge.
     async fn view(&self, tenant: &TenantName) -> Result<View, Unavailable>;
+    /// Like [`Routing::view`], but it may wait until `deadline` for the ring to accept the tenant.
+    async fn view_by(&self, tenant: &TenantName, _deadline: Instant) -> Result<View, Unavailable> {
+        self.view(tenant).await
+    }
     /// Whether the ring still has this epoch. If not, some copies may be on replicas that are about
     /// to be removed.
     fn is_current(&self, ring: &RingView) -> bool;
@@ -165,9 +169,9 @@ impl Router {
     }
 
     async fn view(&self, tenant: &TenantName, deadline: Instant) -> Result<View, Unavailable> {
-        match self.routing.view(tenant).await {
+        match self.routing.view_by(tenant, deadline).await {
             Err(Unavailable::NotReady(_)) if self.gets_substitutes(tenant, deadline).await => {
-                self.routing.view(tenant).await
+                self.routing.view_by(tenant, deadline).await
             }
             view => view,
         }
