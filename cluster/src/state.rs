@@ -67,7 +67,7 @@ pub const NAME_BYTES_MAX: usize = 253;
 /// Most copies of a sample.
 pub const REPLICATION_FACTOR_MAX: u32 = 9;
 /// The [version](ClusterState::version) that this build can apply.
-pub const VERSION: u32 = 8;
+pub const VERSION: u32 = 9;
 
 /// A number that must not appear in a log.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -110,7 +110,8 @@ pub struct ClusterState {
     /// bucket; from version 5 on, they share settings, record changes of routes, take routes
     /// from a file and delete tenants; from version 6 on, they store histograms and exemplars,
     /// and keep rules; from version 7 on, they keep a backup in the bucket; from version 8 on,
-    /// zones are failure domains, tenants are placed on a few nodes, and series can be deleted.
+    /// zones are failure domains, tenants are placed on a few nodes, and series can be deleted;
+    /// from version 9 on, nodes write to each other through the service `PeerWrites`.
     #[serde(default)]
     pub version: u32,
     /// How blocks of others are read; `None` leaves out those that name no tenant.
@@ -306,6 +307,11 @@ impl ClusterState {
     /// Whether all nodes understand that another one has refused a series because of its metric.
     pub fn limits_metrics(&self) -> bool {
         self.version >= 8
+    }
+
+    /// Whether all nodes have the service `PeerWrites`.
+    pub fn serves_peer_writes(&self) -> bool {
+        self.version >= 9
     }
 
     /// Whether no node can go back to a release that lacks short frames in its journal.

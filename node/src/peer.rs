@@ -4,4 +4,7 @@ pub mod client;
 pub(crate) mod links;
 pub mod replicas;
 pub(crate) mod reports;
+#[allow(clippy::all)]
+mod rpc;
 pub mod service;
+mod writes;

@@ -3,9 +3,9 @@
 //! [`gate`] lets a call in, [`call`] admits it as a query, and [`store`] and [`services`] answer.
 
 mod call;
-mod extras;
 mod gate;
 mod health;
+mod rpc;
 mod series;
 mod services;
 mod store;
@@ -15,10 +15,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use proto::thanos::exemplars_server::ExemplarsServer;
-use proto::thanos::info::info_server::InfoServer;
 use proto::thanos::metadata_server::MetadataServer;
 use proto::thanos::status_server::StatusServer;
-use proto::thanos::store_server::StoreServer;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tonic::service::Routes;
@@ -26,6 +24,8 @@ use tonic_health::pb::health_server::HealthServer;
 
 use self::gate::Gate;
 use self::health::NodeHealth;
+use self::rpc::info_server::InfoServer;
+use self::rpc::store_server::StoreServer;
 use crate::env::Incoming;
 use crate::read::Querier;
 use crate::readiness::Readiness;
@@ -62,14 +62,13 @@ impl ThanosServer {
         readiness: Arc<Readiness>,
     ) -> ThanosServer {
         let metrics = api.querier.parts.metrics.clone();
-        let label_set = extras::label_set_field(&api.labels);
         let routes = Routes::new(InfoServer::new(api.clone()))
             .add_service(StoreServer::new(api.clone()))
             .add_service(MetadataServer::new(api.clone()))
             .add_service(ExemplarsServer::new(api.clone()))
             .add_service(StatusServer::new(api))
             .add_service(HealthServer::new(NodeHealth(readiness)));
-        let gate = Gate { guard, metrics, label_set, routes: routes.prepare() };
+        let gate = Gate { guard, metrics, routes: routes.prepare() };
         let service = tower::service_fn(move |request| gate.clone().serve(request));
         let (stop, stopped) = oneshot::channel::<()>();
         let server = tonic::transport::Server::builder()

@@ -67,7 +67,7 @@ use replay::{Replay, Restored};
 use stage::JournalStage;
 use state_file::HeadState;
 
-pub use append::Appended;
+pub use append::{AppendReport, Appended};
 pub use checkpoint::Checkpointed;
 pub use cut::PartSeries;
 pub use erasing::DeletedInHead;
@@ -236,6 +236,18 @@ impl Head {
     /// `Journal`: refused frames were not applied; send the batch again. `Invalid`: a series
     /// belongs to another partition, or the columns have different lengths; nothing was applied.
     pub fn append(&self, partition: usize, batch: &SampleBatch) -> Result<Appended, StorageError> {
+        self.store(partition, batch).map(Appended::from)
+    }
+
+    /// Like [`Head::append`], but reports refused metrics apart from conflicts.
+    ///
+    /// # Errors
+    /// As [`Head::append`].
+    pub fn store(
+        &self,
+        partition: usize,
+        batch: &SampleBatch,
+    ) -> Result<AppendReport, StorageError> {
         self.check_batch(partition, batch)?;
         let guarded = &self.partitions[partition];
         let mut payload = guarded.payload.lock();

@@ -6,6 +6,8 @@ use proto::record::RECORD_BYTES_MAX;
 use proto::rpc::peer_client::PeerClient;
 use proto::rpc::peer_reads_client::PeerReadsClient;
 
+use super::rpc::peer_writes_client::PeerWritesClient;
+
 /// Largest message between nodes in bytes, both ways. It has room for the largest record, also if
 /// compression makes that larger.
 pub const MESSAGE_BYTES_MAX: usize = RECORD_BYTES_MAX + RECORD_BYTES_MAX / 4;
@@ -20,9 +22,22 @@ pub fn client_of(cluster: &Cluster, node: NodeId) -> Option<PeerClient<Channel>>
     )
 }
 
-/// The same for the reads that only newer nodes serve.
+/// A client for the reads that nodes serve from version 8 of the cluster state on.
 pub(crate) fn reads_client_of(cluster: &Cluster, node: NodeId) -> Option<PeerReadsClient<Channel>> {
     let client = PeerReadsClient::new(cluster.channel(node)?);
+    Some(
+        client
+            .max_decoding_message_size(MESSAGE_BYTES_MAX)
+            .max_encoding_message_size(MESSAGE_BYTES_MAX),
+    )
+}
+
+/// A client for the writes that nodes serve from version 9 of the cluster state on.
+pub(super) fn writes_client_of(
+    cluster: &Cluster,
+    node: NodeId,
+) -> Option<PeerWritesClient<Channel>> {
+    let client = PeerWritesClient::new(cluster.channel(node)?);
     Some(
         client
             .max_decoding_message_size(MESSAGE_BYTES_MAX)

@@ -7,15 +7,17 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use cluster::Cluster;
 use proto::record::Record;
-use proto::rpc::{AppendOutcome, AppendRequest, AppendResponse};
+use proto::rpc::{AppendRequest, Header};
 use proto::{NodeId, SeriesId, TenantName};
 use tokio::time::timeout;
+use tonic::{Response, Status};
 
-use super::client::client_of;
+use super::client::{client_of, writes_client_of};
+use super::rpc::{NewestRequest, StoreRequest};
+use super::writes::{NEWEST_AS_RECORD, encode_ids, outcome_of};
 use crate::metrics::Metrics;
 use crate::write::lanes::Lanes;
-use crate::write::newest;
-use crate::write::replica::{ReplicaError, ReplicaOutcome, Replicas};
+use crate::write::replica::{ReplicaError, ReplicaOutcome, ReplicaReport, Replicas};
 
 /// All replicas of the cluster, this node included.
 pub struct ClusterReplicas {
@@ -37,14 +39,23 @@ impl Replicas for ClusterReplicas {
         ring: &str,
         record: Record,
     ) -> Result<ReplicaOutcome, ReplicaError> {
+        self.store(node, ring, record).await.map(ReplicaOutcome::from)
+    }
+
+    async fn store(
+        &self,
+        node: NodeId,
+        ring: &str,
+        record: Record,
+    ) -> Result<ReplicaReport, ReplicaError> {
         let result = if node != self.cluster.node_id() {
-            self.append_there(node, ring, record).await
+            self.store_there(node, ring, record).await
         } else if let Some(lanes) = &self.lanes {
-            lanes.append(record).await
+            lanes.store(record).await
         } else {
             Err(ReplicaError("this node has no role receive".to_owned()))
         };
-        self.metrics.count_replication(&result);
+        self.metrics.count_copy(result.is_ok());
         result
     }
 
@@ -60,23 +71,34 @@ impl Replicas for ClusterReplicas {
         {
             return Ok(lanes.newest(tenant, ids));
         }
-        let request = AppendRequest {
-            hashring: ring.to_owned(),
-            record: newest::encode(ids).into(),
-            tenant: tenant.to_string(),
-            ..AppendRequest::default()
-        };
-        Ok(self.call(node, request).await?.conflicts)
+        let ids = Bytes::from(encode_ids(ids));
+        if !self.cluster.state().serves_peer_writes() {
+            let request = AppendRequest {
+                hashring: ring.to_owned(),
+                record: [&NEWEST_AS_RECORD[..], &ids].concat().into(),
+                tenant: tenant.to_string(),
+                ..AppendRequest::default()
+            };
+            return Ok(self.append_released(node, request).await?.conflicts);
+        }
+        let client = writes_client_of(&self.cluster, node).ok_or_else(no_member)?;
+        let call = self.call(node, ids.len(), |header| {
+            let header = Some(header);
+            let request = NewestRequest { header, tenant: tenant.to_string(), ids: ids.clone() };
+            let mut client = client.clone();
+            async move { client.newest(request).await }
+        });
+        Ok(call.await?.samples.iter().map(|one| (one.series, one.timestamp_ms)).collect())
     }
 }
 
 impl ClusterReplicas {
-    async fn append_there(
+    async fn store_there(
         &self,
         node: NodeId,
         ring: &str,
         record: Record,
-    ) -> Result<ReplicaOutcome, ReplicaError> {
+    ) -> Result<ReplicaReport, ReplicaError> {
         let mut encoded = Vec::new();
         record.encode(&mut encoded);
         let (tenant, epoch) = record.origin();
@@ -88,52 +110,55 @@ impl ClusterReplicas {
             beyond_quota: matches!(&record, Record::Samples(batch) if batch.beyond_quota),
             tenant: tenant.to_string(),
         };
-        self.call(node, request).await
+        if !self.cluster.state().serves_peer_writes() {
+            return self.append_released(node, request).await.map(ReplicaReport::from);
+        }
+        let client = writes_client_of(&self.cluster, node).ok_or_else(no_member)?;
+        let call = self.call(node, request.record.len(), |header| {
+            let append = Some(AppendRequest { header: Some(header), ..request.clone() });
+            let mut client = client.clone();
+            async move { client.store(StoreRequest { append }).await }
+        });
+        call.await?.try_into()
     }
 
-    async fn call(
+    /// Calls `Peer.Append`, which is all that nodes of 0.4 and earlier have.
+    async fn append_released(
         &self,
         node: NodeId,
         request: AppendRequest,
     ) -> Result<ReplicaOutcome, ReplicaError> {
-        let Some(client) = client_of(&self.cluster, node) else {
-            let text = "it is no member of the cluster";
-            return Err(ReplicaError(text.to_owned()));
-        };
-        let call = self.cluster.call(node, |header| {
+        let client = client_of(&self.cluster, node).ok_or_else(no_member)?;
+        let call = self.call(node, request.record.len(), |header| {
             let request = AppendRequest { header: Some(header), ..request.clone() };
-            self.metrics.forwarded_bytes.inc_by(request.record.len() as u64);
             let mut client = client.clone();
             async move { client.append(request).await }
         });
+        outcome_of(call.await?)
+    }
+
+    /// Makes a call within the deadline, and counts the `bytes` of each attempt as forwarded.
+    async fn call<T, F>(
+        &self,
+        node: NodeId,
+        bytes: usize,
+        send: impl Fn(Header) -> F,
+    ) -> Result<T, ReplicaError>
+    where
+        F: Future<Output = Result<Response<T>, Status>>,
+    {
+        let call = self.cluster.call(node, |header| {
+            self.metrics.forwarded_bytes.inc_by(bytes as u64);
+            send(header)
+        });
         match timeout(self.deadline, call).await {
-            Ok(Ok(response)) => result_of(response.into_inner()),
+            Ok(Ok(response)) => Ok(response.into_inner()),
             Ok(Err(status)) => Err(ReplicaError(status.message().to_owned())),
             Err(_) => Err(ReplicaError(format!("no answer in {:?}", self.deadline))),
         }
     }
 }
 
-fn result_of(mut response: AppendResponse) -> Result<ReplicaOutcome, ReplicaError> {
-    let over_limit = response.over_limit.len().saturating_sub(response.over_quota.len());
-    response.over_limit.truncate(over_limit);
-    match AppendOutcome::try_from(response.outcome) {
-        Ok(AppendOutcome::Durable) => Ok(ReplicaOutcome {
-            unknown: response.unknown,
-            over_limit: response.over_limit,
-            over_quota: response.over_quota,
-            over_share: response.over_share,
-            conflicts: response.conflicts.iter().map(|c| (c.series, c.timestamp_ms)).collect(),
-            refused: response.refused,
-        }),
-        // Only builds before version 1 of the agreed state compare epochs.
-        Ok(AppendOutcome::StaleEpoch) => {
-            Err(ReplicaError(format!("its hashring is at epoch {}", response.epoch)))
-        }
-        Ok(AppendOutcome::Unavailable) => Err(ReplicaError(response.message)),
-        Err(_) => {
-            let text = "it gave an outcome unknown to this node";
-            Err(ReplicaError(text.to_owned()))
-        }
-    }
+fn no_member() -> ReplicaError {
+    ReplicaError("it is no member of the cluster".to_owned())
 }

@@ -9,11 +9,11 @@ use proto::record::Record;
 use proto::rpc::peer_reads_server::PeerReads;
 use proto::rpc::peer_server::Peer;
 use proto::rpc::{
-    AppendOutcome, AppendRequest, AppendResponse, BlocksResponse, Conflict, EvaluateRequest,
-    HeadSeriesRequest, HeadSeriesResponse, InspectRequest, InspectResponse, LabelsRequest,
-    LabelsResponse, LocateRequest, LocateResponse, MetadataRequest, MetadataResponse,
-    ReportRequest, RulesResponse, SelectAllRequest, SelectRequest, SelectResponse, TenantsRequest,
-    TenantsResponse, UsageResponse,
+    AppendRequest, AppendResponse, BlocksResponse, EvaluateRequest, HeadSeriesRequest,
+    HeadSeriesResponse, InspectRequest, InspectResponse, LabelsRequest, LabelsResponse,
+    LocateRequest, LocateResponse, MetadataRequest, MetadataResponse, ReportRequest, RulesResponse,
+    SelectAllRequest, SelectRequest, SelectResponse, TenantsRequest, TenantsResponse,
+    UsageResponse,
 };
 use proto::{SampleBatch, TenantName};
 use storage::shards::ShardFilter;
@@ -22,15 +22,17 @@ use tokio::time::{Duration, Instant, timeout_at};
 use tonic::{Request, Response, Status};
 
 use super::reports::{Reporter, scope_of};
+use super::rpc::peer_writes_server::PeerWrites;
+use super::rpc::{NewestRequest, NewestResponse, NewestSample, StoreRequest, StoreResponse};
+use super::writes::{NEWEST_AS_RECORD, append_response, decode_ids};
 pub use crate::config::DECODED_FACTOR;
 use crate::read::distributed::{self, EvaluateStream, Evaluator, unversioned};
 use crate::read::restarts::Restarts;
 use crate::read::sources::LocalReplica;
 use crate::read::{Admission, server as read_server};
-use crate::tenants::fair_budget::FairBudget;
+use crate::tenants::fair_budget::{FairBudget, Held};
 use crate::write::lanes::Lanes;
-use crate::write::newest;
-use crate::write::replica::{ReplicaError, ReplicaOutcome};
+use crate::write::replica::{ReplicaError, ReplicaOutcome, ReplicaReport};
 
 /// How long after the start of a new member reads wait for its head.
 const FIRST_OPEN_MAX: Duration = Duration::from_secs(10);
@@ -119,31 +121,47 @@ impl PeerService {
         self.cluster.check_header(header).map(|_| ())
     }
 
-    async fn append_checked(
+    /// The lanes, and the tenant's memory for a call with a message of this size.
+    fn admit_write<'p>(
         &self,
-        parts: &PeerParts,
-        request: AppendRequest,
-    ) -> Result<ReplicaOutcome, ReplicaError> {
+        parts: &'p PeerParts,
+        payer: &Option<TenantName>,
+        bytes: usize,
+    ) -> Result<(&'p Lanes, Held), ReplicaError> {
         let Some(lanes) = &parts.lanes else {
             return unavailable("this node has no role receive");
         };
         if !self.cluster.lease().valid() {
             return unavailable("this node holds no lease");
         }
-        // Nodes of earlier builds do not name the tenant: they share one part.
-        let payer = TenantName::new(&request.tenant).ok();
-        let bytes = request.record.len() * DECODED_FACTOR;
-        let Some(_memory) = parts.budget.try_take(&payer, bytes as u64) else {
+        let Some(memory) = parts.budget.try_take(payer, (bytes * DECODED_FACTOR) as u64) else {
             return unavailable(
                 "it has no memory left for writes of this tenant (--receive.peer-bytes-max)",
             );
         };
-        if let Some(tenant) = &payer
-            && let Some(ids) = newest::decode(&request.record)
-        {
-            let conflicts = lanes.newest(tenant, &ids);
-            return Ok(ReplicaOutcome { conflicts, ..ReplicaOutcome::default() });
-        }
+        Ok((lanes, memory))
+    }
+
+    fn newest_samples(
+        &self,
+        parts: &PeerParts,
+        tenant: &str,
+        ids: &[u8],
+    ) -> Result<Vec<(u32, i64)>, ReplicaError> {
+        let tenant = TenantName::new(tenant).or_else(|error| unavailable(&error.to_string()))?;
+        let (lanes, _memory) = self.admit_write(parts, &Some(tenant.clone()), ids.len())?;
+        let Some(ids) = decode_ids(ids) else { return unavailable("a series id is cut short") };
+        Ok(lanes.newest(&tenant, &ids))
+    }
+
+    async fn store_record(
+        &self,
+        parts: &PeerParts,
+        request: AppendRequest,
+    ) -> Result<ReplicaReport, ReplicaError> {
+        // Nodes of earlier builds do not name the tenant: they share one part.
+        let payer = TenantName::new(&request.tenant).ok();
+        let (lanes, _memory) = self.admit_write(parts, &payer, request.record.len())?;
         let record = match Record::decode(&request.record) {
             Ok(Record::Samples(batch)) => {
                 // An earlier build answers its client 400 as soon as one node refuses a series.
@@ -153,40 +171,39 @@ impl PeerService {
             Ok(record) => record,
             Err(error) => return unavailable(&error.to_string()),
         };
-        let outcome = lanes.append(record).await;
+        let report = lanes.store(record).await;
         if !self.cluster.lease().valid() {
             return unavailable("this node lost its lease");
         }
-        outcome
+        report
     }
 }
 
-fn unavailable(reason: &str) -> Result<ReplicaOutcome, ReplicaError> {
+fn unavailable<T>(reason: &str) -> Result<T, ReplicaError> {
     Err(ReplicaError(reason.to_owned()))
 }
 
-fn response_of(result: Result<ReplicaOutcome, ReplicaError>) -> AppendResponse {
-    match result {
-        Ok(ReplicaOutcome { unknown, over_limit, over_quota, over_share, conflicts, refused }) => {
-            AppendResponse {
-                outcome: AppendOutcome::Durable.into(),
-                unknown,
-                over_limit: [over_limit, over_quota.clone()].concat(),
-                over_quota,
-                over_share,
-                refused,
-                conflicts: conflicts
-                    .into_iter()
-                    .map(|(series, timestamp_ms)| Conflict { series, timestamp_ms })
-                    .collect(),
-                ..AppendResponse::default()
-            }
-        }
-        Err(ReplicaError(message)) => AppendResponse {
-            outcome: AppendOutcome::Unavailable.into(),
-            message,
-            ..AppendResponse::default()
-        },
+#[tonic::async_trait]
+impl PeerWrites for PeerService {
+    async fn store(
+        &self,
+        request: Request<StoreRequest>,
+    ) -> Result<Response<StoreResponse>, Status> {
+        let request = request.into_inner().append.unwrap_or_default();
+        self.check(request.header.as_ref())?;
+        Ok(Response::new(self.store_record(self.parts()?, request).await.into()))
+    }
+
+    async fn newest(
+        &self,
+        request: Request<NewestRequest>,
+    ) -> Result<Response<NewestResponse>, Status> {
+        let NewestRequest { header, tenant, ids } = request.into_inner();
+        self.check(header.as_ref())?;
+        let found = self.newest_samples(self.parts()?, &tenant, &ids);
+        let found = found.map_err(|ReplicaError(why)| Status::unavailable(why))?.into_iter();
+        let samples = found.map(|(series, timestamp_ms)| NewestSample { series, timestamp_ms });
+        Ok(Response::new(NewestResponse { samples: samples.collect() }))
     }
 }
 
@@ -249,14 +266,21 @@ impl PeerReads for PeerService {
 impl Peer for PeerService {
     type SelectStream = SelectStream;
 
+    /// Nodes call this before version 9 of the cluster state, and `PeerWrites` afterwards.
     async fn append(
         &self,
         request: Request<AppendRequest>,
     ) -> Result<Response<AppendResponse>, Status> {
         let request = request.into_inner();
         self.check(request.header.as_ref())?;
-        let result = self.append_checked(self.parts()?, request).await;
-        Ok(Response::new(response_of(result)))
+        let parts = self.parts()?;
+        let result = match request.record.strip_prefix(&NEWEST_AS_RECORD) {
+            Some(ids) => self
+                .newest_samples(parts, &request.tenant, ids)
+                .map(|conflicts| ReplicaOutcome { conflicts, ..ReplicaOutcome::default() }),
+            None => self.store_record(parts, request).await.map(ReplicaOutcome::from),
+        };
+        Ok(Response::new(append_response(result)))
     }
 
     async fn select(

@@ -17,7 +17,6 @@ use tonic::{Code, Status};
 use tower::ServiceExt;
 
 use super::call::{Incomplete, refused};
-use super::extras::{Sharded, is_sharded, with_field};
 use crate::env::Origin;
 use crate::metrics::{HandlerLabels, Metrics};
 use crate::server::guard::{Guard, Refusal};
@@ -29,15 +28,11 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(15);
 const HEALTH: &str = "health";
 /// Most bytes of a call of that service, which anyone can make.
 const HEALTH_BYTES_MAX: usize = 1024;
-const INFO: &str = "thanos_info";
-const SERIES: &str = "thanos_series";
 
 #[derive(Clone)]
 pub(super) struct Gate {
     pub(super) guard: Arc<Guard>,
     pub(super) metrics: Arc<Metrics>,
-    /// The encoded field that announces `--thanos.label`, or nothing.
-    pub(super) label_set: Bytes,
     pub(super) routes: Routes,
 }
 
@@ -48,9 +43,6 @@ impl Gate {
             Ok(request) => self.routes.oneshot(request).await?,
             Err(status) => status.into_http(),
         };
-        if handler == INFO && !self.label_set.is_empty() {
-            response = with_field(response, &self.label_set).await;
-        }
         // Only a call that fails before its first message has a status in the head.
         let status = response.headers().get("grpc-status");
         let code = status.map_or(Code::Ok, |status| Code::from_bytes(status.as_bytes()));
@@ -77,9 +69,6 @@ impl Gate {
             return Err(Status::unimplemented(text));
         }
         let plain = plain_grpc_body(read(body, bytes_max).await?).map_err(refused)?;
-        if handler == SERIES && is_sharded(&plain) {
-            head.extensions.insert(Sharded);
-        }
         Ok(Request::from_parts(head, Body::new(Full::new(plain))))
     }
 
@@ -122,8 +111,8 @@ async fn read(body: Body, bytes_max: usize) -> Result<Bytes, Status> {
 fn handler_of(path: &str) -> &'static str {
     match path {
         "/grpc.health.v1.Health/Check" | "/grpc.health.v1.Health/Watch" => HEALTH,
-        "/thanos.info.Info/Info" => INFO,
-        "/thanos.Store/Series" => SERIES,
+        "/thanos.info.Info/Info" => "thanos_info",
+        "/thanos.Store/Series" => "thanos_series",
         "/thanos.Store/LabelNames" => "thanos_labels",
         "/thanos.Store/LabelValues" => "thanos_label_values",
         "/thanos.Metadata/MetricMetadata" => "thanos_metadata",

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use prost::Message;
 use proto::thanos::chunk::Encoding;
 use proto::thanos::series_response::Result as SeriesResult;
-use proto::thanos::{self as pb, Aggr, AggrChunk, SeriesBatch, SeriesRequest};
+use proto::thanos::{self as pb, Aggr, AggrChunk, SeriesBatch};
 use query::Aggregate;
 use storage::chunk::{
     Aggregates, ENCODING_AGGREGATES, ENCODING_FLOAT_HISTOGRAM, ENCODING_HISTOGRAM,
@@ -12,6 +12,7 @@ use storage::chunk::{
 use storage::{Chunk, ChunkView};
 
 use super::call::limit_of;
+use super::rpc::SeriesRequest;
 use crate::read::ReadError;
 use crate::read::export::wire::{MESSAGE_BYTES, by_message, put_labels};
 use crate::read::export::{ChunkForm, Export, ExportedSeries};

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use proto::labels::TEMPORALITY_LABEL;
-use proto::thanos::info::{self, InfoRequest, InfoResponse};
+use proto::thanos::info::{self, InfoRequest};
 use proto::thanos::{
     self as pb, ExemplarsRequest, ExemplarsResponse, MetricMetadataRequest, MetricMetadataResponse,
     TsdbStatisticsRequest, TsdbStatisticsResponse, exemplars_response, metric_metadata_response,
@@ -14,6 +14,8 @@ use tonic::{Request, Response, Status};
 
 use super::StoreApi;
 use super::call::{Messages, compile, failed, limit_of, respond, send};
+use super::rpc::InfoResponse;
+use super::rpc::info_server::Info;
 use crate::read::cardinality::{Cardinality, Count};
 use crate::read::names::Found;
 use crate::read::sources::TimeRange;
@@ -26,14 +28,16 @@ const STATISTICS: usize = 10;
 const STATISTICS_MAX: usize = 10_000;
 
 #[tonic::async_trait]
-impl info::info_server::Info for StoreApi {
-    /// Announces all times and no labels, also while the node is not ready: Thanos would leave
-    /// out an endpoint that says otherwise, and not warn (ADR 0025).
-    /// The gate adds the labels of `--thanos.label`.
+impl Info for StoreApi {
+    /// Announces all times, and no labels but those of `--thanos.label`, also while the node is not
+    /// ready: Thanos would leave out an endpoint that says otherwise, and not warn (ADR 0025).
     async fn info(&self, _: Request<InfoRequest>) -> Result<Response<InfoResponse>, Status> {
         let TimeRange { start_ms: min_time, end_ms: max_time } = TimeRange::ALWAYS;
         let store = info::StoreInfo { min_time, max_time, supports_without_replica_labels: true };
+        let labels = self.labels.clone().into_iter().map(|(name, value)| pb::Label { name, value });
+        let label_set = pb::ZLabelSet { labels: labels.collect() };
         Ok(Response::new(InfoResponse {
+            label_sets: if self.labels.is_empty() { Vec::new() } else { vec![label_set] },
             // Of Thanos' components, this one answers for many stores.
             component_type: "query".to_owned(),
             store: Some(store),

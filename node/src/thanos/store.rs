@@ -6,16 +6,16 @@ use proto::Matcher;
 use proto::labels::TEMPORALITY_LABEL;
 use proto::read_request::RequestError;
 use proto::thanos::series_response::Result as SeriesResult;
-use proto::thanos::store_server::Store;
 use proto::thanos::{
     LabelMatcher, LabelNamesRequest, LabelNamesResponse, LabelValuesRequest, LabelValuesResponse,
-    SeriesRequest, SeriesResponse,
+    SeriesResponse,
 };
 use tonic::{Request, Response, Status};
 
 use super::StoreApi;
 use super::call::{Messages, compile, failed, limit_of, refused, replica_labels, respond, send};
-use super::extras::Sharded;
+use super::rpc::SeriesRequest;
+use super::rpc::store_server::Store;
 use super::series::SeriesWriter;
 use crate::read::RunningQuery;
 use crate::read::export::ExportRequest;
@@ -46,9 +46,8 @@ impl Store for StoreApi {
         request: Request<SeriesRequest>,
     ) -> Result<Response<Self::SeriesStream>, Status> {
         let mut options = self.options(&request, request.get_ref().partial_response_strategy)?;
-        let is_sharded = request.extensions().get::<Sharded>().is_some();
         let mut request = request.into_inner();
-        if is_sharded {
+        if request.shard_info.is_some() {
             // For a store that does not shard, Thanos removes the series of other shards itself,
             // but it does not look into batches.
             request.response_batch_size = 0;

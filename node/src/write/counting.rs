@@ -10,10 +10,12 @@ use crate::metrics::{KindLabels, Metrics, Reason, ResultLabels};
 impl Metrics {
     /// Counts what a replica answered.
     pub fn count_replication(&self, answer: &Result<ReplicaOutcome, ReplicaError>) {
-        let result = match answer {
-            Ok(_) => "durable",
-            Err(ReplicaError(_)) => "unavailable",
-        };
+        self.count_copy(answer.is_ok());
+    }
+
+    /// Counts a record that was sent to a replica.
+    pub(crate) fn count_copy(&self, is_durable: bool) {
+        let result = if is_durable { "durable" } else { "unavailable" };
         self.replications.get_or_create(&ResultLabels { result }).inc();
     }
 

@@ -15,7 +15,7 @@ use proto::{NodeId, SampleBatch, SeriesId, TenantName};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
-use super::replica::{ReplicaError, ReplicaOutcome, Replicas};
+use super::replica::{ReplicaError, ReplicaOutcome, ReplicaReport, Replicas};
 
 /// Calls under way for one peer and tenant. With two, one can travel while the other is synced.
 const CALLS_MAX: usize = 2;
@@ -23,7 +23,7 @@ const CALLS_MAX: usize = 2;
 const BATCH_SAMPLES_MAX: usize = 4_000;
 const JOINED_SAMPLES_MAX: usize = 16_000;
 
-type Reply = Result<ReplicaOutcome, ReplicaError>;
+type Reply = Result<ReplicaReport, ReplicaError>;
 type Key = (NodeId, TenantName);
 
 /// [`Replicas`] that join small batches on their way to other nodes.
@@ -68,11 +68,20 @@ fn is_joinable(batch: &SampleBatch) -> bool {
 
 #[async_trait]
 impl Replicas for Joining {
-    async fn append(&self, node: NodeId, ring: &str, record: Record) -> Reply {
+    async fn append(
+        &self,
+        node: NodeId,
+        ring: &str,
+        record: Record,
+    ) -> Result<ReplicaOutcome, ReplicaError> {
+        self.store(node, ring, record).await.map(ReplicaOutcome::from)
+    }
+
+    async fn store(&self, node: NodeId, ring: &str, record: Record) -> Reply {
         let shared = &self.0;
         let batch = match record {
             Record::Samples(batch) if node != shared.own && is_joinable(&batch) => batch,
-            other => return shared.replicas.append(node, ring, other).await,
+            other => return shared.replicas.store(node, ring, other).await,
         };
         let key = (node, batch.tenant.clone());
         let queued = {
@@ -93,7 +102,7 @@ impl Replicas for Joining {
             }
             Err(batch) => {
                 let _turn = Turn { shared: shared.clone(), key };
-                shared.replicas.append(node, ring, Record::Samples(batch)).await
+                shared.replicas.store(node, ring, Record::Samples(batch)).await
             }
         }
     }
@@ -157,7 +166,7 @@ impl Turn {
             joined.timestamps.extend_from_slice(&batch.timestamps);
             joined.values.extend_from_slice(&batch.values);
         }
-        let call = self.shared.replicas.append(self.key.0, &ring, Record::Samples(joined));
+        let call = self.shared.replicas.store(self.key.0, &ring, Record::Samples(joined));
         let result = tokio::select! {
             biased;
             result = call => result,
@@ -166,7 +175,7 @@ impl Turn {
         let mut start = 0;
         for Waiting { batch, reply, .. } in parts {
             let end = start + batch.series() as u32;
-            let own = result.as_ref().map(|outcome| outcome.part(start..end));
+            let own = result.as_ref().map(|report| report.part(start..end));
             // The request may have ended already.
             let _ = reply.send(own.map_err(ReplicaError::clone));
             start = end;
@@ -196,7 +205,12 @@ mod tests {
 
     #[async_trait]
     impl Replicas for Peer {
-        async fn append(&self, _: NodeId, _: &str, record: Record) -> Reply {
+        async fn append(
+            &self,
+            _: NodeId,
+            _: &str,
+            record: Record,
+        ) -> Result<ReplicaOutcome, ReplicaError> {
             let Record::Samples(batch) = record else { unreachable!("the tests send samples") };
             self.0.lock().push(batch.ids.iter().map(|id| id.0).collect());
             sleep(Duration::from_secs(1)).await;

@@ -11,10 +11,10 @@ use journal::Position;
 use proto::record::Record;
 use proto::{SampleBatch, SeriesId, TenantName};
 use storage::StorageError;
-use storage::head::{Appended, Head};
+use storage::head::{AppendReport, Head};
 use tokio::sync::{mpsc, oneshot};
 
-use super::replica::{ReplicaError, ReplicaOutcome};
+use super::replica::{ReplicaError, ReplicaOutcome, ReplicaReport};
 use crate::tenants::fair_budget::{FairBudget, Held};
 use crate::tenants::limits_file::Limits;
 
@@ -26,7 +26,7 @@ pub struct Job {
     tenant: TenantName,
     /// Partitions and their batches.
     batches: Vec<(usize, SampleBatch)>,
-    reply: oneshot::Sender<Vec<Result<Appended, StorageError>>>,
+    reply: oneshot::Sender<Vec<Result<AppendReport, StorageError>>>,
     /// The request's part of [`REQUESTS_MAX`]: freed when its last job is done.
     _slot: Arc<Held>,
 }
@@ -35,7 +35,7 @@ pub struct Job {
 struct Pending {
     /// For each batch of the job, the indexes of its series in the request.
     series: Vec<Vec<u32>>,
-    reply: oneshot::Receiver<Vec<Result<Appended, StorageError>>>,
+    reply: oneshot::Receiver<Vec<Result<AppendReport, StorageError>>>,
 }
 
 /// The reading end of a lane.
@@ -67,6 +67,11 @@ impl Lanes {
 
     /// Makes a record durable in this node's head.
     pub async fn append(&self, record: Record) -> Result<ReplicaOutcome, ReplicaError> {
+        self.store(record).await.map(ReplicaOutcome::from)
+    }
+
+    /// Like [`Lanes::append`], but with the whole report.
+    pub(crate) async fn store(&self, record: Record) -> Result<ReplicaReport, ReplicaError> {
         match record {
             Record::Samples(batch) => {
                 self.check_tenant(&batch)?;
@@ -76,11 +81,11 @@ impl Lanes {
             Record::Metadata(batch) => {
                 let appended = self.head.append_metadata(&batch)?;
                 self.wait_durable(appended.position).await?;
-                Ok(ReplicaOutcome { refused: appended.refused, ..ReplicaOutcome::default() })
+                Ok(ReplicaOutcome { refused: appended.refused, ..ReplicaOutcome::default() }.into())
             }
             Record::Exemplars(batch) => {
                 self.wait_durable(self.head.append_exemplars(batch)?).await?;
-                Ok(ReplicaOutcome::default())
+                Ok(ReplicaReport::default())
             }
         }
     }
@@ -131,15 +136,15 @@ impl Lanes {
     }
 
     /// Waits until all jobs are done and what they appended is durable.
-    async fn gather(&self, jobs: Vec<Pending>) -> Result<ReplicaOutcome, ReplicaError> {
-        let mut outcome = ReplicaOutcome::default();
+    async fn gather(&self, jobs: Vec<Pending>) -> Result<ReplicaReport, ReplicaError> {
+        let mut report = ReplicaReport::default();
         let mut position = None;
         for job in jobs {
             let results = job.reply.await.map_err(|_| closed())?;
-            for (appended, series) in results.into_iter().zip(job.series) {
-                let appended = appended?;
-                position = position.max(Some(appended.position));
-                outcome.add(&appended.into(), &series)?;
+            for (stored, series) in results.into_iter().zip(job.series) {
+                let stored = stored?;
+                position = position.max(Some(stored.appended.position));
+                report.add(&stored.into(), &series)?;
             }
         }
         if journal::planted!("answer-before-fsync") {
@@ -148,8 +153,8 @@ impl Lanes {
         if let Some(position) = position {
             self.wait_durable(position).await?;
         }
-        outcome.unknown.sort_unstable();
-        Ok(outcome)
+        report.outcome.unknown.sort_unstable();
+        Ok(report)
     }
 
     async fn wait_durable(&self, position: Position) -> Result<(), StorageError> {
@@ -199,7 +204,7 @@ impl LaneReader {
 pub async fn run_lane(head: &Head, reader: &mut LaneReader) {
     while let Some(job) = reader.next().await {
         let results =
-            job.batches.iter().map(|(partition, batch)| head.append(*partition, batch)).collect();
+            job.batches.iter().map(|(partition, batch)| head.store(*partition, batch)).collect();
         // The request may have ended already: then this copy is not counted.
         let _ = job.reply.send(results);
     }

@@ -7,26 +7,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::join_all;
-use proto::record::RECORD_VERSION;
 use proto::{KeyedMap, NodeId, SeriesId, TenantName};
 use tokio::time::{Duration, timeout};
 
 use super::replica::Replicas;
 use super::router::View;
-
-/// How the question begins on the wire. It takes the place of a record, whose kinds end at 3, so
-/// earlier releases refuse it without storing anything.
-const HEADER: [u8; 2] = [RECORD_VERSION, 0x80];
-
-pub(crate) fn encode(ids: &[SeriesId]) -> Vec<u8> {
-    HEADER.into_iter().chain(ids.iter().flat_map(|id| id.to_bytes())).collect()
-}
-
-/// `None` if the bytes are something else, such as a record.
-pub(crate) fn decode(bytes: &[u8]) -> Option<Vec<SeriesId>> {
-    let (ids, rest) = bytes.strip_prefix(&HEADER)?.as_chunks();
-    rest.is_empty().then(|| ids.iter().map(|id| SeriesId::from_bytes(*id)).collect())
-}
 
 /// The replicas to ask, and for how long.
 pub(super) struct Owners<'a> {
@@ -76,21 +61,5 @@ impl Owners<'_> {
             newest.entry(*id).or_insert(i64::MAX);
         }
         newest
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use proto::record::Record;
-
-    use super::*;
-
-    #[test]
-    fn the_question_has_fixed_bytes_and_is_no_record() {
-        let bytes = encode(&[SeriesId(7)]);
-        assert_eq!(bytes, [&[1, 0x80, 7][..], &[0; 15]].concat());
-        assert_eq!(decode(&bytes), Some(vec![SeriesId(7)]));
-        assert_eq!(decode(&bytes[..17]), None);
-        assert!(Record::decode(&bytes).is_err());
     }
 }

@@ -47,12 +47,31 @@ pub struct Appended {
     /// has an equal share of it or more.
     pub over_share: bool,
     /// Samples whose timestamp already had another value: series index and timestamp. The greater
-    /// value is kept. Some entries stand for a [`MetricRefusal`] instead.
+    /// value is kept. [`Head::append`] also lists each [`MetricRefusal::timestamp`] here.
     pub conflicts: Vec<(u32, i64)>,
     /// Samples newly stored (winners of conflicts included).
     pub stored: u64,
     /// Samples that were there already, bit for bit.
     pub duplicates: u64,
+}
+
+/// All that became of a batch. [`Appended`] is released, so new facts go here.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct AppendReport {
+    /// What was stored, and what was not. Its conflicts are real ones.
+    pub appended: Appended,
+    /// The series of [`Appended::over_quota`] that were refused because of their metric.
+    pub metric_refusals: Vec<(u32, MetricRefusal)>,
+}
+
+impl From<AppendReport> for Appended {
+    fn from(report: AppendReport) -> Appended {
+        let AppendReport { mut appended, metric_refusals } = report;
+        let refusals = metric_refusals.into_iter().map(|(series, why)| (series, why.timestamp()));
+        appended.conflicts.extend(refusals);
+        appended
+    }
 }
 
 /// Buffers that live from batch to batch.
@@ -88,6 +107,7 @@ struct Append<'a, S: Stage> {
     /// Looked up for the first new series.
     metric_limits: Option<MetricLimits>,
     out: Appended,
+    metric_refusals: Vec<(u32, MetricRefusal)>,
 }
 
 impl Partition {
@@ -131,7 +151,7 @@ impl Partition {
         batch: &SampleBatch,
         stage: &mut S,
         now_ms: i64,
-    ) -> Result<Appended, StorageError> {
+    ) -> Result<AppendReport, StorageError> {
         let record = self.take_record(batch);
         let has_room = !shared.memory.in_use().is_full() && self.closed_chunks < BLOCKS_MAX as u64;
         let is_full = stage.limits_series() && !has_room;
@@ -146,14 +166,14 @@ impl Partition {
             is_full,
             metric_limits: None,
             out: Appended::default(),
+            metric_refusals: Vec::new(),
         };
         let result = append.run(batch);
-        let Append { record, out, .. } = append;
+        let Append { record, out, metric_refusals, .. } = append;
         self.scratch.record = Some(record);
         self.counters.duplicates += out.duplicates;
-        let times = out.conflicts.iter().map(|(_, time_ms)| MetricRefusal::of_timestamp(*time_ms));
-        self.counters.conflicts += times.filter(Option::is_none).count() as u64;
-        result.map(|()| out)
+        self.counters.conflicts += out.conflicts.len() as u64;
+        result.map(|()| AppendReport { appended: out, metric_refusals })
     }
 }
 
@@ -253,7 +273,7 @@ impl<S: Stage> Append<'_, S> {
         let has_quota = !batch.beyond_quota;
         if has_quota && let Some(refusal) = self.metric_refusal(batch, labels) {
             self.out.over_quota.push(index);
-            self.out.conflicts.push((index, refusal.timestamp()));
+            self.metric_refusals.push((index, refusal));
             return None;
         }
         let tenants = &self.shared.tenants;

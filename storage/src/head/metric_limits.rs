@@ -67,8 +67,7 @@ impl MetricLimit {
     }
 }
 
-/// Why a series in [`super::Appended::over_quota`] was refused. It travels among the conflicts, as
-/// a timestamp that no sample has, because the released types and messages cannot get new fields.
+/// Why a series in [`super::Appended::over_quota`] was refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct MetricRefusal {
@@ -79,6 +78,11 @@ pub struct MetricRefusal {
 }
 
 impl MetricRefusal {
+    /// A refusal because of `limit`. `label` is the position of the label that causes the growth.
+    pub fn new(limit: MetricLimit, label: Option<u8>) -> MetricRefusal {
+        MetricRefusal { limit, label }
+    }
+
     /// The refusal that the timestamp of a conflict stands for, if any.
     pub fn of_timestamp(time_ms: i64) -> Option<MetricRefusal> {
         let code = u16::try_from(time_ms.abs_diff(i64::MIN)).ok().filter(|code| code >> 10 == 1)?;
@@ -86,7 +90,9 @@ impl MetricRefusal {
         Some(MetricRefusal { limit, label: (code & 0x100 != 0).then_some(code as u8) })
     }
 
-    pub(super) fn timestamp(self) -> i64 {
+    /// The types and messages of 0.4 have no field for refusals. They list each one as a conflict
+    /// with this timestamp, which no sample has.
+    pub fn timestamp(self) -> i64 {
         let limit = if self.limit == MetricLimit::Series { 0 } else { 0x200 };
         i64::MIN + 0x400 + limit + self.label.map_or(0, |at| 0x100 + i64::from(at))
     }

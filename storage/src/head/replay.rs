@@ -269,7 +269,7 @@ impl Partition {
         position: Position,
         inside: bool,
     ) -> Result<(), StorageError> {
-        let out = self.append(shared, record, &mut Replayed(position), i64::MIN)?;
+        let out = self.append(shared, record, &mut Replayed(position), i64::MIN)?.appended;
         if !inside {
             self.counters.orphans += out
                 .unknown

@@ -18,7 +18,7 @@ use super::stage::{ReplicaReply, Stage};
 use super::{Attempt, Router};
 use crate::config::value::size_text;
 use crate::write::outcome::{Rejections, Unavailable, WriteOutcome};
-use crate::write::replica::ReplicaOutcome;
+use crate::write::replica::ReplicaReport;
 use crate::write::request::{Request, Sent, shown};
 use crate::write::tally::Decision;
 
@@ -180,9 +180,9 @@ impl<'a> Progress<'a> {
         let node = reply.node;
         let durable = reply.result.is_ok();
         match reply.result {
-            Ok(outcome) => {
+            Ok(report) => {
                 self.takers.push((node, reply.groups.clone()));
-                self.record_outcome(node, outcome);
+                self.record_report(node, report);
             }
             Err(error) => self.last_error = format!("node {node}: {error}"),
         }
@@ -190,12 +190,11 @@ impl<'a> Progress<'a> {
         self.stage.send(self.router, self.attempt, asks);
     }
 
-    fn record_outcome(&mut self, node: NodeId, outcome: ReplicaOutcome) {
-        for (series, time_ms) in outcome.conflicts {
-            match MetricRefusal::of_timestamp(time_ms) {
-                Some(refusal) => self.series.entry(series).or_default().of_metric = Some(refusal),
-                None => _ = self.conflicts.insert((series, time_ms)),
-            }
+    fn record_report(&mut self, node: NodeId, report: ReplicaReport) {
+        let ReplicaReport { outcome, metric_refusals } = report;
+        self.conflicts.extend(outcome.conflicts);
+        for (series, refusal) in metric_refusals {
+            self.series.entry(series).or_default().of_metric = Some(refusal);
         }
         for series in outcome.unknown {
             self.series.entry(series).or_default().is_unknown = true;

@@ -8,7 +8,7 @@ use proto::NodeId;
 use proto::record::Record;
 
 use super::Attempt;
-use crate::write::replica::{ReplicaError, ReplicaOutcome, Replicas};
+use crate::write::replica::{ReplicaError, ReplicaReport, Replicas};
 use crate::write::tally::Ask;
 
 /// Labels are sent in records of about this size. A request holds them packed, and written out they
@@ -32,14 +32,14 @@ impl Contents {
     }
 }
 
-/// Sends the groups of an ask to its node. In the outcome, series are indexes of the request, and
+/// Sends the groups of an ask to its node. In the report, series are indexes of the request, and
 /// those still unknown have no canonical labels.
 pub(super) async fn send(
     replicas: &dyn Replicas,
     attempt: &Attempt,
     contents: &Contents,
     ask: &Ask,
-) -> Result<ReplicaOutcome, ReplicaError> {
+) -> Result<ReplicaReport, ReplicaError> {
     if !contents.metadata || !ask.groups.contains(&0) {
         return send_samples(replicas, attempt, contents, ask).await;
     }
@@ -49,12 +49,12 @@ pub(super) async fn send(
     let exemplars = (request.exemplars() > 0).then(|| request.exemplar_batch(epoch));
     let records =
         metadata.map(Record::Metadata).into_iter().chain(exemplars.map(Record::Exemplars));
-    let others = try_join_all(records.map(|one| replicas.append(ask.node, &view.ring.name, one)));
+    let others = try_join_all(records.map(|one| replicas.store(ask.node, &view.ring.name, one)));
     // At once, so that they can share an fsync.
-    let (others, mut outcome) =
+    let (others, mut report) =
         try_join(others, send_samples(replicas, attempt, contents, ask)).await?;
-    outcome.refused = others.iter().map(|other| other.refused).sum();
-    Ok(outcome)
+    report.outcome.refused = others.iter().map(|other| other.outcome.refused).sum();
+    Ok(report)
 }
 
 async fn send_samples(
@@ -62,20 +62,20 @@ async fn send_samples(
     attempt: &Attempt,
     contents: &Contents,
     ask: &Ask,
-) -> Result<ReplicaOutcome, ReplicaError> {
+) -> Result<ReplicaReport, ReplicaError> {
     let ring = &attempt.view.ring;
-    let mut outcome = ReplicaOutcome::default();
+    let mut report = ReplicaReport::default();
     let series: Vec<u32> =
         ask.groups.iter().flat_map(|group| &contents.series[*group]).copied().collect();
     if series.is_empty() {
-        return Ok(outcome);
+        return Ok(report);
     }
     let record = Record::Samples(attempt.request.batch(&series, ring.epoch));
-    outcome.add(&replicas.append(ask.node, &ring.name, record).await?, &series)?;
-    if !outcome.unknown.is_empty() {
-        introduce(replicas, attempt, contents, ask.node, &mut outcome).await?;
+    report.add(&replicas.store(ask.node, &ring.name, record).await?, &series)?;
+    if !report.outcome.unknown.is_empty() {
+        introduce(replicas, attempt, contents, ask.node, &mut report).await?;
     }
-    Ok(outcome)
+    Ok(report)
 }
 
 /// Sends the series that a node does not know once more, with their labels. Those without canonical
@@ -85,10 +85,10 @@ async fn introduce(
     attempt: &Attempt,
     contents: &Contents,
     node: NodeId,
-    outcome: &mut ReplicaOutcome,
+    report: &mut ReplicaReport,
 ) -> Result<(), ReplicaError> {
     let Attempt { request, view, .. } = attempt;
-    let mut unknown = std::mem::take(&mut outcome.unknown).into_iter();
+    let mut unknown = std::mem::take(&mut report.outcome.unknown).into_iter();
     while unknown.len() > 0 {
         let mut new = Vec::new();
         let mut copies = Vec::new();
@@ -97,7 +97,7 @@ async fn introduce(
             && let Some(index) = unknown.next()
         {
             let Some(labels) = request.canonical_labels(index as usize) else {
-                outcome.unknown.push(index);
+                report.outcome.unknown.push(index);
                 continue;
             };
             bytes += labels.as_bytes().len();
@@ -112,12 +112,12 @@ async fn introduce(
             let mut batch = request.batch(&series, view.ring.epoch);
             batch.labels = (0..).zip(found.into_iter().map(|(_, labels)| labels)).collect();
             batch.beyond_quota = beyond_quota;
-            let introduced = replicas.append(node, &view.ring.name, Record::Samples(batch)).await?;
-            if !introduced.unknown.is_empty() {
+            let introduced = replicas.store(node, &view.ring.name, Record::Samples(batch)).await?;
+            if !introduced.outcome.unknown.is_empty() {
                 let text = "it does not know series whose labels it was just sent";
                 return Err(ReplicaError(text.to_owned()));
             }
-            outcome.add(&introduced, &series)?;
+            report.add(&introduced, &series)?;
         }
     }
     Ok(())

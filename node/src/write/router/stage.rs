@@ -15,7 +15,7 @@ use super::sending::{Contents, send};
 use super::{Attempt, Router, View};
 use crate::config::value::size_text;
 use crate::write::outcome::Unavailable;
-use crate::write::replica::{ReplicaError, ReplicaOutcome};
+use crate::write::replica::{ReplicaError, ReplicaReport};
 use crate::write::split::Group;
 use crate::write::tally::{Ask, Health, Tally};
 
@@ -27,7 +27,7 @@ pub(super) struct ReplicaReply {
     pub(super) node: NodeId,
     pub(super) groups: Vec<usize>,
     /// Series are indexes of the request.
-    pub(super) result: Result<ReplicaOutcome, ReplicaError>,
+    pub(super) result: Result<ReplicaReport, ReplicaError>,
 }
 
 /// Sends under way and the count of their replies.
