@@ -144,6 +144,17 @@ impl Node {
         });
     }
 
+    /// Waits until the leader has renewed the node's lease so many more times.
+    pub fn wait_heartbeats(&self, count: usize) {
+        let mut last_ms = u64::MAX;
+        let mut renewals = 0;
+        wait_for(&format!("{count} heartbeats to {}", self.name), READY_LIMIT, || {
+            let left_ms = self.status()?["cluster"]["lease_left_ms"].as_u64().ok_or("no lease")?;
+            renewals += usize::from(left_ms > std::mem::replace(&mut last_ms, left_ms));
+            if renewals >= count { Ok(()) } else { Err(format!("only {renewals}")) }
+        });
+    }
+
     fn passes(&self, worker: &str) -> Result<u64, String> {
         let response = http::get(self.at.http, "/metrics")?;
         if !response.is_success() {

@@ -112,8 +112,8 @@ const OWN_WORDS: [(&str, &str); 19] = [
     ("wishes", "specs"),
 ];
 
-/// `let (a, b) = (x, y);` in 1,000 lines, at most.
-const PARALLEL_LETS_MAX: usize = 1;
+/// `let (a, b) = (x, y);`. May only get fewer.
+const PARALLEL_LETS_MAX: usize = 75;
 /// Closures that are named before they are used, in 1,000 lines, at most.
 const NAMED_CLOSURES_MAX: usize = 2;
 /// Functions that take tuples apart in their parameters. May only get fewer.
@@ -202,7 +202,19 @@ fn product_code_cannot_panic_by_unwrap_or_unfinished_work() {
     assert_none("banned words", sources.iter().flat_map(|s| lines(s, bad)).collect());
 }
 
-/// The ids in `text` that stand between `before` and `"`.
+#[test]
+fn every_view_of_the_product_hides_deleted_series() {
+    // The trait is released, so these methods keep their defaults, which hide nothing.
+    let methods = ["fn tombstones(", "fn deleted_tenants(", "fn tenants_to_clear("];
+    let mut found = Vec::new();
+    for source in files(&[".rs"]).iter().filter(|source| source.path != "node/src/read/fakes.rs") {
+        if !methods.iter().all(|method| source.text.contains(method)) {
+            found.extend(lines(source, |line: &str| line.contains(" Views for ")));
+        }
+    }
+    assert_none("views that would show deleted samples", found);
+}
+
 #[test]
 fn actors_ask_for_the_next_tick_when_one_is_done() {
     // An interval goes on while the actor is at work, and its mailbox has no limit.
@@ -213,6 +225,7 @@ fn actors_ask_for_the_next_tick_when_one_is_done() {
     assert_none("send_after at the end of the work, not send_interval", found);
 }
 
+/// The ids in `text` that stand between `before` and `"`.
 fn ids(text: &str, before: &str) -> Vec<String> {
     let rests = text.split(before).skip(1);
     rests.filter_map(|rest| Some(rest.split_once('"')?.0.to_owned())).collect()
@@ -418,7 +431,7 @@ fn code_reads_from_top_to_bottom() {
     }
     println!("{lines} lines: {} {} {}", lets.len(), closures.len(), tuples.len());
     for (what, found, most) in [
-        ("lets of several values", lets, PARALLEL_LETS_MAX * lines / 1000),
+        ("lets of several values", lets, PARALLEL_LETS_MAX),
         ("closures with a name", closures, NAMED_CLOSURES_MAX * lines / 1000),
         ("tuples as parameters", tuples, TUPLE_PARAMETERS_MAX),
     ] {

@@ -9,10 +9,12 @@ use proto::TenantName;
 use serde_json::json;
 use storage::head::Head;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use super::guard::caller_of;
 use super::overview::OverviewEdge;
 use crate::blocks::Blocks;
+use crate::config::millis;
 use crate::env::LoadedFiles;
 use crate::metrics::{FileLabels, ListenerLabels, LiveLabels, Metrics, ReplicaLabels, RingLabels};
 use crate::read::sources::LocalReplica;
@@ -163,6 +165,7 @@ async fn status(request: HttpRequest, edge: web::Data<AdminEdge>) -> HttpRespons
     let rings = state.hashrings.values().filter(|ring| state.has_tenants(ring));
     let rings: BTreeMap<_, _> = rings.map(|ring| (&ring.name, view.health(ring))).collect();
     let kept_since_ms = edge.blocks.local().kept_since_ms();
+    let lease_left = lease.until().map(|until| until.saturating_duration_since(Instant::now()));
     HttpResponse::Ok().json(json!({
         "hashrings": rings,
         "refused_files": files::refused(&request, &edge),
@@ -179,6 +182,7 @@ async fn status(request: HttpRequest, edge: web::Data<AdminEdge>) -> HttpRespons
             "id": state.cluster_id.map(|id| id.to_string()),
             "leader": raft.leader.map(|id| id.to_string()), "term": raft.term,
             "applied": raft.last_applied, "lease_valid": lease.valid(),
+            "lease_left_ms": millis(lease_left.unwrap_or_default()),
             "cluster_time_ms": lease.cluster_time_ms(), "members": members,
         },
         "head": {"series": head.series(), "samples_appended": head.appended()},

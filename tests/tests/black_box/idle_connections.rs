@@ -1,6 +1,6 @@
 //! Idle connections use up file descriptors, but do not end a node.
 
-use std::net::TcpStream;
+use std::net::{SocketAddr, TcpStream};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
@@ -19,6 +19,21 @@ fn open_files_max() -> u32 {
     (machine::raise_open_files_max() / 4).min(1024) as u32
 }
 
+/// Makes `attempts` to connect to the ports in turn, and more until over `least` connections are
+/// open. The kernel queues only a few connections, also for a node that is merely slow to accept.
+fn connect_many(ports: &[SocketAddr], mut attempts: usize, least: usize) -> Vec<TcpStream> {
+    let mut ports = ports.iter().cycle();
+    let mut open = Vec::new();
+    wait_for(&format!("over {least} connections"), LIMIT, || {
+        for port in ports.by_ref().take(attempts) {
+            open.extend(TcpStream::connect_timeout(port, Duration::from_millis(20)));
+        }
+        attempts = (least + 1).saturating_sub(open.len());
+        if attempts == 0 { Ok(()) } else { Err(format!("{} connections", open.len())) }
+    });
+    open
+}
+
 #[test]
 fn more_idle_connections_than_descriptors_end_no_node() {
     // Small segments, so that the journal opens files meanwhile.
@@ -29,14 +44,8 @@ fn more_idle_connections_than_descriptors_end_no_node() {
     node.open_files_max = Some(files_max);
     node.start();
     node.wait_ready();
-    let mut idle = Vec::new();
-    for number in 0..2 * files_max as usize {
-        let ports = [node.at.http, node.at.write, node.at.grpc];
-        // The kernel queues a few connections that the node does not accept and drops the rest.
-        let port = ports[number % ports.len()];
-        idle.extend(TcpStream::connect_timeout(&port, Duration::from_millis(20)));
-    }
-    assert!(idle.len() > files_max as usize, "{} connections", idle.len());
+    let ports = [node.at.http, node.at.write, node.at.grpc];
+    let idle = connect_many(&ports, 2 * files_max as usize, files_max as usize);
     node.process().assert_runs();
     drop(idle);
     wait_for("an answer", LIMIT, || http::get(node.at.http, "/-/ready"));
@@ -56,10 +65,7 @@ fn writes_go_on_beside_silent_connections_to_the_port_between_nodes() {
     node.open_files_max = Some(files_max);
     node.start();
     node.wait_ready();
-    let silent: Vec<TcpStream> = (0..2 * files_max)
-        .filter_map(|_| TcpStream::connect_timeout(&node.at.grpc, Duration::from_millis(20)).ok())
-        .collect();
-    assert!(silent.len() > files_max as usize / 8, "{} connections", silent.len());
+    let silent = connect_many(&[node.at.grpc], 2 * files_max as usize, files_max as usize / 8);
     let workload = Workload::start(vec![node.at.write], &["t"], 5);
     workload.wait_more(20);
     let history = workload.finish();

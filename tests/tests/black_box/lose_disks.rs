@@ -43,6 +43,7 @@ fn lose(cluster: &mut Cluster, which: usize, workload: &Workload) {
 }
 
 #[test]
+#[ignore = "takes a minute or more; .ci/nightly runs it"]
 fn one_disk_after_the_other_is_lost_and_no_write_is_refused() {
     let mut cluster = ClusterPlan::of(3).flag("--receive.replication-factor=2").start();
     let writes: Vec<_> = cluster.nodes.iter().map(|node| node.at.write).collect();

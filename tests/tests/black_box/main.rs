@@ -24,6 +24,7 @@ mod import;
 mod ipv6;
 mod kill_node;
 mod large_answers;
+mod limits;
 mod lose_disks;
 mod meaning;
 mod minio;

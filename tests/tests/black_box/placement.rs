@@ -193,7 +193,7 @@ fn neither_fallbacks_nor_moves_use_up_the_series_limit() {
         counted => Err(counted.to_string()),
     });
     // Until the next heartbeats, the former owners still have the shares of what they released.
-    pause(Duration::from_secs(4));
+    cluster.nodes.iter().for_each(|node| node.wait_heartbeats(2));
     assert_eq!(deliver(address, "a", 0..2000), 400, "the limit still holds");
     let counted = counted_series(entry);
     assert!((2900..=3400).contains(&counted), "{counted} series count");

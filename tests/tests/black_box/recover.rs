@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use tests::clock::{pause, wait_for};
+use tests::clock::wait_for;
 use tests::node::granary;
 use tests::workload::Workload;
 use tests::{ClusterPlan, Node};
@@ -36,6 +36,11 @@ fn change(node: &Node, arguments: &[&str]) {
     });
 }
 
+fn appended(node: &Node) -> Result<usize, String> {
+    let count = node.status()?["head"]["samples_appended"].as_u64();
+    Ok(count.expect("the status has the count") as usize)
+}
+
 #[test]
 fn two_survivors_of_five_go_on() {
     let plan = ClusterPlan::of(5).flag("--receive.replication-factor=5");
@@ -46,11 +51,14 @@ fn two_survivors_of_five_go_on() {
     workload.wait_more(WRITES);
     let history = workload.finish();
     assert_eq!(history.refused, Vec::<String>::new());
-    // All five get a copy of each sample, the last ones after the ack.
     for node in &cluster.nodes {
-        wait_for("every sample to be everywhere", LIMIT, || history.is_read_by(node.at.http));
+        wait_for("every sample to be read", LIMIT, || history.is_read_by(node.at.http));
     }
-    pause(Duration::from_secs(2));
+    // All five get a copy of each sample, the last ones after the ack.
+    wait_for("a survivor to have every sample", LIMIT, || {
+        let counts = cluster.nodes[..2].iter().map(appended).collect::<Result<Vec<_>, _>>()?;
+        counts.contains(&history.samples()).then_some(()).ok_or(format!("{counts:?}"))
+    });
     let gone: Vec<Node> = cluster.nodes.drain(2..).collect();
     for mut node in gone {
         node.kill();

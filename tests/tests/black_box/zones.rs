@@ -56,6 +56,7 @@ fn check_rule(http: SocketAddr) {
 }
 
 #[test]
+#[ignore = "runs six nodes for minutes; .ci/nightly runs it"]
 fn one_zone_after_the_other_fails_and_nothing_is_refused_or_missing() {
     let per_zone = std::env::var("ZONE_NODES").map_or(2, |count| count.parse().unwrap());
     let folder = tempfile::tempdir().unwrap();

@@ -223,6 +223,7 @@ impl Years {
 }
 
 #[test]
+#[ignore = "runs up to eight nodes for minutes; .ci/nightly runs it"]
 fn nobody_notices_what_happens_over_the_years() {
     let is_long = std::env::var("YEARS").is_ok_and(|form| form == "long");
     let mut years = Years::begin(if is_long { LONG } else { SHORT });

@@ -1,8 +1,6 @@
 //! A deletion ends only when nothing of the tenant is left, whatever happens meanwhile.
 
-use std::time::Duration;
-
-use tests::clock::{pause, wait_for};
+use tests::clock::wait_for;
 use tests::gcs::Gcs;
 use tests::node::granary;
 use tests::{Cluster, ClusterPlan, Node, http, parts, query};
@@ -59,8 +57,10 @@ fn a_deletion_waits_for_a_running_job_and_removes_its_result() {
         let left = files_of_blocks(&gcs);
         left.iter().all(|key| !key.ends_with("meta.json")).then_some(()).ok_or(format!("{left:?}"))
     });
-    // Time in which a deletion that does not wait would end.
-    pause(Duration::from_secs(4));
+    // A deletion that does not wait needs a few passes, and then a barrier.
+    (0..4).for_each(|_| node.wait_pass("deletion"));
+    node.wait_heartbeats(3);
+    assert!(has_ended(node).is_err(), "it ended while the job ran");
     gcs.hold_uploads_with(None);
     wait_for("the end", LIMIT, || has_ended(node));
     assert_eq!(files_of_blocks(&gcs), [""; 0]);
