@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use cluster::state::VERSION;
 use cluster::{Answer, Command, Phase};
 use proto::{NodeId, TenantName};
 
@@ -115,6 +116,7 @@ async fn a_ring_opens_only_when_the_lease_of_a_stopped_node_has_ended() {
     let mut places = places(&["default", "default", "default"], &Cut::default());
     let mut nodes = start_all(&mut places).await;
     until_ready(&nodes).await;
+    until("the newest version", || nodes[0].cluster.state().version == VERSION).await;
     let follower = nodes.iter().position(|node| !node.cluster.leads()).unwrap();
     let stopped = nodes.remove(follower);
     let lease = stopped.cluster.lease();
