@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use journal::files::{Files, OsFiles};
 use node::NodeError;
-use node::config::{BucketConfig, NodeConfig, PeerTrust};
+use node::config::{BucketConfig, CompactMode, NodeConfig, PeerTrust};
 use node::env::{Clients, Env, LoadedFiles, PeerTls};
 use node::run::Node;
 use proto::Labels;
@@ -35,13 +35,14 @@ const BLOCK_MS: i64 = 1_700_000_000_000;
 struct Directories {
     folder: TempDir,
     tenant_label: &'static str,
+    compact: CompactMode,
 }
 
 impl Directories {
     fn new(tenant_label: &'static str) -> Directories {
         rustls::crypto::ring::default_provider().install_default().ok();
         let folder = tempfile::tempdir().expect("a temporary directory");
-        let directories = Directories { folder, tenant_label };
+        let directories = Directories { folder, tenant_label, compact: CompactMode::Auto };
         for path in [directories.bucket(), directories.disk()] {
             std::fs::create_dir_all(path).expect("a directory");
         }
@@ -82,6 +83,7 @@ impl Directories {
         config.tsdb.retention = retention;
         config.receive.tenant_label = self.tenant_label.to_owned();
         config.store.sync_interval = Duration::from_secs(1);
+        config.compact.mode = self.compact;
         config.bucket = bucket;
         let tls = PeerTls::open(PeerTrust::Nobody).expect("a secret of its own");
         let loaded = watch::channel(LoadedFiles::default()).1;
@@ -145,8 +147,9 @@ async fn wait_uploaded(node: &Node) {
     .await;
 }
 
+/// Blocks are made a day apart, because only old ones can have expired.
 fn ulid(number: u128) -> Ulid {
-    Ulid::from_parts(BLOCK_MS as u64, number)
+    Ulid::from_parts(BLOCK_MS as u64 + number as u64 * 86_400_000, number)
 }
 
 fn names(numbers: &[u128]) -> BTreeSet<String> {
@@ -181,16 +184,20 @@ fn merged_from(folder: &Path, block: Ulid, sources: Vec<String>) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn blocks_that_were_merged_or_expired_in_the_bucket_are_not_uploaded_again() {
-    let directories = Directories::new("tenant_id");
+    // The node's own jobs would add downsampled blocks at any moment.
+    let directories = Directories { compact: CompactMode::Off, ..Directories::new("tenant_id") };
     [1, 2, 3].iter().for_each(|number| write(&directories.disk(), *number));
     write(&directories.bucket(), 8);
-    merged_from(&directories.bucket(), ulid(8), names(&[1, 2]).into_iter().collect());
+    merged_from(&directories.bucket(), ulid(8), names(&[2, 3]).into_iter().collect());
     let node = directories.start().await;
     wait_uploaded(&node).await;
-    assert_eq!(directories.uploaded(), names(&[3, 8]));
+    assert_eq!(directories.uploaded(), names(&[1, 8]));
+    let metrics = format!("http://{}/metrics", node.http_address);
+    wait_for(&metrics, |text| text.contains("\ngranary_bucket_blocks 2\n")).await;
     node.stop(Duration::from_secs(5)).await;
 
-    std::fs::remove_dir_all(directories.bucket().join(ulid(3).to_string())).expect("it was there");
+    // It is the oldest. Any other block that vanishes is a loss, which the node would repair.
+    std::fs::remove_dir_all(directories.bucket().join(ulid(1).to_string())).expect("it was there");
     write(&directories.disk(), 4);
     let node = directories.start().await;
     wait_uploaded(&node).await;
