@@ -65,7 +65,7 @@ pub trait Routing: Send + Sync {
     /// Whether the ring still has this epoch. If not, some copies may be on replicas that are about
     /// to be removed.
     fn is_current(&self, ring: &RingView) -> bool;
-    /// The same, and whether the tenant still has these nodes.
+    /// Whether the ring still has this epoch, and the tenant these nodes.
     fn is_current_for(&self, _tenant: &TenantName, ring: &RingView) -> bool {
         self.is_current(ring)
     }
