@@ -1,21 +1,19 @@
 //! Large queries are evaluated on several nodes, and have the results of one node.
 
-use std::io::Write;
-use std::net::TcpStream;
 use std::time::Duration;
 
 use serde_json::Value;
 use tests::clock::{now_ms, wait_for};
-use tests::{Cluster, ClusterPlan, Node, http};
+use tests::{Cluster, ClusterPlan, Node};
 
 use crate::pieces::{RANGE_MS, ask, assert_same, write_ha_pair};
 
-const LIMIT: Duration = Duration::from_secs(60);
-const RATES: &str = "sum by (cpu) (rate(work_total[5m]))";
+pub(crate) const LIMIT: Duration = Duration::from_secs(60);
+pub(crate) const RATES: &str = "sum by (cpu) (rate(work_total[5m]))";
 
 /// Three storage nodes, and a fourth that evaluates its queries alone. Also returns the time of the
 /// last samples.
-fn start(plan: ClusterPlan) -> (Cluster, i64) {
+pub(crate) fn start(plan: ClusterPlan) -> (Cluster, i64) {
     // Once in the bucket, samples from before the cluster's start would be divided as history.
     let plan = plan.flag("--tsdb.min-block-duration=24h").flag("--tsdb.late-part-interval=1h");
     let plan = plan.flag("--tsdb.window-grace=24h");
@@ -27,7 +25,7 @@ fn start(plan: ClusterPlan) -> (Cluster, i64) {
 }
 
 /// The statistics of a query on the first node, whose result must be that of the fourth.
-fn checked(cluster: &Cluster, text: &str, end_ms: i64, step: Option<&str>) -> Value {
+pub(crate) fn checked(cluster: &Cluster, text: &str, end_ms: i64, step: Option<&str>) -> Value {
     let [whole, found] = [3, 0].map(|node| {
         wait_for("a complete response", LIMIT, || ask(&cluster.nodes[node], text, end_ms, step))
     });
@@ -42,7 +40,13 @@ fn of_nodes<'s>(stats: &'s Value, key: &'s str) -> impl Iterator<Item = f64> + '
 }
 
 /// Repeats a query until so many nodes take part. A busy machine makes some of them look frozen.
-fn on_nodes(count: usize, cluster: &Cluster, text: &str, end_ms: i64, step: Option<&str>) -> Value {
+pub(crate) fn on_nodes(
+    count: usize,
+    cluster: &Cluster,
+    text: &str,
+    end_ms: i64,
+    step: Option<&str>,
+) -> Value {
     wait_for("a distributed query", LIMIT, || {
         let stats = checked(cluster, text, end_ms, step);
         let evaluators = of_nodes(&stats, "evalTime").filter(|time| *time > 0.0).count();
@@ -96,27 +100,4 @@ fn an_ha_pair_with_its_own_replica_label_is_merged_on_one_node() {
     write_ha_pair(cluster.nodes[0].at.write, end_ms - RANGE_MS, 0..100, "server");
     let stats = checked(&cluster, RATES, end_ms, Some("30m"));
     assert!(stats["notDistributed"].as_str().unwrap().contains("replica label"), "{stats}");
-}
-
-#[test]
-fn a_slow_query_delays_no_other_and_frees_its_slots_on_all_nodes() {
-    let (cluster, end_ms) = start(ClusterPlan::of(3).flag("--query.max-concurrent=1"));
-    write_ha_pair(cluster.nodes[0].at.write, end_ms - RANGE_MS, 0..100, "prometheus_replica");
-    // It would take hours.
-    let heavy = http::encoded("sum(quantile_over_time(0.5, work_total[10h:1s]))");
-    let range = format!("start={}&end={}&step=5", (end_ms - RANGE_MS) / 1000, end_ms / 1000);
-    let mut client = TcpStream::connect(cluster.nodes[1].at.http).unwrap();
-    write!(
-        client,
-        "GET /api/v1/query_range?query={heavy}&{range} HTTP/1.1\r\nHost: localhost\r\n\r\n"
-    )
-    .unwrap();
-    wait_for("a part that finds no free slot", LIMIT, || {
-        checked(&cluster, RATES, end_ms, Some("30m"));
-        let metrics = http::get(cluster.nodes[0].at.http, "/metrics")?.body;
-        let is_busy = metrics.contains("granary_query_parts_total{result=\"busy\"}");
-        is_busy.then_some(()).ok_or("no node was busy".to_owned())
-    });
-    drop(client);
-    on_nodes(3, &cluster, RATES, end_ms, Some("30m"));
 }
