@@ -171,7 +171,9 @@ fn a_broken_file_is_refused_with_its_place_and_the_old_rules_go_on() {
     node.wait_end();
     node.start();
     node.wait_ready();
-    wait_values(http, &format!("timestamp(new) > bool {}", tests::clock::now_ms() / 1000), &["1"]);
+    // In whole seconds, a sample from before a quick restart could pass for a new one.
+    let restarted_ms = tests::clock::now_ms();
+    wait_values(http, &format!("timestamp(new) * 1000 > bool {restarted_ms}"), &["1"]);
     wait_values(http, "changes(ALERTS_FOR_STATE[1h])", &["0"]);
 
     replace(&file, "groups: []");
