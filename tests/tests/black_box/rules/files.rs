@@ -167,6 +167,27 @@ fn a_broken_file_is_refused_with_its_place_and_the_old_rules_go_on() {
 
     replace(&file, &format!("{head}  - {{record: new, expr: vector(2)}}\n"));
     wait_values(http, "{__name__=~'old|new'}", &["2"]);
+    wait_values(http, "changes(ALERTS_FOR_STATE[1h])", &["0"]);
+
+    // Not after a restart: a group gets no stale markers while it changes hands (ADR 0030).
+    replace(&file, "groups: []");
+    wait_values(http, "{__name__=~'.+'}", &[]);
+}
+
+#[test]
+fn a_pending_alert_keeps_its_time_across_a_change_of_its_file_and_a_restart() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("rules.yml");
+    let head =
+        "groups:\n- name: g\n  interval: 1s\n  rules:\n  - {alert: A, expr: vector(1), for: 1h}\n";
+    replace(&file, head);
+    let mut cluster = ClusterPlan::of(1).flag(&format!("--rule-file={}", file.display())).start();
+    let node = &mut cluster.nodes[0];
+    let http = node.at.http;
+    wait_values(http, "ALERTS", &["1"]);
+    replace(&file, &format!("{head}  - {{record: new, expr: vector(2)}}\n"));
+    wait_values(http, "new", &["2"]);
+
     node.terminate();
     node.wait_end();
     node.start();
@@ -175,9 +196,6 @@ fn a_broken_file_is_refused_with_its_place_and_the_old_rules_go_on() {
     let restarted_ms = tests::clock::now_ms();
     wait_values(http, &format!("timestamp(new) * 1000 > bool {restarted_ms}"), &["1"]);
     wait_values(http, "changes(ALERTS_FOR_STATE[1h])", &["0"]);
-
-    replace(&file, "groups: []");
-    wait_values(http, "{__name__=~'.+'}", &[]);
 }
 
 #[test]
