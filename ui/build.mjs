@@ -1,5 +1,5 @@
 // Builds dist/ from src/. The same sources give the same bytes: no hashes, no time stamps.
-import { copyFile, mkdir, readdir, readFile, rm, writeFile } from 'node:fs/promises';
+import { mkdir, readdir, readFile, rm, writeFile } from 'node:fs/promises';
 import { fileURLToPath } from 'node:url';
 import path from 'node:path';
 import { build } from 'esbuild';
@@ -13,6 +13,7 @@ const OPTIONS = {
   bundle: true,
   minify: true,
   metafile: true,
+  write: false,
   target: ['es2022'],
   jsx: 'automatic',
   jsxImportSource: 'preact',
@@ -45,14 +46,28 @@ async function licences(names) {
   return parts.join('\n').replaceAll('\r\n', '\n');
 }
 
-await rm(DIST, { recursive: true, force: true });
-await mkdir(DIST, { recursive: true });
+/** Leaves unchanged files alone, because cargo compiles the node again after each write. */
+async function replaceDist(files) {
+  await mkdir(DIST, { recursive: true });
+  for (const name of await readdir(DIST)) {
+    if (!files.has(name)) await rm(path.join(DIST, name), { recursive: true });
+  }
+  for (const [name, contents] of files) {
+    const file = path.join(DIST, name);
+    const old = await readFile(file).catch(() => null);
+    if (!old?.equals(contents)) await writeFile(file, contents);
+  }
+}
+
 const results = await Promise.all([
   // A classic script, because it sets the theme before the first paint.
   build({ ...OPTIONS, entryPoints: { app: 'src/main.tsx' }, format: 'iife' }),
   build({ ...OPTIONS, entryPoints: { editor: 'src/codemirror.ts' }, format: 'esm' }),
 ]);
+const built = results.flatMap(({ outputFiles }) => outputFiles);
+const files = new Map(built.map((file) => [path.basename(file.path), file.contents]));
 for (const name of ['index.html', 'favicon.svg']) {
-  await copyFile(path.join(ROOT, 'src', name), path.join(DIST, name));
+  files.set(name, await readFile(path.join(ROOT, 'src', name)));
 }
-await writeFile(path.join(DIST, 'LICENSES.txt'), await licences(bundledPackages(results)));
+files.set('LICENSES.txt', new TextEncoder().encode(await licences(bundledPackages(results))));
+await replaceDist(files);
