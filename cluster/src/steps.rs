@@ -24,7 +24,7 @@ use proto::NodeId;
 use crate::lease::heartbeats::Progress;
 use crate::options::Keeping;
 use crate::state::{
-    Change, ClusterState, Command, CopiesChange, Evaluators, Hashring, Member, MemberState,
+    Change, ClusterState, Command, CopiesChange, Evaluators, Hashring, Member, MemberState, VERSION,
 };
 use crate::voters::Silence;
 
@@ -62,6 +62,23 @@ impl Known<'_> {
         let mut due = due.chain(self.next_of_evaluators());
         // Some nodes may not be updated yet.
         due.find(|command| command.version() <= self.state.version)
+    }
+
+    /// Raises the agreed state to the newest version that all members apply. That may be older than
+    /// this build's: a cluster that is founded by two releases must not stay without a version.
+    ///
+    /// A member that is down for long does not count, because it will be updated before it comes
+    /// back. A new cluster waits only `founding_wait` for it.
+    pub fn next_version(&self, founding_wait: Duration) -> Option<Command> {
+        let away_after = if self.state.version == 0 { founding_wait } else { self.replace_after };
+        let is_away = |id: NodeId| {
+            self.silence.of(id).is_some_and(|silent| self.state.is_lost(id) || silent >= away_after)
+        };
+        let present = self.state.members.keys().filter(|id| !is_away(**id));
+        let applied = present.map(|id| self.progress.versions.get(id).copied().unwrap_or(0));
+        let version = applied.fold(VERSION, u32::min);
+        let unshipped = self.keeping.unshipped(self.now_ms);
+        (version > self.state.version).then_some(Command::RaiseVersion { version, unshipped })
     }
 
     /// The next switch between counting nodes and counting zones. It waits for nodes that are down,

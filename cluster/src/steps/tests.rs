@@ -9,6 +9,7 @@ use crate::state::{
 
 mod losses;
 mod moves;
+mod versions;
 mod zones;
 
 const RETENTION_MS: i64 = 1_000;

@@ -12,9 +12,7 @@ use crate::error::Result;
 use crate::lease::heartbeats::Progress;
 use crate::membership::Membership;
 use crate::raft::Written;
-use crate::state::{
-    self, Answer, Change, ClusterState, Command, Member, MemberState, Role, Secret,
-};
+use crate::state::{Answer, Change, ClusterState, Command, Member, MemberState, Role, Secret};
 use crate::steps::Known;
 use crate::voters::{self, Candidate, Fitness, Silence};
 
@@ -191,26 +189,8 @@ impl View<'_> {
             replace_after: options.timings.replace_after,
             keeping: membership.expiring(&self.state, now_ms),
         };
-        let mut members = self.state.members.keys();
-        // Nodes of a new cluster are all of one build.
-        let is_new = self.state.version == 0;
-        let away_after = if is_new { self.silent_max } else { options.timings.replace_after };
-        if self.state.version < state::VERSION
-            && members.all(|id| self.applies_version(*id, away_after))
-        {
-            let unshipped = known.keeping.unshipped(known.now_ms);
-            return Some(Command::RaiseVersion { version: state::VERSION, unshipped }.into());
-        }
-        known.next().map(Change::from).or_else(|| known.next_switch())
-    }
-
-    /// Whether a node can apply the version of this build. A node that is down for long will be
-    /// updated like the others before it can come back.
-    fn applies_version(&self, id: NodeId, away_after: Duration) -> bool {
-        let silent = self.silence.of(id);
-        let is_away = silent.is_some_and(|silent| self.state.is_lost(id) || silent >= away_after);
-        let version = self.progress.versions.get(&id);
-        is_away || version.is_some_and(|version| *version >= state::VERSION)
+        let step = known.next_version(self.silent_max).or_else(|| known.next());
+        step.map(Change::from).or_else(|| known.next_switch())
     }
 
     fn candidates(&self) -> Vec<Candidate> {
