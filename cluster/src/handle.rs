@@ -156,8 +156,9 @@ impl Cluster {
 
     /// Whether this node was drained, and the cluster has removed it.
     pub fn has_left(&self) -> bool {
-        let drain = self.membership.drain.lock();
-        drain.is_asked && drain.is_removed
+        let drain = *self.membership.drain.lock();
+        // The state may show the removal before the task that follows it has run.
+        drain.is_asked && (drain.is_removed || !self.state().members.contains_key(&self.node_id()))
     }
 
     /// Whether fewer nodes vote than could, so that the cluster may not lose the next one yet.

@@ -162,13 +162,14 @@ impl State {
     /// What keeps this node from serving, if anything.
     fn obstacle(&self) -> Option<String> {
         let cluster = &self.arguments.cluster;
+        // Read first, so that a removal during this check does not look like a lost majority.
+        let state = cluster.state();
         if cluster.has_left() {
             return Some("it was drained and has left the cluster: stop it".to_owned());
         }
         let lease = cluster.lease();
         if !lease.valid() {
             let status = cluster.status();
-            let state = cluster.state();
             let own = state.members.get(&cluster.node_id());
             let damage = match status.is_log_recovering {
                 true => "; the Raft log is damaged, a leader has to send again what it lost",
