@@ -161,7 +161,7 @@ impl BlockWatch {
         seen: &mut SeenBlocks,
         store: &Store,
     ) -> Result<(), Violation> {
-        self.ahead_ms = self.ahead_ms.max(ahead_ms(fleet));
+        self.ahead_ms = ahead_ms(fleet, self.ahead_ms);
         for ulid in store.take_new_blocks() {
             check_new(&ulid, shared, seen, store)?;
         }
@@ -265,14 +265,20 @@ fn has_set_aside(host: &Host, ulid: &str) -> bool {
     host.disk.durable_names(Path::new(BLOCKS)).contains(&format!("{ulid}.damaged"))
 }
 
-/// How far cluster time can be ahead of true time with the current clocks. It is the median of the
-/// voters' clocks, or the lower of two. So one clock alone counts only if its node votes alone.
-fn ahead_ms(fleet: &Fleet) -> i64 {
-    let mut running = fleet.hosts.iter().filter_map(|host| host.running());
-    let is_alone = running.any(|running| running.cluster.voters().len() == 1);
+/// How far cluster time can be ahead of true time with the current clocks, and at least `known_ms`.
+/// It is the median of the voters' clocks, or the lower of two. So one clock alone counts only if
+/// its node votes alone.
+fn ahead_ms(fleet: &Fleet, known_ms: i64) -> i64 {
     let mut offsets: Vec<i64> = fleet.hosts.iter().map(|host| host.clock.offset_ms()).collect();
     offsets.sort_unstable_by(|a, b| b.cmp(a));
-    offsets.get(usize::from(!is_alone)).copied().unwrap_or(0).max(0)
+    let nth = |place: usize| offsets.get(place).copied().unwrap_or(0).max(0);
+    // Asking for the voters is slow, and this runs after every tick.
+    if nth(0) <= known_ms {
+        return known_ms;
+    }
+    let mut running = fleet.hosts.iter().filter_map(|host| host.running());
+    let is_alone = running.any(|running| running.cluster.voters().len() == 1);
+    nth(usize::from(!is_alone)).max(known_ms)
 }
 
 /// Checks that a new block of the bucket is whole at once.

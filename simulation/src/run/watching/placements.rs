@@ -1,6 +1,7 @@
 //! I40: each node with a lease queries all nodes that another one may write a tenant to.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use cluster::ClusterState;
 use proto::NodeId;
@@ -16,6 +17,8 @@ const LOOK_MS: i64 = 50;
 #[derive(Default)]
 pub struct PlacementWatch {
     looked_ms: i64,
+    /// The states that were last compared.
+    compared: Vec<Arc<ClusterState>>,
     /// By hashring and tenant, the version and the nodes of the newest placement that was seen.
     seen: BTreeMap<(String, String), (u64, Vec<NodeId>)>,
 }
@@ -30,6 +33,11 @@ impl PlacementWatch {
         let running = fleet.hosts.iter().filter_map(|host| Some((&host.name, host.running()?)));
         let leased = running.filter(|(_, node)| node.lease_until_ms() > now_ms);
         let states: Vec<_> = leased.map(|(name, node)| (name, node.cluster.state())).collect();
+        let current = states.iter().map(|(_, state)| state);
+        if current.clone().map(Arc::as_ptr).eq(self.compared.iter().map(Arc::as_ptr)) {
+            return Ok(());
+        }
+        self.compared = current.cloned().collect();
         for (reader, read) in &states {
             self.count_moves(read, shared);
             let writers = states.iter().filter(|(_, state)| state.cluster_id == read.cluster_id);
