@@ -3,6 +3,7 @@
 //! The runner starts tests in the order of their names. In one module these tests follow each
 //! other, so the other tests pause only once.
 
+mod demo;
 mod distributed;
 mod flood;
 mod limits;

@@ -2,7 +2,6 @@
 
 use std::net::TcpListener;
 use std::path::Path;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tests::clock::{pause, wait_for};
@@ -11,36 +10,8 @@ use tests::process::Process;
 
 /// Longest wait for the table, and for the demo to end.
 const LIMIT: Duration = Duration::from_secs(60);
-const TABLE: [&str; 3] =
+pub(crate) const TABLE: [&str; 3] =
     [r#"{tenant_id="a"} 1"#, r#"{tenant_id="b"} 1"#, r#"{tenant_id="cluster"} 17"#];
-
-/// Demos take turns: each has six nodes and a time limit, which three at once nearly use up.
-fn turn() -> MutexGuard<'static, ()> {
-    static DEMO: Mutex<()> = Mutex::new(());
-    DEMO.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-#[test]
-fn once_prints_the_table_and_exits_with_0() {
-    let _turn = turn();
-    let output = granary().args(["demo", "--once"]).output().expect("granary can be run");
-    let error = String::from_utf8_lossy(&output.stderr);
-    let printed = String::from_utf8_lossy(&output.stdout);
-    assert_eq!(output.status.code(), Some(0), "{printed}{error}");
-    assert_eq!(printed.lines().collect::<Vec<_>>(), TABLE, "{error}");
-}
-
-#[test]
-fn a_stopped_target_shows_and_fails_the_run() {
-    let _turn = turn();
-    let output = granary().args(["demo", "--once", "--stop-target=3"]).output();
-    let output = output.expect("granary can be run");
-    let error = String::from_utf8_lossy(&output.stderr);
-    let printed = String::from_utf8_lossy(&output.stdout);
-    assert_eq!(output.status.code(), Some(1), "{printed}{error}");
-    assert!(printed.lines().any(|line| line == r#"{tenant_id="cluster"} 16"#), "{printed}{error}");
-    assert!(error.contains("cluster is 16, not 17"), "{error}");
-}
 
 #[test]
 fn a_taken_default_port_is_named_with_its_flag() {
@@ -54,7 +25,6 @@ fn a_taken_default_port_is_named_with_its_flag() {
 
 #[test]
 fn ctrl_c_leaves_nothing_behind() {
-    let _turn = turn();
     let folder = tempfile::tempdir().expect("a temporary directory");
     let mut command = granary();
     command.env("TMPDIR", folder.path()).args([

@@ -56,7 +56,8 @@ pub(crate) fn on_nodes(
 
 #[test]
 fn ha_pairs_and_fallback_copies_count_once_also_while_a_node_fails() {
-    let (mut cluster, end_ms) = start(ClusterPlan::of(3));
+    // On a busy machine the default would leave fallback copies before a node has failed.
+    let (mut cluster, end_ms) = start(ClusterPlan::of(3).flag("--receive.fallback-after=4s"));
     let address = cluster.nodes[0].at.write;
     write_ha_pair(address, end_ms - RANGE_MS, 0..100, "prometheus_replica");
     on_nodes(3, &cluster, RATES, end_ms, Some("30m"));
