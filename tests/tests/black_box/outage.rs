@@ -57,6 +57,7 @@ fn wait_uploaded(cluster: &Cluster, trouble: &str) {
 }
 
 #[test]
+#[ignore = "takes more than two minutes; .ci/nightly runs it"]
 fn nobody_notices_what_happens_to_the_bucket() {
     let Some(weed) = parts::program("weed") else { return };
     let folder = tempfile::tempdir().expect("a temporary directory");

@@ -71,6 +71,7 @@ pub fn assert_same(split: &Answer, whole: &Answer, text: &str) {
 }
 
 #[test]
+#[ignore = "takes two minutes; .ci/nightly runs it"]
 fn a_node_with_little_memory_has_the_results_of_one_with_much() {
     let plan = ClusterPlan::of(3).ring("query", 1).flag("--receive.replication-factor=2");
     let mut cluster = plan.make();

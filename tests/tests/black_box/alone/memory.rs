@@ -86,6 +86,7 @@ fn query_heavily(http: SocketAddr) {
 }
 
 #[test]
+#[ignore = "takes the whole machine for a minute; .ci/nightly runs it"]
 fn a_node_stays_below_its_memory_limit() {
     machine::reserve();
     let limit = limit_mib();

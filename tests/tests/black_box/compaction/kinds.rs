@@ -143,6 +143,7 @@ fn s3_passes() {
 }
 
 #[test]
+#[ignore = "takes a minute; .ci/nightly runs it"]
 fn azure_passes() {
     let Some(program) = parts::program("azurite-blob") else { return };
     let folder = tempfile::tempdir().unwrap();
@@ -169,6 +170,7 @@ pub(super) fn gcs_yaml(openssl: &Path, prefix: &str) -> String {
 }
 
 #[test]
+#[ignore = "takes a minute; .ci/nightly runs it"]
 fn gcs_passes() {
     let Some(openssl) = parts::program("openssl") else { return };
     let gcs = Gcs::start();

@@ -57,6 +57,7 @@ fn ulids(cluster: &Cluster) -> BTreeSet<String> {
 }
 
 #[test]
+#[ignore = "takes two minutes; .ci/nightly runs it"]
 fn one_tenant_loses_its_raw_samples_and_a_damaged_block_is_set_aside() {
     let mut cluster = plan(1).flag("--tsdb.retention=45d").flag("--compact=off").start();
     // These two stay on the disk, from where the node could upload them again.

@@ -38,6 +38,7 @@ struct Case {
 }
 
 #[test]
+#[ignore = "takes a minute; .ci/nightly runs it"]
 fn the_histogram_files_pass_from_heads_and_from_blocks() {
     let Some(folder) = parts::data("PROMQLTEST_DIR") else { return };
     let plan = ClusterPlan::of(2).flag("--receive.replication-factor=2").flag("--compact=off");
@@ -73,6 +74,7 @@ fn the_histogram_files_pass_from_heads_and_from_blocks() {
 
 /// The whole suite takes minutes, so `PROMQL_SUITE=all` has to ask for it.
 #[test]
+#[ignore = "takes a minute; .ci/nightly runs it"]
 fn what_passes_on_one_node_passes_when_it_is_distributed() {
     let Some(folder) = parts::data("PROMQLTEST_DIR") else { return };
     let plan = ClusterPlan::of(3).ring("query", 1).flag("--receive.replication-factor=2");

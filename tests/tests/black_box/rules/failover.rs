@@ -17,6 +17,7 @@ groups:
 ";
 
 #[test]
+#[ignore = "takes a minute; .ci/nightly runs it"]
 fn kills_of_the_evaluator_leave_no_gap_restart_no_for_and_resolve_nothing() {
     let Some(program) = parts::program("prometheus-alertmanager") else { return };
     let kills = std::env::var("RULE_KILLS").map_or(3, |count| count.parse().unwrap());
