@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::{Cluster, MemberState};
+use cluster::{Cluster, ClusterState, MemberState};
 use proto::NodeId;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 
@@ -77,6 +77,23 @@ impl Actor for MembershipActor {
         myself.send_after(CHECK_INTERVAL, || Message::Check);
         Ok(())
     }
+}
+
+/// The reason of a node that has no lease, with its likely cause.
+fn without_lease(cluster: &Cluster, state: &ClusterState) -> String {
+    let status = cluster.status();
+    let own = state.members.get(&cluster.node_id());
+    let hint = match status.is_log_recovering {
+        true => "; the Raft log is damaged, a leader has to send again what it lost",
+        false if own.is_some_and(|own| own.state == MemberState::Leaving) => {
+            "; it was drained, so this is normal for some seconds before its removal"
+        }
+        false if state.cluster_id.is_some() => {
+            "; if most voters are gone for good, see `granary cluster recover`"
+        }
+        false => "",
+    };
+    format!("no lease from a leader yet ({}){hint}", status.phase.as_str())
 }
 
 /// Why the cluster may lose no other disk yet, as far as it concerns this node: it does not take
@@ -169,20 +186,7 @@ impl State {
         }
         let lease = cluster.lease();
         if !lease.valid() {
-            let status = cluster.status();
-            let own = state.members.get(&cluster.node_id());
-            let damage = match status.is_log_recovering {
-                true => "; the Raft log is damaged, a leader has to send again what it lost",
-                false if own.is_some_and(|own| own.state == MemberState::Leaving) => {
-                    "; it was drained, so this is normal for some seconds before its removal"
-                }
-                false if state.cluster_id.is_some() => {
-                    "; if most voters are gone for good, see `granary cluster recover`"
-                }
-                false => "",
-            };
-            let phase = status.phase.as_str();
-            return Some(format!("no lease from a leader yet ({phase}){damage}"));
+            return Some(without_lease(cluster, &state));
         }
         if lease.is_clock_skewed() {
             return Some("this node's clock is more than 30 s off the cluster's".to_owned());
