@@ -396,6 +396,7 @@ impl Membership {
             candidacy: candidacy.filter(|_| cluster.is_none()),
             promised,
             is_member: self.lease.valid().then(|| self.raft.state().members.contains_key(&caller)),
+            version: Some(crate::state::VERSION),
             incarnations: match cluster {
                 Some(_) => self.identity.incarnations(),
                 None => BTreeMap::new(),

@@ -156,6 +156,11 @@ impl RaftService {
                 format!("the leader cannot reach node {id} at {address}: {}", error.message());
             Status::failed_precondition(text)
         })?;
+        // It would exit at its first entry, and stay a member that queries miss.
+        if !answer.applies(self.raft().state().version) {
+            let text = "the other nodes run a later build of granary: update this one";
+            return Err(Status::failed_precondition(text));
+        }
         if answer.me == (Contact { id: *id, address: address.clone(), incarnation: *incarnation }) {
             return Ok(());
         }

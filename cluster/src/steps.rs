@@ -157,7 +157,9 @@ impl Known<'_> {
     }
 
     fn next_of(&self, id: NodeId, member: &Member) -> Option<Command> {
-        let is_silent = self.silence.of(id).is_some();
+        // A node of an earlier release responds between its crashes.
+        let is_old = self.progress.versions.get(&id).is_some_and(|own| *own < self.state.version);
+        let is_silent = self.silence.of(id).is_some() || is_old;
         let mut is_known = self.progress.applied >= member.since;
         if planted!("active-without-barrier") {
             is_known = true;

@@ -217,14 +217,36 @@ pub struct Discovered {
     /// Whether the caller is a member. `None` from a node without a lease, or of an earlier build.
     #[serde(default)]
     pub is_member: Option<bool>,
+    /// The [version](crate::state::VERSION) of the agreed state that it can apply. `None` from
+    /// releases up to 0.4.
+    #[serde(default)]
+    pub version: Option<u32>,
     /// The highest incarnations that it knows of the other members.
     #[serde(rename = "lives", default)]
     pub incarnations: BTreeMap<NodeId, Incarnation>,
 }
 
+impl Discovered {
+    /// Whether the node can apply an agreed state of this version.
+    pub fn applies(&self, version: u32) -> bool {
+        const OF_RELEASE_0_4: u32 = 8;
+        self.version.unwrap_or(OF_RELEASE_0_4) >= version
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_node_that_names_no_version_applies_that_of_its_release() {
+        let released = r#"{"me": {"id": 1, "address": "a:1", "life": 1}, "cluster": null,
+            "members": [], "sees": [], "candidacy": null, "promised": false}"#;
+        let old: Discovered = serde_json::from_str(released).unwrap();
+        assert!(old.applies(8) && !old.applies(9));
+        let new = Discovered { version: Some(9), ..old };
+        assert!(new.applies(9) && !new.applies(10));
+    }
 
     #[test]
     fn payloads_are_checked() {

@@ -20,6 +20,7 @@ fn answer(id: u64, sees: &[u64]) -> Discovered {
         candidacy: None,
         promised: false,
         is_member: None,
+        version: None,
         incarnations: BTreeMap::new(),
     }
 }

@@ -58,6 +58,7 @@ impl Machine {
             applied.log_id.is_some_and(|id| log.contains(&id) || snapshot_id == Some(id))
         });
         let applied = cached.unwrap_or_default();
+        check_version(&applied)?;
         let published = watch::Sender::new(applied.state.clone());
         let index = watch::Sender::new(index_of(&applied.log_id));
         Ok(Machine {
@@ -134,6 +135,14 @@ impl Machine {
     }
 }
 
+/// This build would drop the parts of a later state that it does not know.
+fn check_version(applied: &Applied) -> io::Result<()> {
+    if applied.state.version <= VERSION {
+        return Ok(());
+    }
+    Err(io::Error::other("the other nodes run a later build of granary: update this one"))
+}
+
 fn index_of(id: &Option<LogId>) -> u64 {
     id.map_or(0, |id| id.index)
 }
@@ -173,10 +182,7 @@ impl RaftStateMachine<TypeConfig> for Arc<Machine> {
         while let Some((entry, responder)) = entries.try_next().await? {
             let mut next = self.applied.lock().clone();
             let answer = apply_entry(&mut next, &entry);
-            if next.state.version > VERSION {
-                let text = "the other nodes run a later build of granary: update this one";
-                return Err(io::Error::other(text));
-            }
+            check_version(&next)?;
             self.publish(next);
             if let Some(responder) = responder {
                 responder.send(answer);
@@ -191,6 +197,7 @@ impl RaftStateMachine<TypeConfig> for Arc<Machine> {
 
     async fn install_snapshot(&mut self, _: &SnapshotMeta, data: SnapshotData) -> io::Result<()> {
         let applied = Applied::decode(data.get_ref())?;
+        check_version(&applied)?;
         while let Err(error) = self.write_snapshot(applied.clone()).await {
             if !is_shortage(&error) {
                 return Err(error);

@@ -189,7 +189,11 @@ impl View<'_> {
             replace_after: options.timings.replace_after,
             keeping: membership.expiring(&self.state, now_ms),
         };
-        let step = known.next_version(self.silent_max).or_else(|| known.next());
+        // A drained node of an earlier release follows the log for a moment, and would crash.
+        let is_followed = self.follow.iter().any(|id| !self.state.members.contains_key(id));
+        let may_raise = self.state.version == 0 || !is_followed;
+        let step = known.next_version(self.silent_max).filter(|_| may_raise);
+        let step = step.or_else(|| known.next());
         step.map(Change::from).or_else(|| known.next_switch())
     }
 

@@ -49,3 +49,18 @@ async fn a_new_cluster_gives_up_on_a_silent_member_sooner_than_an_old_one() {
     tokio::time::advance(Duration::from_secs(600)).await;
     assert_eq!(due(&play, &reported), Some(VERSION));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_node_of_an_earlier_release_gets_no_shards() {
+    let mut play = Play::new(2);
+    play.register(4, "node-4", 2);
+    play.live(&[1, 2, 3, 4]);
+    for (version, joins) in [(VERSION - 1, false), (VERSION, true)] {
+        let step = play.with_known(|known| {
+            let mut progress = known.progress.clone();
+            progress.versions.insert(NodeId(4), version);
+            Known { progress: &progress, ..*known }.next()
+        });
+        assert_eq!(matches!(step, Some(Command::Step { to: MemberState::Active, .. })), joins);
+    }
+}
