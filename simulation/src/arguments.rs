@@ -38,12 +38,11 @@ pub enum Profile {
     Bucket,
     /// Rules and alerts of a cluster.
     Rules,
-    /// All disks are rolled back or lost, tenants are deleted, and second clusters start.
-    Restores,
+    /// An operator deletes, imports, restores and drains, in any order.
+    #[value(alias = "restores", alias = "deletions")]
+    Operator,
     /// Six or nine nodes in three zones, which fail, are cut off and lose their disks.
     Zones,
-    /// Series are deleted beside cuts, jobs, kills, late writes and restored disks.
-    Deletions,
 }
 
 impl fmt::Display for Profile {
@@ -57,9 +56,8 @@ impl fmt::Display for Profile {
             Profile::Engine => "engine",
             Profile::Bucket => "bucket",
             Profile::Rules => "rules",
-            Profile::Restores => "restores",
+            Profile::Operator => "operator",
             Profile::Zones => "zones",
-            Profile::Deletions => "deletions",
         })
     }
 }

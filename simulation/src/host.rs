@@ -165,6 +165,8 @@ pub struct Host {
     exits: Mutex<Vec<String>>,
     stop: Notify,
     mistake: Mutex<Option<Mistake>>,
+    /// An operator's `--retention.*`, in place of those of `config`.
+    retention: Mutex<Option<Duration>>,
     /// Seeds that an operator has added to those of `config`.
     added_seeds: Mutex<Vec<String>>,
 }
@@ -204,6 +206,7 @@ impl Host {
             exits: Mutex::default(),
             stop: Notify::new(),
             mistake: Mutex::default(),
+            retention: Mutex::default(),
             added_seeds: Mutex::default(),
         }
     }
@@ -220,6 +223,11 @@ impl Host {
     pub fn set_mistake(&self, mistake: Option<Mistake>) {
         *self.mistake.lock() = mistake;
         self.clock.set_offset_ms(if mistake == Some(Mistake::ClockAhead) { MONTH_MS } else { 0 });
+    }
+
+    /// Sets the retention of the bucket from the next start on.
+    pub fn set_retention(&self, retention: Option<Duration>) {
+        *self.retention.lock() = retention;
     }
 
     /// The node; `None` if it does not run.
@@ -293,6 +301,11 @@ impl Host {
         config.splits_all_queries = Random::new(self.seed).percent(SPLITTING_PERCENT);
         config.has_admin_api = true;
         config.cluster.seeds.extend(self.added_seeds.lock().iter().cloned());
+        if let Some(retention) = *self.retention.lock() {
+            config.compact.retention_raw = retention;
+            config.compact.retention_5m = retention;
+            config.compact.retention_1h = retention;
+        }
         let mut env = self.env(seed);
         match *self.mistake.lock() {
             Some(Mistake::NoBucket) => env.bucket = None,

@@ -37,12 +37,13 @@
 //! | I33 | a tenant at its limit gets no new series anywhere | `i33_limits` |
 //! | I34 | routes never flap | `i34_routes` |
 //! | I35 | changing a rule file leaves no gap | `rules::judge` |
-//! | I37 | a restore brings back what was uploaded and not deleted, and warns | `restores` |
-//! | I38 | a second cluster changes nothing in the bucket | `restores` |
+//! | I37 | a response has all that was not deleted or lost, or it warns | `operator::model` |
+//! | I38 | a second cluster, or a copy of the first, leaves the bucket alone | `operator::disks` |
 //! | I39 | while readers count zones, a sample is in W of them | `run::watching::zones` |
 //! | I40 | readers query all nodes that a tenant may be written to | `run::watching::placements` |
-//! | I41 | deleted series stay hidden, and are in no file once that is done | `restores::series` |
-//! | I42 | a deletion takes nothing else, and an undo loses nothing | `restores::series` |
+//! | I41 | deleted samples stay hidden, and are in no file once that is done | `operator::model` |
+//! | I42 | a deletion can be undone for as long as promised | `operator::deleting` |
+//! | I43 | ordinary work adds no warning | `operator::members` |
 //!
 //! I20, determinism, is checked over whole runs.
 

@@ -114,8 +114,7 @@ impl Plan {
                 | Profile::Engine
                 | Profile::Bucket
                 | Profile::Rules
-                | Profile::Deletions
-                | Profile::Restores
+                | Profile::Operator
                 | Profile::Zones => SNAPSHOT_ENTRIES,
             },
             faults: Vec::new(),
@@ -222,8 +221,7 @@ fn draw_network(random: &mut Random, profile: Profile) -> NetworkKnobs {
         | Profile::Engine
         | Profile::Bucket
         | Profile::Rules
-        | Profile::Deletions
-        | Profile::Restores
+        | Profile::Operator
         | Profile::Zones => 5,
     };
     let tick = Duration::from_millis(tick_ms);

@@ -33,6 +33,11 @@ pub fn set_wall_clock_ms(now_ms: i64) {
     NOW_MS.store(now_ms, Ordering::Relaxed);
 }
 
+/// The wall clock, for code that runs on no host.
+pub fn wall_clock_ms() -> i64 {
+    NOW_MS.load(Ordering::Relaxed)
+}
+
 fn bits() -> u64 {
     let state = STATE.fetch_add(0x9e37_79b9_7f4a_7c15, Ordering::Relaxed);
     crate::random::Random::new(state).bits()

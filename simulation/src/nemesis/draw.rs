@@ -128,8 +128,7 @@ pub fn draw_faults(random: &mut Random, plan: &Plan) -> Vec<Planned> {
         | Profile::Engine
         | Profile::Bucket
         | Profile::Rules
-        | Profile::Deletions
-        | Profile::Restores => minutes * per_minute,
+        | Profile::Operator => minutes * per_minute,
     };
     let mut drawing = Drawing { random, plan, victims };
     let mut faults: Vec<Planned> = (0..number).map(|_| drawing.planned(&groups)).collect();

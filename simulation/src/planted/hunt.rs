@@ -64,14 +64,13 @@ fn bugs(ids: &[String]) -> Result<Vec<&'static Bug>, SimulationError> {
 }
 
 /// Bugs that few runs of the default profile come across, with the profile that does.
-const PROFILES: [(Profile, &[&str]); 7] = [
+const PROFILES: [(Profile, &[&str]); 6] = [
     // Few other runs write Raft's snapshots.
     (Profile::Race, &["G3", "G34", "G85"]),
     (Profile::Changes, &["M18", "M19", "G38", "G39", "G48", "G50", "G52", "G72"]),
     (Profile::Bucket, &["G40", "G41", "G42", "G43", "G44", "G45", "G46", "G47", "G73"]),
     (Profile::Rules, &["G76", "G77", "G78", "G79", "G80", "G81", "G82", "G83", "G84", "G86"]),
-    (Profile::Restores, &["G87", "G88", "G89"]),
-    (Profile::Deletions, &["G98", "G99", "G100", "G101", "G102"]),
+    (Profile::Operator, &["G87", "G88", "G89", "G98", "G99", "G100", "G101", "G102"]),
     (Profile::Zones, &["G90", "G91", "G92", "G93"]),
 ];
 

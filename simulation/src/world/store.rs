@@ -24,6 +24,7 @@ use crate::random::Random;
 use crate::trace::SharedTrace;
 use crate::world::clock::{as_ms, true_ms};
 
+mod copies;
 mod upload;
 
 /// How long a request hangs before it times out.
@@ -85,6 +86,8 @@ struct State {
     new_blocks: BTreeSet<String>,
     /// Blocks whose objects requests have written or deleted, in a [`Store::stepped`] bucket.
     changed: BTreeSet<Ulid>,
+    /// What requests have deleted, if that is kept; see [`Store::keep_deleted`].
+    deleted: Option<BTreeMap<String, Bytes>>,
     /// The tenant whose jobs are slow, and until when the last one waits.
     stalled: Option<(&'static str, i64)>,
 }
@@ -109,6 +112,7 @@ impl Store {
             late: BTreeSet::new(),
             new_blocks: BTreeSet::new(),
             changed: BTreeSet::new(),
+            deleted: None,
             stalled: None,
         };
         let memory = Arc::new(InMemory::new());
@@ -376,6 +380,7 @@ impl ObjectStore for Store {
                 let store = store.clone();
                 async move {
                     let is_lost = store.before("delete", &path).await?;
+                    store.note_deletion(&path).await;
                     let one = stream::once(std::future::ready(Ok(path.clone()))).boxed();
                     let done = store.memory.delete_stream(one).try_collect::<Vec<_>>().await;
                     store.state.lock().created_ms.remove(&path);

@@ -27,12 +27,13 @@ impl OpenBucket {
 /// Opens the bucket of the configuration, if there is one. Sends no request yet, so a node starts
 /// while its bucket is down.
 pub fn open_bucket(config: &NodeConfig, env: &Env) -> Result<Option<OpenBucket>, NodeError> {
-    if let Some(store) = &env.bucket {
-        let bucket = Bucket::from_store(store.clone(), "the bucket of this process");
-        return Ok(Some(OpenBucket { bucket, is_private: false }));
-    }
+    let of_process =
+        env.bucket.clone().map(|store| Bucket::from_store(store, "the bucket of this process"));
     let BucketConfig::Objstore(yaml) = &config.bucket else {
-        return refuse_former_bucket(config, env).map(|()| None);
+        return match of_process {
+            Some(bucket) => Ok(Some(OpenBucket { bucket, is_private: false })),
+            None => refuse_former_bucket(config, env).map(|()| None),
+        };
     };
     let parsed = ObjstoreConfig::parse(yaml)
         .map_err(|error| NodeError::Config(format!("--objstore.config: {error}")))?;
@@ -40,7 +41,8 @@ pub fn open_bucket(config: &NodeConfig, env: &Env) -> Result<Option<OpenBucket>,
         tracing::warn!(warning, "--objstore.config");
     }
     let is_private = parsed.is_directory() && !config.store.shared_directory;
-    Ok(Some(OpenBucket { bucket: parsed.open()?, is_private }))
+    let bucket = of_process.map_or_else(|| parsed.open(), Ok)?;
+    Ok(Some(OpenBucket { bucket, is_private }))
 }
 
 /// Earlier builds used a bucket in the data directory if none was configured. It may have the only

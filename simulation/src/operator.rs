@@ -1,0 +1,162 @@
+//! Runs of an operator, who deletes, imports, restores and drains in any order. After each step
+//! the responses of all nodes are compared with a small model.
+//!
+//! A seed picks three families of steps, so that 56 seeds in a row have each triple once.
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+
+use crate::error::SimulationError;
+use crate::random::Random;
+use crate::report::Ending;
+use crate::takeover;
+
+mod checking;
+mod client;
+mod deleting;
+mod disks;
+mod importing;
+mod members;
+mod model;
+mod site;
+mod takeovers;
+mod writing;
+
+use disks::Snapshots;
+use model::Model;
+use site::Site;
+use takeovers::Standby;
+
+type Result<T> = std::result::Result<T, SimulationError>;
+
+const STEPS: usize = 12;
+const TENANTS: [&str; 2] = ["a", "b"];
+
+/// Something that an operator does, with its weight within its family.
+type Step = (&'static str, u64, fn(&mut Run) -> Result<()>);
+
+/// The steps of every run.
+const WRITING: &[Step] = &[("write", 3, Run::write_some), ("change rules", 1, Run::change_rules)];
+
+const FAMILIES: [&[Step]; 8] = [
+    &[
+        ("delete series", 4, Run::delete_series),
+        ("undo", 1, Run::undo_some),
+        ("await erasure", 1, Run::await_erasure),
+    ],
+    &[("delete tenant", 4, Run::delete_tenant), ("copy blocks back", 2, Run::copy_blocks_back)],
+    &[("import", 2, Run::import), ("adopt", 4, Run::adopt)],
+    &[("mistype retention", 2, Run::mistype_retention), ("expire", 1, Run::expire)],
+    &[
+        ("take snapshots", 1, Run::take_snapshots),
+        ("roll back", 3, Run::roll_back),
+        ("restore one disk", 1, Run::restore_one_disk),
+        ("start a copy", 1, Run::start_copy),
+    ],
+    &[
+        ("prepare a standby", 2, Run::prepare_standby),
+        ("take over", 4, Run::take_over),
+        ("recover", 1, Run::recover),
+        ("start a stranger", 1, Run::start_stranger),
+    ],
+    &[
+        ("route", 1, Run::route),
+        ("drain", 2, Run::drain),
+        ("remove and rejoin", 2, Run::remove_and_rejoin),
+    ],
+    &[
+        ("rolling restart", 2, Run::restart_in_turn),
+        ("power cut", 1, Run::cut_power),
+        ("bucket outage", 2, Run::lose_bucket_briefly),
+        ("query node without bucket", 1, Run::start_blind_node),
+    ],
+];
+
+/// The position in [`FAMILIES`] of the one whose steps need old blocks from the start.
+const IMPORTING: usize = 2;
+
+struct Run {
+    site: Site,
+    model: Model,
+    random: Random,
+    snapshots: Option<Snapshots>,
+    standby: Option<Standby>,
+    /// What the operator has done, for the report of a failure.
+    done: Vec<String>,
+}
+
+/// Runs a seed.
+pub fn run(seed: u64) -> Ending {
+    takeover::seed(seed);
+    let mut random = Random::new(seed);
+    let site = Site::new(&mut random);
+    let model = Model::default();
+    let mut run = Run { site, model, random, snapshots: None, standby: None, done: Vec::new() };
+    let mut counts = BTreeMap::new();
+    let outcome = run.execute(families_of(seed), &mut counts);
+    let seconds = run.site.fleet.elapsed_ms() / 1000;
+    let mut summary = format!("seed {seed}: {seconds} s on {}\n", run.site);
+    let _ = writeln!(summary, "steps: {}", run.done.join("; "));
+    for (name, ..) in FAMILIES.iter().copied().flatten() {
+        let _ = writeln!(summary, "fault {name}: {}", counts.get(name).unwrap_or(&0));
+    }
+    let _ = write!(summary, "trace hash: {:016x}", run.site.trace.hash());
+    Ending { outcome, summary, events: run.site.trace.last_events() }
+}
+
+fn families_of(seed: u64) -> Vec<usize> {
+    let triples = Vec::from_iter((0..1_u32 << FAMILIES.len()).filter(|set| set.count_ones() == 3));
+    let triple = triples[(seed % triples.len() as u64) as usize];
+    (0..FAMILIES.len()).filter(|family| triple >> family & 1 == 1).collect()
+}
+
+impl Run {
+    fn execute(&mut self, families: Vec<usize>, counts: &mut BTreeMap<&str, u64>) -> Result<()> {
+        let steps = families.iter().flat_map(|family| FAMILIES[*family]).chain(WRITING);
+        let steps = Vec::from_iter(steps.flat_map(|step| (0..step.1).map(move |_| step)));
+        self.site.wait_until_ready()?;
+        if families.contains(&IMPORTING) {
+            self.upload_as_thanos();
+        }
+        self.import()?;
+        self.write_some()?;
+        self.take_snapshots()?;
+        for _ in 0..STEPS {
+            let (name, _, step) = steps[self.random.index(steps.len())];
+            self.note(format!("| {name}"));
+            *counts.entry(name).or_default() += 1;
+            step(self)?;
+            self.check_complete()?;
+        }
+        Ok(())
+    }
+
+    fn note(&mut self, what: impl Into<String>) {
+        let what = what.into();
+        self.site.trace.event(format!("the operator: {what}"));
+        self.done.push(what);
+    }
+
+    /// Draws whether a step has a variant, and notes it.
+    fn sometimes(&mut self, percent: u64, what: &str) -> bool {
+        let is_drawn = self.random.percent(percent);
+        if is_drawn {
+            self.note(what);
+        }
+        is_drawn
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn seeds_in_a_row_have_each_triple_of_families() {
+        let triples: BTreeSet<Vec<usize>> = (100..156).map(families_of).collect();
+        assert_eq!(triples.len(), 56);
+        assert!(triples.iter().all(|triple| triple.len() == 3));
+    }
+}

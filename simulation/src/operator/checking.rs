@@ -1,0 +1,173 @@
+//! Queries every node, and compares the responses with the model.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use hyper::Request;
+use serde_json::Value;
+
+use super::client::Call;
+use super::model::{Expected, Fate, Shown, judge};
+use super::{Result, Run, TENANTS};
+use crate::Violation;
+use crate::client::percent_encoded;
+use crate::host::{HTTP_PORT, Host};
+use crate::world::clock::EPOCH_MS;
+
+pub const DAY_MS: i64 = 86_400_000;
+/// Imported samples are older than this, and written ones are younger.
+const HISTORY_END_MS: i64 = EPOCH_MS - DAY_MS;
+
+#[derive(Clone, Copy, Debug)]
+pub enum Question {
+    /// The raw samples of one tenant or of all, after a time.
+    Samples(Option<&'static str>, i64),
+    /// The series of each day of the history, from downsampled blocks.
+    History,
+    /// The values of the label `user`.
+    Users(Option<&'static str>),
+}
+
+impl Question {
+    fn call(self, host: &Host, now_ms: i64) -> Call {
+        let (path, tenant) = match self {
+            Question::Samples(tenant, after_ms) => {
+                let query = percent_encoded(&format!("m[{}ms]", now_ms - after_ms));
+                (format!("query?query={query}&time={}", seconds(now_ms)), tenant)
+            }
+            Question::History => {
+                let query = "sum by (tenant_id, user, series) (count_over_time(m[1d]))";
+                let [start, end] = [EPOCH_MS - 9 * DAY_MS, HISTORY_END_MS].map(seconds);
+                let times = format!("start={start}&end={end}&step=1d&max_source_resolution=1h");
+                (format!("query_range?query={}&{times}", percent_encoded(query)), None)
+            }
+            Question::Users(tenant) => ("label/user/values?limit=0".to_owned(), tenant),
+        };
+        let tenant = tenant.map(|tenant| format!("&tenant={tenant}")).unwrap_or_default();
+        Call::new(host, HTTP_PORT, Request::get(format!("/api/v1/{path}{tenant}")), Bytes::new())
+    }
+}
+
+pub fn seconds(time_ms: i64) -> String {
+    format!("{}.{:03}", time_ms / 1000, time_ms % 1000)
+}
+
+/// The points of a matrix.
+fn points(data: &Value) -> BTreeSet<Shown> {
+    let mut found = BTreeSet::new();
+    for row in data["result"].as_array().into_iter().flatten() {
+        let [tenant, user, series] = ["tenant_id", "user", "series"]
+            .map(|name| row["metric"][name].as_str().unwrap_or_default().to_owned());
+        for point in row["values"].as_array().into_iter().flatten() {
+            let time_ms = (point[0].as_f64().unwrap_or(0.0) * 1000.0).round() as i64;
+            // Every value is 1, so another one makes a point that the model does not have.
+            let user = if point[1] == "1" { user.clone() } else { format!("{user} {}", point[1]) };
+            found.insert((tenant.clone(), user, series.parse().unwrap_or(usize::MAX), time_ms));
+        }
+    }
+    found
+}
+
+impl Run {
+    /// Asks all nodes side by side. Returns the warnings and errors.
+    pub(super) fn ask(&mut self, hosts: &[Arc<Host>], all: &[Question]) -> Result<Vec<String>> {
+        let now_ms = self.site.now_ms();
+        let asked = Vec::from_iter(hosts.iter().flat_map(|host| all.iter().map(move |q| (host, *q))));
+        let calls = asked.iter().map(|(host, question)| question.call(host, now_ms));
+        let replies = self.site.send_all(calls.collect())?;
+        let mut troubles = Vec::new();
+        for ((host, question), reply) in asked.into_iter().zip(replies) {
+            if !reply.is_success() {
+                troubles.push(reply.text());
+                continue;
+            }
+            let response = reply.json();
+            let warnings = response["warnings"].as_array().map_or(&[][..], Vec::as_slice);
+            troubles.extend(warnings.iter().map(Value::to_string));
+            self.judge(question, &response["data"], !warnings.is_empty()).map_err(|found| {
+                let text = format!("{question:?} on {} {}", host.name, found.evidence);
+                Violation::new(found.invariant, text)
+            })?;
+        }
+        Ok(troubles)
+    }
+
+    fn judge(
+        &self,
+        question: Question,
+        data: &Value,
+        has_warned: bool,
+    ) -> std::result::Result<(), Violation> {
+        match question {
+            Question::Samples(tenant, after_ms) => {
+                let Expected { needed, allowed } =
+                    self.model.expected(tenant, after_ms + 1..i64::MAX);
+                judge(&points(data), [&needed, &allowed], has_warned)
+            }
+            Question::History => {
+                let Expected { needed, allowed } = self.model.expected(None, 0..HISTORY_END_MS);
+                let [needed, allowed] = [needed, allowed].map(|all| {
+                    let at_midnight = all.into_iter().map(|(tenant, user, series, time_ms)| {
+                        (tenant, user, series, (time_ms / DAY_MS + 1) * DAY_MS)
+                    });
+                    at_midnight.collect()
+                });
+                judge(&points(data), [&needed, &allowed], has_warned)
+            }
+            Question::Users(tenant) => {
+                let Expected { needed, allowed } = self.model.expected(tenant, 0..i64::MAX);
+                let [needed, allowed] =
+                    [needed, allowed].map(|all| all.into_iter().map(|shown| shown.1).collect());
+                let found = data.as_array().into_iter().flatten().filter_map(Value::as_str);
+                judge(&found.map(str::to_owned).collect(), [&needed, &allowed], has_warned)
+            }
+        }
+    }
+
+    /// Checks all responses once. They may warn.
+    pub(super) fn check(&mut self) -> Result<Vec<String>> {
+        let tenant = self.random.pick(TENANTS);
+        let long_ago_ms = EPOCH_MS - 30 * DAY_MS;
+        let questions = [
+            Question::Samples(None, long_ago_ms),
+            Question::Samples(Some(tenant), long_ago_ms),
+            Question::History,
+            Question::Users(self.random.percent(50).then_some(tenant)),
+        ];
+        self.ask(&self.site.nodes.clone(), &questions)
+    }
+
+    /// Checks until no response warns.
+    pub(super) fn check_complete(&mut self) -> Result<()> {
+        let until_ms = self.site.deadline_ms();
+        while let Some(trouble) = self.check()?.pop() {
+            self.site.pass_before(until_ms, 3_000, &format!("a query still gets {trouble}"))?;
+        }
+        let state = self.site.state();
+        let found = state.rules.all().map(|(key, _)| (key.tenant, key.name)).collect();
+        let groups = &self.model.rule_groups;
+        let needed = groups.iter().filter(|(_, is_set)| **is_set).map(|(key, _)| key.clone());
+        Ok(judge(&found, [&needed.collect(), &groups.keys().cloned().collect()], false)?)
+    }
+
+    /// Accepts what is at risk as lost, after a check that responses without it warn.
+    pub(super) fn accept_loss(&mut self) -> Result<()> {
+        self.site.wait_until_ready()?;
+        self.check()?;
+        self.model.change(Fate::AtRisk, Fate::Unsure);
+        let until_ms = self.site.deadline_ms();
+        loop {
+            let troubles = self.check()?;
+            let names = |text: &str| troubles.iter().any(|trouble| trouble.contains(text));
+            if names("accept-loss") {
+                self.site.command("/api/v1/granary/ring/default/accept-loss")?;
+            } else if names("accept the loss with") {
+                self.note("accept vanished blocks");
+                self.site.try_command("/api/v1/granary/bucket/claim")?;
+            }
+            let Some(trouble) = troubles.last() else { return Ok(()) };
+            self.site.pass_before(until_ms, 3_000, &format!("a query still gets {trouble}"))?;
+        }
+    }
+}

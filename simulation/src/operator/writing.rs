@@ -1,0 +1,116 @@
+//! Writes of samples and of rule groups.
+
+use bytes::Bytes;
+use hyper::Request;
+use proto::Labels;
+use proto::remote_write::RequestWriter;
+
+use super::client::Call;
+use super::model::{Fate, Owner, Sample};
+use super::site::SETTLED_MS;
+use super::{Result, Run, TENANTS};
+use crate::error::SimulationError;
+use crate::host::{HTTP_PORT, Host, WRITE_PORT};
+use crate::workload::encode::compress;
+use crate::world::clock::EPOCH_MS;
+
+pub const SERIES: usize = 3;
+/// The users of each tenant, with the further label of each of their senders: one server, an HA
+/// pair, and deltas. The names have no repeats, so they stay legible in compressed files.
+const USERS: [(&str, &[(&str, &str)]); 3] = [
+    ("7c41e9f0b2d6", &[("job", "j")]),
+    ("3a8f5d1c6e04", &[("prometheus_replica", "0"), ("prometheus_replica", "1")]),
+    ("b9027e4d8f35", &[("__temporality__", "delta")]),
+];
+
+/// A write of one sample of each series of a tenant's users.
+pub struct Write {
+    tenant: &'static str,
+    body: Bytes,
+    pub samples: Vec<Sample>,
+}
+
+impl Write {
+    pub fn new(tenant: &'static str, time_ms: i64) -> Write {
+        let mut body = RequestWriter::default();
+        let mut samples = Vec::new();
+        for (user, senders) in USERS {
+            let user = format!("{user}{tenant}");
+            for series in 0..SERIES {
+                for sender in senders {
+                    let number = series.to_string();
+                    let pairs = [("__name__", "m"), ("series", &number), ("user", &user), *sender];
+                    body.series(&Labels::from_pairs(pairs).expect("valid"), &[(time_ms, 1.0)]);
+                }
+                let owner = Owner::Tenant(tenant);
+                samples.push(Sample { owner, user: user.clone(), series, time_ms });
+            }
+        }
+        Write { tenant, body: compress(body.as_bytes()), samples }
+    }
+
+    pub fn call(&self, host: &Host) -> Call {
+        let head = Request::post("/api/v1/receive").header("THANOS-TENANT", self.tenant);
+        Call::new(host, WRITE_PORT, head, self.body.clone())
+    }
+}
+
+impl Run {
+    /// Writes for both tenants, in time or late, and mostly waits for the uploads.
+    pub(super) fn write_some(&mut self) -> Result<()> {
+        for tenant in TENANTS {
+            let now_ms = self.site.now_ms();
+            let is_late = self.random.percent(30);
+            let time_ms = if is_late { self.random.between(EPOCH_MS, now_ms) } else { now_ms };
+            self.write(tenant, time_ms)?;
+        }
+        if self.random.percent(70) { self.upload() } else { Ok(()) }
+    }
+
+    pub(super) fn write_now(&mut self) -> Result<()> {
+        TENANTS.into_iter().try_for_each(|tenant| self.write(tenant, self.site.now_ms()))
+    }
+
+    pub(super) fn write(&mut self, tenant: &'static str, time_ms: i64) -> Result<()> {
+        let write = Write::new(tenant, time_ms);
+        let reply = self.site.insist(|host| write.call(host))?;
+        if !reply.is_success() {
+            return Err(SimulationError::Stuck(format!("a write gets {}", reply.text())));
+        }
+        self.record(write);
+        Ok(())
+    }
+
+    /// Records an acknowledged write.
+    pub(super) fn record(&mut self, write: Write) {
+        for sample in write.samples {
+            let fate = self.model.samples.entry(sample).or_insert(Fate::OnDisks);
+            *fate = if *fate == Fate::InBucket { Fate::InBucket } else { Fate::OnDisks };
+        }
+    }
+
+    /// Waits until the bucket has all that was written.
+    pub(super) fn upload(&mut self) -> Result<()> {
+        self.site.wait_until_uploaded()?;
+        self.model.change(Fate::OnDisks, Fate::InBucket);
+        Ok(())
+    }
+
+    /// Adds a rule group that records nothing, or removes one.
+    pub(super) fn change_rules(&mut self) -> Result<()> {
+        let tenant = self.random.pick(TENANTS);
+        let name = self.random.pick(["g", "h"]);
+        let is_set = self.model.rule_groups.entry((tenant.to_owned(), name.to_owned())).or_default();
+        *is_set = !*is_set;
+        let is_set = *is_set;
+        let group = format!("{{name: {name}, rules: [{{alert: A, expr: 'none > 0'}}]}}");
+        self.site.insist(|host| {
+            let (head, body) = match is_set {
+                true => (Request::post("/config/v1/rules/n"), group.clone()),
+                false => (Request::delete(format!("/config/v1/rules/n/{name}")), String::new()),
+            };
+            Call::new(host, HTTP_PORT, head.header("X-Scope-OrgID", tenant), body.into())
+        })?;
+        self.site.pass(SETTLED_MS)
+    }
+}
