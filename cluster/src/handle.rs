@@ -21,8 +21,8 @@ use crate::options::{Channel, ClusterDeps, ClusterOptions, Keeping};
 use crate::raft::{LogOutline, Standing};
 use crate::service::RaftService;
 use crate::state::{
-    Answer, Backup, Change, ClusterState, Command, DeletionChange, Hashring, MemberState, Part,
-    Remains, Restore, Times,
+    Answer, Backup, Change, ClusterState, Command, CustodyChange, DeletionChange, Hashring,
+    MemberState, Part, Remains, Restore, Times,
 };
 use crate::status::Status;
 use crate::tasks::{asking, discovery, incarnation, leading, placing, reconciling, registration};
@@ -347,8 +347,54 @@ impl Cluster {
         backup: Option<&Backup>,
         lost_from_ms: i64,
     ) -> Result<Answer> {
+        self.apply_parts(restore, Part::all(backup, self.since(lost_from_ms)?)).await
+    }
+
+    /// The same for the backup of the cluster `source`. Once all nodes
+    /// [can](ClusterState::records_custody), it also makes them check the bucket against the last
+    /// list of that cluster, and restarts the delete delay of `delay_ms`.
+    ///
+    /// # Errors
+    /// As [`Cluster::restore`].
+    pub async fn restore_from(
+        &self,
+        source: &str,
+        restore: Restore,
+        backup: Option<&Backup>,
+        lost_from_ms: i64,
+        delay_ms: i64,
+    ) -> Result<Answer> {
+        if !self.state().records_custody() {
+            return self.restore(restore, backup, lost_from_ms).await;
+        }
+        let parts = Part::all_of(source, backup, self.since(lost_from_ms)?, delay_ms);
+        self.apply_parts(restore, parts).await
+    }
+
+    /// Proposes a change of the custody of the bucket.
+    ///
+    /// # Errors
+    /// As [`Cluster::propose`].
+    pub async fn change_custody(&self, change: CustodyChange) -> Result<Answer> {
+        self.membership.propose(Change::Custody(change)).await
+    }
+
+    /// Waits until this node has applied all that the leader has.
+    ///
+    /// # Errors
+    /// As [`Cluster::propose`].
+    pub async fn catch_up(&self) -> Result<()> {
+        // Every release since 0.4 refuses this entry, so it changes nothing.
+        self.next_generation(u64::MAX).await.map(drop)
+    }
+
+    fn since(&self, from_ms: i64) -> Result<Times> {
         let to_ms = self.time_ms()?;
-        for part in Part::all(backup, Times { from_ms: lost_from_ms.min(to_ms), to_ms }) {
+        Ok(Times { from_ms: from_ms.min(to_ms), to_ms })
+    }
+
+    async fn apply_parts(&self, restore: Restore, parts: Vec<Part>) -> Result<Answer> {
+        for part in parts {
             let change = Change::Restore { restore: restore.clone(), part: Box::new(part) };
             if let refused @ Answer::Refused(_) = self.membership.propose(change).await? {
                 return Ok(refused);

@@ -13,6 +13,7 @@ mod backup;
 mod bucket;
 mod change;
 mod command;
+mod custody;
 mod deletions;
 mod glob;
 mod hashring;
@@ -31,13 +32,14 @@ pub use backup::{Backup, Gap};
 pub use bucket::{BucketList, ForeignBlocks, ForeignTenant};
 pub(crate) use change::Change;
 pub use command::{Answer, Command, HashringSpec, Registration};
+pub use custody::{CustodyChange, Imports, Run};
 pub use deletions::Deletion;
 pub use hashring::{CopiesChange, Hashring, Loss, Times};
 pub use member::{Member, MemberState, Role};
 pub(crate) use placements::{Assignment, ByRing, Placements, Target};
 pub use placements::{Placement, Remains};
 pub(crate) use restore::Part;
-pub use restore::Restore;
+pub use restore::{Restore, Takeover};
 pub use routes::{FileRoutes, GLOBS_MAX, GlobRoute, RouteSource};
 pub use rules::{
     AgreedFiles, Evaluators, GROUP_BYTES_MAX, GroupKey, RULES_BYTES_MAX, RulerReport, Rules,
@@ -67,7 +69,7 @@ pub const NAME_BYTES_MAX: usize = 253;
 /// Most copies of a sample.
 pub const REPLICATION_FACTOR_MAX: u32 = 9;
 /// The [version](ClusterState::version) that this build can apply.
-pub const VERSION: u32 = 9;
+pub const VERSION: u32 = 10;
 
 /// A number that must not appear in a log.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -111,7 +113,8 @@ pub struct ClusterState {
     /// from a file and delete tenants; from version 6 on, they store histograms and exemplars,
     /// and keep rules; from version 7 on, they keep a backup in the bucket; from version 8 on,
     /// zones are failure domains, tenants are placed on a few nodes, and series can be deleted;
-    /// from version 9 on, nodes write to each other through the service `PeerWrites`.
+    /// from version 9 on, nodes write to each other through the service `PeerWrites`; from
+    /// version 10 on, they record runs and takeovers of the bucket.
     #[serde(default)]
     pub version: u32,
     /// How blocks of others are read; `None` leaves out those that name no tenant.
@@ -145,6 +148,9 @@ pub struct ClusterState {
     /// See [`ClusterState::generation`].
     #[serde(default, skip_serializing_if = "restore::Generations::is_empty")]
     generations: restore::Generations,
+    /// See [`ClusterState::run`].
+    #[serde(default, skip_serializing_if = "custody::Custody::is_empty")]
+    custody: custody::Custody,
     /// See [`ClusterState::read_domains`]; by the name of the ring.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     zonings: BTreeMap<String, zones::Zoning>,

@@ -87,11 +87,29 @@ pub fn largest_odd(nodes: usize) -> usize {
 /// The nodes that should vote: able nodes that take writes, spread over zones, present voters
 /// first. If they are fewer than [`VOTERS_SAFE`], other able nodes fill up, then silent and lost
 /// ones. Nodes that take no writes are never a majority: operators give them no lasting disk.
+/// Three vote in place of five if only they survive the loss of any zone.
 pub fn choose(candidates: &[Candidate]) -> BTreeSet<NodeId> {
     let best = candidates.iter().filter(|c| c.fitness == Fitness::Able && c.receives).count();
     let receivers = candidates.iter().filter(|c| c.receives).count();
     let most = if receivers == 0 { VOTERS_MAX } else { 2 * receivers - 1 };
     let number = largest_odd(best.max(candidates.len().min(VOTERS_SAFE)).min(most));
+    let mut chosen = best_of(candidates, number);
+    if number > VOTERS_SAFE && !survives_a_zone(&chosen) {
+        let fewer = best_of(candidates, VOTERS_SAFE);
+        if survives_a_zone(&fewer) {
+            chosen = fewer;
+        }
+    }
+    chosen.iter().map(|c| c.id).collect()
+}
+
+fn survives_a_zone(voters: &[&Candidate]) -> bool {
+    let in_zones = voters.iter().map(|one| voters.iter().filter(|v| v.zone == one.zone).count());
+    in_zones.max().is_some_and(|most| most <= voters.len() / 2)
+}
+
+fn best_of(candidates: &[Candidate], number: usize) -> Vec<&Candidate> {
+    let receivers = candidates.iter().filter(|c| c.receives).count();
     let mut chosen: Vec<&Candidate> = Vec::with_capacity(number);
     while chosen.len() < number {
         let others = chosen.iter().filter(|v| !v.receives).count();
@@ -105,7 +123,7 @@ pub fn choose(candidates: &[Candidate]) -> BTreeSet<NodeId> {
         let Some(next) = next else { break };
         chosen.push(next);
     }
-    chosen.iter().map(|c| c.id).collect()
+    chosen
 }
 
 /// Since when nodes have not answered the leader. Every node records it, so that a new leader

@@ -310,6 +310,23 @@ groups:
           summary: The backup of the cluster's rules, routes and deletions cannot be written.
           runbook_url: https://example.org/granary/runbooks#granarybackupfails
 
+      - alert: GranaryBlocksInTrash
+        expr: max by (namespace, job) (granary_bucket_trash_bytes) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            Blocks of a deleted tenant have turned up, and will be deleted. `granary bucket trash`
+            says when.
+          runbook_url: https://example.org/granary/runbooks#granaryblocksintrash
+
+      - alert: GranaryBucketContested
+        expr: max by (namespace, job) (granary_bucket_contested) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: A cluster and a copy of its disks use the same bucket.
+          runbook_url: https://example.org/granary/runbooks#granarybucketcontested
+
       - alert: GranaryBlocksSetAside
         expr: max by (namespace, job) (granary_compaction_blocks_set_aside) > 0
         for: 1h

@@ -522,6 +522,36 @@ tests:
               job="granary"}
             value: 1
 
+  - name: GranaryBlocksInTrash
+    interval: 1m
+    input_series:
+      - {series: 'granary_ready{job="granary",instance="0"}', values: '1x30'}
+      - {series: 'granary_bucket_trash_bytes{job="granary",instance="0"}', values: '0x10 4096x20'}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 15m}
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 17m
+        exp_samples:
+          - labels: >-
+              ALERTS{alertname="GranaryBlocksInTrash",alertstate="firing",severity="warning",
+              job="granary"}
+            value: 1
+
+  - name: GranaryBucketContested
+    interval: 1m
+    input_series:
+      - {series: 'granary_ready{job="granary",instance="0"}', values: '1x30'}
+      - {series: 'granary_bucket_contested{job="granary",instance="0"}', values: '0x10 1x20'}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 10m}
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 12m
+        exp_samples:
+          - labels: >-
+              ALERTS{alertname="GranaryBucketContested",alertstate="firing",severity="critical",
+              job="granary"}
+            value: 1
+
   - name: GranaryBlocksSetAside
     interval: 1m
     input_series:

@@ -29,7 +29,9 @@ use expiry::ExpiryClock;
 use jobs::{Resources, Running, Staging};
 use merging::DiskMerges;
 use shipping::{OpenBucket, Shipping};
+use shortening::KeptRetention;
 
+pub(crate) mod audit;
 pub(crate) mod backup;
 pub(crate) mod compactor;
 mod deleting;
@@ -41,6 +43,8 @@ mod merging;
 pub(crate) mod rebuild;
 mod retention;
 pub mod shipping;
+mod shortening;
+pub(crate) mod trash;
 
 pub(crate) use deleting::ClearedRecord;
 
@@ -50,6 +54,8 @@ const BLOCKS_DIRECTORY: &str = "blocks";
 const INVENTORY_DIRECTORY: &str = "block-inventory";
 /// File with the time by which blocks expire if there is no bucket.
 const EXPIRY_FILE: &str = "expiry-time";
+/// File with the retention that is in effect if there is no bucket.
+const RETENTION_FILE: &str = "retention.json";
 /// Folder of the pages that were read from the bucket.
 const PAGES_DIRECTORY: &str = "bucket-pages";
 
@@ -75,6 +81,7 @@ pub struct Blocks {
     random: Mutex<StdRng>,
     cuts: tokio::sync::Mutex<()>,
     expiry: Mutex<ExpiryClock>,
+    kept_retention: Mutex<KeptRetention>,
     delete_delay: std::time::Duration,
     /// Whether the node had never been in a cluster when this process started.
     is_new: bool,
@@ -119,13 +126,18 @@ impl Blocks {
         let compactor = shipping
             .clone()
             .map(|shipping| Compactor::new(config, env, cluster, shipping, staging.clone()));
+        let compactor = compactor.map(Arc::new);
+        if let Some((shipping, compactor)) = shipping.as_ref().zip(compactor.as_ref()) {
+            shipping.listings().backups.compactor.get_or_init(|| Arc::downgrade(compactor));
+        }
+        let retention_file = config.tsdb.path.join(RETENTION_FILE);
         Ok(Arc::new(Blocks {
             files: env.files.clone(),
             threads: env.threads.clone(),
             cluster: cluster.clone(),
             local,
             shipping,
-            compactor: compactor.map(Arc::new),
+            compactor,
             staging,
             disk_merges: DiskMerges::of(config),
             merging: Running::default(),
@@ -138,6 +150,7 @@ impl Blocks {
             random: Mutex::new(StdRng::seed_from_u64(env.seed ^ 0x756c_6964)),
             cuts: tokio::sync::Mutex::default(),
             expiry: Mutex::new(ExpiryClock::open(expiry, newest_ms)),
+            kept_retention: Mutex::new(KeptRetention::open(env.files.clone(), retention_file)),
             delete_delay: config.compact.delete_delay,
             is_new: newest_ms.is_none() && cluster.is_new(),
         }))

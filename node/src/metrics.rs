@@ -226,6 +226,10 @@ metrics! {
         "granary_bucket_shortened_retention",
         "Expired blocks that wait for --delete-delay because their retention became shorter"
     );
+    bucket_trash: Gauge =
+        bytes("granary_bucket_trash", "Blocks of deleted tenants that wait for --delete-delay");
+    bucket_contested: Gauge =
+        plain("granary_bucket_contested", "Whether two clusters with one ID have used the bucket");
     lists_bytes: Gauge =
         bytes("granary_block_lists", "Memory for the lists of local blocks and of the bucket");
     tenants_deleting: Gauge = plain("granary_tenants_deleting", "Tenants that are being deleted");

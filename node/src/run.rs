@@ -26,9 +26,7 @@ use crate::http::serving::{HttpListener, HttpServing};
 use crate::metrics::Metrics;
 use crate::peer::links::Links;
 use crate::peer::service::{PeerParts, PeerService};
-use crate::read::local::StorageReplica;
 use crate::read::restarts::Restarts;
-use crate::read::sources::LocalReplica;
 use crate::read::{Admission, Querier};
 use crate::readiness::Readiness;
 use crate::ruler::RulerThread;
@@ -282,17 +280,7 @@ impl Start {
         }
         let services = self.services(&cluster, &head, &blocks, &damage, fatal_sender);
         let blocking = self.env.threads.blocking();
-        let replica: Arc<dyn LocalReplica> = Arc::new(
-            StorageReplica::new(
-                head.clone(),
-                blocks.local().clone(),
-                damage.clone(),
-                &self.config.receive.tenant_label,
-                blocking.clone(),
-                self.env.threads.workers(),
-            )
-            .hiding(Arc::new(crate::read::sources::ClusterViews(cluster.clone()))),
-        );
+        let replica = self.replica(&services);
         let query = &self.config.query;
         let workers = self.env.threads.workers().count;
         let admission = Admission::of_queries(query.concurrent_max, query.bytes_max, workers);

@@ -48,7 +48,10 @@ pub use meta::{
     BlockFile, BlockMeta, BlockStats, Compaction, Downsample, EXTENSION, EXTENSION_CRC, IndexStats,
     META_BYTES_MAX, META_FILE, SOURCE, ThanosMeta, tagged,
 };
-pub(crate) use meta::{is_tagged, is_tagged_as_import, tagged_as_import, ulid_text};
+pub(crate) use meta::{
+    is_tagged, is_tagged_as_backdated, is_tagged_as_import, tagged_as_backdated, tagged_as_import,
+    ulid_text,
+};
 pub use plan::{SELECT_CHUNK_BYTES_MAX, SELECT_SERIES_MAX};
 pub use source::{FileSource, MemorySource, READ_BYTES_MAX, ReadAt};
 pub use time_file::TimeFile;

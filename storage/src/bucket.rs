@@ -5,9 +5,11 @@
 //! counts as deleted.
 
 mod access;
+mod arrivals;
 pub mod compaction;
 mod contents;
 mod deleted;
+mod digests;
 pub(crate) mod imported;
 mod index;
 mod listing;
@@ -38,10 +40,12 @@ use ulid::Ulid;
 use crate::StorageError;
 
 pub use contents::{Inspected, StoredBlock, inspect_block, list_blocks};
+pub use deleted::plan::{Removal, RemovalRules, RemovalStep, Trash, TrashReason};
 pub use deleted::{DeletedBlock, DeletedTenants};
+pub use digests::Digests;
 pub use index::{BucketIndex, Refreshed};
 pub use listing::{ListedBlock, Listing};
-pub use owner::{Marker, belongs_to, owners, take_over};
+pub use owner::{FoundMarker, Marker, belongs_to, owners, take_over};
 pub use pages::disk::DiskPages;
 pub use private_list::PrivateList;
 pub use records::ClusterRecord;

@@ -11,6 +11,8 @@ use tests::sources::{Source, code_of, files, words_of};
 mod dependencies;
 #[path = "tidy/flags.rs"]
 mod flags;
+#[path = "tidy/operator.rs"]
+mod operator;
 
 /// Our crates with those of ours that each may depend on; the arrows of ARCHITECTURE.md.
 const ARROWS: [(&str, &[&str]); 11] = [

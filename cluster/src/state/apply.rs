@@ -133,6 +133,7 @@ impl ClusterState {
             Command::SetForeignBlocks { foreign } => {
                 foreign.iter().try_for_each(ForeignBlocks::check)?;
                 self.check_labels_of_deletions(foreign.as_ref())?;
+                self.check_open_deletions(foreign.as_ref())?;
                 self.foreign_blocks.clone_from(foreign);
                 // The blocks may now fall under the retention of another tenant.
                 self.settings.owns_foreign = false;
@@ -142,9 +143,7 @@ impl ClusterState {
             Command::ReportSettings { node, settings } => self.report_settings(*node, settings),
             Command::UseBucket { node, kind } => self.use_bucket(*node, *kind),
             Command::ClaimBucket => {
-                self.settings.bucket_claim = Some(index);
-                self.settings.owns_foreign = false;
-                self.rely_on_bucket(Some(index));
+                self.claim_bucket(index);
                 Ok(())
             }
             Command::ForgetBucket => {
@@ -225,6 +224,14 @@ impl ClusterState {
         Ok(())
     }
 
+    /// What the disks record about uploads and lists is out of date from now on.
+    pub(super) fn claim_bucket(&mut self, index: u64) {
+        self.settings.bucket_claim = Some(index);
+        self.settings.owns_foreign = false;
+        self.custody.is_copy = false;
+        self.rely_on_bucket(Some(index));
+    }
+
     /// From now on queries need blocks that were uploaded until this entry.
     fn rely_on_bucket(&mut self, uploaded: Option<u64>) {
         self.lists_from = self.lists_from.max(uploaded.unwrap_or(0));
@@ -275,6 +282,9 @@ impl ClusterState {
         }
         if joins_used_ring {
             self.note_joining(wanted.id);
+            if self.records_custody() && !journal::planted!("joining-disk-is-empty") {
+                self.placements.add_joined(&wanted.hashring.name, wanted.id);
+            }
         }
         if has_moved && self.version >= 2 {
             self.change_table(&wanted.hashring.name);

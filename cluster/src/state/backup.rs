@@ -26,6 +26,13 @@ pub struct Backup {
     pub owns_foreign: bool,
     /// The last deletion of each tenant.
     pub deletions: BTreeMap<String, Deletion>,
+    /// Those of these tenants whose blocks are read if they turn up again.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub kept_tenants: BTreeSet<String>,
+    /// The clusters whose bucket this one has taken over, also through others. `None` from
+    /// releases up to 0.4.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ancestors: Option<BTreeSet<String>>,
     /// The deletions of series.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub series_deletions: Vec<SeriesDeletion>,
@@ -85,8 +92,8 @@ impl std::fmt::Display for Gap {
                 f.write_str("the routes of the hashrings file: the nodes have none or another one")
             }
             Gap::Retention => f.write_str(
-                "the bucket retention: --retention.* or the limits file differ from before. Check \
-                 them now, because a shorter retention deletes history",
+                "the bucket retention: --retention.*, --delete-delay or the limits file differ from \
+                 before. Check them now, because a shorter retention deletes history",
             ),
             Gap::RuleGroup { key: GroupKey { tenant, namespace, name }, from_file } => {
                 let why = match from_file {
@@ -118,6 +125,8 @@ impl ClusterState {
             foreign_blocks: self.foreign_blocks.clone(),
             owns_foreign: self.settings.owns_foreign,
             deletions: self.deletions().clone(),
+            kept_tenants: self.deletions.kept.clone(),
+            ancestors: self.records_custody().then(|| self.custody.ancestors.clone()),
             series_deletions: self.series_deletions().cloned().collect(),
             rule_groups: of_api.into_iter().map(|(key, group)| (key, group.clone())).collect(),
             file_groups: of_files.into_iter().map(|(key, _)| key).collect(),

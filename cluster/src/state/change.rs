@@ -5,6 +5,7 @@ use std::fmt;
 use proto::NodeId;
 use serde::{Deserialize, Serialize};
 
+use super::custody::{CUSTODY_VERSION, CustodyChange};
 use super::placements::{Assignment, PLACEMENT_VERSION, Remains};
 use super::restore::{Part, Restore};
 use super::series_deletions::{DeletionChange, SERIES_DELETIONS_VERSION};
@@ -52,6 +53,8 @@ pub enum Change {
     },
     /// Changes the deletions of series.
     DeleteSeries(DeletionChange),
+    /// Changes what the cluster knows about its hold on the bucket.
+    Custody(CustodyChange),
     /// Has no tag of its own, so its bytes are those that earlier releases write and read.
     #[serde(untagged)]
     Command(Command),
@@ -61,6 +64,10 @@ impl Change {
     /// See [`Command::version`].
     pub fn version(&self) -> u32 {
         match self {
+            Change::Custody(_) | Change::Restore { restore: Restore::Takeover(_), .. } => {
+                CUSTODY_VERSION
+            }
+            Change::Restore { part, .. } if matches!(**part, Part::Begin(_)) => CUSTODY_VERSION,
             Change::Restore { part, .. } if matches!(**part, Part::SeriesDeletions(_)) => {
                 SERIES_DELETIONS_VERSION
             }
@@ -75,7 +82,7 @@ impl Change {
     /// Approximate size of its payload, if that can be large.
     pub fn large_bytes(&self) -> usize {
         match self {
-            Change::NextGeneration { .. } | Change::SwitchDomain { .. } => 0,
+            Change::NextGeneration { .. } | Change::SwitchDomain { .. } | Change::Custody(_) => 0,
             Change::Restore { part, .. } => part.bytes(),
             Change::Place { moves, .. } => moves.len() * TENANT_BYTES,
             Change::ReportRemains { remains, .. } => remains.tenants.len() * TENANT_BYTES,
@@ -94,7 +101,9 @@ impl From<Command> for Change {
 impl fmt::Display for Change {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Change::NextGeneration { .. } | Change::SwitchDomain { .. } => write!(f, "{self:?}"),
+            Change::NextGeneration { .. } | Change::SwitchDomain { .. } | Change::Custody(_) => {
+                write!(f, "{self:?}")
+            }
             Change::Restore { restore, .. } => write!(f, "{restore:?}"),
             Change::Place { moves, .. } => write!(f, "Place {} tenants", moves.len()),
             Change::ReportRemains { node, .. } => write!(f, "ReportRemains of {node}"),
@@ -129,6 +138,10 @@ impl ClusterState {
             Change::DeleteSeries(change) => self
                 .change_series_deletions(index, change)
                 .map_or_else(Answer::Refused, |()| Answer::Done),
+            Change::Custody(change) => {
+                self.change_custody(index, change);
+                Answer::Done
+            }
             Change::Command(command) => self.apply(index, command),
         };
         self.follow_members_with_deletions();

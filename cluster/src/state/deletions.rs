@@ -4,12 +4,12 @@
 //! says so. Until then whatever it has of those tenants is old: it stores nothing of them, and
 //! queries do not ask it for them. That holds also for a node that comes back after the end.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use proto::{NodeId, TenantName};
 use serde::{Deserialize, Serialize};
 
-use super::{ClusterState, Command, MemberState};
+use super::{ClusterState, Command, ForeignBlocks, ForeignTenant, MemberState};
 
 /// Most deletions that are remembered. The oldest one that has ended makes room.
 const DELETIONS_MAX: usize = 1_000;
@@ -34,6 +34,13 @@ pub(super) struct Deletions {
     cleared: BTreeMap<NodeId, u64>,
     /// The entry with the last new deletion or report of a node.
     changed: u64,
+    /// The tenants whose deletion does not apply to blocks that turn up after its end.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(super) kept: BTreeSet<String>,
+    /// The tenants whose deletion came from a backup after its end. Until then the nodes did not
+    /// know of it, and may have accepted samples of the next user of the name.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(super) learned_late: BTreeSet<String>,
 }
 
 impl Deletions {
@@ -59,12 +66,30 @@ impl Deletions {
             let ended = self.tenants.iter().filter(|(_, deletion)| deletion.ended_ms.is_some());
             let oldest = ended.min_by_key(|(_, deletion)| deletion.number);
             let (oldest, _) = oldest.ok_or(format!("{DELETIONS_MAX} deletions are under way"))?;
-            self.tenants.remove(&oldest.clone());
+            self.forget(&oldest.clone());
         }
+        self.forget(tenant);
         let deletion = Deletion { number, began_ms, has_left_bucket: false, ended_ms: None };
         self.tenants.insert(tenant.to_owned(), deletion);
         self.changed = index;
         Ok(())
+    }
+
+    fn forget(&mut self, tenant: &str) {
+        self.tenants.remove(tenant);
+        self.kept.remove(tenant);
+        self.learned_late.remove(tenant);
+    }
+
+    pub(super) fn of_tenant(&mut self, tenant: &str) -> Option<&mut Deletion> {
+        self.tenants.get_mut(tenant)
+    }
+
+    /// Returns when the deletion ended, if it is the one that began at this time.
+    pub(super) fn keep_late_blocks(&mut self, tenant: &str, began_ms: i64) -> Option<i64> {
+        let ended_ms = self.tenants.get(tenant).filter(|it| it.began_ms == began_ms)?.ended_ms?;
+        self.kept.insert(tenant.to_owned());
+        Some(ended_ms)
     }
 
     /// The deletion with this number, while it goes on.
@@ -91,6 +116,33 @@ impl ClusterState {
     /// Whether a tenant's deletion is under way.
     pub fn is_deleting(&self, tenant: &str) -> bool {
         self.deletions().get(tenant).is_some_and(|deletion| deletion.ended_ms.is_none())
+    }
+
+    /// Whether blocks of a deleted tenant that turn up in the bucket are read.
+    pub fn keeps_late_blocks(&self, tenant: &str) -> bool {
+        self.deletions.kept.contains(tenant)
+    }
+
+    /// The time after which samples stay on a disk that is cleared of a tenant.
+    pub fn spared_after_ms(&self, tenant: &str) -> Option<i64> {
+        let is_spared = self.deletions.learned_late.contains(tenant);
+        self.deletions().get(tenant).filter(|_| is_spared)?.ended_ms
+    }
+
+    /// A deletion must not take blocks that its operator has never seen as the tenant's.
+    pub(super) fn check_open_deletions(&self, next: Option<&ForeignBlocks>) -> Result<(), String> {
+        let is_new = next.map(|it| &it.tenant) != self.foreign_blocks.as_ref().map(|it| &it.tenant);
+        let Some(next) = next.filter(|_| is_new && self.records_custody()) else { return Ok(()) };
+        let mut open = self.deletions().keys().filter(|tenant| self.is_deleting(tenant));
+        let taking = open.find(|tenant| match &next.tenant {
+            ForeignTenant::Named(name) => name == *tenant,
+            ForeignTenant::OfLabel(_) => true,
+        });
+        taking.map_or(Ok(()), |tenant| {
+            Err(format!(
+                "the deletion of {tenant} could take these blocks: wait until it has ended"
+            ))
+        })
     }
 
     /// Whether a node may still have samples of a tenant from before its deletion.
@@ -129,7 +181,7 @@ impl ClusterState {
         for (tenant, deletion) in &mut self.deletions.tenants {
             if deletion.number == number && deletion.ended_ms.is_none() {
                 deletion.ended_ms = Some(time_ms);
-                self.series_deletions.forget_tenant(tenant);
+                self.series_deletions.forget_tenant(tenant, i64::MAX);
             }
         }
     }

@@ -78,6 +78,20 @@ pub struct Loss {
     pub nodes: BTreeSet<String>,
 }
 
+impl Loss {
+    /// Records a loss, or widens the one that is on record.
+    pub(super) fn add(
+        known: &mut Option<Loss>,
+        times: Times,
+        nodes: impl IntoIterator<Item = String>,
+    ) {
+        let loss = known.get_or_insert(Loss { times, nodes: BTreeSet::new() });
+        loss.times.from_ms = loss.times.from_ms.min(times.from_ms);
+        loss.times.to_ms = loss.times.to_ms.max(times.to_ms);
+        loss.nodes.extend(nodes);
+    }
+}
+
 impl Hashring {
     /// Durable copies that an ack needs by default: all copies if there are one or two, else the
     /// majority.

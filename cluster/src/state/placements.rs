@@ -16,6 +16,8 @@ use super::{ClusterState, Hashring};
 pub(super) const PLACEMENT_VERSION: u32 = 8;
 /// The last time of a former node that has not reported yet.
 const UNREPORTED: i64 = i64::MAX;
+/// The same for a node that has joined. Its disk may be an old one, with samples of any tenant.
+const JOINED: i64 = i64::MAX - 1;
 /// A move counts as under way for this long after writers have switched, in milliseconds. Shares of
 /// the series limit need that time to follow the series.
 const MOVE_MS: i64 = 30_000;
@@ -101,7 +103,7 @@ impl Placement {
     /// The nodes that may hold samples of `from_ms` or later, or `None` if all nodes may.
     pub fn replicas_from(&self, mut from_ms: i64) -> Option<BTreeSet<NodeId>> {
         if planted!("skip-former-node") {
-            from_ms = UNREPORTED;
+            from_ms = JOINED;
         }
         let mut replicas: BTreeSet<NodeId> = self.nodes.iter().copied().collect();
         match &self.next {
@@ -141,7 +143,7 @@ impl Placement {
 
     /// Whether no move is under way, and all former nodes have reported what they hold.
     pub fn is_settled(&self) -> bool {
-        self.next.is_none() && self.former.values().all(|last_ms| *last_ms != UNREPORTED)
+        self.next.is_none() && self.former.values().all(|last_ms| *last_ms < JOINED)
     }
 
     pub(crate) fn is_pending(&self) -> bool {
@@ -205,6 +207,13 @@ impl Placements {
                     next.retain(|other| *other != node);
                 }
             }
+        }
+    }
+
+    pub(super) fn add_joined(&mut self, ring: &str, node: NodeId) {
+        let Some(tenants) = Arc::make_mut(&mut self.by_ring).get_mut(ring) else { return };
+        for placement in tenants.values_mut() {
+            Arc::make_mut(placement).former.insert(node, JOINED);
         }
     }
 
@@ -284,7 +293,7 @@ impl ClusterState {
         let settled = placements.filter(|(_, placement)| placement.since <= self.settled());
         settled.filter_map(move |(tenant, placement)| {
             let last_ms = *placement.former.get(&node)?;
-            Some((tenant, (last_ms != UNREPORTED).then_some(last_ms)))
+            Some((tenant, (last_ms < JOINED).then_some(last_ms)))
         })
     }
 
@@ -354,7 +363,10 @@ impl ClusterState {
                 continue;
             }
             let placement = Arc::make_mut(placement);
-            placement.bucket_until_ms = placement.bucket_until_ms.max(remains.kept_since_ms);
+            // What it had and deleted before it joined counts as that of a removed replica.
+            if last_ms.is_some() || placement.former[&node] != JOINED {
+                placement.bucket_until_ms = placement.bucket_until_ms.max(remains.kept_since_ms);
+            }
             match last_ms {
                 Some(last_ms) => placement.former.insert(node, *last_ms),
                 None => placement.former.remove(&node),

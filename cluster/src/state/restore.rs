@@ -9,8 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Answer, Backup, ClusterState, Deletion, ForeignBlocks, GROUP_BYTES_MAX, GroupKey, Loss,
-    REPLICATION_FACTOR_MAX, SERIES_DELETION_BYTES_MAX, SeriesDeletion, StoredGroup, Times,
+    Answer, Backup, ClusterState, Deletion, DeletionPhase, ForeignBlocks, GROUP_BYTES_MAX,
+    GroupKey, Loss, SERIES_DELETION_BYTES_MAX, SeriesDeletion, StoredGroup, Times,
 };
 
 /// The most that a route or a deletion adds to an entry, in bytes.
@@ -43,8 +43,36 @@ pub enum Restore {
     /// the state, so it wins where both have something.
     Rollback(u64),
     /// This cluster replaces the lost one with this id. The backup is older than the state, so it
-    /// only adds what the state lacks.
+    /// only adds what the state lacks. Once that is done, it only adds routes.
     Rebuild(String),
+    /// This cluster goes on with the bucket of another one.
+    Takeover(Takeover),
+}
+
+/// A restore of another cluster, or a claim of its bucket. See [`ClusterState::takeover_of`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Takeover {
+    cluster: String,
+    generation: u64,
+    /// The number of takeovers before it.
+    after: u64,
+    /// A claim brings no rules and no routes, and records no loss.
+    is_claim: bool,
+    /// Whether the backup is a later state of what this cluster has. Then it wins, and its
+    /// deletions of tenants apply to these disks. `None` if the backup does not tell.
+    is_successor: Option<bool>,
+}
+
+/// The first step of a restore that changes what queries read.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Begin {
+    lost: Times,
+    delay_ms: i64,
+    /// The cluster that has written the backup and the lists.
+    source: String,
+    /// The deleted tenants of the backup.
+    deleted: BTreeSet<String>,
+    ancestors: BTreeSet<String>,
 }
 
 /// A piece of a backup that fits into one entry of the log.
@@ -54,10 +82,14 @@ pub enum Part {
     SeriesDeletions(Vec<SeriesDeletion>),
     /// Acknowledged samples of these times may be missing from the disks.
     Loss(Times),
+    /// Takes the place of that from version 10 on.
+    Begin(Begin),
     Settings {
         foreign_blocks: Option<ForeignBlocks>,
         owns_foreign: bool,
         deletions: BTreeMap<String, Deletion>,
+        #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+        kept: BTreeSet<String>,
     },
     Routes(Vec<(String, String)>),
     RuleGroups(Vec<(GroupKey, StoredGroup)>),
@@ -77,6 +109,7 @@ impl Part {
                 foreign_blocks: backup.foreign_blocks.clone(),
                 owns_foreign: backup.owns_foreign,
                 deletions: backup.deletions.clone(),
+                kept: backup.kept_tenants.clone(),
             });
             let routes: Vec<_> = backup.routes.clone().into_iter().collect();
             let chunks = routes.chunks(GROUP_BYTES_MAX / ITEM_BYTES_MAX);
@@ -98,8 +131,40 @@ impl Part {
         parts
     }
 
+    /// The same from version 10 on, for the backup of the cluster `source`.
+    pub fn all_of(source: &str, backup: Option<&Backup>, lost: Times, delay_ms: i64) -> Vec<Part> {
+        let mut parts = Part::all(backup, lost);
+        for part in &mut parts {
+            match part {
+                // The leader may make one final before the next entry postpones it.
+                Part::SeriesDeletions(_) if journal::planted!("outage-counts-as-delay") => {}
+                Part::SeriesDeletions(all) => {
+                    for one in all.iter_mut().filter(|one| one.phase == DeletionPhase::Pending) {
+                        one.final_ms = one.final_ms.max(lost.to_ms.saturating_add(delay_ms));
+                    }
+                }
+                Part::Loss(_) => {
+                    *part = Part::Begin(Begin {
+                        lost,
+                        delay_ms,
+                        source: source.to_owned(),
+                        deleted: backup
+                            .iter()
+                            .flat_map(|it| it.deletions.keys())
+                            .cloned()
+                            .collect(),
+                        ancestors: backup.and_then(|it| it.ancestors.clone()).unwrap_or_default(),
+                    });
+                }
+                _ => {}
+            }
+        }
+        parts
+    }
+
     pub fn bytes(&self) -> usize {
         match self {
+            Part::Begin(begin) => (begin.deleted.len() + begin.ancestors.len()) * ITEM_BYTES_MAX,
             Part::Loss(_) | Part::End => 0,
             Part::SeriesDeletions(all) => all.iter().map(|one| ITEM_BYTES_MAX + one.bytes()).sum(),
             Part::Settings { deletions, .. } => deletions.len() * ITEM_BYTES_MAX,
@@ -130,9 +195,46 @@ impl ClusterState {
         self.generations.restored.contains(cluster)
     }
 
+    /// Whether a takeover has brought what a cluster had at a generation, or until a time.
+    pub fn has_taken(&self, cluster: &str, generation: u64, time_ms: i64) -> bool {
+        if journal::planted!("restore-only-once") {
+            return self.has_restored(cluster);
+        }
+        match self.custody.taken.get(cluster) {
+            Some(taken) => *taken >= generation,
+            // Release 0.4 did not record the generation.
+            None => self.has_restored(cluster) && Some(time_ms) < self.generations.first_ms,
+        }
+    }
+
+    /// The takeover of a cluster that got to this generation and has left this backup.
+    pub fn takeover_of(
+        &self,
+        cluster: &str,
+        generation: u64,
+        backup: Option<&Backup>,
+        is_claim: bool,
+    ) -> Takeover {
+        let own = [self.cluster_id, self.former_cluster_id].into_iter().flatten();
+        let own = BTreeSet::from_iter(own.map(|id| id.to_string()));
+        let is_successor = match self.custody.taken.get(cluster) {
+            Some(taken) => Some(generation > *taken),
+            None if self.has_restored(cluster) => Some(true),
+            None => backup.and_then(|it| it.ancestors.as_ref()).map(|ancestors| {
+                !ancestors.is_disjoint(&own) || !ancestors.is_disjoint(&self.custody.ancestors)
+            }),
+        };
+        let after = self.custody.takeovers;
+        Takeover { cluster: cluster.to_owned(), generation, after, is_claim, is_successor }
+    }
+
+    pub(super) fn skip_to_generation(&mut self, generation: u64) {
+        self.generations.current = self.generations.current.max(generation);
+    }
+
     pub(super) fn next_generation(&mut self, seen: u64, time_ms: i64) -> Answer {
         let current = self.generations.current;
-        if seen > current && !journal::planted!("rollback-goes-unnoticed") {
+        if seen > current {
             return Answer::Refused(format!(
                 "the bucket has generation {seen}, the disks {current}"
             ));
@@ -144,35 +246,56 @@ impl ClusterState {
     }
 
     pub(super) fn restore(&mut self, index: u64, restore: &Restore, part: &Part) {
-        let (is_rollback, is_done) = match restore {
-            Restore::Rollback(generation) => (true, *generation <= self.generations.current),
-            Restore::Rebuild(cluster) => (false, self.has_restored(cluster)),
+        let is_done = match restore {
+            Restore::Rollback(generation) => *generation <= self.generations.current,
+            // It may be repeated to add the routes of a hashring that has joined since.
+            Restore::Rebuild(_) if matches!(part, Part::Routes(_)) => false,
+            Restore::Rebuild(cluster) => self.has_restored(cluster),
+            Restore::Takeover(takeover) => takeover.after != self.custody.takeovers,
         };
-        // A rebuild may be repeated to add the routes of a hashring that has joined since.
-        if is_done && (is_rollback || !matches!(part, Part::Routes(_))) {
+        if is_done {
             return;
         }
+        let (is_successor, takeover) = match restore {
+            Restore::Rollback(_) => (Some(true), None),
+            Restore::Rebuild(_) => (None, None),
+            Restore::Takeover(takeover) => (takeover.is_successor, Some(takeover)),
+        };
+        let backup_wins = is_successor == Some(true);
+        let is_claim = takeover.is_some_and(|takeover| takeover.is_claim);
         match part {
             Part::SeriesDeletions(_) if journal::planted!("restore-forgets-deleted-series") => {}
             Part::SeriesDeletions(all) => {
-                all.iter().for_each(|saved| self.series_deletions.restore(index, saved));
+                let wins = backup_wins && takeover.is_some();
+                all.iter().for_each(|saved| self.series_deletions.restore(index, saved, wins));
             }
-            Part::Loss(times) => self.restore_loss(index, *times),
-            Part::Settings { foreign_blocks, owns_foreign, deletions } => {
-                if is_rollback || self.foreign_blocks.is_none() {
+            Part::Loss(times) => self.distrust_disks(index, *times, true),
+            Part::Begin(begin) => self.begin_restore(index, begin, takeover),
+            Part::Settings { foreign_blocks, owns_foreign, deletions, kept } => {
+                let is_same = self.foreign_blocks == *foreign_blocks && takeover.is_some();
+                if backup_wins || is_same || self.foreign_blocks.is_none() {
                     self.foreign_blocks.clone_from(foreign_blocks);
-                    self.settings.owns_foreign = *owns_foreign;
+                    self.settings.owns_foreign = *owns_foreign && !is_claim;
                 }
                 for (tenant, deletion) in deletions {
                     // A rebuild, too, may begin with old snapshots of an earlier cluster.
-                    let first_ms = self.generations.first_ms;
-                    let is_old = is_rollback || first_ms.is_some_and(|ms| ms < deletion.began_ms);
-                    self.restore_deletion(index, tenant, *deletion, is_old);
+                    let is_older =
+                        self.generations.first_ms.is_some_and(|ms| ms < deletion.began_ms);
+                    self.restore_deletion(
+                        index,
+                        tenant,
+                        *deletion,
+                        is_successor.unwrap_or(is_older),
+                    );
+                    if kept.contains(tenant) {
+                        self.deletions.keep_late_blocks(tenant, deletion.began_ms);
+                    }
                 }
             }
+            Part::Routes(_) | Part::RuleGroups(_) if is_claim => {}
             Part::Routes(routes) => {
                 for (tenant, ring) in routes {
-                    let may_set = is_rollback || !self.routes.contains_key(tenant);
+                    let may_set = backup_wins || !self.routes.contains_key(tenant);
                     if may_set && self.hashrings.contains_key(ring) {
                         self.set_route(index, tenant, Some(ring));
                     }
@@ -180,37 +303,57 @@ impl ClusterState {
             }
             Part::RuleGroups(groups) => {
                 for (key, group) in groups {
-                    if is_rollback || self.rules.get(key).is_none() {
+                    if backup_wins || self.rules.get(key).is_none() {
                         // `gaps` reports a group that does not fit.
                         let _ = self.set_rule_group(key, group.clone(), u64::MAX);
                     }
                 }
             }
-            Part::End => match restore {
-                Restore::Rollback(generation) => self.generations.current = *generation,
-                Restore::Rebuild(cluster) => _ = self.generations.restored.insert(cluster.clone()),
-            },
+            Part::End => self.end_restore(restore),
         }
     }
 
-    fn restore_loss(&mut self, index: u64, times: Times) {
-        // What the disks record about uploads and lists is out of date, as after a claim.
-        self.settings.bucket_claim = Some(index);
-        self.settings.owns_foreign = false;
-        self.lists_from = self.lists_from.max(index);
-        self.series_deletions.forget_findings();
-        let ahead_ms = self.settings.of_nodes.values().map(|node| node.ahead_ms).max();
-        let last_ms = times.to_ms.saturating_add(ahead_ms.unwrap_or(0));
-        for ring in self.hashrings.values_mut() {
-            // With every copy counted as removed, queries read the bucket up to this time.
-            for _ in 0..REPLICATION_FACTOR_MAX {
-                ring.record_removal(last_ms);
+    fn begin_restore(&mut self, index: u64, begin: &Begin, takeover: Option<&Takeover>) {
+        let is_claim = takeover.is_some_and(|takeover| takeover.is_claim);
+        if is_claim && journal::planted!("claim-trusts-disks") {
+            return self.claim_bucket(index);
+        }
+        self.distrust_disks(index, begin.lost, !is_claim);
+        self.custody.inherited_list = Some((index, begin.source.clone()));
+        self.custody.ancestors.extend(begin.ancestors.iter().cloned());
+        if !journal::planted!("outage-counts-as-delay") {
+            self.restart_delays(begin.lost.to_ms, begin.delay_ms);
+        }
+        // The other cluster has served these tenants from this bucket, so they were deleted in
+        // another one.
+        let own = self.deletions().iter().filter(|(name, _)| !begin.deleted.contains(*name));
+        let own = own.filter(|_| takeover.is_some()).map(|(name, it)| (name.clone(), it.began_ms));
+        for (tenant, began_ms) in Vec::from_iter(own) {
+            self.deletions.keep_late_blocks(&tenant, began_ms);
+        }
+    }
+
+    fn end_restore(&mut self, restore: &Restore) {
+        match restore {
+            Restore::Rollback(generation) => self.generations.current = *generation,
+            Restore::Rebuild(cluster) => _ = self.generations.restored.insert(cluster.clone()),
+            Restore::Takeover(Takeover { cluster, generation, is_claim, .. }) => {
+                self.generations.restored.extend((!is_claim).then(|| cluster.clone()));
+                self.custody.takeovers += 1;
+                self.custody.taken.insert(cluster.clone(), *generation);
+                self.custody.ancestors.insert(cluster.clone());
             }
+        }
+    }
+
+    /// The bucket has samples until the end of `times` that the disks lack.
+    fn distrust_disks(&mut self, index: u64, times: Times, records_loss: bool) {
+        self.claim_bucket(index);
+        self.read_bucket_until(index, times.to_ms);
+        self.series_deletions.forget_findings();
+        for ring in self.hashrings.values_mut().filter(|_| records_loss) {
             let members = ring.nodes.iter().filter_map(|id| self.members.get(id));
-            let loss = ring.loss.get_or_insert(Loss { times, nodes: BTreeSet::new() });
-            loss.times.from_ms = loss.times.from_ms.min(times.from_ms);
-            loss.times.to_ms = loss.times.to_ms.max(times.to_ms);
-            loss.nodes.extend(members.map(|member| member.name.clone()));
+            Loss::add(&mut ring.loss, times, members.map(|member| member.name.clone()));
         }
     }
 
@@ -219,11 +362,23 @@ impl ClusterState {
         if journal::planted!("restore-forgets-deletions") {
             return;
         }
+        let is_whole = is_old && self.records_custody();
+        if let Some(ended_ms) = saved.ended_ms.filter(|_| is_whole) {
+            if !journal::planted!("successor-inherits-deletions") {
+                self.series_deletions.forget_tenant(tenant, ended_ms);
+            }
+            // Old disks may have ended it once more, and much later.
+            let same = self.deletions.of_tenant(tenant).filter(|it| it.began_ms == saved.began_ms);
+            if let Some(same) = same {
+                *same = Deletion { number: same.number, ..saved };
+            }
+        }
         // An open deletion searches the bucket again.
         let has_left_bucket = saved.has_left_bucket && saved.ended_ms.is_some();
         let known = self.deletions().get(tenant).copied();
         if let Some(known) = known {
-            if !is_old || known.began_ms > saved.began_ms {
+            let is_later = self.records_custody() && known.began_ms < saved.began_ms;
+            if !is_old && !is_later || known.began_ms > saved.began_ms {
                 return;
             }
             let is_same = known.began_ms == saved.began_ms;
@@ -245,9 +400,12 @@ impl ClusterState {
         deletion.has_left_bucket = has_left_bucket;
         // The disks of a new cluster are younger than the deletion, so nothing on them is cleared.
         if !is_old && saved.ended_ms.is_some() {
-            deletion.number = 0;
+            deletion.number = after;
         } else {
             self.rules.remove_sent(tenant, |_| true);
+        }
+        if is_whole && saved.ended_ms.is_some() {
+            self.deletions.learned_late.insert(tenant.to_owned());
         }
     }
 }

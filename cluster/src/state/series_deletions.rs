@@ -11,7 +11,9 @@ use proto::tombstones::{Tombstone, Tombstones};
 use proto::{MatchOp, Matcher, NodeId, TenantName};
 use serde::{Deserialize, Serialize};
 
-use super::{BucketKind, ClusterState, ForeignBlocks};
+use super::{ClusterState, ForeignBlocks};
+
+mod places;
 
 pub(super) const SERIES_DELETIONS_VERSION: u32 = 8;
 /// Most deletions on record for a tenant, and for the cluster. Old ones that have ended make room.
@@ -19,8 +21,6 @@ const OF_TENANT_MAX: usize = 200;
 const OF_CLUSTER_MAX: usize = 1_000;
 /// Most bytes of a deletion's selectors and matchers.
 pub const SERIES_DELETION_BYTES_MAX: usize = 16 << 10;
-/// Stands for the bucket that all nodes share, among the nodes that have one of their own.
-const SHARED: NodeId = NodeId(0);
 
 /// How far a deletion has got.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -285,11 +285,12 @@ impl SeriesDeletions {
         Ok(())
     }
 
-    fn undo(&mut self, id: &str, time_ms: i64) -> Result<(), String> {
+    /// Without a time it is not too late before the deletion was made final.
+    fn undo(&mut self, id: &str, time_ms: Option<i64>) -> Result<(), String> {
         let deletion = self.get(id).ok_or_else(|| format!("there is no deletion {id}"))?;
         match deletion.phase {
             DeletionPhase::Undone => {}
-            DeletionPhase::Pending if time_ms < deletion.final_ms => {
+            DeletionPhase::Pending if time_ms < Some(deletion.final_ms) => {
                 self.put(SeriesDeletion { phase: DeletionPhase::Undone, ..deletion.clone() });
             }
             _ => return Err(format!("the deletion {id} is final and can no longer be undone")),
@@ -297,17 +298,38 @@ impl SeriesDeletions {
         Ok(())
     }
 
-    /// Whichever of the two records has got further wins.
-    pub(super) fn restore(&mut self, index: u64, saved: &SeriesDeletion) {
+    /// Whichever of the two records has got further wins, unless the backup always does.
+    pub(super) fn restore(&mut self, index: u64, saved: &SeriesDeletion, backup_wins: bool) {
         let phase = saved.phase.min(DeletionPhase::Erasing);
-        if self.get(&saved.id).is_none_or(|known| known.phase < phase) {
+        let wins = backup_wins && phase == DeletionPhase::Undone;
+        if self.get(&saved.id).is_none_or(|known| known.phase < phase || wins) {
             let final_entry = if phase == DeletionPhase::Erasing { index } else { 0 };
             self.put(SeriesDeletion { phase, final_entry, ..saved.clone() });
         }
     }
 
-    pub(super) fn forget_tenant(&mut self, tenant: &str) {
-        self.tenants.remove(tenant);
+    /// No pending deletion becomes final before this time.
+    pub(super) fn postpone(&mut self, until_ms: i64) {
+        self.change_final_times(|deletion| deletion.final_ms.max(until_ms));
+    }
+
+    /// These times do not count towards the delay of pending deletions.
+    pub(super) fn pause(&mut self, from_ms: i64, to_ms: i64) {
+        self.change_final_times(|deletion| {
+            let paused_ms = to_ms.saturating_sub(from_ms.max(deletion.created_ms));
+            deletion.final_ms.saturating_add(paused_ms.max(0))
+        });
+    }
+
+    fn change_final_times(&mut self, final_ms: impl Fn(&SeriesDeletion) -> i64) {
+        let pending = self.all().filter(|deletion| deletion.phase == DeletionPhase::Pending);
+        let changed = pending.map(|it| SeriesDeletion { final_ms: final_ms(it), ..it.clone() });
+        Vec::from_iter(changed).into_iter().for_each(|deletion| self.put(deletion));
+    }
+
+    /// Forgets the deletions of a tenant that were requested until a time.
+    pub(super) fn forget_tenant(&mut self, tenant: &str, until_ms: i64) {
+        self.edit(tenant, |all| all.retain(|deletion| deletion.created_ms > until_ms));
         if self.is_empty() {
             self.forget_findings();
         }
@@ -329,16 +351,6 @@ impl SeriesDeletions {
         });
         Vec::from_iter(changed).into_iter().for_each(|deletion| self.put(deletion));
     }
-}
-
-/// Gives exactly these places an entry. Returns whether that changed anything.
-fn set_places(findings: &mut BTreeMap<NodeId, Arc<Findings>>, places: &[NodeId]) -> bool {
-    let differs = !findings.keys().eq(places);
-    if differs {
-        let kept = places.iter().map(|id| (*id, findings.get(id).cloned().unwrap_or_default()));
-        *findings = kept.collect();
-    }
-    differs
 }
 
 impl ClusterState {
@@ -370,22 +382,6 @@ impl ClusterState {
         found.collect()
     }
 
-    /// What each member has found on its disk.
-    pub fn findings_on_disks(&self) -> impl Iterator<Item = (NodeId, &Findings)> + Clone {
-        self.series_deletions.disks.iter().map(|(node, found)| (*node, found.as_ref()))
-    }
-
-    /// What was found in each bucket, with the node if the bucket is its own.
-    pub fn findings_in_buckets(&self) -> impl Iterator<Item = (Option<NodeId>, &Findings)> {
-        let buckets = self.series_deletions.buckets.iter();
-        buckets.map(|(node, found)| (Some(*node).filter(|node| *node != SHARED), found.as_ref()))
-    }
-
-    /// What was found in the bucket that a node uses.
-    pub fn findings_in_bucket_of(&self, node: NodeId) -> Option<&Findings> {
-        self.series_deletions.buckets.get(&self.bucket_of(node)).map(Arc::as_ref)
-    }
-
     /// Selectors match the external labels that queries show. So showing or hiding one would make a
     /// deletion that names it cover other series than its user has seen.
     pub(super) fn check_labels_of_deletions(
@@ -409,10 +405,6 @@ impl ClusterState {
         Ok(())
     }
 
-    fn bucket_of(&self, node: NodeId) -> NodeId {
-        if self.bucket() == Some(BucketKind::Private) { node } else { SHARED }
-    }
-
     pub(super) fn change_series_deletions(
         &mut self,
         index: u64,
@@ -420,7 +412,10 @@ impl ClusterState {
     ) -> Result<(), String> {
         match change {
             DeletionChange::Request(deletion) => self.series_deletions.request(index, deletion)?,
-            DeletionChange::Undo { id, time_ms } => self.series_deletions.undo(id, *time_ms)?,
+            DeletionChange::Undo { id, time_ms } => {
+                let time_ms = (!self.records_custody()).then_some(*time_ms);
+                self.series_deletions.undo(id, time_ms)?;
+            }
             DeletionChange::Finalize { ids, time_ms } => {
                 for id in ids {
                     let known = self.series_deletions.get(id);
@@ -443,23 +438,6 @@ impl ClusterState {
             }
         }
         Ok(())
-    }
-
-    /// A new member may be a restored disk, so no deletion is done before it has searched.
-    pub(super) fn follow_members_with_deletions(&mut self) {
-        if self.series_deletions.is_empty() {
-            return;
-        }
-        let members = Vec::from_iter(self.members.keys().copied());
-        let buckets = match self.bucket() {
-            None => &[][..],
-            Some(BucketKind::Shared) => &[SHARED],
-            Some(BucketKind::Private) => &members,
-        };
-        let all = &mut self.series_deletions;
-        if set_places(&mut all.disks, &members) | set_places(&mut all.buckets, buckets) {
-            all.update_phases();
-        }
     }
 }
 

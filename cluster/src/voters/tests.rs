@@ -68,6 +68,8 @@ fn the_living_vote_as_an_odd_number_over_zones_with_few_changes() {
         ("1aq 2aq 3aq 4aq 5aq", vec![1, 2, 3], "also if none takes writes"),
         ("1a+ 2a 3b 4c", vec![1, 3, 4], "one in each zone"),
         ("1a+ 2a+ 3b+ 4c", vec![1, 3, 4], "a zone without a voter gets one"),
+        ("1a+ 2b+ 3c+ 4a+ 5a+", vec![1, 2, 3], "of five, one zone would have the majority"),
+        ("1a+ 2b+ 3c+ 4a 5b", vec![1, 2, 3, 4, 5], "five survive any zone"),
     ] {
         let expected: BTreeSet<_> = expected.into_iter().map(NodeId).collect();
         assert_eq!(choose(&candidates(nodes)), expected, "{nodes}: {why}");

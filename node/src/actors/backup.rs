@@ -10,11 +10,9 @@ use super::Services;
 use crate::blocks::backup::Saved;
 
 /// Time between two checks for changes.
-const CHECK_EVERY: Duration = Duration::from_secs(1);
-/// Pause after a failure.
-const RETRY: Duration = Duration::from_secs(10);
-/// Time between two heartbeats. A rollback to a snapshot that is younger may go unnoticed.
-const HEARTBEAT_EVERY: Duration = Duration::from_secs(60);
+const CHECK_EVERY: Duration = Duration::from_millis(500);
+/// Longest pause after a failure.
+const RETRY_MAX: Duration = Duration::from_secs(10);
 /// An unchanged backup is rewritten this often, in case something has removed or replaced it.
 const REWRITE_EVERY: Duration = Duration::from_secs(3_600);
 
@@ -30,12 +28,12 @@ pub(super) struct Last {
 }
 
 impl Last {
-    fn is_due(&mut self, state: Arc<ClusterState>) -> bool {
+    fn is_due(&mut self, state: Arc<ClusterState>, period: Duration) -> bool {
         let is_covered = Arc::ptr_eq(&self.covers, &state)
             || state.settings.bucket_claim == self.covers.settings.bucket_claim
                 && state.backup() == self.saved.state;
         self.covers = state;
-        !is_covered || self.heartbeat_at.elapsed() >= HEARTBEAT_EVERY
+        !is_covered || self.heartbeat_at.elapsed() >= period
     }
 }
 
@@ -64,7 +62,7 @@ impl Actor for BackupActor {
         self.0.metrics.backup_failing.set(saved.is_err().into());
         if let Err(error) = saved {
             tracing::error!(%error, "the backup of the cluster's state was not written");
-            pause = RETRY;
+            pause = RETRY_MAX.min(self.0.sync_interval).max(CHECK_EVERY);
         }
         myself.send_after(pause, || ());
         Ok(())
@@ -81,16 +79,18 @@ async fn save_if_due(
     // The leader cannot reach the private directories of other nodes.
     let is_responsible = cluster.leads() || shipping.is_private();
     let is_able = state.keeps_backups() && cluster.lease().valid();
-    if !is_responsible || !is_able || shipping.listings().is_foreign() {
+    if !is_responsible || !is_able || !shipping.listings().is_owner() {
         *last = None;
         return Ok(());
     }
-    if last.as_mut().is_some_and(|last| !last.is_due(state.clone())) {
+    let period = shipping.listings().heartbeat_period();
+    if last.as_mut().is_some_and(|last| !last.is_due(state.clone(), period)) {
         return Ok(());
     }
     let recent = last.take().filter(|last| last.rewritten_at.elapsed() < REWRITE_EVERY);
     let rewritten_at = recent.as_ref().map_or_else(Instant::now, |last| last.rewritten_at);
+    let heartbeat_at = Instant::now();
     let saved = shipping.listings().save_backup(recent.map(|last| last.saved)).await?;
-    *last = Some(Last { saved, covers: state, heartbeat_at: Instant::now(), rewritten_at });
+    *last = Some(Last { saved, covers: state, heartbeat_at, rewritten_at });
     Ok(())
 }

@@ -10,6 +10,7 @@ use cluster::{ClusterState, Command};
 use proto::TenantName;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use storage::StorageError;
+use storage::bucket::{Trash, TrashReason};
 use ulid::Ulid;
 
 use super::Services;
@@ -17,6 +18,7 @@ use super::erasure;
 use super::flush::cut;
 use crate::blocks::ClearedRecord;
 use crate::blocks::erasing::BucketSearch;
+use crate::blocks::trash::line_of;
 use crate::env::run_blocking;
 use crate::error::NodeError;
 
@@ -41,6 +43,7 @@ pub(super) struct Progress {
     cleared_ms: BTreeMap<u64, i64>,
     /// What the bucket was last searched for: the time of the list, and the state.
     searched: Option<(i64, u64)>,
+    announced: Vec<Trash>,
     series: BucketSearch,
 }
 
@@ -58,6 +61,7 @@ impl Actor for DeletionActor {
             deleted_ms: None,
             cleared_ms: BTreeMap::new(),
             searched: None,
+            announced: Vec::new(),
             series: BucketSearch::default(),
         })
     }
@@ -89,7 +93,10 @@ impl Progress {
         let state = services.cluster.state();
         let open = state.deletions().values().filter(|deletion| deletion.ended_ms.is_none());
         services.metrics.tenants_deleting.set(open.count() as i64);
-        if !has_lease || state.deletions().is_empty() {
+        // A state that is older than the bucket may lack the end of a deletion.
+        let is_behind =
+            services.blocks.shipping().is_some_and(|it| it.listings().why_behind().is_some());
+        if !has_lease || is_behind || state.deletions().is_empty() {
             return Ok(());
         }
         self.clear_node(services, &state).await?;
@@ -127,13 +134,16 @@ impl Progress {
         let blocks = &services.blocks;
         self.unfinished.append(&mut blocks.unfinished_uploads(tenants));
         // A crash would forget these blocks once they have left the disk. The report repeats this.
-        let _ = tokio::time::timeout(ABORT_TIME_MAX, blocks.erase(self.unfinished.clone())).await;
+        let _ =
+            tokio::time::timeout(ABORT_TIME_MAX, blocks.erase_leftovers(self.unfinished.clone()))
+                .await;
         let cuts = blocks.lock_cuts().await;
         // First, so that a full disk has room for the cut.
         blocks.clear_disk(tenants).await?;
         self.clear_head(services, tenants).await?;
         blocks.clear_disk(tenants).await?;
         drop(cuts);
+        blocks.trim_spared(tenants).await?;
         tenants.iter().for_each(|tenant| services.metrics.forget_tenant(tenant));
         Ok(())
     }
@@ -150,11 +160,13 @@ impl Progress {
         let Some(number) = numbers.max() else { return Ok(()) };
         if blocks.has_running_job(|tenant| state.must_clear(node, tenant))
             || blocks.is_uploading(&self.unfinished)
+            || !self.unfinished.is_empty()
+                && blocks.shipping().is_some_and(|it| !it.listings().is_owner())
         {
             return Ok(());
         }
         blocks.remove_leftovers().await?;
-        blocks.erase(self.unfinished.clone()).await?;
+        blocks.erase_leftovers(self.unfinished.clone()).await?;
         self.unfinished.clear();
         tracing::info!(number, "this node has nothing left of deleted tenants");
         propose(services, Command::Cleared { node, number }).await;
@@ -189,6 +201,17 @@ impl Progress {
         Ok(head.journal().wait_durable(staged).await.map_err(StorageError::from)?)
     }
 
+    fn announce_trash(&mut self, services: &Services) {
+        let mut trash = services.blocks.trash().unwrap_or_default();
+        trash.retain(|one| one.reason == TrashReason::DeletedTenant);
+        let bytes: u64 = trash.iter().map(|one| one.amount.bytes).sum();
+        services.metrics.bucket_trash.set(bytes as i64);
+        for new in trash.iter().filter(|one| !self.announced.contains(one)) {
+            tracing::warn!(audit = true, what = line_of(new), "hidden, and going to be deleted");
+        }
+        self.announced = trash;
+    }
+
     /// Goes on after the end of a deletion: an upload or a job that had paused may bring a block.
     async fn clear_bucket(
         &mut self,
@@ -198,7 +221,9 @@ impl Progress {
         let Services { cluster, blocks, .. } = services;
         let shipping =
             blocks.shipping().filter(|shipping| cluster.leads() || shipping.is_private());
+        let shipping = shipping.filter(|shipping| shipping.listings().is_owner());
         let Some((shipping, now_ms)) = shipping.zip(cluster.lease().cluster_time_ms()) else {
+            services.metrics.bucket_trash.set(0);
             return Ok(());
         };
         let listings = shipping.listings();
@@ -221,10 +246,11 @@ impl Progress {
         if self.searched == Some(search) {
             return Ok(());
         }
+        self.announce_trash(services);
         let deleted = blocks.clear_bucket().await;
         if !matches!(deleted, Ok(0)) {
             self.deleted_ms = cluster.lease().cluster_time_ms();
-            tracing::info!(blocks = deleted?, "removed blocks of deleted tenants from the bucket");
+            tracing::info!(blocks = deleted?, "worked on blocks of deleted tenants in the bucket");
             return Ok(());
         }
         open.retain(|name, _| {
@@ -245,7 +271,7 @@ async fn finish(services: &Services, open: BTreeMap<String, Deletion>) -> Result
     for (name, deletion) in open {
         let mut own = leftovers.clone();
         own.retain(|_, tenant| tenant.as_str() == name);
-        match services.blocks.erase(own).await {
+        match services.blocks.erase_leftovers(own).await {
             Ok(()) => propose(services, Command::LeftBucket { number: deletion.number }).await,
             Err(error) => outcome = Err(error),
         }

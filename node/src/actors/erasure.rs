@@ -170,7 +170,8 @@ pub(super) async fn lead(
     let state = cluster.state();
     let erasing = state.series_deletions().filter(|it| it.phase == DeletionPhase::Erasing).count();
     metrics.series_erasing.set(erasing as i64);
-    let Some(time_ms) = now_ms else { return Ok(()) };
+    let is_owner = blocks.shipping().is_none_or(|shipping| shipping.listings().is_owner());
+    let Some(time_ms) = now_ms.filter(|_| is_owner) else { return Ok(()) };
     let ids = if cluster.leads() { blocks.due_deletions(&state, time_ms) } else { Vec::new() };
     if !ids.is_empty() {
         // The state of restored disks may lack an undo that the bucket has on record.

@@ -10,6 +10,7 @@ use proto::NodeId;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 
 use crate::blocks::Blocks;
+use crate::blocks::listings::Listings;
 use crate::readiness::Readiness;
 use crate::tenants::hashrings_file::HashringsFile;
 
@@ -219,8 +220,9 @@ impl State {
         {
             return Some(reason);
         }
-        let shipping = self.arguments.blocks.shipping().filter(|_| !self.has_been_ready);
-        if let Some(reason) = shipping.and_then(|shipping| shipping.listings().obstacle()) {
+        let listings = self.arguments.blocks.shipping().map(|shipping| shipping.listings());
+        let obstacle = if self.has_been_ready { Listings::why_behind } else { Listings::obstacle };
+        if let Some(reason) = listings.and_then(obstacle) {
             return Some(reason);
         }
         let state = cluster.state();

@@ -51,7 +51,7 @@ impl Actor for SettingsActor {
         let compactor = self.blocks.compactor();
         let settings = NodeSettings {
             compacts: self.own.compacts && compactor.is_some(),
-            bucket_retention: compactor.map_or(0, |compactor| compactor.reported_retention()),
+            bucket_retention: self.blocks.reported_retention(),
             hashrings_file: self.hashrings_file.routes().map(|routes| routes.checksum),
             ..self.own.clone()
         };

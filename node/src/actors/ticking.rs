@@ -7,6 +7,7 @@ use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::time::Instant;
 
 use super::{Services, retention};
+use crate::blocks::audit::Audit;
 
 /// Time between two checks whether the bucket must be listed.
 const LIST_CHECK: Duration = Duration::from_millis(500);
@@ -40,6 +41,7 @@ pub struct State {
     services: Services,
     /// When the last run began.
     began: Instant,
+    audit: Audit,
 }
 
 /// The actor of one job.
@@ -69,7 +71,7 @@ impl Actor for TickingActor {
                 myself.send_after(self.0.interval(&services), || Message::Tick);
             }
         }
-        Ok(State { job: self.0, services, began: Instant::now() })
+        Ok(State { job: self.0, services, began: Instant::now(), audit: Audit::default() })
     }
 
     async fn handle(
@@ -112,6 +114,11 @@ impl State {
                 if let Some(shipping) = services.blocks.shipping() {
                     let before = shipping.index().version();
                     shipping.listings().refresh_if_due(services.sync_interval).await;
+                    if let Err(error) = self.audit.advance(&services.blocks).await
+                        && services.metrics.is_log_due("audit")
+                    {
+                        tracing::error!(%error, "this disk could not be compared with the bucket");
+                    }
                     if shipping.index().version() != before {
                         services.blocks.charge_lists(&services.metrics);
                     }

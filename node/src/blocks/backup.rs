@@ -1,25 +1,35 @@
-//! Keeps a backup of the cluster's state in the bucket, and restores it if the disks of all nodes
-//! were rolled back. See docs/dev/adr/0032.
+//! Keeps a heartbeat and a backup of the cluster's state in the bucket. They show whether the disks
+//! of all nodes were rolled back or are a copy, and restore the state. See ADRs 0032 and 0043.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
 
-use cluster::state::{Backup, Restore};
+use cluster::state::{Backup, CustodyChange, Restore, Run};
 use cluster::{Answer, Cluster, ClusterError};
 use object_store::ObjectStore;
 use parking_lot::Mutex;
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use storage::StorageError;
 use storage::bucket::ClusterRecord;
+use tokio::time::{Duration, Instant};
 
-/// The content of [`ClusterRecord::Heartbeat`].
-#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Heartbeat {
-    pub generation: u64,
-    /// Cluster time, milliseconds since 1970.
-    pub time_ms: i64,
-}
+use super::compactor::Compactor;
+use super::trash::deletions_of_series;
+use crate::config::millis;
+
+mod watch;
+
+use watch::{Agreed, Next, PERIOD_MAX, Watch};
+pub(super) use watch::{Heartbeat, Phase};
+
+const PERIOD_MIN: Duration = Duration::from_secs(1);
+
+pub(super) const IS_A_COPY: &str = "its disks are a copy: another cluster with the same ID is \
+    running and has the bucket. To test a backup, give it a copy of the bucket. If this one is to \
+    replace the other, stop that and run `granary bucket claim`";
 
 /// The content of [`ClusterRecord::Backup`].
 #[derive(Debug, Serialize, Deserialize)]
@@ -27,16 +37,6 @@ pub(super) struct SavedBackup {
     /// The state was taken after this generation began.
     pub generation: u64,
     pub state: Backup,
-}
-
-/// How the cluster's state compares with the bucket's heartbeat, as far as this process knows.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Comparison {
-    #[default]
-    Unknown,
-    /// The bucket is ahead, so the disks were probably rolled back.
-    Behind,
-    Current,
 }
 
 /// What one call of [`Backups::save`] has written.
@@ -50,9 +50,14 @@ pub(crate) struct Saved {
 pub(super) struct Backups {
     cluster: Cluster,
     store: Arc<dyn ObjectStore>,
-    comparison: Mutex<Comparison>,
+    watch: Mutex<Watch>,
     /// Set after a rollback, which needs a new list of all blocks.
     wants_list: Arc<AtomicBool>,
+    /// The time between two heartbeats.
+    pub period: Duration,
+    /// Knows the delete delay.
+    pub compactor: OnceLock<Weak<Compactor>>,
+    random: Mutex<StdRng>,
 }
 
 impl Backups {
@@ -60,100 +65,261 @@ impl Backups {
         cluster: Cluster,
         store: Arc<dyn ObjectStore>,
         wants_list: Arc<AtomicBool>,
+        sync_interval: Duration,
+        seed: u64,
     ) -> Backups {
-        Backups { cluster, store, comparison: Mutex::default(), wants_list }
+        Backups {
+            cluster,
+            store,
+            watch: Mutex::default(),
+            wants_list,
+            period: sync_interval.clamp(PERIOD_MIN, PERIOD_MAX),
+            compactor: OnceLock::new(),
+            random: Mutex::new(StdRng::seed_from_u64(seed ^ 0x7275_6e73)),
+        }
     }
 
-    pub(super) fn comparison(&self) -> Comparison {
-        *self.comparison.lock()
+    pub(super) fn phase(&self) -> Phase {
+        if self.cluster.state().is_copy() { Phase::Copy } else { self.watch.lock().phase }
     }
 
-    /// Makes the next [`Backups::catch_up`] read the bucket again.
+    /// Begins anew, since the bucket may be another one.
     pub(super) fn forget_comparison(&self) {
-        *self.comparison.lock() = Comparison::Unknown;
+        let mut watch = self.watch.lock();
+        if watch.phase != Phase::Unknown {
+            watch.restart(Phase::Unknown);
+        }
     }
 
-    /// Compares the cluster's state with the bucket once per process, and repairs a rollback.
-    /// Until this returns `true`, the node must not change the bucket or trust a list of it. Check
-    /// the bucket's marker first: a directory that is not mounted has no heartbeat either.
-    pub(super) async fn catch_up(&self) -> Result<bool, StorageError> {
-        if self.comparison() == Comparison::Current {
-            return Ok(true);
+    /// The delete delay that a restore or a claim restarts.
+    pub(super) fn delay_ms(&self) -> i64 {
+        let compactor = self.compactor.get().and_then(Weak::upgrade);
+        compactor.map_or(0, |compactor| millis(compactor.agreed_delete_delay()))
+    }
+
+    pub(super) async fn restart_delays(&self) -> Result<(), StorageError> {
+        if !self.cluster.state().records_custody() {
+            return Ok(());
         }
-        let (source, heartbeat) = self.last_heartbeat().await?;
-        if heartbeat.generation > self.cluster.state().generation() {
-            if !self.cluster.lease().valid() {
-                return Ok(false);
+        let change =
+            CustodyChange::RestartDelays { time_ms: self.now_ms()?, delay_ms: self.delay_ms() };
+        done(self.cluster.change_custody(change).await)
+    }
+
+    /// Records the state with which later ones are compared. A node that has just started may
+    /// still be applying what the cluster did before.
+    pub(super) async fn note_start(&self) {
+        let is_due = {
+            let watch = self.watch.lock();
+            watch.start.is_none() && watch.phase != Phase::Owner
+        };
+        let lease = self.cluster.lease();
+        if is_due
+            && lease.valid()
+            && self.cluster.state().keeps_backups()
+            && self.cluster.catch_up().await.is_ok()
+        {
+            let agreed = Agreed::of(&self.cluster.state());
+            self.watch.lock().start = lease.cluster_time_ms().map(|now_ms| (agreed, now_ms));
+        }
+    }
+
+    /// Whether [`Backups::advance`] has something to ask the bucket.
+    pub(super) fn is_due(&self) -> bool {
+        self.next() != Next::Wait
+    }
+
+    fn next(&self) -> Next {
+        self.watch.lock().next(Agreed::of(&self.cluster.state()), self.period, Instant::now())
+    }
+
+    /// Takes the next step towards [`Phase::Owner`]. Check the bucket's marker first: a directory
+    /// that is not mounted has no heartbeat either.
+    pub(super) async fn advance(&self) -> Result<(), StorageError> {
+        let mut next = self.next();
+        if next == Next::Wait {
+            return Ok(());
+        }
+        let read = self.last_heartbeat().await.inspect_err(|_| self.watch.lock().note_failure());
+        let (source, found) = read?.unzip();
+        if next == Next::ReadHeartbeat {
+            let Some(found) = found else {
+                self.watch.lock().phase = Phase::Owner;
+                return Ok(());
+            };
+            let Some(is_own) = self.is_own(found).await? else { return Ok(()) };
+            next = self.watch.lock().judge(found, is_own, Instant::now());
+        }
+        if journal::planted!("copy-takes-the-bucket") && self.cluster.lease().valid() {
+            next = Next::TakeBucket;
+        }
+        match next {
+            Next::Wait | Next::ReadHeartbeat => Ok(()),
+            Next::Yield => self.give_way().await,
+            Next::TakeBucket => {
+                self.take_bucket(&source.unwrap_or_default(), found.unwrap_or_default()).await
             }
-            // This node may only lag behind the log, so the leader's state decides.
-            self.next_generation(&source, heartbeat).await?;
         }
-        *self.comparison.lock() = Comparison::Current;
-        Ok(true)
+    }
+
+    /// Whether this cluster may have written a heartbeat; `None` if it takes a lease to tell.
+    async fn is_own(&self, found: Heartbeat) -> Result<Option<bool>, StorageError> {
+        if !self.cluster.state().is_own_heartbeat(found.generation, found.run) {
+            if !self.cluster.lease().valid() {
+                return Ok(None);
+            }
+            // This node may only lag behind the log.
+            self.cluster.catch_up().await.map_err(try_again)?;
+        }
+        Ok(Some(self.cluster.state().is_own_heartbeat(found.generation, found.run)))
+    }
+
+    async fn give_way(&self) -> Result<(), StorageError> {
+        tracing::error!(audit = true, "this cluster leaves the bucket alone, because {IS_A_COPY}");
+        let state = self.cluster.state();
+        let start = self.watch.lock().start;
+        let Agreed { generation, claim, .. } = start.map_or(Agreed::of(&state), |start| start.0);
+        if !state.records_custody() {
+            return Ok(());
+        }
+        done(self.cluster.change_custody(CustodyChange::Yield { generation, claim }).await)
+    }
+
+    async fn take_bucket(&self, source: &str, found: Heartbeat) -> Result<(), StorageError> {
+        let (start, phase) = {
+            let watch = self.watch.lock();
+            (watch.start, watch.phase)
+        };
+        if found.generation > self.cluster.state().generation() {
+            self.repair_rollback(source, found).await?;
+            self.wants_list.store(true, Ordering::Relaxed);
+        }
+        let after = start.map_or(self.cluster.state().run(), |(agreed, _)| agreed.run);
+        self.begin_run(after, found, phase == Phase::Copy).await?;
+        self.watch.lock().phase = Phase::Owner;
+        Ok(())
+    }
+
+    async fn begin_run(
+        &self,
+        after: Option<Run>,
+        found: Heartbeat,
+        is_claimed: bool,
+    ) -> Result<(), StorageError> {
+        if !self.cluster.state().records_custody() {
+            return Ok(());
+        }
+        let run = Run::after([after, found.run], is_claimed, self.random.lock().random());
+        let change = CustodyChange::BeginRun { after, run, time_ms: self.now_ms()? };
+        done(self.cluster.change_custody(change).await)
+    }
+
+    fn now_ms(&self) -> Result<i64, StorageError> {
+        self.cluster.lease().cluster_time_ms().ok_or_else(|| try_again("this node has no lease"))
     }
 
     /// Writes a heartbeat as the cluster `own`, and the backup unless the bucket still has that of
     /// `last`. Check first that the cluster owns the bucket.
     pub(super) async fn save(&self, own: &str, last: Option<Saved>) -> Result<Saved, StorageError> {
         let store = self.store.as_ref();
-        let (source, found) = self.last_heartbeat().await?;
-        self.next_generation(&source, found).await?;
+        let found = self.last_heartbeat().await?.map(|(_, found)| found).unwrap_or_default();
+        let is_own = self.is_own(found).await?.ok_or_else(|| try_again("it has no lease"))?;
+        if !is_own {
+            self.meet_rival(found).await?;
+        } else if self.cluster.state().run().is_none() {
+            self.begin_run(None, found, false).await?;
+        }
+        done(self.cluster.next_generation(found.generation).await)?;
         let state = self.cluster.state();
         let generation = state.generation();
         if generation <= found.generation {
             return Err(try_again("this node lags behind the leader"));
         }
         // The heartbeat goes first: a backup that is ahead of it could be overwritten unnoticed.
-        let heartbeat = Heartbeat { generation, time_ms: state.generation_ms().unwrap_or(0) };
+        let heartbeat = Heartbeat {
+            generation,
+            time_ms: state.generation_ms().unwrap_or(0),
+            run: state.run(),
+            period_ms: Some(millis(self.period).unsigned_abs()),
+        };
         ClusterRecord::Heartbeat.write(store, own, &heartbeat).await?;
         let backup = SavedBackup { generation, state: state.backup() };
         // Another generation means that another node has written since, or the bucket was emptied.
-        let is_there = last
-            .is_some_and(|last| last.generation == found.generation && last.state == backup.state);
+        let is_there = last.is_some_and(|last| {
+            is_own && last.generation == found.generation && last.state == backup.state
+        });
         if !is_there {
             ClusterRecord::Backup.write(store, own, &backup).await?;
         }
         Ok(Saved { generation, state: backup.state })
     }
 
-    /// The last heartbeat, and the id under which the cluster wrote it. A recovery changes the id.
-    async fn last_heartbeat(&self) -> Result<(String, Heartbeat), StorageError> {
-        let state = self.cluster.state();
-        for id in [state.cluster_id, state.former_cluster_id] {
-            let Some(id) = id.map(|id| id.to_string()) else { continue };
-            if let Some(heartbeat) = self.read_or_skip(ClusterRecord::Heartbeat, &id).await? {
-                return Ok((id, heartbeat));
-            }
-            // Without this, old disks would overwrite a newer backup.
-            let backup = self.read_or_skip::<SavedBackup>(ClusterRecord::Backup, &id).await?;
-            if let Some(SavedBackup { generation, .. }) = backup {
-                return Ok((id, Heartbeat { generation, time_ms: 0 }));
-            }
+    /// This cluster has been running, so it was not rolled back. Fails unless it keeps the bucket.
+    async fn meet_rival(&self, found: Heartbeat) -> Result<(), StorageError> {
+        let Some(own) = self.cluster.state().run().filter(|own| Some(*own) != found.run) else {
+            self.forget_comparison();
+            return Err(try_again("the bucket has a heartbeat that this cluster has not written"));
+        };
+        if found.run.is_some_and(|other| other.outranks(own)) {
+            self.watch.lock().restart(Phase::Copy);
+            self.give_way().await?;
+            return Err(StorageError::Invalid(IS_A_COPY.to_owned()));
         }
-        Ok(Default::default())
+        tracing::error!(
+            audit = true,
+            "a copy of this cluster has written to the bucket; stop it. Nothing of its backup is \
+             applied here"
+        );
+        self.wants_list.store(true, Ordering::Relaxed);
+        let change = CustodyChange::Outlast { seen: found.generation, time_ms: self.now_ms()? };
+        done(self.cluster.change_custody(change).await)
     }
 
-    /// Starts a generation after the one in the bucket, repairing a rollback first if need be.
-    async fn next_generation(&self, source: &str, found: Heartbeat) -> Result<(), StorageError> {
-        let answer = self.cluster.next_generation(found.generation).await.map_err(try_again)?;
-        if answer == Answer::Done {
-            return Ok(());
+    /// The last heartbeat, and the id under which the cluster wrote it. A recovery changes the id.
+    async fn last_heartbeat(&self) -> Result<Option<(String, Heartbeat)>, StorageError> {
+        let state = self.cluster.state();
+        for id in [state.cluster_id, state.former_cluster_id].into_iter().flatten() {
+            if let Some(found) = self.heartbeat_of(&id.to_string()).await? {
+                return Ok(Some((id.to_string(), found)));
+            }
         }
-        *self.comparison.lock() = Comparison::Behind;
-        self.repair_rollback(source, found).await?;
-        self.wants_list.store(true, Ordering::Relaxed);
-        *self.comparison.lock() = Comparison::Current;
-        done(self.cluster.next_generation(found.generation).await)
+        Ok(None)
+    }
+
+    /// The last heartbeat of a cluster. If that is lost, its backup has the generation and no time.
+    pub(super) async fn heartbeat_of(&self, id: &str) -> Result<Option<Heartbeat>, StorageError> {
+        if let Some(heartbeat) = self.read_or_skip(ClusterRecord::Heartbeat, id).await? {
+            return Ok(Some(heartbeat));
+        }
+        // Without this, old disks would overwrite a newer backup.
+        let backup = self.read_or_skip::<SavedBackup>(ClusterRecord::Backup, id).await?;
+        let period_ms = Some(millis(self.period).unsigned_abs());
+        Ok(backup.map(|it| Heartbeat {
+            generation: it.generation,
+            period_ms,
+            ..Default::default()
+        }))
     }
 
     async fn repair_rollback(&self, source: &str, found: Heartbeat) -> Result<(), StorageError> {
+        if journal::planted!("rollback-goes-unnoticed") {
+            let change = CustodyChange::Outlast { seen: found.generation, time_ms: 0 };
+            return done(self.cluster.change_custody(change).await);
+        }
         let saved = self.read_or_skip::<SavedBackup>(ClusterRecord::Backup, source).await?;
         let state = self.cluster.state();
         let newer = saved.filter(|saved| saved.generation > state.generation());
         let backup = newer.map_or_else(|| state.backup(), |saved| saved.state);
         let lost_from_ms = lost_from_ms(&self.cluster, state.generation_ms());
         let restore = Restore::Rollback(found.generation);
-        done(self.cluster.restore(restore, Some(&backup), lost_from_ms).await)?;
+        let restored = self.cluster.restore_from(
+            source,
+            restore,
+            Some(&backup),
+            lost_from_ms,
+            self.delay_ms(),
+        );
+        done(restored.await)?;
         tracing::warn!(
             audit = true,
             generation = found.generation,
@@ -161,15 +327,19 @@ impl Backups {
              has restored its rules, routes, deletions and history from the bucket. Samples that \
              were not uploaded are lost, and queries warn of that until `granary ring accept-loss`"
         );
-        for gap in self.cluster.state().gaps(&backup) {
+        let state = self.cluster.state();
+        for gap in state.gaps(&backup) {
             tracing::warn!(%gap, "not restored from the bucket");
+        }
+        for deletion in deletions_of_series(&state) {
+            tracing::warn!(deletion, "to be erased after the restore");
         }
         Ok(())
     }
 
     /// Treats a damaged record as missing: the next backup replaces it, and refusing to go on would
     /// keep the cluster from its bucket for good.
-    pub(super) async fn read_or_skip<T: DeserializeOwned>(
+    async fn read_or_skip<T: DeserializeOwned>(
         &self,
         record: ClusterRecord,
         cluster: &str,

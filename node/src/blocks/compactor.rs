@@ -229,6 +229,7 @@ impl Compactor {
         self.check_others(state.settings.owns_foreign, now_ms)?;
         let (retentions, checksum) = self.limits.retentions(self.retention);
         let index = self.shipping.index();
+        let guarded_ms = self.clock.lock().advance(now_ms);
         let rules = Rules {
             options: Arc::unwrap_or_clone(index.options()),
             replica_labels: self.replica_labels.clone(),
@@ -237,11 +238,19 @@ impl Compactor {
             retentions,
             is_retention_agreed: state.agrees_on_retention(checksum),
             range_ms: self.range_ms,
-            delete_delay_ms: millis(self.agreed_delete_delay()),
+            delete_delay_ms: self.delay_of_marks_ms(guarded_ms),
             now_ms,
-            guarded_ms: self.clock.lock().advance(now_ms),
+            guarded_ms,
         };
         Ok((rules, checksum))
+    }
+
+    /// The delete delay. No mark is due, however old, until it has passed since it was restarted.
+    fn delay_of_marks_ms(&self, guarded_ms: i64) -> i64 {
+        let delay_ms = millis(self.agreed_delete_delay());
+        let has_passed =
+            self.cluster.state().delays_from_ms().saturating_add(delay_ms) <= guarded_ms;
+        if has_passed { delay_ms } else { i64::MAX }
     }
 
     /// Whether the settings behind a plan still hold.
@@ -250,7 +259,7 @@ impl Compactor {
         self.retention_checksum() == plan.checksum
             && state.agrees_on_retention(plan.checksum) == plan.rules.is_retention_agreed
             && state.settings.owns_foreign == plan.rules.owns_foreign
-            && millis(self.agreed_delete_delay()) <= plan.rules.delete_delay_ms
+            && self.delay_of_marks_ms(plan.rules.guarded_ms) <= plan.rules.delete_delay_ms
             && deleted_tenants(&state) == plan.rules.deleted
     }
 

@@ -7,7 +7,8 @@ use cluster::ClusterState;
 use futures::stream::{self, StreamExt};
 use proto::TenantName;
 use storage::StorageError;
-use storage::bucket::{DeletedBlock, DeletedTenants};
+use storage::block::BlockMeta;
+use storage::bucket::{DeletedTenants, Removal};
 use ulid::Ulid;
 
 use super::Blocks;
@@ -31,6 +32,7 @@ pub(crate) fn deleted_tenants(state: &ClusterState) -> DeletedTenants {
     let all = state.deletions().iter().filter(|(_, one)| {
         one.ended_ms.is_none() || one.has_left_bucket || state.settings.bucket_claim.is_none()
     });
+    let all = all.filter(|(name, _)| !state.keeps_late_blocks(name));
     let all = all.filter_map(|(name, one)| Some((TenantName::new(name).ok()?, one.ended_ms)));
     DeletedTenants(all.collect())
 }
@@ -79,21 +81,25 @@ impl Blocks {
         Ok(removed.await??)
     }
 
-    /// Deletes blocks of deleted tenants from the bucket. If one fails, the others go on.
-    pub(crate) async fn erase(
+    /// Deletes what uploads and jobs of deleted tenants have left in the bucket.
+    pub(crate) async fn erase_leftovers(
         &self,
         blocks: BTreeMap<Ulid, TenantName>,
     ) -> Result<(), StorageError> {
-        let Some(shipping) = self.shipping.as_ref().filter(|_| !blocks.is_empty()) else {
+        let steps = blocks.into_iter().map(|(ulid, tenant)| Removal::of_leftover(ulid, tenant));
+        self.remove(steps.collect()).await
+    }
+
+    /// If one step fails, the others go on.
+    async fn remove(&self, steps: Vec<Removal>) -> Result<(), StorageError> {
+        let Some(shipping) = self.shipping.as_ref().filter(|_| !steps.is_empty()) else {
             return Ok(());
         };
         shipping.listings().check_sole_user().await?;
         let store = shipping.index().bucket().store().as_ref();
         let now_ms = self.cluster.lease().cluster_time_ms().unwrap_or(0);
-        let deletions = stream::iter(blocks).map(|(ulid, tenant)| async move {
-            DeletedBlock { ulid, tenant, is_foreign: false }.erase(store, now_ms).await
-        });
-        let outcomes: Vec<_> = deletions.buffer_unordered(DELETIONS_AT_ONCE).collect().await;
+        let running = stream::iter(steps).map(|step| step.run(store, now_ms));
+        let outcomes: Vec<_> = running.buffer_unordered(DELETIONS_AT_ONCE).collect().await;
         outcomes.into_iter().collect()
     }
 
@@ -106,8 +112,14 @@ impl Blocks {
         let tenants = tenants.to_vec();
         let cleared = run_blocking(&*self.threads, move || {
             for tenant in &tenants {
-                let deleted = blocks.local.of_tenant(tenant);
-                blocks.local.delete_tenant(tenant)?;
+                let mut deleted = blocks.local.of_tenant(tenant);
+                let spared = blocks.spared_blocks(tenant);
+                if spared.is_empty() {
+                    blocks.local.delete_tenant(tenant)?;
+                } else {
+                    deleted.retain(|ulid| spared.iter().all(|meta| meta.ulid != *ulid));
+                    deleted.iter().try_for_each(|ulid| blocks.local.delete(*ulid))?;
+                }
                 for shipping in blocks.shipping.iter() {
                     deleted.iter().for_each(|ulid| shipping.forget(*ulid));
                 }
@@ -119,22 +131,50 @@ impl Blocks {
         Ok(cleared.await??)
     }
 
-    /// Deletes blocks of deleted tenants that the list has. Returns how many.
-    pub(crate) async fn clear_bucket(&self) -> Result<usize, StorageError> {
-        let Some(shipping) = &self.shipping else { return Ok(0) };
-        // In this order: a list from after the end of a deletion may have new blocks of the name.
-        let listing = shipping.index().listing();
-        let state = self.cluster.state();
-        let owns_foreign = state.settings.owns_foreign && shipping.listings().has_agreed_rule();
-        let mut blocks = deleted_tenants(&state).blocks_in(&listing, &shipping.index().options());
-        blocks.retain(|block| owns_foreign || !block.is_foreign);
-        blocks.truncate(ROUND_BLOCKS_MAX);
-        if blocks.is_empty() || !self.cluster.lease().valid() {
-            return Ok(0);
+    /// The blocks with samples that this node accepted before it learned of a tenant's deletion.
+    fn spared_blocks(&self, tenant: &TenantName) -> Vec<Arc<BlockMeta>> {
+        let mut end_ms = self.cluster.state().spared_after_ms(tenant.as_str());
+        if journal::planted!("rollback-clears-new-samples") {
+            end_ms = None;
         }
-        let count = blocks.len();
-        self.erase(blocks.into_iter().map(|block| (block.ulid, block.tenant)).collect()).await?;
-        Ok(count)
+        let Some(end_ms) = end_ms else { return Vec::new() };
+        let metas = self.local.of_tenant(tenant).into_iter().filter_map(|id| self.local.meta(id));
+        let is_later = |time_ms: i64| time_ms > end_ms;
+        metas
+            .filter(|it| is_later(it.max_time - 1) && is_later(it.ulid.timestamp_ms() as i64))
+            .collect()
+    }
+
+    /// Rewrites those blocks without the samples from before the deletion.
+    pub(crate) async fn trim_spared(
+        self: &Arc<Self>,
+        tenants: &[TenantName],
+    ) -> Result<(), NodeError> {
+        for tenant in tenants {
+            let end_ms = self.cluster.state().spared_after_ms(tenant.as_str());
+            for meta in self.spared_blocks(tenant) {
+                if Some(meta.min_time) > end_ms {
+                    continue;
+                }
+                self.merge(vec![meta.clone()]).await?;
+                if self.local.meta(meta.ulid).is_some() {
+                    let text = format!("the block {} of {tenant} is not rewritten yet", meta.ulid);
+                    return Err(StorageError::Invalid(text).into());
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Takes the steps that are due for the blocks of deleted tenants. Returns how many.
+    pub(crate) async fn clear_bucket(&self) -> Result<usize, StorageError> {
+        // In this order: a list from after the end of a deletion may have new blocks of the name.
+        let listing = self.shipping.as_ref().map(|shipping| shipping.index().listing());
+        let Some((listing, rules)) = listing.zip(self.removal_rules()) else { return Ok(0) };
+        let mut steps = listing.plan_removals(&rules);
+        steps.truncate(ROUND_BLOCKS_MAX);
+        let count = steps.len();
+        self.remove(steps).await.map(|()| count)
     }
 
     /// The folders without a meta that name a tenant whose deletion is under way.

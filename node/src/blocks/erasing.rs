@@ -5,15 +5,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use cluster::ClusterState;
-use cluster::state::{DeletionPhase, Effect, Findings, SeriesDeletion};
+use cluster::state::{
+    DeletionPhase, Effect, Findings, ForeignBlocks, NodeSettings, SeriesDeletion,
+};
+use proto::labels::METRIC_NAME;
 use proto::tombstones::Tombstone;
 use proto::{Matcher, TenantName};
-use storage::block::BlockMeta;
+use storage::block::{BlockMeta, ReadOptions};
 use storage::erase::{TenantTombstones, may_have};
 use storage::{Selection, StorageError};
 use ulid::Ulid;
 
 use super::Blocks;
+use super::listings::foreign_blocks;
 use crate::env::run_blocking;
 use crate::error::NodeError;
 use crate::metrics::Metrics;
@@ -25,6 +29,8 @@ pub(crate) use bucket::BucketSearch;
 
 /// Most blocks that a report names for one cause.
 const NAMED_MAX: usize = 3;
+/// The checksum of the bucket's retention on a node without a bucket.
+const NO_RETENTION: u64 = 0;
 
 /// The final deletions of one state of the cluster.
 pub(crate) struct Erasures {
@@ -126,10 +132,16 @@ fn covers(result: &BlockMeta, block: &BlockMeta) -> bool {
 impl Blocks {
     /// The tombstones that a block of this tenant must honor when it is written.
     pub(super) fn final_tombstones(&self, meta: &BlockMeta) -> Vec<Tombstone> {
-        let tenant = meta.tenant(&self.tenant_label, None).ok();
-        let own =
-            tenant.and_then(|it| self.cluster.state().tombstones(it.as_str(), Effect::Erased));
-        own.map(|tombstones| tombstones.all().to_vec()).unwrap_or_default()
+        let Ok(tenant) = meta.tenant(&self.tenant_label, None) else { return Vec::new() };
+        let state = self.cluster.state();
+        let own = state.tombstones(tenant.as_str(), Effect::Erased);
+        let mut all = own.map(|tombstones| tombstones.all().to_vec()).unwrap_or_default();
+        let must_clear = state.must_clear(self.cluster.node_id(), tenant.as_str());
+        if let Some(end_ms) = state.spared_after_ms(tenant.as_str()).filter(|_| must_clear) {
+            let any = Matcher::equal(METRIC_NAME, "").negated();
+            all.push(Tombstone::new("tenant", vec![any], i64::MIN, end_ms));
+        }
+        all
     }
 
     /// Rewrites the local blocks that have deleted samples. Returns those that remain.
@@ -264,21 +276,71 @@ impl Blocks {
 
     /// How long a deletion can be undone: `--delete-delay`, or the longest one of all nodes.
     pub(crate) fn undo_delay_ms(&self) -> i64 {
-        let agreed = self.compactor.as_ref().map(|compactor| compactor.agreed_delete_delay());
-        crate::config::millis(agreed.unwrap_or(self.delete_delay))
+        crate::config::millis(match &self.compactor {
+            Some(compactor) => compactor.agreed_delete_delay(),
+            None => self.cluster.state().longest_delete_delay(NO_RETENTION).max(self.delete_delay),
+        })
     }
 
-    /// The pending deletions whose time for an undo is over, by a clock that never jumps ahead.
+    /// What this node reports of the bucket's retention and of its delete delay.
+    pub(crate) fn reported_retention(&self) -> u64 {
+        match &self.compactor {
+            Some(compactor) => compactor.reported_retention(),
+            None => NodeSettings::bucket_retention_of(NO_RETENTION, self.delete_delay),
+        }
+    }
+
+    /// Cluster time by a clock that never jumps ahead.
+    pub(super) fn guarded_ms(&self, now_ms: i64) -> i64 {
+        match &self.compactor {
+            Some(compactor) => compactor.guarded_ms(now_ms),
+            None => self.expiry.lock().advance(now_ms),
+        }
+    }
+
+    /// The pending deletions whose time for an undo is over.
     pub(crate) fn due_deletions(&self, state: &ClusterState, now_ms: i64) -> Vec<String> {
         let pending = state.series_deletions().filter(|it| it.phase == DeletionPhase::Pending);
         let mut due = Vec::from_iter(pending.filter(|deletion| deletion.final_ms <= now_ms));
         if !due.is_empty() {
-            let guarded_ms = match &self.compactor {
-                Some(compactor) => compactor.guarded_ms(now_ms),
-                None => self.expiry.lock().advance(now_ms),
-            };
+            let guarded_ms = self.guarded_ms(now_ms);
             due.retain(|deletion| deletion.final_ms <= guarded_ms);
         }
         due.into_iter().map(|deletion| deletion.id.clone()).collect()
+    }
+
+    /// Refuses an adoption under which blocks with deleted samples would show again.
+    pub(crate) fn check_adoption(&self, next: Option<&ForeignBlocks>) -> Result<(), String> {
+        let Some(shipping) = &self.shipping else { return Ok(()) };
+        let state = self.cluster.state();
+        let tombstones = state.all_tombstones(Effect::Stored, |_| true);
+        let is_same =
+            next.map(|it| &it.tenant) == state.foreign_blocks.as_ref().map(|it| &it.tenant);
+        if tombstones.is_empty() || is_same || journal::planted!("adoption-undoes-deletions") {
+            return Ok(());
+        }
+        if let Some(why) = shipping.listings().why_stale() {
+            return Err(format!("try again: the list of the bucket is stale: {why}"));
+        }
+        let listing = shipping.index().listing();
+        let [now, then] = [state.foreign_blocks.as_ref(), next].map(|rule| ReadOptions {
+            foreign: rule.and_then(foreign_blocks),
+            ..Arc::unwrap_or_clone(shipping.index().options())
+        });
+        let later = listing.blocks_with_tenants(&then).map(|(block, tenant)| (block.ulid, tenant));
+        let later = BTreeMap::from_iter(later);
+        for (block, tenant) in listing.blocks_with_tenants(&now) {
+            let leaving = tenant.as_ref().filter(|_| later.get(&block.ulid) != Some(&tenant));
+            let own = leaving.and_then(|tenant| tombstones.get_key_value(tenant));
+            let Some((tenant, own)) = own else { continue };
+            if let Some(found) = own.all().iter().find(|it| block.may_have_deleted(it)) {
+                return Err(format!(
+                    "the deletion {} of tenant {tenant} covers adopted blocks, whose samples would \
+                     show again: undo it, or wait until `granary series ls` says that it is done",
+                    found.deletion
+                ));
+            }
+        }
+        Ok(())
     }
 }

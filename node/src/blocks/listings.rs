@@ -13,17 +13,18 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use storage::StorageError;
 use storage::block::{ForeignBlocks, ForeignTenant};
-use storage::bucket::{
-    BucketIndex, CacheDir, ListKey, Listing, PrivateList, Refreshed, SavedLists,
-};
+use storage::bucket::{BucketIndex, CacheDir, ListKey, Listing, Refreshed, SavedLists};
 use tokio::sync::watch;
 use tokio::time::{Duration, Instant};
 use ulid::Ulid;
 
 use super::backup::Backups;
 use super::deleting::deleted_tenants;
+use super::shipping::LIST_AGE_INTERVALS_MAX;
 use crate::env::Env;
 
+mod comparing;
+pub(super) mod markers;
 mod owner;
 mod status;
 
@@ -74,6 +75,10 @@ pub struct Listings {
     dropped: Mutex<Option<Arc<Listing>>>,
     /// The last list of all blocks that was [`Standing::Overtaken`] here.
     overtaken_ms: AtomicI64,
+    /// Cluster time of this process's first lease.
+    started_ms: OnceLock<i64>,
+    /// Whether the disk was compared with a list that began after that.
+    is_audited: AtomicBool,
     pub(super) backups: Backups,
     neighbour: Mutex<Option<Neighbour>>,
     random: Mutex<StdRng>,
@@ -127,7 +132,7 @@ impl Known {
 }
 
 /// The rule that the nodes agreed on, for reading blocks.
-fn foreign_blocks(agreed: &cluster::state::ForeignBlocks) -> Option<ForeignBlocks> {
+pub(super) fn foreign_blocks(agreed: &cluster::state::ForeignBlocks) -> Option<ForeignBlocks> {
     let tenant = match &agreed.tenant {
         cluster::state::ForeignTenant::Named(name) => {
             ForeignTenant::Named(TenantName::new(name).ok()?)
@@ -154,8 +159,11 @@ impl Listings {
         };
         let is_wanted = Arc::new(AtomicBool::new(false));
         let store = index.bucket().store().clone();
+        let interval = age_max / LIST_AGE_INTERVALS_MAX;
         Listings {
-            backups: Backups::new(cluster.clone(), store, is_wanted.clone()),
+            backups: Backups::new(cluster.clone(), store, is_wanted.clone(), interval, env.seed),
+            started_ms: OnceLock::new(),
+            is_audited: AtomicBool::new(false),
             cluster: cluster.clone(),
             index: index.clone(),
             copies,
@@ -218,6 +226,10 @@ impl Listings {
         for found in [self.index.set_foreign(foreign), self.index.set_deleted(deleted)] {
             found.into_iter().for_each(|found| self.known.send_modify(|known| known.found = found));
         }
+        if let Some(now_ms) = self.cluster.lease().cluster_time_ms() {
+            self.started_ms.get_or_init(|| now_ms);
+        }
+        self.backups.note_start().await;
         let failed = self.known.borrow().error.as_ref().map(|(at, _)| at.elapsed());
         if failed.is_some_and(|ago| ago < RETRY.min(interval)) {
             return;
@@ -242,15 +254,18 @@ impl Listings {
             self.index.recheck_withheld().await;
         }
         // After the load, so that a node can use its copy of the list while the bucket is down.
-        if !self.is_compared() {
+        if self.backups.is_due() {
             // A new cluster checks no markers until it has agreed on its version.
             if state.version == 0 {
                 return Ok(());
             }
-            self.leave_foreign_bucket().await?;
-            if !self.backups.catch_up().await? {
-                return Ok(());
+            if !self.is_compared() {
+                self.leave_foreign_bucket().await?;
             }
+            self.backups.advance().await?;
+        }
+        if !self.is_compared() {
+            return Ok(());
         }
         if standing == Some(Standing::Overtaken) || self.is_due(interval) {
             let is_wanted = self.is_wanted.swap(false, Ordering::Relaxed);
@@ -283,24 +298,30 @@ impl Listings {
         state.cluster_id.filter(|_| shares).map(|id| id.to_string())
     }
 
-    /// The lists that the nodes share, if they do.
-    fn shared(&self) -> Option<&SavedLists> {
-        let cluster = self.sharing_cluster()?;
-        let store = self.index.bucket().store();
-        let new = || SavedLists::new(store.clone(), cluster, self.copies.clone());
-        Some(self.saved.get_or_init(new))
+    /// The lists in the bucket. A private directory has them for a takeover.
+    fn saved(&self) -> Option<&SavedLists> {
+        let cluster = self.marking_cluster()?;
+        Some(self.saved.get_or_init(|| {
+            let store = self.index.bucket().store().clone();
+            let saved = SavedLists::new(store, cluster, self.copies.clone());
+            if self.is_private { saved.without_copies() } else { saved }
+        }))
     }
 
     /// Loads the list that the nodes agreed on.
     async fn load(&self, agreed: &BucketList) -> Result<(), StorageError> {
-        let Some((saved, ulid)) = self.shared().zip(Ulid::from_string(&agreed.key).ok()) else {
+        let shared = self.saved().filter(|_| !self.is_private);
+        let Some((saved, ulid)) = shared.zip(Ulid::from_string(&agreed.key).ok()) else {
             return Ok(());
         };
         let known = self.known.borrow().clone();
         let key = ListKey { ulid, crc32c: agreed.crc32c };
         let is_same = known.key == Some(key) && known.found.marked == 0;
         let found = match is_same {
-            true => known.found,
+            true => {
+                self.index.confirm(agreed.listed_ms);
+                known.found
+            }
             false => match saved.load(key).await? {
                 Some(listing) => self.index.adopt(listing, agreed.listed_ms),
                 None => {
@@ -319,10 +340,10 @@ impl Listings {
 
     /// Whether this node should list the bucket now.
     fn is_due(&self, interval: Duration) -> bool {
-        let known = self.known.borrow();
-        if self.is_wanted.load(Ordering::Relaxed) {
+        if self.is_wanted.load(Ordering::Relaxed) || self.awaits_audit() && !self.is_after_start() {
             return true;
         }
+        let known = self.known.borrow();
         let mut wait = match known.at {
             Some(_) if !self.is_urgent(&known) => interval,
             _ => Duration::ZERO,
@@ -374,13 +395,14 @@ impl Listings {
     /// Whether the next list must look at old blocks, too. That may take minutes, so followers
     /// leave it to the leader, and keep the list of new blocks fresh meanwhile.
     fn is_full_due(&self) -> bool {
+        let is_awaited = self.awaits_audit() && self.has_list();
         let known = self.known.borrow();
         let age = self.passed(Some(known.full_ms));
         let is_old = match self.cluster.leads() || self.sharing_cluster().is_none() {
             true => age >= FULL_INTERVAL || !self.has_listed_all.load(Ordering::Relaxed),
             false => age >= FULL_INTERVAL * 2,
         };
-        is_old || self.is_urgent(&known)
+        is_old && !is_awaited || self.is_urgent(&known)
     }
 
     /// Lists the bucket, and saves the list for the others. `false` without a lease.
@@ -395,32 +417,19 @@ impl Listings {
         let new_ms = u64::try_from(listed_ms - NEW_MS).unwrap_or(0);
         let first = (!is_full).then(|| Ulid::from_parts(new_ms, 0));
         self.leave_foreign_bucket().await?;
-        let saved = self.shared();
+        let saved = self.saved();
+        // Before the objects are listed: those lists must not have newer ones.
+        let before = self.lists_before().await?;
         let mut listing = self.index.make_list(first, saved).await?;
-        self.find_vanished(&mut listing).await;
+        self.compare(&mut listing, before, listed_ms).await;
         self.has_listed_all.fetch_or(is_full, Ordering::Relaxed);
         let list = BucketList { key: String::new(), crc32c: 0, applied, listed_ms, full_ms };
         self.record(self.index.adopt(listing.clone(), listed_ms), &list, None);
         if let Some(saved) = saved {
             self.share(saved, &listing, list).await?;
         }
+        self.report_imports().await;
         Ok(true)
-    }
-
-    async fn find_vanished(&self, listing: &mut Listing) {
-        let private = self.is_private.then(|| PrivateList(self.copies.clone()));
-        let is_first = self.known.borrow().at.is_none();
-        let dropped = self.dropped.lock().take().filter(|_| is_first);
-        let earlier = match &private {
-            Some(private) if is_first => Arc::new(private.load().await),
-            _ => dropped.unwrap_or_else(|| self.index.listing()),
-        };
-        let state = self.cluster.state();
-        listing.find_vanished(&earlier, state.settings.bucket_claim);
-        deleted_tenants(&state).excuse(listing, &self.index.options());
-        if let Some(private) = private.filter(|_| *listing != *earlier) {
-            private.save(listing.clone()).await;
-        }
     }
 
     async fn share(
@@ -432,6 +441,9 @@ impl Listings {
         let time_ms = u64::try_from(list.listed_ms).unwrap_or(0);
         let key = saved.save(listing, || Ulid::from_parts(time_ms, self.random.lock().random()));
         let key = key.await?;
+        if self.is_private {
+            return Ok(());
+        }
         let list = BucketList { key: key.ulid.to_string(), crc32c: key.crc32c, ..list };
         match self.cluster.propose(Command::ListBucket { list }).await {
             Ok(Answer::Done) => self.known.send_modify(|known| known.key = Some(key)),

@@ -1,21 +1,21 @@
-//! Rebuilds a cluster whose disks are all gone from its bucket: `granary cluster restore`.
+//! Takes over the bucket of another cluster: `granary cluster restore` and `granary bucket claim`.
 
 use std::collections::BTreeMap;
 
-use cluster::Cluster;
 use cluster::state::{Backup, Restore};
-use query::functions::rfc3339;
+use cluster::{Cluster, Command};
 use serde::{Deserialize, Serialize};
 use storage::StorageError;
-use storage::bucket::{BucketIndex, ClusterRecord, Marker};
+use storage::block::ReadOptions;
+use storage::bucket::{BucketIndex, ClusterRecord, Listing, Marker};
 use storage::timeline::BlockState;
 use tokio::time::{Duration, timeout};
 
-use super::backup::{Heartbeat, SavedBackup, done, try_again};
+use super::backup::{SavedBackup, done, try_again};
 use super::listings::Listings;
+use super::listings::markers::RUNNING_MS;
+use super::trash::{shortened, time};
 
-/// A cluster that wrote a heartbeat this recently may still be running, milliseconds.
-const RUNNING_MS: i64 = 3 * 60 * 1_000;
 /// How long the report waits for a list of the bucket.
 const LIST_WAIT: Duration = Duration::from_secs(15);
 
@@ -38,6 +38,25 @@ pub(crate) struct Rebuilt {
     pub missing: Vec<String>,
     /// The hashrings whose queries warn of lost samples.
     pub losses: Vec<String>,
+    /// What is going to be destroyed unless the operator objects.
+    #[serde(default)]
+    pub to_be_deleted: Vec<String>,
+}
+
+/// What a takeover brings.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Way {
+    /// All of the backup. With `force`, also if the other cluster may be running.
+    Restore { force: bool },
+    /// Only the history, and the deletions and the adoption that say what it is.
+    Claim,
+}
+
+/// The other cluster's records.
+struct Taken {
+    backup: Backup,
+    ran_until_ms: Option<i64>,
+    missing: Vec<String>,
 }
 
 /// The parts of a node that a rebuild works with.
@@ -58,67 +77,18 @@ impl Rebuild<'_> {
         from: Option<&str>,
         force: bool,
     ) -> Result<Rebuilt, StorageError> {
-        let lease = self.cluster.lease();
-        let own = self.listings.marking_cluster().filter(|_| self.cluster.state().keeps_backups());
-        let Some((own, now_ms)) = own.zip(lease.cluster_time_ms()) else {
-            return Err(try_again("the new cluster has not formed, or runs an earlier release"));
-        };
+        let own = self.own_id()?;
         let Some(from) = from.filter(|from| *from != own) else {
             return Err(StorageError::Invalid(self.name_candidates(&own).await?));
         };
-        let store = self.index.bucket().store().as_ref();
-        if !Marker::all_clusters(store).await?.contains(from) {
+        if !self.is_known(from).await? {
             let candidates = self.name_candidates(&own).await?;
             return Err(StorageError::Invalid(format!("{from:?} is unknown here; {candidates}")));
         }
-        self.listings.check_claim(Some(from)).await?;
-        let mut users = Marker::Private.clusters(store).await?;
-        users.extend(Marker::Owner.clusters(store).await?);
-        let last_user = users.iter().find(|id| !self.listings.is_own(id));
-        if let Some(last) = last_user.filter(|_| !users.contains(from)) {
-            let text = format!("the cluster {last} has used the bucket since {from}: restore that");
-            return Err(StorageError::Invalid(text));
-        }
-        let mut missing = Vec::new();
-        let heartbeat =
-            self.listings.backups.read_or_skip::<Heartbeat>(ClusterRecord::Heartbeat, from).await?;
-        let ran_until_ms = heartbeat.map(|heartbeat| heartbeat.time_ms);
-        let mut backup = match ClusterRecord::Backup.read::<SavedBackup>(store, from).await {
-            Ok(saved) => saved.map(|saved| saved.state),
-            Err(StorageError::Corrupt { .. }) if force => None,
-            Err(error @ StorageError::Corrupt { .. }) => {
-                let text = format!("{error}; add --force to restore only the history");
-                return Err(StorageError::Invalid(text));
-            }
-            Err(error) => return Err(error),
-        };
-        let is_repeated = self.cluster.state().has_restored(from);
-        let own_label = &self.index.options().tenant_label;
-        let silent_ms = ran_until_ms.filter(|_| !force && !is_repeated).map(|at_ms| now_ms - at_ms);
-        check_rebuild(from, silent_ms, backup.as_ref(), own_label)
-            .map_err(StorageError::Invalid)?;
-        match &mut backup {
-            None => missing.push(
-                "rules, routes, deletions and bucket settings: the bucket has no readable backup. \
-                 Releases before 0.4 wrote none"
-                    .to_owned(),
-            ),
-            Some(backup) if self.listings.has_list() && !is_repeated => {
-                missing.extend(end_deletions(backup, ran_until_ms.unwrap_or(0)));
-            }
-            Some(_) => {}
-        }
-
-        // Deletions must be in the state before any node reads the bucket.
-        let keeping = self.cluster.keeping();
-        let lost_from_ms = ran_until_ms.map_or(i64::MIN, |at_ms| keeping.unshipped(at_ms).from_ms);
-        let restore = Restore::Rebuild(from.to_owned());
-        done(self.cluster.restore(restore, backup.as_ref(), lost_from_ms).await)?;
-        self.listings.take_bucket(&own).await?;
-
-        let history_until_ms = self.history_ends().await;
+        let Taken { backup, ran_until_ms, mut missing } =
+            self.take_over(from, Way::Restore { force }).await?;
+        let history_until_ms = self.wait_for_list(&mut missing).await.then(|| self.history_ends());
         let state = self.cluster.state();
-        let backup = backup.unwrap_or_default();
         missing.extend(state.gaps(&backup).iter().map(ToString::to_string));
         let groups = backup.rule_groups.iter().filter(|(key, _)| state.rules.get(key).is_some());
         let routes = backup.routes.keys().filter(|tenant| state.routes.contains_key(*tenant));
@@ -134,7 +104,126 @@ impl Rebuild<'_> {
             history_until_ms,
             missing,
             losses: losses.map(|ring| ring.name.clone()).collect(),
+            to_be_deleted: Vec::new(),
         })
+    }
+
+    /// Takes the bucket over from another cluster, and returns what is missing. If there is no
+    /// other one, it accepts what the bucket has lost.
+    pub(crate) async fn claim(&self, from: Option<&str>) -> Result<Vec<String>, StorageError> {
+        let own = self.own_id()?;
+        let markers = self.listings.markers().await?;
+        let neighbour = markers.last_other().filter(|last| last.marker == Marker::Private);
+        let from = from.filter(|from| !self.listings.is_own(from));
+        let from = from.or(neighbour.map(|last| last.cluster.as_str()));
+        let mut missing = Vec::new();
+        match from {
+            Some(from) if self.is_known(from).await? => {
+                missing = self.take_over(from, Way::Claim).await?.missing;
+            }
+            _ => {
+                markers.check_takeover(from).map_err(StorageError::Invalid)?;
+                if self.listings.has_nothing_to_claim().await? {
+                    let text =
+                        "the bucket is a directory of this node, and there is nothing to claim";
+                    return Err(StorageError::Invalid(text.to_owned()));
+                }
+                self.listings.backups.restart_delays().await?;
+                if self.cluster.state().shares_settings() {
+                    done(self.cluster.propose(Command::ClaimBucket).await)?;
+                }
+                self.listings.take_bucket(&own).await?;
+            }
+        }
+        self.wait_for_list(&mut missing).await;
+        Ok(missing)
+    }
+
+    fn own_id(&self) -> Result<String, StorageError> {
+        self.listings.marking_cluster().ok_or_else(|| try_again("the cluster has not formed yet"))
+    }
+
+    async fn is_known(&self, cluster: &str) -> Result<bool, StorageError> {
+        Ok(Marker::all_clusters(self.index.bucket().store().as_ref()).await?.contains(cluster))
+    }
+
+    async fn take_over(&self, from: &str, way: Way) -> Result<Taken, StorageError> {
+        let state = self.cluster.state();
+        let now_ms = self.cluster.lease().cluster_time_ms().filter(|_| state.records_custody());
+        let now_ms = now_ms.ok_or_else(|| {
+            try_again("the new cluster has not formed, or some of its nodes run an earlier release")
+        })?;
+        let markers = self.listings.markers().await?;
+        markers.check_takeover(Some(from)).map_err(StorageError::Invalid)?;
+        let heartbeat = self.listings.backups.heartbeat_of(from).await?.unwrap_or_default();
+        let ran_until_ms = Some(heartbeat.time_ms).filter(|time_ms| *time_ms > 0);
+        let mut backup = self.backup_of(from, way).await?;
+        let is_repeated = !markers.own.is_empty()
+            && markers.last_other().is_none()
+            && state.has_taken(from, heartbeat.generation, heartbeat.time_ms)
+            && (way == Way::Claim || state.has_restored(from));
+        if let Way::Restore { force } = way {
+            let own_label = &self.index.options().tenant_label;
+            let last_ms = ran_until_ms.filter(|_| !force && !is_repeated);
+            check_rebuild(from, last_ms.map(|at_ms| now_ms - at_ms), backup.as_ref(), own_label)
+                .map_err(StorageError::Invalid)?;
+        }
+        let mut missing = Vec::new();
+        match &mut backup {
+            None => missing.push(
+                "rules, routes, deletions and bucket settings: the bucket has no readable backup. \
+                 Releases before 0.4 wrote none"
+                    .to_owned(),
+            ),
+            Some(backup) if !is_repeated && state.hashrings.values().any(|ring| ring.used) => {
+                missing.extend(end_deletions(backup, heartbeat.time_ms));
+            }
+            Some(_) => {}
+        }
+        if self.listings.last_list_of(from).await?.is_none() {
+            missing.push(format!(
+                "perhaps blocks: the bucket has no whole list of cluster {from}, so nothing shows \
+                 which ones it should have"
+            ));
+        }
+
+        // Deletions must be in the state before any node reads the bucket.
+        let keeping = self.cluster.keeping();
+        let lost_from_ms = ran_until_ms.map_or(i64::MIN, |at_ms| keeping.unshipped(at_ms).from_ms);
+        let is_claim = way == Way::Claim;
+        let restore = match is_repeated {
+            true => Restore::Rebuild(from.to_owned()),
+            false => Restore::Takeover(state.takeover_of(
+                from,
+                heartbeat.generation,
+                backup.as_ref(),
+                is_claim,
+            )),
+        };
+        if !(is_repeated && is_claim) {
+            let delay_ms = self.listings.backups.delay_ms();
+            done(
+                self.cluster
+                    .restore_from(from, restore, backup.as_ref(), lost_from_ms, delay_ms)
+                    .await,
+            )?;
+        }
+        self.listings.take_bucket(&self.own_id()?).await?;
+        Ok(Taken { backup: backup.unwrap_or_default(), ran_until_ms, missing })
+    }
+
+    async fn backup_of(&self, from: &str, way: Way) -> Result<Option<Backup>, StorageError> {
+        let store = self.index.bucket().store().as_ref();
+        match ClusterRecord::Backup.read::<SavedBackup>(store, from).await {
+            Ok(saved) => Ok(saved.map(|saved| saved.state)),
+            Err(error @ StorageError::Corrupt { .. }) if way == (Way::Restore { force: false }) => {
+                Err(StorageError::Invalid(format!(
+                    "{error}; add --force to restore only the history"
+                )))
+            }
+            Err(StorageError::Corrupt { .. }) => Ok(None),
+            Err(error) => Err(error),
+        }
     }
 
     /// Says which clusters could be restored.
@@ -142,15 +231,8 @@ impl Rebuild<'_> {
         let store = self.index.bucket().store().as_ref();
         let mut found = Vec::new();
         for cluster in Marker::all_clusters(store).await?.iter().filter(|id| *id != own) {
-            let heartbeat = self
-                .listings
-                .backups
-                .read_or_skip::<Heartbeat>(ClusterRecord::Heartbeat, cluster)
-                .await?;
-            found.push(match heartbeat {
-                Some(last) => {
-                    format!("{cluster} (ran until {})", rfc3339(last.time_ms.div_euclid(1_000)))
-                }
+            found.push(match self.listings.backups.heartbeat_of(cluster).await? {
+                Some(last) => format!("{cluster} (ran until {})", time(last.time_ms)),
                 None => format!("{cluster} (no backup)"),
             });
         }
@@ -160,15 +242,37 @@ impl Rebuild<'_> {
         })
     }
 
-    /// Waits for a list that was made after the restore.
-    async fn history_ends(&self) -> Option<BTreeMap<String, i64>> {
-        timeout(LIST_WAIT, self.listings.wait_current()).await.ok()?;
+    /// Waits for a list that was made after the takeover, and adds the blocks that it lacks.
+    /// Returns whether one came in time.
+    async fn wait_for_list(&self, missing: &mut Vec<String>) -> bool {
+        let is_listed = timeout(LIST_WAIT, self.listings.wait_current()).await.is_ok();
+        missing.extend(match is_listed {
+            true => missing_blocks(&self.index.listing(), &self.index.options()),
+            false => vec!["perhaps blocks: run this again once the bucket is listed".to_owned()],
+        });
+        is_listed
+    }
+
+    fn history_ends(&self) -> BTreeMap<String, i64> {
         let ends = self.index.timeline(|_| true).into_iter().filter_map(|(tenant, blocks)| {
             let readable = blocks.iter().filter(|block| block.state == BlockState::Ok);
             Some((tenant.as_str().to_owned(), readable.map(|block| block.span.to_ms).max()?))
         });
-        Some(ends.collect())
+        ends.collect()
     }
+}
+
+/// A line for each tenant with blocks that have vanished.
+pub(super) fn missing_blocks(listing: &Listing, options: &ReadOptions) -> Vec<String> {
+    shortened(listing.vanished_by_tenant(options).into_iter().map(|(tenant, amount)| {
+        format!(
+            "{} blocks of tenant {tenant} between {} and {}, which `granary bucket show` names. \
+             Queries warn until they are back, or until `granary bucket claim` accepts the loss",
+            amount.blocks,
+            time(amount.from_ms),
+            time(amount.until_ms)
+        )
+    }))
 }
 
 /// `silent_ms` is the age of the lost cluster's last heartbeat, if that should be checked.

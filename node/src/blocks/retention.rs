@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use cluster::MemberState;
+use query::functions::rfc3339;
 use storage::StorageError;
 use storage::bucket::{LocalBlock, deletable};
 use ulid::Ulid;
@@ -55,7 +56,7 @@ impl Blocks {
                 old.retain(|meta| meta.max_time <= now_ms.saturating_sub(retention_ms));
                 deletable(&shipping.removable(&old, metrics).await, now_ms, retention_ms)
             }
-            None => self.expired_without_bucket(now_ms, retention_ms),
+            None => self.expired_without_bucket(now_ms, retention_ms, metrics),
         };
         // This must be on disk before a block is gone: queries then ask the bucket for its time.
         let last_ms = expired.iter().map(|block| block.max_time).max();
@@ -80,7 +81,12 @@ impl Blocks {
     }
 
     /// These blocks have no other place, so neither this node's flags nor the clocks are enough.
-    fn expired_without_bucket(&self, now_ms: i64, retention_ms: i64) -> Vec<LocalBlock> {
+    fn expired_without_bucket(
+        &self,
+        now_ms: i64,
+        retention_ms: i64,
+        metrics: &Metrics,
+    ) -> Vec<LocalBlock> {
         let state = self.cluster.state();
         if state.bucket().is_some() {
             return Vec::new();
@@ -94,7 +100,22 @@ impl Blocks {
         let blocks = present.chain(self.local.missing());
         let blocks: Vec<LocalBlock> =
             blocks.map(|(ulid, max_time)| LocalBlock { ulid, max_time, may_leave: true }).collect();
-        deletable(&blocks, now_ms, retention_ms.max(of_ring_ms))
+        let wanted_ms = retention_ms.max(of_ring_ms);
+        let (kept_ms, due_ms) =
+            self.kept_retention.lock().advance(wanted_ms, now_ms, self.undo_delay_ms());
+        let expired = deletable(&blocks, now_ms, kept_ms);
+        let spared = deletable(&blocks, now_ms, wanted_ms).len() - expired.len();
+        if let Some(due_ms) =
+            due_ms.filter(|_| spared > 0 && metrics.is_log_due("shorter retention"))
+        {
+            tracing::warn!(
+                blocks = spared,
+                due = rfc3339(due_ms.div_euclid(1_000)),
+                "a shorter --tsdb.retention deletes the only copy of these blocks after \
+                 --delete-delay; to keep them, raise it before then"
+            );
+        }
+        expired
     }
 
     /// Records that this disk lacks samples up to `last_ms`. The first call also records what the

@@ -19,13 +19,14 @@ use super::listings::{Listings, NEW_MS};
 use crate::config::NodeConfig;
 use crate::env::{Env, Threads, run_blocking};
 use crate::metrics::{Metrics, ResultLabels};
+use crate::read::stored::ListStanding;
 
 mod opening;
 
 pub use opening::{OpenBucket, open_bucket};
 
 /// A bucket listing older than this many sync intervals is stale.
-const LIST_AGE_INTERVALS_MAX: u32 = 10;
+pub(super) const LIST_AGE_INTERVALS_MAX: u32 = 10;
 /// How far two nodes may differ about cluster time: a node may not have heard the leader for as
 /// long as a lease lasts.
 const TIME_SKEW_MAX: Duration = Duration::from_secs(20);
@@ -76,6 +77,19 @@ pub struct Shipping {
     kept_min: Duration,
     /// Size of the parts in which larger files are uploaded.
     part_bytes: u64,
+}
+
+impl ListStanding for Shipping {
+    fn why_no_queries(&self) -> Option<String> {
+        self.listings.why_no_queries()
+    }
+
+    fn why_imports_lack(&self, start_ms: i64, end_ms: i64) -> Option<String> {
+        if journal::planted!("imports-need-no-list") {
+            return None;
+        }
+        self.listings.why_imports_lack(start_ms, end_ms)
+    }
 }
 
 impl Shipping {
@@ -189,6 +203,9 @@ impl Shipping {
         metrics.blocks_unshipped.set(self.waiting().len() as i64);
         // Only the listing shows which blocks a compactor has merged; those must not return.
         if !self.listings.first().await {
+            return;
+        }
+        if self.listings.is_compared() && !self.listings.is_owner() {
             return;
         }
         self.verify_uploads().await;

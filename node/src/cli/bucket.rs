@@ -13,10 +13,12 @@ use tokio::runtime::Runtime;
 
 use super::admin::Question;
 use super::grid::{Grid, printable};
+use super::restore::{TO_BE_DELETED, section};
 use super::settings::read_file;
 use super::{CliError, chosen};
 
 mod own;
+pub(super) mod trash;
 
 /// Answer of `/api/v1/granary/bucket`.
 #[derive(Deserialize)]
@@ -42,6 +44,22 @@ struct ShownBucket {
     error: Option<String>,
 }
 
+/// The response to a command that restarts the delete delay.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Report {
+    missing: Vec<String>,
+    to_be_deleted: Vec<String>,
+}
+
+impl Report {
+    fn after(&self, text: &str) -> String {
+        text.to_owned()
+            + &section("Missing", &self.missing)
+            + &section(TO_BE_DELETED, &self.to_be_deleted)
+    }
+}
+
 /// What `granary bucket ...` prints.
 pub(super) fn text_of(arguments: &ArgMatches) -> Result<String, CliError> {
     match chosen(arguments) {
@@ -49,10 +67,11 @@ pub(super) fn text_of(arguments: &ArgMatches) -> Result<String, CliError> {
         ("adopt", arguments) => adopt(arguments),
         ("compact", arguments) => super::compact::text_of(arguments),
         ("own", arguments) => own::text_of(arguments),
+        ("trash", arguments) => trash::text_of(arguments),
         ("release", arguments) => {
             let question = Question::post(arguments, &["bucket", "release"])?;
-            question.ask(|_: &serde_json::Value| {
-                "blocks that name no tenant are left out again\n".to_owned()
+            question.ask(|report: &Report| {
+                report.after("blocks that name no tenant are left out again\n")
             })
         }
         ("claim", arguments) => {
@@ -60,11 +79,11 @@ pub(super) fn text_of(arguments: &ArgMatches) -> Result<String, CliError> {
             if let Some(cluster) = arguments.get_one::<String>("CLUSTER") {
                 question = question.with("from", cluster);
             }
-            question.ask(|_: &serde_json::Value| {
-                "the bucket is this cluster's now; queries find its history in a moment\n\
-                 to bring back the rules, routes and bucket settings of a lost cluster too, run \
-                 `granary cluster restore`\n"
-                    .to_owned()
+            question.ask(|report: &Report| {
+                report.after(
+                    "the bucket is this cluster's now\nto bring back the rules and routes of a lost \
+                     cluster too, run `granary cluster restore`\n",
+                )
             })
         }
         ("forget", arguments) => {
@@ -104,10 +123,11 @@ fn adopt(arguments: &ArgMatches) -> Result<String, CliError> {
     }
     let without = arguments.get_many::<String>("without-label").into_iter().flatten();
     let without: Vec<&str> = without.map(String::as_str).collect();
-    question.with("without", &without.join(",")).ask(|_: &serde_json::Value| {
-        "queries find the samples of these blocks as soon as the nodes have listed the bucket: see \
-         `granary bucket show`\n"
-            .to_owned()
+    question.with("without", &without.join(",")).ask(|report: &Report| {
+        report.after(
+            "queries find the samples of these blocks as soon as the nodes have listed the bucket: \
+             see `granary bucket show`\n",
+        )
     })
 }
 

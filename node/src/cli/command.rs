@@ -311,7 +311,19 @@ fn bucket() -> Command {
         .arg(config)
         .after_long_help(example("  granary bucket verify --objstore.config-file=bucket.yml"));
     group("bucket", "Inspect and manage the object storage bucket", "  granary bucket show")
-        .subcommands([show, ls, inspect, compact, adopt, own, release, claim, forget, verify])
+        .subcommands([
+            show,
+            ls,
+            inspect,
+            compact,
+            adopt,
+            own,
+            super::bucket::trash::command(),
+            release,
+            claim,
+            forget,
+            verify,
+        ])
 }
 
 fn status() -> Command {

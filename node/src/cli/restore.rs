@@ -19,6 +19,14 @@ pub(super) fn text_of(arguments: &ArgMatches) -> Result<String, CliError> {
     question.ask(report)
 }
 
+pub(super) const TO_BE_DELETED: &str = "To be deleted";
+
+/// Nothing without lines.
+pub(super) fn section(heading: &str, lines: &[String]) -> String {
+    let items = String::from_iter(lines.iter().map(|line| format!("- {}\n", printable(line))));
+    if lines.is_empty() { items } else { format!("\n{heading}:\n{items}") }
+}
+
 fn time(time_ms: i64) -> String {
     rfc3339(time_ms.div_euclid(1_000))
 }
@@ -52,8 +60,9 @@ fn report(rebuilt: &Rebuilt) -> String {
     for missing in &rebuilt.missing {
         text += &format!("- {}\n", printable(missing));
     }
+    text += &section(TO_BE_DELETED, &rebuilt.to_be_deleted);
     if !rebuilt.losses.is_empty() {
-        text += "\nQueries warn of the missing samples until you run:\n";
+        text += "\nQueries warn of the missing samples, and recording rules wait, until you run:\n";
     }
     for ring in &rebuilt.losses {
         text += &format!("  granary ring accept-loss {}\n", printable(ring));

@@ -20,8 +20,11 @@ struct Preview {
     start_ms: Option<i64>,
     end_ms: i64,
     final_ms: i64,
-    series: usize,
-    active_series: usize,
+    /// `None` if they are too many to count. Then `metrics` has their names.
+    series: Option<usize>,
+    active_series: Option<usize>,
+    #[serde(default)]
+    metrics: Vec<String>,
     examples: Vec<BTreeMap<String, String>>,
     rules: Vec<Rule>,
 }
@@ -125,7 +128,10 @@ fn delete(arguments: &ArgMatches) -> Result<String, CliError> {
         return preview.ask(|found: &ApiResponse<Preview>| found.text(skips_delay));
     }
     let found: ApiResponse<Preview> = preview.answer_of()?;
-    if found.data.series == 0 && found.warnings.is_empty() && !arguments.get_flag("allow-empty") {
+    if found.data.series == Some(0)
+        && found.warnings.is_empty()
+        && !arguments.get_flag("allow-empty")
+    {
         let (tenant, end) = (printable(&found.data.tenant), time(found.data.end_ms));
         return Err(CliError::Failed(format!(
             "no matching series of tenant {tenant} has samples in the range that ends at {end}; \
@@ -152,8 +158,9 @@ fn time(ms: i64) -> String {
 
 impl ApiResponse<Preview> {
     fn text(&self, skips_delay: bool) -> String {
-        let Preview { tenant, start_ms, end_ms, final_ms, series, active_series, examples, rules } =
+        let Preview { tenant, start_ms, end_ms, final_ms, metrics, examples, rules, .. } =
             &self.data;
+        let series = self.data.series.map_or("very many".to_owned(), |count| count.to_string());
         let from = start_ms.map(|ms| format!(" from {}", time(ms))).unwrap_or_default();
         let mut text = format!(
             "This deletes the samples of {series} series of tenant {}{from} until {}:\n",
@@ -163,8 +170,17 @@ impl ApiResponse<Preview> {
         for labels in examples.iter().filter_map(|pairs| Labels::from_pairs(pairs).ok()) {
             text += &format!("  {}\n", printable(&labels.to_string()));
         }
-        if *series > examples.len() {
-            text += &format!("  and {} more\n", series - examples.len());
+        match self.data.series {
+            Some(count) if count > examples.len() => {
+                text += &format!("  and {} more\n", count - examples.len());
+            }
+            Some(_) => {}
+            None => {
+                let metrics = printable(&metrics.join(", "));
+                text +=
+                    &format!("  more than one query can list (--query.max-bytes), of {metrics}\n");
+                text += "Later samples are kept: stop the sender or add a relabel rule first.\n";
+            }
         }
         if !rules.is_empty() {
             text += "These rules read them. Their results stay, unless a selector matches those:\n";
@@ -172,7 +188,7 @@ impl ApiResponse<Preview> {
         for Rule { namespace, group, name } in rules {
             text += &format!("  {}\n", printable(&format!("{name} in {namespace}/{group}")));
         }
-        if *active_series > 0 {
+        if let Some(active_series @ 1..) = self.data.active_series {
             text += &format!(
                 "{active_series} matching series had samples in the last two minutes. Later samples \
                  are kept, with their labels:\nstop the sender or add a relabel rule first.\n"

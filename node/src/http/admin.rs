@@ -9,7 +9,7 @@ use proto::TenantName;
 use serde_json::json;
 use storage::head::Head;
 use tokio::sync::watch;
-use tokio::time::Instant;
+use tokio::time::{Duration, Instant};
 
 use super::guard::caller_of;
 use super::overview::OverviewEdge;
@@ -31,6 +31,9 @@ mod health;
 mod restore;
 mod ring;
 mod tenants;
+
+/// How long `granary_bucket_contested` stays set after a copy has written to the bucket.
+const CONTESTED_FOR: Duration = Duration::from_secs(3_600);
 
 /// The parts of the node that the administration API shows.
 pub struct AdminEdge {
@@ -84,6 +87,8 @@ pub fn configure(config: &mut web::ServiceConfig) {
         .route("/api/v1/granary/bucket/plan", web::get().to(bucket::plan))
         .route("/api/v1/granary/bucket/forget", web::post().to(bucket::forget))
         .route("/api/v1/granary/bucket/release", web::post().to(bucket::release))
+        .route("/api/v1/granary/bucket/trash", web::get().to(bucket::trash))
+        .route("/api/v1/granary/bucket/trash/keep", web::post().to(bucket::keep))
         .route("/api/v1/granary/cluster/restore", web::post().to(restore::restore))
         .route("/api/v1/granary/status", web::get().to(status));
 }
@@ -227,6 +232,11 @@ impl AdminEdge {
         if let Some(free) = self.head.disk_free_bytes() {
             self.metrics.disk_free_bytes.set(i64::try_from(free).unwrap_or(i64::MAX));
         }
+        let is_contested = self.blocks.shipping().is_some_and(|shipping| {
+            shipping.listings().was_contested_within(CONTESTED_FOR)
+                || self.cluster.state().is_copy()
+        });
+        self.metrics.bucket_contested.set(is_contested.into());
         self.metrics.lease_valid.set(i64::from(lease.valid()));
         self.metrics.raft_log_recovering.set(i64::from(self.cluster.status().is_log_recovering));
         self.metrics.raft_log_recovering_deprecated.set(self.metrics.raft_log_recovering.get());
@@ -302,8 +312,17 @@ impl AdminEdge {
         if let Some(refusal) = ring::refusal(request, self) {
             return refusal;
         }
-        if let Err(error) = TenantName::new(tenant) {
-            return failed(400, &error.to_string());
+        let caller = caller_of(request);
+        match TenantName::new(tenant) {
+            Err(error) => return failed(400, &error.to_string()),
+            Ok(name) if !caller.may_name(&name) => {
+                let user = &caller.name;
+                return failed(
+                    403,
+                    &format!("user {user} may not route {name}: it is not their tenant"),
+                );
+            }
+            Ok(_) => {}
         }
         let tenant = tenant.to_owned();
         let known = self.cluster.state().routes.get(&tenant).cloned();

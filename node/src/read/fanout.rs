@@ -30,6 +30,8 @@ mod coverage;
 pub(super) const DOWN_NODE_DEADLINE: Duration = Duration::from_secs(2);
 /// Time that the other replicas still get once the answer is complete without them.
 const SPARE_REPLICA_TIME: Duration = Duration::from_millis(100);
+/// How often a read that waits for a copy checks whether its node is still alive.
+const LIVENESS_CHECK: Duration = Duration::from_millis(250);
 /// A replica is slow if it takes this much longer than the others, and three times as long.
 pub(super) const HEDGE_AFTER_MIN: Duration = Duration::from_millis(250);
 
@@ -108,6 +110,7 @@ impl Fanout {
         remote: impl Fn(NodeId) -> BoxFuture<'a, Reply<T>>,
         mut bucket: Option<BucketQuestion<'a, T>>,
     ) -> Result<Answer<T>, ReadError> {
+        self.check_state()?;
         let TenantView { mut view, domains, is_narrowed, owners } =
             self.sources.views.view_for(times, tenants);
         let all = view.remote_replicas();
@@ -175,13 +178,28 @@ impl Fanout {
         }
         if self.sources.bucket.is_none()
             && self.sources.views.has_bucket()
-            && times.start_ms < needed_ms
+            && (times.start_ms < needed_ms || self.sources.views.has_imports(times))
         {
             let why = "this node was started without it: see --objstore.config";
             replies.push((Source::Bucket, Err(ReadError::Unavailable(why.to_owned()))));
         }
         view.is_lease_valid &= self.sources.views.view().is_lease_valid;
         self.conclude(&view, &domains, times, replies)
+    }
+
+    /// A warning cannot make up for deleted samples that an old state would show.
+    fn check_state(&self) -> Result<(), ReadError> {
+        let why = match self.sources.views.has_caught_up() {
+            true => self.sources.bucket.as_ref().and_then(|bucket| bucket.why_no_queries()),
+            false => Some(
+                "it has had no contact with a majority of the cluster since its start".to_owned(),
+            ),
+        };
+        why.map_or(Ok(()), |why| {
+            Err(ReadError::Unavailable(format!(
+                "this node may not know what is deleted, because {why}"
+            )))
+        })
     }
 
     /// The warnings of an answer that comes from this node's state of the cluster alone.
@@ -282,13 +300,16 @@ impl Fanout {
                 Next::Finish if pending.len() == round.awaited.len() => {
                     Some(*finish_at.get_or_insert(now + SPARE_REPLICA_TIME))
                 }
+                Next::AwaitCopy => Some(now + LIVENESS_CHECK),
                 Next::Finish | Next::Wait => None,
             };
             let Some((number, (source, reply))) = next_before(&mut pending, until).await else {
-                if next == Next::Hedge {
-                    continue;
+                if next == Next::AwaitCopy {
+                    round.down = &round.awaited - &self.sources.views.view().live;
+                } else if next != Next::Hedge {
+                    break;
                 }
-                break;
+                continue;
             };
             if let Err(error @ ReadError::Limit(_)) = reply {
                 return Err(self.refused(error));

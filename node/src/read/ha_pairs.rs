@@ -112,6 +112,14 @@ fn is_before(one: Cursor<'_>, other: Cursor<'_>) -> bool {
 fn successor<'c>(own: Cursor<'_>, other: Cursor<'c>, wanted: &Wanted) -> Option<Cursor<'c>> {
     let time_ms = own.time_ms()?;
     let other_ms = other.time_ms()?;
+    let next_ms = own.next().time_ms().unwrap_or(i64::MAX);
+    // A downsampled value is seen until the end of the next window. Any window without one is a
+    // gap, however soon after it the server is back.
+    let resolution_ms = own.samples.resolution_ms(own.at);
+    if let Some(window) = time_ms.checked_div_euclid(resolution_ms) {
+        let has_gap = next_ms >= window.saturating_add(2).saturating_mul(resolution_ms);
+        return (has_gap && other_ms < next_ms).then_some(other);
+    }
     let interval_ms = match (own.interval_ms(), other.interval_ms()) {
         (None, None) => UNKNOWN_INTERVAL_MS,
         // The one distance that is known may be a gap.
@@ -119,7 +127,6 @@ fn successor<'c>(own: Cursor<'_>, other: Cursor<'c>, wanted: &Wanted) -> Option<
         (Some(one_ms), Some(two_ms)) => one_ms.min(two_ms),
     };
     let due_ms = time_ms.saturating_add(interval_ms);
-    let next_ms = own.next().time_ms().unwrap_or(i64::MAX);
     // A scrape that is a little late is no gap.
     if next_ms <= due_ms.saturating_add(interval_ms / 5) {
         return None;

@@ -16,6 +16,10 @@ use super::ReadError;
 use super::fanout::{Answer, Fanout};
 use super::queryable::is_small;
 
+mod dividing;
+
+use dividing::divide;
+
 type Parts = Vec<Vec<PackedSeries>>;
 /// For each tenant, the deleted ranges of the series that a read has lost or trimmed.
 type Changed = Vec<(TenantName, BTreeSet<(i64, i64)>)>;
@@ -141,16 +145,15 @@ impl Fanout {
         if tombstones.is_empty() {
             return self.stored_strings(name, selection).await;
         }
-        // The indexes answer for the series that pass no gate. The others are read one by one.
         let names = tombstones.keys().map(TenantName::to_string).collect();
         let others = self.without(names, selection.tenants.clone());
         let mut unaffected = vec![Selection { tenants: others, ..selection.clone() }];
         unaffected.retain(|_| self.scope.payer().is_none());
         let mut gated = Vec::new();
-        let labels = Selection { labels_only: true, ..selection.clone() };
         for (tenant, own) in &tombstones {
-            unaffected.push(self.narrowed_to(tenant, own.gates().map(Matcher::negated), selection));
-            gated.extend(own.gates().map(|gate| self.narrowed_to(tenant, [gate.clone()], &labels)));
+            let mut divided = divide(self.narrowed_to(tenant, [], selection), own);
+            unaffected.append(&mut divided.visible);
+            gated.append(&mut divided.mixed);
         }
         let mut answer = Answer { parts: Vec::new(), warnings: Vec::new() };
         let asked = unaffected.iter().map(|selection| self.stored_strings(name, selection));

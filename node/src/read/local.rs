@@ -44,7 +44,11 @@ pub struct StorageReplica {
     workers: Workers,
     /// Says which series are deleted.
     views: Option<Arc<dyn Views>>,
+    why_old: WhyOld,
 }
+
+/// Says why the disk may lack samples without knowing it, if it may.
+pub(crate) type WhyOld = Box<dyn Fn() -> Option<String> + Send + Sync>;
 
 impl StorageReplica {
     /// Reads head and blocks on the pool `blocking`, each read with up to `workers` threads.
@@ -59,7 +63,22 @@ impl StorageReplica {
         workers: Workers,
     ) -> StorageReplica {
         let tenant_label = tenant_label.to_owned();
-        StorageReplica { head, blocks, damage, tenant_label, blocking, workers, views: None }
+        let why_old = Box::new(|| None);
+        StorageReplica {
+            head,
+            blocks,
+            damage,
+            tenant_label,
+            blocking,
+            workers,
+            views: None,
+            why_old,
+        }
+    }
+
+    /// Its responses count as incomplete while there is such a reason.
+    pub(crate) fn unless_old(self, why_old: WhyOld) -> StorageReplica {
+        StorageReplica { why_old, ..self }
     }
 
     /// Leaves deleted series out of the pages of the head. Readers hide them from all else.
@@ -281,6 +300,9 @@ impl LocalReplica for StorageReplica {
     fn completeness(&self, times: TimeRange) -> Completeness {
         if journal::planted!("hide-damage") {
             return Completeness::complete();
+        }
+        if let Some(why) = (self.why_old)() {
+            return Completeness::partial(why);
         }
         if self.damage.until_ms().is_some_and(|until_ms| times.start_ms <= until_ms) {
             let frames = self.damage.frames();

@@ -39,15 +39,17 @@ impl Fanout {
             && parts.iter().flatten().any(has_single_sample)
     }
 
-    /// A warning for each default replica label in which these series differ, and that is not in
-    /// use. There are none if deduplication is off.
+    /// The default replica labels that the flag has replaced. There are none if deduplication is
+    /// off.
+    pub(super) fn unused_replica_labels(&self) -> impl Iterator<Item = &'static str> {
+        let used = &self.replica_labels;
+        let defaults = DEFAULT_REPLICA_LABELS.into_iter().filter(|_| !used.is_empty());
+        defaults.filter(|name| !used.iter().any(|used| used == name))
+    }
+
+    /// A warning for each of those in which these series differ.
     pub(super) fn replica_warnings(&self, parts: &[PackedSeries]) -> Vec<String> {
-        if self.replica_labels.is_empty() {
-            return Vec::new();
-        }
-        let unused = DEFAULT_REPLICA_LABELS
-            .into_iter()
-            .filter(|name| !self.replica_labels.iter().any(|used| used == name));
-        unused.filter(|name| differ_in(parts.iter(), name)).map(not_deduplicated).collect()
+        let differing = self.unused_replica_labels().filter(|name| differ_in(parts.iter(), name));
+        differing.map(not_deduplicated).collect()
     }
 }

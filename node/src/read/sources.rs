@@ -266,6 +266,14 @@ pub trait BucketReader: Send + Sync {
     /// Rises whenever blocks come or go. Two reads add up only if they have the same version: a
     /// compactor may have moved samples from the blocks of one to those of the other.
     fn version(&self) -> u64;
+    /// The cluster time of the list of blocks, and a digest that is equal for equal blocks.
+    fn list_version(&self) -> (i64, u64) {
+        (0, 0)
+    }
+    /// Why the bucket shows that this node must not serve queries.
+    fn why_no_queries(&self) -> Option<String> {
+        None
+    }
     /// The pool that polls a read of this share, if the read may compute for long.
     fn pool(&self, _selection: &Selection, _share: BucketShare) -> Option<Blocking> {
         None
@@ -413,5 +421,13 @@ pub trait Views: Send + Sync {
     /// Whether the cluster has a bucket, whatever this node's flags say.
     fn has_bucket(&self) -> bool {
         false
+    }
+    /// Whether the cluster has listed imported or adopted blocks of these times.
+    fn has_imports(&self, _times: TimeRange) -> bool {
+        false
+    }
+    /// Whether this process has had a lease. Until then its state may lack any deletion.
+    fn has_caught_up(&self) -> bool {
+        true
     }
 }

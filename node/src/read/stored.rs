@@ -16,23 +16,39 @@ use super::sources::{BucketReader, BucketShare, Completeness, TimeRange};
 /// the nodes' disks.
 pub type StaleList = Box<dyn Fn() -> Option<String> + Send + Sync>;
 
+/// What else a node knows about its list.
+pub(crate) trait ListStanding: Send + Sync {
+    /// See [`BucketReader::why_no_queries`].
+    fn why_no_queries(&self) -> Option<String>;
+    /// Why the list may lack imported or adopted blocks of these times.
+    fn why_imports_lack(&self, start_ms: i64, end_ms: i64) -> Option<String>;
+}
+
 /// The bucket's blocks as of the last listing.
 pub struct StoredBlocks {
     index: Arc<BucketIndex>,
     stale: StaleList,
+    standing: Option<Arc<dyn ListStanding>>,
     pool: Option<Blocking>,
 }
 
 impl StoredBlocks {
     /// Reads through an index that the listing actor refreshes.
     pub fn new(index: Arc<BucketIndex>, stale: StaleList, pool: Option<Blocking>) -> StoredBlocks {
-        StoredBlocks { index, stale, pool }
+        StoredBlocks { index, stale, standing: None, pool }
     }
 
-    /// A stale listing matters only for times that have left the nodes' disks.
+    pub(crate) fn knowing(self, standing: Arc<dyn ListStanding>) -> StoredBlocks {
+        StoredBlocks { standing: Some(standing), ..self }
+    }
+
+    /// A stale listing matters only for times that have left the nodes' disks, or were on none.
     fn listed(&self, selection: &Selection, share: BucketShare) -> Completeness {
         let is_needed = selection.start_ms < share.until_ms;
         let stale = is_needed.then(|| (self.stale)()).flatten();
+        let stale = stale.or_else(|| {
+            self.standing.as_ref()?.why_imports_lack(selection.start_ms, selection.end_ms)
+        });
         stale.map_or_else(Completeness::complete, Completeness::partial)
     }
 
@@ -57,6 +73,15 @@ impl StoredBlocks {
 impl BucketReader for StoredBlocks {
     fn version(&self) -> u64 {
         self.index.version()
+    }
+
+    fn list_version(&self) -> (i64, u64) {
+        let (listed_ms, digests) = self.index.digests();
+        (listed_ms, digests.all)
+    }
+
+    fn why_no_queries(&self) -> Option<String> {
+        self.standing.as_ref()?.why_no_queries()
     }
 
     fn pool(&self, selection: &Selection, share: BucketShare) -> Option<Blocking> {

@@ -105,6 +105,16 @@ impl Views for ClusterViews {
     fn has_bucket(&self) -> bool {
         self.0.state().bucket().is_some()
     }
+
+    fn has_imports(&self, times: TimeRange) -> bool {
+        let imports = self.0.state().imports();
+        imports
+            .is_some_and(|it| it.times.from_ms <= times.end_ms && it.times.to_ms >= times.start_ms)
+    }
+
+    fn has_caught_up(&self) -> bool {
+        self.0.lease().until().is_some()
+    }
 }
 
 /// The tenants that the matchers select. Any tenant may exist, so this is `None` unless they list

@@ -242,6 +242,8 @@ impl Workspace for QuerySpace {
         let rules = self.fanout.rules();
         // To a rule, a series with its own tenant's label is a copy of the one without it.
         names.retain(|name| self.settings.rule.is_none() || rules.exports_of(name).is_none());
+        // The warning that HA pairs count twice needs both servers in one shard.
+        names.retain(|name| !self.fanout.unused_replica_labels().any(|unused| unused == name));
         if self.fanout.scope.payer().is_some() {
             names.remove(&rules.tenant_label);
         }

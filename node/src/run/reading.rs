@@ -4,11 +4,13 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicI64;
 
 use super::{Edges, Start};
+use crate::actors::Services;
 use crate::peer::client::{client_of, reads_client_of};
 use crate::read::distributed::{Distributor, Evaluator, Outcomes};
 use crate::read::labeled::LabeledReplica;
+use crate::read::local::StorageReplica;
 use crate::read::peers::PeerReplicas;
-use crate::read::sources::{BucketReader, ClusterViews};
+use crate::read::sources::{BucketReader, ClusterViews, LocalReplica};
 use crate::read::stored::StoredBlocks;
 use crate::read::views::QueryClock;
 use crate::read::{Admission, Querier, QueryParts, Sources};
@@ -17,6 +19,21 @@ use crate::write::Ingester;
 use crate::write::tables::Tables;
 
 impl Start {
+    pub(super) fn replica(&self, services: &Services) -> Arc<dyn LocalReplica> {
+        let Services { cluster, head, blocks, damage, threads, .. } = services;
+        let replica = StorageReplica::new(
+            head.clone(),
+            blocks.local().clone(),
+            damage.clone(),
+            &self.config.receive.tenant_label,
+            threads.blocking(),
+            threads.workers(),
+        );
+        let shipping = blocks.shipping().cloned();
+        let why_old = Box::new(move || shipping.as_ref()?.listings().why_disk_is_old());
+        Arc::new(replica.hiding(Arc::new(ClusterViews(cluster.clone()))).unless_old(why_old))
+    }
+
     pub(super) fn ruler(&self, edges: &Edges, ingester: Option<Arc<Ingester>>) -> Arc<Ruler> {
         let parts = RulerParts {
             cluster: edges.cluster.clone(),
@@ -76,9 +93,10 @@ impl Start {
         // could not be complete.
         let bucket = edges.blocks.shipping().map(|shipping| -> Arc<dyn BucketReader> {
             let index = shipping.index().clone();
-            let shipping = shipping.clone();
-            let stale = Box::new(move || shipping.listings().why_stale());
-            Arc::new(StoredBlocks::new(index, stale, self.env.threads.polling()))
+            let own = shipping.clone();
+            let stale = Box::new(move || own.listings().why_stale());
+            let stored = StoredBlocks::new(index, stale, self.env.threads.polling());
+            Arc::new(stored.knowing(shipping.clone()))
         });
         let mut local = edges.replica.clone();
         if self.config.query.external_labels {

@@ -104,6 +104,7 @@ const ENDPOINTS: &[(&str, Need)] = &[
     ("/api/v1/granary/ring", Need::Cluster),
     ("/api/v1/granary/bucket", Need::Cluster),
     ("/api/v1/granary/bucket/plan", Need::Cluster),
+    ("/api/v1/granary/bucket/trash", Need::Cluster),
     ("/api/v1/stores", Need::Cluster),
     ("/metrics", Need::Cluster),
 ];
@@ -115,8 +116,10 @@ const DESTRUCTIVE: &[&str] = &[
     "bucket/forget",
     "bucket/own",
     "bucket/release",
+    "bucket/trash/keep",
     "cluster/restore",
     "nodes/*/remove",
+    "ring/*",
     "ring/*/accept-loss",
 ];
 
@@ -318,7 +321,7 @@ mod tests {
             ("nodes/a%2Fb/remove", Need::AdminOfAll),
             ("ring/default/accept-loss", Need::AdminOfAll),
             ("nodes/a/drain", Need::Admin),
-            ("ring/default", Need::Admin),
+            ("ring/default", Need::AdminOfAll),
             ("bucket", Need::Cluster),
         ] {
             let request =

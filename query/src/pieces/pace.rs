@@ -12,14 +12,15 @@ const GROWTH_MAX: usize = 4;
 pub(super) struct Pace {
     left: Range<usize>,
     size: usize,
-    /// Half of the last size that failed, so that pieces do not grow into the same failure again.
-    size_max: usize,
+    /// For each piece that failed and is not done yet, its end and half of its size. Until that end,
+    /// pieces do not grow into the same failure again. The smallest comes last.
+    failed: Vec<(usize, usize)>,
 }
 
 impl Pace {
     /// The first piece has all units.
     pub(super) fn new(units: usize) -> Pace {
-        Pace { left: 0..units, size: units, size_max: units }
+        Pace { left: 0..units, size: units, failed: Vec::new() }
     }
 
     /// The piece to try next; empty at the end.
@@ -34,7 +35,7 @@ impl Pace {
             return false;
         }
         self.size = failed.div_ceil(SHRINK).max(size_min);
-        self.size_max = (failed / 2).max(self.size);
+        self.failed.push((self.left.start + failed, (failed / 2).max(self.size)));
         true
     }
 
@@ -43,7 +44,9 @@ impl Pace {
     pub(super) fn advance(&mut self, used: u64, target: u64) {
         self.left.start = self.piece().end;
         let fitting = (self.size as f64 * target as f64 / used.max(1) as f64) as usize;
-        let largest = self.size.saturating_mul(GROWTH_MAX).min(self.size_max);
+        self.failed.retain(|(end, _)| *end > self.left.start);
+        let size_max = self.failed.last().map_or(usize::MAX, |(_, size_max)| *size_max);
+        let largest = self.size.saturating_mul(GROWTH_MAX).min(size_max).max(self.size);
         self.size = fitting.clamp(self.size, largest);
     }
 }
@@ -80,6 +83,16 @@ mod tests {
     }
 
     #[test]
+    fn one_dense_unit_does_not_slow_down_the_others() {
+        for dense in [0, 7_777] {
+            let mut bytes = vec![1; 20_000];
+            bytes[dense] = 9_000;
+            let (pieces, failures) = walk(&bytes, 9_000);
+            assert!(pieces.len() + failures < 80, "{} and {failures}", pieces.len());
+        }
+    }
+
+    #[test]
     fn a_piece_does_not_shrink_below_its_least_size() {
         let mut pace = Pace::new(100);
         assert!(pace.shrink(40) && !pace.shrink(40));
@@ -91,7 +104,7 @@ mod tests {
         fn pieces_cover_each_unit_once(bytes in vec(0..100u64, 1..300), room in 100..2_000u64) {
             let (pieces, failures) = walk(&bytes, room);
             prop_assert!(pieces.into_iter().flatten().eq(0..bytes.len()));
-            prop_assert!(failures <= 9);
+            prop_assert!(failures <= 9 + bytes.len() / 4);
         }
     }
 }

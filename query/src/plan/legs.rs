@@ -10,6 +10,7 @@ use proto::labels::METRIC_NAME;
 use super::{Grid, Plan};
 use crate::eval::METADATA_LABELS;
 use crate::functions::Kind;
+use crate::queryable::Aggregate;
 use crate::syntax::{AggregateOp, Expr, ExprKind, Type};
 
 /// Stands for the request of a selector that a plan must not read.
@@ -138,6 +139,17 @@ impl Plan {
         }
     }
 
+    /// Whether an expression only sums up counters for a function around its subquery. Downsampled
+    /// counters, and those of HA pairs, go on from the start of each read, so two pieces of time
+    /// would not fit together.
+    fn sums_counters(&self, expr: &Expr) -> bool {
+        match &expr.without_parens().kind {
+            ExprKind::Selector(selector) => self.aggregate_of(selector) == Aggregate::Counter,
+            ExprKind::Aggregate { op: AggregateOp::Sum, expr, .. } => self.sums_counters(expr),
+            _ => false,
+        }
+    }
+
     fn may_collide_within(&self, expr: &Expr) -> bool {
         self.may_collide(expr) || expr.children().any(|child| self.may_collide_within(child))
     }
@@ -188,6 +200,7 @@ impl Plan {
                 if !expr.invariant
                     && !reads_nothing(expr)
                     && kind_of(expr.without_parens()).is_none()
+                    && !self.sums_counters(expr)
                 {
                     return legs.push(Leg {
                         path: [path, &[0][..]].concat(),
@@ -290,6 +303,8 @@ mod tests {
             ("info(x)", "Rows x", 1),
             ("absent_over_time(x[1h])", "Absent absent_over_time(x[1h])", 0),
             ("max_over_time(sum(x / x)[1h:1m])", "Steps sum(x / x)", 0),
+            ("increase(sum(sum by (g) (x))[5d:1h])", "Fold sum by (g) (x)", 0),
+            ("max_over_time(sum(sum by (g) (x))[5d:1h])", "Steps sum(sum by (g) (x))", 0),
             ("x[1h]", "", 1),
         ] {
             let (legs, rest) = plan(query).legs();

@@ -73,7 +73,8 @@ impl Run {
     /// Asks all nodes side by side. Returns the warnings and errors.
     pub(super) fn ask(&mut self, hosts: &[Arc<Host>], all: &[Question]) -> Result<Vec<String>> {
         let now_ms = self.site.now_ms();
-        let asked = Vec::from_iter(hosts.iter().flat_map(|host| all.iter().map(move |q| (host, *q))));
+        let asked =
+            Vec::from_iter(hosts.iter().flat_map(|host| all.iter().map(move |q| (host, *q))));
         let calls = asked.iter().map(|(host, question)| question.call(host, now_ms));
         let replies = self.site.send_all(calls.collect())?;
         let mut troubles = Vec::new();

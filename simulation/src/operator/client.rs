@@ -119,6 +119,10 @@ impl Site {
         let until_ms = self.deadline_ms();
         loop {
             let host = self.any_node();
+            if host.running().is_none() {
+                self.pass_before(until_ms, 200, "no node runs")?;
+                continue;
+            }
             let reply = self.send(call(&host))?;
             if reply.is_success() || reply.is_refusal() {
                 return Ok(reply);

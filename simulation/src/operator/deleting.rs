@@ -149,16 +149,23 @@ impl Run {
             }
             let disks = Vec::from_iter(state.findings_on_disks().map(|(_, found)| &found.left));
             let bucket = Vec::from_iter(state.findings_in_buckets().map(|(_, found)| &found.left));
-            self.site.pass_before(until_ms, 2_000, &format!("erasing waits: {disks:?} {bucket:?}"))?;
+            self.site.pass_before(
+                until_ms,
+                2_000,
+                &format!("erasing waits: {disks:?} {bucket:?}"),
+            )?;
         }
         let model = &self.model;
-        let kept = model.samples.keys().filter(|it| !model.is_deleted(it)).chain(model.buried.keys());
+        let kept =
+            model.samples.keys().filter(|it| !model.is_deleted(it)).chain(model.buried.keys());
         let kept = BTreeSet::from_iter(kept.map(|sample| &sample.user));
         let users = model.deletions.iter().map(|deletion| &deletion.user);
         let erased = Vec::from_iter(users.filter(|user| !kept.contains(user)));
         for (path, bytes) in self.stored_files() {
             let mut erased = erased.iter();
-            if let Some(user) = erased.find(|it| bytes.windows(it.len()).any(|w| w == it.as_bytes())) {
+            if let Some(user) =
+                erased.find(|it| bytes.windows(it.len()).any(|w| w == it.as_bytes()))
+            {
                 let text = format!("all deletions are done, and {path} has the label {user}");
                 return Err(Violation::new("I41", text).into());
             }

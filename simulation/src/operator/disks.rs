@@ -89,7 +89,8 @@ impl Run {
         self.wait_for_backup()?;
         let disks = [self.site.nodes[0].disk.durable()];
         let mut records = self.site.store.objects(None);
-        records.retain(|path, _| path.ends_with("/heartbeat.json") || path.ends_with("/backup.json"));
+        records
+            .retain(|path, _| path.ends_with("/heartbeat.json") || path.ends_with("/backup.json"));
         self.write_now()?;
         self.upload()?;
         self.write_now()?;
@@ -149,7 +150,9 @@ impl Run {
         let before = self.clusters_in_bucket();
         let stranger = self.start_beside("stranger", &MemoryFiles::default(), false);
         self.site.pass(20_000)?;
-        if let Some((path, _)) = self.clusters_in_bucket().iter().find(|it| !before.contains_key(it.0)) {
+        if let Some((path, _)) =
+            self.clusters_in_bucket().iter().find(|it| !before.contains_key(it.0))
+        {
             return Err(Violation::new("I38", format!("a second cluster wrote {path}")).into());
         }
         self.check_bystander(&stranger)

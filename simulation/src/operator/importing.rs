@@ -44,7 +44,8 @@ impl OldBlock {
             }
         };
         let time_ms = EPOCH_MS - AGES[number] * DAY_MS + DAY_MS / 2 + 1_000 * number as i64;
-        let samples = (0..SERIES).map(|series| Sample { owner, user: user.clone(), series, time_ms });
+        let samples =
+            (0..SERIES).map(|series| Sample { owner, user: user.clone(), series, time_ms });
         let series = (0..SERIES).map(|series| {
             let pairs = [("__name__", "m"), ("series", &series.to_string()), ("user", &user)];
             let chunk = storage::chunk::encode([(time_ms, 1.0)]).expect("a chunk has room");
@@ -123,7 +124,8 @@ impl Run {
 
     pub(super) fn adopt(&mut self) -> Result<()> {
         let named = Adoption::Named(self.random.pick(TENANTS));
-        let adoption = self.random.weighted([(5, named), (2, Adoption::ByEnv), (1, Adoption::None)]);
+        let adoption =
+            self.random.weighted([(5, named), (2, Adoption::ByEnv), (1, Adoption::None)]);
         let path = match adoption {
             Adoption::None => "/api/v1/granary/bucket/release".to_owned(),
             Adoption::Named(tenant) => format!("/api/v1/granary/bucket/adopt?tenant={tenant}"),

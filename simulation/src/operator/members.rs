@@ -61,7 +61,8 @@ impl Run {
         // One that was about to become final may do so.
         let state = self.site.state();
         let young = state.series_deletions().filter(|it| {
-            pending.contains(&it.selectors[0]) && self.site.now_ms() - it.created_ms < DELAY_MS * 3 / 2
+            pending.contains(&it.selectors[0])
+                && self.site.now_ms() - it.created_ms < DELAY_MS * 3 / 2
         });
         self.undo_after_outage(young.flat_map(|it| it.selectors.clone()).collect())
     }
@@ -165,7 +166,8 @@ impl Run {
     pub(super) fn remove_members(&mut self, ids: impl IntoIterator<Item = NodeId>) -> Result<()> {
         let until_ms = self.site.deadline_ms();
         for id in ids {
-            while self.site.state().members.get(&id).is_some_and(|it| it.state != MemberState::Lost) {
+            while self.site.state().members.get(&id).is_some_and(|it| it.state != MemberState::Lost)
+            {
                 self.site.pass_before(until_ms, 1_000, "a node cannot be removed")?;
                 self.site.try_command(&format!("/api/v1/granary/nodes/{id}/remove"))?;
             }

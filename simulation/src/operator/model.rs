@@ -123,7 +123,11 @@ impl Model {
     /// Lets the buried samples of these owners be shown again.
     pub fn unbury(&mut self, is_wanted: impl Fn(Owner) -> bool, is_sure: bool) {
         for (sample, fate) in self.buried.iter().filter(|(sample, _)| is_wanted(sample.owner)) {
-            self.samples.entry(sample.clone()).or_insert(if is_sure { *fate } else { Fate::Unsure });
+            self.samples.entry(sample.clone()).or_insert(if is_sure {
+                *fate
+            } else {
+                Fate::Unsure
+            });
         }
     }
 

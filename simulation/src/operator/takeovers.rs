@@ -36,7 +36,8 @@ impl Run {
         self.wait_until_founded()?;
         // A single node would use a directory at once.
         if self.site.is_private || self.sometimes(60, "restored from a copy") {
-            self.site.command(&format!("/api/v1/granary/cluster/restore?from={first}&force=true"))?;
+            self.site
+                .command(&format!("/api/v1/granary/cluster/restore?from={first}&force=true"))?;
             self.site.wait_until_ready()?;
         }
         self.standby = Some(Standby(self.site.stop_all()));
@@ -87,7 +88,10 @@ impl Run {
         let state = self.site.state();
         let groups = &mut self.model.rule_groups;
         groups.values_mut().for_each(|is_set| *is_set &= !is_claim);
-        state.rules.all().for_each(|(key, _)| _ = groups.entry((key.tenant, key.name)).or_default());
+        state
+            .rules
+            .all()
+            .for_each(|(key, _)| _ = groups.entry((key.tenant, key.name)).or_default());
         self.undo_after_outage(if is_long { pending } else { Vec::new() })?;
         self.accept_loss()?;
         self.wait_for_backup()

@@ -100,7 +100,8 @@ impl Run {
     pub(super) fn change_rules(&mut self) -> Result<()> {
         let tenant = self.random.pick(TENANTS);
         let name = self.random.pick(["g", "h"]);
-        let is_set = self.model.rule_groups.entry((tenant.to_owned(), name.to_owned())).or_default();
+        let is_set =
+            self.model.rule_groups.entry((tenant.to_owned(), name.to_owned())).or_default();
         *is_set = !*is_set;
         let is_set = *is_set;
         let group = format!("{{name: {name}, rules: [{{alert: A, expr: 'none > 0'}}]}}");

@@ -29,6 +29,8 @@ const EXTENSION_RESULT_CRC: &str = "granary_result_crc32c";
 const TAG: u128 = 0b10000_11000_01010_10101_01010 << 55;
 /// The same bits in the ULIDs of imported blocks and of their sources: `1MPRT`.
 const IMPORT_TAG: u128 = 0b00001_10100_10110_11000_11010 << 55;
+/// The same in a result of blocks of others whose ULID is older than its job: `BACKD`.
+const BACKDATED_TAG: u128 = 0b01011_01010_01100_10011_01101 << 55;
 const TAG_MASK: u128 = ((1 << 25) - 1) << 55;
 
 /// A ULID that shows its block to be granary's. Of its sources a merged block keeps only the ULIDs.
@@ -47,6 +49,15 @@ pub(crate) fn tagged_as_import(ulid: Ulid) -> Ulid {
 
 pub(crate) fn is_tagged_as_import(ulid: Ulid) -> bool {
     ulid.0 & TAG_MASK == IMPORT_TAG
+}
+
+/// A ULID whose time is that of the block which it replaces.
+pub(crate) fn tagged_as_backdated(ulid: Ulid) -> Ulid {
+    Ulid(ulid.0 & !TAG_MASK | BACKDATED_TAG)
+}
+
+pub(crate) fn is_tagged_as_backdated(ulid: Ulid) -> bool {
+    ulid.0 & TAG_MASK == BACKDATED_TAG
 }
 
 /// The content of `meta.json`. Unknown fields are dropped, since granary rewrites no block.
@@ -223,6 +234,11 @@ impl BlockMeta {
     /// Granary's section, if granary wrote this very block.
     pub fn extension(&self) -> Option<&Value> {
         self.own_extensions()?.get(EXTENSION)
+    }
+
+    /// The node that has cut this very block from its head.
+    pub(crate) fn node(&self) -> Option<u64> {
+        u64::from_str_radix(self.extension()?.get("node")?.as_str()?, 16).ok()
     }
 
     /// Extensions that describe this block. Thanos copies those of granary's blocks into the blocks

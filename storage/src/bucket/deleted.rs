@@ -1,10 +1,11 @@
 //! Tells the blocks of deleted tenants from the others.
 //!
 //! A name may be used again once its deletion has ended. But an upload or a job that had paused may
-//! still bring old samples then. ULIDs give them away: nodes date each new block and each result of
-//! a job after the end of the last deletion.
+//! still bring old samples then, and so may a copy of the bucket. ULIDs give them away: nodes date
+//! each new block and each result of a job after the end of the last deletion.
 
 pub(super) mod erasure;
+pub(super) mod plan;
 
 use std::collections::BTreeMap;
 
@@ -12,7 +13,7 @@ use proto::TenantName;
 use ulid::Ulid;
 
 use super::listing::{ListedBlock, Listing};
-use crate::block::ReadOptions;
+use crate::block::{ReadOptions, is_tagged_as_backdated};
 
 /// When the deletion of each tenant ended, in milliseconds since 1970; `None` while it goes on.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -30,7 +31,12 @@ pub struct DeletedBlock {
 }
 
 impl DeletedTenants {
-    pub(super) fn has(&self, tenant: &TenantName, block: &ListedBlock) -> bool {
+    pub(super) fn has(
+        &self,
+        tenant: &TenantName,
+        block: &ListedBlock,
+        options: &ReadOptions,
+    ) -> bool {
         match self.0.get(tenant) {
             None => false,
             Some(None) => true,
@@ -41,21 +47,33 @@ impl DeletedTenants {
                 if block.has_only_samples_of_nodes() {
                     return block.origins().all(|(_, id)| id.timestamp_ms() as i64 <= *ended_ms);
                 }
-                // Imported and foreign samples that arrive later are meant to be read, and their
-                // sources may be of any age. So only the start of a job tells. A block that does
-                // not name its tenant may have had another one until it was adopted anew.
-                block.is_result
-                    && block.ulid.timestamp_ms() as i64 <= *ended_ms
-                    && block.labels.values().any(|value| value == tenant.as_str())
+                // Their sources may be of any age, so only the block's own time tells.
+                let is_old = block.ulid.timestamp_ms() as i64 <= *ended_ms;
+                if block.is_imported() {
+                    return is_old && !journal::planted!("imports-outlive-their-tenant");
+                }
+                if journal::planted!("deletion-takes-adopted-blocks") {
+                    return is_old && block.is_result;
+                }
+                // Blocks of others that arrive later are meant to be read, and so are their
+                // rewrites. One that does not name its tenant may have had another one.
+                is_old
+                    && block.is_result
+                    && !is_tagged_as_backdated(block.ulid)
+                    && block.labels.contains_key(&options.tenant_label)
             }
         }
     }
 
-    fn tenant_of(&self, block: &ListedBlock, options: &ReadOptions) -> Option<TenantName> {
+    pub(super) fn tenant_of(
+        &self,
+        block: &ListedBlock,
+        options: &ReadOptions,
+    ) -> Option<TenantName> {
         if self.0.is_empty() || !block.has_meta {
             return None;
         }
-        options.tenant_of(&block.labels).ok().filter(|tenant| self.has(tenant, block))
+        options.tenant_of(&block.labels).ok().filter(|tenant| self.has(tenant, block, options))
     }
 
     /// Their blocks in a list.
@@ -96,6 +114,8 @@ impl Listing {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::block::tests::options;
+    use crate::block::{tagged_as_backdated, tagged_as_import};
 
     #[test]
     fn after_the_end_only_blocks_of_nodes_with_none_but_old_sources_count() {
@@ -115,30 +135,40 @@ mod tests {
                 ..ListedBlock::default()
             };
             let deleted = DeletedTenants([(tenant.clone(), ended_ms)].into());
-            assert_eq!(deleted.has(&tenant, &block), expected, "{ended_ms:?} {times:?}");
-            assert!(!deleted.has(&TenantName::new("b").unwrap(), &block));
+            assert_eq!(
+                deleted.has(&tenant, &block, &options()),
+                expected,
+                "{ended_ms:?} {times:?}"
+            );
+            assert!(!deleted.has(&TenantName::new("b").unwrap(), &block, &options()));
         }
     }
 
     #[test]
-    fn the_result_of_a_job_that_began_before_the_end_is_old_whatever_its_sources() {
+    fn after_the_end_older_imports_count_and_of_others_only_old_results_that_name_the_tenant() {
         let tenant = TenantName::new("a").unwrap();
         let deleted = DeletedTenants([(tenant.clone(), Some(10))].into());
-        for (is_result, began_ms, label, expected) in [
-            (true, 10, "a", true),
-            (true, 11, "a", false),
-            (false, 10, "a", false),
-            (true, 10, "adopted", false),
+        let [old, new] = [10, 11].map(|time_ms| Ulid::from_parts(time_ms, 1));
+        let import = tagged_as_import(Ulid(1));
+        // Whether a job wrote the block, its ULID, its source, and its label with the value `a`.
+        for (is_result, ulid, source, label, expected) in [
+            (true, old, new, "tenant_id", true),
+            (true, new, old, "tenant_id", false),
+            (false, old, old, "tenant_id", false),
+            (true, old, old, "env", false),
+            (true, tagged_as_backdated(old), old, "tenant_id", false),
+            (false, old, import, "tenant_id", true),
+            (false, new, import, "tenant_id", false),
         ] {
             let block = ListedBlock {
-                ulid: Ulid::from_parts(began_ms, 1),
-                sources: vec![Ulid::from_parts(1, 1), Ulid::from_parts(99, 1)],
-                labels: std::sync::Arc::new([("tenant_id".to_owned(), label.to_owned())].into()),
+                ulid,
+                sources: vec![source],
+                labels: std::sync::Arc::new([(label.to_owned(), "a".to_owned())].into()),
                 is_result,
                 has_meta: true,
                 ..ListedBlock::default()
             };
-            assert_eq!(deleted.has(&tenant, &block), expected, "{is_result} {began_ms} {label}");
+            assert_eq!(deleted.has(&tenant, &block, &options()), expected, "{block:?}");
         }
     }
 }

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use ulid::Ulid;
 
 use super::access::{is_refusal, is_refused};
+use super::arrivals::Arrivals;
 use super::deleted::erasure::JOB_FILE;
 use super::marks::{
     NO_COMPACT_FILE, NO_DOWNSAMPLE_FILE, NoCompact, Reason, deletion_mark, no_compact,
@@ -65,6 +66,9 @@ pub struct ListedBlock {
     pub is_of_nodes: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) origin: Option<Origin>,
+    /// The node that has cut and uploaded it. Lists of earlier builds name none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) node: Option<u64>,
     /// Its compaction level. Lists of earlier builds have none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) level: Option<u32>,
@@ -81,6 +85,9 @@ pub struct ListedBlock {
     pub(super) no_compact: Option<NoCompact>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) no_downsample: bool,
+    /// Whether those two marks keep it from other compactors while it is in the trash.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_held: bool,
     /// See [`BlockMeta::is_result`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_result: bool,
@@ -103,6 +110,7 @@ impl ListedBlock {
             labels: Arc::new(thanos.map(|thanos| thanos.labels.clone()).unwrap_or_default()),
             is_of_nodes: meta.is_of_nodes(),
             origin: None,
+            node: meta.node(),
             level: Some(meta.compaction.level),
             chunk_bytes_max: thanos.map_or(0, |thanos| thanos.index_stats.chunk_max_size),
             index_bytes: sizes.get(INDEX_FILE).copied().unwrap_or_default(),
@@ -111,6 +119,7 @@ impl ListedBlock {
             own_mark: None,
             no_compact: None,
             no_downsample: false,
+            is_held: false,
             is_result: meta.is_result(),
             damage: wrong_file(meta, sizes),
             has_meta: true,
@@ -161,6 +170,7 @@ impl ListedBlock {
     pub(super) fn is_reliable(&self) -> bool {
         self.marked_s.is_none()
             && self.damage.is_none()
+            && !self.is_held
             && self.no_compact != Some(NoCompact::Damaged)
     }
 
@@ -191,6 +201,7 @@ pub struct Listing {
     /// Those with an index, but no deletion mark and no job's note: they may be the only copy.
     pub(super) indexed: BTreeSet<Ulid>,
     pub(super) vanished: Vanished,
+    pub(super) arrivals: Arrivals,
 }
 
 /// Keeps one copy of equal labels.
@@ -342,11 +353,14 @@ async fn read(bucket: &Bucket, unread: Unread) -> Result<Option<ListedBlock>, St
     block.own_mark = mark.and_then(|mark| mark.reason);
     block.no_downsample = sizes.contains_key(NO_DOWNSAMPLE_FILE);
     block.no_compact = None;
+    block.is_held = false;
     if sizes.contains_key(NO_COMPACT_FILE) {
-        block.no_compact = Some(match no_compact(store, ulid).await {
-            Err(error) if is_refusal(&error) => NoCompact::ByOthers,
+        let (why, is_held) = match no_compact(store, ulid).await {
+            Err(error) if is_refusal(&error) => (NoCompact::ByOthers, false),
             found => found?,
-        });
+        };
+        block.no_compact = Some(why);
+        block.is_held = is_held;
     }
     Ok(Some(block))
 }

@@ -16,6 +16,10 @@ pub(super) const NO_COMPACT_FILE: &str = "no-compact-mark.json";
 /// Name of the file that keeps a block from being downsampled.
 pub(super) const NO_DOWNSAMPLE_FILE: &str = "no-downsample-mark.json";
 const OWN_PREFIX: &str = "granary: ";
+/// The `details` of the marks of a block in the trash. With that prefix it would count as damaged.
+const HELD: &str = "in the trash of granary";
+/// The `details` of the deletion mark of a block that is being erased.
+pub(super) const TENANT_DELETED: &str = "granary: tenant deleted";
 
 /// Why granary has marked a block for deletion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -123,14 +127,49 @@ pub(super) async fn unmark(store: &dyn ObjectStore, ulid: Ulid) -> Result<(), St
     unless_gone(store.delete(&path).await).map_err(|error| failed("delete", &path, error))
 }
 
-/// Who has written the [`NO_COMPACT_FILE`] of a block.
+/// Who has written the [`NO_COMPACT_FILE`] of a block, and whether that was [`hold`].
 pub(super) async fn no_compact(
     store: &dyn ObjectStore,
     ulid: Ulid,
-) -> Result<NoCompact, StorageError> {
+) -> Result<(NoCompact, bool), StorageError> {
     let mark = fetch(store, ulid, NO_COMPACT_FILE).await?.unwrap_or_default();
     let is_own = mark["details"].as_str().is_some_and(|text| text.starts_with(OWN_PREFIX));
-    Ok(if is_own { NoCompact::Damaged } else { NoCompact::ByOthers })
+    Ok((if is_own { NoCompact::Damaged } else { NoCompact::ByOthers }, mark["details"] == HELD))
+}
+
+/// Keeps Thanos from merging or downsampling a block. A deletion mark would make it delete the
+/// block.
+pub(super) async fn hold(
+    store: &dyn ObjectStore,
+    ulid: Ulid,
+    now_ms: i64,
+) -> Result<(), StorageError> {
+    let files = [(NO_DOWNSAMPLE_FILE, "no_downsample_time"), (NO_COMPACT_FILE, "no_compact_time")];
+    for (name, time) in files {
+        if fetch(store, ulid, name).await?.is_none() {
+            let mark = serde_json::json!({
+                "id": ulid.to_string(),
+                "version": 1,
+                "details": HELD,
+                time: now_ms.div_euclid(1_000),
+                "reason": "manual",
+            });
+            put(store, &object_path(ulid, name), Bytes::from(mark.to_string())).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Takes back [`hold`], and the deletion mark that a replica of the bucket may have kept.
+pub(super) async fn release(store: &dyn ObjectStore, ulid: Ulid) -> Result<(), StorageError> {
+    for name in [DELETION_MARK_FILE, NO_DOWNSAMPLE_FILE, NO_COMPACT_FILE] {
+        let mark = fetch(store, ulid, name).await?.unwrap_or_default();
+        if mark["details"] == HELD || mark["details"] == TENANT_DELETED {
+            let path = object_path(ulid, name);
+            unless_gone(store.delete(&path).await).map_err(|e| failed("delete", &path, e))?;
+        }
+    }
+    Ok(())
 }
 
 /// Keeps a block that cannot be read out of all jobs.

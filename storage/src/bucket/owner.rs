@@ -1,4 +1,5 @@
-//! The cluster to which a bucket belongs: the one that has `granary/<id>/bucket.json` there.
+//! The cluster to which a bucket belongs: the one that has `granary/<id>/bucket.json` there. A
+//! replica of the bucket keeps the markers of all earlier owners, so each has a higher number.
 //!
 //! Without this, nodes that are started with the bucket of another cluster would mix their tenants
 //! into its history.
@@ -17,6 +18,7 @@ pub(super) const FOLDER: &str = "granary";
 const FILE: &str = "bucket.json";
 /// Other clusters may read and upload beside it, but they compact and delete nothing.
 const PRIVATE_FILE: &str = "private.json";
+const BYTES_MAX: u64 = 4_096;
 
 /// The object by which a cluster recognises its bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,6 +27,38 @@ pub enum Marker {
     Owner,
     /// In a directory of one node.
     Private,
+}
+
+/// A marker that the bucket has.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct FoundMarker {
+    /// Its cluster.
+    pub cluster: String,
+    /// Its kind.
+    pub marker: Marker,
+    /// The number of the takeover that wrote it; 0 if it names none.
+    pub takeover: u64,
+    /// When it was written, milliseconds since 1970.
+    pub written_ms: i64,
+}
+
+impl FoundMarker {
+    /// A marker with these properties.
+    pub fn new(cluster: &str, marker: Marker, takeover: u64, written_ms: i64) -> FoundMarker {
+        FoundMarker { cluster: cluster.to_owned(), marker, takeover, written_ms }
+    }
+
+    /// The markers of all clusters.
+    pub async fn all(store: &dyn ObjectStore) -> Result<Vec<FoundMarker>, StorageError> {
+        let mut found = Vec::new();
+        for cluster in Marker::all_clusters(store).await? {
+            for marker in [Marker::Owner, Marker::Private] {
+                found.extend(marker.find(store, &cluster).await?);
+            }
+        }
+        Ok(found)
+    }
 }
 
 impl Marker {
@@ -38,19 +72,47 @@ impl Marker {
         store: &dyn ObjectStore,
         cluster: &str,
     ) -> Result<Option<i64>, StorageError> {
+        Ok(self.find(store, cluster).await?.map(|found| found.written_ms))
+    }
+
+    /// That of a cluster; `None` if it is missing.
+    pub async fn find(
+        self,
+        store: &dyn ObjectStore,
+        cluster: &str,
+    ) -> Result<Option<FoundMarker>, StorageError> {
         let path = self.path(cluster);
-        // Not HEAD: its errors have no body, which would name the cause.
-        match store.get(&path).await {
-            Ok(object) => Ok(Some(object.meta.last_modified.timestamp_millis())),
-            Err(object_store::Error::NotFound { .. }) => Ok(None),
-            Err(error) => Err(failed("look for", &path, error)),
+        let object = match store.get(&path).await {
+            Err(object_store::Error::NotFound { .. }) => return Ok(None),
+            object => object.map_err(|error| failed("look for", &path, error))?,
+        };
+        let written_ms = object.meta.last_modified.timestamp_millis();
+        let mut content = serde_json::Value::Null;
+        if object.meta.size <= BYTES_MAX {
+            let bytes = object.bytes().await.map_err(|error| failed("read", &path, error))?;
+            content = serde_json::from_slice(&bytes).unwrap_or_default();
         }
+        let takeover = content["takeover"].as_u64().unwrap_or(0);
+        Ok(Some(FoundMarker::new(cluster, self, takeover, written_ms)))
     }
 
     /// Writes it for a cluster.
     pub async fn write(self, store: &dyn ObjectStore, cluster: &str) -> Result<(), StorageError> {
-        let content = serde_json::json!({ "version": 1, "cluster": cluster }).to_string();
-        put(store, &self.path(cluster), content.into()).await
+        self.write_numbered(store, cluster, 0).await
+    }
+
+    /// The same with the number of a takeover.
+    pub async fn write_numbered(
+        self,
+        store: &dyn ObjectStore,
+        cluster: &str,
+        takeover: u64,
+    ) -> Result<(), StorageError> {
+        let mut content = serde_json::json!({ "version": 1, "cluster": cluster });
+        if takeover > 0 {
+            content["takeover"] = takeover.into();
+        }
+        put(store, &self.path(cluster), content.to_string().into()).await
     }
 
     /// The clusters that have a folder in the bucket, with or without a marker.

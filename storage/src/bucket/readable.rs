@@ -7,6 +7,7 @@ use proto::TenantName;
 use ulid::Ulid;
 
 use super::deleted::DeletedTenants;
+use super::digests::Digests;
 use super::listing::{ListedBlock, Listing};
 use super::marks::Reason;
 use super::origin::{Origin, split_blocks};
@@ -92,6 +93,8 @@ pub(super) struct ReadableBlocks {
     /// Number of blocks that are left out: no external label gives them a tenant.
     pub(super) foreign: usize,
     pub(super) damaged: DamagedBlocks,
+    pub(super) listed_ms: i64,
+    pub(super) digests: Digests,
     pub(super) version: u64,
     pub(super) repairs: u64,
 }
@@ -104,7 +107,7 @@ impl ReadableBlocks {
         deleted: Arc<DeletedTenants>,
         listed_ms: i64,
     ) -> ReadableBlocks {
-        let mut all = ReadableBlocks { options, deleted, ..ReadableBlocks::default() };
+        let mut all = ReadableBlocks { options, deleted, listed_ms, ..ReadableBlocks::default() };
         let replaced = replaced(listing);
         // Most blocks have labels that others have, too.
         let mut tenants = BTreeMap::new();
@@ -139,9 +142,10 @@ impl ReadableBlocks {
                 all.foreign += 1;
                 continue;
             };
-            if all.deleted.has(&tenant, block) {
+            if all.deleted.has(&tenant, block, &all.options) {
                 continue;
             }
+            all.digests.add(block, &tenant);
             let stream = streams.number_of(block, &all.options);
             let readable = Readable { block: block.clone(), tenant, stream };
             if let Some(why) = &block.damage {
@@ -158,10 +162,11 @@ impl ReadableBlocks {
         for gone in &listing.vanished.blocks {
             let block = Arc::new(gone.block.clone());
             let tenant = tenant_of(&block, &all.options);
-            let tenant = tenant.filter(|tenant| !all.deleted.has(tenant, &block));
+            let tenant = tenant.filter(|tenant| !all.deleted.has(tenant, &block, &all.options));
             let stream = streams.number_of(&block, &all.options);
             all.vanished.extend(tenant.map(|tenant| Readable { block, tenant, stream }));
         }
+        all.digests.add_vanished(all.vanished.len());
         let blocks = by_stream(all.blocks.values().chain(&all.vanished));
         all.split = blocks.flat_map(|blocks| split_blocks(blocks.into_iter())).collect();
         all.find_merged();

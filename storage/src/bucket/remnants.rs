@@ -66,6 +66,7 @@ impl ListedBlock {
             _ if !is_own || is_mixed => Obstacle::NotOwned,
             (Some(_), Some(Reason::Replaced)) => Obstacle::Replaced,
             (Some(_), _) => Obstacle::Marked,
+            _ if self.is_held => Obstacle::Marked,
             _ if !self.is_reliable() => Obstacle::Damaged,
             _ if self.no_compact == Some(NoCompact::ByOthers) => Obstacle::NoCompact,
             _ => Obstacle::NotRewritten,

@@ -15,6 +15,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use ulid::Ulid;
 
+use super::arrivals::Arrivals;
 use super::listing::{KnownLabels, ListedBlock, Listing, ulid_texts};
 use super::owner::path_of;
 use super::upload::put;
@@ -33,6 +34,8 @@ const PART_END_ZEROS: u32 = 11;
 const READS_MAX: usize = 8;
 /// Most objects that are deleted for one list, which waits for that.
 const DELETIONS_MAX: usize = 64;
+/// Most objects that are read in search of the newest list.
+const SEARCHED_MAX: usize = 1_000;
 /// How long objects stay that no list names any more, in seconds. A slow node may still read them.
 const UNUSED_S: i64 = 86_400;
 
@@ -55,6 +58,8 @@ struct Root {
     indexed: BTreeSet<Ulid>,
     #[serde(default, skip_serializing_if = "Vanished::is_default")]
     vanished: Vanished,
+    #[serde(default, skip_serializing_if = "Arrivals::is_default")]
+    arrivals: Arrivals,
 }
 
 /// A part that this node has saved or loaded.
@@ -70,6 +75,7 @@ struct Last {
     partial: BTreeSet<Ulid>,
     indexed: BTreeSet<Ulid>,
     vanished: Vanished,
+    arrivals: Arrivals,
     parts: Vec<Arc<Part>>,
 }
 
@@ -78,6 +84,7 @@ pub struct SavedLists {
     store: Arc<dyn ObjectStore>,
     cluster: String,
     copies: CacheDir,
+    keeps_copies: bool,
     last: Mutex<Arc<Last>>,
     /// Of all loaded parts: among thousands of tenants, few blocks of one part have equal labels.
     labels: Arc<Mutex<KnownLabels>>,
@@ -92,10 +99,47 @@ impl SavedLists {
             store,
             cluster,
             copies,
+            keeps_copies: true,
             last: Mutex::default(),
             labels: Arc::default(),
             unused: Mutex::default(),
         }
+    }
+
+    /// Leaves the disk alone.
+    #[must_use]
+    pub fn without_copies(self) -> SavedLists {
+        SavedLists { keeps_copies: false, ..self }
+    }
+
+    /// Makes the next list be written whole: the bucket may be another one by now.
+    pub fn forget(&self) {
+        *self.last.lock() = Arc::default();
+    }
+
+    /// The newest list of which the bucket has all parts. A replica of the bucket may lack some.
+    pub async fn newest(&self) -> Result<Option<Listing>, StorageError> {
+        let folder = path_of(&self.cluster, "list");
+        let objects: Vec<_> = self
+            .store
+            .list(Some(&folder))
+            .try_collect()
+            .await
+            .map_err(|e| failed("list", &folder, e))?;
+        let ulids = objects.iter().filter_map(|object| object.location.filename()?.parse().ok());
+        for ulid in BTreeSet::from_iter(ulids).into_iter().rev().take(SEARCHED_MAX) {
+            let bytes = match self.fetch(ulid).await {
+                Err(error) if is_damage(&error) => continue,
+                bytes => bytes?,
+            };
+            let key = ListKey { ulid, crc32c: crc32c::crc32c(&bytes) };
+            if serde_json::from_slice::<Root>(&bytes).is_ok()
+                && let Some(listing) = self.load(key).await?
+            {
+                return Ok(Some(listing));
+            }
+        }
+        Ok(None)
     }
 
     /// Saves a list. `draw` gives new ULIDs.
@@ -124,7 +168,8 @@ impl SavedLists {
             && parts.len() == last.parts.len()
             && listing.partial == last.partial
             && listing.indexed == last.indexed
-            && listing.vanished == last.vanished;
+            && listing.vanished == last.vanished
+            && listing.arrivals == last.arrivals;
         if let Some(root) = last.root.filter(|_| is_same) {
             return Ok(root);
         }
@@ -134,13 +179,15 @@ impl SavedLists {
             partial: listing.partial.clone(),
             indexed: listing.indexed.clone(),
             vanished: listing.vanished.clone(),
+            arrivals: listing.arrivals.clone(),
         };
         let json = serde_json::to_vec(&root);
         let json = json.map_err(|error| StorageError::Invalid(error.to_string()))?;
         let (key, bytes) = self.write(draw(), json.into()).await?;
-        let Root { partial, indexed, vanished, .. } = root;
+        let Root { partial, indexed, vanished, arrivals, .. } = root;
         written.push((key.ulid, bytes));
-        self.keep(Last { root: Some(key), partial, indexed, vanished, parts }, written).await;
+        self.keep(Last { root: Some(key), partial, indexed, vanished, arrivals, parts }, written)
+            .await;
         Ok(key)
     }
 
@@ -164,7 +211,7 @@ impl SavedLists {
             let root_of = |error: serde_json::Error| {
                 StorageError::corrupt(self.path(key.ulid).as_ref(), error.to_string())
             };
-            let Root { parts: keys, partial, indexed, vanished } =
+            let Root { parts: keys, partial, indexed, vanished, arrivals } =
                 serde_json::from_slice(&root).map_err(root_of)?;
             let mut written = Vec::from_iter(is_new.then_some((key.ulid, root)));
             let mut known = BTreeMap::new();
@@ -182,7 +229,11 @@ impl SavedLists {
                 parts.push(part);
             }
             drop(reads);
-            self.keep(Last { root: Some(key), partial, indexed, vanished, parts }, written).await;
+            self.keep(
+                Last { root: Some(key), partial, indexed, vanished, arrivals, parts },
+                written,
+            )
+            .await;
         }
         let last = self.last.lock().clone();
         let blocks = last.parts.iter().flat_map(|part| &part.blocks);
@@ -192,6 +243,7 @@ impl SavedLists {
             partial: last.partial.clone(),
             indexed: last.indexed.clone(),
             vanished: last.vanished.clone(),
+            arrivals: last.arrivals.clone(),
         })
     }
 
@@ -256,13 +308,19 @@ impl SavedLists {
         if let Some(copy) = copy.filter(|bytes| is_whole(bytes)) {
             return Ok((copy.into(), false));
         }
-        let path = self.path(key.ulid);
-        let object = self.store.get(&path).await.map_err(|e| failed("read", &path, e))?;
-        let bytes = object.bytes().await.map_err(|e| failed("read", &path, e))?;
+        let bytes = self.fetch(key.ulid).await?;
         match is_whole(&bytes) {
             true => Ok((bytes, true)),
-            false => Err(StorageError::corrupt(path.as_ref(), "its checksum is wrong")),
+            false => {
+                Err(StorageError::corrupt(self.path(key.ulid).as_ref(), "its checksum is wrong"))
+            }
         }
+    }
+
+    async fn fetch(&self, ulid: Ulid) -> Result<Bytes, StorageError> {
+        let path = self.path(ulid);
+        let object = self.store.get(&path).await.map_err(|e| failed("read", &path, e))?;
+        object.bytes().await.map_err(|e| failed("read", &path, e))
     }
 
     /// Remembers a list, and keeps copies of its objects on this disk.
@@ -271,6 +329,9 @@ impl SavedLists {
         let used: BTreeSet<String> = keys.map(|key| key.ulid.to_string()).collect();
         *self.last.lock() = Arc::new(last);
         self.labels.lock().forget_unused();
+        if !self.keeps_copies {
+            return;
+        }
         let CacheDir { files, dir, .. } = self.copies.clone();
         let kept = self.copies.blocking.run(move || {
             files.create_dir_all(&dir)?;
@@ -331,106 +392,4 @@ fn decode(
 }
 
 #[cfg(test)]
-mod tests {
-    use journal::Blocking;
-    use journal::files::Files;
-    use journal::files::memory::MemoryFiles;
-    use object_store::memory::InMemory;
-
-    use super::*;
-
-    fn lists(store: &Arc<InMemory>, files: &Arc<MemoryFiles>) -> SavedLists {
-        let cluster = "c1".to_owned();
-        let (files, dir, blocking) = (files.clone(), "/l".into(), Blocking::inline());
-        SavedLists::new(store.clone(), cluster, CacheDir { files, dir, blocking })
-    }
-
-    fn listing(blocks: impl IntoIterator<Item = u128>) -> Listing {
-        let labels = Arc::new(BTreeMap::from([("tenant_id".to_owned(), "a".to_owned())]));
-        let blocks = blocks.into_iter().map(|number| {
-            let ulid = Ulid(number);
-            let sources = vec![ulid];
-            let labels = labels.clone();
-            let has_meta = true;
-            let block = ListedBlock { ulid, sources, labels, has_meta, ..ListedBlock::default() };
-            (ulid, Arc::new(block))
-        });
-        Listing {
-            blocks: blocks.collect(),
-            partial: [Ulid(7)].into(),
-            indexed: [Ulid(7)].into(),
-            ..Listing::default()
-        }
-    }
-
-    fn drawer() -> impl Fn() -> Ulid {
-        let drawn = Mutex::new(1 << 64);
-        move || {
-            *drawn.lock() += 1;
-            Ulid(*drawn.lock())
-        }
-    }
-
-    async fn objects(store: &InMemory) -> Vec<(ObjectPath, i64)> {
-        let all = store.list(None).map_ok(|object| (object.location, 5));
-        all.try_collect().await.unwrap()
-    }
-
-    #[tokio::test]
-    async fn other_nodes_load_what_one_has_saved_and_only_changed_parts_are_written() {
-        let store = Arc::new(InMemory::new());
-        let (disk, other_disk) = (Arc::<MemoryFiles>::default(), Arc::<MemoryFiles>::default());
-        let draw = drawer();
-        let saving = lists(&store, &disk);
-        let first = listing(1..10_000);
-        let key = saving.save(&first, &draw).await.unwrap();
-        assert_eq!(objects(&store).await.len(), 6, "1..=2048, .. 8192, the rest, and the root");
-        let other = lists(&store, &other_disk);
-        assert!(other.load(key).await.unwrap() == Some(first.clone()));
-        assert_eq!(saving.save(&first, &draw).await.unwrap(), key, "nothing is written");
-
-        let next = listing((1..10_001).filter(|number| *number != 5_000));
-        let next_key = saving.save(&next, &draw).await.unwrap();
-        assert_eq!(objects(&store).await.len(), 9, "two parts and a root");
-        assert!(other.load(next_key).await.unwrap().as_ref() == Some(&next));
-        // A start without the bucket.
-        let restarted = lists(&Arc::new(InMemory::new()), &other_disk);
-        assert!(restarted.load(next_key).await.unwrap() == Some(next));
-        assert_eq!(restarted.load(key).await.unwrap(), None, "its copies are gone");
-    }
-
-    #[tokio::test]
-    async fn damage_is_noticed_and_a_copy_is_no_more_than_a_copy() {
-        let store = Arc::new(InMemory::new());
-        let disk = Arc::<MemoryFiles>::default();
-        let all = listing(1..10);
-        let key = lists(&store, &disk).save(&all, drawer()).await.unwrap();
-        for entry in disk.list("/l".as_ref()).unwrap() {
-            disk.write_atomic(&std::path::Path::new("/l").join(entry.name), b"wrong").unwrap();
-        }
-        assert!(lists(&store, &disk).load(key).await.unwrap() == Some(all));
-        for (path, _) in objects(&store).await {
-            store.put(&path, "wrong".into()).await.unwrap();
-        }
-        assert_eq!(lists(&store, &Arc::default()).load(key).await.unwrap(), None);
-    }
-
-    #[tokio::test]
-    async fn objects_go_a_day_after_the_last_list_that_named_them() {
-        let store = Arc::new(InMemory::new());
-        let saving = lists(&store, &Arc::default());
-        let draw = drawer();
-        saving.save(&listing(1..5_000), &draw).await.unwrap();
-        let before = objects(&store).await;
-        let key = saving.save(&listing(2..5_000), &draw).await.unwrap();
-        let mut found = before;
-        found.push((ObjectPath::from("granary/c1/bucket.json"), 9 * UNUSED_S));
-        saving.clean(&found).await.unwrap();
-        assert_eq!(objects(&store).await.len(), 6, "they are old, but were named a moment ago");
-        found.push((ObjectPath::from("granary/c1/bucket.json"), 10 * UNUSED_S + 1));
-        saving.clean(&found).await.unwrap();
-        assert_eq!(objects(&store).await.len(), 4);
-        let loaded = lists(&store, &Arc::default()).load(key).await;
-        assert!(loaded.unwrap() == Some(listing(2..5_000)));
-    }
-}
+mod tests;

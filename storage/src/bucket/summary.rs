@@ -24,7 +24,7 @@ impl BucketIndex {
                 by_labels.entry(Arc::as_ptr(&block.labels)).or_insert_with(|| {
                     (options.tenant_of(&block.labels).ok().filter(&wanted), Vec::new())
                 });
-            if tenant.as_ref().is_some_and(|tenant| !deleted.has(tenant, block)) {
+            if tenant.as_ref().is_some_and(|tenant| !deleted.has(tenant, block, &options)) {
                 blocks.push(summary_of(block, damaged.contains(&block.ulid)));
             }
         }

@@ -7,11 +7,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use proto::TenantName;
 use serde::{Deserialize, Serialize};
 use ulid::Ulid;
 
 use super::BucketIndex;
 use super::listing::{ListedBlock, Listing};
+use crate::block::ReadOptions;
+use crate::survey::Amount;
 
 /// Why answers are flagged.
 pub(super) const WHY: &str = "it has vanished from the bucket without a deletion mark; restore it, \
@@ -47,11 +50,36 @@ impl Listing {
     /// bucket accepts all losses.
     pub fn find_vanished(&mut self, earlier: &Listing, claim: Option<u64>) {
         self.vanished = Vanished { claim, blocks: Vec::new() };
-        if earlier.vanished.claim != claim {
-            return;
+        if earlier.vanished.claim == claim {
+            let newest_kept = earlier.blocks.keys().rfind(|ulid| self.blocks.contains_key(ulid));
+            self.add_vanished(earlier, newest_kept.map_or(0, Ulid::timestamp_ms));
         }
-        let newest_kept = earlier.blocks.keys().rfind(|ulid| self.blocks.contains_key(ulid));
-        let newest_kept_ms = newest_kept.map_or(0, Ulid::timestamp_ms);
+    }
+
+    /// The same for the first list of a claim that accepts no loss, not even of the oldest blocks.
+    pub fn inherit_vanished(&mut self, earlier: &[&Listing], claim: Option<u64>) {
+        self.vanished = Vanished { claim, blocks: Vec::new() };
+        earlier.iter().for_each(|earlier| self.add_vanished(earlier, 0));
+    }
+
+    /// Whether the list was made under this claim of the bucket.
+    pub fn is_of_claim(&self, claim: Option<u64>) -> bool {
+        self.vanished.claim == claim
+    }
+
+    /// The vanished blocks of each tenant.
+    pub fn vanished_by_tenant(&self, options: &ReadOptions) -> BTreeMap<TenantName, Amount> {
+        let mut found: BTreeMap<TenantName, Amount> = BTreeMap::new();
+        for VanishedBlock { block, .. } in &self.vanished.blocks {
+            if let Ok(tenant) = options.tenant_of(&block.labels) {
+                found.entry(tenant).or_default().add(block);
+            }
+        }
+        found
+    }
+
+    /// A lifecycle rule may have removed blocks that are much older than `newest_kept_ms`.
+    fn add_vanished(&mut self, earlier: &Listing, newest_kept_ms: u64) {
         let new = earlier.blocks.values().filter(|block| {
             !self.blocks.contains_key(&block.ulid) && block.has_meta && block.marked_s.is_none()
         });
@@ -63,6 +91,9 @@ impl Listing {
         if all.is_empty() {
             return;
         }
+        all.append(&mut self.vanished.blocks);
+        all.sort_by_key(|gone| gone.block.ulid);
+        all.dedup_by_key(|gone| gone.block.ulid);
         let mut by_source: BTreeMap<Ulid, Vec<&ListedBlock>> = BTreeMap::new();
         for block in self.blocks.values() {
             block
@@ -191,6 +222,18 @@ mod tests {
         assert_eq!(days(&next), [4]);
         next.find_vanished(&earlier, Some(7));
         assert!(days(&next).is_empty());
+    }
+
+    #[test]
+    fn a_takeover_misses_even_the_oldest_blocks_of_all_lists_before_it() {
+        let mut own = listing([block(4)]);
+        own.find_vanished(&listing([3, 4].map(block)), None);
+        let mut next = listing([block(2)]);
+        next.inherit_vanished(&[&listing([1, 2, 4].map(block)), &own], Some(7));
+        assert_eq!(days(&next), [1, 4]);
+        let mut later = listing([block(2)]);
+        later.find_vanished(&next, Some(7));
+        assert_eq!(days(&later), [1, 4]);
     }
 
     #[test]

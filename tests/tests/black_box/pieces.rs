@@ -144,3 +144,14 @@ fn the_other_copy_covers_a_node_that_has_lost_its_last_seconds() {
         });
     }
 }
+
+#[test]
+fn a_split_query_still_warns_of_ha_pairs_that_count_twice() {
+    let plan = ClusterPlan::of(1).flag("--query.replica-label=replica");
+    let cluster = plan.flag("--debug.split-queries").start();
+    let end_ms = now_ms() / MINUTE_MS * MINUTE_MS;
+    write_ha_pair(cluster.nodes[0].at.write, end_ms - RANGE_MS, 0..1, "prometheus_replica");
+    let text = "sum(count_over_time(work_total{cpu='0'}[7h]))";
+    let warning = ask(&cluster.nodes[0], text, end_ms, None).unwrap_err();
+    assert!(warning.contains("prometheus_replica"), "{warning}");
+}

@@ -101,10 +101,7 @@ impl ClusterState {
         let names: Vec<String> = most.iter().map(|(_, member)| member.name.clone()).collect();
         let is_loss = known.used && count(&most) >= known.read_copies() as usize;
         if let Some(ring) = self.hashrings.get_mut(ring).filter(|_| is_loss) {
-            let loss = ring.loss.get_or_insert(Loss { times: unshipped, nodes: BTreeSet::new() });
-            loss.times.from_ms = loss.times.from_ms.min(unshipped.from_ms);
-            loss.times.to_ms = loss.times.to_ms.max(unshipped.to_ms);
-            loss.nodes.extend(names);
+            Loss::add(&mut ring.loss, unshipped, names);
         }
     }
 

@@ -4,10 +4,12 @@ use proto::{Incarnation, NodeId};
 
 use super::*;
 use crate::state::{
-    Change, Command, ForeignTenant, Gap, HashringSpec, Registration, Role, VERSION,
+    Change, Command, DeletionChange, ForeignTenant, Gap, HashringSpec, REPLICATION_FACTOR_MAX,
+    Registration, Role, VERSION,
 };
 
 const LOST: Times = Times { from_ms: 100, to_ms: 900 };
+const DELAY_MS: i64 = 5_000;
 const NODE: NodeId = NodeId(1);
 
 fn cluster(rings: &[&str]) -> ClusterState {
@@ -64,7 +66,7 @@ fn end_deletion(state: &mut ClusterState, number: u64, time_ms: i64) {
 /// Sends the backup and each entry through JSON, as the bucket and the log do.
 fn restore(state: &mut ClusterState, restore: &Restore, backup: &Backup) {
     let backup = serde_json::from_value(serde_json::to_value(backup).unwrap()).unwrap();
-    for part in Part::all(Some(&backup), LOST) {
+    for part in Part::all_of("lost", Some(&backup), LOST, DELAY_MS) {
         let change = Change::Restore { restore: restore.clone(), part: Box::new(part) };
         let entry = serde_json::to_string(&change).unwrap();
         assert!(entry.len() < 2 * GROUP_BYTES_MAX, "an entry has {} bytes", entry.len());
@@ -183,5 +185,101 @@ fn a_rebuild_clears_only_disks_that_are_older_than_a_deletion() {
         state.next_generation(0, 500);
         restore(&mut state, &Restore::Rebuild("lost".to_owned()), &lost.backup());
         assert_eq!(state.must_clear(NODE, "gone"), must_clear, "running since {first_ms}");
+    }
+}
+
+fn delete_series(state: &mut ClusterState, tenant: &str, created_ms: i64) {
+    let id = created_ms.to_string();
+    let tenant = tenant.to_owned();
+    let final_ms = created_ms + 10;
+    let deletion = SeriesDeletion { id, tenant, created_ms, final_ms, ..SeriesDeletion::default() };
+    state.apply_change(7, &Change::DeleteSeries(DeletionChange::Request(Box::new(deletion))));
+}
+
+fn final_times(state: &ClusterState) -> Vec<(i64, i64)> {
+    state.series_deletions().map(|deletion| (deletion.created_ms, deletion.final_ms)).collect()
+}
+
+fn take_over(state: &mut ClusterState, generation: u64, backup: &Backup, is_claim: bool) {
+    let takeover = state.takeover_of("lost", generation, Some(backup), is_claim);
+    restore(state, &Restore::Takeover(takeover), backup);
+}
+
+#[test]
+fn a_rollback_ends_the_deletions_of_a_former_tenant_and_postpones_those_of_its_successor() {
+    let mut old = cluster(&["default"]);
+    delete_series(&mut old, "a", 100);
+    let mut newer = old.clone();
+    let number = begin_deletion(&mut newer, "a", 200);
+    end_deletion(&mut newer, number, 300);
+    delete_series(&mut newer, "a", 400);
+
+    restore(&mut old, &Restore::Rollback(1), &newer.backup());
+    assert_eq!(final_times(&old), [(400, LOST.to_ms + DELAY_MS)]);
+    assert_eq!((old.spared_after_ms("a"), old.inherited_list()), (Some(300), Some("lost")));
+    old.apply(60, &Command::ClaimBucket);
+    assert_eq!(old.inherited_list(), None, "the operator has accepted the losses");
+}
+
+#[test]
+fn a_deletion_that_old_disks_have_ended_again_ends_when_it_first_did() {
+    let mut old = cluster(&["default"]);
+    let number = begin_deletion(&mut old, "a", 200);
+    let mut newer = old.clone();
+    end_deletion(&mut newer, number, 300);
+    end_deletion(&mut old, number, 800);
+    restore(&mut old, &Restore::Rollback(1), &newer.backup());
+    assert_eq!(old.deletions()["a"].ended_ms, Some(300));
+}
+
+#[test]
+fn a_newer_generation_is_restored_in_full_and_its_backup_wins() {
+    let mut production = cluster(&["default"]);
+    set_group(&mut production, key("a", "g"), "first");
+    let mut staging = cluster(&["default"]);
+    take_over(&mut staging, 5, &production.backup(), false);
+    apply(&mut staging, Command::AcceptLoss { hashring: "default".into() });
+    assert!(staging.has_taken("lost", 5, 0) && !staging.has_taken("lost", 6, 0));
+
+    set_group(&mut production, key("a", "g"), "second");
+    let number = begin_deletion(&mut production, "gone", 200);
+    end_deletion(&mut production, number, 300);
+    delete_series(&mut production, "a", 400);
+    take_over(&mut staging, 6, &production.backup(), false);
+    assert_eq!(packed(&staging, &key("a", "g")).as_deref(), Some("second"));
+    assert!(staging.must_clear(NODE, "gone") && staging.hashrings["default"].loss.is_some());
+    assert_eq!(final_times(&staging), [(400, LOST.to_ms + DELAY_MS)]);
+}
+
+#[test]
+fn a_claim_brings_deletions_and_leaves_the_tenants_of_both_clusters_apart() {
+    let mut other = cluster(&["default"]);
+    set_group(&mut other, key("a", "g"), "rule");
+    let number = begin_deletion(&mut other, "theirs", 200);
+    end_deletion(&mut other, number, 300);
+    let mut own = cluster(&["default"]);
+    own.next_generation(0, 50);
+    let number = begin_deletion(&mut own, "ours", 200);
+    end_deletion(&mut own, number, 300);
+
+    take_over(&mut own, 5, &other.backup(), true);
+    let ring = &own.hashrings["default"];
+    assert!(ring.loss.is_none() && ring.removed_ms[0] == LOST.to_ms);
+    assert!(own.rules.all().next().is_none() && !own.has_restored("lost"));
+    assert!(own.deletions().contains_key("theirs") && !own.must_clear(NODE, "theirs"));
+    assert!(own.keeps_late_blocks("ours") && !own.keeps_late_blocks("theirs"));
+}
+
+#[test]
+fn no_adoption_gives_blocks_to_a_tenant_that_is_being_deleted() {
+    let mut state = cluster(&["default"]);
+    begin_deletion(&mut state, "a", 200);
+    for (tenant, is_done) in [
+        (ForeignTenant::Named("a".into()), false),
+        (ForeignTenant::OfLabel("env".into()), false),
+        (ForeignTenant::Named("b".into()), true),
+    ] {
+        let foreign = Some(ForeignBlocks { tenant, without: [].into() });
+        assert_eq!(state.apply(9, &Command::SetForeignBlocks { foreign }) == Answer::Done, is_done);
     }
 }

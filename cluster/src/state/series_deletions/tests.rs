@@ -2,6 +2,7 @@
 
 use super::DeletionPhase::{Done, Erasing, Pending, Undone};
 use super::*;
+use crate::state::BucketKind;
 use crate::state::{
     Answer, Change, Command, ForeignTenant, HashringSpec, Part, Registration, Restore, Role, Times,
 };

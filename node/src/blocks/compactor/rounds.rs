@@ -88,7 +88,7 @@ impl Rounds {
             // Before the checks: a deletion either finds the job running, or the job finds it.
             let _running = compactor.running.begin(job.tenant.clone());
             let Ok(now_ms) = compactor.now_ms() else { break };
-            if began.elapsed() > ROUND_MAX || !compactor.holds(&plan) {
+            if began.elapsed() > ROUND_MAX || !compactor.holds(&plan) || !listings.is_owner() {
                 break;
             }
             // Jobs for the next user of a name would hold up this node's report.

@@ -179,7 +179,7 @@ async fn search_unfinished(
             }
         }
     }
-    blocks.erase(abandoned).await?;
+    blocks.erase_leftovers(abandoned).await?;
     for ulid in without_tenant {
         let mut tombstones = erasures.after(0, None);
         tombstones.retain(|tombstone| deletions.iter().any(|it| it.id == tombstone.deletion));

@@ -5,11 +5,14 @@ use std::sync::atomic::Ordering;
 use cluster::state::BucketKind;
 use cluster::{Answer, Command};
 use storage::StorageError;
-use storage::bucket::{Listing, Marker, belongs_to, owners, take_over};
+use storage::bucket::{FoundMarker, Listing, Marker};
 use tokio::time::{Duration, Instant};
 
+use super::markers::Markers;
 use super::{FULL_INTERVAL, Known, Listings};
-use crate::blocks::backup::{Saved, done, try_again};
+use crate::blocks::backup::{IS_A_COPY, Phase, Saved, try_again};
+use crate::blocks::rebuild::Rebuild;
+use crate::config::millis;
 
 /// A marker of this age is written anew, milliseconds. A lifecycle rule removes objects after a
 /// day at the earliest.
@@ -31,7 +34,7 @@ fn owned_by(owner: &str) -> String {
     format!(
         "the bucket cannot be used: it belongs to the cluster {owner}. If all nodes of that one \
          are gone for good, `granary bucket claim {owner}` lets this cluster go on with its \
-         history alone, and `granary cluster restore {owner}` also brings back its rules, routes \
+         history, and `granary cluster restore {owner}` also brings back its rules, routes \
          and settings"
     )
 }
@@ -42,9 +45,17 @@ impl Listings {
     /// # Errors
     /// Also if another cluster owns or uses it.
     pub(crate) async fn check_sole_user(&self) -> Result<(), StorageError> {
-        self.check_owner().await?;
-        self.find_neighbour().await?;
+        self.check_writer(true).await?;
+        if self.was_contested_within(2 * self.backups.period) {
+            return Err(try_again("a copy of this cluster has just written to the bucket"));
+        }
         self.why_shared().map_or(Ok(()), |why| Err(StorageError::Invalid(why)))
+    }
+
+    /// Whether a copy of this cluster has written to the bucket within this time.
+    pub(crate) fn was_contested_within(&self, time: Duration) -> bool {
+        let times = self.cluster.state().contested_ms().zip(self.cluster.lease().cluster_time_ms());
+        times.is_some_and(|(at_ms, now_ms)| (0..millis(time)).contains(&(now_ms - at_ms)))
     }
 
     /// Why this cluster must leave the blocks in the bucket as they are, by the last check.
@@ -63,16 +74,26 @@ impl Listings {
             let age_max = if last.cluster.is_some() { interval } else { FULL_INTERVAL };
             last.claim == claim && last.at.elapsed() < age_max
         });
-        if is_fresh { Ok(()) } else { self.find_neighbour().await }
+        if is_fresh { Ok(()) } else { self.markers().await.map(drop) }
     }
 
-    /// Looks for another cluster that uses the bucket as its private directory.
-    async fn find_neighbour(&self) -> Result<(), StorageError> {
+    /// Reads the markers of all clusters.
+    pub(in crate::blocks) async fn markers(&self) -> Result<Markers, StorageError> {
         let claim = self.cluster.state().settings.bucket_claim;
-        let users = Marker::Private.clusters(self.index.bucket().store().as_ref()).await?;
-        let cluster = users.into_iter().find(|id| !self.is_own(id));
+        let all = FoundMarker::all(self.index.bucket().store().as_ref()).await?;
+        let (own, others) = all.into_iter().partition(|found| self.is_own(&found.cluster));
+        let mut markers = Markers { own, others, ..Markers::default() };
+        if !markers.others.is_empty() {
+            for found in markers.own.iter().chain(&markers.others) {
+                let heartbeat = self.backups.heartbeat_of(&found.cluster).await?;
+                markers
+                    .heartbeats_ms
+                    .extend(heartbeat.map(|it| (found.cluster.clone(), it.time_ms)));
+            }
+        }
+        let cluster = markers.neighbour().map(str::to_owned);
         *self.neighbour.lock() = Some(Neighbour { cluster, claim, at: Instant::now() });
-        Ok(())
+        Ok(markers)
     }
 
     /// Whether this is the id of this cluster, now or before its last recovery.
@@ -83,8 +104,18 @@ impl Listings {
     }
 
     /// Whether the last check found that this cluster must not use the bucket.
-    pub(crate) fn is_foreign(&self) -> bool {
+    pub(in crate::blocks) fn is_foreign(&self) -> bool {
         self.known.borrow().stranger.is_some()
+    }
+
+    /// Whether this process may change the bucket, by the last checks.
+    pub(crate) fn is_owner(&self) -> bool {
+        self.backups.phase() == Phase::Owner && !self.is_foreign()
+    }
+
+    /// The time between two heartbeats.
+    pub(crate) fn heartbeat_period(&self) -> Duration {
+        self.backups.period
     }
 
     /// Checks that this cluster may add objects to the bucket.
@@ -92,15 +123,31 @@ impl Listings {
     /// # Errors
     /// Also if it belongs to another cluster.
     pub async fn check_owner(&self) -> Result<(), StorageError> {
-        if let Some(why) = self.why_foreign().await? {
+        self.check_writer(false).await
+    }
+
+    async fn check_writer(&self, reads_all_markers: bool) -> Result<(), StorageError> {
+        self.check_marked(reads_all_markers).await?;
+        match self.backups.phase() {
+            Phase::Watching => Err(try_again("this node waits for the heartbeat of a copy")),
+            _ => Ok(()),
+        }
+    }
+
+    /// Checks that the bucket is this cluster's, and that the state is as new as the bucket.
+    pub(crate) async fn check_marked(&self, reads_all_markers: bool) -> Result<(), StorageError> {
+        if let Some(why) = self.why_foreign(reads_all_markers).await? {
             // Only the listing actor may drop the list: one that is under way builds on it.
             self.want();
             return Err(StorageError::Invalid(why));
         }
-        if self.cluster.state().version == 0 || !self.backups.catch_up().await? {
-            return Err(try_again("this node has not compared its state with the bucket yet"));
+        match self.backups.phase() {
+            Phase::Watching | Phase::Owner => Ok(()),
+            Phase::Copy => Err(StorageError::Invalid(IS_A_COPY.to_owned())),
+            Phase::Unknown | Phase::Behind => {
+                Err(try_again("this node has not compared its state with the bucket yet"))
+            }
         }
-        Ok(())
     }
 
     /// Writes the cluster's heartbeat and backup, if it owns the bucket.
@@ -112,7 +159,7 @@ impl Listings {
     /// Drops the list and fails if the bucket belongs to another cluster.
     pub(super) async fn leave_foreign_bucket(&self) -> Result<(), StorageError> {
         let is_shared = self.sharing_cluster().is_some();
-        let why = self.why_foreign().await?;
+        let why = self.why_foreign(self.is_foreign()).await?;
         self.knows_owner.store(is_shared, Ordering::Relaxed);
         let Some(why) = why else { return Ok(()) };
         if self.known.borrow().at.is_some() {
@@ -156,41 +203,55 @@ impl Listings {
         if self.is_private { Marker::Private } else { Marker::Owner }
     }
 
-    async fn why_foreign(&self) -> Result<Option<String>, StorageError> {
+    /// While its own marker is there, a node reads those of others once in a period.
+    pub(in crate::blocks) async fn why_foreign(
+        &self,
+        reads_all_markers: bool,
+    ) -> Result<Option<String>, StorageError> {
         let store = self.index.bucket().store().as_ref();
         let Some(own) = self.marking_cluster() else { return Ok(None) };
         if journal::planted!("bucket-owner-is-ignored") {
-            return self.mark(&own).await.map(|()| None);
+            return self.mark(&own, 0).await.map(|()| None);
         }
-        // A private marker does not exclude an owner, who may also have come later.
-        if self.is_private
-            && let Some(owner) = owners(store).await?.iter().find(|id| !self.is_own(id))
-        {
-            return Ok(Some(owned_by(owner)));
+        let now_ms = self.cluster.lease().cluster_time_ms();
+        let found = self.marker().find(store, &own).await?;
+        let is_fresh =
+            self.neighbour.lock().as_ref().is_some_and(|it| it.at.elapsed() < self.backups.period);
+        let mut markers = Markers::default();
+        if found.is_none() || reads_all_markers || self.is_private || !is_fresh {
+            markers = self.markers().await?;
         }
-        if let Some(written_ms) = self.marker().written_ms(store, &own).await? {
-            let now_ms = self.cluster.lease().cluster_time_ms();
-            if now_ms.is_some_and(|now_ms| now_ms - written_ms > MARKER_MS_MAX)
-                && let Err(error) = self.marker().write(store, &own).await
-            {
-                tracing::warn!(%error, "the marker of the bucket was not renewed");
+        // Without the time, every other cluster may be running.
+        let excluded_by = markers.excluded_by(self.marker(), now_ms.unwrap_or(i64::MIN));
+        let former = self.cluster.state().former_cluster_id.map(|id| id.to_string());
+        let why = match (excluded_by, &found) {
+            (Some(owner), _) => owned_by(owner),
+            (None, Some(found)) => {
+                if now_ms.is_some_and(|now_ms| now_ms - found.written_ms > MARKER_MS_MAX)
+                    && let Err(error) = self.mark(&own, found.takeover).await
+                {
+                    tracing::warn!(%error, "the marker of the bucket was not renewed");
+                }
+                return Ok(None);
             }
-            return Ok(None);
-        }
-        let state = self.cluster.state();
-        let former = state.former_cluster_id.map(|id| id.to_string());
-        let owners = owners(store).await?;
-        let why = match owners.iter().find(|id| !self.is_own(id)) {
-            Some(owner) => owned_by(owner),
-            // If there is an owner, this cluster was recovered or has stopped sharing the bucket.
-            None if !owners.is_empty() || self.may_mark(&own, former.as_deref()).await? => {
-                return self.mark(&own).await.map(|()| None);
+            (None, None) => {
+                // If it is the owner, this cluster was recovered or has stopped sharing the bucket.
+                let mut owned = markers.own.iter().filter(|it| it.marker == Marker::Owner);
+                let is_recovered = owned.clone().any(|it| it.cluster != own);
+                if owned.next().is_some() || self.may_mark(&own, former.as_deref()).await? {
+                    self.mark(&own, markers.highest_number() + u64::from(is_recovered)).await?;
+                    if !self.is_private {
+                        Marker::Owner.remove_others(store, &own).await?;
+                    }
+                    return Ok(None);
+                }
+                NOT_THE_SAME.to_owned()
             }
-            None => NOT_THE_SAME.to_owned(),
         };
-        // Another node of this cluster may have taken the bucket between the two requests.
-        let is_foreign = !belongs_to(store, &own).await?;
-        Ok(is_foreign.then_some(why))
+        // Another node of this cluster may have taken the bucket between the requests.
+        let is_taken = self.marker().find(store, &own).await?.map(|now| now.takeover)
+            > found.map(|before| before.takeover);
+        Ok((!is_taken).then_some(why))
     }
 
     /// Whether a bucket without an owner hides no history: it is the first one, or it was this
@@ -211,12 +272,11 @@ impl Listings {
         Ok(false)
     }
 
-    async fn mark(&self, own: &str) -> Result<(), StorageError> {
+    /// Another node may just have written a higher number.
+    async fn mark(&self, own: &str, number: u64) -> Result<(), StorageError> {
         let store = self.index.bucket().store().as_ref();
-        match self.marker() {
-            Marker::Owner => take_over(store, own).await,
-            Marker::Private => Marker::Private.write(store, own).await,
-        }
+        let known = self.marker().find(store, own).await?.map_or(0, |found| found.takeover);
+        self.marker().write_numbered(store, own, number.max(known)).await
     }
 
     /// Makes the bucket this cluster's. `from` is the cluster to which it belongs so far. The nodes
@@ -225,46 +285,32 @@ impl Listings {
     /// # Errors
     /// Also if it belongs to another one.
     pub async fn claim(&self, from: Option<&str>) -> Result<(), StorageError> {
-        let Some(own) = self.marking_cluster() else {
-            return Err(StorageError::Invalid("the cluster is not founded yet".to_owned()));
-        };
-        let has_losses = !self.index.vanished().is_empty();
-        self.find_neighbour().await?;
-        let is_alone = self.why_shared().is_none();
-        if self.is_private && !has_losses && is_alone && self.why_foreign().await?.is_none() {
-            let text = "the bucket is a directory of this node, and there is nothing to claim";
-            return Err(StorageError::Invalid(text.to_owned()));
-        }
-        self.check_claim(from).await?;
-        if self.cluster.state().shares_settings() {
-            done(self.cluster.propose(Command::ClaimBucket).await)?;
-        }
-        self.take_bucket(&own).await
+        Rebuild { cluster: &self.cluster, index: &self.index, listings: self }
+            .claim(from)
+            .await
+            .map(drop)
     }
 
-    /// Refuses to take the bucket from an owner that the operator has not named.
-    pub(in crate::blocks) async fn check_claim(
-        &self,
-        from: Option<&str>,
-    ) -> Result<(), StorageError> {
-        let owners = owners(self.index.bucket().store().as_ref()).await?;
-        match owners.iter().find(|id| !self.is_own(id) && Some(id.as_str()) != from) {
-            None => Ok(()),
-            Some(other) => {
-                Err(StorageError::Invalid(format!("the bucket belongs to the cluster {other}")))
-            }
-        }
+    /// Whether a claim that names no other cluster would change nothing.
+    pub(in crate::blocks) async fn has_nothing_to_claim(&self) -> Result<bool, StorageError> {
+        Ok(self.is_private
+            && self.index.vanished().is_empty()
+            && self.is_compared()
+            && self.why_foreign(true).await?.is_none())
     }
 
     /// Replaces the markers of all other clusters. Their nodes then stop using the bucket.
     pub(in crate::blocks) async fn take_bucket(&self, own: &str) -> Result<(), StorageError> {
         let store = self.index.bucket().store().as_ref();
-        self.mark(own).await?;
+        let markers = self.markers().await?;
+        let is_alone = !markers.own.is_empty() && markers.last_other().is_none();
+        let is_tied = markers.others.iter().any(|it| it.takeover == markers.highest_number());
+        self.mark(own, markers.highest_number() + u64::from(!is_alone || is_tied)).await?;
+        self.want();
+        // Nodes of earlier releases go by their own marker.
         for marker in [Marker::Owner, Marker::Private] {
             marker.remove_others(store, own).await?;
         }
-        self.find_neighbour().await?;
-        self.want();
-        Ok(())
+        self.markers().await.map(drop)
     }
 }

@@ -1,10 +1,12 @@
 //! Says how good a node's list of the bucket is.
 
+use std::sync::atomic::Ordering;
+
 use serde::Serialize;
 use tokio::time::Duration;
 
 use super::{FIRST_LIST, Listings};
-use crate::blocks::backup::Comparison;
+use crate::blocks::backup::{IS_A_COPY, Phase};
 
 /// The bucket as this node knows it.
 #[derive(Debug, Serialize)]
@@ -36,7 +38,76 @@ impl Listings {
 
     /// Whether this node has compared the cluster's state with the bucket's heartbeat.
     pub(crate) fn is_compared(&self) -> bool {
-        self.backups.comparison() == Comparison::Current
+        matches!(self.backups.phase(), Phase::Watching | Phase::Owner)
+    }
+
+    /// Why the cluster's state is known to be older than the bucket. It may lack deletions.
+    pub(crate) fn why_behind(&self) -> Option<String> {
+        match self.backups.phase() {
+            Phase::Behind => Some(
+                "its disk is older than the bucket. It catches up once no other cluster with its ID \
+                 has written there for a minute or two; `granary bucket claim` ends the wait"
+                    .to_owned(),
+            ),
+            Phase::Copy => Some(IS_A_COPY.to_owned()),
+            Phase::Unknown | Phase::Watching | Phase::Owner => None,
+        }
+    }
+
+    /// Why this node serves no query.
+    pub(crate) fn why_no_queries(&self) -> Option<String> {
+        let is_unknown = self.backups.phase() == Phase::Unknown && self.is_starting();
+        let text = || "it has not compared its disk with the bucket yet".to_owned();
+        self.why_behind().or_else(|| is_unknown.then(text))
+    }
+
+    /// Why this node's disk may lack samples without knowing it.
+    pub(crate) fn why_disk_is_old(&self) -> Option<String> {
+        let text = || "it has not compared its blocks with the bucket yet".to_owned();
+        self.why_behind().or_else(|| self.awaits_audit().then(text))
+    }
+
+    /// Whether this is a restart that still waits for the bucket. If that is down, it waits no more.
+    fn is_starting(&self) -> bool {
+        self.began.elapsed() < FIRST_LIST
+            && !self.cluster.is_new()
+            && self.known.borrow().error.is_none()
+    }
+
+    /// Whether no other copy would make up for this disk, if it is an old one.
+    pub(super) fn awaits_audit(&self) -> bool {
+        if self.is_audited() || !self.is_starting() {
+            return false;
+        }
+        let state = self.cluster.state();
+        let ring = state.ring_with(self.cluster.node_id());
+        ring.is_some_and(|ring| ring.used && ring.read_copies() == 1)
+    }
+
+    /// Whether the list began after this process did.
+    pub(in crate::blocks) fn is_after_start(&self) -> bool {
+        self.started_ms.get().is_some_and(|started_ms| self.listed_ms() >= *started_ms)
+    }
+
+    /// Whether the disk was compared with such a list.
+    pub(in crate::blocks) fn is_audited(&self) -> bool {
+        self.is_audited.load(Ordering::Relaxed)
+    }
+
+    pub(in crate::blocks) fn note_audited(&self) {
+        self.is_audited.store(true, Ordering::Relaxed);
+    }
+
+    /// Why this node may not know imported or adopted blocks of these times that others have listed.
+    pub(crate) fn why_imports_lack(&self, start_ms: i64, end_ms: i64) -> Option<String> {
+        let imports = self.cluster.state().imports()?;
+        let (listed_ms, digests) = self.index.digests();
+        let lacks = imports.times.from_ms <= end_ms
+            && imports.times.to_ms >= start_ms
+            && listed_ms < imports.listed_ms
+            && digests.imports != imports.digest;
+        let error = || self.known.borrow().error.as_ref().map(|(_, error)| error.clone());
+        lacks.then(|| self.why_stale().or_else(error))?
     }
 
     /// Whether this node has a list.
@@ -66,12 +137,12 @@ impl Listings {
 
     /// Why a node that has just started should not serve yet, as far as the bucket matters.
     pub fn obstacle(&self) -> Option<String> {
-        let comparison = self.backups.comparison();
-        if comparison == Comparison::Behind {
-            return Some("its disk is older than the bucket, and it is catching up".to_owned());
+        if let Some(why) = self.why_disk_is_old() {
+            return Some(why);
         }
+        let is_compared = self.is_compared();
         let known = self.known.borrow();
-        let has_list = known.at.is_some() && comparison == Comparison::Current;
+        let has_list = known.at.is_some() && is_compared;
         let is_first = (!has_list || self.is_outdated(&known)) && known.error.is_none();
         let waits = is_first && self.began.elapsed() < FIRST_LIST;
         let text = || "it waits for a list of the bucket's blocks".to_owned();

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use actix_web::{HttpRequest, HttpResponse, web};
-use cluster::Command;
 use cluster::state::{ForeignBlocks, ForeignTenant};
+use cluster::{Answer, Command};
 use proto::TenantName;
 use serde_json::json;
 use storage::StorageError;
@@ -13,6 +13,7 @@ use storage::bucket::compaction::{blocks_set_aside, mixed_blocks};
 use super::ring::{answer, refusal};
 use super::{AdminEdge, failed};
 use crate::blocks::compactor::Compactor;
+use crate::blocks::rebuild::Rebuild;
 use crate::config::value::duration_text;
 
 /// Most jobs that an answer lists.
@@ -80,11 +81,57 @@ pub async fn claim(
     }
     let Some(shipping) = edge.blocks.shipping() else { return no_bucket() };
     let from = query.get("from").map(String::as_str);
-    match shipping.listings().claim(from).await {
-        Ok(()) => HttpResponse::Ok().json(json!({ "claimed": from })),
-        Err(StorageError::Invalid(text)) => failed(409, &text),
-        Err(error) => failed(503, &error.to_string()),
+    let rebuild =
+        Rebuild { cluster: &edge.cluster, index: shipping.index(), listings: shipping.listings() };
+    match rebuild.claim(from).await {
+        Ok(missing) => HttpResponse::Ok().json(json!({
+            "claimed": from,
+            "missing": missing,
+            "to_be_deleted": edge.blocks.upcoming_deletions(),
+        })),
+        Err(error) => not_done(error),
     }
+}
+
+pub(super) fn not_done(error: StorageError) -> HttpResponse {
+    match error {
+        StorageError::Invalid(text) => failed(409, &text),
+        error => failed(503, &error.to_string()),
+    }
+}
+
+/// Responds with the hidden blocks that wait for the delete delay.
+pub async fn trash(edge: web::Data<AdminEdge>) -> HttpResponse {
+    let Some(shipping) = edge.blocks.shipping() else { return no_bucket() };
+    if let Some(why) = shipping.listings().why_stale() {
+        return failed(503, &format!("the list of the bucket is stale: {why}"));
+    }
+    let blocks = edge.blocks.clone();
+    match edge.replica.blocking().run(move || blocks.trash()).await.flatten() {
+        Some(trash) => HttpResponse::Ok().json(json!({ "trash": trash })),
+        None => failed(503, "this node has no lease"),
+    }
+}
+
+/// Takes the blocks of a deleted tenant out of the trash.
+pub async fn keep(
+    request: HttpRequest,
+    edge: web::Data<AdminEdge>,
+    query: web::Query<BTreeMap<String, String>>,
+) -> HttpResponse {
+    if let Some(refusal) = refusal(&request, &edge) {
+        return refusal;
+    }
+    let Some(shipping) = edge.blocks.shipping() else { return no_bucket() };
+    let Some(tenant) = query.get("tenant") else {
+        return failed(400, "the parameter tenant is missing");
+    };
+    if let Err(error) = edge.blocks.keep_trash(tenant).await {
+        return not_done(error);
+    }
+    tracing::warn!(audit = true, tenant, "an operator keeps blocks of a deleted tenant");
+    shipping.listings().want();
+    HttpResponse::Ok().json(json!({ "kept": tenant }))
 }
 
 /// Answers with the jobs that are due in the whole cluster, by this node's list.
@@ -193,6 +240,24 @@ async fn change(
             format!("the deletion of {tenant} waits for blocks of others: see `granary tenant ls`");
         return failed(409, &text);
     }
-    let adopted = json!({ "adopted": foreign });
-    answer(edge.cluster.propose(Command::SetForeignBlocks { foreign }).await, adopted)
+    if let Err(why) = edge.blocks.check_adoption(foreign.as_ref()) {
+        return failed(409, &why);
+    }
+    let is_new = foreign != edge.cluster.state().foreign_blocks;
+    let changed =
+        edge.cluster.propose(Command::SetForeignBlocks { foreign: foreign.clone() }).await;
+    // The blocks may now fall under the deletions of another tenant.
+    if is_new
+        && matches!(changed, Ok(Answer::Done))
+        && let Err(error) = edge.blocks.restart_delays().await
+    {
+        return failed(
+            503,
+            &format!("the adoption has changed, but not the delete delay: {error}"),
+        );
+    }
+    answer(
+        changed,
+        json!({ "adopted": foreign, "to_be_deleted": edge.blocks.upcoming_deletions() }),
+    )
 }

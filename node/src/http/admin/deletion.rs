@@ -116,7 +116,7 @@ impl AdminEdge {
             }
             sleep(LIST_CHECK_EVERY).await;
         }
-        let checked = timeout_at(began + OWNER_CHECK_MAX, listings.check_owner()).await;
+        let checked = timeout_at(began + OWNER_CHECK_MAX, listings.check_marked(true)).await;
         checked.map_err(|_| "the bucket does not respond")?.map_err(|error| error.to_string())
     }
 

@@ -86,7 +86,22 @@ impl ClusterView {
         }
         let text = "one node votes alone, and its loss would need `granary cluster recover`: add a \
                     third node";
-        (nodes > 1 && self.voters.len() == 1).then(|| text.to_owned())
+        (nodes > 1 && self.voters.len() == 1)
+            .then(|| text.to_owned())
+            .or_else(|| self.ruling_zone(ring))
+    }
+
+    /// All hashrings share the voters, so other ones may have put most of them into one zone.
+    fn ruling_zone(&self, ring: &Hashring) -> Option<String> {
+        let zones = self.voters.iter().filter_map(|id| Some(&self.state.members.get(id)?.zone));
+        let zones = Vec::from_iter(zones.filter(|_| self.state.why_not_zones(ring).is_none()));
+        let mut ruling = zones.iter().filter(|zone| {
+            zones.iter().filter(|other| other == zone).count() > self.voters.len() / 2
+        });
+        let zone = ruling.next()?;
+        Some(format!(
+            "most voters are in zone {zone}, so the cluster stops without it: it needs three zones"
+        ))
     }
 
     fn disks_spare(&self, ring: &Hashring, has_zones: bool, now_ms: i64) -> u32 {

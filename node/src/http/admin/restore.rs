@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use actix_web::{HttpRequest, HttpResponse, web};
-use storage::StorageError;
 
+use super::bucket::not_done;
 use super::ring::refusal;
 use super::{AdminEdge, failed};
-use crate::blocks::rebuild::Rebuild;
+use crate::blocks::rebuild::{Rebuild, Rebuilt};
 
 /// Takes over the bucket of the cluster `from`, and restores its backup.
 pub(super) async fn restore(
@@ -29,8 +29,8 @@ pub(super) async fn restore(
     let rebuild =
         Rebuild { cluster: &edge.cluster, index: shipping.index(), listings: shipping.listings() };
     match rebuild.run(query.get("from").map(String::as_str), force).await {
-        Ok(rebuilt) => HttpResponse::Ok().json(rebuilt),
-        Err(StorageError::Invalid(text)) => failed(409, &text),
-        Err(error) => failed(503, &error.to_string()),
+        Ok(rebuilt) => HttpResponse::Ok()
+            .json(Rebuilt { to_be_deleted: edge.blocks.upcoming_deletions(), ..rebuilt }),
+        Err(error) => not_done(error),
     }
 }

@@ -3,8 +3,6 @@
 
 use std::collections::BTreeSet;
 use std::hash::BuildHasher;
-use std::ops::Range;
-use std::time::Duration;
 
 use actix_web::{HttpRequest, HttpResponse, web};
 use cluster::state::{DeletionChange, DeletionPhase, SERIES_DELETION_BYTES_MAX, SeriesDeletion};
@@ -27,14 +25,12 @@ use crate::tenants::users::Tenants;
 
 mod preview;
 mod status;
+mod times;
 
 /// The header of a response that has the ID of a new deletion.
 pub(crate) const ID_HEADER: &str = "X-Granary-Request-Id";
 /// Most bytes of all selectors of a deletion. Every node keeps them for good.
 const SELECTOR_BYTES_MAX: usize = 4 << 10;
-/// Milliseconds of the years 2001 to 2286, if they are read as seconds.
-const MISREAD_MS: Range<i64> = 10_i64.pow(15)..10_i64.pow(16);
-const BUCKET_CHECK_MAX: Duration = Duration::from_secs(10);
 
 /// Whether `--web.enable-admin-api` is set.
 pub(crate) struct AnonymousDeletion(pub bool);
@@ -165,16 +161,6 @@ impl<'a> Call<'a> {
         now_ms.ok_or_else(|| ApiError::unavailable("this node has no lease"))
     }
 
-    /// An end in milliseconds would mean now, and delete more than was meant.
-    fn time(&self, name: &str) -> Result<Option<i64>, ApiError> {
-        match self.params.time(name)? {
-            Some(ms) if MISREAD_MS.contains(&ms) => {
-                Err(invalid(name, "it seems to be in milliseconds; give seconds or RFC 3339"))
-            }
-            time => Ok(time),
-        }
-    }
-
     async fn delete(&self) -> Result<HttpResponse, ApiError> {
         let tenant = self.tenant()?;
         let texts = self.params.selector_texts()?;
@@ -187,8 +173,11 @@ impl<'a> Call<'a> {
             return Err(invalid("match[]", &why));
         }
         let now_ms = self.now_ms()?;
-        let start_ms = self.time("start")?.unwrap_or(i64::MIN);
-        let end_ms = self.time("end")?.unwrap_or(now_ms).min(now_ms);
+        let start_ms = self.params.time("start")?.unwrap_or(i64::MIN);
+        let end_ms = self.params.time("end")?.unwrap_or(now_ms).min(now_ms);
+        let [start, end] = ["start", "end"].map(|name| self.params.get(name)?.trim().parse().ok());
+        times::check(start, end, now_ms as f64 / 1000.0)
+            .map_err(|(name, why)| invalid(name, why))?;
         if start_ms > end_ms {
             return Err(invalid("start", "it is after the end, or in the future"));
         }
@@ -198,7 +187,7 @@ impl<'a> Call<'a> {
         let mut options = self.api.querier.options(TenantScope::Only([tenant.clone()].into()));
         options.replica_labels.clear();
         options.partial_response = true;
-        let running = self.api.querier.admit(options).await?;
+        let running = self.api.querier.admit(options.clone()).await?;
         let selectors = running.parse(texts.clone(), |texts| parse_filters(&texts)).await??;
         let mut deletion = SeriesDeletion::default();
         for (text, shown) in texts.iter().zip(&selectors) {
@@ -222,7 +211,12 @@ impl<'a> Call<'a> {
         }
         if is_dry_run {
             let state = self.edge.cluster.state();
-            return preview::of(&running, state, &deletion, &selectors, times).await;
+            match preview::of(&running, state.clone(), &deletion, &selectors, times).await {
+                Err(error) if error.is_over_limit() => drop(running),
+                outcome => return outcome,
+            }
+            let running = self.api.querier.admit(options).await?;
+            return preview::of_metrics(&running, state, &deletion, &selectors, times).await;
         }
         drop(running);
         let node = self.edge.cluster.node_id();
@@ -240,7 +234,7 @@ impl<'a> Call<'a> {
         let id = self.params.get("request_id");
         let id = id.ok_or_else(|| invalid("request_id", "it is missing"))?.to_owned();
         let scope = self.scope()?;
-        self.check_bucket().await?;
+        self.check_bucket()?;
         let time_ms = self.now_ms()?;
         let state = self.edge.cluster.state();
         if !state.series_deletions().any(|deletion| deletion.id == id && is_in(&scope, deletion)) {
@@ -258,7 +252,7 @@ impl<'a> Call<'a> {
 
     async fn finalize(&self) -> Result<HttpResponse, ApiError> {
         let tenant = self.tenant()?;
-        self.check_bucket().await?;
+        self.check_bucket()?;
         let time_ms = self.now_ms()?;
         let state = self.edge.cluster.state();
         let pending = state.series_deletions().filter(|deletion| {
@@ -274,16 +268,15 @@ impl<'a> Call<'a> {
     }
 
     /// After a restore, only the bucket knows whether a deletion is still pending.
-    async fn check_bucket(&self) -> Result<(), ApiError> {
-        let Some(listings) = self.edge.blocks.shipping().map(|shipping| shipping.listings()) else {
+    fn check_bucket(&self) -> Result<(), ApiError> {
+        let listings = self.edge.blocks.shipping().map(|shipping| shipping.listings());
+        let Some(listings) = listings.filter(|listings| !listings.is_compared()) else {
             return Ok(());
         };
-        if listings.is_compared() {
-            return Ok(());
-        }
-        let checked = tokio::time::timeout(BUCKET_CHECK_MAX, listings.check_owner()).await;
-        let checked = checked.map_err(|_| ApiError::unavailable("the bucket does not respond"))?;
-        checked.map_err(|error| ApiError::unavailable(error.to_string()))
+        let why = listings.why_behind().or_else(|| listings.status().error).unwrap_or_default();
+        Err(ApiError::unavailable(format!(
+            "this node has not compared its state with the bucket yet; {why}"
+        )))
     }
 
     async fn propose(&self, change: DeletionChange) -> Result<(), ApiError> {

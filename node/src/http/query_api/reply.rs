@@ -38,6 +38,11 @@ impl ApiError {
         ApiError { status, kind: kind.to_owned(), text: text.into(), may_retry: false }
     }
 
+    /// Whether the query was refused because it passed a limit.
+    pub(crate) fn is_over_limit(&self) -> bool {
+        self.status == StatusCode::UNPROCESSABLE_ENTITY
+    }
+
     /// A parameter is invalid.
     pub fn bad_data(text: impl Into<String>) -> ApiError {
         ApiError::new(StatusCode::BAD_REQUEST, "bad_data", text)

@@ -137,7 +137,7 @@ impl Coordinator<'_> {
             replica_labels: fanout.replica_labels.clone(),
             external_labels: fanout.sources.local.external_labels(),
             resolution_max_ms: fanout.resolution_max_ms,
-            reads_bucket: fanout.sources.bucket.is_some(),
+            list: fanout.sources.bucket.as_ref().map(|bucket| bucket.list_version()),
             timeout: self.deadline.saturating_duration_since(Instant::now()),
             bytes_max: fanout.slot.budget.limit(),
             fetched_bytes_max: settings.fetched_bytes_max,

@@ -133,8 +133,13 @@ async fn admit(evaluator: &Evaluator, task: &mut Task) -> Result<QuerySpace, Sta
     let parts = &evaluator.parts;
     let deadline = Instant::now() + task.timeout;
     let Sources { local, bucket, .. } = parts.sources.clone();
-    if task.reads_bucket && bucket.is_none() {
-        return Err(Status::aborted("it has no bucket"));
+    if let Some((listed_ms, digest)) = task.list {
+        let bucket = bucket.as_ref().ok_or_else(|| Status::aborted("it has no bucket"))?;
+        let (own_ms, own_digest) = bucket.list_version();
+        if own_digest != digest && own_ms <= listed_ms && !journal::planted!("imports-need-no-list")
+        {
+            return Err(Status::aborted("its list of the bucket is older"));
+        }
     }
     let scope = task.tenants.take().map_or(TenantScope::All, TenantScope::Only);
     let slot = timeout(SLOT_WAIT_MAX, evaluator.slot(task, &scope)).await;
@@ -146,7 +151,7 @@ async fn admit(evaluator: &Evaluator, task: &mut Task) -> Result<QuerySpace, Sta
     let fanout = Fanout {
         sources: Sources {
             local: Arc::new(LabeledReplica::showing(local, task.external_labels.clone())),
-            bucket: bucket.filter(|_| task.reads_bucket),
+            bucket: bucket.filter(|_| task.list.is_some()),
             ..parts.sources.clone()
         },
         scope,

@@ -20,7 +20,7 @@ use crate::read::workspace::QuerySpace;
 
 /// Plans and partial results are internal types of the engine, which any release may change. Raise
 /// the last number when they change between releases.
-const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), "/1");
+const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), "/2");
 
 /// The coordinator's settings apply, so the result does not depend on who evaluates a part.
 #[derive(Serialize, Deserialize)]
@@ -35,7 +35,8 @@ pub(super) struct Task {
     pub replica_labels: Vec<String>,
     pub external_labels: BTreeMap<String, String>,
     pub resolution_max_ms: i64,
-    pub reads_bucket: bool,
+    /// The version of the coordinator's list of the bucket; `None` if it reads no bucket.
+    pub list: Option<(i64, u64)>,
     pub timeout: Duration,
     pub bytes_max: u64,
     pub fetched_bytes_max: u64,

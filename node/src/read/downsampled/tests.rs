@@ -241,3 +241,33 @@ fn damaged_chunks_are_an_error() {
         }
     }
 }
+
+proptest::proptest! {
+    /// The counter rises by 1 a second, and the first server is down for a while.
+    #[test]
+    fn a_downsampled_pair_has_a_value_in_each_window_and_the_increase_of_its_raw_samples(
+        resolution_ms in proptest::sample::select(vec![FIVE_MINUTES_MS, HOUR_MS]),
+        quarters in (4..40_i64, 1..14_i64),
+        offsets_ms in [0..15_000_i64, 0..15_000_i64],
+    ) {
+        let end_ms = 16 * HOUR_MS;
+        let gap = quarters.0 * HOUR_MS / 4..(quarters.0 + quarters.1) * HOUR_MS / 4;
+        let [mut first, second] = offsets_ms.map(|offset_ms| {
+            Vec::from_iter((offset_ms..end_ms).step_by(15_000).map(|ms| (ms, ms as f64 / 1000.0)))
+        });
+        first.retain(|(time_ms, _)| !gap.contains(time_ms));
+        let copies = [[copy(&first, resolution_ms)], [copy(&second, resolution_ms)]];
+        let replicas = [replica_of(&copies[0]), replica_of(&copies[1])];
+        let times = TimeRange { start_ms: 0, end_ms };
+        let wanted = Wanted { times, aggregate: Aggregate::Counter, resolution_max_ms: resolution_ms };
+        let mut found = Columns::default();
+        let slot = QuerySlot::default();
+        crate::read::samples::read_replicas(&replicas, &wanted, Reading::Instant, &slot, &mut found).unwrap();
+        let mut windows = Vec::from_iter(found.timestamps.iter().map(|ms| ms / resolution_ms));
+        windows.dedup();
+        proptest::prop_assert!(windows.into_iter().eq(0..end_ms / resolution_ms));
+        proptest::prop_assert!(found.values.is_sorted());
+        let rise = found.values[found.len() - 1] - found.values[0];
+        proptest::prop_assert!((rise - (end_ms / 1000) as f64).abs() < 60.0, "{rise}");
+    }
+}

@@ -27,6 +27,8 @@ pub(super) struct Round {
     pub failed: BTreeSet<NodeId>,
     /// Replicas that may lack samples without knowing it; see `restarts.rs`.
     pub restarted: BTreeSet<NodeId>,
+    /// Those that have gone down since the read began.
+    pub down: BTreeSet<NodeId>,
     /// Whether a replica has deleted samples of the read's times.
     pub has_deleted: bool,
 }
@@ -37,6 +39,8 @@ pub(super) enum Next {
     /// The skipped replicas could stand in for all that are awaited.
     Hedge,
     AskSkipped,
+    /// The responses so far rely on a restarted replica, and the other copy is on a live node.
+    AwaitCopy,
     /// The responses so far are complete.
     Finish,
 }
@@ -70,20 +74,23 @@ impl Coverage<'_> {
     }
 
     pub(super) fn next(&self, round: &Round) -> Next {
-        let Round { skipped, awaited, failed, restarted, has_deleted } = round;
-        // With all copies at hand, nothing is gained by doubting one.
-        let doubted = if skipped.is_empty() { skipped } else { restarted };
+        let Round { skipped, awaited, failed, restarted, down, has_deleted } = round;
         // Without a bucket, any replica may still have what another one has deleted.
         let is_enough = |absent: &[&BTreeSet<NodeId>]| {
             (self.reads_bucket || !has_deleted)
                 && self.can_do_without(|node| absent.iter().any(|nodes| nodes.contains(&node)))
         };
         let has_own = !awaited.contains(&self.view.own);
-        if has_own && is_enough(&[failed, awaited, skipped, doubted]) {
+        if has_own && is_enough(&[failed, awaited, skipped, restarted]) {
             Next::Finish
         } else if skipped.is_empty() {
-            Next::Wait
-        } else if !is_enough(&[failed, skipped, doubted]) {
+            let mut replicas = self.view.rings.iter().flat_map(|ring| &ring.nodes & awaited);
+            match replicas.any(|node| self.view.live.contains(&node) && !down.contains(&node)) {
+                _ if !has_own || !is_enough(&[failed, awaited]) => Next::Wait,
+                true => Next::AwaitCopy,
+                false => Next::Finish,
+            }
+        } else if !is_enough(&[failed, skipped, restarted]) {
             Next::AskSkipped
         } else if has_own && is_enough(&[failed, awaited]) {
             Next::Hedge
@@ -197,13 +204,18 @@ mod tests {
 
     #[test]
     fn a_restarted_replica_counts_only_beside_the_other_copy() {
-        let (view, domains) = view(11, vec![RingReplicas::of("default", 2, ids(&SIX))]);
+        let (mut view, domains) = view(11, vec![RingReplicas::of("default", 2, ids(&SIX))]);
+        view.live = ids(&SIX);
         let coverage =
             Coverage { view: &view, domains: &domains, times: TIMES, reads_bucket: true };
         let mut round =
             Round { skipped: ids(&[21, 22]), restarted: ids(&[31]), ..Round::default() };
         assert_eq!(coverage.next(&round), Next::AskSkipped);
         round.awaited = std::mem::take(&mut round.skipped);
+        assert_eq!(coverage.next(&round), Next::AwaitCopy);
+        round.down = ids(&[21]);
+        assert_eq!(coverage.next(&round), Next::AwaitCopy);
+        round.awaited.remove(&NodeId(22));
         assert_eq!(coverage.next(&round), Next::Finish);
     }
 

@@ -1,8 +1,8 @@
-//! The planted bugs of backups, restores and deletions of series.
+//! The planted bugs that the simulated operator must find.
 
 use super::{Bug, bug};
 
-pub const BUGS: [Bug; 8] = [
+pub const BUGS: [Bug; 22] = [
     bug(
         "G87",
         "rollback-goes-unnoticed",
@@ -14,7 +14,7 @@ pub const BUGS: [Bug; 8] = [
         "G88",
         "restore-forgets-deletions",
         "a restore leaves out the deletions of the backup",
-        &["I37"],
+        &["I41"],
         "a deleted tenant comes back from old disks",
     ),
     bug(
@@ -28,7 +28,7 @@ pub const BUGS: [Bug; 8] = [
         "G98",
         "restore-forgets-deleted-series",
         "a restore leaves out the deletions of series",
-        &["I41", "I42"],
+        &["I37", "I41", "I42"],
         "deleted series come back from old disks, and an undo is forgotten",
     ),
     bug(
@@ -49,14 +49,112 @@ pub const BUGS: [Bug; 8] = [
         "G101",
         "erase-pending-deletions",
         "cuts and jobs do not wait until a deletion is final",
-        &["I42"],
+        &["I37"],
         "an undo does not bring all samples back",
     ),
     bug(
         "G102",
         "erase-whole-chunks",
         "a chunk goes if any of its samples is deleted",
-        &["I42"],
+        &["I37"],
         "samples outside of the deleted time are lost",
+    ),
+    bug(
+        "G103",
+        "restore-only-once",
+        "a second restore of a cluster restores only routes",
+        &["I37", "I41"],
+        "what was uploaded or deleted since the first one is missed",
+    ),
+    bug(
+        "G104",
+        "copy-takes-the-bucket",
+        "a copy of a disk does not watch the heartbeat",
+        &["I38"],
+        "it writes to the bucket of the original",
+    ),
+    bug(
+        "G105",
+        "successor-inherits-deletions",
+        "a rollback keeps a deleted tenant's deletions of series",
+        &["I37"],
+        "they erase samples of the next user of the name",
+    ),
+    bug(
+        "G106",
+        "deletion-takes-adopted-blocks",
+        "a deletion covers all older results of jobs",
+        &["I37"],
+        "history that is adopted later is hidden",
+    ),
+    bug(
+        "G107",
+        "claim-trusts-disks",
+        "queries skip the bucket after a claim from another cluster",
+        &["I37"],
+        "they miss what that cluster has uploaded",
+    ),
+    bug(
+        "G108",
+        "outage-counts-as-delay",
+        "a restore does not restart the delete delay",
+        &["I42"],
+        "a pending deletion is final at once",
+    ),
+    bug(
+        "G109",
+        "takeover-accepts-losses",
+        "a takeover ignores the other cluster's list",
+        &["I37"],
+        "missing blocks cause no warning",
+    ),
+    bug(
+        "G110",
+        "imports-outlive-their-tenant",
+        "a deletion that has ended covers no imports",
+        &["I41"],
+        "imported blocks that are copied back are read",
+    ),
+    bug(
+        "G111",
+        "adoption-undoes-deletions",
+        "adopt may take blocks out of a deletion of series",
+        &["I41"],
+        "deleted series are shown under another tenant",
+    ),
+    bug(
+        "G112",
+        "private-marker-is-ignored",
+        "a cluster takes the directory of a running single node",
+        &["I38"],
+        "a second cluster writes to the bucket",
+    ),
+    bug(
+        "G113",
+        "imports-need-no-list",
+        "a node without a list neither warns nor hands its part back",
+        &["I37"],
+        "responses lack imported samples",
+    ),
+    bug(
+        "G114",
+        "joining-disk-is-empty",
+        "a node that joins is no former node of placed tenants",
+        &["I37"],
+        "their queries miss what its disk has",
+    ),
+    bug(
+        "G115",
+        "disks-are-not-audited",
+        "a node does not compare the list with its disk",
+        &["I37"],
+        "an old disk hides the blocks that it uploaded later",
+    ),
+    bug(
+        "G116",
+        "rollback-clears-new-samples",
+        "a deletion that is learned late clears the whole tenant",
+        &["I37"],
+        "samples that were accepted under the reused name are lost",
     ),
 ];

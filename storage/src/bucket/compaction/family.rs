@@ -78,7 +78,7 @@ pub(super) fn families<'a>(listing: &'a Listing, rules: &Rules) -> Vec<Family<'a
         };
         let sources = block.origins().map(|(_, source)| source).chain(block.identity());
         let sources: BTreeSet<Ulid> = sources.collect();
-        if sources.is_disjoint(&mixed) && !rules.deleted.has(&tenant, block) {
+        if sources.is_disjoint(&mixed) && !rules.deleted.has(&tenant, block, &rules.options) {
             let member = Member { block, sources, is_split: false };
             grouped.entry((tenant, shown)).or_default().push(member);
         }

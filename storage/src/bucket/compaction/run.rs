@@ -10,7 +10,7 @@ use super::{ERASE, Job, Output, Rules, Work};
 use crate::StorageError;
 use crate::block::damage::is_damage;
 use crate::block::format::{INDEX_FILE, SEGMENT_BYTES_MAX};
-use crate::block::{META_FILE, tagged, tagged_as_import};
+use crate::block::{META_FILE, tagged, tagged_as_backdated, tagged_as_import};
 use crate::bucket::deleted::erasure::{JOB_FILE, delete_job_note, put_job_note};
 use crate::bucket::listing::files_of;
 use crate::bucket::marks::{deletion_mark, mark, unmark};
@@ -103,7 +103,8 @@ async fn write(
     if (output.resolution_ms > 0 || output.kind == ERASE)
         && let Some(oldest) = repaired.drain(..).min()
     {
-        ulid = Ulid::from_parts(oldest.timestamp_ms().saturating_sub(1), ulid.random());
+        let time_ms = oldest.timestamp_ms().saturating_sub(1);
+        ulid = tagged_as_backdated(Ulid::from_parts(time_ms, ulid.random()));
     }
     // A repair names it as a source, where the tag says whose samples it has.
     if output.is_of_nodes {

@@ -15,7 +15,7 @@ use crate::StorageError;
 use crate::block::META_FILE;
 use crate::bucket::access::is_refused;
 use crate::bucket::listing::Listing;
-use crate::bucket::marks::{fetch, mark_with_tenant};
+use crate::bucket::marks::{TENANT_DELETED, fetch, mark_with_tenant};
 use crate::bucket::upload::{DELETION_MARK_FILE, delete_objects, objects_of, put};
 use crate::bucket::{failed, object_path, unless_gone};
 
@@ -36,8 +36,8 @@ impl DeletedBlock {
         if !paths.contains(&mark) {
             paths.push(mark);
         }
-        let details = "granary: tenant deleted";
-        if mark_with_tenant(store, ulid, details, self.tenant.as_str(), now_ms).await.is_ok() {
+        if mark_with_tenant(store, ulid, TENANT_DELETED, self.tenant.as_str(), now_ms).await.is_ok()
+        {
             return delete_objects(store, paths).await;
         }
         // A full bucket accepts no mark. Then the meta names the tenant, and goes last.

@@ -200,3 +200,53 @@ fn a_late_mount_and_a_damaged_heartbeat_bring_no_deleted_tenant_back() {
     assert_samples(node, 0);
     assert!(blocks(&bucket).iter().all(|block| block.label("tenant_id") != "gone"));
 }
+
+#[test]
+fn a_copy_of_a_disk_beside_the_original_leaves_the_bucket_alone() {
+    let mut cluster = plan(1).start();
+    write_now(&cluster.nodes[0], "a", "m");
+    wait_blocks(&cluster.bucket(), 1);
+    stop_all(&mut cluster);
+    take_snapshot(&cluster.nodes[0]);
+    cluster.nodes[0].start();
+    cluster.wait_ready();
+    write_now(&cluster.nodes[0], "a", "m");
+    wait_blocks(&cluster.bucket(), 2);
+
+    let mut twin = plan(1).objstore(&tests::cluster::bucket_yaml(&cluster.bucket())).make();
+    let copy = &mut twin.nodes[0];
+    let _ = fs::remove_dir_all(&copy.data);
+    fs::rename(cluster.nodes[0].data.with_extension("snapshot"), &copy.data).unwrap();
+    copy.start();
+    wait_unready(copy, "its disks are a copy");
+    assert!(!copy.ask(&["tenant", "delete", "a", "--yes"]).status.success());
+    assert!(samples(copy).unwrap_err().contains("status 503"));
+    assert_samples(&cluster.nodes[0], 2 * SERIES);
+}
+
+#[test]
+fn blocks_of_a_deleted_tenant_that_come_back_wait_in_the_trash_and_can_be_kept() {
+    let cluster = plan(1).start();
+    let node = &cluster.nodes[0];
+    write_now(node, "gone", "m");
+    wait_blocks(&cluster.bucket(), 1);
+    let block = cluster.bucket().join(&blocks(&cluster.bucket())[0].ulid);
+    let saved = cluster.folder().join("saved");
+    assert!(Command::new("cp").arg("-a").args([&block, &saved]).status().unwrap().success());
+    add_alert(node);
+    delete_tenant(node, "gone");
+    wait_backup(&cluster);
+
+    fs::rename(saved, &block).unwrap();
+    wait_for("the trash to be listed", LIMIT, || {
+        let table = run(node, &["bucket", "trash"]);
+        let is_held = block.join("no-compact-mark.json").exists();
+        if is_held && table.contains("deleted tenant") { Ok(()) } else { Err(table) }
+    });
+    assert_samples(node, 0);
+    run(node, &["bucket", "trash", "--keep=gone"]);
+    wait_for("the samples to be read again", LIMIT, || {
+        samples(node).and_then(|count| (count == SERIES).then_some(()).ok_or(count.to_string()))
+    });
+    assert_eq!(run(node, &["bucket", "trash"]), "the trash is empty\n");
+}

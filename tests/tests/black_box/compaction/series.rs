@@ -310,3 +310,28 @@ fn without_users_a_deletion_needs_the_flag() {
         "{output:?}"
     );
 }
+
+#[test]
+fn an_exploded_metric_can_be_deleted_and_label_queries_go_on() {
+    let plan = ClusterPlan::of(1).flag("--web.enable-admin-api").flag("--query.max-bytes=2MiB");
+    let cluster = plan.start();
+    let node = &cluster.nodes[0];
+    let time_ms = now_ms() - 1_000;
+    send_login(node, "a", "kept", time_ms);
+    for batch in 0..10 {
+        let mut request = RequestWriter::default();
+        for number in 0..2_000 {
+            let id = format!("{batch}{number:0200}");
+            let labels = write::labels(&[("__name__", "exploded"), ("id", &id), ("job", "j")]);
+            request.series(&labels, &[(time_ms, 1.0)]);
+        }
+        send(node, "a", &request);
+    }
+    let report = run(node, &["delete", "--tenant=a", "--yes", "exploded"]);
+    assert!(report.contains("exploded"), "{report}");
+    for (name, expected) in [("__name__", json!(["logins"])), ("job", json!([]))] {
+        let path = format!("/api/v1/label/{name}/values?tenant=a");
+        let body = http::get(node.at.http, &path).unwrap().body;
+        assert_eq!(serde_json::from_str::<Value>(&body).unwrap()["data"], expected, "{body}");
+    }
+}

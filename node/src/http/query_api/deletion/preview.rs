@@ -68,21 +68,51 @@ pub(super) async fn of(
     let recent = TimeRange { start_ms: deletion.created_ms - ACTIVE_MS, end_ms: i64::MAX };
     let active =
         running.encode_label_sets(selectors, recent, |found| Ok(found.items.len())).await?;
-    let mut preview = json!({
+    let mut preview = outline(deletion, times);
+    preview["series"] = series.len().into();
+    preview["active_series"] = active.into();
+    preview["examples"] = json!(Vec::from_iter(series.iter().take(EXAMPLES_MAX).map(LabelObject)));
+    let tenant = deletion.tenant.clone();
+    let rules = running.compute(move || rules_reading(&state, &tenant, &series, false));
+    preview["rules"] = rules.await?;
+    found(&preview, warnings)
+}
+
+/// The same if the series do not fit into the memory of a query: only their metrics.
+pub(super) async fn of_metrics(
+    running: &RunningQuery<'_>,
+    state: Arc<ClusterState>,
+    deletion: &SeriesDeletion,
+    selectors: &Selectors,
+    times: TimeRange,
+) -> Result<HttpResponse, ApiError> {
+    let Found { items: names, warnings } =
+        running.label_values(METRIC_NAME, selectors, times).await?;
+    let mut preview = outline(deletion, times);
+    preview["metrics"] = json!(Vec::from_iter(names.iter().take(EXAMPLES_MAX)));
+    let metrics =
+        names.iter().filter_map(|name| Labels::from_pairs([(METRIC_NAME, name.as_str())]).ok());
+    let metrics = Vec::from_iter(metrics);
+    let tenant = deletion.tenant.clone();
+    preview["rules"] =
+        running.compute(move || rules_reading(&state, &tenant, &metrics, true)).await?;
+    found(&preview, warnings)
+}
+
+fn outline(deletion: &SeriesDeletion, times: TimeRange) -> Value {
+    json!({
         "tenant": deletion.tenant,
         "start_ms": Some(times.start_ms).filter(|start_ms| *start_ms > i64::MIN),
         "end_ms": times.end_ms,
         "final_ms": deletion.final_ms,
-        "series": series.len(),
-        "active_series": active,
-        "examples": Vec::from_iter(series.iter().take(EXAMPLES_MAX).map(LabelObject)),
-    });
-    let tenant = deletion.tenant.clone();
-    preview["rules"] = running.compute(move || rules_reading(&state, &tenant, &series)).await?;
-    found(&preview, warnings)
+        "series": null,
+        "active_series": null,
+        "examples": [],
+    })
 }
 
-fn rules_reading(state: &ClusterState, tenant: &str, series: &[Labels]) -> Value {
+/// With `by_name`, the other labels of the series are unknown.
+fn rules_reading(state: &ClusterState, tenant: &str, series: &[Labels], by_name: bool) -> Value {
     let mut by_metric: BTreeMap<&str, Vec<&Labels>> = BTreeMap::new();
     series
         .iter()
@@ -92,10 +122,11 @@ fn rules_reading(state: &ClusterState, tenant: &str, series: &[Labels]) -> Value
             matchers.iter().all(|matcher| matcher.name() != METRIC_NAME || matcher.matches(metric))
         });
         metrics.any(|(_, series)| {
-            series.iter().any(|labels| {
-                proto::throttle::point();
-                matchers.iter().all(|it| it.matches(labels.get(it.name()).unwrap_or("")))
-            })
+            by_name
+                || series.iter().any(|labels| {
+                    proto::throttle::point();
+                    matchers.iter().all(|it| it.matches(labels.get(it.name()).unwrap_or("")))
+                })
         })
     };
     let mut rules = Vec::new();

@@ -13,7 +13,7 @@ use crate::bucket::origin::Origin;
 use crate::survey::{Amount, ExpiredBlocks, ForeignSummary};
 
 impl Amount {
-    fn add(&mut self, block: &ListedBlock) {
+    pub(in crate::bucket) fn add(&mut self, block: &ListedBlock) {
         let is_first = self.blocks == 0;
         self.from_ms = if is_first { block.min_time } else { self.from_ms.min(block.min_time) };
         self.until_ms = if is_first { block.max_time } else { self.until_ms.max(block.max_time) };
@@ -61,7 +61,7 @@ impl Listing {
         for block in present.filter(|b| !b.has_only_samples_of_nodes() && !b.is_imported()) {
             let Ok(tenant) = options.tenant_of(&block.labels) else { continue };
             let retention = retentions.of(&tenant);
-            let is_deleted = deleted.has(&tenant, block);
+            let is_deleted = deleted.has(&tenant, block, options);
             let summary = found.entry(tenant).or_default();
             if !is_deleted && (block.is_of_nodes || block.origin == Some(Origin::Mixed)) {
                 summary.mixed.add(block);

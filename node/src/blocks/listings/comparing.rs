@@ -1,0 +1,112 @@
+//! Compares a new list with the ones before it: what has vanished, and what has turned up.
+
+use std::sync::Arc;
+
+use cluster::Times;
+use cluster::state::{CustodyChange, Imports};
+use storage::StorageError;
+use storage::bucket::{Listing, PrivateList, SavedLists};
+
+use super::Listings;
+use crate::blocks::deleting::deleted_tenants;
+use crate::blocks::rebuild::missing_blocks;
+
+/// The lists that a new one goes on from.
+pub(super) struct Before {
+    /// This cluster's last one; `None` if it has made none.
+    own: Option<Arc<Listing>>,
+    claim: Option<u64>,
+    /// After a takeover or a rollback, those whose blocks the bucket must have.
+    inherited: Option<Vec<Arc<Listing>>>,
+}
+
+impl Listings {
+    fn private_list(&self) -> Option<PrivateList> {
+        self.is_private.then(|| PrivateList(self.copies.clone()))
+    }
+
+    /// The newest whole list that a cluster has left in the bucket.
+    pub(in crate::blocks) async fn last_list_of(
+        &self,
+        cluster: &str,
+    ) -> Result<Option<Listing>, StorageError> {
+        let store = self.index.bucket().store().clone();
+        SavedLists::new(store, cluster.to_owned(), self.copies.clone())
+            .without_copies()
+            .newest()
+            .await
+    }
+
+    pub(super) async fn lists_before(&self) -> Result<Before, StorageError> {
+        let own = match self.private_list() {
+            _ if self.has_list() => Some(self.index.listing()),
+            Some(private) => {
+                Some(Arc::new(private.load().await)).filter(|it| **it != Listing::default())
+            }
+            None => self.dropped.lock().clone(),
+        };
+        let state = self.cluster.state();
+        let claim = state.settings.bucket_claim;
+        let is_new_claim = own.as_ref().is_none_or(|own| !own.is_of_claim(claim));
+        self.saved().filter(|_| is_new_claim).into_iter().for_each(SavedLists::forget);
+        let mut source = state.inherited_list().filter(|_| is_new_claim);
+        if journal::planted!("takeover-accepts-losses") {
+            source = None;
+        }
+        let Some(source) = source else { return Ok(Before { own, claim, inherited: None }) };
+        let last = self.last_list_of(source).await?.map(Arc::new);
+        if last.is_none() {
+            tracing::warn!(
+                cluster = source,
+                "the bucket has no list that shows what it should have"
+            );
+        }
+        // Old disks have an older list of the same cluster.
+        let own_too = own.clone().filter(|_| last.is_none() || !self.is_own(source));
+        Ok(Before { own, claim, inherited: Some(last.into_iter().chain(own_too).collect()) })
+    }
+
+    pub(super) async fn compare(&self, listing: &mut Listing, before: Before, now_ms: i64) {
+        let Before { own, claim, inherited } = before;
+        let earlier = own.clone().unwrap_or_default();
+        let state = self.cluster.state();
+        let deleted = deleted_tenants(&state);
+        let options = self.index.options();
+        match &inherited {
+            Some(lists) => {
+                listing.inherit_vanished(&Vec::from_iter(lists.iter().map(Arc::as_ref)), claim)
+            }
+            None => listing.find_vanished(&earlier, claim),
+        }
+        deleted.excuse(listing, &options);
+        if inherited.is_some() {
+            for missing in missing_blocks(listing, &options) {
+                tracing::error!(missing, "the bucket lacks blocks that it had");
+            }
+        }
+        // Founders read the bucket for all times before them anyway.
+        if own.is_some() {
+            listing.find_strays(&earlier, |node| state.members.contains_key(&node));
+        }
+        listing.find_late(&earlier, &deleted, &options, now_ms);
+        *self.dropped.lock() = None;
+        if let Some(private) = self.private_list().filter(|_| *listing != *earlier) {
+            private.save(listing.clone()).await;
+        }
+    }
+
+    /// Tells the cluster of imported and adopted blocks, so that a node without a list can warn.
+    pub(super) async fn report_imports(&self) {
+        let state = self.cluster.state();
+        let (listed_ms, digests) = self.index.digests();
+        let is_known = state.imports().map_or(0, |known| known.digest) == digests.imports;
+        if is_known || !state.records_custody() || self.is_private && state.members.len() > 1 {
+            return;
+        }
+        let times = digests.import_times.map(|(from_ms, to_ms)| Times { from_ms, to_ms });
+        let imports = times.map(|times| Imports::new(times, digests.imports, listed_ms));
+        if let Err(error) = self.cluster.change_custody(CustodyChange::NoteImports(imports)).await {
+            tracing::debug!(%error, "the imported blocks were not reported");
+        }
+    }
+}

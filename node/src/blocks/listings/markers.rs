@@ -1,0 +1,144 @@
+//! Decides by the markers in a bucket whose it is. Pure functions.
+//!
+//! A takeover deletes the markers of other clusters, but that may fail, and a replica of the bucket
+//! keeps them. So the highest number owns the bucket. Only a takeover raises it.
+
+use std::collections::BTreeMap;
+
+use storage::bucket::{FoundMarker, Marker};
+
+/// A cluster that wrote to the bucket this recently may still be running, milliseconds.
+pub(in crate::blocks) const RUNNING_MS: i64 = 3 * 60 * 1_000;
+
+/// The markers of a bucket, as one cluster sees them.
+#[derive(Debug, Default)]
+pub(in crate::blocks) struct Markers {
+    /// Its own, also from before a recovery.
+    pub own: Vec<FoundMarker>,
+    pub others: Vec<FoundMarker>,
+    /// The time of each cluster's last heartbeat.
+    pub heartbeats_ms: BTreeMap<String, i64>,
+}
+
+impl Markers {
+    fn rank<'m>(&self, found: &'m FoundMarker) -> impl Ord + use<'m> {
+        let heartbeat_ms = self.heartbeats_ms.get(&found.cluster).copied();
+        (found.takeover, found.marker == Marker::Owner, heartbeat_ms, &found.cluster)
+    }
+
+    pub(in crate::blocks) fn highest_number(&self) -> u64 {
+        self.own.iter().chain(&self.others).map(|found| found.takeover).max().unwrap_or(0)
+    }
+
+    /// The other cluster that has used the bucket last, unless this one has taken it over since.
+    pub(in crate::blocks) fn last_other(&self) -> Option<&FoundMarker> {
+        let last = self.others.iter().max_by_key(|found| self.rank(found))?;
+        let is_replaced = self.own.iter().any(|own| {
+            own.takeover > last.takeover
+                || last.marker == Marker::Owner && self.rank(own) > self.rank(last)
+        });
+        (!is_replaced).then_some(last)
+    }
+
+    /// The cluster that keeps this one out. Clusters with private markers may share a directory.
+    pub(super) fn excluded_by(&self, marker: Marker, now_ms: i64) -> Option<&str> {
+        let last = self.last_other()?;
+        let is_excluded = match self.own.iter().map(|own| own.takeover).max() {
+            _ if last.marker == Marker::Owner => true,
+            Some(own) => own < last.takeover,
+            None if journal::planted!("private-marker-is-ignored") => false,
+            None => {
+                let heartbeat_ms = self.heartbeats_ms.get(&last.cluster).copied();
+                let last_ms = heartbeat_ms.unwrap_or(last.written_ms);
+                marker == Marker::Owner && now_ms.saturating_sub(last_ms) < RUNNING_MS
+            }
+        };
+        is_excluded.then_some(&last.cluster)
+    }
+
+    /// Another cluster that uses the bucket as its private directory.
+    pub(super) fn neighbour(&self) -> Option<&str> {
+        let own = self.own.iter().map(|own| own.takeover).max().unwrap_or(0);
+        let mut private = self.others.iter().filter(|found| found.marker == Marker::Private);
+        private.find(|found| found.takeover >= own).map(|found| found.cluster.as_str())
+    }
+
+    /// Refuses to take the bucket from a cluster that the operator has not named.
+    pub(in crate::blocks) fn check_takeover(&self, from: Option<&str>) -> Result<(), String> {
+        let Some(last) = self.last_other() else { return Ok(()) };
+        let is_private = last.marker == Marker::Private;
+        let mut equals = self.others.iter().filter(|it| is_private && it.takeover == last.takeover);
+        let last = &last.cluster;
+        match from {
+            Some(from) if from == last || equals.any(|it| it.cluster == from) => Ok(()),
+            Some(from) if is_private => {
+                Err(format!("the cluster {last} has used the bucket since {from}: name that one"))
+            }
+            _ => Err(format!("the bucket belongs to the cluster {last}")),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NOW_MS: i64 = 10 * RUNNING_MS;
+
+    /// Each word is a cluster, `O` or `P`, and a number. This cluster is `x`. Heartbeats follow the
+    /// order of the words, and only that of `l` is recent.
+    fn markers(text: &str) -> Markers {
+        let mut markers = Markers::default();
+        for (at, word) in (0..).zip(text.split_whitespace()) {
+            let marker = if &word[1..2] == "O" { Marker::Owner } else { Marker::Private };
+            let found = FoundMarker::new(&word[..1], marker, word[2..].parse().unwrap(), 0);
+            let time_ms = if found.cluster == "l" { NOW_MS } else { at };
+            markers.heartbeats_ms.insert(found.cluster.clone(), time_ms);
+            if found.cluster == "x" { &mut markers.own } else { &mut markers.others }.push(found);
+        }
+        markers
+    }
+
+    #[test]
+    fn the_highest_number_owns_the_bucket_and_else_the_newest_heartbeat() {
+        // Who keeps this cluster out, and its neighbour.
+        for (text, marker, expected) in [
+            ("", Marker::Owner, [None, None]),
+            ("aO0", Marker::Owner, [Some("a"), None]),
+            ("bO1 aO0", Marker::Owner, [Some("b"), None]),
+            ("bO0 aO0", Marker::Owner, [Some("a"), None]),
+            ("xO1 aO0", Marker::Owner, [None, None]),
+            ("aO1 xO0", Marker::Owner, [Some("a"), None]),
+            ("aO0 xO0", Marker::Owner, [None, None]),
+            ("lP0", Marker::Owner, [Some("l"), Some("l")]),
+            ("aP0", Marker::Owner, [None, Some("a")]),
+            ("aP2 xO2", Marker::Owner, [None, Some("a")]),
+            ("lP0", Marker::Private, [None, Some("l")]),
+            ("aO0 xP0", Marker::Private, [Some("a"), None]),
+            ("aO0 bP0 xP1", Marker::Private, [None, None]),
+            ("aP1 xP0", Marker::Private, [Some("a"), Some("a")]),
+        ] {
+            let markers = markers(text);
+            assert_eq!(
+                [markers.excluded_by(marker, NOW_MS), markers.neighbour()],
+                expected,
+                "{text}"
+            );
+        }
+    }
+
+    #[test]
+    fn only_the_last_user_can_be_taken_over() {
+        for (text, from, refusal) in [
+            ("aO0 bO1", Some("b"), ""),
+            ("aO0 bO1", Some("a"), "belongs to the cluster b"),
+            ("aO0", None, "belongs to the cluster a"),
+            ("aO0 xO1", None, ""),
+            ("aP0 bP0", Some("a"), ""),
+            ("aP0 bP1", Some("a"), "b has used the bucket since a"),
+        ] {
+            let found = markers(text).check_takeover(from).err().unwrap_or_default();
+            assert!(found.contains(refusal) && found.is_empty() == refusal.is_empty(), "{found}");
+        }
+    }
+}

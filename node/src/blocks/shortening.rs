@@ -1,0 +1,83 @@
+//! Without a bucket the disks have the only copies, so a shorter `--tsdb.retention` applies only
+//! after the delete delay.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use journal::files::Files;
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Retentions {
+    in_effect_ms: i64,
+    /// A shorter one, and since when it is asked for.
+    shorter: Option<(i64, i64)>,
+}
+
+fn next(known: Option<Retentions>, wanted_ms: i64, now_ms: i64, delay_ms: i64) -> Retentions {
+    let settled = Retentions { in_effect_ms: wanted_ms, shorter: None };
+    let Some(known) = known.filter(|known| known.in_effect_ms > wanted_ms) else { return settled };
+    let same = known.shorter.filter(|(shorter_ms, _)| *shorter_ms <= wanted_ms);
+    let since_ms = same.map_or(now_ms, |(_, since_ms)| since_ms);
+    if now_ms >= since_ms.saturating_add(delay_ms) {
+        return settled;
+    }
+    Retentions { shorter: Some((wanted_ms, since_ms)), ..known }
+}
+
+/// The retention in effect, which outlasts restarts.
+pub(super) struct KeptRetention {
+    files: Arc<dyn Files>,
+    path: PathBuf,
+    known: Option<Retentions>,
+}
+
+impl KeptRetention {
+    pub(super) fn open(files: Arc<dyn Files>, path: PathBuf) -> KeptRetention {
+        let known = files.read(&path).ok().and_then(|json| serde_json::from_slice(&json).ok());
+        KeptRetention { files, path, known }
+    }
+
+    /// The retention in effect, and when a shorter one takes its place.
+    pub(super) fn advance(
+        &mut self,
+        wanted_ms: i64,
+        now_ms: i64,
+        delay_ms: i64,
+    ) -> (i64, Option<i64>) {
+        let next = next(self.known, wanted_ms, now_ms, delay_ms);
+        if self.known.replace(next) != Some(next) {
+            let json = serde_json::to_vec(&next).expect("numbers can be written");
+            if let Err(error) = self.files.write_atomic(&self.path, &json) {
+                tracing::warn!(%error, "the retention in effect is not recorded");
+            }
+        }
+        (next.in_effect_ms, next.shorter.map(|(_, since_ms)| since_ms.saturating_add(delay_ms)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use journal::files::memory::MemoryFiles;
+
+    use super::*;
+
+    #[test]
+    fn a_shorter_retention_waits_for_the_delay_also_over_restarts() {
+        let files: Arc<dyn Files> = Arc::new(MemoryFiles::default());
+        // The flag and the time of each start, and the outcome.
+        for (wanted_ms, now_ms, expected) in [
+            (900, 0, (900, None)),
+            (15, 10, (900, Some(110))),
+            (900, 20, (900, None)),
+            (500, 30, (900, Some(130))),
+            (5, 120, (900, Some(220))),
+            (500, 219, (900, Some(220))),
+            (500, 220, (500, None)),
+            (600, 221, (600, None)),
+        ] {
+            let mut kept = KeptRetention::open(files.clone(), "/retention".into());
+            assert_eq!(kept.advance(wanted_ms, now_ms, 100), expected, "{wanted_ms} at {now_ms}");
+        }
+    }
+}

@@ -1,0 +1,113 @@
+//! What the cluster is going to destroy unless an operator objects, and how they object.
+
+use std::sync::Arc;
+
+use cluster::ClusterState;
+use cluster::state::{CustodyChange, DeletionPhase};
+use query::functions::rfc3339;
+use storage::StorageError;
+use storage::bucket::{RemovalRules, Trash, TrashReason};
+
+use super::Blocks;
+use super::backup::{done, try_again};
+use super::deleting::deleted_tenants;
+
+/// Most lines of a report.
+const LINES_MAX: usize = 50;
+
+pub(super) fn time(time_ms: i64) -> String {
+    rfc3339(time_ms.div_euclid(1_000))
+}
+
+/// A line for each deletion of series that is not done.
+pub(super) fn deletions_of_series(state: &ClusterState) -> impl Iterator<Item = String> {
+    state.series_deletions().filter_map(|deletion| {
+        let (id, tenant) = (&deletion.id, &deletion.tenant);
+        let what = format!("the series of the deletion {id} of tenant {tenant}");
+        match deletion.phase {
+            DeletionPhase::Pending => Some(format!(
+                "{what}, at {}; `granary series undo {id}` keeps them",
+                time(deletion.final_ms)
+            )),
+            DeletionPhase::Erasing => Some(format!("{what}, now: it is final")),
+            _ => None,
+        }
+    })
+}
+
+pub(crate) fn line_of(trash: &Trash) -> String {
+    let Trash { tenant, amount, .. } = trash;
+    let (which, remedy) = match trash.reason {
+        TrashReason::Expired => ("expired blocks of tenant", "a longer retention".to_owned()),
+        _ => ("blocks of the deleted tenant", format!("`granary bucket trash --keep={tenant}`")),
+    };
+    format!("{} {which} {tenant}, at {}; {remedy} keeps them", amount.blocks, time(trash.due_ms))
+}
+
+/// The first lines, and the number of the others.
+pub(super) fn shortened(lines: impl IntoIterator<Item = String>) -> Vec<String> {
+    let mut lines = Vec::from_iter(lines);
+    let more = lines.len().saturating_sub(LINES_MAX);
+    lines.truncate(LINES_MAX);
+    lines.extend((more > 0).then(|| format!("and {more} more")));
+    lines
+}
+
+impl Blocks {
+    /// `None` without a bucket or a lease.
+    pub(super) fn removal_rules(&self) -> Option<RemovalRules> {
+        let shipping = self.shipping.as_ref()?;
+        let lease = self.cluster.lease();
+        let now_ms = lease.cluster_time_ms().filter(|_| lease.valid())?;
+        let state = self.cluster.state();
+        let mut rules = RemovalRules::default();
+        rules.options = Arc::unwrap_or_clone(shipping.index().options());
+        rules.deleted = deleted_tenants(&state);
+        rules.owns_foreign = state.settings.owns_foreign && shipping.listings().has_agreed_rule();
+        rules.delay_ms = self.undo_delay_ms();
+        rules.delays_from_ms = state.delays_from_ms();
+        rules.now_ms = self.guarded_ms(now_ms);
+        Some(rules)
+    }
+
+    /// The hidden blocks that wait for the delete delay, by this node's list.
+    pub(crate) fn trash(&self) -> Option<Vec<Trash>> {
+        let listing = self.shipping.as_ref()?.index().listing();
+        Some(listing.trash(&self.removal_rules()?))
+    }
+
+    /// All that is going to be destroyed, for the report of a command that restarts the delay.
+    pub(crate) fn upcoming_deletions(&self) -> Vec<String> {
+        let trash = self.trash().unwrap_or_default();
+        shortened(deletions_of_series(&self.cluster.state()).chain(trash.iter().map(line_of)))
+    }
+
+    /// Lets queries read the blocks in the trash that are a deleted tenant's.
+    pub(crate) async fn keep_trash(&self, tenant: &str) -> Result<(), StorageError> {
+        let state = self.cluster.state();
+        let trash = self.trash().ok_or_else(|| try_again("this node has no lease or no bucket"))?;
+        let has_some =
+            trash.iter().any(|it| it.tenant == tenant && it.reason == TrashReason::DeletedTenant);
+        let deletion = state.deletions().get(tenant);
+        let Some(deletion) = deletion.filter(|_| has_some || state.keeps_late_blocks(tenant))
+        else {
+            return Err(StorageError::Invalid(format!(
+                "the trash has no blocks of a deleted tenant {tenant}. A longer retention keeps \
+                 expired blocks"
+            )));
+        };
+        let change = CustodyChange::KeepLateBlocks {
+            tenant: tenant.to_owned(),
+            began_ms: deletion.began_ms,
+        };
+        done(self.cluster.change_custody(change).await)
+    }
+
+    /// Gives operators the whole delete delay again, once all nodes can.
+    pub(crate) async fn restart_delays(&self) -> Result<(), StorageError> {
+        match &self.shipping {
+            Some(shipping) => shipping.listings().backups.restart_delays().await,
+            None => Ok(()),
+        }
+    }
+}

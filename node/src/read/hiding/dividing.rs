@@ -1,0 +1,140 @@
+//! Divides a read of labels into parts that have no deleted samples. Pure functions.
+//!
+//! Indexes answer such parts without loading the deleted series, which may be millions. Only what
+//! cannot be told apart by matchers and times is read series by series.
+
+use proto::tombstones::{Tombstone, Tombstones};
+use proto::{MatchOp, Matcher};
+use storage::Selection;
+
+/// Each matcher that divides costs a read, so the older of very many deletions do not.
+const MATCHERS_MAX: usize = 24;
+
+#[derive(Debug, Default)]
+pub(super) struct Divided {
+    /// No tombstone covers anything of these.
+    pub visible: Vec<Selection>,
+    /// Their series must be checked one by one.
+    pub mixed: Vec<Selection>,
+    matchers: usize,
+}
+
+pub(super) fn divide(selection: Selection, tombstones: &Tombstones) -> Divided {
+    let mut latest_first = Vec::from_iter(tombstones.all());
+    latest_first.sort_by_key(|tombstone| std::cmp::Reverse(tombstone.end_ms));
+    let mut divided = Divided::default();
+    divided.add(selection, &latest_first);
+    divided
+}
+
+/// Whether all selected series match, or none does; `None` if that is unknown.
+fn outcome(selection: &Selection, matcher: &Matcher) -> Option<bool> {
+    let same_label = selection.matchers.iter().filter(|own| own.name() == matcher.name());
+    same_label.into_iter().find_map(|own| match own.op() {
+        MatchOp::Equal => Some(matcher.matches(own.value())),
+        _ if own == matcher => Some(true),
+        _ => (*own == matcher.negated()).then_some(false),
+    })
+}
+
+fn may_cover<'t>(selection: &Selection, tombstones: &[&'t Tombstone]) -> Vec<&'t Tombstone> {
+    let near = tombstones.iter().filter(|it| it.overlaps(selection.start_ms, selection.end_ms));
+    let open = near.filter(|it| it.matchers.iter().all(|m| outcome(selection, m) != Some(false)));
+    open.copied().collect()
+}
+
+fn with(selection: &Selection, matchers: impl IntoIterator<Item = Matcher>) -> Selection {
+    let mut selection = selection.clone();
+    selection.matchers.extend(matchers);
+    selection
+}
+
+impl Divided {
+    fn add(&mut self, mut selection: Selection, tombstones: &[&Tombstone]) {
+        let open = may_cover(&selection, tombstones);
+        let Some((first, rest)) = open.split_first() else { return self.visible.push(selection) };
+        self.matchers += first.matchers.len();
+        if self.matchers > MATCHERS_MAX {
+            let all = Tombstones::new(open.into_iter().cloned().collect());
+            self.visible.push(with(&selection, all.gates().map(Matcher::negated)));
+            let labels = Selection { labels_only: true, ..selection };
+            return self.mixed.extend(all.gates().map(|gate| with(&labels, [gate.clone()])));
+        }
+        for matcher in &first.matchers {
+            match outcome(&selection, matcher) {
+                Some(true) => {}
+                Some(false) => return self.add(selection, rest),
+                None => {
+                    self.add(with(&selection, [matcher.negated()]), rest);
+                    selection.matchers.push(matcher.clone());
+                }
+            }
+        }
+        if first.start_ms > selection.start_ms {
+            // An index cannot tell whether a chunk has samples between two deleted ranges.
+            if !may_cover(&selection, rest).is_empty() {
+                return self.mixed.push(Selection { labels_only: true, ..selection });
+            }
+            self.visible.push(Selection { end_ms: first.start_ms - 1, ..selection.clone() });
+        }
+        if first.end_ms < selection.end_ms {
+            self.visible.push(Selection { start_ms: first.end_ms + 1, ..selection });
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+    use proto::Labels;
+
+    use super::*;
+
+    const NAMES: [&str; 3] = ["__name__", "a", "b"];
+
+    fn tombstone() -> impl Strategy<Value = Tombstone> {
+        let ops = prop::sample::select(vec![MatchOp::Equal, MatchOp::NotEqual, MatchOp::Regex]);
+        let matcher = (0..3_usize, ops, 0..2_u8).prop_map(|(name, op, value)| {
+            Matcher::new(NAMES[name], op, &value.to_string()).unwrap()
+        });
+        (vec(matcher, 1..4), -4..8_i64, 0..8_i64).prop_map(|(matchers, start, length)| {
+            Tombstone::new("", matchers, start, start + length)
+        })
+    }
+
+    fn has(selection: &Selection, labels: &Labels, time_ms: i64) -> bool {
+        (selection.start_ms..=selection.end_ms).contains(&time_ms)
+            && selection.matchers.iter().all(|it| it.matches(labels.get(it.name()).unwrap_or("")))
+    }
+
+    proptest! {
+        #[test]
+        fn each_sample_that_is_not_deleted_is_read_and_no_other_by_an_index(all in vec(tombstone(), 1..16)) {
+            let tombstones = Tombstones::new(all);
+            let divided = divide(Selection { start_ms: 0, end_ms: 9, ..Selection::default() }, &tombstones);
+            for number in 0..80 {
+                let values = [0, 1, 2].map(|bit| (number >> bit & 1).to_string());
+                let labels = Labels::from_pairs(NAMES.into_iter().zip(values.iter().map(String::as_str))).unwrap();
+                let time_ms = number / 8;
+                let [is_visible, is_mixed] =
+                    [&divided.visible, &divided.mixed].map(|all| all.iter().any(|it| has(it, &labels, time_ms)));
+                match tombstones.covers(&labels, time_ms) {
+                    true => prop_assert!(!is_visible),
+                    false => prop_assert!(is_visible || is_mixed),
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn deleted_metrics_are_never_read_series_by_series() {
+        let of = |name, end_ms| {
+            let matchers = vec![Matcher::equal("__name__", name), Matcher::equal("job", "j")];
+            Tombstone::new("", matchers, i64::MIN, end_ms)
+        };
+        let tombstones = Tombstones::new(vec![of("exploded", 5), of("other", 7), of("third", 6)]);
+        let whole = Selection { start_ms: i64::MIN, end_ms: i64::MAX, ..Selection::default() };
+        assert!(divide(whole, &tombstones).mixed.is_empty());
+    }
+}
