@@ -219,13 +219,19 @@ impl Listings {
         tried.await.is_ok_and(|known| known.at.is_some())
     }
 
-    /// Loads the newest list, or lists the bucket if that is due here.
-    pub async fn refresh_if_due(&self, interval: Duration) {
+    /// Reads blocks by the adoption and the deletions of the state. A list that counts as current
+    /// after a restore must not be read by the rules from before it.
+    fn follow_state(&self) {
         let foreign = self.cluster.state().foreign_blocks.as_ref().and_then(foreign_blocks);
         let deleted = deleted_tenants(&self.cluster.state());
         for found in [self.index.set_foreign(foreign), self.index.set_deleted(deleted)] {
             found.into_iter().for_each(|found| self.known.send_modify(|known| known.found = found));
         }
+    }
+
+    /// Loads the newest list, or lists the bucket if that is due here.
+    pub async fn refresh_if_due(&self, interval: Duration) {
+        self.follow_state();
         if let Some(now_ms) = self.cluster.lease().cluster_time_ms() {
             self.started_ms.get_or_init(|| now_ms);
         }
@@ -250,6 +256,7 @@ impl Listings {
         let state = self.cluster.state();
         let standing = state.bucket_list.as_ref().map(|list| self.standing(list));
         if let (Some(agreed), Some(Standing::Behind)) = (&state.bucket_list, standing) {
+            self.follow_state();
             self.load(agreed).await?;
             self.index.recheck_withheld().await;
         }
@@ -412,6 +419,7 @@ impl Listings {
             return Ok(false);
         };
         let applied = self.cluster.applied();
+        self.follow_state();
         let is_full = is_wanted || self.is_full_due();
         let full_ms = if is_full { listed_ms } else { self.known.borrow().full_ms };
         let new_ms = u64::try_from(listed_ms - NEW_MS).unwrap_or(0);

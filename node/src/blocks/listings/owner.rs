@@ -257,10 +257,16 @@ impl Listings {
     /// Whether a bucket without an owner hides no history: it is the first one, or it was this
     /// cluster's private directory.
     async fn may_mark(&self, own: &str, former: Option<&str>) -> Result<bool, StorageError> {
-        let state = self.cluster.state();
-        let had_one = state.bucket() == Some(BucketKind::Shared)
-            || state.settings.bucket_users.contains(&self.cluster.node_id());
-        if !had_one {
+        let had_one = || {
+            let state = self.cluster.state();
+            state.bucket() == Some(BucketKind::Shared)
+                || state.settings.bucket_users.contains(&self.cluster.node_id())
+        };
+        if !had_one() && self.cluster.state().keeps_backups() {
+            // A node that joins may have applied only the log's first entries.
+            self.cluster.catch_up().await.map_err(try_again)?;
+        }
+        if !had_one() {
             return Ok(true);
         }
         let store = self.index.bucket().store().as_ref();
