@@ -268,6 +268,9 @@ impl Start {
         let head = self.open_head(progress).await?;
         let (fatal_sender, fatal) = mpsc::unbounded_channel();
         let blocks = Blocks::open(&self.config, &self.env, &cluster, bucket).await?;
+        if let Some((shipping, limit)) = blocks.shipping().zip(self.config.heartbeat_period) {
+            shipping.listings().limit_heartbeat_period(limit);
+        }
         // Before anything can give up a segment of the journal.
         let damage = Arc::new(self.open_damage(&head, &blocks).await?);
         let quota = Arc::new(Quota::new(self.env.limits.clone(), &cluster));

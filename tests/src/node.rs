@@ -92,9 +92,10 @@ impl Node {
             .envs(self.variables.clone());
         // A new node writes its first segments with zeros.
         command.args(self.unless_set("--tsdb.wal-segment-size=", "4MiB"));
-        // Earlier releases lack this flag.
+        // Earlier releases lack these flags.
         if self.program.is_none() {
             command.args(self.unless_set("--debug.reload-interval=", "1s"));
+            command.args(self.unless_set("--debug.heartbeat-period=", "2s"));
         }
         command
     }

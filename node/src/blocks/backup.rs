@@ -53,8 +53,7 @@ pub(super) struct Backups {
     watch: Mutex<Watch>,
     /// Set after a rollback, which needs a new list of all blocks.
     wants_list: Arc<AtomicBool>,
-    /// The time between two heartbeats.
-    pub period: Duration,
+    period: Mutex<Duration>,
     /// Knows the delete delay.
     pub compactor: OnceLock<Weak<Compactor>>,
     random: Mutex<StdRng>,
@@ -73,10 +72,20 @@ impl Backups {
             store,
             watch: Mutex::default(),
             wants_list,
-            period: sync_interval.clamp(PERIOD_MIN, PERIOD_MAX),
+            period: Mutex::new(sync_interval.clamp(PERIOD_MIN, PERIOD_MAX)),
             compactor: OnceLock::new(),
             random: Mutex::new(StdRng::seed_from_u64(seed ^ 0x7275_6e73)),
         }
+    }
+
+    /// The time between two heartbeats.
+    pub(super) fn period(&self) -> Duration {
+        *self.period.lock()
+    }
+
+    pub(super) fn limit_period(&self, limit: Duration) {
+        let mut period = self.period.lock();
+        *period = limit.clamp(PERIOD_MIN, *period);
     }
 
     pub(super) fn phase(&self) -> Phase {
@@ -130,7 +139,7 @@ impl Backups {
     }
 
     fn next(&self) -> Next {
-        self.watch.lock().next(Agreed::of(&self.cluster.state()), self.period, Instant::now())
+        self.watch.lock().next(Agreed::of(&self.cluster.state()), self.period(), Instant::now())
     }
 
     /// Takes the next step towards [`Phase::Owner`]. Check the bucket's marker first: a directory
@@ -240,7 +249,7 @@ impl Backups {
             generation,
             time_ms: state.generation_ms().unwrap_or(0),
             run: state.run(),
-            period_ms: Some(millis(self.period).unsigned_abs()),
+            period_ms: Some(millis(self.period()).unsigned_abs()),
         };
         ClusterRecord::Heartbeat.write(store, own, &heartbeat).await?;
         let backup = SavedBackup { generation, state: state.backup() };
@@ -293,7 +302,7 @@ impl Backups {
         }
         // Without this, old disks would overwrite a newer backup.
         let backup = self.read_or_skip::<SavedBackup>(ClusterRecord::Backup, id).await?;
-        let period_ms = Some(millis(self.period).unsigned_abs());
+        let period_ms = Some(millis(self.period()).unsigned_abs());
         Ok(backup.map(|it| Heartbeat {
             generation: it.generation,
             period_ms,

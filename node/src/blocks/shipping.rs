@@ -205,15 +205,12 @@ impl Shipping {
         if !self.listings.first().await {
             return;
         }
-        if self.listings.is_compared() && !self.listings.is_owner() {
-            return;
-        }
         self.verify_uploads().await;
         let waiting = self.waiting();
         metrics.blocks_unshipped.set(waiting.len() as i64);
         let owned = match waiting.is_empty() {
             true => Ok(()),
-            false => self.listings.check_owner().await,
+            false => self.listings.check_marked(false).await,
         };
         if let Err(error) = owned {
             tracing::error!(%error, "blocks wait on this disk");

@@ -70,4 +70,15 @@ pub(super) const DEBUG: &[Setting] = &[
         set: |config, values| values.put(&mut config.splits_all_queries, switch),
         get: |config| Vec::from_iter(config.splits_all_queries.then(|| true.to_string())),
     },
+    Setting {
+        name: "debug.heartbeat-period",
+        kind: Kind::Duration,
+        default: Unset,
+        example: "2s",
+        help: "Shortens the time between heartbeats in the bucket, and so the wait after a start.",
+        more: "",
+        hidden: true,
+        set: |config, values| values.put(&mut config.heartbeat_period, |it| lasting(it).map(Some)),
+        get: |config| Vec::from_iter(config.heartbeat_period.map(duration_text)),
+    },
 ];

@@ -24,6 +24,8 @@ pub struct Config {
     pub distributes_queries: bool,
     /// Whether even small queries are evaluated in pieces, for tests.
     pub splits_all_queries: bool,
+    /// A limit to the time between two heartbeats in the bucket, for tests.
+    pub(crate) heartbeat_period: Option<Duration>,
     /// The file that the bucket's YAML was read from; empty for none.
     pub(super) bucket_file: PathBuf,
     /// The Kubernetes node whose label has the zone; empty for none.
@@ -48,6 +50,7 @@ impl Config {
             thanos_labels: BTreeMap::new(),
             distributes_queries: false,
             splits_all_queries: false,
+            heartbeat_period: None,
             bucket_file: PathBuf::new(),
             kubernetes_node: String::new(),
             relabel_config: String::new(),

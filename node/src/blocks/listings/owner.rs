@@ -46,7 +46,7 @@ impl Listings {
     /// Also if another cluster owns or uses it.
     pub(crate) async fn check_sole_user(&self) -> Result<(), StorageError> {
         self.check_writer(true).await?;
-        if self.was_contested_within(2 * self.backups.period) {
+        if self.was_contested_within(2 * self.backups.period()) {
             return Err(try_again("a copy of this cluster has just written to the bucket"));
         }
         self.why_shared().map_or(Ok(()), |why| Err(StorageError::Invalid(why)))
@@ -115,10 +115,14 @@ impl Listings {
 
     /// The time between two heartbeats.
     pub(crate) fn heartbeat_period(&self) -> Duration {
-        self.backups.period
+        self.backups.period()
     }
 
-    /// Checks that this cluster may add objects to the bucket.
+    pub(crate) fn limit_heartbeat_period(&self, limit: Duration) {
+        self.backups.limit_period(limit);
+    }
+
+    /// Checks that this cluster may change the bucket, beyond uploads.
     ///
     /// # Errors
     /// Also if it belongs to another cluster.
@@ -215,8 +219,11 @@ impl Listings {
         }
         let now_ms = self.cluster.lease().cluster_time_ms();
         let found = self.marker().find(store, &own).await?;
-        let is_fresh =
-            self.neighbour.lock().as_ref().is_some_and(|it| it.at.elapsed() < self.backups.period);
+        let is_fresh = self
+            .neighbour
+            .lock()
+            .as_ref()
+            .is_some_and(|it| it.at.elapsed() < self.backups.period());
         let mut markers = Markers::default();
         if found.is_none() || reads_all_markers || self.is_private || !is_fresh {
             markers = self.markers().await?;

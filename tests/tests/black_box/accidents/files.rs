@@ -61,7 +61,7 @@ fn another_tenant_label_or_role_is_refused() {
 
 #[test]
 fn without_a_bucket_a_node_keeps_blocks_as_long_as_the_other_replicas() {
-    let mut cluster = start_without_bucket(plan(3));
+    let mut cluster = start_without_bucket(plan(3).flag("--delete-delay=1s"));
     write_aged(&cluster.nodes[0], OLD_MS);
     for node in &mut cluster.nodes {
         wait_blocks(&node.data.join("blocks"), 1);
