@@ -1,7 +1,7 @@
 //! Compares each list of the bucket with this node's disk. See ADR 0043.
 //!
-//! Queries skip the bucket for the times that the disks claim to cover. So if the bucket has samples
-//! of nodes that this disk should have and lacks, the node gives up its claim to those times.
+//! Queries skip the bucket for the times that the disks claim to cover. So if the bucket has
+//! samples of nodes that this disk should have and lacks, the node gives up its claim to them.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

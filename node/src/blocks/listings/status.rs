@@ -67,7 +67,7 @@ impl Listings {
         self.why_behind().or_else(|| self.awaits_audit().then(text))
     }
 
-    /// Whether this is a restart that still waits for the bucket. If that is down, it waits no more.
+    /// Whether this is a restart that still waits for the bucket. It does not if that is down.
     fn is_starting(&self) -> bool {
         self.began.elapsed() < FIRST_LIST
             && !self.cluster.is_new()
@@ -98,7 +98,7 @@ impl Listings {
         self.is_audited.store(true, Ordering::Relaxed);
     }
 
-    /// Why this node may not know imported or adopted blocks of these times that others have listed.
+    /// Why this node may lack imported or adopted blocks of these times that others have listed.
     pub(crate) fn why_imports_lack(&self, start_ms: i64, end_ms: i64) -> Option<String> {
         let imports = self.cluster.state().imports()?;
         let (listed_ms, digests) = self.index.digests();

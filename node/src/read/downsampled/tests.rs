@@ -259,10 +259,12 @@ proptest::proptest! {
         let copies = [[copy(&first, resolution_ms)], [copy(&second, resolution_ms)]];
         let replicas = [replica_of(&copies[0]), replica_of(&copies[1])];
         let times = TimeRange { start_ms: 0, end_ms };
-        let wanted = Wanted { times, aggregate: Aggregate::Counter, resolution_max_ms: resolution_ms };
+        let aggregate = Aggregate::Counter;
+        let wanted = Wanted { times, aggregate, resolution_max_ms: resolution_ms };
         let mut found = Columns::default();
         let slot = QuerySlot::default();
-        crate::read::samples::read_replicas(&replicas, &wanted, Reading::Instant, &slot, &mut found).unwrap();
+        crate::read::samples::read_replicas(&replicas, &wanted, Reading::Instant, &slot, &mut found)
+            .unwrap();
         let mut windows = Vec::from_iter(found.timestamps.iter().map(|ms| ms / resolution_ms));
         windows.dedup();
         proptest::prop_assert!(windows.into_iter().eq(0..end_ms / resolution_ms));

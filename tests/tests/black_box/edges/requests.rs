@@ -99,6 +99,13 @@ fn a_lone_query_node_counts_incomplete_answers_and_refuses_writes() {
     node.flags.push("--role=query".to_owned());
     node.start();
     node.wait_log("granary is up", LIMIT);
+    let early = ask(node.at.http, "GET", "/api/v1/query?query=up", &[]);
+    assert!(early.status == 503 && early.body.contains("what is deleted"), "{early:?}");
+    cluster.nodes[0].start();
+    cluster.wait_ready();
+    assert_eq!(write_with(&cluster.nodes[0], write::RECEIVE, &[]).status, 204);
+    cluster.nodes[0].kill();
+    let node = &cluster.nodes[1];
     for (path, handler) in [("query?query=up", "query"), ("labels", "labels")] {
         let answer = ask(node.at.http, "GET", &format!("/api/v1/{path}"), &[]);
         assert!(answer.body.contains("the answer may be incomplete"), "{answer:?}");
