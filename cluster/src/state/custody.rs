@@ -71,6 +71,8 @@ pub enum CustodyChange {
         /// Cluster time, milliseconds since 1970.
         time_ms: i64,
     },
+    /// A node has started. A heartbeat would show it that the run goes on.
+    WantHeartbeat,
     /// A later run has written to the bucket. This one goes on after its generation.
     Outlast {
         /// That generation.
@@ -117,6 +119,7 @@ pub(super) struct Custody {
     /// The last generation of the runs before it.
     run_after: u64,
     pub(super) is_copy: bool,
+    pub(super) wants_heartbeat: bool,
     contested_ms: Option<i64>,
     delays_from_ms: Option<i64>,
     imports: Option<Imports>,
@@ -153,6 +156,11 @@ impl ClusterState {
         let Custody { run: own, run_after, .. } = self.custody;
         generation <= self.generation()
             && (generation <= run_after || run.zip(own).is_none_or(|(run, own)| run == own))
+    }
+
+    /// Whether a node has started since the last heartbeat.
+    pub fn wants_heartbeat(&self) -> bool {
+        self.custody.wants_heartbeat
     }
 
     /// Whether the cluster runs on copies of the disks of another one, which has the bucket.
@@ -193,6 +201,7 @@ impl ClusterState {
                 }
             }
             CustodyChange::BeginRun { .. } => {}
+            CustodyChange::WantHeartbeat => self.custody.wants_heartbeat = true,
             CustodyChange::Outlast { seen, time_ms } => {
                 self.skip_to_generation(*seen);
                 self.custody.contested_ms = Some(*time_ms);

@@ -239,6 +239,7 @@ impl ClusterState {
                 "the bucket has generation {seen}, the disks {current}"
             ));
         }
+        self.custody.wants_heartbeat = false;
         self.generations.current += 1;
         self.generations.began_ms = time_ms;
         self.generations.first_ms.get_or_insert(time_ms);

@@ -33,7 +33,7 @@ impl Last {
             || state.settings.bucket_claim == self.covers.settings.bucket_claim
                 && state.backup() == self.saved.state;
         self.covers = state;
-        !is_covered || self.heartbeat_at.elapsed() >= period
+        !is_covered || self.covers.wants_heartbeat() || self.heartbeat_at.elapsed() >= period
     }
 }
 

@@ -18,7 +18,7 @@ use super::erasure;
 use super::flush::cut;
 use crate::blocks::ClearedRecord;
 use crate::blocks::erasing::BucketSearch;
-use crate::blocks::trash::line_of;
+use crate::blocks::trash::{NO_TRASH_YET, line_of};
 use crate::env::run_blocking;
 use crate::error::NodeError;
 
@@ -207,7 +207,11 @@ impl Progress {
         let bytes: u64 = trash.iter().map(|one| one.amount.bytes).sum();
         services.metrics.bucket_trash.set(bytes as i64);
         for new in trash.iter().filter(|one| !self.announced.contains(one)) {
-            tracing::warn!(audit = true, what = line_of(new), "hidden, and going to be deleted");
+            let what = match services.cluster.state().records_custody() {
+                true => line_of(new),
+                false => format!("blocks of {}; {NO_TRASH_YET}", new.tenant),
+            };
+            tracing::warn!(audit = true, what, "hidden, and going to be deleted");
         }
         self.announced = trash;
     }

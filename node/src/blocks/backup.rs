@@ -130,6 +130,12 @@ impl Backups {
         {
             let agreed = Agreed::of(&self.cluster.state());
             self.watch.lock().start = lease.cluster_time_ms().map(|now_ms| (agreed, now_ms));
+            // Else a quick rolling restart would leave no node that may write one.
+            if self.cluster.state().records_custody()
+                && let Err(error) = self.cluster.change_custody(CustodyChange::WantHeartbeat).await
+            {
+                tracing::debug!(%error, "this node waits for the next regular heartbeat");
+            }
         }
     }
 

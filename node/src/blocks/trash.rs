@@ -15,6 +15,10 @@ use super::deleting::deleted_tenants;
 /// Most lines of a report.
 const LINES_MAX: usize = 50;
 
+/// A leader with an earlier release erases such blocks at once.
+pub(crate) const NO_TRASH_YET: &str = "until all nodes run 0.5, blocks of a deleted tenant that turn \
+    up in the bucket may be deleted at once, and cannot be kept: finish the update first";
+
 pub(super) fn time(time_ms: i64) -> String {
     rfc3339(time_ms.div_euclid(1_000))
 }
@@ -78,13 +82,18 @@ impl Blocks {
 
     /// All that is going to be destroyed, for the report of a command that restarts the delay.
     pub(crate) fn upcoming_deletions(&self) -> Vec<String> {
-        let trash = self.trash().unwrap_or_default();
+        let mut trash = self.trash().unwrap_or_default();
+        let has_trash = self.cluster.state().records_custody();
+        trash.retain(|one| has_trash || one.reason == TrashReason::Expired);
         shortened(deletions_of_series(&self.cluster.state()).chain(trash.iter().map(line_of)))
     }
 
     /// Lets queries read the blocks in the trash that are a deleted tenant's.
     pub(crate) async fn keep_trash(&self, tenant: &str) -> Result<(), StorageError> {
         let state = self.cluster.state();
+        if !state.records_custody() {
+            return Err(StorageError::Invalid(NO_TRASH_YET.to_owned()));
+        }
         let trash = self.trash().ok_or_else(|| try_again("this node has no lease or no bucket"))?;
         let has_some =
             trash.iter().any(|it| it.tenant == tenant && it.reason == TrashReason::DeletedTenant);

@@ -12,8 +12,8 @@ const GROWTH_MAX: usize = 4;
 pub(super) struct Pace {
     left: Range<usize>,
     size: usize,
-    /// For each piece that failed and is not done yet, its end and half of its size. Until that end,
-    /// pieces do not grow into the same failure again. The smallest comes last.
+    /// For each piece that failed and is not done yet, its end and half of its size. Until that
+    /// end, pieces do not grow into the same failure again. The smallest comes last.
     failed: Vec<(usize, usize)>,
 }
 

@@ -97,7 +97,7 @@ impl Run {
         self.site.fleet.add(host.clone());
         self.site.pass(2 * SETTLED_MS)?;
         self.check()?;
-        self.ask(&[host.clone()], &[Question::History])?;
+        self.ask(std::slice::from_ref(&host), &[Question::History])?;
         let id = id_of(&host);
         self.site.stop(&host, CrashKind::ProcessKill);
         self.remove_members(id)?;

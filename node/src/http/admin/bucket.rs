@@ -14,6 +14,7 @@ use super::ring::{answer, refusal};
 use super::{AdminEdge, failed};
 use crate::blocks::compactor::Compactor;
 use crate::blocks::rebuild::Rebuild;
+use crate::blocks::trash::NO_TRASH_YET;
 use crate::config::value::duration_text;
 
 /// Most jobs that an answer lists.
@@ -103,6 +104,9 @@ pub(super) fn not_done(error: StorageError) -> HttpResponse {
 /// Responds with the hidden blocks that wait for the delete delay.
 pub async fn trash(edge: web::Data<AdminEdge>) -> HttpResponse {
     let Some(shipping) = edge.blocks.shipping() else { return no_bucket() };
+    if !edge.cluster.state().records_custody() {
+        return failed(409, NO_TRASH_YET);
+    }
     if let Some(why) = shipping.listings().why_stale() {
         return failed(503, &format!("the list of the bucket is stale: {why}"));
     }

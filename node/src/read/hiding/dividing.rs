@@ -110,15 +110,17 @@ mod tests {
 
     proptest! {
         #[test]
-        fn each_sample_that_is_not_deleted_is_read_and_no_other_by_an_index(all in vec(tombstone(), 1..16)) {
+        fn all_that_is_not_deleted_is_read_and_no_index_shows_more(all in vec(tombstone(), 1..16)) {
             let tombstones = Tombstones::new(all);
-            let divided = divide(Selection { start_ms: 0, end_ms: 9, ..Selection::default() }, &tombstones);
+            let whole = Selection { start_ms: 0, end_ms: 9, ..Selection::default() };
+            let divided = divide(whole, &tombstones);
             for number in 0..80 {
                 let values = [0, 1, 2].map(|bit| (number >> bit & 1).to_string());
-                let labels = Labels::from_pairs(NAMES.into_iter().zip(values.iter().map(String::as_str))).unwrap();
+                let pairs = NAMES.into_iter().zip(values.iter().map(String::as_str));
+                let labels = Labels::from_pairs(pairs).unwrap();
                 let time_ms = number / 8;
-                let [is_visible, is_mixed] =
-                    [&divided.visible, &divided.mixed].map(|all| all.iter().any(|it| has(it, &labels, time_ms)));
+                let [is_visible, is_mixed] = [&divided.visible, &divided.mixed]
+                    .map(|all| all.iter().any(|it| has(it, &labels, time_ms)));
                 match tombstones.covers(&labels, time_ms) {
                     true => prop_assert!(!is_visible),
                     false => prop_assert!(is_visible || is_mixed),

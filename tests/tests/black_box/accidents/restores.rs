@@ -250,3 +250,20 @@ fn blocks_of_a_deleted_tenant_that_come_back_wait_in_the_trash_and_can_be_kept()
     });
     assert_eq!(run(node, &["bucket", "trash"]), "the trash is empty\n");
 }
+
+#[test]
+fn a_rolling_restart_does_not_pause_the_backup() {
+    let mut cluster = ClusterPlan::of(3).flag("--debug.heartbeat-period=1m").start();
+    let folder = cluster.bucket().join("granary").join(cluster_id(&cluster.nodes[0]));
+    let heartbeat = || fs::read(folder.join("heartbeat.json")).ok();
+    for node in &mut cluster.nodes {
+        node.kill();
+        let before = heartbeat();
+        node.start();
+        node.wait_ready();
+        // The next regular one would come later.
+        wait_for("a heartbeat", Duration::from_secs(45), || {
+            (heartbeat() != before).then_some(()).ok_or("it is the same".to_owned())
+        });
+    }
+}
