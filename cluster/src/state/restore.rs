@@ -13,6 +13,8 @@ use super::{
     GroupKey, Loss, SERIES_DELETION_BYTES_MAX, SeriesDeletion, StoredGroup, Times,
 };
 
+mod conflicts;
+
 /// The most that a route or a deletion adds to an entry, in bytes.
 const ITEM_BYTES_MAX: usize = 512;
 

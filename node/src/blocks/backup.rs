@@ -205,8 +205,14 @@ impl Backups {
             let watch = self.watch.lock();
             (watch.start, watch.phase)
         };
-        if found.generation > self.cluster.state().generation() {
-            self.repair_rollback(source, found).await?;
+        let state = self.cluster.state();
+        // On a copy of the bucket, these disks may have counted further than the original.
+        let is_outranked = !state.is_own_heartbeat(found.generation, found.run)
+            && found.run.zip(state.run()).is_some_and(|(other, own)| other.outranks(own));
+        if found.generation > state.generation() || is_outranked {
+            let own = start.map_or(state.generation(), |(agreed, _)| agreed.generation);
+            let known = if is_outranked { 0 } else { own };
+            self.repair_rollback(source, known, found.generation.max(own + 1)).await?;
             self.wants_list.store(true, Ordering::Relaxed);
         }
         let after = start.map_or(self.cluster.state().run(), |(agreed, _)| agreed.run);
@@ -316,17 +322,23 @@ impl Backups {
         }))
     }
 
-    async fn repair_rollback(&self, source: &str, found: Heartbeat) -> Result<(), StorageError> {
+    /// Applies a backup that is newer than the generation `known`, and goes on at `generation`.
+    async fn repair_rollback(
+        &self,
+        source: &str,
+        known: u64,
+        generation: u64,
+    ) -> Result<(), StorageError> {
         if journal::planted!("rollback-goes-unnoticed") {
-            let change = CustodyChange::Outlast { seen: found.generation, time_ms: 0 };
+            let change = CustodyChange::Outlast { seen: generation, time_ms: 0 };
             return done(self.cluster.change_custody(change).await);
         }
         let saved = self.read_or_skip::<SavedBackup>(ClusterRecord::Backup, source).await?;
         let state = self.cluster.state();
-        let newer = saved.filter(|saved| saved.generation > state.generation());
+        let newer = saved.filter(|saved| saved.generation > known);
         let backup = newer.map_or_else(|| state.backup(), |saved| saved.state);
         let lost_from_ms = lost_from_ms(&self.cluster, state.generation_ms());
-        let restore = Restore::Rollback(found.generation);
+        let restore = Restore::Rollback(generation);
         let restored = self.cluster.restore_from(
             source,
             restore,
@@ -337,7 +349,7 @@ impl Backups {
         done(restored.await)?;
         tracing::warn!(
             audit = true,
-            generation = found.generation,
+            generation,
             "the disks were restored from snapshots that are older than the bucket. The cluster \
              has restored its rules, routes, deletions and history from the bucket. Samples that \
              were not uploaded are lost, and queries warn of that until `granary ring accept-loss`"

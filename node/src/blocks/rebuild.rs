@@ -123,6 +123,11 @@ impl Rebuild<'_> {
             }
             _ => {
                 markers.check_takeover(from).map_err(StorageError::Invalid)?;
+                // A typo must not accept losses.
+                if let Some(from) = from.filter(|_| !markers.own.is_empty()) {
+                    let text = format!("no cluster {from:?} has used this bucket");
+                    return Err(StorageError::Invalid(text));
+                }
                 if self.listings.has_nothing_to_claim().await? {
                     let text =
                         "the bucket is a directory of this node, and there is nothing to claim";
@@ -193,12 +198,13 @@ impl Rebuild<'_> {
         let is_claim = way == Way::Claim;
         let restore = match is_repeated {
             true => Restore::Rebuild(from.to_owned()),
-            false => Restore::Takeover(state.takeover_of(
-                from,
-                heartbeat.generation,
-                backup.as_ref(),
-                is_claim,
-            )),
+            false => {
+                let saved = backup.as_ref();
+                let takeover = state.takeover_of(from, heartbeat.generation, saved, is_claim);
+                let check = |saved| state.check_takeover(&takeover, saved, !markers.own.is_empty());
+                saved.map_or(Ok(()), check).map_err(StorageError::Invalid)?;
+                Restore::Takeover(takeover)
+            }
         };
         if !(is_repeated && is_claim) {
             let delay_ms = self.listings.backups.delay_ms();

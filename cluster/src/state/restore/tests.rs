@@ -283,3 +283,39 @@ fn no_adoption_gives_blocks_to_a_tenant_that_is_being_deleted() {
         assert_eq!(state.apply(9, &Command::SetForeignBlocks { foreign }) == Answer::Done, is_done);
     }
 }
+
+fn refusal(state: &ClusterState, backup: &Backup, is_claim: bool, is_marked: bool) -> String {
+    let takeover = state.takeover_of("lost", 9, Some(backup), is_claim);
+    state.check_takeover(&takeover, backup, is_marked).err().unwrap_or_default()
+}
+
+#[test]
+fn the_deletions_of_a_stranger_never_meet_the_history_in_another_bucket() {
+    let mut stranger = cluster(&["default"]);
+    let harmless = stranger.backup();
+    delete_series(&mut stranger, "a", 100);
+    let mut own = cluster(&["default"]);
+    assert_eq!(refusal(&own, &stranger.backup(), true, false), "", "it has had no bucket");
+    own.next_generation(0, 50);
+    assert_eq!(refusal(&own, &harmless, true, false), "");
+    assert_eq!(refusal(&own, &stranger.backup(), true, true), "", "this is its bucket");
+    for is_claim in [false, true] {
+        assert!(refusal(&own, &stranger.backup(), is_claim, false).contains("another bucket"));
+    }
+}
+
+#[test]
+fn a_second_restore_is_refused_if_its_backup_lacks_a_deletion() {
+    let mut lost = cluster(&["default"]);
+    let monday = lost.backup();
+    delete_series(&mut lost, "a", 100);
+    let mut own = cluster(&["default"]);
+    take_over(&mut own, 5, &lost.backup(), false);
+    assert_eq!(refusal(&own, &lost.backup(), false, false), "");
+    assert!(refusal(&own, &monday, false, false).contains("the deletion 100"));
+    let number = begin_deletion(&mut lost, "a", 200);
+    end_deletion(&mut lost, number, 300);
+    assert_eq!(refusal(&own, &lost.backup(), false, false), "");
+    begin_deletion(&mut own, "a", 400);
+    assert!(refusal(&own, &lost.backup(), false, false).contains("a deletion of tenant a"));
+}

@@ -267,3 +267,11 @@ fn a_rolling_restart_does_not_pause_the_backup() {
         });
     }
 }
+
+#[test]
+fn a_claim_with_a_mistyped_id_is_refused() {
+    let cluster = plan(1).start();
+    let output = cluster.nodes[0].ask(&["bucket", "claim", &"0123".repeat(8)]);
+    let text = String::from_utf8_lossy(&output.stderr);
+    assert!(!output.status.success() && text.contains("has used this bucket"), "{text}");
+}
