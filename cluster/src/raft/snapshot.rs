@@ -18,6 +18,10 @@ const VERSION: u8 = 1;
 const HEADER_BYTES: usize = 17;
 /// Format of an encoded image.
 const IMAGE_VERSION: u8 = 1;
+/// The same format, as it is sent with a state after [`STATE_OF_0_4`]. Releases up to 0.4 refuse
+/// it. They would store the other one without the keys that they do not know.
+const GUARDED_IMAGE_VERSION: u8 = 2;
+const STATE_OF_0_4: u32 = 8;
 
 /// The applied state with its last entry and membership.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -31,7 +35,7 @@ pub struct Applied {
 }
 
 impl Applied {
-    /// `version (1) | JSON`, as in the file, in the cache and on the wire.
+    /// `version (1) | JSON`, as in the file and in the cache.
     pub fn encode(&self) -> io::Result<Vec<u8>> {
         let mut bytes = vec![IMAGE_VERSION];
         serde_json::to_writer(&mut bytes, self)?;
@@ -41,7 +45,9 @@ impl Applied {
     /// Reads what [`Applied::encode`] wrote.
     pub fn decode(bytes: &[u8]) -> io::Result<Applied> {
         match bytes.split_first() {
-            Some((&IMAGE_VERSION, json)) => Ok(serde_json::from_slice(json)?),
+            Some((&(IMAGE_VERSION | GUARDED_IMAGE_VERSION), json)) => {
+                Ok(serde_json::from_slice(json)?)
+            }
             Some((other, _)) => Err(invalid(format!("image version {other} is not known"))),
             None => Err(invalid("the image is empty".to_owned())),
         }
@@ -54,7 +60,11 @@ impl Applied {
 
     /// A snapshot of this state.
     pub fn snapshot(&self) -> io::Result<Snapshot> {
-        Ok(Snapshot { meta: self.meta(), snapshot: io::Cursor::new(self.encode()?) })
+        let mut image = self.encode()?;
+        if self.state.version > STATE_OF_0_4 {
+            image[0] = GUARDED_IMAGE_VERSION;
+        }
+        Ok(Snapshot { meta: self.meta(), snapshot: io::Cursor::new(image) })
     }
 }
 
@@ -117,4 +127,20 @@ fn unseal(bytes: &[u8]) -> io::Result<&[u8]> {
 
 fn invalid(text: String) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_state_that_earlier_releases_would_cut_short_is_sent_in_a_format_that_they_refuse() {
+        for (version, expected) in [(STATE_OF_0_4, 1), (crate::state::VERSION, 2)] {
+            let mut applied = Applied::default();
+            Arc::make_mut(&mut applied.state).version = version;
+            let image = applied.snapshot().unwrap().snapshot.into_inner();
+            assert_eq!(image[0], expected);
+            assert_eq!(Applied::decode(&image).unwrap(), applied);
+        }
+    }
 }
