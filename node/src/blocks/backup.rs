@@ -207,11 +207,9 @@ impl Backups {
         };
         let state = self.cluster.state();
         // On a copy of the bucket, these disks may have counted further than the original.
-        let is_outranked = !state.is_own_heartbeat(found.generation, found.run)
-            && found.run.zip(state.run()).is_some_and(|(other, own)| other.outranks(own));
-        if found.generation > state.generation() || is_outranked {
+        if !state.is_own_heartbeat(found.generation, found.run) {
             let own = start.map_or(state.generation(), |(agreed, _)| agreed.generation);
-            let known = if is_outranked { 0 } else { own };
+            let known = if found.generation > own { own } else { 0 };
             self.repair_rollback(source, known, found.generation.max(own + 1)).await?;
             self.wants_list.store(true, Ordering::Relaxed);
         }

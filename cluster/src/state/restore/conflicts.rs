@@ -15,7 +15,7 @@ impl ClusterState {
         is_marked: bool,
     ) -> Result<(), String> {
         let from = &takeover.cluster;
-        if self.has_restored(from) && !takeover.is_claim {
+        if self.has_restored(from) {
             return self.unknown_to(backup).map_or(Ok(()), |what| {
                 Err(format!(
                     "this cluster has {what}, which this backup lacks, and would apply it to the \
@@ -23,9 +23,9 @@ impl ClusterState {
                 ))
             });
         }
-        // The backup of an earlier release does not tell, and its claims brought no deletions.
-        let is_related = takeover.is_successor.unwrap_or(!takeover.is_claim)
-            || self.custody.ancestors.contains(from);
+        // The backup of an earlier release does not tell, so it counts as a stranger's.
+        let is_related =
+            takeover.is_successor == Some(true) || self.custody.ancestors.contains(from);
         let has_other_bucket = self.generation() > 0 && !is_marked;
         let series = backup.series_deletions.iter().filter(|it| it.has(Effect::Hidden));
         let mut tenants = series.map(|it| &it.tenant).chain(backup.deletions.keys());

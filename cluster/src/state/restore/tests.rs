@@ -299,8 +299,9 @@ fn the_deletions_of_a_stranger_never_meet_the_history_in_another_bucket() {
     own.next_generation(0, 50);
     assert_eq!(refusal(&own, &harmless, true, false), "");
     assert_eq!(refusal(&own, &stranger.backup(), true, true), "", "this is its bucket");
-    for is_claim in [false, true] {
-        assert!(refusal(&own, &stranger.backup(), is_claim, false).contains("another bucket"));
+    let of_0_4 = Backup { ancestors: None, ..stranger.backup() };
+    for (backup, is_claim) in [(stranger.backup(), true), (of_0_4, false)] {
+        assert!(refusal(&own, &backup, is_claim, false).contains("another bucket"));
     }
 }
 
@@ -312,7 +313,9 @@ fn a_second_restore_is_refused_if_its_backup_lacks_a_deletion() {
     let mut own = cluster(&["default"]);
     take_over(&mut own, 5, &lost.backup(), false);
     assert_eq!(refusal(&own, &lost.backup(), false, false), "");
-    assert!(refusal(&own, &monday, false, false).contains("the deletion 100"));
+    for is_claim in [false, true] {
+        assert!(refusal(&own, &monday, is_claim, false).contains("the deletion 100"));
+    }
     let number = begin_deletion(&mut lost, "a", 200);
     end_deletion(&mut lost, number, 300);
     assert_eq!(refusal(&own, &lost.backup(), false, false), "");

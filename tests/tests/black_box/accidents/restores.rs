@@ -252,20 +252,18 @@ fn blocks_of_a_deleted_tenant_that_come_back_wait_in_the_trash_and_can_be_kept()
 }
 
 #[test]
-fn a_rolling_restart_does_not_pause_the_backup() {
+fn the_leader_writes_a_heartbeat_for_a_follower_that_has_restarted() {
     let mut cluster = ClusterPlan::of(3).flag("--debug.heartbeat-period=1m").start();
     let folder = cluster.bucket().join("granary").join(cluster_id(&cluster.nodes[0]));
     let heartbeat = || fs::read(folder.join("heartbeat.json")).ok();
-    for node in &mut cluster.nodes {
-        node.kill();
-        let before = heartbeat();
-        node.start();
-        node.wait_ready();
-        // The next regular one would come later.
-        wait_for("a heartbeat", Duration::from_secs(45), || {
-            (heartbeat() != before).then_some(()).ok_or("it is the same".to_owned())
-        });
-    }
+    let before = wait_for("the first heartbeat", LIMIT, || heartbeat().ok_or("none".to_owned()));
+    let leader = cluster.nodes[0].status().unwrap()["cluster"]["leader"].clone();
+    assert!(cluster.nodes.iter().any(|node| leader == node.id()), "{leader}");
+    restart(cluster.nodes.iter_mut().find(|node| leader != node.id()).unwrap());
+    // The next regular one would come later.
+    wait_for("a heartbeat", Duration::from_secs(45), || {
+        heartbeat().filter(|now| *now != before).ok_or("it is the same".to_owned())
+    });
 }
 
 #[test]

@@ -94,7 +94,8 @@ fn only_pages_of_the_named_sites_may_read_and_only_queries() {
 
 #[test]
 fn a_lone_query_node_counts_incomplete_answers_and_refuses_writes() {
-    let mut cluster = ClusterPlan::of(1).ring("readers", 1).make();
+    let plan = ClusterPlan::of(1).flag("--receive.replication-factor=1");
+    let mut cluster = plan.ring("readers", 1).make();
     let node = &mut cluster.nodes[1];
     node.flags.push("--role=query".to_owned());
     node.start();

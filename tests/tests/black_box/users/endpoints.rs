@@ -166,10 +166,10 @@ impl User {
             Kind::Data if self.has_all() => Some(true),
             Kind::Data => Some(self.has(tenant) && named.is_none_or(|named| named == tenant)),
             Kind::Tenants => Some(self.has(tenant) || self.may("admin")),
-            Kind::Queries => (!self.has(tenant)).then_some(false),
+            Kind::Queries | Kind::Change => (!self.has(tenant)).then_some(false),
             Kind::Cluster => None,
             Kind::Open | Kind::Write | Kind::Language | Kind::Fixed => Some(false),
-            Kind::Change | Kind::Destruction | Kind::Deletion | Kind::Unknown => Some(false),
+            Kind::Destruction | Kind::Deletion | Kind::Unknown => Some(false),
         }
     }
 }
