@@ -96,7 +96,7 @@ impl<'a> Importer<'a> {
         now_ms: fn() -> i64,
         report: &'a mut dyn FnMut(Progress<'_>),
     ) -> Result<Importer<'a>, StorageError> {
-        let inventory = Inventory::of(bucket).await?;
+        let inventory = Inventory::of(bucket, &target.tenant, now_ms()).await?;
         let names = &inventory.label_names_of_nodes;
         if !names.is_empty() && !names.contains(&target.tenant_label) {
             return Err(StorageError::Invalid(format!(
@@ -109,6 +109,13 @@ impl<'a> Importer<'a> {
             let name = bucket.name();
             report(Progress::Warning(format!(
                 "no cluster has used {name} yet; is it the right one?"
+            )));
+        }
+        if inventory.is_deleting {
+            report(Progress::Warning(format!(
+                "the tenant {} is being deleted, and so is what you import now: run this again \
+                 once `granary tenant ls` shows that the deletion has ended",
+                target.tenant
             )));
         }
         Ok(Importer { bucket, files, target, inventory, scratch: None, now_ms, report })
@@ -184,7 +191,8 @@ impl<'a> Importer<'a> {
         let Some(name) = contested.keys().next() else { return Ok(block) };
         let scratch = scratch.ok_or_else(|| {
             StorageError::Invalid(format!(
-                "series have their own label {name}, so the block must be copied: give a                  writable --tmp-dir"
+                "series have their own label {name}, so the block must be copied: give a \
+                 writable --tmp-dir"
             ))
         })?;
         let (dir, copy) = relabel::with_labels(block, &contested, &self.files, scratch).await?;
@@ -230,8 +238,9 @@ impl<'a> Importer<'a> {
     /// The ULID of an unfinished upload of this block, or else a new one. Most lists of the nodes
     /// look only at ULIDs of the last days.
     fn dated(&self, ulid: Ulid) -> Ulid {
-        let now_ms = u64::try_from((self.now_ms)()).unwrap_or(0);
-        let first = Ulid::from_parts(now_ms.saturating_sub(RESUMED_MS_MAX), 0);
+        let from_ms = self.inventory.from_ms.unsigned_abs();
+        let now_ms = u64::try_from((self.now_ms)()).unwrap_or(0).max(from_ms);
+        let first = Ulid::from_parts(now_ms.saturating_sub(RESUMED_MS_MAX).max(from_ms), 0);
         let mut recent = self.inventory.partial.range(first..).copied();
         let begun = recent.find(|partial| partial.random() == ulid.random());
         begun.unwrap_or(Ulid::from_parts(now_ms, ulid.random()))

@@ -47,11 +47,14 @@ impl DeletedTenants {
                 if block.has_only_samples_of_nodes() {
                     return block.origins().all(|(_, id)| id.timestamp_ms() as i64 <= *ended_ms);
                 }
+                if block.is_imported() {
+                    if journal::planted!("imports-outlive-their-tenant") {
+                        return false;
+                    }
+                    return block.imported_ms() <= *ended_ms;
+                }
                 // Their sources may be of any age, so only the block's own time tells.
                 let is_old = block.ulid.timestamp_ms() as i64 <= *ended_ms;
-                if block.is_imported() {
-                    return is_old && !journal::planted!("imports-outlive-their-tenant");
-                }
                 if journal::planted!("deletion-takes-adopted-blocks") {
                     return is_old && block.is_result;
                 }
@@ -74,6 +77,17 @@ impl DeletedTenants {
             return None;
         }
         options.tenant_of(&block.labels).ok().filter(|tenant| self.has(tenant, block, options))
+    }
+
+    /// Whether a list has a new block that only older ones can show to be theirs.
+    pub(super) fn may_have_new(
+        &self,
+        listing: &Listing,
+        known: &Listing,
+        options: &ReadOptions,
+    ) -> bool {
+        let mut undated = listing.undated_since(known);
+        undated.any(|it| options.tenant_of(&it.labels).is_ok_and(|name| self.0.contains_key(&name)))
     }
 
     /// Their blocks in a list.

@@ -14,7 +14,7 @@ use super::deleted::DeletedTenants;
 use super::listing::{ListedBlock, Listing, Objects};
 use super::pages::Pages;
 use super::pages::disk::DiskPages;
-use super::readable::{Readable, ReadableBlocks};
+use super::readable::{Readable, ReadableBlocks, Refreshed};
 use super::saved::SavedLists;
 use crate::block::cache::BlockCache;
 use crate::block::damage::is_damage;
@@ -35,25 +35,6 @@ const BLOCK_READS_BYTES_MAX: u64 = 128 << 20;
 const RECHECKS_MAX: usize = 8;
 /// Most blocks that are kept open.
 const OPEN_BLOCKS_MAX: usize = 4_096;
-
-/// Numbers of blocks that a refresh found.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Refreshed {
-    /// Blocks that can be read.
-    pub blocks: usize,
-    /// Those of them that are new.
-    pub added: usize,
-    /// Blocks that are gone.
-    pub removed: usize,
-    /// Unfinished uploads: blocks without a `meta.json`.
-    pub partial: usize,
-    /// Blocks that are marked for deletion.
-    pub marked: usize,
-    /// Ignored blocks without an external label for the tenant.
-    pub foreign: usize,
-    /// Damaged blocks. Selections skip them.
-    pub damaged: usize,
-}
 
 /// The blocks of a bucket, as of the last list that was [adopted](BucketIndex::adopt).
 pub struct BucketIndex {
@@ -223,8 +204,14 @@ impl BucketIndex {
         }
         let known = self.listed.lock().0.clone();
         let mut listing = Listing::of(&self.bucket, blocks, &known).await?;
-        if let Some(first) = first {
-            listing.add_older(&self.bucket, &known, first).await?;
+        match first {
+            // Its inputs may be old blocks that have just come back.
+            Some(_) if self.deleted().may_have_new(&listing, &known, &self.options()) => {
+                let all = Objects::list(&self.bucket, None).await?.blocks;
+                listing = Listing::of(&self.bucket, all, &known).await?;
+            }
+            Some(first) => listing.add_older(&self.bucket, &known, first).await?,
+            None => {}
         }
         self.recheck_withheld().await;
         Ok(listing)

@@ -12,7 +12,7 @@ use super::access::{is_refusal, is_refused};
 use super::arrivals::Arrivals;
 use super::deleted::erasure::JOB_FILE;
 use super::marks::{
-    NO_COMPACT_FILE, NO_DOWNSAMPLE_FILE, NoCompact, Reason, deletion_mark, no_compact,
+    NO_COMPACT_FILE, NO_DOWNSAMPLE_FILE, NoCompact, Reason, author_of, deletion_mark,
 };
 use super::origin::Origin;
 use super::owner::FOLDER;
@@ -69,6 +69,9 @@ pub struct ListedBlock {
     /// The node that has cut and uploaded it. Lists of earlier builds name none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) node: Option<u64>,
+    /// See [`Listing::date_inputs`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) inputs_ms: Option<i64>,
     /// Its compaction level. Lists of earlier builds have none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) level: Option<u32>,
@@ -85,7 +88,7 @@ pub struct ListedBlock {
     pub(super) no_compact: Option<NoCompact>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) no_downsample: bool,
-    /// Whether those two marks keep it from other compactors while it is in the trash.
+    /// Whether one of those two marks keeps it from other compactors while it is in the trash.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_held: bool,
     /// See [`BlockMeta::is_result`].
@@ -111,6 +114,7 @@ impl ListedBlock {
             is_of_nodes: meta.is_of_nodes(),
             origin: None,
             node: meta.node(),
+            inputs_ms: None,
             level: Some(meta.compaction.level),
             chunk_bytes_max: thanos.map_or(0, |thanos| thanos.index_stats.chunk_max_size),
             index_bytes: sizes.get(INDEX_FILE).copied().unwrap_or_default(),
@@ -263,6 +267,7 @@ impl Listing {
             }
         }
         listing.find_origins(known);
+        listing.date_inputs(known);
         Ok(listing)
     }
 
@@ -354,13 +359,15 @@ async fn read(bucket: &Bucket, unread: Unread) -> Result<Option<ListedBlock>, St
     block.no_downsample = sizes.contains_key(NO_DOWNSAMPLE_FILE);
     block.no_compact = None;
     block.is_held = false;
-    if sizes.contains_key(NO_COMPACT_FILE) {
-        let (why, is_held) = match no_compact(store, ulid).await {
+    for name in
+        [NO_COMPACT_FILE, NO_DOWNSAMPLE_FILE].into_iter().filter(|it| sizes.contains_key(*it))
+    {
+        let (why, is_held) = match author_of(store, ulid, name).await {
             Err(error) if is_refusal(&error) => (NoCompact::ByOthers, false),
             found => found?,
         };
-        block.no_compact = Some(why);
-        block.is_held = is_held;
+        block.no_compact = block.no_compact.or((name == NO_COMPACT_FILE).then_some(why));
+        block.is_held |= is_held;
     }
     Ok(Some(block))
 }

@@ -127,12 +127,13 @@ pub(super) async fn unmark(store: &dyn ObjectStore, ulid: Ulid) -> Result<(), St
     unless_gone(store.delete(&path).await).map_err(|error| failed("delete", &path, error))
 }
 
-/// Who has written the [`NO_COMPACT_FILE`] of a block, and whether that was [`hold`].
-pub(super) async fn no_compact(
+/// Who has written a mark against compaction or downsampling, and whether that was [`hold`].
+pub(super) async fn author_of(
     store: &dyn ObjectStore,
     ulid: Ulid,
+    name: &str,
 ) -> Result<(NoCompact, bool), StorageError> {
-    let mark = fetch(store, ulid, NO_COMPACT_FILE).await?.unwrap_or_default();
+    let mark = fetch(store, ulid, name).await?.unwrap_or_default();
     let is_own = mark["details"].as_str().is_some_and(|text| text.starts_with(OWN_PREFIX));
     Ok((if is_own { NoCompact::Damaged } else { NoCompact::ByOthers }, mark["details"] == HELD))
 }

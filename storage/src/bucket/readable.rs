@@ -20,6 +20,25 @@ use crate::series::Selection;
 /// does the same.
 const MARKED_MS_MAX: i64 = 24 * 60 * 60 * 1_000;
 
+/// Numbers of blocks that a refresh found.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Refreshed {
+    /// Blocks that can be read.
+    pub blocks: usize,
+    /// Those of them that are new.
+    pub added: usize,
+    /// Blocks that are gone.
+    pub removed: usize,
+    /// Unfinished uploads: blocks without a `meta.json`.
+    pub partial: usize,
+    /// Blocks that are marked for deletion.
+    pub marked: usize,
+    /// Ignored blocks without an external label for the tenant.
+    pub foreign: usize,
+    /// Damaged blocks. Selections skip them.
+    pub damaged: usize,
+}
+
 /// A block that can be read.
 #[derive(Clone)]
 pub(super) struct Readable {

@@ -162,6 +162,22 @@ async fn partial_marked_and_deleted_blocks_are_left_out() {
 }
 
 #[tokio::test]
+async fn a_replaced_block_is_uploaded_again_only_if_its_meta_is_gone() {
+    on_each(async |bucket| {
+        let store = bucket.store().as_ref();
+        let (files, blocks) = local(1);
+        ship(&bucket, files.as_ref(), &blocks).await;
+        let path = blocks.path(ulid(1));
+        mark_for_deletion(store, ulid(1), "granary: replaced", 1).await.unwrap();
+        assert!(upload(store, files.as_ref(), &path, PART_BYTES).await.is_err());
+        store.delete(&ObjectPath::from(format!("{}/{META_FILE}", ulid(1)))).await.unwrap();
+        upload(store, files.as_ref(), &path, PART_BYTES).await.unwrap();
+        assert!(is_shipped(store, ulid(1)).await.unwrap());
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn damage_in_the_bucket_lacks_only_where_it_belongs() {
     on_each(async |bucket| {
         let store = bucket.store().as_ref();

@@ -12,6 +12,7 @@ use object_store::{MultipartUpload, ObjectStore, ObjectStoreExt, PutPayload};
 use ulid::Ulid;
 
 use super::deleted::erasure::JOB_FILE;
+use super::marks::{Reason, deletion_mark, unmark};
 use super::{failed, object_path, parse_object_path, unless_gone};
 use crate::StorageError;
 use crate::block::format::INDEX_FILE;
@@ -59,7 +60,10 @@ pub async fn upload(
     part_bytes: u64,
 ) -> Result<Uploaded, StorageError> {
     let meta = read_meta(files, dir)?;
-    check_unmarked(store, meta.ulid).await?;
+    if is_marked(store, meta.ulid).await? {
+        reopen(store, meta.ulid).await?;
+        check_unmarked(store, meta.ulid).await?;
+    }
     let uploaded = Uploaded::default();
     let mut upload = Upload { store, files, dir, ulid: meta.ulid, part_bytes, uploaded };
     if journal::planted!("upload-meta-first") {
@@ -80,6 +84,14 @@ pub async fn upload(
     upload.uploaded.objects += 1;
     upload.uploaded.bytes += length;
     Ok(upload.uploaded)
+}
+
+/// Takes the mark from what is left of a replaced block. No job would for two days, and a block is
+/// uploaded again only if its replacement is lost too.
+async fn reopen(store: &dyn ObjectStore, ulid: Ulid) -> Result<(), StorageError> {
+    let reason = deletion_mark(store, ulid).await?.and_then(|mark| mark.reason);
+    let has_meta = size_of(store, &object_path(ulid, META_FILE)).await?.is_some();
+    if reason == Some(Reason::Replaced) && !has_meta { unmark(store, ulid).await } else { Ok(()) }
 }
 
 /// Uploading a marked block would be useless: it is deleted soon, with the files that arrive now.

@@ -18,6 +18,8 @@ use crate::bucket::compaction::{RANGE_MS, other_compactor};
 use crate::bucket::{BucketIndex, DeletedTenants, Marker, list_blocks, upload, verify_bucket};
 use crate::chunk::{self, ChunkIter};
 
+mod deleted;
+
 const NOW_MS: i64 = 1_800_000_000_000;
 
 type Label<'a> = (&'a str, &'a str);

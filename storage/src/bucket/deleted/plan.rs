@@ -134,7 +134,7 @@ impl Listing {
             Some(_) if self.late_due_ms(&tenant, rules) <= rules.now_ms => {
                 RemovalStep::EraseFromTrash
             }
-            Some(_) if block.no_compact.is_none() => RemovalStep::Hold,
+            Some(_) if block.no_compact.is_none() || !block.no_downsample => RemovalStep::Hold,
             Some(_) => return None,
         };
         Some((tenant, step))
@@ -230,7 +230,8 @@ mod tests {
 
     #[test]
     fn only_a_deletion_under_way_erases_at_once() {
-        let held = ListedBlock { is_held: true, no_compact: Some(NoCompact::ByOthers), ..block() };
+        let unmerged = ListedBlock { no_compact: Some(NoCompact::ByOthers), ..block() };
+        let held = ListedBlock { is_held: true, no_downsample: true, ..unmerged.clone() };
         let foreign = ListedBlock { is_of_nodes: false, ..block() };
         let due_ms = FOUND_MS + DELAY_MS;
         for (block, rules, expected) in [
@@ -239,6 +240,7 @@ mod tests {
             (foreign, RemovalRules { owns_foreign: true, ..rules(None, 0) }, Some(EraseAsOrdered)),
             (block(), rules(Some(4), due_ms), None),
             (block(), rules(Some(9), FOUND_MS), Some(Hold)),
+            (unmerged, rules(Some(9), FOUND_MS), Some(Hold)),
             (held.clone(), rules(Some(9), due_ms - 1), None),
             (held.clone(), rules(Some(9), due_ms), Some(EraseFromTrash)),
             (held.clone(), RemovalRules { delays_from_ms: due_ms, ..rules(Some(9), due_ms) }, None),
