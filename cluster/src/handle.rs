@@ -388,6 +388,12 @@ impl Cluster {
         self.next_generation(u64::MAX).await.map(drop)
     }
 
+    /// Waits until the other nodes have applied what this one has, for the length of a lease at
+    /// most.
+    pub async fn wait_for_others(&self) {
+        self.membership.wait_for_others().await;
+    }
+
     fn since(&self, from_ms: i64) -> Result<Times> {
         let to_ms = self.time_ms()?;
         Ok(Times { from_ms: from_ms.min(to_ms), to_ms })

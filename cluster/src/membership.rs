@@ -397,6 +397,7 @@ impl Membership {
             promised,
             is_member: self.lease.valid().then(|| self.raft.state().members.contains_key(&caller)),
             version: Some(crate::state::VERSION),
+            applied: Some(*self.raft.watch_index().borrow()),
             incarnations: match cluster {
                 Some(_) => self.identity.incarnations(),
                 None => BTreeMap::new(),

@@ -12,8 +12,8 @@ use crate::identity::{Promise, cluster_of};
 use crate::membership::Membership;
 use crate::peers::Method;
 use crate::raft::RaftNode;
-use crate::state::{Change, Command, Registration};
-use crate::wire::{self, Contact, Discover, Heartbeat, Proposal};
+use crate::state::{Answer, Change, Command, Registration};
+use crate::wire::{self, Contact, Discover, Heartbeat, Proposal, Proposed};
 
 /// Mounted by the node on its gRPC server as soon as the cluster part is open.
 #[derive(Clone, Debug)]
@@ -136,20 +136,25 @@ impl RaftService {
     }
 
     /// Checks that a command may come from another node. Only the leader decides on some commands,
-    /// and a node can register only itself: it must confirm its address and incarnation.
-    async fn check_proposal(&self, caller: NodeId, command: &Command) -> Result<(), Status> {
+    /// and a node can register only itself: it must confirm its address and incarnation. Returns a
+    /// refusal that the node reports instead of repeating its call.
+    async fn check_proposal(
+        &self,
+        caller: NodeId,
+        command: &Command,
+    ) -> Result<Option<Answer>, Status> {
         if command.is_of_leader() {
             let text = format!("only the leader decides on this, not node {caller}: {command}");
             return Err(Status::permission_denied(text));
         }
-        let Command::RegisterMember(node) = command else { return Ok(()) };
+        let Command::RegisterMember(node) = command else { return Ok(None) };
         let Registration { id, address, incarnation, .. } = node;
         if *id != caller {
             let text = format!("node {caller} cannot register node {id}");
             return Err(Status::permission_denied(text));
         }
         if self.raft().leading().is_none() {
-            return Ok(());
+            return Ok(None);
         }
         let answer = self.membership.ask(*id, address).await.map_err(|error| {
             let text =
@@ -159,10 +164,10 @@ impl RaftService {
         // It would exit at its first entry, and stay a member that queries miss.
         if !answer.applies(self.raft().state().version) {
             let text = "the other nodes run a later build of granary: update this one";
-            return Err(Status::failed_precondition(text));
+            return Ok(Some(Answer::Refused(text.to_owned())));
         }
         if answer.me == (Contact { id: *id, address: address.clone(), incarnation: *incarnation }) {
-            return Ok(());
+            return Ok(None);
         }
         let text = format!("node {id} at {address} does not confirm that it registers");
         Err(Status::permission_denied(text))
@@ -207,8 +212,10 @@ impl Raft for RaftService {
     async fn propose(&self, request: Request<RaftMessage>) -> Answered {
         let caller = self.admit(request.get_ref())?;
         let proposal: Proposal = wire::decode(&request.get_ref().payload)?;
-        if let Change::Command(command) = &proposal.command {
-            self.check_proposal(caller, command).await?;
+        if let Change::Command(command) = &proposal.command
+            && let Some(answer) = self.check_proposal(caller, command).await?
+        {
+            return self.answer(&Proposed::Applied { answer, index: 0 });
         }
         let proposed = self.membership.propose_here(proposal.command).await;
         self.answer(&proposed)

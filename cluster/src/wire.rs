@@ -221,6 +221,9 @@ pub struct Discovered {
     /// releases up to 0.4.
     #[serde(default)]
     pub version: Option<u32>,
+    /// The last entry that it has applied. `None` from releases up to 0.4.
+    #[serde(default)]
+    pub applied: Option<u64>,
     /// The highest incarnations that it knows of the other members.
     #[serde(rename = "lives", default)]
     pub incarnations: BTreeMap<NodeId, Incarnation>,

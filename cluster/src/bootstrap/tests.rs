@@ -13,6 +13,7 @@ fn ids(ids: &[u64]) -> BTreeSet<NodeId> {
 
 fn answer(id: u64, sees: &[u64]) -> Discovered {
     Discovered {
+        applied: None,
         me: Contact { id: NodeId(id), address: format!("h:{id}"), incarnation: Incarnation(1) },
         cluster: None,
         members: Vec::new(),

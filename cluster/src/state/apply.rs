@@ -282,7 +282,11 @@ impl ClusterState {
         }
         if joins_used_ring {
             self.note_joining(wanted.id);
-            if self.records_custody() && !journal::planted!("joining-disk-is-empty") {
+            let mut is_former = self.records_custody();
+            if journal::planted!("joining-disk-is-empty") {
+                is_former = false;
+            }
+            if is_former {
                 self.placements.add_joined(&wanted.hashring.name, wanted.id);
             }
         }

@@ -12,6 +12,8 @@ use serde::{Deserialize, Serialize};
 use super::{ClusterState, Loss, REPLICATION_FACTOR_MAX, Times};
 
 pub(super) const CUSTODY_VERSION: u32 = 10;
+/// Most earlier runs that are remembered.
+const RUNS_MAX: usize = 32;
 
 /// One time for which the cluster has been up.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -66,13 +68,15 @@ pub enum CustodyChange {
     BeginRun {
         /// The run before it.
         after: Option<Run>,
+        /// The run and the generation of the heartbeat in the bucket.
+        found: Option<(Run, u64)>,
         /// The new one.
         run: Run,
         /// Cluster time, milliseconds since 1970.
         time_ms: i64,
     },
-    /// A node has started. A heartbeat would show it that the run goes on.
-    WantHeartbeat,
+    /// A node has started. A new generation would show it that the run goes on.
+    WantGeneration,
     /// A later run has written to the bucket. This one goes on after its generation.
     Outlast {
         /// That generation.
@@ -116,10 +120,10 @@ pub enum CustodyChange {
 #[serde(default)]
 pub(super) struct Custody {
     run: Option<Run>,
-    /// The last generation of the runs before it.
-    run_after: u64,
+    /// The runs that have led to it, each with its last generation.
+    earlier_runs: Vec<(Run, u64)>,
     pub(super) is_copy: bool,
-    pub(super) wants_heartbeat: bool,
+    pub(super) wants_generation: bool,
     contested_ms: Option<i64>,
     delays_from_ms: Option<i64>,
     imports: Option<Imports>,
@@ -132,11 +136,29 @@ pub(super) struct Custody {
     pub(super) taken: BTreeMap<String, u64>,
     /// These clusters, and those that they had taken over.
     pub(super) ancestors: BTreeSet<String>,
+    /// See [`ClusterState::deletions_from`].
+    pub(super) deletions_from: Option<(String, u64, u64)>,
 }
 
 impl Custody {
     pub(super) fn is_empty(&self) -> bool {
         *self == Custody::default()
+    }
+
+    /// Whether the state has all that a run had at a generation.
+    fn follows(&self, run: Run, generation: u64) -> bool {
+        let earlier = &self.earlier_runs;
+        let is_forgotten = earlier.len() == RUNS_MAX && run.number < earlier[0].0.number;
+        self.run.is_none_or(|own| own == run)
+            || is_forgotten
+            || earlier.iter().any(|(known, last)| *known == run && generation <= *last)
+    }
+
+    fn begin_run(&mut self, run: Run, generation: u64, found: Option<(Run, u64)>) {
+        let last = self.run.replace(run).map(|last| (last, generation));
+        let found = found.filter(|(run, _)| last.is_none_or(|(last, _)| last != *run));
+        self.earlier_runs.extend(last.into_iter().chain(found));
+        self.earlier_runs.drain(..self.earlier_runs.len().saturating_sub(RUNS_MAX));
     }
 }
 
@@ -153,14 +175,13 @@ impl ClusterState {
 
     /// Whether this cluster may have written a heartbeat. Earlier releases name no run.
     pub fn is_own_heartbeat(&self, generation: u64, run: Option<Run>) -> bool {
-        let Custody { run: own, run_after, .. } = self.custody;
         generation <= self.generation()
-            && (generation <= run_after || run.zip(own).is_none_or(|(run, own)| run == own))
+            && run.is_none_or(|run| self.custody.follows(run, generation))
     }
 
-    /// Whether a node has started since the last heartbeat.
-    pub fn wants_heartbeat(&self) -> bool {
-        self.custody.wants_heartbeat
+    /// Whether a node has started since the last generation began.
+    pub fn wants_generation(&self) -> bool {
+        self.custody.wants_generation
     }
 
     /// Whether the cluster runs on copies of the disks of another one, which has the bucket.
@@ -192,16 +213,17 @@ impl ClusterState {
 
     pub(super) fn change_custody(&mut self, index: u64, change: &CustodyChange) {
         match change {
-            CustodyChange::BeginRun { after, run, time_ms } if *after == self.custody.run => {
-                self.custody.run = Some(*run);
-                self.custody.run_after = self.generation();
+            CustodyChange::BeginRun { after, found, run, time_ms }
+                if *after == self.custody.run =>
+            {
+                self.custody.begin_run(*run, self.generation(), *found);
                 // Nobody could undo a deletion since the last heartbeat.
                 if let Some(last_ms) = self.generation_ms() {
                     self.series_deletions.pause(last_ms.max(self.delays_from_ms()), *time_ms);
                 }
             }
             CustodyChange::BeginRun { .. } => {}
-            CustodyChange::WantHeartbeat => self.custody.wants_heartbeat = true,
+            CustodyChange::WantGeneration => self.custody.wants_generation = true,
             CustodyChange::Outlast { seen, time_ms } => {
                 self.skip_to_generation(*seen);
                 self.custody.contested_ms = Some(*time_ms);
@@ -250,7 +272,9 @@ mod tests {
 
     fn begin(state: &mut ClusterState, found: Option<Run>, id: u64) -> Run {
         let run = Run::after([state.run(), found], false, id);
-        state.change_custody(1, &CustodyChange::BeginRun { after: state.run(), run, time_ms: 0 });
+        let found = found.map(|run| (run, state.generation()));
+        let change = CustodyChange::BeginRun { after: state.run(), found, run, time_ms: 0 };
+        state.change_custody(1, &change);
         run
     }
 
@@ -279,11 +303,32 @@ mod tests {
     }
 
     #[test]
+    fn disks_that_have_run_on_a_copy_of_the_bucket_do_not_own_what_the_original_did_since() {
+        let mut tested = ClusterState::default();
+        let first = begin(&mut tested, None, 1);
+        tested.skip_to_generation(5);
+        let restarted = begin(&mut tested.clone(), Some(first), 2);
+        let on_copy = begin(&mut tested, Some(first), 3);
+        tested.skip_to_generation(50);
+        begin(&mut tested, Some(on_copy), 4);
+        for (generation, run, is_own) in
+            [(5, first, true), (6, first, false), (6, restarted, false), (50, on_copy, true)]
+        {
+            assert_eq!(tested.is_own_heartbeat(generation, Some(run)), is_own, "{run:?}");
+        }
+        (0..RUNS_MAX as u64).for_each(|id| _ = begin(&mut tested, None, id));
+        assert!(tested.is_own_heartbeat(5, Some(first)), "a bucket from long ago is no rollback");
+    }
+
+    #[test]
     fn a_node_that_lags_can_neither_begin_a_run_nor_make_the_cluster_a_copy() {
         let mut state = ClusterState::default();
         let first = begin(&mut state, None, 1);
         let run = Run::after([None, None], false, 2);
-        state.change_custody(2, &CustodyChange::BeginRun { after: None, run, time_ms: 0 });
+        state.change_custody(
+            2,
+            &CustodyChange::BeginRun { after: None, found: None, run, time_ms: 0 },
+        );
         state.next_generation(0, 0);
         state.change_custody(3, &CustodyChange::Yield { generation: 0, claim: None });
         assert_eq!((state.run(), state.is_copy()), (Some(first), false));

@@ -63,6 +63,8 @@ pub struct Takeover {
     /// Whether the backup is a later state of what this cluster has. Then it wins, and its
     /// deletions of tenants apply to these disks. `None` if the backup does not tell.
     is_successor: Option<bool>,
+    /// Whether the backup has deletions that this cluster lacks.
+    brings_deletions: bool,
 }
 
 /// The first step of a restore that changes what queries read.
@@ -135,11 +137,14 @@ impl Part {
 
     /// The same from version 10 on, for the backup of the cluster `source`.
     pub fn all_of(source: &str, backup: Option<&Backup>, lost: Times, delay_ms: i64) -> Vec<Part> {
+        let mut delay_ms = delay_ms;
+        if journal::planted!("outage-counts-as-delay") {
+            delay_ms = 0;
+        }
         let mut parts = Part::all(backup, lost);
         for part in &mut parts {
             match part {
                 // The leader may make one final before the next entry postpones it.
-                Part::SeriesDeletions(_) if journal::planted!("outage-counts-as-delay") => {}
                 Part::SeriesDeletions(all) => {
                     for one in all.iter_mut().filter(|one| one.phase == DeletionPhase::Pending) {
                         one.final_ms = one.final_ms.max(lost.to_ms.saturating_add(delay_ms));
@@ -227,7 +232,9 @@ impl ClusterState {
             }),
         };
         let after = self.custody.takeovers;
-        Takeover { cluster: cluster.to_owned(), generation, after, is_claim, is_successor }
+        let brings_deletions = backup.is_some_and(|it| self.new_deletions(it).next().is_some());
+        let cluster = cluster.to_owned();
+        Takeover { cluster, generation, after, is_claim, is_successor, brings_deletions }
     }
 
     pub(super) fn skip_to_generation(&mut self, generation: u64) {
@@ -241,7 +248,7 @@ impl ClusterState {
                 "the bucket has generation {seen}, the disks {current}"
             ));
         }
-        self.custody.wants_heartbeat = false;
+        self.custody.wants_generation = false;
         self.generations.current += 1;
         self.generations.began_ms = time_ms;
         self.generations.first_ms.get_or_insert(time_ms);
@@ -266,6 +273,10 @@ impl ClusterState {
         };
         let backup_wins = is_successor == Some(true);
         let is_claim = takeover.is_some_and(|takeover| takeover.is_claim);
+        // With the first part: an attempt that fails later leaves its deletions behind.
+        if let Some(Takeover { cluster, generation, brings_deletions: true, .. }) = takeover {
+            self.custody.deletions_from = Some((cluster.clone(), *generation, self.generation()));
+        }
         match part {
             Part::SeriesDeletions(_) if journal::planted!("restore-forgets-deleted-series") => {}
             Part::SeriesDeletions(all) => {
@@ -324,9 +335,7 @@ impl ClusterState {
         self.distrust_disks(index, begin.lost, !is_claim);
         self.custody.inherited_list = Some((index, begin.source.clone()));
         self.custody.ancestors.extend(begin.ancestors.iter().cloned());
-        if !journal::planted!("outage-counts-as-delay") {
-            self.restart_delays(begin.lost.to_ms, begin.delay_ms);
-        }
+        self.restart_delays(begin.lost.to_ms, begin.delay_ms);
         // The other cluster has served these tenants from this bucket, so they were deleted in
         // another one.
         let own = self.deletions().iter().filter(|(name, _)| !begin.deleted.contains(*name));
@@ -367,9 +376,11 @@ impl ClusterState {
         }
         let is_whole = is_old && self.records_custody();
         if let Some(ended_ms) = saved.ended_ms.filter(|_| is_whole) {
-            if !journal::planted!("successor-inherits-deletions") {
-                self.series_deletions.forget_tenant(tenant, ended_ms);
+            let mut until_ms = ended_ms;
+            if journal::planted!("successor-inherits-deletions") {
+                until_ms = 0;
             }
+            self.series_deletions.forget_tenant(tenant, until_ms);
             // Old disks may have ended it once more, and much later.
             let same = self.deletions.of_tenant(tenant).filter(|it| it.began_ms == saved.began_ms);
             if let Some(same) = same {

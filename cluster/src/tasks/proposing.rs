@@ -3,6 +3,7 @@
 use std::io::ErrorKind;
 use std::time::Duration;
 
+use futures::future::join_all;
 use proto::NodeId;
 use tokio::time::Instant;
 
@@ -158,6 +159,25 @@ impl Membership {
         let mut applied = self.raft.watch_index();
         let reached = applied.wait_for(|at| *at >= index);
         tokio::time::timeout_at(deadline, reached).await.ok();
+    }
+
+    /// Waits until each other node has applied what this one has, or is left without a lease.
+    pub async fn wait_for_others(&self) {
+        let index = *self.raft.watch_index().borrow();
+        let state = self.raft.state();
+        let others =
+            state.members.iter().filter(|(id, _)| **id != self.node_id() && !state.is_lost(**id));
+        let waits = others.map(|(id, member)| async move {
+            loop {
+                match self.ask(*id, &member.address).await {
+                    Ok(answer) if answer.applied.is_none_or(|at| at >= index) => return,
+                    // Its process has ended, and the next one begins without a lease.
+                    Err(status) if is_unsent(&status) => return,
+                    _ => tokio::time::sleep(RETRY_PAUSE).await,
+                }
+            }
+        });
+        tokio::time::timeout(self.options.timings.lease, join_all(waits)).await.ok();
     }
 }
 

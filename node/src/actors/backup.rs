@@ -33,7 +33,7 @@ impl Last {
             || state.settings.bucket_claim == self.covers.settings.bucket_claim
                 && state.backup() == self.saved.state;
         self.covers = state;
-        !is_covered || self.covers.wants_heartbeat() || self.heartbeat_at.elapsed() >= period
+        !is_covered || self.heartbeat_at.elapsed() >= period
     }
 }
 
@@ -78,8 +78,16 @@ async fn save_if_due(
     let state = cluster.state();
     // The leader cannot reach the private directories of other nodes.
     let is_responsible = cluster.leads() || shipping.is_private();
-    let is_able = state.keeps_backups() && cluster.lease().valid();
-    if !is_responsible || !is_able || !shipping.listings().is_owner() {
+    let is_able =
+        state.keeps_backups() && cluster.lease().valid() && shipping.listings().is_owner();
+    // Any node that has been running can tell one that starts, which may be the leader.
+    if is_able
+        && state.wants_generation()
+        && let Err(error) = cluster.next_generation(0).await
+    {
+        tracing::debug!(%error, "a node that has started was not told that the run goes on");
+    }
+    if !is_responsible || !is_able {
         *last = None;
         return Ok(());
     }

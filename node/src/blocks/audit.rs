@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use cluster::Command;
 use cluster::state::CustodyChange;
 use storage::bucket::Listing;
 
@@ -74,7 +75,10 @@ impl Blocks {
             let mut uploads =
                 listing.uploads_of(cluster.node_id(), local.kept_since_ms(), &checked);
             uploads.retain(|block| local.meta(block.ulid).is_none());
-            if uploads.is_empty() || journal::planted!("disks-are-not-audited") {
+            if journal::planted!("disks-are-not-audited") {
+                uploads.clear();
+            }
+            if uploads.is_empty() {
                 return None;
             }
             let mut present = BTreeSet::new();
@@ -103,6 +107,13 @@ impl Blocks {
     /// Returns whether that is done.
     async fn report_old_disk(&self, now_ms: i64) -> bool {
         let cluster = &self.cluster;
+        // The disk may be from before the first write, and an unused ring records no loss.
+        let ring = cluster.state().ring_with(cluster.node_id()).map(|ring| ring.name.clone());
+        if let Some(hashring) = ring
+            && cluster.propose(Command::MarkRingUsed { hashring }).await.is_err()
+        {
+            return false;
+        }
         if cluster.has_bucket() {
             return cluster.report_damage().await.is_ok();
         }

@@ -132,7 +132,7 @@ impl Backups {
             self.watch.lock().start = lease.cluster_time_ms().map(|now_ms| (agreed, now_ms));
             // Else a quick rolling restart would leave no node that may write one.
             if self.cluster.state().records_custody()
-                && let Err(error) = self.cluster.change_custody(CustodyChange::WantHeartbeat).await
+                && let Err(error) = self.cluster.change_custody(CustodyChange::WantGeneration).await
             {
                 tracing::debug!(%error, "this node waits for the next regular heartbeat");
             }
@@ -165,8 +165,8 @@ impl Backups {
             let Some(is_own) = self.is_own(found).await? else { return Ok(()) };
             next = self.watch.lock().judge(found, is_own, Instant::now());
         }
-        if journal::planted!("copy-takes-the-bucket") && self.cluster.lease().valid() {
-            next = Next::TakeBucket;
+        if journal::planted!("copy-takes-the-bucket") {
+            next = if self.cluster.lease().valid() { Next::TakeBucket } else { next };
         }
         match next {
             Next::Wait | Next::ReadHeartbeat => Ok(()),
@@ -229,7 +229,8 @@ impl Backups {
             return Ok(());
         }
         let run = Run::after([after, found.run], is_claimed, self.random.lock().random());
-        let change = CustodyChange::BeginRun { after, run, time_ms: self.now_ms()? };
+        let found = found.run.map(|run| (run, found.generation));
+        let change = CustodyChange::BeginRun { after, found, run, time_ms: self.now_ms()? };
         done(self.cluster.change_custody(change).await)
     }
 
@@ -292,6 +293,23 @@ impl Backups {
         self.wants_list.store(true, Ordering::Relaxed);
         let change = CustodyChange::Outlast { seen: found.generation, time_ms: self.now_ms()? };
         done(self.cluster.change_custody(change).await)
+    }
+
+    /// Why the deletions that a takeover has brought must not meet this bucket.
+    pub(super) async fn why_left_behind(&self) -> Result<Option<String>, StorageError> {
+        let state = self.cluster.state();
+        let Some((other, theirs, own)) = state.deletions_from() else { return Ok(None) };
+        let last = self.last_heartbeat().await?.filter(|(_, found)| found.generation <= own);
+        let Some((id, _)) = last else { return Ok(None) };
+        let has_other = self.heartbeat_of(other).await?.is_some_and(|it| it.generation >= theirs);
+        Ok((!has_other).then(|| {
+            format!(
+                "the bucket cannot be used: this cluster has left it, and has taken over the \
+                 deletions of cluster {other}, which would erase history here. Check \
+                 --objstore.config, or start nodes with empty disks on this bucket and run \
+                 `granary cluster restore {id}`"
+            )
+        }))
     }
 
     /// The last heartbeat, and the id under which the cluster wrote it. A recovery changes the id.

@@ -316,7 +316,10 @@ impl Blocks {
         let tombstones = state.all_tombstones(Effect::Stored, |_| true);
         let is_same =
             next.map(|it| &it.tenant) == state.foreign_blocks.as_ref().map(|it| &it.tenant);
-        if tombstones.is_empty() || is_same || journal::planted!("adoption-undoes-deletions") {
+        if journal::planted!("adoption-undoes-deletions") {
+            return Ok(());
+        }
+        if tombstones.is_empty() || is_same {
             return Ok(());
         }
         if let Some(why) = shipping.listings().why_stale() {

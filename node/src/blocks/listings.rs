@@ -24,6 +24,7 @@ use super::shipping::LIST_AGE_INTERVALS_MAX;
 use crate::env::Env;
 
 mod comparing;
+mod due;
 pub(super) mod markers;
 mod owner;
 mod status;
@@ -33,18 +34,12 @@ pub use status::BucketStatus;
 
 /// Pause after a failed attempt.
 const RETRY: Duration = Duration::from_secs(5);
-/// How long each node waits for the one before it to list the bucket, at most.
-const TURN_MAX: Duration = Duration::from_secs(5);
-/// Nodes that wait for each other. All others list the bucket together with the last of these.
-const TURNS_MAX: usize = 5;
 /// How long a new node is not ready because it has no list yet.
 const FIRST_LIST: Duration = Duration::from_secs(10);
 /// Time between two lists of all blocks. Those in between look only at new ones.
 const FULL_INTERVAL: Duration = Duration::from_secs(3_600);
 /// Blocks that were made within this time are new, milliseconds.
 pub const NEW_MS: i64 = 2 * 24 * 3_600 * 1_000;
-/// A list whose time is further ahead was made by a wrong clock, milliseconds.
-const AHEAD_MS_MAX: i64 = 60_000;
 /// Folder of the copies of lists within the data directory.
 const DIRECTORY: &str = "bucket-list";
 
@@ -343,73 +338,6 @@ impl Listings {
         let full_ms = if agreed.full_ms == 0 { known.full_ms } else { agreed.full_ms };
         self.record(found, &BucketList { full_ms, ..agreed.clone() }, Some(key));
         Ok(())
-    }
-
-    /// Whether this node should list the bucket now.
-    fn is_due(&self, interval: Duration) -> bool {
-        if self.is_wanted.load(Ordering::Relaxed) || self.awaits_audit() && !self.is_after_start() {
-            return true;
-        }
-        let known = self.known.borrow();
-        let mut wait = match known.at {
-            Some(_) if !self.is_urgent(&known) => interval,
-            _ => Duration::ZERO,
-        };
-        let shares = self.sharing_cluster().is_some();
-        if shares && !self.cluster.leads() {
-            let live = self.cluster.lease().live();
-            let before = live.iter().take_while(|id| **id < self.cluster.node_id()).count();
-            wait += interval.min(TURN_MAX) * (1 + before.min(TURNS_MAX) as u32);
-        } else if !shares && !self.is_private && known.at.is_none() {
-            // The nodes of a new cluster share lists in a moment.
-            wait = FIRST_LIST;
-        }
-        known.at.map_or_else(|| self.began.elapsed(), |_| self.age_of(&known)) >= wait
-    }
-
-    /// Whether the cluster waits for a new list.
-    fn is_urgent(&self, known: &Known) -> bool {
-        self.cluster.is_listing_wanted() || self.is_outdated(known) || self.is_from_future(known)
-    }
-
-    /// Such a list may be of any age.
-    fn is_from_future(&self, known: &Known) -> bool {
-        let times = known.listed_ms.zip(self.cluster.lease().cluster_time_ms());
-        times.is_some_and(|(listed_ms, now_ms)| listed_ms.saturating_sub(now_ms) > AHEAD_MS_MAX)
-    }
-
-    /// Whether the bucket has blocks that queries need and this list lacks.
-    fn is_outdated(&self, known: &Known) -> bool {
-        if journal::planted!("trust-old-list") {
-            return false;
-        }
-        !self.is_private && known.applied < self.cluster.state().lists_from
-    }
-
-    /// Age of the list. The clock of this machine may have stood still, and so may cluster time.
-    fn age_of(&self, known: &Known) -> Duration {
-        let own = known.at.map_or(Duration::ZERO, |at| at.elapsed() + known.late);
-        own.max(self.passed(known.listed_ms))
-    }
-
-    /// How much cluster time has passed.
-    fn passed(&self, since_ms: Option<i64>) -> Duration {
-        let now_ms = self.cluster.lease().cluster_time_ms();
-        let passed_ms = now_ms.zip(since_ms).map_or(0, |(now_ms, since_ms)| now_ms - since_ms);
-        Duration::from_millis(u64::try_from(passed_ms).unwrap_or(0))
-    }
-
-    /// Whether the next list must look at old blocks, too. That may take minutes, so followers
-    /// leave it to the leader, and keep the list of new blocks fresh meanwhile.
-    fn is_full_due(&self) -> bool {
-        let is_awaited = self.awaits_audit() && self.has_list();
-        let known = self.known.borrow();
-        let age = self.passed(Some(known.full_ms));
-        let is_old = match self.cluster.leads() || self.sharing_cluster().is_none() {
-            true => age >= FULL_INTERVAL || !self.has_listed_all.load(Ordering::Relaxed),
-            false => age >= FULL_INTERVAL * 2,
-        };
-        is_old && !is_awaited || self.is_urgent(&known)
     }
 
     /// Lists the bucket, and saves the list for the others. `false` without a lease.

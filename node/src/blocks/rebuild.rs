@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use cluster::state::{Backup, Restore};
 use cluster::{Cluster, Command};
+use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use storage::StorageError;
 use storage::block::ReadOptions;
@@ -13,7 +14,8 @@ use tokio::time::{Duration, timeout};
 
 use super::backup::{SavedBackup, done, try_again};
 use super::listings::Listings;
-use super::listings::markers::RUNNING_MS;
+use super::listings::markers::{Markers, RUNNING_MS};
+use super::shipping::Shipping;
 use super::trash::{shortened, time};
 
 /// How long the report waits for a list of the bucket.
@@ -64,9 +66,16 @@ pub(crate) struct Rebuild<'a> {
     pub cluster: &'a Cluster,
     pub index: &'a BucketIndex,
     pub listings: &'a Listings,
+    /// Since when this disk has samples.
+    pub kept_since_ms: i64,
 }
 
-impl Rebuild<'_> {
+impl<'a> Rebuild<'a> {
+    pub(crate) fn of(cluster: &'a Cluster, shipping: &'a Shipping) -> Rebuild<'a> {
+        let kept_since_ms = shipping.local().kept_since_ms();
+        Rebuild { cluster, index: shipping.index(), listings: shipping.listings(), kept_since_ms }
+    }
+
     /// Takes over the bucket of the lost cluster `from`, and restores its backup.
     ///
     /// # Errors
@@ -128,6 +137,9 @@ impl Rebuild<'_> {
                     let text = format!("no cluster {from:?} has used this bucket");
                     return Err(StorageError::Invalid(text));
                 }
+                if let Some(why) = self.listings.backups.why_left_behind().await? {
+                    return Err(StorageError::Invalid(why));
+                }
                 if self.listings.has_nothing_to_claim().await? {
                     let text =
                         "the bucket is a directory of this node, and there is nothing to claim";
@@ -160,6 +172,15 @@ impl Rebuild<'_> {
         })?;
         let markers = self.listings.markers().await?;
         markers.check_takeover(Some(from)).map_err(StorageError::Invalid)?;
+        let mut missing = Vec::new();
+        let earlier = self.stand_in_for(from, &markers).await?;
+        missing.extend(earlier.iter().map(|earlier| {
+            format!(
+                "perhaps changes in cluster {from}: it has left no backup, so this is that of \
+                 cluster {earlier}, which it had taken over"
+            )
+        }));
+        let from = earlier.as_deref().unwrap_or(from);
         let heartbeat = self.listings.backups.heartbeat_of(from).await?.unwrap_or_default();
         let ran_until_ms = Some(heartbeat.time_ms).filter(|time_ms| *time_ms > 0);
         let mut backup = self.backup_of(from, way).await?;
@@ -173,7 +194,6 @@ impl Rebuild<'_> {
             check_rebuild(from, last_ms.map(|at_ms| now_ms - at_ms), backup.as_ref(), own_label)
                 .map_err(StorageError::Invalid)?;
         }
-        let mut missing = Vec::new();
         match &mut backup {
             None => missing.push(
                 "rules, routes, deletions and bucket settings: the bucket has no readable backup. \
@@ -201,7 +221,8 @@ impl Rebuild<'_> {
             false => {
                 let saved = backup.as_ref();
                 let takeover = state.takeover_of(from, heartbeat.generation, saved, is_claim);
-                let check = |saved| state.check_takeover(&takeover, saved, !markers.own.is_empty());
+                let apart_since_ms = self.apart_since_ms(&markers);
+                let check = |saved| state.check_takeover(&takeover, saved, apart_since_ms);
                 saved.map_or(Ok(()), check).map_err(StorageError::Invalid)?;
                 Restore::Takeover(takeover)
             }
@@ -216,6 +237,48 @@ impl Rebuild<'_> {
         }
         self.listings.take_bucket(&self.own_id()?).await?;
         Ok(Taken { backup: backup.unwrap_or_default(), ran_until_ms, missing })
+    }
+
+    /// Since when this cluster has samples that were not meant for this bucket.
+    fn apart_since_ms(&self, markers: &Markers) -> i64 {
+        let state = self.cluster.state();
+        let has_samples = state.hashrings.values().any(|ring| ring.used);
+        match state.generation() {
+            _ if !markers.own.is_empty() => i64::MAX,
+            1.. => i64::MIN,
+            // It may have run without a bucket.
+            0 if has_samples && !self.cluster.is_new() => self.kept_since_ms,
+            0 => i64::MAX,
+        }
+    }
+
+    /// The cluster before one that took the bucket over, and stopped before its first backup.
+    async fn stand_in_for(
+        &self,
+        from: &str,
+        markers: &Markers,
+    ) -> Result<Option<String>, StorageError> {
+        let store = self.index.bucket().store().as_ref();
+        let has_backup = async |cluster: &str| match ClusterRecord::Backup
+            .read::<IgnoredAny>(store, cluster)
+            .await
+        {
+            Err(StorageError::Corrupt { .. }) => Ok(true),
+            read => read.map(|found| found.is_some()),
+        };
+        let has_taken_over = markers.others.iter().any(|it| it.cluster == from && it.takeover > 0);
+        if !has_taken_over || has_backup(from).await? {
+            return Ok(None);
+        }
+        let mut earlier = Vec::new();
+        for cluster in Marker::all_clusters(store).await? {
+            let heartbeat = self.listings.backups.heartbeat_of(&cluster).await?;
+            if has_backup(&cluster).await? {
+                earlier.push((heartbeat.map(|it| it.time_ms), cluster));
+            }
+        }
+        let last = earlier.into_iter().max().map(|(_, cluster)| cluster);
+        Ok(last.filter(|cluster| !self.listings.is_own(cluster)))
     }
 
     async fn backup_of(&self, from: &str, way: Way) -> Result<Option<Backup>, StorageError> {
@@ -261,7 +324,7 @@ impl Rebuild<'_> {
 
     fn history_ends(&self) -> BTreeMap<String, i64> {
         let ends = self.index.timeline(|_| true).into_iter().filter_map(|(tenant, blocks)| {
-            let readable = blocks.iter().filter(|block| block.state == BlockState::Ok);
+            let readable = blocks.iter().filter(|block| block.state != BlockState::Damaged);
             Some((tenant.as_str().to_owned(), readable.map(|block| block.span.to_ms).max()?))
         });
         ends.collect()

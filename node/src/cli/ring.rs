@@ -22,6 +22,9 @@ struct Rings {
     lease_valid: bool,
     /// Whether that node was drained and is removed. Earlier builds do not say.
     has_left: Option<bool>,
+    /// Includes the nodes that are in no hashring. Earlier builds name none.
+    #[serde(default)]
+    members: Vec<Id>,
     hashrings: Vec<Hashring>,
 }
 
@@ -244,12 +247,12 @@ fn progress(rings: &Rings, id: &Id) -> Progress {
         }
     }
     let Some((ring, node)) = found else {
-        let text = "waits until the asked node is in touch with the cluster";
-        return if rings.lease_valid {
-            Progress::Removed
-        } else {
-            Progress::Waits(text.to_owned())
+        let text = match (rings.lease_valid, rings.members.contains(id)) {
+            (true, false) => return Progress::Removed,
+            (true, true) => "waits until all nodes know of that",
+            (false, _) => "waits until the asked node is in touch with the cluster",
         };
+        return Progress::Waits(text.to_owned());
     };
     if !["leaving", "lost"].contains(&node.state.as_str()) {
         return Progress::TakesPart;
@@ -374,6 +377,14 @@ mod tests {
             "loss":{"times":{"from_ms":1,"to_ms":2},"nodes":["x","y"]},"tenants":["a","b"],
             "nodes":[],"shards":[]}]}"#;
         serde_json::from_str(text).expect("valid")
+    }
+
+    #[test]
+    fn a_node_without_a_hashring_is_removed_once_it_is_no_member() {
+        let id: Id = serde_json::from_str(r#""q""#).unwrap();
+        assert_eq!(progress(&rings(), &id), Progress::Removed);
+        let rings = Rings { members: vec![id.clone()], ..rings() };
+        assert!(matches!(progress(&rings, &id), Progress::Waits(_)));
     }
 
     #[test]

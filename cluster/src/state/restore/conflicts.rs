@@ -1,10 +1,13 @@
 //! Refuses a takeover that would apply deletions to a history in which they were never made.
 
+use std::collections::BTreeSet;
+
 use super::{Backup, ClusterState, SeriesDeletion, Takeover};
 use crate::state::Effect;
 
 impl ClusterState {
-    /// `is_marked` says whether the bucket has a marker of this cluster.
+    /// `apart_since_ms` is the time since which this cluster has samples that the other one's
+    /// bucket never had.
     ///
     /// # Errors
     /// If the deletions of either cluster would erase what only the other one has.
@@ -12,7 +15,7 @@ impl ClusterState {
         &self,
         takeover: &Takeover,
         backup: &Backup,
-        is_marked: bool,
+        apart_since_ms: i64,
     ) -> Result<(), String> {
         let from = &takeover.cluster;
         if self.has_restored(from) {
@@ -26,17 +29,37 @@ impl ClusterState {
         // The backup of an earlier release does not tell, so it counts as a stranger's.
         let is_related =
             takeover.is_successor == Some(true) || self.custody.ancestors.contains(from);
-        let has_other_bucket = self.generation() > 0 && !is_marked;
-        let series = backup.series_deletions.iter().filter(|it| it.has(Effect::Hidden));
-        let mut tenants = series.map(|it| &it.tenant).chain(backup.deletions.keys());
-        match tenants.next().filter(|_| has_other_bucket && !is_related) {
-            Some(tenant) => Err(format!(
-                "this cluster has its history in another bucket, and the deletions of cluster \
-                 {from}, such as in tenant {tenant}, would erase some of it. Check \
-                 --objstore.config, or take this bucket over with nodes that have empty disks"
+        let mut new = self.new_deletions(backup);
+        match new.find(|(_, time_ms)| *time_ms > apart_since_ms && !is_related) {
+            Some((tenant, _)) => Err(format!(
+                "this cluster has its own history, on its disks or in another bucket, and the \
+                 deletions of cluster {from}, such as in tenant {tenant}, would erase some of it. \
+                 Check --objstore.config, or take this bucket over with nodes that have empty disks"
             )),
             None => Ok(()),
         }
+    }
+
+    /// The last cluster whose deletions a takeover has brought, with its generation and this
+    /// cluster's. They must not meet a bucket that is behind both.
+    pub fn deletions_from(&self) -> Option<(&str, u64, u64)> {
+        let (cluster, theirs, own) = self.custody.deletions_from.as_ref()?;
+        Some((cluster, *theirs, *own))
+    }
+
+    /// The tenant and the time of each deletion in a backup that this cluster lacks.
+    pub(super) fn new_deletions<'a>(
+        &'a self,
+        backup: &'a Backup,
+    ) -> impl Iterator<Item = (&'a String, i64)> {
+        let known = BTreeSet::from_iter(self.series_deletions().map(|own| &own.id));
+        let series = backup.series_deletions.iter();
+        let series = series.filter(move |it| it.has(Effect::Hidden) && !known.contains(&it.id));
+        let tenants = backup.deletions.iter().filter(|(name, saved)| {
+            self.deletions().get(*name).is_none_or(|own| own.began_ms < saved.began_ms)
+        });
+        let tenants = tenants.map(|(name, it)| (name, it.ended_ms.unwrap_or(it.began_ms)));
+        series.map(|it| (&it.tenant, it.created_ms)).chain(tenants)
     }
 
     /// A deletion of this cluster that would take samples which a backup still has.

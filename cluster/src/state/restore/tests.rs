@@ -284,9 +284,9 @@ fn no_adoption_gives_blocks_to_a_tenant_that_is_being_deleted() {
     }
 }
 
-fn refusal(state: &ClusterState, backup: &Backup, is_claim: bool, is_marked: bool) -> String {
+fn refusal(state: &ClusterState, backup: &Backup, is_claim: bool, apart_since_ms: i64) -> String {
     let takeover = state.takeover_of("lost", 9, Some(backup), is_claim);
-    state.check_takeover(&takeover, backup, is_marked).err().unwrap_or_default()
+    state.check_takeover(&takeover, backup, apart_since_ms).err().unwrap_or_default()
 }
 
 #[test]
@@ -295,14 +295,19 @@ fn the_deletions_of_a_stranger_never_meet_the_history_in_another_bucket() {
     let harmless = stranger.backup();
     delete_series(&mut stranger, "a", 100);
     let mut own = cluster(&["default"]);
-    assert_eq!(refusal(&own, &stranger.backup(), true, false), "", "it has had no bucket");
-    own.next_generation(0, 50);
-    assert_eq!(refusal(&own, &harmless, true, false), "");
-    assert_eq!(refusal(&own, &stranger.backup(), true, true), "", "this is its bucket");
+    assert_eq!(refusal(&own, &harmless, true, 0), "");
+    assert_eq!(refusal(&own, &stranger.backup(), true, 100), "", "its own samples are younger");
     let of_0_4 = Backup { ancestors: None, ..stranger.backup() };
     for (backup, is_claim) in [(stranger.backup(), true), (of_0_4, false)] {
-        assert!(refusal(&own, &backup, is_claim, false).contains("another bucket"));
+        assert!(refusal(&own, &backup, is_claim, 99).contains("its own history"));
     }
+
+    own.next_generation(0, 50);
+    take_over(&mut own, 4, &harmless, true);
+    assert_eq!(own.deletions_from(), None);
+    take_over(&mut own, 5, &stranger.backup(), true);
+    take_over(&mut own, 6, &stranger.backup(), true);
+    assert_eq!(own.deletions_from(), Some(("lost", 5, 1)));
 }
 
 #[test]
@@ -312,13 +317,13 @@ fn a_second_restore_is_refused_if_its_backup_lacks_a_deletion() {
     delete_series(&mut lost, "a", 100);
     let mut own = cluster(&["default"]);
     take_over(&mut own, 5, &lost.backup(), false);
-    assert_eq!(refusal(&own, &lost.backup(), false, false), "");
+    assert_eq!(refusal(&own, &lost.backup(), false, i64::MAX), "");
     for is_claim in [false, true] {
-        assert!(refusal(&own, &monday, is_claim, false).contains("the deletion 100"));
+        assert!(refusal(&own, &monday, is_claim, i64::MAX).contains("the deletion 100"));
     }
     let number = begin_deletion(&mut lost, "a", 200);
     end_deletion(&mut lost, number, 300);
-    assert_eq!(refusal(&own, &lost.backup(), false, false), "");
+    assert_eq!(refusal(&own, &lost.backup(), false, i64::MAX), "");
     begin_deletion(&mut own, "a", 400);
-    assert!(refusal(&own, &lost.backup(), false, false).contains("a deletion of tenant a"));
+    assert!(refusal(&own, &lost.backup(), false, i64::MAX).contains("a deletion of tenant a"));
 }

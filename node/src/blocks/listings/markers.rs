@@ -46,8 +46,10 @@ impl Markers {
         let is_excluded = match self.own.iter().map(|own| own.takeover).max() {
             _ if last.marker == Marker::Owner => true,
             Some(own) => own < last.takeover,
-            None if journal::planted!("private-marker-is-ignored") => false,
             None => {
+                if journal::planted!("private-marker-is-ignored") {
+                    return None;
+                }
                 let heartbeat_ms = self.heartbeats_ms.get(&last.cluster).copied();
                 let last_ms = heartbeat_ms.unwrap_or(last.written_ms);
                 marker == Marker::Owner && now_ms.saturating_sub(last_ms) < RUNNING_MS

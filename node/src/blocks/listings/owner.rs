@@ -234,6 +234,11 @@ impl Listings {
         let why = match (excluded_by, &found) {
             (Some(owner), _) => owned_by(owner),
             (None, Some(found)) => {
+                if self.backups.phase() == Phase::Unknown
+                    && let Some(why) = self.backups.why_left_behind().await?
+                {
+                    return Ok(Some(why));
+                }
                 if now_ms.is_some_and(|now_ms| now_ms - found.written_ms > MARKER_MS_MAX)
                     && let Err(error) = self.mark(&own, found.takeover).await
                 {
@@ -298,10 +303,9 @@ impl Listings {
     /// # Errors
     /// Also if it belongs to another one.
     pub async fn claim(&self, from: Option<&str>) -> Result<(), StorageError> {
-        Rebuild { cluster: &self.cluster, index: &self.index, listings: self }
-            .claim(from)
-            .await
-            .map(drop)
+        let Listings { cluster, index, .. } = self;
+        let rebuild = Rebuild { cluster, index, listings: self, kept_since_ms: i64::MIN };
+        rebuild.claim(from).await.map(drop)
     }
 
     /// Whether a claim that names no other cluster would change nothing.

@@ -81,7 +81,7 @@ impl Listings {
         }
         let state = self.cluster.state();
         let ring = state.ring_with(self.cluster.node_id());
-        ring.is_some_and(|ring| ring.used && ring.read_copies() == 1)
+        ring.is_some_and(|ring| ring.read_copies() == 1)
     }
 
     /// Whether the list began after this process did.

@@ -82,9 +82,7 @@ pub async fn claim(
     }
     let Some(shipping) = edge.blocks.shipping() else { return no_bucket() };
     let from = query.get("from").map(String::as_str);
-    let rebuild =
-        Rebuild { cluster: &edge.cluster, index: shipping.index(), listings: shipping.listings() };
-    match rebuild.claim(from).await {
+    match Rebuild::of(&edge.cluster, shipping).claim(from).await {
         Ok(missing) => HttpResponse::Ok().json(json!({
             "claimed": from,
             "missing": missing,

@@ -90,7 +90,9 @@ pub async fn delete(
     let after = state.deletions().get(tenant.as_str()).map_or(0, |last| last.number);
     let command = Command::DeleteTenant { tenant: tenant.to_string(), after, time_ms };
     tracing::warn!(%tenant, "an operator deletes a tenant");
-    answer(edge.cluster.propose(command).await, found)
+    let outcome = edge.cluster.propose(command).await;
+    edge.cluster.wait_for_others().await;
+    answer(outcome, found)
 }
 
 impl AdminEdge {

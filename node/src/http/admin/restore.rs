@@ -26,8 +26,7 @@ pub(super) async fn restore(
         Some("true") => true,
         Some(_) => return failed(400, "the parameter force must be true or false"),
     };
-    let rebuild =
-        Rebuild { cluster: &edge.cluster, index: shipping.index(), listings: shipping.listings() };
+    let rebuild = Rebuild::of(&edge.cluster, shipping);
     match rebuild.run(query.get("from").map(String::as_str), force).await {
         Ok(rebuilt) => HttpResponse::Ok()
             .json(Rebuilt { to_be_deleted: edge.blocks.upcoming_deletions(), ..rebuilt }),

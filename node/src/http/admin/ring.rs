@@ -81,6 +81,7 @@ pub async fn show(request: HttpRequest, edge: web::Data<AdminEdge>) -> HttpRespo
         "node": edge.cluster.node_id().to_string(),
         "lease_valid": edge.cluster.lease().valid(),
         "has_left": edge.cluster.has_left(),
+        "members": Vec::from_iter(state.members.keys().map(NodeId::to_string)),
         "hashrings": rings,
     }))
 }

@@ -281,7 +281,10 @@ impl<'a> Call<'a> {
 
     async fn propose(&self, change: DeletionChange) -> Result<(), ApiError> {
         match self.edge.cluster.change_deletions(change).await {
-            Ok(Answer::Done) => Ok(()),
+            Ok(Answer::Done) => {
+                self.edge.cluster.wait_for_others().await;
+                Ok(())
+            }
             Ok(Answer::Refused(why)) | Err(ClusterError::Refused(why)) => {
                 let user = &caller_of(self.request).name;
                 tracing::warn!(audit = true, user, why, "the request was refused");

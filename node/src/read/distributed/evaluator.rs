@@ -136,8 +136,11 @@ async fn admit(evaluator: &Evaluator, task: &mut Task) -> Result<QuerySpace, Sta
     if let Some((listed_ms, digest)) = task.list {
         let bucket = bucket.as_ref().ok_or_else(|| Status::aborted("it has no bucket"))?;
         let (own_ms, own_digest) = bucket.list_version();
-        if own_digest != digest && own_ms <= listed_ms && !journal::planted!("imports-need-no-list")
-        {
+        let mut is_older = own_digest != digest && own_ms <= listed_ms;
+        if journal::planted!("imports-need-no-list") {
+            is_older = false;
+        }
+        if is_older {
             return Err(Status::aborted("its list of the bucket is older"));
         }
     }

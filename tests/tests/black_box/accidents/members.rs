@@ -212,3 +212,20 @@ fn the_trouble_of_one_hashring_flags_only_its_tenants() {
         cluster.wait_ready();
     }
 }
+
+#[test]
+fn a_node_that_was_frozen_during_a_deletion_does_not_show_the_series() {
+    let mut cluster = plan(3).flag("--web.enable-admin-api").start();
+    write_aged(&cluster.nodes[0], 0);
+    assert_samples(&cluster.nodes[0], SERIES);
+    let leader = cluster.nodes[0].status().unwrap()["cluster"]["leader"].clone();
+    let frozen = cluster.nodes.iter().position(|node| leader != node.id()).unwrap();
+    cluster.nodes[frozen].suspend();
+    let path = "/api/v1/admin/tsdb/delete_series?tenant=default-tenant&match[]=m";
+    let framing = tests::http::Framing::Length;
+    let request = tests::http::Request { method: "POST", path, headers: &[], body: &[], framing };
+    let response = tests::http::send(cluster.nodes[(frozen + 1) % 3].at.http, &request).unwrap();
+    assert!(response.is_success(), "{}", response.body);
+    cluster.nodes[frozen].resume();
+    assert_samples(&cluster.nodes[frozen], 0);
+}

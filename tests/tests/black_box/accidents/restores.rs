@@ -252,18 +252,95 @@ fn blocks_of_a_deleted_tenant_that_come_back_wait_in_the_trash_and_can_be_kept()
 }
 
 #[test]
-fn the_leader_writes_a_heartbeat_for_a_follower_that_has_restarted() {
+fn backups_go_on_after_a_rolling_restart() {
     let mut cluster = ClusterPlan::of(3).flag("--debug.heartbeat-period=1m").start();
     let folder = cluster.bucket().join("granary").join(cluster_id(&cluster.nodes[0]));
-    let heartbeat = || fs::read(folder.join("heartbeat.json")).ok();
-    let before = wait_for("the first heartbeat", LIMIT, || heartbeat().ok_or("none".to_owned()));
-    let leader = cluster.nodes[0].status().unwrap()["cluster"]["leader"].clone();
-    assert!(cluster.nodes.iter().any(|node| leader == node.id()), "{leader}");
-    restart(cluster.nodes.iter_mut().find(|node| leader != node.id()).unwrap());
-    // The next regular one would come later.
-    wait_for("a heartbeat", Duration::from_secs(45), || {
-        heartbeat().filter(|now| *now != before).ok_or("it is the same".to_owned())
+    for at in 0..cluster.nodes.len() {
+        restart(&mut cluster.nodes[at]);
+        cluster.wait_ready();
+    }
+    add_alert(&cluster.nodes[0]);
+    // A leader that took itself for a copy would wait for two minutes.
+    wait_for("the backup", Duration::from_secs(45), || {
+        let text = fs::read_to_string(folder.join("backup.json")).map_err(|e| e.to_string())?;
+        if text.contains("alerting") { Ok(()) } else { Err(text) }
     });
+}
+
+#[test]
+fn a_snapshot_from_before_the_first_write_warns_of_what_is_lost() {
+    let mut cluster = plan(1).start();
+    let folder = cluster.bucket().join("granary").join(cluster_id(&cluster.nodes[0]));
+    stop_all(&mut cluster);
+    take_snapshot(&cluster.nodes[0]);
+    cluster.nodes[0].start();
+    write_now(&cluster.nodes[0], "a", "m");
+    wait_blocks(&cluster.bucket(), 1);
+    stop_all(&mut cluster);
+    // As if no heartbeat had come since.
+    for name in ["heartbeat.json", "backup.json"] {
+        let _ = fs::remove_file(folder.join(name));
+    }
+    start_on_snapshot(&mut cluster.nodes[0]);
+    cluster.wait_ready();
+    assert!(samples(&cluster.nodes[0]).unwrap_err().contains("accept-loss"));
+}
+
+#[test]
+fn a_cluster_that_dies_right_after_its_restore_hides_no_backup() {
+    let mut cluster = plan(1).start();
+    let mut lost = cluster_id(&cluster.nodes[0]);
+    add_alert(&cluster.nodes[0]);
+    write_now(&cluster.nodes[0], "gone", "m");
+    delete_tenant(&cluster.nodes[0], "gone");
+    wait_backup(&cluster);
+    for _ in 0..2 {
+        let node = &mut cluster.nodes[0];
+        node.kill();
+        fs::remove_dir_all(&node.data).unwrap();
+        node.start();
+        wait_unready(node, &lost);
+        let report = run(node, &["cluster", "restore", &lost, "--force"]);
+        assert!(report.contains("Rule groups: 1\nRoutes: 0\nDeleted tenants: 1"), "{report}");
+        lost = cluster_id(node);
+        node.kill();
+        let _ = fs::remove_file(cluster.bucket().join(format!("granary/{lost}/backup.json")));
+    }
+}
+
+#[test]
+fn deletions_from_another_bucket_do_not_follow_a_cluster_back_to_its_own() {
+    let mut cluster = plan(1).start();
+    let id = cluster_id(&cluster.nodes[0]);
+    let [bucket, saved] = [cluster.bucket(), cluster.folder().join("saved")];
+    write_now(&cluster.nodes[0], "gone", "m");
+    wait_blocks(&bucket, 1);
+    stop_all(&mut cluster);
+    assert!(Command::new("cp").arg("-a").args([&bucket, &saved]).status().unwrap().success());
+    take_snapshot(&cluster.nodes[0]);
+
+    // Staging restores a copy of the bucket, and deletes a tenant there.
+    fs::remove_dir_all(&cluster.nodes[0].data).unwrap();
+    cluster.nodes[0].start();
+    wait_unready(&cluster.nodes[0], &id);
+    run(&cluster.nodes[0], &["cluster", "restore", &id, "--force"]);
+    let staging = cluster_id(&cluster.nodes[0]);
+    add_alert(&cluster.nodes[0]);
+    delete_tenant(&cluster.nodes[0], "gone");
+    wait_backup(&cluster);
+
+    let node = &mut cluster.nodes[0];
+    node.kill();
+    start_on_snapshot(node);
+    wait_unready(node, &staging);
+    run(node, &["bucket", "claim", &staging]);
+    node.kill();
+    fs::remove_dir_all(&bucket).unwrap();
+    fs::rename(&saved, &bucket).unwrap();
+    node.start();
+    wait_unready(node, "would erase history here");
+    assert!(!node.ask(&["bucket", "claim"]).status.success());
+    assert_eq!(blocks(&bucket).len(), 1);
 }
 
 #[test]
