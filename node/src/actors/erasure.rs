@@ -83,6 +83,7 @@ impl DiskErasure {
             return Ok(());
         }
         self.journal_through = None;
+        erasures.tombstones.keys().for_each(|tenant| services.metrics.forget_messages(tenant));
         if !found.deletions.is_empty() {
             // After a crash, only this report would show that the journal has more than the head.
             let mut findings = reported(services).unwrap_or_default();

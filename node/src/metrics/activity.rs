@@ -141,6 +141,11 @@ impl Activity {
         self.tenants.remove(tenant);
     }
 
+    pub(super) fn forget_messages(&mut self, tenant: &TenantName) {
+        let refusals = self.tenants.get_mut(tenant).into_iter().flat_map(|of| &mut of.refusals);
+        refusals.for_each(|(_, refused)| refused.message = None);
+    }
+
     /// The activity of the tenants that are `wanted`, without their series.
     pub(super) fn report(
         &mut self,
@@ -239,5 +244,8 @@ mod tests {
         let refusal = &all[&late].refusals[0];
         assert_eq!((all.len(), refusal.count, refusal.age_ms), (1, 2, 2_000));
         assert_eq!(refusal.message, "second");
+        activity.forget_messages(&late);
+        let refusal = &activity.report(|_| true)[&late].refusals[0];
+        assert_eq!((refusal.count, refusal.message.as_str()), (2, ""));
     }
 }

@@ -147,6 +147,11 @@ impl Metrics {
         }
     }
 
+    /// Drops the messages of a tenant's refusals, which may quote a deleted series.
+    pub(crate) fn forget_messages(&self, tenant: &TenantName) {
+        self.activity.lock().forget_messages(tenant);
+    }
+
     pub(super) fn forget_refusals(&self, tenant: &TenantName) {
         self.activity.lock().forget(tenant);
         for reason in self.reasons.lock().iter() {
