@@ -291,7 +291,7 @@ impl Plan {
                 let end = self.shifted(shift, times.end);
                 let start = self.shifted(shift, times.start).saturating_sub(*range_ms);
                 let step = step_ms.unwrap_or(self.options.subquery_step_ms);
-                let needed_ms = resolution::of_range(function, *range_ms);
+                let needed_ms = resolution::of_subquery(function, *range_ms, step);
                 let resolution_max_ms = times.resolution_max_ms.min(needed_ms);
                 let inner = if is_of_counters { function } else { "" };
                 self.collect(expr, Times { start, end, resolution_max_ms }, step, inner, found);
@@ -461,7 +461,8 @@ mod tests {
             ("rate(x[15m])", Some(5)),
             ("changes(x[15m])", Some(5)),
             ("max_over_time(x[30m]) + rate(x[30m])", Some(10)),
-            ("deriv(sum(x)[30m:1m])", Some(10)),
+            ("deriv(sum(x)[30m:1m])", Some(1)),
+            ("deriv(sum(x)[30m:15m])", Some(10)),
             ("max_over_time(avg_over_time(x[1d])[10m:])", Some(5)),
             ("max_over_time(rate(x[3m])[1d:])", Some(1)),
             ("x smoothed", Some(2)),

@@ -20,7 +20,7 @@ use ulid::Ulid;
 
 use crate::StorageError;
 use crate::block::{BlockMeta, Downsample, META_FILE, ThanosMeta, tagged_as_import};
-use crate::bucket::imported::Inventory;
+use crate::bucket::imported::{Inventory, LastDeletion};
 use crate::bucket::object_path;
 use crate::bucket::upload::{put, put_file, size_of, verify_size};
 use crate::objstore::Bucket;
@@ -111,11 +111,16 @@ impl<'a> Importer<'a> {
                 "no cluster has used {name} yet; is it the right one?"
             )));
         }
-        if inventory.is_deleting {
+        let tenant = &target.tenant;
+        if inventory.deletion.goes_on() {
             report(Progress::Warning(format!(
-                "the tenant {} is being deleted, and so is what you import now: run this again \
-                 once `granary tenant ls` shows that the deletion has ended",
-                target.tenant
+                "by the cluster's last backup, the tenant {tenant} is being deleted, which would \
+                 take this import too: check `granary tenant ls`, and run this again afterwards"
+            )));
+        } else if inventory.deletion.is_unsure {
+            report(Progress::Warning(format!(
+                "a granary/*/backup.json in the bucket cannot be read. If the tenant {tenant} was \
+                 deleted before, check that `granary bucket trash` does not list this import"
             )));
         }
         Ok(Importer { bucket, files, target, inventory, scratch: None, now_ms, report })
@@ -133,7 +138,10 @@ impl<'a> Importer<'a> {
     /// The block names another tenant.
     fn meta_for(&self, local: &BlockMeta) -> Result<BlockMeta, StorageError> {
         let labels = self.labels_for(local)?;
-        let key = serde_json::to_vec(&labels).expect("a map of texts can be written");
+        let mut key = serde_json::to_vec(&labels).expect("a map of texts can be written");
+        // Else Thanos would delete it as a duplicate of the deleted tenant's block in the trash.
+        let LastDeletion { began_ms, ended_ms, .. } = self.inventory.deletion;
+        key.extend([began_ms, ended_ms].into_iter().flatten().flat_map(i64::to_le_bytes));
         let mut meta = local.clone();
         meta.ulid = derived(local.ulid, &key);
         meta.compaction.sources = local.origins().map(|s| derived(s, &key).to_string()).collect();

@@ -179,6 +179,15 @@ impl ClusterState {
             && run.is_none_or(|run| self.custody.follows(run, generation))
     }
 
+    /// The last generation of a run that this state has.
+    pub fn generation_of(&self, run: Option<Run>) -> u64 {
+        if run.zip(self.run()).is_none_or(|(run, own)| run == own) {
+            return self.generation();
+        }
+        let same = self.custody.earlier_runs.iter().filter(|(known, _)| Some(*known) == run);
+        same.map(|(_, last)| *last).max().unwrap_or(0)
+    }
+
     /// Whether a node has started since the last generation began.
     pub fn wants_generation(&self) -> bool {
         self.custody.wants_generation
@@ -316,6 +325,7 @@ mod tests {
         {
             assert_eq!(tested.is_own_heartbeat(generation, Some(run)), is_own, "{run:?}");
         }
+        assert_eq!([first, restarted].map(|run| tested.generation_of(Some(run))), [5, 0]);
         (0..RUNS_MAX as u64).for_each(|id| _ = begin(&mut tested, None, id));
         assert!(tested.is_own_heartbeat(5, Some(first)), "a bucket from long ago is no rollback");
     }

@@ -209,7 +209,8 @@ impl Backups {
         // On a copy of the bucket, these disks may have counted further than the original.
         if !state.is_own_heartbeat(found.generation, found.run) {
             let own = start.map_or(state.generation(), |(agreed, _)| agreed.generation);
-            let known = if found.generation > own { own } else { 0 };
+            let shared = own.min(state.generation_of(found.run));
+            let known = if found.generation > own { shared } else { 0 };
             self.repair_rollback(source, known, found.generation.max(own + 1)).await?;
             self.wants_list.store(true, Ordering::Relaxed);
         }
@@ -351,6 +352,8 @@ impl Backups {
         }
         let saved = self.read_or_skip::<SavedBackup>(ClusterRecord::Backup, source).await?;
         let state = self.cluster.state();
+        let check = |saved: &SavedBackup| state.check_rollback(&saved.state);
+        saved.as_ref().map_or(Ok(()), check).map_err(StorageError::Invalid)?;
         let newer = saved.filter(|saved| saved.generation > known);
         let backup = newer.map_or_else(|| state.backup(), |saved| saved.state);
         let lost_from_ms = lost_from_ms(&self.cluster, state.generation_ms());

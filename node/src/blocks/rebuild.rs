@@ -180,10 +180,12 @@ impl<'a> Rebuild<'a> {
                  cluster {earlier}, which it had taken over"
             )
         }));
-        let from = earlier.as_deref().unwrap_or(from);
+        let saved_by = earlier.as_deref().unwrap_or(from);
+        let has_run = self.listings.backups.heartbeat_of(from).await?.is_some();
+        let from = if has_run { from } else { saved_by };
         let heartbeat = self.listings.backups.heartbeat_of(from).await?.unwrap_or_default();
         let ran_until_ms = Some(heartbeat.time_ms).filter(|time_ms| *time_ms > 0);
-        let mut backup = self.backup_of(from, way).await?;
+        let mut backup = self.backup_of(saved_by, way).await?;
         let is_repeated = !markers.own.is_empty()
             && markers.last_other().is_none()
             && state.has_taken(from, heartbeat.generation, heartbeat.time_ms)
@@ -243,12 +245,17 @@ impl<'a> Rebuild<'a> {
     fn apart_since_ms(&self, markers: &Markers) -> i64 {
         let state = self.cluster.state();
         let has_samples = state.hashrings.values().any(|ring| ring.used);
-        match state.generation() {
-            _ if !markers.own.is_empty() => i64::MAX,
-            1.. => i64::MIN,
-            // It may have run without a bucket.
-            0 if has_samples && !self.cluster.is_new() => self.kept_since_ms,
-            0 => i64::MAX,
+        if state.generation() > 0 && markers.own.is_empty() {
+            i64::MIN
+        } else if !has_samples {
+            i64::MAX
+        } else if !state.founders.contains(&self.cluster.node_id()) {
+            // Only a founder's disk shows how old the cluster is.
+            i64::MIN
+        } else if self.cluster.is_new() {
+            i64::MAX
+        } else {
+            self.kept_since_ms
         }
     }
 

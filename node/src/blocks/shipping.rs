@@ -84,6 +84,10 @@ impl ListStanding for Shipping {
         self.listings.why_no_queries()
     }
 
+    fn has_lost_list(&self) -> bool {
+        self.listings.has_lost_list(self.kept_min)
+    }
+
     fn why_imports_lack(&self, start_ms: i64, end_ms: i64) -> Option<String> {
         if journal::planted!("imports-need-no-list") {
             return None;

@@ -20,6 +20,8 @@ pub type StaleList = Box<dyn Fn() -> Option<String> + Send + Sync>;
 pub(crate) trait ListStanding: Send + Sync {
     /// See [`BucketReader::why_no_queries`].
     fn why_no_queries(&self) -> Option<String>;
+    /// See [`BucketReader::has_lost_list`].
+    fn has_lost_list(&self) -> bool;
     /// Why the list may lack imported or adopted blocks of these times.
     fn why_imports_lack(&self, start_ms: i64, end_ms: i64) -> Option<String>;
 }
@@ -78,6 +80,10 @@ impl BucketReader for StoredBlocks {
     fn list_version(&self) -> (i64, u64) {
         let (listed_ms, digests) = self.index.digests();
         (listed_ms, digests.all)
+    }
+
+    fn has_lost_list(&self) -> bool {
+        self.standing.as_ref().is_some_and(|standing| standing.has_lost_list())
     }
 
     fn why_no_queries(&self) -> Option<String> {

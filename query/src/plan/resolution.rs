@@ -21,3 +21,20 @@ pub(super) fn of_range(function: &str, range_ms: i64) -> i64 {
     let values = if COMPARING.contains(&function) { 2 } else { 1 };
     range_ms / (values + 1)
 }
+
+/// The same for a subquery. With a finer step it repeats values, and a counter looks like stairs.
+pub(super) fn of_subquery(function: &str, range_ms: i64, step_ms: i64) -> i64 {
+    let of_step = if COMPARING.contains(&function) { step_ms } else { i64::MAX };
+    of_range(function, range_ms).min(of_step)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rate_over_a_subquery_needs_a_value_for_each_step() {
+        assert_eq!(of_subquery("irate", 3_600_000, 60_000), 60_000);
+        assert_eq!(of_subquery("max_over_time", 3_600_000, 60_000), of_range("", 3_600_000));
+    }
+}

@@ -7,6 +7,7 @@ use proto::TenantName;
 use serde_json::Value;
 use ulid::Ulid;
 
+use super::access::is_refusal;
 use super::listing::{ListedBlock, Listing, Objects};
 use super::{ClusterRecord, Marker};
 use crate::StorageError;
@@ -31,25 +32,27 @@ impl ListedBlock {
 }
 
 impl Listing {
-    /// Dates what another compactor has made of imports by those imports. Each import of a block
-    /// has the same sources, so these cannot tell a deleted tenant's samples from its successor's.
+    /// Dates what another compactor has made of imports by those imports. The sources have
+    /// the times of the original blocks, and do not tell.
     pub(super) fn date_inputs(&mut self, known: &Listing) {
-        let mut new = Vec::from_iter(self.undated_since(known).cloned());
-        if new.is_empty() {
+        if self.undated_since(known).next().is_none() {
             return;
         }
+        let all = known.blocks.iter().chain(&self.blocks).filter(|(_, block)| block.is_imported());
+        let all: BTreeMap<Ulid, _> = all.map(|(ulid, block)| (*ulid, block.clone())).collect();
         let mut dates: BTreeMap<Ulid, i64> = BTreeMap::new();
-        let all = self.blocks.values().chain(known.blocks.values());
-        for block in all.filter(|block| block.is_imported() && !block.has_undated_inputs()) {
+        // Inputs come before their results.
+        for (ulid, mut block) in all {
+            if block.has_undated_inputs() && !known.blocks.contains_key(&ulid) {
+                let inputs = block.sources.iter().map(|source| dates.get(source).copied());
+                let inputs: Option<Vec<i64>> = inputs.collect();
+                Arc::make_mut(&mut block).inputs_ms = inputs.into_iter().flatten().max();
+                self.blocks.insert(ulid, block.clone());
+            }
             for source in &block.sources {
                 let date_ms = dates.entry(*source).or_insert(i64::MIN);
                 *date_ms = block.imported_ms().max(*date_ms);
             }
-        }
-        new.retain(|block| block.sources.iter().all(|source| dates.contains_key(source)));
-        for block in new {
-            let inputs_ms = block.sources.iter().map(|source| dates[source]).max();
-            self.blocks.insert(block.ulid, Arc::new(ListedBlock { inputs_ms, ..(*block).clone() }));
         }
     }
 
@@ -63,31 +66,41 @@ impl Listing {
     }
 }
 
-/// The least time for an import that no deletion of its tenant covers, by the clusters' backups.
-/// `None` while a deletion goes on.
-async fn after_deletions_ms(
-    bucket: &Bucket,
-    tenant: &TenantName,
-) -> Result<Option<i64>, StorageError> {
-    let store = bucket.store().as_ref();
-    // The backup of a lost cluster may have an earlier stage of the same deletion.
-    let mut last = None;
-    for cluster in Marker::all_clusters(store).await? {
-        let backup = match ClusterRecord::Backup.read::<Value>(store, &cluster).await {
-            Err(StorageError::Corrupt { .. }) => None,
-            read => read?,
-        };
-        let state = &backup.unwrap_or_default()["state"];
-        let deletion = &state["deletions"][tenant.as_str()];
-        let mut kept = state["kept_tenants"].as_array().into_iter().flatten();
-        let is_kept = kept.any(|name| name == tenant.as_str());
-        let began_ms = deletion["began_ms"].as_i64();
-        last = last.max(began_ms.map(|at_ms| (at_ms, is_kept, deletion["ended_ms"].as_i64())));
+/// What the clusters' backups say of the last deletion of a tenant that applies to its imports.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct LastDeletion {
+    pub(crate) began_ms: Option<i64>,
+    pub(crate) ended_ms: Option<i64>,
+    /// Whether a backup could not be read.
+    pub(crate) is_unsure: bool,
+}
+
+impl LastDeletion {
+    async fn of(bucket: &Bucket, tenant: &TenantName) -> Result<LastDeletion, StorageError> {
+        let store = bucket.store().as_ref();
+        let mut is_unsure = false;
+        // The backup of a lost cluster may have an earlier stage of the same deletion.
+        let mut last = None;
+        for cluster in Marker::all_clusters(store).await? {
+            let backup = match ClusterRecord::Backup.read::<Value>(store, &cluster).await {
+                Err(error) if error.is_retryable() && !is_refusal(&error) => return Err(error),
+                read => read.inspect_err(|_| is_unsure = true).unwrap_or_default(),
+            };
+            let state = &backup.unwrap_or_default()["state"];
+            let deletion = &state["deletions"][tenant.as_str()];
+            let mut kept = state["kept_tenants"].as_array().into_iter().flatten();
+            let is_kept = kept.any(|name| name == tenant.as_str());
+            let began_ms = deletion["began_ms"].as_i64();
+            last = last.max(began_ms.map(|at_ms| (at_ms, is_kept, deletion["ended_ms"].as_i64())));
+        }
+        let last = last.filter(|(_, is_kept, _)| !is_kept);
+        let (began_ms, ended_ms) = (last.map(|it| it.0), last.and_then(|it| it.2));
+        Ok(LastDeletion { began_ms, ended_ms, is_unsure })
     }
-    Ok(match last {
-        Some((_, false, ended_ms)) => ended_ms.map(|ended_ms| ended_ms.saturating_add(1)),
-        _ => Some(0),
-    })
+
+    pub(crate) fn goes_on(self) -> bool {
+        self.began_ms.is_some() && self.ended_ms.is_none()
+    }
 }
 
 /// What an import must know of the bucket.
@@ -108,7 +121,7 @@ pub(crate) struct Inventory {
     pub(crate) is_used: bool,
     /// Imports from before this time belong to a deleted tenant of the same name.
     pub(crate) from_ms: i64,
-    pub(crate) is_deleting: bool,
+    pub(crate) deletion: LastDeletion,
 }
 
 impl Inventory {
@@ -117,8 +130,9 @@ impl Inventory {
         tenant: &TenantName,
         now_ms: i64,
     ) -> Result<Inventory, StorageError> {
-        let after_ms = after_deletions_ms(bucket, tenant).await?;
-        let from_ms = after_ms.unwrap_or(now_ms);
+        let deletion = LastDeletion::of(bucket, tenant).await?;
+        let after_ms = deletion.ended_ms.map_or(0, |ended_ms| ended_ms.saturating_add(1));
+        let from_ms = if deletion.goes_on() { now_ms } else { after_ms };
         let objects = Objects::list(bucket, None).await?;
         let listing = Listing::of(bucket, objects.blocks, &Listing::default()).await?;
         let sound = listing.blocks.values().filter(|block| {
@@ -133,7 +147,7 @@ impl Inventory {
             partial: listing.partial.clone(),
             is_used: !objects.of_clusters.is_empty(),
             from_ms,
-            is_deleting: after_ms.is_none(),
+            deletion,
         };
         sound.filter(|block| block.is_imported()).for_each(|block| inventory.add_listed(block));
         Ok(inventory)

@@ -145,6 +145,8 @@ pub(super) async fn hold(
     ulid: Ulid,
     now_ms: i64,
 ) -> Result<(), StorageError> {
+    // A replica of the bucket keeps the mark of the erasure.
+    take_back(store, ulid, DELETION_MARK_FILE).await?;
     let files = [(NO_DOWNSAMPLE_FILE, "no_downsample_time"), (NO_COMPACT_FILE, "no_compact_time")];
     for (name, time) in files {
         if fetch(store, ulid, name).await?.is_none() {
@@ -164,13 +166,19 @@ pub(super) async fn hold(
 /// Takes back [`hold`], and the deletion mark that a replica of the bucket may have kept.
 pub(super) async fn release(store: &dyn ObjectStore, ulid: Ulid) -> Result<(), StorageError> {
     for name in [DELETION_MARK_FILE, NO_DOWNSAMPLE_FILE, NO_COMPACT_FILE] {
-        let mark = fetch(store, ulid, name).await?.unwrap_or_default();
-        if mark["details"] == HELD || mark["details"] == TENANT_DELETED {
-            let path = object_path(ulid, name);
-            unless_gone(store.delete(&path).await).map_err(|e| failed("delete", &path, e))?;
-        }
+        take_back(store, ulid, name).await?;
     }
     Ok(())
+}
+
+/// Deletes a mark if the deletion of a tenant has written it.
+async fn take_back(store: &dyn ObjectStore, ulid: Ulid, name: &str) -> Result<(), StorageError> {
+    let mark = fetch(store, ulid, name).await?.unwrap_or_default();
+    if mark["details"] != HELD && mark["details"] != TENANT_DELETED {
+        return Ok(());
+    }
+    let path = object_path(ulid, name);
+    unless_gone(store.delete(&path).await).map_err(|error| failed("delete", &path, error))
 }
 
 /// Keeps a block that cannot be read out of all jobs.

@@ -1,9 +1,10 @@
-//! Refuses a takeover that would apply deletions to a history in which they were never made.
+//! Refuses a takeover or a rollback that would apply deletions to a history in which they were never made.
 
 use std::collections::BTreeSet;
 
 use super::{Backup, ClusterState, SeriesDeletion, Takeover};
 use crate::state::Effect;
+use crate::state::series_deletions::OF_TENANT_MAX;
 
 impl ClusterState {
     /// `apart_since_ms` is the time since which this cluster has samples that the other one's
@@ -19,7 +20,7 @@ impl ClusterState {
     ) -> Result<(), String> {
         let from = &takeover.cluster;
         if self.has_restored(from) {
-            return self.unknown_to(backup).map_or(Ok(()), |what| {
+            return self.unknown_to(backup, i64::MAX).map_or(Ok(()), |what| {
                 Err(format!(
                     "this cluster has {what}, which this backup lacks, and would apply it to the \
                      backup's blocks: restore on nodes with empty disks"
@@ -34,10 +35,33 @@ impl ClusterState {
             Some((tenant, _)) => Err(format!(
                 "this cluster has its own history, on its disks or in another bucket, and the \
                  deletions of cluster {from}, such as in tenant {tenant}, would erase some of it. \
-                 Check --objstore.config, or take this bucket over with nodes that have empty disks"
+                 Check --objstore.config, or take this bucket over with nodes that have empty disks. \
+                 If this cluster is new, send the command to a node that has founded it"
             )),
             None => Ok(()),
         }
+    }
+
+    /// # Errors
+    /// If these disks have a deletion that was made while they ran on another bucket. This one's
+    /// backup has all that were made here before the last heartbeat.
+    pub fn check_rollback(&self, backup: &Backup) -> Result<(), String> {
+        let until_ms = self.generation_ms().unwrap_or(i64::MIN);
+        // A full record forgets its oldest deletions.
+        let is_full = backup.series_deletions.len().max(backup.deletions.len()) >= OF_TENANT_MAX;
+        let tenant = self.deletions().iter().find(|(name, own)| {
+            own.began_ms < until_ms
+                && !backup.deletions.contains_key(*name)
+                && !self.keeps_late_blocks(name)
+        });
+        let tenant = tenant.map(|(name, _)| format!("a deletion of tenant {name}"));
+        self.unknown_to(backup, until_ms).or(tenant).filter(|_| !is_full).map_or(Ok(()), |what| {
+            Err(format!(
+                "these disks have {what}, which was not made in this bucket and would erase \
+                 history here. Use other snapshots, or run `granary cluster restore` on nodes with \
+                 empty disks"
+            ))
+        })
     }
 
     /// The last cluster whose deletions a takeover has brought, with its generation and this
@@ -62,17 +86,19 @@ impl ClusterState {
         series.map(|it| (&it.tenant, it.created_ms)).chain(tenants)
     }
 
-    /// A deletion of this cluster that would take samples which a backup still has.
-    fn unknown_to(&self, backup: &Backup) -> Option<String> {
+    /// A deletion of this cluster before a time that would take samples which a backup still has.
+    fn unknown_to(&self, backup: &Backup, until_ms: i64) -> Option<String> {
         let is_known = |own: &SeriesDeletion| {
             // The deletion of a tenant ends its deletions of series.
-            let ended_ms = backup.deletions.get(&own.tenant).and_then(|it| it.ended_ms);
-            ended_ms >= Some(own.created_ms)
+            let saved = backup.deletions.get(&own.tenant);
+            saved.is_some_and(|it| it.ended_ms.unwrap_or(it.began_ms) >= own.created_ms)
                 || backup.series_deletions.iter().any(|saved| saved.id == own.id)
         };
-        let series = self.series_deletions().find(|it| it.has(Effect::Hidden) && !is_known(it));
+        let mut series = self.series_deletions().filter(|it| it.created_ms < until_ms);
+        let series = series.find(|it| it.has(Effect::Hidden) && !is_known(it));
         let tenant = self.deletions().iter().find(|(name, own)| {
-            backup.deletions.get(*name).is_some_and(|saved| saved.began_ms < own.began_ms)
+            let saved = backup.deletions.get(*name);
+            own.began_ms < until_ms && saved.is_some_and(|saved| saved.began_ms < own.began_ms)
         });
         let series = series.map(|it| format!("the deletion {} of series", it.id));
         series.or_else(|| tenant.map(|(name, _)| format!("a deletion of tenant {name}")))

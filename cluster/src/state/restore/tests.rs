@@ -327,3 +327,21 @@ fn a_second_restore_is_refused_if_its_backup_lacks_a_deletion() {
     begin_deletion(&mut own, "a", 400);
     assert!(refusal(&own, &lost.backup(), false, i64::MAX).contains("a deletion of tenant a"));
 }
+
+#[test]
+fn deletions_from_a_test_on_another_bucket_stop_a_rollback() {
+    let production = cluster(&["default"]);
+    for is_of_series in [true, false] {
+        let mut tested = production.clone();
+        tested.next_generation(0, 50);
+        if is_of_series {
+            delete_series(&mut tested, "a", 100);
+        } else {
+            begin_deletion(&mut tested, "a", 100);
+        }
+        assert_eq!(tested.check_rollback(&production.backup()), Ok(()), "the bucket was down");
+        tested.next_generation(0, 200);
+        assert!(tested.check_rollback(&production.backup()).is_err());
+        assert_eq!(tested.check_rollback(&tested.backup()), Ok(()));
+    }
+}

@@ -234,9 +234,7 @@ impl Listings {
         let why = match (excluded_by, &found) {
             (Some(owner), _) => owned_by(owner),
             (None, Some(found)) => {
-                if self.backups.phase() == Phase::Unknown
-                    && let Some(why) = self.backups.why_left_behind().await?
-                {
+                if let Some(why) = self.backups.why_left_behind().await? {
                     return Ok(Some(why));
                 }
                 if now_ms.is_some_and(|now_ms| now_ms - found.written_ms > MARKER_MS_MAX)

@@ -44,11 +44,13 @@ impl Listings {
     /// Why the cluster's state is known to be older than the bucket. It may lack deletions.
     pub(crate) fn why_behind(&self) -> Option<String> {
         match self.backups.phase() {
-            Phase::Behind => Some(
-                "its disk is older than the bucket. It catches up once no other cluster with its ID \
-                 has written there for a minute or two; `granary bucket claim` ends the wait"
+            Phase::Behind => Some(match &self.known.borrow().error {
+                Some((_, error)) => format!("its disk is older than the bucket: {error}"),
+                None => "its disk is older than the bucket. It catches up once no other cluster \
+                    with its ID has written there for a minute or two; `granary bucket claim` ends \
+                    the wait"
                     .to_owned(),
-            ),
+            }),
             Phase::Copy => Some(IS_A_COPY.to_owned()),
             Phase::Unknown | Phase::Watching | Phase::Owner => None,
         }

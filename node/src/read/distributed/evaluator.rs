@@ -136,7 +136,7 @@ async fn admit(evaluator: &Evaluator, task: &mut Task) -> Result<QuerySpace, Sta
     if let Some((listed_ms, digest)) = task.list {
         let bucket = bucket.as_ref().ok_or_else(|| Status::aborted("it has no bucket"))?;
         let (own_ms, own_digest) = bucket.list_version();
-        let mut is_older = own_digest != digest && own_ms <= listed_ms;
+        let mut is_older = own_digest != digest && (own_ms <= listed_ms || bucket.has_lost_list());
         if journal::planted!("imports-need-no-list") {
             is_older = false;
         }

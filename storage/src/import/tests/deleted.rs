@@ -45,7 +45,8 @@ async fn an_import_neither_resumes_nor_counts_what_the_deletion_covers() {
         // The importer's clock is behind the cluster's, too.
         let index = world.delete_tenant(NOW_MS + 5_000).await;
         assert_eq!(world.import(|_| {}).await, ["imported"]);
-        assert_eq!(shown(&index, None).await.len(), 1);
+        let new = shown(&index, None).await;
+        assert!(new.len() == 1 && new[0].random() != old.random(), "{new:?}");
         assert_eq!(world.import(|_| {}).await, ["present"]);
     }
 }
@@ -58,7 +59,10 @@ async fn an_import_warns_of_a_deletion_that_goes_on() {
     ClusterRecord::Backup.write(world.bucket.store().as_ref(), "0", &backup).await.unwrap();
     assert!(world.import(|_| {}).await[0].contains("is being deleted"));
     world.delete_tenant(5).await;
-    assert_eq!(world.import(|_| {}).await, ["present"]);
+    assert_eq!(world.import(|_| {}).await, ["imported"]);
+    world.bucket.store().put(&"granary/0/backup.json".into(), "{".into()).await.unwrap();
+    let told = world.import(|_| {}).await;
+    assert!(told[0].contains("cannot be read") && told[1] == "present", "{told:?}");
 }
 
 #[tokio::test]
@@ -79,4 +83,17 @@ async fn what_another_compactor_makes_of_an_import_is_as_old_as_that() {
     let new = shown(&index, Some(first)).await[0];
     world.compact(new, of_new).await;
     assert_eq!(shown(&index, Some(first)).await, [new, of_new]);
+}
+
+#[tokio::test]
+async fn a_result_of_an_old_result_is_old_too() {
+    let world = World::new().await;
+    block(world.folder.path(), 1, &[1], &[]);
+    world.import(|_| {}).await;
+    let import = world.index().await.list()[0];
+    let [old, new] = [1, 9].map(|ms| Ulid::from_parts(NOW_MS as u64 + ms, 0));
+    world.compact(import, old).await;
+    world.compact(old, new).await;
+    crate::bucket::delete_block(world.bucket.store().as_ref(), import).await.unwrap();
+    assert_eq!(shown(&world.delete_tenant(NOW_MS + 5).await, None).await, []);
 }
