@@ -270,7 +270,7 @@ pub trait BucketReader: Send + Sync {
     fn list_version(&self) -> (i64, u64) {
         (0, 0)
     }
-    /// Whether lists of other nodes were missing lately, so that this may be a copy of their bucket.
+    /// Whether lists of other nodes were missing lately: this may be a copy of their bucket.
     fn has_lost_list(&self) -> bool {
         false
     }

@@ -139,7 +139,8 @@ fn a_restart_at_the_start_of_a_drain_refuses_no_write() {
     assert_eq!(deliver(cluster.nodes[0].at.write, "a", 0..20), 204);
     let set = wait_placed(&cluster.nodes[0]).remove("a").unwrap();
     let position = |name: &str| cluster.nodes.iter().position(|node| node.name == name).unwrap();
-    let (restarted, entry) = (position(&set[1]), cluster.nodes[position(&set[2])].at);
+    let restarted = position(&set[1]);
+    let entry = cluster.nodes[position(&set[2])].at;
     let workload = Workload::start(vec![entry.write], &["a"], 20);
     workload.wait_more(5);
 

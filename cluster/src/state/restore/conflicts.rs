@@ -1,4 +1,5 @@
-//! Refuses a takeover or a rollback that would apply deletions to a history in which they were never made.
+//! Refuses a takeover or a rollback that would apply deletions to a history in which they were
+//! never made.
 
 use std::collections::BTreeSet;
 
@@ -35,8 +36,8 @@ impl ClusterState {
             Some((tenant, _)) => Err(format!(
                 "this cluster has its own history, on its disks or in another bucket, and the \
                  deletions of cluster {from}, such as in tenant {tenant}, would erase some of it. \
-                 Check --objstore.config, or take this bucket over with nodes that have empty disks. \
-                 If this cluster is new, send the command to a node that has founded it"
+                 Check --objstore.config, or take this bucket over with nodes that have empty \
+                 disks. If this cluster is new, send the command to a node that has founded it"
             )),
             None => Ok(()),
         }
