@@ -17,7 +17,9 @@ use proto::{Matcher, Regexes};
 use crate::error::QueryError;
 use crate::in_order::Workers;
 use crate::queryable::{Aggregate, SelectRequest};
-use crate::syntax::{At, Expr, ExprKind, Extension, Selector, TimeShift, parse_with, resolve};
+use crate::syntax::{
+    At, BinaryOp, Expr, ExprKind, Extension, Selector, TimeShift, parse_with, resolve,
+};
 use grid::grid_of;
 pub use grid::{Grid, QueryKind, QueryTimes};
 pub(crate) use grid::{is_too_many_samples, too_many_samples};
@@ -276,7 +278,7 @@ impl Plan {
         function: &'static str,
         found: &mut Vec<(usize, SelectRequest)>,
     ) {
-        // Through a subquery and a sum, a rate still reads counters.
+        // Through a subquery, a sum and a choice of series, a rate still reads counters.
         let is_of_counters = Aggregate::of(function) == Aggregate::Counter;
         match &expr.kind {
             ExprKind::Selector(selector) => {
@@ -296,6 +298,12 @@ impl Plan {
                 let inner = if is_of_counters { function } else { "" };
                 self.collect(expr, Times { start, end, resolution_max_ms }, step, inner, found);
             }
+            ExprKind::Binary { op: BinaryOp::And | BinaryOp::Unless, lhs, rhs, .. }
+                if is_of_counters =>
+            {
+                self.collect(lhs, times, step_ms, function, found);
+                self.collect(rhs, times, step_ms, "", found);
+            }
             _ => {
                 let inner = match &expr.kind {
                     ExprKind::Call { function, .. } => function.name,
@@ -304,6 +312,9 @@ impl Plan {
                     }
                     ExprKind::Aggregate { op, .. } => op.name(),
                     ExprKind::Paren(_) => function,
+                    ExprKind::Binary { op: BinaryOp::Add | BinaryOp::Or, .. } if is_of_counters => {
+                        function
+                    }
                     _ => "",
                 };
                 for child in expr.children() {
@@ -450,6 +461,9 @@ mod tests {
         let plan = Plan::new(query, QueryTimes::Instant(0), EngineOptions::default()).unwrap();
         let counters = plan.aggregates.iter().map(|found| *found == Aggregate::Counter);
         assert_eq!(counters.collect::<Vec<_>>(), [true, true, false, false]);
+        let query = "increase(((sum(x) or vector(0)) + y unless z)[5m:])";
+        let plan = Plan::new(query, QueryTimes::Instant(0), EngineOptions::default()).unwrap();
+        assert_eq!(plan.aggregates, [Aggregate::Counter, Aggregate::Counter, Aggregate::Average]);
     }
 
     #[test]

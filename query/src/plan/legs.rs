@@ -139,15 +139,9 @@ impl Plan {
         }
     }
 
-    /// Whether an expression only sums up counters for a function around its subquery. Downsampled
-    /// counters, and those of HA pairs, go on from the start of each read, so two pieces of time
-    /// would not fit together.
-    fn sums_counters(&self, expr: &Expr) -> bool {
-        match &expr.without_parens().kind {
-            ExprKind::Selector(selector) => self.aggregate_of(selector) == Aggregate::Counter,
-            ExprKind::Aggregate { op: AggregateOp::Sum, expr, .. } => self.sums_counters(expr),
-            _ => false,
-        }
+    /// Whether a function of counters is applied to what the expression at this path gives.
+    fn is_inside_rate(&self, path: &[usize]) -> bool {
+        (0..path.len()).any(|depth| is_rate(self.expr_at(&path[..depth])))
     }
 
     fn may_collide_within(&self, expr: &Expr) -> bool {
@@ -200,7 +194,7 @@ impl Plan {
                 if !expr.invariant
                     && !reads_nothing(expr)
                     && kind_of(expr.without_parens()).is_none()
-                    && !self.sums_counters(expr)
+                    && !(self.is_inside_rate(path) && has_totals(expr))
                 {
                     return legs.push(Leg {
                         path: [path, &[0][..]].concat(),
@@ -267,6 +261,18 @@ fn treats_series_alone(expr: &Expr) -> bool {
     is_per_series && reading.next().is_some_and(treats_series_alone) && reading.next().is_none()
 }
 
+fn is_rate(expr: &Expr) -> bool {
+    matches!(&expr.kind, ExprKind::Call { function, .. }
+        if Aggregate::of(function.name) == Aggregate::Counter)
+}
+
+/// Whether an expression may pass on the totals of counters. Those depend on where a read begins if
+/// they are downsampled or of an HA pair, so a rate would see a reset between two pieces of time.
+fn has_totals(expr: &Expr) -> bool {
+    matches!(expr.kind, ExprKind::Selector(_) | ExprKind::Range { .. })
+        || !is_rate(expr) && expr.children().any(has_totals)
+}
+
 fn reads_nothing(expr: &Expr) -> bool {
     !matches!(expr.kind, ExprKind::Selector(_) | ExprKind::Range { .. })
         && expr.children().all(reads_nothing)
@@ -304,6 +310,9 @@ mod tests {
             ("absent_over_time(x[1h])", "Absent absent_over_time(x[1h])", 0),
             ("max_over_time(sum(x / x)[1h:1m])", "Steps sum(x / x)", 0),
             ("increase(sum(sum by (g) (x))[5d:1h])", "Fold sum by (g) (x)", 0),
+            ("increase(sum(x or x)[5d:1h])", "Rows x, Rows x", 0),
+            ("rate((max(x) * 2)[5d:1h])", "Fold max(x)", 0),
+            ("resets((sum(rate(x[5m])) * 2)[5d:1h])", "Steps (sum(rate(x[5m])) * 2)", 0),
             ("max_over_time(sum(sum by (g) (x))[5d:1h])", "Steps sum(sum by (g) (x))", 0),
             ("x[1h]", "", 1),
         ] {
