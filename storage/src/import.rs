@@ -30,6 +30,9 @@ pub use text::{SORT_BYTES, TextOptions};
 
 /// `thanos.source` of an imported block.
 const SOURCE: &str = "import";
+const OVERLAP: &str = "an earlier import into this tenant covers the same times. An import \
+    replaces nothing: where both have a sample of a series at one time, queries return the greater \
+    value. To correct values, delete the series and import them with another --label";
 const PART_BYTES: u64 = 16 << 20;
 /// An older unfinished upload is not resumed: jobs remove it after two days, and nodes look for
 /// blocks of that age only once an hour.
@@ -80,6 +83,7 @@ pub struct Importer<'a> {
     inventory: Inventory,
     /// See [`Importer::set_scratch`].
     scratch: Option<PathBuf>,
+    has_warned_of_overlap: bool,
     now_ms: fn() -> i64,
     report: &'a mut dyn FnMut(Progress<'_>),
 }
@@ -123,7 +127,16 @@ impl<'a> Importer<'a> {
                  deleted before, check that `granary bucket trash` does not list this import"
             )));
         }
-        Ok(Importer { bucket, files, target, inventory, scratch: None, now_ms, report })
+        Ok(Importer {
+            bucket,
+            files,
+            target,
+            inventory,
+            scratch: None,
+            has_warned_of_overlap: false,
+            now_ms,
+            report,
+        })
     }
 
     /// Names an empty folder for a copy of one block, which the caller removes. Without one,
@@ -221,6 +234,10 @@ impl<'a> Importer<'a> {
     /// Uploads the files of a verified block, then `meta`, which [`Importer::meta_for`] made.
     async fn upload(&mut self, block: &OpenBlock, mut meta: BlockMeta) -> Result<(), StorageError> {
         let store = self.bucket.store().as_ref();
+        if !self.has_warned_of_overlap && self.inventory.overlaps(&meta) {
+            self.has_warned_of_overlap = true;
+            (self.report)(Progress::Warning(OVERLAP.to_owned()));
+        }
         meta.ulid = self.dated(meta.ulid);
         block.describe(meta.thanos.get_or_insert_default());
         let all_bytes = meta.file_bytes().values().sum();

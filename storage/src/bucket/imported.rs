@@ -113,6 +113,8 @@ pub(crate) struct Inventory {
     /// For the raw sources of earlier imports that no job has merged yet: the least number of
     /// sources of a block with that source.
     unmerged: BTreeMap<Ulid, usize>,
+    /// The blocks of earlier imports.
+    earlier: Vec<Arc<ListedBlock>>,
     /// Blocks without a meta.
     pub(crate) partial: BTreeSet<Ulid>,
     /// The names of the external labels in blocks of nodes.
@@ -143,6 +145,7 @@ impl Inventory {
             origins: sound.clone().flat_map(|block| block.origins()).collect(),
             known: BTreeSet::new(),
             unmerged: BTreeMap::new(),
+            earlier: sound.clone().filter(|block| block.is_imported()).cloned().collect(),
             label_names_of_nodes: of_nodes.flat_map(|block| block.labels.keys()).cloned().collect(),
             partial: listing.partial.clone(),
             is_used: !objects.of_clusters.is_empty(),
@@ -175,6 +178,18 @@ impl Inventory {
     /// Whether the bucket has all sources of a block, though perhaps with other series.
     pub(crate) fn has_sources(&self, meta: &BlockMeta) -> bool {
         meta.origins().all(|source| self.origins.contains(&(meta.resolution_ms(), source)))
+    }
+
+    /// Whether an earlier import from another source may have the same series at the same times.
+    pub(crate) fn overlaps(&self, meta: &BlockMeta) -> bool {
+        let is_new = meta.origins().all(|source| !self.origins.contains(&(0, source)));
+        let labels = meta.thanos.as_ref().map(|thanos| &thanos.labels);
+        is_new
+            && self.earlier.iter().any(|block| {
+                block.min_time < meta.max_time
+                    && meta.min_time < block.max_time
+                    && labels == Some(&*block.labels)
+            })
     }
 
     /// Whether the bucket has this very block, or a result of it.

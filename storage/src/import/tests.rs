@@ -106,6 +106,7 @@ fn outcome(progress: Progress<'_>) -> Option<String> {
         Progress::Imported(_) => Some("imported".to_owned()),
         Progress::Present(_) => Some("present".to_owned()),
         Progress::LeftInWal(end_ms) => Some(format!("wal {end_ms}")),
+        Progress::Warning(text) if text == OVERLAP => Some("overlap".to_owned()),
         Progress::Refused(text) | Progress::Warning(text) => Some(text),
         Progress::Lines(_) | Progress::Found(_) | Progress::Begun(_) | Progress::Sent(..) => None,
     }
@@ -272,9 +273,17 @@ async fn of_a_changed_text_only_the_changed_days_are_uploaded() {
     let world = World::new().await;
     assert_eq!(world.import_text("m 1 1\nm 1 200000\n", 0).await, ["imported", "imported"]);
     let longer = "m 1 200001\nm 1 200000\nm{} 1.0 1.0\n";
-    assert_eq!(world.import_text(longer, SORT_BYTES).await, ["present", "imported"]);
-    assert_eq!(world.import_text("n 1 1\n", 0).await, ["imported"]);
+    assert_eq!(world.import_text(longer, SORT_BYTES).await, ["present", "overlap", "imported"]);
+}
+
+#[tokio::test]
+async fn an_import_over_an_earlier_one_says_that_it_corrects_nothing() {
+    let mut world = World::new().await;
     assert_eq!(world.import_text("m 2 1\n", 0).await, ["imported"]);
+    assert_eq!(world.import_text("m 1 1\n", 0).await, ["overlap", "imported"]);
+    assert_eq!(world.import_text("m 1 2\n", 0).await, ["imported"]);
+    world.target.tenant = TenantName::new("b").unwrap();
+    assert_eq!(world.import_text("m 3 1\n", 0).await, ["imported"]);
 }
 
 proptest! {

@@ -59,7 +59,7 @@ async fn an_import_warns_of_a_deletion_that_goes_on() {
     ClusterRecord::Backup.write(world.bucket.store().as_ref(), "0", &backup).await.unwrap();
     assert!(world.import(|_| {}).await[0].contains("is being deleted"));
     world.delete_tenant(5).await;
-    assert_eq!(world.import(|_| {}).await, ["imported"]);
+    assert_eq!(world.import(|_| {}).await, ["overlap", "imported"]);
     world.bucket.store().put(&"granary/0/backup.json".into(), "{".into()).await.unwrap();
     let told = world.import(|_| {}).await;
     assert!(told[0].contains("cannot be read") && told[1] == "present", "{told:?}");
