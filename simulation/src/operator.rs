@@ -68,8 +68,18 @@ const FAMILIES: [&[Step]; 8] = [
         ("rolling restart", 2, Run::restart_in_turn),
         ("power cut", 1, Run::cut_power),
         ("bucket outage", 2, Run::lose_bucket_briefly),
-        ("query node without bucket", 1, Run::start_blind_node),
+        ("query node without bucket", 2, Run::start_blind_node),
     ],
+];
+
+/// Steps that work on what another one has left behind. They often follow it, in any family.
+const SEQUELS: [(&str, &[&str]); 6] = [
+    ("delete series", &["take snapshots", "adopt"]),
+    ("take snapshots", &["delete tenant"]),
+    ("delete tenant", &["roll back", "adopt"]),
+    ("adopt", &["delete series", "delete tenant"]),
+    ("prepare a standby", &["take over"]),
+    ("route", &["remove and rejoin"]),
 ];
 
 /// The position in [`FAMILIES`] of the one whose steps need old blocks from the start.
@@ -121,14 +131,24 @@ impl Run {
         self.import()?;
         self.write_some()?;
         self.take_snapshots()?;
+        let mut last = "";
         for _ in 0..STEPS {
-            let (name, _, step) = steps[self.random.index(steps.len())];
+            let drawn = steps[self.random.index(steps.len())];
+            let (name, _, step) = self.sequel_of(last).unwrap_or(drawn);
+            last = name;
             self.note(format!("| {name}"));
             *counts.entry(name).or_default() += 1;
             step(self)?;
             self.check_complete()?;
         }
         Ok(())
+    }
+
+    fn sequel_of(&mut self, last: &str) -> Option<&'static Step> {
+        let (_, names) = SEQUELS.iter().find(|(name, _)| *name == last)?;
+        let next = names[self.random.index(names.len())];
+        let step = FAMILIES.iter().copied().flatten().find(|step| step.0 == next);
+        step.filter(|_| self.random.percent(60))
     }
 
     fn note(&mut self, what: impl Into<String>) {

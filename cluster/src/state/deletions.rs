@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::{ClusterState, Command, ForeignBlocks, ForeignTenant, MemberState};
 
 /// Most deletions that are remembered. The oldest one that has ended makes room.
-const DELETIONS_MAX: usize = 1_000;
+pub(super) const DELETIONS_MAX: usize = 1_000;
 
 /// The last deletion of a tenant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -204,9 +204,6 @@ impl ClusterState {
 
     /// Whether a takeover has brought what a cluster had at a generation, or until a time.
     pub fn has_taken(&self, cluster: &str, generation: u64, time_ms: i64) -> bool {
-        if journal::planted!("restore-only-once") {
-            return self.has_restored(cluster);
-        }
         match self.custody.taken.get(cluster) {
             Some(taken) => *taken >= generation,
             // Release 0.4 did not record the generation.

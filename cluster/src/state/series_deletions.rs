@@ -18,7 +18,7 @@ mod places;
 pub(super) const SERIES_DELETIONS_VERSION: u32 = 8;
 /// Most deletions on record for a tenant, and for the cluster. Old ones that have ended make room.
 pub(super) const OF_TENANT_MAX: usize = 200;
-const OF_CLUSTER_MAX: usize = 1_000;
+pub(super) const OF_CLUSTER_MAX: usize = 1_000;
 /// Most bytes of a deletion's selectors and matchers.
 pub const SERIES_DELETION_BYTES_MAX: usize = 16 << 10;
 

@@ -339,6 +339,24 @@ impl Backups {
         }))
     }
 
+    /// Fails if these disks are behind the bucket, and must not catch up with it.
+    pub(super) async fn check_rollback(&self) -> Result<(), StorageError> {
+        match self.last_heartbeat().await? {
+            Some((source, _)) if matches!(self.phase(), Phase::Behind | Phase::Copy) => {
+                self.backup_for_rollback(&source).await.map(drop)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    async fn backup_for_rollback(&self, source: &str) -> Result<Option<SavedBackup>, StorageError> {
+        let saved = self.read_or_skip::<SavedBackup>(ClusterRecord::Backup, source).await?;
+        if let Some(saved) = &saved {
+            self.cluster.state().check_rollback(&saved.state).map_err(StorageError::Invalid)?;
+        }
+        Ok(saved)
+    }
+
     /// Applies a backup that is newer than the generation `known`, and goes on at `generation`.
     async fn repair_rollback(
         &self,
@@ -350,10 +368,8 @@ impl Backups {
             let change = CustodyChange::Outlast { seen: generation, time_ms: 0 };
             return done(self.cluster.change_custody(change).await);
         }
-        let saved = self.read_or_skip::<SavedBackup>(ClusterRecord::Backup, source).await?;
+        let saved = self.backup_for_rollback(source).await?;
         let state = self.cluster.state();
-        let check = |saved: &SavedBackup| state.check_rollback(&saved.state);
-        saved.as_ref().map_or(Ok(()), check).map_err(StorageError::Invalid)?;
         let newer = saved.filter(|saved| saved.generation > known);
         let backup = newer.map_or_else(|| state.backup(), |saved| saved.state);
         let lost_from_ms = lost_from_ms(&self.cluster, state.generation_ms());

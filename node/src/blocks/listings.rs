@@ -25,10 +25,12 @@ use crate::env::Env;
 
 mod comparing;
 mod due;
+mod lost;
 pub(super) mod markers;
 mod owner;
 mod status;
 
+use lost::LostList;
 use owner::Neighbour;
 pub use status::BucketStatus;
 
@@ -64,8 +66,7 @@ pub struct Listings {
     knows_owner: AtomicBool,
     /// Whether this process has told the cluster that it uses a bucket.
     has_reported_use: AtomicBool,
-    /// When a list of another node was last missing in the bucket.
-    lost_list: Mutex<Option<Instant>>,
+    lost_list: Mutex<Option<LostList>>,
     /// The last list before the bucket became foreign. It shows what is missing when it is back.
     dropped: Mutex<Option<Arc<Listing>>>,
     /// The last list of all blocks that was [`Standing::Overtaken`] here.
@@ -195,12 +196,6 @@ impl Listings {
         self.overtaken_ms.load(Ordering::Relaxed) >= since_ms
     }
 
-    /// Whether a list of another node was missing lately. While the bucket is changed node by node,
-    /// the others do not see what this node uploads.
-    pub(super) fn has_lost_list(&self, within: Duration) -> bool {
-        self.lost_list.lock().is_some_and(|at| at.elapsed() < within)
-    }
-
     /// Whether blocks of others are read as the cluster has agreed last.
     pub(super) fn has_agreed_rule(&self) -> bool {
         let agreed = self.cluster.state().foreign_blocks.as_ref().and_then(foreign_blocks);
@@ -316,6 +311,9 @@ impl Listings {
         let Some((saved, ulid)) = shared.zip(Ulid::from_string(&agreed.key).ok()) else {
             return Ok(());
         };
+        if self.is_lost(agreed) {
+            return Ok(());
+        }
         let known = self.known.borrow().clone();
         let key = ListKey { ulid, crc32c: agreed.crc32c };
         let is_same = known.key == Some(key) && known.found.marked == 0;
@@ -327,13 +325,12 @@ impl Listings {
             false => match saved.load(key).await? {
                 Some(listing) => self.index.adopt(listing, agreed.listed_ms),
                 None => {
-                    tracing::warn!(%ulid, "a list of the bucket's blocks is lost; it is made anew");
-                    *self.lost_list.lock() = Some(Instant::now());
-                    self.want();
+                    self.note_lost(agreed);
                     return Ok(());
                 }
             },
         };
+        self.note_loaded();
         // An earlier build does not say it. That is no reason to list all blocks again.
         let full_ms = if agreed.full_ms == 0 { known.full_ms } else { agreed.full_ms };
         self.record(found, &BucketList { full_ms, ..agreed.clone() }, Some(key));
@@ -356,15 +353,19 @@ impl Listings {
         let saved = self.saved();
         // Before the objects are listed: those lists must not have newer ones.
         let before = self.lists_before().await?;
+        let imports = self.imports_before();
         let mut listing = self.index.make_list(first, saved).await?;
         self.compare(&mut listing, before, listed_ms).await;
         self.has_listed_all.fetch_or(is_full, Ordering::Relaxed);
         let list = BucketList { key: String::new(), crc32c: 0, applied, listed_ms, full_ms };
         self.record(self.index.adopt(listing.clone(), listed_ms), &list, None);
+        if self.doubts_bucket() {
+            return Ok(true);
+        }
         if let Some(saved) = saved {
             self.share(saved, &listing, list).await?;
         }
-        self.report_imports().await;
+        self.report_imports(imports).await;
         Ok(true)
     }
 

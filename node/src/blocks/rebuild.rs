@@ -140,6 +140,7 @@ impl<'a> Rebuild<'a> {
                 if let Some(why) = self.listings.backups.why_left_behind().await? {
                     return Err(StorageError::Invalid(why));
                 }
+                self.listings.backups.check_rollback().await?;
                 if self.listings.has_nothing_to_claim().await? {
                     let text =
                         "the bucket is a directory of this node, and there is nothing to claim";
@@ -186,10 +187,13 @@ impl<'a> Rebuild<'a> {
         let heartbeat = self.listings.backups.heartbeat_of(from).await?.unwrap_or_default();
         let ran_until_ms = Some(heartbeat.time_ms).filter(|time_ms| *time_ms > 0);
         let mut backup = self.backup_of(saved_by, way).await?;
-        let is_repeated = !markers.own.is_empty()
+        let mut is_repeated = !markers.own.is_empty()
             && markers.last_other().is_none()
             && state.has_taken(from, heartbeat.generation, heartbeat.time_ms)
             && (way == Way::Claim || state.has_restored(from));
+        if journal::planted!("restore-only-once") {
+            is_repeated = state.has_restored(from);
+        }
         if let Way::Restore { force } = way {
             let own_label = &self.index.options().tenant_label;
             let last_ms = ran_until_ms.filter(|_| !force && !is_repeated);

@@ -198,7 +198,9 @@ impl Run {
 
     /// Deletes a tenant. Often the next one of its name gets the same samples again.
     pub(super) fn delete_tenant(&mut self) -> Result<()> {
-        let tenant = self.random.pick(TENANTS);
+        let drawn = self.random.pick(TENANTS);
+        let last = self.model.deletions.last().map(|deletion| deletion.tenant);
+        let tenant = last.filter(|_| self.random.percent(60)).unwrap_or(drawn);
         self.note(tenant);
         if self.sometimes(30, "beside slow jobs") {
             self.site.store.fail(BucketFault::Slow, 30);

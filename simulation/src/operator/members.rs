@@ -82,10 +82,16 @@ impl Run {
         self.site.pass(SETTLED_MS)
     }
 
-    /// A query node whose bucket is not mounted joins, and is removed again.
+    /// A query node joins, and is removed again. Its bucket is not mounted, or is an old copy.
     pub(super) fn start_blind_node(&mut self) -> Result<()> {
         if self.site.nodes.len() == 1 {
             return self.lose_bucket_briefly();
+        }
+        let bucket = Store::new(0, self.site.trace.clone());
+        if self.sometimes(50, "on an old copy") {
+            bucket.become_copy_of(&self.site.store.objects(None));
+            self.import()?;
+            self.write_some()?;
         }
         let name = self.site.new_name("query");
         let founders = Vec::from_iter(self.site.nodes.iter().map(|host| host.name.as_str()));
@@ -93,11 +99,12 @@ impl Run {
         config.roles.receive = false;
         config.roles.compact = false;
         config.roles.rule = false;
-        let host = self.site.new_host(config, Store::new(0, self.site.trace.clone()));
+        let host = self.site.new_host(config, bucket);
         self.site.fleet.add(host.clone());
         self.site.pass(2 * SETTLED_MS)?;
         self.check()?;
-        self.ask(std::slice::from_ref(&host), &[Question::History])?;
+        self.check_undisturbed(Question::History, "beside a node without the bucket")?;
+        self.ask(std::slice::from_ref(&host), &[Question::History, Question::Users(None)])?;
         let id = id_of(&host);
         self.site.stop(&host, CrashKind::ProcessKill);
         self.remove_members(id)?;
@@ -140,12 +147,16 @@ impl Run {
         if self.site.nodes.len() == 1 {
             return self.restart_in_turn();
         }
-        self.write_now()?;
         let host = self.site.any_node();
+        // Only then are tenants placed on some of the nodes.
+        let is_large = self.site.copies == 1 && self.sometimes(60, "among five nodes");
+        let added = if is_large { self.add_nodes(2)? } else { Vec::new() };
+        self.write_now()?;
         let id = id_of(&host);
         self.site.stop(&host, CrashKind::PowerCut);
         self.remove_members(id)?;
-        self.site.wait_for("a lost node stays", |site| site.state().members.len() == 2)?;
+        let left = 2 + added.len();
+        self.site.wait_for("a lost node stays", |site| site.state().members.len() == left)?;
         self.check()?;
         // Otherwise its first upload would end what the next query must show.
         self.site.store.fail(BucketFault::Slow, 50);
@@ -159,6 +170,30 @@ impl Run {
             self.ask(&self.site.nodes.clone(), &[Question::Samples(Some(tenant), after_ms)])?;
         }
         self.site.store.heal();
+        added.iter().try_for_each(|host| self.drain_for_good(host))
+    }
+
+    fn add_nodes(&mut self, count: usize) -> Result<Vec<Arc<Host>>> {
+        let mut added = Vec::new();
+        for _ in 0..count {
+            let name = self.site.new_name("added");
+            let founders = Vec::from_iter(self.site.nodes.iter().map(|host| host.name.as_str()));
+            let config = self.site.config(&name, &founders);
+            let host = self.site.new_host(config, self.site.store.clone());
+            self.site.fleet.add(host.clone());
+            self.site.wait_for("a new node is not ready", |_| host.is_ready())?;
+            added.push(host);
+        }
+        self.write_now()?;
+        self.site.pass(2 * SETTLED_MS).map(|()| added)
+    }
+
+    fn drain_for_good(&mut self, host: &Arc<Host>) -> Result<()> {
+        let Some(id) = id_of(host) else { return Ok(()) };
+        self.site.command(&format!("/api/v1/granary/nodes/{id}/drain"))?;
+        self.site
+            .wait_for("a drain does not end", |site| !site.state().members.contains_key(&id))?;
+        self.site.stop(host, CrashKind::ProcessKill);
         Ok(())
     }
 

@@ -266,8 +266,9 @@ impl SavedLists {
         Ok((Arc::new(Part { key, blocks }), is_new.then_some(bytes)))
     }
 
-    /// Deletes objects that no list has named for a day. `objects` are all that clusters keep in
-    /// the bucket, with the seconds since 1970 when they were written.
+    /// Deletes objects that no list has named for a day, and notices if the last list is lost.
+    /// `objects` are all that clusters keep in the bucket, with the seconds since 1970 when they
+    /// were written.
     pub(super) async fn clean(&self, objects: &[(ObjectPath, i64)]) -> Result<(), StorageError> {
         let newest_s = objects.iter().map(|(_, written_s)| *written_s).max().unwrap_or_default();
         let last = self.last.lock().clone();
@@ -276,6 +277,9 @@ impl SavedLists {
         let folder = path_of(&self.cluster, "list");
         let before = std::mem::take(&mut *self.unused.lock());
         let paths = objects.iter().map(|(path, _)| path);
+        if paths.clone().filter(|path| used.contains(path)).count() < used.len() {
+            self.forget();
+        }
         let unused: BTreeMap<ObjectPath, i64> = paths
             .filter(|path| path.prefix_matches(&folder) && !used.contains(path))
             .map(|path| (path.clone(), before.get(path).copied().unwrap_or(newest_s)))

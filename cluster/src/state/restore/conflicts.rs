@@ -4,8 +4,26 @@
 use std::collections::BTreeSet;
 
 use super::{Backup, ClusterState, SeriesDeletion, Takeover};
-use crate::state::Effect;
-use crate::state::series_deletions::OF_TENANT_MAX;
+use crate::state::deletions::DELETIONS_MAX;
+use crate::state::series_deletions::{OF_CLUSTER_MAX, OF_TENANT_MAX};
+use crate::state::{Deletion, DeletionPhase, Effect};
+
+/// A full record forgets the oldest deletion that has ended.
+impl Backup {
+    fn may_have_forgotten_series(&self, own: &SeriesDeletion) -> bool {
+        let mut of_tenant = self.series_deletions.iter().filter(|it| it.tenant == own.tenant);
+        let count = of_tenant.clone().count();
+        let is_full = self.series_deletions.len() >= OF_CLUSTER_MAX && count > 0;
+        (is_full || count >= OF_TENANT_MAX)
+            && !of_tenant
+                .any(|it| it.phase == DeletionPhase::Done && it.created_ms < own.created_ms)
+    }
+
+    fn may_have_forgotten_tenant(&self, own: &Deletion) -> bool {
+        let mut ended = self.deletions.values().filter(|it| it.ended_ms.is_some());
+        self.deletions.len() >= DELETIONS_MAX && ended.all(|it| it.began_ms >= own.began_ms)
+    }
+}
 
 impl ClusterState {
     /// `apart_since_ms` is the time since which this cluster has samples that the other one's
@@ -48,15 +66,14 @@ impl ClusterState {
     /// backup has all that were made here before the last heartbeat.
     pub fn check_rollback(&self, backup: &Backup) -> Result<(), String> {
         let until_ms = self.generation_ms().unwrap_or(i64::MIN);
-        // A full record forgets its oldest deletions.
-        let is_full = backup.series_deletions.len().max(backup.deletions.len()) >= OF_TENANT_MAX;
         let tenant = self.deletions().iter().find(|(name, own)| {
             own.began_ms < until_ms
                 && !backup.deletions.contains_key(*name)
                 && !self.keeps_late_blocks(name)
+                && !backup.may_have_forgotten_tenant(own)
         });
         let tenant = tenant.map(|(name, _)| format!("a deletion of tenant {name}"));
-        self.unknown_to(backup, until_ms).or(tenant).filter(|_| !is_full).map_or(Ok(()), |what| {
+        self.unknown_to(backup, until_ms).or(tenant).map_or(Ok(()), |what| {
             Err(format!(
                 "these disks have {what}, which was not made in this bucket and would erase \
                  history here. Use other snapshots, or run `granary cluster restore` on nodes with \
@@ -94,6 +111,7 @@ impl ClusterState {
             let saved = backup.deletions.get(&own.tenant);
             saved.is_some_and(|it| it.ended_ms.unwrap_or(it.began_ms) >= own.created_ms)
                 || backup.series_deletions.iter().any(|saved| saved.id == own.id)
+                || backup.may_have_forgotten_series(own)
         };
         let mut series = self.series_deletions().filter(|it| it.created_ms < until_ms);
         let series = series.find(|it| it.has(Effect::Hidden) && !is_known(it));

@@ -345,3 +345,18 @@ fn deletions_from_a_test_on_another_bucket_stop_a_rollback() {
         assert_eq!(tested.check_rollback(&tested.backup()), Ok(()));
     }
 }
+
+#[test]
+fn a_full_record_excuses_only_deletions_that_it_can_have_forgotten() {
+    let mut production = cluster(&["default"]);
+    delete_series(&mut production, "a", 500);
+    let mut backup = production.backup();
+    backup.series_deletions[0].phase = crate::state::DeletionPhase::Done;
+    backup.series_deletions = vec![backup.series_deletions[0].clone(); 200];
+    for (tenant, time_ms, is_accepted) in [("a", 100, true), ("a", 900, false), ("b", 100, false)] {
+        let mut disks = cluster(&["default"]);
+        delete_series(&mut disks, tenant, time_ms);
+        disks.next_generation(0, 1_000);
+        assert_eq!(disks.check_rollback(&backup).is_ok(), is_accepted, "{tenant} {time_ms}");
+    }
+}

@@ -95,12 +95,21 @@ impl Listings {
         }
     }
 
+    /// The digest of the imports that the cluster knows of, if the next list may replace it. A node
+    /// on another bucket must not, unless it had them all.
+    pub(super) fn imports_before(&self) -> Option<u64> {
+        let agreed = self.cluster.state().imports().map_or(0, |known| known.digest);
+        (agreed == self.index.digests().1.imports || !self.has_lost_list(self.age_max))
+            .then_some(agreed)
+    }
+
     /// Tells the cluster of imported and adopted blocks, so that a node without a list can warn.
-    pub(super) async fn report_imports(&self) {
+    pub(super) async fn report_imports(&self, before: Option<u64>) {
         let state = self.cluster.state();
         let (listed_ms, digests) = self.index.digests();
-        let is_known = state.imports().map_or(0, |known| known.digest) == digests.imports;
-        if is_known || !state.records_custody() || self.is_private && state.members.len() > 1 {
+        let agreed = state.imports().map_or(0, |known| known.digest);
+        let is_due = before == Some(agreed) && agreed != digests.imports;
+        if !is_due || !state.records_custody() || self.is_private && state.members.len() > 1 {
             return;
         }
         let times = digests.import_times.map(|(from_ms, to_ms)| Times { from_ms, to_ms });

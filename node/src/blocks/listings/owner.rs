@@ -324,7 +324,12 @@ impl Listings {
         self.want();
         // Nodes of earlier releases go by their own marker.
         for marker in [Marker::Owner, Marker::Private] {
-            marker.remove_others(store, own).await?;
+            marker.remove_others(store, own).await.map_err(|error| {
+                StorageError::Invalid(format!(
+                    "this cluster has taken the bucket over, but nodes of release 0.4 would not \
+                     notice: {error}. Run the command again once objects can be deleted"
+                ))
+            })?;
         }
         self.markers().await.map(drop)
     }

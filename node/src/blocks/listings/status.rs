@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use serde::Serialize;
 use tokio::time::Duration;
 
+use super::lost::OTHER_BUCKET;
 use super::{FIRST_LIST, Listings};
 use crate::blocks::backup::{IS_A_COPY, Phase};
 
@@ -104,10 +105,13 @@ impl Listings {
     pub(crate) fn why_imports_lack(&self, start_ms: i64, end_ms: i64) -> Option<String> {
         let imports = self.cluster.state().imports()?;
         let (listed_ms, digests) = self.index.digests();
-        let lacks = imports.times.from_ms <= end_ms
+        let differs = imports.times.from_ms <= end_ms
             && imports.times.to_ms >= start_ms
-            && listed_ms < imports.listed_ms
             && digests.imports != imports.digest;
+        if differs && (self.has_lost_list(self.age_max) || self.doubts_bucket()) {
+            return Some(OTHER_BUCKET.to_owned());
+        }
+        let lacks = differs && listed_ms < imports.listed_ms;
         let error = || self.known.borrow().error.as_ref().map(|(_, error)| error.clone());
         lacks.then(|| self.why_stale().or_else(error))?
     }
@@ -172,7 +176,9 @@ impl Listings {
     pub fn why_stale(&self) -> Option<String> {
         let known = self.known.borrow();
         let age = self.age_of(&known);
-        let why = if known.at.is_none() {
+        let why = if self.doubts_bucket() {
+            OTHER_BUCKET.to_owned()
+        } else if known.at.is_none() {
             "it was not listed yet".to_owned()
         } else if self.is_outdated(&known) {
             "it was not listed since the cluster needs it for lost disks".to_owned()

@@ -2,7 +2,7 @@
 
 use super::{Bug, bug};
 
-pub const BUGS: [Bug; 22] = [
+pub const BUGS: [Bug; 23] = [
     bug(
         "G87",
         "rollback-goes-unnoticed",
@@ -133,7 +133,7 @@ pub const BUGS: [Bug; 22] = [
         "G113",
         "imports-need-no-list",
         "a node without a list neither warns nor hands its part back",
-        &["I37"],
+        &["I37", "I43"],
         "responses lack imported samples",
     ),
     bug(
@@ -156,5 +156,12 @@ pub const BUGS: [Bug; 22] = [
         "a deletion that is learned late clears the whole tenant",
         &["I37"],
         "samples that were accepted under the reused name are lost",
+    ),
+    bug(
+        "G117",
+        "old-copy-is-trusted",
+        "a node that cannot read the agreed list trusts its own",
+        &["I37"],
+        "on an old copy of the bucket its responses lack history",
     ),
 ];

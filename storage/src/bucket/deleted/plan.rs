@@ -228,6 +228,18 @@ mod tests {
         RemovalRules { options, deleted, delay_ms: DELAY_MS, now_ms, ..RemovalRules::default() }
     }
 
+    #[tokio::test]
+    async fn a_block_in_the_trash_loses_the_mark_by_which_thanos_would_delete_it() {
+        use crate::bucket::DELETION_MARK_FILE;
+        use crate::bucket::marks::{TENANT_DELETED, fetch, mark_with_tenant};
+        let store = object_store::memory::InMemory::new();
+        let ulid = block().ulid;
+        mark_with_tenant(&store, ulid, TENANT_DELETED, "a", 5).await.unwrap();
+        let removal = Removal { ulid, tenant: TenantName::new("a").unwrap(), step: Hold };
+        removal.run(&store, FOUND_MS).await.unwrap();
+        assert_eq!(fetch(&store, ulid, DELETION_MARK_FILE).await.unwrap(), None);
+    }
+
     #[test]
     fn only_a_deletion_under_way_erases_at_once() {
         let unmerged = ListedBlock { no_compact: Some(NoCompact::ByOthers), ..block() };

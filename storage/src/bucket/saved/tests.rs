@@ -103,6 +103,18 @@ async fn objects_go_a_day_after_the_last_list_that_named_them() {
 }
 
 #[tokio::test]
+async fn a_list_that_the_bucket_has_lost_is_written_again() {
+    let store = Arc::new(InMemory::new());
+    let saving = lists(&store, &Arc::default());
+    let draw = drawer();
+    saving.save(&listing(1..5), &draw).await.unwrap();
+    store.delete(&objects(&store).await[0].0).await.unwrap();
+    saving.clean(&objects(&store).await).await.unwrap();
+    let key = saving.save(&listing(1..5), &draw).await.unwrap();
+    assert!(lists(&store, &Arc::default()).load(key).await.unwrap() == Some(listing(1..5)));
+}
+
+#[tokio::test]
 async fn a_takeover_finds_the_newest_list_that_is_whole() {
     let store = Arc::new(InMemory::new());
     let disk = Arc::<MemoryFiles>::default();

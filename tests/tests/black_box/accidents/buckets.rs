@@ -166,3 +166,55 @@ fn a_node_uploads_a_block_again_that_vanishes_from_the_bucket() {
     fs::rename(folder, cluster.folder().join("away")).unwrap();
     wait_blocks(&cluster.bucket(), 1);
 }
+
+fn copy_bucket(cluster: &Cluster, name: &str) -> String {
+    let copy = cluster.folder().join(name);
+    wait_for("a copy of the bucket", LIMIT, || {
+        let _ = fs::remove_dir_all(&copy);
+        let mut command = std::process::Command::new("cp");
+        let output = command.arg("-a").arg(cluster.bucket()).arg(&copy).output().expect("cp runs");
+        output.status.success().then_some(()).ok_or(format!("{output:?}"))
+    });
+    format!("--objstore.config={}", tests::cluster::bucket_yaml(&copy))
+}
+
+#[test]
+fn a_new_node_on_an_old_copy_of_the_bucket_flags_its_answers_and_no_other_node_does() {
+    let mut cluster = plan(3).flag(SHORT_RETENTION).flag("--compact=off").start();
+    let on_copy = copy_bucket(&cluster, "copy");
+    write_aged(&cluster.nodes[0], OLD_MS);
+    wait_blocks(&cluster.bucket(), 3);
+    cluster.nodes.iter().for_each(|node| wait_blocks(&node.data.join("blocks"), 0));
+    let mut query = joiner(&cluster, "query");
+    let right = drop_flags(&mut query, "--objstore.config");
+    query.flags.extend(["--role=query".to_owned(), on_copy]);
+    query.start();
+    query.wait_ready();
+    for _ in 0..3 {
+        assert_flagged(&query, "a copy of their bucket");
+        assert_eq!(samples(&cluster.nodes[0]), Ok(SERIES));
+        query.wait_heartbeats(2);
+    }
+    drop_flags(&mut query, "--objstore.config");
+    query.flags.extend(right);
+    restart(&mut query);
+    cluster.wait_ready();
+    assert_samples(&query, SERIES);
+}
+
+#[test]
+fn a_move_to_a_copy_of_the_bucket_ends_without_warnings() {
+    let mut cluster = plan(3).flag("--compact=off").start();
+    let on_copy = copy_bucket(&cluster, "copy");
+    write_aged(&cluster.nodes[0], OLD_MS);
+    wait_blocks(&cluster.bucket(), 3);
+    for at in 0..3 {
+        let node = &mut cluster.nodes[at];
+        drop_flags(node, "--objstore.config");
+        node.flags.push(on_copy.clone());
+        restart(node);
+        cluster.wait_ready();
+    }
+    wait_blocks(&cluster.folder().join("copy"), 3);
+    cluster.nodes.iter().for_each(|node| assert_samples(node, SERIES));
+}

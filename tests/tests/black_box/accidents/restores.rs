@@ -350,3 +350,43 @@ fn a_claim_with_a_mistyped_id_is_refused() {
     let text = String::from_utf8_lossy(&output.stderr);
     assert!(!output.status.success() && text.contains("has used this bucket"), "{text}");
 }
+
+#[test]
+fn disks_with_a_deletion_from_a_test_can_neither_use_nor_claim_the_real_bucket() {
+    let mut cluster = plan(1).start();
+    let [bucket, saved] = [cluster.bucket(), cluster.folder().join("saved")];
+    write_now(&cluster.nodes[0], "gone", "m");
+    wait_blocks(&bucket, 1);
+    stop_all(&mut cluster);
+    assert!(Command::new("cp").arg("-a").args([&bucket, &saved]).status().unwrap().success());
+    take_snapshot(&cluster.nodes[0]);
+    // First the test and then production run, each on its own disk and bucket.
+    let tested = cluster.folder().join("tested");
+    cluster.nodes[0].start();
+    cluster.wait_ready();
+    let path = bucket.join("granary").join(cluster_id(&cluster.nodes[0]));
+    add_alert(&cluster.nodes[0]);
+    delete_tenant(&cluster.nodes[0], "gone");
+    wait_backup(&cluster);
+    let node = &mut cluster.nodes[0];
+    node.kill();
+    fs::rename(&node.data, &tested).unwrap();
+    fs::remove_dir_all(&bucket).unwrap();
+    fs::rename(&saved, &bucket).unwrap();
+    let before = fs::read(path.join("heartbeat.json")).ok();
+    fs::rename(node.data.with_extension("snapshot"), &node.data).unwrap();
+    node.start();
+    wait_for("a heartbeat", LIMIT, || {
+        let found = fs::read(path.join("heartbeat.json")).ok();
+        if found == before { Err(format!("{found:?}")) } else { Ok(()) }
+    });
+
+    node.kill();
+    fs::remove_dir_all(&node.data).unwrap();
+    fs::rename(&tested, &node.data).unwrap();
+    node.start();
+    wait_unready(node, "was not made in this bucket");
+    let refusal = node.ask(&["bucket", "claim"]).stderr;
+    assert!(String::from_utf8_lossy(&refusal).contains("was not made in this bucket"));
+    assert_eq!(blocks(&bucket).len(), 1);
+}
