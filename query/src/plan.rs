@@ -280,6 +280,15 @@ impl Plan {
     ) {
         // Through a subquery, a sum and a choice of series, a rate still reads counters.
         let is_of_counters = Aggregate::of(function) == Aggregate::Counter;
+        // A downsampled total has lost its resets, and a mean shows each one twice. Only a plain
+        // sum of them gives the rate of the raw samples.
+        let computes = match &expr.kind {
+            ExprKind::Aggregate { op, .. } => op.name() != "sum",
+            ExprKind::Binary { .. } | ExprKind::Unary { .. } | ExprKind::Call { .. } => true,
+            _ => false,
+        };
+        let needs_raw = is_of_counters && computes && legs::has_totals(expr);
+        let times = if needs_raw { Times { resolution_max_ms: 0, ..times } } else { times };
         match &expr.kind {
             ExprKind::Selector(selector) => {
                 let request = self.request(selector, times, None, step_ms, function);
@@ -464,6 +473,23 @@ mod tests {
         let query = "increase(((sum(x) or vector(0)) + y unless z)[5m:])";
         let plan = Plan::new(query, QueryTimes::Instant(0), EngineOptions::default()).unwrap();
         assert_eq!(plan.aggregates, [Aggregate::Counter, Aggregate::Counter, Aggregate::Average]);
+    }
+
+    #[test]
+    fn a_rate_reads_raw_samples_where_downsampled_ones_would_invent_increases() {
+        for (query, is_raw) in [
+            ("increase(sum(x)[2d:1h])", false),
+            ("increase((count(x) * 2)[2d:1h])", false),
+            ("max_over_time((x * 8)[2d:1h])", false),
+            ("increase((sum(x) or vector(0))[2d:1h])", true),
+            ("increase((x * 8)[2d:1h])", true),
+            ("increase(avg(x)[2d:1h])", true),
+            ("rate(last_over_time(x[3h])[2d:1h])", true),
+            ("irate(x[4h])", true),
+        ] {
+            let plan = Plan::new(query, QueryTimes::Instant(0), EngineOptions::default()).unwrap();
+            assert_eq!(plan.requests()[0].resolution_max_ms == 0, is_raw, "{query}");
+        }
     }
 
     #[test]

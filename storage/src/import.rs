@@ -32,7 +32,8 @@ pub use text::{SORT_BYTES, TextOptions};
 const SOURCE: &str = "import";
 const OVERLAP: &str = "an earlier import into this tenant covers the same times. An import \
     replaces nothing: where both have a sample of a series at one time, queries return the greater \
-    value. To correct values, delete the series and import them with another --label";
+    value. To correct values, delete the series with a selector such as {job=\"a\",fix=\"\"}, and \
+    import them with --label=fix=1";
 const PART_BYTES: u64 = 16 << 20;
 /// An older unfinished upload is not resumed: jobs remove it after two days, and nodes look for
 /// blocks of that age only once an hour.

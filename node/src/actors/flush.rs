@@ -124,7 +124,8 @@ impl Flush {
         }
         services.metrics.flush_blocks_left.set(self.blocks.len() as i64);
         let is_leaving = state.members.get(&node).is_some_and(|m| m.state == MemberState::Leaving);
-        let may_report = healing.has_reported(services);
+        // The others may not see what this node has uploaded.
+        let may_report = healing.has_reported(services) && !shipping.listings().is_split();
         if self.blocks.is_empty() && may_report && !(is_leaving && keeps_blocks(shipping)) {
             report(services, wanted).await;
         }

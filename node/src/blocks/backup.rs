@@ -351,8 +351,10 @@ impl Backups {
 
     async fn backup_for_rollback(&self, source: &str) -> Result<Option<SavedBackup>, StorageError> {
         let saved = self.read_or_skip::<SavedBackup>(ClusterRecord::Backup, source).await?;
+        let started_ms = self.watch.lock().start.map_or(i64::MIN, |(_, started_ms)| started_ms);
         if let Some(saved) = &saved {
-            self.cluster.state().check_rollback(&saved.state).map_err(StorageError::Invalid)?;
+            let checked = self.cluster.state().check_rollback(&saved.state, started_ms);
+            checked.map_err(StorageError::Invalid)?;
         }
         Ok(saved)
     }

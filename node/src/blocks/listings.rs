@@ -330,7 +330,6 @@ impl Listings {
                 }
             },
         };
-        self.note_loaded();
         // An earlier build does not say it. That is no reason to list all blocks again.
         let full_ms = if agreed.full_ms == 0 { known.full_ms } else { agreed.full_ms };
         self.record(found, &BucketList { full_ms, ..agreed.clone() }, Some(key));
@@ -359,11 +358,8 @@ impl Listings {
         self.has_listed_all.fetch_or(is_full, Ordering::Relaxed);
         let list = BucketList { key: String::new(), crc32c: 0, applied, listed_ms, full_ms };
         self.record(self.index.adopt(listing.clone(), listed_ms), &list, None);
-        if self.doubts_bucket() {
-            return Ok(true);
-        }
         if let Some(saved) = saved {
-            self.share(saved, &listing, list).await?;
+            self.share(saved, &listing, list).await.inspect_err(|_| self.note_unshared())?;
         }
         self.report_imports(imports).await;
         Ok(true)
@@ -407,7 +403,7 @@ impl Listings {
             stranger: None,
         });
         // A bucket of its own does not show this node what the others have uploaded.
-        if !self.is_private {
+        if !self.is_private && !self.is_split() {
             self.cluster.record_listing(applied);
         }
     }

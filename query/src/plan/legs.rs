@@ -268,9 +268,13 @@ fn is_rate(expr: &Expr) -> bool {
 
 /// Whether an expression may pass on the totals of counters. Those depend on where a read begins if
 /// they are downsampled or of an HA pair, so a rate would see a reset between two pieces of time.
-fn has_totals(expr: &Expr) -> bool {
-    matches!(expr.kind, ExprKind::Selector(_) | ExprKind::Range { .. })
-        || !is_rate(expr) && expr.children().any(has_totals)
+pub(super) fn has_totals(expr: &Expr) -> bool {
+    use AggregateOp::{Count, CountValues, Group};
+    match &expr.kind {
+        ExprKind::Selector(_) | ExprKind::Range { .. } => true,
+        ExprKind::Aggregate { op: Count | CountValues | Group, .. } => false,
+        _ => !is_rate(expr) && expr.children().any(has_totals),
+    }
 }
 
 fn reads_nothing(expr: &Expr) -> bool {
@@ -311,6 +315,7 @@ mod tests {
             ("max_over_time(sum(x / x)[1h:1m])", "Steps sum(x / x)", 0),
             ("increase(sum(sum by (g) (x))[5d:1h])", "Fold sum by (g) (x)", 0),
             ("increase(sum(x or x)[5d:1h])", "Rows x, Rows x", 0),
+            ("increase(count(x and x)[5d:1h])", "Steps count(x and x)", 0),
             ("rate((max(x) * 2)[5d:1h])", "Fold max(x)", 0),
             ("resets((sum(rate(x[5m])) * 2)[5d:1h])", "Steps (sum(rate(x[5m])) * 2)", 0),
             ("max_over_time(sum(sum by (g) (x))[5d:1h])", "Steps sum(sum by (g) (x))", 0),

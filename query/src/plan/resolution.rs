@@ -1,12 +1,10 @@
 //! How coarse the data of a range may be.
 
 /// Functions that need two samples in each range.
-const COMPARING: [&str; 10] = [
+const COMPARING: [&str; 8] = [
     "rate",
-    "irate",
     "increase",
     "delta",
-    "idelta",
     "deriv",
     "predict_linear",
     "double_exponential_smoothing",
@@ -18,6 +16,10 @@ const COMPARING: [&str; 10] = [
 /// downsampled value may lie anywhere in its window, so the range must be one window longer than
 /// these values.
 pub(super) fn of_range(function: &str, range_ms: i64) -> i64 {
+    // The last two values may be seconds apart, and yet stand for a whole window.
+    if matches!(function, "irate" | "idelta") {
+        return 0;
+    }
     let values = if COMPARING.contains(&function) { 2 } else { 1 };
     range_ms / (values + 1)
 }
@@ -34,7 +36,7 @@ mod tests {
 
     #[test]
     fn a_rate_over_a_subquery_needs_a_value_for_each_step() {
-        assert_eq!(of_subquery("irate", 3_600_000, 60_000), 60_000);
+        assert_eq!(of_subquery("rate", 3_600_000, 60_000), 60_000);
         assert_eq!(of_subquery("max_over_time", 3_600_000, 60_000), of_range("", 3_600_000));
     }
 }

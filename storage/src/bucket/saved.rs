@@ -15,6 +15,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use ulid::Ulid;
 
+use super::access::is_refusal;
 use super::arrivals::Arrivals;
 use super::listing::{KnownLabels, ListedBlock, Listing, ulid_texts};
 use super::owner::path_of;
@@ -129,14 +130,18 @@ impl SavedLists {
         let ulids = objects.iter().filter_map(|object| object.location.filename()?.parse().ok());
         for ulid in BTreeSet::from_iter(ulids).into_iter().rev().take(SEARCHED_MAX) {
             let bytes = match self.fetch(ulid).await {
-                Err(error) if is_damage(&error) => continue,
+                Err(error) if is_damage(&error) || is_refusal(&error) => continue,
                 bytes => bytes?,
             };
             let key = ListKey { ulid, crc32c: crc32c::crc32c(&bytes) };
-            if serde_json::from_slice::<Root>(&bytes).is_ok()
-                && let Some(listing) = self.load(key).await?
-            {
-                return Ok(Some(listing));
+            if serde_json::from_slice::<Root>(&bytes).is_err() {
+                continue;
+            }
+            match self.load(key).await {
+                Ok(None) => {}
+                // The folder can be listed, so a part was archived.
+                Err(error) if is_refusal(&error) => {}
+                loaded => return loaded,
             }
         }
         Ok(None)

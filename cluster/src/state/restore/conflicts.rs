@@ -46,6 +46,19 @@ impl ClusterState {
                 ))
             });
         }
+        let own_id = self.cluster_id.map(|id| id.to_string()).unwrap_or_default();
+        let has_own_history = backup.ancestors.as_ref().is_some_and(|all| all.contains(&own_id));
+        let mut tenants = self.deletions().iter();
+        let open = tenants
+            .find(|(name, own)| own.ended_ms.is_none() && !backup.deletions.contains_key(*name));
+        let open = open.map(|(name, _)| format!("a deletion of tenant {name} under way"));
+        let own = self.series_unknown_to(backup, i64::MAX).or(open);
+        if let Some(what) = own.filter(|_| !has_own_history) {
+            return Err(format!(
+                "this cluster has {what}, and would apply it to the history of cluster {from}: \
+                 take the bucket over with nodes that have empty disks"
+            ));
+        }
         // The backup of an earlier release does not tell, so it counts as a stranger's.
         let is_related =
             takeover.is_successor == Some(true) || self.custody.ancestors.contains(from);
@@ -63,9 +76,10 @@ impl ClusterState {
 
     /// # Errors
     /// If these disks have a deletion that was made while they ran on another bucket. This one's
-    /// backup has all that were made here before the last heartbeat.
-    pub fn check_rollback(&self, backup: &Backup) -> Result<(), String> {
-        let until_ms = self.generation_ms().unwrap_or(i64::MIN);
+    /// backup has all that were made here before the last heartbeat, or before `started_ms`, when
+    /// this node came up.
+    pub fn check_rollback(&self, backup: &Backup, started_ms: i64) -> Result<(), String> {
+        let until_ms = self.generation_ms().unwrap_or(i64::MIN).max(started_ms);
         let tenant = self.deletions().iter().find(|(name, own)| {
             own.began_ms < until_ms
                 && !backup.deletions.contains_key(*name)
@@ -75,9 +89,9 @@ impl ClusterState {
         let tenant = tenant.map(|(name, _)| format!("a deletion of tenant {name}"));
         self.unknown_to(backup, until_ms).or(tenant).map_or(Ok(()), |what| {
             Err(format!(
-                "these disks have {what}, which was not made in this bucket and would erase \
-                 history here. Use other snapshots, or run `granary cluster restore` on nodes with \
-                 empty disks"
+                "these disks have {what}, which was not made in this bucket or was undone, and \
+                 would erase history here. Use other snapshots, or run `granary cluster restore` \
+                 on nodes with empty disks"
             ))
         })
     }
@@ -106,20 +120,29 @@ impl ClusterState {
 
     /// A deletion of this cluster before a time that would take samples which a backup still has.
     fn unknown_to(&self, backup: &Backup, until_ms: i64) -> Option<String> {
-        let is_known = |own: &SeriesDeletion| {
-            // The deletion of a tenant ends its deletions of series.
-            let saved = backup.deletions.get(&own.tenant);
-            saved.is_some_and(|it| it.ended_ms.unwrap_or(it.began_ms) >= own.created_ms)
-                || backup.series_deletions.iter().any(|saved| saved.id == own.id)
-                || backup.may_have_forgotten_series(own)
-        };
-        let mut series = self.series_deletions().filter(|it| it.created_ms < until_ms);
-        let series = series.find(|it| it.has(Effect::Hidden) && !is_known(it));
         let tenant = self.deletions().iter().find(|(name, own)| {
             let saved = backup.deletions.get(*name);
             own.began_ms < until_ms && saved.is_some_and(|saved| saved.began_ms < own.began_ms)
         });
-        let series = series.map(|it| format!("the deletion {} of series", it.id));
-        series.or_else(|| tenant.map(|(name, _)| format!("a deletion of tenant {name}")))
+        let tenant = tenant.map(|(name, _)| format!("a deletion of tenant {name}"));
+        self.series_unknown_to(backup, until_ms).or(tenant)
+    }
+
+    fn series_unknown_to(&self, backup: &Backup, until_ms: i64) -> Option<String> {
+        let is_known = |own: &SeriesDeletion| {
+            // The deletion of a tenant ends its deletions of series.
+            let of_tenant = backup.deletions.get(&own.tenant);
+            of_tenant.is_some_and(|it| it.ended_ms.unwrap_or(it.began_ms) >= own.created_ms)
+                || match backup.series_deletions.iter().find(|saved| saved.id == own.id) {
+                    // An undo comes too late for disks on which it has become final.
+                    Some(saved) => {
+                        saved.phase != DeletionPhase::Undone || own.phase == DeletionPhase::Pending
+                    }
+                    None => backup.may_have_forgotten_series(own),
+                }
+        };
+        let mut series = self.series_deletions().filter(|it| it.created_ms < until_ms);
+        let series = series.find(|it| it.has(Effect::Hidden) && !is_known(it));
+        series.map(|it| format!("the deletion {} of series", it.id))
     }
 }

@@ -339,10 +339,11 @@ fn deletions_from_a_test_on_another_bucket_stop_a_rollback() {
         } else {
             begin_deletion(&mut tested, "a", 100);
         }
-        assert_eq!(tested.check_rollback(&production.backup()), Ok(()), "the bucket was down");
+        assert_eq!(tested.check_rollback(&production.backup(), 0), Ok(()), "the bucket was down");
+        assert!(tested.check_rollback(&production.backup(), 150).is_err(), "before this start");
         tested.next_generation(0, 200);
-        assert!(tested.check_rollback(&production.backup()).is_err());
-        assert_eq!(tested.check_rollback(&tested.backup()), Ok(()));
+        assert!(tested.check_rollback(&production.backup(), 0).is_err());
+        assert_eq!(tested.check_rollback(&tested.backup(), 0), Ok(()));
     }
 }
 
@@ -357,6 +358,34 @@ fn a_full_record_excuses_only_deletions_that_it_can_have_forgotten() {
         let mut disks = cluster(&["default"]);
         delete_series(&mut disks, tenant, time_ms);
         disks.next_generation(0, 1_000);
-        assert_eq!(disks.check_rollback(&backup).is_ok(), is_accepted, "{tenant} {time_ms}");
+        assert_eq!(disks.check_rollback(&backup, 0).is_ok(), is_accepted, "{tenant} {time_ms}");
     }
+}
+
+#[test]
+fn a_cluster_with_its_own_deletions_cannot_take_over_a_stranger() {
+    let stranger = cluster(&["default"]).backup();
+    for is_claim in [false, true] {
+        let mut own = cluster(&["default"]);
+        let number = begin_deletion(&mut own, "b", 50);
+        assert!(refusal(&own, &stranger, is_claim, 0).contains("tenant b under way"));
+        end_deletion(&mut own, number, 60);
+        assert_eq!(refusal(&own, &stranger, is_claim, 0), "");
+        delete_series(&mut own, "a", 100);
+        assert!(refusal(&own, &stranger, is_claim, 0).contains("the deletion 100"));
+    }
+}
+
+#[test]
+fn disks_on_which_an_undone_deletion_has_become_final_are_refused() {
+    use crate::state::DeletionPhase::{Erasing, Undone};
+    let mut pending = cluster(&["default"]);
+    delete_series(&mut pending, "a", 100);
+    let mut backup = pending.backup();
+    backup.series_deletions[0].phase = Erasing;
+    let mut erasing = cluster(&["default"]);
+    take_over(&mut erasing, 5, &backup, false);
+    backup.series_deletions[0].phase = Undone;
+    assert_eq!(pending.check_rollback(&backup, 200), Ok(()));
+    assert!(erasing.check_rollback(&backup, 200).is_err());
 }

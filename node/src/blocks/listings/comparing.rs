@@ -99,8 +99,7 @@ impl Listings {
     /// on another bucket must not, unless it had them all.
     pub(super) fn imports_before(&self) -> Option<u64> {
         let agreed = self.cluster.state().imports().map_or(0, |known| known.digest);
-        (agreed == self.index.digests().1.imports || !self.has_lost_list(self.age_max))
-            .then_some(agreed)
+        (agreed == self.index.digests().1.imports || !self.is_split()).then_some(agreed)
     }
 
     /// Tells the cluster of imported and adopted blocks, so that a node without a list can warn.

@@ -1,36 +1,27 @@
 //! Judges a node that cannot read the list which the others have agreed on.
 //!
-//! Either the list was deleted, or the nodes use different buckets. A node with a recent list goes
-//! on from that: the others keep their new blocks on their disks. A node without one cannot tell
-//! what its bucket lacks.
+//! Either the list was deleted, or the nodes use different buckets. In the second case each side
+//! goes on losing the lists of the other, and so keeps its new blocks on its disks. A node with a
+//! recent list can go on from that. A node without one cannot tell what its bucket lacks.
 
-use cluster::ClusterState;
 use cluster::state::BucketList;
 use tokio::time::{Duration, Instant};
 
 use super::Listings;
+use crate::config::millis;
 
 pub(super) const OTHER_BUCKET: &str = "this node cannot read the list of blocks that the other \
-    nodes have saved, so it may be using a copy of their bucket: check --objstore.config. If all \
-    nodes say so, run `granary bucket claim`";
+    nodes have saved, so it may be using a copy of their bucket: check --objstore.config";
+/// Another node may need this long to answer a lost list with its own.
+const QUIET_MIN: Duration = Duration::from_secs(20);
 
 /// The last agreed list that was missing.
 #[derive(Clone, Copy)]
 pub(super) struct LostList {
     at: Instant,
     listed_ms: i64,
-    applied: u64,
-    /// Whether the node had no recent list then, and has read none since.
+    /// Whether the node had no recent list then, or could not tell the others.
     is_unchecked: bool,
-}
-
-impl LostList {
-    /// A claim accepts whatever the bucket has.
-    fn is_doubtful(self, state: &ClusterState) -> bool {
-        self.is_unchecked
-            && state.members.len() > 1
-            && state.settings.bucket_claim.is_none_or(|claim| claim <= self.applied)
-    }
 }
 
 impl Listings {
@@ -40,10 +31,19 @@ impl Listings {
         self.lost_list.lock().is_some_and(|lost| lost.at.elapsed() < within)
     }
 
+    /// Whether the nodes may use different buckets: no list has come long after a lost one.
+    pub(crate) fn is_split(&self) -> bool {
+        let listed_ms = self.listed_ms();
+        let quiet_ms = millis(self.age_max.max(QUIET_MIN));
+        let lost = *self.lost_list.lock();
+        lost.is_some_and(|lost| listed_ms.saturating_sub(lost.listed_ms) < quiet_ms)
+            && self.cluster.state().members.len() > 1
+    }
+
     /// Whether this node may be on an old copy of the bucket.
     pub(super) fn doubts_bucket(&self) -> bool {
-        let lost = *self.lost_list.lock();
-        lost.is_some_and(|lost| lost.is_doubtful(&self.cluster.state()))
+        let is_unchecked = self.lost_list.lock().is_some_and(|lost| lost.is_unchecked);
+        is_unchecked && self.is_split()
     }
 
     pub(super) fn is_lost(&self, agreed: &BucketList) -> bool {
@@ -58,23 +58,18 @@ impl Listings {
         }
         let was_doubted = self.doubts_bucket();
         let is_unchecked = self.why_stale().is_some();
-        let BucketList { listed_ms, applied, .. } = *agreed;
         *self.lost_list.lock() =
-            Some(LostList { at: Instant::now(), listed_ms, applied, is_unchecked });
-        if self.doubts_bucket() {
+            Some(LostList { at: Instant::now(), listed_ms: agreed.listed_ms, is_unchecked });
+        if was_doubted {
             tracing::error!("{OTHER_BUCKET}");
         } else {
-            tracing::warn!(
-                list = agreed.key,
-                "a list of the bucket's blocks is lost; it is made anew"
-            );
-        }
-        if !(was_doubted && self.doubts_bucket()) {
+            tracing::warn!("a list of the bucket's blocks is lost; it is made anew");
             self.want();
         }
     }
 
-    pub(super) fn note_loaded(&self) {
-        self.lost_list.lock().iter_mut().for_each(|lost| lost.is_unchecked = false);
+    /// The others keep their blocks only if they miss this node's lists.
+    pub(super) fn note_unshared(&self) {
+        self.lost_list.lock().iter_mut().for_each(|lost| lost.is_unchecked = true);
     }
 }

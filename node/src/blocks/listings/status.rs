@@ -108,7 +108,7 @@ impl Listings {
         let differs = imports.times.from_ms <= end_ms
             && imports.times.to_ms >= start_ms
             && digests.imports != imports.digest;
-        if differs && (self.has_lost_list(self.age_max) || self.doubts_bucket()) {
+        if differs && self.is_split() {
             return Some(OTHER_BUCKET.to_owned());
         }
         let lacks = differs && listed_ms < imports.listed_ms;
@@ -157,6 +157,7 @@ impl Listings {
 
     /// What this node knows of the bucket.
     pub fn status(&self) -> BucketStatus {
+        let other_bucket = self.doubts_bucket().then(|| OTHER_BUCKET.to_owned());
         let known = self.known.borrow();
         let damaged = self.index.damaged().into_iter();
         BucketStatus {
@@ -167,16 +168,17 @@ impl Listings {
             partial: known.found.partial,
             marked: known.found.marked,
             listed_seconds_ago: known.at.map(|_| self.age_of(&known).as_secs()),
-            error: known.error.as_ref().map(|(_, error)| error.clone()),
+            error: known.error.as_ref().map(|(_, error)| error.clone()).or(other_bucket),
         }
     }
 
     /// Why the list is stale, if it is. A single failed attempt does not make it stale: blocks stay
     /// on the disks for longer than a list may be used after they are in the bucket.
     pub fn why_stale(&self) -> Option<String> {
+        let is_doubted = self.doubts_bucket();
         let known = self.known.borrow();
         let age = self.age_of(&known);
-        let why = if self.doubts_bucket() {
+        let why = if is_doubted && known.stranger.is_none() {
             OTHER_BUCKET.to_owned()
         } else if known.at.is_none() {
             "it was not listed yet".to_owned()
