@@ -230,6 +230,11 @@ impl<'a> Rebuild<'a> {
                 let apart_since_ms = self.apart_since_ms(&markers);
                 let check = |saved| state.check_takeover(&takeover, saved, apart_since_ms);
                 saved.map_or(Ok(()), check).map_err(StorageError::Invalid)?;
+                let own_heartbeat = self.listings.backups.heartbeat_of(&self.own_id()?).await?;
+                if markers.own.is_empty() && own_heartbeat.is_none() {
+                    let checked = state.check_arrival(saved.unwrap_or(&Backup::default()));
+                    checked.map_err(StorageError::Invalid)?;
+                }
                 Restore::Takeover(takeover)
             }
         };

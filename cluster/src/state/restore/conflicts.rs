@@ -46,19 +46,6 @@ impl ClusterState {
                 ))
             });
         }
-        let own_id = self.cluster_id.map(|id| id.to_string()).unwrap_or_default();
-        let has_own_history = backup.ancestors.as_ref().is_some_and(|all| all.contains(&own_id));
-        let mut tenants = self.deletions().iter();
-        let open = tenants
-            .find(|(name, own)| own.ended_ms.is_none() && !backup.deletions.contains_key(*name));
-        let open = open.map(|(name, _)| format!("a deletion of tenant {name} under way"));
-        let own = self.series_unknown_to(backup, i64::MAX).or(open);
-        if let Some(what) = own.filter(|_| !has_own_history) {
-            return Err(format!(
-                "this cluster has {what}, and would apply it to the history of cluster {from}: \
-                 take the bucket over with nodes that have empty disks"
-            ));
-        }
         // The backup of an earlier release does not tell, so it counts as a stranger's.
         let is_related =
             takeover.is_successor == Some(true) || self.custody.ancestors.contains(from);
@@ -72,6 +59,23 @@ impl ClusterState {
             )),
             None => Ok(()),
         }
+    }
+
+    /// For the takeover of a bucket that this cluster has never used.
+    ///
+    /// # Errors
+    /// If its own deletions would erase history there.
+    pub fn check_arrival(&self, backup: &Backup) -> Result<(), String> {
+        let mut tenants = self.deletions().iter();
+        let open = tenants
+            .find(|(name, own)| own.ended_ms.is_none() && !backup.deletions.contains_key(*name));
+        let open = open.map(|(name, _)| format!("a deletion of tenant {name} under way"));
+        self.series_unknown_to(backup, i64::MAX).or(open).map_or(Ok(()), |what| {
+            Err(format!(
+                "this cluster has {what}, and would apply it to the history in this bucket: take \
+                 the bucket over with nodes that have empty disks"
+            ))
+        })
     }
 
     /// # Errors

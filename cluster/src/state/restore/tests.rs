@@ -365,15 +365,14 @@ fn a_full_record_excuses_only_deletions_that_it_can_have_forgotten() {
 #[test]
 fn a_cluster_with_its_own_deletions_cannot_take_over_a_stranger() {
     let stranger = cluster(&["default"]).backup();
-    for is_claim in [false, true] {
-        let mut own = cluster(&["default"]);
-        let number = begin_deletion(&mut own, "b", 50);
-        assert!(refusal(&own, &stranger, is_claim, 0).contains("tenant b under way"));
-        end_deletion(&mut own, number, 60);
-        assert_eq!(refusal(&own, &stranger, is_claim, 0), "");
-        delete_series(&mut own, "a", 100);
-        assert!(refusal(&own, &stranger, is_claim, 0).contains("the deletion 100"));
-    }
+    let mut own = cluster(&["default"]);
+    let number = begin_deletion(&mut own, "b", 50);
+    assert!(own.check_arrival(&stranger).unwrap_err().contains("tenant b under way"));
+    end_deletion(&mut own, number, 60);
+    assert_eq!(own.check_arrival(&stranger), Ok(()));
+    delete_series(&mut own, "a", 100);
+    assert!(own.check_arrival(&stranger).unwrap_err().contains("the deletion 100"));
+    assert_eq!(own.check_arrival(&own.backup()), Ok(()));
 }
 
 #[test]
