@@ -191,10 +191,11 @@ impl Plan {
                     return;
                 }
                 grid = inner;
+                let stays_whole = self.is_inside_rate(path) && has_totals(expr);
                 if !expr.invariant
                     && !reads_nothing(expr)
                     && kind_of(expr.without_parens()).is_none()
-                    && !(self.is_inside_rate(path) && has_totals(expr))
+                    && !stays_whole
                 {
                     return legs.push(Leg {
                         path: [path, &[0][..]].concat(),

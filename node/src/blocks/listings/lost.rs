@@ -68,8 +68,13 @@ impl Listings {
         }
     }
 
-    /// The others keep their blocks only if they miss this node's lists.
+    /// The others keep their blocks only if they miss this node's lists. So one that they never got
+    /// counts as lost here.
     pub(super) fn note_unshared(&self) {
-        self.lost_list.lock().iter_mut().for_each(|lost| lost.is_unchecked = true);
+        if self.is_split() {
+            let listed_ms = self.listed_ms();
+            *self.lost_list.lock() =
+                Some(LostList { at: Instant::now(), listed_ms, is_unchecked: true });
+        }
     }
 }
