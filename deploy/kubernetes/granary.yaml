@@ -183,16 +183,18 @@ spec:
         runAsUser: 65532
         seccompProfile:
           type: RuntimeDefault
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+          - podAffinityTerm:
+              labelSelector:
+                matchLabels:
+                  app.kubernetes.io/instance: granary
+                  app.kubernetes.io/name: granary
+                  granary/hashring: default
+              topologyKey: kubernetes.io/hostname
+            weight: 100
       topologySpreadConstraints:
-        - maxSkew: 1
-          topologyKey: kubernetes.io/hostname
-          whenUnsatisfiable: DoNotSchedule
-          nodeTaintsPolicy: Honor
-          labelSelector:
-            matchLabels:
-              app.kubernetes.io/name: granary
-              app.kubernetes.io/instance: "granary"
-              granary/hashring: "default"
         - maxSkew: 1
           topologyKey: topology.kubernetes.io/zone
           whenUnsatisfiable: ScheduleAnyway
@@ -271,6 +273,9 @@ spec:
             requests:
               cpu: 500m
               memory: 4Gi
+          # A node reads its memory limit only when it starts.
+          resizePolicy:
+            - {resourceName: memory, restartPolicy: RestartContainer}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

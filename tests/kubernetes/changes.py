@@ -226,6 +226,48 @@ def one_pod_down(release: Release) -> None:
     release.settle()
 
 
+@contextlib.contextmanager
+def small_machine(release: Release) -> Generator[None, None, None]:
+    """It counts for the spread, but no pod can move there, as with a volume in another zone."""
+    control.add_machine(release.api, "small", "zone-2", {**control.ALLOCATABLE, "memory": "1Mi"})
+    try:
+        yield
+    finally:
+        release.api.call("DELETE", path("nodes", name="small"))
+
+
+def new_machine(release: Release) -> None:
+    uid = release.uids()["granary-2"]
+
+    def is_placed() -> bool:
+        pod = release.pods().get("granary-2")
+        return bool(pod and pod["metadata"]["uid"] != uid and "nodeName" in pod["spec"])
+
+    with small_machine(release):
+        release.kubectl("delete pod granary-2")
+        wait("the restarted pod has a machine", is_placed, 0.5, 30)
+        release.settle()
+
+
+def required_spread(release: Release) -> None:
+    machines = {"minDomains": 1}
+    zones = {"zones": {"required": True, "fromNodes": True}}
+    release.dry_run({**machines, **zones})
+    error = release.refusal({"minDomains": 3})
+    assert "Set hashrings.default.minDomains=0" in error, error
+    with small_machine(release):
+        error = release.refusal(machines)
+        assert "3 in machine, 0 in small" in error, error
+        error = release.refusal(zones)
+        assert "3 in zone-1, 0 in zone-2" in error, error
+        release.dry_run({**machines, "verifyPodsReady": False})
+        # The scheduler ignores the machines that a pod may not use.
+        release.dry_run({**machines, "nodeSelector": {"kubernetes.io/hostname": control.MACHINE}})
+        shell("kubectl taint node small reserved:NoSchedule")
+        release.dry_run(machines)
+        release.refusal({**machines, "tolerations": [{"key": "reserved", "operator": "Exists"}]})
+
+
 def follow_remedy(release: Release, change: Object) -> None:
     """Runs the commands in the error of an upgrade."""
     commands = re.findall(r"^  (kubectl .*)", release.refusal(change), re.MULTILINE)

@@ -37,6 +37,8 @@ CHECKS = [
     Check("commands in a pod log in through the environment", example.commands),
     Check("upgrades that cannot work fail with their remedy", changes.refusals),
     Check("an upgrade stops no pod while another one is down", changes.one_pod_down),
+    Check("a pod restarts after a machine is added", changes.new_machine),
+    Check("an upgrade stops no pod that a required spread would strand", changes.required_spread),
     Check("tenants write through an nginx each", example.nginx, is_long=True),
     Check("the values move a tenant, and restart no pod", changes.move_tenant),
     Check("an upgrade replaces all pods", changes.upgrade),

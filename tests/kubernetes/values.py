@@ -18,6 +18,9 @@ CHART = REPOSITORY / "deploy/helm/granary"
 BASE = "bucket.existingSecret=bucket,credentials.offline=true"
 NONE = "bucket.existingSecret=,bucket.none=true"
 SPREAD = "topologySpreadConstraints"
+PREFERRED = "preferredDuringSchedulingIgnoredDuringExecution"
+MACHINE = "kubernetes.io/hostname"
+ZONE = "topology.kubernetes.io/zone"
 
 # Values for `--set` beyond BASE, and a part of the error.
 WRONG = {
@@ -311,17 +314,34 @@ class Spread(unittest.TestCase):
     def domains(self, values: str) -> dict[str, list[int | None]]:
         """minDomains for machines and for zones, by StatefulSet."""
         objects = render(values)
-        return {
-            name: [one.get("minDomains") for one in pod_of(objects, name)[SPREAD]]
-            for kind, name in objects
-            if kind == "StatefulSet"
-        }
+        found = {}
+        for kind, name in objects:
+            if kind == "StatefulSet":
+                rules = {one["topologyKey"]: one for one in pod_of(objects, name)[SPREAD]}
+                found[name] = [rules.get(key, {}).get("minDomains") for key in (MACHINE, ZONE)]
+        return found
 
     def test_by_default_one_machine_is_enough_and_the_notes_warn(self) -> None:
         self.assertEqual(self.domains("zones: {required: true}"), {"": [None, None]})
         notes = notes_of("zones: {required: true}")
         self.assertIn("Set minDomains=3", notes)
         self.assertIn("Set zones.minDomains", notes)
+
+    def test_by_default_no_rule_can_keep_a_pod_from_its_volume(self) -> None:
+        own = {"weight": 1, "podAffinityTerm": {"topologyKey": "rack"}}
+        values = {"query": {"replicas": 1}, "affinity": {"podAntiAffinity": {PREFERRED: [own]}}}
+        objects = render(json.dumps(values))
+        for suffix in "", "-query":
+            pod = pod_of(objects, suffix)
+            self.assertEqual({one["whenUnsatisfiable"] for one in pod[SPREAD]}, {"ScheduleAnyway"})
+            terms = pod["affinity"]["podAntiAffinity"][PREFERRED]
+            keys = [term["podAffinityTerm"]["topologyKey"] for term in terms]
+            self.assertEqual(keys, ["rack", MACHINE])
+
+    def test_the_notes_warn_if_a_required_spread_lets_pods_share_a_machine(self) -> None:
+        notes = notes_of("{minDomains: 3, hashrings: {large: {replicas: 6}}}")
+        self.assertIn("hashrings.large.minDomains", notes)
+        self.assertNotIn("hashrings.default.minDomains", notes)
 
     def test_min_domains_applies_to_the_pods_that_store_samples(self) -> None:
         values = """
@@ -334,6 +354,40 @@ class Spread(unittest.TestCase):
         self.assertEqual(self.domains(values), expected)
         self.assertIn("(hashrings: small)", notes_of(values))
         self.assertNotIn("minDomains", notes_of("minDomains: 3"))
+
+
+class Resources(unittest.TestCase):
+    def storage(self, values: str, suffix: str) -> tuple[str | None, list[str]]:
+        """The request for ephemeral storage, and each size that the disk cache is given."""
+        [container] = pod_of(render(values), suffix)["containers"]
+        sizes = [one["value"] for one in container["env"] if "DISK_CACHE" in one["name"]]
+        return container["resources"].get("requests", {}).get("ephemeral-storage"), sizes
+
+    def test_an_empty_dir_is_requested_and_bounds_the_cache(self) -> None:
+        query = "query: {replicas: 1}\n"
+        empty = "persistence: {enabled: false}\n"
+        own = "extraEnv: [{name: GRANARY_STORE_DISK_CACHE_BYTES, value: 3GiB}]"
+        for values, suffix, expected in [
+            (query, "", (None, [])),
+            (query, "-query", ("4Gi", ["2048MiB"])),
+            (query + "resources: null", "-query", ("4Gi", ["2048MiB"])),
+            (query + own, "-query", ("4Gi", ["3GiB"])),
+            (query + "resources: {limits: {ephemeral-storage: 1Gi}}", "-query", (None, ["512MiB"])),
+            (empty, "", ("10Gi", ["1024MiB"])),
+            (empty + "resources: {requests: {ephemeral-storage: 50Gi}}", "", ("50Gi", ["5120MiB"])),
+        ]:
+            with self.subTest(values):
+                self.assertEqual(self.storage(values, suffix), expected)
+
+    def test_a_change_of_memory_in_place_restarts_the_node(self) -> None:
+        restart = [{"resourceName": "memory", "restartPolicy": "RestartContainer"}]
+        for version, expected in ("1.32.9", None), ("1.33.0-gke.1", restart):
+            done = template("verifySecrets=true", flags=[f"--kube-version={version}"])
+            [item] = [
+                one for one in yaml.safe_load_all(done.stdout) if "StatefulSet" in one["kind"]
+            ]
+            [container] = item["spec"]["template"]["spec"]["containers"]
+            self.assertEqual(container.get("resizePolicy"), expected)
 
 
 class Monitoring(unittest.TestCase):

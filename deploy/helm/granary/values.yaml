@@ -54,8 +54,8 @@ credentials:
 # Fail if an existingSecret is missing. Disable this if the same release creates that Secret.
 verifySecrets: true
 
-# Refuse an upgrade that would stop a pod while another one is not ready. Disable this for a single
-# upgrade if the pods need that upgrade to recover.
+# Refuse an upgrade that would stop a pod while another one is not ready, or that a required spread
+# would leave pending. Disable this for a single upgrade if the pods need that upgrade to recover.
 verifyPodsReady: true
 
 # The content of the limits file. See docs/how-to/limit-tenants.md.
@@ -195,7 +195,9 @@ image:
   pullPolicy: IfNotPresent
   # The names of image pull Secrets.
   pullSecrets: []
-# A node derives its memory budgets from the memory limit.
+# A node derives its memory budgets from the memory limit. Unless you set ephemeral-storage, a pod
+# with an emptyDir requests 10Gi of it and uses a tenth for its disk cache. A query node requests
+# 4Gi and uses half.
 resources:
   requests: {cpu: 500m, memory: 4Gi}
   limits: {memory: 4Gi}
@@ -206,7 +208,8 @@ persistence:
   storageClass: ""
 # The minimum number of machines for a hashring. While there are fewer, each machine runs at most
 # one of its pods, and the others stay pending. Set it to 3 in production. With 0, all copies of a
-# sample may share one machine, for example before an autoscaler has added more.
+# sample may share one machine, for example before an autoscaler has added more. Any other value
+# also requires an even spread across all machines, whenever a pod starts.
 minDomains: 0
 # On a scale-down, a pod has this long to upload its samples.
 terminationGracePeriodSeconds: 900

@@ -15,7 +15,7 @@ PORT = 6443
 MACHINE = "machine"
 ZONE = "zone-1"
 # The size that the guide asks for, less what KIND's own pods request.
-ALLOCATABLE = {"cpu": "1050m", "memory": "3500Mi", "pods": "110"}
+ALLOCATABLE = {"cpu": "1050m", "memory": "3500Mi", "ephemeral-storage": "100Gi", "pods": "110"}
 CONTROLLERS = [
     "deployment",
     "disruption",
@@ -50,7 +50,7 @@ def start() -> Api:
     launch(f"kube-controller-manager {client} --controllers={controllers} --root-ca-file=ca.crt")
     # If the scheduler misses that a pod's volume was bound, it retries only after five minutes.
     launch(f"kube-scheduler {client} --pod-max-in-unschedulable-pods-duration=5s")
-    add_machine(api)
+    add_machine(api, MACHINE, ZONE, ALLOCATABLE)
     return api
 
 
@@ -93,11 +93,11 @@ def make_credentials() -> Api:
     return Api(url, str(FOLDER / "ca.crt"), token)
 
 
-def add_machine(api: Api) -> None:
-    labels = {"kubernetes.io/hostname": MACHINE, "topology.kubernetes.io/zone": ZONE}
-    status = {"capacity": ALLOCATABLE, "allocatable": ALLOCATABLE}
+def add_machine(api: Api, name: str, zone: str, allocatable: dict[str, str]) -> None:
+    labels = {"kubernetes.io/hostname": name, "topology.kubernetes.io/zone": zone}
+    status = {"capacity": allocatable, "allocatable": allocatable}
     api.call(
-        "POST", path("nodes"), {"metadata": {"name": MACHINE, "labels": labels}, "status": status}
+        "POST", path("nodes"), {"metadata": {"name": name, "labels": labels}, "status": status}
     )
     # A new machine has the taint not-ready, and no controller here removes it.
-    api.call("PATCH", path("nodes", name=MACHINE), {"spec": {"taints": None}})
+    api.call("PATCH", path("nodes", name=name), {"spec": {"taints": None}})

@@ -18,6 +18,39 @@ granary/hashring: {{ quote .set.hashring }}
 {{ include "granary.pod" . | fromYaml | toJson | sha256sum }}
 {{- end -}}
 
+{{/*
+Prefers machines without a pod of this set. A soft topology spread would not do: the scheduler
+ignores all of them on a machine that lacks the zone label.
+*/}}
+{{- define "granary.affinity" -}}
+{{- $affinity := deepCopy (.set.affinity | default dict) -}}
+{{- $anti := $affinity.podAntiAffinity | default dict -}}
+{{- $key := "preferredDuringSchedulingIgnoredDuringExecution" -}}
+{{- $selector := dict "matchLabels" (include "granary.ownLabels" . | fromYaml) -}}
+{{- $term := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" $selector -}}
+{{- $_ := set $anti $key (append (get $anti $key | default list) (dict "weight" 100 "podAffinityTerm" $term)) -}}
+{{ set $affinity "podAntiAffinity" $anti | toYaml }}
+{{- end -}}
+
+{{/* An emptyDir counts as ephemeral storage, of which GKE Autopilot grants 1Gi unless a pod requests more. */}}
+{{- define "granary.resources" -}}
+{{- $resources := deepCopy (.set.resources | default dict) -}}
+{{- if not (or .set.persistence.enabled (include "granary.ephemeralStorage" $resources)) -}}
+  {{- $requests := $resources.requests | default dict -}}
+  {{- $_ := set $requests "ephemeral-storage" (empty .set.hashring | ternary "4Gi" "10Gi") -}}
+  {{- $_ := set $resources "requests" $requests -}}
+{{- end -}}
+{{ toYaml $resources }}
+{{- end -}}
+
+{{/* Takes resources. In bytes, or empty. Without a request, Kubernetes requests the limit. */}}
+{{- define "granary.ephemeralStorage" -}}
+{{- $key := "ephemeral-storage" -}}
+{{- with get (.requests | default dict) $key | default (get (.limits | default dict) $key) -}}
+{{ include "granary.bytes" . }}
+{{- end -}}
+{{- end -}}
+
 {{- define "granary.pod" -}}
 {{- $root := .root -}}
 {{- $set := .set -}}
@@ -27,6 +60,7 @@ granary/hashring: {{ quote .set.hashring }}
 {{- $alertmanagers := include "granary.alertmanagersSecret" $root -}}
 {{- $ownLabels := include "granary.ownLabels" . -}}
 {{- $headless := include "granary.headlessService" . -}}
+{{- $resources := include "granary.resources" . | fromYaml -}}
 metadata:
   labels:
     {{- $ownLabels | nindent 4 }}
@@ -51,20 +85,22 @@ spec:
     - name: {{ quote . }}
     {{- end }}
   {{- end }}
-  {{- range $key, $value := pick $set "nodeSelector" "tolerations" "affinity" "priorityClassName" }}
+  {{- range $key, $value := pick $set "nodeSelector" "tolerations" "priorityClassName" }}
     {{- with $value }}{{ dict $key . | toYaml | nindent 2 }}{{ end }}
   {{- end }}
   securityContext: {{- toYaml ($set.podSecurityContext | default dict) | nindent 4 }}
+  affinity: {{- include "granary.affinity" . | nindent 4 }}
   topologySpreadConstraints:
+    {{- /* Only on request: the scheduler checks this rule again when a pod's volume is bound. */}}
+    {{- if and $set.hashring $set.minDomains }}
     - maxSkew: 1
       topologyKey: kubernetes.io/hostname
       whenUnsatisfiable: DoNotSchedule
-      {{- if and $set.hashring $set.minDomains }}
       minDomains: {{ int $set.minDomains }}
-      {{- end }}
       nodeTaintsPolicy: Honor
       labelSelector:
         matchLabels: {{- $ownLabels | nindent 10 }}
+    {{- end }}
     - maxSkew: 1
       topologyKey: topology.kubernetes.io/zone
       whenUnsatisfiable: {{ $root.Values.zones.required | ternary "DoNotSchedule" "ScheduleAnyway" }}
@@ -135,6 +171,12 @@ spec:
               name: {{ include "granary.bucketSecret" $root | quote }}
               key: {{ quote $root.Values.bucket.key }}
               optional: {{ $root.Values.bucket.none }}
+        {{- $cacheVariable := "GRANARY_STORE_DISK_CACHE_BYTES" }}
+        {{- if not (or $set.persistence.enabled (contains (quote $cacheVariable) (toJson $set.extraEnv))) }}
+        {{- $storageMib := div (include "granary.ephemeralStorage" $resources | int64) 1048576 }}
+        # The node sees the free space of the machine, and not the pod's share of it.
+        - {name: {{ $cacheVariable }}, value: {{ div $storageMib (empty $set.hashring | ternary 2 10) }}MiB}
+        {{- end }}
         {{- with $set.extraEnv }}{{ toYaml . | nindent 8 }}{{ end }}
       ports:
         - {name: grpc, containerPort: 10901}
@@ -159,7 +201,13 @@ spec:
         preStop:
           exec:
             command: [granary, pre-stop, {{ include "granary.login" $root }}]
-      resources: {{- toYaml ($set.resources | default dict) | nindent 8 }}
+      resources: {{- toYaml $resources | nindent 8 }}
+      {{- /* Older API servers drop this field, and Argo CD would report a difference. */}}
+      {{- if semverCompare ">=1.33.0-0" $root.Capabilities.KubeVersion.Version }}
+      # A node reads its memory limit only when it starts.
+      resizePolicy:
+        - {resourceName: memory, restartPolicy: RestartContainer}
+      {{- end }}
       securityContext:
         allowPrivilegeEscalation: false
         readOnlyRootFilesystem: true

@@ -17,7 +17,10 @@
     {{- end -}}
   {{- end -}}
   {{- /* Values reused from an older release lack this key. */ -}}
-  {{- if ne (toString .Values.verifyPodsReady) "false" }}{{ include "granary.checkRollout" . }}{{ end -}}
+  {{- if ne (toString .Values.verifyPodsReady) "false" -}}
+    {{- include "granary.checkRollout" . -}}
+    {{- include "granary.checkSpread" . -}}
+  {{- end -}}
 {{- else if not (or .Values.credentials.existingSecret .Values.credentials.offline) -}}
   {{- include "granary.fail" (list `Helm cannot look up the existing credentials, as happens with helm template, Argo CD or a client-side dry run.
 Each run would replace all tokens and split the cluster. Create a Secret with deploy/kubernetes/make-secret,
