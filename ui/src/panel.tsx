@@ -1,5 +1,6 @@
 /** One panel: an expression, its settings, and its answer as table or graph. */
 
+import { useSignal } from '@preact/signals';
 import { AnswerSettings, TimeSettings } from './controls';
 import { Editor } from './editor';
 import { Explain } from './explain/explain';
@@ -20,8 +21,15 @@ const TABS: Tab[] = ['table', 'graph', 'explain'];
 export function PanelCard(props: { panel: Panel; number: number }) {
   const { panel, number } = props;
   const loading = panel.loading.value;
+  const { tenant } = panel.options.value;
+  // Only a narrow window folds the options, so that the result is on its first screen.
+  const isFolded = useSignal(true);
   return (
-    <section class="panel" aria-label={`Panel ${number}`} aria-busy={loading}>
+    <section
+      class={isFolded.value ? 'panel folded' : 'panel'}
+      aria-label={`Panel ${number}`}
+      aria-busy={loading}
+    >
       <div class={loading ? 'progress running' : 'progress'} />
       <div class="ask">
         <Editor panel={panel} number={number} />
@@ -34,6 +42,14 @@ export function PanelCard(props: { panel: Panel; number: number }) {
             Execute
           </button>
         )}
+        <button
+          type="button"
+          class="quiet unfold"
+          aria-expanded={!isFolded.value}
+          onClick={() => (isFolded.value = !isFolded.value)}
+        >
+          Options{tenant && ` (tenant ${tenant})`}
+        </button>
         <button
           type="button"
           class="quiet icon-button remove"
@@ -154,7 +170,7 @@ function View({ panel, outcome }: { panel: Panel; outcome: Finished }) {
   if (options.tab === 'explain') return <Explain outcome={outcome} />;
   if (outcome.kind === 'error') return null;
   const { answer, exemplars } = outcome;
-  if (!window) return <ResultTable data={answer.data} exact={panel.options.value.exact} />;
+  if (!window) return <ResultTable panel={panel} expr={options.expr} data={answer.data} />;
   return <ResultGraph {...{ panel, window, exemplars }} data={answer.data} />;
 }
 

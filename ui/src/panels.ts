@@ -49,8 +49,8 @@ export class Panel {
     const expr = this.draft.peek();
     if (expr.trim() === '') return;
     const before = this.options.peek();
-    const lines = expr === before.expr ? {} : { only: [], hide: [] };
-    this.options.value = { ...before, ...lines, expr };
+    const reset = expr === before.expr ? {} : { only: [], hide: [], order: DEFAULTS.order };
+    this.options.value = { ...before, ...reset, expr };
     remember(expr.trim());
     saveAddress();
     void this.run();

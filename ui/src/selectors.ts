@@ -37,3 +37,8 @@ export function usualQuery(
   const isHistogram = type === 'histogram';
   return { expr: isHistogram ? `sum(${rate})` : selector, isHistogram };
 }
+
+/** Also selects the series that have ended, for as long as a node usually keeps them in memory. */
+export function withEnded(selector: string): string {
+  return `last_over_time(${selector}[3h])`;
+}

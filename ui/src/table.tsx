@@ -2,8 +2,11 @@
 
 import { useSignal } from '@preact/signals';
 import type { ComponentChildren } from 'preact';
+import { useMemo } from 'preact/hooks';
 import type { Data, Histogram, MatrixSeries, Point, VectorSeries } from './api';
 import { bucketText, parseValue, readableNumber, seriesText } from './format';
+import { nextOrder, ordered } from './order';
+import type { Panel } from './panels';
 import { utc } from './preferences';
 import { SeriesName } from './series';
 import { showInstant } from './time';
@@ -19,15 +22,17 @@ const SAMPLES_SHOWN = 200;
 type Show = (value: string) => string;
 
 /** The table of any answer. */
-export function ResultTable(props: { data: Data; exact: boolean }) {
-  const { data, exact } = props;
+export function ResultTable(props: { panel: Panel; expr: string; data: Data }) {
+  const { panel, expr } = props;
+  const { exact, order } = panel.options.value;
+  const data = useMemo(() => ordered(props.data, expr, order), [props.data, expr, order]);
   const show: Show = (value) =>
     exact || data.resultType === 'string' ? value : readableNumber(parseValue(value));
   switch (data.resultType) {
     case 'vector':
-      return <Series series={data.result} value={(one) => vectorValue(one, show)} />;
+      return <Series panel={panel} series={data.result} value={(one) => vectorValue(one, show)} />;
     case 'matrix':
-      return <Series series={data.result} value={(one) => matrixValue(one, show)} />;
+      return <Series panel={panel} series={data.result} value={(one) => matrixValue(one, show)} />;
     default:
       return (
         <Table caption={data.resultType}>
@@ -41,19 +46,20 @@ export function ResultTable(props: { data: Data; exact: boolean }) {
 }
 
 interface SeriesProps<T> {
+  panel: Panel;
   series: T[];
   value(series: T): ComponentChildren;
 }
 
 function Series<T extends VectorSeries | MatrixSeries>(props: SeriesProps<T>) {
   const all = useSignal(false);
-  const { series, value } = props;
+  const { panel, series, value } = props;
   if (series.length === 0)
     return <p class="nothing">No series match this expression at this time.</p>;
   const shown = all.value ? series : series.slice(0, ROWS_SHOWN);
   return (
     <>
-      <Table caption="Series and their values">
+      <Table caption="Series and their values" panel={panel}>
         {shown.map((one) => (
           <tr key={seriesText(one.metric)}>
             <td>
@@ -75,22 +81,46 @@ function Series<T extends VectorSeries | MatrixSeries>(props: SeriesProps<T>) {
   );
 }
 
-function Table(props: { caption: string; children: ComponentChildren }) {
+/** With a `panel`, the headings sort the rows. */
+function Table(props: { caption: string; panel?: Panel; children: ComponentChildren }) {
   return (
     <div class="table-frame">
       <table>
         <caption class="unseen">{props.caption}</caption>
         <thead>
           <tr>
-            <th scope="col">Series</th>
-            <th scope="col" class="value">
-              Value
-            </th>
+            <Heading panel={props.panel} column="series" text="Series" />
+            <Heading panel={props.panel} column="value" text="Value" />
           </tr>
         </thead>
         <tbody>{props.children}</tbody>
       </table>
     </div>
+  );
+}
+
+function Heading(props: { panel?: Panel; column: 'series' | 'value'; text: string }) {
+  const { panel, column, text } = props;
+  const order = panel?.options.value.order ?? '';
+  const direction = order.startsWith('-') ? 'descending' : 'ascending';
+  return (
+    <th
+      scope="col"
+      class={column === 'value' ? 'value' : ''}
+      aria-sort={order.endsWith(column) ? direction : undefined}
+    >
+      {panel ? (
+        <button
+          type="button"
+          class="quiet sort"
+          onClick={() => panel.show({ order: nextOrder(order, column) })}
+        >
+          {text}
+        </button>
+      ) : (
+        text
+      )}
+    </th>
   );
 }
 

@@ -5,9 +5,10 @@ import { toCsv } from './csv';
 import { displayOf } from './graph/graph';
 import { missingData } from './notices';
 import type { Answer } from './api';
+import { ordered } from './order';
 import type { Panel } from './panels';
 import { formatDuration, parseDuration } from './time';
-import { DISPLAYS } from './url';
+import { DISPLAYS, type Order } from './url';
 
 const REFRESHES = { '': 'off', '5s': '5s', '15s': '15s', '1m': '1m', '5m': '5m' };
 const DISPLAY_NAMES = { lines: 'Lines', stacked: 'Stacked', heatmap: 'Heatmap' };
@@ -16,7 +17,7 @@ const DOWNLOAD_KEPT_MS = 60_000;
 
 /** The settings of the chosen tab. */
 export function Toolbar({ panel }: { panel: Panel }) {
-  const { tab, exemplars, exact, refresh, explainsRange } = panel.options.value;
+  const { tab, exemplars, exact, expr, order, refresh, explainsRange } = panel.options.value;
   const outcome = panel.outcome.value;
   const answer = outcome.kind === 'answer' ? outcome.answer : undefined;
   if (tab === 'explain') {
@@ -55,7 +56,7 @@ export function Toolbar({ panel }: { panel: Panel }) {
         onChange={(value) => panel.change({ refresh: parseDuration(value) })}
       />
       {answer && (
-        <button type="button" class="link" onClick={() => download(answer)}>
+        <button type="button" class="link" onClick={() => download(answer, expr, order)}>
           Export CSV
         </button>
       )}
@@ -81,9 +82,10 @@ function Displays({ panel, answer }: { panel: Panel; answer: Answer | undefined 
   );
 }
 
-function download({ data, warnings }: Answer): void {
+function download({ data, warnings }: Answer, expr: string, order: Order): void {
+  const csv = toCsv(ordered(data, expr, order));
   const link = document.createElement('a');
-  link.href = URL.createObjectURL(new Blob([toCsv(data)], { type: 'text/csv' }));
+  link.href = URL.createObjectURL(new Blob([csv], { type: 'text/csv' }));
   link.download = missingData(warnings).length > 0 ? 'query-incomplete.csv' : 'query.csv';
   link.click();
   setTimeout(() => URL.revokeObjectURL(link.href), DOWNLOAD_KEPT_MS);

@@ -12,6 +12,11 @@ export type Display = (typeof DISPLAYS)[number];
 /** The values by which a legend can be sorted. */
 export const SORTS = ['min', 'max', 'last'] as const;
 
+/** The columns by which a table can be sorted; a minus means descending. */
+const ORDERS = ['series', '-series', 'value', '-value'] as const;
+/** The order of a table; empty is the default. */
+export type Order = (typeof ORDERS)[number] | '';
+
 /** A link must not make a page query more often than this, in seconds. */
 const REFRESH_MIN = 5;
 /** A longer time would overflow the browser's timers. */
@@ -40,6 +45,7 @@ export interface PanelOptions {
   /** Whether numbers have all their digits. */
   exact: boolean;
   sort: (typeof SORTS)[number] | '';
+  order: Order;
   /** IDs of the only lines to draw, and of lines to leave out. */
   only: string[];
   hide: string[];
@@ -66,6 +72,7 @@ export const DEFAULTS: PanelOptions = {
   exemplars: false,
   exact: false,
   sort: '',
+  order: '',
   only: [],
   hide: [],
   explainsRange: false,
@@ -142,6 +149,9 @@ function readOption(panel: PanelOptions, name: string, value: string): void {
     case 'sort':
       panel.sort = SORTS.find((sort) => sort === value) ?? '';
       break;
+    case 'order':
+      panel.order = ORDERS.find((order) => order === value) ?? '';
+      break;
     case 'only':
     case 'hide':
       panel[name] = value.split('.').filter((id) => id !== '');
@@ -172,6 +182,7 @@ export function encodePanels(panels: PanelOptions[]): string {
       show_exemplars: panel.exemplars && '1',
       exact: panel.exact && '1',
       sort: panel.sort,
+      order: panel.order,
       only: panel.only.join('.'),
       hide: panel.hide.join('.'),
       explain_range: panel.explainsRange && '1',

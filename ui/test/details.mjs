@@ -33,6 +33,21 @@ const cases = {
     await page.getByText('No series match').waitFor();
   },
 
+  async 'a table is in label order unless the query or a click sorts it'(page, base) {
+    const values = async () => {
+      await page.locator('td.value').first().waitFor();
+      return (await page.locator('td.value').allInnerTexts()).join();
+    };
+    await page.goto(`${base}/graph?g0.expr=sort(shuffled)`);
+    assert.equal(await values(), '9,10,11');
+    await page.goto(`${base}/graph?g0.expr=shuffled`);
+    assert.equal(await values(), '11,9,10');
+    await page.getByRole('button', { name: 'Value' }).click();
+    assert.equal(await values(), '11,10,9');
+    await page.reload();
+    assert.equal(await values(), '11,10,9');
+  },
+
   async 'errors point into the expression'(page, base) {
     await page.goto(`${base}/graph?g0.expr=1+%2B`);
     await field(page).waitFor();
@@ -152,11 +167,16 @@ const cases = {
     assert.equal(await page.locator('.panel').count(), 2);
   },
 
-  async 'the legend hides lines and dragging zooms'(page, base, { asked }) {
+  async 'the legend isolates or hides lines and dragging zooms'(page, base, { asked }) {
     await page.goto(`${base}/graph?g0.expr=process_resident_memory_bytes&g0.tab=0`);
     await page.locator('.chart canvas').waitFor();
     const first = page.locator('.legend-line').first();
+    const drawn = page.locator('.legend-line[aria-pressed=true]');
     await first.click();
+    assert.deepEqual(await drawn.allInnerTexts(), [await first.innerText()]);
+    await first.click();
+    assert.equal(await drawn.count(), 8);
+    await first.click({ modifiers: ['Control'] });
     assert.equal(await first.getAttribute('aria-pressed'), 'false');
     await page.getByRole('button', { name: 'Show all' }).click();
     assert.equal(await first.getAttribute('aria-pressed'), 'true');
@@ -215,6 +235,11 @@ const cases = {
     const wide = await page.evaluate(() => document.documentElement.scrollWidth);
     assert.ok(wide <= 390, `the page is ${wide} pixels wide`);
     await page.screenshot({ path: path.join(folder, 'narrow.png'), fullPage: true });
+    await field(page).waitFor();
+    const { y, height } = await page.locator('.chart').boundingBox();
+    assert.ok(y + height <= 844, `the graph ends at ${y + height}, below a phone's first screen`);
+    await page.getByRole('button', { name: 'Options' }).click();
+    await page.getByLabel('Tenant').waitFor();
   },
 };
 

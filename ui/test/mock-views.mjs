@@ -52,6 +52,7 @@ function status(rings) {
     cluster: { leader: 'id-granary-1', lease_valid: true, members },
     hashrings: Object.fromEntries(rings.map(({ name }) => [name, {}])),
     bucket: { blocks: 100_000, damaged: [], error: null },
+    warnings: ['granary-2 cannot reach granary-1', `the clock of ${MARKUP} is 40s behind`],
     routes: { waits: `granary-2 has another file ${MARKUP}` },
   };
 }
@@ -114,6 +115,7 @@ function query(at, now) {
     state: at < 18 ? 'running' : 'queued',
     start: now - 24 * HOUR_MS,
     end: now,
+    step: 60_000,
     timeRangeSeconds: 86_400,
     count: 10,
     failures: at % 3,
@@ -204,9 +206,15 @@ export function viewRoutes() {
     },
     '/api/v1/query': (params) => {
       const hours = Math.round((now / 1000 - params.get('time')) / 3600);
-      const result = [{ metric: { __name__: 'my.metric' }, value: [0, `${9e5 - 1000 * hours}`] }];
+      // The second metric is steady, the third one churns, and the fourth one had a short burst.
+      const result = Object.entries({
+        'my.metric': 9e5 - 1000 * hours,
+        http_request_1_seconds_bucket: 450_000,
+        http_request_2_seconds_bucket: hours === 0 ? 184 : 200,
+      }).map(([__name__, active]) => ({ metric: { __name__ }, value: [0, `${active}`] }));
       return [200, { status: 'success', data: { resultType: 'vector', result } }];
     },
+    '/api/v1/status/flags': () => [200, { data: { 'memory.limit': '24681188KiB' } }],
     '/api/v1/status/tsdb': (params) => {
       const data = cardinality(Number(params.get('limit')));
       return [200, { status: 'success', data, warnings: [`${MARKUP} did not answer`] }];

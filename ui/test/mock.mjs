@@ -144,6 +144,9 @@ function instant(query, params, response, good) {
       return reply(response, 502, 'text/html', '<h1>Bad Gateway</h1>');
     case 'process_resident_memory_bytes':
       return good(vector(many().map(([metric], i) => [metric, 1e7 * (i + 1)])));
+    case 'shuffled':
+    case 'sort(shuffled)':
+      return good(vector([...'bca'].map((cpu, at) => [{ cpu }, [9, 10, 11][at]])));
     case 'nothing':
       return good(vector([]));
     default:

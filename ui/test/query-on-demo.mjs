@@ -142,7 +142,7 @@ const cases = {
     const asLines = await colored(page);
     await button(page, 'Stacked').click();
     await button(page, 'Max').click();
-    await page.locator('.legend-line', { hasText: 'etcd' }).click();
+    await page.locator('.legend-line', { hasText: 'etcd' }).click({ modifiers: ['Control'] });
     await page.reload();
     assert.match(await page.locator('.legend-line[aria-pressed=false]').innerText(), /etcd/);
     const maxima = (await page.locator('.legend td:nth-child(3)').allInnerTexts()).map(Number);
@@ -188,7 +188,7 @@ const cases = {
     await show(page, `histogram_avg(rate(rpc_duration_seconds[5m]))`, { show_exemplars: 1 });
     const listed = async () => parseInt(await page.locator('.exemplars summary').innerText());
     const ofAll = await listed();
-    await button(page, 'only').first().click();
+    await page.locator('.legend-line').first().click();
     assert.ok((await listed()) < ofAll / 2, 'hidden series take their exemplars along');
     await show(page, 'vector(1)', { show_exemplars: 1 });
     assert.equal(await page.locator('.notice').count(), 0);
@@ -278,7 +278,7 @@ const cases = {
     const before = await tooltip(page);
     await page.keyboard.press('ArrowUp');
     assert.notEqual(await tooltip(page), before);
-    await press(button(page, 'only').first());
+    await press(page.locator('.legend-line').first());
     assert.equal(await page.locator('.legend-line[aria-pressed=true]').count(), 1);
     await tabTo(page, page.getByRole('tab', { name: 'Graph' }), 'Shift+Tab');
     await page.keyboard.press('ArrowRight');

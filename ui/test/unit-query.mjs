@@ -11,6 +11,10 @@ const { linesOf, shortPieces, stacked } = await load('graph/lines');
 const { compareSides, reasonOf } = await load('explain/join');
 const { inkOf, shade, trace } = await load('graph/raster');
 const { eachPoint, parseJson } = await load('json');
+const { isolated, toggled } = await load('graph/choice');
+const { nextOrder, ordered, sortsItself } = await load('order');
+const { difference, roundedSize } = await load('views/figures');
+const { rerunHref } = await load('views/rerun');
 const { selectorOf, usualQuery } = await load('selectors');
 const url = await load('url');
 
@@ -276,4 +280,86 @@ test('the explorer quotes and escapes what it selects', () => {
   assert.equal(selectorOf('up', new Map()), 'up');
   assert.equal(usualQuery('x_count', 'histogram', 's').expr, 'rate(s[5m])');
   assert.equal(usualQuery('x_count', 'gauge', 's').expr, 's');
+});
+
+test('only an expression that sorts its result keeps its order', () => {
+  const sorting = [
+    'sort(a)',
+    'sort_desc (sum by (job) (a)) * 100',
+    'sort_by_label(a, "b")',
+    'sort_by_label_desc(a, "b")',
+    'TOPK by (job) (3, a)',
+    'round(bottomk(3, a{b="#)"}))',
+    'sum(a) * 0 + topk(3, a)',
+    'topk(3, a) and b',
+    'a unless b or (sort(c))',
+  ];
+  const others = [
+    'a',
+    'topk',
+    'job:sort + resort(a)',
+    'a{b="sort(c)"} # topk(3, a)',
+    'sum by (job) (topk(3, a))',
+    'count(sort(a)) without (b)',
+    'a and on (b) topk(3, c)',
+    'a unless (topk(3, c))',
+    ')) sort(a)',
+  ];
+  for (const expr of sorting) assert.equal(sortsItself(expr), true, expr);
+  for (const expr of others) assert.equal(sortsItself(expr), false, expr);
+});
+
+test('a table sorts by labels or by values, with NaN last', () => {
+  const result = [
+    { metric: { mode: 'softirq', cpu: '0' }, value: [0, 'NaN'] },
+    { metric: { cpu: '1', mode: 'iowait' }, value: [0, '+Inf'] },
+    { metric: { cpu: '0', mode: 'iowait' }, histogram: [0, { count: '10' }] },
+    { metric: { cpu: '0' }, value: [0, '9'] },
+  ];
+  const table = [
+    ['a', '', '3201'],
+    ['sort(a)', '', '0123'],
+    ['sort(a)', 'series', '3201'],
+    ['a', '-series', '1023'],
+    ['a', 'value', '3210'],
+    ['a', '-value', '1230'],
+  ];
+  for (const [expr, order, expected] of table) {
+    const rows = ordered({ resultType: 'vector', result }, expr, order).result;
+    assert.equal(rows.map((row) => result.indexOf(row)).join(''), expected, `${expr} ${order}`);
+  }
+  const ranges = [floats({ a: '1' }, 1, 5), floats({ a: '2' }, 9, 2)];
+  assert.equal(ordered({ resultType: 'matrix', result: ranges }, 'a', 'value').result[0], ranges[1]);
+  const clicks = ['', '-value', 'value', 'series'].map((order) => nextOrder(order, 'value'));
+  assert.deepEqual(clicks, ['-value', 'value', '', '-value']);
+});
+
+test('a click in the legend isolates or toggles a line', () => {
+  const lines = [{ id: 'a' }, { id: 'b' }];
+  const all = { only: [], hide: [] };
+  assert.deepEqual(isolated(lines, all, 'a'), { only: ['a'], hide: [] });
+  assert.deepEqual(isolated(lines, { only: ['a'], hide: [] }, 'a'), all);
+  assert.deepEqual(isolated(lines, { only: [], hide: ['a'] }, 'a'), { only: ['a'], hide: [] });
+  assert.deepEqual(toggled(lines, all, 'a'), { only: [], hide: ['a'] });
+  assert.deepEqual(toggled(lines, { only: ['a'], hide: [] }, 'b'), { only: ['a', 'b'], hide: [] });
+});
+
+test('a query runs again over the same time', () => {
+  const panelOf = (listed, rangeMs) => {
+    const address = rerunHref({ query: 'up', tenants: ['a'], ...listed }, rangeMs);
+    const [{ tab, range, end, step, tenant }] = url.decodePanels(address.replace('graph', ''));
+    return [tab, range, end, step, tenant];
+  };
+  const active = { api: 'query_range', end: 1e12, step: 15_000 };
+  assert.deepEqual(panelOf(active, 7_200_000), ['graph', 7200, 1e12, 15, 'a']);
+  assert.deepEqual(panelOf({ api: 'query_range' }, 86_400_000), ['graph', 86_400, null, null, 'a']);
+  assert.deepEqual(panelOf({ api: 'query', end: 1e12 }, 0), ['table', 3600, 1e12, null, 'a']);
+});
+
+test('sizes of flags and differences are readable', () => {
+  assert.equal(roundedSize('--memory.limit', '24681188KiB'), '23.5 GiB');
+  assert.equal(roundedSize('--head.bytes-max', '1717986918'), '1.6 GiB');
+  assert.equal(roundedSize('--store.cache-bytes', '256MiB'), null);
+  assert.equal(roundedSize('--query.max-samples', '50000000'), null);
+  assert.deepEqual([0, 3000, -16].map(difference), ['no change', '+3,000', '−16']);
 });

@@ -38,6 +38,29 @@ const cases = {
     assert.match(text, /without a hashring[^]*query-0/);
   },
 
+  async 'the warnings of the status stand above the figures'(page, { base }) {
+    const text = await open(page, `${base}/cluster`);
+    assert.match(text, /granary-2 cannot reach granary-1[^]*is 40s behind[^]*Live nodes/);
+  },
+
+  async 'growth counts the series that have ended but are still in memory'(page, { base }) {
+    await open(page, `${base}/cardinality`);
+    const metrics = await page.locator('.metrics[aria-busy=false]').innerText();
+    assert.match(metrics, /_2_seconds_bucket\s+300,000\s+184\s+\+299,800\s+\+299,800/);
+    assert.match(metrics, /_3_seconds_bucket\s+225,000\s+0\s+\+225,000\s+\+225,000/);
+  },
+
+  async 'a range query runs again as a graph'(page, { base }) {
+    await open(page, `${base}/queries`);
+    const link = await addressOf(page.getByRole('link', { name: 'Run again' }).first());
+    const found = ['tab', 'range_input', 'step_input'].map((name) => link.get(`g0.${name}`));
+    assert.deepEqual(found, ['0', '1d', '60']);
+  },
+
+  async 'a flag shows its size in a readable unit'(page, { base }) {
+    assert.match(await open(page, `${base}/flags`), /23.5 GiB \(24681188KiB\)/);
+  },
+
   async 'the worst tenant is on top, and the address keeps the list'(page, { base }) {
     await open(page, `${base}/tenants`);
     const worst = ['team-1500', 'team-0700', 'team-0900', 'team-0003', 'team-1999'];
@@ -67,13 +90,13 @@ const cases = {
   async 'cardinality shows growth and reads, and links to queries'(page, mock) {
     await open(page, `${mock.base}/cardinality?tenant=a`);
     const metrics = await page.locator('.metrics[aria-busy=false]').innerText();
-    assert.match(metrics, /my.metric\s+900,000\s+\+1,000\s+\+24,000\s+10 min ago, by a rule/);
-    assert.match(metrics, /_1_seconds_bucket\s+450,000\s+0\s+0\s+not read/);
+    assert.match(metrics, /my.metric\s+900,000\s+900,000\s+\+1,000\s+\+24,000\s+10 min ago, by a rule/);
+    assert.match(metrics, /_1_seconds_bucket\s+450,000\s+450,000\s+no change\s+no change\s+not read/);
     assert.equal(lastAsked(mock, 'query').get('count_as_read'), 'false');
     await follow(page, page.getByRole('link', { name: 'my.metric' }));
     assert.equal(lastAsked(mock, 'tsdb').get('match[]'), '{"my.metric"}');
     const metric = await addressOf(page.getByRole('link', { name: 'my.metric' }));
-    assert.equal(metric.get('g0.expr'), 'count by (job) ({"my.metric"})');
+    assert.equal(metric.get('g0.expr'), 'count by (job) (last_over_time({"my.metric"}[3h]))');
     assert.equal(metric.get('g0.tenant'), 'a');
     const pair = await addressOf(page.getByRole('link', { name: 'path=' }));
     assert.ok(pair.get('g0.expr').includes(`{path="a=\\"b\\"${MARKUP}"}`));

@@ -103,7 +103,7 @@ async function healthyForOperator(page, base) {
   const ofTenant = await follow(page, page.getByRole('link', { name: 'team-a' }));
   assert.doesNotMatch(ofTenant, /secret_of_b/);
   const metrics = await page.locator('.metrics[aria-busy=false]').innerText();
-  assert.match(metrics, /requests_total\s+20\s+\+20\s+\+20\s+not read/);
+  assert.match(metrics, /requests_total\s+20\s+20\s+\+20\s+\+20\s+not read/);
   const ofMetric = await follow(page, page.getByRole('link', { name: 'up', exact: true }));
   assert.doesNotMatch(ofMetric, /requests_total/);
   assert.equal((await tiles(page))['Series in memory'], '9');

@@ -11,9 +11,10 @@ import { showInstant } from '../time';
 import type { Display } from '../url';
 import { count, plural } from '../views/figures';
 import { Chart, type Drawing } from './chart';
+import { shownLines } from './choice';
 import { heatColors, lineColor } from './colors';
 import { hasBuckets, heatmapOf, heightOf, type Heatmap } from './heatmap';
-import { Legend, ROWS_SHOWN, shownLines } from './legend';
+import { Legend, ROWS_SHOWN } from './legend';
 import { isOfLine, linesOf, signOf, stacked, stepTimes, type Line } from './lines';
 import { heatLayers, lineLayers, rasterLayers } from './plot';
 

@@ -5,8 +5,9 @@ import { compactNumber } from '../format';
 import type { Panel } from '../panels';
 import { isDark } from '../preferences';
 import { SeriesName } from '../series';
-import { SORTS, type PanelOptions } from '../url';
+import { SORTS } from '../url';
 import { count } from '../views/figures';
+import { isolated, toggled } from './choice';
 import { lineColor } from './colors';
 import type { Line } from './lines';
 
@@ -14,12 +15,6 @@ import type { Line } from './lines';
 export const ROWS_SHOWN = 100;
 
 const TITLES = { min: 'Min', max: 'Max', last: 'Last' };
-
-/** The lines that the legend has not hidden. */
-export function shownLines(lines: Line[], options: Pick<PanelOptions, 'only' | 'hide'>): Line[] {
-  const only = lines.filter((line) => options.only.includes(line.id));
-  return only.length > 0 ? only : lines.filter((line) => !options.hide.includes(line.id));
-}
 
 interface Props {
   panel: Panel;
@@ -32,14 +27,14 @@ interface Props {
 /** A row for each line. */
 export function Legend({ panel, lines, shown, focused }: Props) {
   const showsAll = useSignal(false);
-  const { sort, only, exact, display } = panel.options.value;
+  const { sort, only, hide, exact, display } = panel.options.value;
   const rank = (line: Line) => (sort === '' || Number.isNaN(line[sort]) ? -Infinity : line[sort]);
   const sorted = [...lines].sort((a, b) => rank(b) - rank(a) || 0);
   const rows = showsAll.value ? sorted : sorted.slice(0, ROWS_SHOWN);
-  const toggle = (toggled: Line) => {
-    const ids = (isOn: boolean) =>
-      lines.filter((it) => (shown.includes(it) !== (it === toggled)) === isOn).map((it) => it.id);
-    panel.show(only.length > 0 ? { only: ids(true), hide: [] } : { hide: ids(false) });
+  const toggle = (line: Line) => panel.show(toggled(lines, { only, hide }, line.id));
+  const click = (line: Line, event: MouseEvent) => {
+    if (event.ctrlKey || event.metaKey || event.shiftKey) toggle(line);
+    else panel.show(isolated(lines, { only, hide }, line.id));
   };
   // Standing out redraws all lines, and areas need no help.
   const point = (line: Line | null) => {
@@ -88,17 +83,13 @@ export function Legend({ panel, lines, shown, focused }: Props) {
                     type="button"
                     class="legend-line"
                     aria-pressed={shown.includes(line)}
-                    onClick={() => toggle(line)}
+                    onClick={(event) => click(line, event)}
                   >
                     <span class="swatch" style={{ color: lineColor(line.color, isDark.value) }} />
                     <SeriesName labels={line.labels} />
                   </button>
-                  <button
-                    type="button"
-                    class="link only"
-                    onClick={() => panel.show({ only: [line.id], hide: [] })}
-                  >
-                    only
+                  <button type="button" class="link toggle" onClick={() => toggle(line)}>
+                    {shown.includes(line) ? 'hide' : 'show'}
                   </button>
                 </div>
               </td>

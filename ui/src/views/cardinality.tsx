@@ -3,6 +3,7 @@
 import { getJson } from '../api';
 import { labelName } from '../format';
 import { Notices } from '../notices';
+import { withEnded } from '../selectors';
 import { change, graphHref, href, param } from './address';
 import { count, size } from './figures';
 import { Metrics } from './metrics';
@@ -61,7 +62,9 @@ export function Cardinality() {
 }
 
 function valuesOf(label: string, selector: string): string {
-  return `topk(20, count by (${labelName(label)}) (${selector || `{${labelName(label)}!=""}`}))`;
+  // Without a selector, hours of all samples would be too expensive.
+  const series = selector ? withEnded(selector) : `{${labelName(label)}!=""}`;
+  return `topk(20, count by (${labelName(label)}) (${series}))`;
 }
 
 function metricsOf(pair: string): string {

@@ -103,6 +103,11 @@ function All(props: Whole) {
           </Notice>
         )
       )}
+      {status.warnings?.map((text) => (
+        <Notice key={text} kind="warning" title="Warning">
+          <p>{text}</p>
+        </Notice>
+      ))}
       <Summary {...props} knows={knows} />
       {[
         !node.ready && [`${node.name} is not ready`, node.phase],

@@ -19,6 +19,19 @@ export function size(bytes: number): string {
   return `${count(bytes / 1024 ** power)} ${power > 0 ? `${' KMGTP'[power]}i` : ''}B`;
 }
 
+/** The value of a flag in a larger unit, if it is a size that is hard to read. */
+export function roundedSize(flag: string, value: string): string | null {
+  const [, digits, prefix] = /^(\d{4,})(?:([KMG])iB)?$/.exec(value) ?? [];
+  // A node writes a size without a unit if it is not a multiple of 1024.
+  if (!digits || !(prefix || /bytes|memory/.test(flag))) return null;
+  return size(Number(digits) * 1024 ** ' KMG'.indexOf(prefix ?? ' '));
+}
+
+/** A change with its sign. A bare 0 would read as a count. */
+export function difference(value: number): string {
+  return value === 0 ? 'no change' : `${value > 0 ? '+' : '−'}${count(Math.abs(value))}`;
+}
+
 /** A length of time, in one unit. */
 export function span(ms: number): string {
   const seconds = Math.max(0, Math.round(ms / 1000));

@@ -3,6 +3,7 @@
 import { getJson } from '../api';
 import { Notice } from '../notices';
 import { param } from './address';
+import { roundedSize } from './figures';
 import { Frame, Grid, Search } from './parts';
 import { usePoll } from './poll';
 
@@ -16,6 +17,17 @@ export function Flags() {
   const poll = usePoll('api/v1/status/flags', EVERY_MS, getJson<Response>);
   return (
     <Frame title="Flags" poll={poll} controls={<Search label="Search flags" />} body={table} />
+  );
+}
+
+function valueOf(name: string, value: string) {
+  if (value === '') return <span class="faint">not set</span>;
+  const rounded = roundedSize(name, value);
+  if (!rounded) return value;
+  return (
+    <>
+      {rounded} <span class="faint">({value})</span>
+    </>
   );
 }
 
@@ -37,7 +49,7 @@ function table({ data }: Response) {
           {found.map(([name, value]) => (
             <tr key={name}>
               <td>{name}</td>
-              <td>{value === '' ? <span class="faint">not set</span> : value}</td>
+              <td>{valueOf(name, value)}</td>
             </tr>
           ))}
         </tbody>

@@ -54,6 +54,8 @@ export interface Status {
   hashrings: Record<string, unknown>;
   bucket: { blocks: number; damaged: unknown[]; error: string | null } | null;
   routes?: { waits: string | null } | null;
+  /** Sentences for the operator. Older nodes send none. */
+  warnings?: string[];
 }
 
 /** For each kind of file that differs between members: its versions, and who has each. */

@@ -2,8 +2,9 @@
 
 import { clockAhead, getJson, queryWith } from '../api';
 import { metricSelector } from '../format';
+import { withEnded } from '../selectors';
 import { graphHref, href } from './address';
-import { ago, count } from './figures';
+import { ago, count, difference } from './figures';
 import { Grid, Meter, when } from './parts';
 import { usePoll } from './poll';
 
@@ -11,6 +12,7 @@ import { usePoll } from './poll';
 const GROWTH_REFRESH_MS = 300_000;
 const READS_REFRESH_MS = 60_000;
 const HOUR_MS = 3_600_000;
+const HEADINGS = ['Metric', '#Series', 'Share', '#Active', '#Last hour', '#Last day', 'Last read'];
 /** More than a tenant has metrics, so that the listed ones are among them. */
 const READS_LIMIT = 100_000;
 
@@ -36,14 +38,18 @@ function loadHistory(params: string, signal: AbortSignal): Promise<History> {
   return Promise.all(counted);
 }
 
-function Growth(props: { history: History | undefined; at: number; name: string }) {
-  const [now, then] = [0, props.at].map((at) => props.history?.[at]?.counts);
-  if (!now || !then) return <td class="value faint">?</td>;
-  const before = then.get(props.name) ?? 0;
-  const growth = (now.get(props.name) ?? 0) - before;
-  const sign = growth > 0 ? '+' : growth < 0 ? '−' : '';
+function Active(props: { counts: Map<string, number> | undefined; name: string }) {
+  if (!props.counts) return <td class="value faint">?</td>;
+  return <td class="value">{count(props.counts.get(props.name) ?? 0)}</td>;
+}
+
+/** Starts from the series in memory, because those that have ended still count for the limit. */
+function Growth(props: { then: Map<string, number> | undefined; name: string; inMemory: number }) {
+  if (!props.then) return <td class="value faint">?</td>;
+  const before = props.then.get(props.name) ?? 0;
+  const growth = props.inMemory - before;
   const tone = growth === 0 ? 'faint' : growth > before / 4 ? 'warn' : '';
-  return <td class={`value ${tone}`}>{sign + count(Math.abs(growth))}</td>;
+  return <td class={`value ${tone}`}>{difference(growth)}</td>;
 }
 
 function LastRead(props: { record: Reads['records'][number] | undefined }) {
@@ -77,12 +83,12 @@ export function Metrics(props: Props) {
   const isPartial = known?.some((it) => it.isPartial) || Boolean(reads.data?.warnings.length);
   const link = (name: string) =>
     selector
-      ? graphHref(tenant, `count by (job) (${metricSelector(name)})`)
+      ? graphHref(tenant, `count by (job) (${withEnded(metricSelector(name))})`)
       : href('cardinality', { tenant, selector: metricSelector(name) });
   return (
     <section class="panel metrics" aria-busy={history.busy || reads.busy}>
       <h2>Series by metric</h2>
-      <Grid headings={['Metric', '#Series', 'Share', '#Last hour', '#Last day', 'Last read']}>
+      <Grid headings={HEADINGS}>
         <tbody>
           {top.map(({ name, value }) => (
             <tr key={name}>
@@ -93,8 +99,9 @@ export function Metrics(props: Props) {
               <td title={`${count((value / total) * 100)}%`}>
                 <Meter share={value / total} />
               </td>
-              <Growth history={known} at={1} name={name} />
-              <Growth history={known} at={2} name={name} />
+              <Active counts={known?.[0]?.counts} name={name} />
+              <Growth then={known?.[1]?.counts} name={name} inMemory={value} />
+              <Growth then={known?.[2]?.counts} name={name} inMemory={value} />
               <LastRead record={reads.busy ? undefined : records.get(name)} />
             </tr>
           ))}
@@ -102,7 +109,8 @@ export function Metrics(props: Props) {
       </Grid>
       {top.length === 0 && <p class="nothing">No series in memory.</p>}
       <p class="faint">
-        Growth compares the series with a sample in the 5 minutes before each time.
+        Active series have a sample in the last 5 minutes. Growth is the series in memory minus
+        those that were active an hour or a day ago, so it includes churn.
         {reads.data && ` Reads are known since ${when(reads.data.statsCollectedSince * 1000)}.`}
         {isPartial && <span class="warn"> Growth and reads may be incomplete.</span>}
         {error && <span class="bad"> Growth or reads are missing: {error.message}</span>}

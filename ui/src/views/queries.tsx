@@ -4,10 +4,11 @@ import { useState } from 'preact/hooks';
 import { getJson } from '../api';
 import { Notice } from '../notices';
 import { asApiError } from '../panels';
-import { change, graphHref, href, param } from './address';
+import { change, href, param } from './address';
 import { count, size, span } from './figures';
 import { Choice, chosen, Frame, Grid, Missing, TenantField, Tile, type Coverage } from './parts';
 import { usePoll } from './poll';
+import { rerunHref } from './rerun';
 
 const REFRESH_MS = 5_000;
 const CANCEL_TIMEOUT_MS = 10_000;
@@ -38,6 +39,7 @@ interface Active extends Description {
   state: string;
   start: number | null;
   end: number | null;
+  step: number | null;
   durationSeconds: number;
   cpuSeconds: number;
   memoryBytes: number;
@@ -199,9 +201,7 @@ function Text(props: { of: Description; rangeMs: number; children?: string[] }) 
           </a>
         )}
         {isPromql && ' · '}
-        {isPromql && (
-          <a href={graphHref(tenants?.length === 1 ? tenants.join() : '', query)}>Run again</a>
-        )}
+        {isPromql && <a href={rerunHref(props.of, props.rangeMs)}>Run again</a>}
       </div>
     </td>
   );
