@@ -7,7 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tonic::{ConnectError, Status};
+use tokio::time::Instant;
+use tonic::{Code, ConnectError, Status};
 
 use crate::error::Result;
 use crate::options::{Channel, Dial};
@@ -20,11 +21,14 @@ const CHANNELS_MAX: usize = 2 * MEMBERS_MAX;
 /// or the node refused it at once, and then another attempt costs little.
 const QUICK_FAILURE_MAX: Duration = Duration::from_millis(100);
 
-/// Opens each channel when it is first used and keeps it.
+/// A channel is kept at least this long, so that a wrong address costs few handshakes.
+const KEPT_MIN: Duration = Duration::from_secs(1);
+
+/// Opens each channel when it is first used, and keeps it while it leads to the right node.
 #[derive(Debug)]
 pub struct Channels {
     dial: Arc<dyn Dial>,
-    open: Mutex<BTreeMap<String, Channel>>,
+    open: Mutex<BTreeMap<String, (Channel, Instant)>>,
 }
 
 impl Channels {
@@ -36,16 +40,34 @@ impl Channels {
     /// The channel to an address.
     pub fn get(&self, address: &str) -> Result<Channel> {
         let mut open = self.open.lock();
-        if let Some(channel) = open.get(address) {
+        if let Some((channel, _)) = open.get(address) {
             return Ok(channel.clone());
         }
         if open.len() >= CHANNELS_MAX {
             open.pop_first();
         }
         let channel = self.dial.channel(address)?;
-        open.insert(address.to_owned(), channel.clone());
+        open.insert(address.to_owned(), (channel.clone(), Instant::now()));
         Ok(channel)
     }
+
+    /// Makes the next call look the name up again and connect anew. Calls in flight go on.
+    pub fn forget(&self, address: &str) {
+        if journal::planted!("wrong-peer-is-kept") {
+            return;
+        }
+        let mut open = self.open.lock();
+        if open.get(address).is_some_and(|(_, opened)| opened.elapsed() >= KEPT_MIN) {
+            open.remove(address);
+        }
+    }
+}
+
+/// Whether a call may have reached another node than the one that it was for: one that belongs to
+/// another cluster or to none, or has another ID.
+pub fn may_be_of_wrong_node(status: &Status) -> bool {
+    status.source().is_none()
+        && matches!(status.code(), Code::FailedPrecondition | Code::Unavailable)
 }
 
 /// The error of the system that made a call fail, if it was one.

@@ -13,6 +13,7 @@ use tokio::task::JoinHandle;
 
 use crate::error::{ClusterError, Result};
 use crate::files::{FileHashes, MemberFiles};
+use crate::health::{Health, Shortages};
 use crate::lease::Lease;
 use crate::lease::shares::Needs;
 use crate::load::Load;
@@ -25,7 +26,9 @@ use crate::state::{
     MemberState, Part, Remains, Restore, Times,
 };
 use crate::status::Status;
-use crate::tasks::{asking, discovery, incarnation, leading, placing, reconciling, registration};
+use crate::tasks::{
+    asking, discovery, incarnation, leading, placing, probing, reconciling, registration,
+};
 use crate::wire::RPC_BYTES_MAX;
 
 /// A node's part in its cluster. Clones share it.
@@ -96,6 +99,7 @@ impl Cluster {
         tasks.push(tokio::spawn(incarnation));
         tasks.push(tokio::spawn(asking::run(self.membership.clone())));
         tasks.push(tokio::spawn(registration::run(self.membership.clone())));
+        tasks.push(tokio::spawn(probing::run(self.membership.clone())));
         tasks.push(tokio::spawn(leading::run(self.membership.clone())));
         tasks.push(tokio::spawn(reconciling::run(self.membership.clone())));
         tasks.push(tokio::spawn(placing::run(self.membership.clone())));
@@ -231,6 +235,16 @@ impl Cluster {
     /// This node's view of itself.
     pub fn status(&self) -> Status {
         Status::of(&self.membership)
+    }
+
+    /// The faults of all nodes, as far as this one knows them.
+    pub fn health(&self) -> Health {
+        self.membership.health()
+    }
+
+    /// Records what this node has run out of. All nodes learn it with the next heartbeats.
+    pub fn report_shortages(&self, shortages: Shortages) {
+        self.membership.reports.lock().shortages = shortages;
     }
 
     /// Records the files that this node runs with. The leader learns them with its next heartbeat.

@@ -15,6 +15,7 @@ use proto::NodeId;
 use tokio::time::Instant;
 
 use crate::files::FileHashes;
+use crate::health::Faults;
 use crate::options::WallClock;
 use crate::wire::{Grant, Heartbeat, HeartbeatReply, KnownTime, Reached};
 use shares::Shares;
@@ -53,7 +54,8 @@ struct LeaseState {
     compared: Option<(Instant, i64)>,
     time: Option<ClusterTime>,
     live: Arc<BTreeSet<NodeId>>,
-    is_clock_skewed: bool,
+    /// How far the wall clock was ahead of cluster time at the last grant.
+    clock_offset_ms: i64,
     shares: Option<Arc<Shares>>,
 }
 
@@ -78,7 +80,7 @@ impl Lease {
             compared: None,
             time: None,
             live: Arc::default(),
-            is_clock_skewed: false,
+            clock_offset_ms: 0,
             shares: None,
         };
         Lease { state: Arc::new(Mutex::new(state)), clock }
@@ -115,7 +117,18 @@ impl Lease {
 
     /// Whether this node's wall clock is more than [`CLOCK_SKEW_MS_MAX`] from the cluster's.
     pub fn is_clock_skewed(&self) -> bool {
-        self.state.lock().is_clock_skewed
+        self.clock_offset_ms().unsigned_abs() > CLOCK_SKEW_MS_MAX.unsigned_abs()
+    }
+
+    /// How far this node's wall clock is ahead of cluster time; negative if it is behind.
+    pub fn clock_offset_ms(&self) -> i64 {
+        self.state.lock().clock_offset_ms
+    }
+
+    /// Whether the lease is on hold before its end, as after a jump of the wall clock.
+    pub fn is_suspended(&self) -> bool {
+        let state = self.state.lock();
+        state.was_suspended && state.until.is_some_and(|until| Instant::now() < until)
     }
 
     /// What this node may use of the limits of the cluster while it has a lease. `None` before the
@@ -173,6 +186,7 @@ impl Lease {
             claims: None,
             is_unaware: false,
             load: None,
+            faults: Faults::default(),
         }
     }
 }
@@ -219,7 +233,7 @@ impl LeaseState {
             granted_ms = wall_ms;
         }
         self.time = Some(ClusterTime { granted_ms, at: now, floor_ms });
-        self.is_clock_skewed = wall_ms.abs_diff(grant.cluster_time_ms) > CLOCK_SKEW_MS_MAX as u64;
+        self.clock_offset_ms = wall_ms.saturating_sub(grant.cluster_time_ms);
         if *self.live != grant.live {
             self.live = Arc::new(grant.live.clone());
         }

@@ -13,6 +13,7 @@ use tokio::time::Instant;
 
 use crate::error::{ClusterError, Result};
 use crate::files::Files;
+use crate::health::{Health, Reports};
 use crate::identity::Identity;
 use crate::lease::Lease;
 use crate::lease::heartbeats::Progress;
@@ -60,6 +61,8 @@ pub struct Membership {
     pub needs: OnceLock<Arc<dyn Needs>>,
     /// The files that the nodes run with.
     pub files: Mutex<Files>,
+    /// What is wrong with the nodes.
+    pub(crate) reports: Mutex<Reports>,
     /// What this node holds.
     pub own_load: Mutex<Option<Arc<Load>>>,
     /// What all nodes hold, while this one leads.
@@ -135,6 +138,7 @@ impl Membership {
             progress: Mutex::default(),
             needs: OnceLock::new(),
             files: Mutex::default(),
+            reports: Mutex::default(),
             own_load: Mutex::default(),
             heard_loads: Mutex::default(),
             asked: Mutex::default(),
@@ -316,6 +320,7 @@ impl Membership {
                 claims: None,
                 is_unaware: true,
                 load,
+                faults: self.reports.lock().own(&self.lease),
             };
         }
         self.files.lock().reported.clone_from(&heartbeat.files);
@@ -326,7 +331,14 @@ impl Membership {
         // A restarted node knows the latest term only from its Raft log.
         self.lease.ignore_terms_before(stored_term);
         let reply = self.lease.take(&heartbeat, Instant::now(), wall_ms);
-        HeartbeatReply { reached, files, claims: self.claims(), load, ..reply }
+        self.reports.lock().reported = heartbeat.faults;
+        let faults = self.reports.lock().own(&self.lease);
+        HeartbeatReply { reached, files, claims: self.claims(), load, faults, ..reply }
+    }
+
+    /// The faults of all nodes, as far as this one knows them.
+    pub fn health(&self) -> Health {
+        self.reports.lock().health(self.node_id(), self.raft.state(), &self.lease)
     }
 
     /// The node's shares of limits, and what it needs now.

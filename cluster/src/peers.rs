@@ -14,7 +14,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tonic::Status;
 
-use crate::channels::Channels;
+use crate::channels::{Channels, may_be_of_wrong_node};
 use crate::identity::Identity;
 use crate::options::{Channel, Dial};
 use crate::state::{ClusterState, MEMBERS_MAX};
@@ -37,6 +37,8 @@ pub enum Method {
     Propose,
     /// Discovery and promises of founders.
     Discover,
+    /// The check of a link. It takes the connection for samples and queries.
+    Probe,
 }
 
 /// The other nodes' addresses and connections.
@@ -156,9 +158,16 @@ impl Peers {
         let answer = tokio::time::timeout(deadline, call).await;
         let answer = answer
             .map_err(|_| Status::deadline_exceeded(format!("{address} did not answer in time")))?;
-        let answer = answer.inspect_err(|status| self.identity.refused_by(to, status))?;
-        self.check_answer(to, &answer)?;
-        wire::decode(&answer.payload)
+        let answer = answer.inspect_err(|status| self.identity.refused_by(to, status));
+        let answer = answer.and_then(|answer| self.check_answer(to, &answer).map(|()| answer));
+        if answer.as_ref().is_err_and(may_be_of_wrong_node) {
+            self.channels_for(method).forget(address);
+        }
+        wire::decode(&answer?.payload)
+    }
+
+    fn channels_for(&self, method: Method) -> &Channels {
+        if method == Method::Probe { &self.data } else { &self.control }
     }
 
     async fn send(
@@ -167,7 +176,7 @@ impl Peers {
         address: &str,
         request: RaftMessage,
     ) -> Result<RaftMessage, Status> {
-        let channel = self.control.get(address);
+        let channel = self.channels_for(method).get(address);
         let channel = channel.map_err(|e| Status::unavailable(e.to_string()))?;
         let client = RaftClient::new(channel);
         let client = client.max_decoding_message_size(RPC_BYTES_MAX);
@@ -179,7 +188,7 @@ impl Peers {
             Method::InstallSnapshot => client.install_snapshot(request).await,
             Method::Heartbeat => client.heartbeat(request).await,
             Method::Propose => client.propose(request).await,
-            Method::Discover => client.discover(request).await,
+            Method::Discover | Method::Probe => client.discover(request).await,
         };
         Ok(answer?.into_inner())
     }

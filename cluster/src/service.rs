@@ -100,7 +100,11 @@ impl RaftService {
             return Err(Status::failed_precondition(text));
         }
         let caller = identity.check_caller(header)?;
-        let promised = self.answer_discover(caller, wire::decode(&message.payload)?).await?;
+        let question = wire::decode(&message.payload)?;
+        if let Discover::Probe(padding) = &question {
+            return self.answer(padding);
+        }
+        let promised = self.answer_discover(caller, question).await?;
         self.answer(&self.membership.discovered(caller, promised))
     }
 
@@ -122,7 +126,7 @@ impl RaftService {
                 let promised = self.membership.identity.promise_to(promise);
                 promised.map_err(|e| Status::unavailable(e.to_string()))
             }
-            Discover::Hello { .. } | Discover::Promise(_) => Ok(false),
+            Discover::Hello { .. } | Discover::Promise(_) | Discover::Probe(_) => Ok(false),
         }
     }
 

@@ -267,6 +267,11 @@ impl ClusterState {
         asking.map(|(_, member)| member.flush).chain(for_copies).max()
     }
 
+    /// A node as messages name it: by its name, or by its ID if it is not a member.
+    pub(crate) fn name_of(&self, id: NodeId) -> String {
+        self.members.get(&id).map_or_else(|| id.to_string(), |member| member.name.clone())
+    }
+
     /// Address of a member's gRPC edge.
     pub fn address_of(&self, id: NodeId) -> Option<&str> {
         self.members.get(&id).map(|m| m.address.as_str())

@@ -21,6 +21,7 @@ use std::time::Duration;
 use journal::planted;
 use proto::NodeId;
 
+use crate::evaluators::Outages;
 use crate::lease::heartbeats::Progress;
 use crate::options::Keeping;
 use crate::state::{
@@ -40,6 +41,8 @@ pub struct Known<'a> {
     pub progress: &'a Progress,
     /// Which nodes are silent, and since when.
     pub silence: &'a Silence,
+    /// The evaluators that were unreachable lately.
+    pub outages: &'a Outages,
     /// The nodes that vote.
     pub vote: &'a BTreeSet<NodeId>,
     /// Cluster time, milliseconds since 1970.
@@ -108,7 +111,7 @@ impl Known<'_> {
             self.silence.of(*id).is_none()
                 && (nodes.contains(id) || self.progress.versions.contains_key(id))
         });
-        let wanted: BTreeSet<NodeId> = wanted.collect();
+        let wanted = self.outages.choose(wanted.collect());
         (wanted != *nodes).then_some(Command::SetEvaluators { after: *since, nodes: wanted })
     }
 
@@ -308,4 +311,4 @@ fn is_in_bucket(state: &ClusterState, progress: &Progress, id: NodeId) -> bool {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

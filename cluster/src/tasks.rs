@@ -4,6 +4,7 @@
 //! - `registration` registers this node and updates its registration;
 //! - `incarnation` advances this node's incarnation and persists those of the others;
 //! - `asking` asks other nodes about what calls say;
+//! - `probing` checks this node's links to the others;
 //! - `leading` sends heartbeats with leases while this node leads;
 //! - `reconciling` chooses the voters while this node leads;
 //! - `placing` gives tenants their nodes while this node leads.
@@ -15,6 +16,7 @@ pub mod discovery;
 pub mod incarnation;
 pub mod leading;
 pub mod placing;
+pub mod probing;
 pub mod proposing;
 pub mod reconciling;
 pub mod registration;

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use tonic::Status;
 
 use crate::files::{FileHashes, MemberFiles};
+use crate::health::Faults;
 use crate::identity::{Promise, hex_cluster_id};
 use crate::lease::shares::{Claims, Shares};
 use crate::load::Load;
@@ -99,6 +100,9 @@ pub struct Heartbeat {
     /// The files that the members run with.
     #[serde(default)]
     pub files: MemberFiles,
+    /// What is wrong with the members, as they have reported it.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub faults: BTreeMap<NodeId, Faults>,
 }
 
 /// A lease on the agreed state.
@@ -140,6 +144,9 @@ pub struct HeartbeatReply {
     /// What it holds. Missing while it starts, and from older builds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub load: Option<Arc<Load>>,
+    /// What is wrong with it. Missing from releases up to 0.4.
+    #[serde(default, skip_serializing_if = "Faults::is_empty")]
+    pub faults: Faults,
 }
 
 /// What a node has done so far. All zero in answers of builds before version 1.
@@ -195,6 +202,9 @@ pub enum Discover {
     },
     /// Asks a node for its promise to be a founder.
     Promise(Promise),
+    /// Checks the link to a member, which sends the padding back. Releases up to 0.4 call it
+    /// unreadable, which also shows that the link works.
+    Probe(String),
 }
 
 /// Answer to a question of discovery.
@@ -262,6 +272,7 @@ mod tests {
             files: FileHashes::new(),
             is_unaware: false,
             load: None,
+            faults: Faults::default(),
         };
         let bytes = encode(&answer).unwrap();
         assert_eq!(decode::<HeartbeatReply>(&bytes).unwrap(), answer);

@@ -38,6 +38,7 @@ pub mod retention;
 pub mod root;
 mod routes;
 pub(crate) mod settings;
+mod shortages;
 mod supervisor;
 pub mod ticking;
 mod upload;

@@ -31,8 +31,8 @@ mod tenants;
 pub(crate) use activity::Reason;
 pub use labels::{
     ActorLabels, AlertmanagerLabels, BucketRequestLabels, EvaluationLabels, FileLabels,
-    HandlerLabels, JobLabels, KindLabels, ListenerLabels, LiveLabels, ReplicaLabels, RequestLabels,
-    ResultLabels, RingLabels, TenantLabels, WorkerLabels,
+    HandlerLabels, JobLabels, KindLabels, ListenerLabels, LiveLabels, PeerLabels, ReplicaLabels,
+    RequestLabels, ResultLabels, RingLabels, TenantLabels, WorkerLabels,
 };
 pub use process::{BudgetLabels, BuildLabels};
 pub(crate) use tenants::ShownLimits;
@@ -272,6 +272,11 @@ metrics! {
         plain("granary_head_appended_samples", "Samples appended to the head since start");
     lease_valid: Gauge = plain("granary_lease_valid", "1 if this node holds a lease");
     ready: Gauge = plain("granary_ready", "1 if this node is ready");
+    peer_unreachable: Family<PeerLabels, Gauge> =
+        plain("granary_peer_unreachable", "1 for each node that this one should reach, and cannot");
+    clock_offset: Gauge =
+        whole_seconds("granary_clock_offset", "How far this node's clock is ahead of cluster time");
+    disk_full: Gauge = plain("granary_disk_full", "1 while the journal has no space for samples");
     members_live: Gauge = plain("granary_members_live", "Members that are alive");
     members_drained: Gauge =
         plain("granary_members_drained", "Members that the cluster has removed after a drain");

@@ -311,8 +311,15 @@ impl Start {
         let querier = Arc::new(self.querier(&edges, edges.admission.clone()));
         let ruler = self.ruler(&edges, ingester.clone());
         let replica = edges.replica.clone();
-        let parts =
-            replication::Parts { links, settings: own, replica, owned, ingester: ingester.clone() };
+        let listeners = [self.listeners.http.clone(), self.listeners.write.clone()];
+        let parts = replication::Parts {
+            links,
+            listeners,
+            settings: own,
+            replica,
+            owned,
+            ingester: ingester.clone(),
+        };
         let actors = Actors::start(&services, readers.unwrap_or_default(), Some(parts)).await?;
         let reporter = self.reporter(&edges, ruler.clone());
         peer_service.report_with(reporter.clone());

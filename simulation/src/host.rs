@@ -31,6 +31,7 @@ use crate::world::disk::{CrashKind, Disk};
 use crate::world::duplication::Duplication;
 use crate::world::http::AckedEpochs;
 use crate::world::kv;
+use crate::world::links::Links;
 use crate::world::net::Network;
 use crate::world::threads::{Slowness, Tasks};
 
@@ -149,6 +150,7 @@ pub struct Host {
     pub key_value: kv::Store,
     pub clock: Clock,
     pub duplication: Duplication,
+    pub links: Links,
     pub acked_epochs: AckedEpochs,
     pub slowness: Slowness,
     bucket: Arc<dyn ObjectStore>,
@@ -191,6 +193,7 @@ impl Host {
             key_value: kv::Store::default(),
             clock: Clock::default(),
             duplication: Duplication::new(seed),
+            links: Links::default(),
             acked_epochs: AckedEpochs::default(),
             slowness: Slowness::new(machine.disk, machine.cold_disk),
             bucket,
@@ -361,6 +364,7 @@ impl Host {
         let network = Network {
             trace: self.trace.clone(),
             duplication: self.duplication.clone(),
+            links: self.links.clone(),
             acked_epochs: self.acked_epochs.clone(),
         };
         Env {

@@ -27,6 +27,7 @@ use crate::world::store::Store;
 
 mod alertmanager;
 mod clients;
+mod half_broken;
 mod judge;
 mod model;
 
@@ -50,10 +51,22 @@ enum Fault {
     /// The sender of what an alert reads is silent for much longer than `--rules.alert-wait`.
     SilentSender,
     DeadAlertmanager,
+    /// One shard of the sender of what is recorded stalls, for less than `--rules.record-wait`.
+    StalledShard,
+    /// Others can call a node, but it can call nobody.
+    NoCallsOut,
+    /// Only small calls pass between a node and the others.
+    SmallPackets,
+    /// A node's links are down and up for four seconds each.
+    Flapping,
+    /// A node restarts, and for some seconds its name leads to another one.
+    ReusedAddress,
+    /// One node is down, and the clock of another one is far behind.
+    SlowClockAndKill,
 }
 
 /// Each fault with its weight, and its shortest and longest time in seconds.
-const FAULTS: [(u64, (Fault, i64, i64)); 10] = [
+const FAULTS: [(u64, (Fault, i64, i64)); 16] = [
     (4, (Fault::Kill, 1, 50)),
     (2, (Fault::Stop, 6, 30)),
     (2, (Fault::Isolate, 3, 40)),
@@ -64,6 +77,12 @@ const FAULTS: [(u64, (Fault, i64, i64)); 10] = [
     (2, (Fault::LateSender, 15, 50)),
     (2, (Fault::SilentSender, 20, 120)),
     (2, (Fault::DeadAlertmanager, 20, 120)),
+    (2, (Fault::StalledShard, 20, 50)),
+    (2, (Fault::NoCallsOut, 40, 120)),
+    (2, (Fault::SmallPackets, 40, 120)),
+    (1, (Fault::Flapping, 40, 120)),
+    (1, (Fault::ReusedAddress, 10, 20)),
+    (2, (Fault::SlowClockAndKill, 40, 120)),
 ];
 
 struct Run {
@@ -204,15 +223,13 @@ impl Run {
                 self.alertmanagers.iter().for_each(|one| one.excuse(from_ms, until_ms));
                 return self.take_down(&hosts, length_ms);
             }
-            Fault::Isolate => {
-                let others = hosts.iter().filter(|other| other.name != host.name);
-                others
-                    .clone()
-                    .for_each(|other| self.fleet.sim.partition(&*host.name, &*other.name));
-                self.pass(length_ms)?;
-                others.for_each(|other| self.fleet.sim.repair(&*host.name, &*other.name));
-                return Ok(());
-            }
+            Fault::Isolate => return self.isolate(host, length_ms),
+            Fault::NoCallsOut => return self.block_calls(host, length_ms),
+            Fault::SmallPackets => return self.drop_large_packets(host, length_ms),
+            Fault::Flapping => return self.flap(host, length_ms),
+            Fault::ReusedAddress => return self.reuse_address(host, length_ms),
+            Fault::SlowClockAndKill => return self.slow_clock_and_kill(host, length_ms),
+            Fault::StalledShard => self.senders[0].stall_until(until_ms),
             Fault::SlowDisk => host.slowness.set(Duration::from_millis(300)),
             Fault::FullDisk => host.disk.fill(0),
             Fault::WrongClock => {

@@ -5,6 +5,7 @@ pub mod disk;
 pub mod duplication;
 pub mod http;
 pub mod kv;
+pub mod links;
 pub mod net;
 pub mod socket;
 pub mod store;

@@ -28,6 +28,7 @@ mod lists;
 mod prefix;
 mod s3;
 mod tls;
+mod trouble;
 mod variables;
 mod xml;
 mod yaml;
@@ -120,6 +121,7 @@ pub struct Bucket {
     secret_key_name: &'static str,
     /// If earlier releases misread the prefix: the store, and their name for the bucket.
     misread: Option<(TwoPrefixes, String)>,
+    reads: trouble::Reads,
 }
 
 impl ObjstoreConfig {
@@ -254,14 +256,26 @@ impl Bucket {
     /// Wraps an open store; `name` is for messages.
     pub fn from_store(store: Arc<dyn ObjectStore>, name: impl Into<String>) -> Bucket {
         let secret_key_name = "access_key and secret_key";
-        Bucket { store, name: name.into(), secret_key_name, misread: None }
+        Bucket {
+            store,
+            name: name.into(),
+            secret_key_name,
+            misread: None,
+            reads: Default::default(),
+        }
     }
 
     /// Tells `counter` of each request from now on.
     #[must_use]
     pub fn counted(self, counter: RequestCounter) -> Bucket {
-        let store = CountedStore { store: self.store, counter: Counter(counter) };
+        let reads = self.reads.clone();
+        let store = CountedStore { store: self.store, counter: Counter(counter), reads };
         Bucket { store: Arc::new(store), ..self }
+    }
+
+    /// Whether reads of a [counted](Bucket::counted) bucket hang, or have lately failed.
+    pub fn has_trouble(&self) -> bool {
+        self.reads.has_trouble()
     }
 
     /// The store. Its paths are relative to the configured prefix.

@@ -1,7 +1,9 @@
-//! Cluster time: the median of the voters' wall clocks. It never goes back and runs at most at
-//! twice real speed. Only if the clocks of all voters that answer agree on a later time for a
-//! minute, it jumps there: then the machines were suspended together.
+//! Cluster time: the median of the voters' wall clocks. Between two middle clocks it runs on at its
+//! own pace, so one wrong clock of two moves nothing. It never goes back and runs at most at twice
+//! real speed. Only if all clocks that count agree on a later time for a minute, it jumps there:
+//! then the machines were suspended together.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -14,6 +16,8 @@ const JUMP_MS_MAX: i64 = 24 * 60 * 60 * 1_000;
 const LOOK_PAUSE_MAX: Duration = Duration::from_secs(5);
 /// Most that clocks differ which agree, milliseconds.
 const AGREE_MS_MAX: i64 = 5_000;
+/// So many voters outvote one wrong clock by themselves.
+const OUTVOTING_MIN: usize = 3;
 
 /// Cluster time, as the leader computes it.
 #[derive(Clone, Copy, Debug, Default)]
@@ -36,23 +40,43 @@ impl ClusterClock {
 
     /// Cluster time now, given the voters' clocks as of now. Without any clock it stops.
     pub fn advance(&mut self, now: Instant, clocks_ms: &mut [i64]) -> Option<i64> {
-        let time = match (self.last, median(clocks_ms)) {
-            (None, median) => median?,
-            (Some((last, _)), None) => last,
-            (Some((last, at)), Some(median)) => {
+        self.advance_among(now, clocks_ms, &[])
+    }
+
+    /// The same, given also the clocks of the nodes that do not vote. They can keep fewer than
+    /// three voters from moving the time, but never move it themselves.
+    pub(crate) fn advance_among(
+        &mut self,
+        now: Instant,
+        voters_ms: &mut [i64],
+        others_ms: &[i64],
+    ) -> Option<i64> {
+        let (time, at) = match (self.last, middle(voters_ms)) {
+            (None, middle) => (*middle?.start(), now),
+            (Some((last, _)), None) => (last, now),
+            (Some((last, at)), Some(of_voters)) => {
                 let pause = now.saturating_duration_since(at);
                 if pause > LOOK_PAUSE_MAX {
                     self.agree_since = None;
                 }
-                let passed = i64::try_from(pause.as_millis()).unwrap_or(i64::MAX);
-                let latest = last.saturating_add(passed.saturating_mul(2));
-                match self.must_jump(now, latest, clocks_ms) {
-                    true => median,
-                    false => median.clamp(last, latest),
+                let mut all = voters_ms.to_vec();
+                if all.len() < OUTVOTING_MIN {
+                    all.extend(others_ms);
                 }
+                let of_all = middle(&mut all)?;
+                let passed = i64::try_from(pause.as_millis()).unwrap_or(i64::MAX);
+                let wanted = last.saturating_add(passed).clamp(
+                    *of_voters.start().min(of_all.start()),
+                    *of_voters.end().max(of_all.end()),
+                );
+                let latest = last.saturating_add(passed.saturating_mul(2));
+                let must_jump = self.must_jump(now, latest, &all);
+                // The fraction of a millisecond counts next time, or the time would fall behind.
+                let at = now.min(at + Duration::from_millis(passed.unsigned_abs()));
+                (if must_jump { wanted } else { wanted.clamp(last, latest) }, at)
             }
         };
-        self.last = Some((time, now));
+        self.last = Some((time, at));
         self.is_running = true;
         Some(time)
     }
@@ -74,15 +98,17 @@ impl ClusterClock {
     }
 }
 
-/// The middle value; of two middle ones the lower.
-fn median(values: &mut [i64]) -> Option<i64> {
+/// Sorts the values. Returns the middle one, or the range between the two middle ones.
+fn middle(values: &mut [i64]) -> Option<RangeInclusive<i64>> {
     values.sort_unstable();
     let last = values.len().checked_sub(1)?;
-    let mut middle = last / 2;
     if journal::planted!("latest-clock-wins") {
-        middle = last;
+        return Some(values[last]..=values[last]);
     }
-    values.get(middle).copied()
+    if journal::planted!("slower-of-two-clocks-wins") {
+        return Some(values[last / 2]..=values[last / 2]);
+    }
+    Some(values[last / 2]..=values[last.div_ceil(2)])
 }
 
 #[cfg(test)]
@@ -98,7 +124,7 @@ mod tests {
         assert_eq!(clock.advance(start, &mut []), None);
         for (second, clocks, expected) in [
             (0, vec![100_000, 5_000_000, 101_000], 101_000), // one wild clock does not matter
-            (1, vec![101_000, 102_000], 101_000),            // the lower of two
+            (1, vec![100_000, 101_000], 101_000),            // not beyond the later of two
             (2, vec![50_000, 50_000, 50_000], 101_000),      // stepped back: it stops
             (3, vec![104_000], 103_000),                     // at most two seconds a second
             (4, vec![104_000], 104_000),
@@ -108,6 +134,33 @@ mod tests {
             let mut clocks = clocks;
             let now = start + Duration::from_secs(second);
             assert_eq!(clock.advance(now, &mut clocks), Some(expected), "at {second} s");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn one_wrong_clock_moves_nothing_however_few_voters_are_left() {
+        for offset_ms in [-840_000, 840_000] {
+            // The offsets of the voters and of the other nodes.
+            let table: [(&[i64], &[i64]); 5] = [
+                (&[0, offset_ms], &[]),
+                (&[offset_ms], &[0]),
+                (&[0], &[offset_ms]),
+                (&[0], &[offset_ms, offset_ms]),
+                (&[0, 0, offset_ms, offset_ms], &[]),
+            ];
+            for (voters, others) in table {
+                let start = Instant::now();
+                let mut clock = ClusterClock::default();
+                clock.advance(start, &mut [1_000_000; 3]);
+                for round in 1..1_000 {
+                    let passed = Duration::from_micros(round * 1_000_700);
+                    let true_ms = 1_000_000 + passed.as_millis() as i64;
+                    let [mut voters_ms, others_ms] = [voters, others]
+                        .map(|all| Vec::from_iter(all.iter().map(|ms| true_ms + ms)));
+                    let time = clock.advance_among(start + passed, &mut voters_ms, &others_ms);
+                    assert_eq!(time, Some(true_ms), "{voters:?} and {others:?} in round {round}");
+                }
+            }
         }
     }
 

@@ -189,6 +189,7 @@ impl Heartbeats {
                 applied: self.required,
                 incarnations: BTreeMap::new(),
                 files: MemberFiles::default(),
+                faults: BTreeMap::new(),
             };
             heartbeats.push((*id, heartbeat));
         }
@@ -269,10 +270,12 @@ impl Heartbeats {
 
     fn time(&mut self, now: Instant, voters: &Voters) -> Option<i64> {
         let voters = voters.all();
-        let heard = voters.iter().filter_map(|id| self.heard.get(id));
-        let recent = heard.filter(|heard| heard.round + 2 > self.round);
-        let mut clocks: Vec<i64> = recent.map(|heard| heard.wall_ms_at(now)).collect();
-        self.clock.advance(now, &mut clocks)
+        let recent = self.heard.iter().filter(|(_, heard)| heard.round + 2 > self.round);
+        let [mut voters_ms, others_ms] = [true, false].map(|votes| {
+            let some = recent.clone().filter(|(id, _)| voters.contains(id) == votes);
+            Vec::from_iter(some.map(|(_, heard)| heard.wall_ms_at(now)))
+        });
+        self.clock.advance_among(now, &mut voters_ms, &others_ms)
     }
 
     /// Nodes that answered within `down_after`, or are in the grace period after an election.

@@ -55,6 +55,7 @@ fn bare(term: u64, round: u64) -> Heartbeat {
         applied: 0,
         incarnations: BTreeMap::new(),
         files: MemberFiles::default(),
+        faults: BTreeMap::new(),
     }
 }
 
@@ -93,6 +94,7 @@ fn answer(wall_ms: i64) -> HeartbeatReply {
         claims: None,
         is_unaware: false,
         load: None,
+        faults: Faults::default(),
     }
 }
 
@@ -227,7 +229,7 @@ async fn while_voters_change_leases_need_a_majority_of_the_old_ones_too() {
     }
 }
 
-/// Of two voters' clocks the lower counts, which may be one that is far behind.
+/// Without a known time the lower of two clocks counts, which may be far behind.
 #[tokio::test(start_paused = true)]
 async fn a_leader_that_knows_no_time_goes_on_from_what_another_node_knows() {
     let mut leases = three_leases();

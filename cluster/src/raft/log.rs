@@ -149,7 +149,7 @@ impl RaftLog {
         let recovered =
             self.shared.lost_through.lock().take_if(|lost_through| last >= Some(*lost_through));
         if let Some(lost_through) = recovered {
-            tracing::info!(?lost_through, "the Raft log has recovered its lost entries");
+            tracing::info!(%lost_through, "the Raft log has recovered its lost entries");
         }
     }
 
@@ -181,6 +181,7 @@ impl RaftLog {
     /// Waits until the journal up to `end` and then the mark are on disk. On a full disk it waits
     /// for space: the other nodes go on meanwhile.
     async fn commit(&self, end: Position, mark: Mark) -> io::Result<()> {
+        let mut is_logged = false;
         loop {
             let shared = self.shared.clone();
             let mark = mark.clone();
@@ -193,7 +194,9 @@ impl RaftLog {
             if !self.waits_for_space {
                 return Err(io::Error::other(JournalError::NoSpace(cause)));
             }
-            tracing::error!(%cause, "Raft waits for space on the disk");
+            if !std::mem::replace(&mut is_logged, true) {
+                tracing::error!(%cause, "Raft waits for space on the disk");
+            }
             tokio::time::sleep(FULL_DISK_RETRY).await;
         }
     }
@@ -220,7 +223,7 @@ fn open_journal(
 ) -> Result<Journal> {
     match (&replayed.lost_through, replayed.must_rewrite) {
         (Some(lost_through), _) => tracing::error!(
-            last = ?replayed.log.last(), ?lost_through,
+            %lost_through,
             "the Raft log is damaged and lost entries; a leader has to send them again"
         ),
         (None, true) => tracing::warn!("the end of the Raft log was torn; it is written anew"),

@@ -198,11 +198,14 @@ impl RaftStateMachine<TypeConfig> for Arc<Machine> {
     async fn install_snapshot(&mut self, _: &SnapshotMeta, data: SnapshotData) -> io::Result<()> {
         let applied = Applied::decode(data.get_ref())?;
         check_version(&applied)?;
+        let mut is_logged = false;
         while let Err(error) = self.write_snapshot(applied.clone()).await {
             if !is_shortage(&error) {
                 return Err(error);
             }
-            tracing::error!(%error, "Raft waits for space on the disk");
+            if !std::mem::replace(&mut is_logged, true) {
+                tracing::error!(%error, "Raft waits for space on the disk");
+            }
             tokio::time::sleep(FULL_DISK_RETRY).await;
         }
         self.publish(applied);

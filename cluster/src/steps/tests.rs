@@ -33,6 +33,11 @@ fn registration(hashring: &str, id: u64, name: &str, ack_copies: u32) -> Registr
     }
 }
 
+/// Three nodes with W copies; the ring is in use.
+pub(crate) fn state_with_copies(ack_copies: u32) -> ClusterState {
+    Play::new(ack_copies).state
+}
+
 /// A cluster whose nodes know, have listed and have uploaded everything, unless a test says
 /// otherwise.
 struct Play {
@@ -137,6 +142,7 @@ impl Play {
             state: &self.state,
             progress: &progress,
             silence: &self.silence,
+            outages: &Outages::default(),
             vote: &self.vote,
             now_ms: self.now_ms,
             replace_after: Duration::from_secs(600),

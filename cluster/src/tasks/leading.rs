@@ -77,15 +77,18 @@ async fn lead_term(membership: &Arc<Membership>, term: u64) {
         let granted = heartbeats.iter().any(|(_, heartbeat)| heartbeat.grant.is_some());
         let incarnations = news.next(membership.identity.incarnations());
         let files = membership.files.lock().report(&nodes);
+        let faults = membership.reports.lock().report(&membership.lease.live());
         membership.heard_loads.lock().retain(|id, _| nodes.contains(id));
         for (id, mut heartbeat) in heartbeats {
             heartbeat.incarnations.clone_from(&incarnations);
             heartbeat.files.clone_from(&files);
+            heartbeat.faults.clone_from(&faults);
             send(membership, &leader, id, heartbeat);
         }
         wait(membership, &leader, &voters, granted).await;
     }
     membership.heard_loads.lock().clear();
+    membership.reports.lock().heard.clear();
 }
 
 /// Whether a node that is about to be removed still gets a lease. A voter first hands over its
@@ -139,6 +142,7 @@ fn send(
     if id == membership.node_id() {
         let answer = membership.take_heartbeat(id, &heartbeat);
         membership.heard_loads.lock().insert(id, answer.load.clone());
+        membership.reports.lock().heard.insert(id, answer.faults.clone());
         return leader.lock().hear(id, round, Instant::now(), &answer);
     }
     let Some(to) = membership.address_of(id) else { return };
@@ -153,6 +157,7 @@ fn send(
                 leader.lock().hear(id, round, Instant::now(), &answer);
                 membership.files.lock().heard.insert(id, answer.files);
                 membership.heard_loads.lock().insert(id, answer.load);
+                membership.reports.lock().heard.insert(id, answer.faults);
             }
             Ok(answer) => tracing::info!(term = answer.term, "a node knows a later leader"),
             Err(status) => tracing::debug!(node = %id, error = status.message(), "no answer"),

@@ -9,12 +9,14 @@ use proto::NodeId;
 use tokio::time::Instant;
 
 use crate::error::Result;
+use crate::evaluators::Outages;
 use crate::lease::heartbeats::Progress;
 use crate::membership::Membership;
 use crate::raft::Written;
 use crate::state::{Answer, Change, ClusterState, Command, Member, MemberState, Role, Secret};
 use crate::steps::Known;
 use crate::voters::{self, Candidate, Fitness, Silence};
+use crate::wording;
 
 /// Time in which each node should list the bucket.
 const LISTING_MAX: Duration = Duration::from_secs(60);
@@ -22,14 +24,18 @@ const LISTING_MAX: Duration = Duration::from_secs(60);
 /// Makes a step twice in a heartbeat while this node leads.
 pub async fn run(membership: Arc<Membership>) {
     let mut silence = Silence::default();
+    let mut outages = Outages::default();
     let mut delay = Delay::default();
     loop {
-        let members = membership.raft.state().members.keys().copied().collect();
+        let state = membership.raft.state();
+        let members = state.members.keys().copied().collect();
         let lease = &membership.lease;
         let live = lease.valid().then(|| lease.live());
         silence.update(&members, live.as_deref());
+        outages.update(&state, |id| silence.of(id).is_some(), membership.health().cut_off());
+        membership.reports.lock().unsteady = outages.unsteady();
         if membership.raft.leading().is_some() {
-            step(&membership, &silence).await;
+            step(&membership, &silence, &outages).await;
             delay.tell(&membership);
         }
         tokio::time::sleep(membership.options.timings.heartbeat / 2).await;
@@ -64,11 +70,11 @@ impl Delay {
     }
 }
 
-async fn step(membership: &Membership, silence: &Silence) {
+async fn step(membership: &Membership, silence: &Silence, outages: &Outages) {
     if membership.raft.state().cluster_id.is_none() {
         return found(membership).await;
     }
-    let view = View::of(membership, silence);
+    let view = View::of(membership, silence, outages);
     if let Err(error) = view.correct(membership).await {
         tracing::info!(%error, "the members of the Raft group are not changed yet");
     }
@@ -90,6 +96,7 @@ struct View<'a> {
     me: NodeId,
     state: Arc<ClusterState>,
     silence: &'a Silence,
+    outages: &'a Outages,
     /// Whether the leader hears a quorum. Without one it does not know which nodes are silent.
     has_lease: bool,
     follow: BTreeSet<NodeId>,
@@ -101,7 +108,7 @@ struct View<'a> {
 }
 
 impl View<'_> {
-    fn of<'a>(membership: &Membership, silence: &'a Silence) -> View<'a> {
+    fn of<'a>(membership: &Membership, silence: &'a Silence, outages: &'a Outages) -> View<'a> {
         let raft = &membership.raft;
         let state = raft.state();
         let progress = membership.progress();
@@ -111,6 +118,7 @@ impl View<'_> {
             progress,
             state,
             silence,
+            outages,
             has_lease: membership.lease.valid(),
             follow: raft.nodes().into_keys().collect(),
             vote: raft.voters().all(),
@@ -125,14 +133,14 @@ impl View<'_> {
         for id in self.state.members.keys().filter(|id| self.should_follow(**id)) {
             let address = self.state.address_of(*id).unwrap_or_default();
             raft.add_learner(*id, address).await?;
-            tracing::info!(node = %id, "follows the log");
+            tracing::info!(node = %id, "{} now receives the Raft log", self.state.name_of(*id));
         }
         // Founders vote before they are registered, but they become candidates only then.
         if !self.has_lease || !self.state.is_complete() {
             return Ok(());
         }
         if let Some(command) = self.next_step(membership) {
-            tracing::info!(%command, "the next step of a member");
+            tracing::info!("{}", wording::step(&self.state, &command));
             if let Written::Applied { answer: Answer::Done, .. } = raft.write(command).await {
                 return Ok(());
             }
@@ -140,14 +148,15 @@ impl View<'_> {
         let wanted = voters::choose(&self.candidates());
         if !raft.voters().are(&wanted) && self.is_quorum_live(&wanted) {
             raft.set_voters(&wanted).await?;
-            tracing::info!(?wanted, "vote from now on");
+            tracing::info!("the voters are now {}", wording::nodes(&self.state, &wanted));
             return Ok(());
         }
         let gone: BTreeSet<_> =
             self.follow.difference(&wanted).copied().filter(|id| self.is_gone(*id)).collect();
         if !gone.is_empty() {
             raft.remove_learners(&gone).await?;
-            tracing::info!(?gone, "no longer follow the log");
+            let nodes = wording::nodes(&self.state, &gone);
+            tracing::info!("the Raft log is no longer sent to {nodes}");
         }
         Ok(())
     }
@@ -184,6 +193,7 @@ impl View<'_> {
             state: &self.state,
             progress: &self.progress,
             silence: self.silence,
+            outages: self.outages,
             vote: &self.vote,
             now_ms,
             replace_after: options.timings.replace_after,

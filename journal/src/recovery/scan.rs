@@ -256,7 +256,8 @@ impl<'a> Scan<'a> {
             last: next.previous(),
             maybe_unsynced: false,
         };
-        warn!(?damage, "journal frames are damaged");
+        let Damage { segment, offset, bytes, .. } = damage;
+        warn!(segment, offset, bytes, "journal frames are damaged");
         self.recovery.damaged.push(damage);
     }
 

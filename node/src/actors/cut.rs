@@ -150,7 +150,7 @@ async fn cut_due(services: &Services, now_ms: i64) -> usize {
             // The other parts must not stay in memory because of this one.
             Err(error) => {
                 services.metrics.cut_failures.inc();
-                tracing::error!(?due, %error, "a part could not be cut; it is tried again");
+                tracing::error!(%error, "samples could not be written to a block; this is retried");
             }
         }
     }

@@ -181,7 +181,7 @@ pub(super) async fn lead(
             None if state.bucket().is_some() => return Ok(()),
             None => {}
         }
-        tracing::info!(?ids, "the time to undo deletions of series is over");
+        tracing::info!(ids = ids.join(","), "the time to undo deletions of series is over");
         propose(services, DeletionChange::Finalize { ids, time_ms }).await;
     }
     let node = cluster.node_id();

@@ -183,7 +183,7 @@ pub(super) async fn cut(parts: &mut Vec<PartId>, services: &Services) {
         let head = &services.head;
         if let Err(error) = services.blocks.cut(head, due, now_ms, pause(services)).await {
             services.metrics.cut_failures.inc();
-            tracing::error!(?due, %error, "a part could not be cut; it is tried again");
+            tracing::error!(%error, "samples could not be written to a block; this is retried");
             parts.push(id);
         }
     }

@@ -69,6 +69,8 @@ impl Actor for JournalActor {
 
 /// Time between two attempts to write while the disk is full.
 const FULL_DISK_RETRY: Duration = Duration::from_millis(200);
+/// Time between two log lines about a full disk.
+const FULL_DISK_LOG_EVERY: Duration = Duration::from_secs(60);
 /// Shortest time between two attempts to prepare a segment, for when there is no space for it.
 const PREPARE_EVERY: Duration = Duration::from_secs(1);
 /// Pause between two pieces of a new segment: long enough for some fsyncs of the journal, which
@@ -87,6 +89,7 @@ impl Driver {
     async fn run(&self) -> Option<String> {
         let journal = self.head.journal();
         let mut prepare_from = Instant::now();
+        let mut logged: Option<Instant> = None;
         while journal.wait_staged().await {
             match journal.commit() {
                 Ok(_) if journal.is_prepared() || Instant::now() < prepare_from => {}
@@ -95,7 +98,10 @@ impl Driver {
                     self.prepare();
                 }
                 Err(JournalError::NoSpace(cause)) => {
-                    tracing::error!(%cause, "the disk is full: writes are refused until it is not");
+                    if logged.is_none_or(|at| at.elapsed() >= FULL_DISK_LOG_EVERY) {
+                        logged = Some(Instant::now());
+                        tracing::error!(%cause, "the disk is full, so this node refuses writes");
+                    }
                     tokio::time::sleep(FULL_DISK_RETRY).await;
                 }
                 Err(error) => return Some(error.to_string()),

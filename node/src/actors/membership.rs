@@ -13,6 +13,7 @@ use crate::blocks::Blocks;
 use crate::blocks::listings::Listings;
 use crate::readiness::Readiness;
 use crate::tenants::hashrings_file::HashringsFile;
+use crate::write::outcome::SUSPENDED;
 
 /// Time between two checks.
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
@@ -84,6 +85,14 @@ impl Actor for MembershipActor {
 fn without_lease(cluster: &Cluster, state: &ClusterState) -> String {
     let status = cluster.status();
     let own = state.members.get(&cluster.node_id());
+    if cluster.lease().is_suspended() {
+        return SUSPENDED.to_owned();
+    }
+    let unreachable = cluster.health().unreachable();
+    let links = match unreachable.is_empty() {
+        true => String::new(),
+        false => format!("; it cannot reach {}", unreachable.join(", ")),
+    };
     let hint = match status.is_log_recovering {
         true => "; the Raft log is damaged, a leader has to send again what it lost",
         false if own.is_some_and(|own| own.state == MemberState::Leaving) => {
@@ -94,7 +103,7 @@ fn without_lease(cluster: &Cluster, state: &ClusterState) -> String {
         }
         false => "",
     };
-    format!("no lease from a leader yet ({}){hint}", status.phase.as_str())
+    format!("no lease from a leader yet ({}){links}{hint}", status.phase.as_str())
 }
 
 /// Why the cluster may lose no other disk yet, as far as it concerns this node: it does not take
@@ -189,8 +198,14 @@ impl State {
         if !lease.valid() {
             return Some(without_lease(cluster, &state));
         }
+        let health = cluster.health();
         if lease.is_clock_skewed() {
-            return Some("this node's clock is more than 30 s off the cluster's".to_owned());
+            let own = "this node's clock is more than 30 s off the cluster's";
+            let of_all = health.why_time_is_uncertain();
+            return Some(of_all.map_or_else(|| own.to_owned(), |why| format!("{own}; {why}")));
+        }
+        if let Some(reason) = health.why_cut_off() {
+            return Some(reason);
         }
         if let Some(reason) = unfinished_step(cluster) {
             return Some(reason);

@@ -12,12 +12,14 @@ use super::placement::PlacementActor;
 use super::recounting::RecountingActor;
 use super::routes::RoutesActor;
 use super::settings::SettingsActor;
+use super::shortages::ShortagesActor;
 use super::supervisor::{Policy, Supervisor};
 use super::upload::Upload;
 use super::{Services, cut};
 use crate::error::NodeError;
 use crate::peer::links::Links;
 use crate::read::sources::LocalReplica;
+use crate::server::serving::HttpListener;
 use crate::write::Ingester;
 use crate::write::ownership::OwnedQuota;
 
@@ -27,6 +29,7 @@ const POLICY: Policy = Policy { actor: "replication", restarts_max: Some(20) };
 /// What a whole node gives its replication actor.
 pub(crate) struct Parts {
     pub links: Links,
+    pub listeners: [Arc<dyn HttpListener>; 2],
     pub settings: NodeSettings,
     pub replica: Arc<dyn LocalReplica>,
     pub owned: Arc<OwnedQuota>,
@@ -55,7 +58,8 @@ impl Replication {
         supervisor.add("membership", move || (MembershipActor, arguments.clone())).await?;
         let arguments = cut::Arguments::new(services, upload);
         supervisor.add("flush", move || (FlushActor, arguments.clone())).await?;
-        let Some(Parts { links, settings: own, replica, owned, ingester }) = parts else {
+        let Some(Parts { links, listeners, settings: own, replica, owned, ingester }) = parts
+        else {
             return Ok(Replication { supervisor, links: None });
         };
         let Services { cluster, blocks, fatal, hashrings_file, .. } = services.clone();
@@ -63,6 +67,8 @@ impl Replication {
         supervisor.add("routes", move || (worker.clone(), ())).await?;
         let worker = SettingsActor { cluster, blocks, own, hashrings_file, fatal };
         supervisor.add("settings", move || (worker.clone(), ())).await?;
+        let worker = ShortagesActor { services: services.clone(), listeners };
+        supervisor.add("shortages", move || (worker.clone(), ())).await?;
         if let Some(ingester) = ingester {
             let quota = ingester.quota.clone();
             let worker = PlacementActor { services: services.clone(), quota, replica };

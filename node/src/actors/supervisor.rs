@@ -179,7 +179,13 @@ impl SupervisorActor {
             return;
         }
         let pause = BACKOFF_MAX.min(BACKOFF_MIN * (1 << earlier.min(16)));
-        tracing::error!(actor, worker = name, error, ?pause, "actor failed; it is started again");
+        tracing::error!(
+            actor,
+            worker = name,
+            error,
+            pause_ms = pause.as_millis() as u64,
+            "actor failed; it is started again"
+        );
         myself.send_after(pause, move || Message::Restart(worker));
     }
 }

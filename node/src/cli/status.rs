@@ -25,6 +25,8 @@ struct Status {
     routes: Option<Routes>,
     #[serde(default)]
     refused_files: BTreeMap<String, String>,
+    #[serde(default)]
+    warnings: Vec<String>,
 }
 
 #[derive(Deserialize)]
@@ -152,7 +154,8 @@ fn facts(status: &Status) -> String {
     let of_routes = routes.as_ref().and_then(|routes| Some(("warning", routes.waits.clone()?)));
     let of_files = refused_files(status).chain(different_files(&cluster.members));
     let of_files = of_files.map(|text| ("warning", text));
-    let lines = facts.into_iter().chain(warnings).chain(of_routes).chain(of_files);
+    let of_nodes = status.warnings.iter().map(|text| ("warning", text.clone()));
+    let lines = facts.into_iter().chain(of_nodes).chain(warnings).chain(of_routes).chain(of_files);
     lines.map(|(name, value)| format!("{name:14}{}\n", printable(&value))).collect()
 }
 
@@ -225,6 +228,7 @@ mod tests {
             "files":{"users":"1a2b3c4d","limits":"none"}}]},
             "head":{"series":12,"samples_appended":345},"blocks":{"local":2,"unshipped":1},
             "bucket":{"blocks":7,"listed_seconds_ago":5,"error":"no route"},
+            "warnings":["granary-0 cannot reach granary-1"],
             "hashrings":{"h0":{"takes_writes":false,"problems":["too few"]}}}"#,
         )
         .expect("valid");
@@ -240,6 +244,7 @@ mod tests {
              head          12 series, 345 samples appended\n\
              blocks        2 local, 1 not in the bucket yet\n\
              bucket        7 blocks, listed 5 s ago: no route\n\
+             warning       granary-0 cannot reach granary-1\n\
              warning       hashring h0: too few\n\
              \n\
              NODE  NAME       ADDRESS  HASHRING  STATE  LIVE  USERS     LIMITS  SECRET\n\

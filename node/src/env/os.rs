@@ -58,6 +58,10 @@ pub(super) const PREFACE_TIMEOUT: Duration = Duration::from_secs(5);
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 /// Time limit for connecting to a node whose addresses are known.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_000);
+/// A connection that is idle for so long gets a ping.
+const PING_AFTER: Duration = Duration::from_secs(2);
+/// Time limit for that ping. A dead connection is thus replaced well within a lease.
+const PING_TIMEOUT: Duration = Duration::from_secs(4);
 /// Bytes of one answer that a node may send ahead. Acks and heartbeats queue behind them.
 const ANSWER_WINDOW_BYTES: u32 = 512 << 10;
 /// The same for all answers together. It is so large that answers which nobody reads now never
@@ -158,8 +162,8 @@ impl Dial for TlsDial {
         // All threads share a channel, so its tasks must not end with an HTTP worker's runtime.
         let _runtime = self.handle.enter();
         let channel = endpoint
-            .http2_keep_alive_interval(Duration::from_secs(5))
-            .keep_alive_timeout(Duration::from_secs(5))
+            .http2_keep_alive_interval(PING_AFTER)
+            .keep_alive_timeout(PING_TIMEOUT)
             .keep_alive_while_idle(true)
             .initial_stream_window_size(ANSWER_WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)

@@ -16,7 +16,9 @@ use super::overview::OverviewEdge;
 use crate::blocks::Blocks;
 use crate::config::millis;
 use crate::env::LoadedFiles;
-use crate::metrics::{FileLabels, ListenerLabels, LiveLabels, Metrics, ReplicaLabels, RingLabels};
+use crate::metrics::{
+    FileLabels, ListenerLabels, LiveLabels, Metrics, PeerLabels, ReplicaLabels, RingLabels,
+};
 use crate::read::sources::LocalReplica;
 use crate::readiness::Readiness;
 use crate::tenants::hashrings_file::HashringsFile;
@@ -171,7 +173,10 @@ async fn status(request: HttpRequest, edge: web::Data<AdminEdge>) -> HttpRespons
     let rings: BTreeMap<_, _> = rings.map(|ring| (&ring.name, view.health(ring))).collect();
     let kept_since_ms = edge.blocks.local().kept_since_ms();
     let lease_left = lease.until().map(|until| until.saturating_duration_since(Instant::now()));
+    let mut warnings = edge.cluster.health().warnings();
+    warnings.extend(edge.blocks.shipping().and_then(|shipping| shipping.listings().warning()));
     HttpResponse::Ok().json(json!({
+        "warnings": warnings,
         "hashrings": rings,
         "refused_files": files::refused(&request, &edge),
         "routes": edge.hashrings_file.routes().map(|_| {
@@ -238,6 +243,11 @@ impl AdminEdge {
         });
         self.metrics.bucket_contested.set(is_contested.into());
         self.metrics.lease_valid.set(i64::from(lease.valid()));
+        self.metrics.clock_offset.set(lease.clock_offset_ms() / 1000);
+        self.metrics.peer_unreachable.clear();
+        for peer in self.cluster.health().unreachable() {
+            self.metrics.peer_unreachable.get_or_create(&PeerLabels { peer }).set(1);
+        }
         self.metrics.raft_log_recovering.set(i64::from(self.cluster.status().is_log_recovering));
         self.metrics.raft_log_recovering_deprecated.set(self.metrics.raft_log_recovering.get());
         let view = ClusterView::of(&self.cluster);

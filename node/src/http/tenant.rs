@@ -75,9 +75,9 @@ pub(super) fn report_ignored(
     let handler = handler_of(request.method(), request.path());
     metrics.ignored_tenant_headers.get_or_create(&HandlerLabels { handler }).inc();
     if metrics.is_log_due("ignored tenant header") {
-        let address = request.peer_addr();
+        let address = request.peer_addr().map(tracing::field::display);
         tracing::warn!(
-            ?address,
+            address,
             handler,
             "the header {ignored} is ignored: only {header} names the tenant \
              (--receive.tenant-header)"

@@ -80,6 +80,14 @@ pub struct LiveLabels {
     pub live: bool,
 }
 
+/// Labels of another node.
+#[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
+#[non_exhaustive]
+pub struct PeerLabels {
+    /// Its name.
+    pub peer: String,
+}
+
 /// Labels of a kind of file that all nodes need alike.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 pub struct FileLabels {

@@ -151,10 +151,12 @@ fn judge_ring(
             None => lacking.push(format!("{} (it was not asked)", view.name_of(*node))),
         }
     }
-    let remedy = if domains.count(ring.lost.iter().copied()) < ring.ack_copies.max(1) {
-        "bring them back".to_owned()
-    } else {
+    let remedy = if domains.count(ring.lost.iter().copied()) >= ring.ack_copies.max(1) {
         format!("`granary ring accept-loss {}` ends this warning", ring.name)
+    } else if ring.nodes.iter().any(|node| !is_full(node) && view.live.contains(node)) {
+        "some of them seem to be up, so look for a broken link in `granary status`".to_owned()
+    } else {
+        "bring them back".to_owned()
     };
     Some(format!(
         "the answer may be incomplete: hashring {:?} acknowledges with {} of the {} nodes that may \

@@ -2,7 +2,9 @@
 //!
 //! Remote write never says that it has sent all up to a time. But the last two samples of a series
 //! show when its next one is due. A series has ended if it has a stale marker, or if its sender has
-//! moved on without it.
+//! moved on without it. One shard of a sender's queue may stall while the others go on, so that
+//! takes as long as the group waits. After that the ruler checks whether the series was scraped:
+//! then it would have ended with a marker.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +13,7 @@ use proto::{Labels, is_stale};
 use query::{Aggregate, Columns, Interner, PairId, Plan, Selected, SourceError};
 use serde::{Deserialize, Serialize};
 
-use self::senders::{Sender, Senders};
+use self::senders::{Sender, Senders, TARGET_LABELS};
 
 mod senders;
 #[cfg(test)]
@@ -19,8 +21,6 @@ mod tests;
 
 /// Samples so far around the end of a selector tell whether its series is late.
 pub(super) const AROUND_MS: i64 = 5 * 60_000;
-/// How far one shard of a sender's queue may be ahead of another.
-const SHARD_SKEW_MS: i64 = 10_000;
 /// Most late series that are told apart.
 const NAMED_MAX: usize = 1 << 16;
 
@@ -45,17 +45,32 @@ pub(crate) struct Awaited {
     pub position: i64,
 }
 
+/// Series that lack a sample, although others of their last scrape or export have moved on.
+#[derive(Debug)]
+pub(crate) struct Overtaken {
+    /// The labels that name the target of one of them.
+    pub target: Vec<(String, String)>,
+    /// The time of that scrape or export.
+    pub last_ms: i64,
+    /// What is late if it was a scrape.
+    pub late: Late,
+}
+
 /// How far the data of a query is complete.
 #[derive(Debug, Default)]
 pub(crate) struct Punctuality {
     pub late: Option<Late>,
     pub awaited: Option<Awaited>,
+    pub overtaken: Option<Overtaken>,
+    /// Whether a series lacks a sample that is due, and has later ones. Replicas are read at
+    /// different moments, so a read may see one request and miss the one before it.
+    pub has_gap: bool,
     /// Whether too few sources answered.
     pub is_partial: bool,
 }
 
 /// A series that lacks a sample.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 struct Silent {
     /// `None` beyond [`NAMED_MAX`] series.
     labels: Option<Labels>,
@@ -74,6 +89,8 @@ pub(super) struct Evidence {
     unnamed: Option<BTreeMap<String, String>>,
     senders: Senders,
     is_partial: bool,
+    #[serde(default)]
+    has_gap: bool,
 }
 
 impl Evidence {
@@ -91,6 +108,7 @@ impl Evidence {
         }
         let names = selected.dictionary.lock();
         each_series(plan, selected, time_ms, |labels, columns, end_ms| {
+            self.has_gap |= has_gap_at(columns, end_ms) && !own.contains(metric_of(labels, &names));
             if let Some((last_ms, due_ms)) = last_and_due_ms(columns)
                 && due_ms <= end_ms
                 && !own.contains(metric_of(labels, &names))
@@ -126,6 +144,7 @@ impl Evidence {
     /// Adds what other pieces have shown.
     pub(super) fn merge(&mut self, other: Evidence) {
         self.is_partial |= other.is_partial;
+        self.has_gap |= other.has_gap;
         self.senders.merge(other.senders);
         if let Some(labels) = &other.unnamed {
             keep_shared(&mut self.unnamed, labels.iter().map(|(name, value)| (&**name, &**value)));
@@ -151,20 +170,59 @@ impl Evidence {
         self.senders.bytes() + size_of_val(self.silent.as_slice())
     }
 
-    pub(super) fn punctuality(self) -> Punctuality {
-        let Evidence { mut silent, unnamed, senders, is_partial } = self;
+    /// `wait_ms` is how far one shard of a sender's queue may be ahead of another.
+    pub(super) fn punctuality(self, mut wait_ms: i64) -> Punctuality {
+        let Evidence { mut silent, unnamed, senders, is_partial, has_gap } = self;
+        if journal::planted!("overtaken-series-has-ended") {
+            wait_ms = 0;
+        }
         let mut awaited = None;
-        silent.retain(|Silent { sender, last_ms, due_ms, .. }| {
-            let newest_ms = senders.newest_ms(*sender, *last_ms);
-            if newest_ms < due_ms + SHARD_SKEW_MS {
+        for Silent { sender, last_ms, due_ms, .. } in &silent {
+            if senders.newest_ms(*sender, *last_ms) < due_ms.saturating_add(wait_ms) {
                 let awaited = awaited.get_or_insert(Awaited { due_ms: *due_ms, position: 0 });
                 awaited.due_ms = awaited.due_ms.max(*due_ms);
                 awaited.position = awaited.position.wrapping_add(*due_ms);
             }
-            newest_ms < *due_ms
-        });
-        Punctuality { late: late_of(silent, unnamed), awaited, is_partial }
+        }
+        let overtaken = overtaken_of(&silent, &senders, &unnamed);
+        silent.retain(|it| senders.newest_ms(it.sender, it.last_ms) < it.due_ms);
+        Punctuality { late: late_of(silent, unnamed), awaited, overtaken, has_gap, is_partial }
     }
+}
+
+fn overtaken_of(
+    silent: &[Silent],
+    senders: &Senders,
+    unnamed: &Option<BTreeMap<String, String>>,
+) -> Option<Overtaken> {
+    let overtaken = silent.iter().filter(|it| it.is_overtaken(senders) && it.labels.is_some());
+    let newest = overtaken.max_by_key(|it| it.last_ms)?;
+    let target = newest.labels.as_ref()?.iter().filter(|(name, _)| TARGET_LABELS.contains(name));
+    let late = silent.iter().filter(|it| {
+        it.is_overtaken(senders) || senders.newest_ms(it.sender, it.last_ms) < it.due_ms
+    });
+    Some(Overtaken {
+        target: target.map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
+        last_ms: newest.last_ms,
+        late: late_of(late.cloned().collect(), unnamed.clone())?,
+    })
+}
+
+impl Silent {
+    fn is_overtaken(&self, senders: &Senders) -> bool {
+        senders.newest_of_scrape_ms(self.sender, self.last_ms) >= Some(self.due_ms)
+    }
+}
+
+/// Whether a whole sample is missing around `end_ms`, judging by the two before it.
+fn has_gap_at(columns: &Columns, end_ms: i64) -> bool {
+    let (until, after) =
+        columns.timestamps.split_at(columns.timestamps.partition_point(|ms| *ms <= end_ms));
+    let (Some([before_ms, last_ms]), Some(next_ms)) = (until.last_chunk(), after.first()) else {
+        return false;
+    };
+    let interval_ms = last_ms - before_ms;
+    last_ms + interval_ms <= end_ms && next_ms - last_ms > interval_ms + interval_ms / 2
 }
 
 /// Passes the labels of each series, its samples around the end of its selector, and that end.

@@ -89,6 +89,8 @@ pub(crate) struct Batch<T> {
     pub group: String,
     pub texts: Vec<String>,
     pub time_ms: i64,
+    /// How long their group waits for a sample that is due.
+    pub wait_ms: i64,
     /// The metrics that nobody waits for.
     pub own: Arc<BTreeSet<String>>,
     pub parsed: Arc<ParsedQueries>,
@@ -203,7 +205,7 @@ impl<T: Send + 'static> Run<T> {
             });
             let value = computed.await??;
             let Totals { evidence, .. } = std::mem::take(&mut *space.totals.lock());
-            if !self.reply(value, evidence.punctuality(), first) {
+            if !self.reply(value, evidence.punctuality(self.batch.wait_ms), first) {
                 break;
             }
         }
@@ -226,7 +228,7 @@ impl<T: Send + 'static> Run<T> {
             let is_small = pieces == 1 && fetched_bytes < small_bytes_max;
             self.batch.parsed.set_small(self.key_of(&text), is_small);
             bytes += fetched_bytes;
-            let may_go_on = self.reply(value, evidence.punctuality(), first);
+            let may_go_on = self.reply(value, evidence.punctuality(self.batch.wait_ms), first);
             if !may_go_on || bytes + space.used_bytes() >= small_bytes_max {
                 break;
             }
@@ -236,7 +238,7 @@ impl<T: Send + 'static> Run<T> {
 
     /// Records a result. Returns whether a batch that began at `first` may go on.
     fn reply(&mut self, value: T, punctuality: Punctuality, first: Instant) -> bool {
-        let is_late = punctuality.awaited.is_some();
+        let is_late = punctuality.awaited.is_some() || punctuality.has_gap;
         let now = Instant::now();
         let took = now - std::mem::replace(&mut self.replied, now);
         self.replies.lock().push(Reply { found: Ok((value, punctuality)), took });

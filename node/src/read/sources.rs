@@ -430,6 +430,10 @@ pub trait Views: Send + Sync {
     fn has_imports(&self, _times: TimeRange) -> bool {
         false
     }
+    /// Why the time of a query that names none may be wrong.
+    fn why_time_is_uncertain(&self) -> Option<String> {
+        None
+    }
     /// Whether this process has had a lease. Until then its state may lack any deletion.
     fn has_caught_up(&self) -> bool {
         true

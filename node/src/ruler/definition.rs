@@ -34,6 +34,16 @@ pub(super) struct Definition {
     hurried: OnceLock<Vec<bool>>,
 }
 
+/// A group as log lines name it: tenant, namespace and name.
+pub(super) struct Named<'k>(pub &'k GroupKey);
+
+impl std::fmt::Display for Named<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let GroupKey { tenant, namespace, name } = self.0;
+        write!(f, "{tenant}/{namespace}/{name}")
+    }
+}
+
 impl Ruler {
     pub(super) fn timing(&self, definition: &Definition) -> Timing {
         let Definition { ref key, interval_ms, is_urgent, .. } = *definition;
@@ -100,7 +110,9 @@ impl Parsed {
         for (key, stored) in rules.of(tenant.as_str()) {
             match self.group(&stored.packed) {
                 Ok(group) => found.push((key, stored.created_ms, group)),
-                Err(error) => tracing::error!(?key, error, "a stored rule group cannot be read"),
+                Err(error) => {
+                    tracing::error!(group = %Named(&key), error, "a stored rule group is unreadable");
+                }
             }
         }
         let siblings: Arc<[Arc<Group>]> = found.iter().map(|(.., group)| group.clone()).collect();

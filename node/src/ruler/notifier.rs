@@ -109,7 +109,7 @@ impl Ruler {
             groups.iter().filter(|(_, entry)| self.lacks_alertmanager(&entry.shown)).peekable();
         if let Some((key, _)) = unsent.peek().filter(|_| self.metrics.is_log_due("no alertmanager"))
         {
-            tracing::warn!(?key, "alerts fire, and this node has no Alertmanager for their tenant");
+            tracing::warn!(group = %super::definition::Named(key), "alerts fire, and this node has no Alertmanager for their tenant");
         }
         self.metrics.rule_groups_unsent.set(unsent.count() as i64);
     }

@@ -8,7 +8,7 @@ use proto::{Labels, Times, is_stale};
 use rules::{Sample, Value};
 
 use super::Ruler;
-use super::definition::Definition;
+use super::definition::{Definition, Named};
 use super::source::Obstacle;
 use crate::write::outcome::WriteOutcome;
 use crate::write::{Ingester, RequestBuilder, WriteError};
@@ -148,7 +148,7 @@ impl<'a> Results<'a> {
         let written =
             self.ingester()?.write_exempt(&self.definition.tenant, &series, (time_ms, value));
         if let Some(why) = loss(written.await)? {
-            tracing::warn!(key = ?self.definition.key, why, "a finished time was not stored");
+            tracing::warn!(group = %Named(&self.definition.key), why, "a finished time was not stored");
         }
         Ok(())
     }

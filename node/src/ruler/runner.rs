@@ -13,7 +13,7 @@ use tokio::time::sleep;
 use super::Ruler;
 use super::board::{Evaluated, has_series};
 use super::deferred::Retries;
-use super::definition::Definition;
+use super::definition::{Definition, Named};
 use super::endings::Ending;
 use super::results::Results;
 use super::schedule::{Due, Patience, Schedule, Step};
@@ -102,7 +102,7 @@ impl<'r> Runner<'r> {
         if let Some(why) = &obstacle
             && self.ruler.metrics.is_log_due("rule obstacle")
         {
-            tracing::warn!(?key, why, "a rule group waits");
+            tracing::warn!(group = %Named(key), why, "a rule group waits");
         }
         self.ruler.board.change(key, |entry| {
             entry.obstacle = obstacle;
@@ -200,16 +200,17 @@ impl<'r> Runner<'r> {
             if let Some(error) = outcome.template_error(rule)
                 && metrics.is_log_due("failed template")
             {
-                tracing::warn!(?key, rule = rule.name, error, "a template has failed");
+                tracing::warn!(group = %Named(key), rule = rule.name, error, "a template has failed");
             }
         }
         let failed =
             outcomes.find_map(|(rule, outcome)| Some((&rule.name, outcome.error.as_ref()?)));
         if let Some((rule, error)) = failed.filter(|_| metrics.is_log_due("failed rule")) {
-            tracing::warn!(?key, rule, error, "a rule has failed");
+            tracing::warn!(group = %Named(key), rule, error, "a rule has failed");
         }
         if let Some(late) = evaluated.late.as_ref().filter(|_| metrics.is_log_due("late sender")) {
-            tracing::warn!(?key, labels = ?late.labels, late.lag_ms, "a rule group lacks data");
+            let series = Labels::from_pairs(&late.labels).ok().map(|labels| labels.to_string());
+            tracing::warn!(group = %Named(key), series, late.lag_ms, "a rule group lacks data");
         }
         let result = match (failed, &evaluated.late) {
             (Some(_), _) => "failed",
@@ -278,7 +279,7 @@ impl<'r> Runner<'r> {
         let results = Results::new(self.ruler, &definition, time_ms);
         if let Err(Obstacle(why)) = results.finish(time_ms, f64::from_bits(STALE_NAN_BITS)).await {
             let key = &definition.key;
-            tracing::warn!(?key, why, "the series of a removed group end only with the lookback");
+            tracing::warn!(group = %Named(key), why, "the series of a removed group end only with the lookback");
         }
     }
 }

@@ -17,7 +17,7 @@ use super::board::Outcome;
 use super::definition::{Definition, FINISHED};
 use super::schedule::Patience;
 use crate::config::millis;
-use crate::read::late::{Awaited, Late, Punctuality};
+use crate::read::late::{Awaited, Late, Overtaken, Punctuality};
 use crate::read::rule_queries::{Batch, Reply};
 use crate::read::{Budget, QuerierError, QueryOptions, ReadError, TenantScope};
 use crate::tenants::fair_budget::{FairBudget, Held};
@@ -273,7 +273,9 @@ impl<'a> TenantSource<'a> {
                     running.leave_out_bucket();
                 }
                 let group = self.definition.key.name.clone();
-                running.evaluate_batch(Batch { group, texts, time_ms, own, parsed, encode }).await
+                let wait_ms = self.ruler.wait_ms(self.definition);
+                let batch = Batch { group, texts, time_ms, wait_ms, own, parsed, encode };
+                running.evaluate_batch(batch).await
             }
             Err(error) => vec![Reply { found: Err(error), took: Duration::ZERO }],
         }
@@ -299,6 +301,7 @@ impl<'a> TenantSource<'a> {
         let mut position = None;
         let mut moved_ms = None;
         let mut waited_ms = 0;
+        let mut has_seen_gap = false;
         loop {
             // A late reply is the last of its batch, so no other one is taken after a pause.
             let asked = self.ahead.lock().pop_front();
@@ -309,6 +312,10 @@ impl<'a> TenantSource<'a> {
             let now_ms = self.ruler.now_ms().ok_or_else(|| self.blocked(Obstacle::no_lease()))?;
             if position.is_some() {
                 self.met.lock().waited_ms = Some(now_ms);
+            }
+            // A second read sees all that was acknowledged before the samples after the gap.
+            if found.1.has_gap && !std::mem::replace(&mut has_seen_gap, true) {
+                continue;
             }
             let Some(awaited) = found.1.awaited else { return Ok(found) };
             if position.replace(awaited.position).is_some_and(|before| before != awaited.position) {
@@ -325,6 +332,19 @@ impl<'a> TenantSource<'a> {
             self.met.lock().waited += pause;
             sleep(pause).await;
         }
+    }
+
+    /// Whether series got their last samples in a scrape, whose `up` has the same time. Such series
+    /// end with a stale marker, so without one they are late.
+    async fn was_scraped(&self, overtaken: &Overtaken) -> Result<bool, String> {
+        let matchers = overtaken.target.iter().map(|(name, it)| format!("{name}={}", quoted(it)));
+        let query = format!("up{{{}}}[1ms]", Vec::from_iter(matchers).join(","));
+        // The other server of an HA pair scrapes at other times.
+        let options = QueryOptions { replica_labels: Vec::new(), ..self.options() };
+        let found = self.run(&query, overtaken.last_ms, options, |result, _| {
+            Ok(result.series().next().is_some())
+        });
+        Ok(found.await?.0)
     }
 
     /// Until when late series are waited for. `moved_ms` is when they last moved forward.
@@ -390,8 +410,13 @@ impl Source for TenantSource<'_> {
         expr: &str,
         time_ms: i64,
     ) -> Result<(Answer, Vec<i64>), String> {
-        let (mut answer, Punctuality { late, is_partial, .. }) =
+        let (mut answer, Punctuality { mut late, overtaken, is_partial, .. }) =
             self.wait_for(expr, time_ms).await?;
+        if let Some(overtaken) = overtaken
+            && self.was_scraped(&overtaken).await?
+        {
+            late = Some(overtaken.late);
+        }
         let mut lags_ms = Vec::new();
         if let Some(mut late) = late {
             let (series, lags) = std::mem::take(&mut late.series).into_iter().unzip();

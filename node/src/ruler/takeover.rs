@@ -113,7 +113,7 @@ impl Runner<'_> {
         }
         if let Err(error) = &found {
             let key = &self.finished.definition.key;
-            tracing::warn!(?key, rule.name, error, "saved alerts are unreadable: for begins anew");
+            tracing::warn!(group = %super::definition::Named(key), rule.name, error, "saved alerts are unreadable: for begins anew");
         }
         for sample in found.map(|(answer, _)| answer.samples).unwrap_or_default() {
             let Some(labels) = without_name(&sample.labels) else { continue };

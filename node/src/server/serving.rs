@@ -149,6 +149,10 @@ async fn close_if_unready<B: MessageBody>(
 pub trait HttpListener: Send + Sync {
     /// Its address, with the actual port.
     fn address(&self) -> SocketAddr;
+    /// Whether new connections have to wait, for lack of file descriptors.
+    fn is_full(&self) -> bool {
+        false
+    }
     /// Starts an app.
     fn serve(&self, app: HttpApp) -> Result<Box<dyn HttpServing>, NodeError>;
 }

@@ -3,6 +3,8 @@
 use std::future::ready;
 use std::net::{SocketAddr, TcpListener};
 use std::num::NonZero;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use actix_http::{HttpService, Protocol};
@@ -24,8 +26,8 @@ use crate::error::NodeError;
 const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long an idle connection stays open. If the server closes it first, a request may be on its
-/// way. So this is longer than the 60 s of nginx and the 90 s of Go's clients.
-const KEEP_ALIVE: Duration = Duration::from_secs(120);
+/// way. So this is longer than the 600 s of Google's load balancer, which cannot be changed.
+const KEEP_ALIVE: Duration = Duration::from_secs(620);
 
 /// Most connections of one worker.
 const WORKER_CONNECTIONS_MAX: usize = 25_600;
@@ -36,6 +38,25 @@ pub(crate) struct TcpHttp {
     address: SocketAddr,
     connections_max: usize,
     tls: Option<ServerConfig>,
+    open: Arc<AtomicUsize>,
+    /// The connections that the workers of the last app accept together.
+    accepted_max: AtomicUsize,
+}
+
+/// Counts a connection as open while it is kept with that connection's data.
+struct Counted(Arc<AtomicUsize>);
+
+impl Counted {
+    fn new(open: &Arc<AtomicUsize>) -> Counted {
+        open.fetch_add(1, Ordering::Relaxed);
+        Counted(open.clone())
+    }
+}
+
+impl Drop for Counted {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
+    }
 }
 
 impl TcpHttp {
@@ -47,13 +68,16 @@ impl TcpHttp {
     ) -> std::io::Result<TcpHttp> {
         let listener = super::socket::bind(address)?;
         let address = listener.local_addr()?;
-        Ok(TcpHttp { listener, address, connections_max, tls })
+        let accepted_max = AtomicUsize::new(usize::MAX);
+        Ok(TcpHttp { listener, address, connections_max, tls, open: Arc::default(), accepted_max })
     }
 
     fn start(&self, app: HttpApp) -> std::io::Result<Serving> {
         let cores = std::thread::available_parallelism().map_or(1, NonZero::get);
         let workers = app.workers.unwrap_or(cores);
         let connections_max = (self.connections_max / workers).clamp(1, WORKER_CONNECTIONS_MAX);
+        self.accepted_max.store(connections_max * workers, Ordering::Relaxed);
+        let open = self.open.clone();
         // TLS handshakes at the same time: silent ones must not keep others out.
         actix_tls::accept::max_concurrent_tls_connect(connections_max);
         let server = Server::build()
@@ -73,10 +97,15 @@ impl TcpHttp {
         let server = match self.tls.clone() {
             None => server.listen("http", listener, move || {
                 fn_service(move |stream: TcpStream| {
-                    let peer = stream.peer_addr().ok().map(canonical_address);
+                    let peer = set_up(&stream);
                     ready(Ok((LenientStream::new(stream, is_lenient), Protocol::Http1, peer)))
                 })
-                .and_then(http_service(&app, stopping.clone(), |_| None))
+                .and_then(http_service(
+                    &app,
+                    stopping.clone(),
+                    open.clone(),
+                    |_| None,
+                ))
             })?,
             Some(mut tls) => {
                 tls.alpn_protocols.insert(0, b"http/1.1".to_vec());
@@ -84,10 +113,15 @@ impl TcpHttp {
                     Acceptor::new(tls.clone())
                         .map_err(drop)
                         .map(move |stream: TlsStream<TcpStream>| {
-                            let peer = stream.get_ref().0.peer_addr().ok().map(canonical_address);
+                            let peer = set_up(stream.get_ref().0);
                             (LenientStream::new(stream, is_lenient), Protocol::Http1, peer)
                         })
-                        .and_then(http_service(&app, stopping.clone(), certificate_of))
+                        .and_then(http_service(
+                            &app,
+                            stopping.clone(),
+                            open.clone(),
+                            certificate_of,
+                        ))
                 })?
             }
         };
@@ -98,10 +132,18 @@ impl TcpHttp {
     }
 }
 
+/// Sets the options of an accepted connection, and returns the client's address.
+fn set_up(stream: &TcpStream) -> Option<SocketAddr> {
+    // Else the second part of a response waits 40 ms for the client's delayed ACK.
+    stream.set_nodelay(true).ok()?;
+    stream.peer_addr().ok().map(canonical_address)
+}
+
 /// Serves an app on accepted connections, and closes idle ones when the server is `stopping`.
 fn http_service<S, F, W>(
     app: &HttpApp,
     stopping: F,
+    open: Arc<AtomicUsize>,
     certificate: fn(&S) -> Option<ClientCertificate>,
 ) -> impl ServiceFactory<
     (LenientStream<S>, Protocol, Option<SocketAddr>),
@@ -124,6 +166,7 @@ where
         .client_request_timeout(HEAD_TIMEOUT)
         .client_disconnect_timeout(DISCONNECT_TIMEOUT)
         .on_connect_ext(move |stream: &LenientStream<S>, data: &mut Extensions| {
+            data.insert(Counted::new(&open));
             data.insert(stream.rewriting());
             if let Some(certificate) = certificate(&stream.inner) {
                 data.insert(certificate);
@@ -142,6 +185,11 @@ fn certificate_of(stream: &TlsStream<TcpStream>) -> Option<ClientCertificate> {
 impl HttpListener for TcpHttp {
     fn address(&self) -> SocketAddr {
         self.address
+    }
+
+    fn is_full(&self) -> bool {
+        self.open.load(Ordering::Relaxed) >= self.accepted_max.load(Ordering::Relaxed)
+            || self.listener.try_clone().is_err()
     }
 
     fn serve(&self, app: HttpApp) -> Result<Box<dyn HttpServing>, NodeError> {

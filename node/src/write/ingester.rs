@@ -183,8 +183,14 @@ impl Ingester {
             return Err(too_fast(tenant, &limits));
         }
         drop(slot);
-        let mut written = self.router.write(request, permit).await?;
+        let written = self.router.write(request, permit).await;
+        let mut written = written.map_err(|error| self.routing.explained(error))?;
         self.sent_metadata.add(&metadata);
+        if let Some(sample) = written.rejections.untimely()
+            && let Some(why) = self.routing.why_time_is_uncertain()
+        {
+            return Err(Unavailable::NotReady(format!("{why}. By that time, {sample}")).into());
+        }
         if histograms + exemplars > 0 {
             let why = "native histograms and exemplars are stored once all nodes of the cluster \
                        are updated; the floats of this request are durable";

@@ -11,7 +11,7 @@ use proto::tombstones::Tombstones;
 use proto::{NodeId, TenantName};
 use tokio::time::{Duration, Instant, timeout, timeout_at};
 
-use super::outcome::Unavailable;
+use super::outcome::{SUSPENDED, Unavailable};
 use super::request::AcceptedTime;
 use super::router::{Routing, View};
 use super::split::RingView;
@@ -56,11 +56,31 @@ impl ClusterRouting {
 
     /// The time in which samples are accepted now; needs a lease.
     pub fn accepted(&self) -> Result<AcceptedTime, Unavailable> {
-        let now_ms = self.cluster.lease().cluster_time_ms().ok_or(Unavailable::NoLease)?;
+        let lease = self.cluster.lease();
+        // Cluster time stands still without a lease.
+        let now_ms = lease.cluster_time_ms().filter(|_| lease.valid());
+        let now_ms = now_ms.ok_or_else(|| self.explained(Unavailable::NoLease))?;
         Ok(AcceptedTime {
             from_ms: now_ms.saturating_sub(self.accept_age_ms),
             to_ms: now_ms.saturating_add(self.accept_ahead_ms),
         })
+    }
+
+    /// Names the cause of a missing lease if that is not the leader.
+    pub(super) fn explained(&self, error: Unavailable) -> Unavailable {
+        match error {
+            Unavailable::NoLease if self.cluster.lease().is_suspended() => {
+                Unavailable::NotReady(SUSPENDED.to_owned())
+            }
+            other => other,
+        }
+    }
+
+    /// Why a sample that seems too old or too new may have the right time after all.
+    pub(super) fn why_time_is_uncertain(&self) -> Option<String> {
+        let own = "this node's clock is more than 30 s off cluster time";
+        let of_all = self.cluster.health().why_time_is_uncertain();
+        of_all.or_else(|| self.cluster.lease().is_clock_skewed().then(|| own.to_owned()))
     }
 
     /// Waits until the leader has replaced those of a tenant's nodes that are leaving. That takes a

@@ -8,6 +8,10 @@ use storage::head::SERIES_CLOSED_CHUNKS_MAX;
 /// How many rejected series a message names.
 const NAMED_MAX: usize = 10;
 
+/// Why a node has no lease although it is in contact with the leader.
+pub(crate) const SUSPENDED: &str = "its clock has jumped or it was suspended, so it has no lease \
+    until the next heartbeat";
+
 /// Samples that can never be accepted, with the first few by name.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct Rejections {
@@ -141,6 +145,12 @@ impl Rejections {
         first.filter(|_| self.count > self.conflicts).map(String::as_str)
     }
 
+    /// The first sample that was rejected because of its time, in words.
+    pub(super) fn untimely(&self) -> Option<&str> {
+        let mut all = self.by_reason.iter();
+        all.find(|it| ["too_old", "too_new"].contains(&it.reason)).map(|it| it.text.as_str())
+    }
+
     /// Whether any sample met another value at its timestamp.
     pub(crate) fn has_conflicts(&self) -> bool {
         self.conflicts > 0
@@ -157,7 +167,7 @@ impl Rejections {
 pub enum Unavailable {
     /// This node holds no lease.
     #[error(
-        "this node has had no word from a leader for 10 s: no lease, so it acknowledges nothing"
+        "this node has lost contact with the leader: it has no lease, so it acknowledges nothing"
     )]
     NoLease,
     /// The tenant's ring has fewer live nodes than an ack needs copies.

@@ -38,6 +38,7 @@ impl Nemesis {
         let network = Network {
             trace: self.trace.clone(),
             duplication: Duplication::new(0),
+            links: Default::default(),
             acked_epochs: AckedEpochs::default(),
         };
         let address = format!("{}:{GRPC_PORT}", fleet.hosts[to].name);

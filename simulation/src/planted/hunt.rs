@@ -69,7 +69,13 @@ const PROFILES: [(Profile, &[&str]); 6] = [
     (Profile::Race, &["G3", "G34", "G85"]),
     (Profile::Changes, &["M18", "M19", "G38", "G39", "G48", "G50", "G52", "G72"]),
     (Profile::Bucket, &["G40", "G41", "G42", "G43", "G44", "G45", "G46", "G47", "G73"]),
-    (Profile::Rules, &["G76", "G77", "G78", "G79", "G80", "G81", "G82", "G83", "G84", "G86"]),
+    (
+        Profile::Rules,
+        &[
+            "G76", "G77", "G78", "G79", "G80", "G81", "G82", "G83", "G84", "G86", "G118", "G119",
+            "G120", "G121",
+        ],
+    ),
     (
         Profile::Operator,
         &[
@@ -108,6 +114,12 @@ const KNOWN_SEEDS: &[(u64, &[&str])] = &[
     (43, &["M6"]),
     (58, &["G17"]),
     (88, &["G75"]),
+    (3005, &["G111"]),
+    (3008, &["G106"]),
+    (3015, &["G117"]),
+    (3022, &["G116"]),
+    (3040, &["G105"]),
+    (3079, &["G114"]),
 ];
 
 /// The known seed first. The others follow, because any change of the product shifts the traces.

@@ -27,11 +27,17 @@ const LIMIT: Duration = Duration::from_secs(2);
 pub struct Sender {
     scrape: fn(i64) -> Scrape,
     paused_until_ms: Cell<i64>,
+    /// Until then the series with the ID 0 stays behind.
+    stalled_until_ms: Cell<i64>,
 }
 
 impl Sender {
     pub fn new(scrape: fn(i64) -> Scrape) -> Sender {
-        Sender { scrape, paused_until_ms: Cell::new(0) }
+        Sender { scrape, paused_until_ms: Cell::new(0), stalled_until_ms: Cell::new(0) }
+    }
+
+    pub fn stall_until(&self, time_ms: i64) {
+        self.stalled_until_ms.set(time_ms);
     }
 
     pub fn pause_until(&self, time_ms: i64) {
@@ -46,17 +52,22 @@ impl Sender {
         trace: SharedTrace,
     ) -> turmoil::Result {
         let mut next_ms = EPOCH_MS;
+        let mut next_of_shard_ms = EPOCH_MS;
         loop {
             let due_ms = next_ms + random.between(0, 4_000);
             while true_ms() < due_ms.max(self.paused_until_ms.get()) {
                 sleep(Duration::from_millis(200)).await;
             }
             let mut body = RequestWriter::default();
-            for ((name, id), value) in (self.scrape)(next_ms) {
-                body.series(
-                    &Labels::from_pairs([("__name__", name), ("id", &id)])?,
-                    &[(next_ms, value)],
-                );
+            let is_stalled = true_ms() < self.stalled_until_ms.get();
+            for time_ms in (next_of_shard_ms..=next_ms).step_by(SCRAPE_MS as usize) {
+                for ((name, id), value) in (self.scrape)(time_ms) {
+                    let is_due = if id == "0" { !is_stalled } else { time_ms == next_ms };
+                    if is_due {
+                        let pairs = [("__name__", name), ("id", &id), ("instance", "sender")];
+                        body.series(&Labels::from_pairs(pairs)?, &[(time_ms, value)]);
+                    }
+                }
             }
             let request = Request::post("/api/v1/receive")
                 .header("THANOS-TENANT", TENANT)
@@ -64,7 +75,12 @@ impl Sender {
             let request = request.body(Full::new(compress(body.as_bytes())))?;
             let node = &nodes[random.index(nodes.len())];
             match client::send(node, WRITE_PORT, request, LIMIT, &trace).await {
-                Ok(answer) if answer.status / 100 == 2 => next_ms += SCRAPE_MS,
+                Ok(answer) if answer.status / 100 == 2 => {
+                    next_ms += SCRAPE_MS;
+                    if !is_stalled {
+                        next_of_shard_ms = next_ms;
+                    }
+                }
                 _ => sleep(Duration::from_millis(300)).await,
             }
         }

@@ -17,18 +17,21 @@ use turmoil::net::{TcpListener, TcpStream};
 
 use super::duplication::Duplication;
 use super::http::{AckedEpochs, SimulatedHttp};
+use super::links::Links;
 use super::socket::Traced;
 use crate::trace::SharedTrace;
 
 // As in production.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_000);
-const KEEP_ALIVE: Duration = Duration::from_secs(5);
+const PING_AFTER: Duration = Duration::from_secs(2);
+const PING_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The network as one host sees it.
 #[derive(Debug, Clone)]
 pub struct Network {
     pub trace: SharedTrace,
     pub duplication: Duplication,
+    pub links: Links,
     pub acked_epochs: AckedEpochs,
 }
 
@@ -37,14 +40,21 @@ impl Dial for Network {
         let endpoint = Endpoint::from_shared(format!("http://{address}"))
             .map_err(|error| ClusterError::Options(format!("address {address:?}: {error}")))?;
         let trace = self.trace.clone();
-        let dial = tower::service_fn(move |uri: Uri| connect(uri, trace.clone()));
+        let links = self.links.clone();
+        let name = endpoint.uri().host().unwrap_or_default().to_owned();
+        let dial = tower::service_fn(move |uri: Uri| {
+            let other = uri.host().and_then(|name| links.host_of(name));
+            let other =
+                other.and_then(|host| format!("http://{host}:{}", uri.port()?).parse().ok());
+            connect(other.unwrap_or(uri), trace.clone())
+        });
         let channel = endpoint
             .connect_timeout(CONNECT_TIMEOUT)
-            .http2_keep_alive_interval(KEEP_ALIVE)
-            .keep_alive_timeout(KEEP_ALIVE)
+            .http2_keep_alive_interval(PING_AFTER)
+            .keep_alive_timeout(PING_TIMEOUT)
             .keep_alive_while_idle(true)
             .connect_with_connector_lazy(dial);
-        Ok(self.duplication.wrap(channel))
+        Ok(self.links.wrap(name, self.duplication.wrap(channel)))
     }
 }
 

@@ -62,8 +62,8 @@ impl HeadState {
                     )
                 })?;
             if first.is_none() {
-                let rewritten = state.write(files, dir);
-                tracing::warn!(path = %path.display(), ?rewritten, "one of two copies is damaged");
+                let error = state.write(files, dir).err().map(|error| error.to_string());
+                tracing::warn!(path = %path.display(), error, "one of two copies is damaged");
             }
             return state.check_window(options);
         }

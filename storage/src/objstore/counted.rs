@@ -4,13 +4,18 @@ use std::fmt;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use futures::stream::{BoxStream, StreamExt};
+use futures::stream::{BoxStream, StreamExt, TryStreamExt};
 use object_store::path::Path;
 use object_store::{
-    CopyOptions, Error, GetOptions, GetResult, ListResult, MultipartUpload, ObjectMeta,
-    ObjectStore, PutMultipartOptions, PutOptions, PutPayload, PutResult, Result, UploadPart,
+    CopyOptions, Error, GetOptions, GetResult, GetResultPayload, ListResult, MultipartUpload,
+    ObjectMeta, ObjectStore, PutMultipartOptions, PutOptions, PutPayload, PutResult, Result,
+    UploadPart,
 };
 
+use super::trouble::Reads;
+
+/// The body of a larger read may take long because of its size, or of its reader.
+const WATCHED_BYTES_MAX: u64 = 4 << 20;
 /// Objects in a page of a list, as S3 and GCS make them.
 const PAGE_OBJECTS: usize = 1_000;
 
@@ -70,6 +75,7 @@ impl fmt::Debug for Counter {
 pub(super) struct CountedStore {
     pub(super) store: Arc<dyn ObjectStore>,
     pub(super) counter: Counter,
+    pub(super) reads: Reads,
 }
 
 impl fmt::Display for CountedStore {
@@ -99,11 +105,24 @@ impl ObjectStore for CountedStore {
 
     async fn get_opts(&self, path: &Path, how: GetOptions) -> Result<GetResult> {
         let is_head = how.head;
+        let read = self.reads.begin();
         let result = self.store.get_opts(path, how).await;
         let bytes = result.as_ref().map_or(0, |object| object.range.end - object.range.start);
         let (operation, bytes) = if is_head { ("head", 0) } else { ("get", bytes) };
         self.counter.count(operation, bytes, &result);
-        result
+        // Other errors are about one object.
+        if matches!(result, Err(Error::Generic { .. })) {
+            read.fail();
+        }
+        let mut object = result?;
+        object.payload = match object.payload {
+            GetResultPayload::Stream(body) if !is_head && bytes <= WATCHED_BYTES_MAX => {
+                let watched = body.inspect_err(move |_| read.fail());
+                GetResultPayload::Stream(watched.boxed())
+            }
+            other => other,
+        };
+        Ok(object)
     }
 
     fn delete_stream(
@@ -176,7 +195,6 @@ impl MultipartUpload for CountedUpload {
 
 #[cfg(test)]
 mod tests {
-    use futures::TryStreamExt;
     use object_store::ObjectStoreExt;
     use object_store::memory::InMemory;
     use parking_lot::Mutex;

@@ -172,21 +172,34 @@ impl Listings {
         }
     }
 
+    /// What is wrong with this node's access to the bucket.
+    pub(crate) fn warning(&self) -> Option<String> {
+        if let Some(error) = self.status().error {
+            return Some(format!("this node cannot use the bucket: {error}"));
+        }
+        let text = "this node's reads from the bucket fail, or take over 10 s";
+        self.index.bucket().has_trouble().then(|| text.to_owned())
+    }
+
     /// Why the list is stale, if it is. A single failed attempt does not make it stale: blocks stay
     /// on the disks for longer than a list may be used after they are in the bucket.
     pub fn why_stale(&self) -> Option<String> {
         let is_doubted = self.doubts_bucket();
         let known = self.known.borrow();
         let age = self.age_of(&known);
+        let lease = self.cluster.lease();
+        let is_old = known.at.is_none() || age > self.age_max || lease.cluster_time_ms().is_none();
         let why = if is_doubted && known.stranger.is_none() {
             OTHER_BUCKET.to_owned()
+        } else if is_old && !lease.valid() {
+            "this node has no lease, and gets no list of blocks without one".to_owned()
         } else if known.at.is_none() {
             "it was not listed yet".to_owned()
         } else if self.is_outdated(&known) {
             "it was not listed since the cluster needs it for lost disks".to_owned()
         } else if self.is_from_future(&known) {
             "it was not listed since the clocks were set back".to_owned()
-        } else if age > self.age_max || self.cluster.lease().cluster_time_ms().is_none() {
+        } else if is_old {
             format!("it was last listed {} s ago", age.as_secs())
         } else {
             return None;

@@ -261,7 +261,7 @@ impl<'a> Call<'a> {
         let ids = Vec::from_iter(pending.map(|deletion| deletion.id.clone()));
         if !ids.is_empty() {
             let user = &caller_of(self.request).name;
-            tracing::warn!(audit = true, user, %tenant, ?ids, "erasing is requested");
+            tracing::warn!(audit = true, user, %tenant, ids = ids.join(","), "erasing is requested");
             self.propose(DeletionChange::Finalize { ids, time_ms }).await?;
         }
         Ok(HttpResponse::NoContent().finish())

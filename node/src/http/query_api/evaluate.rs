@@ -84,9 +84,12 @@ impl QueryApi {
         times_of: TimesOf,
     ) -> Result<HttpResponse, ApiError> {
         let params = Params::of(request, body)?;
-        let response = ResponseOptions::of(&params)?;
+        let mut response = ResponseOptions::of(&params)?;
         let mut options = self.options(request, &params)?;
         let times = times_of(self, &params)?;
+        if matches!(times, QueryTimes::Instant(_)) && params.time("time")?.is_none() {
+            response.warning = self.parts().sources.views.why_time_is_uncertain();
+        }
         options.resolution_max_ms =
             resolution_max_ms(&params, times, self.parts().settings.auto_downsampling)?;
         options.lookback = lookback(&params)?.unwrap_or(options.lookback);
@@ -115,16 +118,18 @@ struct ResponseOptions {
     limit: Option<usize>,
     stats: Option<String>,
     names_replica_labels: bool,
+    warning: Option<String>,
 }
 
 impl ResponseOptions {
     fn of(params: &Params) -> Result<ResponseOptions, ApiError> {
         let stats = params.get("stats").map(str::to_owned);
         let names_replica_labels = params.all("replicaLabels[]").any(|name| !name.is_empty());
-        Ok(ResponseOptions { limit: params.limit()?, stats, names_replica_labels })
+        Ok(ResponseOptions { limit: params.limit()?, stats, names_replica_labels, warning: None })
     }
 
     fn apply(&self, result: &mut QueryResult) {
+        result.warnings.extend(self.warning.clone());
         if self.names_replica_labels {
             result.warnings.retain(|warning| !warning.starts_with(NOT_DEDUPLICATED));
         }

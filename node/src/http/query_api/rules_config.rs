@@ -71,7 +71,7 @@ async fn handle(
         let cluster = &rules.reporter.cluster;
         let time_ms = cluster.lease().cluster_time_ms().filter(|_| cluster.lease().valid());
         let time_ms =
-            time_ms.ok_or_else(|| ApiError::busy("this node has had no word from a leader"))?;
+            time_ms.ok_or_else(|| ApiError::busy("this node has had no contact with a leader"))?;
         match *request.method() {
             Method::POST => call.set(read_body(body).await?, time_ms).await,
             Method::DELETE => call.remove().await,

@@ -28,7 +28,7 @@ const WORKLOAD_LABELS: [&str; 13] = [
     "pod_name",
     "uid",
 ];
-const TARGET_LABELS: [&str; 3] = ["cluster", "instance", "job"];
+pub(super) const TARGET_LABELS: [&str; 3] = ["cluster", "instance", "job"];
 
 /// Memory of an entry in a map that is half empty.
 const ENTRY_BYTES: usize = 48;
@@ -132,9 +132,13 @@ impl Senders {
 
     /// The newest sample of the sender of a watched series.
     pub(super) fn newest_ms(&self, sender: Sender, last_ms: i64) -> i64 {
-        let of_scrape =
-            sender.target.and_then(|target| self.of_scrapes.get(&target)?.get(&last_ms));
-        self.of_workloads.get(&sender.workloads).max(of_scrape).copied().unwrap_or(i64::MIN)
+        let of_workloads = self.of_workloads.get(&sender.workloads).copied();
+        of_workloads.max(self.newest_of_scrape_ms(sender, last_ms)).unwrap_or(i64::MIN)
+    }
+
+    /// The same among the series that were in its last scrape or export.
+    pub(super) fn newest_of_scrape_ms(&self, sender: Sender, last_ms: i64) -> Option<i64> {
+        self.of_scrapes.get(&sender.target?)?.get(&last_ms).copied()
     }
 
     pub(super) fn bytes(&self) -> usize {

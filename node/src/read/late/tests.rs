@@ -7,6 +7,10 @@ use super::*;
 
 /// Each series has a sample every 5 s, up to its millisecond.
 async fn found(series: &[(String, i64)]) -> Punctuality {
+    found_with_wait(series, 10_000).await
+}
+
+async fn found_with_wait(series: &[(String, i64)], wait_ms: i64) -> Punctuality {
     let mut store = MemoryStore::default();
     for (labels, last_ms) in series {
         let labels = query::notation::metric(&format!("cpu{{{labels}}}")).unwrap();
@@ -17,7 +21,7 @@ async fn found(series: &[(String, i64)]) -> Punctuality {
     let selected = query::select(&plan, &store).await.unwrap();
     let mut evidence = Evidence::default();
     evidence.add(&plan, &selected, 100_000, &BTreeSet::new()).unwrap();
-    evidence.punctuality()
+    evidence.punctuality(wait_ms)
 }
 
 #[tokio::test]
@@ -42,6 +46,33 @@ async fn a_series_is_not_late_once_its_own_sender_has_moved_on() {
             (None, None) => "ended",
         };
         assert_eq!(state, expected, "{silent}");
+    }
+}
+
+#[tokio::test]
+async fn a_stalled_shard_is_awaited_as_long_as_its_group_waits() {
+    let series = [("instance='i', n='1'", 65_000), ("instance='i', n='2'", 100_000)];
+    let series = series.map(|(labels, last_ms)| (labels.to_owned(), last_ms));
+    assert_eq!(found_with_wait(&series, 60_000).await.awaited.unwrap().due_ms, 70_000);
+    let Punctuality { awaited, late, overtaken, .. } = found(&series).await;
+    let Overtaken { target, last_ms, late: if_scraped } = overtaken.unwrap();
+    assert_eq!((awaited, late, last_ms, if_scraped.lag_ms), (None, None, 65_000, 30_000));
+    assert_eq!(target, [("instance".to_owned(), "i".to_owned())]);
+}
+
+#[test]
+fn a_gap_is_a_whole_missing_sample_around_the_end() {
+    let table: [(&[i64], bool); 5] = [
+        (&[70, 80, 120], true),
+        (&[80, 90, 101], false),
+        (&[85, 95, 130], false),
+        (&[70, 80], false),
+        (&[80, 120], false),
+    ];
+    for (times_ms, expected) in table {
+        let mut columns = Columns::default();
+        columns.timestamps.extend(times_ms);
+        assert_eq!(has_gap_at(&columns, 100), expected, "{times_ms:?}");
     }
 }
 

@@ -68,6 +68,7 @@ async fn replies_with(
     });
     let querier = if is_split { querier.splitting_all() } else { querier };
     let batch = Batch {
+        wait_ms: 10_000,
         group: String::new(),
         texts: texts.iter().map(|text| (*text).to_owned()).collect(),
         time_ms: TIME_MS,

@@ -2,7 +2,7 @@
 
 use super::{Bug, bug};
 
-pub const BUGS: [Bug; 10] = [
+pub const BUGS: [Bug; 14] = [
     bug(
         "G76",
         "finished-before-ack",
@@ -72,5 +72,33 @@ pub const BUGS: [Bug; 10] = [
         "the series of a removed group end at once",
         &["I35"],
         "a renamed group leaves a gap",
+    ),
+    bug(
+        "G118",
+        "slower-of-two-clocks-wins",
+        "of two clocks, cluster time follows the slower one",
+        &["I29"],
+        "cluster time stands still, so no rule runs",
+    ),
+    bug(
+        "G119",
+        "overtaken-series-has-ended",
+        "a series counts as ended as soon as others of its target are ahead",
+        &["I27"],
+        "results lack the samples of a stalled shard",
+    ),
+    bug(
+        "G120",
+        "wrong-peer-is-kept",
+        "a connection that leads to the wrong node is never dropped",
+        &["I18"],
+        "a node whose address was reused gets no lease",
+    ),
+    bug(
+        "G121",
+        "heartbeats-prove-health",
+        "a node that hears the leader is ready, whether or not it can call anybody",
+        &["I44"],
+        "it gets requests and rules that it cannot complete",
     ),
 ];

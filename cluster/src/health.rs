@@ -1,0 +1,218 @@
+//! What is wrong with nodes that are up: links, clocks, disks and open files. Each node reports its
+//! own faults in its responses to heartbeats, and the leader passes them on to all. See ADR 0044.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use proto::NodeId;
+use serde::{Deserialize, Serialize};
+
+use crate::lease::Lease;
+use crate::state::{ClusterState, MemberState};
+
+#[cfg(test)]
+mod tests;
+
+/// Most broken links in one node's report, so that heartbeats stay small.
+const REPORTED_LINKS_MAX: usize = 4;
+
+/// What a machine has run out of.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Shortages {
+    /// Space on the disk with the journal.
+    pub disk: bool,
+    /// File descriptors, or the share of them that an HTTP port may use.
+    pub files: bool,
+}
+
+/// What is wrong with one node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Faults {
+    /// Some of the nodes that it cannot reach.
+    unreachable: BTreeSet<NodeId>,
+    /// See [`lacks_replicas`].
+    lacks_replicas: bool,
+    /// How far its clock is ahead of cluster time; 0 unless that is too far.
+    clock_offset_ms: i64,
+    shortages: Shortages,
+}
+
+impl Faults {
+    pub(crate) fn is_empty(&self) -> bool {
+        *self == Faults::default()
+    }
+}
+
+/// The faults that one node knows of.
+#[derive(Debug, Default)]
+pub(crate) struct Reports {
+    /// This node's broken links, with their errors.
+    broken: BTreeMap<NodeId, String>,
+    lacks_replicas: bool,
+    pub shortages: Shortages,
+    /// From the responses to heartbeats, while this node leads.
+    pub heard: BTreeMap<NodeId, Faults>,
+    /// From the leader's last heartbeat.
+    pub reported: BTreeMap<NodeId, Faults>,
+    /// Nodes that get no rule groups for now, because they have just been unreachable.
+    pub unsteady: BTreeSet<NodeId>,
+}
+
+impl Reports {
+    /// Returns the links that were broken before.
+    pub(crate) fn set_links(
+        &mut self,
+        broken: BTreeMap<NodeId, String>,
+        lacks_replicas: bool,
+    ) -> BTreeMap<NodeId, String> {
+        self.lacks_replicas = lacks_replicas;
+        std::mem::replace(&mut self.broken, broken)
+    }
+
+    pub(crate) fn own(&self, lease: &Lease) -> Faults {
+        Faults {
+            unreachable: self.broken.keys().copied().take(REPORTED_LINKS_MAX).collect(),
+            lacks_replicas: self.lacks_replicas,
+            clock_offset_ms: if lease.is_clock_skewed() { lease.clock_offset_ms() } else { 0 },
+            shortages: self.shortages,
+        }
+    }
+
+    /// What the leader sends to all nodes.
+    pub(crate) fn report(&mut self, live: &BTreeSet<NodeId>) -> BTreeMap<NodeId, Faults> {
+        self.heard.retain(|id, faults| live.contains(id) && !faults.is_empty());
+        self.heard.clone()
+    }
+
+    pub(crate) fn health(&self, own: NodeId, state: Arc<ClusterState>, lease: &Lease) -> Health {
+        let live = lease.valid().then(|| lease.live());
+        let mut faults = self.reported.clone();
+        faults.retain(|id, _| live.as_ref().is_some_and(|live| live.contains(id)));
+        faults.insert(own, self.own(lease));
+        let mut broken = self.broken.clone();
+        broken.retain(|id, _| live.as_ref().is_none_or(|live| live.contains(id)));
+        Health { own, state, live, faults, broken, unsteady: self.unsteady.clone() }
+    }
+}
+
+/// Whether a node cannot acknowledge writes or complete queries, because it cannot reach some
+/// replicas that are up.
+pub(crate) fn lacks_replicas(
+    state: &ClusterState,
+    unreachable: &BTreeSet<NodeId>,
+    live: &BTreeSet<NodeId>,
+) -> bool {
+    let reached = live - unreachable;
+    state.hashrings.values().filter(|ring| state.has_tenants(ring)).any(|ring| {
+        let [with_all, with_reached] = [live, &reached].map(|up| {
+            let missing = state.replicas(ring).map(|(id, _)| id).filter(|id| !up.contains(id));
+            let can_read = state.read_domains().count(missing) < ring.read_copies() as usize;
+            let writable = state.write_domains(ring).count(&state.writable(ring) & up);
+            (can_read, writable >= ring.write_copies() as usize)
+        });
+        with_all != with_reached
+    })
+}
+
+/// The faults of a cluster's nodes, as one of them knows them.
+#[derive(Clone, Debug)]
+pub struct Health {
+    own: NodeId,
+    state: Arc<ClusterState>,
+    /// `None` without a lease.
+    live: Option<Arc<BTreeSet<NodeId>>>,
+    faults: BTreeMap<NodeId, Faults>,
+    broken: BTreeMap<NodeId, String>,
+    unsteady: BTreeSet<NodeId>,
+}
+
+impl Health {
+    /// The nodes that leave requests and rules to the others. If most nodes would, none does: the
+    /// rest could not bear the load.
+    pub(crate) fn cut_off(&self) -> BTreeSet<NodeId> {
+        let lacking = self.faults.iter().filter(|(_, faults)| faults.lacks_replicas);
+        let lacking = BTreeSet::from_iter(lacking.map(|(id, _)| *id));
+        if journal::planted!("heartbeats-prove-health") {
+            return BTreeSet::new();
+        }
+        let live = self.live.as_ref().map_or(0, |live| live.len());
+        if 2 * lacking.len() <= live { lacking } else { BTreeSet::new() }
+    }
+
+    /// Why this node should get no requests, if its links are the cause.
+    pub fn why_cut_off(&self) -> Option<String> {
+        let names = self.unreachable().join(", ");
+        self.cut_off().contains(&self.own).then(|| {
+            format!(
+                "it cannot reach {names}, so its writes or queries would fail: check the network"
+            )
+        })
+    }
+
+    /// The names of the nodes that this one should be able to reach, and cannot.
+    pub fn unreachable(&self) -> Vec<String> {
+        self.broken.keys().map(|id| self.state.name_of(*id)).collect()
+    }
+
+    /// Why cluster time may be wrong: at least half of the clocks contradict it.
+    pub fn why_time_is_uncertain(&self) -> Option<String> {
+        let live = self.live.as_ref()?.len();
+        let skewed = self.faults.values().filter(|faults| faults.clock_offset_ms != 0).count();
+        (skewed > 0 && 2 * skewed >= live).then(|| {
+            format!(
+                "cluster time may be wrong, because {skewed} of {live} clocks are more than 30 s \
+                 off it: check the clocks of all nodes"
+            )
+        })
+    }
+
+    /// One sentence for each fault.
+    pub fn warnings(&self) -> Vec<String> {
+        let mut all = Vec::new();
+        for (id, member) in &self.state.members {
+            let name = &member.name;
+            let is_down = self.live.as_ref().is_some_and(|live| !live.contains(id));
+            if is_down && matches!(member.state, MemberState::Joining | MemberState::Active) {
+                all.push(format!("{name} is down, or the leader cannot reach it"));
+            } else if let Some(faults) = self.faults.get(id).filter(|it| !it.is_empty()) {
+                all.extend(self.warnings_of(*id, faults));
+            } else if self.unsteady.contains(id) {
+                all.push(format!(
+                    "{name} is down at times, or its link is, so other nodes evaluate its rules"
+                ));
+            }
+        }
+        all.extend(self.why_time_is_uncertain());
+        all
+    }
+
+    fn warnings_of(&self, id: NodeId, faults: &Faults) -> Vec<String> {
+        let name = self.state.name_of(id);
+        let mut all = Vec::new();
+        if id == self.own {
+            all.extend(self.broken.iter().map(|(other, error)| {
+                format!("{name} cannot reach {}: {error}", self.state.name_of(*other))
+            }));
+        } else {
+            let others = faults.unreachable.iter().map(|other| self.state.name_of(*other));
+            all.extend(others.map(|other| format!("{name} cannot reach {other}")));
+        }
+        if faults.clock_offset_ms != 0 {
+            let seconds = (faults.clock_offset_ms.unsigned_abs() + 500) / 1000;
+            let side = if faults.clock_offset_ms < 0 { "behind" } else { "ahead of" };
+            all.push(format!("the clock of {name} is {seconds} s {side} cluster time"));
+        }
+        if faults.shortages.disk {
+            all.push(format!("the disk of {name} is full, so it stores no samples"));
+        }
+        if faults.shortages.files {
+            all.push(format!(
+                "{name} accepts no new connections, because it is at its limit of open files"
+            ));
+        }
+        all
+    }
+}

@@ -1,0 +1,70 @@
+//! Which nodes step aside, and what operators are told.
+
+use super::*;
+use crate::steps::tests::state_with_copies;
+
+fn ids(ids: &[u64]) -> BTreeSet<NodeId> {
+    ids.iter().copied().map(NodeId).collect()
+}
+
+fn health(faults: &[(u64, Faults)], live: &[u64]) -> Health {
+    Health {
+        own: NodeId(1),
+        state: Arc::new(state_with_copies(2)),
+        live: Some(Arc::new(ids(live))),
+        faults: faults.iter().map(|(id, faults)| (NodeId(*id), faults.clone())).collect(),
+        broken: BTreeMap::new(),
+        unsteady: BTreeSet::new(),
+    }
+}
+
+#[test]
+fn a_node_lacks_replicas_if_its_links_make_the_difference() {
+    let table: [(u32, &[u64], &[u64], bool); 7] = [
+        (2, &[], &[1, 2, 3], false),
+        (2, &[2], &[1, 2, 3], false),
+        (2, &[2, 3], &[1, 2, 3], true),
+        (2, &[2], &[1, 2], true),
+        (2, &[2, 3], &[1], false),
+        (1, &[2], &[1, 2, 3], true),
+        (3, &[2], &[1, 2, 3], true),
+    ];
+    for (copies, unreachable, live, expected) in table {
+        let found = lacks_replicas(&state_with_copies(copies), &ids(unreachable), &ids(live));
+        assert_eq!(found, expected, "{copies} copies, {unreachable:?} of {live:?}");
+    }
+}
+
+#[test]
+fn at_most_half_of_the_nodes_step_aside() {
+    let lacking = Faults { lacks_replicas: true, ..Faults::default() };
+    let table: [(&[u64], &[u64], &[u64]); 3] =
+        [(&[1], &[1, 2, 3], &[1]), (&[2], &[1, 2], &[2]), (&[1, 2], &[1, 2, 3], &[])];
+    for (nodes, live, expected) in table {
+        let faults = Vec::from_iter(nodes.iter().map(|id| (*id, lacking.clone())));
+        assert_eq!(health(&faults, live).cut_off(), ids(expected));
+    }
+}
+
+#[test]
+fn warnings_name_the_link_the_clock_and_the_disk() {
+    let faults = Faults {
+        unreachable: ids(&[1]),
+        lacks_replicas: false,
+        clock_offset_ms: -839_900,
+        shortages: Shortages { disk: true, files: false },
+    };
+    assert_eq!(health(&[(2, faults.clone())], &[1, 2, 3]).why_time_is_uncertain(), None);
+    assert_eq!(
+        health(&[(2, faults)], &[1, 2]).warnings(),
+        [
+            "node-2 cannot reach node-1",
+            "the clock of node-2 is 840 s behind cluster time",
+            "the disk of node-2 is full, so it stores no samples",
+            "node-3 is down, or the leader cannot reach it",
+            "cluster time may be wrong, because 1 of 2 clocks are more than 30 s off it: check \
+             the clocks of all nodes",
+        ]
+    );
+    assert!(health(&[], &[1, 2, 3]).warnings().is_empty());
+}

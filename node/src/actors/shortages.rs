@@ -1,0 +1,45 @@
+//! Replication's worker that tells the cluster what this machine has run out of.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use cluster::Shortages;
+use ractor::{Actor, ActorProcessingErr, ActorRef};
+
+use super::Services;
+use crate::server::serving::HttpListener;
+
+const CHECK_EVERY: Duration = Duration::from_secs(1);
+
+#[derive(Clone)]
+pub(super) struct ShortagesActor {
+    pub services: Services,
+    pub listeners: [Arc<dyn HttpListener>; 2],
+}
+
+impl Actor for ShortagesActor {
+    type Msg = ();
+    type State = ();
+    type Arguments = ();
+
+    async fn pre_start(&self, myself: ActorRef<()>, _: ()) -> Result<(), ActorProcessingErr> {
+        Ok(myself.cast(())?)
+    }
+
+    async fn handle(
+        &self,
+        myself: ActorRef<()>,
+        _: (),
+        _: &mut (),
+    ) -> Result<(), ActorProcessingErr> {
+        let Services { cluster, head, metrics, .. } = &self.services;
+        let mut shortages = Shortages::default();
+        shortages.files = self.listeners.iter().any(|listener| listener.is_full());
+        // The journal also waits if it cannot open its next segment.
+        shortages.disk = head.journal().is_out_of_space() && !shortages.files;
+        metrics.disk_full.set(shortages.disk.into());
+        cluster.report_shortages(shortages);
+        myself.send_after(CHECK_EVERY, || ());
+        Ok(())
+    }
+}
