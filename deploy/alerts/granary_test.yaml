@@ -111,10 +111,10 @@ tests:
       - {series: 'granary_ready{job="granary",instance="0"}', values: '1x100'}
       - series: granary_http_requests_total{job="granary",handler="receive",code="204"}
         values: 0+10x60
-      - series: granary_http_requests_total{job="granary",handler="receive",code="415"}
-        values: 0x9 1x50
       - series: granary_http_requests_total{job="granary",handler="receive",code="499"}
         values: 0+1x60
+      - series: granary_receive_requests_dropped_total{job="granary",code="415"}
+        values: 0x9 1x50
     promql_expr_test:
       - {expr: 'ALERTS{alertstate="firing"}', eval_time: 9m}
       - expr: ALERTS{alertstate="firing"}
@@ -132,7 +132,7 @@ tests:
       - {series: 'granary_ready{job="granary",instance="0"}', values: '1x100'}
       - series: granary_http_requests_total{job="granary",handler="receive",code="204"}
         values: 0+900x60
-      - series: granary_http_requests_total{job="granary",handler="receive",code="401"}
+      - series: granary_receive_requests_dropped_total{job="granary",code="401"}
         values: 0x10 0+100x50
     promql_expr_test:
       - {expr: 'ALERTS{alertstate="firing"}', eval_time: 10m}
@@ -145,6 +145,127 @@ tests:
             value: 1
           - labels: >-
               ALERTS{alertname="GranaryManyWritesDropped",alertstate="firing",severity="critical",
+              job="granary"}
+            value: 1
+
+  - name: GranarySamplesRejected, also before the first scrape of a node
+    interval: 1m
+    input_series:
+      - {series: 'granary_ready{job="granary",instance="0"}', values: '1x100'}
+      - series: process_start_time_seconds{job="granary"}
+        values: 0x60
+      - series: granary_receive_samples_rejected_total{job="granary"}
+        values: 3x30 4x30
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 2m
+        exp_samples:
+          - labels: >-
+              ALERTS{alertname="GranarySamplesRejected",alertstate="firing",severity="warning",
+              job="granary"}
+            value: 1
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 20m}
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 32m
+        exp_samples:
+          - labels: >-
+              ALERTS{alertname="GranarySamplesRejected",alertstate="firing",severity="warning",
+              job="granary"}
+            value: 1
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 45m}
+
+  - name: many rejected samples are critical, unless a limit for metrics contains them
+    interval: 1m
+    input_series:
+      - {series: 'granary_ready{job="granary",instance="0"}', values: '1x100'}
+      - series: granary_receive_samples_acknowledged_total{job="granary"}
+        values: 0+900x90
+      - series: granary_receive_samples_rejected_total{job="granary"}
+        values: 0+100x90
+      - series: >-
+          granary_tenant_refusals_total{job="granary",tenant="a",kind="rejected",
+          reason="limit_exploding_metrics"}
+        values: 0+100x30 3000x59
+      - series: >-
+          granary_tenant_refusals_total{job="granary",tenant="a",kind="rejected",reason="conflict"}
+        values: 0x30 100+100x59
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 30m
+        exp_samples:
+          - labels: >-
+              ALERTS{alertname="GranarySamplesRejected",alertstate="firing",severity="warning",
+              job="granary"}
+            value: 1
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 50m
+        exp_samples:
+          - labels: >-
+              ALERTS{alertname="GranarySamplesRejected",alertstate="firing",severity="warning",
+              job="granary"}
+            value: 1
+          - labels: >-
+              ALERTS{alertname="GranaryManyWritesDropped",alertstate="firing",severity="critical",
+              job="granary"}
+            value: 1
+
+  - name: GranaryTenantWritesRefused and GranarySeriesMerged
+    interval: 1m
+    input_series:
+      - {series: 'granary_ready{job="granary",instance="0"}', values: '1x100'}
+      - series: >-
+          granary_tenant_refusals_total{job="granary",tenant="a",kind="retried",reason="max_tenants"}
+        values: 0+1x60
+      - series: >-
+          granary_tenant_refusals_total{job="granary",tenant="b",kind="retried",reason="broken_body"}
+        values: 0x5 1x54
+      - series: >-
+          granary_tenant_refusals_total{job="granary",tenant="c",kind="merged",reason="resources"}
+        values: 0+1x60
+      - series: >-
+          granary_tenant_refusals_total{job="granary",tenant="d",kind="merged",reason="resources"}
+        values: 0x5 1x54
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 14m}
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 22m
+        exp_samples:
+          - labels: >-
+              ALERTS{alertname="GranaryTenantWritesRefused",alertstate="firing",severity="warning",
+              job="granary",tenant="a",reason="max_tenants"}
+            value: 1
+          - labels: >-
+              ALERTS{alertname="GranarySeriesMerged",alertstate="firing",severity="warning",
+              job="granary",tenant="c"}
+            value: 1
+
+  - name: GranaryLinkBroken, GranaryClockSkewed and a full quota
+    interval: 1m
+    input_series:
+      - {series: 'granary_ready{job="granary",instance="0"}', values: '1x100'}
+      - series: granary_peer_unreachable{job="granary",peer="n1"}
+        values: _x9 1x50
+      - series: granary_clock_offset_seconds{job="granary"}
+        values: 2x9 -840x50
+      - series: granary_disk_free_bytes{job="granary"}
+        values: 20000000000x60
+      - series: granary_disk_full{job="granary"}
+        values: 0x9 1x50
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 10m}
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 16m
+        exp_samples:
+          - labels: >-
+              ALERTS{alertname="GranaryLinkBroken",alertstate="firing",severity="warning",
+              job="granary",peer="n1"}
+            value: 1
+          - labels: >-
+              ALERTS{alertname="GranaryClockSkewed",alertstate="firing",severity="warning",
+              job="granary"}
+            value: 1
+          - labels: >-
+              ALERTS{alertname="GranaryDiskFull",alertstate="firing",severity="critical",
               job="granary"}
             value: 1
 
@@ -458,6 +579,9 @@ tests:
     input_series:
       - {series: 'granary_ready{instance="0"}', values: '1x120'}
       - {series: 'granary_bucket_list_age_seconds{instance="0"}', values: '20x60 60+60x59'}
+      - {series: 'granary_bucket_list_age_seconds{instance="1"}', values: '20x60 60+60x59'}
+      - {series: 'granary_lease_valid{instance="0"}', values: '1x120'}
+      - {series: 'granary_lease_valid{instance="1"}', values: '1x60 0x59'}
     promql_expr_test:
       - {expr: 'ALERTS{alertstate="firing"}', eval_time: 75m}
       - expr: ALERTS{alertstate="firing"}

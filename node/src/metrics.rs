@@ -19,9 +19,11 @@ use tokio::time::Instant;
 
 use crate::tracking::Tracker;
 use activity::Activity;
+use labeled::{Claim, Labeled};
 use tenants::LimitsOf;
 
 mod activity;
+mod labeled;
 mod labels;
 pub(crate) mod placement;
 mod process;
@@ -30,7 +32,7 @@ mod tenants;
 
 pub(crate) use activity::Reason;
 pub use labels::{
-    ActorLabels, AlertmanagerLabels, BucketRequestLabels, EvaluationLabels, FileLabels,
+    ActorLabels, AlertmanagerLabels, BucketRequestLabels, CodeLabels, EvaluationLabels, FileLabels,
     HandlerLabels, JobLabels, KindLabels, ListenerLabels, LiveLabels, PeerLabels, ReplicaLabels,
     RequestLabels, ResultLabels, RingLabels, TenantLabels, WorkerLabels,
 };
@@ -54,7 +56,7 @@ macro_rules! metrics {
         pub struct Metrics {
             registry: Registry,
             /// The tenants that have a label.
-            tenants: Mutex<BTreeSet<TenantName>>,
+            tenants: Mutex<Labeled>,
             /// When each kind of event was logged last.
             logged: Mutex<BTreeMap<&'static str, Instant>>,
             activity: Mutex<Activity>,
@@ -113,6 +115,10 @@ metrics! {
         plain("granary_receive_samples_acknowledged", "Samples acknowledged to clients");
     samples_rejected: Counter =
         plain("granary_receive_samples_rejected", "Samples that can never be accepted");
+    requests_dropped: Family<CodeLabels, Counter> = plain(
+        "granary_receive_requests_dropped",
+        "Write requests that were refused as a whole and are not sent again, by code"
+    );
     tenant_samples: Family<TenantLabels, Counter> =
         plain("granary_tenant_samples", "Samples acknowledged, by tenant");
     tenant_rejected_samples: Family<TenantLabels, Counter> = plain(
@@ -370,17 +376,25 @@ fn query_seconds(
 }
 
 impl Metrics {
-    /// The label of a tenant.
+    /// The label of a tenant that has series or rules.
     pub(crate) fn tenant_labels(&self, tenant: &TenantName) -> TenantLabels {
-        let mut tenants = self.tenants.lock();
-        let is_known = tenants.contains(tenant);
-        if !is_known && tenants.len() >= TENANTS_MAX {
-            return TenantLabels { tenant: OTHER_TENANTS.to_owned() };
-        }
-        if !is_known {
-            tenants.insert(tenant.clone());
+        if !self.tenants.lock().is_resident(tenant) {
+            let limits = self.limits.get().map(|limits_of| limits_of(tenant));
+            let has_limit = limits.is_some_and(|limits| limits.series_max < u64::MAX);
+            return self
+                .claim_label(tenant, if has_limit { Claim::Limited } else { Claim::Resident });
         }
         TenantLabels { tenant: tenant.to_string() }
+    }
+
+    /// The label of a name that a request has used. There may be no such tenant.
+    fn visitor_labels(&self, tenant: &TenantName) -> TenantLabels {
+        self.claim_label(tenant, Claim::Visitor)
+    }
+
+    fn claim_label(&self, tenant: &TenantName, claim: Claim) -> TenantLabels {
+        let has_label = self.tenants.lock().claim(tenant, claim);
+        TenantLabels { tenant: if has_label { tenant.as_str() } else { OTHER_TENANTS }.to_owned() }
     }
 
     /// Removes the series of a deleted tenant, which makes room for those of another one.
@@ -419,7 +433,7 @@ impl Metrics {
 
     /// Counts samples that a limit refused.
     pub fn count_refused(&self, tenant: &TenantName, samples: usize) {
-        let labels = self.tenant_labels(tenant);
+        let labels = self.visitor_labels(tenant);
         self.tenant_rejected_samples.get_or_create(&labels).inc_by(samples as u64);
     }
 
@@ -435,7 +449,7 @@ impl Metrics {
 
     fn payer_labels(&self, payer: &Option<TenantName>) -> TenantLabels {
         match payer {
-            Some(tenant) => self.tenant_labels(tenant),
+            Some(tenant) => self.visitor_labels(tenant),
             None => TenantLabels { tenant: OTHER_TENANTS.to_owned() },
         }
     }

@@ -40,10 +40,24 @@ pub(crate) struct Origin {
     /// For a rule, its group.
     pub user: String,
     pub client: Option<SocketAddr>,
+    pub behind: Behind,
     dashboard: String,
     panel: String,
     /// Whether its selectors leave the statistics of metrics alone.
     pub is_uncounted: bool,
+}
+
+/// Who is behind the client, as far as its headers say. Anybody can set them.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Behind {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub forwarded_for: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub grafana_user: Option<String>,
+    /// The Grafana alert rule.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rule_uid: Option<String>,
 }
 
 /// What the lists show of a query, and what they group by.

@@ -24,12 +24,14 @@ pub(crate) mod relabeling;
 mod remote_write;
 pub mod replica;
 pub mod request;
+pub(crate) mod resources;
 pub mod router;
 pub mod slow;
 pub mod split;
-mod splitting;
+pub(crate) mod splitting;
 pub(crate) mod tables;
 pub mod tally;
+mod zstd;
 
 pub use builder::RequestBuilder;
 pub use ingester::{Ingester, WriteError};

@@ -17,6 +17,7 @@ mod messages;
 mod names;
 mod packed;
 mod point;
+mod resource;
 mod series;
 mod settings;
 mod target;
@@ -27,6 +28,7 @@ use proto::histogram::FlatHistogram;
 use proto::{MetricType, Times};
 
 pub use packed::PackedLabels;
+pub use resource::ResourceAttributes;
 pub use settings::{Promotion, Settings, Strategy};
 pub use target::LabelLimits;
 
@@ -97,6 +99,10 @@ pub trait Sink {
 
     /// Records that something other than a point was left out.
     fn warn(&mut self, _what: &dyn Fn() -> String) {}
+
+    /// Tells which resource has written a series, for the first few metrics of each resource. The
+    /// sink can then notice that two resources share their series.
+    fn note_resource(&mut self, _series: &[u8], _resource: ResourceAttributes<'_>) {}
 
     /// Called before [`Sink::samples`] gets the sum of the deltas that a series has in one
     /// millisecond. Each part is the identity of a point, which a retry shares, and its value. If

@@ -247,6 +247,11 @@ impl<'a> PointWriter<'a> {
         Ok(true)
     }
 
+    /// The labels of the point that was written, without a suffix or a bound.
+    pub(crate) fn plain_series(&mut self) -> &[u8] {
+        self.labels.series(&self.family.plain, None)
+    }
+
     fn write_one(&mut self, out: &mut Output<'a, '_>) -> Result<(), Stop> {
         let series = self.labels.series(&self.family.plain, None);
         if self.family.shape == Shape::Native && !out.is_stale {

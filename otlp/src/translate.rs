@@ -12,11 +12,13 @@ use crate::messages::{Attribute, Metric, Resource, Scope, repeated};
 use crate::series::{Output, PointWriter};
 use crate::target::TargetAttributes;
 use crate::value::{check_length, put_value};
-use crate::{Counts, Error, Settings, Sink};
+use crate::{Counts, Error, ResourceAttributes, Settings, Sink};
 
 const TARGET_INFO: &str = "target_info";
 /// Half of PromQL's lookback, so that every point of a resource finds a sample of `target_info`.
 const TARGET_INFO_INTERVAL_MS: usize = 150_000;
+/// Metrics of a resource for which the sink hears of it.
+const NOTED_METRICS_MAX: usize = 4;
 /// The attributes that `job` and `instance` are made of.
 const IDENTIFYING: [&[u8]; 3] = [b"service.namespace", b"service.name", b"service.instance.id"];
 
@@ -32,6 +34,7 @@ pub(crate) fn request(
         context: Context::default(),
         target: TargetAttributes::default(),
         accepted_ms: None,
+        to_note: None,
         points: 0,
     };
     walk.request(message).map_err(|stop| match stop {
@@ -50,6 +53,8 @@ struct Walk<'a, 's> {
     target: TargetAttributes<'a>,
     /// First and last time of the current resource's accepted points.
     accepted_ms: Option<RangeInclusive<i64>>,
+    /// The current resource, and for how many more metrics the sink hears of it.
+    to_note: Option<(Resource<'a>, usize)>,
     points: u64,
 }
 
@@ -68,6 +73,7 @@ impl<'a> Walk<'a, '_> {
         let of_resource = unless_broken(self.context.set_resource(resource, self.settings))?;
         let resource_hash =
             repeated(message, "ResourceMetrics", 1).map_while(Result::ok).fold(0, mix);
+        self.to_note = Some((resource, NOTED_METRICS_MAX));
         for scope_metrics in repeated(message, "ResourceMetrics", 2) {
             let scope_metrics = scope_metrics?;
             let scope = repeated(scope_metrics, "ScopeMetrics", 1).map_while(Result::ok);
@@ -106,14 +112,24 @@ impl<'a> Walk<'a, '_> {
                 self.reject(metric.name, defect);
             } else if let Some(defect) = unless_broken(self.writer.read(point, self.settings))? {
                 self.reject(metric.name, &defect);
-            } else {
-                is_any_accepted |= self.write_point()?;
+            } else if self.write_point()? && !std::mem::replace(&mut is_any_accepted, true) {
+                self.note_resource();
             }
         }
         if is_any_accepted {
             self.writer.family.write_metadata(metric.description, self.out.sink);
         }
         Ok(())
+    }
+
+    fn note_resource(&mut self) {
+        // The deltas of several resources add up correctly.
+        if let Some((resource, left @ 1..)) = &mut self.to_note
+            && !self.writer.family.is_delta
+        {
+            *left -= 1;
+            self.out.sink.note_resource(self.writer.plain_series(), ResourceAttributes(*resource));
+        }
     }
 
     fn write_point(&mut self) -> Result<bool, Stop> {

@@ -45,8 +45,10 @@ pub struct Rule {
     pub labels: BTreeMap<String, String>,
     /// `None` for a recording rule.
     pub alerting: Option<Alerting>,
-    /// For each selector its matchers on the metric's name.
+    /// The matchers of each selector.
     selectors: Vec<Vec<Matcher>>,
+    /// Labels that all results of its query have.
+    fixed: BTreeMap<String, String>,
 }
 
 /// What only an alerting rule has.
@@ -163,20 +165,14 @@ impl Rule {
         check_label(METRIC_NAME, name_of(spec)).map_err(|error| error.to_string())?;
         let mut labels = of_group.clone();
         labels.extend(spec.labels.clone());
-        let selectors = plan.requests().iter().map(|request| {
-            request
-                .matchers
-                .iter()
-                .filter(|matcher| matcher.name() == METRIC_NAME)
-                .cloned()
-                .collect()
-        });
+        let selectors = plan.requests().iter().map(|request| request.matchers.clone());
         Ok(Rule {
             name: name_of(spec).to_owned(),
             expr: spec.expr.clone(),
             query: query::syntax::parse(&spec.expr).map_or_else(|e| e.message, |e| e.to_string()),
             alerting: Alerting::of(spec, &labels)?,
             selectors: selectors.collect(),
+            fixed: crate::fixed_labels::of(plan.expr()),
             labels,
         })
     }
@@ -196,10 +192,32 @@ impl Rule {
 
     /// Whether its query, or one of its templates, may select series of a metric.
     pub fn may_read(&self, metric: &str) -> bool {
+        self.may_read_with(metric, |_| None)
+    }
+
+    /// The same for the series of a recording rule, as far as their labels are known.
+    pub fn may_read_results_of(&self, other: &Rule) -> bool {
+        self.may_read_with(&other.name, |name| {
+            let value = other.labels.get(name).or_else(|| other.fixed.get(name));
+            // A series without the tenant label counts as having it.
+            value.map(String::as_str).filter(|value| !value.is_empty())
+        })
+    }
+
+    fn may_read_with<'l>(
+        &self,
+        metric: &'l str,
+        value_of: impl Fn(&str) -> Option<&'l str>,
+    ) -> bool {
         let alerting = self.alerting.iter();
         let mut templates = alerting.flat_map(|a| a.labels.values().chain(a.annotations.values()));
-        self.selectors.iter().any(|names| names.iter().all(|name| name.matches(metric)))
-            || templates.any(|template| template.may_read(metric))
+        let is_selected = self.selectors.iter().any(|matchers| {
+            matchers.iter().all(|matcher| match matcher.name() {
+                METRIC_NAME => matcher.matches(metric),
+                name => value_of(name).is_none_or(|value| matcher.matches(value)),
+            })
+        });
+        is_selected || templates.any(|template| template.may_read(metric))
     }
 
     /// The first mistake in its templates that Prometheus rejects, if it was tolerated.

@@ -6,6 +6,7 @@
 mod alerts;
 mod evaluation;
 mod file;
+mod fixed_labels;
 mod group;
 mod implied;
 mod sample;

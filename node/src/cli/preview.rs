@@ -6,6 +6,7 @@ use std::fmt::Write;
 use clap::ArgMatches;
 use proto::labels::METRIC_NAME;
 use proto::{KeyedMap, Labels, Matcher, SeriesId, TenantName};
+use query::{Engine, QueryTimes};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
@@ -13,7 +14,6 @@ use super::CliError;
 use super::admin::{ApiResponse, Question};
 use super::grid::{Grid, printable};
 use crate::config::Config;
-use crate::read::selectors_of;
 use crate::tenants::limits::LabelLimits;
 use crate::tenants::limits_file::Limits;
 use crate::write::relabeling::{Fate, Relabeler};
@@ -42,6 +42,38 @@ struct Rule {
     #[serde(rename = "type")]
     kind: String,
     query: String,
+    #[serde(default)]
+    labels: BTreeMap<String, String>,
+    #[serde(default)]
+    annotations: BTreeMap<String, String>,
+}
+
+/// What a rule reads.
+struct Inputs {
+    rule: String,
+    /// Also those that the query only implies, as `info` does.
+    selectors: Vec<Vec<Matcher>>,
+    /// The templates that run queries.
+    templates: Vec<String>,
+}
+
+impl Inputs {
+    fn of(group: &Group, rule: &Rule, tenant_label: &str) -> Inputs {
+        let plan = Engine::default().prepare(&rule.query, QueryTimes::Instant(0));
+        let requests = plan.iter().flat_map(|plan| plan.requests());
+        let mut selectors = Vec::from_iter(requests.map(|request| request.matchers.clone()));
+        selectors.iter_mut().for_each(|matchers| matchers.retain(|it| it.name() != tenant_label));
+        let texts = rule.labels.values().chain(rule.annotations.values());
+        let templates = texts.filter(|text| text.contains("{{") && text.contains("query"));
+        let rule = format!("{}: {}", group.name, rule.name);
+        Inputs { rule, selectors, templates: templates.cloned().collect() }
+    }
+
+    fn may_have(&self, labels: &Labels) -> bool {
+        let matches = |it: &Matcher| it.matches(labels.get(it.name()).unwrap_or(""));
+        self.selectors.iter().any(|matchers| matchers.iter().all(matches))
+            || self.templates.iter().any(|text| text.contains(labels.metric_name()))
+    }
 }
 
 /// What happens to the series of one metric.
@@ -59,8 +91,8 @@ struct Counts {
 struct Preview {
     relabeler: Relabeler,
     label_limits: LabelLimits,
-    /// The names of the rules that read no affected series so far, and their selectors.
-    unaffected: Vec<(String, Vec<Vec<Matcher>>)>,
+    /// The rules that read no affected series so far.
+    unaffected: Vec<Inputs>,
     affected: Vec<String>,
     metrics: BTreeMap<String, Counts>,
     results: KeyedMap<SeriesId, ()>,
@@ -94,13 +126,10 @@ impl Preview {
             is_affected = true;
         }
         if is_affected {
-            let reading = self.unaffected.extract_if(.., |(_, selectors)| {
-                [labels].into_iter().chain(&stored).any(|labels| {
-                    let matches = |it: &Matcher| it.matches(labels.get(it.name()).unwrap_or(""));
-                    selectors.iter().any(|matchers| matchers.iter().all(matches))
-                })
+            let reading = self.unaffected.extract_if(.., |inputs| {
+                [labels].into_iter().chain(&stored).any(|labels| inputs.may_have(labels))
             });
-            self.affected.extend(reading.map(|(name, _)| name));
+            self.affected.extend(reading.map(|inputs| inputs.rule));
         }
     }
 
@@ -193,9 +222,7 @@ impl Reader<'_> {
             if rule.kind == "recording" {
                 recorded.insert(&rule.name);
             }
-            let mut selectors = selectors_of(&rule.query).unwrap_or_default();
-            selectors.iter_mut().for_each(|matchers| matchers.retain(|it| it.name() != label));
-            preview.unaffected.push((format!("{}: {}", group.name, rule.name), selectors));
+            preview.unaffected.push(Inputs::of(group, rule, label));
         }
         let names: Vec<String> = self.get(&["label", METRIC_NAME, "values"], &[of_tenant])?;
         let limit = SERIES_MAX.to_string();

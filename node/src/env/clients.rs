@@ -181,6 +181,9 @@ struct Keys {
 /// Reads a file that the configuration names.
 type Read<'a> = &'a mut dyn FnMut(&Path) -> Result<Vec<u8>, Reason>;
 
+pub(super) const SUPPORTED_KEYS: &str =
+    "supported keys are RSA with 2048 to 4096 bits, ECDSA with P-256 or P-384, and Ed25519";
+
 impl Keys {
     fn read(files: &TlsFiles, read: Read<'_>) -> Result<Keys, Reason> {
         let cert = Pem::of("cert", &files.cert_file, &files.inline.cert, read)?;
@@ -188,7 +191,7 @@ impl Keys {
         let key = PrivateKeyDer::from_pem_slice(&key.bytes)
             .map_err(|error| format!("{} has no private key: {error}", key.name))?;
         let own = CertifiedKey::from_der(cert.certificates()?, key, &default_provider())
-            .map_err(|error| format!("{} and its key: {error}", cert.name))?;
+            .map_err(|error| format!("{} and its key: {error}; {SUPPORTED_KEYS}", cert.name))?;
         let clients = if files.requires_any_certificate { None } else { Some(by_ca(files, read)?) };
         Ok(Keys { own: Arc::new(own), clients, allowed_names: files.allowed_names.clone() })
     }

@@ -225,7 +225,10 @@ fn by_certificates(pki: &PeerPki) -> Result<Sides, Reason> {
         .map_err(|error| error.to_string())?
         .with_client_cert_verifier(Arc::new(SameName::new(verifier, name)))
         .with_single_cert(certificates.clone(), key.clone_key())
-        .map_err(|error| format!("{key_flag} does not fit --grpc-server-tls-cert: {error}"))?;
+        .map_err(|error| {
+            let supported = super::clients::SUPPORTED_KEYS;
+            format!("{key_flag} does not fit --grpc-server-tls-cert: {error}; {supported}")
+        })?;
     let client = ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&TLS13])
         .map_err(|error| error.to_string())?

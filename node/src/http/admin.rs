@@ -23,7 +23,7 @@ use crate::read::sources::LocalReplica;
 use crate::readiness::Readiness;
 use crate::tenants::hashrings_file::HashringsFile;
 use crate::tenants::roles::residents;
-use crate::tenants::users::Permission;
+use crate::tenants::users::{Caller, Permission, Tenants};
 use health::ClusterView;
 
 mod bucket;
@@ -126,9 +126,22 @@ async fn metrics(request: HttpRequest, edge: web::Data<AdminEdge>) -> HttpRespon
     match edge.metrics.page() {
         Ok(page) => HttpResponse::Ok()
             .content_type("application/openmetrics-text; version=1.0.0; charset=utf-8")
-            .body(page),
+            .body(without_names_of_others(page, &caller_of(&request))),
         Err(error) => HttpResponse::InternalServerError().body(error.to_string()),
     }
+}
+
+/// Leaves out the lines that name metrics and labels of tenants that the caller may not read.
+fn without_names_of_others(page: String, caller: &Caller) -> String {
+    if caller.tenants == Tenants::All {
+        return page;
+    }
+    let lines = page.split_inclusive('\n').filter(|line| {
+        let rest = line.strip_prefix("granary_tenant_limited_metric_series{tenant=\"");
+        let name = rest.map(|rest| TenantName::new(rest.split('"').next().unwrap_or_default()));
+        name.is_none_or(|name| name.is_ok_and(|name| caller.may_name(&name)))
+    });
+    lines.collect()
 }
 
 async fn route_tenant(

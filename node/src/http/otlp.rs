@@ -1,21 +1,23 @@
 //! The edge for OpenTelemetry: OTLP over HTTP, on the port for writes.
 
-use std::cell::Cell;
+use std::cell::{Cell, OnceCell};
 
 use actix_web::http::StatusCode;
 use actix_web::http::header::{CONTENT_ENCODING, CONTENT_TYPE, HeaderMap, RETRY_AFTER};
 use actix_web::{HttpRequest, HttpResponse, web};
-use otlp::{Counts, Encoding, Format, LabelLimits, Sink, SinkError};
+use otlp::{Counts, Encoding, Format, LabelLimits, ResourceAttributes, Sink, SinkError};
 use proto::histogram::FlatHistogram;
 use proto::{MetricType, Times};
 use tokio::time::Instant;
 
-use super::guard::caller_of;
-use super::receive::{Refusal, durable_header, length_of, observe, writer_of};
+use super::receive::{Refusal, count_unsupported, durable_header, length_of, observe, writer_of};
+use crate::metrics::Reason;
 use crate::server::endpoints::{OTLP_PATHS, write_refusal};
 use crate::tenants::otlp_file::OtlpFile;
 use crate::write::outcome::{WriteOutcome, rejection_text};
 use crate::write::recent_deltas::RecentDeltas;
+use crate::write::request::{short_name_of, shown};
+use crate::write::resources::{Fingerprint, RecentResources};
 use crate::write::{Ingester, RequestBuilder, WriteError};
 
 /// Mounts the paths.
@@ -31,6 +33,8 @@ struct Exported {
     counts: Counts,
     /// What the translation left out.
     left_out: Option<String>,
+    /// The warning that resources share their series.
+    merged: Option<String>,
     outcome: WriteOutcome,
 }
 
@@ -42,7 +46,7 @@ async fn export(
 ) -> HttpResponse {
     let started = Instant::now();
     let exported = write(&ingester, &file, &request, payload).await;
-    observe(&ingester, &request, started, exported.as_ref().err());
+    observe(&ingester, &request, started, exported.as_ref().map(|it| &it.outcome));
     match exported {
         Ok(exported) => exported.response(),
         Err(refusal) => {
@@ -61,25 +65,38 @@ async fn write(
     request: &HttpRequest,
     payload: web::Payload,
 ) -> Result<Exported, Refusal> {
-    let tenant = writer_of(ingester, request)?;
-    let format = format_of(request.headers())?;
-    let settings = file.of(&tenant);
+    let writer = writer_of(ingester, request)?;
+    let format = format_of(request.headers());
+    let (format, is_zstd) = format.inspect_err(|it| count_unsupported(ingester, &writer, it))?;
+    let settings = file.of(&writer.tenant);
     let translated = Cell::new((Counts::default(), None));
-    let caller = caller_of(request);
-    let written =
-        ingester.receive(caller, &tenant, length_of(request), payload, |builder, body| {
-            let recent = ingester.router.recent_deltas();
-            let mut sink = BuilderSink { builder, recent, totals_ms: Vec::new(), left_out: None };
-            let decoded = otlp::decode(body, format, &settings, &mut sink);
-            translated.set((decoded.map_err(write_error)?, sink.left_out));
-            Ok(())
-        });
+    let merged = OnceCell::new();
+    let written = ingester.receive(&writer, length_of(request), payload, |builder, body| {
+        let plain = is_zstd.then(|| builder.decompress_zstd(body)).transpose()?;
+        let mut sink = BuilderSink {
+            builder,
+            recent: ingester.router.recent_deltas(),
+            resources: ingester.router.recent_resources(),
+            merged: &merged,
+            is_body_charged: is_zstd,
+            totals_ms: Vec::new(),
+            left_out: None,
+        };
+        let decoded = otlp::decode(plain.as_deref().unwrap_or(body), format, &settings, &mut sink);
+        translated.set((decoded.map_err(write_error)?, sink.left_out));
+        Ok(())
+    });
     let outcome = written.await?;
     let (counts, left_out) = translated.into_inner();
-    Ok(Exported { encoding: format.encoding, counts, left_out, outcome })
+    let merged = merged.into_inner();
+    if let Some(text) = &merged {
+        ingester.metrics.count_refusal(&writer.tenant, Reason::Merged("resources"), 1, text);
+    }
+    Ok(Exported { encoding: format.encoding, counts, left_out, merged, outcome })
 }
 
-fn format_of(headers: &HeaderMap) -> Result<Format, Refusal> {
+/// The format, and whether the body must first be decompressed with zstd.
+fn format_of(headers: &HeaderMap) -> Result<(Format, bool), Refusal> {
     let [kind, compression] = [CONTENT_TYPE, CONTENT_ENCODING]
         .map(|name| headers.get(name).map_or("", |value| value.to_str().unwrap_or("?")));
     let encoding = Encoding::of(kind).ok_or_else(|| {
@@ -89,10 +106,11 @@ fn format_of(headers: &HeaderMap) -> Result<Format, Refusal> {
         ))
     })?;
     match compression.to_ascii_lowercase().as_str() {
-        "" | "identity" | "none" => Ok(Format { encoding, is_gzip: false }),
-        "gzip" | "x-gzip" => Ok(Format { encoding, is_gzip: true }),
+        "" | "identity" | "none" => Ok((Format { encoding, is_gzip: false }, false)),
+        "zstd" => Ok((Format { encoding, is_gzip: false }, true)),
+        "gzip" | "x-gzip" => Ok((Format { encoding, is_gzip: true }, false)),
         other => Err(Refusal::Unsupported(format!(
-            "the content encoding {other:?} is not supported; send gzip, or no compression"
+            "the content encoding {other:?} is not supported; send gzip, zstd, or no compression"
         ))),
     }
 }
@@ -114,7 +132,7 @@ impl Exported {
             warning.map_or_else(|| encoding.success(), |text| encoding.partial_success(0, &text))
         } else if outcome.samples == 0 {
             status = StatusCode::BAD_REQUEST;
-            let reasons = rejections.named.join("\n");
+            let reasons = [&rejections.named[..], self.merged.as_slice()].concat().join("\n");
             // A point in conflict may have replaced the stored value.
             let summary = if rejections.has_conflicts() {
                 "every point was rejected or conflicts with a stored sample"
@@ -125,7 +143,8 @@ impl Exported {
         } else {
             // Limits and conflicts count samples, and a classic histogram's point has several.
             let points = rejections.count.min(counts.points);
-            encoding.partial_success(points, rejection_text(rejections).trim_end())
+            let text = rejection_text(rejections) + self.merged.as_deref().unwrap_or_default();
+            encoding.partial_success(points, text.trim_end())
         };
         HttpResponse::build(status)
             .insert_header(durable_header(outcome))
@@ -143,14 +162,19 @@ impl Exported {
             let count = self.counts.exemplars_left_out;
             reasons.push(format!("{count} exemplars have no value, or their point has over 1024"));
         }
-        (!reasons.is_empty())
-            .then(|| format!("all points are stored, but not all else: {}", reasons.join("; ")))
+        let left_out = (!reasons.is_empty())
+            .then(|| format!("all points are stored, but not all else: {}", reasons.join("; ")));
+        self.merged.clone().into_iter().chain(left_out).reduce(|first, next| first + "; " + &next)
     }
 }
 
 struct BuilderSink<'b, 'a> {
     builder: &'b mut RequestBuilder<'a>,
     recent: &'b RecentDeltas,
+    resources: &'b RecentResources,
+    merged: &'b OnceCell<String>,
+    /// Whether the body was charged while it was decompressed.
+    is_body_charged: bool,
     /// The times at which the next samples include the deltas of earlier requests, ascending.
     totals_ms: Vec<i64>,
     left_out: Option<String>,
@@ -158,6 +182,9 @@ struct BuilderSink<'b, 'a> {
 
 impl Sink for BuilderSink<'_, '_> {
     fn reserve_body(&mut self, bytes: usize) -> Result<(), SinkError> {
+        if std::mem::take(&mut self.is_body_charged) {
+            return Ok(());
+        }
         Ok(self.builder.reserve_body(bytes)?)
     }
 
@@ -221,6 +248,23 @@ impl Sink for BuilderSink<'_, '_> {
 
     fn warn(&mut self, what: &dyn Fn() -> String) {
         self.left_out.get_or_insert_with(what);
+    }
+
+    fn note_resource(&mut self, series: &[u8], resource: ResourceAttributes<'_>) {
+        if self.builder.is_later_pass() {
+            return;
+        }
+        let id = self.builder.id_of(series);
+        let other = self.resources.record(id, &Fingerprint::of(resource.iter()));
+        let Some(key) = other.and_then(|other| other.telling_key(resource.iter())) else { return };
+        self.merged.get_or_init(|| {
+            format!(
+                "resources that differ in the attribute {} share {}, so their samples are mixed \
+                 and rates are wrong: add that attribute to promote_resource_attributes",
+                shown(key),
+                short_name_of(series)
+            )
+        });
     }
 
     fn total_with_earlier(

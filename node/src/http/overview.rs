@@ -69,6 +69,8 @@ struct Asked {
     scope: TenantScope,
     /// Whether the caller may see all tenants, and so the cluster.
     sees_all: bool,
+    /// An administrator of some tenants sees the counts of all, but the texts only of those.
+    caller: Arc<Caller>,
     params: BTreeMap<String, String>,
 }
 
@@ -109,7 +111,7 @@ impl OverviewEdge {
         let params = web::Query::from_query(request.query_string()).map_err(bad_request)?.0;
         let caller = caller_of(request);
         let scope = self.scope(request, &caller)?;
-        let mut asked = Asked { sees_all: scope == TenantScope::All, scope, params };
+        let mut asked = Asked { sees_all: scope == TenantScope::All, scope, caller, params };
         if let Some(name) = asked.get("tenant") {
             asked.scope = narrowed(&asked.scope, TenantName::new(name).map_err(bad_request)?)?;
         }

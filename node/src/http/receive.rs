@@ -3,16 +3,20 @@
 use actix_web::http::StatusCode;
 use actix_web::http::header::{
     CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderName, ORIGIN, RETRY_AFTER,
+    USER_AGENT,
 };
 use actix_web::{HttpRequest, HttpResponse, web};
 use proto::TenantName;
 use tokio::time::Instant;
 
 use super::guard::caller_of;
-use super::tenant::{report_ignored, tenant_of};
+use super::tenant::{FORWARDED_FOR, header_text, report_ignored, tenant_of};
+use crate::metrics::Reason;
+use crate::server::counting::DURABLE;
 use crate::server::endpoints::unrouted;
 use crate::tenants::users::Tenants;
 use crate::write::outcome::{Unavailable, WriteOutcome, rejection_text};
+use crate::write::splitting::Writer;
 use crate::write::{Ingester, WriteError};
 
 /// Seconds that a client should wait before it sends a refused request again.
@@ -74,7 +78,7 @@ async fn receive(
 ) -> HttpResponse {
     let started = Instant::now();
     let written = write(&ingester, &request, payload).await;
-    observe(&ingester, &request, started, written.as_ref().err());
+    observe(&ingester, &request, started, written.as_ref());
     let mut response = written.as_ref().map_or_else(refuse, respond);
     if matches!(version_of(request.headers()), Ok(Version::Two)) {
         insert_counts(response.headers_mut(), written.as_ref().ok());
@@ -82,20 +86,37 @@ async fn receive(
     response
 }
 
-/// Times a write, and logs some of those that are refused.
+/// Times a write, and logs some of those that lose samples, with their senders.
 pub(super) fn observe(
     ingester: &Ingester,
     request: &HttpRequest,
     started: Instant,
-    refusal: Option<&Refusal>,
+    written: Result<&WriteOutcome, &Refusal>,
 ) {
-    if let Some(refusal) = refusal
-        && ingester.metrics.is_log_due("refused write")
-    {
-        let address = request.peer_addr().map(tracing::field::display);
-        tracing::warn!(address, "a write was refused: {refusal}");
-    }
-    ingester.metrics.write_seconds.observe(started.elapsed().as_secs_f64());
+    let metrics = &ingester.metrics;
+    metrics.write_seconds.observe(started.elapsed().as_secs_f64());
+    let rejections = written.ok().map(|outcome| &outcome.rejections);
+    let message = match written {
+        Err(refusal) if metrics.is_log_due("refused write") => {
+            format!("a write was refused: {refusal}")
+        }
+        Ok(outcome) if !outcome.rejections.is_empty() && metrics.is_log_due("rejected samples") => {
+            "samples of a write were rejected".to_owned()
+        }
+        Ok(_) | Err(_) => return,
+    };
+    let writer = named_writer(ingester, request).ok().filter(|writer| !writer.lacks_tenant);
+    let caller = caller_of(request);
+    tracing::warn!(
+        tenant = writer.as_ref().map(|writer| writer.tenant.as_str()),
+        count = rejections.map(|all| all.count),
+        reason = rejections.and_then(|all| all.named.first()),
+        user = Some(caller.name.as_str()).filter(|name| !name.is_empty()),
+        address = request.peer_addr().map(tracing::field::display),
+        forwarded_for = header_text(request, &FORWARDED_FOR),
+        user_agent = header_text(request, &USER_AGENT),
+        "{message}"
+    );
 }
 
 async fn write(
@@ -103,21 +124,21 @@ async fn write(
     request: &HttpRequest,
     payload: web::Payload,
 ) -> Result<WriteOutcome, Refusal> {
-    check_origin(request)?;
-    let version = version_of(request.headers())?;
-    let tenant = writer_of(ingester, request)?;
-    let caller = caller_of(request);
-    let written = ingester.receive(
-        caller,
-        &tenant,
-        length_of(request),
-        payload,
-        |builder, body| match version {
+    let writer = writer_of(ingester, request)?;
+    let version = version_of(request.headers());
+    let version = version.inspect_err(|refusal| count_unsupported(ingester, &writer, refusal))?;
+    let written =
+        ingester.receive(&writer, length_of(request), payload, |builder, body| match version {
             Version::One => builder.remote_write(body),
             Version::Two => builder.remote_write_2(body),
-        },
-    );
+        });
     Ok(written.await?)
+}
+
+/// Shows a request in an unknown format among the refusals of its tenant.
+pub(super) fn count_unsupported(ingester: &Ingester, writer: &Writer, refusal: &Refusal) {
+    let reason = Reason::Dropped("unsupported_format");
+    ingester.metrics.count_refusal(&writer.tenant, reason, 1, &refusal.to_string());
 }
 
 /// As the header Content-Type may be missing, a browser would send a page's request without a
@@ -126,12 +147,12 @@ fn check_origin(request: &HttpRequest) -> Result<(), Refusal> {
     if request.headers().contains_key(ORIGIN) { Err(Refusal::WebPage) } else { Ok(()) }
 }
 
-/// The tenant that a request may write as.
-pub(super) fn writer_of(ingester: &Ingester, request: &HttpRequest) -> Result<TenantName, Refusal> {
+/// The caller of a request, and the tenant that it may write as.
+pub(super) fn writer_of(ingester: &Ingester, request: &HttpRequest) -> Result<Writer, Refusal> {
     check_origin(request)?;
-    let tenant = tenant(ingester, request)?;
-    report_ignored(request, &ingester.tenant_header, &[&tenant], &ingester.metrics);
-    Ok(tenant)
+    let writer = named_writer(ingester, request)?;
+    report_ignored(request, &ingester.tenant_header, &[&writer.tenant], &ingester.metrics);
+    Ok(writer)
 }
 
 /// The size of the body that the sender announced.
@@ -139,32 +160,34 @@ pub(super) fn length_of(request: &HttpRequest) -> Option<usize> {
     request.headers().get(CONTENT_LENGTH)?.to_str().ok()?.parse().ok()
 }
 
-/// The tenant that the header names. Without it the user's only one, or the default one.
-fn tenant(ingester: &Ingester, request: &HttpRequest) -> Result<TenantName, Refusal> {
-    if journal::planted!("ignore-tenant-header") {
-        return Ok(ingester.default_tenant.clone());
-    }
+/// The tenant is the one that the header names. Without it the user's only one, or the default one.
+fn named_writer(ingester: &Ingester, request: &HttpRequest) -> Result<Writer, Refusal> {
+    let caller = caller_of(request);
     let named = tenant_of(request.headers(), &ingester.tenant_header);
     let named = named.map_err(|error| Refusal::Bad(error.to_string()))?;
-    let caller = caller_of(request);
-    match (named, &caller.tenants) {
-        (Some(tenant), _) if caller.may_name(&tenant) => Ok(tenant),
-        (Some(tenant), _) => Err(Refusal::OtherTenant(caller.name.clone(), tenant)),
-        (None, Tenants::All) => Ok(ingester.default_tenant.clone()),
-        (None, Tenants::Some(own)) => match own.first().filter(|_| own.len() == 1) {
-            Some(tenant) => Ok(tenant.clone()),
-            None => {
+    let mut lacks_tenant = false;
+    let mut tenant = match (named, &caller.tenants) {
+        (Some(tenant), _) if caller.may_name(&tenant) => tenant,
+        (Some(tenant), _) => return Err(Refusal::OtherTenant(caller.name.clone(), tenant)),
+        (None, Tenants::All) => ingester.default_tenant.clone(),
+        (None, Tenants::Some(own)) => {
+            lacks_tenant = own.len() > 1;
+            let first = own.first().filter(|_| !lacks_tenant || ingester.splits_tenants());
+            first.cloned().ok_or_else(|| {
                 let header = &ingester.tenant_header;
-                let text = format!("name one of your tenants in the header {header}");
-                Err(Refusal::Bad(text))
-            }
-        },
+                Refusal::Bad(format!("name one of your tenants in the header {header}"))
+            })?
+        }
+    };
+    if journal::planted!("ignore-tenant-header") {
+        tenant = ingester.default_tenant.clone();
     }
+    Ok(Writer { caller, tenant, lacks_tenant })
 }
 
 /// The header that says what an ack rests on.
 pub(super) fn durable_header(outcome: &WriteOutcome) -> (&'static str, String) {
-    ("X-Granary-Durable", format!("copies={}; epoch={}", outcome.copies, outcome.epoch))
+    (DURABLE, format!("copies={}; epoch={}", outcome.copies, outcome.epoch))
 }
 
 fn respond(outcome: &WriteOutcome) -> HttpResponse {
@@ -196,9 +219,9 @@ impl Refusal {
             Refusal::WebPage | Refusal::OtherTenant(..) => StatusCode::FORBIDDEN,
             Refusal::Write(WriteError::TooLarge(_)) => StatusCode::PAYLOAD_TOO_LARGE,
             Refusal::Unsupported(_) => StatusCode::UNSUPPORTED_MEDIA_TYPE,
-            Refusal::Write(WriteError::Unavailable(_) | WriteError::SlowBody) => {
-                StatusCode::SERVICE_UNAVAILABLE
-            }
+            Refusal::Write(
+                WriteError::Unavailable(_) | WriteError::SlowBody | WriteError::BrokenBody(_),
+            ) => StatusCode::SERVICE_UNAVAILABLE,
         }
     }
 
@@ -224,7 +247,7 @@ fn refuse(refusal: &Refusal) -> HttpResponse {
     response.content_type("text/plain; charset=utf-8").body(format!("{refusal}\n"))
 }
 
-/// Accepts remote write with snappy. Missing headers mean 1.0 and snappy.
+/// Accepts remote write with snappy or zstd. Missing headers mean 1.0 and snappy.
 fn version_of(headers: &HeaderMap) -> Result<Version, Refusal> {
     let version = match lowercase_of(headers, &CONTENT_TYPE) {
         None => Version::One,
@@ -236,9 +259,11 @@ fn version_of(headers: &HeaderMap) -> Result<Version, Refusal> {
         })?,
     };
     match lowercase_of(headers, &CONTENT_ENCODING) {
-        Some(encoding) if encoding != "snappy" => Err(Refusal::Unsupported(format!(
-            "the content encoding {encoding:?} is not supported; send snappy (block format)"
-        ))),
+        Some(encoding) if encoding != "snappy" && encoding != "zstd" => {
+            Err(Refusal::Unsupported(format!(
+                "the content encoding {encoding:?} is not supported; send snappy (block format) or zstd"
+            )))
+        }
         _ => Ok(version),
     }
 }
@@ -294,12 +319,12 @@ mod tests {
     }
 
     #[test]
-    fn the_content_type_names_the_version_and_only_snappy_is_taken() {
+    fn the_content_type_names_the_version_and_snappy_and_zstd_are_accepted() {
         for (kind, encoding, version) in [
             ("application/x-protobuf", "snappy", Some(Version::One)),
             ("application/x-protobuf; proto=prometheus.WriteRequest", "snappy", Some(Version::One)),
             (V2, "snappy", Some(Version::Two)),
-            (V2, "zstd", None),
+            (V2, "zstd", Some(Version::Two)),
             ("application/x-protobuf;proto=io.prometheus.write.v3.Request", "snappy", None),
             ("application/json", "snappy", None),
             ("application/x-protobuf", "gzip", None),

@@ -1,9 +1,9 @@
-//! Reads the header that names the tenant, in the same way for both ports.
+//! Reads the headers that name the tenant and the sender, in the same way for both ports.
 
 use std::collections::BTreeSet;
 
 use actix_web::HttpRequest;
-use actix_web::http::header::HeaderMap;
+use actix_web::http::header::{HeaderMap, HeaderName};
 use proto::{TenantName, TenantNameError};
 
 use crate::metrics::{HandlerLabels, Metrics};
@@ -11,6 +11,17 @@ use crate::server::endpoints::handler_of;
 
 /// The headers in which the clients of Mimir and of Thanos name their tenant.
 const KNOWN_HEADERS: [&str; 2] = ["X-Scope-OrgID", "THANOS-TENANT"];
+
+/// Where a proxy names its client. Anybody can set it, so it only goes into the log.
+pub(super) static FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
+const HEADER_BYTES_MAX: usize = 128;
+
+/// The beginning of a header that says where a request comes from.
+pub(super) fn header_text<'r>(request: &'r HttpRequest, name: &HeaderName) -> Option<&'r str> {
+    // Grafana's user names need not be ASCII.
+    let text = str::from_utf8(request.headers().get(name)?.as_bytes()).ok()?;
+    Some(&text[..text.floor_char_boundary(HEADER_BYTES_MAX)])
+}
 
 /// Why a header names no tenant.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
@@ -104,7 +115,7 @@ fn named_by<T>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use actix_web::http::header::{HeaderName, HeaderValue};
+    use actix_web::http::header::HeaderValue;
 
     fn read(values: &[&'static str]) -> Result<Option<TenantName>, String> {
         let mut headers = HeaderMap::new();

@@ -27,6 +27,8 @@ pub(crate) enum Reason {
     Dropped(&'static str),
     /// The sender should try a write request again.
     Retried(&'static str),
+    /// A request was stored, but its samples are mixed with those of another sender.
+    Merged(&'static str),
     /// A query has no answer.
     Query(&'static str),
 }
@@ -38,6 +40,7 @@ impl Reason {
             Reason::Rejected(reason) => ("rejected", reason),
             Reason::Dropped(reason) => ("dropped", reason),
             Reason::Retried(reason) => ("retried", reason),
+            Reason::Merged(reason) => ("merged", reason),
             Reason::Query(reason) => ("query", reason),
         }
     }

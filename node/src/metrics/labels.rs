@@ -11,6 +11,14 @@ pub struct RequestLabels {
     pub code: u16,
 }
 
+/// Labels of a refused write request.
+#[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
+#[non_exhaustive]
+pub struct CodeLabels {
+    /// Status code of the response.
+    pub code: u16,
+}
+
 /// Labels of a kind of HTTP request.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 pub struct HandlerLabels {

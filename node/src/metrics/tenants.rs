@@ -26,7 +26,7 @@ pub(super) type LimitsOf = Box<dyn Fn(&TenantName) -> ShownLimits + Send + Sync>
 pub struct RefusalLabels {
     /// As in [`TenantLabels`].
     pub tenant: String,
-    /// `rejected`, `dropped`, `retried`, `query`.
+    /// `rejected`, `dropped`, `retried`, `merged`, `query`.
     pub kind: &'static str,
     /// The key of a limit, or a fixed word.
     pub reason: &'static str,
@@ -67,13 +67,25 @@ impl Metrics {
     /// Counts so many refused samples, or requests.
     pub(crate) fn count_refusal(&self, tenant: &TenantName, reason: Reason, count: u64, why: &str) {
         self.reasons.lock().insert(reason);
-        let labels = RefusalLabels::of(self.tenant_labels(tenant).tenant, reason);
+        let labels = RefusalLabels::of(self.visitor_labels(tenant).tenant, reason);
         self.tenant_refusals.get_or_create(&labels).inc_by(count);
         self.activity.lock().refuse(tenant, reason, count, why);
     }
 
+    /// Counts a write that was refused before anybody checked the tenant that it names. A stranger
+    /// can name any, so it counts only for one that has series.
+    pub(crate) fn count_unchecked_write(&self, tenant: &TenantName, code: u16) {
+        if self.tenants.lock().is_resident(tenant) {
+            let reason = if code == 404 { "wrong_path" } else { "not_allowed" };
+            let why = format!("a write that named this tenant got the status {code}");
+            self.count_refusal(tenant, Reason::Dropped(reason), 1, &why);
+        }
+    }
+
     pub(crate) fn count_samples(&self, tenant: &TenantName, samples: u64) {
-        self.tenant_samples.get_or_create(&self.tenant_labels(tenant)).inc_by(samples);
+        let labels =
+            if samples > 0 { self.tenant_labels(tenant) } else { self.visitor_labels(tenant) };
+        self.tenant_samples.get_or_create(&labels).inc_by(samples);
         self.activity.lock().add_samples(tenant, samples);
     }
 
@@ -163,6 +175,25 @@ impl Metrics {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn names_in_queries_and_other_tenants_leave_room_for_a_tenant_with_a_limit() {
+        let metrics = Metrics::default();
+        metrics.show_limits(Box::new(|tenant| {
+            let series_max = if tenant.as_str() == "limited" { 7 } else { u64::MAX };
+            ShownLimits { series_max, rate_max: u64::MAX }
+        }));
+        let names = |prefix: &'static str| {
+            (0..1_100).map(move |number| TenantName::new(&format!("{prefix}{number}")).unwrap())
+        };
+        names("typo").for_each(|name| metrics.count_query(&Some(name), Default::default()));
+        names("real").for_each(|name| metrics.count_samples(&name, 1));
+        metrics.count_samples(&TenantName::new("limited").unwrap(), 1);
+        let page = metrics.page().unwrap();
+        assert!(page.contains("granary_tenant_series_limit{tenant=\"limited\"} 7"));
+        assert_eq!(page.matches("granary_tenant_samples_total{tenant=\"real").count(), 1_000);
+        assert!(page.contains("granary_tenant_samples_total{tenant=\"<other>\"} 100\n"));
+    }
 
     #[test]
     fn limits_and_refusals_show_until_their_tenant_is_deleted() {

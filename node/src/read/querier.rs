@@ -111,6 +111,13 @@ impl Querier {
         }
     }
 
+    /// Shows a query in the lists and the log that was refused before it was admitted.
+    pub(crate) fn refuse(&self, options: &QueryOptions, error: &impl ToString) {
+        if let Some(origin) = options.origin.clone() {
+            Tracked::begin(&self.parts.metrics.tracker, origin, options.scope.clone()).fail(error);
+        }
+    }
+
     /// Waits until the query may run.
     pub async fn admit(&self, mut options: QueryOptions) -> Result<RunningQuery<'_>, QuerierError> {
         let arrived = Instant::now();

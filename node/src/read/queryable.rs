@@ -226,7 +226,11 @@ impl Fanout {
         if !rules.hides_tenant {
             warnings.extend(self.replica_warnings(&parts));
         }
-        let infos = Vec::from_iter(coarser_info(&parts, resolution_max_ms));
+        let mut infos = Vec::from_iter(coarser_info(&parts, resolution_max_ms));
+        if request.resolution_max_ms == 0 && !rules.hides_tenant && !infos.is_empty() {
+            infos.clear();
+            warnings.push(NEEDS_RAW.to_owned());
+        }
         let workers = self.sources.local.workers();
         // Another selector of the query may hold the dictionary during a large merge.
         if is_small(&parts, &self.slot)
@@ -246,6 +250,10 @@ impl Fanout {
         Ok(SeriesSet { batches: batches(merged, resolution_max_ms, reading), warnings, infos })
     }
 }
+
+/// The warning of a query that the engine can evaluate correctly only on raw samples.
+const NEEDS_RAW: &str = "the result may be far off: this query needs raw samples, and only \
+    downsampled data is left for some of the time; apply rate or increase directly to the counter";
 
 /// Whether merging these holds up no other request, and escapes no CPU quota.
 pub(super) fn is_small(parts: &[PackedSeries], slot: &QuerySlot) -> bool {

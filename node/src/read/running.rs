@@ -255,9 +255,14 @@ impl RunningQuery<'_> {
         self.in_time(step).await?.map_err(|error| self.counted(error.into()))
     }
 
+    /// Shows the query as failed in the lists and the log.
+    pub(crate) fn fail(&self, error: &impl ToString) {
+        self.tracked.iter().for_each(|tracked| tracked.fail(error));
+    }
+
     /// Counts the query as refused for its tenant, once.
     pub(super) fn counted(&self, error: QuerierError) -> QuerierError {
-        self.tracked.iter().for_each(|tracked| tracked.fail(&error));
+        self.fail(&error);
         if let Some(reason) = error.reason(self.slot().cpu.is_some())
             && let Some(tenant) = self.fanout.scope.payer()
             && !self.is_refused.swap(true, Ordering::Relaxed)

@@ -5,15 +5,16 @@ use query::syntax::parse;
 use query::{Plan, QueryTimes};
 
 use super::export::ExportRequest;
+use super::sources::TimeRange;
 use super::{QuerierError, RunningQuery};
 use crate::metrics::Reason;
-use crate::tenants::blocked_queries::{Candidate, QueryPolicy, selector_text};
+use crate::tenants::blocked_queries::{Candidate, QueryPolicy, normal_text, selector_text};
 use crate::tracking::reads::Reads;
 
 /// What policies look at, apart from the Grafana panel.
 struct Shape {
-    /// As it was sent, and formatted.
-    texts: [String; 2],
+    texts: Vec<String>,
+    normal: String,
     length_ms: i64,
     range_ms: Option<[i64; 3]>,
 }
@@ -26,17 +27,24 @@ impl Shape {
         };
         // Adding the two would refuse the last 24 hours of a dashboard under a limit of 24 hours.
         let first = plan.piece(0..1);
-        let windows_ms = first.requests().iter().map(|it| it.end_ms.saturating_sub(it.start_ms));
+        let windows_ms = first.requests().iter().map(|it| {
+            let looked_back_ms = if it.range_ms == 0 { lookback_ms } else { 0 };
+            it.end_ms.saturating_sub(it.start_ms).saturating_sub(looked_back_ms)
+        });
         let window_ms = windows_ms.filter(|ms| *ms > lookback_ms).max().unwrap_or(0);
         let length_ms = range_ms.map_or(0, |[start, end, _]| end.saturating_sub(start));
         // A range is open at its start.
         let length_ms = length_ms.max(window_ms.saturating_add(1) / 1000 * 1000);
-        Shape { texts: [plan.query().to_owned(), plan.expr().to_string()], length_ms, range_ms }
+        let texts = vec![plan.query().trim().to_owned(), plan.expr().to_string()];
+        Shape { texts, normal: normal_text(plan.expr().clone()), length_ms, range_ms }
     }
 
     fn of_selector(text: String, length_ms: i64) -> Shape {
-        let formatted = parse(&text).map_or_else(|_| text.clone(), |expr| expr.to_string());
-        Shape { texts: [text, formatted], length_ms, range_ms: None }
+        let expr = parse(&text).ok();
+        let formatted = expr.as_ref().map_or_else(|| text.clone(), ToString::to_string);
+        let normal = expr.map_or_else(|| text.clone(), normal_text);
+        // The reader's own spelling is not known. Mimir matches the normal one.
+        Shape { texts: vec![text, formatted, normal.clone()], normal, length_ms, range_ms: None }
     }
 }
 
@@ -62,16 +70,40 @@ impl RunningQuery<'_> {
         if request.labels_only {
             return Ok(());
         }
-        let policies = self.parts.limits.policies(&self.fanout.scope);
-        if !policies.is_empty() {
-            // A reader may ask for everything up to the end of time.
-            let end_ms = request.times.end_ms.min(self.parts.clock.now_ms());
-            let length_ms = end_ms.saturating_sub(request.times.start_ms);
-            let shapes = texts.into_iter().map(move |text| Shape::of_selector(text, length_ms));
-            self.check(policies, move || shapes.collect()).await?;
-        }
+        self.screen_selectors(&request.selectors, request.times).await?;
         self.record_reads(request.selectors.iter());
         Ok(())
+    }
+
+    /// Checks a call for series or labels. One without a start has no length: clients leave it out
+    /// to list all names.
+    pub(crate) async fn screen_lookup(
+        &self,
+        selectors: &[Vec<Matcher>],
+        mut times: TimeRange,
+    ) -> Result<(), QuerierError> {
+        if times.start_ms == i64::MIN {
+            times.end_ms = i64::MIN;
+        }
+        let all = [Vec::new()];
+        self.screen_selectors(if selectors.is_empty() { &all } else { selectors }, times).await
+    }
+
+    async fn screen_selectors(
+        &self,
+        selectors: &[Vec<Matcher>],
+        times: TimeRange,
+    ) -> Result<(), QuerierError> {
+        let policies = self.parts.limits.policies(&self.fanout.scope);
+        if policies.is_empty() {
+            return Ok(());
+        }
+        // A reader may ask for everything up to the end of time.
+        let end_ms = times.end_ms.min(self.parts.clock.now_ms());
+        let length_ms = end_ms.saturating_sub(times.start_ms);
+        let texts = Vec::from_iter(selectors.iter().map(|matchers| selector_text(matchers)));
+        let shapes = texts.into_iter().map(move |text| Shape::of_selector(text, length_ms));
+        self.check(policies, move || shapes.collect()).await
     }
 
     async fn check(
@@ -84,7 +116,8 @@ impl RunningQuery<'_> {
         let checked = self.compute(move || {
             shapes().iter().try_for_each(|shape| {
                 let query = Candidate {
-                    texts: shape.texts.each_ref().map(|text| text.trim()),
+                    texts: &shape.texts,
+                    normal: &shape.normal,
                     length_ms: shape.length_ms,
                     range_ms: shape.range_ms,
                     dashboard: &dashboard,

@@ -48,7 +48,7 @@ fn deferred_input(group: &Evaluated, at: usize) -> Option<&Deferred> {
     let inputs = rules[..at].iter().zip(&group.outcomes).filter_map(|(input, outcome)| {
         let deferred = outcome.deferred.as_ref()?;
         let are_recording = input.alerting.is_none() && rules[at].alerting.is_none();
-        (are_recording && rules[at].may_read(&input.name)).then_some(deferred)
+        (are_recording && rules[at].may_read_results_of(input)).then_some(deferred)
     });
     inputs.min_by_key(|deferred| deferred.next_ms)
 }

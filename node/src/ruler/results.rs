@@ -166,9 +166,9 @@ fn loss(written: Result<WriteOutcome, WriteError>) -> Result<Option<String>, Obs
     match written {
         Ok(outcome) => Ok(outcome.rejections.loss().map(str::to_owned)),
         Err(WriteError::Invalid(why) | WriteError::TooLarge(why)) => Ok(Some(why)),
-        Err(error @ (WriteError::SlowBody | WriteError::Unavailable(_))) => {
-            Err(Obstacle(error.to_string()))
-        }
+        Err(
+            error @ (WriteError::SlowBody | WriteError::BrokenBody(_) | WriteError::Unavailable(_)),
+        ) => Err(Obstacle(error.to_string())),
     }
 }
 
@@ -177,6 +177,7 @@ fn fill(
     samples: &[(Labels, Value)],
     time_ms: i64,
 ) -> Result<(), WriteError> {
+    builder.expect_conflicts();
     let mut flat = FlatHistogram::default();
     samples.iter().try_for_each(|(labels, value)| match value {
         Value::Float(value) => builder.series(labels, &[(time_ms, *value)]),

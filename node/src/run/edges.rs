@@ -72,7 +72,10 @@ impl Start {
         let app = starting::app(self.guard.clone(), progress.clone()).counted(self.metrics.clone());
         let http = app.clone().shared_with(self.origins()?).below(self.prefixes());
         let http = self.listeners.http.serve(http)?;
-        Ok(vec![http, self.listeners.write.serve(app.for_writes())?])
+        Ok(vec![
+            http,
+            self.listeners.write.serve(app.for_writes(&self.config.receive.tenant_header))?,
+        ])
     }
 
     fn prefixes(&self) -> Prefixes {
@@ -145,7 +148,9 @@ impl Start {
         let write = write.kept_alive_while(self.readiness.clone());
         Ok(vec![
             self.listeners.http.serve(http.counted(self.metrics.clone()))?,
-            self.listeners.write.serve(write.for_writes().counted(self.metrics.clone()))?,
+            self.listeners.write.serve(
+                write.for_writes(&self.config.receive.tenant_header).counted(self.metrics.clone()),
+            )?,
         ])
     }
 

@@ -7,14 +7,18 @@ use actix_web::body::MessageBody;
 use actix_web::dev::{ServiceRequest, ServiceResponse};
 use actix_web::http::Method;
 use actix_web::middleware::Next;
+use proto::TenantName;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::endpoints::{RECEIVE, handler_of};
-use crate::metrics::{HandlerLabels, Metrics, RequestLabels};
+use crate::metrics::{CodeLabels, HandlerLabels, Metrics, RequestLabels};
 
 /// The code of a request whose client did not wait for the whole answer, as in nginx.
 const CLIENT_LEFT: u16 = 499;
+
+/// The header of a response to a write that has stored all but the rejected samples.
+pub(crate) const DURABLE: &str = "X-Granary-Durable";
 
 /// The handlers that read samples or names.
 const READERS: [&str; 6] = ["query", "query_range", "series", "labels", "label_values", "metadata"];
@@ -63,6 +67,9 @@ pub(super) fn start_at_zero(metrics: &Metrics) {
     for code in [400, 401, 403, 404, 413, 415, 503] {
         metrics.requests.get_or_create(&RequestLabels { handler: RECEIVE, code }).inc_by(0);
     }
+    for code in [400, 401, 403, 404, 413, 415] {
+        metrics.requests_dropped.get_or_create(&CodeLabels { code }).inc_by(0);
+    }
     for handler in READERS {
         metrics.incomplete_answers.get_or_create(&HandlerLabels { handler }).inc_by(0);
         for code in [500, 503] {
@@ -71,14 +78,15 @@ pub(super) fn start_at_zero(metrics: &Metrics) {
     }
 }
 
+/// `tenant_header` is set on the port for writes.
 pub(super) async fn count<B: MessageBody>(
     metrics: Arc<Metrics>,
-    is_write_port: bool,
+    tenant_header: Option<Arc<str>>,
     request: ServiceRequest,
     next: Next<B>,
 ) -> Result<ServiceResponse<B>, Error> {
     // A sender with a wrong path loses its samples, too.
-    let is_write = is_write_port && request.method() == Method::POST;
+    let is_write = tenant_header.is_some() && request.method() == Method::POST;
     let handler = if is_write { RECEIVE } else { handler_of(request.method(), request.path()) };
     let is_query = READERS.contains(&handler) || OTHER_READERS.contains(&handler);
     let timed_since = is_query.then(Instant::now);
@@ -92,6 +100,15 @@ pub(super) async fn count<B: MessageBody>(
     };
     count.stop_timing();
     let code = response.status().as_u16();
+    if is_write && response.status().is_client_error() && !response.headers().contains_key(DURABLE)
+    {
+        count.metrics.requests_dropped.get_or_create(&CodeLabels { code }).inc();
+        let named = tenant_header.and_then(|name| response.request().headers().get(&*name));
+        let tenant = named.and_then(|value| TenantName::new(value.to_str().ok()?).ok());
+        if let Some(tenant) = tenant.filter(|_| [401, 403, 404].contains(&code)) {
+            count.metrics.count_unchecked_write(&tenant, code);
+        }
+    }
     if response.response().extensions().contains::<IncompleteAnswer>() {
         count.metrics.incomplete_answers.get_or_create(&HandlerLabels { handler }).inc();
     }

@@ -73,6 +73,9 @@ impl Refusal {
 #[derive(Clone, Debug)]
 pub struct ClientCertificate(pub CertificateDer<'static>);
 
+/// In the extensions of a request whose user gets an error instead of a partial response.
+pub(crate) struct RefusesPartial;
+
 /// Checks callers.
 #[derive(Debug)]
 pub struct Guard {
@@ -119,6 +122,9 @@ impl Guard {
             // The answer may never come, and the change be made all the same.
             let address = address.map(tracing::field::display);
             tracing::info!(audit = true, user, address, %method, %uri, "a change is asked for");
+        }
+        if need == Need::Read && self.users.refuses_partial(&caller) {
+            request.extensions_mut().insert(RefusesPartial);
         }
         request.extensions_mut().insert(caller);
         let response = next.call(request).await?;

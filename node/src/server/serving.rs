@@ -37,7 +37,8 @@ pub struct HttpApp {
     pub(super) workers: Option<usize>,
     compress: bool,
     metrics: Arc<Metrics>,
-    pub(super) is_write_port: bool,
+    /// Set on the port for writes.
+    tenant_header: Option<Arc<str>>,
     origins: Option<Arc<Matcher>>,
     prefixes: Arc<Prefixes>,
     readiness: Option<Arc<Readiness>>,
@@ -55,7 +56,7 @@ impl HttpApp {
             workers: None,
             compress: false,
             metrics: Arc::default(),
-            is_write_port: false,
+            tenant_header: None,
             origins: None,
             prefixes: Arc::default(),
             readiness: None,
@@ -69,8 +70,12 @@ impl HttpApp {
     }
 
     /// Counts each POST as a write, and finishes requests whose client has left.
-    pub(crate) fn for_writes(self) -> HttpApp {
-        HttpApp { is_write_port: true, ..self }
+    pub(crate) fn for_writes(self, tenant_header: &str) -> HttpApp {
+        HttpApp { tenant_header: Some(tenant_header.into()), ..self }
+    }
+
+    pub(super) fn is_write_port(&self) -> bool {
+        self.tenant_header.is_some()
     }
 
     /// Lets pages of these origins read the query API.
@@ -115,7 +120,7 @@ impl HttpApp {
         let guard = self.guard.clone();
         let origins = self.origins.clone();
         let metrics = self.metrics.clone();
-        let is_write_port = self.is_write_port;
+        let tenant_header = self.tenant_header.clone();
         let prefixes = self.prefixes.clone();
         let readiness = self.readiness.clone();
         // A request passes these from the last to the first.
@@ -124,7 +129,7 @@ impl HttpApp {
             .wrap(from_fn(move |request, next| guard.clone().admit(request, next)))
             .wrap(from_fn(move |request, next| cors::share(origins.clone(), request, next)))
             .wrap(from_fn(move |request, next| {
-                counting::count(metrics.clone(), is_write_port, request, next)
+                counting::count(metrics.clone(), tenant_header.clone(), request, next)
             }))
             .wrap(from_fn(move |request, next| prefix::strip(prefixes.clone(), request, next)))
             .wrap(from_fn(move |request, next| close_if_unready(readiness.clone(), request, next)))

@@ -93,7 +93,7 @@ impl TcpHttp {
         };
         let listener = self.listener.try_clone()?;
         // Senders have plain URLs, and their bodies are not to be copied once more.
-        let is_lenient = !app.is_write_port;
+        let is_lenient = !app.is_write_port();
         let server = match self.tls.clone() {
             None => server.listen("http", listener, move || {
                 fn_service(move |stream: TcpStream| {
@@ -161,7 +161,7 @@ where
     HttpService::build()
         .graceful_shutdown_signal(stopping)
         // Else actix does not notice that the client of a query has left.
-        .h1_allow_half_closed(app.is_write_port)
+        .h1_allow_half_closed(app.is_write_port())
         .keep_alive(KEEP_ALIVE)
         .client_request_timeout(HEAD_TIMEOUT)
         .client_disconnect_timeout(DISCONNECT_TIMEOUT)

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use proto::labels::{METRIC_NAME, TEMPORALITY_LABEL};
 use proto::{MatchOp, Matcher};
-use query::syntax::{duration_text, parse, parse_duration_ms};
+use query::syntax::{Expr, ExprKind, duration_text, parse, parse_duration_ms};
 use serde::de::{Error, IgnoredAny};
 use serde::{Deserialize, Deserializer};
 
@@ -38,9 +38,8 @@ struct Entry {
     dashboard_uid: Option<String>,
     #[serde(deserialize_with = "given")]
     panel_id: Option<String>,
+    id: serde_json::Value,
     // Notes for people. As in Mimir, an entry does not expire by itself.
-    #[serde(rename = "id")]
-    _id: IgnoredAny,
     #[serde(rename = "note")]
     _note: IgnoredAny,
     #[serde(rename = "created_by")]
@@ -56,6 +55,7 @@ struct Entry {
 #[serde(try_from = "Entry")]
 pub(crate) struct Blocked {
     pattern: Option<Matcher>,
+    id: serde_json::Value,
     reason: Option<String>,
     longer_than_ms: Option<i64>,
     step_below_ms: Option<i64>,
@@ -67,8 +67,10 @@ pub(crate) struct Blocked {
 /// What the conditions look at.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Candidate<'q> {
-    /// The query as it was sent, and as PromQL's formatter writes it on one line.
-    pub texts: [&'q str; 2],
+    /// The spellings that a regular expression may match.
+    pub texts: &'q [String],
+    /// See [`normal_text`].
+    pub normal: &'q str,
     /// From start to end, or the longest range that one step reads if that is more.
     pub length_ms: i64,
     /// Start, end and step of a range query.
@@ -114,6 +116,7 @@ impl TryFrom<Entry> for Blocked {
         let pattern = entry.pattern.map(|pattern| matcher_of(pattern.trim(), entry.regex));
         Ok(Blocked {
             pattern: pattern.transpose()?,
+            id: entry.id,
             reason: entry.reason,
             longer_than_ms: entry.time_range_longer_than.filter(|ms| *ms > 0),
             step_below_ms: entry.step_size_shorter_than.filter(|ms| *ms > 0),
@@ -137,7 +140,20 @@ fn matcher_of(pattern: &str, is_regex: bool) -> Result<Matcher, String> {
     let expr = parse(pattern).map_err(|error| {
         format!("a pattern in blocked_queries is not PromQL, and `regex` is not true: {error}")
     })?;
-    Ok(Matcher::equal("query", &expr.to_string()))
+    Ok(Matcher::equal("query", &normal_text(expr)))
+}
+
+/// A query as the formatter writes it, with each metric's name inside of the braces.
+pub(crate) fn normal_text(mut expr: Expr) -> String {
+    move_names_into_braces(&mut expr);
+    expr.to_string()
+}
+
+fn move_names_into_braces(expr: &mut Expr) {
+    if let ExprKind::Selector(selector) | ExprKind::Range { selector, .. } = &mut expr.kind {
+        selector.name = None;
+    }
+    expr.children_mut().for_each(move_names_into_braces);
 }
 
 impl Blocked {
@@ -150,8 +166,9 @@ impl Blocked {
                 .step_below_ms
                 .is_none_or(|ms| query.range_ms.is_some_and(|[.., step]| step < ms))
             && (!self.is_for_unaligned || query.range_ms.is_some_and(is_unaligned))
-            && self.pattern.as_ref().is_none_or(|it| {
-                query.texts.iter().any(|text| it.value() == *text || it.matches(text))
+            && self.pattern.as_ref().is_none_or(|it| match it.op() {
+                MatchOp::Equal => it.value() == query.normal,
+                _ => query.texts.iter().any(|text| it.value() == text || it.matches(text)),
             })
     }
 }
@@ -164,7 +181,10 @@ impl QueryPolicy {
     pub(crate) fn check(&self, query: &Candidate<'_>) -> Result<(), Refusal> {
         if let Some(blocked) = self.blocked.iter().find(|blocked| blocked.matches(query)) {
             let reason = blocked.reason.as_ref().map_or_else(String::new, |it| format!(": {it}"));
-            let text = format!("an administrator has blocked this query (blocked_queries){reason}");
+            let id =
+                if blocked.id.is_null() { String::new() } else { format!(", id {}", blocked.id) };
+            let text =
+                format!("an administrator has blocked this query (blocked_queries{id}){reason}");
             return Err(Refusal { key: "blocked_queries", text });
         }
         if self.length_ms_max > 0 && query.length_ms > self.length_ms_max {
@@ -206,8 +226,16 @@ mod tests {
         let blocked: Vec<Blocked> = yaml::document(&format!("- {entry}")).unwrap();
         let formatted = parse(text).unwrap().to_string();
         let length_ms = range_ms.map_or(0, |[start, end, _]| end - start);
-        let texts = [text, &formatted];
-        blocked[0].matches(&Candidate { texts, length_ms, range_ms, dashboard: "d", panel: "7" })
+        let texts = &[text.to_owned(), formatted];
+        let normal = &normal_text(parse(text).unwrap());
+        blocked[0].matches(&Candidate {
+            texts,
+            normal,
+            length_ms,
+            range_ms,
+            dashboard: "d",
+            panel: "7",
+        })
     }
 
     #[test]
@@ -217,6 +245,8 @@ mod tests {
         for (entry, range_ms, expected) in [
             (r#"pattern: 'sum by (pod) (rate(x{job="a"}[5m]))'"#, None, true),
             (r#"pattern: "sum by(pod)(\n rate(x{job='a'}[5m]))\n""#, None, true),
+            (r#"pattern: 'sum by (pod) (rate({job="a",__name__="x"}[5m]))'"#, None, true),
+            ("{pattern: '.*__name__.*', regex: true}", None, false),
             ("pattern: x", None, false),
             ("{pattern: rate, regex: true}", None, false),
             (r"{pattern: '.*\[5m\].*', regex: true}", None, true),

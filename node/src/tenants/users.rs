@@ -125,6 +125,8 @@ pub struct UserList {
     pub(super) certificates: Vec<(ServerName<'static>, Arc<Caller>)>,
     /// The users who may delete series. [`Permission`] is public, and cannot get a variant.
     pub(super) deleters: Vec<Arc<Caller>>,
+    /// The names of the users with `partial_response: false`.
+    pub(super) strict: BTreeSet<String>,
     /// The field that names the tenant in certificates of clients that are no users.
     pub tenant_field: Option<TenantField>,
 }
@@ -219,6 +221,11 @@ impl Users {
     /// Whether a user that [`Users::identify`] returned may delete series.
     pub(crate) fn may_delete(&self, caller: &Caller) -> bool {
         self.list.read().may_delete(caller)
+    }
+
+    /// Whether a user gets an error instead of a partial response.
+    pub(crate) fn refuses_partial(&self, caller: &Caller) -> bool {
+        self.list.read().strict.contains(&caller.name)
     }
 
     /// Each user's tenants and permissions as JSON, without any credentials.

@@ -55,6 +55,7 @@ struct Entry {
     client_san: Option<String>,
     tenants: Vec<String>,
     permissions: BTreeSet<Grant>,
+    partial_response: Option<bool>,
 }
 
 /// A permission as the file names it.
@@ -116,7 +117,9 @@ impl WebConfig {
 }
 
 fn add(users: &mut UserList, entry: Entry) -> Result<(), String> {
-    let Entry { username, password, bearer_token_sha256, client_san, tenants, permissions } = entry;
+    users.strict.extend((entry.partial_response == Some(false)).then(|| entry.username.clone()));
+    let Entry { username, password, bearer_token_sha256, client_san, tenants, permissions, .. } =
+        entry;
     let may_delete = permissions.contains(&Grant::Delete);
     if may_delete && username.is_empty() {
         return Err("a user with the permission delete needs a name".to_owned());

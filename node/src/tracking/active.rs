@@ -14,7 +14,7 @@ use tokio::sync::SetOnce;
 use tokio::time::Instant;
 
 use super::top::Cost;
-use super::{Description, Origin, RULE, Settings, TEXT_BYTES_MAX, Tracker, shortened};
+use super::{Behind, Description, Origin, RULE, Settings, TEXT_BYTES_MAX, Tracker, shortened};
 use crate::scope::TenantScope;
 
 /// Most lines a second about queries that failed without being slow.
@@ -30,6 +30,8 @@ pub(crate) struct ActiveQuery {
     pub of: Description,
     pub node: String,
     pub remote_addr: String,
+    #[serde(flatten)]
+    pub behind: Behind,
     /// In milliseconds, like `end` and `step`.
     pub start: Option<i64>,
     pub end: Option<i64>,
@@ -171,6 +173,7 @@ impl Entry {
             of: self.description(),
             node: settings.node.clone(),
             remote_addr: self.origin.client.map_or_else(String::new, |it| it.to_string()),
+            behind: self.origin.behind.clone(),
             start,
             end,
             step,
@@ -300,6 +303,9 @@ impl ActiveQuery {
             client,
             dashboard,
             panel,
+            forwarded_for = self.behind.forwarded_for,
+            grafana_user = self.behind.grafana_user,
+            rule_uid = self.behind.rule_uid,
             start_ms = self.start,
             end_ms = self.end,
             step_ms = self.step,

@@ -1,6 +1,6 @@
 //! Collects the series of one write, within the size limits of its tenant and the memory budget.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use proto::{KeyedMap, Labels, MetadataEntry, MetricType, SeriesId, TenantName, Times};
@@ -81,9 +81,20 @@ impl<'a> RequestBuilder<'a> {
     }
 
     /// The other tenants that the series have named.
-    pub(super) fn take_other_tenants(&mut self) -> BTreeSet<TenantName> {
+    pub(super) fn take_other_tenants(&mut self) -> BTreeMap<TenantName, u64> {
         let split = self.relabeler.as_mut().and_then(|relabeler| relabeler.split.as_mut());
         split.map(|split| std::mem::take(&mut split.others)).unwrap_or_default()
+    }
+
+    /// Forgets the metadata of a request that has no tenant of its own to keep it.
+    pub(super) fn drop_metadata(&mut self) {
+        self.metadata.clear();
+        self.request.metadata.clear();
+    }
+
+    /// Another value at a sample's timestamp is expected, and is not counted as a rejection.
+    pub(crate) fn expect_conflicts(&mut self) {
+        self.request.expects_conflicts = true;
     }
 
     pub(super) fn decoded_bytes(&self) -> usize {
@@ -91,7 +102,7 @@ impl<'a> RequestBuilder<'a> {
     }
 
     /// See [`Relabeler::is_later_pass`].
-    pub(super) fn is_later_pass(&self) -> bool {
+    pub(crate) fn is_later_pass(&self) -> bool {
         self.relabeler.as_ref().is_some_and(Relabeler::is_later_pass)
     }
 
@@ -251,6 +262,16 @@ impl<'a> RequestBuilder<'a> {
         }
         self.decoded_bytes = self.decoded_bytes.saturating_add(bytes);
         self.hold(0)
+    }
+
+    /// Decompresses a body with zstd, and charges it. Later passes get that of the first one.
+    pub(crate) fn decompress_zstd(&mut self, body: &[u8]) -> Result<Bytes, WriteError> {
+        if let Some(decompressed) = self.decompressed.as_ref().filter(|_| self.is_later_pass()) {
+            return Ok(decompressed.clone());
+        }
+        let bytes_max = self.ingester.decoded_bytes_max;
+        let plain = super::zstd::decompress(body, bytes_max, |bytes| self.reserve_body(bytes))?;
+        Ok(self.decompressed.insert(plain.into()).clone())
     }
 
     /// Charges other memory of the request.

@@ -31,13 +31,7 @@ impl Metrics {
             self.count_refusal(tenant, Reason::Rejected(reason), *count, text);
         }
         if written.rejections.count > 0 {
-            let labels = self.tenant_labels(tenant);
-            self.tenant_rejected_samples.get_or_create(&labels).inc_by(written.rejections.count);
-            if self.is_log_due("rejected samples") {
-                let count = written.rejections.count;
-                let reason = written.rejections.named.first();
-                tracing::warn!(%tenant, count, reason, "samples of a write were rejected");
-            }
+            self.count_refused(tenant, written.rejections.count as usize);
         }
         self.count_left_out(tenant, "exemplar", &written.rejections.exemplars);
         self.count_left_out(tenant, "metadata", &written.rejections.metadata);
@@ -64,7 +58,7 @@ impl Metrics {
     }
 }
 
-fn reason_of(error: &WriteError) -> Reason {
+pub(super) fn reason_of(error: &WriteError) -> Reason {
     match error {
         WriteError::Invalid(_) => Reason::Dropped("invalid_request"),
         WriteError::TooLarge(text) => {
@@ -74,14 +68,17 @@ fn reason_of(error: &WriteError) -> Reason {
             Reason::Dropped(limit.unwrap_or("too_large"))
         }
         WriteError::SlowBody => Reason::Retried("slow_body"),
-        WriteError::Unavailable(unavailable) => Reason::Retried(match unavailable {
-            Unavailable::TooFast { .. } => "ingestion_rate",
-            Unavailable::ShareTooSmall(_) => "head_series_limit",
-            Unavailable::HeadFull { .. } => "head_full",
-            Unavailable::Overloaded(_) => "overloaded",
-            Unavailable::TooFewNodes { .. } | Unavailable::Exhausted { .. } => "too_few_nodes",
-            Unavailable::Deadline { .. } => "timeout",
-            Unavailable::NoLease | Unavailable::NotReady(_) => "not_ready",
-        }),
+        WriteError::BrokenBody(_) => Reason::Retried("broken_body"),
+        WriteError::Unavailable(why) => {
+            Reason::Retried(why.lasting_reason().unwrap_or(match why {
+                Unavailable::TooFast { .. } => "ingestion_rate",
+                Unavailable::ShareTooSmall(_) => "head_series_limit",
+                Unavailable::HeadFull { .. } => "head_full",
+                Unavailable::Overloaded(_) => "overloaded",
+                Unavailable::TooFewNodes { .. } | Unavailable::Exhausted { .. } => "too_few_nodes",
+                Unavailable::Deadline { .. } => "timeout",
+                Unavailable::NoLease | Unavailable::NotReady(_) => "not_ready",
+            }))
+        }
     }
 }

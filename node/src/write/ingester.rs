@@ -72,6 +72,9 @@ pub enum WriteError {
     /// The body came too slowly. The sender should retry.
     #[error("the body did not arrive within {} s", BODY_DEADLINE.as_secs())]
     SlowBody,
+    /// The connection ended before the body did. A sender that restarts sends it again.
+    #[error("the body broke off: {0}")]
+    BrokenBody(String),
     /// The sender should retry.
     #[error(transparent)]
     Unavailable(#[from] Unavailable),
@@ -84,9 +87,17 @@ impl Ingester {
         tenant: &TenantName,
         fill: impl FnOnce(&mut RequestBuilder<'_>) -> Result<(), WriteError>,
     ) -> Result<WriteOutcome, WriteError> {
-        let deadline = Instant::now() + BODY_DEADLINE;
-        let written = async { self.commit(tenant, self.accepted()?, deadline, false, fill).await };
-        written.await.inspect_err(|error| self.metrics.count_failed_write(tenant, error))
+        let written = self.write_uncounted(tenant, fill).await;
+        written.inspect_err(|error| self.metrics.count_failed_write(tenant, error))
+    }
+
+    /// The same, but the caller counts an error.
+    pub(super) async fn write_uncounted(
+        &self,
+        tenant: &TenantName,
+        fill: impl FnOnce(&mut RequestBuilder<'_>) -> Result<(), WriteError>,
+    ) -> Result<WriteOutcome, WriteError> {
+        self.commit(tenant, self.accepted()?, Instant::now() + BODY_DEADLINE, false, fill).await
     }
 
     /// Writes a sample that the cluster itself needs, whatever the limits of the tenant say.
@@ -98,6 +109,7 @@ impl Ingester {
     ) -> Result<WriteOutcome, WriteError> {
         let deadline = Instant::now() + BODY_DEADLINE;
         self.commit(tenant, self.accepted()?, deadline, true, |builder| {
+            builder.expect_conflicts();
             builder.series(labels, &[sample])
         })
         .await
@@ -179,6 +191,7 @@ impl Ingester {
         let Built { request, permit, metadata } = builder.finish()?;
         let Deferred { histograms, exemplars } = request.deferred;
         let dropped = request.dropped;
+        let expects_conflicts = request.expects_conflicts;
         if !self.quota.may_send(tenant, &limits, request.samples()) {
             return Err(too_fast(tenant, &limits));
         }
@@ -195,6 +208,9 @@ impl Ingester {
             let why = "native histograms and exemplars are stored once all nodes of the cluster \
                        are updated; the floats of this request are durable";
             return Err(Unavailable::NotReady(why.to_owned()).into());
+        }
+        if expects_conflicts {
+            written.rejections.forget_conflicts();
         }
         self.metrics.count_written(tenant, &written);
         self.metrics.count_dropped(tenant, dropped.samples);
@@ -225,8 +241,7 @@ impl Ingester {
         let mut permit = self.reserve(tenant, 0)?;
         let mut body = BytesMut::new();
         while let Some(chunk) = chunks.next().await {
-            let chunk =
-                chunk.map_err(|e| WriteError::Invalid(format!("the body broke off: {e}")))?;
+            let chunk = chunk.map_err(|error| WriteError::BrokenBody(error.to_string()))?;
             let arrived = body.len() + chunk.len();
             if arrived > limit {
                 return Err(over_limit(limit));

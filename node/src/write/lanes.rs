@@ -14,6 +14,7 @@ use storage::StorageError;
 use storage::head::{AppendReport, Head};
 use tokio::sync::{mpsc, oneshot};
 
+use super::outcome::TOO_MANY_TENANTS;
 use super::replica::{ReplicaError, ReplicaOutcome, ReplicaReport};
 use crate::tenants::fair_budget::{FairBudget, Held};
 use crate::tenants::limits_file::Limits;
@@ -104,7 +105,7 @@ impl Lanes {
         if batch.labels.is_empty() || self.head.has_room_for_tenant(&batch.tenant, tenants_max) {
             return Ok(());
         }
-        let text = format!("it has series of {tenants_max} tenants already (max_tenants)");
+        let text = format!("it has series of {tenants_max} {TOO_MANY_TENANTS}");
         Err(ReplicaError(text))
     }
 

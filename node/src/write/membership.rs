@@ -11,7 +11,7 @@ use proto::tombstones::Tombstones;
 use proto::{NodeId, TenantName};
 use tokio::time::{Duration, Instant, timeout, timeout_at};
 
-use super::outcome::{SUSPENDED, Unavailable};
+use super::outcome::{BEING_DELETED, SUSPENDED, Unavailable};
 use super::request::AcceptedTime;
 use super::router::{Routing, View};
 use super::split::RingView;
@@ -116,9 +116,7 @@ impl Routing for ClusterRouting {
         }
         let mut state = self.cluster.state();
         if state.is_deleting(tenant.as_str()) {
-            return Err(Unavailable::NotReady(format!(
-                "the tenant {tenant} is being deleted; `granary tenant ls` shows what is left"
-            )));
+            return Err(Unavailable::NotReady(format!("the tenant {tenant} {BEING_DELETED}")));
         }
         if self.lacks_nodes(&state, tenant) {
             state = self.await_enough_nodes(tenant).await;

@@ -12,6 +12,11 @@ const NAMED_MAX: usize = 10;
 pub(crate) const SUSPENDED: &str = "its clock has jumped or it was suspended, so it has no lease \
     until the next heartbeat";
 
+/// How the error of a replica ends that has no room for another tenant. Replicas send only texts.
+pub(super) const TOO_MANY_TENANTS: &str = "tenants already (max_tenants)";
+/// How the error ends while a tenant is being deleted.
+pub(super) const BEING_DELETED: &str = "is being deleted; `granary tenant ls` shows what is left";
+
 /// Samples that can never be accepted, with the first few by name.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct Rejections {
@@ -151,6 +156,12 @@ impl Rejections {
         all.find(|it| ["too_old", "too_new"].contains(&it.reason)).map(|it| it.text.as_str())
     }
 
+    /// Stops counting the samples that met another value.
+    pub(super) fn forget_conflicts(&mut self) {
+        self.count -= std::mem::take(&mut self.conflicts);
+        self.by_reason.retain(|rejected| rejected.reason != "conflict");
+    }
+
     /// Whether any sample met another value at its timestamp.
     pub(crate) fn has_conflicts(&self) -> bool {
         self.conflicts > 0
@@ -232,6 +243,19 @@ pub enum Unavailable {
     /// The node is starting or stopping.
     #[error("not ready: {0}")]
     NotReady(String),
+}
+
+impl Unavailable {
+    /// The reason of a refusal that concerns one tenant, and does not end by itself soon.
+    pub(super) fn lasting_reason(&self) -> Option<&'static str> {
+        match self {
+            Unavailable::Exhausted { last, .. } if last.ends_with(TOO_MANY_TENANTS) => {
+                Some("max_tenants")
+            }
+            Unavailable::NotReady(why) if why.ends_with(BEING_DELETED) => Some("tenant_deleted"),
+            _ => None,
+        }
+    }
 }
 
 /// Outcome of a write request: everything that was not rejected is durable.

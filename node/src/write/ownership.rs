@@ -64,9 +64,25 @@ impl Ownership {
         self.table.groups.get(group).is_some_and(|group| group.owners.contains(&self.node))
     }
 
+    fn owns_labels(&self, labels: &[u8]) -> bool {
+        self.owns(self.route_of(self.hasher.id_of(labels), labels, &mut Vec::new()))
+    }
+
+    /// The part of the tenant's series that this node owns, and the number of their copies.
+    fn part(&self) -> (f64, f64) {
+        self.table.owned_part(self.node, tenant_start(self.hasher.seed()), self.width)
+    }
+
     pub(crate) fn is_same(&self, other: &Ownership) -> bool {
         Arc::ptr_eq(&self.table, &other.table)
     }
+}
+
+/// A node's part of a limit, with two standard deviations on top. Hashes spread few series
+/// unevenly, and a metric below its limit must not be refused for that.
+fn generous_part(limit: u64, part: f64) -> u64 {
+    let mean = limit as f64 * part;
+    (mean + 2.0 * (mean * (1.0 - part)).max(0.0).sqrt()).ceil() as u64
 }
 
 impl storage::head::Quota for OwnedQuota {
@@ -84,17 +100,20 @@ impl storage::head::Quota for OwnedQuota {
         let Some(ownership) = is_limited.then(|| self.ownership(tenant)).flatten() else {
             return MetricLimits::NONE;
         };
-        let Ownership { table, hasher, width, .. } = ownership;
-        let (mut own, copies) = table.owned_part(self.node, tenant_start(hasher.seed()), width);
+        let (mut own, copies) = ownership.part();
         if own == 0.0 {
             // A fallback stands in for any owner.
             own = 1.0;
         }
-        let part = |limit: Option<u64>, part: f64| {
-            limit.map_or(u64::MAX, |limit| (limit as f64 * part).ceil() as u64)
-        };
         // `head_series_limit` counts copies, and the limit of a metric does not.
-        MetricLimits::new(part(settings.metric_series_max, own), part(series_max, own / copies))
+        MetricLimits::new(
+            settings.metric_series_max.map_or(u64::MAX, |limit| generous_part(limit, own)),
+            series_max.map_or(u64::MAX, |limit| (limit as f64 * own / copies).ceil() as u64),
+        )
+    }
+
+    fn is_foreign(&self, tenant: &TenantName, labels: &[u8]) -> bool {
+        self.ownership(tenant).is_some_and(|it| !it.owns_labels(labels) && it.part().0 > 0.0)
     }
 
     /// A new rule grows as an explosion does, and one noisy alert must not cost others their state.
@@ -104,10 +123,7 @@ impl storage::head::Quota for OwnedQuota {
     }
 
     fn counts_copy(&self, tenant: &TenantName, labels: &Labels) -> bool {
-        self.ownership(tenant).is_none_or(|ownership| {
-            let id = ownership.hasher.id_of(labels.as_bytes());
-            ownership.owns(ownership.route_of(id, labels.as_bytes(), &mut Vec::new()))
-        })
+        self.ownership(tenant).is_none_or(|ownership| ownership.owns_labels(labels.as_bytes()))
     }
 
     fn is_deleted(&self, tenant: &TenantName) -> bool {

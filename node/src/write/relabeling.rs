@@ -1,10 +1,11 @@
 //! Decides what becomes of each series of a sender: the node's rules apply first, then the label
 //! that names a tenant, then that tenant's rules. See ADR 0037.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use proto::TenantName;
+use proto::labels::{DELTA, TEMPORALITY_LABEL};
 
 use super::SeriesWriter;
 use super::request::{LabelSpans, Request, SeriesRules, short_name_of, shown};
@@ -15,7 +16,7 @@ use crate::tenants::users::Caller;
 /// Mimir shows the tenant to its rules in this label.
 const TENANT_ID: &str = "__meta_tenant_id";
 /// Most tenants that the series of one request may name.
-pub(super) const TENANTS_MAX: usize = 1_000;
+pub(super) const TENANTS_MAX: usize = 10_000;
 
 /// The relabelling of one tenant's series.
 pub(crate) struct Relabeler {
@@ -32,7 +33,10 @@ pub(super) struct Split {
     pub label: String,
     /// Only for the first pass, which takes the series without the label and finds the tenants.
     pub caller: Option<Arc<Caller>>,
-    pub others: BTreeSet<TenantName>,
+    /// Whether the request itself has no tenant. The first pass then takes no series.
+    pub lacks_tenant: bool,
+    /// The other tenants, each with the number of its series.
+    pub others: BTreeMap<TenantName, u64>,
 }
 
 /// What becomes of a series.
@@ -73,12 +77,15 @@ impl Relabeler {
         if !labels.read(entries) || labels.is_empty() {
             return if is_later_pass { Fate::Foreign } else { Fate::Same };
         }
+        let is_delta = labels.get(TEMPORALITY_LABEL.as_bytes()) == DELTA.as_bytes();
         if !self.of_node.apply(labels) {
             return if is_later_pass { Fate::Foreign } else { Fate::Dropped };
         }
         if let Some(split) = &mut self.split {
             let named = labels.get(split.label.as_bytes());
-            if named != self.tenant.as_str().as_bytes() && (is_later_pass || !named.is_empty()) {
+            let is_own =
+                named == self.tenant.as_str().as_bytes() || named.is_empty() && !is_later_pass;
+            if !is_own || split.lacks_tenant {
                 return split.add(named).map_or_else(Fate::Refused, |()| Fate::Foreign);
             }
             labels.set(split.label.as_bytes(), &[]);
@@ -90,10 +97,19 @@ impl Relabeler {
         if self.shows_tenant {
             labels.set(TENANT_ID.as_bytes(), &[]);
         }
-        match is_kept && !labels.is_empty() {
-            false => Fate::Dropped,
-            true if labels.is_changed() => Fate::Changed(labels.encode()),
-            true => Fate::Same,
+        if !is_kept || labels.is_empty() {
+            return Fate::Dropped;
+        }
+        if is_delta {
+            // Without this label, queries would take the deltas for the values of a counter.
+            labels.set(TEMPORALITY_LABEL.as_bytes(), DELTA.as_bytes());
+        }
+        if !labels.is_changed() {
+            return Fate::Same;
+        }
+        match labels.encode() {
+            same if is_delta && same == entries => Fate::Same,
+            changed => Fate::Changed(changed),
         }
     }
 }
@@ -102,16 +118,20 @@ impl Split {
     /// Notes the tenant of a series for a later pass.
     fn add(&mut self, named: &[u8]) -> Result<(), String> {
         let Some(caller) = &self.caller else { return Ok(()) };
+        if named.is_empty() {
+            let label = &self.label;
+            return Err(format!("neither the label {label} nor a header names its tenant"));
+        }
         let tenant = TenantName::new(&String::from_utf8_lossy(named)).map_err(|_| {
             format!("{} in the label {} is not a valid tenant name", shown(named), self.label)
         })?;
         if !caller.may_name(&tenant) {
             return Err(format!("user {} may not write as {tenant}", caller.name));
         }
-        // One more than allowed, so that the request is refused.
-        if self.others.len() <= TENANTS_MAX {
-            self.others.insert(tenant);
+        if self.others.len() >= TENANTS_MAX && !self.others.contains_key(&tenant) {
+            return Err(format!("a request may name at most {TENANTS_MAX} tenants"));
         }
+        *self.others.entry(tenant).or_default() += 1;
         Ok(())
     }
 }

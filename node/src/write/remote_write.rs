@@ -202,7 +202,8 @@ fn is_named_total(labels: &[u8]) -> bool {
 }
 
 impl RequestBuilder<'_> {
-    /// Adds the series and metadata of a remote write 1.0 body in snappy's block format.
+    /// Adds the series and metadata of a remote write 1.0 body, compressed with snappy's block
+    /// format or with zstd.
     pub fn remote_write(&mut self, body: &[u8]) -> Result<(), WriteError> {
         let decoded = self.decompress(body)?;
         let taken = self.request.take_version_1(&decoded, &self.rules, self.relabeler.as_mut());
@@ -285,6 +286,10 @@ impl RequestBuilder<'_> {
     }
 
     fn decompress(&mut self, body: &[u8]) -> Result<Bytes, WriteError> {
+        // vmagent may send what it has queued in one encoding under the header of the other.
+        if super::zstd::is_zstd(body) {
+            return self.decompress_zstd(body);
+        }
         if let Some(decompressed) = self.decompressed.as_ref().filter(|_| self.is_later_pass()) {
             return Ok(decompressed.clone());
         }

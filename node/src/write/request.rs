@@ -21,7 +21,7 @@ use super::outcome::Rejections;
 use super::split::RingView;
 use crate::tenants::limits::{LabelLimits, TenantLimits};
 use names::{check_name, name_of, valid_labels, why_invalid};
-pub(super) use names::{short_name_of, shown};
+pub(crate) use names::{short_name_of, shown};
 pub use series::SeriesWriter;
 pub(super) use series::is_young;
 pub(super) use spans::{LabelSpans, Source};
@@ -95,6 +95,8 @@ pub struct Request {
     pub(super) relabeled_bytes: usize,
     /// Whether the limits of its tenant on series and rate do not count.
     pub(super) is_exempt: bool,
+    /// Whether an earlier evaluator of a rule may have written the same times.
+    pub(super) expects_conflicts: bool,
     /// Metadata of the request.
     pub metadata: Vec<MetadataEntry>,
     /// Samples and metadata that can never be accepted; they are in no column.
@@ -260,6 +262,7 @@ impl Request {
             dropped: Skipped::default(),
             relabeled_bytes: 0,
             is_exempt: false,
+            expects_conflicts: false,
             metadata: Vec::new(),
             rejections: Rejections::default(),
         }

@@ -27,6 +27,7 @@ use super::outcome::{Unavailable, WriteOutcome};
 use super::recent_deltas::RecentDeltas;
 use super::replica::Replicas;
 use super::request::{Request, Sent};
+use super::resources::RecentResources;
 use super::slow::SlowNodes;
 use super::split::RingView;
 use crate::tenants::fair_budget::Held;
@@ -99,6 +100,7 @@ pub struct Router {
     aliases: Arc<Aliases>,
     slow: SlowNodes,
     recent_deltas: RecentDeltas,
+    recent_resources: RecentResources,
     options: RouterOptions,
     runtime: tokio::runtime::Handle,
 }
@@ -129,12 +131,27 @@ impl Router {
     ) -> Router {
         let slow = SlowNodes::new(options.fallback_after);
         let recent_deltas = RecentDeltas::default();
-        Router { routing, replicas, aliases, slow, recent_deltas, options, runtime }
+        let recent_resources = RecentResources::default();
+        Router {
+            routing,
+            replicas,
+            aliases,
+            slow,
+            recent_deltas,
+            recent_resources,
+            options,
+            runtime,
+        }
     }
 
     /// The deltas that this node has routed lately.
     pub(crate) fn recent_deltas(&self) -> &RecentDeltas {
         &self.recent_deltas
+    }
+
+    /// The OTLP resources whose points this node has routed lately.
+    pub(crate) fn recent_resources(&self) -> &RecentResources {
+        &self.recent_resources
     }
 
     /// Makes a request durable. The permit is freed when the last send has ended.

@@ -1,22 +1,26 @@
 //! Writes a request whose series name their tenants (`--receive.split-tenant-label-name`).
 //!
 //! Each tenant gets a pass over the body, which is an ordinary write under its own limits. The
-//! first pass is that of the request's own tenant, and finds the others.
+//! first pass is that of the request's own tenant, and finds the others. If a tenant is refused for
+//! long, only its series are rejected: the sender would else hold back those of all tenants.
 
-use std::collections::BTreeSet;
+use std::cell::Cell;
+use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::channel::oneshot;
-use futures::{Stream, StreamExt, TryFutureExt, stream};
+use futures::{Stream, StreamExt, stream};
 use proto::TenantName;
 use tokio::time::{Instant, timeout_at};
 
+use super::counting::reason_of;
 use super::ingester::BODY_DEADLINE;
-use super::outcome::WriteOutcome;
-use super::relabeling::{Split, TENANTS_MAX};
+use super::outcome::{Rejections, WriteOutcome};
+use super::relabeling::Split;
 use super::{Ingester, RequestBuilder, WriteError};
+use crate::metrics::Reason;
 use crate::tenants::users::Caller;
 
 /// Passes of one request that wait for their replicas at the same time.
@@ -26,57 +30,119 @@ const READ_BYTES_MAX: usize = 2 << 30;
 
 type Written = Result<WriteOutcome, WriteError>;
 
+/// Who writes a request, and for which tenant.
+pub(crate) struct Writer {
+    pub caller: Arc<Caller>,
+    pub tenant: TenantName,
+    /// Whether `tenant` only pays for the request, and each series must name its own.
+    pub lacks_tenant: bool,
+}
+
 impl Ingester {
-    /// [`Ingester::write_body`] for a caller whose series may name other tenants than `tenant`.
+    /// Whether series can name their tenants.
+    pub(crate) fn splits_tenants(&self) -> bool {
+        self.quota.limits().relabel_file().split_label().is_some()
+    }
+
+    /// [`Ingester::write_body`] for a caller whose series may name other tenants.
     pub(crate) async fn receive(
         &self,
-        caller: Arc<Caller>,
-        tenant: &TenantName,
+        writer: &Writer,
         length: Option<usize>,
         chunks: impl Stream<Item = Result<Bytes, impl Display>> + Unpin,
         decode: impl Fn(&mut RequestBuilder<'_>, &[u8]) -> Result<(), WriteError>,
     ) -> Written {
+        let tenant = &writer.tenant;
         let Some(label) = self.quota.limits().relabel_file().split_label() else {
             return self.write_body(tenant, length, chunks, decode).await;
         };
         let read = timeout_at(Instant::now() + BODY_DEADLINE, self.read(tenant, length, chunks));
         let read = read.await.unwrap_or(Err(WriteError::SlowBody));
         let (body, _permit) = read.inspect_err(|e| self.metrics.count_failed_write(tenant, e))?;
-        let pass = |builder: &mut RequestBuilder<'_>, caller| {
-            builder.relabel(Some(Split {
-                label: label.to_owned(),
-                caller,
-                others: BTreeSet::new(),
-            }));
+        let pass = |builder: &mut RequestBuilder<'_>, caller: Option<Arc<Caller>>| {
+            let lacks_tenant = writer.lacks_tenant && caller.is_some();
+            let others = BTreeMap::new();
+            builder.relabel(Some(Split { label: label.to_owned(), caller, lacks_tenant, others }));
             decode(builder, &body)
         };
         let (found, tenants) = oneshot::channel();
-        let first = self.write(tenant, |builder| {
-            pass(builder, Some(caller))?;
+        let first = self.write_part(tenant, None, |builder| {
+            pass(builder, Some(writer.caller.clone()))?;
+            if writer.lacks_tenant {
+                builder.drop_metadata();
+            }
             let others = builder.take_other_tenants();
-            check_size(others.len(), builder.decoded_bytes())?;
             // Nobody listens only if this write is dropped too.
-            let _ = found.send((others, builder.decompressed.clone()));
+            let _ = found.send((others, builder.decoded_bytes(), builder.decompressed.clone()));
             Ok(())
         });
         let others = async {
-            let (tenants, decompressed) = tenants.await.unwrap_or_default();
-            let passes = stream::iter(&tenants).map(|tenant| {
-                let written = self.write(tenant, |builder| {
-                    builder.decompressed.clone_from(&decompressed);
+            let (tenants, bytes, decompressed) = tenants.await.unwrap_or_default();
+            let passes = stream::iter(&tenants).enumerate().map(|(number, (tenant, series))| {
+                let decompressed = decompressed.clone();
+                self.write_part(tenant, Some(*series), move |builder| {
+                    check_size(number + 1, bytes)?;
+                    builder.decompressed = decompressed;
                     pass(builder, None)
-                });
-                written.map_err(move |error| of_tenant(tenant, error))
+                })
             });
             passes.buffered(PASSES_MAX).collect::<Vec<_>>().await
         };
         let (first, others) = futures::join!(first, others);
-        others.into_iter().fold(first, merged)
+        let mut all = others.into_iter().fold(first, merged)?;
+        // No pass has stored anything.
+        all.copies = if all.copies == usize::MAX { 0 } else { all.copies };
+        Ok(all)
+    }
+
+    /// Writes the series of one tenant. `series` is their number, if an earlier pass has found it.
+    async fn write_part(
+        &self,
+        tenant: &TenantName,
+        series: Option<u64>,
+        fill: impl FnOnce(&mut RequestBuilder<'_>) -> Result<(), WriteError>,
+    ) -> Written {
+        let decoded = Cell::new(None);
+        let written = self.write_uncounted(tenant, |builder| {
+            fill(builder)?;
+            let request = &builder.request;
+            decoded.set(Some((request.sent().samples, request.rejections.clone())));
+            Ok(())
+        });
+        let error = match written.await {
+            Ok(outcome) => return Ok(outcome),
+            Err(error) => error,
+        };
+        let part = decoded.into_inner().or(series.map(|count| (count, Rejections::default())));
+        let outcome =
+            part.and_then(|(samples, rejections)| rejected(tenant, &error, samples, rejections));
+        match &outcome {
+            Some(outcome) => self.metrics.count_written(tenant, outcome),
+            None => self.metrics.count_failed_write(tenant, &error),
+        }
+        outcome.ok_or(error)
     }
 }
 
+/// The outcome of a failed pass with so many samples, unless a retry of the request can help it.
+fn rejected(
+    tenant: &TenantName,
+    error: &WriteError,
+    samples: u64,
+    mut rejections: Rejections,
+) -> Option<WriteOutcome> {
+    let reason = match (error, reason_of(error)) {
+        (WriteError::TooLarge(_), Reason::Dropped(limit)) => limit,
+        (WriteError::Unavailable(why), _) => why.lasting_reason()?,
+        _ => return None,
+    };
+    rejections.add_for(reason, samples, || format!("the series of tenant {tenant}: {error}"));
+    let copies = usize::MAX;
+    Some(WriteOutcome { copies, epoch: 0, samples: 0, histograms: 0, exemplars: 0, rejections })
+}
+
 fn check_size(tenants: usize, bytes: usize) -> Result<(), WriteError> {
-    let most = TENANTS_MAX.min(READ_BYTES_MAX / bytes.max(1));
+    let most = READ_BYTES_MAX / bytes.max(1);
     if tenants <= most {
         return Ok(());
     }
@@ -84,11 +150,6 @@ fn check_size(tenants: usize, bytes: usize) -> Result<(), WriteError> {
         "a request of {bytes} bytes may name at most {most} tenants, so send fewer samples at once \
          (--receive.split-tenant-label-name)"
     )))
-}
-
-fn of_tenant(tenant: &TenantName, error: WriteError) -> WriteError {
-    let WriteError::TooLarge(text) = error else { return error };
-    WriteError::TooLarge(format!("the series of tenant {tenant} were not stored: {text}"))
 }
 
 /// An error after which the sender tries again wins, so that no tenant loses samples because of

@@ -262,6 +262,14 @@ impl<S: Stage> Append<'_, S> {
         if batch.beyond_quota && !self.shared.tenants.counts_copy(&batch.tenant, labels) {
             self.partition.set_counted(slot, false, &self.shared.symbols.read());
         }
+        if self.stage.limits_series() && self.metric_limits(batch) != MetricLimits::NONE {
+            let symbols = self.shared.symbols.read();
+            if batch.beyond_quota {
+                self.partition.overrule_refusal(slot, &symbols);
+            }
+            let is_foreign = self.shared.tenants.is_foreign(&batch.tenant, labels.as_bytes());
+            self.partition.set_foreign(slot, is_foreign, &symbols);
+        }
         self.partition.scratch.created.push(slot);
         self.record.labels.push((self.record.ids.len() as u32, labels.clone()));
         self.label_bytes += labels.as_bytes().len();
@@ -297,10 +305,13 @@ impl<S: Stage> Append<'_, S> {
         None
     }
 
+    fn metric_limits(&mut self, batch: &SampleBatch) -> MetricLimits {
+        *self.metric_limits.get_or_insert_with(|| self.shared.tenants.metric_limits(&batch.tenant))
+    }
+
     fn metric_refusal(&mut self, batch: &SampleBatch, labels: &Labels) -> Option<MetricRefusal> {
         let tenant = &batch.tenant;
-        let limits =
-            *self.metric_limits.get_or_insert_with(|| self.shared.tenants.metric_limits(tenant));
+        let limits = self.metric_limits(batch);
         if limits == MetricLimits::NONE {
             return None;
         }

@@ -14,7 +14,7 @@ use super::symbols::Symbols;
 pub(super) struct SlotSet(Vec<u64>);
 
 impl SlotSet {
-    fn has(&self, slot: u32) -> bool {
+    pub(super) fn has(&self, slot: u32) -> bool {
         self.0.get(slot as usize / 64).is_some_and(|word| word >> (slot % 64) & 1 == 1)
     }
 
@@ -32,6 +32,22 @@ impl Partition {
             self.count_for_metric(slot, is_counted, symbols);
             self.uncounted.flip(slot);
             self.tenant(self.hot.at(slot).tenant).series.change_counted(is_counted);
+        }
+    }
+
+    /// Sets whether a series is here only in place of an owner. Then it does not count for its
+    /// metric, whose limit here is made for the series that this node owns.
+    pub(super) fn set_foreign(&mut self, slot: u32, is_foreign: bool, symbols: &Symbols) {
+        if self.foreign.has(slot) == is_foreign {
+            return;
+        }
+        let is_counted = !self.uncounted.has(slot);
+        if is_counted {
+            self.count_for_metric(slot, false, symbols);
+        }
+        self.foreign.flip(slot);
+        if is_counted {
+            self.count_for_metric(slot, true, symbols);
         }
     }
 }
@@ -68,6 +84,9 @@ impl Head {
             let is_counted = !is_deleted
                 && counts(partition.id_of(slot), &labels, !partition.uncounted.has(slot));
             partition.set_counted(slot, is_counted, &symbols);
+            if partition.foreign.has(slot) && !self.shared().tenants.is_foreign(tenant, &labels) {
+                partition.set_foreign(slot, false, &symbols);
+            }
         });
         has_deleted
     }

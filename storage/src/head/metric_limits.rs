@@ -131,6 +131,10 @@ struct Refused {
     limit: MetricLimit,
     last_ms: i64,
     count: u64,
+    /// The recent refusals that another node has not overruled.
+    upheld: u64,
+    /// Whether rules write the metric.
+    is_of_rules: bool,
     label: Option<Arc<str>>,
     /// By how many votes `label` leads, as in the majority vote of Boyer and Moore.
     lead: u64,
@@ -208,6 +212,24 @@ impl MetricCounts {
             .then_some(MetricLimit::Exploding)
     }
 
+    /// Whether a new series of a metric passes on the explosion of another one, if rules write it.
+    /// It does if its metric grows fast and it has the exploding label. Rules can rename that, so
+    /// it also does if its metric has taken half of the room that the explosion has left.
+    fn follows_explosion(&self, metric: PairId, labels: &Labels, limit: u64) -> bool {
+        let Some(growth) = self.growth.get(&metric).copied() else { return false };
+        let before = self.series.get(&metric).map_or(0, |series| series.saturating_sub(growth));
+        let mut exploding = self.refused.iter().filter(|(other, refused)| {
+            refused.limit == MetricLimit::Exploding
+                && !refused.is_of_rules
+                && self.growth.contains_key(other)
+        });
+        growth > (before / 10).max(limit / 500)
+            && exploding.any(|(_, refused)| {
+                growth > limit.saturating_sub(self.total)
+                    || refused.label.as_ref().is_some_and(|name| labels.get(name).is_some())
+            })
+    }
+
     /// Begins or ends a period of growth.
     fn watch(&mut self, limit: u64, now_ms: i64) {
         if self.total.saturating_mul(100) < limit.saturating_mul(NEAR_PERCENT) {
@@ -243,8 +265,19 @@ impl MetricCounts {
             self.refused.remove(&oldest);
         }
         let hashes = BTreeSet::new();
-        let first = Refused { limit, last_ms: now_ms, count: 0, label: None, lead: 0, hashes };
+        let first = Refused {
+            limit,
+            last_ms: now_ms,
+            count: 0,
+            upheld: 0,
+            is_of_rules: false,
+            label: None,
+            lead: 0,
+            hashes,
+        };
         let refused = self.refused.entry(metric).or_insert(first);
+        let is_recent = now_ms.saturating_sub(refused.last_ms) <= REPORTED_MS;
+        refused.upheld = if is_recent { refused.upheld + 1 } else { 1 };
         refused.add(series.0 as u64);
         if refused.count < VOTES_EVERY || refused.count.is_multiple_of(VOTES_EVERY) {
             refused.vote(vote());
@@ -278,10 +311,22 @@ fn rarest_label<'l>(labels: &'l Labels, index: &Index, symbols: &Symbols) -> Opt
 impl Partition {
     /// Records that a series begins or ceases to count for its metric.
     pub(super) fn count_for_metric(&self, slot: u32, is_counted: bool, symbols: &Symbols) {
-        let is_name = |pair: &PairId| &**symbols.name_text(symbols.name_of(*pair)) == METRIC_NAME;
-        if let Some(metric) = self.pairs_of(slot).find(is_name) {
+        if let Some(metric) = self.metric_of(slot, symbols).filter(|_| !self.foreign.has(slot)) {
             self.tenant(self.hot.at(slot).tenant).series.metrics.lock().change(metric, is_counted);
         }
+    }
+
+    /// Records that a series is stored because another node has it, even if it was refused here.
+    pub(super) fn overrule_refusal(&self, slot: u32, symbols: &Symbols) {
+        let mut counts = self.tenant(self.hot.at(slot).tenant).series.metrics.lock();
+        let metric = self.metric_of(slot, symbols);
+        if let Some(refused) = metric.and_then(|metric| counts.refused.get_mut(&metric)) {
+            refused.upheld = refused.upheld.saturating_sub(1);
+        }
+    }
+
+    fn metric_of(&self, slot: u32, symbols: &Symbols) -> Option<PairId> {
+        self.pairs_of(slot).find(|pair| &**symbols.name_text(symbols.name_of(*pair)) == METRIC_NAME)
     }
 
     /// Why the tenant may not have a new series with these labels.
@@ -298,16 +343,20 @@ impl Partition {
         let metric = symbols.lookup(METRIC_NAME, labels.metric_name())?;
         let now_ms = shared.now_ms.load(Ordering::Relaxed);
         let mut counts = series.metrics.lock();
-        let limit = counts.exceeded(metric, limits, now_ms)?;
-        if shared.tenants.is_exempt(tenant, labels.metric_name()) {
-            return None;
-        }
+        let own = counts.exceeded(metric, limits, now_ms);
+        let passed_on = counts
+            .follows_explosion(metric, labels, limits.series)
+            .then_some(MetricLimit::Exploding);
+        own.or(passed_on)?;
+        let is_of_rules = shared.tenants.is_exempt(tenant, labels.metric_name());
+        let limit = if is_of_rules { passed_on } else { own }?;
         let id = SeriesId::of(labels.as_bytes(), 0);
         let label = counts.refuse(metric, id, limit, now_ms, || {
             let none = Index::default();
             let own = self.tenants_by_name.get(tenant).map(|own| &self.tenant(*own).index);
             rarest_label(labels, own.unwrap_or(&none), &symbols)
         });
+        counts.refused.entry(metric).and_modify(|refused| refused.is_of_rules = is_of_rules);
         let label = label.and_then(|label| labels.iter().position(|(name, _)| name == &*label));
         Some(MetricRefusal { limit, label: label.and_then(|at| u8::try_from(at).ok()) })
     }
@@ -326,8 +375,10 @@ impl Head {
             let all = shared.tenants.all.read();
             let Some(series) = all.get(&tenant) else { continue };
             let counts = series.metrics.lock();
-            let recent =
-                counts.refused.iter().filter(|(_, it)| it.last_ms.max(started_ms) >= since_ms);
+            let recent = counts
+                .refused
+                .iter()
+                .filter(|(_, it)| it.upheld > 0 && it.last_ms.max(started_ms) >= since_ms);
             limited.extend(recent.map(|(metric, refused)| LimitedMetric {
                 tenant: tenant.clone(),
                 metric: symbols.value(*metric).to_owned(),
@@ -404,6 +455,23 @@ mod tests {
             assert_eq!(offer(&mut counts, &[1], refused, minute * 60_000), 0);
         }
         assert_eq!(offer(&mut counts, &[1], refused, GROWTH_PERIOD_MS), refused);
+    }
+
+    #[test]
+    fn rules_over_an_exploding_metric_leave_room_for_a_rollout() {
+        let mut counts = MetricCounts::default();
+        offer(&mut counts, &[0], 8_200, 0);
+        let exploded = offer(&mut counts, &[1], 5_000, 0);
+        let mut record = |metric, label: &str| {
+            let labels = Labels::from_pairs([(label, "x")]).unwrap();
+            let accepted = (0..exploded).filter(|_| {
+                let is_accepted = !counts.follows_explosion(metric, &labels, LIMITS.series);
+                is_accepted.then(|| counts.change(metric, true)).is_some()
+            });
+            accepted.count()
+        };
+        assert_eq!([record(2, "id"), record(3, "id"), record(4, "renamed")], [21, 21, 579]);
+        assert_eq!(offer(&mut counts, &[0], 410, 0), 410);
     }
 
     #[test]

@@ -96,6 +96,8 @@ pub struct Partition {
     pub(super) histograms: Histograms,
     /// Series that do not count against their tenant's limit.
     pub(super) uncounted: SlotSet,
+    /// See [`Partition::set_foreign`].
+    pub(super) foreign: SlotSet,
     pub(super) counters: Counters,
     pub(super) scratch: Scratch,
     /// Bytes of the tenants' indexes.
@@ -123,6 +125,7 @@ impl Partition {
             side: BTreeMap::new(),
             histograms: Histograms::default(),
             uncounted: SlotSet::default(),
+            foreign: SlotSet::default(),
             counters: Counters::default(),
             scratch: Scratch::default(),
             index_bytes: 0,
@@ -270,6 +273,7 @@ impl Partition {
     pub(super) fn remove(&mut self, shared: &Shared, slot: u32) {
         debug_assert!(self.is_vacant(slot), "only series without samples leave");
         let mut symbols = shared.symbols.write();
+        self.set_foreign(slot, false, &symbols);
         self.set_counted(slot, true, &symbols);
         self.count_for_metric(slot, false, &symbols);
         let pairs: Vec<_> = self.pairs_of(slot).map(|p| (symbols.name_of(p), p)).collect();

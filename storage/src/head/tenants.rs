@@ -21,13 +21,18 @@ pub trait Quota: Debug + Send + Sync {
     fn metric_limits(&self, _tenant: &TenantName) -> MetricLimits {
         MetricLimits::NONE
     }
-    /// Whether a metric is exempt from those limits. Asked only for a metric that exceeds one.
+    /// Whether a metric is exempt from those limits. Asked only for one that would be refused.
     fn is_exempt(&self, _tenant: &TenantName, _metric: &str) -> bool {
         false
     }
     /// Whether a copy of a series that another node already has counts against the limit here.
     fn counts_copy(&self, _tenant: &TenantName, _labels: &Labels) -> bool {
         true
+    }
+    /// Whether a series with these canonical labels is outside the part of the tenant for which
+    /// [`Quota::metric_limits`] are made.
+    fn is_foreign(&self, _tenant: &TenantName, _labels: &[u8]) -> bool {
+        false
     }
     /// Whether the tenant is being deleted, so that nothing of it may be stored.
     fn is_deleted(&self, _tenant: &TenantName) -> bool {
@@ -100,6 +105,11 @@ impl TenantCounts {
     /// See [`Quota::is_exempt`].
     pub fn is_exempt(&self, tenant: &TenantName, metric: &str) -> bool {
         self.quota.get().is_some_and(|quota| quota.is_exempt(tenant, metric))
+    }
+
+    /// See [`Quota::is_foreign`].
+    pub fn is_foreign(&self, tenant: &TenantName, labels: &[u8]) -> bool {
+        self.quota.get().is_some_and(|quota| quota.is_foreign(tenant, labels))
     }
 
     /// Forgets a tenant that has left a partition, unless it has series in another one.

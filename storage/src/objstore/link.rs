@@ -21,6 +21,8 @@ use crate::error::with_causes;
 
 /// Time limit for a connection, DNS included. The system asks its second name server after 5 s.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// The pauses within one attempt while the store says to slow down.
+const THROTTLED_PAUSES_MS: [u64; 3] = [200, 400, 800];
 /// An upload is handed over in pieces of this size, to see its progress.
 const PIECE_BYTES: usize = 64 << 10;
 /// Most bytes that the system takes before it has sent them.
@@ -67,7 +69,21 @@ impl Link {
         Ok(Link { client, limits })
     }
 
+    /// A store that throttles needs seconds, and object_store's retries are over sooner. They must
+    /// be, or a store that is down would hold up every query.
     pub(super) async fn send(&self, request: &HttpRequest) -> Result<HttpResponse, HttpError> {
+        for pause_ms in THROTTLED_PAUSES_MS {
+            let response = self.send_once(request).await?;
+            if ![429, 503].contains(&response.status().as_u16()) {
+                return Ok(response);
+            }
+            drop(response);
+            sleep(Duration::from_millis(pause_ms)).await;
+        }
+        self.send_once(request).await
+    }
+
+    async fn send_once(&self, request: &HttpRequest) -> Result<HttpResponse, HttpError> {
         let (response, pause_max) = if request.method().is_safe() {
             (self.read(request).await?, self.limits.pause)
         } else {

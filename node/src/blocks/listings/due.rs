@@ -13,6 +13,17 @@ const TURNS_MAX: usize = 5;
 /// A list whose time is further ahead was made by a wrong clock, milliseconds.
 const AHEAD_MS_MAX: i64 = 60_000;
 
+/// How much longer than the leader a follower waits, with so many nodes before it. The leader's
+/// next list takes about as long as the last one `took`, and nobody sees that it is under way.
+fn follower_delay(
+    interval: Duration,
+    before: usize,
+    took: Duration,
+    age_max: Duration,
+) -> Duration {
+    interval.min(TURN_MAX) * (1 + before.min(TURNS_MAX) as u32) + (2 * took).min(age_max / 2)
+}
+
 impl Listings {
     /// Whether this node should list the bucket now.
     pub(super) fn is_due(&self, interval: Duration) -> bool {
@@ -28,7 +39,7 @@ impl Listings {
         if shares && !self.cluster.leads() {
             let live = self.cluster.lease().live();
             let before = live.iter().take_while(|id| **id < self.cluster.node_id()).count();
-            wait += interval.min(TURN_MAX) * (1 + before.min(TURNS_MAX) as u32);
+            wait += follower_delay(interval, before, known.late, self.age_max);
         } else if !shares && !self.is_private && known.at.is_none() {
             // The nodes of a new cluster share lists in a moment.
             wait = FIRST_LIST;
@@ -79,5 +90,20 @@ impl Listings {
             false => age >= FULL_INTERVAL * 2,
         };
         is_old && !is_awaited || self.is_urgent(&known)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn followers_wait_for_a_slow_list_of_the_leader_but_not_until_theirs_is_stale() {
+        let [interval, age_max] = [60, 300].map(Duration::from_secs);
+        for took in [0, 4, 20, 60, 100].map(Duration::from_secs) {
+            let next_arrives = interval.max(took) + took;
+            assert!(interval + follower_delay(interval, 0, took, age_max) > next_arrives);
+            assert!(interval + follower_delay(interval, 9, took, age_max) < age_max);
+        }
     }
 }

@@ -23,7 +23,7 @@ const TOP_MAX: usize = 1_000;
 /// Queries are a tenant's data, so here an administrator of some tenants sees only those.
 fn asked(edge: &OverviewEdge, request: &HttpRequest) -> Result<Asked, Failure> {
     let mut asked = edge.asked(request)?;
-    if let Tenants::Some(own) = &caller_of(request).tenants {
+    if let Tenants::Some(own) = &asked.caller.tenants {
         let seen = own.iter().filter(|tenant| asked.scope.has(tenant));
         asked.scope = TenantScope::Only(seen.cloned().collect());
     }

@@ -91,6 +91,9 @@ fn answer(edge: &OverviewEdge, asked: &Asked, gathered: Gathered<UsageResponse>)
             if state.ring_of(&tenant).is_some_and(|ring| !ring.nodes.contains(&node)) {
                 usage.series = 0;
             }
+            if !asked.caller.may_name(&tenant) {
+                usage.refusals.iter_mut().for_each(|refusal| refusal.message.clear());
+            }
             add(sums.entry(tenant).or_default(), usage);
         }
     }

@@ -86,7 +86,7 @@ impl QueryApi {
         let params = Params::of(request, body)?;
         let mut response = ResponseOptions::of(&params)?;
         let mut options = self.options(request, &params)?;
-        let times = times_of(self, &params)?;
+        let times = times_of(self, &params).inspect_err(|it| self.querier.refuse(&options, it))?;
         if matches!(times, QueryTimes::Instant(_)) && params.time("time")?.is_none() {
             response.warning = self.parts().sources.views.why_time_is_uncertain();
         }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::io;
 
 use actix_web::{HttpRequest, HttpResponse, web};
-use proto::{Labels, MetadataEntry};
+use proto::{Labels, Matcher, MetadataEntry};
 use serde::{Serialize, Serializer};
 
 use super::QueryApi;
@@ -56,7 +56,7 @@ impl QueryApi {
         let limit = params.limit()?;
         let Some(times) = times(&params)? else { return nothing() };
         let running = self.querier.admit(options).await?;
-        let selectors = running.parse(texts, |texts| parse_selectors(&texts)).await??;
+        let selectors = screened(&running, texts, times).await?;
         let budget = running.slot().budget.clone();
         let encode = move |Found { mut items, mut warnings }: Found<LabelSets>| {
             if limit.is_some_and(|limit| items.truncate(limit)) {
@@ -81,7 +81,7 @@ impl QueryApi {
         let Some(times) = times(&params)? else { return nothing() };
         let texts = params.selector_texts()?;
         let running = self.querier.admit(options).await?;
-        let selectors = running.parse(texts, |texts| parse_selectors(&texts)).await??;
+        let selectors = screened(&running, texts, times).await?;
         let names = running.label_names(&selectors, times).await?;
         self.strings(&running, names, params.limit()?).await
     }
@@ -97,7 +97,7 @@ impl QueryApi {
         let Some(times) = times(&params)? else { return nothing() };
         let texts = params.selector_texts()?;
         let running = self.querier.admit(options).await?;
-        let selectors = running.parse(texts, |texts| parse_selectors(&texts)).await??;
+        let selectors = screened(&running, texts, times).await?;
         let values = running.label_values(&name, &selectors, times).await?;
         self.strings(&running, values, params.limit()?).await
     }
@@ -157,6 +157,18 @@ impl QueryApi {
         })
         .await
     }
+}
+
+/// The selectors of a call, unless the limits file blocks it.
+async fn screened(
+    running: &RunningQuery<'_>,
+    texts: Vec<String>,
+    times: TimeRange,
+) -> Result<Vec<Vec<Matcher>>, ApiError> {
+    let selectors = running.parse(texts, |texts| parse_selectors(&texts)).await?;
+    let selectors = selectors.inspect_err(|error| running.fail(error))?;
+    running.screen_lookup(&selectors, times).await?;
+    Ok(selectors)
 }
 
 /// Metadata as an object of JSON, with the first entries of the first families.

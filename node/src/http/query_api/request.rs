@@ -3,25 +3,28 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
-use actix_web::HttpRequest;
 use actix_web::http::header::HeaderName;
+use actix_web::{HttpMessage, HttpRequest};
 use proto::TenantName;
 
 use super::QueryApi;
 use super::params::{Params, invalid};
 use super::reply::ApiError;
 use crate::http::guard::caller_of;
-use crate::http::tenant::{report_ignored, tenants_of};
+use crate::http::tenant::{FORWARDED_FOR, header_text, report_ignored, tenants_of};
 use crate::read::{QueryOptions, TenantScope};
 use crate::server::endpoints::handler_of;
+use crate::server::guard::RefusesPartial;
 use crate::tenants::users::{Caller, Permission, Tenants};
-use crate::tracking::Origin;
+use crate::tracking::{Behind, Origin};
 
 /// Most extra replica labels of a request.
 const REPLICA_LABELS_MAX: usize = 64;
 /// Grafana names the dashboard and the panel of a query in these headers.
 static DASHBOARD: HeaderName = HeaderName::from_static("x-dashboard-uid");
 static PANEL: HeaderName = HeaderName::from_static("x-panel-id");
+static GRAFANA_USER: HeaderName = HeaderName::from_static("x-grafana-user");
+static RULE_UID: HeaderName = HeaderName::from_static("x-rule-uid");
 
 impl QueryApi {
     /// The options that the user, headers and parameters of a request give.
@@ -39,7 +42,8 @@ impl QueryApi {
         let mut options = self.querier.options(scope?);
         options.origin = Some(origin_of(request, params)?);
         options.replica_labels = self.replica_labels(params)?;
-        options.partial_response = params.flag("partial_response", options.partial_response)?;
+        options.partial_response = params.flag("partial_response", options.partial_response)?
+            && !request.extensions().contains::<RefusesPartial>();
         if let Some(ms) = params.duration("timeout")? {
             options.timeout = Duration::from_millis(u64::try_from(ms).unwrap_or(0));
         }
@@ -154,6 +158,9 @@ fn origin_of(request: &HttpRequest, params: &Params) -> Result<Origin, ApiError>
     let api = handler_of(request.method(), request.path());
     let mut origin = Origin::new(api, &text, &caller_of(request).name);
     origin.client = request.peer_addr();
+    let [forwarded_for, grafana_user, rule_uid] = [&FORWARDED_FOR, &GRAFANA_USER, &RULE_UID]
+        .map(|name| header_text(request, name).map(str::to_owned));
+    origin.behind = Behind { forwarded_for, grafana_user, rule_uid };
     origin.is_uncounted = !params.flag("count_as_read", true)?;
     let [dashboard, panel] = [&DASHBOARD, &PANEL].map(|name| {
         request.headers().get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()

@@ -54,14 +54,14 @@ fn shortened(mut text: String) -> String {
 }
 
 /// The metric of a series whose labels are not fit for a message.
-pub(in crate::write) fn short_name_of(entries: &[u8]) -> String {
+pub(crate) fn short_name_of(entries: &[u8]) -> String {
     let mut labels = raw_labels(entries).map_while(Result::ok);
     let name = labels.find(|(name, _)| *name == METRIC_NAME.as_bytes());
     format!("a series of the metric {}", shown(name.map_or(&[], |(_, value)| value)))
 }
 
 /// The beginning of a name of any length.
-pub(in crate::write) fn shown(name: &[u8]) -> String {
+pub(crate) fn shown(name: &[u8]) -> String {
     let start = &name[..name.len().min(SHOWN_NAME_BYTES_MAX)];
     format!("{:?}", String::from_utf8_lossy(start))
 }

@@ -1,0 +1,131 @@
+//! Notices OTLP resources that write to the same series.
+//!
+//! Only `service.*` and the promoted attributes become labels. Two hosts that differ in nothing
+//! else share their series, and every rate over those is wrong. A node notices that if it receives
+//! requests of both.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use proto::{KeyedMap, SeriesId};
+use tokio::time::Instant;
+
+/// Series in one generation. Two generations take at most about 20 MB.
+const GENERATION_SERIES_MAX: usize = 20_000;
+/// Most attributes of a resource that are compared.
+const ATTRIBUTES_MAX: usize = 48;
+/// Samples that are further apart do not meet in a query's lookback.
+const MEETS_WITHIN: Duration = Duration::from_secs(300);
+/// The attributes that are worth promoting, the best first.
+const NAMING: [&[u8]; 5] =
+    [b"k8s.pod.name", b"host.name", b"container.name", b"k8s.node.name", b"host.id"];
+/// Keys that change when one sender restarts.
+const OF_ONE_RUN: [&[u8]; 5] =
+    [b"process.", b"telemetry.", b"os.", b"service.version", b"container.i"];
+
+/// The hashes of a resource's attributes, sorted.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Fingerprint(Arc<[u64]>);
+
+type Attribute<'a> = (&'a [u8], &'a [u8]);
+
+fn hash_of(attribute: Attribute<'_>) -> u64 {
+    let (key, value) = attribute;
+    SeriesId::of(value, SeriesId::of(key, 0).0 as u64).0 as u64
+}
+
+impl Fingerprint {
+    pub(crate) fn of<'a>(attributes: impl Iterator<Item = Attribute<'a>>) -> Fingerprint {
+        let mut hashes = Vec::from_iter(attributes.take(ATTRIBUTES_MAX).map(hash_of));
+        hashes.sort_unstable();
+        Fingerprint(hashes.into())
+    }
+
+    fn digest(&self) -> u64 {
+        self.0.iter().fold(0, |all, hash| all.wrapping_add(*hash))
+    }
+}
+
+/// The last writer of a series.
+struct Last {
+    resource: Fingerprint,
+    at: Instant,
+    /// The digest of the different one before it.
+    before: Option<u64>,
+}
+
+/// Another resource that has lately written to a series.
+pub(crate) struct Other {
+    resource: Fingerprint,
+    /// Whether the two take turns. Otherwise one may have replaced the other.
+    alternates: bool,
+}
+
+/// The resources of some series of all tenants.
+#[derive(Default)]
+pub(crate) struct RecentResources(Mutex<[KeyedMap<SeriesId, Last>; 2]>);
+
+impl RecentResources {
+    /// Records that a resource writes to a series.
+    pub(crate) fn record(&self, series: SeriesId, resource: &Fingerprint) -> Option<Other> {
+        let [current, previous] = &mut *self.0.lock();
+        let last = current.remove(&series).or_else(|| previous.remove(&series));
+        let last = last.filter(|last| last.at.elapsed() < MEETS_WITHIN);
+        let (before, other) = match last {
+            Some(last) if last.resource != *resource => {
+                let alternates = last.before == Some(resource.digest());
+                (Some(last.resource.digest()), Some(Other { resource: last.resource, alternates }))
+            }
+            same => (same.and_then(|last| last.before), None),
+        };
+        if current.len() >= GENERATION_SERIES_MAX {
+            *previous = std::mem::take(current);
+        }
+        current.insert(series, Last { resource: resource.clone(), at: Instant::now(), before });
+        other
+    }
+}
+
+impl Other {
+    /// The key of the attribute that would keep the two apart, unless this looks like a restart.
+    pub(crate) fn telling_key<'a>(
+        &self,
+        attributes: impl Iterator<Item = Attribute<'a>>,
+    ) -> Option<&'a [u8]> {
+        let all = Vec::from_iter(attributes.take(ATTRIBUTES_MAX));
+        let has_instance = all.iter().any(|(key, _)| *key == b"service.instance.id");
+        let own = all.iter().filter(|it| self.resource.0.binary_search(&hash_of(**it)).is_err());
+        let keys = own.map(|(key, _)| *key).filter(|key| {
+            self.alternates || !has_instance && !OF_ONE_RUN.iter().any(|it| key.starts_with(it))
+        });
+        keys.min_by_key(|key| NAMING.iter().position(|it| it == key).unwrap_or(usize::MAX))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn hosts_that_share_a_series_are_noticed_and_restarts_are_not() {
+        let table: [(&[&str], &[&str]); 5] = [
+            (&["a=1 host.name=x", "a=2 host.name=y"], &["", "host.name"]),
+            (&["a=1 host.name=x", "host.name=x a=1"], &["", ""]),
+            (&["process.pid=1", "process.pid=2", "process.pid=3"], &["", "", ""]),
+            (&["process.pid=1", "process.pid=2", "process.pid=1"], &["", "", "process.pid"]),
+            (&["service.instance.id=i b=1", "service.instance.id=i b=2"], &["", ""]),
+        ];
+        for (resources, expected) in table {
+            let recent = RecentResources::default();
+            let keys = resources.iter().map(|text| {
+                let pairs = text.split(' ').filter_map(|pair| pair.split_once('='));
+                let pairs = pairs.map(|(key, value)| (key.as_bytes(), value.as_bytes()));
+                let other = recent.record(SeriesId(1), &Fingerprint::of(pairs.clone()));
+                let key = other.and_then(|other| other.telling_key(pairs));
+                str::from_utf8(key.unwrap_or_default()).unwrap()
+            });
+            assert_eq!(Vec::from_iter(keys), expected, "{resources:?}");
+        }
+    }
+}
