@@ -66,8 +66,10 @@ groups:
       - alert: GranarySamplesRejected
         expr: |
           sum by (namespace, job) (
-            granary_receive_samples_rejected_total and time() - process_start_time_seconds < 600
-            or increase(granary_receive_samples_rejected_total[10m])
+            increase(granary_receive_samples_rejected_total[10m])
+              - increase(granary_receive_samples_conflicting_total[10m]) > 0.5
+            or granary_receive_samples_rejected_total - granary_receive_samples_conflicting_total
+              and time() - process_start_time_seconds < 600
           ) > 0
         labels: {severity: warning}
         annotations:
@@ -76,17 +78,28 @@ groups:
             lost. See /tenants in the web UI for the tenant and the reason.
           runbook_url: https://example.org/granary/runbooks#granarysamplesrejected
 
+      # An old and a new sender may overlap for a moment in a rolling restart.
+      - alert: GranarySamplesConflict
+        expr: sum by (namespace, job) (increase(granary_receive_samples_conflicting_total[10m])) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            Several senders keep writing different values to the same series and timestamps, and
+            only one value is stored. See /tenants in the web UI for the series.
+          runbook_url: https://example.org/granary/runbooks#granarysamplesconflict
+
       - alert: GranaryWritesDropped
         expr: |
           sum by (namespace, job, code) (
-            granary_receive_requests_dropped_total
+            increase(granary_receive_requests_dropped_total[10m]) > 0
+            or granary_receive_requests_dropped_total
               and ignoring (code) time() - process_start_time_seconds < 600
-            or increase(granary_receive_requests_dropped_total[10m])
           ) > 0
         labels: {severity: warning}
         annotations:
           summary: >-
-            Whole writes were rejected with {{ $labels.code }}, and the senders dropped their
+            Whole writes were rejected with {{ $labels.code }}, and most senders drop such
             samples. Check a node's log for the reason.
           runbook_url: https://example.org/granary/runbooks#granarywritesdropped
 
@@ -113,7 +126,7 @@ groups:
       - alert: GranarySeriesMerged
         expr: |
           sum by (namespace, job, tenant) (
-            rate(granary_tenant_refusals_total{kind="merged"}[5m])
+            rate(granary_tenant_refusals_total{kind="merged", reason="resources"}[5m])
           ) > 0
         for: 15m
         labels: {severity: warning}

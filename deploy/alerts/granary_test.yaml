@@ -155,7 +155,9 @@ tests:
       - series: process_start_time_seconds{job="granary"}
         values: 0x60
       - series: granary_receive_samples_rejected_total{job="granary"}
-        values: 3x30 4x30
+        values: 3x30 4x19 9x10
+      - series: granary_receive_samples_conflicting_total{job="granary"}
+        values: 0x50 5x10
     promql_expr_test:
       - expr: ALERTS{alertstate="firing"}
         eval_time: 2m
@@ -173,6 +175,7 @@ tests:
               job="granary"}
             value: 1
       - {expr: 'ALERTS{alertstate="firing"}', eval_time: 45m}
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 55m}
 
   - name: many rejected samples are critical, unless a limit for metrics contains them
     interval: 1m
@@ -182,6 +185,8 @@ tests:
         values: 0+900x90
       - series: granary_receive_samples_rejected_total{job="granary"}
         values: 0+100x90
+      - series: granary_receive_samples_conflicting_total{job="granary"}
+        values: 0x30 100+100x59
       - series: >-
           granary_tenant_refusals_total{job="granary",tenant="a",kind="rejected",
           reason="limit_exploding_metrics"}
@@ -201,7 +206,7 @@ tests:
         eval_time: 50m
         exp_samples:
           - labels: >-
-              ALERTS{alertname="GranarySamplesRejected",alertstate="firing",severity="warning",
+              ALERTS{alertname="GranarySamplesConflict",alertstate="firing",severity="warning",
               job="granary"}
             value: 1
           - labels: >-

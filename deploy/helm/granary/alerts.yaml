@@ -46,33 +46,93 @@ groups:
             sending Prometheus for the reason.
           runbook_url: https://example.org/granary/runbooks#granarywritesrefused
 
-      # Senders do not repeat a write that got 4xx. With 499 the sender left first, and repeats it.
-      - alert: GranaryWritesDropped
+      # A sender that waits makes too few requests for GranaryWritesRefused.
+      - alert: GranaryTenantWritesRefused
         expr: |
-          sum by (namespace, job, code) (
-            increase(granary_http_requests_total{handler="receive", code=~"4..", code!="499"}[10m])
+          sum by (namespace, job, tenant, reason) (rate(granary_tenant_refusals_total{
+            kind="retried", reason!~"not_ready|too_few_nodes|timeout|overloaded"
+          }[5m])) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            Writes of tenant {{ $labels.tenant }} keep being rejected with 503
+            ({{ $labels.reason }}), so its senders are falling behind.
+          runbook_url: https://example.org/granary/runbooks#granarytenantwritesrefused
+
+      # `increase` misses what a node has counted before its first scrape.
+      - alert: GranarySamplesRejected
+        expr: |
+          sum by (namespace, job) (
+            increase(granary_receive_samples_rejected_total[10m])
+              - increase(granary_receive_samples_conflicting_total[10m]) > 0.5
+            or granary_receive_samples_rejected_total - granary_receive_samples_conflicting_total
+              and time() - process_start_time_seconds < 600
           ) > 0
         labels: {severity: warning}
         annotations:
           summary: >-
-            Writes were rejected with {{ $labels.code }}, and the senders dropped their samples.
-            Check a node's log for the reason.
+            About {{ $value | humanize }} samples were rejected in the last ten minutes, and are
+            lost. See /tenants in the web UI for the tenant and the reason.
+          runbook_url: https://example.org/granary/runbooks#granarysamplesrejected
+
+      # An old and a new sender may overlap for a moment in a rolling restart.
+      - alert: GranarySamplesConflict
+        expr: sum by (namespace, job) (increase(granary_receive_samples_conflicting_total[10m])) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            Several senders keep writing different values to the same series and timestamps, and
+            only one value is stored. See /tenants in the web UI for the series.
+          runbook_url: https://example.org/granary/runbooks#granarysamplesconflict
+
+      - alert: GranaryWritesDropped
+        expr: |
+          sum by (namespace, job, code) (
+            increase(granary_receive_requests_dropped_total[10m]) > 0
+            or granary_receive_requests_dropped_total
+              and ignoring (code) time() - process_start_time_seconds < 600
+          ) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            Whole writes were rejected with {{ $labels.code }}, and most senders drop such
+            samples. Check a node's log for the reason.
           runbook_url: https://example.org/granary/runbooks#granarywritesdropped
 
+      # A limit for metrics that contains an explosion raises GranaryMetricLimited instead.
       - alert: GranaryManyWritesDropped
         expr: |
-          sum by (namespace, job) (
-            rate(granary_http_requests_total{handler="receive", code=~"4..", code!="499"}[5m])
-          ) / sum by (namespace, job) (
-            rate(granary_http_requests_total{handler="receive"}[5m])
+          sum by (namespace, job) (rate(granary_tenant_refusals_total{
+            kind="rejected", reason!~"limit_exploding_metrics|max_global_series_per_metric"
+          }[5m])) / sum by (namespace, job) (
+            rate(granary_receive_samples_acknowledged_total[5m])
+              + rate(granary_receive_samples_rejected_total[5m])
           ) > 0.01
+          or sum by (namespace, job) (rate(granary_receive_requests_dropped_total[5m]))
+            / sum by (namespace, job) (rate(granary_http_requests_total{handler="receive"}[5m]))
+            > 0.01
         for: 10m
         labels: {severity: critical}
         annotations:
           summary: >-
-            {{ $value | humanizePercentage }} of writes are rejected with 4xx, and the senders are
-            dropping their samples. Check a node's log for the reason.
+            {{ $value | humanizePercentage }} of samples or of writes are rejected, and the senders
+            are dropping them. See /tenants in the web UI for the reason.
           runbook_url: https://example.org/granary/runbooks#granarymanywritesdropped
+
+      - alert: GranarySeriesMerged
+        expr: |
+          sum by (namespace, job, tenant) (
+            rate(granary_tenant_refusals_total{kind="merged", reason="resources"}[5m])
+          ) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            OTLP senders of tenant {{ $labels.tenant }} write to the same series, so their rates are
+            wrong. See /tenants in the web UI for the attribute to promote.
+          runbook_url: https://example.org/granary/runbooks#granaryseriesmerged
 
       - alert: GranaryQueriesFail
         expr: |
@@ -112,13 +172,14 @@ groups:
           runbook_url: https://example.org/granary/runbooks#granaryanswersincomplete
 
       - alert: GranaryDiskFull
-        expr: granary_disk_free_bytes < 1024 ^ 3
+        expr: |
+          granary_disk_free_bytes < 1024 ^ 3 or granary_disk_free_bytes and granary_disk_full == 1
         for: 5m
         labels: {severity: critical}
         annotations:
           summary: >-
-            {{ $labels.instance }} has {{ $value | humanize1024 }}B of disk space left and will
-            reject writes when the disk is full. Expand the volume.
+            {{ $labels.instance }} has {{ $value | humanize1024 }}B of disk space left, and stores
+            no samples once the disk is full. Expand the volume.
           runbook_url: https://example.org/granary/runbooks#granarydiskfull
 
       - alert: GranaryDiskFillsUp
@@ -217,6 +278,26 @@ groups:
             {{ $labels.instance }} is not ready. Check the node's log for the reason.
           runbook_url: https://example.org/granary/runbooks#granarynotready
 
+      - alert: GranaryLinkBroken
+        expr: granary_peer_unreachable == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            {{ $labels.instance }} cannot reach the node {{ $labels.peer }}. `granary status` on
+            that node shows the error.
+          runbook_url: https://example.org/granary/runbooks#granarylinkbroken
+
+      - alert: GranaryClockSkewed
+        expr: abs(granary_clock_offset_seconds) > 30
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            The clock of {{ $labels.instance }} is {{ $value | humanizeDuration }} off cluster time.
+            Check NTP on its machine.
+          runbook_url: https://example.org/granary/runbooks#granaryclockskewed
+
       - alert: GranaryActorFailed
         expr: increase(granary_actor_failures_total[15m]) > 0
         labels: {severity: warning}
@@ -266,8 +347,9 @@ groups:
             Check the node's log for the reason.
           runbook_url: https://example.org/granary/runbooks#granaryblocksnotuploaded
 
+      # A node without a lease does not try to list the bucket.
       - alert: GranaryBucketNotListed
-        expr: granary_bucket_list_age_seconds > 600
+        expr: granary_bucket_list_age_seconds > 600 unless granary_lease_valid == 0
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -416,6 +498,7 @@ groups:
           sum by (namespace, job, tenant, metric, label, reason) (
             granary_tenant_limited_metric_series
           ) > 0
+        for: 1m
         labels: {severity: warning}
         annotations:
           summary: >-
