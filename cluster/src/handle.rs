@@ -242,6 +242,11 @@ impl Cluster {
         self.membership.health()
     }
 
+    /// The nodes to which this one's links are broken.
+    pub fn unreachable(&self) -> std::collections::BTreeSet<NodeId> {
+        self.membership.reports.lock().unreachable()
+    }
+
     /// Records what this node has run out of. All nodes learn it with the next heartbeats.
     pub fn report_shortages(&self, shortages: Shortages) {
         self.membership.reports.lock().shortages = shortages;

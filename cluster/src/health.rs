@@ -8,7 +8,7 @@ use proto::NodeId;
 use serde::{Deserialize, Serialize};
 
 use crate::lease::Lease;
-use crate::state::{ClusterState, MemberState};
+use crate::state::{ClusterState, MemberState, Role};
 
 #[cfg(test)]
 mod tests;
@@ -72,6 +72,10 @@ impl Reports {
         std::mem::replace(&mut self.broken, broken)
     }
 
+    pub(crate) fn unreachable(&self) -> BTreeSet<NodeId> {
+        self.broken.keys().copied().collect()
+    }
+
     pub(crate) fn own(&self, lease: &Lease) -> Faults {
         Faults {
             unreachable: self.broken.keys().copied().take(REPORTED_LINKS_MAX).collect(),
@@ -99,22 +103,30 @@ impl Reports {
 }
 
 /// Whether a node cannot acknowledge writes or complete queries, because it cannot reach some
-/// replicas that are up.
+/// replicas that are up. Writes matter only if it receives any.
 pub(crate) fn lacks_replicas(
     state: &ClusterState,
+    own: NodeId,
     unreachable: &BTreeSet<NodeId>,
     live: &BTreeSet<NodeId>,
 ) -> bool {
     let reached = live - unreachable;
+    let receives = hashring_of(state, own).is_some();
     state.hashrings.values().filter(|ring| state.has_tenants(ring)).any(|ring| {
         let [with_all, with_reached] = [live, &reached].map(|up| {
             let missing = state.replicas(ring).map(|(id, _)| id).filter(|id| !up.contains(id));
             let can_read = state.read_domains().count(missing) < ring.read_copies() as usize;
             let writable = state.write_domains(ring).count(&state.writable(ring) & up);
-            (can_read, writable >= ring.write_copies() as usize)
+            (can_read, receives && writable >= ring.write_copies() as usize)
         });
         with_all != with_reached
     })
+}
+
+/// `None` for a node that stores no samples.
+fn hashring_of(state: &ClusterState, id: NodeId) -> Option<&str> {
+    let member = state.members.get(&id)?;
+    member.roles.contains(&Role::Receive).then_some(&member.hashring)
 }
 
 /// The faults of a cluster's nodes, as one of them knows them.
@@ -130,16 +142,27 @@ pub struct Health {
 }
 
 impl Health {
-    /// The nodes that leave requests and rules to the others. If most nodes would, none does: the
-    /// rest could not bear the load.
-    pub(crate) fn cut_off(&self) -> BTreeSet<NodeId> {
-        let lacking = self.faults.iter().filter(|(_, faults)| faults.lacks_replicas);
-        let lacking = BTreeSet::from_iter(lacking.map(|(id, _)| *id));
+    /// The nodes that leave their rules to the others, if there are any.
+    pub(crate) fn lacking_replicas(&self) -> BTreeSet<NodeId> {
         if journal::planted!("heartbeats-prove-health") {
             return BTreeSet::new();
         }
-        let live = self.live.as_ref().map_or(0, |live| live.len());
-        if 2 * lacking.len() <= live { lacking } else { BTreeSet::new() }
+        self.faults.iter().filter(|(_, faults)| faults.lacks_replicas).map(|(id, _)| *id).collect()
+    }
+
+    /// Those of them that also become unready. If most nodes of a hashring or most query nodes
+    /// would, none of those does: their clients may have no others.
+    fn cut_off(&self) -> BTreeSet<NodeId> {
+        let lacking = self.lacking_replicas();
+        let Some(live) = &self.live else { return BTreeSet::new() };
+        let aside = lacking.iter().copied().filter(|id| {
+            let hashring = hashring_of(&self.state, *id);
+            let [lacking, live] = [&lacking, live].map(|nodes| {
+                nodes.iter().filter(|other| hashring_of(&self.state, **other) == hashring).count()
+            });
+            2 * lacking <= live
+        });
+        aside.collect()
     }
 
     /// Why this node should get no requests, if its links are the cause.

@@ -115,6 +115,10 @@ metrics! {
         plain("granary_receive_samples_acknowledged", "Samples acknowledged to clients");
     samples_rejected: Counter =
         plain("granary_receive_samples_rejected", "Samples that can never be accepted");
+    samples_conflicting: Counter = plain(
+        "granary_receive_samples_conflicting",
+        "Rejected samples whose timestamp had another value"
+    );
     requests_dropped: Family<CodeLabels, Counter> = plain(
         "granary_receive_requests_dropped",
         "Write requests that were refused as a whole and are not sent again, by code"

@@ -45,6 +45,8 @@ pub(crate) struct Origin {
     panel: String,
     /// Whether its selectors leave the statistics of metrics alone.
     pub is_uncounted: bool,
+    /// Whether an administrator looks up series to maintain them, which no block prevents.
+    pub is_unscreened: bool,
 }
 
 /// Who is behind the client, as far as its headers say. Anybody can set them.

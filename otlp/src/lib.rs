@@ -100,9 +100,10 @@ pub trait Sink {
     /// Records that something other than a point was left out.
     fn warn(&mut self, _what: &dyn Fn() -> String) {}
 
-    /// Tells which resource has written a series, for the first few metrics of each resource. The
-    /// sink can then notice that two resources share their series.
-    fn note_resource(&mut self, _series: &[u8], _resource: ResourceAttributes<'_>) {}
+    /// Tells which resource has written the last point and since when it counts, for the first few
+    /// metrics of each resource. The sink can then notice that two resources share their series.
+    fn note_resource(&mut self, _series: &[u8], _start_ns: u64, _resource: ResourceAttributes<'_>) {
+    }
 
     /// Called before [`Sink::samples`] gets the sum of the deltas that a series has in one
     /// millisecond. Each part is the identity of a point, which a retry shares, and its value. If

@@ -128,7 +128,12 @@ impl<'a> Walk<'a, '_> {
             && !self.writer.family.is_delta
         {
             *left -= 1;
-            self.out.sink.note_resource(self.writer.plain_series(), ResourceAttributes(*resource));
+            let start_ns = self.writer.point.scalars.start_ns;
+            self.out.sink.note_resource(
+                self.writer.plain_series(),
+                start_ns,
+                ResourceAttributes(*resource),
+            );
         }
     }
 

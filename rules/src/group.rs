@@ -9,6 +9,7 @@ use query::{Engine, QueryTimes};
 
 use crate::alerts::{ALERT_NAME, ALERTS, ALERTS_FOR_STATE, ALERTS_KEPT_SINCE};
 use crate::file::{Mistakes, RuleError, UnknownKeys};
+use crate::fixed_labels::FixedLabels;
 use crate::spec::{GROUP_KEYS, GroupSpec, RULE_KEYS, RuleSpec, check_keys};
 use crate::template::Template;
 
@@ -47,8 +48,7 @@ pub struct Rule {
     pub alerting: Option<Alerting>,
     /// The matchers of each selector.
     selectors: Vec<Vec<Matcher>>,
-    /// Labels that all results of its query have.
-    fixed: BTreeMap<String, String>,
+    fixed: FixedLabels,
 }
 
 /// What only an alerting rule has.
@@ -172,7 +172,7 @@ impl Rule {
             query: query::syntax::parse(&spec.expr).map_or_else(|e| e.message, |e| e.to_string()),
             alerting: Alerting::of(spec, &labels)?,
             selectors: selectors.collect(),
-            fixed: crate::fixed_labels::of(plan.expr()),
+            fixed: FixedLabels::of(plan.expr()),
             labels,
         })
     }
@@ -192,29 +192,32 @@ impl Rule {
 
     /// Whether its query, or one of its templates, may select series of a metric.
     pub fn may_read(&self, metric: &str) -> bool {
-        self.may_read_with(metric, |_| None)
+        self.may_read_with(metric, |_| true)
     }
 
-    /// The same for the series of a recording rule, as far as their labels are known.
-    pub fn may_read_results_of(&self, other: &Rule) -> bool {
-        self.may_read_with(&other.name, |name| {
-            let value = other.labels.get(name).or_else(|| other.fixed.get(name));
-            // A series without the tenant label counts as having it.
-            value.map(String::as_str).filter(|value| !value.is_empty())
+    /// The same for the series of a recording rule of `group`, as far as their labels are known.
+    pub fn may_read_results_of(&self, other: &Rule, group: &Group) -> bool {
+        self.may_read_with(&other.name, |matcher| {
+            let name = matcher.name();
+            if let Some(value) = other.labels.get(name) {
+                return value.is_empty() || matcher.matches(value);
+            }
+            // Queries add some labels, such as the tenant. Those that tell rules apart are not so.
+            let mut alike = group.rules.iter().filter(|rule| rule.name == other.name);
+            let is_missing = other.fixed.lacks(name)
+                && !matcher.matches("")
+                && alike.any(|rule| rule.labels.contains_key(name) || rule.fixed.restricts(name));
+            !is_missing && !other.fixed.contradicts(matcher)
         })
     }
 
-    fn may_read_with<'l>(
-        &self,
-        metric: &'l str,
-        value_of: impl Fn(&str) -> Option<&'l str>,
-    ) -> bool {
+    fn may_read_with(&self, metric: &str, may_match: impl Fn(&Matcher) -> bool) -> bool {
         let alerting = self.alerting.iter();
         let mut templates = alerting.flat_map(|a| a.labels.values().chain(a.annotations.values()));
         let is_selected = self.selectors.iter().any(|matchers| {
             matchers.iter().all(|matcher| match matcher.name() {
                 METRIC_NAME => matcher.matches(metric),
-                name => value_of(name).is_none_or(|value| matcher.matches(value)),
+                _ => may_match(matcher),
             })
         });
         is_selected || templates.any(|template| template.may_read(metric))

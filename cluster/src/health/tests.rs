@@ -30,7 +30,8 @@ fn a_node_lacks_replicas_if_its_links_make_the_difference() {
         (3, &[2], &[1, 2, 3], true),
     ];
     for (copies, unreachable, live, expected) in table {
-        let found = lacks_replicas(&state_with_copies(copies), &ids(unreachable), &ids(live));
+        let found =
+            lacks_replicas(&state_with_copies(copies), NodeId(1), &ids(unreachable), &ids(live));
         assert_eq!(found, expected, "{copies} copies, {unreachable:?} of {live:?}");
     }
 }
@@ -43,7 +44,22 @@ fn at_most_half_of_the_nodes_step_aside() {
     for (nodes, live, expected) in table {
         let faults = Vec::from_iter(nodes.iter().map(|id| (*id, lacking.clone())));
         assert_eq!(health(&faults, live).cut_off(), ids(expected));
+        assert_eq!(health(&faults, live).lacking_replicas(), ids(nodes), "rules move anyway");
     }
+}
+
+#[test]
+fn query_nodes_need_no_write_quorum_and_never_all_step_aside() {
+    let mut state = state_with_copies(3);
+    let mut reader = state.members[&NodeId(1)].clone();
+    reader.roles = [Role::Query].into();
+    state.members.insert(NodeId(4), reader);
+    let live = [1, 2, 3, 4];
+    assert!(!lacks_replicas(&state, NodeId(4), &ids(&[]), &ids(&live)));
+    assert!(lacks_replicas(&state, NodeId(4), &ids(&[2, 3]), &ids(&live)));
+    let lacking = Faults { lacks_replicas: true, ..Faults::default() };
+    let health = health(&[(1, lacking.clone()), (4, lacking)], &live);
+    assert_eq!(Health { state: Arc::new(state), ..health }.cut_off(), ids(&[1]));
 }
 
 #[test]

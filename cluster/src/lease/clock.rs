@@ -1,14 +1,14 @@
 //! Cluster time: the median of the voters' wall clocks. Between two middle clocks it runs on at its
 //! own pace, so one wrong clock of two moves nothing. It never goes back and runs at most at twice
-//! real speed. Only if all clocks that count agree on a later time for a minute, it jumps there:
-//! then the machines were suspended together.
+//! real speed. Only if most clocks that count agree on a later time for a minute, it jumps there:
+//! then the machines were suspended together, or the cluster has started from a slow clock.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// How long all clocks must agree before cluster time jumps.
+/// How long most clocks must agree before cluster time jumps.
 const AGREE: Duration = Duration::from_secs(60);
 /// Longest jump, milliseconds. By a wrong time that is further ahead, nodes could delete too much.
 const JUMP_MS_MAX: i64 = 24 * 60 * 60 * 1_000;
@@ -24,7 +24,7 @@ const OUTVOTING_MIN: usize = 3;
 pub struct ClusterClock {
     last: Option<(i64, Instant)>,
     is_running: bool,
-    /// Since when all clocks agree on a time that this clock cannot reach yet.
+    /// Since when most clocks agree on a time that this clock cannot reach yet.
     agree_since: Option<Instant>,
 }
 
@@ -81,14 +81,14 @@ impl ClusterClock {
         Some(time)
     }
 
-    /// Whether all clocks, which are sorted, have agreed for long on a time after `latest`.
+    /// Whether most clocks, which are sorted, have agreed for long on a time after `latest`.
     fn must_jump(&mut self, now: Instant, latest: i64, clocks_ms: &[i64]) -> bool {
-        let agreed = match clocks_ms {
-            [first, .., last] => first.abs_diff(*last) <= AGREE_MS_MAX as u64 && *first > latest,
-            [only] => *only > latest,
-            [] => false,
-        };
-        let agreed = agreed && clocks_ms.iter().all(|clock| clock - latest <= JUMP_MS_MAX);
+        let agreed = clocks_ms.windows(clocks_ms.len() / 2 + 1).any(|most| {
+            let [first, last] = [most[0], most[most.len() - 1]];
+            first.abs_diff(last) <= AGREE_MS_MAX as u64
+                && first > latest
+                && last - latest <= JUMP_MS_MAX
+        });
         if !agreed {
             self.agree_since = None;
             return false;
@@ -165,17 +165,17 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn time_jumps_once_all_clocks_agree_for_a_minute() {
+    async fn time_jumps_once_most_clocks_agree_for_a_minute() {
         let start = Instant::now();
         let mut clock = ClusterClock::default();
         clock.advance(start, &mut [0, 0, 0]);
         for second in 1..=62 {
             let now = start + Duration::from_secs(second);
             let later = 9_000_000 + second as i64 * 1_000;
-            // For a second one of them disagrees.
-            let third = if second == 1 { 0 } else { later + 3_000 };
-            let time = clock.advance(now, &mut [later, later + 1_000, third]);
-            let expected = if second < 62 { second as i64 * 2_000 } else { later + 1_000 };
+            // One is slow throughout, and for a second another one is.
+            let other = if second == 1 { 2_000 } else { later + 3_000 };
+            let time = clock.advance(now, &mut [later, other, 0]);
+            let expected = if second < 62 { second as i64 * 2_000 } else { later };
             assert_eq!(time, Some(expected), "at {second} s");
         }
     }

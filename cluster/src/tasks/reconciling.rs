@@ -32,7 +32,11 @@ pub async fn run(membership: Arc<Membership>) {
         let lease = &membership.lease;
         let live = lease.valid().then(|| lease.live());
         silence.update(&members, live.as_deref());
-        outages.update(&state, |id| silence.of(id).is_some(), membership.health().cut_off());
+        outages.update(
+            &state,
+            |id| silence.of(id).is_some(),
+            membership.health().lacking_replicas(),
+        );
         membership.reports.lock().unsteady = outages.unsteady();
         if membership.raft.leading().is_some() {
             step(&membership, &silence, &outages).await;

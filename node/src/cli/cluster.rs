@@ -49,7 +49,7 @@ pub(super) fn recover(arguments: &ArgMatches) -> Result<String, CliError> {
 }
 
 pub(super) fn is_confirmed() -> Result<bool, CliError> {
-    eprint!("Go on? (yes/no) ");
+    eprint!("Continue? (yes/no) ");
     std::io::stderr().flush().map_err(failed)?;
     let mut answer = String::new();
     std::io::stdin().read_line(&mut answer).map_err(failed)?;

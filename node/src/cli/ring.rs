@@ -99,7 +99,7 @@ pub(super) fn text_of(arguments: &ArgMatches) -> Result<String, CliError> {
             let path = ["ring", argument(arguments, "HASHRING"), "accept-loss"];
             Question::post(arguments, &path)?.ask(|accepted: &Accepted| {
                 let hashring = printable(&accepted.hashring);
-                format!("answers no longer warn of what hashring {hashring} lost\n")
+                format!("queries no longer warn about the loss in hashring {hashring}\n")
             })
         }
         ("set", arguments) => {

@@ -147,7 +147,7 @@ fn delete(arguments: &ArgMatches) -> Result<String, CliError> {
     let id = printable(&question.response_header(ID_HEADER)?);
     let next = match skips_delay {
         true => "`granary series ls` shows the progress of erasing".to_owned(),
-        false => format!("`granary series undo {id}` takes it back"),
+        false => format!("undo it with `granary series undo {id}`"),
     };
     Ok(question.outcome(&id, &format!("deletion {id} has hidden the samples; {next}")))
 }

@@ -19,8 +19,8 @@ pub(super) const LISTENERS: Section = Section {
             default: Text("127.0.0.1:10902"),
             example: "0.0.0.0:10902",
             help: "Listen address for queries, the web UI, the admin API and /metrics.",
-            more: "Port 0 takes a free one, `:10902` listens on every interface, with IPv4 and \
-                IPv6; `0.0.0.0:10902` with IPv4 only.",
+            more: "`:10902` listens on all interfaces with IPv4 and IPv6, and `0.0.0.0:10902` with \
+                IPv4 only. Port 0 selects a free port.",
             hidden: false,
             set: |config, values| values.put(&mut config.http_address, listen),
             get: |config| vec![config.http_address.to_string()],

@@ -180,7 +180,7 @@ pub(super) const NODE: Section = Section {
             example: "worker-7",
             help: "Kubernetes node whose zone label sets --node.zone, if that is empty.",
             more: "For pods before Kubernetes 1.35. The service account needs permission to get \
-                nodes. If the API server is down, the node uses the zone of its last start.",
+                nodes. If the API server is down, the node uses the zone from its last start.",
             hidden: false,
             set: |config, values| values.put(&mut config.kubernetes_node, name_or_empty),
             get: |config| match config.kubernetes_node.as_str() {
@@ -194,9 +194,10 @@ pub(super) const NODE: Section = Section {
             default: Text("receive,query,compact,rule"),
             example: "query",
             help: "Roles of this node: receive, query, compact, rule.",
-            more: "receive accepts writes and owns shards, compact runs compaction jobs, and rule \
-                evaluates rules and requires receive. Every node serves queries and reads the \
-                bucket, regardless of its roles. store is accepted but has no effect.",
+            more: "receive accepts writes and owns shards, query evaluates a share of other nodes' \
+                queries over the bucket, compact runs compaction jobs, and rule evaluates rules \
+                and requires receive. Every node accepts queries, regardless of its roles. \
+                store is accepted but has no effect.",
             hidden: false,
             set: |config, values| set_roles(config, values),
             get: |config| config.roles.names(),

@@ -231,9 +231,9 @@ pub(super) const QUERY: Section = Section {
             kind: Kind::Bool,
             default: Text("false"),
             example: "true",
-            help: "Let anyone delete series if nobody has to log in.",
-            more: "With users in --http.config, only those with the permission delete may do it, \
-                   whatever this flag says.",
+            help: "Allow anyone to delete series if authentication is disabled.",
+            more: "With users in --http.config, this flag has no effect, and deleting requires \
+                   the delete permission.",
             hidden: false,
             set: |config, values| values.put(&mut config.has_admin_api, switch),
             get: |config| vec![config.has_admin_api.to_string()],

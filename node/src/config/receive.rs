@@ -163,7 +163,7 @@ pub(super) const RECEIVE: Section = Section {
             default: Unset,
             example: "team",
             help: "Label that names the tenant of a series, instead of the tenant header.",
-            more: "The label is removed. The sender needs the permission to write as each tenant \
+            more: "The label is removed. The sender needs the write permission for each tenant \
                 that it names.",
             hidden: false,
             set: |config, values| values.put(&mut config.split_tenant_label, label_name_or_empty),

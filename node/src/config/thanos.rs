@@ -10,10 +10,17 @@ use super::table::settings;
 /// The commands of Thanos that a node replaces, each with what to run.
 pub const COMMANDS: [(&str, &str); 5] = [
     ("receive", "run `granary node`"),
-    ("query", "every node answers queries; `granary node --role=query` does only that"),
-    ("store", "every node reads the bucket; `granary node --role=query` takes no writes"),
-    ("compact", "the nodes share its work; `granary bucket compact` shows their jobs"),
-    ("rule", "give --rule-file to `granary node`; `granary rules check` checks the files"),
+    ("query", "every node serves queries; use `granary node --role=query` for a query-only node"),
+    (
+        "store",
+        "every node reads the bucket; use `granary node --role=query` for a node that stores no \
+         samples",
+    ),
+    ("compact", "compaction is built in; `granary bucket compact` lists the pending jobs"),
+    (
+        "rule",
+        "pass --rule-file to `granary node`, and validate the files with `granary rules check`",
+    ),
 ];
 
 const INTRODUCTION: &str = "\
@@ -49,9 +56,9 @@ pub fn nearest_setting(name: &str) -> Option<&'static str> {
 pub fn page() -> String {
     let mut page = format!("{INTRODUCTION}\n## Commands\n\n| Thanos | granary |\n|---|---|\n");
     page.extend(COMMANDS.map(|(name, advice)| format!("| `thanos {name}` | {advice} |\n")));
-    page.push_str("\n## Supported flags\n\n| flag | difference |\n|---|---|\n");
+    page.push_str("\n## Supported flags\n\n| Flag | Difference |\n|---|---|\n");
     page.extend(SAME.iter().map(|(names, difference)| row(names, difference)));
-    page.push_str("\n## Unsupported flags\n\n| flag | what to do |\n|---|---|\n");
+    page.push_str("\n## Unsupported flags\n\n| Flag | What to do |\n|---|---|\n");
     page.extend(FLAGS.iter().map(|(names, advice)| row(names, advice)));
     page
 }

@@ -11,13 +11,12 @@ use proto::{MetricType, Times};
 use tokio::time::Instant;
 
 use super::receive::{Refusal, count_unsupported, durable_header, length_of, observe, writer_of};
-use crate::metrics::Reason;
 use crate::server::endpoints::{OTLP_PATHS, write_refusal};
 use crate::tenants::otlp_file::OtlpFile;
 use crate::write::outcome::{WriteOutcome, rejection_text};
 use crate::write::recent_deltas::RecentDeltas;
 use crate::write::request::{short_name_of, shown};
-use crate::write::resources::{Fingerprint, RecentResources};
+use crate::write::resources::{Fingerprint, RecentResources, unused_name};
 use crate::write::{Ingester, RequestBuilder, WriteError};
 
 /// Mounts the paths.
@@ -77,21 +76,30 @@ async fn write(
             builder,
             recent: ingester.router.recent_deltas(),
             resources: ingester.router.recent_resources(),
-            merged: &merged,
+            merged: None,
+            unnamed: None,
             is_body_charged: is_zstd,
             totals_ms: Vec::new(),
             left_out: None,
         };
         let decoded = otlp::decode(plain.as_deref().unwrap_or(body), format, &settings, &mut sink);
+        let unnamed = sink.unnamed.map(|key| {
+            let text = format!(
+                "no label tells this sender from others, whose samples would be mixed with its own: \
+                 add the attribute {key} to promote_resource_attributes"
+            );
+            ("unnamed_resource", text)
+        });
+        if let Some((reason, text)) = sink.merged.map(|text| ("resources", text)).or(unnamed) {
+            sink.builder.count_merged(reason, &text);
+            merged.get_or_init(|| text);
+        }
         translated.set((decoded.map_err(write_error)?, sink.left_out));
         Ok(())
     });
     let outcome = written.await?;
     let (counts, left_out) = translated.into_inner();
     let merged = merged.into_inner();
-    if let Some(text) = &merged {
-        ingester.metrics.count_refusal(&writer.tenant, Reason::Merged("resources"), 1, text);
-    }
     Ok(Exported { encoding: format.encoding, counts, left_out, merged, outcome })
 }
 
@@ -172,7 +180,9 @@ struct BuilderSink<'b, 'a> {
     builder: &'b mut RequestBuilder<'a>,
     recent: &'b RecentDeltas,
     resources: &'b RecentResources,
-    merged: &'b OnceCell<String>,
+    merged: Option<String>,
+    /// An attribute that names a host, and that no label has.
+    unnamed: Option<String>,
     /// Whether the body was charged while it was decompressed.
     is_body_charged: bool,
     /// The times at which the next samples include the deltas of earlier requests, ascending.
@@ -250,14 +260,18 @@ impl Sink for BuilderSink<'_, '_> {
         self.left_out.get_or_insert_with(what);
     }
 
-    fn note_resource(&mut self, series: &[u8], resource: ResourceAttributes<'_>) {
-        if self.builder.is_later_pass() {
+    fn note_resource(&mut self, series: &[u8], start_ns: u64, resource: ResourceAttributes<'_>) {
+        if !self.builder.has_kept_last() {
             return;
         }
         let id = self.builder.id_of(series);
-        let other = self.resources.record(id, &Fingerprint::of(resource.iter()));
-        let Some(key) = other.and_then(|other| other.telling_key(resource.iter())) else { return };
-        self.merged.get_or_init(|| {
+        let other = self.resources.record(id, start_ns, &Fingerprint::of(resource.iter()));
+        let Some(key) = other.and_then(|other| other.telling_key(resource.iter())) else {
+            self.unnamed =
+                self.unnamed.take().or_else(|| unused_name(series, resource.iter()).map(shown));
+            return;
+        };
+        self.merged.get_or_insert_with(|| {
             format!(
                 "resources that differ in the attribute {} share {}, so their samples are mixed \
                  and rates are wrong: add that attribute to promote_resource_attributes",

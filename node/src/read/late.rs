@@ -13,7 +13,7 @@ use proto::{Labels, is_stale};
 use query::{Aggregate, Columns, Interner, PairId, Plan, Selected, SourceError};
 use serde::{Deserialize, Serialize};
 
-use self::senders::{Sender, Senders, TARGET_LABELS};
+use self::senders::{Sender, Senders};
 
 mod senders;
 #[cfg(test)]
@@ -23,6 +23,8 @@ mod tests;
 pub(super) const AROUND_MS: i64 = 5 * 60_000;
 /// Most late series that are told apart.
 const NAMED_MAX: usize = 1 << 16;
+/// Most jobs for which one query checks whether they are scraped.
+const EXAMPLES_MAX: usize = 8;
 
 /// The series of a query that lack a sample which is due, and whose sender has not moved on.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -48,12 +50,19 @@ pub(crate) struct Awaited {
 /// Series that lack a sample, although others of their last scrape or export have moved on.
 #[derive(Debug)]
 pub(crate) struct Overtaken {
-    /// The labels that name the target of one of them.
-    pub target: Vec<(String, String)>,
-    /// The time of that scrape or export.
-    pub last_ms: i64,
-    /// What is late if it was a scrape.
+    /// The newest of them in each of a few jobs.
+    pub examples: Vec<Example>,
+    /// What is late if they were scraped.
     pub late: Late,
+    pub awaited: Awaited,
+}
+
+/// The target of a series, and the times of its last two samples.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Example {
+    pub job: String,
+    pub instance: String,
+    pub times_ms: [i64; 2],
 }
 
 /// How far the data of a query is complete.
@@ -91,6 +100,16 @@ pub(super) struct Evidence {
     is_partial: bool,
     #[serde(default)]
     has_gap: bool,
+}
+
+impl Punctuality {
+    /// Makes the overtaken series late ones, however far their sender is ahead.
+    pub(crate) fn await_overtaken(&mut self) {
+        let Some(Overtaken { late, mut awaited, .. }) = self.overtaken.take() else { return };
+        awaited.due_ms = awaited.due_ms.max(self.awaited.map_or(i64::MIN, |it| it.due_ms));
+        self.late = Some(late);
+        self.awaited = Some(awaited);
+    }
 }
 
 impl Evidence {
@@ -176,18 +195,22 @@ impl Evidence {
         if journal::planted!("overtaken-series-has-ended") {
             wait_ms = 0;
         }
-        let mut awaited = None;
-        for Silent { sender, last_ms, due_ms, .. } in &silent {
-            if senders.newest_ms(*sender, *last_ms) < due_ms.saturating_add(wait_ms) {
-                let awaited = awaited.get_or_insert(Awaited { due_ms: *due_ms, position: 0 });
-                awaited.due_ms = awaited.due_ms.max(*due_ms);
-                awaited.position = awaited.position.wrapping_add(*due_ms);
-            }
-        }
-        let overtaken = overtaken_of(&silent, &senders, &unnamed);
+        let awaited = awaited_of(silent.iter().filter(|it| {
+            senders.newest_ms(it.sender, it.last_ms) < it.due_ms.saturating_add(wait_ms)
+        }));
+        let overtaken = overtaken_of(&silent, &senders, &unnamed)
+            .filter(|_| !journal::planted!("overtaken-series-has-ended"));
         silent.retain(|it| senders.newest_ms(it.sender, it.last_ms) < it.due_ms);
         Punctuality { late: late_of(silent, unnamed), awaited, overtaken, has_gap, is_partial }
     }
+}
+
+fn awaited_of<'s>(series: impl Iterator<Item = &'s Silent>) -> Option<Awaited> {
+    let each = series.map(|it| Awaited { due_ms: it.due_ms, position: it.due_ms });
+    each.reduce(|all, next| Awaited {
+        due_ms: all.due_ms.max(next.due_ms),
+        position: all.position.wrapping_add(next.position),
+    })
 }
 
 fn overtaken_of(
@@ -195,17 +218,29 @@ fn overtaken_of(
     senders: &Senders,
     unnamed: &Option<BTreeMap<String, String>>,
 ) -> Option<Overtaken> {
-    let overtaken = silent.iter().filter(|it| it.is_overtaken(senders) && it.labels.is_some());
-    let newest = overtaken.max_by_key(|it| it.last_ms)?;
-    let target = newest.labels.as_ref()?.iter().filter(|(name, _)| TARGET_LABELS.contains(name));
+    let mut newest_of_jobs = BTreeMap::new();
+    for series in silent.iter().filter(|it| it.is_overtaken(senders)) {
+        let Some(labels) = &series.labels else { continue };
+        let [job, instance] = ["job", "instance"].map(|name| labels.get(name).unwrap_or_default());
+        let example = (series.last_ms, series.due_ms, instance);
+        newest_of_jobs.entry(job).and_modify(|it| *it = example.max(*it)).or_insert(example);
+    }
+    let examples = newest_of_jobs.into_iter().map(|(job, (last_ms, due_ms, instance))| Example {
+        job: job.to_owned(),
+        instance: instance.to_owned(),
+        times_ms: [last_ms - (due_ms - last_ms), last_ms],
+    });
+    let mut examples = Vec::from_iter(examples);
+    examples.sort_by_key(|example| std::cmp::Reverse(example.times_ms[1]));
+    examples.truncate(EXAMPLES_MAX);
+    if examples.is_empty() {
+        return None;
+    }
     let late = silent.iter().filter(|it| {
         it.is_overtaken(senders) || senders.newest_ms(it.sender, it.last_ms) < it.due_ms
     });
-    Some(Overtaken {
-        target: target.map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
-        last_ms: newest.last_ms,
-        late: late_of(late.cloned().collect(), unnamed.clone())?,
-    })
+    let awaited = awaited_of(late.clone())?;
+    Some(Overtaken { examples, awaited, late: late_of(late.cloned().collect(), unnamed.clone())? })
 }
 
 impl Silent {

@@ -11,6 +11,9 @@ use crate::metrics::Reason;
 use crate::tenants::blocked_queries::{Candidate, QueryPolicy, normal_text, selector_text};
 use crate::tracking::reads::Reads;
 
+/// Grafana rounds the start of a call for labels down by up to so much, to cache the response.
+const ROUNDING_MS: i64 = 3_600_000;
+
 /// What policies look at, apart from the Grafana panel.
 struct Shape {
     texts: Vec<String>,
@@ -39,12 +42,14 @@ impl Shape {
         Shape { texts, normal: normal_text(plan.expr().clone()), length_ms, range_ms }
     }
 
-    fn of_selector(text: String, length_ms: i64) -> Shape {
+    /// With `is_mimirs`, regular expressions also see the name in braces, as in Mimir's remote read.
+    fn of_selector(text: String, length_ms: i64, is_mimirs: bool) -> Shape {
         let expr = parse(&text).ok();
         let formatted = expr.as_ref().map_or_else(|| text.clone(), ToString::to_string);
         let normal = expr.map_or_else(|| text.clone(), normal_text);
-        // The reader's own spelling is not known. Mimir matches the normal one.
-        Shape { texts: vec![text, formatted, normal.clone()], normal, length_ms, range_ms: None }
+        let mut texts = vec![text, formatted];
+        texts.extend(is_mimirs.then(|| normal.clone()));
+        Shape { texts, normal, length_ms, range_ms: None }
     }
 }
 
@@ -70,28 +75,32 @@ impl RunningQuery<'_> {
         if request.labels_only {
             return Ok(());
         }
-        self.screen_selectors(&request.selectors, request.times).await?;
+        self.screen_selectors(&texts, request.times).await?;
         self.record_reads(request.selectors.iter());
         Ok(())
     }
 
-    /// Checks a call for series or labels. One without a start has no length: clients leave it out
-    /// to list all names.
+    /// Checks selectors as a client has sent them. A call without a start has no length: clients
+    /// leave it out to list all names.
     pub(crate) async fn screen_lookup(
         &self,
-        selectors: &[Vec<Matcher>],
+        texts: &[String],
         mut times: TimeRange,
     ) -> Result<(), QuerierError> {
-        if times.start_ms == i64::MIN {
-            times.end_ms = i64::MIN;
+        if self.tracked.as_ref().is_some_and(|tracked| tracked.origin().is_unscreened) {
+            return Ok(());
         }
-        let all = [Vec::new()];
-        self.screen_selectors(if selectors.is_empty() { &all } else { selectors }, times).await
+        match times.start_ms {
+            i64::MIN => times.end_ms = i64::MIN,
+            _ => times.start_ms = times.start_ms.saturating_add(ROUNDING_MS),
+        }
+        let none = [String::new()];
+        self.screen_selectors(if texts.is_empty() { &none } else { texts }, times).await
     }
 
     async fn screen_selectors(
         &self,
-        selectors: &[Vec<Matcher>],
+        texts: &[String],
         times: TimeRange,
     ) -> Result<(), QuerierError> {
         let policies = self.parts.limits.policies(&self.fanout.scope);
@@ -101,8 +110,10 @@ impl RunningQuery<'_> {
         // A reader may ask for everything up to the end of time.
         let end_ms = times.end_ms.min(self.parts.clock.now_ms());
         let length_ms = end_ms.saturating_sub(times.start_ms);
-        let texts = Vec::from_iter(selectors.iter().map(|matchers| selector_text(matchers)));
-        let shapes = texts.into_iter().map(move |text| Shape::of_selector(text, length_ms));
+        let is_remote_read = self.tracked.as_ref().is_some_and(|it| it.origin().api == "read");
+        let texts = texts.to_vec();
+        let shapes =
+            texts.into_iter().map(move |it| Shape::of_selector(it, length_ms, is_remote_read));
         self.check(policies, move || shapes.collect()).await
     }
 

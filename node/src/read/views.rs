@@ -17,8 +17,7 @@ pub struct ClusterViews(pub Cluster);
 
 impl Views for ClusterViews {
     fn why_time_is_uncertain(&self) -> Option<String> {
-        // Otherwise this node's clock and cluster time agree.
-        self.0.lease().is_clock_skewed().then(|| self.0.health().why_time_is_uncertain())?
+        self.0.health().why_time_is_uncertain()
     }
 
     fn view(&self) -> ReadView {

@@ -41,14 +41,18 @@ impl Deferred {
     }
 }
 
-/// Of the earlier rules whose results a recording rule reads, the one that is furthest behind. The
-/// rule must wait for it, or it would record from outdated results.
+/// What a recording rule must wait for, or it would record from outdated results.
 fn deferred_input(group: &Evaluated, at: usize) -> Option<&Deferred> {
+    group.definition.group.rules[at].alerting.is_none().then(|| outdated_input(group, at))?
+}
+
+/// Of the earlier rules whose results a rule reads, the one that is furthest behind.
+fn outdated_input(group: &Evaluated, at: usize) -> Option<&Deferred> {
     let rules = &group.definition.group.rules;
     let inputs = rules[..at].iter().zip(&group.outcomes).filter_map(|(input, outcome)| {
         let deferred = outcome.deferred.as_ref()?;
-        let are_recording = input.alerting.is_none() && rules[at].alerting.is_none();
-        (are_recording && rules[at].may_read_results_of(input)).then_some(deferred)
+        (input.alerting.is_none() && rules[at].may_read_results_of(input, &group.definition.group))
+            .then_some(deferred)
     });
     inputs.min_by_key(|deferred| deferred.next_ms)
 }
@@ -74,8 +78,11 @@ impl TenantSource<'_> {
             let began = Instant::now();
             let before = group.outcomes[at].state.clone();
             let asked = self.ask_from(group, at, time_ms, has_deferred).await;
+            let outdated = has_deferred.then(|| outdated_input(group, at)).flatten();
+            let warning = outdated.map(|it| format!("a rule that it reads is behind: {}", it.why));
             let outcome = &mut group.outcomes[at];
             let samples = self.evaluate_rule(outcome, at, time_ms).await;
+            outcome.error = outcome.error.take().or(warning);
             *outcome.took.get_or_insert_default() += asked;
             let Err(Obstacle(why)) = self.take_obstacle() else { return Ok(samples) };
             outcome.state = before;

@@ -69,7 +69,7 @@ impl Definition {
                 let mut later = rules[at + 1..].iter().filter(|later| later.alerting.is_none());
                 self.is_urgent
                     && rule.alerting.is_none()
-                    && !later.any(|later| later.may_read_results_of(rule))
+                    && !later.any(|later| later.may_read_results_of(rule, &self.group))
             });
             each.collect()
         });

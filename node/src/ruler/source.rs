@@ -17,7 +17,7 @@ use super::board::Outcome;
 use super::definition::{Definition, FINISHED};
 use super::schedule::Patience;
 use crate::config::millis;
-use crate::read::late::{Awaited, Late, Overtaken, Punctuality};
+use crate::read::late::{Awaited, Example, Late, Overtaken, Punctuality};
 use crate::read::rule_queries::{Batch, Reply};
 use crate::read::{Budget, QuerierError, QueryOptions, ReadError, TenantScope};
 use crate::tenants::fair_budget::{FairBudget, Held};
@@ -302,10 +302,10 @@ impl<'a> TenantSource<'a> {
         let mut moved_ms = None;
         let mut waited_ms = 0;
         let mut has_seen_gap = false;
+        let mut is_scraped = false;
         loop {
-            // A late reply is the last of its batch, so no other one is taken after a pause.
             let asked = self.ahead.lock().pop_front();
-            let found = match asked {
+            let mut found = match asked {
                 Some(reply) => self.open(reply.found)?,
                 None => self.ask(expr, time_ms, self.options()).await?,
             };
@@ -317,6 +317,12 @@ impl<'a> TenantSource<'a> {
             if found.1.has_gap && !std::mem::replace(&mut has_seen_gap, true) {
                 continue;
             }
+            if let Some(overtaken) = &found.1.overtaken
+                && (is_scraped || self.was_scraped(overtaken).await?)
+            {
+                is_scraped = true;
+                found.1.await_overtaken();
+            }
             let Some(awaited) = found.1.awaited else { return Ok(found) };
             if position.replace(awaited.position).is_some_and(|before| before != awaited.position) {
                 moved_ms = Some(now_ms);
@@ -326,6 +332,8 @@ impl<'a> TenantSource<'a> {
                 return Ok(found);
             }
             drop(found);
+            // The replies for the next rules will be outdated after the pause.
+            self.forget_ahead();
             let pause_ms = (waited_ms / 4).clamp(LOOK_EVERY_MS.0, LOOK_EVERY_MS.1).min(left_ms);
             let pause = Duration::from_millis(pause_ms.unsigned_abs());
             waited_ms += pause_ms;
@@ -337,14 +345,24 @@ impl<'a> TenantSource<'a> {
     /// Whether series got their last samples in a scrape, whose `up` has the same time. Such series
     /// end with a stale marker, so without one they are late.
     async fn was_scraped(&self, overtaken: &Overtaken) -> Result<bool, String> {
-        let matchers = overtaken.target.iter().map(|(name, it)| format!("{name}={}", quoted(it)));
-        let query = format!("up{{{}}}[1ms]", Vec::from_iter(matchers).join(","));
-        // The other server of an HA pair scrapes at other times.
-        let options = QueryOptions { replica_labels: Vec::new(), ..self.options() };
-        let found = self.run(&query, overtaken.last_ms, options, |result, _| {
-            Ok(result.series().next().is_some())
-        });
-        Ok(found.await?.0)
+        for Example { job, instance, times_ms } in &overtaken.examples {
+            // The last sample of `up` may be in a stalled request too.
+            let [before_ms, last_ms] = *times_ms;
+            let range_ms = last_ms - before_ms + 1;
+            let query =
+                format!("up{{job={}, instance={}}}[{range_ms}ms]", quoted(job), quoted(instance));
+            // The other server of an HA pair scrapes at other times.
+            let options = QueryOptions { replica_labels: Vec::new(), ..self.options() };
+            let scrapes = self.run(&query, last_ms, options, |result, _| {
+                let times_ms =
+                    result.series().flat_map(|it| Vec::from_iter(it.samples.iter().map(|it| it.0)));
+                Ok(Vec::from_iter(times_ms))
+            });
+            if scrapes.await?.0.iter().any(|time_ms| times_ms.contains(time_ms)) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Until when late series are waited for. `moved_ms` is when they last moved forward.
@@ -410,13 +428,8 @@ impl Source for TenantSource<'_> {
         expr: &str,
         time_ms: i64,
     ) -> Result<(Answer, Vec<i64>), String> {
-        let (mut answer, Punctuality { mut late, overtaken, is_partial, .. }) =
+        let (mut answer, Punctuality { late, is_partial, .. }) =
             self.wait_for(expr, time_ms).await?;
-        if let Some(overtaken) = overtaken
-            && self.was_scraped(&overtaken).await?
-        {
-            late = Some(overtaken.late);
-        }
         let mut lags_ms = Vec::new();
         if let Some(mut late) = late {
             let (series, lags) = std::mem::take(&mut late.series).into_iter().unzip();

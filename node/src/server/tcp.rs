@@ -208,3 +208,17 @@ impl HttpServing for Serving {
         Box::pin(self.0.stop(graceful))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn accepted_connections_send_without_delay() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let (accepted, _) = listener.accept().await.unwrap();
+        assert_eq!(set_up(&accepted), client.local_addr().ok());
+        assert!(accepted.nodelay().unwrap());
+    }
+}

@@ -106,6 +106,17 @@ impl<'a> RequestBuilder<'a> {
         self.relabeler.as_ref().is_some_and(Relabeler::is_later_pass)
     }
 
+    /// Whether the last series is stored for this tenant, and was not dropped by a rule.
+    pub(crate) fn has_kept_last(&self) -> bool {
+        self.relabeler.as_ref().is_none_or(|relabeler| relabeler.has_kept_last)
+    }
+
+    /// Shows in the tenant's usage that several senders write to the same series.
+    pub(crate) fn count_merged(&self, reason: &'static str, text: &str) {
+        let reason = crate::metrics::Reason::Merged(reason);
+        self.ingester.metrics.count_refusal(&self.request.tenant, reason, 1, text);
+    }
+
     /// The time in which samples are accepted.
     pub fn accepted(&self) -> AcceptedTime {
         self.rules.accepted
@@ -242,8 +253,10 @@ impl<'a> RequestBuilder<'a> {
 
     /// Counts samples that can never be accepted. `reason` is the key of a limit or a fixed word.
     pub fn reject(&mut self, reason: &'static str, count: u64, why: impl FnOnce() -> String) {
-        if !self.is_later_pass() {
+        if self.relabeler.as_ref().is_none_or(|relabeler| relabeler.split.is_none()) {
             self.request.rejections.add_for(reason, count, why);
+        } else if !self.is_later_pass() {
+            self.request.rejections.add_of_any_tenant(reason, count, why);
         }
     }
 
@@ -251,7 +264,9 @@ impl<'a> RequestBuilder<'a> {
     pub fn reserve_body(&mut self, bytes: usize) -> Result<(), WriteError> {
         self.body_bytes = self.body_bytes.saturating_add(bytes);
         let total = self.body_bytes;
-        let own_max = self.rules.limits.request_bytes_max;
+        // The body also has the series of other tenants.
+        let own_max =
+            if self.is_later_pass() { usize::MAX } else { self.rules.limits.request_bytes_max };
         check_count("bytes decompressed", total, own_max, "size_bytes_limit")?;
         let limit = self.ingester.decoded_bytes_max;
         if total > limit {

@@ -87,17 +87,18 @@ impl Ingester {
         tenant: &TenantName,
         fill: impl FnOnce(&mut RequestBuilder<'_>) -> Result<(), WriteError>,
     ) -> Result<WriteOutcome, WriteError> {
-        let written = self.write_uncounted(tenant, fill).await;
+        let written = self.write_uncounted(tenant, false, fill).await;
         written.inspect_err(|error| self.metrics.count_failed_write(tenant, error))
     }
 
-    /// The same, but the caller counts an error.
+    /// The same, but the caller counts an error. A write that `is_exempt` has the default limits.
     pub(super) async fn write_uncounted(
         &self,
         tenant: &TenantName,
+        is_exempt: bool,
         fill: impl FnOnce(&mut RequestBuilder<'_>) -> Result<(), WriteError>,
     ) -> Result<WriteOutcome, WriteError> {
-        self.commit(tenant, self.accepted()?, Instant::now() + BODY_DEADLINE, false, fill).await
+        self.commit(tenant, self.accepted()?, Instant::now() + BODY_DEADLINE, is_exempt, fill).await
     }
 
     /// Writes a sample that the cluster itself needs, whatever the limits of the tenant say.

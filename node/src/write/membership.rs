@@ -132,6 +132,10 @@ impl Routing for ClusterRouting {
             check_live(&self.tables.of_ring(&state, hashring), &live)?;
             return Err(why_unplaced(&state, &ring, tenant, &live).unwrap_or(unavailable));
         }
+        // A write has few fallbacks, which it must not spend on broken links.
+        let unreachable = self.cluster.unreachable();
+        let reached = (!unreachable.is_empty()).then(|| Arc::new(&*live - &unreachable));
+        let live = reached.filter(|reached| check_live(&ring, reached).is_ok()).unwrap_or(live);
         let seed = tenant_seed(tenant, state.cluster_seed.0);
         let width = ring.width(hashring, tenant);
         Ok(View { ring, live, seed, width })

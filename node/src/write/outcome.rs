@@ -27,7 +27,7 @@ pub struct Rejections {
     /// Number of texts made so far, equal ones included.
     texts: usize,
     /// How many of the samples met another value at their timestamp. They may have replaced it.
-    conflicts: u64,
+    pub(super) conflicts: u64,
     by_reason: Vec<Rejected>,
     /// Exemplars that were not stored.
     pub exemplars: LeftOut,
@@ -100,6 +100,21 @@ impl Rejections {
                 self.name(text.clone());
                 self.by_reason.push(Rejected { reason, count, text });
             }
+        }
+    }
+
+    /// The same for samples that may be of any tenant. Only the sender and the log get their names.
+    pub(super) fn add_of_any_tenant(
+        &mut self,
+        reason: &'static str,
+        count: u64,
+        why: impl FnOnce() -> String,
+    ) {
+        const TEXT: &str = "the series may be of another tenant; the response and the log name it";
+        self.add_for(reason, count, why);
+        let known = self.by_reason.iter_mut().find(|known| known.reason == reason);
+        if let Some(known) = known.filter(|known| known.text != TEXT) {
+            known.text = TEXT.to_owned();
         }
     }
 

@@ -122,6 +122,16 @@ impl storage::head::Quota for OwnedQuota {
         self.recorded.has(&state.rules, tenant, metric)
     }
 
+    fn results_of(&self, tenant: &TenantName, source: &str) -> Vec<String> {
+        let state = self.state.borrow().clone();
+        self.recorded.results_of(&state.rules, tenant, source)
+    }
+
+    fn is_made_from(&self, tenant: &TenantName, series: &Labels, source: &str) -> bool {
+        let state = self.state.borrow().clone();
+        self.recorded.is_made_from(&state.rules, tenant, series, source)
+    }
+
     fn counts_copy(&self, tenant: &TenantName, labels: &Labels) -> bool {
         self.ownership(tenant).is_none_or(|ownership| ownership.owns_labels(labels.as_bytes()))
     }

@@ -25,6 +25,7 @@ pub(crate) struct Relabeler {
     of_tenant: Arc<Relabeling>,
     shows_tenant: bool,
     pub(super) split: Option<Split>,
+    pub(super) has_kept_last: bool,
     labels: LabelSet,
 }
 
@@ -56,7 +57,15 @@ impl Relabeler {
         let (of_node, of_tenant) = (limits.relabel_file().rules(), limits.relabeling(&tenant));
         let shows_tenant = of_tenant.reads(TENANT_ID);
         let labels = LabelSet::default();
-        Relabeler { tenant, of_node, of_tenant, shows_tenant, split: None, labels }
+        Relabeler {
+            tenant,
+            of_node,
+            of_tenant,
+            shows_tenant,
+            split: None,
+            has_kept_last: false,
+            labels,
+        }
     }
 
     /// Whether it would leave every series as it is.
@@ -72,6 +81,7 @@ impl Relabeler {
     #[inline]
     pub(crate) fn fate_of(&mut self, entries: &[u8]) -> Fate<'_> {
         let is_later_pass = self.is_later_pass();
+        self.has_kept_last = false;
         let labels = &mut self.labels;
         // Invalid labels are rejected further on, with their reason.
         if !labels.read(entries) || labels.is_empty() {
@@ -100,6 +110,7 @@ impl Relabeler {
         if !is_kept || labels.is_empty() {
             return Fate::Dropped;
         }
+        self.has_kept_last = true;
         if is_delta {
             // Without this label, queries would take the deltas for the values of a counter.
             labels.set(TEMPORALITY_LABEL.as_bytes(), DELTA.as_bytes());
@@ -167,7 +178,7 @@ impl Request {
         match (fate, writer.skipped()) {
             (Fate::Refused(why), Some(skipped)) => {
                 let why = || format!("{}: {why}", short_name_of(labels));
-                self.rejections.add_for("invalid_tenant", skipped.samples, why);
+                self.rejections.add_of_any_tenant("invalid_tenant", skipped.samples, why);
             }
             (_, Some(skipped)) => self.dropped.add(skipped),
             (fate, None) => writer.finish(|spans| match fate {

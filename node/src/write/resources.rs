@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use proto::remote_write::raw_labels;
 use proto::{KeyedMap, SeriesId};
 use tokio::time::Instant;
 
@@ -20,9 +21,6 @@ const MEETS_WITHIN: Duration = Duration::from_secs(300);
 /// The attributes that are worth promoting, the best first.
 const NAMING: [&[u8]; 5] =
     [b"k8s.pod.name", b"host.name", b"container.name", b"k8s.node.name", b"host.id"];
-/// Keys that change when one sender restarts.
-const OF_ONE_RUN: [&[u8]; 5] =
-    [b"process.", b"telemetry.", b"os.", b"service.version", b"container.i"];
 
 /// The hashes of a resource's attributes, sorted.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,15 +49,15 @@ impl Fingerprint {
 struct Last {
     resource: Fingerprint,
     at: Instant,
-    /// The digest of the different one before it.
-    before: Option<u64>,
+    start_ns: u64,
+    /// The digest of a recent writer that has been replaced, and when that was.
+    earlier: Option<(u64, Instant)>,
 }
 
-/// Another resource that has lately written to a series.
+/// Another resource with which one takes turns to write to a series.
 pub(crate) struct Other {
     resource: Fingerprint,
-    /// Whether the two take turns. Otherwise one may have replaced the other.
-    alternates: bool,
+    has_same_start: bool,
 }
 
 /// The resources of some series of all tenants.
@@ -68,27 +66,36 @@ pub(crate) struct RecentResources(Mutex<[KeyedMap<SeriesId, Last>; 2]>);
 
 impl RecentResources {
     /// Records that a resource writes to a series.
-    pub(crate) fn record(&self, series: SeriesId, resource: &Fingerprint) -> Option<Other> {
+    pub(crate) fn record(
+        &self,
+        series: SeriesId,
+        start_ns: u64,
+        resource: &Fingerprint,
+    ) -> Option<Other> {
         let [current, previous] = &mut *self.0.lock();
+        let at = Instant::now();
         let last = current.remove(&series).or_else(|| previous.remove(&series));
-        let last = last.filter(|last| last.at.elapsed() < MEETS_WITHIN);
-        let (before, other) = match last {
-            Some(last) if last.resource != *resource => {
-                let alternates = last.before == Some(resource.digest());
-                (Some(last.resource.digest()), Some(Other { resource: last.resource, alternates }))
-            }
-            same => (same.and_then(|last| last.before), None),
-        };
+        let last = last.filter(|last| at - last.at < MEETS_WITHIN);
+        // One is enough to notice any number of writers that take turns.
+        let mut earlier = last.as_ref().and_then(|last| last.earlier);
+        earlier.take_if(|(_, replaced)| at - *replaced >= MEETS_WITHIN);
+        let other = last.filter(|last| last.resource != *resource).and_then(|last| {
+            // A resource that does not come back has been replaced, as in a rollout.
+            let is_back = earlier.take_if(|(digest, _)| *digest == resource.digest()).is_some();
+            earlier.get_or_insert((last.resource.digest(), at));
+            let has_same_start = last.start_ns == start_ns;
+            is_back.then_some(Other { resource: last.resource, has_same_start })
+        });
         if current.len() >= GENERATION_SERIES_MAX {
             *previous = std::mem::take(current);
         }
-        current.insert(series, Last { resource: resource.clone(), at: Instant::now(), before });
+        current.insert(series, Last { resource: resource.clone(), at, start_ns, earlier });
         other
     }
 }
 
 impl Other {
-    /// The key of the attribute that would keep the two apart, unless this looks like a restart.
+    /// The key of the attribute that would keep the two apart, unless they are one sender.
     pub(crate) fn telling_key<'a>(
         &self,
         attributes: impl Iterator<Item = Attribute<'a>>,
@@ -96,11 +103,31 @@ impl Other {
         let all = Vec::from_iter(attributes.take(ATTRIBUTES_MAX));
         let has_instance = all.iter().any(|(key, _)| *key == b"service.instance.id");
         let own = all.iter().filter(|it| self.resource.0.binary_search(&hash_of(**it)).is_err());
-        let keys = own.map(|(key, _)| *key).filter(|key| {
-            self.alternates || !has_instance && !OF_ONE_RUN.iter().any(|it| key.starts_with(it))
-        });
-        keys.min_by_key(|key| NAMING.iter().position(|it| it == key).unwrap_or(usize::MAX))
+        // Gateways add their own host to the points of one sender.
+        let may_be_one = has_instance && self.has_same_start;
+        let keys = own.map(|(key, _)| *key).filter(|key| !may_be_one || *key == b"process.pid");
+        keys.min_by_key(|key| rank_of(key))
     }
+}
+
+/// The attribute that names the host of a resource, if its series have no label that does. Other
+/// hosts would share those series, and might send to another node.
+pub(crate) fn unused_name<'a>(
+    series: &[u8],
+    attributes: impl Iterator<Item = Attribute<'a>>,
+) -> Option<&'a [u8]> {
+    let keys = attributes.take(ATTRIBUTES_MAX).map(|(key, _)| key);
+    let key = keys.filter(|key| NAMING.contains(key)).min_by_key(|key| rank_of(key))?;
+    let mut names = raw_labels(series).map_while(Result::ok).map(|(name, _)| name);
+    let is_named = names.any(|name| {
+        let dotted = Vec::from_iter(name.iter().map(|it| if *it == b'_' { b'.' } else { *it }));
+        [&b"job"[..], b"instance"].contains(&name) || NAMING.contains(&&dotted[..])
+    });
+    (!is_named).then_some(key)
+}
+
+fn rank_of(key: &[u8]) -> usize {
+    NAMING.iter().position(|it| *it == key).unwrap_or(usize::MAX)
 }
 
 #[cfg(test)]
@@ -109,8 +136,20 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn hosts_that_share_a_series_are_noticed_and_restarts_are_not() {
-        let table: [(&[&str], &[&str]); 5] = [
-            (&["a=1 host.name=x", "a=2 host.name=y"], &["", "host.name"]),
+        let table: [(&[&str], &[&str]); 7] = [
+            (
+                &["process.pid=1", "process.pid=2", "process.pid=3", "process.pid=1"],
+                &["", "", "", "process.pid"],
+            ),
+            (
+                &[
+                    "service.instance.id=i host.name=x",
+                    "service.instance.id=i host.name=y",
+                    "service.instance.id=i host.name=x",
+                ],
+                &["", "", ""],
+            ),
+            (&["a=1 host.name=x", "a=2 host.name=y", "a=1 host.name=x"], &["", "", "host.name"]),
             (&["a=1 host.name=x", "host.name=x a=1"], &["", ""]),
             (&["process.pid=1", "process.pid=2", "process.pid=3"], &["", "", ""]),
             (&["process.pid=1", "process.pid=2", "process.pid=1"], &["", "", "process.pid"]),
@@ -121,7 +160,7 @@ mod tests {
             let keys = resources.iter().map(|text| {
                 let pairs = text.split(' ').filter_map(|pair| pair.split_once('='));
                 let pairs = pairs.map(|(key, value)| (key.as_bytes(), value.as_bytes()));
-                let other = recent.record(SeriesId(1), &Fingerprint::of(pairs.clone()));
+                let other = recent.record(SeriesId(1), 7, &Fingerprint::of(pairs.clone()));
                 let key = other.and_then(|other| other.telling_key(pairs));
                 str::from_utf8(key.unwrap_or_default()).unwrap()
             });

@@ -38,6 +38,14 @@ pub(crate) struct Writer {
     pub lacks_tenant: bool,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Pass {
+    /// If it takes no series, the limits of its tenant do not apply.
+    First { takes_none: bool },
+    /// The first one has found so many series of this tenant.
+    Later { series: u64 },
+}
+
 impl Ingester {
     /// Whether series can name their tenants.
     pub(crate) fn splits_tenants(&self) -> bool {
@@ -66,21 +74,22 @@ impl Ingester {
             decode(builder, &body)
         };
         let (found, tenants) = oneshot::channel();
-        let first = self.write_part(tenant, None, |builder| {
-            pass(builder, Some(writer.caller.clone()))?;
-            if writer.lacks_tenant {
-                builder.drop_metadata();
-            }
-            let others = builder.take_other_tenants();
-            // Nobody listens only if this write is dropped too.
-            let _ = found.send((others, builder.decoded_bytes(), builder.decompressed.clone()));
-            Ok(())
-        });
+        let first =
+            self.write_part(tenant, Pass::First { takes_none: writer.lacks_tenant }, |builder| {
+                pass(builder, Some(writer.caller.clone()))?;
+                if writer.lacks_tenant {
+                    builder.drop_metadata();
+                }
+                let others = builder.take_other_tenants();
+                // Nobody listens only if this write is dropped too.
+                let _ = found.send((others, builder.decoded_bytes(), builder.decompressed.clone()));
+                Ok(())
+            });
         let others = async {
             let (tenants, bytes, decompressed) = tenants.await.unwrap_or_default();
             let passes = stream::iter(&tenants).enumerate().map(|(number, (tenant, series))| {
                 let decompressed = decompressed.clone();
-                self.write_part(tenant, Some(*series), move |builder| {
+                self.write_part(tenant, Pass::Later { series: *series }, move |builder| {
                     check_size(number + 1, bytes)?;
                     builder.decompressed = decompressed;
                     pass(builder, None)
@@ -95,25 +104,29 @@ impl Ingester {
         Ok(all)
     }
 
-    /// Writes the series of one tenant. `series` is their number, if an earlier pass has found it.
+    /// Writes the series of one tenant.
     async fn write_part(
         &self,
         tenant: &TenantName,
-        series: Option<u64>,
+        pass: Pass,
         fill: impl FnOnce(&mut RequestBuilder<'_>) -> Result<(), WriteError>,
     ) -> Written {
         let decoded = Cell::new(None);
-        let written = self.write_uncounted(tenant, |builder| {
-            fill(builder)?;
-            let request = &builder.request;
-            decoded.set(Some((request.sent().samples, request.rejections.clone())));
-            Ok(())
-        });
+        let written =
+            self.write_uncounted(tenant, pass == Pass::First { takes_none: true }, |builder| {
+                fill(builder)?;
+                let request = &builder.request;
+                decoded.set(Some((request.sent().samples, request.rejections.clone())));
+                Ok(())
+            });
         let error = match written.await {
             Ok(outcome) => return Ok(outcome),
             Err(error) => error,
         };
-        let part = decoded.into_inner().or(series.map(|count| (count, Rejections::default())));
+        let part = decoded.into_inner().or(match pass {
+            Pass::First { .. } => None,
+            Pass::Later { series } => Some((series, Rejections::default())),
+        });
         let outcome =
             part.and_then(|(samples, rejections)| rejected(tenant, &error, samples, rejections));
         match &outcome {

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 
 use journal::Position;
 use proto::histogram::FlatHistogram;
-use proto::{Labels, SampleBatch, SeriesId, greater_value};
+use proto::{Labels, STALE_NAN_BITS, SampleBatch, SeriesId, greater_value};
 
 #[cfg(doc)]
 use super::Head;
@@ -395,9 +395,10 @@ impl<S: Stage> Append<'_, S> {
             return;
         }
         match self.partition.stored(slot, t) {
-            Some(stored) if stored == bits => self.out.duplicates += 1,
-            None if full => self.refuse(index),
-            None => self.take(slot, id, before, t, bits),
+            // A stale marker loses to any value, and vmagent sends both when a line's text changes.
+            Some(stored) if stored == bits || bits == STALE_NAN_BITS => self.out.duplicates += 1,
+            None | Some(STALE_NAN_BITS) if full => self.refuse(index),
+            None | Some(STALE_NAN_BITS) => self.take(slot, id, before, t, bits),
             Some(stored) => {
                 self.out.conflicts.push((index, t));
                 if wins(bits, stored) && full {
@@ -428,11 +429,11 @@ impl<S: Stage> Append<'_, S> {
     #[cold]
     fn classify_twin(&mut self, index: u32, t: i64, bits: u64) {
         let Some(kept) = self.record.values.last_mut() else { return };
-        if kept.to_bits() == bits {
+        if kept.to_bits() == bits || [kept.to_bits(), bits].contains(&STALE_NAN_BITS) {
             self.out.duplicates += 1;
-            return;
+        } else {
+            self.out.conflicts.push((index, t));
         }
-        self.out.conflicts.push((index, t));
         *kept = greater_value(*kept, f64::from_bits(bits));
     }
 

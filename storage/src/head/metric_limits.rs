@@ -212,22 +212,40 @@ impl MetricCounts {
             .then_some(MetricLimit::Exploding)
     }
 
-    /// Whether a new series of a metric passes on the explosion of another one, if rules write it.
-    /// It does if its metric grows fast and it has the exploding label. Rules can rename that, so
-    /// it also does if its metric has taken half of the room that the explosion has left.
-    fn follows_explosion(&self, metric: PairId, labels: &Labels, limit: u64) -> bool {
-        let Some(growth) = self.growth.get(&metric).copied() else { return false };
+    /// Whether a metric explodes if the series that rules make of it count as its own.
+    fn explodes_with(
+        &self,
+        metric: PairId,
+        limit: u64,
+        results: impl FnOnce() -> Vec<PairId>,
+    ) -> bool {
+        if self.growth.get(&metric).is_none_or(|growth| *growth <= limit / 500) {
+            return false;
+        }
+        let mut family = results();
+        family.push(metric);
+        let [series, growth] = [&self.series, &self.growth]
+            .map(|counts| family.iter().filter_map(|metric| counts.get(metric)).sum());
+        is_exploding(series, growth, limit.saturating_sub(self.total), limit)
+    }
+
+    /// The exploding metrics that a new series may pass on, if a rule makes it from one of them: its
+    /// metric grows fast, and it has the exploding label. Rules can rename that, so it is also
+    /// enough that its metric has taken half of the room that the explosion has left.
+    fn explosions_followed(&self, metric: PairId, labels: &Labels, limit: u64) -> Vec<PairId> {
+        let growth = self.growth.get(&metric).copied().unwrap_or(0);
         let before = self.series.get(&metric).map_or(0, |series| series.saturating_sub(growth));
-        let mut exploding = self.refused.iter().filter(|(other, refused)| {
+        if growth <= (before / 10).max(limit / 500) {
+            return Vec::new();
+        }
+        let exploding = self.refused.iter().filter(|(other, refused)| {
             refused.limit == MetricLimit::Exploding
                 && !refused.is_of_rules
                 && self.growth.contains_key(other)
+                && (growth > limit.saturating_sub(self.total)
+                    || refused.label.as_ref().is_some_and(|name| labels.get(name).is_some()))
         });
-        growth > (before / 10).max(limit / 500)
-            && exploding.any(|(_, refused)| {
-                growth > limit.saturating_sub(self.total)
-                    || refused.label.as_ref().is_some_and(|name| labels.get(name).is_some())
-            })
+        exploding.map(|(other, _)| *other).collect()
     }
 
     /// Begins or ends a period of growth.
@@ -343,9 +361,16 @@ impl Partition {
         let metric = symbols.lookup(METRIC_NAME, labels.metric_name())?;
         let now_ms = shared.now_ms.load(Ordering::Relaxed);
         let mut counts = series.metrics.lock();
-        let own = counts.exceeded(metric, limits, now_ms);
-        let passed_on = counts
-            .follows_explosion(metric, labels, limits.series)
+        let own = counts.exceeded(metric, limits, now_ms).or_else(|| {
+            let explodes = counts.explodes_with(metric, limits.series, || {
+                let names = shared.tenants.results_of(tenant, labels.metric_name());
+                names.iter().filter_map(|name| symbols.lookup(METRIC_NAME, name)).collect()
+            });
+            explodes.then_some(MetricLimit::Exploding)
+        });
+        let mut sources = counts.explosions_followed(metric, labels, limits.series).into_iter();
+        let passed_on = sources
+            .any(|source| shared.tenants.is_made_from(tenant, labels, symbols.value(source)))
             .then_some(MetricLimit::Exploding);
         own.or(passed_on)?;
         let is_of_rules = shared.tenants.is_exempt(tenant, labels.metric_name());
@@ -465,13 +490,26 @@ mod tests {
         let mut record = |metric, label: &str| {
             let labels = Labels::from_pairs([(label, "x")]).unwrap();
             let accepted = (0..exploded).filter(|_| {
-                let is_accepted = !counts.follows_explosion(metric, &labels, LIMITS.series);
+                let is_accepted =
+                    counts.explosions_followed(metric, &labels, LIMITS.series).is_empty();
                 is_accepted.then(|| counts.change(metric, true)).is_some()
             });
             accepted.count()
         };
         assert_eq!([record(2, "id"), record(3, "id"), record(4, "renamed")], [21, 21, 579]);
         assert_eq!(offer(&mut counts, &[0], 410, 0), 410);
+    }
+
+    #[test]
+    fn a_large_metric_that_grows_slowly_is_charged_with_the_results_of_its_rules() {
+        let mut counts = MetricCounts::default();
+        offer(&mut counts, &[1], 2_100, 0);
+        offer(&mut counts, &[0], 6_100, 0);
+        while counts.total < 10_000 && !counts.explodes_with(1, LIMITS.series, || vec![2, 3, 4, 5])
+        {
+            (1..=5).for_each(|metric| counts.change(metric, true));
+        }
+        assert!((8_700..8_900).contains(&counts.total), "{}", counts.total);
     }
 
     #[test]

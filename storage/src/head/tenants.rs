@@ -25,6 +25,14 @@ pub trait Quota: Debug + Send + Sync {
     fn is_exempt(&self, _tenant: &TenantName, _metric: &str) -> bool {
         false
     }
+    /// The metrics that rules write from `source`, directly or through other rules.
+    fn results_of(&self, _tenant: &TenantName, _source: &str) -> Vec<String> {
+        Vec::new()
+    }
+    /// Whether rules may make a series from the metric `source`, directly or through other rules.
+    fn is_made_from(&self, _tenant: &TenantName, _series: &Labels, _source: &str) -> bool {
+        false
+    }
     /// Whether a copy of a series that another node already has counts against the limit here.
     fn counts_copy(&self, _tenant: &TenantName, _labels: &Labels) -> bool {
         true
@@ -105,6 +113,16 @@ impl TenantCounts {
     /// See [`Quota::is_exempt`].
     pub fn is_exempt(&self, tenant: &TenantName, metric: &str) -> bool {
         self.quota.get().is_some_and(|quota| quota.is_exempt(tenant, metric))
+    }
+
+    /// See [`Quota::results_of`].
+    pub fn results_of(&self, tenant: &TenantName, source: &str) -> Vec<String> {
+        self.quota.get().map(|quota| quota.results_of(tenant, source)).unwrap_or_default()
+    }
+
+    /// See [`Quota::is_made_from`].
+    pub fn is_made_from(&self, tenant: &TenantName, series: &Labels, source: &str) -> bool {
+        self.quota.get().is_some_and(|quota| quota.is_made_from(tenant, series, source))
     }
 
     /// See [`Quota::is_foreign`].

@@ -326,6 +326,10 @@ fn dashboards_and_alerts_ask_for_what_a_cluster_exposes() {
         let counted = query::instant(prometheus, "granary_query_incomplete_answers_total", None)?;
         counted.series().pop().ok_or("Prometheus has none".to_owned())
     });
+    wait_for("a broken link", LIMIT, || {
+        let links = query::instant(prometheus, "granary_peer_unreachable{namespace!=''}", None)?;
+        links.series().pop().ok_or("Prometheus has none".to_owned())
+    });
     let wrong = wrong_names(&[queries.clone(), alerts].concat(), prometheus, &cluster.nodes[0]);
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 

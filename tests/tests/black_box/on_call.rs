@@ -1,8 +1,11 @@
 //! What an operator does when a query or a metric hurts, on three nodes with users.
 
+mod alerts;
 mod metrics;
+mod protocols;
 mod queries;
 mod relabeling;
+mod senders;
 
 use std::time::Duration;
 
@@ -18,14 +21,22 @@ use crate::users::digest_of;
 const LIMIT: Duration = Duration::from_secs(90);
 
 /// A user's token is its name. `ops` may do everything, and the others may use their tenants.
+/// `admin_a` is also an administrator, and refuses partial responses.
 fn start(limits: &str, flags: &[&str]) -> Cluster {
-    let mut cluster = flags.iter().fold(ClusterPlan::of(3), |plan, flag| plan.flag(flag)).make();
-    let users = [("ops", vec!["*"]), ("a", vec!["a"]), ("b", vec!["b"]), ("ab", vec!["a", "b"])];
+    start_nodes(3, limits, flags)
+}
+
+fn start_nodes(count: usize, limits: &str, flags: &[&str]) -> Cluster {
+    let plan = flags.iter().fold(ClusterPlan::of(count), |plan, flag| plan.flag(flag));
+    let mut cluster = plan.make();
+    let users = [("ops", "*"), ("a", "a"), ("b", "b"), ("ab", "a b"), ("admin_a", "a")];
     let users = users.map(|(name, tenants)| {
         let permissions = ["read", "write", "rules", "admin"];
         json!({
-            "username": name, "bearer_token_sha256": digest_of(name), "tenants": tenants,
-            "permissions": permissions[..if name == "ops" { 4 } else { 3 }],
+            "username": name, "bearer_token_sha256": digest_of(name),
+            "tenants": Vec::from_iter(tenants.split(' ')),
+            "permissions": permissions[..if ["ops", "admin_a"].contains(&name) { 4 } else { 3 }],
+            "partial_response": name != "admin_a",
         })
     });
     let login = json!({"authorization": {"credentials": "ops"}});
@@ -115,8 +126,11 @@ fn run(cluster: &Cluster, arguments: &[&str]) -> String {
 }
 
 fn add_rule(node: &Node, user: &str, record: &str, expr: &str) {
-    let group =
-        json!({"name": record, "interval": "5s", "rules": [{"record": record, "expr": expr}]});
+    let rules = [json!({"record": record, "expr": expr})];
+    add_group(node, user, &json!({"name": record, "interval": "5s", "rules": rules}));
+}
+
+fn add_group(node: &Node, user: &str, group: &Value) {
     wait_for("the rule to be accepted", LIMIT, || {
         let target = ["POST", "/config/v1/rules/team"];
         let response = request(node.at.http, user, target, &[], group.to_string().as_bytes())?;

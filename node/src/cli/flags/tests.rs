@@ -29,7 +29,7 @@ const THANOS: [(&str, &[&str]); 6] = [
     (
         "compact --wait --retention.resolution-raw=30d --delete-delay=48h --downsampling.disable \
          --deduplication.replica-label=replica --tsdb.block-duration=2h",
-        &["share its work", "not needed", "-5m", "not needed", "--tsdb.min-block-duration"],
+        &["compaction is built in", "not needed", "-5m", "not needed", "--tsdb.min-block-duration"],
     ),
     (
         "config check --tsdb.out-of-order.time-window=1h --remote-write.server-tls-cert=a \

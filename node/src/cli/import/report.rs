@@ -148,7 +148,7 @@ impl Report {
             size(self.bytes)
         );
         let Some(oldest_ms) = self.oldest_ms else { return text };
-        text += "queries find them after the nodes' next list of the bucket\n";
+        text += "queries return them after the next bucket listing\n";
         if self.retention_ms.is_none() {
             text += &format!(
                 "the oldest sample is from {}, and the nodes' retention applies: --node checks it\n",

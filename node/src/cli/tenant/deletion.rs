@@ -75,7 +75,7 @@ impl Found {
         for name in &self.nodes_away {
             text += &format!("- whatever {} has; the deletion waits for it\n", printable(name));
         }
-        text + "Stop its senders first: they get 503, and write the name anew after the end.\n"
+        text + "Stop its senders first. They get 503, and recreate the tenant after the deletion.\n"
     }
 }
 

@@ -5,10 +5,10 @@
 pub(super) const SAME: &[(&str, &str)] = &[
     (
         "log.level log.format http-grace-period objstore.config objstore.config-file tsdb.path \
-         tsdb.retention receive.tenant-header receive.default-tenant-id \
-         receive.tenant-label-name query.timeout query.max-concurrent query.lookback-delta \
-         query.default-evaluation-interval query.auto-downsampling query.partial-response \
-         alert.query-url eval-interval alertmanagers.url",
+         tsdb.retention receive.tenant-header receive.default-tenant-id receive.tenant-label-name \
+         query.timeout query.max-concurrent query.lookback-delta query.default-evaluation-interval \
+         query.auto-downsampling query.partial-response alert.query-url eval-interval \
+         alertmanagers.url",
         "none",
     ),
     (
@@ -16,43 +16,42 @@ pub(super) const SAME: &[(&str, &str)] = &[
         "see docs/how-to/relabel.md",
     ),
     ("query-frontend.log-queries-longer-than", "see docs/how-to/stop-a-query.md"),
-    ("rule-file", "the rules see one tenant: the default one, or that of TENANT=GLOB"),
+    ("rule-file", "rules belong to the default tenant, unless you write TENANT=GLOB"),
     (
         "alertmanagers.config alertmanagers.config-file",
-        "always by the API v2: docs/how-to/rules-and-alerts.md",
+        "only Alertmanager's API v2 is supported; see docs/how-to/rules-and-alerts.md",
     ),
     (
         "http-address remote-write.address",
-        "the default is loopback. Other addresses need users in --http.config, or \
-         --http.anonymous",
+        "the default is loopback. Other addresses need users in --http.config, or --http.anonymous",
     ),
     (
         "grpc-address",
-        "only for other nodes; with 0.0.0.0 it needs --cluster.advertise-address. Thanos Query \
-         asks --thanos.address: docs/how-to/read-from-thanos-and-prometheus.md",
+        "only for traffic between nodes, and 0.0.0.0 requires --cluster.advertise-address. Point \
+         Thanos Query at --thanos.address; see docs/how-to/read-from-thanos-and-prometheus.md",
     ),
     (
         "http.config",
-        "applies to remote write and --thanos.address too: docs/how-to/let-users-in.md",
+        "also applies to remote write and --thanos.address; see docs/how-to/let-users-in.md",
     ),
     (
         "grpc-server-tls-cert grpc-server-tls-key grpc-server-tls-client-ca \
          remote-write.client-server-name",
-        "only between nodes, and all four or none; a node shows the certificate as a client too. \
-         The StoreAPI has the certificates of --http.config",
+        "only for traffic between nodes; set all four or none. The certificate also serves as the \
+         client certificate. The StoreAPI uses the certificates in --http.config",
     ),
-    ("label", "series show it only with --query.external-labels"),
+    ("label", "added to series only with --query.external-labels"),
     (
         "query.replica-label",
         "replaces the default, which is receive_replica, prometheus_replica and __replica__",
     ),
     (
         "query.enforce-tenancy",
-        "a query without the header is refused, and does not get the default tenant",
+        "a query without the header is refused instead of using the default tenant",
     ),
     (
         "receive.replication-factor",
-        "with 2 a write waits for both copies. It applies when a hashring is created",
+        "with 2, a write waits for both copies. Applies only when a hashring is created",
     ),
     (
         "receive.tenant-certificate-field",
@@ -60,24 +59,21 @@ pub(super) const SAME: &[(&str, &str)] = &[
     ),
     (
         "receive.hashrings-file receive.hashrings",
-        "only routes are used: nodes find each other by --cluster.seeds, and name their hashring \
-         in --hashring. See docs/how-to/add-a-tenant.md",
+        "only routes are used: nodes find each other through --cluster.seeds, and select their \
+         hashring with --hashring. See docs/how-to/add-a-tenant.md",
     ),
     (
         "web.route-prefix web.external-prefix",
-        "the admin API works without the prefix too, as health and metrics do",
+        "the admin API, health checks and metrics also work without the prefix",
     ),
-    ("receive.limits-config-file", "has more keys: docs/how-to/limit-tenants.md"),
+    ("receive.limits-config-file", "supports additional keys; see docs/how-to/limit-tenants.md"),
     ("tsdb.min-block-duration tsdb.max-block-duration", "must be equal, and divide a day"),
     (
         "retention.resolution-raw retention.resolution-5m retention.resolution-1h delete-delay",
-        "give all nodes the same: docs/how-to/retention.md",
+        "must be the same on all nodes; see docs/how-to/retention.md",
     ),
     ("sync-block-duration", "the default is 30s"),
-    (
-        "min-time max-time",
-        "change nothing: every node reads from the bucket what only the bucket has",
-    ),
+    ("min-time max-time", "ignored: every node reads the bucket as needed"),
 ];
 
 /// Flags that granary lacks, with what to do.
@@ -85,7 +81,7 @@ pub(super) const FLAGS: &[(&str, &str)] = &[
     ("help-long", "use --help"),
     ("version", "run `granary version`"),
     ("debug.name", "use --node.name"),
-    ("tracing.config tracing.config-file", "leave it out: granary sends no traces"),
+    ("tracing.config tracing.config-file", "remove it: granary sends no traces"),
     (
         "request.logging-config request.logging-config-file log.request.decision \
          query-frontend.slow-query-logs-user-header query-frontend.force-query-stats",
@@ -93,22 +89,20 @@ pub(super) const FLAGS: &[(&str, &str)] = &[
     ),
     (
         "enable-auto-gomemlimit auto-gomemlimit.ratio chunk-pool-size",
-        "not needed: all budgets are shares of --memory.limit, by default the container's \
-         memory",
+        "not needed: all budgets are shares of --memory.limit, by default the container's memory",
     ),
-    ("enable-feature", "leave it out: granary has no switches for features"),
+    ("enable-feature", "remove it: granary has no feature flags"),
     ("grpc-grace-period", "use --http-grace-period, which applies to all ports"),
     (
         "grpc-server-tls-min-version grpc-server-tls-ciphers grpc-server-tls-curves \
          grpc-client-tls-min-version remote-write.client-tls-min-version grpc-client-tls-secure \
          grpc-client-tls-skip-verify remote-write.client-tls-secure \
          remote-write.client-tls-skip-verify",
-        "not needed: nodes always speak TLS 1.3 and verify each other, by --cluster.secret-file \
-         or by certificates",
+        "not needed: nodes always use mutual TLS 1.3, with --cluster.secret-file or certificates",
     ),
     (
-        "grpc-client-tls-cert grpc-client-tls-key grpc-client-tls-ca \
-         remote-write.client-tls-cert remote-write.client-tls-key remote-write.client-tls-ca",
+        "grpc-client-tls-cert grpc-client-tls-key grpc-client-tls-ca remote-write.client-tls-cert \
+         remote-write.client-tls-key remote-write.client-tls-ca",
         "use --cluster.secret-file, or --grpc-server-tls-cert, --grpc-server-tls-key and \
          --grpc-server-tls-client-ca, which serve both directions",
     ),
@@ -116,31 +110,30 @@ pub(super) const FLAGS: &[(&str, &str)] = &[
     (
         "remote-write.server-tls-cert remote-write.server-tls-key \
          remote-write.server-tls-client-ca remote-write.server-tls-min-version",
-        "use cert_file, key_file, client_ca_file and min_version below tls_server_config in the \
-         file of --http.config",
+        "use cert_file, key_file, client_ca_file and min_version under tls_server_config in \
+         --http.config",
     ),
     (
         "remote-write.server-tls-ciphers remote-write.server-tls-curves",
-        "leave it out: ciphers and curves cannot be chosen",
+        "remove it: ciphers and curves are not configurable",
     ),
     (
         "grpc-server-max-connection-age grpc-compression grpc.proxy-strategy \
          receive.grpc-compression receive.grpc-service-config receive.replication-protocol \
          receive.capnproto-address receive.replica-header receive.forward.async-workers \
-         receive.lazy-retrieval-max-buffered-responses \
-         query.lazy-retrieval-max-buffered-responses receive-forward-max-backoff \
-         receive.artificial-max-delay",
-        "not needed: nodes have a protocol of their own, on --grpc-address",
+         receive.lazy-retrieval-max-buffered-responses query.lazy-retrieval-max-buffered-responses \
+         receive-forward-max-backoff receive.artificial-max-delay",
+        "not needed: nodes use their own protocol on --grpc-address",
     ),
     (
         "receive.hashrings-algorithm",
         "not needed: the nodes agree on their hashrings, and spread copies over --node.zone",
     ),
-    ("receive.hashrings-file-refresh-interval", "not needed: nodes read the file every 10 s"),
+    ("receive.hashrings-file-refresh-interval", "not needed: nodes reload the file every 10s"),
     ("receive.local-endpoint", "use --cluster.advertise-address"),
     ("receive-forward-timeout", "use --receive.request-timeout"),
-    ("receive.limits-config", "put the text into a file, and use --receive.limits-config-file"),
-    ("receive.limits-config-reload-timer", "not needed: a node reads its files again every 10s"),
+    ("receive.limits-config", "put the content in a file, and use --receive.limits-config-file"),
+    ("receive.limits-config-reload-timer", "not needed: nodes reload the file every 10s"),
     (
         "receive.otlp-enable-target-info receive.otlp-promote-resource-attributes",
         "use promote_resource_attributes in --receive.otlp-config-file; target_info is always \
@@ -148,22 +141,22 @@ pub(super) const FLAGS: &[(&str, &str)] = &[
     ),
     (
         "tsdb.out-of-order.time-window",
-        "use --receive.accept-age: samples may come in any order within it",
+        "use --receive.accept-age: samples may arrive in any order within it",
     ),
     (
         "tsdb.out-of-order.cap-max tsdb.allow-overlapping-blocks",
-        "not needed: samples may come in any order, and blocks may overlap",
+        "not needed: samples may arrive in any order, and blocks may overlap",
     ),
     ("tsdb.too-far-in-future.time-window", "use --receive.accept-ahead"),
     ("tsdb.block-duration", "use --tsdb.min-block-duration"),
     ("tsdb.max-retention-bytes", "granary deletes blocks only by age: use --tsdb.retention"),
     (
         "tsdb.wal-compression tsdb.write-queue-size tsdb.memory-snapshot-on-shutdown",
-        "not needed: granary has a journal of its own",
+        "not needed: granary has its own write-ahead log",
     ),
-    ("tsdb.no-lockfile", "not needed: the lock of --tsdb.path ends with the process"),
+    ("tsdb.no-lockfile", "not needed: the lock on --tsdb.path is released when the process exits"),
     ("tsdb.max-exemplars", "set max_exemplars in --receive.limits-config-file"),
-    ("tsdb.enable-native-histograms", "leave it out: granary always stores them"),
+    ("tsdb.enable-native-histograms", "remove it: granary always stores them"),
     (
         "tsdb.head.expanded-postings-cache-size tsdb.block.expanded-postings-cache-size \
          matcher-cache-size",
@@ -173,15 +166,14 @@ pub(super) const FLAGS: &[(&str, &str)] = &[
         "hash-func shipper.upload-concurrency shipper.allow-out-of-order-uploads \
          shipper.ignore-unequal-block-size shipper.meta-file-name shipper.skip-corrupted-blocks \
          shipper.upload-compacted",
-        "not needed: a node uploads each block that it cuts; `granary bucket verify` checks \
-         them",
+        "not needed: a node uploads each block that it cuts; `granary bucket verify` checks them",
     ),
     (
         "endpoint endpoint-group endpoint-strict endpoint-group-strict endpoint.sd-config \
          endpoint.sd-config-file store store-strict store.sd-files",
         "use --cluster.seeds: a node reads all nodes of its cluster and the bucket. It cannot \
-         ask sidecars or other servers of the StoreAPI; for those keep Thanos Query, and let it \
-         ask --thanos.address",
+         query sidecars or other StoreAPI servers; keep Thanos Query for those, and point it at \
+         --thanos.address",
     ),
     (
         "endpoint.sd-config-reload-interval endpoint.info-timeout store.sd-interval \
@@ -189,10 +181,9 @@ pub(super) const FLAGS: &[(&str, &str)] = &[
         "not needed: the cluster knows its nodes, and which of them are up",
     ),
     (
-        "rule rule-strict target metadata exemplar rule.partial-response \
-         target.partial-response metric-metadata.partial-response exemplar.partial-response \
-         status.partial-response",
-        "leave it out: granary queries no other servers for rules, alerts, targets, metadata or \
+        "rule rule-strict target metadata exemplar rule.partial-response target.partial-response \
+         metric-metadata.partial-response exemplar.partial-response status.partial-response",
+        "remove it: granary queries no other servers for rules, alerts, targets, metadata or \
          exemplars",
     ),
     (
@@ -208,20 +199,20 @@ pub(super) const FLAGS: &[(&str, &str)] = &[
     ("alertmanagers.send-timeout", "use timeout in --alertmanagers.config-file"),
     (
         "resend-delay alertmanagers.sd-dns-interval alert.query-template",
-        "leave it out: alerts repeat after a minute, names are looked up every 30 s, and links \
-         go to the web UI",
+        "remove it: alerts repeat after a minute, names are looked up every 30 s, and links go to \
+         the web UI",
     ),
     (
         "for-outage-tolerance for-grace-period restore-ignored-label rule-concurrent-evaluation",
-        "not needed: a group goes on where it stopped, with the state that it had",
+        "not needed: a group resumes with its previous state",
     ),
-    ("rule-query-offset", "not needed: rules wait for late samples. A group may have query_offset"),
+    ("rule-query-offset", "not needed: rules wait for late samples. Groups support query_offset"),
     ("store.response-timeout", "use --query.timeout"),
     ("store.limits.request-samples store.grpc.series-sample-limit", "use --query.max-samples"),
     (
         "store.limits.request-series store.grpc.touched-series-limit \
          store.grpc.downloaded-bytes-limit",
-        "use --query.max-bytes, or max_fetched_chunk_bytes_per_query in the file of \
+        "use --query.max-bytes, or max_fetched_chunk_bytes_per_query in \
          --receive.limits-config-file",
     ),
     ("store.grpc.series-max-concurrency query.max-concurrent-select", "use --query.max-concurrent"),
@@ -233,7 +224,7 @@ pub(super) const FLAGS: &[(&str, &str)] = &[
     ),
     (
         "query.default-tenant-id",
-        "leave it out: a query without the header sees all tenants of its user, unless \
+        "remove it: a query without the header sees all tenants of its user, unless \
          --query.enforce-tenancy refuses it",
     ),
     (
@@ -241,45 +232,48 @@ pub(super) const FLAGS: &[(&str, &str)] = &[
          query.distributed-with-overlapping-interval",
         "not needed: granary has one engine, and distributes large queries by itself",
     ),
-    ("query.enable-x-functions", "leave it out: granary has no xrate, xincrease and xdelta"),
+    ("query.enable-x-functions", "remove it: granary has no xrate, xincrease and xdelta"),
     (
         "deduplication.func deduplication.replica-label",
         "not needed: copies are merged exactly, and HA pairs by --query.replica-label",
     ),
     (
         "query.dynamic-lookback-delta query.instant.default.max_source_resolution",
-        "use --query.auto-downsampling, or the parameter max_source_resolution",
+        "use --query.auto-downsampling, or the max_source_resolution parameter",
     ),
-    ("query.default-step", "leave it out: send the parameter step with range queries"),
+    ("query.default-step", "remove it: send the step parameter with range queries"),
     (
         "query.metadata.default-time-range",
-        "leave it out: send the parameters start and end with queries for labels and series",
+        "remove it: send start and end with label and series requests",
     ),
     ("query.active-query-path", "not needed: a node records its running queries in --tsdb.path"),
     (
         "query.conn-metric.label query.telemetry.request-duration-seconds-quantiles \
          query.telemetry.request-samples-quantiles \
          query.telemetry.request-series-seconds-quantiles",
-        "leave it out: granary has metrics of its own, see docs/metrics.md",
+        "remove it: granary has its own metrics; see docs/metrics.md",
     ),
     ("selector-label", "use --label with --query.external-labels"),
     (
         "selector.relabel-config selector.relabel-config-file",
-        "leave it out: every node reads all blocks of the bucket. Users in --http.config \
-         restrict who sees which tenant",
+        "remove it: every node reads all blocks of the bucket. Users in --http.config restrict who \
+         sees which tenant",
     ),
     ("web.prefix-header", "let the proxy strip the prefix: the web UI works under any path"),
-    ("web.disable-cors", "not needed: only the sites of --web.cors.origin may read answers"),
+    (
+        "web.disable-cors",
+        "not needed: only origins that match --web.cors.origin may read responses",
+    ),
     (
         "web.disable bucket-web-label block-viewer.global.sync-block-interval \
          block-viewer.global.sync-block-timeout",
-        "leave it out: /blocks in the web UI is always on, and shows blocks by tenant",
+        "remove it: /blocks in the web UI is always on, and shows blocks by tenant",
     ),
-    ("disable-admin-operations", "give no user the permission admin in the file of --http.config"),
+    ("disable-admin-operations", "do not give any user the admin permission in --http.config"),
     ("data-dir", "use --tsdb.path"),
     (
-        "index-cache-size index-cache.config index-cache.config-file \
-         store.caching-bucket.config store.caching-bucket.config-file",
+        "index-cache-size index-cache.config index-cache.config-file store.caching-bucket.config \
+         store.caching-bucket.config-file",
         "use --store.cache-bytes and --store.disk-cache-bytes: each node has its own cache",
     ),
     (
@@ -288,27 +282,27 @@ pub(super) const FLAGS: &[(&str, &str)] = &[
          store.index-header-posting-offsets-in-mem-sampling store.enable-lazy-expanded-postings \
          store.posting-group-max-key-series-ratio debug.series-batch-size \
          debug.estimated-max-series-size debug.estimated-max-chunk-size",
-        "not needed: a node reads the parts of an index that a query needs, and keeps them \
-         within --store.cache-bytes",
+        "not needed: a node reads the parts of an index that a query needs, and keeps them within \
+         --store.cache-bytes",
     ),
     (
         "block-discovery-strategy block-sync-concurrency block-meta-fetch-concurrency \
          consistency-delay ignore-deletion-marks-delay",
-        "not needed: one node lists the bucket for all, every --sync-block-duration",
+        "not needed: one node lists the bucket and shares the result every --sync-block-duration",
     ),
     (
-        "wait wait-interval compact.cleanup-interval compact.progress-interval \
-         compact.concurrency compact.blocks-fetch-concurrency downsample.concurrency \
-         block-files-concurrency debug.max-compaction-level",
+        "wait wait-interval compact.cleanup-interval compact.progress-interval compact.concurrency \
+         compact.blocks-fetch-concurrency downsample.concurrency block-files-concurrency \
+         debug.max-compaction-level",
         "not needed: the nodes share the compaction jobs, see docs/how-to/retention.md",
     ),
     (
         "downsampling.disable",
-        "granary always downsamples: 1d for --retention.resolution-5m and \
-         --retention.resolution-1h lets such blocks expire soon",
+        "granary always downsamples: set --retention.resolution-5m and --retention.resolution-1h \
+         to 1d to expire those blocks early",
     ),
     (
         "objstore-parquet.config objstore-parquet.config-file",
-        "leave it out: granary reads no Parquet, only the blocks of --objstore.config-file",
+        "remove it: granary does not support Parquet",
     ),
 ];

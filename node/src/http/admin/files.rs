@@ -7,9 +7,9 @@ use actix_web::{HttpRequest, HttpResponse, web};
 use super::{AdminEdge, caller_of, failed, ring};
 use crate::env::{Refusals, Reloads};
 use crate::metrics::{FileLabels, Metrics};
-use crate::tenants::users::Permission;
+use crate::tenants::users::{Permission, Tenants};
 
-/// Replaces the reason for other callers than administrators: it may quote the file.
+/// Replaces the reason for other callers than administrators of all tenants: it may quote the file.
 const HIDDEN: &str = "the reason is in the node's log";
 
 fn last_refusals(request: &HttpRequest) -> Refusals {
@@ -26,14 +26,19 @@ pub(super) async fn reload(request: HttpRequest, edge: web::Data<AdminEdge>) -> 
         None => None,
     };
     let Some(refusals) = reloaded else { return failed(503, "this node does not reload files") };
-    let reasons: Vec<String> = refusals.into_values().flatten().collect();
+    let mut reasons: Vec<String> = refusals.into_values().flatten().collect();
+    if caller_of(&request).tenants != Tenants::All {
+        reasons.fill(HIDDEN.to_owned());
+    }
     if reasons.is_empty() { HttpResponse::Ok().finish() } else { failed(500, &reasons.join("\n")) }
 }
 
 /// The refused files with their reasons, for the status.
 pub(super) fn refused(request: &HttpRequest, edge: &AdminEdge) -> BTreeMap<&'static str, String> {
-    let is_admin =
-        caller_of(request).may(Permission::Admin) && edge.enforced_header(request).is_none();
+    let caller = caller_of(request);
+    let is_admin = caller.may(Permission::Admin)
+        && caller.tenants == Tenants::All
+        && edge.enforced_header(request).is_none();
     let all = last_refusals(request).into_iter();
     all.filter_map(|(file, reason)| Some((file, reason?)))
         .map(|(file, reason)| (file, if is_admin { reason } else { HIDDEN.to_owned() }))

@@ -36,6 +36,7 @@ impl QueryApi {
         let options = self.options(request, &params)?;
         let query = short_query(&params).map_err(ApiError::bad_data)?;
         let running = self.querier.admit(options).await?;
+        running.screen_lookup(std::slice::from_ref(&query), TimeRange { start_ms, end_ms }).await?;
         let selectors = running.compute(move || selectors_of(&query)).await?;
         let selectors = selectors.map_err(|error| ApiError::bad_data(error.to_string()))?;
         if selectors.is_empty() {

@@ -38,13 +38,16 @@ impl QueryApi {
         let format = Format::accepted_by(accept.unwrap_or_default());
         let lookback_ms = millis(options.lookback);
         let running = self.querier.admit(options).await?;
+        let end_ms = self.parts().clock.now_ms();
+        let times = TimeRange { start_ms: end_ms.saturating_sub(lookback_ms), end_ms };
+        if !texts.is_empty() {
+            running.screen_lookup(&texts, times).await?;
+        }
         let mut selectors = running.compute(move || parse_filters(&texts)).await??;
         // A scrape would miss some deltas, and see others twice.
         let no_deltas = Matcher::new(TEMPORALITY_LABEL, MatchOp::NotEqual, DELTA);
         let no_deltas = no_deltas.expect("only regular expressions can fail");
         selectors.iter_mut().for_each(|matchers| matchers.push(no_deltas.clone()));
-        let end_ms = self.parts().clock.now_ms();
-        let times = TimeRange { start_ms: end_ms.saturating_sub(lookback_ms), end_ms };
         let wanted = ExportRequest::new(selectors, times);
         let wanted = ExportRequest { latest_only: true, hides_tenant, ..wanted };
         let body = running.export(wanted, move |export| write(export, format)).await?.items;

@@ -165,10 +165,9 @@ async fn screened(
     texts: Vec<String>,
     times: TimeRange,
 ) -> Result<Vec<Vec<Matcher>>, ApiError> {
+    running.screen_lookup(&texts, times).await?;
     let selectors = running.parse(texts, |texts| parse_selectors(&texts)).await?;
-    let selectors = selectors.inspect_err(|error| running.fail(error))?;
-    running.screen_lookup(&selectors, times).await?;
-    Ok(selectors)
+    selectors.inspect_err(|error| running.fail(error))
 }
 
 /// Metadata as an object of JSON, with the first entries of the first families.

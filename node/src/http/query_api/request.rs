@@ -162,6 +162,7 @@ fn origin_of(request: &HttpRequest, params: &Params) -> Result<Origin, ApiError>
         .map(|name| header_text(request, name).map(str::to_owned));
     origin.behind = Behind { forwarded_for, grafana_user, rule_uid };
     origin.is_uncounted = !params.flag("count_as_read", true)?;
+    origin.is_unscreened = origin.is_uncounted && caller_of(request).may(Permission::Admin);
     let [dashboard, panel] = [&DASHBOARD, &PANEL].map(|name| {
         request.headers().get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
     });

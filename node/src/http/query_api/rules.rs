@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use actix_web::{HttpRequest, HttpResponse, web};
+use actix_web::{HttpMessage, HttpRequest, HttpResponse, web};
 use proto::Matcher;
 use serde::Serialize;
 use serde_json::json;
@@ -16,6 +16,7 @@ use crate::peer::reports::Reporter;
 use crate::read::TenantScope;
 use crate::ruler::Ruler;
 use crate::ruler::status::{GroupStatus, RuleKind, RuleStatus};
+use crate::server::guard::RefusesPartial;
 
 const NO_EVALUATOR: &str =
     "no node evaluates rules now: one needs to be ready, and to have the role rule";
@@ -103,6 +104,7 @@ impl QueryApi {
         let running = self.querier.admit(options).await?;
         let reports = rules.reporter.gather_rules(&scope).await.reports;
         let ruler = rules.ruler.clone();
+        let is_strict = request.extensions().contains::<RefusesPartial>();
         let body = running.compute(move || {
             let groups =
                 ruler.merge_reports(&state, &scope, reports.iter().map(|(_, of)| &of.groups[..]));
@@ -113,6 +115,9 @@ impl QueryApi {
                 _ if state.rules.evaluators.nodes.is_empty() => Some(NO_EVALUATOR.to_owned()),
                 count => Some(format!("{count} groups move, or their evaluator did not answer")),
             };
+            if let Some(warning) = warning.as_ref().filter(|_| is_strict) {
+                return Err(ApiError::unavailable(warning));
+            }
             written(&answer(groups, &params)?, warning.into_iter().chain(of_files).collect())
         });
         body.await?.map(json_body)

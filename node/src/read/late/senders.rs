@@ -28,7 +28,7 @@ const WORKLOAD_LABELS: [&str; 13] = [
     "pod_name",
     "uid",
 ];
-pub(super) const TARGET_LABELS: [&str; 3] = ["cluster", "instance", "job"];
+const TARGET_LABELS: [&str; 3] = ["cluster", "instance", "job"];
 
 /// Memory of an entry in a map that is half empty.
 const ENTRY_BYTES: usize = 48;

@@ -54,10 +54,13 @@ async fn a_stalled_shard_is_awaited_as_long_as_its_group_waits() {
     let series = [("instance='i', n='1'", 65_000), ("instance='i', n='2'", 100_000)];
     let series = series.map(|(labels, last_ms)| (labels.to_owned(), last_ms));
     assert_eq!(found_with_wait(&series, 60_000).await.awaited.unwrap().due_ms, 70_000);
-    let Punctuality { awaited, late, overtaken, .. } = found(&series).await;
-    let Overtaken { target, last_ms, late: if_scraped } = overtaken.unwrap();
-    assert_eq!((awaited, late, last_ms, if_scraped.lag_ms), (None, None, 65_000, 30_000));
-    assert_eq!(target, [("instance".to_owned(), "i".to_owned())]);
+    // Its sender is further ahead than that, as after an outage.
+    let mut found = found(&series).await;
+    assert!(found.awaited.is_none() && found.late.is_none());
+    let example = Example { job: String::new(), instance: "i".into(), times_ms: [60_000, 65_000] };
+    assert_eq!(found.overtaken.as_ref().unwrap().examples, [example]);
+    found.await_overtaken();
+    assert_eq!((found.awaited.unwrap().due_ms, found.late.unwrap().lag_ms), (70_000, 30_000));
 }
 
 #[test]

@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep_until};
 use super::stage::{ReplicaReply, Stage};
 use super::{Attempt, Router};
 use crate::config::value::size_text;
-use crate::write::outcome::{Rejections, Unavailable, WriteOutcome};
+use crate::write::outcome::{Rejections, TOO_MANY_TENANTS, Unavailable, WriteOutcome};
 use crate::write::replica::ReplicaReport;
 use crate::write::request::{Request, Sent, shown};
 use crate::write::tally::Decision;
@@ -39,6 +39,8 @@ pub(super) struct Progress<'a> {
     needs_larger_share: bool,
     refused: u64,
     last_error: String,
+    /// The errors of the nodes that have no room for the tenant.
+    without_room: BTreeMap<NodeId, String>,
 }
 
 /// Why replicas did not store a series, and what follows from that.
@@ -78,6 +80,7 @@ impl<'a> Progress<'a> {
             needs_larger_share: false,
             refused: 0,
             last_error: "no answer".to_owned(),
+            without_room: BTreeMap::new(),
         }
     }
 
@@ -183,6 +186,10 @@ impl<'a> Progress<'a> {
             Ok(report) => {
                 self.takers.push((node, reply.groups.clone()));
                 self.record_report(node, report);
+            }
+            Err(error) if error.0.ends_with(TOO_MANY_TENANTS) => {
+                self.last_error = format!("node {node}: {error}, and other nodes are down");
+                self.without_room.insert(node, format!("node {node}: {error}"));
             }
             Err(error) => self.last_error = format!("node {node}: {error}"),
         }
@@ -294,11 +301,21 @@ impl<'a> Progress<'a> {
 
     fn exhausted(&self) -> Unavailable {
         let needed = self.attempt.view.ring.ack_copies;
-        let last = self.last_error.clone();
+        let last = self.lasting_error().unwrap_or(&self.last_error).clone();
         Unavailable::Exhausted { needed, last }
     }
 
+    /// The error of `max_tenants`, unless the return of a node that has the tenant would end it.
+    fn lasting_error(&self) -> Option<&String> {
+        let needed = self.attempt.view.ring.ack_copies;
+        let is_lasting = self.takers.is_empty() || self.without_room.len() >= needed;
+        self.without_room.values().next().filter(|_| is_lasting)
+    }
+
     fn too_late(&self) -> Unavailable {
+        if self.lasting_error().is_some() {
+            return self.exhausted();
+        }
         Unavailable::Deadline {
             needed: self.attempt.view.ring.ack_copies,
             seconds: self.router.options.request_timeout.as_secs(),

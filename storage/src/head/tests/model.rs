@@ -81,7 +81,8 @@ impl Model {
     fn add(&mut self, key: &SeriesKey, t: i64, bits: u64) -> bool {
         let live = self.parts.values().filter_map(|series| series.get(key)?.get(&t).copied());
         let stored = live.reduce(greater);
-        let conflict = stored.is_some_and(|stored| stored != bits);
+        let conflict =
+            stored.is_some_and(|it| it != bits && ![it, bits].contains(&proto::STALE_NAN_BITS));
         if stored.is_none_or(|stored| greater(stored, bits) != stored) {
             let part = self.parts.entry(self.open_part(t)).or_default();
             part.entry(key.clone()).or_default().insert(t, bits);

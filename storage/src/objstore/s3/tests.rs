@@ -279,6 +279,16 @@ async fn errors_name_their_cause_and_no_secret() {
     assert!(error.contains("invalid HTTP status-code"), "{error}");
 }
 
+#[tokio::test]
+async fn a_read_outlasts_a_store_that_throttles_it_five_times() {
+    let store = Store::start(|seen| match seen.number {
+        0..5 => Reply::of(503, "<Error><Code>SlowDown</Code></Error>"),
+        _ => Reply::of(200, "data"),
+    })
+    .await;
+    assert_eq!(read(&open(&store, "")).await.unwrap(), "data");
+}
+
 fn impatient(store: &Store, answer: Duration) -> Bucket {
     let mut config = config_of(store, KEYS);
     let repeats = [Duration::from_millis(100), Duration::from_millis(300)];

@@ -111,3 +111,38 @@ fn one_metric_sends_ten_times_the_limit_and_only_it_is_refused() {
     let profile = call(node, "ops", "GET", "/debug/pprof/profile?seconds=1");
     assert!(profile.status == 200 && profile.body.starts_with('\u{1f}'), "{profile:?}");
 }
+
+#[test]
+fn rules_over_an_exploding_metric_leave_room_for_a_rollout() {
+    let cluster = start(LIMITS, &[]);
+    let node = &cluster.nodes[0];
+    assert_eq!(send(node, "a", "a", &healthy(0..205)).status, 204);
+    for batch in exploding(0..2_000).chunks(50) {
+        send(node, "a", "a", batch);
+    }
+    add_group(
+        node,
+        "a",
+        &json!({"name": "g", "interval": "5s", "rules": [
+            {"record": "requests:sum", "expr": "sum without (pod) (requests)"},
+            {"record": "requests:max", "expr": "max without (pod) (requests)"},
+            {"alert": "Requests", "expr": "requests > 0"},
+            {"record": "last", "expr": "vector(1)"},
+        ]}),
+    );
+    wait_for("an evaluation", LIMIT, || stored(node, "a", "last").pop().ok_or_else(String::new));
+    let rollout = send(node, "a", "a", &healthy(205..215));
+    assert_eq!(rollout.status, 204, "{}", rollout.body);
+}
+
+#[test]
+fn a_stopped_node_does_not_make_the_others_reject_series_below_the_limit() {
+    let mut cluster = start("write: {default: {max_global_series_per_metric: 1000}}", &[]);
+    assert_eq!(send(&cluster.nodes[0], "a", "a", &exploding(0..800)).status, 204);
+    cluster.nodes.pop().expect("three nodes").kill();
+    for batch in exploding(0..840).chunks(40) {
+        let response = send(&cluster.nodes[0], "a", "a", batch);
+        assert_eq!(response.status, 204, "{}", response.body);
+    }
+    assert_eq!(metric_values(&cluster, "granary_tenant_limited_metric_series{"), [0.0; 0]);
+}

@@ -113,3 +113,47 @@ fn the_query_of_a_panel_is_found_canceled_and_blocked() {
     cluster.nodes[0].start();
     assert_logged(&cluster.nodes[0], &["when the node crashed", "panel=9", "stddev_over_time"]);
 }
+
+#[test]
+fn a_block_covers_each_spelling_and_api_and_the_log_says_who_asked() {
+    let limits = r#"read: {default: {max_total_query_length: 1d, blocked_queries: [
+        {pattern: '{__name__="foo"}', id: ticket-12}, {dashboard_uid: pods},
+        {pattern: '\{.*\}', regex: true}]}}"#;
+    let cluster = start_nodes(1, limits, &[]);
+    let node = &cluster.nodes[0];
+    let panel = [("X-Dashboard-Uid", "pods"), ("X-Grafana-User", "zoë"), ("X-Rule-Uid", "r1")];
+    for (path, selector, headers, status) in [
+        ("/api/v1/query?query=", "foo", &[][..], 400),
+        ("/federate?match[]=", "{__name__='foo'}", &[], 400),
+        ("/api/v1/series?match[]=", "foo", &[], 400),
+        ("/api/v1/series?start=0&match[]=", "x{le!=''}", &[], 400),
+        ("/federate?match[]=", "{job='j'}", &[], 400),
+        ("/federate?match[]=", "bar", &[], 200),
+        (&format!("/api/v1/series?start={}&match[]=", now_ms() / 1000 - 86_460), "bar", &[], 200),
+        ("/api/v1/query_exemplars?query=", "foo", &[], 400),
+        ("/api/v1/label/le/values?match[]=", "bar", &panel, 400),
+        ("/api/v1/label/le/values?match[]=", "bar", &[], 200),
+        ("/api/v1/query?query=", "max_over_time(x[1d:1h])", &[], 200),
+    ] {
+        let path = format!("{path}{}", http::encoded(selector));
+        let response = request(node.at.http, "a", ["GET", &path], headers, &[]).unwrap();
+        assert_eq!(response.status, status, "{path}: {}", response.body);
+    }
+    assert_logged(node, &["a query failed", "ticket-12"]);
+    assert_logged(node, &["a query failed", "zoë", "rule_uid=r1"]);
+}
+
+#[test]
+fn a_user_can_have_partial_responses_refused() {
+    let mut cluster = start("write: {}", &[]);
+    let series = [write::labels(&[("__name__", "m")])];
+    assert_eq!(send(&cluster.nodes[0], "a", "a", &series).status, 204);
+    assert_eq!(stored(&cluster.nodes[0], "admin_a", "m"), series);
+    cluster.nodes[1..].iter_mut().for_each(Node::kill);
+    let node = &cluster.nodes[0];
+    let partial = instant(node, "a", "m");
+    assert!(partial.status == 200 && partial.body.contains("warnings"), "{partial:?}");
+    for path in ["query?query=m", "query?query=m&partial_response=true", "labels"] {
+        assert_eq!(call(node, "admin_a", "GET", &format!("/api/v1/{path}")).status, 503, "{path}");
+    }
+}

@@ -9,10 +9,8 @@ use tests::exporter::Exporter;
 use tests::parts::program;
 use tests::prometheus::Prometheus;
 
+use super::protocols::{JSON, VERSION_2, send_by};
 use super::*;
-
-const VERSION_2: (&str, &str) =
-    ("Content-Type", "application/x-protobuf;proto=io.prometheus.write.v2.Request");
 
 /// Every action, and the corners of their templates.
 const RULES: &str = r"[
@@ -42,40 +40,6 @@ fn page(_: u64) -> Vec<u8> {
         writeln!(page, "m_{}{{{labels},junk=\"1\"}} 1", id % 4).expect("a string has room");
     }
     page.into()
-}
-
-fn version_2(series: &[Labels]) -> Vec<u8> {
-    let mut request = RequestWriter::default();
-    let samples = [(Times::at(now_ms()), 1.0)];
-    series
-        .iter()
-        .for_each(|it| request.series(it, Series { samples: &samples, ..Series::default() }));
-    write::compressed(&request.to_bytes())
-}
-
-fn otlp(series: &[Labels]) -> Vec<u8> {
-    let metrics = series.iter().map(|labels| {
-        let attributes = labels.iter().filter(|(name, _)| *name != "__name__");
-        let attributes =
-            attributes.map(|(key, it)| json!({"key": key, "value": {"stringValue": it}}));
-        let time = (now_ms() * 1_000_000).to_string();
-        let attributes = Vec::from_iter(attributes);
-        let point = json!({"attributes": attributes, "timeUnixNano": time, "asDouble": 1.0});
-        json!({"name": labels.metric_name(), "gauge": {"dataPoints": [point]}})
-    });
-    let metrics = Vec::from_iter(metrics);
-    json!({"resourceMetrics": [{"scopeMetrics": [{"metrics": metrics}]}]}).to_string().into()
-}
-
-/// Writes as `user` in one of the three protocols.
-fn send_by(protocol: usize, node: &Node, user: &str, tenant: &str, series: &[Labels]) -> Response {
-    let tenant_header = (TENANT_HEADER, tenant);
-    let json = ("Content-Type", "application/json");
-    match protocol {
-        0 => send(node, user, tenant, series),
-        1 => post(node, user, write::RECEIVE, &[tenant_header, VERSION_2], &version_2(series)),
-        _ => post(node, user, "/v1/metrics", &[tenant_header, json], &otlp(series)),
-    }
 }
 
 fn scraped(server: &Prometheus, selector: &str) -> Vec<Labels> {
@@ -151,8 +115,76 @@ fn a_label_names_the_tenant_if_the_user_may_write_as_it() {
     }
     let dropped = metric_values(&cluster, "granary_tenant_relabel_dropped_samples_total");
     assert_eq!(dropped, [1.0; 3]);
-    let many = (0..1_001)
-        .map(|team| write::labels(&[("__name__", "m"), ("namespace", &team.to_string())]));
-    let refused = send(&cluster.nodes[0], "ops", "a", &Vec::from_iter(many));
-    assert!(refused.status == 413 && refused.body.contains("1000 tenants"), "{refused:?}");
+    let usage = get(&cluster.nodes[0], "a", "/api/v1/granary/usage").to_string();
+    assert!(usage.contains("invalid_tenant") && !usage.contains("namespace"), "{usage}");
+}
+
+fn of_team(team: &str) -> Labels {
+    write::labels(&[("__name__", "m"), ("team", team)])
+}
+
+#[test]
+fn a_tenant_that_finds_no_room_or_has_no_header_holds_up_no_other() {
+    let flags = ["--receive.split-tenant-label-name=team"];
+    let cluster = start("write: {global: {max_tenants: 2}}", &flags);
+    let node = &cluster.nodes[0];
+    // Enough series that each node gets some of both tenants.
+    let series = ["a", "b"].into_iter().flat_map(|team| {
+        (0..40).map(move |n| {
+            write::labels(&[("__name__", "m"), ("team", team), ("n", &n.to_string())])
+        })
+    });
+    let body = write::body(&Vec::from_iter(series.map(|it| (it, vec![(now_ms(), 1.0)]))));
+    let without_header = post(node, "ab", write::RECEIVE, &[], &body);
+    assert_eq!(without_header.status, 204, "{without_header:?}");
+    let body = write::body(&[(of_team(""), vec![(now_ms(), 1.0)])]);
+    let unnamed = post(node, "ab", write::RECEIVE, &[], &body);
+    assert!(unnamed.status == 400 && unnamed.body.contains("names its tenant"), "{unnamed:?}");
+
+    let teams = (0..1_001).map(|team| of_team(&team.to_string())).chain([of_team("b")]);
+    let response = send(node, "ops", "a", &Vec::from_iter(teams));
+    assert!(response.status == 400 && response.body.contains("max_tenants"), "{response:?}");
+    assert_eq!(["a", "b"].map(|user| stored(node, user, "m").len()), [40, 41]);
+    let rejected = metric_values(&cluster, "granary_receive_samples_rejected_total");
+    assert_eq!(rejected.iter().sum::<f64>(), 1_002.0);
+}
+
+#[test]
+fn deltas_stay_deltas_and_the_preview_knows_all_readers() {
+    let keeping = "{action: labelkeep, regex: '__name__|job|instance|route'}";
+    let cluster =
+        start(&format!("write: {{default: {{metric_relabel_configs: [{keeping}]}}}}"), &[]);
+    let node = &cluster.nodes[0];
+    let points = (1..=10)
+        .map(|ago| json!({"timeUnixNano": (now_ms() - ago * 10_000) * 1_000_000, "asInt": 5}));
+    let points = Vec::from_iter(points);
+    let sum = json!({"aggregationTemporality": 1, "isMonotonic": true, "dataPoints": points});
+    let metrics = [json!({"name": "orders_total", "sum": sum})];
+    let body = json!({"resourceMetrics": [{"scopeMetrics": [{"metrics": metrics}]}]});
+    assert_eq!(post(node, "a", "/v1/metrics", &[JSON], body.to_string().as_bytes()).status, 200);
+    let increase = query::answer(instant(node, "a", "increase(orders_total[5m])"));
+    assert_eq!(increase.expect("a response").series()[0].points[0].1, "50");
+
+    let series = ["target_info", "owner"].map(|name| write::labels(&[("__name__", name)]));
+    assert_eq!(send(node, "a", "a", &series).status, 204);
+    let annotations = json!({"summary": "{{ query \"owner\" | len }}"});
+    add_group(
+        node,
+        "a",
+        &json!({"name": "g", "rules": [
+            {"record": "with_info", "expr": "info(x)"},
+            {"alert": "Templated", "expr": "x", "annotations": annotations},
+            {"record": "unrelated", "expr": "x"},
+        ]}),
+    );
+    let file = cluster.folder().join("next.yml");
+    let dropping = "write: {tenants: {a: {metric_relabel_configs: [
+        {source_labels: [__name__], regex: target_info|owner, action: drop}]}}}";
+    std::fs::write(&file, dropping).expect("the folder is writable");
+    let flag = format!("--receive.limits-config-file={}", file.display());
+    wait_for("both readers in the preview", LIMIT, || {
+        let preview = run(&cluster, &["config", "check", &flag, "--preview"]);
+        let named = ["with_info", "Templated", "unrelated"].map(|rule| preview.contains(rule));
+        if named == [true, true, false] { Ok(()) } else { Err(preview) }
+    });
 }

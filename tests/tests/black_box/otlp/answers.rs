@@ -68,7 +68,8 @@ fn each_outcome_has_its_answer() {
         (&[JSON, GZIP], good.clone(), 400, "not gzip"),
         (&[JSON], request(&[wide]), 413, "--receive.decoded-bytes-max"),
         (&[JSON, GZIP], gzip(&vec![b' '; 32 << 20]), 413, "--receive.decoded-bytes-max"),
-        (&[JSON, ("Content-Encoding", "zstd")], good.clone(), 415, "send gzip"),
+        (&[JSON, ("Content-Encoding", "zstd")], good.clone(), 400, "not zstd"),
+        (&[JSON, ("Content-Encoding", "br")], good.clone(), 415, "send gzip"),
         (&[("Content-Type", "text/plain")], good.clone(), 415, "application/x-protobuf"),
         (&[JSON, ("Origin", "http://page.example")], good.clone(), 403, "pages"),
     ] {

@@ -17,9 +17,12 @@ groups:
   - {record: 'err:now', expr: 'max_over_time(err[3m])'}
   - {record: 'err:30d', expr: 'min_over_time(err[30d])'}
   - {record: 'err:twice', expr: '2 * err:30d'}
+  - {record: 'err:max', expr: 'max_over_time(err[7d])', labels: {window: 7d}}
+  - {record: 'err:max', expr: 'max_over_time(err[3m])', labels: {window: short}}
+  - {record: 'err:burn', expr: 'err:max{window=\"short\"} * 10'}
 - name: page
   interval: 1s
-  rules: [{alert: Burn, expr: 'err:now > 1'}]
+  rules: [{alert: Burn, expr: 'err:burn > 10'}]
 ";
 
 fn send(address: SocketAddr, time_ms: i64, value: f64) {

@@ -1,0 +1,167 @@
+//! Each way to lose or hold up a sample fires a shipped alert, in each protocol. A node gets the
+//! request, and promtool evaluates the alerts on the change of its metrics.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::process::Command;
+
+use tests::parts::{program, repository};
+
+use super::protocols::{OTLP, Samples, endpoint_of};
+use super::*;
+
+const DAY_MS: i64 = 86_400_000;
+/// Each tenant is named after the reason for which its request is refused.
+const LIMITS: &str = "write:
+  tenants:
+    head_series_limit: {head_series_limit: 1}
+    max_global_series_per_metric: {max_global_series_per_metric: 1}
+    limit_exploding_metrics: {head_series_limit: 100, limit_exploding_metrics: true}
+    max_label_names_per_series: {max_label_names_per_series: 1}
+    max_label_name_length: {max_label_name_length: 9}
+    max_label_value_length: {max_label_value_length: 9}
+    max_labels_size_bytes: {max_labels_size_bytes: 20}
+    size_bytes_limit: {request: {size_bytes_limit: 100}}
+    series_limit: {request: {series_limit: 1}}
+    samples_limit: {request: {samples_limit: 1}}
+    ingestion_rate: {ingestion_rate: 1, ingestion_burst_size: 1}";
+
+type Counters = BTreeMap<String, f64>;
+
+/// One request, and the alert that it must fire.
+struct Case {
+    reason: &'static str,
+    alert: &'static str,
+    user: &'static str,
+    path: &'static str,
+    headers: Vec<(&'static str, &'static str)>,
+    body: Vec<u8>,
+}
+
+fn many(protocol: usize) -> Samples {
+    let labels = |id: usize| {
+        let id = format!("{protocol}{id:010}");
+        write::labels(&[("__name__", "m"), ("identifier", &id)])
+    };
+    Samples::now(&Vec::from_iter((0..200).map(labels)))
+}
+
+fn case(protocol: usize, reason: &'static str, alert: &'static str, body: Vec<u8>) -> Case {
+    let (path, content_type) = endpoint_of(protocol);
+    let headers = vec![(TENANT_HEADER, reason), content_type];
+    Case { reason, alert, user: "ops", path, headers, body }
+}
+
+fn rejected_samples(protocol: usize, conflict_ms: i64) -> Vec<Case> {
+    let one = |pairs: &[(&str, &str)]| Samples::now(&[write::labels(pairs)]);
+    let plain = one(&[("__name__", "m")]);
+    let mut all = vec![
+        ("too_old", Samples { time_ms: 1_000, ..plain.clone() }),
+        ("too_new", Samples { time_ms: now_ms() + DAY_MS, ..plain.clone() }),
+        ("conflict", Samples { time_ms: conflict_ms, value: 2.0, ..plain.clone() }),
+        ("invalid_histogram", Samples { value: -1.0, is_histogram: true, ..plain.clone() }),
+        ("invalid_labels", one(&[("no", "name")])),
+        ("invalid_tenant", one(&[("__name__", "m"), ("team", "../a")])),
+    ];
+    let limits = "head_series_limit max_global_series_per_metric limit_exploding_metrics \
+        max_label_names_per_series max_label_name_length max_label_value_length \
+        max_labels_size_bytes";
+    all.extend(limits.split(' ').map(|limit| (limit, many(protocol))));
+    let mut all = Vec::from_iter(all.into_iter().map(|(reason, it)| (reason, it.body(protocol))));
+    if protocol == OTLP {
+        let as_sum = String::from_utf8_lossy(&plain.body(OTLP)).replace("gauge", "sum");
+        all.push(("otlp_temporality", as_sum.into()));
+        all.push(("otlp_invalid_point", Samples { time_ms: 0, ..plain }.body(OTLP)));
+    }
+    let all = all.into_iter();
+    let all = all.map(|(reason, body)| match reason {
+        "conflict" => case(protocol, reason, "GranarySamplesConflict", body),
+        _ => case(protocol, reason, "GranarySamplesRejected", body),
+    });
+    all.collect()
+}
+
+fn refused_requests(protocol: usize) -> Vec<Case> {
+    let dropped =
+        |reason| case(protocol, reason, "GranaryWritesDropped", many(protocol).body(protocol));
+    let mut unsupported = dropped("unsupported_format");
+    unsupported.headers.push(("Content-Encoding", "br"));
+    let of_a = vec![(TENANT_HEADER, "a"), endpoint_of(protocol).1];
+    vec![
+        dropped("size_bytes_limit"),
+        dropped("series_limit"),
+        dropped("samples_limit"),
+        unsupported,
+        Case { body: b"not a request".to_vec(), ..dropped("invalid_request") },
+        Case { body: vec![b' '; 100_001], ..dropped("too_large") },
+        Case { user: "b", headers: of_a.clone(), ..dropped("not_allowed") },
+        Case { user: "nobody", headers: of_a.clone(), ..dropped("not_allowed") },
+        Case { path: "/api/v1/mistyped", headers: of_a, ..dropped("wrong_path") },
+        Case { alert: "GranaryTenantWritesRefused", ..dropped("ingestion_rate") },
+    ]
+}
+
+fn counters(node: &Node) -> Counters {
+    let page = call(node, "ops", "GET", "/metrics").body;
+    let names = ["granary_receive_samples", "granary_receive_requests", "granary_tenant_refusals"];
+    let lines = page.lines().filter(|line| names.iter().any(|name| line.starts_with(name)));
+    let pairs = lines.map(|line| line.rsplit_once(' ').expect("a series and a value"));
+    pairs.map(|(series, value)| (series.to_owned(), value.parse().expect("a number"))).collect()
+}
+
+/// Sends the request, and returns a test for promtool. Conflicts and retries are repeated there.
+fn promtool_test(node: &Node, protocol: usize, case: &Case) -> Value {
+    let before = counters(node);
+    let target = ["POST", case.path];
+    let response = request(node.at.write, case.user, target, &case.headers, &case.body);
+    let name = format!("{} in protocol {protocol}: {response:?}", case.reason);
+    let is_repeated = case.reason == "conflict" || response.is_ok_and(|it| it.status == 503);
+    let mut input = vec![json!({"series": "granary_ready", "values": "1x20"})];
+    let mut reasons = BTreeSet::new();
+    for (series, after) in counters(node) {
+        let was = before.get(&series).copied();
+        let added = after - was.unwrap_or(0.0);
+        let reason = series.split("reason=\"").nth(1);
+        if added == 0.0 && reason.is_some() {
+            continue;
+        }
+        reasons.extend(reason.map(|rest| rest.replace("\"}", "")));
+        let first = was.map_or("_".to_owned(), |was| was.to_string());
+        let values = match is_repeated {
+            true => format!("{first} {after}+{added}x19"),
+            false => format!("{} {after}x4", vec![first; 15].join(" ")),
+        };
+        input.push(json!({"series": series, "values": values}));
+    }
+    assert!(reasons.contains(case.reason) || case.alert.is_empty(), "{name}: {reasons:?}");
+    let firing = "group by (alertname) (ALERTS{alertstate='firing', severity='warning'})";
+    let labels = format!("{{alertname='{}'}}", case.alert);
+    let expected = (!case.alert.is_empty()).then(|| json!({"labels": labels, "value": 1}));
+    let check = json!({"expr": firing, "eval_time": "19m", "exp_samples": expected.as_slice()});
+    json!({"name": name, "interval": "1m", "input_series": input, "promql_expr_test": [check]})
+}
+
+#[test]
+fn each_refusal_in_each_protocol_fires_an_alert_and_an_accepted_write_fires_none() {
+    let Some(promtool) = program("promtool") else { return };
+    let flags = ["--receive.split-tenant-label-name=team", "--receive.request-bytes-max=100000"];
+    let cluster = start_nodes(1, LIMITS, &flags);
+    let node = &cluster.nodes[0];
+    let first = Samples::now(&[write::labels(&[("__name__", "m")])]);
+    for tenant in ["a", "conflict"] {
+        post(node, "ops", write::RECEIVE, &[(TENANT_HEADER, tenant)], &first.body(0));
+    }
+    // This uses up the rate for minutes.
+    send(node, "ops", "ingestion_rate", &many(9).series);
+    let mut tests = Vec::new();
+    for protocol in 0..3 {
+        let mut cases = rejected_samples(protocol, first.time_ms);
+        cases.extend(refused_requests(protocol));
+        cases.push(case(protocol, "accepted", "", many(protocol).body(protocol)));
+        tests.extend(cases.iter().map(|case| promtool_test(node, protocol, case)));
+    }
+    let rules = [repository().join("deploy/alerts/granary.yaml")];
+    let file = cluster.folder().join("tests.json");
+    std::fs::write(&file, json!({"rule_files": rules, "tests": tests}).to_string()).unwrap();
+    let output = Command::new(promtool).args(["test", "rules"]).arg(file).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+}
