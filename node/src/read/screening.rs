@@ -42,7 +42,7 @@ impl Shape {
         Shape { texts, normal: normal_text(plan.expr().clone()), length_ms, range_ms }
     }
 
-    /// With `is_mimirs`, regular expressions also see the name in braces, as in Mimir's remote read.
+    /// With `is_mimirs`, regular expressions also see the name in braces, as Mimir writes it.
     fn of_selector(text: String, length_ms: i64, is_mimirs: bool) -> Shape {
         let expr = parse(&text).ok();
         let formatted = expr.as_ref().map_or_else(|| text.clone(), ToString::to_string);

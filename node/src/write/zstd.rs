@@ -85,7 +85,8 @@ mod tests {
         fn frames_come_back_whole_and_damaged_ones_never_give_other_bytes(
             frames in vec(vec(0..4u8, 1..3_000), 1..3), at: prop::sample::Index, bit in 0..8u8,
         ) {
-            let packed = frames.iter().map(|it| compress_to_vec(&it[..], CompressionLevel::Fastest));
+            let packed =
+                frames.iter().map(|it| compress_to_vec(&it[..], CompressionLevel::Fastest));
             let mut body = Vec::from_iter(packed).concat();
             prop_assert!(is_zstd(&body));
             prop_assert_eq!(within(&body, 1 << 20), Ok(frames.concat()));

@@ -229,8 +229,8 @@ impl MetricCounts {
         is_exploding(series, growth, limit.saturating_sub(self.total), limit)
     }
 
-    /// The exploding metrics that a new series may pass on, if a rule makes it from one of them: its
-    /// metric grows fast, and it has the exploding label. Rules can rename that, so it is also
+    /// The exploding metrics that a new series may pass on, if a rule makes it from one of them:
+    /// its metric grows fast, and it has the exploding label. Rules can rename that, so it is also
     /// enough that its metric has taken half of the room that the explosion has left.
     fn explosions_followed(&self, metric: PairId, labels: &Labels, limit: u64) -> Vec<PairId> {
         let growth = self.growth.get(&metric).copied().unwrap_or(0);
