@@ -91,14 +91,20 @@ impl Reports {
         self.heard.clone()
     }
 
-    pub(crate) fn health(&self, own: NodeId, state: Arc<ClusterState>, lease: &Lease) -> Health {
+    pub(crate) fn health(
+        &self,
+        own: NodeId,
+        leader: Option<NodeId>,
+        state: Arc<ClusterState>,
+        lease: &Lease,
+    ) -> Health {
         let live = lease.valid().then(|| lease.live());
         let mut faults = self.reported.clone();
         faults.retain(|id, _| live.as_ref().is_some_and(|live| live.contains(id)));
         faults.insert(own, self.own(lease));
         let mut broken = self.broken.clone();
         broken.retain(|id, _| live.as_ref().is_none_or(|live| live.contains(id)));
-        Health { own, state, live, faults, broken, unsteady: self.unsteady.clone() }
+        Health { own, leader, state, live, faults, broken, unsteady: self.unsteady.clone() }
     }
 }
 
@@ -111,7 +117,7 @@ pub(crate) fn lacks_replicas(
     live: &BTreeSet<NodeId>,
 ) -> bool {
     let reached = live - unreachable;
-    let receives = hashring_of(state, own).is_some();
+    let receives = matches!(service_of(state, own), Service::Hashring(_));
     state.hashrings.values().filter(|ring| state.has_tenants(ring)).any(|ring| {
         let [with_all, with_reached] = [live, &reached].map(|up| {
             let missing = state.replicas(ring).map(|(id, _)| id).filter(|id| !up.contains(id));
@@ -123,16 +129,27 @@ pub(crate) fn lacks_replicas(
     })
 }
 
-/// `None` for a node that stores no samples.
-fn hashring_of(state: &ClusterState, id: NodeId) -> Option<&str> {
-    let member = state.members.get(&id)?;
-    member.roles.contains(&Role::Receive).then_some(&member.hashring)
+/// Which clients a node serves.
+#[derive(PartialEq, Eq)]
+enum Service<'s> {
+    Hashring(&'s str),
+    Queries,
+    None,
+}
+
+fn service_of(state: &ClusterState, id: NodeId) -> Service<'_> {
+    match state.members.get(&id) {
+        Some(it) if it.roles.contains(&Role::Receive) => Service::Hashring(&it.hashring),
+        Some(it) if it.roles.contains(&Role::Query) => Service::Queries,
+        Some(_) | None => Service::None,
+    }
 }
 
 /// The faults of a cluster's nodes, as one of them knows them.
 #[derive(Clone, Debug)]
 pub struct Health {
     own: NodeId,
+    leader: Option<NodeId>,
     state: Arc<ClusterState>,
     /// `None` without a lease.
     live: Option<Arc<BTreeSet<NodeId>>>,
@@ -142,23 +159,29 @@ pub struct Health {
 }
 
 impl Health {
-    /// The nodes that leave their rules to the others, if there are any.
-    pub(crate) fn lacking_replicas(&self) -> BTreeSet<NodeId> {
+    /// The nodes that leave their rules to the others, if there are any. One without file
+    /// descriptors cannot connect to Alertmanagers.
+    pub(crate) fn unfit_for_rules(&self) -> BTreeSet<NodeId> {
+        let without_files = self.faults.iter().filter(|(_, faults)| faults.shortages.files);
+        without_files.map(|(id, _)| *id).chain(self.lacking_replicas()).collect()
+    }
+
+    fn lacking_replicas(&self) -> BTreeSet<NodeId> {
         if journal::planted!("heartbeats-prove-health") {
             return BTreeSet::new();
         }
         self.faults.iter().filter(|(_, faults)| faults.lacks_replicas).map(|(id, _)| *id).collect()
     }
 
-    /// Those of them that also become unready. If most nodes of a hashring or most query nodes
+    /// The nodes that become unready. If most nodes of a hashring or most query nodes
     /// would, none of those does: their clients may have no others.
     fn cut_off(&self) -> BTreeSet<NodeId> {
         let lacking = self.lacking_replicas();
         let Some(live) = &self.live else { return BTreeSet::new() };
         let aside = lacking.iter().copied().filter(|id| {
-            let hashring = hashring_of(&self.state, *id);
+            let own = service_of(&self.state, *id);
             let [lacking, live] = [&lacking, live].map(|nodes| {
-                nodes.iter().filter(|other| hashring_of(&self.state, **other) == hashring).count()
+                nodes.iter().filter(|other| service_of(&self.state, **other) == own).count()
             });
             2 * lacking <= live
         });
@@ -199,7 +222,8 @@ impl Health {
             let name = &member.name;
             let is_down = self.live.as_ref().is_some_and(|live| !live.contains(id));
             if is_down && matches!(member.state, MemberState::Joining | MemberState::Active) {
-                all.push(format!("{name} is down, or the leader cannot reach it"));
+                let leader = self.leader.map(|id| self.state.name_of(id) + " ").unwrap_or_default();
+                all.push(format!("{name} is down, or the leader {leader}cannot reach {name}"));
             } else if let Some(faults) = self.faults.get(id).filter(|it| !it.is_empty()) {
                 all.extend(self.warnings_of(*id, faults));
             } else if self.unsteady.contains(id) {

@@ -338,7 +338,8 @@ impl Membership {
 
     /// The faults of all nodes, as far as this one knows them.
     pub fn health(&self) -> Health {
-        self.reports.lock().health(self.node_id(), self.raft.state(), &self.lease)
+        let (_, leader) = self.raft.term_and_leader();
+        self.reports.lock().health(self.node_id(), leader, self.raft.state(), &self.lease)
     }
 
     /// The node's shares of limits, and what it needs now.

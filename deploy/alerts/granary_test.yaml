@@ -154,8 +154,8 @@ tests:
       - {series: 'granary_ready{job="granary",instance="0"}', values: '1x100'}
       - series: process_start_time_seconds{job="granary"}
         values: 0x60
-      - series: granary_receive_samples_rejected_total{job="granary"}
-        values: 3x30 4x19 9x10
+      - series: granary_receive_samples_discarded_total{job="granary"}
+        values: 3x30 4x30
       - series: granary_receive_samples_conflicting_total{job="granary"}
         values: 0x50 5x10
     promql_expr_test:
@@ -187,6 +187,8 @@ tests:
         values: 0+100x90
       - series: granary_receive_samples_conflicting_total{job="granary"}
         values: 0x30 100+100x59
+      - series: granary_receive_samples_discarded_total{job="granary"}
+        values: 0+100x30 3000x59
       - series: >-
           granary_tenant_refusals_total{job="granary",tenant="a",kind="rejected",
           reason="limit_exploding_metrics"}

@@ -119,6 +119,8 @@ metrics! {
         "granary_receive_samples_conflicting",
         "Rejected samples whose timestamp had another value"
     );
+    samples_discarded: Counter =
+        plain("granary_receive_samples_discarded", "All other rejected samples");
     requests_dropped: Family<CodeLabels, Counter> = plain(
         "granary_receive_requests_dropped",
         "Write requests that were refused as a whole and are not sent again, by code"

@@ -131,7 +131,8 @@ def loss(scene: Scene) -> Iterator[None]:
 
 def forget(scene: Scene) -> Iterator[None]:
     """A firewall forgets the victim's connections to other nodes (:all, those of all nodes)."""
-    affected = {node.address for node in scene.victims or scene.cluster.nodes}
+    scene.suspects = list(scene.victims or scene.cluster.nodes)
+    affected = {node.address for node in scene.suspects}
     matches = []
     for node in scene.cluster.nodes:
         for line in shell(f"ss -Htn state established dport = :{GRPC_PORT}", node.name).split("\n"):

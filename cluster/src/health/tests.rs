@@ -10,6 +10,7 @@ fn ids(ids: &[u64]) -> BTreeSet<NodeId> {
 fn health(faults: &[(u64, Faults)], live: &[u64]) -> Health {
     Health {
         own: NodeId(1),
+        leader: Some(NodeId(2)),
         state: Arc::new(state_with_copies(2)),
         live: Some(Arc::new(ids(live))),
         faults: faults.iter().map(|(id, faults)| (NodeId(*id), faults.clone())).collect(),
@@ -44,8 +45,11 @@ fn at_most_half_of_the_nodes_step_aside() {
     for (nodes, live, expected) in table {
         let faults = Vec::from_iter(nodes.iter().map(|id| (*id, lacking.clone())));
         assert_eq!(health(&faults, live).cut_off(), ids(expected));
-        assert_eq!(health(&faults, live).lacking_replicas(), ids(nodes), "rules move anyway");
+        assert_eq!(health(&faults, live).unfit_for_rules(), ids(nodes), "rules move anyway");
     }
+    let shortages = Shortages { disk: false, files: true };
+    let health = health(&[(2, Faults { shortages, ..Faults::default() })], &[1, 2, 3]);
+    assert_eq!([health.cut_off(), health.unfit_for_rules()], [ids(&[]), ids(&[2])]);
 }
 
 #[test]
@@ -77,7 +81,7 @@ fn warnings_name_the_link_the_clock_and_the_disk() {
             "node-2 cannot reach node-1",
             "the clock of node-2 is 840 s behind cluster time",
             "the disk of node-2 is full, so it stores no samples",
-            "node-3 is down, or the leader cannot reach it",
+            "node-3 is down, or the leader node-2 cannot reach node-3",
             "cluster time may be wrong, because 1 of 2 clocks are more than 30 s off it: check \
              the clocks of all nodes",
         ]

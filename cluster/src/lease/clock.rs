@@ -1,14 +1,15 @@
 //! Cluster time: the median of the voters' wall clocks. Between two middle clocks it runs on at its
 //! own pace, so one wrong clock of two moves nothing. It never goes back and runs at most at twice
-//! real speed. Only if most clocks that count agree on a later time for a minute, it jumps there:
-//! then the machines were suspended together, or the cluster has started from a slow clock.
+//! real speed. Only if all clocks that count agree on a later time for a minute, it jumps there:
+//! then the machines were suspended together. After the start of a cluster, which may have been
+//! from a slow clock, most of them are enough.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// How long most clocks must agree before cluster time jumps.
+/// How long the clocks must agree before cluster time jumps.
 const AGREE: Duration = Duration::from_secs(60);
 /// Longest jump, milliseconds. By a wrong time that is further ahead, nodes could delete too much.
 const JUMP_MS_MAX: i64 = 24 * 60 * 60 * 1_000;
@@ -24,7 +25,9 @@ const OUTVOTING_MIN: usize = 3;
 pub struct ClusterClock {
     last: Option<(i64, Instant)>,
     is_running: bool,
-    /// Since when most clocks agree on a time that this clock cannot reach yet.
+    /// Whether the time began at a clock, and most of three or more have not matched it yet.
+    is_unconfirmed: bool,
+    /// Since when enough clocks agree on a time that this clock cannot reach yet.
     agree_since: Option<Instant>,
 }
 
@@ -52,7 +55,10 @@ impl ClusterClock {
         others_ms: &[i64],
     ) -> Option<i64> {
         let (time, at) = match (self.last, middle(voters_ms)) {
-            (None, middle) => (*middle?.start(), now),
+            (None, middle) => {
+                self.is_unconfirmed = middle.is_some();
+                (*middle?.start(), now)
+            }
             (Some((last, _)), None) => (last, now),
             (Some((last, at)), Some(of_voters)) => {
                 let pause = now.saturating_duration_since(at);
@@ -81,9 +87,13 @@ impl ClusterClock {
         Some(time)
     }
 
-    /// Whether most clocks, which are sorted, have agreed for long on a time after `latest`.
+    /// Whether enough clocks, which are sorted, have agreed for long on a time after `latest`.
     fn must_jump(&mut self, now: Instant, latest: i64, clocks_ms: &[i64]) -> bool {
-        let agreed = clocks_ms.windows(clocks_ms.len() / 2 + 1).any(|most| {
+        let count = clocks_ms.len();
+        let matching = clocks_ms.iter().filter(|it| it.abs_diff(latest) <= AGREE_MS_MAX as u64);
+        self.is_unconfirmed &= count < OUTVOTING_MIN || 2 * matching.count() <= count;
+        let needed = if self.is_unconfirmed { count / 2 + 1 } else { count.max(1) };
+        let agreed = clocks_ms.windows(needed).any(|most| {
             let [first, last] = [most[0], most[most.len() - 1]];
             first.abs_diff(last) <= AGREE_MS_MAX as u64
                 && first > latest
@@ -165,18 +175,23 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn time_jumps_once_most_clocks_agree_for_a_minute() {
-        let start = Instant::now();
-        let mut clock = ClusterClock::default();
-        clock.advance(start, &mut [0, 0, 0]);
-        for second in 1..=62 {
-            let now = start + Duration::from_secs(second);
-            let later = 9_000_000 + second as i64 * 1_000;
-            // One is slow throughout, and for a second another one is.
-            let other = if second == 1 { 2_000 } else { later + 3_000 };
-            let time = clock.advance(now, &mut [later, other, 0]);
-            let expected = if second < 62 { second as i64 * 2_000 } else { later };
-            assert_eq!(time, Some(expected), "at {second} s");
+    async fn time_jumps_once_enough_clocks_agree_for_a_minute() {
+        const LATER: i64 = 9_000_000;
+        // The offsets of the clocks in the first second, and from then on.
+        let table: [(&[i64], [i64; 3], bool); 3] = [
+            (&[0, 0, 0], [LATER, LATER, LATER + 3_000], true),
+            (&[0, 0, 0], [LATER, LATER, 0], false),
+            (&[0, LATER], [LATER, LATER, 0], true),
+        ];
+        for (first, then, jumps) in table {
+            let start = Instant::now();
+            let mut clock = ClusterClock::default();
+            for second in 0..=62 {
+                let offsets = if second < 2 { first } else { &then };
+                let mut clocks = Vec::from_iter(offsets.iter().map(|ms| second * 1_000 + ms));
+                let time = clock.advance(start + Duration::from_secs(second as u64), &mut clocks);
+                assert_eq!(time > Some(LATER), jumps && second == 62, "{then:?} at {second} s");
+            }
         }
     }
 

@@ -35,7 +35,7 @@ pub async fn run(membership: Arc<Membership>) {
         outages.update(
             &state,
             |id| silence.of(id).is_some(),
-            membership.health().lacking_replicas(),
+            membership.health().unfit_for_rules(),
         );
         membership.reports.lock().unsteady = outages.unsteady();
         if membership.raft.leading().is_some() {

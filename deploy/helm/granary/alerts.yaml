@@ -64,10 +64,8 @@ groups:
       - alert: GranarySamplesRejected
         expr: |
           sum by (namespace, job) (
-            increase(granary_receive_samples_rejected_total[10m])
-              - increase(granary_receive_samples_conflicting_total[10m]) > 0.5
-            or granary_receive_samples_rejected_total - granary_receive_samples_conflicting_total
-              and time() - process_start_time_seconds < 600
+            increase(granary_receive_samples_discarded_total[10m]) > 0
+            or granary_receive_samples_discarded_total and time() - process_start_time_seconds < 600
           ) > 0
         labels: {severity: warning}
         annotations:
@@ -78,7 +76,7 @@ groups:
 
       # An old and a new sender may overlap for a moment in a rolling restart.
       - alert: GranarySamplesConflict
-        expr: sum by (namespace, job) (increase(granary_receive_samples_conflicting_total[10m])) > 0
+        expr: sum by (namespace, job) (rate(granary_receive_samples_conflicting_total[5m])) > 0
         for: 15m
         labels: {severity: warning}
         annotations:

@@ -191,7 +191,13 @@ fn members(cluster: &Cluster) -> String {
             member.address.clone(),
             member.hashring.clone(),
             member.state.clone(),
-            if member.live { "yes" } else { "no" }.to_owned(),
+            match (member.live, cluster.lease_valid) {
+                (true, _) => "yes",
+                (false, true) => "no",
+                // Only the leader tells a node who is up.
+                (false, false) => "?",
+            }
+            .to_owned(),
             member.hash_of("users"),
             member.hash_of("limits"),
             member.hash_of("secret"),

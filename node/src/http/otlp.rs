@@ -78,6 +78,7 @@ async fn write(
             resources: ingester.router.recent_resources(),
             merged: None,
             unnamed: None,
+            behind_gateways: None,
             is_body_charged: is_zstd,
             totals_ms: Vec::new(),
             left_out: None,
@@ -90,7 +91,8 @@ async fn write(
             );
             ("unnamed_resource", text)
         });
-        if let Some((reason, text)) = sink.merged.map(|text| ("resources", text)).or(unnamed) {
+        let shared = sink.merged.map(|(_, text)| ("resources", text));
+        if let Some((reason, text)) = shared.or(unnamed) {
             sink.builder.count_merged(reason, &text);
             merged.get_or_init(|| text);
         }
@@ -180,9 +182,12 @@ struct BuilderSink<'b, 'a> {
     builder: &'b mut RequestBuilder<'a>,
     recent: &'b RecentDeltas,
     resources: &'b RecentResources,
-    merged: Option<String>,
+    /// The digest of a resource that shares its series, and the warning.
+    merged: Option<(u64, String)>,
     /// An attribute that names a host, and that no label has.
     unnamed: Option<String>,
+    /// The digest of the last resource that only gateways have made different.
+    behind_gateways: Option<u64>,
     /// Whether the body was charged while it was decompressed.
     is_body_charged: bool,
     /// The times at which the next samples include the deltas of earlier requests, ascending.
@@ -265,19 +270,29 @@ impl Sink for BuilderSink<'_, '_> {
             return;
         }
         let id = self.builder.id_of(series);
-        let other = self.resources.record(id, start_ns, &Fingerprint::of(resource.iter()));
-        let Some(key) = other.and_then(|other| other.telling_key(resource.iter())) else {
+        let fingerprint = Fingerprint::of(resource.iter());
+        let digest = fingerprint.digest();
+        let other = self.resources.record(id, start_ns, &fingerprint);
+        let key = other.as_ref().and_then(|other| other.telling_key(resource.iter()));
+        if key.is_none() && other.is_some_and(|other| other.has_same_start) {
+            // That also explains its gauges, which have no start.
+            self.behind_gateways = Some(digest);
+            self.merged.take_if(|(of, _)| *of == digest);
+        }
+        let key = key.filter(|_| self.behind_gateways != Some(digest));
+        let Some(key) = key else {
             self.unnamed =
                 self.unnamed.take().or_else(|| unused_name(series, resource.iter()).map(shown));
             return;
         };
         self.merged.get_or_insert_with(|| {
-            format!(
+            let text = format!(
                 "resources that differ in the attribute {} share {}, so their samples are mixed \
                  and rates are wrong: add that attribute to promote_resource_attributes",
                 shown(key),
                 short_name_of(series)
-            )
+            );
+            (digest, text)
         });
     }
 

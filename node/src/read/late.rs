@@ -24,7 +24,9 @@ pub(super) const AROUND_MS: i64 = 5 * 60_000;
 /// Most late series that are told apart.
 const NAMED_MAX: usize = 1 << 16;
 /// Most jobs for which one query checks whether they are scraped.
-const EXAMPLES_MAX: usize = 8;
+const EXAMPLES_MAX: usize = 256;
+/// Senders repeat a request within this time. A series that is overtaken for longer has ended.
+const STALL_MS_MAX: i64 = 60_000;
 
 /// The series of a query that lack a sample which is due, and whose sender has not moved on.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -50,7 +52,7 @@ pub(crate) struct Awaited {
 /// Series that lack a sample, although others of their last scrape or export have moved on.
 #[derive(Debug)]
 pub(crate) struct Overtaken {
-    /// The newest of them in each of a few jobs.
+    /// The newest of them in each job.
     pub examples: Vec<Example>,
     /// What is late if they were scraped.
     pub late: Late,
@@ -70,6 +72,8 @@ pub(crate) struct Example {
 pub(crate) struct Punctuality {
     pub late: Option<Late>,
     pub awaited: Option<Awaited>,
+    /// All series that lack a sample, however far their senders are ahead.
+    pub silent: Option<Awaited>,
     pub overtaken: Option<Overtaken>,
     /// Whether a series lacks a sample that is due, and has later ones. Replicas are read at
     /// different moments, so a read may see one request and miss the one before it.
@@ -200,8 +204,16 @@ impl Evidence {
         }));
         let overtaken = overtaken_of(&silent, &senders, &unnamed)
             .filter(|_| !journal::planted!("overtaken-series-has-ended"));
+        let all = awaited_of(silent.iter());
         silent.retain(|it| senders.newest_ms(it.sender, it.last_ms) < it.due_ms);
-        Punctuality { late: late_of(silent, unnamed), awaited, overtaken, has_gap, is_partial }
+        Punctuality {
+            late: late_of(silent, unnamed),
+            awaited,
+            silent: all,
+            overtaken,
+            has_gap,
+            is_partial,
+        }
     }
 }
 
@@ -245,7 +257,8 @@ fn overtaken_of(
 
 impl Silent {
     fn is_overtaken(&self, senders: &Senders) -> bool {
-        senders.newest_of_scrape_ms(self.sender, self.last_ms) >= Some(self.due_ms)
+        self.lag_ms <= STALL_MS_MAX
+            && senders.newest_of_scrape_ms(self.sender, self.last_ms) >= Some(self.due_ms)
     }
 }
 

@@ -1,6 +1,6 @@
 //! The samples of a tenant as one evaluation of a group sees them: it waits for those that are due.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ use super::board::Outcome;
 use super::definition::{Definition, FINISHED};
 use super::schedule::Patience;
 use crate::config::millis;
-use crate::read::late::{Awaited, Example, Late, Overtaken, Punctuality};
+use crate::read::late::{Awaited, Late, Overtaken, Punctuality};
 use crate::read::rule_queries::{Batch, Reply};
 use crate::read::{Budget, QuerierError, QueryOptions, ReadError, TenantScope};
 use crate::tenants::fair_budget::{FairBudget, Held};
@@ -317,19 +317,26 @@ impl<'a> TenantSource<'a> {
             if found.1.has_gap && !std::mem::replace(&mut has_seen_gap, true) {
                 continue;
             }
-            if let Some(overtaken) = &found.1.overtaken
-                && (is_scraped || self.was_scraped(overtaken).await?)
-            {
-                is_scraped = true;
+            if is_scraped {
                 found.1.await_overtaken();
             }
-            let Some(awaited) = found.1.awaited else { return Ok(found) };
-            if position.replace(awaited.position).is_some_and(|before| before != awaited.position) {
-                moved_ms = Some(now_ms);
-            }
-            let left_ms = self.deadline_ms(awaited, moved_ms).saturating_sub(now_ms);
+            // After an outage, one shard of a sender can be any distance ahead of another.
+            let is_recovering = matches!(self.patience, Patience::Backlog { since_ms: 1.., .. });
+            let awaited = if is_recovering { found.1.silent } else { found.1.awaited };
+            let left_ms = awaited.map_or(0, |awaited| {
+                if position.replace(awaited.position).is_some_and(|it| it != awaited.position) {
+                    moved_ms = Some(now_ms);
+                }
+                self.deadline_ms(awaited, moved_ms).saturating_sub(now_ms)
+            });
             if left_ms <= 0 {
-                return Ok(found);
+                let Some(overtaken) = &found.1.overtaken else { return Ok(found) };
+                if !self.was_scraped(overtaken).await? {
+                    return Ok(found);
+                }
+                is_scraped = true;
+                position = None;
+                continue;
             }
             drop(found);
             // The replies for the next rules will be outdated after the pause.
@@ -345,24 +352,26 @@ impl<'a> TenantSource<'a> {
     /// Whether series got their last samples in a scrape, whose `up` has the same time. Such series
     /// end with a stale marker, so without one they are late.
     async fn was_scraped(&self, overtaken: &Overtaken) -> Result<bool, String> {
-        for Example { job, instance, times_ms } in &overtaken.examples {
-            // The last sample of `up` may be in a stalled request too.
-            let [before_ms, last_ms] = *times_ms;
-            let range_ms = last_ms - before_ms + 1;
-            let query =
-                format!("up{{job={}, instance={}}}[{range_ms}ms]", quoted(job), quoted(instance));
-            // The other server of an HA pair scrapes at other times.
-            let options = QueryOptions { replica_labels: Vec::new(), ..self.options() };
-            let scrapes = self.run(&query, last_ms, options, |result, _| {
-                let times_ms =
-                    result.series().flat_map(|it| Vec::from_iter(it.samples.iter().map(|it| it.0)));
-                Ok(Vec::from_iter(times_ms))
-            });
-            if scrapes.await?.0.iter().any(|time_ms| times_ms.contains(time_ms)) {
-                return Ok(true);
-            }
-        }
-        Ok(false)
+        let examples = &overtaken.examples;
+        // The last sample of `up` may be in a stalled request too.
+        let times_ms = BTreeSet::from_iter(examples.iter().flat_map(|example| example.times_ms));
+        let Some((first_ms, last_ms)) = times_ms.first().zip(times_ms.last()) else {
+            return Ok(false);
+        };
+        let query = format!(
+            "up{{job=~{}, instance=~{}}}[{}ms]",
+            one_of(examples.iter().map(|example| &*example.job)),
+            one_of(examples.iter().map(|example| &*example.instance)),
+            last_ms - first_ms + 1
+        );
+        // The other server of an HA pair scrapes at other times.
+        let options = QueryOptions { replica_labels: Vec::new(), ..self.options() };
+        let scrapes = self.run(&query, *last_ms, options, |result, _| {
+            let mut scrapes_ms = BTreeSet::new();
+            result.series().for_each(|it| scrapes_ms.extend(it.samples.iter().map(|it| it.0)));
+            Ok(scrapes_ms)
+        });
+        Ok(!scrapes.await?.0.is_disjoint(&times_ms))
     }
 
     /// Until when late series are waited for. `moved_ms` is when they last moved forward.
@@ -384,6 +393,19 @@ impl<'a> TenantSource<'a> {
             Patience::None | Patience::Partial | Patience::WithoutBucket => i64::MIN,
         }
     }
+}
+
+/// A quoted regular expression that matches exactly these values.
+fn one_of<'v>(values: impl Iterator<Item = &'v str>) -> String {
+    let mut pattern = String::new();
+    for (at, value) in values.enumerate() {
+        pattern.extend((at > 0).then_some('|'));
+        for character in value.chars() {
+            pattern.extend(r"\.+*?()|[]{}^$".contains(character).then_some('\\'));
+            pattern.push(character);
+        }
+    }
+    quoted(&pattern)
 }
 
 /// The first rules, up to one that may read what another of them writes.

@@ -100,8 +100,9 @@ pub(super) async fn count<B: MessageBody>(
     };
     count.stop_timing();
     let code = response.status().as_u16();
-    if is_write && response.status().is_client_error() && !response.headers().contains_key(DURABLE)
-    {
+    // That includes writes to the port for queries.
+    let is_dropped = handler == RECEIVE && response.status().is_client_error();
+    if is_dropped && !response.headers().contains_key(DURABLE) {
         count.metrics.requests_dropped.get_or_create(&CodeLabels { code }).inc();
         let named = tenant_header.and_then(|name| response.request().headers().get(&*name));
         let tenant = named.and_then(|value| TenantName::new(value.to_str().ok()?).ok());

@@ -23,6 +23,7 @@ impl Metrics {
     pub fn count_written(&self, tenant: &TenantName, written: &WriteOutcome) {
         self.samples_rejected.inc_by(written.rejections.count);
         self.samples_conflicting.inc_by(written.rejections.conflicts);
+        self.samples_discarded.inc_by(written.rejections.count - written.rejections.conflicts);
         self.samples_acknowledged.inc_by(written.samples);
         if written.copies == 1 {
             self.single_copy_acks.inc();

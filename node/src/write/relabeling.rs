@@ -85,7 +85,11 @@ impl Relabeler {
         let labels = &mut self.labels;
         // Invalid labels are rejected further on, with their reason.
         if !labels.read(entries) || labels.is_empty() {
-            return if is_later_pass { Fate::Foreign } else { Fate::Same };
+            return match &self.split {
+                Some(_) if is_later_pass => Fate::Foreign,
+                Some(_) => Fate::Refused("its labels are invalid, so its tenant is unknown".into()),
+                None => Fate::Same,
+            };
         }
         let is_delta = labels.get(TEMPORALITY_LABEL.as_bytes()) == DELTA.as_bytes();
         if !self.of_node.apply(labels) {

@@ -40,7 +40,7 @@ impl Fingerprint {
         Fingerprint(hashes.into())
     }
 
-    fn digest(&self) -> u64 {
+    pub(crate) fn digest(&self) -> u64 {
         self.0.iter().fold(0, |all, hash| all.wrapping_add(*hash))
     }
 }
@@ -57,7 +57,8 @@ struct Last {
 /// Another resource with which one takes turns to write to a series.
 pub(crate) struct Other {
     resource: Fingerprint,
-    has_same_start: bool,
+    /// Then they are one sender, to whose points gateways add their own hosts.
+    pub has_same_start: bool,
 }
 
 /// The resources of some series of all tenants.
@@ -83,7 +84,9 @@ impl RecentResources {
             // A resource that does not come back has been replaced, as in a rollout.
             let is_back = earlier.take_if(|(digest, _)| *digest == resource.digest()).is_some();
             earlier.get_or_insert((last.resource.digest(), at));
-            let has_same_start = last.start_ns == start_ns;
+            // Hosts may boot in the same second, and some senders set no start.
+            let has_same_start =
+                !start_ns.is_multiple_of(1_000_000_000) && last.start_ns == start_ns;
             is_back.then_some(Other { resource: last.resource, has_same_start })
         });
         if current.len() >= GENERATION_SERIES_MAX {
@@ -100,12 +103,11 @@ impl Other {
         &self,
         attributes: impl Iterator<Item = Attribute<'a>>,
     ) -> Option<&'a [u8]> {
-        let all = Vec::from_iter(attributes.take(ATTRIBUTES_MAX));
-        let has_instance = all.iter().any(|(key, _)| *key == b"service.instance.id");
-        let own = all.iter().filter(|it| self.resource.0.binary_search(&hash_of(**it)).is_err());
-        // Gateways add their own host to the points of one sender.
-        let may_be_one = has_instance && self.has_same_start;
-        let keys = own.map(|(key, _)| *key).filter(|key| !may_be_one || *key == b"process.pid");
+        let all = attributes.take(ATTRIBUTES_MAX);
+        let own = all.filter(|it| self.resource.0.binary_search(&hash_of(*it)).is_err());
+        // Forked processes inherit their start.
+        let keys =
+            own.map(|(key, _)| key).filter(|key| !self.has_same_start || *key == b"process.pid");
         keys.min_by_key(|key| rank_of(key))
     }
 }
@@ -121,7 +123,7 @@ pub(crate) fn unused_name<'a>(
     let mut names = raw_labels(series).map_while(Result::ok).map(|(name, _)| name);
     let is_named = names.any(|name| {
         let dotted = Vec::from_iter(name.iter().map(|it| if *it == b'_' { b'.' } else { *it }));
-        [&b"job"[..], b"instance"].contains(&name) || NAMING.contains(&&dotted[..])
+        name == b"instance" || NAMING.contains(&&dotted[..])
     });
     (!is_named).then_some(key)
 }
@@ -160,7 +162,11 @@ mod tests {
             let keys = resources.iter().map(|text| {
                 let pairs = text.split(' ').filter_map(|pair| pair.split_once('='));
                 let pairs = pairs.map(|(key, value)| (key.as_bytes(), value.as_bytes()));
-                let other = recent.record(SeriesId(1), 7, &Fingerprint::of(pairs.clone()));
+                let other = recent.record(
+                    SeriesId(1),
+                    u64::from(text.contains("service")),
+                    &Fingerprint::of(pairs.clone()),
+                );
                 let key = other.and_then(|other| other.telling_key(pairs));
                 str::from_utf8(key.unwrap_or_default()).unwrap()
             });

@@ -219,13 +219,14 @@ impl MetricCounts {
         limit: u64,
         results: impl FnOnce() -> Vec<PairId>,
     ) -> bool {
-        if self.growth.get(&metric).is_none_or(|growth| *growth <= limit / 500) {
+        let Some(own) = self.growth.get(&metric).filter(|growth| **growth > limit / 500) else {
             return false;
-        }
+        };
         let mut family = results();
         family.push(metric);
-        let [series, growth] = [&self.series, &self.growth]
-            .map(|counts| family.iter().filter_map(|metric| counts.get(metric)).sum());
+        let series = family.iter().filter_map(|metric| self.series.get(metric)).sum();
+        // Results have other sources too, and all alerts share their metrics.
+        let growth = family.iter().filter_map(|it| Some(self.growth.get(it)?.min(own))).sum();
         is_exploding(series, growth, limit.saturating_sub(self.total), limit)
     }
 
@@ -510,6 +511,9 @@ mod tests {
             (1..=5).for_each(|metric| counts.change(metric, true));
         }
         assert!((8_700..8_900).contains(&counts.total), "{}", counts.total);
+        offer(&mut counts, &[6], 30, 0);
+        (0..500).for_each(|_| counts.change(7, true));
+        assert!(!counts.explodes_with(6, LIMITS.series, || vec![7]), "a storm of alerts");
     }
 
     #[test]

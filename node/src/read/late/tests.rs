@@ -57,10 +57,13 @@ async fn a_stalled_shard_is_awaited_as_long_as_its_group_waits() {
     // Its sender is further ahead than that, as after an outage.
     let mut found = found(&series).await;
     assert!(found.awaited.is_none() && found.late.is_none());
+    assert_eq!(found.silent.unwrap().due_ms, 70_000);
     let example = Example { job: String::new(), instance: "i".into(), times_ms: [60_000, 65_000] };
     assert_eq!(found.overtaken.as_ref().unwrap().examples, [example]);
     found.await_overtaken();
     assert_eq!((found.awaited.unwrap().due_ms, found.late.unwrap().lag_ms), (70_000, 30_000));
+    let ended = [(series[0].0.clone(), 30_000), series[1].clone()];
+    assert!(found_with_wait(&ended, 10_000).await.overtaken.is_none());
 }
 
 #[test]

@@ -105,6 +105,9 @@ impl<'a> Progress<'a> {
                         return Ok(fewest);
                     }
                 }
+                // The other replies tell whether `max_tenants` refuses the tenant for long.
+                Decision::Exhausted
+                    if !self.without_room.is_empty() && !self.stage.unanswered.is_empty() => {}
                 Decision::Exhausted => return Err(self.exhausted()),
                 Decision::Waiting => {}
             }
@@ -307,8 +310,10 @@ impl<'a> Progress<'a> {
 
     /// The error of `max_tenants`, unless the return of a node that has the tenant would end it.
     fn lasting_error(&self) -> Option<&String> {
-        let needed = self.attempt.view.ring.ack_copies;
-        let is_lasting = self.takers.is_empty() || self.without_room.len() >= needed;
+        let ring = &self.attempt.view.ring;
+        let mut owners = ring.groups.iter().flat_map(|group| &group.owners);
+        let is_lasting = self.without_room.len() >= ring.ack_copies
+            && owners.any(|owner| self.without_room.contains_key(owner));
         self.without_room.values().next().filter(|_| is_lasting)
     }
 

@@ -26,6 +26,8 @@ fn each_protocol_accepts_zstd_within_the_limit_on_size() {
         assert_eq!(send("br", b"").status, 415);
     }
     assert!(get(node, "a", USAGE).to_string().contains("unsupported_format"));
+    assert_eq!(call(node, "a", "POST", write::RECEIVE).status, 404, "the port for queries");
+    assert_eq!(metric_values(&cluster, "granary_receive_requests_dropped_total{code=\"404"), [1.0]);
 }
 
 #[test]
