@@ -59,8 +59,8 @@ fn query_nodes_need_no_write_quorum_and_never_all_step_aside() {
     reader.roles = [Role::Query].into();
     state.members.insert(NodeId(4), reader);
     let live = [1, 2, 3, 4];
-    assert!(!lacks_replicas(&state, NodeId(4), &ids(&[]), &ids(&live)));
-    assert!(lacks_replicas(&state, NodeId(4), &ids(&[2, 3]), &ids(&live)));
+    assert!(!lacks_replicas(&state, NodeId(4), &ids(&[2, 3]), &ids(&live)));
+    assert!(lacks_replicas(&state, NodeId(4), &ids(&[1, 2, 3]), &ids(&live)));
     let lacking = Faults { lacks_replicas: true, ..Faults::default() };
     let health = health(&[(1, lacking.clone()), (4, lacking)], &live);
     assert_eq!(Health { state: Arc::new(state), ..health }.cut_off(), ids(&[1]));

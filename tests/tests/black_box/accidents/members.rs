@@ -41,7 +41,7 @@ fn a_new_cluster_is_ready_only_when_it_takes_all_commands() {
     for _ in 0..3 {
         let cluster = start_without_bucket(plan(3));
         let logs: String = cluster.nodes.iter().map(|node| node.log_text()).collect();
-        assert!(logs.contains("RaiseVersion"), "{logs}");
+        assert!(logs.contains("the cluster state moves to version"), "{logs}");
     }
 }
 

@@ -13,7 +13,7 @@ const STATUS: &str = "/api/v1/granary/status";
 fn files() -> [(&'static str, &'static str, String); 7] {
     let admin = digest_of("admin");
     let admin = format!(
-        "- {{username: admin, bearer_token_sha256: '{admin}', tenants: [a], permissions: [admin]}}"
+        "- {{username: admin, bearer_token_sha256: '{admin}', tenants: ['*'], permissions: [admin]}}"
     );
     [
         ("users", "http.config", format!("{USERS}{admin}")),

@@ -57,7 +57,10 @@ fn rejected_samples(protocol: usize, conflict_ms: i64) -> Vec<Case> {
     let mut all = vec![
         ("too_old", Samples { time_ms: 1_000, ..plain.clone() }),
         ("too_new", Samples { time_ms: now_ms() + DAY_MS, ..plain.clone() }),
-        ("conflict", Samples { time_ms: conflict_ms, value: 2.0, ..plain.clone() }),
+        (
+            "conflict",
+            Samples { time_ms: conflict_ms, value: 2.0 + protocol as f64, ..plain.clone() },
+        ),
         ("invalid_histogram", Samples { value: -1.0, is_histogram: true, ..plain.clone() }),
         ("invalid_labels", one(&[("no", "name")])),
         ("invalid_tenant", one(&[("__name__", "m"), ("team", "../a")])),
@@ -88,8 +91,9 @@ fn refused_requests(protocol: usize) -> Vec<Case> {
     let of_a = vec![(TENANT_HEADER, "a"), endpoint_of(protocol).1];
     vec![
         dropped("size_bytes_limit"),
-        dropped("series_limit"),
-        dropped("samples_limit"),
+        // Where a label can name tenants, these reject only the series of their own.
+        Case { alert: "GranarySamplesRejected", ..dropped("series_limit") },
+        Case { alert: "GranarySamplesRejected", ..dropped("samples_limit") },
         unsupported,
         Case { body: b"not a request".to_vec(), ..dropped("invalid_request") },
         Case { body: vec![b' '; 100_001], ..dropped("too_large") },
@@ -110,11 +114,17 @@ fn counters(node: &Node) -> Counters {
 
 /// Sends the request, and returns a test for promtool. Conflicts and retries are repeated there.
 fn promtool_test(node: &Node, protocol: usize, case: &Case) -> Value {
-    let before = counters(node);
     let target = ["POST", case.path];
-    let response = request(node.at.write, case.user, target, &case.headers, &case.body);
+    let (before, response) = wait_for(case.reason, LIMIT, || {
+        let before = counters(node);
+        match request(node.at.write, case.user, target, &case.headers, &case.body) {
+            // The node first gets its share of a limit on series.
+            Ok(it) if it.status == 503 && case.reason != "ingestion_rate" => Err(it.body),
+            response => Ok((before, response)),
+        }
+    });
     let name = format!("{} in protocol {protocol}: {response:?}", case.reason);
-    let is_repeated = case.reason == "conflict" || response.is_ok_and(|it| it.status == 503);
+    let is_repeated = ["conflict", "ingestion_rate"].contains(&case.reason);
     let mut input = vec![json!({"series": "granary_ready", "values": "1x20"})];
     let mut reasons = BTreeSet::new();
     for (series, after) in counters(node) {
