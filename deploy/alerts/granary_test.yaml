@@ -233,7 +233,10 @@ tests:
           granary_tenant_refusals_total{job="granary",tenant="d",kind="merged",reason="resources"}
         values: 0x5 1x54
     promql_expr_test:
-      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 14m}
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 6m}
+      - expr: count(ALERTS{alertstate="firing",tenant="a"})
+        eval_time: 7m
+        exp_samples: [{labels: '{}', value: 1}]
       - expr: ALERTS{alertstate="firing"}
         eval_time: 22m
         exp_samples:

@@ -8,7 +8,8 @@
 //! read. `reporting` tells the cluster of this node and its files.
 //!
 //! A runner follows its `schedule`, which begins with a `takeover`. It retries `deferred` rules in
-//! the background, and leaves the series of removed rules to `endings`.
+//! the background, and leaves the series of removed rules to `endings`. `waits` decides how long a
+//! query waits for late samples.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -42,6 +43,7 @@ mod schedule;
 mod source;
 pub(crate) mod status;
 mod takeover;
+mod waits;
 
 /// How long a node that stops tries to tell the cluster.
 const FAREWELL_MAX: Duration = Duration::from_secs(2);

@@ -42,6 +42,7 @@ enum Fault {
     Kill,
     Stop,
     Isolate,
+    /// Afterwards the sender of what is recorded takes as long again to catch up.
     KillAll,
     SlowDisk,
     FullDisk,
@@ -221,7 +222,8 @@ impl Run {
             }
             Fault::KillAll => {
                 self.alertmanagers.iter().for_each(|one| one.excuse(from_ms, until_ms));
-                return self.take_down(&hosts, length_ms);
+                self.take_down(&hosts, length_ms)?;
+                self.senders[0].slow_down_until(until_ms + length_ms);
             }
             Fault::Isolate => return self.isolate(host, length_ms),
             Fault::NoCallsOut => return self.block_calls(host, length_ms),

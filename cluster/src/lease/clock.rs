@@ -1,8 +1,8 @@
 //! Cluster time: the median of the voters' wall clocks. Between two middle clocks it runs on at its
 //! own pace, so one wrong clock of two moves nothing. It never goes back and runs at most at twice
 //! real speed. Only if all clocks that count agree on a later time for a minute, it jumps there:
-//! then the machines were suspended together. After the start of a cluster, which may have been
-//! from a slow clock, most of them are enough.
+//! then the machines were suspended together. A cluster may have started from a slow clock, so
+//! most of them are enough until a leader has seen most of them match its time.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -25,8 +25,10 @@ const OUTVOTING_MIN: usize = 3;
 pub struct ClusterClock {
     last: Option<(i64, Instant)>,
     is_running: bool,
-    /// Whether the time began at a clock, and most of three or more have not matched it yet.
-    is_unconfirmed: bool,
+    /// Whether most of three or more clocks have matched this time.
+    is_confirmed: bool,
+    /// Whether it began at a clock, which may be years behind, and not at another leader's time.
+    is_from_clock: bool,
     /// Since when enough clocks agree on a time that this clock cannot reach yet.
     agree_since: Option<Instant>,
 }
@@ -56,7 +58,7 @@ impl ClusterClock {
     ) -> Option<i64> {
         let (time, at) = match (self.last, middle(voters_ms)) {
             (None, middle) => {
-                self.is_unconfirmed = middle.is_some();
+                self.is_from_clock = middle.is_some();
                 (*middle?.start(), now)
             }
             (Some((last, _)), None) => (last, now),
@@ -91,13 +93,14 @@ impl ClusterClock {
     fn must_jump(&mut self, now: Instant, latest: i64, clocks_ms: &[i64]) -> bool {
         let count = clocks_ms.len();
         let matching = clocks_ms.iter().filter(|it| it.abs_diff(latest) <= AGREE_MS_MAX as u64);
-        self.is_unconfirmed &= count < OUTVOTING_MIN || 2 * matching.count() <= count;
-        let needed = if self.is_unconfirmed { count / 2 + 1 } else { count.max(1) };
+        self.is_confirmed |= count >= OUTVOTING_MIN && 2 * matching.count() > count;
+        let needed = if self.is_confirmed { count.max(1) } else { count / 2 + 1 };
+        let is_any_length = self.is_from_clock && !self.is_confirmed && count >= OUTVOTING_MIN;
         let agreed = clocks_ms.windows(needed).any(|most| {
             let [first, last] = [most[0], most[most.len() - 1]];
             first.abs_diff(last) <= AGREE_MS_MAX as u64
                 && first > latest
-                && last - latest <= JUMP_MS_MAX
+                && (last - latest <= JUMP_MS_MAX || is_any_length)
         });
         if !agreed {
             self.agree_since = None;
@@ -192,6 +195,26 @@ mod tests {
                 let time = clock.advance(start + Duration::from_secs(second as u64), &mut clocks);
                 assert_eq!(time > Some(LATER), jumps && second == 62, "{then:?} at {second} s");
             }
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_start_from_a_slow_clock_is_corrected_also_by_the_next_leader() {
+        // How far the first time is behind, and whether it comes from another leader.
+        for (behind_ms, is_followed, jumps) in
+            [(900_000, true, true), (9 * JUMP_MS_MAX, false, true), (9 * JUMP_MS_MAX, true, false)]
+        {
+            let start = Instant::now();
+            let mut clock = ClusterClock::default();
+            if is_followed {
+                clock.follow(0, start);
+            }
+            clock.advance(start, &mut [0, behind_ms]);
+            let times = (1..=62).map(|second| {
+                let mut clocks = [0, behind_ms, behind_ms].map(|ms| second * 1_000 + ms);
+                clock.advance(start + Duration::from_secs(second as u64), &mut clocks)
+            });
+            assert_eq!(times.max().flatten() > Some(behind_ms), jumps, "{behind_ms}");
         }
     }
 

@@ -46,13 +46,14 @@ groups:
             sending Prometheus for the reason.
           runbook_url: https://example.org/granary/runbooks#granarywritesrefused
 
-      # A sender that waits makes too few requests for GranaryWritesRefused.
+      # A sender that waits makes too few requests for GranaryWritesRefused. A Collector gives up
+      # after five minutes.
       - alert: GranaryTenantWritesRefused
         expr: |
           sum by (namespace, job, tenant, reason) (rate(granary_tenant_refusals_total{
             kind="retried", reason!~"not_ready|too_few_nodes|timeout|overloaded"
-          }[5m])) > 0
-        for: 15m
+          }[3m])) > 0
+        for: 6m
         labels: {severity: warning}
         annotations:
           summary: >-

@@ -18,8 +18,14 @@ const REWRITE_EVERY: Duration = Duration::from_secs(3_600);
 
 pub(super) struct BackupActor(pub Services);
 
+#[derive(Default)]
+pub(super) struct Progress {
+    is_owner: bool,
+    last: Option<Last>,
+}
+
 /// The last backup that this node wrote.
-pub(super) struct Last {
+struct Last {
     saved: Saved,
     /// The newest state that is known to need no other backup.
     covers: Arc<ClusterState>,
@@ -39,26 +45,26 @@ impl Last {
 
 impl Actor for BackupActor {
     type Msg = ();
-    type State = Option<Last>;
+    type State = Progress;
     type Arguments = ();
 
-    async fn pre_start(
-        &self,
-        myself: ActorRef<()>,
-        _: (),
-    ) -> Result<Option<Last>, ActorProcessingErr> {
+    async fn pre_start(&self, myself: ActorRef<()>, _: ()) -> Result<Progress, ActorProcessingErr> {
         myself.send_after(CHECK_EVERY, || ());
-        Ok(None)
+        Ok(Progress::default())
     }
 
     async fn handle(
         &self,
         myself: ActorRef<()>,
         _: (),
-        last: &mut Option<Last>,
+        progress: &mut Progress,
     ) -> Result<(), ActorProcessingErr> {
+        let is_owner = self.0.blocks.shipping().is_some_and(|it| it.listings().is_owner());
+        if !std::mem::replace(&mut progress.is_owner, is_owner) && is_owner {
+            tracing::info!("this node may now change the bucket");
+        }
         let mut pause = CHECK_EVERY;
-        let saved = save_if_due(&self.0, last).await;
+        let saved = save_if_due(&self.0, &mut progress.last).await;
         self.0.metrics.backup_failing.set(saved.is_err().into());
         if let Err(error) = saved {
             tracing::error!(%error, "the backup of the cluster's state was not written");

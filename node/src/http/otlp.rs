@@ -17,7 +17,8 @@ use crate::write::outcome::{WriteOutcome, rejection_text};
 use crate::write::recent_deltas::RecentDeltas;
 use crate::write::request::{short_name_of, shown};
 use crate::write::resources::{Fingerprint, RecentResources, unused_name};
-use crate::write::{Ingester, RequestBuilder, WriteError};
+use crate::write::split_metadata::SplitMetadata;
+use crate::write::{Ingester, RequestBuilder, SeriesWriter, WriteError};
 
 /// Mounts the paths.
 pub(crate) fn configure(config: &mut web::ServiceConfig) {
@@ -73,6 +74,7 @@ async fn write(
     let written = ingester.receive(&writer, length_of(request), payload, |builder, body| {
         let plain = is_zstd.then(|| builder.decompress_zstd(body)).transpose()?;
         let mut sink = BuilderSink {
+            metadata: builder.is_split().then(SplitMetadata::default),
             builder,
             recent: ingester.router.recent_deltas(),
             resources: ingester.router.recent_resources(),
@@ -84,6 +86,9 @@ async fn write(
             left_out: None,
         };
         let decoded = otlp::decode(plain.as_deref().unwrap_or(body), format, &settings, &mut sink);
+        if let Some(metadata) = sink.metadata {
+            metadata.add_to(sink.builder);
+        }
         let unnamed = sink.unnamed.map(|key| {
             let text = format!(
                 "no label tells this sender from others, whose samples would be mixed with its own: \
@@ -180,6 +185,8 @@ impl Exported {
 
 struct BuilderSink<'b, 'a> {
     builder: &'b mut RequestBuilder<'a>,
+    /// Only if series name their tenants.
+    metadata: Option<SplitMetadata>,
     recent: &'b RecentDeltas,
     resources: &'b RecentResources,
     /// The digest of a resource that shares its series, and the warning.
@@ -193,6 +200,21 @@ struct BuilderSink<'b, 'a> {
     /// The times at which the next samples include the deltas of earlier requests, ascending.
     totals_ms: Vec<i64>,
     left_out: Option<String>,
+}
+
+impl BuilderSink<'_, '_> {
+    #[inline]
+    fn write(
+        &mut self,
+        series: &[u8],
+        fill: impl FnOnce(&mut SeriesWriter<'_>),
+    ) -> Result<(), SinkError> {
+        self.builder.series_with(series, fill)?;
+        if let Some(metadata) = self.metadata.as_mut().filter(|_| self.builder.has_kept_last()) {
+            metadata.keep(series);
+        }
+        Ok(())
+    }
 }
 
 impl Sink for BuilderSink<'_, '_> {
@@ -213,15 +235,15 @@ impl Sink for BuilderSink<'_, '_> {
     }
 
     fn samples(&mut self, series: &[u8], samples: &[(Times, f64)]) -> Result<(), SinkError> {
-        let mut totals_ms = self.totals_ms.drain(..).peekable();
-        Ok(self.builder.series_with(series, |writer| {
+        let mut totals_ms = std::mem::take(&mut self.totals_ms).into_iter().peekable();
+        self.write(series, |writer| {
             for (times, value) in samples {
                 match totals_ms.next_if_eq(&times.time_ms) {
                     Some(time_ms) => writer.total(time_ms, *value),
                     None => writer.sample(*times, *value),
                 }
             }
-        })?)
+        })
     }
 
     fn histogram(
@@ -230,7 +252,7 @@ impl Sink for BuilderSink<'_, '_> {
         times: Times,
         histogram: &mut FlatHistogram,
     ) -> Result<(), SinkError> {
-        Ok(self.builder.series_with(series, |writer| writer.histogram(times, histogram))?)
+        self.write(series, |writer| writer.histogram(times, histogram))
     }
 
     fn exemplar(
@@ -244,7 +266,10 @@ impl Sink for BuilderSink<'_, '_> {
     }
 
     fn metadata(&mut self, family: &str, metric_type: MetricType, help: &str, unit: &str) {
-        self.builder.metadata(family, metric_type, help, unit);
+        match &mut self.metadata {
+            Some(metadata) => metadata.offer(family, metric_type, help, unit),
+            None => self.builder.metadata(family, metric_type, help, unit),
+        }
     }
 
     fn reject(&mut self, reason: &'static str, why: &dyn Fn() -> String) {
@@ -273,6 +298,15 @@ impl Sink for BuilderSink<'_, '_> {
         let fingerprint = Fingerprint::of(resource.iter());
         let digest = fingerprint.digest();
         let other = self.resources.record(id, start_ns, &fingerprint);
+        if other.as_ref().is_some_and(|other| other.is_twin) {
+            let text = format!(
+                "senders with equal resources share {}, so their samples are mixed and rates are \
+                 wrong: give each its own service.instance.id",
+                short_name_of(series)
+            );
+            self.merged.get_or_insert((digest, text));
+            return;
+        }
         let key = other.as_ref().and_then(|other| other.telling_key(resource.iter()));
         if key.is_none() && other.is_some_and(|other| other.has_same_start) {
             // That also explains its gauges, which have no start.
@@ -302,7 +336,11 @@ impl Sink for BuilderSink<'_, '_> {
         time_ms: i64,
         parts: &mut dyn Iterator<Item = (u64, f64)>,
     ) -> Option<f64> {
-        let total = self.recent.total(self.builder.id_of(series), time_ms, parts)?;
+        let stored = self.builder.stored_id_of(series)?;
+        // Equal points of series that relabeling merges are no retries of each other.
+        let origin = (self.builder.id_of(series).0 ^ stored.0) as u64;
+        let parts = parts.map(|(identity, value)| (identity ^ origin, value));
+        let total = self.recent.total(stored, time_ms, parts)?;
         self.totals_ms.push(time_ms);
         Some(total)
     }

@@ -41,12 +41,26 @@ pub(crate) struct Late {
 
 /// The samples that are worth a wait: those of late series, and those that a slower shard of
 /// their sender may still bring.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Awaited {
     /// When the last of them was due.
     pub due_ms: i64,
     /// Changes when any of the series moves forward.
     pub position: i64,
+}
+
+impl Awaited {
+    fn at(due_ms: i64) -> Awaited {
+        Awaited { due_ms, position: due_ms }
+    }
+
+    /// All of these together.
+    pub(crate) fn all(each: impl IntoIterator<Item = Option<Awaited>>) -> Option<Awaited> {
+        each.into_iter().flatten().reduce(|all, next| Awaited {
+            due_ms: all.due_ms.max(next.due_ms),
+            position: all.position.wrapping_add(next.position),
+        })
+    }
 }
 
 /// Series that lack a sample, although others of their last scrape or export have moved on.
@@ -75,9 +89,9 @@ pub(crate) struct Punctuality {
     /// All series that lack a sample, however far their senders are ahead.
     pub silent: Option<Awaited>,
     pub overtaken: Option<Overtaken>,
-    /// Whether a series lacks a sample that is due, and has later ones. Replicas are read at
-    /// different moments, so a read may see one request and miss the one before it.
-    pub has_gap: bool,
+    /// The series that lack a sample which is due, and have later ones. Some senders write out of
+    /// order, and a read may see one request and miss the one before it.
+    pub gaps: Option<Awaited>,
     /// Whether too few sources answered.
     pub is_partial: bool,
 }
@@ -103,7 +117,7 @@ pub(super) struct Evidence {
     senders: Senders,
     is_partial: bool,
     #[serde(default)]
-    has_gap: bool,
+    gaps: Option<Awaited>,
 }
 
 impl Punctuality {
@@ -131,7 +145,11 @@ impl Evidence {
         }
         let names = selected.dictionary.lock();
         each_series(plan, selected, time_ms, |labels, columns, end_ms| {
-            self.has_gap |= has_gap_at(columns, end_ms) && !own.contains(metric_of(labels, &names));
+            if let Some(due_ms) = gap_at(columns, end_ms)
+                && !own.contains(metric_of(labels, &names))
+            {
+                self.gaps = Awaited::all([self.gaps, Some(Awaited::at(due_ms))]);
+            }
             if let Some((last_ms, due_ms)) = last_and_due_ms(columns)
                 && due_ms <= end_ms
                 && !own.contains(metric_of(labels, &names))
@@ -167,7 +185,7 @@ impl Evidence {
     /// Adds what other pieces have shown.
     pub(super) fn merge(&mut self, other: Evidence) {
         self.is_partial |= other.is_partial;
-        self.has_gap |= other.has_gap;
+        self.gaps = Awaited::all([self.gaps, other.gaps]);
         self.senders.merge(other.senders);
         if let Some(labels) = &other.unnamed {
             keep_shared(&mut self.unnamed, labels.iter().map(|(name, value)| (&**name, &**value)));
@@ -195,7 +213,7 @@ impl Evidence {
 
     /// `wait_ms` is how far one shard of a sender's queue may be ahead of another.
     pub(super) fn punctuality(self, mut wait_ms: i64) -> Punctuality {
-        let Evidence { mut silent, unnamed, senders, is_partial, has_gap } = self;
+        let Evidence { mut silent, unnamed, senders, is_partial, gaps } = self;
         if journal::planted!("overtaken-series-has-ended") {
             wait_ms = 0;
         }
@@ -211,18 +229,14 @@ impl Evidence {
             awaited,
             silent: all,
             overtaken,
-            has_gap,
+            gaps,
             is_partial,
         }
     }
 }
 
 fn awaited_of<'s>(series: impl Iterator<Item = &'s Silent>) -> Option<Awaited> {
-    let each = series.map(|it| Awaited { due_ms: it.due_ms, position: it.due_ms });
-    each.reduce(|all, next| Awaited {
-        due_ms: all.due_ms.max(next.due_ms),
-        position: all.position.wrapping_add(next.position),
-    })
+    Awaited::all(series.map(|it| Some(Awaited::at(it.due_ms))))
 }
 
 fn overtaken_of(
@@ -262,15 +276,15 @@ impl Silent {
     }
 }
 
-/// Whether a whole sample is missing around `end_ms`, judging by the two before it.
-fn has_gap_at(columns: &Columns, end_ms: i64) -> bool {
-    let (until, after) =
-        columns.timestamps.split_at(columns.timestamps.partition_point(|ms| *ms <= end_ms));
-    let (Some([before_ms, last_ms]), Some(next_ms)) = (until.last_chunk(), after.first()) else {
-        return false;
-    };
+/// When a sample was due that is missing around `end_ms`, judging by the two before it.
+fn gap_at(columns: &Columns, end_ms: i64) -> Option<i64> {
+    let count = columns.timestamps.partition_point(|ms| *ms <= end_ms);
+    let (until, after) = columns.timestamps.split_at(count);
+    let ([before_ms, last_ms], next_ms) = (until.last_chunk()?, after.first()?);
+    let has_ended = columns.values.get(count - 2..count)?.iter().any(|value| is_stale(*value));
     let interval_ms = last_ms - before_ms;
-    last_ms + interval_ms <= end_ms && next_ms - last_ms > interval_ms + interval_ms / 2
+    let due_ms = last_ms + interval_ms;
+    (!has_ended && due_ms <= end_ms && *next_ms > due_ms + interval_ms / 2).then_some(due_ms)
 }
 
 /// Passes the labels of each series, its samples around the end of its selector, and that end.

@@ -136,7 +136,7 @@ impl Parsed {
     }
 }
 
-fn metrics_of(group: &Group) -> impl Iterator<Item = &str> {
+pub(super) fn metrics_of(group: &Group) -> impl Iterator<Item = &str> {
     group.rules.iter().flat_map(rules::Rule::metrics)
 }
 

@@ -12,7 +12,7 @@ use proto::labels::METRIC_NAME;
 use tokio::time::sleep;
 
 use super::Ruler;
-use super::definition::{Definition, Parsed};
+use super::definition::{Definition, Named, Parsed};
 use super::results::Results;
 use super::schedule::Patience;
 use super::source::{Obstacle, TenantSource, quoted};
@@ -77,7 +77,7 @@ impl Ruler {
             // Its first time after the change may still have had the old rules.
             let from_ms = ended_ms + successor.group.query_offset_ms + successor.interval_ms;
             if from_ms >= now_ms || source.last_finished(from_ms, now_ms).await?.is_none() {
-                return Err(Obstacle(format!("{:?} may continue the series", successor.key)));
+                return Err(Obstacle(format!("{} may continue the series", Named(&successor.key))));
             }
         }
         let source = TenantSource::new(self, &ending.definition, Patience::None);
@@ -101,7 +101,8 @@ impl Ruler {
         now_ms: i64,
     ) -> Result<(), Obstacle> {
         let time_ms = ending.data_ms().max(now_ms.saturating_sub(self.accept_age_ms / 2));
-        let mut results = Results::new(self, &ending.definition, time_ms);
+        // The group's next evaluator does not know these series.
+        let mut results = Results::new(self, &ending.definition, time_ms).unfenced();
         results.end(series);
         results.flush(|_| false).await
     }

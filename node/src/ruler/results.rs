@@ -21,6 +21,8 @@ pub(super) struct Results<'a> {
     ruler: &'a Ruler,
     definition: &'a Definition,
     time_ms: i64,
+    /// Whether only the group's evaluator may write them.
+    is_fenced: bool,
     pending: BTreeMap<Labels, Value>,
     /// They go last: a later rule may go on with a series that an earlier one has ended.
     ended: Vec<Labels>,
@@ -37,11 +39,17 @@ impl<'a> Results<'a> {
             ruler,
             definition,
             time_ms,
+            is_fenced: true,
             pending,
             ended: Vec::new(),
             rules: Vec::new(),
             errors,
         }
+    }
+
+    /// Lets this node write them also after the group has moved to another one.
+    pub(super) fn unfenced(self) -> Results<'a> {
+        Results { is_fenced: false, ..self }
     }
 
     pub(super) fn add(&mut self, rule: usize, samples: Vec<Sample>) {
@@ -156,7 +164,7 @@ impl<'a> Results<'a> {
     fn ingester(&self) -> Result<&'a Ingester, Obstacle> {
         let ingester = self.ruler.ingester.as_deref();
         ingester
-            .filter(|_| self.ruler.evaluates(&self.definition.key))
+            .filter(|_| !self.is_fenced || self.ruler.evaluates(&self.definition.key))
             .ok_or_else(Obstacle::no_lease)
     }
 }

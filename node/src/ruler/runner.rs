@@ -18,6 +18,7 @@ use super::endings::Ending;
 use super::results::Results;
 use super::schedule::{Due, Patience, Schedule, Step};
 use super::source::{Met, Obstacle, TenantSource};
+use super::waits::History;
 
 /// The newest definition of a group; `None` once it is removed.
 pub(super) type Orders = watch::Receiver<Option<Arc<Definition>>>;
@@ -27,6 +28,7 @@ pub(super) struct Runner<'r> {
     /// The state after the last finished time.
     pub finished: Evaluated,
     schedule: Schedule,
+    waits: History,
     /// The rules that the group has lost since then.
     dropped: Vec<Dropped>,
     /// Alerts that went on in memory while the group was blocked.
@@ -65,6 +67,7 @@ impl<'r> Runner<'r> {
             ruler,
             schedule: Schedule::new(ruler.timing(&definition), ruler.now_ms().unwrap_or(0)),
             finished: Evaluated::new(definition),
+            waits: History::default(),
             dropped: Vec::new(),
             provisional: None,
         };
@@ -153,6 +156,7 @@ impl<'r> Runner<'r> {
         let ruler = self.ruler;
         let definition = self.finished.definition.clone();
         let source = TenantSource::new(ruler, &definition, patience);
+        source.met.lock().history = self.waits;
         let mut results =
             Results::new(ruler, &definition, time_ms - definition.group.query_offset_ms);
         if planted!("finished-before-ack") {
@@ -167,7 +171,7 @@ impl<'r> Runner<'r> {
             }
             results.add(at, source.evaluate_or_defer(&mut next, at, time_ms).await?);
         }
-        let Met { late, waited_ms, waited, .. } = std::mem::take(&mut *source.met.lock());
+        let Met { late, waited_ms, waited, history, .. } = std::mem::take(&mut *source.met.lock());
         let lag_seconds = late.as_ref().map_or(0.0, |late| late.lag_ms.max(1) as f64 / 1000.0);
         next.time_ms = Some(time_ms);
         next.late = late;
@@ -183,6 +187,8 @@ impl<'r> Runner<'r> {
             ruler.board.show(&next);
         }
         self.schedule.adapt_delay(waited_ms.map(|until_ms| until_ms - time_ms));
+        self.waits = history;
+        self.waits.note_evaluation(definition.interval_ms);
         ruler.metrics.rule_wait_seconds.observe(waited.as_secs_f64());
         self.count(&next);
         self.finished = next;
@@ -280,6 +286,15 @@ impl<'r> Runner<'r> {
         if let Err(Obstacle(why)) = results.finish(time_ms, f64::from_bits(STALE_NAN_BITS)).await {
             let key = &definition.key;
             tracing::warn!(group = %Named(key), why, "the series of a removed group end only with the lookback");
+        }
+    }
+}
+
+impl Drop for Runner<'_> {
+    /// The group may move to another node between a change and the next evaluation.
+    fn drop(&mut self) {
+        if let Some(last_ms) = self.finished.time_ms {
+            self.end_dropped(last_ms + self.finished.definition.interval_ms);
         }
     }
 }

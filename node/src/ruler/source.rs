@@ -14,10 +14,11 @@ use tokio::time::{Instant, sleep};
 
 use super::Ruler;
 use super::board::Outcome;
-use super::definition::{Definition, FINISHED};
+use super::definition::{Definition, FINISHED, metrics_of};
 use super::schedule::Patience;
+use super::waits::{History, Wait};
 use crate::config::millis;
-use crate::read::late::{Awaited, Late, Overtaken, Punctuality};
+use crate::read::late::{Late, Overtaken, Punctuality};
 use crate::read::rule_queries::{Batch, Reply};
 use crate::read::{Budget, QuerierError, QueryOptions, ReadError, TenantScope};
 use crate::tenants::fair_budget::{FairBudget, Held};
@@ -84,6 +85,8 @@ pub(super) struct Met {
     /// Until when they waited.
     pub waited_ms: Option<i64>,
     pub waited: Duration,
+    /// It begins with that of the group's earlier evaluations.
+    pub history: History,
 }
 
 type Encode<T> = fn(QueryResult, &Budget) -> Result<T, String>;
@@ -298,44 +301,37 @@ impl<'a> TenantSource<'a> {
 
     /// Runs a query again and again, until its samples are there or overdue.
     async fn wait_for(&self, expr: &str, time_ms: i64) -> Result<(Answer, Punctuality), String> {
-        let mut position = None;
-        let mut moved_ms = None;
+        let mut wait = Wait::new(self.patience, time_ms);
         let mut waited_ms = 0;
         let mut has_seen_gap = false;
         let mut is_scraped = false;
+        // The replies after this one belong to the next rules.
+        let mut asked = self.ahead.lock().pop_front();
         loop {
-            let asked = self.ahead.lock().pop_front();
-            let mut found = match asked {
+            let mut found = match asked.take() {
                 Some(reply) => self.open(reply.found)?,
                 None => self.ask(expr, time_ms, self.options()).await?,
             };
             let now_ms = self.ruler.now_ms().ok_or_else(|| self.blocked(Obstacle::no_lease()))?;
-            if position.is_some() {
+            if waited_ms > 0 {
                 self.met.lock().waited_ms = Some(now_ms);
             }
             // A second read sees all that was acknowledged before the samples after the gap.
-            if found.1.has_gap && !std::mem::replace(&mut has_seen_gap, true) {
+            if found.1.gaps.is_some() && !std::mem::replace(&mut has_seen_gap, true) {
                 continue;
             }
             if is_scraped {
                 found.1.await_overtaken();
             }
-            // After an outage, one shard of a sender can be any distance ahead of another.
-            let is_recovering = matches!(self.patience, Patience::Backlog { since_ms: 1.., .. });
-            let awaited = if is_recovering { found.1.silent } else { found.1.awaited };
-            let left_ms = awaited.map_or(0, |awaited| {
-                if position.replace(awaited.position).is_some_and(|it| it != awaited.position) {
-                    moved_ms = Some(now_ms);
-                }
-                self.deadline_ms(awaited, moved_ms).saturating_sub(now_ms)
-            });
-            if left_ms <= 0 {
+            let wait_ms = self.wait_ms_for(found.1.late.as_ref());
+            let left_ms = wait.left_ms(&mut self.met.lock().history, &found.1, wait_ms, now_ms);
+            if left_ms == 0 {
                 let Some(overtaken) = &found.1.overtaken else { return Ok(found) };
                 if !self.was_scraped(overtaken).await? {
                     return Ok(found);
                 }
                 is_scraped = true;
-                position = None;
+                wait.forget_position();
                 continue;
             }
             drop(found);
@@ -374,24 +370,13 @@ impl<'a> TenantSource<'a> {
         Ok(!scrapes.await?.0.is_disjoint(&times_ms))
     }
 
-    /// Until when late series are waited for. `moved_ms` is when they last moved forward.
-    fn deadline_ms(&self, awaited: Awaited, moved_ms: Option<i64>) -> i64 {
-        let mut wait_ms = self.ruler.wait_ms(self.definition);
-        if planted!("rules-do-not-wait") {
-            wait_ms = 0;
-        }
-        if planted!("alerts-wait-without-end") {
-            wait_ms = i64::MAX;
-        }
-        let overdue_ms = awaited.due_ms.saturating_add(wait_ms);
-        match self.patience {
-            Patience::Usual => overdue_ms,
-            Patience::Backlog { since_ms, until_ms } => {
-                let stalled_ms = moved_ms.unwrap_or(since_ms).saturating_add(wait_ms);
-                overdue_ms.max(stalled_ms.min(until_ms))
-            }
-            Patience::None | Patience::Partial | Patience::WithoutBucket => i64::MIN,
-        }
+    /// The results of another group take twice as long, since that one may be waiting too.
+    fn wait_ms_for(&self, late: Option<&Late>) -> i64 {
+        let series = late.into_iter().flat_map(|late| &late.series);
+        let names = BTreeSet::from_iter(series.map(|(labels, _)| labels.metric_name()));
+        let mut recorded = self.definition.siblings.iter().flat_map(|group| metrics_of(group));
+        let is_recorded = !names.is_empty() && recorded.any(|name| names.contains(name));
+        self.ruler.wait_ms(self.definition).saturating_mul(if is_recorded { 2 } else { 1 })
     }
 }
 

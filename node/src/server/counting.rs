@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
-use actix_web::Error;
 use actix_web::body::MessageBody;
 use actix_web::dev::{ServiceRequest, ServiceResponse};
 use actix_web::http::Method;
+use actix_web::http::header::CONTENT_LENGTH;
 use actix_web::middleware::Next;
+use actix_web::{Error, HttpRequest};
 use proto::TenantName;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -78,6 +79,12 @@ pub(super) fn start_at_zero(metrics: &Metrics) {
     }
 }
 
+/// vmagent probes with an empty body, and OpenTelemetry's SDKs send all signals to one address.
+fn has_samples(request: &HttpRequest) -> bool {
+    request.headers().get(CONTENT_LENGTH).is_none_or(|length| length != "0")
+        && !["/v1/traces", "/v1/logs"].iter().any(|path| request.path().ends_with(path))
+}
+
 /// `tenant_header` is set on the port for writes.
 pub(super) async fn count<B: MessageBody>(
     metrics: Arc<Metrics>,
@@ -102,7 +109,7 @@ pub(super) async fn count<B: MessageBody>(
     let code = response.status().as_u16();
     // That includes writes to the port for queries.
     let is_dropped = handler == RECEIVE && response.status().is_client_error();
-    if is_dropped && !response.headers().contains_key(DURABLE) {
+    if is_dropped && !response.headers().contains_key(DURABLE) && has_samples(response.request()) {
         count.metrics.requests_dropped.get_or_create(&CodeLabels { code }).inc();
         let named = tenant_header.and_then(|name| response.request().headers().get(&*name));
         let tenant = named.and_then(|value| TenantName::new(value.to_str().ok()?).ok());

@@ -86,6 +86,11 @@ impl<'a> RequestBuilder<'a> {
         split.map(|split| std::mem::take(&mut split.others)).unwrap_or_default()
     }
 
+    /// Whether the series name their tenants, and this is the pass for one of those.
+    pub(crate) fn is_split(&self) -> bool {
+        self.relabeler.as_ref().is_some_and(|relabeler| relabeler.split.is_some())
+    }
+
     /// Forgets the metadata of a request that has no tenant of its own to keep it.
     pub(super) fn drop_metadata(&mut self) {
         self.metadata.clear();
@@ -130,6 +135,12 @@ impl<'a> RequestBuilder<'a> {
     /// The id of the tenant's series with these canonical labels.
     pub(crate) fn id_of(&self, labels: &[u8]) -> SeriesId {
         self.rules.hasher.id_of(labels)
+    }
+
+    /// The same after relabeling; `None` if this pass does not store the series.
+    pub(crate) fn stored_id_of(&mut self, labels: &[u8]) -> Option<SeriesId> {
+        let stored = self.relabeler.as_mut().map_or(Some(labels), |it| it.stored_labels(labels))?;
+        Some(self.rules.hasher.id_of(stored))
     }
 
     /// Adds timestamps and values of one series.
@@ -253,7 +264,7 @@ impl<'a> RequestBuilder<'a> {
 
     /// Counts samples that can never be accepted. `reason` is the key of a limit or a fixed word.
     pub fn reject(&mut self, reason: &'static str, count: u64, why: impl FnOnce() -> String) {
-        if self.relabeler.as_ref().is_none_or(|relabeler| relabeler.split.is_none()) {
+        if !self.is_split() {
             self.request.rejections.add_for(reason, count, why);
         } else if !self.is_later_pass() {
             self.request.rejections.add_of_any_tenant(reason, count, why);
@@ -267,7 +278,7 @@ impl<'a> RequestBuilder<'a> {
         // The body also has the series of other tenants.
         let own_max =
             if self.is_later_pass() { usize::MAX } else { self.rules.limits.request_bytes_max };
-        check_count("bytes decompressed", total, own_max, "size_bytes_limit")?;
+        self.check_body(own_max)?;
         let limit = self.ingester.decoded_bytes_max;
         if total > limit {
             return Err(WriteError::TooLarge(format!(
@@ -277,6 +288,10 @@ impl<'a> RequestBuilder<'a> {
         }
         self.decoded_bytes = self.decoded_bytes.saturating_add(bytes);
         self.hold(0)
+    }
+
+    pub(super) fn check_body(&self, bytes_max: usize) -> Result<(), WriteError> {
+        check_count("bytes decompressed", self.body_bytes, bytes_max, "size_bytes_limit")
     }
 
     /// Decompresses a body with zstd, and charges it. Later passes get that of the first one.

@@ -80,6 +80,20 @@ impl Relabeler {
 
     #[inline]
     pub(crate) fn fate_of(&mut self, entries: &[u8]) -> Fate<'_> {
+        self.decide(entries, true)
+    }
+
+    /// The labels that a series would be stored with in this pass.
+    pub(super) fn stored_labels<'l>(&'l mut self, entries: &'l [u8]) -> Option<&'l [u8]> {
+        match self.decide(entries, false) {
+            Fate::Same => Some(entries),
+            Fate::Changed(changed) => Some(changed),
+            Fate::Dropped | Fate::Foreign | Fate::Refused(_) => None,
+        }
+    }
+
+    #[inline]
+    fn decide(&mut self, entries: &[u8], notes_tenant: bool) -> Fate<'_> {
         let is_later_pass = self.is_later_pass();
         self.has_kept_last = false;
         let labels = &mut self.labels;
@@ -100,7 +114,8 @@ impl Relabeler {
             let is_own =
                 named == self.tenant.as_str().as_bytes() || named.is_empty() && !is_later_pass;
             if !is_own || split.lacks_tenant {
-                return split.add(named).map_or_else(Fate::Refused, |()| Fate::Foreign);
+                let noted = if notes_tenant { split.add(named) } else { Ok(()) };
+                return noted.map_or_else(Fate::Refused, |()| Fate::Foreign);
             }
             labels.set(split.label.as_bytes(), &[]);
         }

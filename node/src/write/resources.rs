@@ -50,15 +50,36 @@ struct Last {
     resource: Fingerprint,
     at: Instant,
     start_ns: u64,
-    /// The digest of a recent writer that has been replaced, and when that was.
-    earlier: Option<(u64, Instant)>,
+    resources: Turns,
+    /// Among writers with the same resource.
+    starts: Turns,
 }
 
-/// Another resource with which one takes turns to write to a series.
+/// A recent writer that has been replaced, and when that was. One is enough to notice any number of
+/// writers that take turns.
+#[derive(Clone, Copy, Default)]
+struct Turns(Option<(u64, Instant)>);
+
+impl Turns {
+    /// Whether `next` has written before. One that does not come back was replaced, as in a rollout.
+    fn is_back(&mut self, last: u64, next: u64, at: Instant) -> bool {
+        self.0.take_if(|(_, replaced)| at - *replaced >= MEETS_WITHIN);
+        if last == next {
+            return false;
+        }
+        let is_back = self.0.take_if(|(earlier, _)| *earlier == next).is_some();
+        self.0.get_or_insert((last, at));
+        is_back
+    }
+}
+
+/// Another sender with which one takes turns to write to a series.
 pub(crate) struct Other {
     resource: Fingerprint,
     /// Then they are one sender, to whose points gateways add their own hosts.
     pub has_same_start: bool,
+    /// Whether only their start times tell them apart.
+    pub is_twin: bool,
 }
 
 /// The resources of some series of all tenants.
@@ -77,22 +98,24 @@ impl RecentResources {
         let at = Instant::now();
         let last = current.remove(&series).or_else(|| previous.remove(&series));
         let last = last.filter(|last| at - last.at < MEETS_WITHIN);
-        // One is enough to notice any number of writers that take turns.
-        let mut earlier = last.as_ref().and_then(|last| last.earlier);
-        earlier.take_if(|(_, replaced)| at - *replaced >= MEETS_WITHIN);
-        let other = last.filter(|last| last.resource != *resource).and_then(|last| {
-            // A resource that does not come back has been replaced, as in a rollout.
-            let is_back = earlier.take_if(|(digest, _)| *digest == resource.digest()).is_some();
-            earlier.get_or_insert((last.resource.digest(), at));
+        let (mut resources, mut starts) =
+            last.as_ref().map(|last| (last.resources, last.starts)).unwrap_or_default();
+        let other = last.and_then(|last| {
+            let is_twin = last.resource == *resource;
+            let is_back = match is_twin {
+                true => start_ns != 0 && starts.is_back(last.start_ns, start_ns, at),
+                false => resources.is_back(last.resource.digest(), resource.digest(), at),
+            };
             // Hosts may boot in the same second, and some senders set no start.
             let has_same_start =
                 !start_ns.is_multiple_of(1_000_000_000) && last.start_ns == start_ns;
-            is_back.then_some(Other { resource: last.resource, has_same_start })
+            is_back.then_some(Other { resource: last.resource, has_same_start, is_twin })
         });
         if current.len() >= GENERATION_SERIES_MAX {
             *previous = std::mem::take(current);
         }
-        current.insert(series, Last { resource: resource.clone(), at, start_ns, earlier });
+        current
+            .insert(series, Last { resource: resource.clone(), at, start_ns, resources, starts });
         other
     }
 }
@@ -135,6 +158,16 @@ fn rank_of(key: &[u8]) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn equal_resources_are_told_apart_by_their_starts() {
+        for (starts, expected) in [([1, 2, 1], true), ([1, 2, 2], false), ([0, 2, 0], false)] {
+            let recent = RecentResources::default();
+            let resource = Fingerprint::of(std::iter::empty());
+            let [.., other] = starts.map(|start| recent.record(SeriesId(1), start, &resource));
+            assert_eq!(other.is_some_and(|other| other.is_twin), expected, "{starts:?}");
+        }
+    }
 
     #[tokio::test(start_paused = true)]
     async fn hosts_that_share_a_series_are_noticed_and_restarts_are_not() {

@@ -79,6 +79,7 @@ impl Ingester {
                 pass(builder, Some(writer.caller.clone()))?;
                 if writer.lacks_tenant {
                     builder.drop_metadata();
+                    builder.check_body(self.quota.limits().of(tenant).request_bytes_max)?;
                 }
                 let others = builder.take_other_tenants();
                 // Nobody listens only if this write is dropped too.

@@ -29,11 +29,18 @@ pub struct Sender {
     paused_until_ms: Cell<i64>,
     /// Until then the series with the ID 0 stays behind.
     stalled_until_ms: Cell<i64>,
+    /// Until then it sends its backlog at twice real speed.
+    slow_until_ms: Cell<i64>,
 }
 
 impl Sender {
     pub fn new(scrape: fn(i64) -> Scrape) -> Sender {
-        Sender { scrape, paused_until_ms: Cell::new(0), stalled_until_ms: Cell::new(0) }
+        let (paused_until_ms, stalled_until_ms, slow_until_ms) = Default::default();
+        Sender { scrape, paused_until_ms, stalled_until_ms, slow_until_ms }
+    }
+
+    pub fn slow_down_until(&self, time_ms: i64) {
+        self.slow_until_ms.set(time_ms);
     }
 
     pub fn stall_until(&self, time_ms: i64) {
@@ -79,6 +86,9 @@ impl Sender {
                     next_ms += SCRAPE_MS;
                     if !is_stalled {
                         next_of_shard_ms = next_ms;
+                    }
+                    if true_ms() < self.slow_until_ms.get() {
+                        sleep(Duration::from_millis(SCRAPE_MS.unsigned_abs() / 2)).await;
                     }
                 }
                 _ => sleep(Duration::from_millis(300)).await,

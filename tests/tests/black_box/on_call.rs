@@ -5,6 +5,7 @@ mod metrics;
 mod protocols;
 mod queries;
 mod relabeling;
+mod rules;
 mod senders;
 
 use std::time::Duration;

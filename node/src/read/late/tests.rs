@@ -78,7 +78,10 @@ fn a_gap_is_a_whole_missing_sample_around_the_end() {
     for (times_ms, expected) in table {
         let mut columns = Columns::default();
         columns.timestamps.extend(times_ms);
-        assert_eq!(has_gap_at(&columns, 100), expected, "{times_ms:?}");
+        columns.values.resize(times_ms.len(), 1.0);
+        assert_eq!(gap_at(&columns, 100), expected.then_some(90), "{times_ms:?}");
+        columns.values[1] = f64::from_bits(proto::STALE_NAN_BITS);
+        assert_eq!(gap_at(&columns, 100), None, "{times_ms:?}");
     }
 }
 

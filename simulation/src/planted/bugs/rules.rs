@@ -2,7 +2,7 @@
 
 use super::{Bug, bug};
 
-pub const BUGS: [Bug; 14] = [
+pub const BUGS: [Bug; 15] = [
     bug(
         "G76",
         "finished-before-ack",
@@ -100,5 +100,12 @@ pub const BUGS: [Bug; 14] = [
         "a node that hears the leader is ready, whether or not it can call anybody",
         &["I44"],
         "it gets requests and rules that it cannot complete",
+    ),
+    bug(
+        "G122",
+        "backlog-is-overtaken",
+        "after an outage, a group waits for its senders only during the first minute",
+        &["I27"],
+        "results lack the samples of a sender that is catching up",
     ),
 ];

@@ -255,12 +255,20 @@ fn blocks_of_a_deleted_tenant_that_come_back_wait_in_the_trash_and_can_be_kept()
 fn backups_go_on_after_a_rolling_restart() {
     let mut cluster = ClusterPlan::of(3).flag("--debug.heartbeat-period=1m").start();
     let folder = cluster.bucket().join("granary").join(cluster_id(&cluster.nodes[0]));
-    for at in 0..cluster.nodes.len() {
-        restart(&mut cluster.nodes[at]);
-        cluster.wait_ready();
+    let wait_owner = |node: &Node, starts: usize| {
+        // A node that took itself for a copy would wait for two minutes.
+        wait_for("the node to trust its disk", Duration::from_secs(90), || {
+            let count = node.log_text().matches("may now change the bucket").count();
+            if count >= starts { Ok(()) } else { Err(format!("{count} of {starts} starts")) }
+        });
+    };
+    cluster.nodes.iter().for_each(|node| wait_owner(node, 1));
+    for node in &mut cluster.nodes {
+        restart(node);
+        wait_owner(node, 2);
     }
+    cluster.wait_ready();
     add_alert(&cluster.nodes[0]);
-    // A leader that took itself for a copy would wait for two minutes.
     wait_for("the backup", Duration::from_secs(45), || {
         let text = fs::read_to_string(folder.join("backup.json")).map_err(|e| e.to_string())?;
         if text.contains("alerting") { Ok(()) } else { Err(text) }

@@ -1,7 +1,8 @@
 //! Each way to lose or hold up a sample fires a shipped alert, in each protocol. A node gets the
 //! request, and promtool evaluates the alerts on the change of its metrics.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::path::Path;
 use std::process::Command;
 
 use tests::parts::{program, repository};
@@ -20,6 +21,7 @@ const LIMITS: &str = "write:
     max_label_name_length: {max_label_name_length: 9}
     max_label_value_length: {max_label_value_length: 9}
     max_labels_size_bytes: {max_labels_size_bytes: 20}
+    max_native_histogram_buckets: {max_native_histogram_buckets: 1}
     size_bytes_limit: {request: {size_bytes_limit: 100}}
     series_limit: {request: {series_limit: 1}}
     samples_limit: {request: {samples_limit: 1}}
@@ -28,6 +30,7 @@ const LIMITS: &str = "write:
 type Counters = BTreeMap<String, f64>;
 
 /// One request, and the alert that it must fire.
+#[derive(Clone)]
 struct Case {
     reason: &'static str,
     alert: &'static str,
@@ -62,6 +65,10 @@ fn rejected_samples(protocol: usize, conflict_ms: i64) -> Vec<Case> {
             Samples { time_ms: conflict_ms, value: 2.0 + protocol as f64, ..plain.clone() },
         ),
         ("invalid_histogram", Samples { value: -1.0, is_histogram: true, ..plain.clone() }),
+        (
+            "max_native_histogram_buckets",
+            Samples { value: 2.0, is_histogram: true, ..plain.clone() },
+        ),
         ("invalid_labels", one(&[("no", "name")])),
         ("invalid_tenant", one(&[("__name__", "m"), ("team", "../a")])),
     ];
@@ -106,35 +113,45 @@ fn refused_requests(protocol: usize) -> Vec<Case> {
 
 fn counters(node: &Node) -> Counters {
     let page = call(node, "ops", "GET", "/metrics").body;
-    let names = ["granary_receive_samples", "granary_receive_requests", "granary_tenant_refusals"];
+    let names = [
+        "granary_http_requests_total",
+        "granary_receive_requests",
+        "granary_receive_samples",
+        "granary_tenant_refusals",
+    ];
     let lines = page.lines().filter(|line| names.iter().any(|name| line.starts_with(name)));
     let pairs = lines.map(|line| line.rsplit_once(' ').expect("a series and a value"));
     pairs.map(|(series, value)| (series.to_owned(), value.parse().expect("a number"))).collect()
 }
 
-/// Sends the request, and returns a test for promtool. Conflicts and retries are repeated there.
-fn promtool_test(node: &Node, protocol: usize, case: &Case) -> Value {
-    let target = ["POST", case.path];
-    let (before, response) = wait_for(case.reason, LIMIT, || {
+/// Sends requests until one is refused for its reason, and returns a test for promtool. Conflicts
+/// and retries are repeated there.
+fn promtool_test(node: &Node, mut next: impl FnMut() -> Case) -> Value {
+    let (case, before, after, response) = wait_for("the expected response", LIMIT, || {
+        let case = next();
         let before = counters(node);
-        match request(node.at.write, case.user, target, &case.headers, &case.body) {
-            // The node first gets its share of a limit on series.
-            Ok(it) if it.status == 503 && case.reason != "ingestion_rate" => Err(it.body),
-            response => Ok((before, response)),
+        let target = ["POST", case.path];
+        let response = request(node.at.write, case.user, target, &case.headers, &case.body)?;
+        let after = counters(node);
+        let reason = format!("reason=\"{}\"", case.reason);
+        let is_counted =
+            after.iter().any(|(it, n)| it.contains(&reason) && before.get(it) != Some(n));
+        // The node first gets its share of a limit on series.
+        let is_final = response.status != 503 || case.alert.ends_with("WritesRefused");
+        if is_final && (is_counted || ["accepted", "outage"].contains(&case.reason)) {
+            return Ok((case, before, after, response));
         }
+        Err(format!("{}: {response:?}", case.reason))
     });
-    let name = format!("{} in protocol {protocol}: {response:?}", case.reason);
-    let is_repeated = ["conflict", "ingestion_rate"].contains(&case.reason);
+    let name = format!("{} with {:?}: {response:?}", case.reason, case.headers);
+    let is_repeated = case.reason == "conflict" || case.alert.ends_with("WritesRefused");
     let mut input = vec![json!({"series": "granary_ready", "values": "1x20"})];
-    let mut reasons = BTreeSet::new();
-    for (series, after) in counters(node) {
+    for (series, after) in after {
         let was = before.get(&series).copied();
         let added = after - was.unwrap_or(0.0);
-        let reason = series.split("reason=\"").nth(1);
-        if added == 0.0 && reason.is_some() {
+        if added == 0.0 && series.contains("reason=") {
             continue;
         }
-        reasons.extend(reason.map(|rest| rest.replace("\"}", "")));
         let first = was.map_or("_".to_owned(), |was| was.to_string());
         let values = match is_repeated {
             true => format!("{first} {after}+{added}x19"),
@@ -142,8 +159,9 @@ fn promtool_test(node: &Node, protocol: usize, case: &Case) -> Value {
         };
         input.push(json!({"series": series, "values": values}));
     }
-    assert!(reasons.contains(case.reason) || case.alert.is_empty(), "{name}: {reasons:?}");
-    let firing = "group by (alertname) (ALERTS{alertstate='firing', severity='warning'})";
+    let severity = if case.reason == "outage" { "critical" } else { "warning" };
+    let firing =
+        format!("group by (alertname) (ALERTS{{alertstate='firing', severity='{severity}'}})");
     let labels = format!("{{alertname='{}'}}", case.alert);
     let expected = (!case.alert.is_empty()).then(|| json!({"labels": labels, "value": 1}));
     let check = json!({"expr": firing, "eval_time": "19m", "exp_samples": expected.as_slice()});
@@ -167,8 +185,58 @@ fn each_refusal_in_each_protocol_fires_an_alert_and_an_accepted_write_fires_none
         let mut cases = rejected_samples(protocol, first.time_ms);
         cases.extend(refused_requests(protocol));
         cases.push(case(protocol, "accepted", "", many(protocol).body(protocol)));
-        tests.extend(cases.iter().map(|case| promtool_test(node, protocol, case)));
+        tests.extend(cases.iter().map(|case| promtool_test(node, || case.clone())));
     }
+    judge(&promtool, &cluster, &tests);
+}
+
+#[test]
+fn refusals_that_take_a_fault_fire_an_alert_in_each_protocol() {
+    let Some(promtool) = program("promtool") else { return };
+    let mut cluster = start("write: {global: {max_tenants: 1}}", &[]);
+    let mut tests = Vec::new();
+    let mut refuse = |node: &Node, tenant, reason, alert| {
+        tests.extend((0..3).map(|protocol| {
+            let mut case = case(protocol, reason, alert, many(protocol).body(protocol));
+            case.headers[0].1 = tenant;
+            promtool_test(node, || case.clone())
+        }));
+    };
+    assert_eq!(send(&cluster.nodes[2], "a", "a", &many(9).series).status, 204);
+    refuse(&cluster.nodes[2], "b", "max_tenants", "GranaryTenantWritesRefused");
+    // The deletion waits for this node.
+    cluster.nodes[0].kill();
+    let login = format!("--http.config.file={}", cluster.folder().join("login.yml").display());
+    wait_for("the deletion to begin", LIMIT, || {
+        let output = cluster.nodes[2].ask(&["tenant", "delete", "a", "--yes", &login]);
+        output.status.success().then_some(()).ok_or(format!("{output:?}"))
+    });
+    refuse(&cluster.nodes[2], "a", "tenant_deleted", "GranaryTenantWritesRefused");
+    cluster.nodes[1].kill();
+    wait_for("the lease to end", LIMIT, || {
+        let status = call(&cluster.nodes[2], "ops", "GET", "/-/ready").status;
+        if status == 503 { Ok(()) } else { Err(status.to_string()) }
+    });
+    refuse(&cluster.nodes[2], "c", "outage", "GranaryWritesRefused");
+    judge(&promtool, &cluster, &tests);
+}
+
+#[test]
+fn a_full_head_fires_an_alert_in_each_protocol() {
+    let Some(promtool) = program("promtool") else { return };
+    let cluster = start_nodes(1, "write: {}", &["--head.bytes-max=16MiB"]);
+    let mut ids = 0..;
+    let mut next = |protocol| {
+        let series = ids.by_ref().take(1_000).map(|id: u64| format!("{id:01000}"));
+        let series =
+            Vec::from_iter(series.map(|id| write::labels(&[("__name__", "m"), ("n", &id)])));
+        case(protocol, "head_full", "GranarySamplesRejected", Samples::now(&series).body(protocol))
+    };
+    let tests = [0, 1, OTLP].map(|protocol| promtool_test(&cluster.nodes[0], || next(protocol)));
+    judge(&promtool, &cluster, &tests);
+}
+
+fn judge(promtool: &Path, cluster: &Cluster, tests: &[Value]) {
     let rules = [repository().join("deploy/alerts/granary.yaml")];
     let file = cluster.folder().join("tests.json");
     std::fs::write(&file, json!({"rule_files": rules, "tests": tests}).to_string()).unwrap();

@@ -136,6 +136,22 @@ fn rules_over_an_exploding_metric_leave_room_for_a_rollout() {
 }
 
 #[test]
+fn an_explosion_in_a_name_that_rules_write_leaves_room_for_a_rollout() {
+    let cluster = start_nodes(1, LIMITS, &[]);
+    let node = &cluster.nodes[0];
+    assert_eq!(send(node, "a", "a", &healthy(0..205)).status, 204);
+    let rules = [json!({"alert": "Watchdog", "expr": "vector(1)"})];
+    add_group(node, "a", &json!({"name": "g", "interval": "5s", "rules": rules}));
+    wait_for("an evaluation", LIMIT, || stored(node, "a", "ALERTS").pop().ok_or_else(String::new));
+    let alert = |id: u32| write::labels(&[("__name__", "ALERTS"), ("value", &id.to_string())]);
+    for batch in Vec::from_iter((0..2_000).map(alert)).chunks(50) {
+        send(node, "a", "a", batch);
+    }
+    let rollout = send(node, "a", "a", &healthy(205..215));
+    assert_eq!(rollout.status, 204, "{}", rollout.body);
+}
+
+#[test]
 fn a_stopped_node_does_not_make_the_others_reject_series_below_the_limit() {
     let mut cluster = start("write: {default: {max_global_series_per_metric: 1000}}", &[]);
     assert_eq!(send(&cluster.nodes[0], "a", "a", &exploding(0..800)).status, 204);

@@ -17,7 +17,7 @@ pub(super) struct Samples {
     pub series: Vec<Labels>,
     pub time_ms: i64,
     pub value: f64,
-    /// Makes them histograms with one observation in a bucket, and `value` as their count.
+    /// Makes them histograms with one observation in each of two buckets, and `value` as their count.
     pub is_histogram: bool,
 }
 
@@ -41,7 +41,11 @@ impl Samples {
     }
 
     fn histogram(&self) -> FlatHistogram {
-        FlatHistogram { count: self.value, positive: vec![(1, 1.0)], ..FlatHistogram::default() }
+        FlatHistogram {
+            count: self.value,
+            positive: vec![(0, 1.0), (1, 1.0)],
+            ..FlatHistogram::default()
+        }
     }
 
     fn version_1(&self) -> Vec<u8> {
@@ -80,7 +84,7 @@ impl Samples {
                 return json!({"name": labels.metric_name(), "gauge": {"dataPoints": [point]}});
             }
             point["count"] = (self.value as u64).into();
-            point["positive"] = json!({"bucketCounts": [1]});
+            point["positive"] = json!({"offset": -1, "bucketCounts": [1, 1]});
             let histogram = json!({"aggregationTemporality": 2, "dataPoints": [point]});
             json!({"name": labels.metric_name(), "exponentialHistogram": histogram})
         });

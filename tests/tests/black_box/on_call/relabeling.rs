@@ -9,7 +9,7 @@ use tests::exporter::Exporter;
 use tests::parts::program;
 use tests::prometheus::Prometheus;
 
-use super::protocols::{JSON, VERSION_2, send_by};
+use super::protocols::{JSON, VERSION_2, attribute, send_by};
 use super::*;
 
 /// Every action, and the corners of their templates.
@@ -126,7 +126,8 @@ fn of_team(team: &str) -> Labels {
 #[test]
 fn a_tenant_that_finds_no_room_or_has_no_header_holds_up_no_other() {
     let flags = ["--receive.split-tenant-label-name=team"];
-    let cluster = start("write: {global: {max_tenants: 2}}", &flags);
+    let limits = "write: {global: {max_tenants: 2}, default: {request: {size_bytes_limit: 90000}}}";
+    let cluster = start(limits, &flags);
     let node = &cluster.nodes[0];
     // Enough series that each node gets some of both tenants.
     let series = ["a", "b"].into_iter().flat_map(|team| {
@@ -140,6 +141,8 @@ fn a_tenant_that_finds_no_room_or_has_no_header_holds_up_no_other() {
     let body = write::body(&[(of_team(""), vec![(now_ms(), 1.0)])]);
     let unnamed = post(node, "ab", write::RECEIVE, &[], &body);
     assert!(unnamed.status == 400 && unnamed.body.contains("names its tenant"), "{unnamed:?}");
+    let body = write::body(&vec![(of_team("a"), vec![(now_ms(), 1.0)]); 3_000]);
+    assert_eq!(post(node, "ab", write::RECEIVE, &[], &body).status, 413);
 
     let teams = (0..1_001).map(|team| of_team(&team.to_string())).chain([of_team("b")]);
     let response = send(node, "ops", "a", &Vec::from_iter(teams));
@@ -147,6 +150,45 @@ fn a_tenant_that_finds_no_room_or_has_no_header_holds_up_no_other() {
     assert_eq!(["a", "b"].map(|user| stored(node, user, "m").len()), [40, 41]);
     let rejected = metric_values(&cluster, "granary_receive_samples_rejected_total");
     assert_eq!(rejected.iter().sum::<f64>(), 1_002.0);
+}
+
+/// A request with a delta at one time for each name, value and set of attributes.
+fn deltas(time_ms: i64, all: &[(&str, u64, Value)]) -> Vec<u8> {
+    let metrics = all.iter().map(|(name, value, attributes)| {
+        let time = time_ms * 1_000_000 + 1;
+        let point = json!({"timeUnixNano": time, "asInt": value, "attributes": attributes});
+        let sum = json!({"aggregationTemporality": 1, "isMonotonic": true, "dataPoints": [point]});
+        json!({"name": name, "description": "Some help.", "sum": sum})
+    });
+    let scopes = [json!({"metrics": Vec::from_iter(metrics)})];
+    json!({"resourceMetrics": [{"scopeMetrics": scopes}]}).to_string().into()
+}
+
+#[test]
+fn merged_deltas_add_up_and_metadata_follows_its_series() {
+    let limits = "write: {default: {metric_relabel_configs: [{action: labeldrop, regex: user}]}}";
+    let cluster = start_nodes(1, limits, &["--receive.split-tenant-label-name=team"]);
+    let node = &cluster.nodes[0];
+    let of = |team, user| json!([attribute("team", team), attribute("user", user)]);
+    let time_ms = now_ms();
+    let first = [
+        ("logins_total", 1, of("a", "x")),
+        ("logins_total", 1, of("a", "y")),
+        ("logins_total", 5, of("a", "z")),
+        ("secrets_total", 1, of("b", "x")),
+    ];
+    let second = [("logins_total", 1, of("a", "w"))];
+    for points in [&first[..], &second, &first] {
+        let body = deltas(time_ms, points);
+        let response = post(node, "ab", "/v1/metrics", &[JSON, (TENANT_HEADER, "a")], &body);
+        assert_eq!((response.status, &*response.body), (200, "{}"));
+    }
+    let sum = query::answer(instant(node, "a", "sum_over_time(logins_total[5m])"));
+    assert_eq!(sum.expect("a response").series()[0].points[0].1, "8");
+    for (user, own) in [("a", "logins_total"), ("b", "secrets_total")] {
+        let metadata = get(node, user, "/api/v1/metadata");
+        assert_eq!(Vec::from_iter(metadata["data"].as_object().unwrap().keys()), [own]);
+    }
 }
 
 #[test]

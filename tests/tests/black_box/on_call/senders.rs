@@ -26,7 +26,12 @@ fn each_protocol_accepts_zstd_within_the_limit_on_size() {
         assert_eq!(send("br", b"").status, 415);
     }
     assert!(get(node, "a", USAGE).to_string().contains("unsupported_format"));
-    assert_eq!(call(node, "a", "POST", write::RECEIVE).status, 404, "the port for queries");
+    let misdirected = request(node.at.http, "a", ["POST", write::RECEIVE], &[], b"samples");
+    assert_eq!(misdirected.unwrap().status, 404, "the port for queries");
+    // These have no samples to lose.
+    assert_eq!(post(node, "a", "/v1/traces", &[JSON], b"{}").status, 404);
+    assert_eq!(post(node, "a", write::RECEIVE, &[], b"").status, 400);
+    assert_eq!(metric_values(&cluster, "granary_receive_requests_dropped_total{code=\"400"), [0.0]);
     assert_eq!(metric_values(&cluster, "granary_receive_requests_dropped_total{code=\"404"), [1.0]);
 }
 

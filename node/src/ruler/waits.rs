@@ -1,0 +1,99 @@
+//! Decides how long a query of a rule waits for samples that are due. Pure.
+//!
+//! Nothing tells a series that has ended without a stale marker from one whose sender is slow. So
+//! a group waits while its series move forward, and bounds the time that it waits in vain.
+
+use journal::planted;
+
+use super::schedule::Patience;
+use crate::read::late::{Awaited, Punctuality};
+
+#[cfg(test)]
+mod tests;
+
+/// What the earlier waits of a group have shown. Times are in milliseconds.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct History {
+    /// When awaited series last moved forward.
+    moved_ms: i64,
+    /// The samples that were due up to this time were awaited in vain.
+    abandoned_ms: i64,
+    /// The time that this took, less what the group has made up for since.
+    lost_ms: i64,
+}
+
+impl History {
+    /// A group may lose half of each interval, so that it always catches up.
+    pub(super) fn note_evaluation(&mut self, interval_ms: i64) {
+        self.lost_ms = (self.lost_ms - interval_ms / 2).max(0);
+    }
+}
+
+/// The wait of one query.
+pub(super) struct Wait {
+    patience: Patience,
+    /// The evaluation time.
+    time_ms: i64,
+    began_ms: Option<i64>,
+    position: Option<i64>,
+}
+
+impl Wait {
+    pub(super) fn new(patience: Patience, time_ms: i64) -> Wait {
+        Wait { patience, time_ms, began_ms: None, position: None }
+    }
+
+    /// Other series are awaited from now on, which is no progress.
+    pub(super) fn forget_position(&mut self) {
+        self.position = None;
+    }
+
+    /// How much longer to wait after a look at the series. `wait_ms` is the time for one sample.
+    pub(super) fn left_ms(
+        &mut self,
+        history: &mut History,
+        found: &Punctuality,
+        wait_ms: i64,
+        now_ms: i64,
+    ) -> i64 {
+        let began_ms = *self.began_ms.get_or_insert(now_ms);
+        let awaited = self.awaited(found);
+        let position = awaited.map(|awaited| awaited.position);
+        if std::mem::replace(&mut self.position, position).is_some_and(|it| Some(it) != position) {
+            history.moved_ms = now_ms;
+        }
+        let Some(awaited) = awaited.filter(|_| !planted!("rules-do-not-wait")) else { return 0 };
+        let wait_ms = if planted!("alerts-wait-without-end") { i64::MAX } else { wait_ms };
+        let mut deadline_ms = awaited.due_ms.saturating_add(wait_ms);
+        let new = found.awaited.filter(|late| late.due_ms > history.abandoned_ms);
+        if let Patience::Backlog { since_ms, until_ms } = self.patience {
+            let mut stalled_ms = since_ms.max(history.moved_ms).saturating_add(wait_ms);
+            // Far behind, all samples are overdue at first sight, also those of a sender that is
+            // catching up.
+            let is_behind = since_ms > 0 || (began_ms - self.time_ms) / 2 > wait_ms;
+            if new.is_some() && is_behind {
+                stalled_ms = stalled_ms.max(began_ms.saturating_add(wait_ms - history.lost_ms));
+            }
+            if planted!("backlog-is-overtaken") {
+                stalled_ms = since_ms.saturating_add(wait_ms);
+            }
+            deadline_ms = deadline_ms.max(stalled_ms.min(until_ms));
+        }
+        let left_ms = deadline_ms.saturating_sub(now_ms).max(0);
+        if let Some(late) = new.filter(|_| left_ms == 0) {
+            history.abandoned_ms = late.due_ms;
+            history.lost_ms = (history.lost_ms + now_ms - began_ms).min(wait_ms);
+        }
+        left_ms
+    }
+
+    fn awaited(&self, found: &Punctuality) -> Option<Awaited> {
+        match self.patience {
+            Patience::Usual => found.awaited,
+            Patience::Backlog { since_ms: 0, .. } => Awaited::all([found.awaited, found.gaps]),
+            // After an outage, one shard of a sender can be any distance ahead of another.
+            Patience::Backlog { .. } => Awaited::all([found.silent, found.gaps]),
+            Patience::None | Patience::Partial | Patience::WithoutBucket => None,
+        }
+    }
+}

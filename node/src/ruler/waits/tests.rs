@@ -1,0 +1,70 @@
+//! A group with an interval of 10 s catches up after an outage from 1000 s to 1600 s.
+
+use super::*;
+
+const RECOVERING: Patience = Patience::Backlog { since_ms: 1_600_000, until_ms: i64::MAX };
+
+fn late(due: i64) -> Punctuality {
+    let awaited = Some(Awaited { due_ms: due * 1000, position: due });
+    Punctuality { awaited, silent: awaited, ..Punctuality::default() }
+}
+
+/// `look` gets an evaluation time and the present, and returns what is missing. Returns the times
+/// that were evaluated without all samples, and when the group was on time again.
+fn catch_up(patience: Patience, look: impl Fn(i64, i64) -> Option<Punctuality>) -> (Vec<i64>, i64) {
+    let mut history = History::default();
+    let (mut time, mut now) = (1_010, 1_600);
+    let mut incomplete = Vec::new();
+    while time <= now {
+        let mut wait = Wait::new(patience, time * 1000);
+        let mut left_ms = |now: i64| {
+            wait.left_ms(&mut history, &look(time, now).unwrap_or_default(), 60_000, now * 1000)
+        };
+        while left_ms(now) > 0 {
+            now += 1;
+        }
+        incomplete.extend(look(time, now).map(|_| time));
+        history.note_evaluation(10_000);
+        time += 10;
+        assert!(now < 5_000, "it never catches up");
+    }
+    (incomplete, now)
+}
+
+/// The newest sample of a sender that sends its backlog at three times real speed.
+fn sent(now: i64) -> i64 {
+    (1_000 + 3 * (now - 1_600)).min(now) / 10 * 10
+}
+
+#[test]
+fn a_group_never_overtakes_a_sender_that_is_catching_up() {
+    // Cluster time can also jump, and then the group knows of no outage.
+    for patience in [RECOVERING, Patience::Backlog { since_ms: 0, until_ms: i64::MAX }] {
+        let look = |time, now| (sent(now) < time).then(|| late(sent(now) + 10));
+        assert_eq!(catch_up(patience, look), (vec![], 1_897));
+    }
+}
+
+#[test]
+fn a_series_that_has_ended_does_not_use_up_the_wait_for_others() {
+    let (incomplete, _) = catch_up(RECOVERING, |time, now| match sent(now) < time {
+        true => Some(late(sent(now) + 10)),
+        false => (time <= 1_100).then(|| late(1_005)),
+    });
+    assert_eq!(incomplete.last(), Some(&1_100));
+}
+
+#[test]
+fn a_backlog_that_comes_out_of_order_is_awaited() {
+    let look = |time: i64, now: i64| {
+        let gaps = late(time).awaited;
+        (sent(now) < time).then(|| Punctuality { gaps, ..Punctuality::default() })
+    };
+    assert_eq!(catch_up(RECOVERING, look), (vec![], 1_897));
+}
+
+#[test]
+fn a_group_catches_up_although_series_keep_ending() {
+    let (_, on_time) = catch_up(RECOVERING, |time, _| (time < 1_600).then(|| late(time)));
+    assert!(on_time <= 1_600 + 60 + 300, "{on_time}");
+}
