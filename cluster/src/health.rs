@@ -76,6 +76,10 @@ impl Reports {
         self.broken.keys().copied().collect()
     }
 
+    pub(crate) fn full_disks(&self) -> BTreeSet<NodeId> {
+        self.reported.iter().filter(|(_, it)| it.shortages.disk).map(|(id, _)| *id).collect()
+    }
+
     pub(crate) fn own(&self, lease: &Lease) -> Faults {
         Faults {
             unreachable: self.broken.keys().copied().take(REPORTED_LINKS_MAX).collect(),
@@ -115,6 +119,7 @@ pub(crate) fn lacks_replicas(
     own: NodeId,
     unreachable: &BTreeSet<NodeId>,
     live: &BTreeSet<NodeId>,
+    full_disks: &BTreeSet<NodeId>,
 ) -> bool {
     let reached = live - unreachable;
     let receives = matches!(service_of(state, own), Service::Hashring(_));
@@ -122,7 +127,8 @@ pub(crate) fn lacks_replicas(
         let [with_all, with_reached] = [live, &reached].map(|up| {
             let missing = state.replicas(ring).map(|(id, _)| id).filter(|id| !up.contains(id));
             let can_read = state.read_domains().count(missing) < ring.read_copies() as usize;
-            let writable = state.write_domains(ring).count(&state.writable(ring) & up);
+            let writable =
+                state.write_domains(ring).count(&state.writable(ring) & &(up - full_disks));
             (can_read, receives && writable >= ring.write_copies() as usize)
         });
         with_all != with_reached
@@ -203,10 +209,18 @@ impl Health {
         self.broken.keys().map(|id| self.state.name_of(*id)).collect()
     }
 
+    fn skewed_clocks(&self) -> usize {
+        self.faults.values().filter(|faults| faults.clock_offset_ms != 0).count()
+    }
+
+    /// Whether more than half of the clocks contradict cluster time.
+    pub fn is_time_wrong(&self) -> bool {
+        self.live.as_ref().is_some_and(|live| 2 * self.skewed_clocks() > live.len())
+    }
+
     /// Why cluster time may be wrong: at least half of the clocks contradict it.
     pub fn why_time_is_uncertain(&self) -> Option<String> {
-        let live = self.live.as_ref()?.len();
-        let skewed = self.faults.values().filter(|faults| faults.clock_offset_ms != 0).count();
+        let (skewed, live) = (self.skewed_clocks(), self.live.as_ref()?.len());
         (skewed > 0 && 2 * skewed >= live).then(|| {
             format!(
                 "cluster time may be wrong, because {skewed} of {live} clocks are more than 30 s \

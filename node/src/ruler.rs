@@ -135,10 +135,10 @@ impl Ruler {
         let _ = timeout(FAREWELL_MAX, self.withdraw()).await;
     }
 
-    /// Cluster time; `None` without a lease.
+    /// Cluster time; `None` without a lease, and while rules would run at a wrong time.
     fn now_ms(&self) -> Option<i64> {
         let lease = self.cluster.lease();
-        lease.cluster_time_ms().filter(|_| lease.valid())
+        lease.cluster_time_ms().filter(|_| lease.valid() && !self.cluster.health().is_time_wrong())
     }
 
     fn tenant_label(&self) -> &str {

@@ -23,6 +23,7 @@ mod settings;
 mod target;
 mod translate;
 mod value;
+mod witnesses;
 
 use proto::histogram::FlatHistogram;
 use proto::{MetricType, Times};
@@ -100,8 +101,8 @@ pub trait Sink {
     /// Records that something other than a point was left out.
     fn warn(&mut self, _what: &dyn Fn() -> String) {}
 
-    /// Tells which resource has written the last point and since when it counts, for the first few
-    /// metrics of each resource. The sink can then notice that two resources share their series.
+    /// Tells which resource has written a series and since when it counts, for a few series of each
+    /// resource. The sink can then notice that two resources share their series.
     fn note_resource(&mut self, _series: &[u8], _start_ns: u64, _resource: ResourceAttributes<'_>) {
     }
 

@@ -12,13 +12,12 @@ use crate::messages::{Attribute, Metric, Resource, Scope, repeated};
 use crate::series::{Output, PointWriter};
 use crate::target::TargetAttributes;
 use crate::value::{check_length, put_value};
+use crate::witnesses::Witnesses;
 use crate::{Counts, Error, ResourceAttributes, Settings, Sink};
 
 const TARGET_INFO: &str = "target_info";
 /// Half of PromQL's lookback, so that every point of a resource finds a sample of `target_info`.
 const TARGET_INFO_INTERVAL_MS: usize = 150_000;
-/// Metrics of a resource for which the sink hears of it.
-const NOTED_METRICS_MAX: usize = 4;
 /// The attributes that `job` and `instance` are made of.
 const IDENTIFYING: [&[u8]; 3] = [b"service.namespace", b"service.name", b"service.instance.id"];
 
@@ -34,7 +33,7 @@ pub(crate) fn request(
         context: Context::default(),
         target: TargetAttributes::default(),
         accepted_ms: None,
-        to_note: None,
+        witnesses: Witnesses::default(),
         points: 0,
     };
     walk.request(message).map_err(|stop| match stop {
@@ -53,8 +52,7 @@ struct Walk<'a, 's> {
     target: TargetAttributes<'a>,
     /// First and last time of the current resource's accepted points.
     accepted_ms: Option<RangeInclusive<i64>>,
-    /// The current resource, and for how many more metrics the sink hears of it.
-    to_note: Option<(Resource<'a>, usize)>,
+    witnesses: Witnesses,
     points: u64,
 }
 
@@ -73,7 +71,6 @@ impl<'a> Walk<'a, '_> {
         let of_resource = unless_broken(self.context.set_resource(resource, self.settings))?;
         let resource_hash =
             repeated(message, "ResourceMetrics", 1).map_while(Result::ok).fold(0, mix);
-        self.to_note = Some((resource, NOTED_METRICS_MAX));
         for scope_metrics in repeated(message, "ResourceMetrics", 2) {
             let scope_metrics = scope_metrics?;
             let scope = repeated(scope_metrics, "ScopeMetrics", 1).map_while(Result::ok);
@@ -88,6 +85,9 @@ impl<'a> Walk<'a, '_> {
                 self.out.stream.hash = mix(scope_hash, metric.name);
                 self.metric(&metric, of_resource.as_ref().or(of_scope.as_ref()))?;
             }
+        }
+        for (series, start_ns) in self.witnesses.take() {
+            self.out.sink.note_resource(&series, start_ns, ResourceAttributes(resource));
         }
         let Some(times_ms) = self.accepted_ms.take() else { return Ok(()) };
         match unless_broken(self.set_target_info(resource))? {
@@ -112,29 +112,19 @@ impl<'a> Walk<'a, '_> {
                 self.reject(metric.name, defect);
             } else if let Some(defect) = unless_broken(self.writer.read(point, self.settings))? {
                 self.reject(metric.name, &defect);
-            } else if self.write_point()? && !std::mem::replace(&mut is_any_accepted, true) {
-                self.note_resource();
+            } else if self.write_point()? {
+                is_any_accepted = true;
+                // The deltas of several resources add up correctly.
+                if !self.writer.family.is_delta {
+                    let start_ns = self.writer.point.scalars.start_ns;
+                    self.witnesses.offer(self.writer.plain_series(), start_ns);
+                }
             }
         }
         if is_any_accepted {
             self.writer.family.write_metadata(metric.description, self.out.sink);
         }
         Ok(())
-    }
-
-    fn note_resource(&mut self) {
-        // The deltas of several resources add up correctly.
-        if let Some((resource, left @ 1..)) = &mut self.to_note
-            && !self.writer.family.is_delta
-        {
-            *left -= 1;
-            let start_ns = self.writer.point.scalars.start_ns;
-            self.out.sink.note_resource(
-                self.writer.plain_series(),
-                start_ns,
-                ResourceAttributes(*resource),
-            );
-        }
     }
 
     fn write_point(&mut self) -> Result<bool, Stop> {

@@ -31,10 +31,17 @@ fn a_node_lacks_replicas_if_its_links_make_the_difference() {
         (3, &[2], &[1, 2, 3], true),
     ];
     for (copies, unreachable, live, expected) in table {
-        let found =
-            lacks_replicas(&state_with_copies(copies), NodeId(1), &ids(unreachable), &ids(live));
+        let found = lacks_replicas(
+            &state_with_copies(copies),
+            NodeId(1),
+            &ids(unreachable),
+            &ids(live),
+            &ids(&[]),
+        );
         assert_eq!(found, expected, "{copies} copies, {unreachable:?} of {live:?}");
     }
+    let [unreachable, live, full_disks] = [&[2][..], &[1, 2, 3], &[3]].map(ids);
+    assert!(lacks_replicas(&state_with_copies(2), NodeId(1), &unreachable, &live, &full_disks));
 }
 
 #[test]
@@ -53,14 +60,21 @@ fn at_most_half_of_the_nodes_step_aside() {
 }
 
 #[test]
+fn the_time_is_wrong_only_if_most_clocks_contradict_it() {
+    let skewed = || Faults { clock_offset_ms: 60_000, ..Faults::default() };
+    assert!(!health(&[(1, skewed())], &[1, 2]).is_time_wrong());
+    assert!(health(&[(1, skewed()), (2, skewed())], &[1, 2, 3]).is_time_wrong());
+}
+
+#[test]
 fn query_nodes_need_no_write_quorum_and_never_all_step_aside() {
     let mut state = state_with_copies(3);
     let mut reader = state.members[&NodeId(1)].clone();
     reader.roles = [Role::Query].into();
     state.members.insert(NodeId(4), reader);
     let live = [1, 2, 3, 4];
-    assert!(!lacks_replicas(&state, NodeId(4), &ids(&[2, 3]), &ids(&live)));
-    assert!(lacks_replicas(&state, NodeId(4), &ids(&[1, 2, 3]), &ids(&live)));
+    assert!(!lacks_replicas(&state, NodeId(4), &ids(&[2, 3]), &ids(&live), &ids(&[])));
+    assert!(lacks_replicas(&state, NodeId(4), &ids(&[1, 2, 3]), &ids(&live), &ids(&[])));
     let lacking = Faults { lacks_replicas: true, ..Faults::default() };
     let health = health(&[(1, lacking.clone()), (4, lacking)], &live);
     assert_eq!(Health { state: Arc::new(state), ..health }.cut_off(), ids(&[1]));

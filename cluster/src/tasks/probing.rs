@@ -60,8 +60,9 @@ async fn probe(membership: &Membership, node: NodeId) -> Result<(), String> {
 fn publish(membership: &Membership, broken: BTreeMap<NodeId, String>) {
     let state = membership.raft.state();
     let unreachable = broken.keys().copied().collect();
+    let (live, full_disks) = (membership.lease.live(), membership.reports.lock().full_disks());
     let lacks_replicas =
-        lacks_replicas(&state, membership.node_id(), &unreachable, &membership.lease.live());
+        lacks_replicas(&state, membership.node_id(), &unreachable, &live, &full_disks);
     let before = membership.reports.lock().set_links(broken.clone(), lacks_replicas);
     for (node, error) in broken.iter().filter(|(node, _)| !before.contains_key(node)) {
         tracing::warn!(%node, error, "this node cannot reach {}", state.name_of(*node));

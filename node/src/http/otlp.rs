@@ -291,7 +291,7 @@ impl Sink for BuilderSink<'_, '_> {
     }
 
     fn note_resource(&mut self, series: &[u8], start_ns: u64, resource: ResourceAttributes<'_>) {
-        if !self.builder.has_kept_last() {
+        if self.builder.stored_id_of(series).is_none() {
             return;
         }
         let id = self.builder.id_of(series);

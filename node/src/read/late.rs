@@ -276,15 +276,17 @@ impl Silent {
     }
 }
 
-/// When a sample was due that is missing around `end_ms`, judging by the two before it.
+/// When the last sample was due that is missing shortly before `end_ms` although a later one is
+/// there, judging by the two before it.
 fn gap_at(columns: &Columns, end_ms: i64) -> Option<i64> {
-    let count = columns.timestamps.partition_point(|ms| *ms <= end_ms);
-    let (until, after) = columns.timestamps.split_at(count);
-    let ([before_ms, last_ms], next_ms) = (until.last_chunk()?, after.first()?);
-    let has_ended = columns.values.get(count - 2..count)?.iter().any(|value| is_stale(*value));
-    let interval_ms = last_ms - before_ms;
-    let due_ms = last_ms + interval_ms;
-    (!has_ended && due_ms <= end_ms && *next_ms > due_ms + interval_ms / 2).then_some(due_ms)
+    let each = columns.timestamps.array_windows().zip(columns.values.array_windows()).rev();
+    let mut recent = each.take_while(|([_, _, next_ms], _)| *next_ms > end_ms - STALL_MS_MAX);
+    recent.find_map(|([before_ms, last_ms, next_ms], [before, last, _])| {
+        let interval_ms = last_ms - before_ms;
+        let due_ms = last_ms + interval_ms;
+        let is_missing = due_ms <= end_ms && *next_ms > due_ms + interval_ms / 2;
+        (is_missing && !is_stale(*before) && !is_stale(*last)).then_some(due_ms)
+    })
 }
 
 /// Passes the labels of each series, its samples around the end of its selector, and that end.

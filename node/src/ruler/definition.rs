@@ -53,6 +53,7 @@ impl Ruler {
             is_urgent,
             wait_ms: self.wait_ms(definition),
             alert_wait_ms: millis(self.config.alert_wait),
+            record_wait_ms: millis(self.config.record_wait),
             backlog_wait_ms: millis(self.config.backlog_wait),
             accept_age_ms: self.accept_age_ms,
         }

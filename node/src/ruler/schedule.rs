@@ -23,6 +23,7 @@ pub(super) struct Timing {
     /// How long it waits for a sample that is due.
     pub wait_ms: i64,
     pub alert_wait_ms: i64,
+    pub record_wait_ms: i64,
     pub backlog_wait_ms: i64,
     pub accept_age_ms: i64,
 }
@@ -54,8 +55,8 @@ pub(super) enum Patience {
     /// It waits until the samples are overdue.
     Usual,
     /// It also waits from `since_ms` on, and on as long as late series move forward; but not beyond
-    /// `until_ms`.
-    Backlog { since_ms: i64, until_ms: i64 },
+    /// `until_ms`. A sender that is behind gets `backoff_ms` more to retry.
+    Backlog { since_ms: i64, until_ms: i64, backoff_ms: i64 },
     /// It does not wait.
     None,
     /// It also accepts a result that lacks nodes or the bucket.
@@ -121,11 +122,14 @@ pub(super) struct Schedule {
     phase: Phase,
     /// How long after its time the next evaluation begins, since its data is expected then.
     delay_ms: i64,
+    /// The last time that was finished before the current outage.
+    calm_ms: i64,
 }
 
 impl Schedule {
     pub(super) fn new(timing: Timing, now_ms: i64) -> Schedule {
-        Schedule { timing, phase: Phase::TakingOver { since_ms: now_ms }, delay_ms: 0 }
+        let phase = Phase::TakingOver { since_ms: now_ms };
+        Schedule { timing, phase, delay_ms: 0, calm_ms: now_ms }
     }
 
     /// The first time that is not finished; `None` until the takeover.
@@ -187,17 +191,25 @@ impl Schedule {
             (None, true) => Patience::Usual,
             (Some(since_ms), true) => {
                 let until_ms = since_ms.saturating_add(self.timing.backlog_wait_ms);
-                Patience::Backlog { since_ms, until_ms }
+                // Senders double their pauses, so the last one is about as long as the outage.
+                let pause_ms = (since_ms - self.calm_ms).min(self.timing.record_wait_ms);
+                let backoff_ms = (pause_ms - self.timing.wait_ms).max(0);
+                Patience::Backlog { since_ms, until_ms, backoff_ms }
             }
-            (since_ms, false) => {
-                Patience::Backlog { since_ms: since_ms.unwrap_or(0), until_ms: i64::MAX }
-            }
+            (since_ms, false) => Patience::Backlog {
+                since_ms: since_ms.unwrap_or(0),
+                until_ms: i64::MAX,
+                backoff_ms: 0,
+            },
         }
     }
 
     /// All times up to `time_ms` are finished, here or by the former evaluator.
     pub(super) fn finished(&mut self, time_ms: i64) {
         let next_ms = self.timing.time_after(time_ms);
+        if self.next_ms().is_none() || self.recovering_ms().is_none() {
+            self.calm_ms = time_ms;
+        }
         self.phase = match self.recovering_ms() {
             Some(since_ms) => Phase::CatchingUp { next_ms, since_ms },
             None => Phase::OnTime { next_ms },

@@ -66,8 +66,10 @@ impl Wait {
         let wait_ms = if planted!("alerts-wait-without-end") { i64::MAX } else { wait_ms };
         let mut deadline_ms = awaited.due_ms.saturating_add(wait_ms);
         let new = found.awaited.filter(|late| late.due_ms > history.abandoned_ms);
-        if let Patience::Backlog { since_ms, until_ms } = self.patience {
-            let mut stalled_ms = since_ms.max(history.moved_ms).saturating_add(wait_ms);
+        if let Patience::Backlog { since_ms, until_ms, backoff_ms } = self.patience {
+            let is_due = found.awaited.is_some() || found.gaps.is_some();
+            let retried_ms = since_ms + if is_due { backoff_ms } else { 0 };
+            let mut stalled_ms = retried_ms.max(history.moved_ms).saturating_add(wait_ms);
             // Far behind, all samples are overdue at first sight, also those of a sender that is
             // catching up.
             let is_behind = since_ms > 0 || (began_ms - self.time_ms) / 2 > wait_ms;

@@ -12,10 +12,10 @@ use proto::remote_write::raw_labels;
 use proto::{KeyedMap, SeriesId};
 use tokio::time::Instant;
 
-/// Series in one generation. Two generations take at most about 20 MB.
+/// Series in one generation. Two generations take at most about 30 MB.
 const GENERATION_SERIES_MAX: usize = 20_000;
-/// Most attributes of a resource that are compared.
-const ATTRIBUTES_MAX: usize = 48;
+/// Most attributes of a resource that are compared: the default limit of the SDKs.
+const ATTRIBUTES_MAX: usize = 128;
 /// Samples that are further apart do not meet in a query's lookback.
 const MEETS_WITHIN: Duration = Duration::from_secs(300);
 /// The attributes that are worth promoting, the best first.
@@ -24,13 +24,13 @@ const NAMING: [&[u8]; 5] =
 
 /// The hashes of a resource's attributes, sorted.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Fingerprint(Arc<[u64]>);
+pub(crate) struct Fingerprint(Arc<[u32]>);
 
 type Attribute<'a> = (&'a [u8], &'a [u8]);
 
-fn hash_of(attribute: Attribute<'_>) -> u64 {
+fn hash_of(attribute: Attribute<'_>) -> u32 {
     let (key, value) = attribute;
-    SeriesId::of(value, SeriesId::of(key, 0).0 as u64).0 as u64
+    SeriesId::of(value, SeriesId::of(key, 0).0 as u64).0 as u32
 }
 
 impl Fingerprint {
@@ -41,7 +41,7 @@ impl Fingerprint {
     }
 
     pub(crate) fn digest(&self) -> u64 {
-        self.0.iter().fold(0, |all, hash| all.wrapping_add(*hash))
+        self.0.iter().copied().map(u64::from).sum()
     }
 }
 

@@ -67,9 +67,10 @@ async fn a_stalled_shard_is_awaited_as_long_as_its_group_waits() {
 }
 
 #[test]
-fn a_gap_is_a_whole_missing_sample_around_the_end() {
-    let table: [(&[i64], bool); 5] = [
+fn a_gap_is_a_whole_missing_sample_before_the_end() {
+    let table: [(&[i64], bool); 6] = [
         (&[70, 80, 120], true),
+        (&[70, 80, 96, 106], true),
         (&[80, 90, 101], false),
         (&[85, 95, 130], false),
         (&[70, 80], false),

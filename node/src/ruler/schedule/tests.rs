@@ -8,6 +8,7 @@ const ALERTS: Timing = Timing {
     is_urgent: true,
     wait_ms: 10_000,
     alert_wait_ms: 10_000,
+    record_wait_ms: 60_000,
     backlog_wait_ms: 60_000,
     accept_age_ms: 600_000,
 };
@@ -109,9 +110,13 @@ fn an_evaluation_begins_shortly_before_its_data_is_expected() {
 
 #[test]
 fn a_group_that_catches_up_waits_for_the_backlog_of_senders() {
-    for (timing, until_ms) in [(ALERTS, 1_060_000), (RECORDS, i64::MAX)] {
-        let patience = play(timing, "1000 900 => take over").patience();
-        assert_eq!(patience, Patience::Backlog { since_ms: 1_000_000, until_ms });
+    for (timing, finished, until_ms, backoff_ms) in [
+        (ALERTS, 900, 1_060_000, 50_000),
+        (ALERTS, 980, 1_060_000, 10_000),
+        (RECORDS, 900, i64::MAX, 0),
+    ] {
+        let patience = play(timing, &format!("1000 {finished} => take over")).patience();
+        assert_eq!(patience, Patience::Backlog { since_ms: 1_000_000, until_ms, backoff_ms });
     }
     let on_time = play(ALERTS, "1000 1000 => take over; 1000 => show, sleep 10");
     assert_eq!(on_time.patience(), Patience::Usual);

@@ -2,7 +2,8 @@
 
 use super::*;
 
-const RECOVERING: Patience = Patience::Backlog { since_ms: 1_600_000, until_ms: i64::MAX };
+const RECOVERING: Patience =
+    Patience::Backlog { since_ms: 1_600_000, until_ms: i64::MAX, backoff_ms: 0 };
 
 fn late(due: i64) -> Punctuality {
     let awaited = Some(Awaited { due_ms: due * 1000, position: due });
@@ -39,7 +40,9 @@ fn sent(now: i64) -> i64 {
 #[test]
 fn a_group_never_overtakes_a_sender_that_is_catching_up() {
     // Cluster time can also jump, and then the group knows of no outage.
-    for patience in [RECOVERING, Patience::Backlog { since_ms: 0, until_ms: i64::MAX }] {
+    for patience in
+        [RECOVERING, Patience::Backlog { since_ms: 0, until_ms: i64::MAX, backoff_ms: 0 }]
+    {
         let look = |time, now| (sent(now) < time).then(|| late(sent(now) + 10));
         assert_eq!(catch_up(patience, look), (vec![], 1_897));
     }

@@ -33,7 +33,7 @@
 {{- $units := dict "" 1 "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12
   "Ki" 1024 "Mi" 1048576 "Gi" 1073741824 "Ti" 1099511627776 "m" 0.001 -}}
 {{- $text := kindIs "string" . | ternary . (toJson .) -}}
-{{ mulf (regexFind "^[0-9.]+" $text) (get $units (regexFind "[A-Za-z]*$" $text)) | int64 }}
+{{ mulf (regexFind "^[0-9.]+([eE][+-]?[0-9]+)?" $text) (get $units (regexFind "[A-Za-z]*$" $text)) | int64 }}
 {{- end -}}
 
 {{/* What users of Thanos' charts write. */}}
