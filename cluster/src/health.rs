@@ -220,7 +220,8 @@ impl Health {
 
     /// Why cluster time may be wrong: at least half of the clocks contradict it.
     pub fn why_time_is_uncertain(&self) -> Option<String> {
-        let (skewed, live) = (self.skewed_clocks(), self.live.as_ref()?.len());
+        let live = self.live.as_ref()?.len();
+        let skewed = self.skewed_clocks();
         (skewed > 0 && 2 * skewed >= live).then(|| {
             format!(
                 "cluster time may be wrong, because {skewed} of {live} clocks are more than 30 s \

@@ -60,7 +60,8 @@ async fn probe(membership: &Membership, node: NodeId) -> Result<(), String> {
 fn publish(membership: &Membership, broken: BTreeMap<NodeId, String>) {
     let state = membership.raft.state();
     let unreachable = broken.keys().copied().collect();
-    let (live, full_disks) = (membership.lease.live(), membership.reports.lock().full_disks());
+    let live = membership.lease.live();
+    let full_disks = membership.reports.lock().full_disks();
     let lacks_replicas =
         lacks_replicas(&state, membership.node_id(), &unreachable, &live, &full_disks);
     let before = membership.reports.lock().set_links(broken.clone(), lacks_replicas);

@@ -61,7 +61,7 @@ struct Last {
 struct Turns(Option<(u64, Instant)>);
 
 impl Turns {
-    /// Whether `next` has written before. One that does not come back was replaced, as in a rollout.
+    /// Whether `next` has written before. In a rollout, the old writers do not come back.
     fn is_back(&mut self, last: u64, next: u64, at: Instant) -> bool {
         self.0.take_if(|(_, replaced)| at - *replaced >= MEETS_WITHIN);
         if last == next {

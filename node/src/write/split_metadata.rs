@@ -1,4 +1,4 @@
-//! Gives each tenant of a split OTLP request only the metadata of the metrics that it has series of.
+//! Gives each tenant of a split OTLP request only the metadata of its own metrics.
 
 use std::collections::BTreeMap;
 

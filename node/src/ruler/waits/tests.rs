@@ -14,7 +14,8 @@ fn late(due: i64) -> Punctuality {
 /// that were evaluated without all samples, and when the group was on time again.
 fn catch_up(patience: Patience, look: impl Fn(i64, i64) -> Option<Punctuality>) -> (Vec<i64>, i64) {
     let mut history = History::default();
-    let (mut time, mut now) = (1_010, 1_600);
+    let mut time = 1_010;
+    let mut now = 1_600;
     let mut incomplete = Vec::new();
     while time <= now {
         let mut wait = Wait::new(patience, time * 1000);

@@ -17,7 +17,7 @@ pub(super) struct Samples {
     pub series: Vec<Labels>,
     pub time_ms: i64,
     pub value: f64,
-    /// Makes them histograms with one observation in each of two buckets, and `value` as their count.
+    /// Makes them histograms with two buckets of one observation, and `value` as their count.
     pub is_histogram: bool,
 }
 
