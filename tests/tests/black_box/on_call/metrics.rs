@@ -139,7 +139,7 @@ fn rules_over_an_exploding_metric_leave_room_for_a_rollout() {
 fn an_explosion_in_a_name_that_rules_write_leaves_room_for_a_rollout() {
     let cluster = start_nodes(1, LIMITS, &[]);
     let node = &cluster.nodes[0];
-    assert_eq!(send(node, "a", "a", &healthy(0..205)).status, 204);
+    assert_eq!(send(node, "a", "a", &healthy(0..410)).status, 204);
     let rules = [json!({"alert": "Watchdog", "expr": "vector(1)"})];
     add_group(node, "a", &json!({"name": "g", "interval": "5s", "rules": rules}));
     wait_for("an evaluation", LIMIT, || stored(node, "a", "ALERTS").pop().ok_or_else(String::new));
@@ -147,7 +147,7 @@ fn an_explosion_in_a_name_that_rules_write_leaves_room_for_a_rollout() {
     for batch in Vec::from_iter((0..2_000).map(alert)).chunks(50) {
         send(node, "a", "a", batch);
     }
-    let rollout = send(node, "a", "a", &healthy(205..215));
+    let rollout = send(node, "a", "a", &healthy(410..420));
     assert_eq!(rollout.status, 204, "{}", rollout.body);
 }
 
