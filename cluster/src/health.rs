@@ -209,19 +209,22 @@ impl Health {
         self.broken.keys().map(|id| self.state.name_of(*id)).collect()
     }
 
-    fn skewed_clocks(&self) -> usize {
-        self.faults.values().filter(|faults| faults.clock_offset_ms != 0).count()
-    }
-
-    /// Whether more than half of the clocks contradict cluster time.
-    pub fn is_time_wrong(&self) -> bool {
-        self.live.as_ref().is_some_and(|live| 2 * self.skewed_clocks() > live.len())
+    /// Whether most clocks, and most of those of the voters, are off cluster time in one direction.
+    /// Cluster time then follows them.
+    pub fn is_time_wrong(&self, voters: &BTreeSet<NodeId>) -> bool {
+        let Some(live) = &self.live else { return false };
+        [-1, 1].into_iter().any(|side| {
+            let off = self.faults.iter().filter(|(_, it)| it.clock_offset_ms.signum() == side);
+            let off = BTreeSet::from_iter(off.map(|(id, _)| *id));
+            2 * off.len() > live.len()
+                && 2 * off.intersection(voters).count() > live.intersection(voters).count()
+        })
     }
 
     /// Why cluster time may be wrong: at least half of the clocks contradict it.
     pub fn why_time_is_uncertain(&self) -> Option<String> {
         let live = self.live.as_ref()?.len();
-        let skewed = self.skewed_clocks();
+        let skewed = self.faults.values().filter(|faults| faults.clock_offset_ms != 0).count();
         (skewed > 0 && 2 * skewed >= live).then(|| {
             format!(
                 "cluster time may be wrong, because {skewed} of {live} clocks are more than 30 s \

@@ -54,7 +54,7 @@ groups:
         expr: |
           sum by (namespace, job, tenant, reason) (rate(granary_tenant_refusals_total{
             kind="retried", reason!~"not_ready|too_few_nodes|timeout|overloaded"
-          }[3m])) > 0
+          }[3m])) * 60 > 0.9
         for: 6m
         labels: {severity: warning}
         annotations:

@@ -235,7 +235,7 @@ tests:
     promql_expr_test:
       - {expr: 'ALERTS{alertstate="firing"}', eval_time: 6m}
       - expr: count(ALERTS{alertstate="firing",tenant="a"})
-        eval_time: 7m
+        eval_time: 9m
         exp_samples: [{labels: '{}', value: 1}]
       - expr: ALERTS{alertstate="firing"}
         eval_time: 22m

@@ -138,7 +138,8 @@ impl Ruler {
     /// Cluster time; `None` without a lease, and while rules would run at a wrong time.
     fn now_ms(&self) -> Option<i64> {
         let lease = self.cluster.lease();
-        lease.cluster_time_ms().filter(|_| lease.valid() && !self.cluster.health().is_time_wrong())
+        let is_wrong = self.cluster.health().is_time_wrong(&self.cluster.voters());
+        lease.cluster_time_ms().filter(|_| lease.valid() && !is_wrong)
     }
 
     fn tenant_label(&self) -> &str {

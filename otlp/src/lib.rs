@@ -101,6 +101,11 @@ pub trait Sink {
     /// Records that something other than a point was left out.
     fn warn(&mut self, _what: &dyn Fn() -> String) {}
 
+    /// Whether the sink stores the last series that it got.
+    fn has_kept_last(&self) -> bool {
+        true
+    }
+
     /// Tells which resource has written a series and since when it counts, for a few series of each
     /// resource. The sink can then notice that two resources share their series.
     fn note_resource(&mut self, _series: &[u8], _start_ns: u64, _resource: ResourceAttributes<'_>) {

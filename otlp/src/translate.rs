@@ -104,6 +104,7 @@ impl<'a> Walk<'a, '_> {
             return Ok(());
         }
         let own = self.writer.family.set(metric, self.settings).err();
+        let name_hash = mix(0, metric.name);
         let mut is_any_accepted = false;
         for point in points {
             let point = point?;
@@ -115,9 +116,9 @@ impl<'a> Walk<'a, '_> {
             } else if self.write_point()? {
                 is_any_accepted = true;
                 // The deltas of several resources add up correctly.
-                if !self.writer.family.is_delta {
+                if !self.writer.family.is_delta && self.out.sink.has_kept_last() {
                     let start_ns = self.writer.point.scalars.start_ns;
-                    self.witnesses.offer(self.writer.plain_series(), start_ns);
+                    self.witnesses.offer(name_hash, start_ns, || self.writer.plain_series());
                 }
             }
         }

@@ -1,14 +1,16 @@
 //! Picks a few series of a resource by which the sink can notice that other resources share them.
 //!
-//! Senders list their points in any order, so the choice goes by hash.
+//! Senders list their points in any order, so the choice goes by hash: first the metrics, then one
+//! series of each.
 
-use proto::SeriesId;
+use crate::deltas::mix;
 
-const WITNESSES_MAX: usize = 4;
+const WITNESSES_MAX: usize = 6;
 
 struct Witness {
-    /// Series with a start come first, because it tells senders apart.
+    /// Of the metric. Those with a start come first, because it tells senders apart.
     rank: (bool, u64),
+    hash: u64,
     start_ns: u64,
     series: Vec<u8>,
 }
@@ -20,17 +22,32 @@ pub(crate) struct Witnesses {
 }
 
 impl Witnesses {
+    /// `metric` is a hash of the name. `series` is called only if that metric is chosen.
     #[inline]
-    pub(crate) fn offer(&mut self, series: &[u8], start_ns: u64) {
-        let rank = (start_ns == 0, SeriesId::of(series, 0).0 as u64);
-        let Err(at @ ..WITNESSES_MAX) = self.chosen.binary_search_by_key(&rank, |it| it.rank)
-        else {
+    pub(crate) fn offer<'s>(
+        &mut self,
+        metric: u64,
+        start_ns: u64,
+        series: impl FnOnce() -> &'s [u8],
+    ) {
+        let rank = (start_ns == 0, metric);
+        let found = self.chosen.binary_search_by_key(&rank, |witness| witness.rank);
+        let (Ok(at) | Err(at)) = found;
+        if at == WITNESSES_MAX {
             return;
-        };
-        let replaced = (self.chosen.len() == WITNESSES_MAX).then(|| self.chosen.pop()).flatten();
-        let mut buffer = replaced.map(|witness| witness.series).unwrap_or_default();
-        series.clone_into(&mut buffer);
-        self.chosen.insert(at, Witness { rank, start_ns, series: buffer });
+        }
+        if found.is_err() {
+            self.chosen.truncate(WITNESSES_MAX - 1);
+            self.chosen.insert(at, Witness { rank, hash: u64::MAX, start_ns, series: Vec::new() });
+        }
+        let series = series();
+        let hash = mix(0, series);
+        let witness = &mut self.chosen[at];
+        if hash <= witness.hash {
+            witness.hash = hash;
+            witness.start_ns = start_ns;
+            series.clone_into(&mut witness.series);
+        }
     }
 
     /// The series with their starts. Then it is ready for the next resource.
@@ -47,7 +64,9 @@ mod tests {
     fn the_choice_does_not_depend_on_the_order_and_prefers_series_with_a_start() {
         let choose = |numbers: Vec<u8>| {
             let mut witnesses = Witnesses::default();
-            numbers.into_iter().for_each(|n| witnesses.offer(&[n], u64::from(n % 2)));
+            for series in numbers.chunks(1) {
+                witnesses.offer((series[0] % 20).into(), (series[0] % 2).into(), || series);
+            }
             Vec::from_iter(witnesses.take())
         };
         let chosen = choose((0..100).collect());

@@ -61,9 +61,20 @@ fn at_most_half_of_the_nodes_step_aside() {
 
 #[test]
 fn the_time_is_wrong_only_if_most_clocks_contradict_it() {
-    let skewed = || Faults { clock_offset_ms: 60_000, ..Faults::default() };
-    assert!(!health(&[(1, skewed())], &[1, 2]).is_time_wrong());
-    assert!(health(&[(1, skewed()), (2, skewed())], &[1, 2, 3]).is_time_wrong());
+    // The offsets of the clocks, of which the first three are those of voters.
+    let table: [(&[i64], bool); 4] = [
+        (&[60, 0], false),
+        (&[60, 60, 0], true),
+        (&[60, -60, 0], false),
+        (&[0, 0, 60, 60, 60], false),
+    ];
+    for (offsets, expected) in table {
+        let live = Vec::from_iter(1..=offsets.len() as u64);
+        let faults =
+            offsets.iter().map(|s| Faults { clock_offset_ms: s * 1000, ..Faults::default() });
+        let faults = Vec::from_iter((1..).zip(faults));
+        assert_eq!(health(&faults, &live).is_time_wrong(&ids(&[1, 2, 3])), expected, "{offsets:?}");
+    }
 }
 
 #[test]

@@ -27,8 +27,8 @@ pub struct ClusterClock {
     is_running: bool,
     /// Whether most of three or more clocks have matched this time.
     is_confirmed: bool,
-    /// Whether it began at a clock, which may be years behind, and not at another leader's time.
-    is_from_clock: bool,
+    /// Whether it began at the lower of two clocks that disagreed, which may be years behind.
+    is_guessed: bool,
     /// Since when enough clocks agree on a time that this clock cannot reach yet.
     agree_since: Option<Instant>,
 }
@@ -58,8 +58,9 @@ impl ClusterClock {
     ) -> Option<i64> {
         let (time, at) = match (self.last, middle(voters_ms)) {
             (None, middle) => {
-                self.is_from_clock = middle.is_some();
-                (*middle?.start(), now)
+                let (lower, upper) = middle?.into_inner();
+                self.is_guessed = upper - lower > AGREE_MS_MAX;
+                (lower, now)
             }
             (Some((last, _)), None) => (last, now),
             (Some((last, at)), Some(of_voters)) => {
@@ -93,14 +94,15 @@ impl ClusterClock {
     fn must_jump(&mut self, now: Instant, latest: i64, clocks_ms: &[i64]) -> bool {
         let count = clocks_ms.len();
         let matching = clocks_ms.iter().filter(|it| it.abs_diff(latest) <= AGREE_MS_MAX as u64);
-        self.is_confirmed |= count >= OUTVOTING_MIN && 2 * matching.count() > count;
+        let matching = matching.count();
+        self.is_confirmed |= count >= OUTVOTING_MIN && 2 * matching > count;
+        self.is_guessed &= matching < 2;
         let needed = if self.is_confirmed { count.max(1) } else { count / 2 + 1 };
-        let is_any_length = self.is_from_clock && !self.is_confirmed && count >= OUTVOTING_MIN;
         let agreed = clocks_ms.windows(needed).any(|most| {
             let [first, last] = [most[0], most[most.len() - 1]];
             first.abs_diff(last) <= AGREE_MS_MAX as u64
                 && first > latest
-                && (last - latest <= JUMP_MS_MAX || is_any_length)
+                && (last - latest <= JUMP_MS_MAX || self.is_guessed)
         });
         if !agreed {
             self.agree_since = None;

@@ -290,10 +290,11 @@ impl Sink for BuilderSink<'_, '_> {
         self.left_out.get_or_insert_with(what);
     }
 
+    fn has_kept_last(&self) -> bool {
+        self.builder.has_kept_last()
+    }
+
     fn note_resource(&mut self, series: &[u8], start_ns: u64, resource: ResourceAttributes<'_>) {
-        if self.builder.stored_id_of(series).is_none() {
-            return;
-        }
         let id = self.builder.id_of(series);
         let fingerprint = Fingerprint::of(resource.iter());
         let digest = fingerprint.digest();

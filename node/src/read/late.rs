@@ -7,6 +7,7 @@
 //! then it would have ended with a marker.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use proto::labels::METRIC_NAME;
 use proto::{Labels, is_stale};
@@ -89,9 +90,11 @@ pub(crate) struct Punctuality {
     /// All series that lack a sample, however far their senders are ahead.
     pub silent: Option<Awaited>,
     pub overtaken: Option<Overtaken>,
-    /// The series that lack a sample which is due, and have later ones. Some senders write out of
-    /// order, and a read may see one request and miss the one before it.
+    /// The series that have missed a sample in the last minute, and have later ones.
     pub gaps: Option<Awaited>,
+    /// Whether one of those lacks its newest sample. Replicas are read at different moments, so a
+    /// read may see one request and miss the one before it.
+    pub has_gap: bool,
     /// Whether too few sources answered.
     pub is_partial: bool,
 }
@@ -118,6 +121,8 @@ pub(super) struct Evidence {
     is_partial: bool,
     #[serde(default)]
     gaps: Option<Awaited>,
+    #[serde(default)]
+    has_gap: bool,
 }
 
 impl Punctuality {
@@ -145,10 +150,11 @@ impl Evidence {
         }
         let names = selected.dictionary.lock();
         each_series(plan, selected, time_ms, |labels, columns, end_ms| {
-            if let Some(due_ms) = gap_at(columns, end_ms)
+            if let Some(gap) = gap_at(columns, end_ms)
                 && !own.contains(metric_of(labels, &names))
             {
-                self.gaps = Awaited::all([self.gaps, Some(Awaited::at(due_ms))]);
+                self.gaps = Awaited::all([self.gaps, Some(Awaited::at(gap.start))]);
+                self.has_gap |= gap.end > end_ms;
             }
             if let Some((last_ms, due_ms)) = last_and_due_ms(columns)
                 && due_ms <= end_ms
@@ -186,6 +192,7 @@ impl Evidence {
     pub(super) fn merge(&mut self, other: Evidence) {
         self.is_partial |= other.is_partial;
         self.gaps = Awaited::all([self.gaps, other.gaps]);
+        self.has_gap |= other.has_gap;
         self.senders.merge(other.senders);
         if let Some(labels) = &other.unnamed {
             keep_shared(&mut self.unnamed, labels.iter().map(|(name, value)| (&**name, &**value)));
@@ -213,7 +220,7 @@ impl Evidence {
 
     /// `wait_ms` is how far one shard of a sender's queue may be ahead of another.
     pub(super) fn punctuality(self, mut wait_ms: i64) -> Punctuality {
-        let Evidence { mut silent, unnamed, senders, is_partial, gaps } = self;
+        let Evidence { mut silent, unnamed, senders, is_partial, gaps, has_gap } = self;
         if journal::planted!("overtaken-series-has-ended") {
             wait_ms = 0;
         }
@@ -230,6 +237,7 @@ impl Evidence {
             silent: all,
             overtaken,
             gaps,
+            has_gap,
             is_partial,
         }
     }
@@ -276,16 +284,16 @@ impl Silent {
     }
 }
 
-/// When the last sample was due that is missing shortly before `end_ms` although a later one is
-/// there, judging by the two before it.
-fn gap_at(columns: &Columns, end_ms: i64) -> Option<i64> {
+/// The last gap shortly before `end_ms`: from when a sample was due, judging by the two before it,
+/// to the next one.
+fn gap_at(columns: &Columns, end_ms: i64) -> Option<Range<i64>> {
     let each = columns.timestamps.array_windows().zip(columns.values.array_windows()).rev();
     let mut recent = each.take_while(|([_, _, next_ms], _)| *next_ms > end_ms - STALL_MS_MAX);
     recent.find_map(|([before_ms, last_ms, next_ms], [before, last, _])| {
         let interval_ms = last_ms - before_ms;
         let due_ms = last_ms + interval_ms;
         let is_missing = due_ms <= end_ms && *next_ms > due_ms + interval_ms / 2;
-        (is_missing && !is_stale(*before) && !is_stale(*last)).then_some(due_ms)
+        (is_missing && !is_stale(*before) && !is_stale(*last)).then_some(due_ms..*next_ms)
     })
 }
 

@@ -238,7 +238,7 @@ impl<T: Send + 'static> Run<T> {
 
     /// Records a result. Returns whether a batch that began at `first` may go on.
     fn reply(&mut self, value: T, punctuality: Punctuality, first: Instant) -> bool {
-        let is_late = punctuality.awaited.is_some() || punctuality.gaps.is_some();
+        let is_late = punctuality.awaited.is_some() || punctuality.has_gap;
         let now = Instant::now();
         let took = now - std::mem::replace(&mut self.replied, now);
         self.replies.lock().push(Reply { found: Ok((value, punctuality)), took });

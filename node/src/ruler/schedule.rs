@@ -11,6 +11,8 @@ const RETRY_MS: (i64, i64) = (1_000, 5_000);
 const SLEEP_MS_MAX: i64 = 10_000;
 /// A missed time that is this close to `--receive.accept-age` is skipped, milliseconds.
 const AGE_MARGIN_MS: i64 = 60_000;
+/// A group that moves from a failed node is this late without any sender being held up.
+const HANDOVER_MS: i64 = 20_000;
 
 /// The evaluation times of a group, and how long it waits.
 #[derive(Clone, Copy, Debug)]
@@ -122,14 +124,14 @@ pub(super) struct Schedule {
     phase: Phase,
     /// How long after its time the next evaluation begins, since its data is expected then.
     delay_ms: i64,
-    /// The last time that was finished before the current outage.
-    calm_ms: i64,
+    /// The first time that the current outage has held up.
+    missed_ms: i64,
 }
 
 impl Schedule {
     pub(super) fn new(timing: Timing, now_ms: i64) -> Schedule {
         let phase = Phase::TakingOver { since_ms: now_ms };
-        Schedule { timing, phase, delay_ms: 0, calm_ms: now_ms }
+        Schedule { timing, phase, delay_ms: 0, missed_ms: now_ms }
     }
 
     /// The first time that is not finished; `None` until the takeover.
@@ -190,10 +192,13 @@ impl Schedule {
         match (self.recovering_ms(), self.timing.is_urgent) {
             (None, true) => Patience::Usual,
             (Some(since_ms), true) => {
-                let until_ms = since_ms.saturating_add(self.timing.backlog_wait_ms);
+                let Timing { wait_ms, record_wait_ms, backlog_wait_ms, .. } = self.timing;
+                let outage_ms = (since_ms - self.missed_ms - HANDOVER_MS).max(0);
                 // Senders double their pauses, so the last one is about as long as the outage.
-                let pause_ms = (since_ms - self.calm_ms).min(self.timing.record_wait_ms);
-                let backoff_ms = (pause_ms - self.timing.wait_ms).max(0);
+                let backoff_ms = (2 * outage_ms).min(record_wait_ms - wait_ms).max(0);
+                // No alerts are sent meanwhile, and a sender may always be behind.
+                let longest_ms = wait_ms.saturating_add(3 * outage_ms).min(backlog_wait_ms);
+                let until_ms = since_ms.saturating_add(longest_ms);
                 Patience::Backlog { since_ms, until_ms, backoff_ms }
             }
             (since_ms, false) => Patience::Backlog {
@@ -208,7 +213,7 @@ impl Schedule {
     pub(super) fn finished(&mut self, time_ms: i64) {
         let next_ms = self.timing.time_after(time_ms);
         if self.next_ms().is_none() || self.recovering_ms().is_none() {
-            self.calm_ms = time_ms;
+            self.missed_ms = next_ms;
         }
         self.phase = match self.recovering_ms() {
             Some(since_ms) => Phase::CatchingUp { next_ms, since_ms },

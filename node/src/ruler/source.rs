@@ -317,7 +317,7 @@ impl<'a> TenantSource<'a> {
                 self.met.lock().waited_ms = Some(now_ms);
             }
             // A second read sees all that was acknowledged before the samples after the gap.
-            if found.1.gaps.is_some() && !std::mem::replace(&mut has_seen_gap, true) {
+            if found.1.has_gap && !std::mem::replace(&mut has_seen_gap, true) {
                 continue;
             }
             if is_scraped {

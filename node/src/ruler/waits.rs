@@ -57,7 +57,7 @@ impl Wait {
         now_ms: i64,
     ) -> i64 {
         let began_ms = *self.began_ms.get_or_insert(now_ms);
-        let awaited = self.awaited(found);
+        let awaited = self.awaited(found, wait_ms);
         let position = awaited.map(|awaited| awaited.position);
         if std::mem::replace(&mut self.position, position).is_some_and(|it| Some(it) != position) {
             history.moved_ms = now_ms;
@@ -89,12 +89,14 @@ impl Wait {
         left_ms
     }
 
-    fn awaited(&self, found: &Punctuality) -> Option<Awaited> {
+    fn awaited(&self, found: &Punctuality, wait_ms: i64) -> Option<Awaited> {
         match self.patience {
-            Patience::Usual => found.awaited,
-            Patience::Backlog { since_ms: 0, .. } => Awaited::all([found.awaited, found.gaps]),
-            // After an outage, one shard of a sender can be any distance ahead of another.
-            Patience::Backlog { .. } => Awaited::all([found.silent, found.gaps]),
+            // The samples of an outage can arrive in any order. Later on, irregular series would
+            // keep the group from ever catching up.
+            Patience::Backlog { since_ms, .. } if self.time_ms - since_ms <= wait_ms => {
+                Awaited::all([found.silent, found.gaps])
+            }
+            Patience::Usual | Patience::Backlog { .. } => found.awaited,
             Patience::None | Patience::Partial | Patience::WithoutBucket => None,
         }
     }

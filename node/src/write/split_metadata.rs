@@ -18,8 +18,8 @@ const SUFFIXES: [&str; 4] = ["", "_bucket", "_count", "_sum"];
 /// The metadata of a request, until all of its series have been seen.
 #[derive(Default)]
 pub(crate) struct SplitMetadata {
-    /// Type, help and unit by family.
-    offered: BTreeMap<String, (MetricType, String, String)>,
+    /// Type, help and unit by family; `None` if they differ, as they may be of two tenants.
+    offered: BTreeMap<String, Option<(MetricType, String, String)>>,
     bytes: usize,
     /// Hashes of the metric names that the pass has kept.
     kept: KeyedMap<u64, ()>,
@@ -31,9 +31,12 @@ fn hash_of(name: &[u8]) -> u64 {
 
 impl SplitMetadata {
     pub(crate) fn offer(&mut self, family: &str, metric_type: MetricType, help: &str, unit: &str) {
-        if self.bytes < BYTES_MAX && !self.offered.contains_key(family) {
+        if let Some(known) = self.offered.get_mut(family) {
+            known.take_if(|it| (it.0, &*it.1, &*it.2) != (metric_type, help, unit));
+        } else if self.bytes < BYTES_MAX {
             self.bytes += ENTRY_BYTES + family.len() + help.len() + unit.len();
-            self.offered.insert(family.to_owned(), (metric_type, help.to_owned(), unit.to_owned()));
+            let entry = (metric_type, help.to_owned(), unit.to_owned());
+            self.offered.insert(family.to_owned(), Some(entry));
         }
     }
 
@@ -45,7 +48,8 @@ impl SplitMetadata {
     }
 
     pub(crate) fn add_to(self, builder: &mut RequestBuilder<'_>) {
-        for (family, (metric_type, help, unit)) in &self.offered {
+        for (family, entry) in &self.offered {
+            let Some((metric_type, help, unit)) = entry else { continue };
             let mut names = SUFFIXES.iter().map(|suffix| format!("{family}{suffix}"));
             if names.any(|name| self.kept.contains_key(&hash_of(name.as_bytes()))) {
                 builder.raw_metadata(*metric_type, [family, help, unit].map(|it| it.as_bytes()));

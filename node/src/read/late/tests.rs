@@ -80,7 +80,11 @@ fn a_gap_is_a_whole_missing_sample_before_the_end() {
         let mut columns = Columns::default();
         columns.timestamps.extend(times_ms);
         columns.values.resize(times_ms.len(), 1.0);
-        assert_eq!(gap_at(&columns, 100), expected.then_some(90), "{times_ms:?}");
+        assert_eq!(
+            gap_at(&columns, 100).map(|gap| gap.start),
+            expected.then_some(90),
+            "{times_ms:?}"
+        );
         columns.values[1] = f64::from_bits(proto::STALE_NAN_BITS);
         assert_eq!(gap_at(&columns, 100), None, "{times_ms:?}");
     }

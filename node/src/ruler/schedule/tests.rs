@@ -112,7 +112,8 @@ fn an_evaluation_begins_shortly_before_its_data_is_expected() {
 fn a_group_that_catches_up_waits_for_the_backlog_of_senders() {
     for (timing, finished, until_ms, backoff_ms) in [
         (ALERTS, 900, 1_060_000, 50_000),
-        (ALERTS, 980, 1_060_000, 10_000),
+        (ALERTS, 960, 1_040_000, 20_000),
+        (ALERTS, 970, 1_010_000, 0),
         (RECORDS, 900, i64::MAX, 0),
     ] {
         let patience = play(timing, &format!("1000 {finished} => take over")).patience();

@@ -62,9 +62,18 @@ fn a_series_that_has_ended_does_not_use_up_the_wait_for_others() {
 fn a_backlog_that_comes_out_of_order_is_awaited() {
     let look = |time: i64, now: i64| {
         let gaps = late(time).awaited;
-        (sent(now) < time).then(|| Punctuality { gaps, ..Punctuality::default() })
+        (time < 1_600 && sent(now) < time).then(|| Punctuality { gaps, ..Punctuality::default() })
     };
-    assert_eq!(catch_up(RECOVERING, look), (vec![], 1_897));
+    assert_eq!(catch_up(RECOVERING, look), (vec![], 1_797));
+}
+
+#[test]
+fn series_that_always_have_gaps_hold_up_only_the_times_of_the_outage() {
+    let look = |time: i64, now: i64| {
+        let gaps = late(now.min(time + 30)).awaited;
+        Some(Punctuality { gaps, ..Punctuality::default() })
+    };
+    assert!(catch_up(RECOVERING, look).1 <= 1_800);
 }
 
 #[test]

@@ -37,10 +37,13 @@ fn each_protocol_accepts_zstd_within_the_limit_on_size() {
 
 #[test]
 fn hosts_that_share_their_series_are_told_which_attribute_to_promote() {
-    let cluster = start_nodes(1, "write: {}", &[]);
+    let keep = "--receive.relabel-config=[{source_labels: [__name__], regex: m7.*, action: keep}]";
+    let cluster = start_nodes(1, "write: {}", &[keep]);
     let node = &cluster.nodes[0];
-    let samples = Samples::now(&[write::labels(&[("__name__", "system_cpu_time")])]);
+    let series = (0..200).map(|n| write::labels(&[("__name__", &format!("m{n}"))]));
+    let mut samples = Samples::now(&Vec::from_iter(series));
     let responses = [("x", 3), ("y", 2), ("x", 1)].map(|(host, ago)| {
+        samples.series.reverse();
         let samples = Samples { time_ms: samples.time_ms - ago * 1_000, ..samples.clone() };
         let body =
             samples.otlp(&json!([attribute("os.type", "linux"), attribute("host.name", host)]));
