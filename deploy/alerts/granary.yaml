@@ -33,10 +33,12 @@ groups:
             missing nodes.
           runbook_url: https://example.org/granary/runbooks#granaryhashringtakesnowrites
 
+      # A sender far below its rate limit may still have to spread a burst.
       - alert: GranaryWritesRefused
         expr: |
           sum by (namespace, job) (
             rate(granary_http_requests_total{handler="receive", code="503"}[5m])
+            or -rate(granary_tenant_refusals_total{kind="retried", reason="ingestion_rate"}[5m])
           ) / sum by (namespace, job) (
             rate(granary_http_requests_total{handler="receive"}[5m])
           ) > 0.05
@@ -55,6 +57,11 @@ groups:
           sum by (namespace, job, tenant, reason) (rate(granary_tenant_refusals_total{
             kind="retried", reason!~"not_ready|too_few_nodes|timeout|overloaded"
           }[3m])) * 60 > 0.9
+          unless label_replace(
+            0 < sum by (namespace, job, tenant) (rate(granary_tenant_samples_total[3m]))
+              < max by (namespace, job, tenant) (granary_tenant_ingestion_rate_limit) / 2,
+            "reason", "ingestion_rate", "", ""
+          )
         for: 6m
         labels: {severity: warning}
         annotations:

@@ -85,6 +85,28 @@ tests:
               job="granary"}
             value: 1
 
+  - name: Bursts far below the rate limit fire nothing, and a sender at the limit does
+    interval: 1m
+    input_series:
+      - {series: 'granary_ready{job="granary",instance="0"}', values: '1x60'}
+      - series: granary_http_requests_total{job="granary",handler="receive",code="204"}
+        values: 0+20x60
+      - series: granary_http_requests_total{job="granary",handler="receive",code="503"}
+        values: 0+10x60
+      - series: >-
+          granary_tenant_refusals_total{job="granary",tenant="a",kind="retried",
+          reason="ingestion_rate"}
+        values: 0+10x60
+      - series: granary_tenant_samples_total{job="granary",tenant="a"}
+        values: 0+12000x29 408000+60000x30
+      - series: granary_tenant_ingestion_rate_limit{job="granary",tenant="a"}
+        values: 1000x60
+    promql_expr_test:
+      - {expr: 'ALERTS', eval_time: 25m}
+      - expr: count by (alertname) (ALERTS{alertname=~".*Refused",alertstate="firing"})
+        eval_time: 50m
+        exp_samples: [{labels: '{alertname="GranaryTenantWritesRefused"}', value: 1}]
+
   - name: GranaryHashringTakesNoWrites
     interval: 1m
     input_series:

@@ -28,7 +28,6 @@ pub(crate) mod resources;
 pub mod router;
 pub mod slow;
 pub mod split;
-pub(crate) mod split_metadata;
 pub(crate) mod splitting;
 pub(crate) mod tables;
 pub mod tally;

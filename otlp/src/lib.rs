@@ -101,6 +101,11 @@ pub trait Sink {
     /// Records that something other than a point was left out.
     fn warn(&mut self, _what: &dyn Fn() -> String) {}
 
+    /// Whether a series belongs to another tenant, whose metadata the sink must not get.
+    fn is_foreign(&mut self, _series: &[u8]) -> bool {
+        false
+    }
+
     /// Whether the sink stores the last series that it got.
     fn has_kept_last(&self) -> bool {
         true

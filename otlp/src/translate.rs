@@ -105,7 +105,7 @@ impl<'a> Walk<'a, '_> {
         }
         let own = self.writer.family.set(metric, self.settings).err();
         let name_hash = mix(0, metric.name);
-        let mut is_any_accepted = false;
+        let mut is_any_own = false;
         for point in points {
             let point = point?;
             self.points += 1;
@@ -114,7 +114,7 @@ impl<'a> Walk<'a, '_> {
             } else if let Some(defect) = unless_broken(self.writer.read(point, self.settings))? {
                 self.reject(metric.name, &defect);
             } else if self.write_point()? {
-                is_any_accepted = true;
+                is_any_own = is_any_own || !self.out.sink.is_foreign(self.writer.plain_series());
                 // The deltas of several resources add up correctly.
                 if !self.writer.family.is_delta && self.out.sink.has_kept_last() {
                     let start_ns = self.writer.point.scalars.start_ns;
@@ -122,7 +122,7 @@ impl<'a> Walk<'a, '_> {
                 }
             }
         }
-        if is_any_accepted {
+        if is_any_own {
             self.writer.family.write_metadata(metric.description, self.out.sink);
         }
         Ok(())
@@ -195,7 +195,9 @@ impl<'a> Walk<'a, '_> {
         self.out.sink.reserve(times.size_hint().0.saturating_mul(size_of::<(Times, f64)>()))?;
         let samples: Vec<_> = times.map(|time_ms| (Times::at(time_ms), 1.0)).collect();
         self.out.sink.samples(self.writer.labels.series(&name, None), &samples)?;
-        self.out.sink.metadata(TARGET_INFO, MetricType::Gauge, "Target metadata", "");
+        if self.out.sink.has_kept_last() {
+            self.out.sink.metadata(TARGET_INFO, MetricType::Gauge, "Target metadata", "");
+        }
         Ok(())
     }
 }

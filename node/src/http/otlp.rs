@@ -17,8 +17,7 @@ use crate::write::outcome::{WriteOutcome, rejection_text};
 use crate::write::recent_deltas::RecentDeltas;
 use crate::write::request::{short_name_of, shown};
 use crate::write::resources::{Fingerprint, RecentResources, unused_name};
-use crate::write::split_metadata::SplitMetadata;
-use crate::write::{Ingester, RequestBuilder, SeriesWriter, WriteError};
+use crate::write::{Ingester, RequestBuilder, WriteError};
 
 /// Mounts the paths.
 pub(crate) fn configure(config: &mut web::ServiceConfig) {
@@ -74,7 +73,6 @@ async fn write(
     let written = ingester.receive(&writer, length_of(request), payload, |builder, body| {
         let plain = is_zstd.then(|| builder.decompress_zstd(body)).transpose()?;
         let mut sink = BuilderSink {
-            metadata: builder.is_split().then(SplitMetadata::default),
             builder,
             recent: ingester.router.recent_deltas(),
             resources: ingester.router.recent_resources(),
@@ -86,9 +84,6 @@ async fn write(
             left_out: None,
         };
         let decoded = otlp::decode(plain.as_deref().unwrap_or(body), format, &settings, &mut sink);
-        if let Some(metadata) = sink.metadata {
-            metadata.add_to(sink.builder);
-        }
         let unnamed = sink.unnamed.map(|key| {
             let text = format!(
                 "no label tells this sender from others, whose samples would be mixed with its own: \
@@ -185,8 +180,6 @@ impl Exported {
 
 struct BuilderSink<'b, 'a> {
     builder: &'b mut RequestBuilder<'a>,
-    /// Only if series name their tenants.
-    metadata: Option<SplitMetadata>,
     recent: &'b RecentDeltas,
     resources: &'b RecentResources,
     /// The digest of a resource that shares its series, and the warning.
@@ -200,21 +193,6 @@ struct BuilderSink<'b, 'a> {
     /// The times at which the next samples include the deltas of earlier requests, ascending.
     totals_ms: Vec<i64>,
     left_out: Option<String>,
-}
-
-impl BuilderSink<'_, '_> {
-    #[inline]
-    fn write(
-        &mut self,
-        series: &[u8],
-        fill: impl FnOnce(&mut SeriesWriter<'_>),
-    ) -> Result<(), SinkError> {
-        self.builder.series_with(series, fill)?;
-        if let Some(metadata) = self.metadata.as_mut().filter(|_| self.builder.has_kept_last()) {
-            metadata.keep(series);
-        }
-        Ok(())
-    }
 }
 
 impl Sink for BuilderSink<'_, '_> {
@@ -235,15 +213,15 @@ impl Sink for BuilderSink<'_, '_> {
     }
 
     fn samples(&mut self, series: &[u8], samples: &[(Times, f64)]) -> Result<(), SinkError> {
-        let mut totals_ms = std::mem::take(&mut self.totals_ms).into_iter().peekable();
-        self.write(series, |writer| {
+        let mut totals_ms = self.totals_ms.drain(..).peekable();
+        Ok(self.builder.series_with(series, |writer| {
             for (times, value) in samples {
                 match totals_ms.next_if_eq(&times.time_ms) {
                     Some(time_ms) => writer.total(time_ms, *value),
                     None => writer.sample(*times, *value),
                 }
             }
-        })
+        })?)
     }
 
     fn histogram(
@@ -252,7 +230,7 @@ impl Sink for BuilderSink<'_, '_> {
         times: Times,
         histogram: &mut FlatHistogram,
     ) -> Result<(), SinkError> {
-        self.write(series, |writer| writer.histogram(times, histogram))
+        Ok(self.builder.series_with(series, |writer| writer.histogram(times, histogram))?)
     }
 
     fn exemplar(
@@ -266,10 +244,11 @@ impl Sink for BuilderSink<'_, '_> {
     }
 
     fn metadata(&mut self, family: &str, metric_type: MetricType, help: &str, unit: &str) {
-        match &mut self.metadata {
-            Some(metadata) => metadata.offer(family, metric_type, help, unit),
-            None => self.builder.metadata(family, metric_type, help, unit),
-        }
+        self.builder.raw_metadata(metric_type, [family, help, unit].map(str::as_bytes));
+    }
+
+    fn is_foreign(&mut self, series: &[u8]) -> bool {
+        self.builder.is_split() && self.builder.stored_id_of(series).is_none()
     }
 
     fn reject(&mut self, reason: &'static str, why: &dyn Fn() -> String) {

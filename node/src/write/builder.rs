@@ -86,7 +86,7 @@ impl<'a> RequestBuilder<'a> {
         split.map(|split| std::mem::take(&mut split.others)).unwrap_or_default()
     }
 
-    /// Whether the series name their tenants, and this is the pass for one of those.
+    /// Whether series can name their tenants.
     pub(crate) fn is_split(&self) -> bool {
         self.relabeler.as_ref().is_some_and(|relabeler| relabeler.split.is_some())
     }
@@ -240,7 +240,7 @@ impl<'a> RequestBuilder<'a> {
     }
 
     /// `texts` are family, help and unit.
-    pub(super) fn raw_metadata(&mut self, metric_type: MetricType, texts: [&[u8]; 3]) {
+    pub(crate) fn raw_metadata(&mut self, metric_type: MetricType, texts: [&[u8]; 3]) {
         // Many families may share one long text. So much of it is enough to leave them out.
         let texts = texts.map(|text| &text[..text.len().min(METADATA_ENTRY_BYTES_MAX + 1)]);
         // The others come with a later request, when these are remembered.

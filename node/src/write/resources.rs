@@ -55,20 +55,25 @@ struct Last {
     starts: Turns,
 }
 
-/// A recent writer that has been replaced, and when that was. One is enough to notice any number of
-/// writers that take turns.
+/// The oldest and the newest of the writers that were replaced lately, and when that was. One of
+/// them comes back if any number of writers take turns.
 #[derive(Clone, Copy, Default)]
-struct Turns(Option<(u64, Instant)>);
+struct Turns([Option<(u64, Instant)>; 2]);
 
 impl Turns {
     /// Whether `next` has written before. In a rollout, the old writers do not come back.
     fn is_back(&mut self, last: u64, next: u64, at: Instant) -> bool {
-        self.0.take_if(|(_, replaced)| at - *replaced >= MEETS_WITHIN);
         if last == next {
             return false;
         }
-        let is_back = self.0.take_if(|(earlier, _)| *earlier == next).is_some();
-        self.0.get_or_insert((last, at));
+        let mut is_back = false;
+        for earlier in &mut self.0 {
+            earlier.take_if(|(_, replaced)| at - *replaced >= MEETS_WITHIN);
+            is_back |= earlier.take_if(|(writer, _)| *writer == next).is_some();
+        }
+        let [oldest, newest] = &mut self.0;
+        oldest.get_or_insert((last, at));
+        *newest = Some((last, at));
         is_back
     }
 }
@@ -161,7 +166,12 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn equal_resources_are_told_apart_by_their_starts() {
-        for (starts, expected) in [([1, 2, 1], true), ([1, 2, 2], false), ([0, 2, 0], false)] {
+        for (starts, expected) in [
+            ([1, 1, 1, 2, 1], true),
+            ([1, 2, 3, 4, 3], true),
+            ([1, 1, 2, 2, 3], false),
+            ([0, 2, 0, 3, 0], false),
+        ] {
             let recent = RecentResources::default();
             let resource = Fingerprint::of(std::iter::empty());
             let [.., other] = starts.map(|start| recent.record(SeriesId(1), start, &resource));
