@@ -103,7 +103,11 @@ impl<'a> Deltas<'a> {
         let numbers = [self.labels.push(series), self.origins.len() - 1].map(u32::try_from);
         let [Ok(labels), Ok(origin)] = numbers else { return Err(Defect::TooManyDeltas.into()) };
         sink.reserve(self.labels.charge(series.len(), self.body_bytes) + size_of::<Delta>())?;
-        self.pending.push(Delta { series: SeriesId::of(series, 0), value, labels, origin });
+        let sent = SeriesId::of(series, 0);
+        // Equal points of series that relabeling merges are no retries of each other.
+        self.origins[origin as usize].content ^= sent.0 as u64;
+        let series = sink.relabeled_id(series).unwrap_or(sent);
+        self.pending.push(Delta { series, value, labels, origin });
         Ok(())
     }
 

@@ -106,6 +106,11 @@ pub trait Sink {
         false
     }
 
+    /// If the sink may change labels: an id that is equal for the series that it stores as one.
+    fn relabeled_id(&mut self, _series: &[u8]) -> Option<proto::SeriesId> {
+        None
+    }
+
     /// Whether the sink stores the last series that it got.
     fn has_kept_last(&self) -> bool {
         true

@@ -7,7 +7,7 @@ use actix_web::http::header::{CONTENT_ENCODING, CONTENT_TYPE, HeaderMap, RETRY_A
 use actix_web::{HttpRequest, HttpResponse, web};
 use otlp::{Counts, Encoding, Format, LabelLimits, ResourceAttributes, Sink, SinkError};
 use proto::histogram::FlatHistogram;
-use proto::{MetricType, Times};
+use proto::{MetricType, SeriesId, Times};
 use tokio::time::Instant;
 
 use super::receive::{Refusal, count_unsupported, durable_header, length_of, observe, writer_of};
@@ -248,7 +248,11 @@ impl Sink for BuilderSink<'_, '_> {
     }
 
     fn is_foreign(&mut self, series: &[u8]) -> bool {
-        self.builder.is_split() && self.builder.stored_id_of(series).is_none()
+        self.builder.is_split() && self.builder.relabeled_id(series).is_none()
+    }
+
+    fn relabeled_id(&mut self, series: &[u8]) -> Option<SeriesId> {
+        self.builder.relabeled_id(series)
     }
 
     fn reject(&mut self, reason: &'static str, why: &dyn Fn() -> String) {
@@ -316,11 +320,8 @@ impl Sink for BuilderSink<'_, '_> {
         time_ms: i64,
         parts: &mut dyn Iterator<Item = (u64, f64)>,
     ) -> Option<f64> {
-        let stored = self.builder.stored_id_of(series)?;
-        // Equal points of series that relabeling merges are no retries of each other.
-        let origin = (self.builder.id_of(series).0 ^ stored.0) as u64;
-        let parts = parts.map(|(identity, value)| (identity ^ origin, value));
-        let total = self.recent.total(stored, time_ms, parts)?;
+        let id = self.relabeled_id(series).unwrap_or_else(|| self.builder.id_of(series));
+        let total = self.recent.total(id, time_ms, parts)?;
         self.totals_ms.push(time_ms);
         Some(total)
     }

@@ -137,9 +137,9 @@ impl<'a> RequestBuilder<'a> {
         self.rules.hasher.id_of(labels)
     }
 
-    /// The same after relabeling; `None` if this pass does not store the series.
-    pub(crate) fn stored_id_of(&mut self, labels: &[u8]) -> Option<SeriesId> {
-        let stored = self.relabeler.as_mut().map_or(Some(labels), |it| it.stored_labels(labels))?;
+    /// The same after relabeling; `None` without it, or if this pass does not store the series.
+    pub(crate) fn relabeled_id(&mut self, labels: &[u8]) -> Option<SeriesId> {
+        let stored = self.relabeler.as_mut()?.stored_labels(labels)?;
         Some(self.rules.hasher.id_of(stored))
     }
 

@@ -220,16 +220,18 @@ impl MetricCounts {
         &self,
         metric: PairId,
         limit: u64,
-        results: impl FnOnce() -> Vec<PairId>,
+        results_of: impl Fn(PairId) -> Vec<PairId>,
     ) -> bool {
         let Some(own) = self.growth.get(&metric).filter(|growth| **growth > limit / 500) else {
             return false;
         };
+        let mut family = results_of(metric);
         // The results of a join grow with the side that explodes.
-        if !self.refused.contains_key(&metric) && self.explosions().next().is_some() {
-            return false;
+        if !self.refused.contains_key(&metric) {
+            for explained in self.explosions().map(|(other, _)| results_of(*other)) {
+                family.retain(|result| !explained.contains(result));
+            }
         }
-        let mut family = results();
         family.push(metric);
         let series = family.iter().filter_map(|metric| self.series.get(metric)).sum();
         // Results have other sources too, and all alerts share their metrics.
@@ -237,10 +239,10 @@ impl MetricCounts {
         is_exploding(series, growth, limit.saturating_sub(self.total), limit)
     }
 
-    /// Whether a metric that rules write explodes by itself. It gets more room than others, since
-    /// alerts come in storms.
+    /// Whether a metric that rules write explodes by itself. It may take three quarters of the
+    /// room, since alerts come in storms and a new rule writes all of its series at once.
     fn outgrows_room(&self, metric: PairId, limit: u64) -> bool {
-        let room = limit.saturating_sub(self.total).saturating_mul(2);
+        let room = limit.saturating_sub(self.total).saturating_mul(6);
         let counts = self.series.get(&metric).zip(self.growth.get(&metric));
         counts.is_some_and(|(series, growth)| is_exploding(*series, *growth, room, limit))
     }
@@ -384,8 +386,8 @@ impl Partition {
         let now_ms = shared.now_ms.load(Ordering::Relaxed);
         let mut counts = series.metrics.lock();
         let own = counts.exceeded(metric, limits, now_ms).or_else(|| {
-            let explodes = counts.explodes_with(metric, limits.series, || {
-                let names = shared.tenants.results_of(tenant, labels.metric_name());
+            let explodes = counts.explodes_with(metric, limits.series, |source| {
+                let names = shared.tenants.results_of(tenant, symbols.value(source));
                 names.iter().filter_map(|name| symbols.lookup(METRIC_NAME, name)).collect()
             });
             explodes.then_some(MetricLimit::Exploding)

@@ -83,13 +83,13 @@ fn a_large_metric_that_grows_slowly_is_charged_with_the_results_of_its_rules() {
     let mut counts = MetricCounts::default();
     offer(&mut counts, &[1], 2_100, 0);
     offer(&mut counts, &[0], 6_100, 0);
-    while counts.total < 10_000 && !counts.explodes_with(1, LIMITS.series, || vec![2, 3, 4, 5]) {
+    while counts.total < 10_000 && !counts.explodes_with(1, LIMITS.series, |_| vec![2, 3, 4, 5]) {
         (1..=5).for_each(|metric| counts.change(metric, true));
     }
     assert!((8_700..8_900).contains(&counts.total), "{}", counts.total);
     offer(&mut counts, &[6], 30, 0);
     (0..500).for_each(|_| counts.change(7, true));
-    assert!(!counts.explodes_with(6, LIMITS.series, || vec![7]), "a storm of alerts");
+    assert!(!counts.explodes_with(6, LIMITS.series, |_| vec![7]), "a storm of alerts");
 }
 
 #[test]
@@ -98,7 +98,10 @@ fn a_metric_that_rules_join_to_an_exploding_one_is_not_charged_with_their_result
     offer(&mut counts, &[0], 8_200, 0);
     offer(&mut counts, &[1], 5_000, 0);
     offer(&mut counts, &Vec::from_iter(2..15), 30, 0);
-    assert!(!counts.explodes_with(2, LIMITS.series, || Vec::from_iter(3..15)));
+    assert!(!counts.explodes_with(2, LIMITS.series, |_| Vec::from_iter(3..15)));
+    offer(&mut counts, &Vec::from_iter(2..15), 30, 0);
+    let own_results = |source| if source == 2 { Vec::from_iter(3..15) } else { Vec::new() };
+    assert!(counts.explodes_with(2, LIMITS.series, own_results), "a second explosion");
 }
 
 #[test]

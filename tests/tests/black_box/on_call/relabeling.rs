@@ -153,7 +153,7 @@ fn a_tenant_that_finds_no_room_or_has_no_header_holds_up_no_other() {
 }
 
 /// A request with a delta at one time for each name, value and set of attributes.
-fn deltas(time_ms: i64, all: &[(&str, u64, Value)]) -> Vec<u8> {
+fn deltas(time_ms: i64, all: &[(&str, i64, Value)]) -> Vec<u8> {
     let metrics = all.iter().map(|(name, value, attributes)| {
         let time = time_ms * 1_000_000 + 1;
         let point = json!({"timeUnixNano": time, "asInt": value, "attributes": attributes});
@@ -175,7 +175,8 @@ fn merged_deltas_add_up_and_metadata_follows_its_series() {
         ("logins_total", 1, of("a", "x")),
         ("logins_total", 1, of("a", "y")),
         ("logins_total", 5, of("a", "z")),
-        ("secrets_total", 1, of("b", "x")),
+        ("secrets_total", -1, of("b", "x")),
+        ("secrets_total", -1, of("b", "y")),
     ];
     let second = [("logins_total", 1, of("a", "w"))];
     for points in [&first[..], &second, &first] {
@@ -183,9 +184,9 @@ fn merged_deltas_add_up_and_metadata_follows_its_series() {
         let response = post(node, "ab", "/v1/metrics", &[JSON, (TENANT_HEADER, "a")], &body);
         assert_eq!((response.status, &*response.body), (200, "{}"));
     }
-    let sum = query::answer(instant(node, "a", "sum_over_time(logins_total[5m])"));
-    assert_eq!(sum.expect("a response").series()[0].points[0].1, "8");
-    for (user, own) in [("a", "logins_total"), ("b", "secrets_total")] {
+    for (user, own, expected) in [("a", "logins_total", "8"), ("b", "secrets_total", "-2")] {
+        let sum = query::answer(instant(node, user, &format!("sum_over_time({own}[5m])")));
+        assert_eq!(sum.expect("a response").series()[0].points[0].1, expected);
         let metadata = get(node, user, "/api/v1/metadata");
         assert_eq!(Vec::from_iter(metadata["data"].as_object().unwrap().keys()), [own]);
     }
