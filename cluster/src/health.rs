@@ -228,7 +228,8 @@ impl Health {
         (skewed > 0 && 2 * skewed >= live).then(|| {
             format!(
                 "cluster time may be wrong, because {skewed} of {live} clocks are more than 30 s \
-                 off it: check the clocks of all nodes"
+                 off it: check the clocks of all nodes. If they stay off although they are right, \
+                 stop all nodes and start them again"
             )
         })
     }

@@ -1,6 +1,7 @@
 //! Evaluates one group: it carries out the steps of its [`Schedule`].
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,6 +20,10 @@ use super::results::Results;
 use super::schedule::{Due, Patience, Schedule, Step};
 use super::source::{Met, Obstacle, TenantSource};
 use super::waits::History;
+
+/// After an outage of this length, firing alerts would expire in Alertmanager while their group
+/// catches up. After a longer one they have expired already.
+const KEPT_ALIVE_MS: Range<i64> = 40_000..180_000;
 
 /// The newest definition of a group; `None` once it is removed.
 pub(super) type Orders = watch::Receiver<Option<Arc<Definition>>>;
@@ -130,6 +135,10 @@ impl<'r> Runner<'r> {
             Step::TakeOver => {
                 let finished_ms = self.take_over(now_ms).await?;
                 self.schedule.finished(finished_ms);
+                let missed_ms = now_ms - finished_ms - self.finished.definition.interval_ms;
+                if KEPT_ALIVE_MS.contains(&missed_ms) {
+                    self.ruler.board.show(&self.finished);
+                }
             }
             Step::Skip(count) => {
                 let tenant = &self.finished.definition.tenant;
