@@ -114,11 +114,13 @@ impl<'a> Walk<'a, '_> {
             } else if let Some(defect) = unless_broken(self.writer.read(point, self.settings))? {
                 self.reject(metric.name, &defect);
             } else if self.write_point()? {
-                is_any_own = is_any_own || !self.out.sink.is_foreign(self.writer.plain_series());
-                // The deltas of several resources add up correctly.
+                // Deltas are held back, and those of several resources add up correctly.
                 if !self.writer.family.is_delta && self.out.sink.has_kept_last() {
                     let start_ns = self.writer.point.scalars.start_ns;
                     self.witnesses.offer(name_hash, start_ns, || self.writer.plain_series());
+                    is_any_own = true;
+                } else if !is_any_own {
+                    is_any_own = !self.out.sink.is_foreign(self.writer.plain_series());
                 }
             }
         }
