@@ -108,7 +108,8 @@ fn warnings_name_the_link_the_clock_and_the_disk() {
             "the disk of node-2 is full, so it stores no samples",
             "node-3 is down, or the leader node-2 cannot reach node-3",
             "cluster time may be wrong, because 1 of 2 clocks are more than 30 s off it: check \
-             the clocks of all nodes",
+             the clocks of all nodes. If they stay off although they are right, stop all nodes \
+             and start them again",
         ]
     );
     assert!(health(&[], &[1, 2, 3]).warnings().is_empty());

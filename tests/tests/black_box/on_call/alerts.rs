@@ -239,7 +239,9 @@ fn a_full_head_fires_an_alert_in_each_protocol() {
 fn judge(promtool: &Path, cluster: &Cluster, tests: &[Value]) {
     let rules = [repository().join("deploy/alerts/granary.yaml")];
     let file = cluster.folder().join("tests.json");
-    std::fs::write(&file, json!({"rule_files": rules, "tests": tests}).to_string()).unwrap();
-    let output = Command::new(promtool).args(["test", "rules"]).arg(file).output().unwrap();
+    let text = json!({"rule_files": rules, "tests": tests}).to_string();
+    std::fs::write(&file, text).expect("the folder is writable");
+    let output = Command::new(promtool).args(["test", "rules"]).arg(file).output();
+    let output = output.expect("promtool starts");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }
