@@ -157,7 +157,7 @@ fn deltas(time_ms: i64, all: &[(&str, i64, Value)]) -> Vec<u8> {
     let metrics = all.iter().map(|(name, value, attributes)| {
         let time = time_ms * 1_000_000 + 1;
         let point = json!({"timeUnixNano": time, "asInt": value, "attributes": attributes});
-        let sum = json!({"aggregationTemporality": 1, "isMonotonic": true, "dataPoints": [point]});
+        let sum = json!({"aggregationTemporality": 1, "dataPoints": [point]});
         json!({"name": name, "description": "Some help.", "sum": sum})
     });
     let scopes = [json!({"metrics": Vec::from_iter(metrics)})];
