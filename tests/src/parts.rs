@@ -46,7 +46,7 @@ const fn of_version(program: &'static str, need: &'static str, fits: fn(&str) ->
     Probe { program, need, arguments: &["--version"], fits }
 }
 
-const PROBES: [Probe; 11] = [
+const PROBES: [Probe; 10] = [
     of_version("prometheus", "2.42 or a later 2.x", |text| has_version(text, 2, 42)),
     of_version("promtool", "2.42 or a later 2.x", |text| has_version(text, 2, 42)),
     of_version("prometheus3", "3.5 or a later 3.x", |text| has_version(text, 3, 5)),
@@ -81,12 +81,6 @@ const PROBES: [Probe; 11] = [
         need: "with genpkey",
         arguments: &["genpkey", "-help"],
         fits: |text| text.contains("-algorithm"),
-    },
-    Probe {
-        program: "faketime",
-        need: "with its library for threads",
-        arguments: &["-m", "-f", "@2001-06-15 12:00:00", "date", "+%Y"],
-        fits: |text| text.trim() == "2001",
     },
 ];
 
@@ -133,6 +127,16 @@ pub fn program(name: &str) -> Option<PathBuf> {
     };
     let found = installed.find(|file| (probe.fits)(&printed_by(file, probe.arguments)));
     found_or_skipped(&format!("{name} ({})", probe.need), found)
+}
+
+/// libfaketime for threads; `None`, with a message, if it is not installed. The program `faketime`
+/// fails if a killed process with the same ID has left its semaphore in /dev/shm.
+pub fn libfaketime() -> Option<PathBuf> {
+    let lib = Path::new("/usr/lib");
+    let entries = std::fs::read_dir(lib).into_iter().flatten().flatten();
+    let folders = entries.map(|entry| entry.path()).chain([lib.to_owned(), "/usr/lib64".into()]);
+    let mut files = folders.map(|folder| folder.join("faketime/libfaketimeMT.so.1"));
+    found_or_skipped("libfaketime", files.find(|file| file.is_file()))
 }
 
 /// A Python interpreter for which these statements succeed; `None`, with a message, without one.

@@ -1,30 +1,23 @@
 //! A node starts with a clock that is far off.
 
-use std::os::unix::fs::PermissionsExt;
-
 use tests::parts;
 
 use super::*;
 
 /// Restarts a node with a clock that is off by so much.
 fn restart_off(node: &mut Node, faketime: &Path, offset: &str) {
-    // faketime itself would stay between the test and the node, and take its signals.
-    let text = format!(
-        "#!/bin/sh\nLD_PRELOAD=$({faketime:?} -m -f +0 printenv LD_PRELOAD) FAKETIME={offset} \
-         FAKETIME_DONT_FAKE_MONOTONIC=1 exec {:?} \"$@\"\n",
-        parts::granary()
-    );
-    let script = node.data.with_extension("sh");
-    std::fs::write(&script, text).expect("a temporary directory is writable");
-    std::fs::set_permissions(&script, std::fs::Permissions::from_mode(0o755))
-        .expect("a temporary directory is writable");
-    node.program = Some(script);
+    let variables = [
+        ("LD_PRELOAD", &*faketime.to_string_lossy()),
+        ("FAKETIME", offset),
+        ("FAKETIME_DONT_FAKE_MONOTONIC", "1"),
+    ];
+    node.variables = variables.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
     restart(node);
 }
 
 #[test]
 fn starts_with_a_clock_a_month_ahead_delete_no_history() {
-    let Some(faketime) = parts::program("faketime") else { return };
+    let Some(faketime) = parts::libfaketime() else { return };
     let mut cluster = start_without_bucket(plan(1));
     let node = &mut cluster.nodes[0];
     write_aged(node, OLD_MS);
@@ -36,16 +29,17 @@ fn starts_with_a_clock_a_month_ahead_delete_no_history() {
         assert!(time_ms > now_ms() + 29 * 86_400_000, "the clock is not ahead");
         node.wait_pass("retention");
     }
-    node.program = None;
+    node.variables.clear();
     restart(node);
     node.wait_ready();
-    write_aged(node, 0);
+    // Cluster time, at which the query is evaluated, may be a little behind the clock.
+    write_aged(node, 2_000);
     assert_samples(node, 2 * SERIES);
 }
 
 #[test]
 fn a_node_whose_clock_is_ahead_answers_at_cluster_time() {
-    let Some(faketime) = parts::program("faketime") else { return };
+    let Some(faketime) = parts::libfaketime() else { return };
     let mut cluster = plan(3).start();
     write_aged(&cluster.nodes[0], 2_000);
     let node = &mut cluster.nodes[2];
@@ -62,7 +56,7 @@ fn a_node_whose_clock_is_ahead_answers_at_cluster_time() {
 
 #[test]
 fn a_slow_clock_and_a_stopped_node_do_not_stop_cluster_time() {
-    let Some(faketime) = parts::program("faketime") else { return };
+    let Some(faketime) = parts::libfaketime() else { return };
     let mut cluster = plan(3).start();
     restart_off(&mut cluster.nodes[2], &faketime, "-14m");
     wait_unready(&cluster.nodes[2], "clock");
