@@ -168,7 +168,35 @@ fn temporary_path(path: &Path) -> PathBuf {
     PathBuf::from(name)
 }
 
-/// Adds operation and path to an error, keeping its kind.
+/// An error of the system with its operation and path.
+#[derive(Debug, thiserror::Error)]
+#[error("{context}: {error}")]
+struct Named {
+    context: String,
+    error: io::Error,
+}
+
+/// Adds operation and path to an error, keeping its kind and [`os_error`].
 pub(crate) fn named(operation: &str, path: &Path, error: io::Error) -> io::Error {
-    io::Error::new(error.kind(), format!("{operation} {}: {error}", path.display()))
+    let context = format!("{operation} {}", path.display());
+    io::Error::new(error.kind(), Named { context, error })
+}
+
+/// The system's number for an error of a disk. [`io::Error::raw_os_error`] does not find it behind
+/// the operation and path.
+pub fn os_error(error: &io::Error) -> Option<i32> {
+    let named = error.get_ref().and_then(|inner| inner.downcast_ref::<Named>());
+    named.map_or(error, |named| &named.error).raw_os_error()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_error_keeps_its_number_behind_the_path() {
+        let error = named("read", Path::new("/x"), io::Error::from_raw_os_error(libc::EIO));
+        assert_eq!(os_error(&error), Some(libc::EIO));
+        assert!(error.to_string().starts_with("read /x: Input/output error"), "{error}");
+    }
 }

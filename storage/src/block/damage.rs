@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 
+use journal::files::os_error;
 use proto::TenantName;
 use ulid::Ulid;
 
@@ -154,7 +155,7 @@ pub(crate) fn is_damage(error: &StorageError) -> bool {
         StorageError::Corrupt { .. } | StorageError::Chunk(_) => true,
         StorageError::Io { source, .. } => {
             let lacking = [ErrorKind::NotFound, ErrorKind::UnexpectedEof, ErrorKind::InvalidData];
-            lacking.contains(&source.kind()) || source.raw_os_error() == Some(MEDIUM_ERROR)
+            lacking.contains(&source.kind()) || os_error(source) == Some(MEDIUM_ERROR)
         }
         StorageError::Bucket { source, .. } => {
             matches!(source, object_store::Error::NotFound { .. })
