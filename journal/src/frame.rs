@@ -101,14 +101,17 @@ impl FrameHeader {
         out
     }
 
-    /// Reads a header whose checksum is right under `salt`.
-    pub fn decode(bytes: &[u8], salt: u64) -> Option<Self> {
+    /// Reads a header that is possible, and whose checksum is right under `salt`. The checksum comes
+    /// last: a replay tries each eighth byte of the old frames in a recycled file.
+    #[inline]
+    pub fn decode_if(bytes: &[u8], salt: u64, is_possible: impl Fn(&Self) -> bool) -> Option<Self> {
         let bytes: &[u8; HEADER] = bytes.get(..HEADER)?.try_into().ok()?;
         let header = Self::decode_unchecked(bytes);
-        (header.position > Position::ZERO && header_crc(bytes, salt) == u32_at(bytes, 36))
-            .then_some(header)
+        let is_possible = header.position > Position::ZERO && is_possible(&header);
+        (is_possible && header_crc(bytes, salt) == u32_at(bytes, 36)).then_some(header)
     }
 
+    #[inline]
     fn decode_unchecked(bytes: &[u8; HEADER]) -> Self {
         Self {
             payload_bytes: u32_at(bytes, 0),
@@ -194,8 +197,8 @@ mod tests {
         assert_eq!(group[40..], golden[40..]);
         let salted = crc32c::crc32c(&[&[2, 1, 0, 0, 0, 0, 0, 0], &group[..36]].concat());
         assert_eq!(u32_at(&group, 36), salted);
-        let decoded = FrameHeader::decode(&group, 0x0102).unwrap();
+        let decoded = FrameHeader::decode_if(&group, 0x0102, |_| true).unwrap();
         assert_eq!(decoded, FrameHeader { synced: Position(8), ..header });
-        assert_eq!(FrameHeader::decode(&group, 0x0103), None, "another salt");
+        assert_eq!(FrameHeader::decode_if(&group, 0x0103, |_| true), None, "another salt");
     }
 }

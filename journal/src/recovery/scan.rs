@@ -14,6 +14,9 @@ use crate::frame::{FRAME_ALIGN, FRAME_HEADER_BYTES, FrameHeader, FrameRef, TORN_
 use crate::options::{Options, Progress};
 use crate::segment::{DATA_OFFSET, SegmentHeader};
 
+/// Bytes that are searched for a frame at a time.
+const SEARCH_BYTES: u64 = 16 << 10;
+
 /// A segment file, opened for reading.
 #[derive(Debug)]
 pub(crate) struct FoundSegment {
@@ -161,12 +164,8 @@ impl<'a> Scan<'a> {
         let mut reader = SegmentReader::new(self.found[index].file.clone())?;
         let mut torn_end = DATA_OFFSET;
         let mut offset = DATA_OFFSET;
-        while offset + FRAME_HEADER_BYTES <= reader.file_bytes() {
-            let frame = self.frame_at(&mut reader, offset, header.salt, until)?;
-            let Some(frame) = frame else {
-                offset += FRAME_ALIGN;
-                continue;
-            };
+        while let Some((at, frame)) = self.next_frame(&mut reader, offset, header.salt, until)? {
+            offset = at;
             let end = offset + frame.frame_bytes();
             if self.deliver(&mut reader, index, offset, &frame, sink)? {
                 offset = end;
@@ -182,22 +181,33 @@ impl<'a> Scan<'a> {
         Ok(())
     }
 
-    /// The frame header at `offset`, if there is one with a position and length that are possible.
-    fn frame_at(
+    /// The first frame header from `offset` on with a position and length that are possible, and
+    /// its offset. Behind the last frame, this searches the whole rest of the file.
+    fn next_frame(
         &self,
         reader: &mut SegmentReader,
-        offset: u64,
+        mut offset: u64,
         salt: u64,
         until: Position,
-    ) -> Result<Option<FrameHeader>> {
-        let Some(bytes) = reader.get(offset, FRAME_HEADER_BYTES)? else { return Ok(None) };
-        let expected = self.expected.unwrap_or_default();
-        let frame = FrameHeader::decode(bytes, salt).filter(|frame| {
-            (expected..until).contains(&frame.position)
-                && frame.synced < frame.position
-                && frame.frame_bytes() <= reader.file_bytes() - offset
-        });
-        Ok(frame)
+    ) -> Result<Option<(u64, FrameHeader)>> {
+        let positions = self.expected.unwrap_or_default()..until;
+        let file_bytes = reader.file_bytes();
+        while offset + FRAME_HEADER_BYTES <= file_bytes {
+            let length = SEARCH_BYTES.min(file_bytes - offset);
+            let Some(bytes) = reader.get(offset, length)? else { break };
+            for header in bytes.windows(FRAME_HEADER_BYTES as usize).step_by(FRAME_ALIGN as usize) {
+                let frame = FrameHeader::decode_if(header, salt, |frame| {
+                    positions.contains(&frame.position)
+                        && frame.synced < frame.position
+                        && frame.frame_bytes() <= file_bytes - offset
+                });
+                if let Some(frame) = frame {
+                    return Ok(Some((offset, frame)));
+                }
+                offset += FRAME_ALIGN;
+            }
+        }
+        Ok(None)
     }
 
     /// Hands the frame to `sink`. Returns `false` if its payload is damaged.
