@@ -24,6 +24,13 @@ impl Workers {
     pub fn one() -> Workers {
         Workers { count: 1, spread: |_, _, lead| lead() }
     }
+
+    /// Two threads, and another one for each `per_thread` of `work`. Starting a thread costs about
+    /// as much as a small query, so `per_thread` should stand for a millisecond or more.
+    #[must_use]
+    pub fn sized(self, work: usize, per_thread: usize) -> Workers {
+        Workers { count: self.count.min(2 + work / per_thread.max(1)), ..self }
+    }
 }
 
 /// Computes the items `0..count` on several threads and calls `take` with each result, in order and
@@ -39,8 +46,16 @@ pub fn in_order<T: Send, E>(
         return (0..count).try_for_each(|item| take(compute(item)));
     }
     let ahead = AHEAD_PER_WORKER * threads;
-    let board = Mutex::new(Board { next: 0, taken: 0, ready: BTreeMap::new(), ended: false });
-    let work = Work { count, ahead, compute, board, changed: Condvar::new() };
+    let board = Mutex::new(Board {
+        next: 0,
+        taken: 0,
+        ready: BTreeMap::new(),
+        ended: false,
+        lead_waits: false,
+        helpers_waiting: 0,
+    });
+    let work =
+        Work { count, ahead, compute, board, has_next: Condvar::new(), has_room: Condvar::new() };
     let mut outcome = Ok(());
     (workers.spread)(threads - 1, &|| work.help(), &mut || outcome = work.lead(take));
     outcome
@@ -56,6 +71,9 @@ struct Board<T> {
     ready: BTreeMap<usize, T>,
     /// Set by an error, a panic, or the last item.
     ended: bool,
+    /// Nobody is woken in vain: that costs a system call, which is more than a small item.
+    lead_waits: bool,
+    helpers_waiting: usize,
 }
 
 struct Work<'w, T> {
@@ -64,8 +82,10 @@ struct Work<'w, T> {
     ahead: usize,
     compute: &'w (dyn Fn(usize) -> T + Sync),
     board: Mutex<Board<T>>,
-    /// Signals each change of the board.
-    changed: Condvar,
+    /// Wakes the leading thread.
+    has_next: Condvar,
+    /// Wakes helpers.
+    has_room: Condvar,
 }
 
 /// Ends the work when it is dropped, also by a panic, so that no thread waits forever.
@@ -74,17 +94,14 @@ struct EndOnDrop<'w, T>(&'w Work<'w, T>);
 impl<T> Drop for EndOnDrop<'_, T> {
     fn drop(&mut self) {
         self.0.lock().ended = true;
-        self.0.changed.notify_all();
+        self.0.has_next.notify_all();
+        self.0.has_room.notify_all();
     }
 }
 
 impl<T> Work<'_, T> {
     fn lock(&self) -> MutexGuard<'_, Board<T>> {
         self.board.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn wait<'b>(&self, board: MutexGuard<'b, Board<T>>) -> MutexGuard<'b, Board<T>> {
-        self.changed.wait(board).unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the next item to compute, unless the threads are too far ahead.
@@ -106,7 +123,9 @@ impl<T> Work<'_, T> {
         let result = (self.compute)(item);
         let mut board = self.lock();
         board.ready.insert(item, result);
-        self.changed.notify_all();
+        if board.lead_waits && item == board.taken {
+            self.has_next.notify_one();
+        }
         board
     }
 
@@ -117,7 +136,12 @@ impl<T> Work<'_, T> {
         while !board.ended && board.next < self.count {
             board = match self.claim(&mut board) {
                 Some(item) => self.compute(item, board),
-                None => self.wait(board),
+                None => {
+                    board.helpers_waiting += 1;
+                    board = self.has_room.wait(board).unwrap_or_else(PoisonError::into_inner);
+                    board.helpers_waiting -= 1;
+                    board
+                }
             };
         }
         drop(board);
@@ -133,8 +157,12 @@ impl<T> Work<'_, T> {
             let next = board.taken;
             if let Some(result) = board.ready.remove(&next) {
                 board.taken += 1;
+                // A helper that waits is ahead. It goes on when it can compute several items.
+                let is_wanted = board.next < self.count.min(board.taken + self.ahead / 2);
+                if is_wanted && board.helpers_waiting > 0 {
+                    self.has_room.notify_one();
+                }
                 drop(board);
-                self.changed.notify_all();
                 take(result)?;
                 board = self.lock();
             } else if board.ended {
@@ -143,7 +171,9 @@ impl<T> Work<'_, T> {
             } else if let Some(item) = self.claim(&mut board) {
                 board = self.compute(item, board);
             } else {
-                board = self.wait(board);
+                board.lead_waits = true;
+                board = self.has_next.wait(board).unwrap_or_else(PoisonError::into_inner);
+                board.lead_waits = false;
             }
         }
         drop(board);
@@ -177,6 +207,13 @@ mod tests {
             assert_eq!(ended, Ok(()));
             assert_eq!(seen, (0..100).map(|i| i * i).collect::<Vec<_>>(), "{workers} workers");
         }
+    }
+
+    #[test]
+    fn threads_follow_the_work_and_not_the_machine() {
+        let counts = [0, 99, 100, 1_000, 1_000_000].map(|work| threads(64).sized(work, 100).count);
+        assert_eq!(counts, [2, 2, 3, 12, 64]);
+        assert_eq!(threads(1).sized(1_000, 100).count, 1);
     }
 
     #[test]

@@ -83,7 +83,7 @@ impl<R: Borrow<QueryResult> + Sync> Pieces<R> {
         if let [_] = self.pieces.as_slice() {
             return self.write(0, out);
         }
-        let workers = self.result.borrow().workers;
+        let workers = self.result.borrow().workers.sized(self.bytes_expected(), 512 << 10);
         let Ok(()) =
             in_order(workers, self.count(), &|index| self.piece(index), &mut |bytes: Vec<u8>| {
                 out.extend_from_slice(&bytes);

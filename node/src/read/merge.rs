@@ -200,6 +200,8 @@ pub fn merge(
     slot.budget.take(bytes_expected(&parts))?;
     let series: usize = parts.iter().map(PackedSeries::len).sum();
     let workers = if series > ITEM_SERIES { workers } else { Workers::one() };
+    // This thread's share of the work is the larger one, so more helpers would only wait.
+    let workers = Workers { count: workers.count.min(3), ..workers };
     let placing = Placing::of(&parts, rules, names);
     let mut merge = Merge {
         merged: Merged::with_room(&parts, 1 + rules.external_labels.len()),

@@ -24,6 +24,8 @@ const ITEM_SERIES_MAX: usize = 64;
 const ITEM_VALUES_MAX: usize = 64 << 10;
 /// About the most samples that a thread reads at a time, so that few long series use all threads.
 const ITEM_SAMPLES_MAX: usize = 256 << 10;
+/// Bytes of series, or values of rows, that are worth another thread.
+pub(super) const THREAD_WORK: usize = 1 << 20;
 /// Rows of at least this many steps have an allocation of their own. Shorter rows share one: to
 /// allocate each separately would cost more than to copy those that are kept.
 const OWNED_STEPS_MIN: usize = 512;
@@ -129,7 +131,11 @@ impl<'q> Run<'q> {
             let starts = (std::mem::take(&mut done)..batch.len()).step_by(length);
             items.extend(starts.map(|at| (&**batch, at..(at + length).min(batch.len()))));
         }
-        let workers = self.workers_for(steps);
+        let mut workers = self.workers_for(steps);
+        if workers.count.min(items.len()) > 2 {
+            let work = set.batches.iter().map(|batch| batch.bytes() + batch.len() * steps);
+            workers = workers.sized(work.sum(), THREAD_WORK);
+        }
         in_order(
             workers,
             items.len(),

@@ -8,7 +8,7 @@ pub(super) use native::value_text;
 
 use proto::{FixedSet, FloatHistogram};
 
-use super::each_series::item_length;
+use super::each_series::{THREAD_WORK, item_length};
 use super::labels::with_label;
 use super::{ABSENT, Row, Run, Scalar, Sink, Values, any_present, present_mut};
 use crate::annotations::{Note, NoteSet, RaisedBuckets};
@@ -147,7 +147,9 @@ impl Run<'_> {
         let items: Vec<&[Histogram]> = found.histograms.chunks(length).collect();
         let mut index = 0;
         in_order(
-            self.workers_for(grid.count),
+            // An estimate looks at about a dozen buckets.
+            self.workers_for(grid.count)
+                .sized(found.histograms.len() * grid.count, THREAD_WORK / 12),
             items.len(),
             &|item: usize| -> Vec<Estimated> {
                 items[item].iter().map(|of| estimate.of(found, of, grid.count)).collect()
