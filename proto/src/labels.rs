@@ -162,7 +162,10 @@ fn take_checked_text<'a>(pair: &mut &'a [u8]) -> &'a str {
 impl Ord for Labels {
     /// Prometheus' order of label sets: by name, then value, label by label; a prefix is less.
     fn cmp(&self, other: &Labels) -> Ordering {
-        self.iter().cmp(other.iter())
+        match self.pairs().zip(other.pairs()).find(|(own, other)| own != other) {
+            Some((own, other)) => split_label(own).cmp(&split_label(other)),
+            None => self.0.len().cmp(&other.0.len()),
+        }
     }
 }
 

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use journal::files::Files;
 use proto::Labels;
+use proto::labels::split_label;
 use proto::varint::{put_uvarint, put_varint, take_uvarint};
 
 use super::sink::{Records, Sink, Window};
@@ -30,6 +31,8 @@ pub(super) struct IndexBuilder {
     files: Arc<dyn Files>,
     symbols: SymbolBuilder,
     series: SeriesSpool,
+    /// The labels of the last series, and their symbols.
+    last: Labels,
     labels: Vec<LabelReference>,
 }
 
@@ -107,6 +110,7 @@ impl IndexBuilder {
             symbols: SymbolBuilder::new(files.clone(), &dir.join(SYMBOLS_FILE)),
             series: SeriesSpool::new(files.clone(), dir),
             files,
+            last: Labels::empty(),
             labels: Vec::new(),
         }
     }
@@ -127,9 +131,15 @@ impl IndexBuilder {
         labels: &Labels,
         chunks: &[ChunkLocation],
     ) -> Result<(), StorageError> {
-        self.labels.clear();
-        for (name, value) in labels {
-            self.labels.push((self.symbols.number_of(name)?, self.symbols.number_of(value)?));
+        let last = std::mem::replace(&mut self.last, labels.clone());
+        let mut before = last.pairs();
+        self.labels.resize(labels.pairs().count(), (0, 0));
+        for (pair, symbols) in labels.pairs().zip(&mut self.labels) {
+            // Sorted series share most pairs with their neighbors.
+            if before.next() != Some(pair) {
+                let ([name, value], _) = split_label(pair).expect("a label set is canonical");
+                *symbols = (self.symbols.number_of(name)?, self.symbols.number_of(value)?);
+            }
         }
         self.series.add(&self.labels, chunks)
     }
@@ -384,8 +394,10 @@ fn write_list(sink: &mut Sink, ids: &[u32]) -> Result<u64, StorageError> {
     sink.pad(4)?;
     let section = sink.begin_section()?;
     sink.write(&(ids.len() as u32).to_be_bytes())?;
-    for id in ids {
-        sink.write(&id.to_be_bytes())?;
+    let mut bytes = [[0; 4]; 256];
+    for ids in ids.chunks(bytes.len()) {
+        bytes.iter_mut().zip(ids).for_each(|(to, id)| *to = id.to_be_bytes());
+        sink.write(bytes[..ids.len()].as_flattened())?;
     }
     sink.end_section(section, "postings list")
 }

@@ -47,7 +47,7 @@ impl MergedSymbols {
 
     /// The number of a text. Equal texts have one number.
     pub(crate) fn number_of(&mut self, text: &str) -> Result<u32, StorageError> {
-        self.symbols.number_of(text)
+        self.symbols.number_of(text.as_bytes())
     }
 
     /// Writes the symbols. Returns the writer of the series, and the rank of each number.

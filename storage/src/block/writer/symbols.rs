@@ -63,8 +63,8 @@ impl SymbolBuilder {
     }
 
     /// The number of a text.
-    pub(super) fn number_of(&mut self, text: &str) -> Result<u32, StorageError> {
-        let SeriesId(hash) = SeriesId::of(text.as_bytes(), self.seed);
+    pub(super) fn number_of(&mut self, text: &[u8]) -> Result<u32, StorageError> {
+        let SeriesId(hash) = SeriesId::of(text, self.seed);
         let place = spread(hash as u64);
         if let Some(number) = self.table.find(place, |n| self.hashes[n as usize] == hash) {
             return Ok(number);
@@ -73,7 +73,7 @@ impl SymbolBuilder {
         self.hashes.push(hash);
         self.table.insert(place, number);
         let start = self.texts.len() as u32;
-        self.texts.extend_from_slice(text.as_bytes());
+        self.texts.extend_from_slice(text);
         self.fresh.push(Fresh { start, end: self.texts.len() as u32, number });
         if self.texts.len() + self.fresh.len() * size_of::<Fresh>() >= RUN_BYTES {
             self.end_run()?;
