@@ -330,6 +330,11 @@ impl ClusterState {
         self.version >= 6
     }
 
+    /// Whether no node can go back to a release that cannot read the chunk files of its head.
+    pub fn writes_chunk_files(&self) -> bool {
+        self.version >= 10
+    }
+
     /// Whether as many nodes have registered as founded the cluster, so that rings may have tables.
     /// A founder that loses its disk before it registers never does, but the node that replaces it
     /// counts.

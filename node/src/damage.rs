@@ -1,4 +1,4 @@
-//! Remembers over restarts which journal frames were damaged.
+//! Remembers over restarts that journal frames or spilled chunks were damaged.
 //!
 //! The replay finds a damaged frame only until its segment is deleted. The samples of the frame are
 //! still missing after that. So this node must report its answers as incomplete until the bucket
@@ -62,6 +62,16 @@ struct Record {
     at_ms: i64,
     /// The bucket has the samples of missing frames up to this one.
     healed: Position,
+    /// How many of `frames` stand for a damaged chunk file.
+    chunk_files: u64,
+    /// Time of the last sample in those files.
+    chunks_until_ms: i64,
+}
+
+impl Record {
+    fn lost_chunks_ms(&self) -> Option<i64> {
+        (self.chunk_files > 0).then_some(self.chunks_until_ms)
+    }
 }
 
 /// The frames that this node's journal lacks.
@@ -96,14 +106,14 @@ impl JournalDamage {
             // Damage was written to this file, so there was at least one frame.
             Err(error) if error.kind() == ErrorKind::InvalidData => {
                 files.remove_file(&path)?;
-                let lost = Record { frames: 1, at_ms: now_ms, healed: Position::ZERO };
+                let lost = Record { frames: 1, at_ms: now_ms, ..Record::default() };
                 (SlotFile::open(&*files, &path, KIND)?.0, Some(lost))
             }
             opened => opened.map(|(file, bytes)| (file, bytes.as_deref().and_then(decode)))?,
         };
         let mut record = known.unwrap_or_default();
         if kept.is_past(record.at_ms, now_ms) {
-            record.frames = 0;
+            record = Record { frames: 0, chunk_files: 0, ..record };
         }
         // What was never fsynced was never acknowledged: a torn last group hides nothing.
         let synced = found.iter().filter(|damage| !damage.maybe_unsynced);
@@ -111,7 +121,7 @@ impl JournalDamage {
         let missing: Vec<Position> = missing.collect();
         if !missing.is_empty() {
             record.at_ms = now_ms;
-            record.frames = record.frames.max(missing.len() as u64);
+            record.frames = record.frames.max(record.chunk_files + missing.len() as u64);
         }
         if record.frames > 0 {
             write(&mut file, record)?;
@@ -119,6 +129,33 @@ impl JournalDamage {
         let last = missing.into_iter().max().unwrap_or_default().max(record.healed);
         let state = Mutex::new(State { record, last, until_ms: i64::MAX });
         Ok(JournalDamage { files, path, state })
+    }
+
+    /// Records that a chunk file with samples up to `last_ms` is damaged, which counts as one more
+    /// frame. Durable on return.
+    pub(crate) fn add_chunk_file(&self, last_ms: i64, now_ms: i64) -> io::Result<()> {
+        let mut state = self.state.lock();
+        let before = state.record;
+        let record = Record {
+            frames: before.frames + 1,
+            at_ms: now_ms,
+            chunk_files: before.chunk_files + 1,
+            chunks_until_ms: before.lost_chunks_ms().map_or(last_ms, |ms| ms.max(last_ms)),
+            ..before
+        };
+        write(&mut SlotFile::open(&*self.files, &self.path, KIND)?.0, record)?;
+        state.record = record;
+        Ok(())
+    }
+
+    /// What is damaged, for a warning about the node.
+    pub(crate) fn description(&self) -> String {
+        match self.state.lock().record {
+            Record { frames, chunk_files: 0, .. } => {
+                format!("{frames} frames of its journal are damaged")
+            }
+            _ => "a file in its directory head/chunks is damaged".to_owned(),
+        }
     }
 
     /// How many frames are missing at least.
@@ -129,7 +166,8 @@ impl JournalDamage {
     /// Last time of a sample in a missing frame; `None` if no frame is missing.
     pub fn until_ms(&self) -> Option<i64> {
         let state = self.state.lock();
-        (state.record.frames > 0).then_some(state.until_ms)
+        let has_lost_frames = state.record.frames > state.record.chunk_files;
+        has_lost_frames.then_some(state.until_ms).max(state.record.lost_chunks_ms())
     }
 
     /// Says that no sample after this time was taken before the replay. The first call counts.
@@ -143,8 +181,16 @@ impl JournalDamage {
     /// Forgets the missing frames, since the bucket has their samples. The next replay may find
     /// them again.
     pub fn heal(&self) -> io::Result<()> {
+        self.heal_up_to(u64::MAX)
+    }
+
+    /// The same, unless more than `frames` are missing by now.
+    pub(crate) fn heal_up_to(&self, frames: u64) -> io::Result<()> {
         let mut state = self.state.lock();
-        let record = Record { frames: 0, healed: state.last, ..state.record };
+        if state.record.frames > frames {
+            return Ok(());
+        }
+        let record = Record { frames: 0, chunk_files: 0, healed: state.last, ..state.record };
         write(&mut SlotFile::open(&*self.files, &self.path, KIND)?.0, record)?;
         state.record = record;
         Ok(())
@@ -153,21 +199,27 @@ impl JournalDamage {
 
 /// Writes both slots, as the disk may damage one of them.
 fn write(file: &mut SlotFile, record: Record) -> io::Result<()> {
-    let Record { frames, at_ms, healed } = record;
-    let bytes = [frames.to_le_bytes(), at_ms.to_le_bytes(), healed.0.to_le_bytes()].concat();
+    let fields = [
+        record.frames,
+        record.at_ms.cast_unsigned(),
+        record.healed.0,
+        record.chunk_files,
+        record.chunks_until_ms.cast_unsigned(),
+    ];
+    let bytes = fields.map(u64::to_le_bytes).concat();
     file.write(&bytes)?;
     file.write(&bytes)
 }
 
-/// Earlier builds wrote no last field.
+/// Earlier releases wrote fewer fields.
 fn decode(bytes: &[u8]) -> Option<Record> {
-    let (frames, rest) = bytes.split_first_chunk()?;
-    let (at_ms, rest) = rest.split_first_chunk()?;
-    let healed = rest.first_chunk().map_or(0, |healed| u64::from_le_bytes(*healed));
+    let mut fields = bytes.as_chunks().0.iter().map(|field| u64::from_le_bytes(*field));
     Some(Record {
-        frames: u64::from_le_bytes(*frames),
-        at_ms: i64::from_le_bytes(*at_ms),
-        healed: Position(healed),
+        frames: fields.next()?,
+        at_ms: fields.next()?.cast_signed(),
+        healed: Position(fields.next().unwrap_or(0)),
+        chunk_files: fields.next().unwrap_or(0),
+        chunks_until_ms: fields.next().unwrap_or(0).cast_signed(),
     })
 }
 
@@ -220,6 +272,29 @@ mod tests {
             assert!(files.flip("/damage".as_ref(), slot + 25, 1));
         }
         assert_eq!(start(&[], 5 * HOUR_MS, None), 1, "a damaged file counts as one frame");
+    }
+
+    #[test]
+    fn a_chunk_file_that_is_damaged_during_a_healing_is_not_forgotten() {
+        let files = Arc::new(MemoryFiles::default());
+        let damage = open(&files, &[5], 0, None);
+        damage.limit(70);
+        damage.add_chunk_file(75, 80).unwrap();
+        assert_eq!(damage.until_ms(), Some(75));
+        damage.heal_up_to(1).unwrap();
+        let damage = open(&files, &[], 90, None);
+        assert_eq!(damage.frames(), 2);
+        assert!(damage.description().contains("head/chunks"));
+        damage.heal_up_to(2).unwrap();
+        assert_eq!(open(&files, &[], 90, None).frames(), 0);
+    }
+
+    #[test]
+    fn a_damaged_chunk_file_leaves_later_times_complete_also_after_a_restart() {
+        let files = Arc::new(MemoryFiles::default());
+        open(&files, &[], 0, None).add_chunk_file(-5, 80).unwrap();
+        assert_eq!(open(&files, &[], 90, None).until_ms(), Some(-5));
+        assert_eq!(open(&files, &[7], 90, None).until_ms(), Some(i64::MAX));
     }
 
     #[test]

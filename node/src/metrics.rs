@@ -280,6 +280,8 @@ metrics! {
     head_series: Gauge = plain("granary_head_series", "Series in the head");
     head_bytes: Gauge =
         plain("granary_head_bytes", "Memory for series and their newest samples, in bytes");
+    head_spilled_bytes: Gauge =
+        bytes("granary_head_spilled", "Size of the files with the closed chunks of the head");
     head_samples_appended: Gauge =
         plain("granary_head_appended_samples", "Samples appended to the head since start");
     lease_valid: Gauge = plain("granary_lease_valid", "1 if this node holds a lease");

@@ -8,9 +8,8 @@ use std::time::Duration;
 use cluster::{Cluster, ClusterDeps};
 use futures::future::LocalBoxFuture;
 use proto::maps::FixedHasher;
-use storage::StorageError;
 use storage::cut::CutPolicy;
-use storage::head::{Head, HeadOptions, ReplayProgress};
+use storage::head::{Head, ReplayProgress};
 use tokio::sync::{mpsc, watch};
 
 use crate::actors::root::Actors;
@@ -18,7 +17,7 @@ use crate::actors::{Services, Times, cut, replication, settings};
 use crate::blocks::Blocks;
 use crate::blocks::shipping::{OpenBucket, open_bucket};
 use crate::config::{Config, NodeConfig, millis};
-use crate::damage::{self, JournalDamage, Kept};
+use crate::damage::JournalDamage;
 use crate::env::{Env, GrpcListener, Incoming, LoadedFiles, Reloads, run_blocking};
 use crate::error::NodeError;
 use crate::http::guard::Guard;
@@ -40,14 +39,12 @@ use crate::write::lanes::{LaneReader, Lanes};
 use crate::write::ownership::OwnedQuota;
 
 mod edges;
+mod head;
 mod options;
 mod reading;
 
 use edges::{Edges, stop_all};
 use options::{cluster_options, node_settings, retention_ms};
-
-/// Directory of the newest samples.
-const HEAD: &str = "head";
 
 /// Samples of a late part that make it due at once.
 const LATE_SAMPLES_MAX: u64 = 10_000_000;
@@ -272,7 +269,7 @@ impl Start {
             shipping.listings().limit_heartbeat_period(limit);
         }
         // Before anything can give up a segment of the journal.
-        let damage = Arc::new(self.open_damage(&head, &blocks).await?);
+        let damage = self.open_damage(&head, &blocks).await?;
         let quota = Arc::new(Quota::new(self.env.limits.clone(), &cluster));
         let owned = Arc::new(OwnedQuota::new(quota.clone(), &cluster));
         head.limit_tenants(owned.clone());
@@ -387,85 +384,6 @@ impl Start {
             blocking: self.env.threads.blocking(),
         };
         Ok(Cluster::open(options, deps).await?)
-    }
-
-    /// If the node took samples, and its head is gone, records that as damage.
-    async fn record_lost_head(&self, cluster: &Cluster) -> Result<(), NodeError> {
-        let state = cluster.state();
-        let id = cluster.node_id();
-        let has_samples = state.members.get(&id).is_some_and(|me| !me.is_empty)
-            && state.ring_with(id).is_some_and(|ring| ring.used);
-        let files = self.env.files.clone();
-        let dir = self.config.tsdb.path.join(HEAD);
-        let now_ms = self.env.clock.now_ms();
-        let recorded = run_blocking(&*self.env.threads, move || match has_samples {
-            true => damage::record_lost_head(files, &dir, now_ms),
-            false => Ok(()),
-        });
-        let recorded = recorded.await?;
-        Ok(recorded.map_err(|error| StorageError::io("recording that head is gone", error))?)
-    }
-
-    async fn open_head(&self, progress: ReplayProgress) -> Result<Arc<Head>, NodeError> {
-        let defaults = HeadOptions::default();
-        let head = &self.config.head;
-        let options = HeadOptions {
-            partitions: if head.partitions == 0 { defaults.partitions } else { head.partitions },
-            window_ms: millis(self.config.tsdb.window),
-            bytes_max: head.bytes_max,
-            incarnation: self.env.seed ^ 0x6865_6164,
-            journal: journal::Options {
-                segment_bytes: self.config.tsdb.wal_segment_bytes,
-                salt_seed: self.env.seed ^ 0x7365_676d,
-                ..journal::Options::default()
-            },
-        };
-        let files = self.env.files.clone();
-        let dir = self.config.tsdb.path.join(HEAD);
-        let open = move || {
-            let head = Head::open(files, &dir, options, progress)?;
-            // Else the first write waits for it. On a full disk writes are refused until there is
-            // space, and the journal's driver tries again.
-            if let Err(error) = head.journal().prepare_next(None) {
-                tracing::error!(%error, "no journal segment for new samples");
-            }
-            Ok::<_, StorageError>(head)
-        };
-        Ok(Arc::new(run_blocking(&*self.env.threads, open).await??))
-    }
-
-    /// The frames that the journal lacks.
-    async fn open_damage(&self, head: &Head, blocks: &Blocks) -> Result<JournalDamage, NodeError> {
-        let found = head.recovery().damaged.clone();
-        let tsdb = &self.config.tsdb;
-        let local = blocks.local().list();
-        let now_ms = self.env.clock.now_ms();
-        // The clock may be wrong, so only the time until the newest block counts as passed.
-        let newest_ms = local.iter().map(|block| block.max_time).max();
-        let untrusted = newest_ms.map(|newest_ms| now_ms.saturating_sub(newest_ms).max(0));
-        let untrusted = untrusted.map(|ms| Duration::from_millis(ms.unsigned_abs()));
-        let lasts = untrusted.filter(|_| !tsdb.retention.is_zero());
-        let kept = Kept {
-            lasts: lasts.map(|untrusted| tsdb.retention + 2 * tsdb.window + untrusted),
-            oldest_ms: local.iter().map(|block| block.min_time).min(),
-        };
-        let files = self.env.files.clone();
-        let path = tsdb.path.join(HEAD).join("damage");
-        let damage = run_blocking(&*self.env.threads, move || {
-            let text = format!("writing {}", path.display());
-            JournalDamage::open(files, path, &found, now_ms, kept)
-                .map_err(|error| StorageError::io(text, error))
-        })
-        .await??;
-        let frames = damage.frames();
-        if frames > 0 {
-            tracing::error!(
-                frames,
-                "journal frames are damaged; their samples must come from other copies"
-            );
-        }
-        self.metrics.journal_damaged_frames.set(i64::try_from(frames).unwrap_or(i64::MAX));
-        Ok(damage)
     }
 
     fn lanes(&self, head: &Arc<Head>) -> Option<(Lanes, Vec<LaneReader>)> {

@@ -43,8 +43,9 @@ const fn bug(
 
 /// All planted bugs.
 static BUGS: LazyLock<Vec<Bug>> = LazyLock::new(|| {
-    use bugs::{reads, restores, rules, zones};
-    [&bugs::BUGS[..], &rules::BUGS, &restores::BUGS, &zones::BUGS, &reads::BUGS].concat()
+    use bugs::{reads, restores, rules, spills, zones};
+    [&bugs::BUGS[..], &rules::BUGS, &restores::BUGS, &zones::BUGS, &reads::BUGS, &spills::BUGS]
+        .concat()
 });
 
 /// Plants the bug that the arguments name in this process.

@@ -14,10 +14,11 @@
 //! - Locks are taken in the order partition, symbols; never two partitions at once. A lock is held
 //!   for one batch, one selection of candidates or [`options::LOCK_SLOTS_MAX`] slots.
 //!
-//! All chunks are in memory, about 150 bytes for each 120 samples.
+//! Closed chunks are [spilled](spill) to disk. Each leaves a line of 32 bytes in memory.
 
 mod append;
 mod checkpoint;
+mod chunk_files;
 mod chunks;
 mod counting;
 mod cut;
@@ -32,6 +33,7 @@ mod metadata;
 mod metric_limits;
 mod newest;
 pub mod options;
+mod packed_frame;
 mod partition;
 mod parts;
 mod postings;
@@ -40,6 +42,7 @@ mod scan;
 mod select;
 mod shards;
 mod slab;
+mod spill;
 mod stage;
 mod state_file;
 mod stats;
@@ -49,9 +52,10 @@ mod tenants;
 mod tested;
 mod windows;
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
 use journal::files::Files;
 use journal::{Journal, Position, Recovery};
@@ -59,6 +63,7 @@ use parking_lot::Mutex;
 use proto::SampleBatch;
 
 use crate::StorageError;
+use chunk_files::{ChunkFiles, Extent};
 use exemplars::Exemplars;
 use memory::Memory;
 use metadata::Metadata;
@@ -76,8 +81,8 @@ pub use memory::{CUT_PERCENT, MemoryUse};
 pub use metadata::MetadataAppended;
 pub use metric_limits::{LimitedMetric, MetricLimit, MetricLimits, MetricRefusal};
 pub use options::{
-    FRAME_LABEL_BYTES_MAX, HeadOptions, PARTITIONS_MAX, ReplayProgress, SEGMENT_BYTES_MIN,
-    SERIES_CLOSED_CHUNKS_MAX,
+    FRAME_LABEL_BYTES_MAX, HeadOptions, PARTITIONS_MAX, ReplayProgress, ReplayThreads,
+    SEGMENT_BYTES_MIN, SERIES_CLOSED_CHUNKS_MAX,
 };
 pub use parts::PartId;
 pub use replay::ReplayStats;
@@ -103,11 +108,18 @@ pub struct Head {
     partitions: Vec<GuardedPartition>,
     shared: Shared,
     journal: Arc<Journal>,
+    chunk_files: ChunkFiles,
+    /// Held during a spill. Locked before a partition, never after one.
+    spilling: Mutex<()>,
+    /// Held during a checkpoint: a replay would take the end of one for that of another.
+    checkpointing: tokio::sync::Mutex<()>,
     metadata: Mutex<Metadata>,
     exemplars: Mutex<Exemplars>,
     files: Arc<dyn Files>,
     dir: PathBuf,
     state: Arc<Mutex<HeadState>>,
+    /// Whether this process has written [`HeadState::is_packed`].
+    is_marked_packed: AtomicBool,
     recovery: Recovery,
     replay_stats: ReplayStats,
     window_ms: i64,
@@ -137,16 +149,32 @@ impl Head {
         options: HeadOptions,
         progress: ReplayProgress,
     ) -> Result<Head, StorageError> {
+        Head::open_on(files, dir, options, progress, ReplayThreads::new(1, |_, _, lead| lead()))
+    }
+
+    /// Like [`Head::open`], on several threads.
+    ///
+    /// # Errors
+    /// As [`Head::open`].
+    pub fn open_on(
+        files: Arc<dyn Files>,
+        dir: &Path,
+        options: HeadOptions,
+        progress: ReplayProgress,
+        threads: ReplayThreads,
+    ) -> Result<Head, StorageError> {
         options.check()?;
         let mut state = HeadState::open(&*files, dir, &options)?;
         let shared = Shared {
             memory: Memory::new(options.bytes_max),
             now_ms: AtomicI64::new(i64::MIN),
             started_ms: AtomicI64::new(i64::MAX),
+            // Only packed frames can refer to spilled chunks, so there is no way back.
+            writes_chunk_files: state.is_packed.into(),
             ..Shared::default()
         };
         let partitions = (0..state.partitions).map(|_| Partition::new(state.window_ms)).collect();
-        let mut replay = Replay::new(partitions, &shared, state.checkpoint);
+        let mut replay = Replay::new(partitions, &shared, state.checkpoint, threads);
         let position_floor = state.position_floor;
         let segment_bytes = options.journal.segment_bytes;
         let needed_from = state.checkpoint.max(Position(1));
@@ -158,9 +186,15 @@ impl Head {
             journal_options,
             &mut |position, frame| replay.take(position, frame),
         )?;
-        let without_checkpoint = replay.without_checkpoint();
-        let Restored { partitions, metadata, exemplars, stats: replay_stats, malformed } =
-            replay.finish();
+        let Restored {
+            mut partitions,
+            without_checkpoint,
+            metadata,
+            exemplars,
+            stats: replay_stats,
+            malformed,
+        } = replay.finish();
+        let chunk_files = open_chunk_files(files.clone(), dir, &mut partitions)?;
         recovery.damaged.extend(malformed);
         // Without the lost frames a part may get its number a second time, and a cut would take
         // the old block for that of the new samples.
@@ -175,11 +209,15 @@ impl Head {
             partitions: partitions.into_iter().map(GuardedPartition::new).collect(),
             shared,
             journal: Arc::new(journal),
+            chunk_files,
+            spilling: Mutex::default(),
+            checkpointing: tokio::sync::Mutex::default(),
             metadata: Mutex::new(metadata),
             exemplars: Mutex::new(exemplars),
             files,
             dir: dir.to_owned(),
             state,
+            is_marked_packed: AtomicBool::new(false),
             recovery,
             replay_stats,
             window_ms,
@@ -321,6 +359,24 @@ impl Head {
     fn metadata_stream(&self) -> u32 {
         self.partitions.len() as u32
     }
+}
+
+/// Gives the replayed parts the files that their chunks are in.
+fn open_chunk_files(
+    files: Arc<dyn Files>,
+    dir: &Path,
+    partitions: &mut [Partition],
+) -> Result<ChunkFiles, StorageError> {
+    let mut extents = BTreeMap::new();
+    let parts = partitions.iter().flat_map(|partition| partition.parts.iter());
+    for part in parts.filter(|part| part.replayed.end > 0) {
+        extents.entry(part.id).or_insert(Extent::EMPTY).add(part.replayed);
+    }
+    let opened = ChunkFiles::open(files, dir, &extents);
+    let opened = opened.map_err(StorageError::failed("opening the chunks of", dir.display()))?;
+    let parts = partitions.iter_mut().flat_map(|partition| partition.parts.iter_mut());
+    parts.for_each(|part| part.file = opened.get(part.id));
+    Ok(opened)
 }
 
 /// Number of a partition, its batch, and the indexes of its series in the whole one.

@@ -417,6 +417,22 @@ impl GroupBuilder {
         self.chunks.push(chunk);
     }
 
+    /// Removes the chunks that begin at these bytes, which are ascending, of a buffer.
+    pub(crate) fn leave_out(&mut self, buffer: u32, starts: &[usize]) {
+        if starts.is_empty() {
+            return;
+        }
+        let all = std::mem::take(&mut self.chunks);
+        let mut start = 0;
+        for entry in &mut self.series {
+            let kept = all[start..entry.chunks_end].iter().filter(|chunk| {
+                chunk.buffer != buffer || starts.binary_search(&chunk.bytes.start).is_err()
+            });
+            self.chunks.extend(kept.cloned());
+            start = std::mem::replace(&mut entry.chunks_end, self.chunks.len());
+        }
+    }
+
     /// Adds a label pair of the next series.
     #[inline]
     pub(crate) fn push_number(&mut self, number: u32) {

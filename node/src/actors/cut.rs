@@ -1,5 +1,6 @@
 //! Compaction's worker: closes windows by cluster time and cuts their parts into blocks, or all
-//! parts when the head is nearly full. It also makes the checkpoints of the journal.
+//! parts when the head is nearly full. It also spills closed chunks to disk, and makes the
+//! checkpoints of the journal.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,13 +13,14 @@ use tokio::time::Instant;
 use super::early_cut::EarlyCut;
 use super::upload::Upload;
 use super::{Services, ticking};
+use crate::env::run_blocking;
 
 /// Messages of the cut actor.
 #[derive(Debug)]
 pub enum Message {
     /// Cut the parts that are due.
     Cut,
-    /// Make a checkpoint if the journal is long enough.
+    /// Spill chunks if it is time, and make a checkpoint if the journal is long enough.
     Checkpoint,
     /// Cut all parts if the head is nearly full.
     Flush,
@@ -27,6 +29,8 @@ pub enum Message {
 /// Time between two checks of the journal's length. A replay reads all that was written meanwhile,
 /// too.
 const CHECKPOINT_EVERY: Duration = Duration::from_secs(5);
+/// Spills in each window, beside those before checkpoints.
+const SPILLS_PER_WINDOW: u64 = 24;
 /// Time between two checks whether the head is nearly full.
 const FLUSH_EVERY: Duration = Duration::from_secs(1);
 
@@ -39,6 +43,7 @@ pub fn tick(window_grace: Duration) -> Duration {
 pub struct State {
     arguments: Arguments,
     early_cut: EarlyCut,
+    spilled: Instant,
 }
 
 /// Arguments of the cut actor.
@@ -63,17 +68,18 @@ impl Actor for CutActor {
         myself: ActorRef<Message>,
         arguments: Arguments,
     ) -> Result<State, ActorProcessingErr> {
+        use_new_formats(&arguments.services);
         myself.send_after(arguments.services.times.tick, || Message::Cut);
         myself.send_after(CHECKPOINT_EVERY, || Message::Checkpoint);
         myself.send_after(FLUSH_EVERY, || Message::Flush);
-        Ok(State { arguments, early_cut: EarlyCut::default() })
+        Ok(State { arguments, early_cut: EarlyCut::default(), spilled: Instant::now() })
     }
 
     async fn handle(
         &self,
         myself: ActorRef<Message>,
         message: Message,
-        State { arguments, early_cut }: &mut State,
+        State { arguments, early_cut, spilled }: &mut State,
     ) -> Result<(), ActorProcessingErr> {
         let _cuts = arguments.services.blocks.lock_cuts().await;
         // The next message is scheduled after the work, so that they do not pile up behind a long
@@ -84,15 +90,20 @@ impl Actor for CutActor {
                 myself.send_after(arguments.services.times.tick, || Message::Cut);
             }
             Message::Checkpoint => {
-                if arguments.services.head.wants_checkpoint() {
+                let head = &arguments.services.head;
+                let every_ms = head.window_ms().unsigned_abs() / SPILLS_PER_WINDOW;
+                let wants_checkpoint = head.wants_checkpoint();
+                if wants_checkpoint || spilled.elapsed() >= Duration::from_millis(every_ms) {
+                    spill(&arguments.services).await;
+                    *spilled = Instant::now();
+                }
+                if wants_checkpoint {
                     arguments.checkpoint().await;
                 }
                 myself.send_after(CHECKPOINT_EVERY, || Message::Checkpoint);
             }
             Message::Flush => {
-                if arguments.services.cluster.state().writes_short_frames() {
-                    arguments.services.head.write_short_frames();
-                }
+                use_new_formats(&arguments.services);
                 if early_cut.advance(&arguments.services).await {
                     arguments.upload_now();
                 }
@@ -136,6 +147,26 @@ impl Arguments {
         if let Err(error) = result {
             tracing::error!(%error, "the checkpoint failed; the journal grows until one succeeds");
         }
+    }
+}
+
+/// Lets the head write the formats that all nodes can read.
+fn use_new_formats(services: &Services) {
+    let state = services.cluster.state();
+    if state.writes_short_frames() {
+        services.head.write_short_frames();
+    }
+    if state.writes_chunk_files() {
+        services.head.write_chunk_files();
+    }
+}
+
+/// Moves closed chunks from memory to disk. If that fails, the next spill tries again.
+pub(super) async fn spill(services: &Services) {
+    let head = services.head.clone();
+    let spilled = run_blocking(&*services.threads, move || head.spill()).await;
+    if let Err(error) = spilled.and_then(|spilled| Ok(spilled?)) {
+        tracing::error!(%error, "closed chunks stay in memory for now");
     }
 }
 

@@ -182,7 +182,9 @@ impl Progress {
         let head = &services.head;
         let present: Vec<_> =
             tenants.iter().filter(|name| head.has_tenant(name)).cloned().collect();
-        if !present.is_empty() {
+        // After damage, chunk files may have series that the head does not know.
+        let may_have_more = services.damage.frames() > 0 && head.spilled_bytes() > 0;
+        if !present.is_empty() || may_have_more {
             self.needs_checkpoint = true;
             cut(&mut head.parts().iter().map(|part| part.id).collect(), services).await;
             let head = head.clone();

@@ -7,6 +7,7 @@ use storage::head::{CUT_PERCENT, MemoryUse};
 use tokio::time::Instant;
 
 use super::Services;
+use super::cut::spill;
 use super::flush::cut;
 use crate::env::run_blocking;
 
@@ -16,6 +17,8 @@ const EVERY: Duration = Duration::from_secs(600);
 const EVERY_MIN: Duration = Duration::from_secs(60);
 /// From here on that is so, in percent of the head's limit.
 const URGENT_PERCENT: u64 = 95;
+/// A spill that ends below this makes the cut unnecessary, in percent of the head's limit.
+const SPILLED_PERCENT: u64 = CUT_PERCENT - 5;
 /// Longest time between two early cuts.
 const EVERY_MAX: Duration = Duration::from_secs(7_200);
 
@@ -37,6 +40,10 @@ impl EarlyCut {
         }
         // Without a lease there is no cluster time, and nothing is cut.
         if services.cluster.lease().cluster_time_ms().is_none() {
+            return false;
+        }
+        spill(services).await;
+        if services.head.memory().percent() < SPILLED_PERCENT {
             return false;
         }
         let mut parts = services.head.parts().iter().map(|part| part.id).collect();

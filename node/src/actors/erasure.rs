@@ -98,7 +98,8 @@ impl DiskErasure {
         let forget =
             move || own.tombstones.iter().try_for_each(|(t, it)| own_head.forget_deleted(t, it));
         run_blocking(&**threads, forget).await??;
-        if !find_in_head(services, erasures).await?.deletions.is_empty() {
+        let left = find_in_head(services, erasures).await?;
+        if !left.deletions.is_empty() || !left.parts.is_empty() {
             return Err(StorageError::Invalid("the head still has some".to_owned()).into());
         }
         let journal = head.journal().clone();

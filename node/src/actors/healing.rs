@@ -14,23 +14,20 @@ use crate::error::NodeError;
 /// What this node lacks because of damage.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Lacking {
-    /// Whether frames of the journal are missing.
-    has_lost_frames: bool,
+    /// Missing frames of the journal, and damaged chunk files.
+    frames: u64,
     /// Damaged blocks.
     blocks: BTreeSet<Ulid>,
 }
 
 impl Lacking {
     fn of(services: &Services) -> Lacking {
-        Lacking {
-            has_lost_frames: services.damage.frames() > 0,
-            blocks: services.blocks.damaged_alone(),
-        }
+        Lacking { frames: services.damage.frames(), blocks: services.blocks.damaged_alone() }
     }
 
     /// Whether this is all that `other` lacks.
     fn covers(&self, other: &Lacking) -> bool {
-        self.has_lost_frames >= other.has_lost_frames && self.blocks.is_superset(&other.blocks)
+        self.frames >= other.frames && self.blocks.is_superset(&other.blocks)
     }
 }
 
@@ -111,17 +108,18 @@ async fn forget(services: &Services, healed: Lacking, until_ms: i64) -> Result<(
     let blocks = services.blocks.clone();
     let damage = services.damage.clone();
     let done = run_blocking(&*services.threads, move || {
-        let lost_ms = damage.until_ms().filter(|_| healed.has_lost_frames);
+        let lost_ms = damage.until_ms().filter(|_| healed.frames > 0);
         let last_ms = lost_ms.max(blocks.local().last_damaged_ms(&healed.blocks));
         let since_ms = last_ms.map(|last_ms| last_ms.min(until_ms).saturating_add(1));
         blocks.record_kept_since(since_ms, until_ms)?;
-        if healed.has_lost_frames {
-            damage.heal().map_err(|error| StorageError::io("writing head/damage", error))?;
+        if healed.frames > 0 {
+            let forgotten = damage.heal_up_to(healed.frames);
+            forgotten.map_err(|error| StorageError::io("writing head/damage", error))?;
         }
         healed.blocks.iter().try_for_each(|block| blocks.local().set_aside(*block))
     });
     done.await??;
-    services.metrics.journal_damaged_frames.set(0);
+    services.metrics.journal_damaged_frames.set(services.damage.frames() as i64);
     tracing::info!("the bucket has the samples that damage took from this node");
     Ok(())
 }

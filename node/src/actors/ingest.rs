@@ -2,6 +2,7 @@
 //! appends durable.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::{AbortHandle, abortable};
@@ -16,6 +17,9 @@ use crate::write::lanes::{LaneReader, run_lane};
 /// After a failure, only the replay at the next start can tell what is on the disk. A lane that
 /// panics ends the process for the same reason.
 const POLICY: Policy = Policy { actor: "ingest", restarts_max: Some(0) };
+
+/// Longest time for the checkpoint before a stop. Kubernetes kills a pod after 30 s by default.
+const LAST_CHECKPOINT_MAX: Duration = Duration::from_secs(15);
 
 pub(super) struct Ingest {
     supervisor: Supervisor,
@@ -41,12 +45,25 @@ impl Ingest {
     /// Ends the lanes, and syncs and closes the journal.
     pub(super) async fn stop(self) {
         self.lanes.iter().for_each(AbortHandle::abort);
+        if self.head.wants_last_checkpoint() {
+            last_checkpoint(&self.head).await;
+        }
         self.supervisor.stop().await;
         let journal = self.head.journal();
         journal.close();
         if let Err(error) = journal.commit() {
             tracing::error!(%error, "the journal could not be synced on the way out");
         }
+    }
+}
+
+/// Spares the next start the replay of single samples. Nothing is lost if it does not finish.
+async fn last_checkpoint(head: &Head) {
+    let Ok(done) = tokio::time::timeout(LAST_CHECKPOINT_MAX, head.checkpoint()).await else {
+        return tracing::warn!("no time for a last checkpoint, so the next start takes longer");
+    };
+    if let Err(error) = done.and_then(|done| head.finish_checkpoint(done)) {
+        tracing::warn!(%error, "the last checkpoint failed, so the next start takes longer");
     }
 }
 

@@ -239,6 +239,7 @@ impl AdminEdge {
         self.metrics.head_series.set(head.series() as i64);
         let memory = self.head.memory();
         self.metrics.head_bytes.set(memory.bytes as i64);
+        self.metrics.head_spilled_bytes.set(self.head.spilled_bytes() as i64);
         self.metrics.set_budget("head", memory.bytes, memory.bytes_max);
         self.metrics.set_tenant_series(self.head.tenant_series());
         let counted = self.head.counted_series();

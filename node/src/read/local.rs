@@ -28,7 +28,9 @@ use crate::damage::JournalDamage;
 /// One thread finds this many series before others help: starting a thread costs as much as reading
 /// some hundred series.
 const FOUND_ALONE_MAX: usize = 512;
-/// The same for blocks.
+/// Series that are worth another thread after that.
+const THREAD_SERIES: usize = 8_192;
+/// The same as [`FOUND_ALONE_MAX`] for blocks.
 const READ_ALONE_BYTES_MAX: usize = 512 << 10;
 /// Each block has its own lookups, however little it gives.
 const READ_ALONE_BLOCKS_MAX: usize = 6;
@@ -108,7 +110,8 @@ impl StorageReplica {
         let done = series.len();
         let rest = partitions - series.len();
         in_order(
-            self.workers,
+            // Series spread evenly over the partitions.
+            self.workers.sized(found * rest / done.max(1), THREAD_SERIES),
             rest,
             &|number: usize| {
                 self.select_partition(done + number, selection, filter, &mut tested.clone())
@@ -305,8 +308,7 @@ impl LocalReplica for StorageReplica {
             return Completeness::partial(why);
         }
         if self.damage.until_ms().is_some_and(|until_ms| times.start_ms <= until_ms) {
-            let frames = self.damage.frames();
-            return Completeness::partial(format!("{frames} frames of its journal are damaged"));
+            return Completeness::partial(self.damage.description());
         }
         match self.blocks.damaged_within(times.start_ms, times.end_ms).first() {
             Some((ulid, why)) => {

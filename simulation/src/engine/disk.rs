@@ -74,6 +74,26 @@ impl Disk {
         kind
     }
 
+    /// Calls `read` while a bit of a chunk file of the head is wrong, if there is such a file.
+    pub fn with_damaged_chunks<T>(
+        &self,
+        random: &mut Random,
+        read: impl FnOnce() -> T,
+    ) -> Option<T> {
+        let mut files = self.memory.all_files();
+        files.retain(|(path, bytes)| path.starts_with("/data/head/chunks") && *bytes > 0);
+        if files.is_empty() {
+            return None;
+        }
+        let (path, bytes) = &files[random.index(files.len())];
+        // Most other bytes are padding.
+        let offset = bytes.saturating_sub(1 + random.below(100));
+        self.memory.flip(path, offset, 4);
+        let found = read();
+        self.memory.flip(path, offset, 4);
+        Some(found)
+    }
+
     /// Adds the number of operations of each kind to the trace.
     pub fn trace(&self, trace: &mut Trace) {
         let faults = self.counted.faults();

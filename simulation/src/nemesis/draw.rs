@@ -363,6 +363,7 @@ impl Drawing<'_> {
                 let area = self.random.weighted([
                     (5, Area::Journal),
                     (1, Area::JournalFolder),
+                    (3, Area::Spilled),
                     (2, Area::Chunks),
                     (1, Area::Index),
                     (1, Area::Meta),

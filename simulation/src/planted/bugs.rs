@@ -5,6 +5,7 @@ use super::{Bug, bug};
 pub mod reads;
 pub mod restores;
 pub mod rules;
+pub mod spills;
 pub mod zones;
 
 /// All but those of the modules. If a bug hides acknowledged samples from readers, it breaks

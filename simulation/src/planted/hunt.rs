@@ -64,10 +64,11 @@ fn bugs(ids: &[String]) -> Result<Vec<&'static Bug>, SimulationError> {
 }
 
 /// Bugs that few runs of the default profile come across, with the profile that does.
-const PROFILES: [(Profile, &[&str]); 6] = [
+const PROFILES: [(Profile, &[&str]); 7] = [
     // Few other runs write Raft's snapshots.
     (Profile::Race, &["G3", "G34", "G85"]),
-    (Profile::Changes, &["M18", "M19", "G38", "G39", "G48", "G50", "G52", "G72"]),
+    (Profile::Changes, &["M18", "M19", "G38", "G39", "G48", "G50", "G52", "G72", "G127"]),
+    (Profile::Engine, &["G123", "G124", "G125", "G126"]),
     (Profile::Bucket, &["G40", "G41", "G42", "G43", "G44", "G45", "G46", "G47", "G73"]),
     (
         Profile::Rules,
@@ -93,13 +94,13 @@ const KNOWN_SEEDS: &[(u64, &[&str])] = &[
         1,
         &[
             "M18", "M31", "G4", "G10", "G12", "G15", "G18", "G20", "G48", "G66", "G72", "G74",
-            "G77", "G81", "G84", "G91", "G95",
+            "G77", "G81", "G84", "G91", "G95", "G119", "G120",
         ],
     ),
-    (2, &["M28", "G40", "G76", "G92"]),
+    (2, &["M28", "G40", "G76", "G92", "G121"]),
     (3, &["M30", "G3"]),
     (4, &["G38", "G50", "G65"]),
-    (5, &["M20"]),
+    (5, &["M20", "G118"]),
     (6, &["G13", "G44", "G83"]),
     (7, &["M27"]),
     (8, &["M16", "M19"]),

@@ -54,7 +54,10 @@ pub fn open_head(files: &MemoryFiles, config: &NodeConfig) -> Result<Head, Stora
             ..journal::Options::default()
         },
     };
-    Head::open(Arc::new(files.clone()), Path::new(HEAD), options, Arc::default())
+    let head = Head::open(Arc::new(files.clone()), Path::new(HEAD), options, Arc::default())?;
+    // A damaged chunk costs only its own samples.
+    head.record_lost_chunks_with(|_| Ok(()))?;
+    Ok(head)
 }
 
 /// Reads the samples of a head.

@@ -1,24 +1,35 @@
-//! Checkpoints: the head journals everything that it holds again, and releases older frames.
+//! Checkpoints: the head journals everything that it holds in memory again, and releases older
+//! frames. Of a spilled chunk it journals only the place.
 
+use std::ops::Range;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use journal::{Journal, Position};
-use proto::TenantName;
+use proto::{Epoch, TenantName};
 use tracing::warn;
 
 use super::frame::{Frame, SavedChunk, SavedSeries};
 use super::metadata;
 use super::options::{FRAME_BYTES, LOCK_SLOTS_MAX};
+use super::packed_frame::FrameWriter;
 use super::partition::Partition;
-use super::select::Wanted;
+use super::select::ALL_CHUNKS;
 use super::{Head, StorageError};
 
 /// About how many bytes a series takes in a checkpoint, beside its chunks.
 const SERIES_BYTES: u64 = 300;
+/// The same in a packed frame.
+const PACKED_SERIES_BYTES: u64 = 30;
+/// About how many bytes a closed chunk takes there, beside its data.
+const PACKED_CHUNK_BYTES: u64 = 16;
+/// A new series compresses well, but takes as long to replay as so many bytes of samples.
+const CREATED_SERIES_BYTES: u64 = 150;
+/// A checkpoint waits for the journal when it has staged so much, which leaves room for appends.
+const STAGED_BYTES_MAX: usize = 1 << 20;
 
-/// Series by frame.
-type Frames = Vec<Vec<SavedSeries>>;
+/// Payloads of frames.
+type Frames = Vec<Vec<u8>>;
 
 /// A checkpoint whose frames are durable. Pass it to [`Head::finish_checkpoint`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,19 +45,36 @@ pub struct Checkpointed {
 impl Head {
     /// Whether a checkpoint is worth its writes: the samples journaled since the last one take at
     /// least as many bytes as a new one, and at least a segment, since whole segments are released.
-    /// So a checkpoint at most doubles what is written, and a replay reads little more than the
-    /// head holds.
+    /// So checkpoints about double what is written, and a replay reads little more than the head
+    /// holds. New series count extra, because they are slow to replay.
     ///
     /// `false` if the disk lacks the room: an unfinished checkpoint releases nothing, and takes the
     /// space that appends need.
     pub fn wants_checkpoint(&self) -> bool {
+        self.is_behind(1)
+    }
+
+    /// Whether a checkpoint before a stop saves more time at the next start than it takes.
+    pub fn wants_last_checkpoint(&self) -> bool {
+        self.writes_packed() && self.is_behind(4)
+    }
+
+    /// Whether so many times the samples since the last checkpoint would be worth another one.
+    fn is_behind(&self, factor: u64) -> bool {
         let journaled = self.shared().journaled_bytes.load(Ordering::Relaxed);
-        let behind = journaled.saturating_sub(self.checkpointed_bytes.load(Ordering::Relaxed));
-        if behind < self.segment_bytes {
+        let mut behind = journaled.saturating_sub(self.checkpointed_bytes.load(Ordering::Relaxed));
+        if self.writes_packed() {
+            behind += self.shared().created_series.load(Ordering::Relaxed) * CREATED_SERIES_BYTES;
+        }
+        if factor * behind < self.segment_bytes {
             return false;
         }
         let bytes = self.checkpoint_bytes();
-        behind >= bytes && self.has_room_for(bytes)
+        factor * behind >= bytes && self.has_room_for(bytes)
+    }
+
+    fn writes_packed(&self) -> bool {
+        self.shared().writes_chunk_files.load(Ordering::Relaxed)
     }
 
     fn has_room_for(&self, bytes: u64) -> bool {
@@ -59,28 +87,33 @@ impl Head {
 
     /// About how many bytes a checkpoint would write.
     fn checkpoint_bytes(&self) -> u64 {
-        let partitions = (0..self.partitions()).map(|number| {
+        let mut series = 0;
+        let mut closed = 0;
+        let mut bytes = self.exemplars.lock().journal_bytes();
+        for number in 0..self.partitions() {
             let partition = self.partition(number).lock();
-            let chunks = partition.slab.live_bytes() + partition.histograms.held_bytes();
-            chunks + u64::from(partition.series) * SERIES_BYTES
-        });
-        partitions.sum::<u64>() + self.exemplars.lock().journal_bytes()
+            bytes += partition.slab.live_bytes() + partition.histograms.held_bytes();
+            series += u64::from(partition.series);
+            closed += partition.closed_chunks;
+        }
+        if !self.writes_packed() {
+            return bytes + series * SERIES_BYTES;
+        }
+        let symbols = self.shared().symbols.read().held_bytes();
+        bytes + symbols + series * PACKED_SERIES_BYTES + closed * PACKED_CHUNK_BYTES
     }
 
     /// Journals everything that the head holds again. Each step locks a partition for a bounded
-    /// number of slots and then waits until its frames are durable, which leaves room for appends.
-    /// The journal's driver must be running. Call it when [`Head::wants_checkpoint`], one at a
-    /// time.
+    /// number of slots. The journal's driver must be running. Call it when
+    /// [`Head::wants_checkpoint`], after [`Head::spill`].
     pub async fn checkpoint(&self) -> Result<Checkpointed, StorageError> {
+        let _checkpointing = self.checkpointing.lock().await;
         let journaled_bytes = self.shared().journaled_bytes.load(Ordering::Relaxed);
-        let mut first = None;
-        for number in 0..self.partitions() {
-            let begin = self.checkpoint_partition(number).await?;
-            first.get_or_insert(begin);
-        }
+        self.shared().created_series.store(0, Ordering::Relaxed);
+        let first = self.checkpoint_partitions().await?;
         self.checkpoint_exemplars().await?;
         let last = self.checkpoint_metadata().await?;
-        Ok(Checkpointed { first: first.unwrap_or(last), last, journaled_bytes })
+        Ok(Checkpointed { first, last, journaled_bytes })
     }
 
     /// Lets the next replay start at a durable checkpoint, and releases older frames.
@@ -114,21 +147,33 @@ impl Head {
         next.write(&*self.files, &self.dir)?;
         *state = next;
         release(self.journal(), next.checkpoint)?;
+        drop(state);
         self.checkpointed_bytes.fetch_max(done.journaled_bytes, Ordering::Relaxed);
-        Ok(())
+        self.chunk_files.remove_retired(self.journal().durable())
     }
 
-    async fn checkpoint_partition(&self, number: usize) -> Result<Position, StorageError> {
-        let (begin, slots) = self.begin_checkpoint(number)?;
-        let mut slot = 0;
-        while slot < slots {
-            let (staged, next) = self.checkpoint_step(number, slot, slots)?;
-            self.journal().wait_durable(staged).await?;
-            slot = next;
+    /// Returns the first position. The partitions take turns, so that a replay can restore them
+    /// side by side.
+    async fn checkpoint_partitions(&self) -> Result<Position, StorageError> {
+        let mut first = Position(u64::MAX);
+        let mut left = Vec::new();
+        for number in 0..self.partitions() {
+            let (begin, slots) = self.begin_checkpoint(number)?;
+            first = first.min(begin);
+            left.push(0..slots);
         }
-        let end = self.end_checkpoint(number)?;
-        self.journal().wait_durable(end).await?;
-        Ok(begin)
+        while left.iter().any(|slots| !slots.is_empty()) {
+            let mut staged = 0;
+            for (number, slots) in left.iter_mut().enumerate() {
+                staged += self.checkpoint_step(number, slots)?;
+                if staged >= STAGED_BYTES_MAX || number + 1 == self.partitions() {
+                    self.journal().wait_durable(self.journal().last_staged()).await?;
+                    staged = 0;
+                }
+            }
+        }
+        (0..self.partitions()).try_for_each(|number| self.end_checkpoint(number).map(drop))?;
+        Ok(first)
     }
 
     fn begin_checkpoint(&self, number: usize) -> Result<(Position, u32), StorageError> {
@@ -137,19 +182,38 @@ impl Head {
         Ok((self.stage(number, &frame)?, partition.hot.len()))
     }
 
+    /// Stages the first series of `slots` and removes them from it. Returns the bytes.
     fn checkpoint_step(
         &self,
         number: usize,
-        slot: u32,
-        slots: u32,
-    ) -> Result<(Position, u32), StorageError> {
+        slots: &mut Range<u32>,
+    ) -> Result<usize, StorageError> {
         let partition = self.partition(number).lock();
-        let (frames, next) = self.save_step(&partition, slot, slots);
-        let mut staged = Position::ZERO;
-        for saved in frames {
-            staged = self.stage(number, &Frame::CheckpointSeries(saved))?;
+        let mut step = slots.start..slots.end.min(slots.start + LOCK_SLOTS_MAX as u32);
+        let is_packed = self.writes_packed();
+        if is_packed {
+            self.mark_packed()?;
         }
-        Ok((staged, next))
+        let frames = match is_packed {
+            true => self.pack_step(&partition, &mut step),
+            false => self.save_step(&partition, &mut step),
+        };
+        slots.start = step.start;
+        for payload in &frames {
+            self.journal().stage(number as u32, Epoch::default().0, payload)?;
+        }
+        Ok(frames.iter().map(Vec::len).sum())
+    }
+
+    /// Keeps earlier releases from opening the journal. Only the first call writes.
+    fn mark_packed(&self) -> Result<(), StorageError> {
+        if !self.is_marked_packed.load(Ordering::Relaxed) {
+            let mut state = self.state.lock();
+            state.is_packed = true;
+            state.write(&*self.files, &self.dir)?;
+            self.is_marked_packed.store(true, Ordering::Relaxed);
+        }
+        Ok(())
     }
 
     pub(super) fn end_checkpoint(&self, number: usize) -> Result<Position, StorageError> {
@@ -157,29 +221,39 @@ impl Head {
         self.stage(number, &Frame::CheckpointEnd(partition.parts.closed_windows()))
     }
 
-    /// Saves the series from `slot` on: as many as fit a frame, or a long one in several frames.
-    /// Also returns the slot to continue at.
-    fn save_step(&self, partition: &Partition, slot: u32, end: u32) -> (Frames, u32) {
-        let last = end.min(slot + LOCK_SLOTS_MAX as u32);
-        let mut frames = vec![Vec::new()];
-        let mut bytes = 0;
-        for at in slot..last {
-            if bytes >= FRAME_BYTES {
-                return (frames, at);
-            }
-            if partition.hot.at(at).is_live() {
-                let mut pieces = split(self.save(partition, at));
-                let rest = pieces.split_off(1);
-                bytes += pieces.iter().map(saved_bytes).sum::<usize>();
-                frames[0].append(&mut pieces);
-                if !rest.is_empty() {
-                    frames.extend(rest.into_iter().map(|piece| vec![piece]));
-                    return (frames, at + 1);
-                }
+    /// Takes as many series from `slots` as fit a frame. The chunks of a very long one follow in
+    /// frames of their own.
+    fn pack_step(&self, partition: &Partition, slots: &mut Range<u32>) -> Frames {
+        let mut writer = FrameWriter::default();
+        let mut long = None;
+        let symbols = self.shared().symbols.read();
+        for slot in slots.filter(|slot| partition.hot.at(*slot).is_live()) {
+            long = (!writer.add(partition, slot, &symbols, FRAME_BYTES)).then_some(slot);
+            if long.is_some() || writer.bytes() >= FRAME_BYTES {
+                break;
             }
         }
-        frames.retain(|frame| !frame.is_empty());
-        (frames, last)
+        drop(symbols);
+        let pieces = long.into_iter().flat_map(|slot| split(self.save(partition, slot)));
+        writer.finish().into_iter().chain(pieces.map(|piece| encoded(vec![piece]))).collect()
+    }
+
+    /// The same in the frames that all releases read.
+    fn save_step(&self, partition: &Partition, slots: &mut Range<u32>) -> Frames {
+        let mut first = Vec::new();
+        let mut rest = Vec::new();
+        let mut bytes = 0;
+        for slot in slots.filter(|slot| partition.hot.at(*slot).is_live()) {
+            let mut pieces = split(self.save(partition, slot));
+            rest = pieces.split_off(1);
+            bytes += pieces.iter().map(saved_bytes).sum::<usize>();
+            first.append(&mut pieces);
+            if !rest.is_empty() || bytes >= FRAME_BYTES {
+                break;
+            }
+        }
+        let frames = std::iter::once(first).chain(rest.into_iter().map(|piece| vec![piece]));
+        frames.filter(|series| !series.is_empty()).map(encoded).collect()
     }
 
     fn save(&self, partition: &Partition, slot: u32) -> SavedSeries {
@@ -225,6 +299,12 @@ impl Head {
     }
 }
 
+fn encoded(series: Vec<SavedSeries>) -> Vec<u8> {
+    let mut payload = Vec::new();
+    Frame::CheckpointSeries(series).encode(&mut payload);
+    payload
+}
+
 /// About how many bytes a series takes in a frame.
 fn saved_bytes(series: &SavedSeries) -> usize {
     let chunks: usize = series.chunks.iter().map(chunk_bytes).sum();
@@ -257,17 +337,14 @@ fn split(series: SavedSeries) -> Vec<SavedSeries> {
 }
 
 impl Partition {
-    /// The chunks of a series, oldest first, except those of dropped parts.
+    /// The chunks of a series that are in memory, oldest first, except those of dropped parts.
     fn saved_chunks(&self, slot: u32) -> Vec<SavedChunk> {
         let mut chunks = Vec::new();
-        let wanted = Wanted::Time {
-            start_ms: i64::MIN,
-            end_ms: i64::MAX,
-            labels_only: false,
-            latest_only: false,
-        };
-        self.visit_chunks(slot, wanted, &mut |chunk| {
+        self.visit_chunks(slot, ALL_CHUNKS, &mut |chunk| {
             if journal::planted!("checkpoint-without-open-chunks") && chunk.is_tail {
+                return;
+            }
+            if chunk.spilled().is_some() {
                 return;
             }
             let part = self.parts.at(chunk.part);

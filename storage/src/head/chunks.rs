@@ -1,6 +1,10 @@
 //! The chunks of a series: an open one, a list of closed ones, and side samples, which came out of
-//! order and are not in a chunk yet. All chunk bytes are in the partition's slab.
+//! order and are not in a chunk yet. Chunk bytes are in the partition's slab until they are
+//! [spilled](super::spill).
 
+use std::sync::Arc;
+
+use super::chunk_files::{ChunkFile, Place, checksum_seed, tenant_seed};
 use super::lines::{FLAG_FORGOTTEN, FLAG_NEW, FLAG_OVERLAID, FLAG_STAGGERED, Hot};
 use super::options::{CHUNK_SAMPLES_MAX, SIDE_SAMPLES_MAX};
 use super::partition::Partition;
@@ -13,6 +17,12 @@ use proto::greater_value;
 /// Enough bytes for any chunk of [`CHUNK_SAMPLES_MAX`] samples.
 pub const CHUNK_BYTES: usize = 2304;
 
+/// A spilled chunk begins before this offset of its file.
+pub const SPILLED_OFFSET_MAX: u64 = 255 << 32;
+
+/// Bits of a spilled chunk's length. A longer chunk stays in memory.
+pub const SPILLED_LENGTH_BITS: u32 = 20;
+
 /// A closed chunk; 32 bytes.
 #[repr(C)]
 #[derive(Clone, Copy, Debug, Default)]
@@ -24,17 +34,40 @@ pub struct Closed {
     pub next: u32,
     /// Part that the chunk belongs to.
     pub part: PartIndex,
-    /// Its bytes in the slab.
+    /// Its bytes in the slab, or the low bits of its offset in the part's file.
     pub data: u32,
-    /// Length of the bytes.
+    /// Length of the bytes. Above that, a spilled chunk has the high bits of its checksum, which
+    /// tell it from its twin in a copy of the disk that has gone its own way.
     pub bytes: u32,
     pub samples: u16,
     pub encoding: u8,
+    /// 0 while it is in the slab, then one more than the high bits of its offset.
+    pub spilled: u8,
 }
 
 impl Closed {
     pub fn max_ms(&self) -> i64 {
         self.min_ms + i64::from(self.span_ms)
+    }
+
+    pub fn is_spilled(&self) -> bool {
+        self.spilled != 0
+    }
+
+    pub fn length(&self) -> usize {
+        let mask = if self.is_spilled() { (1 << SPILLED_LENGTH_BITS) - 1 } else { u32::MAX };
+        (self.bytes & mask) as usize
+    }
+
+    /// Where it is in the part's file, if it is spilled.
+    pub fn offset(&self) -> Option<u64> {
+        Some(u64::from(self.spilled.checked_sub(1)?) << 32 | u64::from(self.data))
+    }
+
+    pub fn spill_to(&mut self, offset: u64) {
+        assert!(offset < SPILLED_OFFSET_MAX, "callers keep to the limit");
+        self.data = offset as u32;
+        self.spilled = (offset >> 32) as u8 + 1;
     }
 }
 
@@ -135,6 +168,7 @@ impl Partition {
             bytes: bytes as u32,
             samples,
             encoding: ENCODING_XOR,
+            spilled: 0,
         };
         self.link_closed(slot, line);
     }
@@ -150,19 +184,49 @@ impl Partition {
             bytes: chunk.data.len() as u32,
             samples: sample_count(chunk.data).unwrap_or(0),
             encoding: chunk.encoding,
+            spilled: 0,
         };
         self.link_closed(slot, line);
     }
 
+    /// A closed chunk. A spilled one has no data here.
     pub(super) fn view_of(&self, line: &Closed) -> ChunkView<'_> {
-        let data = &self.slab.get(line.data)[..line.bytes as usize];
+        let data = match line.is_spilled() {
+            true => &[],
+            false => &self.slab.get(line.data)[..line.bytes as usize],
+        };
         ChunkView { min_ms: line.min_ms, max_ms: line.max_ms(), encoding: line.encoding, data }
     }
 
-    /// The closed chunks of a series that may have a sample at `t`.
-    pub(super) fn closed_at(&self, slot: u32, t: i64) -> impl Iterator<Item = &Closed> {
-        let ends_later = self.closed_of(slot).take_while(move |line| line.max_ms() >= t);
-        ends_later.filter(move |line| line.min_ms <= t)
+    /// Where a spilled chunk is. Parts get their files only after the replay.
+    pub(super) fn place_of(
+        &self,
+        slot: u32,
+        line: &Closed,
+        tenant_seed: u32,
+    ) -> Option<(&Arc<ChunkFile>, Place)> {
+        let seed = checksum_seed(tenant_seed, self.id_of(slot), line);
+        let high_bits = line.bytes >> SPILLED_LENGTH_BITS;
+        let place = Place { offset: line.offset()?, bytes: line.length(), seed, high_bits };
+        Some((self.parts.at(line.part).file.as_ref()?, place))
+    }
+
+    /// Calls `visit` with the closed chunks of a series that may have a sample at `t`. It leaves
+    /// out those that cannot be read, so that a sample which is sent again is stored again.
+    pub(super) fn visit_closed_at(&self, slot: u32, t: i64, mut visit: impl FnMut(ChunkView<'_>)) {
+        let ends_later = self.closed_of(slot).take_while(|line| line.max_ms() >= t);
+        for line in ends_later.filter(|line| line.min_ms <= t) {
+            if !line.is_spilled() {
+                visit(self.view_of(line));
+                continue;
+            }
+            let tenant = tenant_seed(&self.tenant(self.hot.at(slot).tenant).name);
+            if let Some((file, place)) = self.place_of(slot, line, tenant)
+                && let Ok(data) = file.read(place, &mut self.read_buffer.borrow_mut())
+            {
+                visit(ChunkView { data, ..self.view_of(line) });
+            }
+        }
     }
 
     /// Adds a closed chunk to a series, behind those that end later. A chunk that was open until
@@ -199,14 +263,18 @@ impl Partition {
 
     /// The closed chunks of a series, those that end last first.
     pub(super) fn closed_of(&self, slot: u32) -> impl Iterator<Item = &Closed> {
+        self.lines_of(slot).map(|(_, line)| line)
+    }
+
+    /// The same with the index of each line.
+    pub(super) fn lines_of(&self, slot: u32) -> impl Iterator<Item = (u32, &Closed)> {
         let mut next = self.cold.at(slot).closed;
         std::iter::from_fn(move || {
             if next == NONE {
                 return None;
             }
             let line = self.closed.at(next);
-            next = line.next;
-            Some(line)
+            Some((std::mem::replace(&mut next, line.next), line))
         })
     }
 
@@ -278,23 +346,15 @@ impl Partition {
         if t == hot.last_ms && hot.knows_last() {
             offer(hot.last_bits);
         } else if hot.tail != NONE && t >= self.cold.at(slot).min_ms && t < hot.last_ms {
-            self.scan(hot.tail, hot.tail_bytes(), t, &mut offer);
+            scan(&self.slab.get(hot.tail)[..hot.tail_bytes()], t, &mut offer);
         }
-        for line in self.closed_at(slot, t).filter(|line| line.encoding == ENCODING_XOR) {
-            self.scan(line.data, line.bytes as usize, t, &mut offer);
-        }
+        self.visit_closed_at(slot, t, |chunk| {
+            if chunk.encoding == ENCODING_XOR {
+                scan(chunk.data, t, &mut offer);
+            }
+        });
         self.side_of(slot).filter(|(_, at, _)| *at == t).for_each(|(.., bits)| offer(bits));
         best
-    }
-
-    fn scan(&self, block: u32, bytes: usize, t: i64, offer: &mut impl FnMut(u64)) {
-        let data = &self.slab.get(block)[..bytes];
-        let Ok(samples) = ChunkIter::new(ENCODING_XOR, data) else { return };
-        for (at, value) in samples.flatten().take_while(|(at, _)| *at <= t) {
-            if at == t {
-                offer(value.to_bits());
-            }
-        }
     }
 
     /// Frees the samples of a series that are in dropped parts.
@@ -333,7 +393,9 @@ impl Partition {
         while at != NONE {
             let line = *self.closed.at(at);
             if self.parts.at(line.part).dropped {
-                self.slab.free(line.data);
+                if !line.is_spilled() {
+                    self.slab.free(line.data);
+                }
                 self.count_swept(tenant, u64::from(line.samples));
                 self.closed_chunks -= 1;
                 let hot = self.hot.at_mut(slot);
@@ -350,6 +412,16 @@ impl Partition {
             at = line.next;
         }
         self.hot.at_mut(slot).closed_chunks = count;
+    }
+}
+
+/// Calls `offer` with the value that an XOR chunk has at `t`.
+fn scan(data: &[u8], t: i64, offer: &mut impl FnMut(u64)) {
+    let Ok(samples) = ChunkIter::new(ENCODING_XOR, data) else { return };
+    for (at, value) in samples.flatten().take_while(|(at, _)| *at <= t) {
+        if at == t {
+            offer(value.to_bits());
+        }
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 
 use proto::{Labels, TenantName};
 
@@ -12,10 +13,11 @@ use super::select::{Candidate, Candidates, Wanted};
 use super::slab::NONE;
 use super::symbols::{PairId, Symbols};
 use super::{Head, StorageError};
+use crate::packed::PairNumbers;
 use crate::series::SeriesChunks;
 
 /// Series that are read ahead, over all partitions.
-const AHEAD_SERIES: usize = if cfg!(test) { 3 } else { 512 };
+const AHEAD_SERIES: usize = if cfg!(test) { 3 } else { 2_048 };
 /// Bytes of their closed chunks. One series of each partition is read whatever its size.
 const AHEAD_BYTES: usize = if cfg!(test) { 300 } else { 8 << 20 };
 
@@ -39,8 +41,10 @@ struct Source {
 
 /// A series while its partition is sorted.
 struct Keyed {
+    /// The ranks of its first pairs, which decide most comparisons without a cache miss.
+    first: [u32; 2],
     series: Candidate,
-    /// Where its label pairs end in the list of all.
+    /// Its label pairs in the list of all.
     pairs: std::ops::Range<usize>,
 }
 
@@ -81,8 +85,10 @@ impl Head {
     /// samples in the part. The others cannot leave the head, so their label pairs keep their
     /// numbers.
     fn sort(&self, number: usize, part: PartIndex, candidates: &mut Candidates) {
-        let mut pairs: Vec<PairId> = Vec::new();
-        let mut keyed = Vec::new();
+        let mut distinct: Vec<PairId> = Vec::new();
+        let mut numbers = PairNumbers::default();
+        let mut pairs: Vec<u32> = Vec::new();
+        let mut keyed: Vec<Keyed> = Vec::new();
         for step in candidates.series.chunks(LOCK_SLOTS_MAX) {
             let partition = self.partition(number).lock();
             for series in step {
@@ -90,29 +96,50 @@ impl Head {
                     && partition.has_samples_in(series.slot, part)
                 {
                     let start = pairs.len();
-                    pairs.extend(partition.pairs_of(series.slot));
-                    keyed.push(Keyed { series: *series, pairs: start..pairs.len() });
+                    let previous = keyed.last().map_or(0, |last| last.pairs.start);
+                    for (at, pair) in (previous..).zip(partition.pairs_of(series.slot)) {
+                        let Ok(number) =
+                            numbers.number(pair.into(), pairs.get(at).copied(), || {
+                                distinct.push(pair);
+                                Ok::<u32, Infallible>(distinct.len() as u32 - 1)
+                            });
+                        pairs.push(number);
+                    }
+                    keyed.push(Keyed { first: [0; 2], series: *series, pairs: start..pairs.len() });
                 }
             }
         }
+        drop(numbers);
+        let ranks = self.ranks(&distinct);
+        pairs.iter_mut().for_each(|pair| *pair = ranks[*pair as usize]);
+        for Keyed { first, pairs: range, .. } in &mut keyed {
+            first.iter_mut().zip(&pairs[range.clone()]).for_each(|(to, rank)| *to = *rank);
+        }
         keyed.sort_unstable_by(|a, b| {
-            // Locked for each comparison, so that new series need not wait for the whole sort.
-            let symbols = self.shared().symbols.read();
-            compare(&pairs[b.pairs.clone()], &pairs[a.pairs.clone()], &symbols)
+            b.first.cmp(&a.first).then_with(|| pairs[b.pairs.clone()].cmp(&pairs[a.pairs.clone()]))
         });
-        candidates.series = keyed.into_iter().map(|keyed| keyed.series).collect();
+        candidates.series = keyed.iter().map(|keyed| keyed.series).collect();
+    }
+
+    /// For each pair, its place in the order of these pairs.
+    fn ranks(&self, pairs: &[PairId]) -> Vec<u32> {
+        let mut order: Vec<u32> = (0..pairs.len() as u32).collect();
+        order.sort_unstable_by(|a, b| {
+            // Locked for each comparison, so that new series need not wait for the whole sort.
+            compare(pairs[*a as usize], pairs[*b as usize], &self.shared().symbols.read())
+        });
+        let mut ranks = vec![0; pairs.len()];
+        (0..).zip(order).for_each(|(rank, number)| ranks[number as usize] = rank);
+        ranks
     }
 }
 
-/// Compares two label sets, as [`Labels`] does.
-fn compare(a: &[PairId], b: &[PairId], symbols: &Symbols) -> Ordering {
-    let Some((a, b)) = a.iter().zip(b).find(|(a, b)| a != b) else {
-        return a.len().cmp(&b.len());
-    };
-    let a_name = symbols.name_of(*a);
-    let b_name = symbols.name_of(*b);
+/// Compares two label pairs, as [`Labels`] does.
+fn compare(a: PairId, b: PairId, symbols: &Symbols) -> Ordering {
+    let a_name = symbols.name_of(a);
+    let b_name = symbols.name_of(b);
     if a_name == b_name {
-        return symbols.value(*a).cmp(symbols.value(*b));
+        return symbols.value_bytes(a).cmp(symbols.value_bytes(b));
     }
     symbols.name_text(a_name).cmp(symbols.name_text(b_name))
 }
@@ -132,7 +159,7 @@ impl Partition {
         let next = rest.series.iter().rev().take(AHEAD_SERIES / partitions);
         let fitting = next.take_while(|series| {
             let chunks = self.closed_of(series.slot).filter(|chunk| chunk.part == part);
-            bytes += chunks.map(|chunk| chunk.bytes as usize).sum::<usize>();
+            bytes += chunks.map(|chunk| chunk.length()).sum::<usize>();
             bytes <= AHEAD_BYTES / partitions
         });
         fitting.count().max(1)

@@ -18,7 +18,7 @@ use crate::series::Selection;
 pub struct DeletedInHead {
     /// The deletions that cover some of its samples or exemplars.
     pub deletions: BTreeSet<String>,
-    /// The parts with those samples.
+    /// The parts with those samples, and those whose chunk file may have some.
     pub parts: BTreeSet<PartId>,
 }
 
@@ -49,6 +49,10 @@ impl Head {
             })?;
             found.deletions.extend((!parts.is_empty()).then(|| tombstone.deletion.clone()));
             found.parts.append(&mut parts);
+            found.parts.extend(self.chunk_files.inherited().into_iter().filter(|id| {
+                id.window_start_ms <= tombstone.end_ms
+                    && id.window_start_ms.saturating_add(self.window_ms) > tombstone.start_ms
+            }));
         }
         Ok(())
     }

@@ -19,6 +19,8 @@ const KIND_CHECKPOINT_SERIES: u8 = 6;
 const KIND_CHECKPOINT_END: u8 = 7;
 /// Kind of a frame with a [`proto::record::ShortRecord`].
 pub const KIND_SHORT_RECORD: u8 = 8;
+/// Kind of a frame with a [`super::packed_frame::PackedFrame`].
+pub const KIND_PACKED_SERIES: u8 = 9;
 
 /// A chunk in a checkpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -68,6 +70,8 @@ pub enum Frame<'a> {
     Checkpoint(ClosedWindows),
     /// Some of the checkpoint's series.
     CheckpointSeries(Vec<SavedSeries>),
+    /// The same in fewer bytes, and with their spilled chunks.
+    PackedSeries(&'a [u8]),
     /// Ends the checkpoint.
     CheckpointEnd(ClosedWindows),
 }
@@ -104,6 +108,10 @@ impl Frame<'_> {
                 out.push(KIND_CHECKPOINT_SERIES);
                 put_list(out, series, put_saved);
             }
+            Frame::PackedSeries(body) => {
+                out.push(KIND_PACKED_SERIES);
+                out.extend_from_slice(body);
+            }
             Frame::CheckpointEnd(closed) => {
                 out.push(KIND_CHECKPOINT_END);
                 put_closed(out, closed);
@@ -118,6 +126,7 @@ impl Frame<'_> {
         let frame = match *kind {
             KIND_RECORD => return Ok(Frame::Record(rest)),
             KIND_SHORT_RECORD => return Ok(Frame::ShortRecord(rest)),
+            KIND_PACKED_SERIES => return Ok(Frame::PackedSeries(rest)),
             KIND_CLOSE => take_part(rest).map(Frame::Close),
             KIND_DROP => take_part(rest).map(Frame::Drop),
             KIND_GONE => take_list(rest, take_name).map(Frame::Gone),
@@ -130,20 +139,20 @@ impl Frame<'_> {
     }
 }
 
-fn malformed() -> StorageError {
+pub fn malformed() -> StorageError {
     StorageError::corrupt("a head frame", "its body makes no sense")
 }
 
-fn put_part(out: &mut Vec<u8>, part: &PartId) {
+pub fn put_part(out: &mut Vec<u8>, part: &PartId) {
     put_varint(out, part.window_start_ms);
     put_uvarint(out, u64::from(part.number));
 }
 
-fn take_part(rest: &mut &[u8]) -> Option<PartId> {
+pub fn take_part(rest: &mut &[u8]) -> Option<PartId> {
     Some(PartId { window_start_ms: take_varint(rest)?, number: take_u32(rest)? })
 }
 
-fn take_u32(rest: &mut &[u8]) -> Option<u32> {
+pub fn take_u32(rest: &mut &[u8]) -> Option<u32> {
     u32::try_from(take_uvarint(rest)?).ok()
 }
 
@@ -152,7 +161,10 @@ fn put_list<T>(out: &mut Vec<u8>, items: &[T], put: impl Fn(&mut Vec<u8>, &T)) {
     items.iter().for_each(|item| put(out, item));
 }
 
-fn take_list<T>(rest: &mut &[u8], take: impl Fn(&mut &[u8]) -> Option<T>) -> Option<Vec<T>> {
+pub fn take_list<'a, T>(
+    rest: &mut &'a [u8],
+    take: impl Fn(&mut &'a [u8]) -> Option<T>,
+) -> Option<Vec<T>> {
     let count = usize::try_from(take_uvarint(rest)?).ok()?;
     // Every item has at least one byte. Without this check a damaged count could allocate anything.
     if count > rest.len() {
@@ -161,7 +173,7 @@ fn take_list<T>(rest: &mut &[u8], take: impl Fn(&mut &[u8]) -> Option<T>) -> Opt
     (0..count).map(|_| take(rest)).collect()
 }
 
-fn put_slice(out: &mut Vec<u8>, bytes: &[u8]) {
+pub fn put_slice(out: &mut Vec<u8>, bytes: &[u8]) {
     put_uvarint(out, bytes.len() as u64);
     out.extend_from_slice(bytes);
 }

@@ -120,6 +120,14 @@ fn decoded(body: &[u8]) -> FlatHistogram {
     histogram
 }
 
+fn histogram_at(chunk: ChunkView<'_>, t: i64) -> Option<Arc<FloatHistogram>> {
+    if chunk.encoding == ENCODING_XOR || !chunk.overlaps(t, t) {
+        return None;
+    }
+    let mut samples = HistogramIter::new(chunk.encoding, chunk.data).ok()?.flatten();
+    samples.find(|(at, _)| *at >= t).filter(|(at, _)| *at == t)?.1
+}
+
 impl Partition {
     #[inline]
     pub(super) fn histograms_of(&self, slot: u32) -> Option<&SeriesHistograms> {
@@ -188,16 +196,17 @@ impl Partition {
     /// decodes chunks, so it is only for re-sent and out-of-order samples.
     pub(super) fn stored_histogram(&self, slot: u32, t: i64) -> Option<Arc<FloatHistogram>> {
         let series = self.histograms_of(slot).filter(|series| !series.is_newest(t))?;
-        let open = series.open.iter().map(|(_, encoder)| encoder.view());
-        let closed = self.closed_at(slot, t).map(|line| self.view_of(line));
-        let chunks = open.chain(closed).filter(|c| c.encoding != ENCODING_XOR && c.overlaps(t, t));
-        let in_chunks = chunks.filter_map(|chunk| {
-            let mut samples = HistogramIter::new(chunk.encoding, chunk.data).ok()?.flatten();
-            samples.find(|(at, _)| *at >= t).filter(|(at, _)| *at == t)?.1
-        });
         let late = series.late.range((t, PartIndex::MIN)..=(t, PartIndex::MAX));
-        let late = late.map(|(_, body)| Arc::new(decoded(body).to_float()));
-        in_chunks.chain(late).max_by(|a, b| a.cmp_copies(b))
+        let mut found: Vec<_> = late.map(|(_, body)| Arc::new(decoded(body).to_float())).collect();
+        found.extend(series.open.iter().filter_map(|(_, open)| histogram_at(open.view(), t)));
+        self.visit_closed_at(slot, t, |chunk| found.extend(histogram_at(chunk, t)));
+        found.into_iter().max_by(|a, b| a.cmp_copies(b))
+    }
+
+    /// Records that a closed chunk with histograms up to this time was restored.
+    pub(super) fn note_histograms(&mut self, slot: u32, last_ms: i64) {
+        self.histograms.change(slot, |series| series.last_ms = series.last_ms.max(Some(last_ms)));
+        self.hot.at_mut(slot).flags |= FLAG_HISTOGRAMS;
     }
 
     /// Restores a chunk of a checkpoint: adds the histograms that frames before it did not bring.

@@ -19,13 +19,16 @@ pub struct Index {
 }
 
 impl Index {
-    /// Adds a series with these pairs. Returns the bytes by which the index grows.
-    pub fn insert(&mut self, slot: u32, pairs: &[(NameId, PairId)]) -> i64 {
+    /// Adds a series without its pairs. Returns the bytes by which the index grows.
+    pub fn insert(&mut self, slot: u32) -> i64 {
+        self.all.insert(slot)
+    }
+
+    /// Records that these series have a pair. Returns the bytes by which the index grows.
+    pub fn insert_pair(&mut self, pair: (NameId, PairId), slots: &[u32]) -> i64 {
         let before = self.pairs.len();
-        let mut grown = self.all.insert(slot);
-        for pair in pairs {
-            grown += self.pairs.entry(*pair).or_default().insert(slot);
-        }
+        let postings = self.pairs.entry(pair).or_default();
+        let grown: i64 = slots.iter().map(|slot| postings.insert(*slot)).sum();
         grown + (self.pairs.len() - before) as i64 * PAIR_BYTES
     }
 
@@ -196,7 +199,10 @@ mod tests {
             let labels = Labels::from_pairs([("a", a), ("b", b), ("c", c)]).unwrap();
             let mut pairs = vec![];
             symbols.intern(&labels, &mut pairs);
-            index.insert(i, &pairs);
+            index.insert(i);
+            for pair in pairs {
+                index.insert_pair(pair, &[i]);
+            }
             sets.push(labels);
         }
         let tests = [

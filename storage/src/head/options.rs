@@ -53,8 +53,8 @@ pub const METADATA_UNIT_BYTES_MAX: usize = 256;
 #[derive(Clone, Debug)]
 pub struct HeadOptions {
     /// Number of partitions of a new data directory, a power of two up to [`PARTITIONS_MAX`]. An
-    /// existing directory keeps its number. Default: the cores, rounded up to a power of two, at
-    /// least 8.
+    /// existing directory keeps its number. Default: the cores, rounded up to a power of two,
+    /// from 8 to 16. Each partition costs every query, and each tenant's memory.
     pub partitions: usize,
     /// Length of a window (`--tsdb.min-block-duration`). It cannot change for a data directory.
     pub window_ms: i64,
@@ -72,7 +72,7 @@ impl Default for HeadOptions {
     fn default() -> HeadOptions {
         let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
         HeadOptions {
-            partitions: cores.next_power_of_two().clamp(8, PARTITIONS_MAX),
+            partitions: cores.next_power_of_two().clamp(8, 16),
             window_ms: 2 * 3_600_000,
             bytes_max: 4 << 30,
             incarnation: 0,
@@ -102,3 +102,21 @@ impl HeadOptions {
 
 /// Progress of the replay, readable while [`super::Head::open`] runs.
 pub type ReplayProgress = Arc<Progress>;
+
+/// Runs `lead` on this thread and `help` on at most `helpers` others, and returns when all have
+/// ended.
+pub type Spread = fn(helpers: usize, help: &(dyn Fn() + Sync), lead: &mut dyn FnMut());
+
+/// The threads of a replay.
+#[derive(Clone, Copy, Debug)]
+pub struct ReplayThreads {
+    pub(super) count: usize,
+    pub(super) spread: Spread,
+}
+
+impl ReplayThreads {
+    /// So many threads, including that of the caller.
+    pub fn new(count: usize, spread: Spread) -> ReplayThreads {
+        ReplayThreads { count: count.max(1), spread }
+    }
+}

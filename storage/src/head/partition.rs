@@ -1,8 +1,9 @@
 //! A head partition: series with their labels, index and samples, behind one lock.
 
-use std::collections::BTreeMap;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
 use parking_lot::RwLock;
 use proto::varint::{put_uvarint, take_uvarint};
@@ -36,8 +37,12 @@ pub struct Shared {
     pub started_ms: AtomicI64,
     /// Bytes of samples in the journal since it was opened, replayed ones included.
     pub journaled_bytes: AtomicU64,
+    /// Series that were created from their labels since the last checkpoint began.
+    pub created_series: AtomicU64,
     /// See [`super::Head::write_short_frames`].
     pub writes_short_frames: AtomicBool,
+    /// See [`super::Head::write_chunk_files`].
+    pub writes_chunk_files: AtomicBool,
 }
 
 /// What a series takes in the slab: its labels, and an open chunk of usual length. So much counts
@@ -80,7 +85,9 @@ pub struct Counters {
 pub struct Partition {
     pub(super) hot: Lines<Hot>,
     pub(super) cold: Lines<Cold>,
-    pub(super) free_slots: Vec<u32>,
+    /// Reused in the order in which they were freed, so that the series of a new target are
+    /// neighbors again.
+    pub(super) free_slots: VecDeque<u32>,
     pub(super) series: u32,
     pub(super) table: Table,
     pub(super) slab: Slab,
@@ -100,6 +107,8 @@ pub struct Partition {
     pub(super) foreign: SlotSet,
     pub(super) counters: Counters,
     pub(super) scratch: Scratch,
+    /// For the spilled chunk that an append compares a sample with.
+    pub(super) read_buffer: RefCell<Vec<u8>>,
     /// Bytes of the tenants' indexes.
     index_bytes: u64,
     /// What [`Memory`] counts for this partition.
@@ -111,7 +120,7 @@ impl Partition {
         Partition {
             hot: Lines::default(),
             cold: Lines::default(),
-            free_slots: Vec::new(),
+            free_slots: VecDeque::new(),
             series: 0,
             table: Table::default(),
             slab: Slab::default(),
@@ -128,6 +137,7 @@ impl Partition {
             foreign: SlotSet::default(),
             counters: Counters::default(),
             scratch: Scratch::default(),
+            read_buffer: RefCell::default(),
             index_bytes: 0,
             counted_bytes: 0,
         }
@@ -142,7 +152,7 @@ impl Partition {
         self.tenants[index as usize].as_mut().expect("a line refers to a tenant that exists")
     }
 
-    fn ensure_tenant(&mut self, shared: &Shared, name: &TenantName) -> TenantIndex {
+    pub(super) fn ensure_tenant(&mut self, shared: &Shared, name: &TenantName) -> TenantIndex {
         if let Some(index) = self.tenants_by_name.get(name) {
             return *index;
         }
@@ -203,7 +213,6 @@ impl Partition {
         labels: &Labels,
     ) -> u32 {
         let tenant = self.ensure_tenant(shared, tenant);
-        let slot = self.take_slot();
         let mut pairs = std::mem::take(&mut self.scratch.pairs);
         pairs.clear();
         {
@@ -211,10 +220,27 @@ impl Partition {
             symbols.intern(labels, &mut pairs);
             shared.memory.set_symbols(symbols.held_bytes());
         }
-        let grown = self.tenant_mut(tenant).index.insert(slot, &pairs);
-        self.index_bytes = self.index_bytes.wrapping_add_signed(grown);
-        self.cold.at_mut(slot).labels = self.store_pairs(&pairs);
+        let slot = self.add_series(tenant, id, pairs.iter().map(|(_, pair)| *pair));
+        pairs.iter().for_each(|pair| self.add_to_index(tenant, *pair, &[slot]));
         self.scratch.pairs = pairs;
+        self.count_for_metric(slot, true, &shared.symbols.read());
+        shared.created_series.fetch_add(1, Ordering::Relaxed);
+        shared.tenants.add(&self.tenant(tenant).series, 1, labels.as_bytes().len());
+        self.count_bytes(shared);
+        slot
+    }
+
+    /// Gives a new series its slot. The caller indexes its pairs, and counts it.
+    pub(super) fn add_series(
+        &mut self,
+        tenant: TenantIndex,
+        id: SeriesId,
+        pairs: impl ExactSizeIterator<Item = PairId>,
+    ) -> u32 {
+        let slot = self.take_slot();
+        let grown = self.tenant_mut(tenant).index.insert(slot);
+        self.index_bytes = self.index_bytes.wrapping_add_signed(grown);
+        self.cold.at_mut(slot).labels = self.store_pairs(pairs);
         let hot = self.hot.at_mut(slot);
         hot.id = id;
         hot.tenant = tenant;
@@ -225,14 +251,21 @@ impl Partition {
         }
         self.table.insert(spread(id.short().into()), slot);
         self.series += 1;
-        self.count_for_metric(slot, true, &shared.symbols.read());
-        shared.tenants.add(&self.tenant(tenant).series, labels.as_bytes().len());
-        self.count_bytes(shared);
         slot
     }
 
+    pub(super) fn add_to_index(
+        &mut self,
+        tenant: TenantIndex,
+        pair: (NameId, PairId),
+        slots: &[u32],
+    ) {
+        let grown = self.tenant_mut(tenant).index.insert_pair(pair, slots);
+        self.index_bytes = self.index_bytes.wrapping_add_signed(grown);
+    }
+
     fn take_slot(&mut self) -> u32 {
-        let slot = self.free_slots.pop().unwrap_or_else(|| {
+        let slot = self.free_slots.pop_front().unwrap_or_else(|| {
             self.cold.push();
             self.hot.push()
         });
@@ -249,11 +282,11 @@ impl Partition {
         slot
     }
 
-    fn store_pairs(&mut self, pairs: &[(NameId, PairId)]) -> u32 {
+    fn store_pairs(&mut self, pairs: impl ExactSizeIterator<Item = PairId>) -> u32 {
         let bytes = &mut self.scratch.bytes;
         bytes.clear();
         put_uvarint(bytes, pairs.len() as u64);
-        pairs.iter().for_each(|(_, pair)| put_uvarint(bytes, u64::from(*pair)));
+        pairs.for_each(|pair| put_uvarint(bytes, u64::from(pair)));
         self.slab.store(bytes)
     }
 
@@ -300,7 +333,7 @@ impl Partition {
         line.flags = 0;
         line.tenant = NONE;
         line.generation = hot.generation.wrapping_add(1);
-        self.free_slots.push(slot);
+        self.free_slots.push_back(slot);
         self.series -= 1;
         self.count_bytes(shared);
     }

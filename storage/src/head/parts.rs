@@ -6,8 +6,11 @@
 //! number is kept, the *floor*: their next part has that number.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use journal::Position;
+
+use super::chunk_files::{ChunkFile, Extent};
 
 /// Closed windows whose next part number is kept; older ones have the floor's.
 pub const WINDOWS_MAX: usize = 4096;
@@ -22,7 +25,7 @@ pub struct PartId {
 }
 
 /// A part of one partition that has, or had, samples.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct Part {
     /// Which part.
     pub id: PartId,
@@ -38,6 +41,10 @@ pub struct Part {
     pub first_position: Position,
     /// Cluster time when it began; `i64::MIN` if unknown, as after a replay.
     pub opened_ms: i64,
+    /// The file with its spilled chunks.
+    pub file: Option<Arc<ChunkFile>>,
+    /// That of the chunks which the replay has found to be in that file.
+    pub replayed: Extent,
 }
 
 /// Index of a part in its partition.
@@ -147,6 +154,8 @@ impl Parts {
             samples: 0,
             first_position,
             opened_ms,
+            file: None,
+            replayed: Extent::EMPTY,
         };
         let index = self.free.pop().unwrap_or_else(|| {
             self.list.push(None);
@@ -222,6 +231,11 @@ impl Parts {
     /// All parts but dropped ones, in order.
     pub fn iter(&self) -> impl Iterator<Item = &Part> {
         self.by_id.values().map(|index| self.at(*index)).filter(|part| !part.dropped)
+    }
+
+    /// All parts to write, in no particular order.
+    pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut Part> {
+        self.list.iter_mut().flatten()
     }
 
     /// Index of a part, unless it is dropped.

@@ -1,7 +1,7 @@
 //! A sorted set of slots: up to three inline, more in blocks of delta varints.
 //!
 //! Slots are assigned in order of arrival, so most additions are at the end and most deltas are
-//! small. Adding a reused slot rewrites one block.
+//! small. Adding a reused slot, or removing one, changes two deltas.
 
 use std::ops::Range;
 
@@ -44,6 +44,58 @@ impl Block {
         put_uvarint(&mut self.deltas, u64::from(slot - self.last));
         self.last = slot;
         self.count += 1;
+    }
+
+    /// The first delta that leads to `slot` or beyond: its bytes, and the slots at its two ends.
+    fn delta_to(&self, slot: u32) -> Option<(Range<usize>, u32, u32)> {
+        let mut rest = self.deltas.as_slice();
+        let mut before = self.first;
+        loop {
+            let start = self.deltas.len() - rest.len();
+            let after = before + take_uvarint(&mut rest)? as u32;
+            if after >= slot {
+                return Some((start..self.deltas.len() - rest.len(), before, after));
+            }
+            before = after;
+        }
+    }
+
+    fn replace_deltas(&mut self, bytes: Range<usize>, by: &[u32]) {
+        let end = self.deltas.len();
+        by.iter().for_each(|delta| put_uvarint(&mut self.deltas, u64::from(*delta)));
+        let added = self.deltas.len() - end;
+        self.deltas[bytes.end..].rotate_right(added);
+        self.deltas.drain(bytes);
+    }
+
+    fn insert(&mut self, slot: u32) {
+        if slot > self.last {
+            return self.push(slot);
+        }
+        if slot < self.first {
+            self.replace_deltas(0..0, &[self.first - slot]);
+            self.first = slot;
+        } else if let Some((bytes, before, after)) = self.delta_to(slot) {
+            self.replace_deltas(bytes, &[slot - before, after - slot]);
+        }
+        self.count += 1;
+    }
+
+    /// Removes a slot if the block has it. It must not be the only one.
+    fn remove(&mut self, slot: u32) {
+        let Some((bytes, before, after)) = self.delta_to(slot) else { return };
+        if slot == self.first {
+            self.replace_deltas(bytes, &[]);
+            self.first = after;
+        } else if slot != after {
+            return;
+        } else if let Some((next, _, beyond)) = self.delta_to(slot + 1) {
+            self.replace_deltas(bytes.start..next.end, &[beyond - before]);
+        } else {
+            self.replace_deltas(bytes, &[]);
+            self.last = before;
+        }
+        self.count -= 1;
     }
 
     fn held_bytes(&self) -> i64 {
@@ -146,37 +198,40 @@ impl Postings {
 }
 
 fn insert_into(blocks: &mut Vec<Block>, slot: u32) -> i64 {
-    let at = blocks.partition_point(|block| block.last < slot);
-    if at == blocks.len() {
-        if let Some(last) = blocks.last_mut().filter(|last| (last.count as usize) < BLOCK_SLOTS_MAX)
-        {
-            let before = last.held_bytes();
-            last.push(slot);
-            return last.held_bytes() - before;
+    let is_last = blocks.last().is_none_or(|block| block.last < slot);
+    let end = blocks.len();
+    let at = match is_last {
+        true => end.saturating_sub(1),
+        false => blocks.partition_point(|block| block.last < slot),
+    };
+    match blocks.get_mut(at) {
+        Some(block) if (block.count as usize) < BLOCK_SLOTS_MAX => {
+            let before = block.held_bytes();
+            block.insert(slot);
+            block.held_bytes() - before
         }
-        return replace(blocks, at..at, vec![Block::of(&[slot])]);
-    }
-    let mut slots = Vec::with_capacity(BLOCK_SLOTS_MAX + 1);
-    blocks[at].decode(&mut slots);
-    slots.insert(slots.partition_point(|s| *s < slot), slot);
-    if slots.len() > BLOCK_SLOTS_MAX {
-        let (left, right) = slots.split_at(slots.len() / 2);
-        replace(blocks, at..at + 1, vec![Block::of(left), Block::of(right)])
-    } else {
-        replace(blocks, at..at + 1, vec![Block::of(&slots)])
+        Some(block) if !is_last => {
+            let mut slots = Vec::with_capacity(BLOCK_SLOTS_MAX + 1);
+            block.decode(&mut slots);
+            slots.insert(slots.partition_point(|s| *s < slot), slot);
+            let (left, right) = slots.split_at(slots.len() / 2);
+            replace(blocks, at..at + 1, vec![Block::of(left), Block::of(right)])
+        }
+        _ => replace(blocks, end..end, vec![Block::of(&[slot])]),
     }
 }
 
 fn remove_from(blocks: &mut Vec<Block>, slot: u32) -> i64 {
     let at = blocks.partition_point(|block| block.last < slot);
-    if at == blocks.len() {
-        return 0;
+    match blocks.get_mut(at) {
+        Some(block) if block.count > 1 => {
+            let before = block.held_bytes();
+            block.remove(slot);
+            block.held_bytes() - before
+        }
+        Some(block) if block.first == slot => replace(blocks, at..at + 1, Vec::new()),
+        _ => 0,
     }
-    let mut slots = Vec::with_capacity(BLOCK_SLOTS_MAX);
-    blocks[at].decode(&mut slots);
-    slots.retain(|s| *s != slot);
-    let left = if slots.is_empty() { Vec::new() } else { vec![Block::of(&slots)] };
-    replace(blocks, at..at + 1, left)
 }
 
 /// Replaces some blocks. Returns the bytes by which they grow.

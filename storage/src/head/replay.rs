@@ -3,26 +3,37 @@
 //! If there is a checkpoint, older frames are skipped, and each partition starts at its own
 //! `Checkpoint` frame. Between that and `CheckpointEnd`, a frame may have samples of a series that
 //! the checkpoint declares only later. They are then skipped: the later frame has them too.
+//!
+//! Partitions do not depend on each other, so their frames are collected and then applied on
+//! several threads.
 
+mod packed;
+mod saved;
+
+use std::ops::Range;
 use std::sync::atomic::Ordering;
 
 use journal::{Damage, FrameRef, Position};
+use parking_lot::Mutex;
 use proto::record::{Record, ShortRecord};
-use proto::{SampleBatch, SeriesId, TenantName, greater_value, same_value};
+use proto::{SampleBatch, SeriesId, TenantName};
 
-use super::chunks::{AppliedFrame, Closed};
 use super::exemplars::Exemplars;
-use super::frame::{Frame, SavedChunk, SavedSeries};
-use super::lines::{FLAG_AMBIGUOUS, FLAG_FORGOTTEN, FLAG_NEW, FLAG_OVERLAID};
+use super::frame::{Frame, malformed};
+use super::lines::FLAG_AMBIGUOUS;
 use super::metadata::Metadata;
-use super::options::CHUNK_SAMPLES_MAX;
+use super::options::ReplayThreads;
+use super::packed_frame::PackedFrame;
 use super::partition::{Partition, Shared, TenantIndex};
-use super::parts::{PartId, PartIndex};
+use super::parts::PartId;
 use super::slab::NONE;
 use super::stage::Replayed;
 use crate::StorageError;
-use crate::chunk::{ChunkError, ChunkIter, XorState, decode_chunk_into};
-use crate::series::ENCODING_XOR;
+
+/// Bytes of frames that are collected for each thread before they are applied.
+const BATCH_BYTES: usize = if cfg!(test) { 500 } else { 4 << 20 };
+/// The same for all threads.
+const BATCH_BYTES_MAX: usize = 64 << 20;
 
 /// Stands for a series that the head does not have.
 const UNKNOWN: SeriesId = SeriesId(u128::MAX);
@@ -53,12 +64,39 @@ enum Phase {
 
 /// State of a replay.
 pub(super) struct Replay<'a> {
-    partitions: Vec<Partition>,
-    phases: Vec<Phase>,
+    streams: Vec<Stream>,
     shared: &'a Shared,
+    threads: ReplayThreads,
     metadata: Metadata,
     exemplars: Exemplars,
     from: Position,
+    /// The position that comes next unless frames are missing.
+    expected: Position,
+    /// Whether some were.
+    has_gap: bool,
+    /// Payloads of the frames that wait in the streams.
+    batch: Vec<u8>,
+    outcome: Outcome,
+}
+
+/// The replay of one partition.
+struct Stream {
+    partition: Partition,
+    phase: Phase,
+    /// Whether it has been [`Phase::Whole`].
+    was_whole: bool,
+    waiting: Vec<WaitingFrame>,
+    outcome: Outcome,
+}
+
+struct WaitingFrame {
+    position: Position,
+    payload: Range<usize>,
+    is_after_gap: bool,
+}
+
+#[derive(Default)]
+struct Outcome {
     stats: ReplayStats,
     malformed: Vec<Damage>,
 }
@@ -66,6 +104,8 @@ pub(super) struct Replay<'a> {
 /// What a replay has made.
 pub(super) struct Restored {
     pub partitions: Vec<Partition>,
+    /// The partitions of which no frame of the checkpoint was left. They are empty.
+    pub without_checkpoint: Vec<usize>,
     pub metadata: Metadata,
     pub exemplars: Exemplars,
     pub stats: ReplayStats,
@@ -73,72 +113,111 @@ pub(super) struct Restored {
     pub malformed: Vec<Damage>,
 }
 
+impl Outcome {
+    /// Counts a frame. A malformed one counts as damaged, and the rest is replayed.
+    fn count(&mut self, position: Position, bytes: usize, applied: Result<(), StorageError>) {
+        let Err(error) = applied else {
+            self.stats.frames += 1;
+            return;
+        };
+        self.stats.malformed_frames += 1;
+        self.malformed.push(Damage {
+            segment: 0,
+            offset: 0,
+            bytes: bytes as u64,
+            first: position,
+            last: position,
+            maybe_unsynced: false,
+        });
+        tracing::error!(%position, %error, "a journal frame cannot be replayed");
+    }
+}
+
 impl<'a> Replay<'a> {
     /// `partitions` are empty; `from` is the position of the last finished checkpoint.
-    pub fn new(partitions: Vec<Partition>, shared: &'a Shared, from: Position) -> Replay<'a> {
-        let phase = if from == Position::ZERO { Phase::Whole } else { Phase::Waiting };
-        let phases = vec![phase; partitions.len()];
-        let metadata = Metadata::default();
-        let stats = ReplayStats::default();
-        let exemplars = Exemplars::default();
+    pub fn new(
+        partitions: Vec<Partition>,
+        shared: &'a Shared,
+        from: Position,
+        threads: ReplayThreads,
+    ) -> Replay<'a> {
+        let was_whole = from == Position::ZERO;
+        let streams = partitions.into_iter().map(|partition| Stream {
+            partition,
+            phase: if was_whole { Phase::Whole } else { Phase::Waiting },
+            was_whole,
+            waiting: Vec::new(),
+            outcome: Outcome::default(),
+        });
         Replay {
-            partitions,
-            phases,
+            streams: streams.collect(),
             shared,
-            metadata,
-            exemplars,
+            threads,
+            metadata: Metadata::default(),
+            exemplars: Exemplars::default(),
             from,
-            stats,
-            malformed: Vec::new(),
+            expected: from.max(Position(1)),
+            has_gap: false,
+            batch: Vec::new(),
+            outcome: Outcome::default(),
         }
-    }
-
-    /// The partitions of which no frame of the checkpoint was left. They are empty.
-    pub fn without_checkpoint(&self) -> Vec<usize> {
-        (0..self.phases.len()).filter(|number| self.phases[*number] == Phase::Waiting).collect()
     }
 
     pub fn finish(mut self) -> Restored {
-        for partition in &mut self.partitions {
-            self.stats.orphan_samples += partition.counters.orphans;
+        self.apply_batch();
+        let Replay { streams, shared, metadata, exemplars, outcome, .. } = self;
+        let Outcome { mut stats, mut malformed } = outcome;
+        let mut partitions = Vec::new();
+        let mut without_checkpoint = Vec::new();
+        for Stream { mut partition, phase, outcome, .. } in streams {
             let orphans = partition.counters.orphans;
             partition.counters = Default::default();
             partition.counters.orphans = orphans;
-            partition.count_bytes(self.shared);
+            partition.count_bytes(shared);
+            stats.frames += outcome.stats.frames;
+            stats.skipped_frames += outcome.stats.skipped_frames;
+            stats.malformed_frames += outcome.stats.malformed_frames;
+            stats.orphan_samples += orphans;
+            malformed.extend(outcome.malformed);
+            without_checkpoint.extend((phase == Phase::Waiting).then_some(partitions.len()));
+            partitions.push(partition);
         }
-        self.shared.memory.set_metadata(self.metadata.held_bytes());
-        let Replay { partitions, metadata, exemplars, stats, malformed, .. } = self;
-        Restored { partitions, metadata, exemplars, stats, malformed }
+        malformed.sort_by_key(|damage| damage.first);
+        shared.memory.set_metadata(metadata.held_bytes());
+        Restored { partitions, without_checkpoint, metadata, exemplars, stats, malformed }
     }
 
-    /// Applies a frame. A malformed one counts as damaged, and the rest is replayed.
+    /// Applies a frame, or keeps it for the next batch.
     pub fn take(&mut self, position: Position, frame: FrameRef<'_>) -> Result<(), StorageError> {
         if position < self.from {
-            self.stats.skipped_frames += 1;
+            self.outcome.stats.skipped_frames += 1;
             return Ok(());
         }
-        let number = frame.stream as usize;
-        let done = if number < self.partitions.len() {
-            self.take_of_partition(number, position, frame.payload)
-        } else {
-            self.take_metadata(frame.payload)
+        self.has_gap |= std::mem::replace(&mut self.expected, position.next()) != position;
+        let Some(stream) = self.streams.get_mut(frame.stream as usize) else {
+            let applied = self.take_metadata(frame.payload);
+            self.outcome.count(position, frame.payload.len(), applied);
+            return Ok(());
         };
-        match done {
-            Ok(()) => self.stats.frames += 1,
-            Err(error) => {
-                self.stats.malformed_frames += 1;
-                self.malformed.push(Damage {
-                    segment: 0,
-                    offset: 0,
-                    bytes: frame.payload.len() as u64,
-                    first: position,
-                    last: position,
-                    maybe_unsynced: false,
-                });
-                tracing::error!(%position, %error, "a journal frame cannot be replayed");
-            }
+        let start = self.batch.len();
+        self.batch.extend_from_slice(frame.payload);
+        let payload = start..self.batch.len();
+        stream.waiting.push(WaitingFrame { position, payload, is_after_gap: self.has_gap });
+        if self.batch.len() >= BATCH_BYTES_MAX.min(BATCH_BYTES * self.threads.count) {
+            self.apply_batch();
         }
         Ok(())
+    }
+
+    fn apply_batch(&mut self) {
+        let Replay { streams, shared, batch, threads, .. } = self;
+        let busy: Vec<_> = streams.iter_mut().filter(|it| !it.waiting.is_empty()).collect();
+        let helpers = threads.count.min(busy.len()).saturating_sub(1);
+        let busy = Mutex::new(busy);
+        (threads.spread)(helpers, &|| apply_streams(&busy, shared, batch), &mut || {
+            apply_streams(&busy, shared, batch);
+        });
+        batch.clear();
     }
 
     fn take_metadata(&mut self, payload: &[u8]) -> Result<(), StorageError> {
@@ -152,44 +231,63 @@ impl<'a> Replay<'a> {
         }
         Ok(())
     }
+}
 
-    fn take_of_partition(
+/// Applies the waiting frames of one stream after the other. Several threads call it at once.
+fn apply_streams(busy: &Mutex<Vec<&mut Stream>>, shared: &Shared, batch: &[u8]) {
+    loop {
+        let Some(stream) = busy.lock().pop() else { return };
+        for frame in std::mem::take(&mut stream.waiting) {
+            let applied = stream.apply(shared, &frame, &batch[frame.payload.clone()]);
+            stream.outcome.count(frame.position, frame.payload.len(), applied);
+        }
+    }
+}
+
+impl Stream {
+    fn apply(
         &mut self,
-        number: usize,
-        position: Position,
+        shared: &Shared,
+        waiting: &WaitingFrame,
         payload: &[u8],
     ) -> Result<(), StorageError> {
+        let position = waiting.position;
         let frame = Frame::decode(payload)?;
-        let phase = &mut self.phases[number];
-        let partition = &mut self.partitions[number];
         match &frame {
             Frame::Checkpoint(closed) => {
-                if *phase == Phase::Waiting {
-                    partition.parts.restore_closed(closed, position);
+                if self.phase == Phase::Waiting {
+                    self.partition.parts.restore_closed(closed, position);
                 }
-                *phase = Phase::Inside;
+                self.phase = Phase::Inside;
                 return Ok(());
             }
             Frame::CheckpointEnd(closed) => {
-                partition.parts.restore_closed(closed, position);
-                *phase = Phase::Whole;
+                self.partition.parts.restore_closed(closed, position);
+                self.phase = Phase::Whole;
+                self.was_whole = true;
                 return Ok(());
             }
-            // The frame with the checkpoint's begin was damaged.
-            Frame::CheckpointSeries(_) if *phase == Phase::Waiting => *phase = Phase::Inside,
-            Frame::CheckpointSeries(_)
-            | Frame::Record(_)
+            Frame::CheckpointSeries(_) | Frame::PackedSeries(_) => {
+                // A later, unfinished checkpoint has news only if frames are missing.
+                if self.was_whole && !waiting.is_after_gap && self.outcome.malformed.is_empty() {
+                    return Ok(());
+                }
+                // The frame with the checkpoint's begin was damaged.
+                if self.phase == Phase::Waiting {
+                    self.phase = Phase::Inside;
+                }
+            }
+            Frame::Record(_)
             | Frame::ShortRecord(_)
             | Frame::Close(_)
             | Frame::Drop(_)
             | Frame::Gone(_) => {}
         }
-        if *phase == Phase::Waiting {
-            self.stats.skipped_frames += 1;
+        if self.phase == Phase::Waiting {
+            self.outcome.stats.skipped_frames += 1;
             return Ok(());
         }
-        let inside = *phase == Phase::Inside;
-        partition.replay(self.shared, frame, position, inside)
+        self.partition.replay(shared, frame, position, self.phase == Phase::Inside)
     }
 }
 
@@ -233,6 +331,10 @@ impl Partition {
                 if let Some(error) = restored.filter_map(Result::err).last() {
                     return Err(misplaced(&error.to_string()));
                 }
+            }
+            Frame::PackedSeries(body) => {
+                let frame = PackedFrame::decode(body).ok_or_else(malformed)?;
+                return self.restore_packed(shared, &frame, position);
             }
             Frame::Checkpoint(_) | Frame::CheckpointEnd(_) => {}
         }
@@ -303,151 +405,5 @@ impl Partition {
                 self.remove(shared, slot);
             }
         }
-    }
-
-    /// Restores a series of a checkpoint: adds all samples that frames before it did not bring.
-    fn restore_series(
-        &mut self,
-        shared: &Shared,
-        saved: &SavedSeries,
-        position: Position,
-    ) -> Result<(), ChunkError> {
-        let known = self.find_named(&saved.tenant, saved.id);
-        let slot =
-            known.unwrap_or_else(|| self.create(shared, &saved.tenant, saved.id, &saved.labels));
-        if journal::planted!("replay-forgets-index")
-            && known.is_none()
-            && saved.id.0.is_multiple_of(8)
-        {
-            let symbols = shared.symbols.read();
-            let pairs: Vec<_> = self.pairs_of(slot).map(|p| (symbols.name_of(p), p)).collect();
-            self.tenant_mut(self.hot.at(slot).tenant).index.remove(slot, &pairs);
-        }
-        let mut result = Ok(());
-        let floats = saved.chunks.iter().filter(|chunk| chunk.encoding == ENCODING_XOR);
-        let last_ms = floats.map(|chunk| chunk.max_ms).max();
-        for chunk in &saved.chunks {
-            let part = self.parts.ensure(chunk.part, chunk.part_open, i64::MIN, position);
-            let restored = if chunk.encoding != ENCODING_XOR {
-                self.restore_histograms(slot, part, chunk.view())
-            } else if known.is_some() && !self.is_behind(slot, chunk) {
-                self.merge_chunk(slot, part, chunk)
-            } else if !chunk.is_tail && Some(chunk.max_ms) < last_ms {
-                self.restore_older_chunk(slot, part, chunk)
-            } else {
-                self.restore_chunk(slot, part, chunk)
-            };
-            result = result.and(restored);
-        }
-        let tenant = self.hot.at(slot).tenant;
-        let applied = std::mem::take(&mut self.scratch.applied);
-        self.tenant_mut(tenant).samples += applied;
-        result
-    }
-
-    /// Whether a chunk is newer than all samples of the series. So is the next piece of a series
-    /// that takes several frames.
-    fn is_behind(&self, slot: u32, chunk: &SavedChunk) -> bool {
-        let hot = self.hot.at(slot);
-        hot.side == 0 && (hot.flags & FLAG_NEW != 0 || chunk.min_ms > hot.last_ms)
-    }
-
-    /// No append continues such a chunk, so the faster decoder can check it.
-    fn restore_older_chunk(
-        &mut self,
-        slot: u32,
-        part: PartIndex,
-        chunk: &SavedChunk,
-    ) -> Result<(), ChunkError> {
-        let (times, values) = &mut self.scratch.decoded;
-        times.clear();
-        values.clear();
-        decode_chunk_into(chunk.view(), i64::MIN, i64::MAX, times, values)?;
-        let samples = times.len() as u64;
-        if !(1..=u64::from(CHUNK_SAMPLES_MAX)).contains(&samples) {
-            return self.merge_chunk(slot, part, chunk);
-        }
-        self.store_closed(slot, part, chunk.view());
-        self.parts.at_mut(part).samples += samples;
-        self.scratch.applied += samples;
-        Ok(())
-    }
-
-    fn restore_chunk(
-        &mut self,
-        slot: u32,
-        part: PartIndex,
-        chunk: &SavedChunk,
-    ) -> Result<(), ChunkError> {
-        let state = XorState::resume(&chunk.data)?;
-        let fits = state.samples <= u16::from(CHUNK_SAMPLES_MAX)
-            && state.bits <= u32::from(u16::MAX)
-            && state.last_delta <= u64::from(u32::MAX);
-        if !fits || state.samples == 0 {
-            return self.merge_chunk(slot, part, chunk);
-        }
-        let data = self.slab.store(&chunk.data);
-        self.parts.at_mut(part).samples += u64::from(state.samples);
-        self.scratch.applied += u64::from(state.samples);
-        let newest =
-            self.hot.at(slot).flags & FLAG_NEW != 0 || state.last_ms > self.hot.at(slot).last_ms;
-        if newest {
-            self.close_tail(slot);
-            let hot = self.hot.at_mut(slot);
-            hot.flags &= !(FLAG_NEW | FLAG_FORGOTTEN | FLAG_OVERLAID);
-            hot.set_xor_state(&state);
-        } else if state.last_ms == self.hot.at(slot).last_ms {
-            self.hot.at_mut(slot).flags |= FLAG_OVERLAID;
-        }
-        if newest && chunk.is_tail {
-            let hot = self.hot.at_mut(slot);
-            hot.tail = data;
-            hot.part = part;
-            self.cold.at_mut(slot).min_ms = chunk.min_ms;
-            return Ok(());
-        }
-        let hot = self.hot.at_mut(slot);
-        if hot.tail == NONE {
-            hot.samples = 0;
-        }
-        let line = Closed {
-            min_ms: chunk.min_ms,
-            span_ms: chunk.max_ms.abs_diff(chunk.min_ms) as u32,
-            next: NONE,
-            part,
-            data,
-            bytes: chunk.data.len() as u32,
-            samples: state.samples,
-            encoding: ENCODING_XOR,
-        };
-        self.link_closed(slot, line);
-        Ok(())
-    }
-
-    /// Adds the samples of a chunk that the series lacks.
-    fn merge_chunk(
-        &mut self,
-        slot: u32,
-        part: PartIndex,
-        chunk: &SavedChunk,
-    ) -> Result<(), ChunkError> {
-        let samples = ChunkIter::new(ENCODING_XOR, &chunk.data)?;
-        let frame = AppliedFrame { position: self.parts.at(part).first_position, now_ms: i64::MIN };
-        for sample in samples {
-            let (t, value) = sample?;
-            // A copy, or the loser of a conflict, is not stored again.
-            let stored = self.stored(slot, t).map(f64::from_bits);
-            if stored.is_some_and(|stored| same_value(greater_value(stored, value), stored)) {
-                continue;
-            }
-            let hot = self.hot.at(slot);
-            let newest = t > hot.last_ms || hot.flags & FLAG_NEW != 0;
-            if newest && self.parts.takes(part, t) {
-                self.apply(slot, t, value.to_bits(), frame);
-            } else {
-                self.put_aside(slot, part, t, value.to_bits());
-            }
-        }
-        Ok(())
     }
 }

@@ -3,11 +3,8 @@
 use proto::{SeriesId, TenantName};
 
 use super::Head;
-use super::select::{Candidate, Candidates, READ_SERIES_MAX, Wanted};
+use super::select::{ALL_CHUNKS, Candidate, Candidates, READ_SERIES_MAX};
 use crate::series::Selection;
-
-const ALL_CHUNKS: Wanted =
-    Wanted::Time { start_ms: i64::MIN, end_ms: i64::MAX, labels_only: true, latest_only: false };
 
 /// Where a walk goes on. The default is the start.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]

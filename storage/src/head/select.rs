@@ -3,6 +3,7 @@
 //! A read finds its candidates under the partition's lock. It then copies their chunks in steps of
 //! [`READ_SERIES_MAX`] slots and releases the lock in between, so that a writer waits for one step
 //! at most. If a series leaves the head between two steps, the generation of its slot changes.
+//! Spilled chunks are read after each step, without the lock.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -10,7 +11,8 @@ use std::sync::Arc;
 
 use proto::{MatchOp, TenantName};
 
-use super::chunks::{CHUNK_BYTES, encode_run};
+use super::chunk_files::{ChunkReads, tenant_seed};
+use super::chunks::{CHUNK_BYTES, Closed, encode_run};
 use super::options::LOCK_SLOTS_MAX;
 use super::partition::{Partition, TenantIndex};
 use super::parts::PartIndex;
@@ -19,7 +21,7 @@ use super::symbols::{PairId, Symbols};
 use super::tested::TestedPairs;
 use super::{Head, StorageError};
 use crate::chunk::{XOR_HEADER_BYTES, XOR_SAMPLE_BYTES_MAX};
-use crate::packed::{GroupBuilder, PackedSeries, PairNumbers};
+use crate::packed::{GroupBuilder, PackedChunk, PackedSeries, PairNumbers};
 use crate::prefetch::prefetch;
 use crate::series::{ChunkView, ENCODING_XOR, Selection, SeriesChunks};
 
@@ -28,6 +30,9 @@ pub(super) const READ_SERIES_MAX: usize = LOCK_SLOTS_MAX.div_ceil(4);
 
 /// Bytes that a read copies before it takes them out of the budget.
 const CHARGE_BYTES: usize = 1 << 20;
+
+/// The buffer of a group that has its spilled chunks.
+const SPILLED_BUFFER: u32 = 1;
 
 /// A series that a selection found. Another series may have its slot later, in a new generation.
 #[derive(Clone, Copy, Debug)]
@@ -88,13 +93,19 @@ pub(super) struct ChunkRef<'a> {
     pub part: PartIndex,
     /// Whether it is the open chunk of floats.
     pub is_tail: bool,
+    /// Its line if it is closed. If that says that it is spilled, `view` has no data.
+    pub line: Option<&'a Closed>,
     pub view: ChunkView<'a>,
 }
 
 impl<'a> ChunkRef<'a> {
     fn floats(part: PartIndex, min_ms: i64, max_ms: i64, data: &'a [u8]) -> ChunkRef<'a> {
         let view = ChunkView { min_ms, max_ms, encoding: ENCODING_XOR, data };
-        ChunkRef { part, is_tail: false, view }
+        ChunkRef { part, is_tail: false, line: None, view }
+    }
+
+    pub fn spilled(&self) -> Option<&'a Closed> {
+        self.line.filter(|line| line.is_spilled())
     }
 }
 
@@ -106,6 +117,10 @@ pub(super) enum Wanted {
     /// Those of one part.
     Part(PartIndex),
 }
+
+/// All chunks, except in dropped parts.
+pub(super) const ALL_CHUNKS: Wanted =
+    Wanted::Time { start_ms: i64::MIN, end_ms: i64::MAX, labels_only: false, latest_only: false };
 
 impl<'s> Packer<'s> {
     fn new(selection: Option<&'s Selection>) -> Packer<'s> {
@@ -157,9 +172,14 @@ impl Partition {
         {
             return;
         }
-        for line in self.closed_of(slot) {
+        let since_ms = match wanted {
+            Wanted::Time { start_ms, .. } => start_ms,
+            Wanted::Part(_) => i64::MIN,
+        };
+        for line in self.closed_of(slot).take_while(|line| line.max_ms() >= since_ms) {
             if self.wants(wanted, line.part, line.min_ms, line.max_ms()) {
-                visit(ChunkRef { part: line.part, is_tail: false, view: self.view_of(line) });
+                let view = self.view_of(line);
+                visit(ChunkRef { part: line.part, is_tail: false, line: Some(line), view });
             }
         }
         let hot = self.hot.at(slot);
@@ -175,7 +195,7 @@ impl Partition {
         if let Some(histograms) = self.histograms_of(slot) {
             histograms.visit(|part, view| {
                 if self.wants(wanted, part, view.min_ms, view.max_ms) {
-                    visit(ChunkRef { part, is_tail: false, view });
+                    visit(ChunkRef { part, is_tail: false, line: None, view });
                 }
             });
         }
@@ -261,7 +281,8 @@ impl Partition {
         }
     }
 
-    /// Copies the chunks of `step`, which are some of the candidates.
+    /// Copies the chunks of `step`, which are some of the candidates. The spilled ones are still to
+    /// be read.
     fn read_step(
         &self,
         candidates: &Candidates,
@@ -269,10 +290,12 @@ impl Partition {
         wanted: Wanted,
         symbols: &Symbols,
         packer: &mut Packer<'_>,
-    ) -> Result<(), StorageError> {
+    ) -> Result<(GroupBuilder, ChunkReads), StorageError> {
         packer.check_freed(symbols);
         self.prefetch_labels(step);
         let mut group = GroupBuilder::default();
+        let mut reads = ChunkReads::default();
+        let tenant_seed = tenant_seed(&candidates.tenant);
         let mut charged = 0;
         let pairs_before = packer.packed.pairs().bytes_while_adding();
         let labels_only = matches!(wanted, Wanted::Time { labels_only: true, .. });
@@ -285,8 +308,14 @@ impl Partition {
             if !any {
                 self.visit_chunks(slot, wanted, &mut |chunk| {
                     any = true;
-                    if !labels_only {
-                        group.push_chunk(chunk.view);
+                    match chunk.spilled() {
+                        _ if labels_only => {}
+                        None => group.push_chunk(chunk.view),
+                        Some(line) => {
+                            let place = self.place_of(slot, line, tenant_seed);
+                            let (file, place) = place.expect("a spilled chunk has a file");
+                            group.push_shared_chunk(spilled_chunk(line, reads.add(file, place)));
+                        }
                     }
                 });
             }
@@ -304,10 +333,14 @@ impl Partition {
             }
         }
         let pairs = packer.packed.pairs().bytes_while_adding() - pairs_before;
-        packer.charge(group.bytes() - charged + pairs)?;
-        packer.packed.push_group(candidates.tenant.clone(), group);
-        Ok(())
+        packer.charge(group.bytes() - charged + pairs + reads.bytes())?;
+        Ok((group, reads))
     }
+}
+
+fn spilled_chunk(line: &Closed, bytes: std::ops::Range<usize>) -> PackedChunk {
+    let Closed { min_ms, encoding, .. } = *line;
+    PackedChunk { min_ms, max_ms: line.max_ms(), buffer: SPILLED_BUFFER, bytes, encoding }
 }
 
 impl Head {
@@ -400,9 +433,21 @@ impl Head {
     ) -> Result<(), StorageError> {
         for step in candidates.series.chunks(READ_SERIES_MAX) {
             proto::throttle::point();
-            let partition = self.partition(number).lock();
-            let symbols = self.shared().symbols.read();
-            partition.read_step(candidates, step, wanted, &symbols, packer)?;
+            let (mut group, reads) = {
+                let partition = self.partition(number).lock();
+                let symbols = self.shared().symbols.read();
+                partition.read_step(candidates, step, wanted, &symbols, packer)?
+            };
+            if reads.bytes() > 0 {
+                let read = reads.run(&self.chunk_files)?;
+                // A cut leaves chunks out for good, so it tries a second time before it does.
+                if let (Some(error), Wanted::Part(_)) = (read.new_damage, wanted) {
+                    return Err(error);
+                }
+                group.share(read.buffer.into());
+                group.leave_out(SPILLED_BUFFER, &read.lost);
+            }
+            packer.packed.push_group(candidates.tenant.clone(), group);
         }
         Ok(())
     }

@@ -47,6 +47,8 @@ pub struct Slab {
     classes: [Class; CLASSES.len()],
     boxed: Vec<Box<[u8]>>,
     boxed_free: Vec<u32>,
+    /// For the bytes of a block that changes its class.
+    moved: Vec<u8>,
     live_bytes: u64,
     held_bytes: u64,
 }
@@ -57,6 +59,7 @@ impl Default for Slab {
             classes: CLASSES.map(Class::new),
             boxed: Vec::new(),
             boxed_free: Vec::new(),
+            moved: Vec::new(),
             live_bytes: 0,
             held_bytes: 0,
         }
@@ -255,10 +258,11 @@ impl Slab {
             return block;
         }
         let fresh = self.alloc(bytes);
-        let mut moved = [0u8; CLASSES[CLASSES.len() - 1]];
-        let keep = keep.min(moved.len());
-        moved[..keep].copy_from_slice(&self.get(block)[..keep]);
-        self.get_mut(fresh)[..keep].copy_from_slice(&moved[..keep]);
+        let mut moved = std::mem::take(&mut self.moved);
+        moved.clear();
+        moved.extend_from_slice(&self.get(block)[..keep]);
+        self.get_mut(fresh)[..keep].copy_from_slice(&moved);
+        self.moved = moved;
         self.free(block);
         fresh
     }

@@ -20,6 +20,8 @@ use crate::StorageError;
 const NAME: &str = "head.state";
 const MAGIC: &[u8; 8] = b"granhead";
 const VERSION: u32 = 1;
+/// The same layout. Releases up to 0.4 refuse it, and would take packed frames for damage.
+const VERSION_PACKED: u32 = 2;
 const BYTES: usize = 52;
 /// Where the second copy begins: in another sector, and another page.
 const COPY_AT: usize = 4096;
@@ -34,6 +36,8 @@ pub struct HeadState {
     pub checkpoint: Position,
     /// New frames get higher positions than this one.
     pub position_floor: Position,
+    /// Whether the journal may have packed frames.
+    pub is_packed: bool,
 }
 
 impl HeadState {
@@ -73,6 +77,7 @@ impl HeadState {
             incarnation: options.incarnation,
             checkpoint: Position::ZERO,
             position_floor: Position::ZERO,
+            is_packed: false,
         };
         state.write(files, dir)?;
         Ok(state)
@@ -98,7 +103,8 @@ impl HeadState {
 
     fn encode(&self) -> Vec<u8> {
         let mut out = MAGIC.to_vec();
-        out.extend_from_slice(&VERSION.to_le_bytes());
+        let version = if self.is_packed { VERSION_PACKED } else { VERSION };
+        out.extend_from_slice(&version.to_le_bytes());
         out.extend_from_slice(&(self.partitions as u32).to_le_bytes());
         out.extend_from_slice(&self.window_ms.to_le_bytes());
         out.extend_from_slice(&self.incarnation.to_le_bytes());
@@ -117,7 +123,8 @@ impl HeadState {
         }
         let partitions = usize::try_from(u32_at(body, 12)?).ok()?;
         let is_valid = partitions.is_power_of_two() && partitions <= PARTITIONS_MAX;
-        if u32_at(body, 8)? != VERSION || !is_valid {
+        let version = u32_at(body, 8)?;
+        if ![VERSION, VERSION_PACKED].contains(&version) || !is_valid {
             return None;
         }
         Some(HeadState {
@@ -126,6 +133,7 @@ impl HeadState {
             incarnation: u64_at(body, 24)?,
             checkpoint: Position(u64_at(body, 32)?),
             position_floor: Position(u64_at(body, 40)?),
+            is_packed: version == VERSION_PACKED,
         })
     }
 }

@@ -65,7 +65,8 @@ impl Symbols {
         }
     }
 
-    fn intern_pair(&mut self, name: &str, pair: &[u8]) -> (NameId, PairId) {
+    /// Adds a reference to a canonical pair with this name.
+    pub fn intern_pair(&mut self, name: &str, pair: &[u8]) -> (NameId, PairId) {
         let hash = self.hash(pair);
         if let Some(id) = self.find(hash, pair) {
             let symbol = self.symbols.at_mut(id);
@@ -120,6 +121,11 @@ impl Symbols {
 
     fn find(&self, hash: u64, pair: &[u8]) -> Option<PairId> {
         self.table.find(hash, |id| self.pair(id) == pair)
+    }
+
+    /// Adds a pair that has a reference to so many more series.
+    pub fn share(&mut self, id: PairId, series: u32) {
+        self.symbols.at_mut(id).references += series;
     }
 
     /// Removes a pair from a series. The last series frees it.

@@ -5,6 +5,7 @@
 //! one section, and the load stays between 0.64 and 0.8 (10 to 12.5 bytes a slot).
 
 use super::slab::NONE;
+use crate::prefetch::prefetch;
 
 const SECTIONS: usize = 64;
 const SECTION_ENTRIES_MIN: usize = 8;
@@ -48,6 +49,13 @@ impl Table {
     #[inline]
     pub fn find(&self, hash: u64, confirm: impl Fn(u32) -> bool) -> Option<u32> {
         self.sections[hash as usize % SECTIONS].find((hash >> 32) as u32, confirm)
+    }
+
+    /// Loads the memory that a look-up of `hash` reads first, without waiting for it.
+    #[inline]
+    pub fn prefetch(&self, hash: u64) {
+        let section = &self.sections[hash as usize % SECTIONS];
+        section.entries.get(section.home((hash >> 32) as u32)).into_iter().for_each(prefetch);
     }
 
     /// Adds a slot that is not in the table.

@@ -91,9 +91,9 @@ pub struct TenantCounts {
     bytes: AtomicU64,
 }
 
-/// What a series weighs. Labels that several series have count for each of them.
-fn weight(label_bytes: usize) -> u64 {
-    SERIES_BYTES + label_bytes as u64
+/// What series weigh. Labels that several series have count for each of them.
+fn weight(series: u64, label_bytes: usize) -> u64 {
+    series * SERIES_BYTES + label_bytes as u64
 }
 
 impl TenantCounts {
@@ -139,20 +139,20 @@ impl TenantCounts {
         }
     }
 
-    /// Counts a new series.
-    pub fn add(&self, series: &TenantSeries, label_bytes: usize) {
-        series.count.fetch_add(1, Ordering::Relaxed);
-        series.change_counted(true);
-        series.bytes.fetch_add(weight(label_bytes), Ordering::Relaxed);
-        self.bytes.fetch_add(weight(label_bytes), Ordering::Relaxed);
+    /// Counts new series, whose labels have so many bytes together.
+    pub fn add(&self, series: &TenantSeries, count: u64, label_bytes: usize) {
+        series.count.fetch_add(count, Ordering::Relaxed);
+        series.counted.fetch_add(count, Ordering::Relaxed);
+        series.bytes.fetch_add(weight(count, label_bytes), Ordering::Relaxed);
+        self.bytes.fetch_add(weight(count, label_bytes), Ordering::Relaxed);
     }
 
-    /// Undoes [`TenantCounts::add`].
+    /// Undoes [`TenantCounts::add`] for one series.
     pub fn remove(&self, series: &TenantSeries, label_bytes: usize) {
         series.count.fetch_sub(1, Ordering::Relaxed);
         series.change_counted(false);
-        series.bytes.fetch_sub(weight(label_bytes), Ordering::Relaxed);
-        self.bytes.fetch_sub(weight(label_bytes), Ordering::Relaxed);
+        series.bytes.fetch_sub(weight(1, label_bytes), Ordering::Relaxed);
+        self.bytes.fetch_sub(weight(1, label_bytes), Ordering::Relaxed);
     }
 
     /// Whether a tenant has an equal share of what all tenants have, or more.

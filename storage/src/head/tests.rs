@@ -6,6 +6,7 @@ mod exemplars;
 mod histograms;
 mod model;
 mod short_frames;
+mod spilling;
 
 use std::future::Future;
 use std::path::Path;
@@ -17,7 +18,7 @@ use journal::files::memory::{Crash, MemoryFiles};
 use proto::{Epoch, Labels, MatchOp, Matcher, SampleBatch, SeriesId, TenantName};
 
 use super::frame::{Frame, SavedChunk, SavedSeries};
-use super::{Head, HeadOptions, PartId};
+use super::{Head, HeadOptions, PartId, ReplayThreads};
 use crate::StorageError;
 use crate::chunk::{decode_chunk_into, sample_count};
 use crate::series::{Selection, SeriesChunks};
@@ -30,12 +31,20 @@ fn options() -> HeadOptions {
 }
 
 fn open_with_long_frames(files: &MemoryFiles, options: HeadOptions) -> Head {
-    Head::open(Arc::new(files.clone()), Path::new("/data"), options, Arc::default()).unwrap()
+    let threads = ReplayThreads::new(2, |helpers, help, lead| {
+        std::thread::scope(|scope| {
+            (0..helpers).for_each(|_| drop(scope.spawn(help)));
+            lead();
+        });
+    });
+    let files = Arc::new(files.clone());
+    Head::open_on(files, Path::new("/data"), options, Arc::default(), threads).unwrap()
 }
 
 fn open_with(files: &MemoryFiles, options: HeadOptions) -> Head {
     let head = open_with_long_frames(files, options);
     head.write_short_frames();
+    head.write_chunk_files();
     head
 }
 
@@ -64,6 +73,13 @@ fn drive<T>(head: &Head, future: impl Future<Output = T>) -> T {
 fn checkpoint(head: &Head) {
     let done = drive(head, head.checkpoint()).unwrap();
     head.finish_checkpoint(done).unwrap();
+}
+
+/// Lets the next replay take the frame at this position for the start of a finished checkpoint.
+fn replay_from(head: &Head, position: Position) {
+    let mut state = head.state.lock();
+    state.checkpoint = position;
+    state.write(&*head.files, &head.dir).unwrap();
 }
 
 fn tenant(name: &str) -> TenantName {
@@ -432,6 +448,7 @@ fn a_chunk_of_a_checkpoint_that_does_not_decode_is_damage_and_costs_no_other() {
         };
         let series = vec![saved(4, encoding, &[0]), saved(8, 1, &whole)];
         let position = head.stage(0, &Frame::CheckpointSeries(series)).unwrap();
+        replay_from(&head, position);
         commit(&head);
         drop(head);
         let head = open(&files);

@@ -159,6 +159,9 @@ impl Head {
             self.stage(number, &Frame::Drop(id))?;
             partition.parts.hide(id);
         }
+        let spilling = self.spilling.lock();
+        self.chunk_files.retire(id, self.journal().last_staged());
+        drop(spilling);
         self.forget_idle()
     }
 

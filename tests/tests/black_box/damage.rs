@@ -1,12 +1,12 @@
 //! Damage in a node's journal heals, and so does a journal that is gone: the others upload what it
-//! lacks. Then another node may go, and nothing is missing.
+//! lacks. Then another node may go, and nothing is missing. The same holds for spilled chunks.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use tests::clock::wait_for;
+use tests::clock::{now_ms, wait_for};
 use tests::workload::Workload;
-use tests::{ClusterPlan, http};
+use tests::{Cluster, ClusterPlan, Node, http, query, write};
 
 const TENANTS: [&str; 2] = ["one", "two"];
 const SERIES: usize = 20;
@@ -80,5 +80,94 @@ fn a_damaged_journal_heals_before_another_node_goes() {
     for node in [&cluster.nodes[0], &cluster.nodes[2]] {
         let what = format!("{} to read every acknowledged sample", node.name);
         wait_for(&what, LIMIT, || history.is_read_by(node.at.http));
+    }
+}
+
+/// Enough samples for closed chunks, and for a checkpoint at a normal stop.
+const LONG_SERIES: usize = 1_000;
+const LONG_SAMPLES: usize = 400;
+
+/// A cluster whose first node is stopped, and has most samples only in its chunk files.
+fn spilled(nodes: usize) -> Cluster {
+    let mut cluster = ClusterPlan::of(nodes)
+        .flag(&format!("--receive.replication-factor={}", nodes.min(2)))
+        .flag("--tsdb.min-block-duration=1m")
+        .flag("--tsdb.window-grace=20m")
+        .flag("--tsdb.wal-segment-size=4MiB")
+        .start();
+    let node = &mut cluster.nodes[0];
+    let last_ms = now_ms() - 1_000;
+    for first in (0..LONG_SERIES).step_by(50) {
+        let series = Vec::from_iter((first..first + 50).map(|n| {
+            let times = (0..LONG_SAMPLES).rev().map(|age| last_ms - age as i64);
+            let samples = times.map(|time_ms| (time_ms, (time_ms as f64 * (n + 1) as f64).sqrt()));
+            (write::labels(&[("__name__", "m"), ("n", &n.to_string())]), samples.collect())
+        }));
+        wait_for("a write", LIMIT, || {
+            let response = write::write(node.at.write, None, &series)?;
+            if response.is_success() { Ok(()) } else { Err(response.body) }
+        });
+    }
+    wait_for("a spill", LIMIT, || match metric(node.at.http, "granary_head_spilled_bytes")? {
+        0.0 => Err("nothing is spilled".to_owned()),
+        _ => Ok(()),
+    });
+    node.terminate();
+    assert!(node.wait_end().success());
+    cluster
+}
+
+/// Damages the first chunk of each file.
+fn damage_spilled_chunks(data: &Path) {
+    for file in std::fs::read_dir(data.join("head/chunks")).expect("chunks are spilled") {
+        let path = file.expect("its files can be listed").path();
+        let mut bytes = std::fs::read(&path).expect("it can be read");
+        bytes[5] ^= 1;
+        std::fs::write(&path, bytes).expect("it can be written");
+    }
+}
+
+fn remove_spilled_chunks(data: &Path) {
+    std::fs::remove_dir_all(data.join("head/chunks")).expect("chunks are spilled");
+}
+
+/// The number of samples, or the warning of the response.
+fn long_samples(node: &Node) -> Result<usize, String> {
+    let answer = query::instant(node.at.http, "sum(count_over_time(m[1h]))", None)?.complete()?;
+    Ok(answer.series().first().map_or(0, |sum| sum.points[0].1.parse().expect("a whole number")))
+}
+
+#[test]
+fn a_single_node_warns_of_damaged_spilled_chunks_also_after_a_restart() {
+    let damages: [Damage; 2] = [damage_spilled_chunks, remove_spilled_chunks];
+    for damage in damages {
+        let mut cluster = spilled(1);
+        let node = &mut cluster.nodes[0];
+        damage(&node.data);
+        for _ in 0..2 {
+            node.start();
+            node.wait_ready();
+            // With a bucket the node heals, and then warns that the samples had no other copy.
+            assert!(long_samples(node).is_err(), "a short response must have a warning");
+            assert!(node.log_text().contains("head/chunks"), "{}", node.log_text());
+            node.kill();
+        }
+    }
+}
+
+#[test]
+fn damaged_spilled_chunks_heal_before_another_node_goes() {
+    let mut cluster = spilled(3);
+    let node = &mut cluster.nodes[0];
+    damage_spilled_chunks(&node.data);
+    node.start();
+    node.wait_ready();
+    assert!(metric(node.at.http, "granary_head_spilled_bytes").unwrap() > 0.0);
+    let all = LONG_SERIES * LONG_SAMPLES;
+    assert_eq!(wait_for("a complete response", LIMIT, || long_samples(node)), all);
+    node.wait_log("the bucket has the samples that damage took from this node", LIMIT);
+    cluster.nodes[1].kill();
+    for node in [&cluster.nodes[0], &cluster.nodes[2]] {
+        assert_eq!(wait_for("a complete response", LIMIT, || long_samples(node)), all);
     }
 }

@@ -20,6 +20,10 @@ impl Run {
         self.recover()?;
         self.check_only_blocks()?;
         self.checkpoint(0, 0)?;
+        if self.node.head.spilled_bytes() > 0 {
+            let evidence = format!("{} bytes", self.node.head.spilled_bytes());
+            return Err(SimulationError::violation("dropped parts leave no chunk file", evidence));
+        }
         self.recover()?;
         self.check_only_blocks()?;
         self.disk.trace(&mut self.trace);

@@ -26,6 +26,8 @@ enum Step {
     Close,
     Cut,
     Drop,
+    Spill,
+    Damage,
     Checkpoint,
     Prepare,
     Query,
@@ -40,6 +42,8 @@ impl Run {
             (5, Step::Close),
             (8, Step::Cut),
             (6, Step::Drop),
+            (5, Step::Spill),
+            (1, Step::Damage),
             (4, Step::Checkpoint),
             (3, Step::Prepare),
             (8, Step::Query),
@@ -50,6 +54,8 @@ impl Run {
             Step::Close => self.close_due(),
             Step::Cut => self.cut_one(),
             Step::Drop => self.drop_one(),
+            Step::Spill => self.spill(),
+            Step::Damage => self.read_damaged(),
             Step::Checkpoint => self.checkpoint(40, 15),
             Step::Prepare => self.prepare(),
             Step::Query => self.query(),
@@ -58,8 +64,15 @@ impl Run {
 
     /// A random operation during a checkpoint.
     fn other_step(&mut self) -> Result<()> {
-        let steps = [(12, Step::Append), (2, Step::Close), (3, Step::Cut), (3, Step::Drop)];
+        let steps = [
+            (12, Step::Append),
+            (2, Step::Close),
+            (3, Step::Cut),
+            (3, Step::Drop),
+            (2, Step::Spill),
+        ];
         match self.random.weighted(steps) {
+            Step::Spill => self.spill(),
             Step::Close => self.close_due(),
             Step::Cut => self.cut_one(),
             Step::Drop => self.drop_one(),
@@ -176,7 +189,33 @@ impl Run {
         self.trace.event(format!("dropped {id:?}"));
         self.cut.remove(&id);
         self.summary.drops += 1;
+        if self.random.percent(30) { self.spill() } else { Ok(()) }
+    }
+
+    /// Until the first spill the head writes the checkpoints of 0.4, as during an upgrade.
+    fn spill(&mut self) -> Result<()> {
+        self.node.head.write_chunk_files();
+        let spilled = self.node.head.spill();
+        self.answer("spilling", spilled)?;
+        self.trace.event(format!("{} bytes are spilled", self.node.head.spilled_bytes()));
         Ok(())
+    }
+
+    /// Reads everything while a bit of a chunk file is wrong. Nothing records damage here, so the
+    /// read must fail unless no chunk has that bit.
+    fn read_damaged(&mut self) -> Result<()> {
+        let everything = reading::everything();
+        let read = || reading::select(&self.node, &everything);
+        let Some(found) = self.disk.with_damaged_chunks(&mut self.random, read) else {
+            return Ok(());
+        };
+        if matches!(found, Err(storage::StorageError::Corrupt { .. })) {
+            return Ok(());
+        }
+        let Some(found) = self.answer("reading damaged chunks", found)? else { return Ok(()) };
+        let checked = reading::merge(found, &everything)
+            .and_then(|answer| self.oracle.check(&answer, &everything));
+        checked.map_err(|error| SimulationError::violation("damage is noticed", error.to_string()))
     }
 
     /// Makes a checkpoint, with commits between its steps. `others` is the percentage of steps with

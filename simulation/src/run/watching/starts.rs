@@ -93,13 +93,15 @@ impl StartWatch {
 
 fn left(head: &Head, host: &Host, damages: usize) -> Left {
     let stats = head.journal().stats();
-    let contents = match stats.durable == stats.last_staged {
-        true => contents_of(head, &ALWAYS).unwrap_or_default(),
-        false => Contents::new(),
-    };
     let copy = host.disk.durable_below(Path::new(HEAD));
     let copy = open_head(&copy, &host.config).ok();
     let durable = copy.as_ref().and_then(|head| contents_of(head, &ALWAYS).ok());
+    let contents = match stats.durable == stats.last_staged {
+        // The node's own files are closed by now, so only the copy can read spilled chunks.
+        true if head.spilled_bytes() > 0 => durable.clone().unwrap_or_default(),
+        true => contents_of(head, &ALWAYS).unwrap_or_default(),
+        false => Contents::new(),
+    };
     let found = copy.map(|head| head.recovery().clone()).unwrap_or_default();
     Left {
         contents,
@@ -123,6 +125,7 @@ fn first_of(found: &journal::Recovery) -> u64 {
 fn recovery(left: &Left, running: &Running, damages: usize) -> Recovery {
     let found = running.head.recovery();
     let reported = found.damaged.iter().filter(|damage| !damage.maybe_unsynced).count();
+    let chunk_files = running.damage.frames().min(running.head.damaged_chunk_files() as u64);
     Recovery {
         before: left.contents.clone(),
         // The node may have released segments shortly before it ended, and that may not be durable.
@@ -131,7 +134,7 @@ fn recovery(left: &Left, running: &Running, damages: usize) -> Recovery {
         frames_after: found.frames,
         damages: damages.saturating_sub(left.damages) as u64,
         damages_ever: damages as u64,
-        damages_reported: reported as u64,
+        damages_reported: reported as u64 + chunk_files,
         ..Recovery::default()
     }
 }
@@ -140,6 +143,12 @@ fn count_damage(running: &Running, shared: &mut SharedState) {
     let found = running.head.recovery();
     if found.torn_tail_bytes > 0 || found.damaged.iter().any(|damage| damage.maybe_unsynced) {
         shared.sometimes("start with a torn tail");
+    }
+    if running.head.spilled_bytes() > 0 {
+        shared.sometimes("start with spilled chunks");
+    }
+    if running.head.damaged_chunk_files() > 0 {
+        shared.sometimes("start with damaged spilled chunks");
     }
     if running.has_damaged_frames() {
         shared.sometimes("start with damaged frames");

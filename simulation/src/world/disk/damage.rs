@@ -18,6 +18,8 @@ pub enum Area {
     Journal,
     /// The whole folder of that journal.
     JournalFolder,
+    /// Chunks that the head has spilled.
+    Spilled,
     /// Chunks of a local block.
     Chunks,
     /// The index of a local block.
@@ -49,7 +51,8 @@ impl Area {
     fn has(self, path: &Path) -> bool {
         let is_spare = path.extension().is_some_and(|extension| extension == "free");
         match self {
-            Area::Journal => is_within(path, "head") && !is_spare,
+            Area::Journal => is_within(path, "head") && !is_within(path, "chunks") && !is_spare,
+            Area::Spilled => is_within(path, "head") && is_within(path, "chunks"),
             Area::JournalFolder => is_within(path, "head") && is_within(path, "journal"),
             Area::Chunks => is_within(path, "blocks") && is_within(path, "chunks"),
             Area::Index => is_within(path, "blocks") && path.ends_with("index"),

@@ -90,6 +90,7 @@ fn head_and_cuts_together_have_what_was_sent() {
                     head = open(&files);
                 }
                 3 => cut_oldest(&head, &mut found),
+                4..8 => head.spill().unwrap(),
                 _ => {}
             }
         }

@@ -19,6 +19,8 @@ enum Operation {
     Commit,
     Close(u8),
     Drop(u8),
+    /// Until the first one, the head writes the checkpoints of 0.4.
+    Spill,
     Checkpoint,
     /// A checkpoint with other operations between its steps. `false`: it is not finished.
     BusyCheckpoint(Vec<Operation>, bool),
@@ -44,6 +46,7 @@ fn simple_operation() -> impl Strategy<Value = Operation> {
         3 => Just(Operation::Commit),
         2 => (0u8..6).prop_map(Operation::Close),
         2 => any::<u8>().prop_map(Operation::Drop),
+        2 => Just(Operation::Spill),
     ]
 }
 
@@ -99,6 +102,12 @@ fn value(number: u8) -> f64 {
     [1.0, -2.5, 1e300, f64::from_bits(proto::STALE_NAN_BITS)][usize::from(number)]
 }
 
+fn open(files: &MemoryFiles) -> Head {
+    let head = open_with_long_frames(files, options());
+    head.write_short_frames();
+    head
+}
+
 /// The head, the model, and the model as of the last commit.
 struct World {
     files: MemoryFiles,
@@ -152,6 +161,10 @@ impl World {
                 self.now.open.insert(window_start_ms, id.number + 1);
             }
             Operation::Drop(choice) => self.drop_part(choice),
+            Operation::Spill => {
+                self.head.write_chunk_files();
+                self.head.spill().unwrap();
+            }
             Operation::Checkpoint => {
                 checkpoint(&self.head);
                 self.durable = self.now.clone();
