@@ -121,12 +121,12 @@ class Server:
 class Node(Server):
     """A node. It uses the bucket of its directory, if there is one."""
 
-    def __init__(self, directory: Path, number: int, *flags: str) -> None:
+    def __init__(self, directory: Path, number: int, *flags: str, program: str = GRANARY) -> None:
         first = PORT + 10 * number
         data = directory / f"node-{number}"
         bucket = directory / "bucket.yml"
         edges = ("--http-address", "--grpc-address", "--remote-write.address")
-        command = [GRANARY, "node", f"--node.name=node-{number}", *flags, f"--tsdb.path={data}",
+        command = [program, "node", f"--node.name=node-{number}", *flags, f"--tsdb.path={data}",
                    *([f"--objstore.config-file={bucket}"] if bucket.exists() else []),
                    *(f"{edge}=127.0.0.1:{port}" for port, edge in enumerate(edges, first))]
         super().__init__(command, data, first, f"http://127.0.0.1:{first + 2}/api/v1/receive")
