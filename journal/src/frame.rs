@@ -101,8 +101,8 @@ impl FrameHeader {
         out
     }
 
-    /// Reads a header that is possible, and whose checksum is right under `salt`. The checksum comes
-    /// last: a replay tries each eighth byte of the old frames in a recycled file.
+    /// Reads a header that is possible, and whose checksum is right under `salt`. The checksum
+    /// comes last: a replay tries each eighth byte of the old frames in a recycled file.
     #[inline]
     pub fn decode_if(bytes: &[u8], salt: u64, is_possible: impl Fn(&Self) -> bool) -> Option<Self> {
         let bytes: &[u8; HEADER] = bytes.get(..HEADER)?.try_into().ok()?;

@@ -127,6 +127,8 @@ pub struct Head {
     segment_bytes: u64,
     /// [`Shared::journaled_bytes`] when the last finished checkpoint began.
     checkpointed_bytes: AtomicU64,
+    /// [`Shared::created_series`] when the last checkpoint began, until it is finished.
+    checkpointing_series: AtomicU64,
 }
 
 impl Head {
@@ -223,6 +225,7 @@ impl Head {
             window_ms,
             segment_bytes,
             checkpointed_bytes: AtomicU64::new(0),
+            checkpointing_series: AtomicU64::new(0),
         };
         // Else the next replay would wait for the lost checkpoint, and skip all new frames.
         for number in without_checkpoint {

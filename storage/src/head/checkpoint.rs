@@ -109,7 +109,8 @@ impl Head {
     pub async fn checkpoint(&self) -> Result<Checkpointed, StorageError> {
         let _checkpointing = self.checkpointing.lock().await;
         let journaled_bytes = self.shared().journaled_bytes.load(Ordering::Relaxed);
-        self.shared().created_series.store(0, Ordering::Relaxed);
+        let created = self.shared().created_series.load(Ordering::Relaxed);
+        self.checkpointing_series.store(created, Ordering::Relaxed);
         let first = self.checkpoint_partitions().await?;
         self.checkpoint_exemplars().await?;
         let last = self.checkpoint_metadata().await?;
@@ -149,6 +150,8 @@ impl Head {
         release(self.journal(), next.checkpoint)?;
         drop(state);
         self.checkpointed_bytes.fetch_max(done.journaled_bytes, Ordering::Relaxed);
+        let created = self.checkpointing_series.swap(0, Ordering::Relaxed);
+        self.shared().created_series.fetch_sub(created, Ordering::Relaxed);
         self.chunk_files.remove_retired(self.journal().durable())
     }
 

@@ -37,7 +37,7 @@ pub struct Shared {
     pub started_ms: AtomicI64,
     /// Bytes of samples in the journal since it was opened, replayed ones included.
     pub journaled_bytes: AtomicU64,
-    /// Series that were created from their labels since the last checkpoint began.
+    /// Series that were created from their labels since the last finished checkpoint.
     pub created_series: AtomicU64,
     /// See [`super::Head::write_short_frames`].
     pub writes_short_frames: AtomicBool,
