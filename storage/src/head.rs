@@ -14,7 +14,7 @@
 //! - Locks are taken in the order partition, symbols; never two partitions at once. A lock is held
 //!   for one batch, one selection of candidates or [`options::LOCK_SLOTS_MAX`] slots.
 //!
-//! Closed chunks are [spilled](spill) to disk. Each leaves a line of 32 bytes in memory.
+//! Closed chunks are [spilled](spill) to disk. Each leaves a line of 36 bytes in memory.
 
 mod append;
 mod checkpoint;
@@ -27,6 +27,7 @@ mod exemplars;
 mod frame;
 mod histograms;
 mod index;
+mod label_queries;
 mod lines;
 mod memory;
 mod metadata;

@@ -29,7 +29,7 @@ pub enum Message {
 /// Time between two checks of the journal's length. A replay reads all that was written meanwhile,
 /// too.
 const CHECKPOINT_EVERY: Duration = Duration::from_secs(5);
-/// Spills in each window, beside those before checkpoints.
+/// Fewest spills in each window.
 const SPILLS_PER_WINDOW: u64 = 24;
 /// Time between two checks whether the head is nearly full.
 const FLUSH_EVERY: Duration = Duration::from_secs(1);
@@ -93,7 +93,8 @@ impl Actor for CutActor {
                 let head = &arguments.services.head;
                 let every_ms = head.window_ms().unsigned_abs() / SPILLS_PER_WINDOW;
                 let wants_checkpoint = head.wants_checkpoint();
-                if wants_checkpoint || spilled.elapsed() >= Duration::from_millis(every_ms) {
+                let is_time = spilled.elapsed() >= Duration::from_millis(every_ms);
+                if wants_checkpoint || is_time || head.wants_spill() {
                     spill(&arguments.services).await;
                     *spilled = Instant::now();
                 }

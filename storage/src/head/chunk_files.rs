@@ -15,18 +15,14 @@ use std::sync::{Arc, OnceLock};
 use journal::Position;
 use journal::files::{File, Files, OpenMode};
 use parking_lot::Mutex;
-use proto::{SeriesId, TenantName};
 
 use super::Head;
-use super::chunks::{Closed, SPILLED_LENGTH_BITS};
 use super::parts::PartId;
 use crate::StorageError;
 use crate::block::damage::is_damage;
 
 /// Directory of the files within the head's.
 const DIRECTORY: &str = "chunks";
-/// Bytes of the checksum behind each chunk.
-pub const CHECKSUM_BYTES: usize = 4;
 /// Most files, each of which stays open. The chunks of further parts stay in memory.
 const FILES_MAX: usize = 64;
 /// Two chunks are read together if at most so many bytes lie between them.
@@ -84,12 +80,8 @@ impl Extent {
 #[derive(Clone, Copy, Debug)]
 pub struct Place {
     pub offset: u64,
-    /// Its length without the checksum.
     pub bytes: usize,
-    /// See [`checksum_seed`].
-    pub seed: u32,
-    /// The bits of its checksum above [`SPILLED_LENGTH_BITS`].
-    pub high_bits: u32,
+    pub checksum: u32,
 }
 
 /// Chunks to read once the partition is unlocked. They get adjacent ranges of one buffer.
@@ -117,32 +109,16 @@ pub struct ReadChunks {
     pub new_damage: Option<StorageError>,
 }
 
-/// The tenant's share of a [`checksum_seed`].
-pub fn tenant_seed(tenant: &TenantName) -> u32 {
-    crc32c::crc32c(tenant.as_str().as_bytes())
-}
-
-/// The initial value of a chunk's checksum. With it, an intact chunk of another series counts as
-/// damage, as in a file that was copied from another node.
-#[inline]
-pub fn checksum_seed(tenant_seed: u32, id: SeriesId, line: &Closed) -> u32 {
-    tenant_seed ^ (id.0 >> 64) as u32 ^ line.min_ms as u32 ^ line.span_ms.reverse_bits()
-}
-
 impl Place {
     fn end(&self) -> u64 {
-        self.offset + (self.bytes + CHECKSUM_BYTES) as u64
+        self.offset + self.bytes as u64
     }
 
     /// The chunk at the start of `stored`, if its checksum is right.
     fn verified<'a>(&self, stored: &'a [u8]) -> Option<&'a [u8]> {
-        let (data, rest) = stored.split_at_checked(self.bytes)?;
-        if journal::planted!("spilled-chunk-unverified") {
-            return Some(data);
-        }
-        let checksum = crc32c::crc32c_append(self.seed, data);
-        let is_intact = *rest.first_chunk()? == checksum.to_le_bytes();
-        (is_intact && checksum >> SPILLED_LENGTH_BITS == self.high_bits).then_some(data)
+        let data = stored.get(..self.bytes)?;
+        let is_intact = crc32c::crc32c(data) == self.checksum;
+        (is_intact || journal::planted!("spilled-chunk-unverified")).then_some(data)
     }
 }
 

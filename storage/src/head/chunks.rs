@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use super::chunk_files::{ChunkFile, Place, checksum_seed, tenant_seed};
+use super::chunk_files::{ChunkFile, Place};
 use super::lines::{FLAG_FORGOTTEN, FLAG_NEW, FLAG_OVERLAID, FLAG_STAGGERED, Hot};
 use super::options::{CHUNK_SAMPLES_MAX, SIDE_SAMPLES_MAX};
 use super::partition::Partition;
@@ -20,11 +20,11 @@ pub const CHUNK_BYTES: usize = 2304;
 /// A spilled chunk begins before this offset of its file.
 pub const SPILLED_OFFSET_MAX: u64 = 255 << 32;
 
-/// Bits of a spilled chunk's length. A longer chunk stays in memory.
-pub const SPILLED_LENGTH_BITS: u32 = 20;
+/// A longer chunk stays in memory, so a damaged checkpoint cannot make a read allocate more.
+pub const SPILLED_BYTES_MAX: u32 = 1 << 20;
 
-/// A closed chunk; 32 bytes.
-#[repr(C)]
+/// A closed chunk; 36 bytes.
+#[repr(C, packed(4))]
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Closed {
     pub min_ms: i64,
@@ -36,9 +36,10 @@ pub struct Closed {
     pub part: PartIndex,
     /// Its bytes in the slab, or the low bits of its offset in the part's file.
     pub data: u32,
-    /// Length of the bytes. Above that, a spilled chunk has the high bits of its checksum, which
-    /// tell it from its twin in a copy of the disk that has gone its own way.
     pub bytes: u32,
+    /// CRC-32C of a spilled chunk. The file has none: there, it would also vouch for the file of
+    /// another node, or of a copy of the disk that has gone its own way.
+    pub checksum: u32,
     pub samples: u16,
     pub encoding: u8,
     /// 0 while it is in the slab, then one more than the high bits of its offset.
@@ -54,18 +55,14 @@ impl Closed {
         self.spilled != 0
     }
 
-    pub fn length(&self) -> usize {
-        let mask = if self.is_spilled() { (1 << SPILLED_LENGTH_BITS) - 1 } else { u32::MAX };
-        (self.bytes & mask) as usize
-    }
-
     /// Where it is in the part's file, if it is spilled.
     pub fn offset(&self) -> Option<u64> {
         Some(u64::from(self.spilled.checked_sub(1)?) << 32 | u64::from(self.data))
     }
 
-    pub fn spill_to(&mut self, offset: u64) {
+    pub fn spill_to(&mut self, offset: u64, checksum: u32) {
         assert!(offset < SPILLED_OFFSET_MAX, "callers keep to the limit");
+        self.checksum = checksum;
         self.data = offset as u32;
         self.spilled = (offset >> 32) as u8 + 1;
     }
@@ -168,7 +165,7 @@ impl Partition {
             bytes: bytes as u32,
             samples,
             encoding: ENCODING_XOR,
-            spilled: 0,
+            ..Closed::default()
         };
         self.link_closed(slot, line);
     }
@@ -184,7 +181,7 @@ impl Partition {
             bytes: chunk.data.len() as u32,
             samples: sample_count(chunk.data).unwrap_or(0),
             encoding: chunk.encoding,
-            spilled: 0,
+            ..Closed::default()
         };
         self.link_closed(slot, line);
     }
@@ -199,15 +196,9 @@ impl Partition {
     }
 
     /// Where a spilled chunk is. Parts get their files only after the replay.
-    pub(super) fn place_of(
-        &self,
-        slot: u32,
-        line: &Closed,
-        tenant_seed: u32,
-    ) -> Option<(&Arc<ChunkFile>, Place)> {
-        let seed = checksum_seed(tenant_seed, self.id_of(slot), line);
-        let high_bits = line.bytes >> SPILLED_LENGTH_BITS;
-        let place = Place { offset: line.offset()?, bytes: line.length(), seed, high_bits };
+    pub(super) fn place_of(&self, line: &Closed) -> Option<(&Arc<ChunkFile>, Place)> {
+        let bytes = line.bytes as usize;
+        let place = Place { offset: line.offset()?, bytes, checksum: line.checksum };
         Some((self.parts.at(line.part).file.as_ref()?, place))
     }
 
@@ -220,8 +211,7 @@ impl Partition {
                 visit(self.view_of(line));
                 continue;
             }
-            let tenant = tenant_seed(&self.tenant(self.hot.at(slot).tenant).name);
-            if let Some((file, place)) = self.place_of(slot, line, tenant)
+            if let Some((file, place)) = self.place_of(line)
                 && let Ok(data) = file.read(place, &mut self.read_buffer.borrow_mut())
             {
                 visit(ChunkView { data, ..self.view_of(line) });
@@ -251,6 +241,10 @@ impl Partition {
         self.closed_chunks += 1;
         let hot = self.hot.at_mut(slot);
         hot.closed_chunks = hot.closed_chunks.saturating_add(1);
+        if !line.is_spilled() {
+            hot.may_spill = true;
+            self.bytes_since_spill += u64::from(line.bytes);
+        }
     }
 
     /// Makes a line the one after `before`, or the first of the series.

@@ -159,7 +159,7 @@ impl Partition {
         let next = rest.series.iter().rev().take(AHEAD_SERIES / partitions);
         let fitting = next.take_while(|series| {
             let chunks = self.closed_of(series.slot).filter(|chunk| chunk.part == part);
-            bytes += chunks.map(|chunk| chunk.length()).sum::<usize>();
+            bytes += chunks.map(|chunk| chunk.bytes as usize).sum::<usize>();
             bytes <= AHEAD_BYTES / partitions
         });
         fitting.count().max(1)

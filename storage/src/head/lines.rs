@@ -60,6 +60,8 @@ pub struct Hot {
     pub trailing: u8,
     /// `FLAG_*`.
     pub flags: u8,
+    /// `false` if no closed chunk is in memory, so that a spill need not look at their lines.
+    pub may_spill: bool,
 }
 
 impl Hot {

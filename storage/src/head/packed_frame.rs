@@ -9,7 +9,7 @@ use proto::labels::{LABELS_MAX, check_canonical, split_label};
 use proto::varint::{put_uvarint, put_varint, take_bytes, take_uvarint, take_varint};
 use proto::{SeriesId, TenantName};
 
-use super::chunks::{CHUNK_BYTES, SPILLED_LENGTH_BITS, SPILLED_OFFSET_MAX};
+use super::chunks::{CHUNK_BYTES, SPILLED_BYTES_MAX, SPILLED_OFFSET_MAX};
 use super::frame::{KIND_PACKED_SERIES, put_part, put_slice, take_list, take_part, take_u32};
 use super::options::CHUNK_SAMPLES_MAX;
 use super::partition::Partition;
@@ -82,7 +82,7 @@ pub struct FrameChunk<'a> {
 #[derive(Debug)]
 pub enum ChunkKind {
     Closed,
-    Spilled { offset: u64, bytes: u32, samples: u16 },
+    Spilled { offset: u64, bytes: u32, checksum: u32, samples: u16 },
     Tail(XorState),
 }
 
@@ -187,7 +187,8 @@ impl FrameWriter {
         put_uvarint(out, max_ms.abs_diff(min_ms));
         if let Some((line, offset)) = spilled {
             put_uvarint(out, offset);
-            out.extend_from_slice(&line.bytes.to_le_bytes());
+            put_uvarint(out, line.bytes.into());
+            out.extend_from_slice(&line.checksum.to_le_bytes());
             return put_uvarint(out, line.samples.into());
         }
         put_slice(out, data);
@@ -271,9 +272,8 @@ impl<'a> PackedFrame<'a> {
         if flags & FLAG_SPILLED != 0 {
             let kind = ChunkKind::Spilled {
                 offset: take_uvarint(rest).filter(|offset| *offset < SPILLED_OFFSET_MAX)?,
-                bytes: take_array(rest)
-                    .map(u32::from_le_bytes)
-                    .filter(|bytes| bytes.trailing_zeros() < SPILLED_LENGTH_BITS)?,
+                bytes: take_u32(rest).filter(|bytes| (1..=SPILLED_BYTES_MAX).contains(bytes))?,
+                checksum: u32::from_le_bytes(take_array(rest)?),
                 samples: u16::try_from(take_uvarint(rest)?).ok()?,
             };
             return Some(FrameChunk { part, view, kind });

@@ -94,6 +94,8 @@ pub struct Partition {
     pub(super) closed: Lines<Closed>,
     pub(super) closed_free: u32,
     pub(super) closed_chunks: u64,
+    /// Bytes of the chunks that were closed since the last spill began.
+    pub(super) bytes_since_spill: u64,
     pub(super) tenants: Vec<Option<Tenant>>,
     pub(super) tenants_free: Vec<TenantIndex>,
     pub(super) tenants_by_name: BTreeMap<TenantName, TenantIndex>,
@@ -127,6 +129,7 @@ impl Partition {
             closed: Lines::default(),
             closed_free: NONE,
             closed_chunks: 0,
+            bytes_since_spill: 0,
             tenants: Vec::new(),
             tenants_free: Vec::new(),
             tenants_by_name: BTreeMap::new(),

@@ -5,13 +5,11 @@
 //! at most. If a series leaves the head between two steps, the generation of its slot changes.
 //! Spilled chunks are read after each step, without the lock.
 
-use std::collections::BTreeSet;
 use std::convert::Infallible;
-use std::sync::Arc;
 
 use proto::{MatchOp, TenantName};
 
-use super::chunk_files::{ChunkReads, tenant_seed};
+use super::chunk_files::ChunkReads;
 use super::chunks::{CHUNK_BYTES, Closed, encode_run};
 use super::options::LOCK_SLOTS_MAX;
 use super::partition::{Partition, TenantIndex};
@@ -22,7 +20,7 @@ use super::tested::TestedPairs;
 use super::{Head, StorageError};
 use crate::chunk::{XOR_HEADER_BYTES, XOR_SAMPLE_BYTES_MAX};
 use crate::packed::{GroupBuilder, PackedChunk, PackedSeries, PairNumbers};
-use crate::prefetch::prefetch;
+use crate::prefetch::{prefetch, prefetch_all, prefetch_whole};
 use crate::series::{ChunkView, ENCODING_XOR, Selection, SeriesChunks};
 
 /// Series that a query reads in one step: about 0.2 ms for which writes wait.
@@ -47,36 +45,6 @@ pub(super) struct Candidates {
     pub tenant: TenantName,
     pub index: TenantIndex,
     pub series: Vec<Candidate>,
-}
-
-/// Label pairs that were found in earlier partitions. Empty again whenever a symbol is freed: its
-/// number may then name another pair.
-#[derive(Default)]
-struct KnownPairs {
-    /// By number of the pair.
-    known: Vec<bool>,
-    count: usize,
-    freed: u64,
-}
-
-impl KnownPairs {
-    fn count(&mut self, symbols: &Symbols) -> usize {
-        if symbols.freed() != self.freed {
-            *self = KnownPairs { freed: symbols.freed(), ..KnownPairs::default() };
-        }
-        self.count
-    }
-
-    /// Call [`KnownPairs::count`] first, under the same lock.
-    fn is_new(&mut self, pair: PairId) -> bool {
-        let pair = pair as usize;
-        if pair >= self.known.len() {
-            self.known.resize(pair + 1, false);
-        }
-        let is_new = !std::mem::replace(&mut self.known[pair], true);
-        self.count += usize::from(is_new);
-        is_new
-    }
 }
 
 /// Packs the series of one partition.
@@ -273,11 +241,25 @@ impl Partition {
         hot.is_live() && hot.generation == candidate.generation && hot.tenant == tenant
     }
 
-    /// The series of a selection lie far apart. So the processor waits for all of them at once.
-    fn prefetch_labels(&self, step: &[Candidate]) {
-        step.iter().for_each(|series| prefetch(self.cold.at(series.slot)));
-        for series in step.iter().filter(|series| self.hot.at(series.slot).is_live()) {
-            prefetch(&self.slab.get(self.cold.at(series.slot).labels)[0]);
+    /// The series of a selection lie far apart, and each line says where the next one is. So the
+    /// processor waits for the first lines of all series at once, then for the second ones.
+    fn prefetch_series(&self, step: &[Candidate], labels_only: bool) {
+        for series in step {
+            prefetch(self.hot.at(series.slot));
+            prefetch(self.cold.at(series.slot));
+        }
+        for series in step {
+            let hot = self.hot.at(series.slot);
+            let cold = self.cold.at(series.slot);
+            if hot.is_live() {
+                prefetch(&self.slab.get(cold.labels)[0]);
+            }
+            if hot.tail != NONE && !labels_only {
+                prefetch_all(&self.slab.get(hot.tail)[..hot.tail_bytes()]);
+            }
+            if cold.closed != NONE && !labels_only {
+                prefetch_whole(self.closed.at(cold.closed));
+            }
         }
     }
 
@@ -292,13 +274,12 @@ impl Partition {
         packer: &mut Packer<'_>,
     ) -> Result<(GroupBuilder, ChunkReads), StorageError> {
         packer.check_freed(symbols);
-        self.prefetch_labels(step);
+        let labels_only = matches!(wanted, Wanted::Time { labels_only: true, .. });
+        self.prefetch_series(step, labels_only);
         let mut group = GroupBuilder::default();
         let mut reads = ChunkReads::default();
-        let tenant_seed = tenant_seed(&candidates.tenant);
         let mut charged = 0;
         let pairs_before = packer.packed.pairs().bytes_while_adding();
-        let labels_only = matches!(wanted, Wanted::Time { labels_only: true, .. });
         for series in step.iter().filter(|series| self.is_current(series, candidates.index)) {
             let slot = series.slot;
             let hot = self.hot.at(slot);
@@ -312,8 +293,7 @@ impl Partition {
                         _ if labels_only => {}
                         None => group.push_chunk(chunk.view),
                         Some(line) => {
-                            let place = self.place_of(slot, line, tenant_seed);
-                            let (file, place) = place.expect("a spilled chunk has a file");
+                            let (file, place) = self.place_of(line).expect("it is in a file");
                             group.push_shared_chunk(spilled_chunk(line, reads.add(file, place)));
                         }
                     }
@@ -448,80 +428,6 @@ impl Head {
                 group.leave_out(SPILLED_BUFFER, &read.lost);
             }
             packer.packed.push_group(candidates.tenant.clone(), group);
-        }
-        Ok(())
-    }
-
-    /// Label names of the selected series. Without matchers on labels the index answers and the
-    /// time is ignored, since all samples in the head are recent.
-    pub fn label_names(&self, selection: &Selection) -> Result<Vec<String>, StorageError> {
-        let mut names: BTreeSet<Arc<str>> = BTreeSet::new();
-        if selection.matchers.is_empty() {
-            self.visit_tenants(selection, |partition, index, symbols| {
-                let found = partition.tenant(index).index.names();
-                names.extend(found.into_iter().map(|name| symbols.name_text(name).clone()));
-                Ok(())
-            })?;
-        } else {
-            let tested = &mut TestedPairs::default();
-            for number in 0..self.partitions() {
-                let found = self.select_partition_with(number, &selection.for_texts(), tested)?;
-                for (name, _) in found.pairs().texts() {
-                    if !names.contains(name) {
-                        names.insert(name.into());
-                    }
-                }
-            }
-        }
-        Ok(names.into_iter().map(|name| name.to_string()).collect())
-    }
-
-    /// Values of a label of the selected series; see [`Head::label_names`].
-    pub fn label_values(
-        &self,
-        name: &str,
-        selection: &Selection,
-    ) -> Result<Vec<String>, StorageError> {
-        let mut values = Vec::new();
-        if selection.matchers.is_empty() {
-            let mut known = KnownPairs::default();
-            self.visit_tenants(selection, |partition, index, symbols| {
-                let Some(name) = symbols.name(name) else { return Ok(()) };
-                if known.count(symbols) == symbols.pairs_with(name) {
-                    return Ok(());
-                }
-                let before = values.len();
-                let pairs = partition.tenant(index).index.pairs_of(name).map(|(pair, _)| pair);
-                let new = pairs.filter(|pair| known.is_new(*pair));
-                values.extend(new.map(|pair| symbols.value(pair).to_owned()));
-                selection.charge_texts(&values[before..])
-            })?;
-        } else {
-            let tested = &mut TestedPairs::default();
-            for number in 0..self.partitions() {
-                let found = self.select_partition_with(number, &selection.for_texts(), tested)?;
-                let before = values.len();
-                values.extend(found.pairs().values_of(name).map(str::to_owned));
-                selection.charge_texts(&values[before..])?;
-            }
-        }
-        values.sort_unstable();
-        values.dedup();
-        Ok(values)
-    }
-
-    fn visit_tenants(
-        &self,
-        selection: &Selection,
-        mut visit: impl FnMut(&Partition, TenantIndex, &Symbols) -> Result<(), StorageError>,
-    ) -> Result<(), StorageError> {
-        for number in 0..self.partitions() {
-            proto::throttle::point();
-            let partition = self.partition(number).lock();
-            let symbols = self.shared().symbols.read();
-            for (_, index) in selection.tenants_in(&partition.tenants_by_name) {
-                visit(&partition, *index, &symbols)?;
-            }
         }
         Ok(())
     }

@@ -8,8 +8,8 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::chunk_files::{CHECKSUM_BYTES, ChunkFile, Extent, checksum_seed, tenant_seed};
-use super::chunks::{Closed, SPILLED_LENGTH_BITS, SPILLED_OFFSET_MAX};
+use super::chunk_files::{ChunkFile, Extent};
+use super::chunks::{Closed, SPILLED_BYTES_MAX, SPILLED_OFFSET_MAX};
 use super::options::LOCK_SLOTS_MAX;
 use super::partition::{Partition, TenantIndex};
 use super::parts::{PartId, PartIndex};
@@ -20,6 +20,11 @@ use super::{Head, StorageError};
 const ALIGN_BYTES: u64 = 4096;
 /// Bytes that are copied under one lock, and then written.
 const STEP_BYTES: usize = if cfg!(test) { 50 } else { 512 << 10 };
+/// A spill is due when the closed chunks in memory have so many bytes for each series. Smaller
+/// spills would scatter the chunks of a metric over the file.
+const DUE_SERIES_BYTES: u64 = 32;
+/// Fewer bytes are not worth the syncs.
+const DUE_BYTES_MIN: u64 = if cfg!(test) { 1 << 10 } else { 4 << 20 };
 
 /// The chunks of a partition that are on their way to the file of one part.
 struct Spill {
@@ -47,6 +52,18 @@ impl Head {
     /// 0.4 can read neither, so call it only when the node cannot go back to them.
     pub fn write_chunk_files(&self) {
         self.shared().writes_chunk_files.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether enough chunks were closed since the last [`Head::spill`] to be worth another.
+    pub fn wants_spill(&self) -> bool {
+        let mut bytes = 0;
+        let mut series = 0;
+        for number in 0..self.partitions() {
+            let partition = self.partition(number).lock();
+            bytes += partition.bytes_since_spill;
+            series += u64::from(partition.series);
+        }
+        bytes >= DUE_BYTES_MIN.max(series * DUE_SERIES_BYTES)
     }
 
     /// Moves the closed chunks of open parts to disk, if [`Head::write_chunk_files`] was called,
@@ -82,7 +99,8 @@ impl Head {
     }
 
     fn begin_spills(&self, number: usize, parts: &[PartId]) -> Vec<Spill> {
-        let partition = self.partition(number).lock();
+        let mut partition = self.partition(number).lock();
+        partition.bytes_since_spill = 0;
         let spills = parts.iter().filter_map(|id| {
             let end = self.chunk_files.get(*id).map_or(0, |file| file.end());
             Some(Spill {
@@ -123,10 +141,9 @@ impl Head {
         let mut keyed: Vec<(TenantIndex, Option<PairId>, u32)> = Vec::new();
         let slots = if spills.is_empty() { 0 } else { self.partition(number).lock().hot.len() };
         for first in (0..slots).step_by(LOCK_SLOTS_MAX) {
-            let partition = self.partition(number).lock();
+            let mut partition = self.partition(number).lock();
             for slot in first..slots.min(first + LOCK_SLOTS_MAX as u32) {
-                let mut in_memory = partition.closed_of(slot).filter(|line| is_spillable(line));
-                if in_memory.any(|line| spills.iter().any(|spill| spill.part == line.part)) {
+                if partition.has_chunks_for(slot, spills) {
                     let tenant = partition.hot.at(slot).tenant;
                     keyed.push((tenant, partition.pairs_of(slot).next(), slot));
                 }
@@ -149,8 +166,7 @@ impl Head {
             for Copied { line, checksum, offset } in step {
                 let line = partition.closed.at_mut(*line);
                 partition.slab.free(line.data);
-                line.bytes |= checksum >> SPILLED_LENGTH_BITS << SPILLED_LENGTH_BITS;
-                line.spill_to(*offset);
+                line.spill_to(*offset, *checksum);
             }
             partition.count_bytes(self.shared());
         }
@@ -158,10 +174,25 @@ impl Head {
 }
 
 fn is_spillable(line: &Closed) -> bool {
-    !line.is_spilled() && line.bytes >> SPILLED_LENGTH_BITS == 0
+    !line.is_spilled() && line.bytes <= SPILLED_BYTES_MAX
 }
 
 impl Partition {
+    fn has_chunks_for(&mut self, slot: u32, spills: &[Spill]) -> bool {
+        if !self.hot.at(slot).may_spill {
+            return false;
+        }
+        let mut is_any_in_memory = false;
+        for line in self.closed_of(slot).filter(|line| is_spillable(line)) {
+            if spills.iter().any(|spill| spill.part == line.part) {
+                return true;
+            }
+            is_any_in_memory = true;
+        }
+        self.hot.at_mut(slot).may_spill = is_any_in_memory;
+        false
+    }
+
     /// Copies the chunks of the first slots to the buffers. Returns the number of those slots.
     fn copy_chunks(&self, slots: &[u32], spills: &mut [Spill]) -> usize {
         let mut bytes = 0;
@@ -176,16 +207,13 @@ impl Partition {
                 let Some(spill) = spill.filter(|it| it.offset < SPILLED_OFFSET_MAX / 2) else {
                     continue;
                 };
-                let hot = self.hot.at(*slot);
-                let tenant = tenant_seed(&self.tenant(hot.tenant).name);
                 let data = self.view_of(line).data;
-                let checksum = crc32c::crc32c_append(checksum_seed(tenant, hot.id, line), data);
+                let checksum = crc32c::crc32c(data);
                 let offset = spill.offset + spill.buffer.len() as u64;
                 spill.copied.push(Copied { line: index, checksum, offset });
                 spill.last_ms = spill.last_ms.max(line.max_ms());
                 spill.buffer.extend_from_slice(data);
-                spill.buffer.extend(checksum.to_le_bytes());
-                bytes += data.len() + CHECKSUM_BYTES;
+                bytes += data.len();
             }
         }
         step.len()

@@ -7,7 +7,7 @@ use proto::labels::METRIC_NAME;
 
 use crate::StorageError;
 use crate::chunk::{XOR_SAMPLE_BYTES_MAX, XorState, sample_count};
-use crate::head::chunk_files::{CHECKSUM_BYTES, Extent};
+use crate::head::chunk_files::Extent;
 use crate::head::chunks::Closed;
 use crate::head::frame::{SavedChunk, SavedSeries};
 use crate::head::lines::{FLAG_FORGOTTEN, FLAG_NEW, FLAG_OVERLAID};
@@ -101,13 +101,13 @@ impl Partition {
     fn add_closed(&mut self, slot: u32, part: PartIndex, chunk: &FrameChunk<'_>) {
         let ChunkView { min_ms, max_ms, encoding, data } = chunk.view;
         let samples = match chunk.kind {
-            ChunkKind::Spilled { offset, bytes, samples } => {
+            ChunkKind::Spilled { offset, bytes, checksum, samples } => {
                 let span_ms = max_ms.abs_diff(min_ms) as u32;
                 let mut line =
                     Closed { min_ms, span_ms, part, bytes, samples, encoding, ..Closed::default() };
-                line.spill_to(offset);
+                line.spill_to(offset, checksum);
                 self.link_closed(slot, line);
-                let end = offset + (line.length() + CHECKSUM_BYTES) as u64;
+                let end = offset + u64::from(bytes);
                 self.parts.at_mut(part).replayed.add(Extent { end, last_ms: max_ms });
                 samples
             }

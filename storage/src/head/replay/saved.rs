@@ -132,7 +132,7 @@ impl Partition {
             bytes: chunk.data.len() as u32,
             samples: state.samples,
             encoding: ENCODING_XOR,
-            spilled: 0,
+            ..Closed::default()
         };
         self.link_closed(slot, line);
         Ok(())

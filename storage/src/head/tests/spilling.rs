@@ -65,8 +65,9 @@ fn memory_and_checkpoints_do_not_grow_with_the_samples() {
     let (files, head) = spilled();
     let before = live_bytes(&head);
     write(&head, "a", 500..5_300);
-    assert!(live_bytes(&head) > 10 * before);
+    assert!(live_bytes(&head) > 10 * before && head.wants_spill());
     head.spill().unwrap();
+    assert!(!head.wants_spill());
     assert!(live_bytes(&head) < before * 5 / 4, "{} after {before}", live_bytes(&head));
     assert_whole(&head, 5_300);
     let done = drive(&head, head.checkpoint()).unwrap();
@@ -234,11 +235,11 @@ fn a_file_that_is_deleted_while_it_is_open_gets_no_more_chunks() {
 }
 
 #[test]
-fn the_file_of_another_tenant_counts_as_damaged() {
+fn the_file_of_another_node_counts_as_damaged() {
     let (files, _) = spilled();
     let other = MemoryFiles::default();
     let head = open(&other);
-    write(&head, "b", 0..500);
+    write(&head, "b", 1..1_000);
     head.spill().unwrap();
     files.write_atomic(FILE.as_ref(), &other.read(FILE.as_ref()).unwrap()).unwrap();
     assert!(matches!(open(&files).select(&everything()), Err(StorageError::Corrupt { .. })));
