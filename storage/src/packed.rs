@@ -9,10 +9,11 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use hashbrown::HashTable;
 use proto::labels::{put_label, split_label};
 use proto::{Labels, SeriesId, TenantName};
 
-use crate::head::table::{Table, spread};
+use crate::head::table::spread;
 use crate::series::{Chunk, ChunkView, SeriesChunks};
 use crate::shards::ShardFilter;
 
@@ -70,7 +71,7 @@ struct Entry {
 /// Maps the keys by which a source knows its label pairs to numbers in [`PackedPairs`].
 #[derive(Debug, Default)]
 pub(crate) struct PairNumbers {
-    table: Table,
+    table: HashTable<u32>,
     /// The key of each number.
     keys: Vec<u64>,
 }
@@ -379,24 +380,32 @@ impl PairNumbers {
         if let Some(near) = near.filter(|near| self.keys[*near as usize] == key) {
             return Ok(near);
         }
+        let PairNumbers { table, keys } = self;
         let hash = spread(key);
-        if let Some(number) = self.table.find(hash, |number| self.keys[number as usize] == key) {
-            return Ok(number);
+        if let Some(number) = table.find(hash, |number| keys[*number as usize] == key) {
+            return Ok(*number);
         }
         let number = write()?;
-        debug_assert_eq!(number as usize, self.keys.len(), "pairs are numbered here only");
-        self.keys.push(key);
-        self.table.insert(hash, number);
+        debug_assert_eq!(number as usize, keys.len(), "pairs are numbered here only");
+        keys.push(key);
+        table.insert_unique(hash, number, |number| spread(keys[*number as usize]));
         Ok(number)
     }
 
     /// Forgets all keys, when they may have got new meanings. Numbers stay.
     pub(crate) fn forget(&mut self) {
-        self.table = Table::default();
+        self.table.clear();
     }
 }
 
 impl GroupBuilder {
+    /// Makes room for so many more series, pair numbers and chunks.
+    pub(crate) fn reserve(&mut self, series: usize, numbers: usize, chunks: usize) {
+        self.series.reserve_exact(series);
+        self.numbers.reserve_exact(numbers);
+        self.chunks.reserve_exact(chunks);
+    }
+
     /// Copies a chunk of the next series.
     pub(crate) fn push_chunk(&mut self, chunk: ChunkView<'_>) {
         let start = self.data.len();

@@ -7,7 +7,7 @@ mod verify;
 
 use std::ops::Range;
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use futures::future::try_join_all;
 use proto::Matcher;
 use proto::labels::{LABELS_MAX, check_label};
@@ -259,6 +259,18 @@ impl Index {
         ids: &[u32],
         is_enough: impl Fn(&ChunkLocation) -> bool,
     ) -> Result<Vec<SeriesEntry>, StorageError> {
+        let mut series = Vec::new();
+        self.series_into(ids, is_enough, &mut series).await?;
+        Ok(series)
+    }
+
+    /// The same in the memory of earlier entries, which it replaces.
+    pub(crate) async fn series_into(
+        &self,
+        ids: &[u32],
+        is_enough: impl Fn(&ChunkLocation) -> bool,
+        series: &mut Vec<SeriesEntry>,
+    ) -> Result<(), StorageError> {
         let scale = if self.version == 1 { 1 } else { SERIES_ALIGN };
         let size = self.source.size();
         let starts = ids.iter().map(|id| u64::from(*id) * scale);
@@ -273,12 +285,12 @@ impl Index {
             let head = (given - bytes.len()) as u64;
             (length <= SERIES_ENTRY_BYTES_MAX).then_some(head..head + length + 4)
         });
-        let mut series = Vec::with_capacity(ids.len());
-        for (offset, framed) in starts.zip(read.await?) {
+        series.resize_with(ids.len(), SeriesEntry::default);
+        for ((offset, framed), entry) in starts.zip(read.await?).zip(series) {
             let origin = Origin { file: self.source.name(), offset };
-            series.push(self.parse_series(checked(&framed, origin)?, origin, &is_enough)?);
+            self.parse_series(checked(&framed, origin)?, origin, &is_enough, entry)?;
         }
-        Ok(series)
+        Ok(())
     }
 
     /// Reads entries that begin with their length. The ranges are guesses of where they are, and
@@ -301,7 +313,8 @@ impl Index {
             if place.end > entries[at].len() as u64 {
                 longer.push((at, guess.start + place.start..guess.start + place.end));
             } else {
-                entries[at] = entries[at].slice(place.start as usize..place.end as usize);
+                entries[at].truncate(place.end as usize);
+                entries[at].advance(place.start as usize);
             }
         }
         let ranges: Vec<Range<u64>> = longer.iter().map(|(_, range)| range.clone()).collect();
@@ -315,13 +328,15 @@ impl Index {
         content: &[u8],
         origin: Origin<'_>,
         is_enough: impl Fn(&ChunkLocation) -> bool,
-    ) -> Result<SeriesEntry, StorageError> {
+        SeriesEntry { labels, chunks }: &mut SeriesEntry,
+    ) -> Result<(), StorageError> {
         let mut fields = Fields::new(content, origin);
         let count = fields.uvarint()?;
         if count > LABELS_MAX as u64 {
             return Err(origin.damaged(format!("a series has {count} labels")));
         }
-        let mut labels: Vec<LabelReference> = Vec::with_capacity(count as usize);
+        labels.clear();
+        labels.reserve_exact(count as usize);
         for _ in 0..count {
             let name = fields.uvarint32()?;
             let value = fields.uvarint32()?;
@@ -330,9 +345,8 @@ impl Index {
             }
             labels.push((name, value));
         }
-        let mut chunks = Vec::new();
-        parse_chunks(&mut fields, &mut chunks, is_enough)?;
-        Ok(SeriesEntry { labels, chunks })
+        chunks.clear();
+        parse_chunks(&mut fields, chunks, is_enough).map(drop)
     }
 
     /// Reads the texts of the labels of series.

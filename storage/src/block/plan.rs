@@ -31,6 +31,8 @@ pub const SELECT_CHUNK_BYTES_MAX: u64 = 4 << 30;
 const CHUNK_ENTRY_BYTES_GUESS: u64 = 4 << 10;
 /// Longest entry of a segment: length, encoding, data, checksum.
 const CHUNK_ENTRY_BYTES_MAX: u64 = CHUNK_BYTES_MAX as u64 + 16;
+/// Bytes that a plan takes before it asks the budget, whose lock all threads of a query share.
+const CHARGE_BYTES: u64 = 32 << 10;
 
 /// A chunk to read.
 struct Wanted {
@@ -123,11 +125,13 @@ impl Plan {
         selection.charge(size_of_val(found.ids.as_slice()) as u64)?;
         let is_enough = |chunk: &ChunkLocation| selection.labels_only && chunk.overlaps(selection);
         let mut filter = options.filter.map(|filter| filter.of(options.tenant));
+        let mut entries = Vec::new();
+        let mut charged = 0;
         for ids in found.ids.chunks(index.entries_at_once()) {
-            let mut entries = index.series(ids, is_enough).await?;
+            index.series_into(ids, is_enough, &mut entries).await?;
             entries.retain(|entry| entry.chunks.iter().any(|chunk| chunk.overlaps(selection)));
             let texts = index.texts(&entries).await?;
-            for entry in entries {
+            for entry in &entries {
                 proto::throttle::point();
                 if let Some(except) = options.except
                     && except.contains_key(&plan.id_of(index, &entry.labels, &texts)?)
@@ -142,9 +146,14 @@ impl Plan {
                 {
                     continue;
                 }
-                plan.add(index, selection, &entry, &texts)?;
+                plan.add(index, selection, entry, &texts)?;
+                if plan.bytes() - charged > CHARGE_BYTES {
+                    selection.charge(plan.bytes() - charged)?;
+                    charged = plan.bytes();
+                }
             }
         }
+        selection.charge(plan.bytes() - charged)?;
         plan.wanted.sort_by_key(|wanted| wanted.location.reference);
         plan.chunks = vec![None; plan.wanted.len()];
         Ok(plan)
@@ -188,6 +197,12 @@ impl Plan {
         Ok(&self.hashed)
     }
 
+    /// Its memory so far.
+    fn bytes(&self) -> u64 {
+        let entries = (self.wanted.len() + self.series.len()) as u64;
+        self.packed.pairs().bytes_while_adding() as u64 + entries * ENTRY_BYTES
+    }
+
     /// Adds a series with its chunks.
     fn add(
         &mut self,
@@ -196,15 +211,10 @@ impl Plan {
         entry: &SeriesEntry,
         texts: &Texts,
     ) -> Result<(), StorageError> {
-        let wanted_before = self.wanted.len();
         if !selection.labels_only {
             self.want(&entry.chunks, selection);
         }
-        let pairs_before = self.packed.pairs().bytes_while_adding();
         self.add_series(index, &entry.labels, texts)?;
-        let entries = (self.wanted.len() - wanted_before + 1) as u64;
-        let pairs = (self.packed.pairs().bytes_while_adding() - pairs_before) as u64;
-        selection.charge(pairs + entries * ENTRY_BYTES)?;
         check_limit("series selected in a block", self.series.len(), SELECT_SERIES_MAX)
     }
 
@@ -333,6 +343,7 @@ impl Plan {
         let mut order: Vec<usize> = (0..wanted.len()).collect();
         order.sort_by_key(|i| wanted[*i].series);
         let mut order = order.into_iter().peekable();
+        group.reserve(series.len(), numbers.len(), wanted.len());
         let mut start = 0;
         for (at, PlannedSeries { id, numbers_end }) in series.into_iter().enumerate() {
             while let Some(i) = order.next_if(|i| wanted[*i].series == at) {

@@ -153,7 +153,7 @@ impl Symbols {
         Ok(texts)
     }
 
-    /// Takes the wanted texts of a group.
+    /// Takes the texts of a group that are among the `wanted` references, which ascend.
     fn take(
         &self,
         group: usize,
@@ -164,16 +164,21 @@ impl Symbols {
     ) -> Result<(), StorageError> {
         let length = rest.len();
         let mut number = self.groups.first_entry(group);
-        loop {
-            let offset = self.groups.start(group) + (length - rest.len()) as u32;
-            let Some(text) = take_bytes(&mut rest) else { return Ok(()) };
-            let found = reference(self.version1_base, number, offset);
-            if let Some(found) = found.filter(|found| wanted.binary_search(found).is_ok()) {
+        let mut offset = self.groups.start(group);
+        let Some(first) = reference(self.version1_base, number, offset) else { return Ok(()) };
+        let mut wanted = wanted[wanted.partition_point(|it| *it < first)..].iter().peekable();
+        while wanted.peek().is_some()
+            && let Some(text) = take_bytes(&mut rest)
+        {
+            let own = reference(self.version1_base, number, offset);
+            if let Some(found) = wanted.next_if(|next| Some(**next) == own) {
                 let origin = Origin { file: source.name(), offset: u64::from(offset) };
-                texts.push(found, text_of(text, origin)?);
+                texts.push(*found, text_of(text, origin)?);
             }
             number += 1;
+            offset = self.groups.start(group) + (length - rest.len()) as u32;
         }
+        Ok(())
     }
 
     fn group_of(&self, reference: u32) -> usize {

@@ -112,9 +112,10 @@ impl Index {
         selection.charge(size_of_val(found.ids.as_slice()) as u64)?;
         let is_needed = |own: &str| own == name || found.unchecked.iter().any(|m| m.name() == own);
         let mut values = BTreeSet::new();
+        let mut entries = Vec::new();
         for ids in found.ids.chunks(self.entries_at_once()) {
             proto::throttle::point();
-            let mut entries = self.series(ids, overlaps).await?;
+            self.series_into(ids, overlaps, &mut entries).await?;
             entries.retain(|entry| entry.chunks.last().is_some_and(overlaps));
             for entry in &mut entries {
                 entry.labels.retain(|(own, _)| self.symbols.get(*own, &NONE).is_none_or(is_needed));

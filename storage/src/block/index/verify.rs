@@ -18,11 +18,18 @@ impl Index {
     pub(crate) async fn verify(&self, stats: &BlockStats) -> Result<(), StorageError> {
         let ids = self.all_series().await?;
         let mut chunks = 0u64;
+        let mut series = Vec::new();
         for some in ids.chunks(STEP_SERIES) {
-            let series = self.series(some, |_| false).await?;
+            self.series_into(some, |_| false, &mut series).await?;
             let texts = self.texts(&series).await?;
+            let mut before: &[_] = &[];
             for entry in &series {
-                entry.labels.iter().try_for_each(|label| self.label(*label, &texts).map(drop))?;
+                for (at, label) in entry.labels.iter().enumerate() {
+                    if before.get(at) != Some(label) {
+                        self.label(*label, &texts)?;
+                    }
+                }
+                before = &entry.labels;
                 chunks += entry.chunks.len() as u64;
             }
             give_way().await;
