@@ -7,6 +7,7 @@
 //! A caller may also have steps or legs evaluated elsewhere: [`Recipe`] describes such a part,
 //! [`evaluate_part`] computes it, and [`Partial`] and [`Stitch`] put the results together.
 
+mod choosing;
 mod cut;
 mod pace;
 
@@ -27,6 +28,7 @@ pub use crate::plan::Recipe;
 use crate::plan::{Plan, QueryKind, Role, is_too_many_samples};
 use crate::queryable::{Queryable, SelectRequest, SourceError};
 use crate::result::QueryResult;
+use choosing::find_cut;
 use cut::Cut;
 use pace::Pace;
 
@@ -242,6 +244,20 @@ pub async fn evaluate_part(
     evaluated.await.map(|(result, _)| result).map_err(|failure| failure.error)
 }
 
+/// Divides a leg into up to `count` parts by ranges of a label's values, so that each reads other
+/// pages of a block. There are none if no label tells its series apart.
+pub async fn divide(
+    leg: &Plan,
+    count: usize,
+    workspace: &impl Workspace,
+) -> Result<Vec<Plan>, QueryError> {
+    let held = workspace.part();
+    let found = find_cut(leg, &held).await.map_err(|failure| failure.error)?;
+    let Some(cut) = found else { return Ok(Vec::new()) };
+    let shards = held.compute(move |_| cut.even_shards(count)).await??;
+    Ok(shards.iter().map(|matchers| leg.shard(matchers)).collect())
+}
+
 /// Evaluates the rest of [`Plan::aggregating_legs`] as a whole, given the results of these legs.
 pub async fn evaluate_rest(
     rest: Plan,
@@ -414,43 +430,6 @@ async fn gather(
         }
     }
     Ok((gathered.expect("a leg has at least one shard"), used))
-}
-
-/// Cuts the series of a leg by their first label that has several values.
-async fn find_cut(leg: &Plan, held: &impl Workspace) -> Result<Option<Cut>, Failure> {
-    let request = &leg.requests()[0];
-    let part = held.part();
-    let mut names = unless_too_large(part.label_names(request).await, part).await?;
-    if names.is_none() {
-        // Without matchers, a source needs no memory for the series.
-        let (all, part) = (SelectRequest { matchers: Vec::new(), ..request.clone() }, held.part());
-        names = unless_too_large(part.label_names(&all).await, part).await?;
-    }
-    for name in names.unwrap_or_default() {
-        if !leg.may_shard_by(&name) {
-            continue;
-        }
-        let part = held.part();
-        let values = unless_too_large(part.label_values(&name, request).await, part).await?;
-        let Some(values) = values.filter(|values| values.len() > 1) else { continue };
-        if let Some(cut) = held.compute(move |_| Cut::by(&name, &values)).await? {
-            take(held, cut.bytes())?;
-            return Ok(Some(cut));
-        }
-    }
-    Ok(None)
-}
-
-/// The texts that a part has read, or `None` if they did not fit.
-async fn unless_too_large(
-    texts: Result<BTreeSet<String>, SourceError>,
-    part: impl Workspace,
-) -> Result<Option<BTreeSet<String>>, SourceError> {
-    if texts.is_err() && part.lacked_memory() {
-        part.abandon().await;
-        return Ok(None);
-    }
-    texts.map(Some)
 }
 
 fn take(workspace: &impl Workspace, bytes: usize) -> Result<(), Failure> {

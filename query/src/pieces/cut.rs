@@ -6,6 +6,7 @@
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
+use std::ops::Range;
 
 use proto::{MatchOp, Matcher};
 
@@ -48,7 +49,18 @@ impl Cut {
 
     /// The matchers of the shard that is next.
     pub(super) fn matchers(&self) -> Result<Vec<Matcher>, QueryError> {
-        let ranges = self.pace.piece();
+        self.matchers_of(self.pace.piece())
+    }
+
+    /// The matchers of up to `count` shards with equally many values.
+    pub(super) fn even_shards(&self, count: usize) -> Result<Vec<Vec<Matcher>>, QueryError> {
+        let ranges = self.bounds.len() + 1;
+        let count = count.clamp(1, ranges);
+        let start = |shard: usize| shard * ranges / count;
+        (0..count).map(|shard| self.matchers_of(start(shard)..start(shard + 1))).collect()
+    }
+
+    fn matchers_of(&self, ranges: Range<usize>) -> Result<Vec<Matcher>, QueryError> {
         let lower = ranges.start.checked_sub(1).map(|at| (MatchOp::Regex, &self.bounds[at]));
         let upper = self.bounds.get(ranges.end - 1).map(|bound| (MatchOp::NotRegex, bound));
         let matchers = lower.into_iter().chain(upper).map(|(op, bound)| {

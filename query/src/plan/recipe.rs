@@ -1,5 +1,6 @@
 //! Describes a part of a query, so that another node of the same version can make the same plan.
 
+use proto::{MatchOp, Matcher};
 use serde::{Deserialize, Serialize};
 
 use super::{EngineOptions, Grid, Plan, QueryKind, QueryTimes, Role};
@@ -18,12 +19,20 @@ pub struct Recipe {
     delayed_name_removal: bool,
     steps: Grid,
     leg: Option<Vec<usize>>,
+    /// The matchers of the leg's selector, and then those of its shard.
+    matchers: Vec<(String, MatchOp, String)>,
 }
 
 impl Recipe {
     /// Describes a plan that is not inside a subquery.
     pub fn of(plan: &Plan) -> Recipe {
         let Plan { start_ms, end_ms, step_ms, options, .. } = *plan;
+        let leg = match &plan.role {
+            Role::Leg(leg) => Some(leg.path.clone()),
+            Role::Root(_) => None,
+        };
+        let matchers = leg.iter().flat_map(|_| &plan.requests[0].matchers);
+        let matchers = matchers.map(|it| (it.name().to_owned(), it.op(), it.value().to_owned()));
         Recipe {
             query: plan.query().to_owned(),
             times: match plan.kind {
@@ -36,10 +45,8 @@ impl Recipe {
             count_samples: options.count_samples,
             delayed_name_removal: options.delayed_name_removal,
             steps: plan.grid,
-            leg: match &plan.role {
-                Role::Leg(leg) => Some(leg.path.clone()),
-                Role::Root(_) => None,
-            },
+            matchers: matchers.collect(),
+            leg,
         }
     }
 
@@ -59,6 +66,10 @@ impl Recipe {
         let Some(path) = &self.leg else { return Ok(piece) };
         let mut legs = piece.legs().0.into_iter();
         let leg = legs.find(|leg| matches!(&leg.role, Role::Leg(leg) if leg.path == *path));
-        leg.ok_or_else(|| QueryError::execution("the query has no such part"))
+        let leg = leg.ok_or_else(|| QueryError::execution("the query has no such part"))?;
+        let of_shard = self.matchers.iter().skip(leg.requests[0].matchers.len());
+        let of_shard: Result<Vec<_>, _> =
+            of_shard.map(|(name, op, value)| Matcher::new(name, *op, value)).collect();
+        Ok(leg.shard(&of_shard.map_err(|error| QueryError::execution(error.to_string()))?))
     }
 }

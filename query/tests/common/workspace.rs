@@ -46,16 +46,29 @@ pub fn run_in_parts(store: &MemoryStore, plan: &Plan) -> Result<QueryResult, Que
     result.into_result(plan)
 }
 
+/// Up to three parts of a leg, by ranges of a label's values.
+pub fn divide(store: &MemoryStore, leg: &Plan) -> Result<Vec<Plan>, QueryError> {
+    block_on(pieces::divide(leg, 3, &limited(store, u64::MAX)))
+}
+
 fn by_legs(plan: &Plan, workspace: &Limited) -> Result<Partial, QueryError> {
     let (legs, rest) = plan.aggregating_legs();
     let mut inputs = Vec::new();
     for leg in legs {
         let mut all = None;
-        let shards = if leg.may_shard_by(METRIC_NAME) { 3 } else { 1 };
-        for shard in 0..shards {
-            let mut store = MemoryStore::clone(&workspace.store);
-            store.retain(|labels| shard_of(labels) % shards == shard);
-            all = Some(elsewhere(&leg, &limited(&store, u64::MAX))?.added_to(all));
+        let ranges = divide(&workspace.store, &leg)?;
+        // Either way of dividing a leg gets about half of the queries.
+        if !ranges.is_empty() && plan.query().len().is_multiple_of(2) {
+            for part in ranges {
+                all = Some(elsewhere(&part, workspace)?.added_to(all));
+            }
+        } else {
+            let shards = if leg.may_shard_by(METRIC_NAME) { 3 } else { 1 };
+            for shard in 0..shards {
+                let mut store = MemoryStore::clone(&workspace.store);
+                store.retain(|labels| shard_of(labels) % shards == shard);
+                all = Some(elsewhere(&leg, &limited(&store, u64::MAX))?.added_to(all));
+            }
         }
         inputs.extend(all);
     }
@@ -120,7 +133,7 @@ impl Queryable for Limited {
     ) -> Result<SeriesSet, SourceError> {
         let set = self.store.select(request, dictionary).await?;
         let SelectRequest { start_ms, end_ms, .. } = *request;
-        for batch in &set.batches {
+        for batch in set.batches.iter().filter(|_| !request.labels_only) {
             for index in 0..batch.len() {
                 let mut columns = Columns::default();
                 batch.read(index, start_ms, end_ms, Aggregate::Average, &mut columns)?;

@@ -109,6 +109,26 @@ fn a_refusal_says_what_is_too_large() {
     }
 }
 
+#[test]
+fn metrics_are_read_apart_unless_their_series_meet_without_names() {
+    let query = "sum(increase({job='a'}[1h]))";
+    let plan = Engine::new(EngineOptions::default()).prepare(query, AT_THE_END).unwrap();
+    let leg = plan.aggregating_legs().0.remove(0);
+    let dividing_label = |store: &MemoryStore| {
+        let parts = workspace::divide(store, &leg).unwrap();
+        parts[1].requests()[0].matchers[1].name().to_owned()
+    };
+    let samples = [(END_MS - 1_000, 1.0), (END_MS, 2.0)];
+    let mut store = MemoryStore::default();
+    store.add(&[("__name__", "x"), ("host", "1"), ("job", "a")], &samples);
+    store.add(&[("__name__", "y"), ("host", "2"), ("job", "a")], &samples);
+    assert_eq!(dividing_label(&store), "__name__");
+    store.add(&[("__name__", "z"), ("__unit__", "s"), ("host", "1"), ("job", "a")], &samples);
+    assert_eq!(dividing_label(&store), "host");
+    let error = ask(&store, query, AT_THE_END, Splitting::Always, u64::MAX).unwrap_err();
+    assert!(error.to_string().contains("same labelset"), "{error}");
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { cases: 5_000, failure_persistence: None,
         ..ProptestConfig::default() })]

@@ -3,6 +3,7 @@
 mod copies;
 mod deletion;
 mod disk;
+mod distributed;
 mod foreign;
 mod histograms;
 mod interruptions;

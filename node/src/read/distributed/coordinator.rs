@@ -220,9 +220,7 @@ impl Coordinator<'_> {
             located = Some(self.locate(&selection, Some(since_ms)).await?);
             located.take_if(|found| self.stored(&selection, found.bucket_until_ms).is_some());
         }
-        let Some(located) = located else {
-            return Err(Stopped::Declined("it reads the bucket, and cannot be divided into days"));
-        };
+        let Some(located) = located else { return self.stored_parts_of(leg).await };
         if !leg.may_shard_by(METRIC_NAME) {
             return Err(Stopped::Declined("series of different metrics may get equal labels"));
         }
@@ -239,6 +237,21 @@ impl Coordinator<'_> {
         });
         let assigned = assigned.await.map_err(SourceError::from)?;
         Ok(assigned.into_iter().map(|(node, shares)| (node, leg.clone(), shares)).collect())
+    }
+
+    /// Divides a leg that reads the bucket by ranges of a label's values, one for each node.
+    async fn stored_parts_of(
+        &self,
+        leg: &Plan,
+    ) -> Result<Vec<(NodeId, Plan, Vec<Share>)>, Stopped> {
+        if !history::is_long(&leg.requests()[0]) && !is_forced(&self.space) {
+            return Err(Stopped::Declined("it reads the bucket, and cannot be divided into days"));
+        }
+        let parts = pieces::divide(leg, self.query_nodes().len(), &self.space).await?;
+        if parts.len() < 2 {
+            return Err(Stopped::Declined("it reads the bucket, and no label divides its series"));
+        }
+        Ok((0..).zip(parts).map(|(at, part)| (self.node_for(at), part, Vec::new())).collect())
     }
 
     /// Merges the parts of a leg in their order, so that rounding and ties do not depend on timing.

@@ -6,7 +6,7 @@
 use std::ops::Range;
 
 use query::pieces::Splitting;
-use query::{Grid, Plan};
+use query::{Grid, Plan, SelectRequest};
 
 use crate::read::sources::TimeRange;
 use crate::read::workspace::QuerySpace;
@@ -28,6 +28,11 @@ pub(super) fn may_be_divided(plan: &Plan, space: &QuerySpace) -> bool {
     let grid = plan.grid();
     let is_long = grid.end_ms().saturating_sub(grid.start_ms) > DAY_MS;
     grid.count > 1 && (is_long && space.fanout.sources.bucket.is_some() || is_forced(space))
+}
+
+/// Whether a request reads enough history to be worth several nodes.
+pub(super) fn is_long(request: &SelectRequest) -> bool {
+    request.end_ms.saturating_sub(request.start_ms) > 2 * DAY_MS
 }
 
 pub(super) fn is_forced(space: &QuerySpace) -> bool {

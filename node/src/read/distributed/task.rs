@@ -20,7 +20,7 @@ use crate::read::workspace::QuerySpace;
 
 /// Plans and partial results are internal types of the engine, which any release may change. Raise
 /// the last number when they change between releases.
-const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), "/2");
+const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), "/3");
 
 /// The coordinator's settings apply, so the result does not depend on who evaluates a part.
 #[derive(Serialize, Deserialize)]
