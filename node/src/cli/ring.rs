@@ -174,17 +174,9 @@ fn wait_removed(
     let mut last = String::new();
     let mut has_begun = false;
     loop {
-        match progress(&look.answer_of()?, id) {
-            Progress::Removed if change == "drain" => {
-                return Ok(format!(
-                    "{name} is removed, and no sample is missing without it: it can be stopped\n"
-                ));
-            }
-            Progress::Removed => {
-                return Ok(format!(
-                    "{name} is removed, and the bucket has all samples of the other nodes\n"
-                ));
-            }
+        let rings: Rings = look.answer_of()?;
+        match progress(&rings, id) {
+            Progress::Removed => return Ok(removed(change, &name, &rings)),
             Progress::Expires(time_ms) => {
                 let remedy = match change {
                     "drain" => {
@@ -213,6 +205,22 @@ fn wait_removed(
             }
         }
         std::thread::sleep(LOOK_EVERY);
+    }
+}
+
+/// What a finished removal says. Its uploads may have found damage on the other disks.
+fn removed(change: &str, name: &str, rings: &Rings) -> String {
+    let mut losses = rings.hashrings.iter().filter_map(|ring| ring.loss.as_ref());
+    match losses.find(|loss| loss.nodes.iter().any(|node| printable(node) == name)) {
+        Some(loss) => format!(
+            "{name} is removed, but samples may be lost with the disks of {}. If its disk still \
+             exists, keep it: it may have the only copy. See `granary ring show`\n",
+            printable(&loss.nodes.join(", "))
+        ),
+        None if change == "drain" => {
+            format!("{name} is removed, and no sample is missing without it: it can be stopped\n")
+        }
+        None => format!("{name} is removed, and the bucket has all samples of the other nodes\n"),
     }
 }
 
@@ -385,6 +393,12 @@ mod tests {
         assert_eq!(progress(&rings(), &id), Progress::Removed);
         let rings = Rings { members: vec![id.clone()], ..rings() };
         assert!(matches!(progress(&rings, &id), Progress::Waits(_)));
+    }
+
+    #[test]
+    fn a_removal_that_may_have_lost_samples_says_so() {
+        assert!(removed("remove", "b", &rings()).contains("the bucket has all samples"));
+        assert!(removed("remove", "y", &rings()).contains("lost with the disks of x, y"));
     }
 
     #[test]
