@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures::FutureExt;
 use journal::Position;
@@ -30,6 +31,7 @@ pub struct Node {
     pub head: Arc<Head>,
     pub blocks: LocalBlocks,
     files: Arc<dyn Files>,
+    has_lost_chunks: Arc<AtomicBool>,
 }
 
 impl Node {
@@ -62,7 +64,20 @@ impl Node {
             cluster_seed: CLUSTER_SEED,
         };
         let blocks = LocalBlocks::open(files.clone(), Path::new("/data/blocks"), read)?;
-        Ok(Node { head: Arc::new(head), blocks, files })
+        Ok(Node { head: Arc::new(head), blocks, files, has_lost_chunks: Arc::default() })
+    }
+
+    /// Lets reads go on without damaged chunks, as a real node does.
+    pub fn record_lost_chunks(&self) -> Result<(), StorageError> {
+        let has_lost_chunks = self.has_lost_chunks.clone();
+        self.head.record_lost_chunks_with(move |_| {
+            has_lost_chunks.store(true, Ordering::SeqCst);
+            Ok(())
+        })
+    }
+
+    pub fn has_lost_chunks(&self) -> bool {
+        self.has_lost_chunks.load(Ordering::SeqCst)
     }
 
     /// Writes and syncs one group of the journal. Returns the last durable position.

@@ -67,8 +67,8 @@ fn bugs(ids: &[String]) -> Result<Vec<&'static Bug>, SimulationError> {
 const PROFILES: [(Profile, &[&str]); 7] = [
     // Few other runs write Raft's snapshots.
     (Profile::Race, &["G3", "G34", "G85"]),
-    (Profile::Changes, &["M18", "M19", "G38", "G39", "G48", "G50", "G52", "G72", "G127"]),
-    (Profile::Engine, &["G123", "G124", "G125", "G126"]),
+    (Profile::Changes, &["M18", "M19", "G38", "G39", "G48", "G50", "G52", "G72"]),
+    (Profile::Engine, &["G123", "G124", "G125", "G126", "G127"]),
     (Profile::Bucket, &["G40", "G41", "G42", "G43", "G44", "G45", "G46", "G47", "G73"]),
     (
         Profile::Rules,

@@ -201,15 +201,20 @@ impl Run {
         Ok(())
     }
 
-    /// Reads everything while a bit of a chunk file is wrong. Nothing records damage here, so the
-    /// read must fail unless no chunk has that bit.
+    /// Reads everything while a bit of a chunk file is wrong. The read must fail or record the
+    /// damage, unless no chunk has that bit.
     fn read_damaged(&mut self) -> Result<()> {
+        if self.random.percent(25) {
+            let recording = self.node.record_lost_chunks();
+            self.answer("looking for lost chunks", recording)?;
+        }
         let everything = reading::everything();
         let read = || reading::select(&self.node, &everything);
         let Some(found) = self.disk.with_damaged_chunks(&mut self.random, read) else {
             return Ok(());
         };
-        if matches!(found, Err(storage::StorageError::Corrupt { .. })) {
+        let has_failed = matches!(found, Err(storage::StorageError::Corrupt { .. }));
+        if has_failed || found.is_ok() && self.node.has_lost_chunks() {
             return Ok(());
         }
         let Some(found) = self.answer("reading damaged chunks", found)? else { return Ok(()) };

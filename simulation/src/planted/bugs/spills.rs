@@ -38,7 +38,7 @@ pub const BUGS: [Bug; 5] = [
         "G127",
         "chunk-damage-unrecorded",
         "a damaged chunk is left out, and the node does not record that",
-        &["I2", "I6", "I15", "I30"],
+        &["damage is noticed"],
         "responses lack acknowledged samples and count as complete",
     ),
 ];
