@@ -35,9 +35,9 @@ const OVERLAP: &str = "an earlier import into this tenant covers the same times.
     value. To correct values, delete the series with a selector such as {job=\"a\",fix=\"\"}, and \
     import them with --label=fix=1";
 const PART_BYTES: u64 = 16 << 20;
-/// An older unfinished upload is not resumed: jobs remove it after two days, and nodes look for
-/// blocks of that age only once an hour.
-const RESUMED_MS_MAX: u64 = 24 * 3_600_000;
+/// An older unfinished upload is not resumed: nodes may look for blocks of that age only once an
+/// hour.
+const RESUMED_MS_MAX: u64 = 3 * 3_600_000;
 
 /// Whose samples are imported.
 #[derive(Clone, Debug)]
@@ -262,7 +262,7 @@ impl<'a> Importer<'a> {
     }
 
     /// The ULID of an unfinished upload of this block, or else a new one. Most lists of the nodes
-    /// look only at ULIDs of the last days.
+    /// look only at ULIDs of the last hours or days.
     fn dated(&self, ulid: Ulid) -> Ulid {
         let from_ms = self.inventory.from_ms.unsigned_abs();
         let now_ms = u64::try_from((self.now_ms)()).unwrap_or(0).max(from_ms);

@@ -30,6 +30,7 @@ pub(super) mod markers;
 mod owner;
 mod status;
 
+pub(super) use due::NEW_MS_MIN;
 use lost::LostList;
 use owner::Neighbour;
 pub use status::BucketStatus;
@@ -40,8 +41,6 @@ const RETRY: Duration = Duration::from_secs(5);
 const FIRST_LIST: Duration = Duration::from_secs(10);
 /// Time between two lists of all blocks. Those in between look only at new ones.
 const FULL_INTERVAL: Duration = Duration::from_secs(3_600);
-/// Blocks that were made within this time are new, milliseconds.
-pub const NEW_MS: i64 = 2 * 24 * 3_600 * 1_000;
 /// Folder of the copies of lists within the data directory.
 const DIRECTORY: &str = "bucket-list";
 
@@ -346,8 +345,7 @@ impl Listings {
         self.follow_state();
         let is_full = is_wanted || self.is_full_due();
         let full_ms = if is_full { listed_ms } else { self.known.borrow().full_ms };
-        let new_ms = u64::try_from(listed_ms - NEW_MS).unwrap_or(0);
-        let first = (!is_full).then(|| Ulid::from_parts(new_ms, 0));
+        let first = (!is_full).then(|| self.first_new(listed_ms));
         self.leave_foreign_bucket().await?;
         let saved = self.saved();
         // Before the objects are listed: those lists must not have newer ones.

@@ -15,7 +15,7 @@ use tokio::time::{Duration, Instant};
 use ulid::Ulid;
 
 use super::jobs::Running;
-use super::listings::{Listings, NEW_MS};
+use super::listings::{Listings, NEW_MS_MIN};
 use crate::config::NodeConfig;
 use crate::env::{Env, Threads, run_blocking};
 use crate::metrics::{Metrics, ResultLabels};
@@ -222,16 +222,19 @@ impl Shipping {
         }
         // The check may have restored deletions, whose blocks must not be uploaded.
         let waiting = Vec::from_iter(self.wanted(waiting.into_iter().collect()));
-        let oldest = waiting.first().copied();
-        let uploads = waiting.into_iter().map(|ulid| self.upload_one(ulid, metrics));
-        let mut uploads = stream::iter(uploads).buffer_unordered(UPLOADS_MAX);
+        let upload = |ulid| async move { (ulid, self.upload_one(ulid, metrics).await) };
+        let mut uploads = stream::iter(waiting).map(upload).buffer_unordered(UPLOADS_MAX);
         let mut is_done = true;
-        while let Some(is_uploaded) = uploads.next().await {
+        let mut oldest_ms = u64::MAX;
+        while let Some((ulid, is_uploaded)) = uploads.next().await {
             is_done &= is_uploaded;
+            if is_uploaded {
+                oldest_ms = oldest_ms.min(ulid.timestamp_ms());
+            }
         }
         let now_ms = self.cluster.lease().cluster_time_ms();
-        let new_ms = u64::try_from(now_ms.unwrap_or(i64::MAX) - NEW_MS / 2).unwrap_or(0);
-        if oldest.is_some_and(|ulid| ulid.timestamp_ms() < new_ms) {
+        // The next list of new blocks might not reach back to it.
+        if oldest_ms < u64::try_from(now_ms.unwrap_or(i64::MAX) - NEW_MS_MIN / 2).unwrap_or(0) {
             self.listings.want();
         }
         if let Some(now_ms) = now_ms.filter(|_| is_done) {

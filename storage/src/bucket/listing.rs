@@ -276,6 +276,11 @@ impl Listing {
         self.blocks.keys().copied()
     }
 
+    /// The block that has `count` newer ones.
+    pub fn nth_newest(&self, count: usize) -> Option<Ulid> {
+        self.blocks.keys().nth_back(count).copied()
+    }
+
     /// About how much memory a node needs for the list and for its tables of it.
     pub fn held_bytes(&self) -> u64 {
         let blocks = self.blocks.values();

@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use tokio::time::Duration;
+use ulid::Ulid;
 
 use super::{FIRST_LIST, FULL_INTERVAL, Known, Listings};
 
@@ -12,6 +13,17 @@ const TURN_MAX: Duration = Duration::from_secs(5);
 const TURNS_MAX: usize = 5;
 /// A list whose time is further ahead was made by a wrong clock, milliseconds.
 const AHEAD_MS_MAX: i64 = 60_000;
+/// Blocks that were made within this time are always new, milliseconds.
+pub(in crate::blocks) const NEW_MS_MIN: i64 = 6 * 3_600_000;
+/// Older ones are never new.
+const NEW_MS_MAX: i64 = 48 * 3_600_000;
+/// Between these times, so many blocks are new. Their objects fill two pages of a response.
+const NEW_BLOCKS: usize = 600;
+
+/// Since when blocks are new. `crowded_ms` is the time since which there are [`NEW_BLOCKS`].
+fn new_since_ms(now_ms: i64, crowded_ms: Option<i64>) -> i64 {
+    crowded_ms.unwrap_or(i64::MIN).clamp(now_ms - NEW_MS_MAX, now_ms - NEW_MS_MIN)
+}
 
 /// How much longer than the leader a follower waits, with so many nodes before it. The leader's
 /// next list takes about as long as the last one `took`, and nobody sees that it is under way.
@@ -45,6 +57,15 @@ impl Listings {
             wait = FIRST_LIST;
         }
         known.at.map_or_else(|| self.began.elapsed(), |_| self.age_of(&known)) >= wait
+    }
+
+    /// Where a list of only the new blocks begins.
+    pub(super) fn first_new(&self, now_ms: i64) -> Ulid {
+        let listing = self.index.listing();
+        // An old disk may have an old list, so it must look further back for what it has uploaded.
+        let crowded = listing.nth_newest(NEW_BLOCKS).filter(|_| !self.awaits_audit());
+        let since_ms = new_since_ms(now_ms, crowded.map(|ulid| ulid.timestamp_ms() as i64));
+        Ulid::from_parts(u64::try_from(since_ms).unwrap_or(0), 0)
     }
 
     /// Whether the cluster waits for a new list.
@@ -96,6 +117,14 @@ impl Listings {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_more_blocks_there_are_the_sooner_they_are_old() {
+        let hours = |count: i64| count * 3_600_000;
+        for (crowded, since) in [(None, 52), (Some(1), 52), (Some(70), 70), (Some(99), 94)] {
+            assert_eq!(new_since_ms(hours(100), crowded.map(hours)), hours(since), "{crowded:?}");
+        }
+    }
 
     #[test]
     fn followers_wait_for_a_slow_list_of_the_leader_but_not_until_theirs_is_stale() {
