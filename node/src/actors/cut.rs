@@ -189,8 +189,8 @@ async fn cut_due(services: &Services, now_ms: i64) -> usize {
     written
 }
 
-/// Pauses between writes to spare the disk. A node that is stopping waits for the block, so then
-/// there are no pauses.
+/// Pauses between writes to spare the disk. A node that is stopping has little time left for the
+/// block, so then there are no pauses.
 pub(super) fn pause(services: &Services) -> Pause {
     let threads = services.threads.clone();
     let readiness = services.readiness.clone();

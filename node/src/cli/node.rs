@@ -2,12 +2,17 @@
 
 use std::error::Error;
 use std::pin::Pin;
+use std::time::Duration;
 
 use clap::ArgMatches;
+use tokio::runtime::Runtime;
 
 use super::{CliError, settings, zone};
 use crate::config::{Config, NodeConfig};
 use crate::telemetry;
+
+/// How long the process waits for work on the disk after the node has stopped.
+const EXIT_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// A running node; ends with an error if the node cannot go on.
 pub type RunFuture = Pin<Box<dyn Future<Output = Result<(), Box<dyn Error + Send + Sync>>>>>;
@@ -28,10 +33,18 @@ pub(super) fn run(
         .build()
         .map_err(|error| CliError::Failed(format!("cannot start the runtime: {error}")))?;
     runtime.block_on(zone::resolve(&mut config)).map_err(CliError::Failed)?;
-    runtime.block_on(run_node(config)).map_err(|error| match error.downcast() {
+    run_and_end(runtime, run_node(config)).map_err(|error| match error.downcast() {
         Ok(refusal) => *refusal,
         Err(error) => CliError::Failed(chain(&*error)),
     })
+}
+
+/// Dropping the runtime would wait for a cut or merge, which takes minutes for millions of series.
+/// The next start does such work again, as it does after a crash.
+fn run_and_end<T>(runtime: Runtime, node: impl Future<Output = T>) -> T {
+    let outcome = runtime.block_on(node);
+    runtime.shutdown_timeout(EXIT_WAIT_MAX);
+    outcome
 }
 
 /// Runs a node that gets only a [`NodeConfig`], unless it would then ignore a setting.
@@ -85,6 +98,20 @@ mod tests {
         let CliError::Usage(text) = *error.downcast().unwrap() else { panic!("no usage error") };
         let flags = "--receive.relabel-config-file, --web.enable-admin-api";
         assert!(text.contains(flags) && text.contains("main_with"), "{text}");
+    }
+
+    #[test]
+    fn the_process_does_not_wait_for_a_long_cut() {
+        let (began, has_begun) = tokio::sync::oneshot::channel();
+        let (end, may_end) = std::sync::mpsc::channel();
+        run_and_end(Runtime::new().unwrap(), async {
+            tokio::task::spawn_blocking(move || {
+                began.send(()).unwrap();
+                may_end.recv_timeout(30 * EXIT_WAIT_MAX)
+            });
+            has_begun.await.unwrap();
+        });
+        assert_eq!(end.send(()), Ok(()), "the cut must still be running");
     }
 
     #[test]
