@@ -46,7 +46,7 @@ impl SlowNodes {
         }
         let count = known.map_or(1, |known| known.count.saturating_add(1));
         misses.insert(node, Misses { count, last: now });
-        if count >= MISSES_MAX {
+        if count == MISSES_MAX {
             let seconds = PASSED_OVER.as_secs();
             tracing::warn!(%node, misses = count, seconds, "other nodes take a slow node's writes");
         }
