@@ -16,7 +16,7 @@ mod tests;
 /// Most broken links in one node's report, so that heartbeats stay small.
 const REPORTED_LINKS_MAX: usize = 4;
 
-/// What a machine has run out of.
+/// What a machine has run out of, or lost.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
@@ -25,6 +25,8 @@ pub struct Shortages {
     pub disk: bool,
     /// File descriptors, or the share of them that an HTTP port may use.
     pub files: bool,
+    /// Samples on a damaged disk, if there is no bucket to repair that.
+    pub samples: bool,
 }
 
 /// What is wrong with one node.
@@ -172,6 +174,12 @@ impl Health {
         without_files.map(|(id, _)| *id).chain(self.lacking_replicas()).collect()
     }
 
+    /// The nodes with damage that nothing repairs. The cluster's state has only the other kind.
+    pub fn damaged(&self) -> BTreeSet<NodeId> {
+        let damaged = self.faults.iter().filter(|(_, faults)| faults.shortages.samples);
+        damaged.map(|(id, _)| *id).collect()
+    }
+
     fn lacking_replicas(&self) -> BTreeSet<NodeId> {
         if journal::planted!("heartbeats-prove-health") {
             return BTreeSet::new();
@@ -273,6 +281,11 @@ impl Health {
         }
         if faults.shortages.disk {
             all.push(format!("the disk of {name} is full, so it stores no samples"));
+        }
+        if faults.shortages.samples {
+            all.push(format!(
+                "the disk of {name} is damaged, and without a bucket its samples are not repaired"
+            ));
         }
         if faults.shortages.files {
             all.push(format!(

@@ -54,7 +54,7 @@ fn at_most_half_of_the_nodes_step_aside() {
         assert_eq!(health(&faults, live).cut_off(), ids(expected));
         assert_eq!(health(&faults, live).unfit_for_rules(), ids(nodes), "rules move anyway");
     }
-    let shortages = Shortages { disk: false, files: true };
+    let shortages = Shortages { files: true, ..Shortages::default() };
     let health = health(&[(2, Faults { shortages, ..Faults::default() })], &[1, 2, 3]);
     assert_eq!([health.cut_off(), health.unfit_for_rules()], [ids(&[]), ids(&[2])]);
 }
@@ -97,7 +97,7 @@ fn warnings_name_the_link_the_clock_and_the_disk() {
         unreachable: ids(&[1]),
         lacks_replicas: false,
         clock_offset_ms: -839_900,
-        shortages: Shortages { disk: true, files: false },
+        shortages: Shortages { disk: true, ..Shortages::default() },
     };
     assert_eq!(health(&[(2, faults.clone())], &[1, 2, 3]).why_time_is_uncertain(), None);
     assert_eq!(

@@ -8,6 +8,7 @@ use storage::StorageError;
 use ulid::Ulid;
 
 use super::Services;
+use super::flush::cut;
 use crate::env::run_blocking;
 use crate::error::NodeError;
 
@@ -51,7 +52,7 @@ impl Healing {
             return;
         }
         let reported = self.reported != Lacking::default();
-        if reported && self.is_healed(services) {
+        if reported && self.is_healed(services) && cut_damaged_parts(services).await {
             match forget(services, self.reported.clone(), until_ms).await {
                 Ok(()) => self.reported = Lacking::default(),
                 Err(error) => {
@@ -93,6 +94,21 @@ fn can_heal(services: &Services) -> bool {
     let state = services.cluster.state();
     let ring = state.ring_with(services.cluster.node_id());
     state.heals_damage() && ring.is_some_and(|ring| ring.used) && services.cluster.has_bucket()
+}
+
+/// Returns whether the head has no damaged chunk file now: further damage to one would go unnoticed.
+/// Until a loss is accepted they stay, since the operator may have an intact copy.
+async fn cut_damaged_parts(services: &Services) -> bool {
+    let state = services.cluster.state();
+    if state.ring_with(services.cluster.node_id()).is_none_or(|ring| ring.loss.is_none()) {
+        cut(&mut services.head.damaged_parts(), services).await;
+    }
+    services.head.damaged_parts().is_empty()
+}
+
+/// Whether this disk lacks samples that no upload will make up for.
+pub(super) fn has_lasting_damage(services: &Services) -> bool {
+    !services.cluster.has_bucket() && Lacking::of(services) != Lacking::default()
 }
 
 /// Index of the newest entry in which this node reported damage.

@@ -1,4 +1,4 @@
-//! Replication's worker that tells the cluster what this machine has run out of.
+//! Replication's worker that tells the cluster what this machine has run out of, or lost.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,6 +7,7 @@ use cluster::Shortages;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 
 use super::Services;
+use super::healing::has_lasting_damage;
 use crate::server::serving::HttpListener;
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
@@ -37,6 +38,7 @@ impl Actor for ShortagesActor {
         shortages.files = self.listeners.iter().any(|listener| listener.is_full());
         // The journal also waits if it cannot open its next segment.
         shortages.disk = head.journal().is_out_of_space() && !shortages.files;
+        shortages.samples = has_lasting_damage(&self.services);
         metrics.disk_full.set(shortages.disk.into());
         cluster.report_shortages(shortages);
         myself.send_after(CHECK_EVERY, || ());

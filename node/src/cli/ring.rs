@@ -184,9 +184,14 @@ fn wait_removed(
                     }
                     _ => "Until then some samples have one copy fewer".to_owned(),
                 };
+                let own =
+                    rings.hashrings.iter().filter(|it| it.nodes.iter().any(|it| it.id == *id));
+                let problems = own.flat_map(|ring| &ring.problems);
+                let warnings = problems.map(|text| format!("Warning: {}\n", printable(text)));
                 return Ok(format!(
-                    "There is no bucket, so {name} is removed {}. {remedy}\n",
-                    when(time_ms)
+                    "There is no bucket, so {name} is removed {}. {remedy}\n{}",
+                    when(time_ms),
+                    String::from_iter(warnings)
                 ));
             }
             Progress::TakesPart if has_begun => {

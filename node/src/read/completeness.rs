@@ -154,7 +154,8 @@ fn judge_ring(
     let remedy = if domains.count(ring.lost.iter().copied()) >= ring.ack_copies.max(1) {
         format!("`granary ring accept-loss {}` ends this warning", ring.name)
     } else if ring.nodes.iter().any(|node| !is_full(node) && view.live.contains(node)) {
-        "some of them seem to be up, so look for a broken link in `granary status`".to_owned()
+        "some of them seem to be up, so look for a broken link or disk in `granary status`"
+            .to_owned()
     } else {
         "bring them back".to_owned()
     };

@@ -427,8 +427,15 @@ impl Head {
 
     /// Number of chunk files in which damage was found and recorded.
     pub fn damaged_chunk_files(&self) -> usize {
+        self.damaged_parts().len()
+    }
+
+    /// The parts of those files. Further damage to them is not recorded, so the record must stay
+    /// until they are cut.
+    pub fn damaged_parts(&self) -> Vec<PartId> {
         let files = self.chunk_files.live.lock();
-        files.values().filter(|file| file.is_damaged.load(Ordering::SeqCst)).count()
+        let damaged = files.iter().filter(|(_, file)| file.is_damaged.load(Ordering::SeqCst));
+        damaged.map(|(id, _)| *id).collect()
     }
 
     /// Bytes of the files with spilled chunks.

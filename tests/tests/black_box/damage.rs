@@ -89,12 +89,19 @@ const LONG_SAMPLES: usize = 400;
 
 /// A cluster whose first node is stopped, and has most samples only in its chunk files.
 fn spilled(nodes: usize) -> Cluster {
+    spilled_with(nodes, |_| {})
+}
+
+fn spilled_with(nodes: usize, change: impl Fn(&mut Node)) -> Cluster {
     let mut cluster = ClusterPlan::of(nodes)
         .flag(&format!("--receive.replication-factor={}", nodes.min(2)))
         .flag("--tsdb.min-block-duration=1m")
         .flag("--tsdb.window-grace=20m")
         .flag("--tsdb.wal-segment-size=4MiB")
-        .start();
+        .make();
+    cluster.nodes.iter_mut().for_each(change);
+    cluster.nodes.iter_mut().for_each(Node::start);
+    cluster.wait_ready();
     let node = &mut cluster.nodes[0];
     let last_ms = now_ms() - 1_000;
     for first in (0..LONG_SERIES).step_by(50) {
@@ -119,10 +126,15 @@ fn spilled(nodes: usize) -> Cluster {
 
 /// Damages the first chunk of each file.
 fn damage_spilled_chunks(data: &Path) {
+    damage_chunk_files(data, |bytes| bytes[5] ^= 1);
+}
+
+fn damage_chunk_files(data: &Path, damage: fn(&mut [u8])) {
     for file in std::fs::read_dir(data.join("head/chunks")).expect("chunks are spilled") {
         let path = file.expect("its files can be listed").path();
-        let mut bytes = std::fs::read(&path).expect("it can be read");
-        bytes[5] ^= 1;
+        // A running node may remove it.
+        let Ok(mut bytes) = std::fs::read(&path) else { continue };
+        damage(&mut bytes);
         std::fs::write(&path, bytes).expect("it can be written");
     }
 }
@@ -153,6 +165,54 @@ fn a_single_node_warns_of_damaged_spilled_chunks_also_after_a_restart() {
             node.kill();
         }
     }
+}
+
+#[test]
+fn an_accepted_loss_does_not_hide_further_damage_to_the_same_file() {
+    let mut cluster = spilled(1);
+    let node = &mut cluster.nodes[0];
+    damage_spilled_chunks(&node.data);
+    node.start();
+    node.wait_ready();
+    assert!(long_samples(node).is_err());
+    let ring = wait_for("a loss", LIMIT, || {
+        let ring = node.ask_json(&["ring", "show"])["hashrings"][0].take();
+        if ring["loss"].is_null() { Err(ring.to_string()) } else { Ok(ring) }
+    });
+    node.ask_json(&["ring", "accept-loss", ring["name"].as_str().unwrap()]);
+    let left = wait_for("a complete response", LIMIT, || long_samples(node));
+    assert!(left < LONG_SERIES * LONG_SAMPLES);
+    damage_chunk_files(&node.data, |bytes| bytes.fill(0));
+    assert_eq!(long_samples(node), Ok(left));
+}
+
+#[test]
+fn without_a_bucket_damage_is_shown_and_rules_go_on_after_its_time() {
+    let folder = tempfile::tempdir().unwrap();
+    let rules = folder.path().join("rules.yml");
+    let rule = "{record: r, expr: 'absent_over_time(x[20s])'}";
+    std::fs::write(&rules, format!("groups: [{{name: g, interval: 1s, rules: [{rule}]}}]"))
+        .unwrap();
+    let mut cluster = spilled_with(1, |node| {
+        node.flags.retain(|flag| !flag.starts_with("--objstore."));
+        node.flags.push(format!("--rule-file={}", rules.display()));
+    });
+    let node = &mut cluster.nodes[0];
+    let whole_since_ms = now_ms() + 25_000;
+    remove_spilled_chunks(&node.data);
+    node.start();
+    node.wait_ready();
+    for (command, text) in [(&["status"][..], "is damaged"), (&["ring", "show"], "damage took")] {
+        wait_for(text, LIMIT, || {
+            let shown = node.ask_json(command).to_string();
+            if shown.contains(text) { Ok(()) } else { Err(shown) }
+        });
+    }
+    wait_for("a recent result of the rule", 2 * LIMIT, || {
+        let text = format!("timestamp(r) * 1000 > {whole_since_ms}");
+        let answer = query::instant(node.at.http, &text, None)?;
+        if answer.series().is_empty() { Err("there is none".to_owned()) } else { Ok(()) }
+    });
 }
 
 #[test]

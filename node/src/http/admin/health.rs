@@ -15,6 +15,8 @@ pub(super) struct ClusterView {
     /// Without a lease only this node: the last heartbeat's list is out of date.
     pub live: Arc<BTreeSet<NodeId>>,
     pub voters: BTreeSet<NodeId>,
+    /// See [`cluster::Health::damaged`].
+    pub damaged: BTreeSet<NodeId>,
     pub keeping: Keeping,
     /// Cluster time; `None` without a lease.
     pub now_ms: Option<i64>,
@@ -40,6 +42,7 @@ impl ClusterView {
             state: cluster.state(),
             live: if lease.valid() { lease.live() } else { Arc::new([cluster.node_id()].into()) },
             voters: cluster.voters(),
+            damaged: cluster.health().damaged(),
             keeping: cluster.keeping(),
             now_ms: lease.cluster_time_ms().filter(|_| lease.valid()),
         }
@@ -53,7 +56,10 @@ impl ClusterView {
             takes_writes: refusal.is_none(),
             disks_spare: self.now_ms.map_or(0, |now_ms| self.disks_spare(ring, has_zones, now_ms)),
             why_not_zones,
-            problems: refusal.into_iter().chain(self.weakness(ring)).collect(),
+            problems: [refusal, self.damage(ring), self.weakness(ring)]
+                .into_iter()
+                .flatten()
+                .collect(),
         }
     }
 
@@ -73,6 +79,14 @@ impl ClusterView {
         }
         let zones = self.state.write_domains(ring).count(writable);
         (zones < copies).then(|| format!("an ack needs {copies} zones, and {zones} can write"))
+    }
+
+    fn damage(&self, ring: &Hashring) -> Option<String> {
+        let damaged = self.state.replicas(ring).filter(|(id, _)| self.damaged.contains(id));
+        let names = Vec::from_iter(damaged.map(|(_, member)| member.name.as_str())).join(", ");
+        (!names.is_empty()).then(|| {
+            format!("damage took samples from {names}, so another disk may have their only copy")
+        })
     }
 
     fn weakness(&self, ring: &Hashring) -> Option<String> {
@@ -118,6 +132,7 @@ impl ClusterView {
         });
         let accepted = self.state.accepted(ring).filter(|disk| is_kept(disk, self.keeping, now_ms));
         let missing = self.state.lacking_replicas(ring).chain(silent).map(|(id, _)| id);
+        let missing = BTreeSet::from_iter(missing.chain(&self.damaged & &ring.nodes));
         let missing = self.state.read_domains().count(missing) + accepted.count();
         let copies = (ring.read_copies() as usize).saturating_sub(1 + missing);
         let votes = self.votes_spare(has_zones);

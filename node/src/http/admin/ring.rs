@@ -338,6 +338,7 @@ mod tests {
 
     fn view(state: &ClusterState, live: &[u64], voters: &[u64]) -> ClusterView {
         ClusterView {
+            damaged: Default::default(),
             state: state.clone().into(),
             live: live.iter().copied().map(NodeId).collect::<BTreeSet<_>>().into(),
             voters: voters.iter().copied().map(NodeId).collect(),
