@@ -96,7 +96,7 @@ fn can_heal(services: &Services) -> bool {
     state.heals_damage() && ring.is_some_and(|ring| ring.used) && services.cluster.has_bucket()
 }
 
-/// Returns whether the head has no damaged chunk file now: further damage to one would go unnoticed.
+/// Returns whether no damaged chunk file is left: further damage to one would go unnoticed.
 /// Until a loss is accepted they stay, since the operator may have an intact copy.
 async fn cut_damaged_parts(services: &Services) -> bool {
     let state = services.cluster.state();

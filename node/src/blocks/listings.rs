@@ -41,6 +41,8 @@ const RETRY: Duration = Duration::from_secs(5);
 const FIRST_LIST: Duration = Duration::from_secs(10);
 /// Time between two lists of all blocks. Those in between look only at new ones.
 const FULL_INTERVAL: Duration = Duration::from_secs(3_600);
+/// Only blocks that were made within this time can be new, milliseconds.
+pub const NEW_MS: i64 = 2 * 24 * 3_600 * 1_000;
 /// Folder of the copies of lists within the data directory.
 const DIRECTORY: &str = "bucket-list";
 

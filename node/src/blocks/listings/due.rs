@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use tokio::time::Duration;
 use ulid::Ulid;
 
-use super::{FIRST_LIST, FULL_INTERVAL, Known, Listings};
+use super::{FIRST_LIST, FULL_INTERVAL, Known, Listings, NEW_MS};
 
 /// How long each node waits for the one before it to list the bucket, at most.
 const TURN_MAX: Duration = Duration::from_secs(5);
@@ -15,14 +15,12 @@ const TURNS_MAX: usize = 5;
 const AHEAD_MS_MAX: i64 = 60_000;
 /// Blocks that were made within this time are always new, milliseconds.
 pub(in crate::blocks) const NEW_MS_MIN: i64 = 6 * 3_600_000;
-/// Older ones are never new.
-const NEW_MS_MAX: i64 = 48 * 3_600_000;
-/// Between these times, so many blocks are new. Their objects fill two pages of a response.
+/// Up to [`NEW_MS`], so many blocks are new. Their objects fill two pages of a response.
 const NEW_BLOCKS: usize = 600;
 
 /// Since when blocks are new. `crowded_ms` is the time since which there are [`NEW_BLOCKS`].
 fn new_since_ms(now_ms: i64, crowded_ms: Option<i64>) -> i64 {
-    crowded_ms.unwrap_or(i64::MIN).clamp(now_ms - NEW_MS_MAX, now_ms - NEW_MS_MIN)
+    crowded_ms.unwrap_or(i64::MIN).clamp(now_ms - NEW_MS, now_ms - NEW_MS_MIN)
 }
 
 /// How much longer than the leader a follower waits, with so many nodes before it. The leader's
