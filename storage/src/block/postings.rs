@@ -31,7 +31,8 @@ pub(super) fn subtract(a: &[u32], b: &[u32]) -> Vec<u32> {
 
 /// Ids that are in any of the lists, which are joined into one.
 pub(super) fn union(mut lists: Vec<u32>) -> Vec<u32> {
-    lists.sort_unstable();
+    // The stable sort merges runs that are in order already.
+    lists.sort();
     lists.dedup();
     lists
 }
