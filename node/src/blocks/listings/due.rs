@@ -2,6 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
+use storage::block::tagged;
 use tokio::time::Duration;
 use ulid::Ulid;
 
@@ -21,6 +22,11 @@ const NEW_BLOCKS: usize = 600;
 /// Since when blocks are new. `crowded_ms` is the time since which there are [`NEW_BLOCKS`].
 fn new_since_ms(now_ms: i64, crowded_ms: Option<i64>) -> i64 {
     crowded_ms.unwrap_or(i64::MIN).clamp(now_ms - NEW_MS, now_ms - NEW_MS_MIN)
+}
+
+/// Whether Thanos or an import may still upload blocks. They ask for no full list if they are late.
+fn has_other_writers(mut blocks: impl Iterator<Item = Ulid>, now_ms: i64) -> bool {
+    blocks.any(|ulid| ulid.timestamp_ms() as i64 > now_ms - 2 * NEW_MS && tagged(ulid) != ulid)
 }
 
 /// How much longer than the leader a follower waits, with so many nodes before it. The leader's
@@ -61,7 +67,8 @@ impl Listings {
     pub(super) fn first_new(&self, now_ms: i64) -> Ulid {
         let listing = self.index.listing();
         // An old disk may have an old list, so it must look further back for what it has uploaded.
-        let crowded = listing.nth_newest(NEW_BLOCKS).filter(|_| !self.awaits_audit());
+        let is_in_step = !self.awaits_audit() && !has_other_writers(listing.ulids(), now_ms);
+        let crowded = listing.nth_newest(NEW_BLOCKS).filter(|_| is_in_step);
         let since_ms = new_since_ms(now_ms, crowded.map(|ulid| ulid.timestamp_ms() as i64));
         Ulid::from_parts(u64::try_from(since_ms).unwrap_or(0), 0)
     }
@@ -122,6 +129,14 @@ mod tests {
         for (crowded, since) in [(None, 52), (Some(1), 52), (Some(70), 70), (Some(99), 94)] {
             assert_eq!(new_since_ms(hours(100), crowded.map(hours)), hours(since), "{crowded:?}");
         }
+    }
+
+    #[test]
+    fn only_recent_blocks_of_others_count_as_another_writer() {
+        let now_ms = 10 * NEW_MS;
+        let [old, recent] = [7, 9].map(|at| Ulid::from_parts((at * NEW_MS).unsigned_abs(), 1));
+        assert!(!has_other_writers([old, tagged(recent)].into_iter(), now_ms));
+        assert!(has_other_writers([recent].into_iter(), now_ms));
     }
 
     #[test]
