@@ -2,6 +2,7 @@
 
 import http.client
 import json
+import re
 import statistics
 import sys
 import time
@@ -148,8 +149,10 @@ def weeks(directory: Path, programs: Programs, table: Table, count: int = 20) ->
     table.section(f"{count * pods.SERIES_OF_POD:,} series, 14 days, ms")
     compare(table, servers[:2], {what: range_query(text, times_ms) for what, text in QUERIES.items()})
     compare(table, servers, label_calls(times_ms))
+    sizes = re.findall(rb"^vm_data_size_bytes\S* (\d+)$", servers[1].get("/metrics"), re.MULTILINE)
     table.row("stored bytes per sample", bytes_in_blocks(servers[0].data / "blocks"),
-              {PROMETHEUS: bytes_in_blocks(servers[2].data)})
+              {VICTORIA: sum(map(int, sizes)) / (count * pods.SERIES_OF_POD * len(times_ms)),
+               PROMETHEUS: bytes_in_blocks(servers[2].data)})
 
 
 def weeks_wide(directory: Path, programs: Programs, table: Table) -> None:
