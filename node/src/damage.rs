@@ -16,6 +16,7 @@ use journal::files::Files;
 use journal::files::slots::{SlotFile, SlotKind};
 use journal::{Damage, Position};
 use parking_lot::Mutex;
+use storage::block::BlockMeta;
 use storage::head::Head;
 
 const KIND: SlotKind = SlotKind { magic: b"GRDM", slot_bytes: 4096 };
@@ -30,6 +31,23 @@ pub struct Kept {
 }
 
 impl Kept {
+    /// The clock may be wrong, so only the time until the newest block counts as passed.
+    pub(crate) fn of(
+        blocks: &[Arc<BlockMeta>],
+        retention_ms: i64,
+        window_ms: i64,
+        now_ms: i64,
+    ) -> Kept {
+        let lasts_ms = retention_ms.saturating_add(2 * window_ms);
+        let newest_ms = blocks.iter().map(|block| block.max_time).max();
+        let untrusted_ms = newest_ms.map(|newest_ms| now_ms.saturating_sub(newest_ms).max(0));
+        let lasts_ms = untrusted_ms.map(|untrusted_ms| lasts_ms.saturating_add(untrusted_ms));
+        Kept {
+            lasts: lasts_ms.map(|lasts_ms| Duration::from_millis(lasts_ms.unsigned_abs())),
+            oldest_ms: blocks.iter().map(|block| block.min_time).min(),
+        }
+    }
+
     /// Whether the node keeps no data of this time any more.
     fn is_past(self, at_ms: i64, now_ms: i64) -> bool {
         let Some(lasts) = self.lasts else { return false };
@@ -176,6 +194,11 @@ impl JournalDamage {
         if state.until_ms == i64::MAX {
             state.until_ms = until_ms;
         }
+    }
+
+    /// Whether the node keeps no data of the time of the missing frames any more.
+    pub(crate) fn has_expired(&self, kept: Kept, now_ms: i64) -> bool {
+        kept.is_past(self.state.lock().record.at_ms, now_ms)
     }
 
     /// Forgets the missing frames, since the bucket has their samples. The next replay may find

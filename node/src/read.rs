@@ -26,6 +26,7 @@ pub(crate) mod label_sets;
 pub(crate) mod labeled;
 pub(crate) mod late;
 pub mod local;
+pub(crate) mod losses;
 mod merge;
 mod metadata;
 pub mod names;

@@ -9,6 +9,7 @@ use ulid::Ulid;
 
 use super::Services;
 use super::flush::cut;
+use crate::damage::Kept;
 use crate::env::run_blocking;
 use crate::error::NodeError;
 
@@ -48,6 +49,9 @@ impl Healing {
         let Some(now_ms) = now_ms else { return };
         let until_ms = now_ms.saturating_add(services.accept_ahead_ms);
         services.damage.limit(until_ms);
+        if !services.cluster.has_bucket() {
+            forget_expired(services, now_ms).await;
+        }
         if !can_heal(services) || services.blocks.awaits_list() {
             return;
         }
@@ -104,6 +108,22 @@ async fn cut_damaged_parts(services: &Services) -> bool {
         cut(&mut services.head.damaged_parts(), services).await;
     }
     services.head.damaged_parts().is_empty()
+}
+
+/// Ends the warnings about missing frames once all other data of their time is gone too.
+async fn forget_expired(services: &Services, now_ms: i64) {
+    let Services { damage, blocks, head, retention_ms, .. } = services;
+    let frames = damage.frames();
+    let kept = || Kept::of(&blocks.local().list(), *retention_ms, head.window_ms(), now_ms);
+    if frames == 0 || !head.damaged_parts().is_empty() || !damage.has_expired(kept(), now_ms) {
+        return;
+    }
+    let record = damage.clone();
+    let forgotten = run_blocking(&*services.threads, move || record.heal_up_to(frames)).await;
+    if let Ok(Err(error)) = forgotten {
+        tracing::error!(%error, "expired damage counts until that can be recorded");
+    }
+    services.metrics.journal_damaged_frames.set(damage.frames() as i64);
 }
 
 /// Whether this disk lacks samples that no upload will make up for.

@@ -89,6 +89,9 @@ struct Changed {
 #[derive(Deserialize)]
 struct Accepted {
     hashring: String,
+    /// Whether it has damage that nothing repairs.
+    #[serde(default)]
+    damaged: bool,
 }
 
 /// What `granary ring ...` prints.
@@ -99,6 +102,12 @@ pub(super) fn text_of(arguments: &ArgMatches) -> Result<String, CliError> {
             let path = ["ring", argument(arguments, "HASHRING"), "accept-loss"];
             Question::post(arguments, &path)?.ask(|accepted: &Accepted| {
                 let hashring = printable(&accepted.hashring);
+                if accepted.damaged {
+                    return format!(
+                        "queries still warn about the damage in hashring {hashring}: without a \
+                         bucket, that ends only when the damaged samples have expired\n"
+                    );
+                }
                 format!("queries no longer warn about the loss in hashring {hashring}\n")
             })
         }
@@ -154,10 +163,13 @@ fn set(name: &str, copies: u32, arguments: &ArgMatches) -> Result<String, CliErr
 /// Asks for the removal of nodes, and waits until it is done.
 fn remove(change: &str, arguments: &ArgMatches) -> Result<String, CliError> {
     let names = arguments.get_many::<String>("NODE").into_iter().flatten();
+    // A node may be given by its ID, but a loss is recorded under its name.
+    let before: Rings = Question::get(arguments, &["ring"])?.answer_of()?;
     let mut removed = Vec::new();
     for name in names {
         let Changed { id } = Question::post(arguments, &["nodes", name, change])?.answer_of()?;
-        removed.push((name, id));
+        let node = before.hashrings.iter().flat_map(|ring| &ring.nodes).find(|it| it.id == id);
+        removed.push((node.map_or(name, |node| &node.name), id));
     }
     let texts = removed.iter().map(|(name, id)| wait_removed(change, name, id, arguments));
     texts.collect()
@@ -176,10 +188,11 @@ fn wait_removed(
     loop {
         let rings: Rings = look.answer_of()?;
         match progress(&rings, id) {
-            Progress::Removed => return Ok(removed(change, &name, &rings)),
+            Progress::Removed => return removed(change, &name, &rings),
             Progress::Expires(time_ms) => {
-                let remedy = match change {
-                    "drain" => {
+                let remedy = match (change, loss_with(&name, &rings)) {
+                    (_, Some(loss)) => format!("Warning: {loss}"),
+                    ("drain", None) => {
                         format!("Keep it running; `granary ring undrain {name}` cancels the drain")
                     }
                     _ => "Until then some samples have one copy fewer".to_owned(),
@@ -213,20 +226,31 @@ fn wait_removed(
     }
 }
 
-/// What a finished removal says. Its uploads may have found damage on the other disks.
-fn removed(change: &str, name: &str, rings: &Rings) -> String {
-    let mut losses = rings.hashrings.iter().filter_map(|ring| ring.loss.as_ref());
-    match losses.find(|loss| loss.nodes.iter().any(|node| printable(node) == name)) {
-        Some(loss) => format!(
-            "{name} is removed, but samples may be lost with the disks of {}. If its disk still \
-             exists, keep it: it may have the only copy. See `granary ring show`\n",
-            printable(&loss.nodes.join(", "))
-        ),
-        None if change == "drain" => {
-            format!("{name} is removed, and no sample is missing without it: it can be stopped\n")
+/// What a finished removal says. Its uploads may have found damage. A drain then fails, since a
+/// script would go on to delete the disk.
+fn removed(change: &str, name: &str, rings: &Rings) -> Result<String, CliError> {
+    let warning = loss_with(name, rings).map(|loss| format!("{name} is removed, but {loss}"));
+    match (warning, change) {
+        (Some(warning), "drain") => Err(CliError::Failed(warning)),
+        (Some(warning), _) => Ok(warning + "\n"),
+        (None, "drain") => Ok(format!(
+            "{name} is removed, and no sample is missing without it: it can be stopped\n"
+        )),
+        (None, _) => {
+            Ok(format!("{name} is removed, and the bucket has all samples of the other nodes\n"))
         }
-        None => format!("{name} is removed, and the bucket has all samples of the other nodes\n"),
     }
+}
+
+/// What to say if samples may be lost with this node.
+fn loss_with(name: &str, rings: &Rings) -> Option<String> {
+    let mut losses = rings.hashrings.iter().filter_map(|ring| ring.loss.as_ref());
+    let loss = losses.find(|loss| loss.nodes.iter().any(|node| printable(node) == name))?;
+    Some(format!(
+        "samples may be lost with the disks of {}. If its disk still exists, keep it: it may have \
+         the only copy. See `granary ring show`",
+        printable(&loss.nodes.join(", "))
+    ))
 }
 
 /// The end of a wait for samples to expire.
@@ -402,8 +426,10 @@ mod tests {
 
     #[test]
     fn a_removal_that_may_have_lost_samples_says_so() {
-        assert!(removed("remove", "b", &rings()).contains("the bucket has all samples"));
-        assert!(removed("remove", "y", &rings()).contains("lost with the disks of x, y"));
+        let text = |name| removed("remove", name, &rings()).unwrap();
+        assert!(text("b").contains("the bucket has all samples"));
+        assert!(text("y").contains("lost with the disks of x, y"));
+        assert!(removed("drain", "y", &rings()).is_err());
     }
 
     #[test]

@@ -14,6 +14,9 @@ use proto::NodeId;
 
 use super::sources::{ReadView, RingReplicas, TimeRange};
 
+/// Part of the reason for a response that lacks the bucket.
+pub(crate) const BUCKET_UNREAD: &str = "the bucket could not be read";
+
 /// The outcome of reading a replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReplicaRead {
@@ -106,8 +109,8 @@ pub(super) fn judge_in(
     reasons.dedup();
     if let BucketRead::Lacking(why) = bucket {
         reasons.push(format!(
-            "the answer may be incomplete: the bucket could not be read ({why}); samples that are \
-             only there are missing"
+            "the answer may be incomplete: {BUCKET_UNREAD} ({why}); samples that are only there \
+             are missing"
         ));
     }
     reasons

@@ -234,12 +234,11 @@ async fn catch_up(
             Results::new(ruler, &definition, *next_ms - definition.group.query_offset_ms);
         results.add(at, source.evaluate_rule(&mut outcomes[at], at, *next_ms).await);
         if let Err(obstacle) = source.take_obstacle() {
-            let is_lost = !ruler.cluster.health().damaged().is_empty();
-            if !(timing.is_urgent || is_lost) || *next_ms == last_ms {
+            if !timing.is_urgent || *next_ms == last_ms {
                 return Err(obstacle);
             }
-            // If the newest time can be evaluated, alerts must not wait for an old one, and no rule
-            // for data that is lost. The data may just have come back, so it gets one more try.
+            // If the newest time can be evaluated, alerts must not wait for an old one. The data
+            // may just have come back, so it gets one more try.
             source.evaluate_rule(&mut outcomes[at], at, last_ms).await;
             source.take_obstacle()?;
             if std::mem::replace(&mut has_failed, true) {

@@ -180,8 +180,10 @@ impl<'r> Runner<'r> {
             }
             results.add(at, source.evaluate_or_defer(&mut next, at, time_ms).await?);
         }
-        let Met { late, waited_ms, waited, history, .. } = std::mem::take(&mut *source.met.lock());
-        let lag_seconds = late.as_ref().map_or(0.0, |late| late.lag_ms.max(1) as f64 / 1000.0);
+        let Met { late, waited_ms, waited, partial, history, .. } =
+            std::mem::take(&mut *source.met.lock());
+        let lag_ms = late.as_ref().map_or(i64::from(partial > 0), |late| late.lag_ms.max(1));
+        let lag_seconds = lag_ms as f64 / 1000.0;
         next.time_ms = Some(time_ms);
         next.late = late;
         if is_current {

@@ -1,13 +1,13 @@
 //! Opens the head, and the record of its damage.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use cluster::Cluster;
 use storage::StorageError;
 use storage::head::{Head, HeadOptions, ReplayProgress, ReplayThreads};
 
 use super::Start;
+use super::options::retention_ms;
 use crate::blocks::Blocks;
 use crate::config::millis;
 use crate::damage::{self, JournalDamage, Kept};
@@ -75,15 +75,7 @@ impl Start {
         let tsdb = &self.config.tsdb;
         let local = blocks.local().list();
         let now_ms = self.env.clock.now_ms();
-        // The clock may be wrong, so only the time until the newest block counts as passed.
-        let newest_ms = local.iter().map(|block| block.max_time).max();
-        let untrusted = newest_ms.map(|newest_ms| now_ms.saturating_sub(newest_ms).max(0));
-        let untrusted = untrusted.map(|ms| Duration::from_millis(ms.unsigned_abs()));
-        let lasts = untrusted.filter(|_| !tsdb.retention.is_zero());
-        let kept = Kept {
-            lasts: lasts.map(|untrusted| tsdb.retention + 2 * tsdb.window + untrusted),
-            oldest_ms: local.iter().map(|block| block.min_time).min(),
-        };
+        let kept = Kept::of(&local, retention_ms(&self.config), millis(tsdb.window), now_ms);
         let files = self.env.files.clone();
         let path = tsdb.path.join(HEAD).join("damage");
         let damage = run_blocking(&*self.env.threads, move || {

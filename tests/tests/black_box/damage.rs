@@ -186,33 +186,77 @@ fn an_accepted_loss_does_not_hide_further_damage_to_the_same_file() {
     assert_eq!(long_samples(node), Ok(left));
 }
 
-#[test]
-fn without_a_bucket_damage_is_shown_and_rules_go_on_after_its_time() {
-    let folder = tempfile::tempdir().unwrap();
-    let rules = folder.path().join("rules.yml");
-    let rule = "{record: r, expr: 'absent_over_time(x[20s])'}";
-    std::fs::write(&rules, format!("groups: [{{name: g, interval: 1s, rules: [{rule}]}}]"))
+/// A node whose alert reads a recording rule, which reads lost samples.
+fn lost_under_rules(has_bucket: bool, folder: &Path) -> Cluster {
+    let rules = folder.join("rules.yml");
+    let both = "{record: r, expr: 'absent_over_time(x[1h]) * time()'}, {alert: A, expr: r}";
+    std::fs::write(&rules, format!("groups: [{{name: g, interval: 1s, rules: [{both}]}}]"))
         .unwrap();
     let mut cluster = spilled_with(1, |node| {
-        node.flags.retain(|flag| !flag.starts_with("--objstore."));
+        node.flags.retain(|flag| has_bucket || !flag.starts_with("--objstore."));
         node.flags.push(format!("--rule-file={}", rules.display()));
     });
     let node = &mut cluster.nodes[0];
-    let whole_since_ms = now_ms() + 25_000;
     remove_spilled_chunks(&node.data);
     node.start();
     node.wait_ready();
-    for (command, text) in [(&["status"][..], "is damaged"), (&["ring", "show"], "damage took")] {
-        wait_for(text, LIMIT, || {
-            let shown = node.ask_json(command).to_string();
-            if shown.contains(text) { Ok(()) } else { Err(shown) }
-        });
-    }
-    wait_for("a recent result of the rule", 2 * LIMIT, || {
-        let text = format!("timestamp(r) * 1000 > {whole_since_ms}");
-        let answer = query::instant(node.at.http, &text, None)?;
-        if answer.series().is_empty() { Err("there is none".to_owned()) } else { Ok(()) }
+    let since_s = now_ms() / 1000;
+    wait_for("an alert on a new result, with a warning", LIMIT, || {
+        let shown = query::ask_by_get(node.at.http, "/api/v1/rules", &[], &[])?.data;
+        let rules = &shown["groups"][0]["rules"];
+        let value = rules[1]["alerts"][0]["value"].as_str().and_then(|it| it.parse::<f64>().ok());
+        let is_new = value.is_some_and(|value| value > since_s as f64);
+        let warns = rules[0]["lastError"].to_string().contains("what is left");
+        if is_new && warns { Ok(()) } else { Err(shown.to_string()) }
     });
+    cluster
+}
+
+#[test]
+fn alerts_on_recorded_series_do_not_wait_until_a_loss_is_accepted() {
+    let folder = tempfile::tempdir().unwrap();
+    lost_under_rules(true, folder.path());
+}
+
+#[test]
+fn without_a_bucket_damage_is_shown_and_rules_go_on() {
+    let folder = tempfile::tempdir().unwrap();
+    let cluster = lost_under_rules(false, folder.path());
+    let node = &cluster.nodes[0];
+    for (command, text) in [(&["status"][..], "is damaged"), (&["ring", "show"], "damage took")] {
+        let shown = node.ask_json(command).to_string();
+        assert!(shown.contains(text), "{shown}");
+    }
+    let ring = node.ask_json(&["ring", "show"])["hashrings"][0]["name"].take();
+    let accepted = node.ask(&["ring", "accept-loss", ring.as_str().unwrap()]);
+    assert!(String::from_utf8_lossy(&accepted.stdout).contains("still warn"), "{accepted:?}");
+}
+
+#[test]
+fn without_a_bucket_damage_ends_when_its_samples_have_expired() {
+    let mut cluster = ClusterPlan::of(1)
+        .flag("--tsdb.min-block-duration=10s")
+        .flag("--tsdb.window-grace=1s")
+        .flag("--tsdb.retention=10s")
+        .make();
+    let node = &mut cluster.nodes[0];
+    node.flags.retain(|flag| !flag.starts_with("--objstore."));
+    node.start();
+    node.wait_ready();
+    let workload = Workload::start(vec![node.at.write], &TENANTS, SERIES);
+    workload.wait_more(WRITES);
+    node.kill();
+    remove_the_head(&node.data);
+    node.start();
+    node.wait_log("is gone", LIMIT);
+    node.wait_ready();
+    wait_for("the damage to expire", 2 * LIMIT, || {
+        match metric(node.at.http, "granary_journal_damaged_frames")? {
+            0.0 => Ok(()),
+            frames => Err(format!("{frames} frames are damaged")),
+        }
+    });
+    workload.finish();
 }
 
 #[test]
@@ -230,4 +274,20 @@ fn damaged_spilled_chunks_heal_before_another_node_goes() {
     for node in [&cluster.nodes[0], &cluster.nodes[2]] {
         assert_eq!(wait_for("a complete response", LIMIT, || long_samples(node)), all);
     }
+}
+
+#[test]
+fn the_removal_of_a_node_by_its_id_reports_damage_to_the_other_copy() {
+    let mut cluster = spilled(3);
+    damage_spilled_chunks(&cluster.nodes[0].data);
+    cluster.nodes[0].start();
+    cluster.nodes[0].wait_ready();
+    let id = cluster.nodes[1].id();
+    cluster.nodes[1].kill();
+    let said = wait_for("the removal", LIMIT, || {
+        let removal = cluster.nodes[2].ask(&["ring", "remove", &id]);
+        if removal.status.success() { Ok(removal.stdout) } else { Err(format!("{removal:?}")) }
+    });
+    let said = String::from_utf8_lossy(&said);
+    assert!(said.contains("samples may be lost"), "{said}");
 }

@@ -10,6 +10,7 @@ use serde_json::json;
 
 use super::health::ClusterView;
 use super::{AdminEdge, failed};
+use crate::read::losses::is_beyond_repair;
 
 #[derive(Serialize)]
 struct RingNode {
@@ -160,7 +161,10 @@ pub async fn accept_loss(
         return refusal;
     }
     let accepted = edge.cluster.propose(Command::AcceptLoss { hashring: path.clone() }).await;
-    answer(accepted, json!({ "hashring": path.as_str() }))
+    let state = edge.cluster.state();
+    let ring = state.hashrings.get(path.as_str());
+    let damaged = ring.is_some_and(|ring| is_beyond_repair(&edge.cluster, ring));
+    answer(accepted, json!({ "hashring": path.as_str(), "damaged": damaged }))
 }
 
 /// The refusal of a reader who may see only one tenant.
