@@ -90,6 +90,11 @@ impl Record {
     fn lost_chunks_ms(&self) -> Option<i64> {
         (self.chunk_files > 0).then_some(self.chunks_until_ms)
     }
+
+    /// Lost chunks may have been ahead of the time at which they were found.
+    fn has_expired(&self, kept: Kept, now_ms: i64) -> bool {
+        kept.is_past(self.lost_chunks_ms().map_or(self.at_ms, |ms| ms.max(self.at_ms)), now_ms)
+    }
 }
 
 /// The frames that this node's journal lacks.
@@ -130,7 +135,7 @@ impl JournalDamage {
             opened => opened.map(|(file, bytes)| (file, bytes.as_deref().and_then(decode)))?,
         };
         let mut record = known.unwrap_or_default();
-        if kept.is_past(record.at_ms, now_ms) {
+        if record.has_expired(kept, now_ms) {
             record = Record { frames: 0, chunk_files: 0, ..record };
         }
         // What was never fsynced was never acknowledged: a torn last group hides nothing.
@@ -198,7 +203,7 @@ impl JournalDamage {
 
     /// Whether the node keeps no data of the time of the missing frames any more.
     pub(crate) fn has_expired(&self, kept: Kept, now_ms: i64) -> bool {
-        kept.is_past(self.state.lock().record.at_ms, now_ms)
+        self.state.lock().record.has_expired(kept, now_ms)
     }
 
     /// Forgets the missing frames, since the bucket has their samples. The next replay may find
@@ -318,6 +323,14 @@ mod tests {
         open(&files, &[], 0, None).add_chunk_file(-5, 80).unwrap();
         assert_eq!(open(&files, &[], 90, None).until_ms(), Some(-5));
         assert_eq!(open(&files, &[7], 90, None).until_ms(), Some(i64::MAX));
+    }
+
+    #[test]
+    fn lost_chunks_that_were_ahead_expire_by_their_own_time() {
+        let files = Arc::new(MemoryFiles::default());
+        open(&files, &[], 0, None).add_chunk_file(HOUR_MS, 0).unwrap();
+        assert_eq!(open(&files, &[], 3 * HOUR_MS, None).frames(), 1);
+        assert_eq!(open(&files, &[], 4 * HOUR_MS, None).frames(), 0);
     }
 
     #[test]

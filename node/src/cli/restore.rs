@@ -62,7 +62,8 @@ fn report(rebuilt: &Rebuilt) -> String {
     }
     text += &section(TO_BE_DELETED, &rebuilt.to_be_deleted);
     if !rebuilt.losses.is_empty() {
-        text += "\nQueries warn of the missing samples, and recording rules wait, until you run:\n";
+        text += "\nQueries warn of the missing samples, and recording rules that no alert reads \
+                 wait, until you run:\n";
     }
     for ring in &rebuilt.losses {
         text += &format!("  granary ring accept-loss {}\n", printable(ring));

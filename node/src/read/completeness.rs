@@ -7,15 +7,12 @@
 //! All is judged by the rings as they were when the read began. Samples that replicas took since
 //! then may be missing.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use cluster::Domains;
 use proto::NodeId;
 
 use super::sources::{ReadView, RingReplicas, TimeRange};
-
-/// Part of the reason for a response that lacks the bucket.
-pub(crate) const BUCKET_UNREAD: &str = "the bucket could not be read";
 
 /// The outcome of reading a replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -109,11 +106,32 @@ pub(super) fn judge_in(
     reasons.dedup();
     if let BucketRead::Lacking(why) = bucket {
         reasons.push(format!(
-            "the answer may be incomplete: {BUCKET_UNREAD} ({why}); samples that are only there \
-             are missing"
+            "the answer may be incomplete: the bucket could not be read ({why}); samples that are \
+             only there are missing"
         ));
     }
     reasons
+}
+
+/// Whether a response lacks only samples that are lost, so that no later one would have more. The
+/// `damaged` nodes have sent all that they still have.
+pub(super) fn lacks_only_lost(
+    view: &ReadView,
+    domains: &Domains,
+    answers: &BTreeMap<NodeId, ReplicaRead>,
+    damaged: &BTreeSet<NodeId>,
+    bucket: &BucketRead,
+) -> bool {
+    let has_sent_all = |node: &NodeId| {
+        damaged.contains(node) || matches!(answers.get(node), Some(ReplicaRead::Full(_)))
+    };
+    let mut rings = view.rings.iter();
+    view.is_lease_valid
+        && *bucket == BucketRead::Full
+        && rings.all(|ring| {
+            judge_ring(view, ring, domains, answers).is_none()
+                || ring.nodes.difference(&ring.lost).all(has_sent_all)
+        })
 }
 
 fn judge_loss(ring: &RingReplicas, times: TimeRange) -> Option<String> {
@@ -176,7 +194,6 @@ fn judge_ring(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::collections::BTreeSet;
 
     fn view(own: u64, is_lease_valid: bool, ack_copies: usize, nodes: &[u64]) -> ReadView {
         let nodes: BTreeSet<NodeId> = nodes.iter().map(|n| NodeId(*n)).collect();
@@ -195,6 +212,20 @@ mod tests {
         let full = full.iter().map(|n| (NodeId(*n), ReplicaRead::Full(i64::MIN)));
         let lacking = lacking.iter().map(|n| (NodeId(*n), ReplicaRead::Lacking("down".into())));
         full.chain(lacking).collect()
+    }
+
+    #[test]
+    fn a_node_or_a_bucket_that_is_down_is_no_loss() {
+        let view = view(1, true, 2, &[1, 2, 3]);
+        let is_loss = |full: &[u64], lacking: &[u64], damaged: &[u64], bucket| {
+            let damaged = damaged.iter().copied().map(NodeId).collect();
+            lacks_only_lost(&view, &Domains::default(), &answers(full, lacking), &damaged, &bucket)
+        };
+        assert!(is_loss(&[3], &[1, 2], &[1, 2], BucketRead::Full));
+        assert!(is_loss(&[1, 2], &[3], &[], BucketRead::Full), "the others have its samples");
+        assert!(!is_loss(&[], &[1, 2, 3], &[1, 2], BucketRead::Full));
+        assert!(!is_loss(&[3], &[1, 2], &[1], BucketRead::Full));
+        assert!(!is_loss(&[3], &[1, 2], &[1, 2], BucketRead::Lacking("down".into())));
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Queries the sources of a read, and decides whether their responses together are complete.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
@@ -14,8 +14,9 @@ use proto::{Matcher, NodeId};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::completeness::{
-    BucketRead, ReplicaRead, judge_in, needed_until_ms, ring_needed_until_ms,
+    BucketRead, ReplicaRead, judge_in, lacks_only_lost, needed_until_ms, ring_needed_until_ms,
 };
+use super::local::is_from_damage;
 use super::server::judged;
 use super::sources::{
     BucketReader, BucketShare, Completeness, LocalReplica, ReadView, RemoteReplicas, RingReplicas,
@@ -379,7 +380,11 @@ impl Fanout {
         let mut replicas = BTreeMap::new();
         let mut bucket = BucketRead::Full;
         let mut busy = None;
+        let mut damaged = BTreeSet::new();
         for (source, reply) in replies {
+            if let (Source::Node(node), Ok((_, completeness))) = (source, &reply) {
+                damaged.extend(is_from_damage(&completeness.reason).then_some(node));
+            }
             match (source, replica_read(&reply)) {
                 (Source::Bucket, ReplicaRead::Full(_)) => {}
                 (Source::Bucket, ReplicaRead::Lacking(why)) => bucket = BucketRead::Lacking(why),
@@ -402,7 +407,11 @@ impl Fanout {
         if let Some(busy) = busy.filter(|_| !warnings.is_empty()) {
             return Err(self.refused(busy));
         }
-        if !warnings.is_empty() && !self.partial_response {
+        let is_accepted = || {
+            !self.slot.accepts_only_losses()
+                || lacks_only_lost(view, domains, &replicas, &damaged, &bucket)
+        };
+        if !(warnings.is_empty() || self.partial_response && is_accepted()) {
             return Err(ReadError::Unavailable(warnings.join("; ")));
         }
         Ok(Answer { parts, warnings })

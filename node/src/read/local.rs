@@ -358,3 +358,8 @@ fn families_of<'s>(
         None => Some((after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded)),
     }
 }
+
+/// Whether this reason of [`LocalReplica::completeness`] is damage. Peers send only its text.
+pub(super) fn is_from_damage(reason: &str) -> bool {
+    reason.contains(" is damaged") || reason.contains(" are damaged")
+}

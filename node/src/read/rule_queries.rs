@@ -110,6 +110,13 @@ impl RunningQuery<'_> {
         self.fanout.sources.bucket = None;
     }
 
+    /// Lets a result lack samples that are lost, even if it must be complete otherwise.
+    pub(crate) fn accept_losses(&mut self) {
+        if !std::mem::replace(&mut self.fanout.partial_response, true) {
+            self.fanout.slot.accept_only_losses();
+        }
+    }
+
     /// Evaluates the first query, and further ones while all are small, quick and have their data.
     /// Only the last reply can be an error.
     pub(crate) async fn evaluate_batch<T: Send + 'static>(&self, batch: Batch<T>) -> Vec<Reply<T>> {

@@ -62,6 +62,8 @@ struct Query {
     /// Whether all of its work is polled on the pool.
     is_on_pool: AtomicBool,
     has_conflict: AtomicBool,
+    /// Whether a partial response may lack only samples that are lost.
+    accepts_only_losses: AtomicBool,
     /// Nodes that have failed or were too slow.
     missed: Mutex<BTreeSet<NodeId>>,
     /// Set if the reader has asked for statistics.
@@ -141,6 +143,14 @@ impl QuerySlot {
         let query =
             Query { places: places.into(), extra: Some(extra), workers, ..Query::default() };
         QuerySlot::of(query.into(), budget, cpu)
+    }
+
+    pub(super) fn accept_only_losses(&self) {
+        self.query.accepts_only_losses.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn accepts_only_losses(&self) -> bool {
+        self.query.accepts_only_losses.load(Ordering::Relaxed)
     }
 
     /// For work that needs no slot.

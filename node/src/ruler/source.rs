@@ -18,7 +18,6 @@ use super::definition::{Definition, FINISHED, metrics_of};
 use super::schedule::Patience;
 use super::waits::{History, Wait};
 use crate::config::millis;
-use crate::read::completeness::BUCKET_UNREAD;
 use crate::read::late::{Late, Overtaken, Punctuality};
 use crate::read::losses::{Loss, loss_of};
 use crate::read::rule_queries::{Batch, Reply};
@@ -32,8 +31,6 @@ const LOOK_EVERY_MS: (i64, i64) = (500, 10_000);
 pub(super) const BATCH_RULES_MAX: usize = 32;
 /// A hurried rule may wait for the bucket for an interval, but at least this long; milliseconds.
 const HURRIED_MS_MIN: i64 = 10_000;
-/// A read this long after the newest possible sample meets no loss.
-const BEYOND_LOSS_MS: i64 = 24 * 3_600_000;
 
 /// Why a group cannot go on now. It tries the same time again.
 #[derive(Clone, Debug)]
@@ -268,7 +265,13 @@ impl<'a> TenantSource<'a> {
         self.run(expr, time_ms, options, answer_of).await
     }
 
-    /// Runs queries. No wait brings lost samples back, so they then use those that are left.
+    /// No wait brings lost samples back, but only alerts cannot wait while an operator looks for
+    /// the disk.
+    fn accepts_losses(&self) -> bool {
+        let Definition { tenant, is_urgent, .. } = self.definition;
+        loss_of(&self.ruler.cluster, tenant).is_some_and(|loss| *is_urgent || loss == Loss::Final)
+    }
+
     async fn run_batch<T: Send + 'static>(
         &self,
         texts: Vec<&str>,
@@ -276,49 +279,16 @@ impl<'a> TenantSource<'a> {
         options: QueryOptions,
         encode: Encode<T>,
     ) -> Vec<Encoded<T>> {
-        let replies = self.run_as_given(&texts, time_ms, options.clone(), encode).await;
-        let error = replies.last().and_then(|reply| reply.found.as_ref().err());
-        if !error.is_some_and(|error| self.may_be_from_loss(error)) || !self.all_respond().await {
-            return replies;
-        }
-        let options = QueryOptions { partial_response: true, ..options };
-        let partial = self.run_as_given(&texts, time_ms, options, encode).await;
-        if self.all_respond().await { partial } else { replies }
-    }
-
-    /// Only alerts cannot wait until an operator has looked for the disk.
-    fn may_be_from_loss(&self, error: &QuerierError) -> bool {
-        let Definition { tenant, is_urgent, .. } = self.definition;
-        is_passing(error)
-            && !error.to_string().contains(BUCKET_UNREAD)
-            && loss_of(&self.ruler.cluster, tenant)
-                .is_some_and(|it| *is_urgent || it == Loss::Final)
-    }
-
-    /// Reads a time that no loss covers, which fails only if nodes are out of reach.
-    async fn all_respond(&self) -> bool {
-        let Some(now_ms) = self.ruler.now_ms() else { return false };
-        let ahead_ms = self.ruler.cluster.keeping().ahead_ms.saturating_add(BEYOND_LOSS_MS);
-        let options = QueryOptions { partial_response: false, ..self.options() };
-        let time_ms = now_ms.saturating_add(ahead_ms);
-        let replies = self.run_as_given(&[FINISHED], time_ms, options, |_, _| Ok(())).await;
-        replies.iter().all(|reply| reply.found.is_ok())
-    }
-
-    async fn run_as_given<T: Send + 'static>(
-        &self,
-        texts: &[&str],
-        time_ms: i64,
-        options: QueryOptions,
-        encode: Encode<T>,
-    ) -> Vec<Encoded<T>> {
-        let texts = texts.iter().map(|text| self.environment.query_for(text)).collect();
+        let texts = texts.into_iter().map(|text| self.environment.query_for(text)).collect();
         let _turn = self.ruler.turns.take(self.definition, self.is_background).await;
         let (own, parsed) = (self.definition.metrics.clone(), self.ruler.parsed.clone());
         match self.ruler.querier.admit(options).await {
             Ok(mut running) => {
                 if self.patience == Patience::WithoutBucket {
                     running.leave_out_bucket();
+                }
+                if self.accepts_losses() {
+                    running.accept_losses();
                 }
                 let group = self.definition.key.name.clone();
                 let wait_ms = self.ruler.wait_ms(self.definition);

@@ -191,7 +191,7 @@ fn lost_under_rules(has_bucket: bool, folder: &Path) -> Cluster {
     let rules = folder.join("rules.yml");
     let both = "{record: r, expr: 'absent_over_time(x[1h]) * time()'}, {alert: A, expr: r}";
     std::fs::write(&rules, format!("groups: [{{name: g, interval: 1s, rules: [{both}]}}]"))
-        .unwrap();
+        .expect("the folder is writable");
     let mut cluster = spilled_with(1, |node| {
         node.flags.retain(|flag| has_bucket || !flag.starts_with("--objstore."));
         node.flags.push(format!("--rule-file={}", rules.display()));
