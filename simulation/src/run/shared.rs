@@ -20,7 +20,7 @@ const URGENT_ACKS_PERCENT: u64 = 4;
 const FAULT_FRESH_MS: i64 = 5_000;
 
 /// States that some runs should reach.
-pub const SOMETIMES: [&str; 33] = [
+pub const SOMETIMES: [&str; 34] = [
     "answer of PromQL exact",
     "blocks merged",
     "blocks merged by a node",
@@ -45,6 +45,7 @@ pub const SOMETIMES: [&str; 33] = [
     "snapshot installed",
     "start with a torn tail",
     "start with damaged frames",
+    "start with damaged spilled chunks",
     "start with spilled chunks",
     "tenant deleted",
     "tenant deleted beside its job",
