@@ -18,7 +18,8 @@ pub(crate) enum Loss {
 
 /// The worst loss in the hashrings that may have samples of a tenant.
 pub(crate) fn loss_of(cluster: &Cluster, tenant: &TenantName) -> Option<Loss> {
-    let (state, tenant) = (cluster.state(), tenant.as_str());
+    let state = cluster.state();
+    let tenant = tenant.as_str();
     let rings = state.hashrings.values().filter(|ring| {
         state.placement(&ring.name, tenant).is_some()
             || state.may_have(&ring.name, tenant, i64::MIN)
