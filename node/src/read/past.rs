@@ -25,6 +25,17 @@ pub(crate) struct StoredTimes {
     pub markers_ms: Vec<i64>,
 }
 
+impl StoredTimes {
+    fn of(columns: &Columns) -> StoredTimes {
+        let mut times = StoredTimes::default();
+        for (time_ms, value) in columns.timestamps.iter().zip(&columns.values) {
+            let kind = if is_stale(*value) { &mut times.markers_ms } else { &mut times.values_ms };
+            kind.push(*time_ms);
+        }
+        times
+    }
+}
+
 /// Whether a read with these infos has found only downsampled data for some time.
 pub(crate) fn is_downsampled(infos: &[String]) -> bool {
     infos.iter().any(|info| info.starts_with(COARSER))
@@ -50,6 +61,29 @@ impl RunningQuery<'_> {
         metric: &str,
         times: TimeRange,
     ) -> Result<Option<StoredSeries>, QuerierError> {
+        let budget = self.slot().budget.clone();
+        let found = self.inspect(metric, times, move |columns| {
+            let taken = budget.take(16 * columns.len() as u64).map_err(ReadError::from);
+            Some(taken.map(|()| StoredTimes::of(columns)))
+        });
+        let Some(found) = found.await? else { return Ok(None) };
+        let mut all = StoredSeries::new();
+        for (labels, times) in found {
+            let mut times = times?;
+            let own = all.entry(labels).or_default();
+            own.values_ms.append(&mut times.values_ms);
+            own.markers_ms.append(&mut times.markers_ms);
+        }
+        Ok(Some(all))
+    }
+
+    /// What `look` finds in the samples of each series; `None` if some are downsampled.
+    pub(crate) async fn inspect<T: Send + 'static>(
+        &self,
+        metric: &str,
+        times: TimeRange,
+        look: impl Fn(&Columns) -> Option<T> + Send + 'static,
+    ) -> Result<Option<Vec<(Labels, T)>>, QuerierError> {
         let request = SelectRequest {
             matchers: vec![Matcher::equal(METRIC_NAME, metric)],
             start_ms: times.start_ms,
@@ -70,33 +104,30 @@ impl RunningQuery<'_> {
             return Ok(None);
         }
         let budget = self.slot().budget.clone();
-        let found = self.compute(move || times_of(&set, &names, times, &budget)).await?;
+        let found = self.compute(move || each_of(&set, &names, times, &budget, look)).await?;
         Ok(Some(found.map_err(QueryError::from)?))
     }
 }
 
-fn times_of(
+fn each_of<T>(
     set: &SeriesSet,
     names: &Dictionary,
     times: TimeRange,
     budget: &Budget,
-) -> Result<StoredSeries, SourceError> {
+    look: impl Fn(&Columns) -> Option<T>,
+) -> Result<Vec<(Labels, T)>, SourceError> {
     let names = names.lock();
-    let mut all = StoredSeries::new();
+    let mut all = Vec::new();
     let mut columns = Columns::default();
     for batch in &set.batches {
         for index in 0..batch.len() {
             columns.clear();
             batch.read(index, times.start_ms, times.end_ms, Aggregate::Average, &mut columns)?;
+            let Some(found) = look(&columns) else { continue };
             let labels = Labels::from_pairs(batch.labels(index).iter().map(|it| names.pair(*it)));
             let labels = labels.map_err(|error| SourceError::Internal(error.to_string()))?;
-            let bytes = labels.as_bytes().len() + 16 * columns.len();
-            budget.take(bytes as u64).map_err(ReadError::from)?;
-            let own = all.entry(labels).or_default();
-            for (time_ms, value) in columns.timestamps.iter().zip(&columns.values) {
-                let kind = if is_stale(*value) { &mut own.markers_ms } else { &mut own.values_ms };
-                kind.push(*time_ms);
-            }
+            budget.take(labels.as_bytes().len() as u64).map_err(ReadError::from)?;
+            all.push((labels, found));
         }
     }
     Ok(all)

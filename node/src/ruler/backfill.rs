@@ -1,5 +1,6 @@
 //! A node's part in a backfill. It plans and evaluates, and changes nothing. See ADR 0050.
 
+use std::collections::BTreeMap;
 use std::hash::BuildHasher;
 use std::sync::Arc;
 
@@ -32,6 +33,7 @@ use crate::tracking::Origin;
 mod gaps;
 mod order;
 mod part;
+mod senders;
 
 /// Parts that a node evaluates at once. Their results outlive the slots of their queries.
 pub(super) const CONCURRENT_MAX: usize = 2;
@@ -158,6 +160,8 @@ impl Ruler {
             warnings: order.warnings,
             ..Plan::default()
         };
+        // By their source tenants: a group that reads them, and the times that any reads.
+        let mut reads = BTreeMap::new();
         for (at, definition) in definitions.iter().enumerate() {
             let mut own = order.jobs.iter().filter(|((_, group, _), _)| *group == at).peekable();
             if own.peek().is_none() {
@@ -169,6 +173,11 @@ impl Ruler {
             let past_ms = self.past_until_ms(definition, times.end_ms, now_ms).await?;
             for (_, rules) in own.clone() {
                 self.check_inputs(reader, definition, rules, &mut plan);
+                let Some(read) = rules.read else { continue };
+                let read = TimeRange { end_ms: read.end_ms.min(past_ms - offset_ms), ..read };
+                let sources = definition.group.spec.source_tenants();
+                let (_, all) = reads.entry(sources).or_insert((definition, read));
+                *all = order::joined(*all, read);
             }
             plan.jobs.extend(own.map(
                 |((pass, _, metric), Rules { positions, times, reader, .. })| {
@@ -191,6 +200,9 @@ impl Ruler {
                     }
                 },
             ));
+        }
+        for (definition, read) in reads.into_values() {
+            self.check_senders(reader, definition, read, &mut plan).await?;
         }
         plan.jobs.retain(|job| job.steps() > 0);
         plan.jobs.sort_by_key(|job| job.pass);

@@ -75,10 +75,9 @@ pub(super) fn command() -> Command {
             .long("exact-labels")
             .action(ArgAction::SetTrue)
             .help("Also fill times that have the metric with more or fewer labels"),
-        Arg::new("allow-missing-data")
-            .long("allow-missing-data")
-            .action(ArgAction::SetTrue)
-            .help("Also evaluate on samples that are downsampled, or partly expired or deleted"),
+        Arg::new("allow-missing-data").long("allow-missing-data").action(ArgAction::SetTrue).help(
+            "Also evaluate on samples that are downsampled, or partly late, expired or deleted",
+        ),
         Arg::new("dry-run")
             .long("dry-run")
             .action(ArgAction::SetTrue)
@@ -148,8 +147,10 @@ pub(super) fn run(arguments: &ArgMatches, now_ms: fn() -> i64) -> Result<(), Cli
         CliError::Failed(format!("{}; a second run goes on from here", printable(&why)))
     })?;
     print(&table_of_report(&report))?;
-    let remarks = Vec::from_iter(report.jobs.iter().flat_map(|(job, counts)| remarks(job, counts)));
-    remarks.iter().for_each(|text| eprintln!("warning: {}", printable(text)));
+    let remarks = report.jobs.iter().flat_map(|(job, counts)| remarks(job, counts));
+    for text in remarks.chain(kept_results(&report)) {
+        eprintln!("warning: {}", printable(&text));
+    }
     let lacking = report.jobs.iter().filter(|(_, it)| it.failed + it.deleted_samples > 0);
     outcome(refusals.len() + lacking.count())
 }
@@ -249,6 +250,22 @@ fn remarks(job: &Job, counts: &Counts) -> impl Iterator<Item = String> {
     let reader = job.reader.as_ref().filter(|_| other.is_some() || failed.is_some());
     let reader = reader.map(|name| format!("{name} was filled from {metric} as it is now"));
     [other, deleted, failed, reader].into_iter().flatten()
+}
+
+fn present_ms(job: &Job, counts: &Counts) -> i64 {
+    counts.present as i64 * job.interval_ms / job.rules.len().max(1) as i64
+}
+
+/// About rules that had results while their input had none.
+fn kept_results(report: &Report) -> impl Iterator<Item = String> {
+    report.jobs.iter().filter(|(_, had)| had.filled > 0).filter_map(|(input, had)| {
+        let reader = input.reader.as_ref()?;
+        let mut jobs = report.jobs.iter().filter(|(job, _)| job.metric == *reader);
+        let had_ms = present_ms(input, had) + input.interval_ms;
+        jobs.any(|(job, counts)| present_ms(job, counts) > had_ms + job.interval_ms).then(|| {
+            format!("{reader} keeps its earlier results, which may lack those of {}", input.metric)
+        })
+    })
 }
 
 struct Uploads<'u> {

@@ -120,6 +120,15 @@ enum Has {
     Result,
 }
 
+/// Which series of a rule are stored at one step.
+#[derive(Clone, Copy, Default)]
+struct Share {
+    /// One that no other rule records.
+    has_own: bool,
+    has_some: bool,
+    lacks_some: bool,
+}
+
 /// The state of a series at one step.
 #[derive(Clone, Default)]
 struct Cell<'r> {
@@ -185,7 +194,8 @@ impl Gaps {
                 for (time_ms, value) in samples {
                     let Some(step) = self.grid.step_of(*time_ms) else { continue };
                     cells[step].is_evaluated = true;
-                    if taken[at][step] != Has::Nothing || !self.grid.is_of_job(step) {
+                    let is_taken = taken[at][step] != Has::Nothing || cells[step].is_stored;
+                    if is_taken || !self.grid.is_of_job(step) {
                         continue;
                     } else if self.is_deleted(labels, *time_ms) {
                         counts.deleted_samples += u64::from(self.grid.is_own(step));
@@ -218,18 +228,41 @@ impl Gaps {
         Some(counts)
     }
 
+    /// Whether a time has only some series of a rule. Another rule may have stored those.
+    pub(super) fn has_partial_results(&self, rules: &[Recorded]) -> bool {
+        let mut shares = rules.iter().flat_map(|rule| self.shares(rule, rules));
+        shares.any(|share| share.has_some && share.lacks_some)
+    }
+
+    fn shares(&self, rule: &Recorded, all: &[Recorded]) -> Vec<Share> {
+        let mut shares = vec![Share::default(); self.grid.len];
+        for (labels, samples) in &rule.series {
+            let cells = self.stored_cells(labels);
+            if !self.is_shared {
+                shares.iter_mut().zip(cells).for_each(|(it, cell)| it.has_own |= cell.is_stored);
+                continue;
+            }
+            let is_own = !self.of_others.contains(labels)
+                && all.iter().filter(|it| it.series.contains_key(labels)).count() == 1;
+            for step in samples.iter().filter_map(|(time_ms, _)| self.grid.step_of(*time_ms)) {
+                let is_stored = cells[step].is_stored;
+                shares[step].has_own |= is_stored && is_own;
+                shares[step].has_some |= is_stored;
+                shares[step].lacks_some |= !is_stored;
+            }
+        }
+        shares
+    }
+
     fn taken(&self, rule: &Recorded, all: &[Recorded], counts: &mut Counts) -> Vec<Has> {
-        let mut steps = vec![Has::Nothing; self.grid.len];
+        let shares = self.shares(rule, all).into_iter();
+        let mut steps = Vec::from_iter(shares.map(|share| {
+            let is_taken = share.has_own || share.has_some && !share.lacks_some;
+            if is_taken { Has::Result } else { Has::Nothing }
+        }));
         let mut likenesses: BTreeMap<Vec<&str>, Likeness<'_>> = BTreeMap::new();
         for (labels, stored) in self.stored.iter() {
-            if let Some(samples) = rule.series.get(labels) {
-                let is_own = |step: &usize| {
-                    let time_ms = self.grid.time_ms(*step);
-                    !self.is_shared || samples.binary_search_by_key(&time_ms, |it| it.0).is_ok()
-                };
-                let own = self.grid.steps_of(&stored.values_ms).filter(is_own);
-                own.for_each(|step| steps[step] = Has::Result);
-            } else if !self.has_exact_labels
+            if !self.has_exact_labels
                 && !self.of_others.contains(labels)
                 && !all.iter().any(|it| it.series.contains_key(labels))
             {

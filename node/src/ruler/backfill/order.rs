@@ -53,6 +53,18 @@ impl Recording<'_> {
             .all(|(wanted, own)| wanted.as_ref().is_none_or(|wanted| wanted == own))
     }
 
+    /// Whether both may record one series at the same time. Then the first one wins.
+    fn is_rival_of(&self, other: &Recording<'_>) -> bool {
+        let mut labels = self.rule.labels.iter();
+        self.place != other.place
+            && (self.place.0, &self.rule.name) == (other.place.0, &other.rule.name)
+            && labels.all(|(name, own)| other.rule.labels.get(name).is_none_or(|it| it == own))
+    }
+
+    fn earlier_rivals(&self, all: &[Recording<'_>]) -> impl Iterator<Item = usize> {
+        (0..all.len()).filter(|at| all[*at].place < self.place && self.is_rival_of(&all[*at]))
+    }
+
     fn inputs(&self, all: &[Recording<'_>]) -> Vec<usize> {
         let sources = SourceTenants::of(self.group, "tenant").ok().flatten();
         let may_see = |other: &Recording<'_>| {
@@ -112,7 +124,7 @@ impl Recording<'_> {
     }
 }
 
-fn joined(a: TimeRange, b: TimeRange) -> TimeRange {
+pub(super) fn joined(a: TimeRange, b: TimeRange) -> TimeRange {
     TimeRange { start_ms: a.start_ms.min(b.start_ms), end_ms: a.end_ms.max(b.end_ms) }
 }
 
@@ -138,48 +150,65 @@ pub(super) fn order(
         waiting.entry(at).or_insert_with(|| {
             let inputs = all[at].inputs(&all);
             order.warnings.extend(all[at].warning(&inputs, &all));
-            wanted.extend(&inputs);
+            wanted.extend(all[at].earlier_rivals(&all).chain(inputs.iter().copied()));
             inputs
         });
     }
     order.warnings.sort();
     order.warnings.dedup();
     let mut passes = Vec::new();
-    for pass in 0.. {
-        let free = waiting.iter().filter(|(_, of)| !of.iter().any(|at| waiting.contains_key(at)));
-        let free = Vec::from_iter(free.map(|(at, _)| *at));
-        if free.is_empty() {
-            break;
-        }
-        passes.extend(free.into_iter().map(|at| (pass, at, waiting.remove(&at))));
+    while let free @ [_, ..] = &next_pass(&waiting, &all)[..] {
+        passes.push(Vec::from_iter(free.iter().filter_map(|at| waiting.remove_entry(at))));
     }
     let mut needed = vec![times; all.len()];
     let mut readers = vec![None; all.len()];
-    for (pass, at, inputs) in passes.into_iter().rev() {
-        let times = needed[at];
-        for input in inputs.into_iter().flatten() {
-            let read = all[at].times_read(Some(&all[input].rule.name), times, engine);
-            readers[input] = Some(all[at].rule.name.clone());
-            needed[input] = read.into_iter().fold(needed[input], joined);
+    for (pass, rules) in passes.iter().enumerate().rev() {
+        let key_of = |at: usize| (pass, all[at].place.0, all[at].rule.name.clone());
+        for (at, _) in rules {
+            let new = Rules { positions: Vec::new(), times, read: None, reader: None };
+            let job = order.jobs.entry(key_of(*at)).or_insert(new);
+            job.positions.push(all[*at].place.1);
+            job.times = joined(job.times, needed[*at]);
+            job.reader = job.reader.take().or(readers[*at].take());
         }
-        let Recording { rule, place: (group, position), .. } = all[at];
-        let job = order.jobs.entry((pass, group, rule.name.clone()));
-        let job = job.or_insert(Rules { positions: Vec::new(), times, read: None, reader: None });
-        job.positions.insert(0, position);
-        job.times = joined(job.times, times);
-        job.read =
-            job.read.into_iter().chain(all[at].times_read(None, times, engine)).reduce(joined);
-        job.reader = job.reader.take().or(readers[at].take());
+        // Each rule of a job is filled for the times of all of them, and needs its inputs then.
+        for (at, inputs) in rules {
+            let job = order.jobs.get_mut(&key_of(*at)).expect("it was just added");
+            let read = all[*at].times_read(None, job.times, engine);
+            job.read = job.read.into_iter().chain(read).reduce(joined);
+            all[*at].earlier_rivals(&all).for_each(|at| needed[at] = joined(needed[at], job.times));
+            for input in inputs {
+                let read = all[*at].times_read(Some(&all[*input].rule.name), job.times, engine);
+                readers[*input] = Some(all[*at].rule.name.clone());
+                needed[*input] = read.into_iter().fold(needed[*input], joined);
+            }
+        }
     }
     for (at, inputs) in &waiting {
-        let Some(input) = inputs.iter().find(|input| waiting.contains_key(input)) else { continue };
-        let [name, read] = [at, input].map(|at| &all[*at].rule.name);
-        order.refusals.push(match inputs.contains(at) {
-            true => format!("{name} cannot be filled, because it reads its own results"),
-            false => format!("{name} cannot be filled, because it needs {read}"),
-        });
+        let name = &all[*at].rule.name;
+        let why = match inputs.iter().find(|input| waiting.contains_key(input)) {
+            _ if inputs.contains(at) => "it reads its own results".to_owned(),
+            Some(input) => format!("it needs {}", all[*input].rule.name),
+            None => "an earlier rule of that name cannot".to_owned(),
+        };
+        order.refusals.push(format!("{name} cannot be filled, because {why}"));
     }
     Ok(order)
+}
+
+/// The rules whose inputs are filled. Rivals are filled together, or else the first one first.
+fn next_pass(waiting: &BTreeMap<usize, Vec<usize>>, all: &[Recording<'_>]) -> Vec<usize> {
+    let without_held = |needs_all_rivals: bool| {
+        let (mut free, mut held): (Vec<usize>, Vec<usize>) =
+            waiting.keys().partition(|at| !waiting[*at].iter().any(|at| waiting.contains_key(at)));
+        while let Some(other) = held.pop() {
+            held.extend(free.extract_if(.., |at| {
+                (needs_all_rivals || other < *at) && all[*at].is_rival_of(&all[other])
+            }));
+        }
+        free
+    };
+    Some(without_held(true)).filter(|free| !free.is_empty()).unwrap_or_else(|| without_held(false))
 }
 
 #[cfg(test)]
@@ -226,6 +255,25 @@ mod tests {
             .into_values()
             .map(|job| [job.times.start_ms, job.times.end_ms].map(|time_ms| time_ms / MINUTE_MS));
         assert_eq!(Vec::from_iter(minutes), [[25, 220], [85, 200], [100, 200]]);
+    }
+
+    #[test]
+    fn all_rules_of_a_job_have_their_inputs_for_its_times() {
+        let rules = r#"a = up;b = up;c = sum(a);c = sum by (i) (b);d = rate(c{i="1"}[1h])"#;
+        let jobs = order_of(&[("", rules)], None).jobs.into_values();
+        let minutes = jobs.map(|job| job.times.start_ms / MINUTE_MS);
+        assert_eq!(Vec::from_iter(minutes), [35, 35, 40, 100]);
+    }
+
+    #[test]
+    fn a_rule_does_not_overtake_an_earlier_one_for_its_series() {
+        for (rules, wanted) in [
+            ("b = up;a = b;a = vector(0)", "b0 a1 "),
+            ("b = up;a = vector(0);a = b", "b0 a1 "),
+            ("a = a + 1;a = vector(0)", "!a !a "),
+        ] {
+            assert_eq!(passes(&[("", rules)], None), wanted, "{rules}");
+        }
     }
 
     #[test]

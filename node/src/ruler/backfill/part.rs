@@ -94,7 +94,10 @@ impl Evaluation<'_> {
         gaps.evaluated = self.grid.len;
         let recorded = self.of_job(&source, self.grid.len).await?;
         let mut outcome = self.fill(&gaps, recorded.clone()).await?;
-        if outcome.as_ref().is_some_and(has_others) && !self.part.job.others.is_empty() {
+        if !self.part.job.others.is_empty()
+            && (outcome.as_ref().is_some_and(has_others)
+                || self.is_partial(&gaps, &recorded).await?)
+        {
             gaps.of_others = self.of_others().await?;
             outcome = self.fill(&gaps, recorded).await?;
         }
@@ -105,6 +108,13 @@ impl Evaluation<'_> {
         let gaps = gaps.clone();
         let filled = self.ruler.querier.parts.blocking.run(move || gaps.outcome(&rules)).await;
         Ok(filled.ok_or(QuerierError::Panicked)?)
+    }
+
+    async fn is_partial(&self, gaps: &Gaps, rules: &Arc<[Recorded]>) -> Result<bool, Refusal> {
+        let gaps = gaps.clone();
+        let rules = rules.clone();
+        let found = self.ruler.querier.parts.blocking.run(move || gaps.has_partial_results(&rules));
+        Ok(found.await.ok_or(QuerierError::Panicked)?)
     }
 
     /// Also the results in other stores, since queries would add them to the new ones.

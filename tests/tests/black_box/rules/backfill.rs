@@ -242,3 +242,43 @@ fn the_retention_and_the_deletions_of_source_tenants_count() {
     let next = get("/results?tenant=a&listed_ms=0&deleted_ms=0&of_all=true");
     assert!(next.status == 409 && next.body.contains("during the backfill"), "{next:?}");
 }
+
+#[test]
+fn times_that_a_sender_may_still_deliver_are_refused() {
+    let cluster =
+        start("groups: [{name: g, interval: 10m, rules: [{record: n, expr: count(up)}]}]");
+    let start_ms = now_ms() - 12 * STEP_MS;
+    let send = |job: &str, minutes: std::ops::Range<i64>, last: f64| {
+        let mut samples = Vec::from_iter(minutes.map(|it| (start_ms + it * 60_000, 1.0)));
+        samples.last_mut().unwrap().1 = last;
+        let labels = tests::write::labels(&[("__name__", "up"), ("job", job)]);
+        tests::write::write(cluster.nodes[0].at.write, Some("a"), &[(labels, samples)]).unwrap();
+    };
+    send("removed", 0..10, f64::from_bits(proto::STALE_NAN_BITS));
+    send("behind", 0..59, 1.0);
+    let times = [start_ms, start_ms + 6 * STEP_MS];
+    let error = backfill(&cluster, times, &[]).unwrap_err();
+    assert!(error.contains("1 of the targets stop") && error.contains("behind"), "{error}");
+
+    send("behind", 59..62, 1.0);
+    let printed = backfill(&cluster, times, &[]).unwrap();
+    assert!(printed.contains("g n 6 0 0 0") && !printed.contains("warning"), "{printed}");
+}
+
+#[test]
+fn a_series_that_two_rules_share_does_not_hide_the_others_of_the_second() {
+    let cluster = start(
+        "groups:
+        - {name: g, interval: 10m, rules: [{record: a, expr: 'last_over_time(x{i=\"1\"}[10m])'}]}
+        - {name: h, interval: 10m, rules: [{record: a, expr: 'last_over_time(x[10m]) * 0'}]}",
+    );
+    let start_ms = days_ago(3);
+    let series = [r#"x{i="1"}"#, r#"x{i="2"}"#].map(|name| (name, vec![Some(5); 6]));
+    import(&cluster, "a", start_ms, &series);
+    for group in ["--group=g", "--group=h"] {
+        backfill(&cluster, [start_ms, start_ms + 6 * STEP_MS - 1], &[group]).unwrap();
+    }
+    let found = stored(&cluster, "a", "i");
+    assert!(found["1"].iter().filter(|(_, value)| *value == 5.0).count() == 6, "{found:?}");
+    assert!(found["2"].len() >= 5, "{found:?}");
+}

@@ -1,0 +1,138 @@
+//! Notices senders that may have a backlog. Results for its times would lack their samples for
+//! good. A sender that is gone looks the same, so only the operator can decide.
+
+use proto::{Labels, is_stale};
+use query::Columns;
+
+use super::{Reader, Refusal};
+use crate::backfill::date;
+use crate::backfill::wire::Plan;
+use crate::read::QueryOptions;
+use crate::read::endpoints::Reach;
+use crate::read::sources::TimeRange;
+use crate::ruler::Ruler;
+use crate::ruler::definition::Definition;
+use crate::ruler::schedule::Patience;
+use crate::ruler::source::TenantSource;
+
+/// A target counts as gone once its last sample is so much older than `--receive.accept-age`.
+const GONE_AFTER_MS: i64 = 3 * 3_600_000;
+/// The default of Prometheus, for a target with a single sample.
+const INTERVAL_MS: i64 = 60_000;
+
+/// What an `up` series lacks, after its sample of this time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Lack {
+    Hole(i64),
+    Rest(i64),
+}
+
+impl Ruler {
+    /// Notes the targets that lack samples of these times, which the nodes would still accept.
+    pub(super) async fn check_senders(
+        &self,
+        reader: &Reader<'_>,
+        definition: &Definition,
+        read: TimeRange,
+        plan: &mut Plan,
+    ) -> Result<(), Refusal> {
+        let now_ms = self.time_for_backfill()?;
+        let accepted_ms = now_ms - self.accept_age_ms;
+        if read.end_ms < accepted_ms {
+            return Ok(());
+        }
+        let open = TimeRange { start_ms: read.start_ms.max(accepted_ms), ..read };
+        let source = TenantSource::new(self, definition, Patience::None);
+        let options = QueryOptions { reach: Reach::Nowhere, ..source.options() };
+        let running = reader.querier.admit(options).await?;
+        let times = TimeRange { start_ms: accepted_ms - GONE_AFTER_MS, end_ms: now_ms };
+        let lacks = running.inspect("up", times, move |columns| lack_of(columns, open)).await;
+        match lacks.map_err(Refusal::from) {
+            Ok(lacks) => note(&lacks.unwrap_or_default(), plan),
+            Err(Refusal::TooLarge(why)) => {
+                plan.warnings.push(format!("cannot check whether senders have a backlog: {why}"));
+            }
+            Err(refusal) => return Err(refusal),
+        }
+        Ok(())
+    }
+}
+
+fn lack_of(columns: &Columns, open: TimeRange) -> Option<Lack> {
+    let Columns { timestamps, values, .. } = columns;
+    let last = timestamps.len().checked_sub(1)?;
+    // The median of the latest distances, because one of them may be a gap.
+    let interval_ms = |at: usize| {
+        let mut before = (0..at).rev().filter(|at| !is_stale(values[*at]));
+        let mut latest = [(); 3].map(|()| before.next().map(|i| timestamps[i + 1] - timestamps[i]));
+        latest.sort_unstable();
+        latest[1].or(latest[2]).unwrap_or(INTERVAL_MS)
+    };
+    if !is_stale(values[last]) && timestamps[last] + interval_ms(last) <= open.end_ms {
+        return Some(Lack::Rest(timestamps[last]));
+    }
+    let hole = (0..last).rfind(|at| {
+        let [from_ms, to_ms] = [timestamps[*at], timestamps[at + 1]];
+        !is_stale(values[*at])
+            && to_ms - from_ms > 5 * interval_ms(if *at == 0 { last } else { *at }) / 2
+            && from_ms < open.end_ms
+            && open.start_ms < to_ms
+    });
+    hole.map(|at| Lack::Hole(timestamps[at]))
+}
+
+fn note(lacks: &[(Labels, Lack)], plan: &mut Plan) {
+    let mut stops = Vec::new();
+    let mut holes = Vec::new();
+    for (labels, lack) in lacks {
+        match lack {
+            Lack::Rest(time_ms) => stops.push((*time_ms, labels)),
+            Lack::Hole(time_ms) => holes.push((*time_ms, labels)),
+        }
+    }
+    if let Some(((first_ms, _), (last_ms, labels))) = stops.iter().min().zip(stops.iter().max()) {
+        plan.missing.push(format!(
+            "{} of the targets stop without a stale marker, the last one {labels} at {}. If a \
+             sender has a backlog, wait for it, or give --end={}",
+            stops.len(),
+            date(*last_ms),
+            date(*first_ms)
+        ));
+    }
+    plan.warnings.extend(holes.iter().max().map(|(time_ms, labels)| {
+        format!(
+            "{} of the targets have a gap, the last one {labels} after {}. Samples that still \
+             arrive for it will not change the results",
+            holes.len(),
+            date(*time_ms)
+        )
+    }));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Samples at these minutes, where `x` marks a stale one. Minutes 10 to 30 are read.
+    fn lack(minutes: &str) -> Option<Lack> {
+        let mut columns = Columns::default();
+        for minute in minutes.split(' ') {
+            columns.timestamps.push(minute.trim_end_matches('x').parse::<i64>().ok()? * 60_000);
+            let is_marker = minute.ends_with('x');
+            columns.values.push(if is_marker { f64::from_bits(proto::STALE_NAN_BITS) } else { 1. });
+        }
+        lack_of(&columns, TimeRange { start_ms: 600_000, end_ms: 1_800_000 })
+    }
+
+    #[test]
+    fn a_target_lacks_the_samples_that_were_due() {
+        for complete in ["29 30", "14 21 28", "1 2 3x", "1 2 3x 29 30", "0 1 9 10x", "2 17"] {
+            assert_eq!(lack(complete), None, "{complete}");
+        }
+        assert_eq!(lack("28 29"), Some(Lack::Rest(29 * 60_000)));
+        assert_eq!(lack("28"), Some(Lack::Rest(28 * 60_000)));
+        assert_eq!(lack("20 21 22 27"), Some(Lack::Rest(27 * 60_000)));
+        assert_eq!(lack("25 26 29 30"), Some(Lack::Hole(26 * 60_000)));
+        assert_eq!(lack("11 12 29 30"), Some(Lack::Hole(12 * 60_000)));
+    }
+}
