@@ -1,4 +1,4 @@
-//! Brings blocks of Prometheus and samples in text into the bucket, for one tenant.
+//! Brings the history of Prometheus, Mimir, Cortex and VictoriaMetrics into the bucket.
 //!
 //! The sources of an imported block follow from its own sources, or its samples, and from its
 //! external labels, and so does its ULID. The bucket itself shows what is done, also after merges,
@@ -6,10 +6,12 @@
 
 mod directory;
 mod local;
+mod mimir;
 mod relabel;
 mod runs;
 mod series;
 mod text;
+mod victoria;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -27,7 +29,9 @@ use crate::bucket::upload::{put, put_file, size_of, verify_size};
 use crate::objstore::Bucket;
 use local::OpenBlock;
 
+pub use mimir::{Folder, Writer, folders};
 pub use text::{SORT_BYTES, TextOptions};
+pub use victoria::{ExportOptions, Exporter, accounts_in};
 
 /// `thanos.source` of an imported block.
 const SOURCE: &str = "import";
@@ -35,6 +39,7 @@ const OVERLAP: &str = "an earlier import into this tenant covers the same times.
     replaces nothing: where both have a sample of a series at one time, queries return the greater \
     value. To correct values, delete the series with a selector such as {job=\"a\",fix=\"\"}, and \
     import them with --label=fix=1";
+const DAY_MS: i64 = 86_400_000;
 const PART_BYTES: u64 = 16 << 20;
 /// An older unfinished upload is not resumed: nodes may look for blocks of that age only once an
 /// hour.
@@ -86,6 +91,7 @@ pub struct Importer<'a> {
     /// See [`Importer::set_scratch`].
     scratch: Option<PathBuf>,
     has_warned_of_overlap: bool,
+    is_dry: bool,
     now_ms: fn() -> i64,
     report: &'a mut dyn FnMut(Progress<'_>),
 }
@@ -117,18 +123,7 @@ impl<'a> Importer<'a> {
                 "no cluster has used {name} yet; is it the right one?"
             )));
         }
-        let tenant = &target.tenant;
-        if inventory.deletion.goes_on() {
-            report(Progress::Warning(format!(
-                "by the cluster's last backup, the tenant {tenant} is being deleted, which would \
-                 take this import too: check `granary tenant ls`, and run this again afterwards"
-            )));
-        } else if inventory.deletion.is_unsure {
-            report(Progress::Warning(format!(
-                "a granary/*/backup.json in the bucket cannot be read. If the tenant {tenant} was \
-                 deleted before, check that `granary bucket trash` does not list this import"
-            )));
-        }
+        warn_of_deletion(&target.tenant, inventory.deletion, report);
         Ok(Importer {
             bucket,
             files,
@@ -136,9 +131,28 @@ impl<'a> Importer<'a> {
             inventory,
             scratch: None,
             has_warned_of_overlap: false,
+            is_dry: false,
             now_ms,
             report,
         })
+    }
+
+    /// Goes on with another tenant, without listing the bucket again.
+    ///
+    /// # Errors
+    /// The bucket has failed.
+    pub async fn switch_to(&mut self, tenant: &TenantName) -> Result<(), StorageError> {
+        if *tenant != self.target.tenant {
+            self.inventory = self.inventory.again(self.bucket, tenant, (self.now_ms)()).await?;
+            self.target.tenant = tenant.clone();
+            warn_of_deletion(tenant, self.inventory.deletion, self.report);
+        }
+        Ok(())
+    }
+
+    /// From now on, blocks are reported as imported but are not uploaded.
+    pub fn make_dry(&mut self) {
+        self.is_dry = true;
     }
 
     /// Names an empty folder for a copy of one block, which the caller removes. Without one,
@@ -153,10 +167,7 @@ impl<'a> Importer<'a> {
     /// The block names another tenant.
     fn meta_for(&self, local: &BlockMeta) -> Result<BlockMeta, StorageError> {
         let labels = self.labels_for(local)?;
-        let mut key = serde_json::to_vec(&labels).expect("a map of texts can be written");
-        // Else Thanos would delete it as a duplicate of the deleted tenant's block in the trash.
-        let LastDeletion { began_ms, ended_ms, .. } = self.inventory.deletion;
-        key.extend([began_ms, ended_ms].into_iter().flatten().flat_map(i64::to_le_bytes));
+        let key = self.key_for(&labels);
         let mut meta = local.clone();
         meta.ulid = derived(local.ulid, &key);
         meta.compaction.sources = local.origins().map(|s| derived(s, &key).to_string()).collect();
@@ -169,6 +180,15 @@ impl<'a> Importer<'a> {
             ..ThanosMeta::default()
         });
         Ok(meta)
+    }
+
+    /// What tells this import of a block apart from others.
+    fn key_for(&self, labels: &BTreeMap<String, String>) -> Vec<u8> {
+        let mut key = serde_json::to_vec(labels).expect("a map of texts can be written");
+        // Else Thanos would delete it as a duplicate of the deleted tenant's block in the trash.
+        let LastDeletion { began_ms, ended_ms, .. } = self.inventory.deletion;
+        key.extend([began_ms, ended_ms].into_iter().flatten().flat_map(i64::to_le_bytes));
+        key
     }
 
     fn labels_for(&self, local: &BlockMeta) -> Result<BTreeMap<String, String>, StorageError> {
@@ -242,6 +262,10 @@ impl<'a> Importer<'a> {
         }
         meta.ulid = self.dated(meta.ulid);
         block.describe(meta.thanos.get_or_insert_default());
+        if self.is_dry {
+            self.record(&meta);
+            return Ok(());
+        }
         let all_bytes = meta.file_bytes().values().sum();
         let mut sent_bytes = 0;
         for file in &block.files {
@@ -257,9 +281,13 @@ impl<'a> Importer<'a> {
         let length = json.len() as u64;
         put(store, &path, json.into()).await?;
         verify_size(store, &path, length).await?;
-        self.inventory.add(&meta);
-        (self.report)(Progress::Imported(&meta));
+        self.record(&meta);
         Ok(())
+    }
+
+    fn record(&mut self, imported: &BlockMeta) {
+        self.inventory.add(imported);
+        (self.report)(Progress::Imported(imported));
     }
 
     /// The ULID of an unfinished upload of this block, or else a new one. Most lists of the nodes
@@ -271,6 +299,24 @@ impl<'a> Importer<'a> {
         let mut recent = self.inventory.partial.range(first..).copied();
         let begun = recent.find(|partial| partial.random() == ulid.random());
         begun.unwrap_or(Ulid::from_parts(now_ms, ulid.random()))
+    }
+}
+
+fn warn_of_deletion(
+    tenant: &TenantName,
+    deletion: LastDeletion,
+    report: &mut dyn FnMut(Progress<'_>),
+) {
+    if deletion.goes_on() {
+        report(Progress::Warning(format!(
+            "by the cluster's last backup, the tenant {tenant} is being deleted, which would \
+                 take this import too: check `granary tenant ls`, and run this again afterwards"
+        )));
+    } else if deletion.is_unsure {
+        report(Progress::Warning(format!(
+            "a granary/*/backup.json in the bucket cannot be read. If the tenant {tenant} was \
+                 deleted before, check that `granary bucket trash` does not list this import"
+        )));
     }
 }
 

@@ -111,6 +111,7 @@ pub struct Compaction {
     /// 1 for a block that was cut from a head.
     pub level: u32,
     /// Identities of the level 1 blocks it is made of.
+    #[serde(deserialize_with = "or_default")]
     pub sources: Vec<String>,
 }
 
@@ -121,7 +122,7 @@ pub struct ThanosMeta {
     #[serde(default)]
     pub version: u32,
     /// External labels: tenant, replica and those of the operator.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "or_default")]
     pub labels: BTreeMap<String, String>,
     /// Resolution of the samples.
     #[serde(default)]
@@ -176,6 +177,15 @@ impl IndexStats {
     fn is_empty(&self) -> bool {
         *self == IndexStats::default()
     }
+}
+
+/// Go writes an empty map or list as `null`.
+fn or_default<'de, D, T>(deserializer: D) -> Result<T, D::Error>
+where
+    D: serde::Deserializer<'de>,
+    T: Deserialize<'de> + Default,
+{
+    Option::deserialize(deserializer).map(Option::unwrap_or_default)
 }
 
 fn is_zero(value: &u64) -> bool {

@@ -105,6 +105,7 @@ impl LastDeletion {
 
 /// What an import must know of the bucket.
 pub(crate) struct Inventory {
+    listing: Arc<Listing>,
     /// The sources of all sound blocks, with their resolutions.
     origins: BTreeSet<(i64, Ulid)>,
     /// The blocks of which the bucket has all series: the resolution, and the part of the ULID that
@@ -133,27 +134,44 @@ impl Inventory {
         now_ms: i64,
     ) -> Result<Inventory, StorageError> {
         let deletion = LastDeletion::of(bucket, tenant).await?;
+        let objects = Objects::list(bucket, None).await?;
+        let listing = Arc::new(Listing::of(bucket, objects.blocks, &Listing::default()).await?);
+        let is_used = !objects.of_clusters.is_empty();
+        Ok(Inventory { is_used, ..Inventory::of_listing(&listing, deletion, now_ms) })
+    }
+
+    /// That of another tenant, by the same listing.
+    pub(crate) async fn again(
+        &self,
+        bucket: &Bucket,
+        tenant: &TenantName,
+        now_ms: i64,
+    ) -> Result<Inventory, StorageError> {
+        let deletion = LastDeletion::of(bucket, tenant).await?;
+        Ok(Inventory::of_listing(&self.listing, deletion, now_ms))
+    }
+
+    fn of_listing(listing: &Arc<Listing>, deletion: LastDeletion, now_ms: i64) -> Inventory {
         let after_ms = deletion.ended_ms.map_or(0, |ended_ms| ended_ms.saturating_add(1));
         let from_ms = if deletion.goes_on() { now_ms } else { after_ms };
-        let objects = Objects::list(bucket, None).await?;
-        let listing = Listing::of(bucket, objects.blocks, &Listing::default()).await?;
         let sound = listing.blocks.values().filter(|block| {
             block.is_reliable() && !(block.is_imported() && block.imported_ms() < from_ms)
         });
         let of_nodes = listing.blocks.values().filter(|block| block.has_only_samples_of_nodes());
         let mut inventory = Inventory {
+            listing: listing.clone(),
             origins: sound.clone().flat_map(|block| block.origins()).collect(),
             known: BTreeSet::new(),
             unmerged: BTreeMap::new(),
             earlier: sound.clone().filter(|block| block.is_imported()).cloned().collect(),
             label_names_of_nodes: of_nodes.flat_map(|block| block.labels.keys()).cloned().collect(),
             partial: listing.partial.clone(),
-            is_used: !objects.of_clusters.is_empty(),
+            is_used: true,
             from_ms,
             deletion,
         };
         sound.filter(|block| block.is_imported()).for_each(|block| inventory.add_listed(block));
-        Ok(inventory)
+        inventory
     }
 
     fn add_listed(&mut self, block: &ListedBlock) {
@@ -173,6 +191,11 @@ impl Inventory {
     pub(crate) fn add(&mut self, meta: &BlockMeta) {
         self.known.insert((meta.resolution_ms(), meta.ulid.random()));
         self.origins.extend(meta.origins().map(|source| (meta.resolution_ms(), source)));
+    }
+
+    /// Whether a block of any resolution has this source.
+    pub(crate) fn has_source(&self, source: Ulid) -> bool {
+        [0, 300_000, 3_600_000].iter().any(|at_ms| self.origins.contains(&(*at_ms, source)))
     }
 
     /// Whether the bucket has all sources of a block, though perhaps with other series.

@@ -17,7 +17,7 @@ use crate::bucket::DELETION_MARK_FILE;
 
 /// Most listings of the directory.
 const ROUNDS_MAX: usize = 100;
-const TOMBSTONES_FILE: &str = "tombstones";
+pub(super) const TOMBSTONES_FILE: &str = "tombstones";
 /// Magic number, version and checksum.
 const NO_TOMBSTONES_BYTES: u64 = 9;
 const TOMBSTONES: &str = "it has deleted series (tombstones), which would show again. Let \
@@ -139,7 +139,7 @@ impl Importer<'_> {
             return Ok(());
         }
         (self.report)(Progress::Begun(local));
-        match self.open_block(&dir, local, &mut meta).await {
+        match self.open_block(&dir, local, &mut meta, self.scratch.as_deref()).await {
             Ok(block) => {
                 seen.uploaded += usize::from(self.inventory.has_sources(local));
                 self.upload(&block, meta).await?;
@@ -150,11 +150,12 @@ impl Importer<'_> {
         Ok(())
     }
 
-    async fn open_block(
+    pub(super) async fn open_block(
         &self,
         dir: &Path,
         local: &BlockMeta,
         meta: &mut BlockMeta,
+        scratch: Option<&Path>,
     ) -> Result<OpenBlock, StorageError> {
         let path = dir.join(TOMBSTONES_FILE);
         let bytes = match self.files.len(&path) {
@@ -165,10 +166,10 @@ impl Importer<'_> {
             return Err(StorageError::Invalid(TOMBSTONES.to_owned()));
         }
         let block = OpenBlock::verified(self.files.as_ref(), dir, local).await?;
-        self.keeping_own_labels(block, meta, self.scratch.as_deref()).await
+        self.keeping_own_labels(block, meta, scratch).await
     }
 
-    fn refuse(&mut self, dir: &Path, error: &StorageError) {
+    pub(super) fn refuse(&mut self, dir: &Path, error: &StorageError) {
         (self.report)(Progress::Refused(format!("{}: {error}", dir.display())));
     }
 

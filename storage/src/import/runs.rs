@@ -69,6 +69,13 @@ impl Sorter {
         Ok(())
     }
 
+    pub(super) fn add_series(&mut self, labels: Labels, samples: &[Sample]) {
+        let number = self.series.len() as u32;
+        self.series_bytes += SERIES_BYTES + 2 * labels.as_bytes().len();
+        self.series.push(labels);
+        self.samples.extend(samples.iter().map(|sample| (number, *sample)));
+    }
+
     /// Writes a run if the memory is full.
     pub(super) fn make_room(&mut self) -> io::Result<()> {
         if self.series_bytes + size_of_val(self.samples.as_slice()) < self.memory_bytes_max {

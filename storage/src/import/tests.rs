@@ -19,6 +19,7 @@ use crate::bucket::{BucketIndex, DeletedTenants, Marker, list_blocks, upload, ve
 use crate::chunk::{self, ChunkIter};
 
 mod deleted;
+mod systems;
 
 const NOW_MS: i64 = 1_800_000_000_000;
 

@@ -19,7 +19,7 @@ pub const SORT_BYTES: usize = 96 << 20;
 /// Reading stops after so many wrong lines.
 const ERRORS_MAX: usize = 10;
 const REPORT_EVERY_LINES: u64 = 1 << 16;
-const CHUNK_SAMPLES: usize = 120;
+pub(super) const CHUNK_SAMPLES: usize = 120;
 
 /// How a text is imported.
 #[derive(Clone, Debug)]
@@ -43,23 +43,50 @@ impl Importer<'_> {
         input: &mut dyn BufRead,
         options: &TextOptions,
     ) -> Result<(), StorageError> {
-        let mut sorted = self.sort(name, input, options)?;
+        let sorted = self.sort(name, input, options)?;
+        self.import_sorted(name, sorted, &options.scratch).await
+    }
+
+    pub(super) async fn import_sorted(
+        &mut self,
+        name: &str,
+        mut sorted: Sorted,
+        scratch: &Path,
+    ) -> Result<(), StorageError> {
         if sorted.ranges.is_empty() {
             return Err(StorageError::Invalid(format!("{name} has no samples")));
         }
         (self.report)(Progress::Found(sorted.ranges.len()));
         for range in sorted.ranges.clone() {
-            let local = self.write_block(&mut sorted, range, &options.scratch)?;
-            self.import_new(&local, &options.scratch).await?;
+            let local = self.write_block(&mut sorted, range, scratch)?;
+            self.import_new(&local, scratch).await?;
         }
-        if sorted.conflicts > 0 {
+        self.warn_of_conflicts(sorted.conflicts);
+        Ok(())
+    }
+
+    pub(super) fn warn_of_conflicts(&mut self, conflicts: u64) {
+        if conflicts > 0 {
             (self.report)(Progress::Warning(format!(
-                "{} samples differ from another one with their series and millisecond; one value \
-                 is kept, of positive ones the greatest",
-                sorted.conflicts
+                "{conflicts} samples differ from another one with their series and millisecond; \
+                 one value is kept, of positive ones the greatest"
             )));
         }
-        Ok(())
+    }
+
+    pub(super) fn count_line(&mut self, number: u64) {
+        if number.is_multiple_of(REPORT_EVERY_LINES) {
+            (self.report)(Progress::Lines(number));
+        }
+    }
+
+    pub(super) fn sorter(&self, options: &TextOptions) -> Result<Sorter, StorageError> {
+        let path = options.scratch.join("runs");
+        let failed = StorageError::failed("sort the samples in", path.display());
+        let file = self.files.open(&path, OpenMode::CREATE_NEW).map_err(&failed)?;
+        // Without a name it is gone with the process, even after Ctrl-C.
+        self.files.remove_file(&path).map_err(&failed)?;
+        Ok(Sorter::new(file, options.sort_bytes))
     }
 
     fn sort(
@@ -68,12 +95,8 @@ impl Importer<'_> {
         input: &mut dyn BufRead,
         options: &TextOptions,
     ) -> Result<Sorted, StorageError> {
-        let path = options.scratch.join("runs");
-        let failed = StorageError::failed("sort the samples in", path.display());
-        let file = self.files.open(&path, OpenMode::CREATE_NEW).map_err(&failed)?;
-        // Without a name it is gone with the process, even after Ctrl-C.
-        self.files.remove_file(&path).map_err(&failed)?;
-        let mut sorter = Sorter::new(file, options.sort_bytes);
+        let failed = StorageError::failed("sort the samples in", options.scratch.display());
+        let mut sorter = self.sorter(options)?;
         let mut parser = Parser::new(options.times);
         let mut errors = Vec::new();
         let mut exemplars = 0;
@@ -82,7 +105,7 @@ impl Importer<'_> {
         let mut number = 0;
         while errors.len() < ERRORS_MAX {
             number += 1;
-            let read = read_line(input, &mut line);
+            let read = read_line(input, &mut line, LINE_BYTES_MAX);
             read.map_err(|error| StorageError::io(format!("read line {number} of {name}"), error))?;
             if line.is_empty() {
                 break;
@@ -101,9 +124,7 @@ impl Importer<'_> {
                 break;
             }
             sorter.make_room().map_err(&failed)?;
-            if number % REPORT_EVERY_LINES == 0 {
-                (self.report)(Progress::Lines(number));
-            }
+            self.count_line(number);
         }
         if !errors.is_empty() {
             let lines = errors.join("\n");
@@ -147,9 +168,13 @@ impl Importer<'_> {
 }
 
 /// Reads a line with its break, or one byte more than a line may have. It is empty at the end.
-fn read_line(input: &mut dyn BufRead, line: &mut Vec<u8>) -> io::Result<usize> {
+pub(super) fn read_line(
+    input: &mut dyn BufRead,
+    line: &mut Vec<u8>,
+    bytes_max: usize,
+) -> io::Result<usize> {
     line.clear();
-    input.take(LINE_BYTES_MAX as u64 + 1).read_until(b'\n', line)
+    input.take(bytes_max as u64 + 1).read_until(b'\n', line)
 }
 
 /// The chunks of a series.
