@@ -10,6 +10,7 @@ use query::{Engine, QueryTimes};
 use crate::alerts::{ALERT_NAME, ALERTS, ALERTS_FOR_STATE, ALERTS_KEPT_SINCE};
 use crate::file::{Mistakes, RuleError, UnknownKeys};
 use crate::fixed_labels::FixedLabels;
+use crate::metricsql::feature_of;
 use crate::sources;
 use crate::spec::{GROUP_KEYS, GroupSpec, RULE_KEYS, RuleSpec, check_keys};
 use crate::template::Template;
@@ -156,7 +157,10 @@ impl Rule {
             return Err("expr is missing".to_owned());
         }
         let plan = Engine::default().prepare(&spec.expr, QueryTimes::Instant(0));
-        let plan = plan.map_err(|error| format!("expr: {error}"))?;
+        let plan = plan.map_err(|error| match feature_of(&spec.expr, &error.to_string()) {
+            Some(feature) => format!("expr: {error}; {feature} is MetricsQL, not PromQL"),
+            None => format!("expr: {error}"),
+        })?;
         if !matches!(plan.expr().value_type(), Type::Vector | Type::Scalar) {
             return Err("expr gives neither an instant vector nor a scalar".to_owned());
         }

@@ -9,6 +9,7 @@ mod file;
 mod fixed_labels;
 mod group;
 mod implied;
+mod metricsql;
 mod sample;
 mod sources;
 mod spec;
