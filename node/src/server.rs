@@ -5,6 +5,7 @@ mod cors;
 pub(crate) mod counting;
 pub(crate) mod endpoints;
 pub mod guard;
+pub(crate) mod mimir;
 pub(crate) mod prefix;
 pub mod serving;
 pub(crate) mod socket;

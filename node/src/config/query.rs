@@ -239,6 +239,18 @@ pub(super) const QUERY: Section = Section {
             get: |config| vec![config.has_admin_api.to_string()],
         },
         Setting {
+            name: "web.mimir-compatibility",
+            kind: Kind::Bool,
+            default: Text("false"),
+            example: "true",
+            help: "Also accept the paths and the tenant header of Mimir and Cortex.",
+            more: "X-Scope-OrgID, THANOS-TENANT and --receive.tenant-header then all name the \
+                   tenant of writes and queries, and must not differ.",
+            hidden: false,
+            set: |config, values| values.put(&mut config.accepts_mimir, switch),
+            get: |config| vec![config.accepts_mimir.to_string()],
+        },
+        Setting {
             name: "web.external-prefix",
             kind: Kind::Text,
             default: Text("/"),

@@ -46,6 +46,8 @@ pub struct Config {
     pub(crate) endpoints_file: PathBuf,
     /// Whether rule groups that come through the API may read other tenants.
     pub(crate) federates_rules: bool,
+    /// Whether the paths and the tenant header of Mimir work too.
+    pub(crate) accepts_mimir: bool,
 }
 
 impl Config {
@@ -69,6 +71,7 @@ impl Config {
             endpoints_config: String::new(),
             endpoints_file: PathBuf::new(),
             federates_rules: false,
+            accepts_mimir: false,
         };
         for setting in settings() {
             setting.resolve(&mut config, &surroundings)?;

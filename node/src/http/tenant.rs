@@ -8,9 +8,7 @@ use proto::{TenantName, TenantNameError};
 
 use crate::metrics::{HandlerLabels, Metrics};
 use crate::server::endpoints::handler_of;
-
-/// The headers in which the clients of Mimir and of Thanos name their tenant.
-const KNOWN_HEADERS: [&str; 2] = ["X-Scope-OrgID", "THANOS-TENANT"];
+use crate::server::mimir::TENANT_HEADERS;
 
 /// Where a proxy names its client. Anybody can set it, so it only goes into the log.
 pub(super) static FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
@@ -34,7 +32,7 @@ pub struct BadTenantHeader {
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 enum Defect {
     /// A proxy may add its header to one that the client sent. The client must not win.
-    #[error("it is there more than once")]
+    #[error("it is there more than once, or differs from another tenant header")]
     Repeated,
     #[error("it is not plain ASCII")]
     NotAscii,
@@ -77,7 +75,7 @@ pub(super) fn report_ignored(
     used: &[&TenantName],
     metrics: &Metrics,
 ) {
-    let mut others = KNOWN_HEADERS.iter().filter(|name| !name.eq_ignore_ascii_case(header));
+    let mut others = TENANT_HEADERS.iter().filter(|name| !name.eq_ignore_ascii_case(header));
     let ignored = others.find(|name| {
         let named = tenants_of(request.headers(), name);
         !named.is_ok_and(|named| named.is_none_or(|named| named.iter().eq(used.iter().copied())))
@@ -91,7 +89,7 @@ pub(super) fn report_ignored(
             address,
             handler,
             "the header {ignored} is ignored: only {header} names the tenant \
-             (--receive.tenant-header)"
+             (--receive.tenant-header, --web.mimir-compatibility)"
         );
     }
 }

@@ -72,12 +72,17 @@ impl Start {
         progress: &ReplayProgress,
     ) -> Result<Vec<Box<dyn HttpServing>>, NodeError> {
         let app = starting::app(self.guard.clone(), progress.clone()).counted(self.metrics.clone());
+        let app = app.like_mimir(self.header_for_mimir());
         let http = app.clone().shared_with(self.origins()?).below(self.prefixes());
         let http = self.listeners.http.serve(http)?;
         Ok(vec![
             http,
             self.listeners.write.serve(app.for_writes(&self.config.receive.tenant_header))?,
         ])
+    }
+
+    fn header_for_mimir(&self) -> Option<&str> {
+        self.config.accepts_mimir.then_some(&self.config.receive.tenant_header)
     }
 
     fn prefixes(&self) -> Prefixes {
@@ -154,6 +159,7 @@ impl Start {
         };
         let http = http.below(self.prefixes()).kept_alive_while(self.readiness.clone());
         let write = write.kept_alive_while(self.readiness.clone());
+        let [http, write] = [http, write].map(|app| app.like_mimir(self.header_for_mimir()));
         Ok(vec![
             self.listeners.http.serve(http.counted(self.metrics.clone()))?,
             self.listeners.write.serve(

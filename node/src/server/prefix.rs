@@ -67,9 +67,8 @@ pub(super) async fn strip<B: MessageBody>(
     }
     let answer = match prefixes.target(request.path()) {
         Target::Route(path) => {
-            let uri = with_path(request.uri(), path)?;
-            request.match_info_mut().get_mut().update(&uri);
-            request.head_mut().uri = uri;
+            let path = path.to_owned();
+            reroute(&mut request, &path)?;
             let mut response = next.call(request).await?;
             let location = response.headers().get(LOCATION).and_then(|to| to.to_str().ok());
             let location = location.filter(|to| to.starts_with('/'));
@@ -90,6 +89,14 @@ pub(super) async fn strip<B: MessageBody>(
             .body(format!("404 page not found\npaths begin with {route}/ (--web.route-prefix)\n")),
     };
     Ok(request.into_response(answer).map_into_right_body())
+}
+
+/// Gives a request another path.
+pub(super) fn reroute(request: &mut ServiceRequest, path: &str) -> Result<(), Error> {
+    let uri = with_path(request.uri(), path)?;
+    request.match_info_mut().get_mut().update(&uri);
+    request.head_mut().uri = uri;
+    Ok(())
 }
 
 fn with_path(uri: &Uri, path: &str) -> Result<Uri, actix_web::error::HttpError> {

@@ -8,6 +8,7 @@ use std::time::Duration;
 use actix_web::body::MessageBody;
 use actix_web::dev::{ServiceFactory, ServiceRequest, ServiceResponse};
 use actix_web::http::ConnectionType;
+use actix_web::http::header::HeaderName;
 use actix_web::middleware::{Compress, Condition, Next, from_fn};
 use actix_web::{App, Error, web};
 use futures::future::LocalBoxFuture;
@@ -16,7 +17,7 @@ use proto::Matcher;
 use super::guard::Guard;
 use super::prefix::{self, Prefixes};
 pub(crate) use super::tcp::TcpHttp;
-use super::{cors, counting};
+use super::{cors, counting, mimir};
 use crate::error::NodeError;
 use crate::metrics::Metrics;
 use crate::readiness::Readiness;
@@ -39,6 +40,8 @@ pub struct HttpApp {
     metrics: Arc<Metrics>,
     /// Set on the port for writes.
     tenant_header: Option<Arc<str>>,
+    /// The tenant header, if requests for Mimir are accepted.
+    mimir: Option<HeaderName>,
     origins: Option<Arc<Matcher>>,
     prefixes: Arc<Prefixes>,
     readiness: Option<Arc<Readiness>>,
@@ -57,6 +60,7 @@ impl HttpApp {
             compress: false,
             metrics: Arc::default(),
             tenant_header: None,
+            mimir: None,
             origins: None,
             prefixes: Arc::default(),
             readiness: None,
@@ -76,6 +80,11 @@ impl HttpApp {
 
     pub(super) fn is_write_port(&self) -> bool {
         self.tenant_header.is_some()
+    }
+
+    /// With a tenant header, also accepts the paths and headers of Mimir.
+    pub(crate) fn like_mimir(self, tenant_header: Option<&str>) -> HttpApp {
+        HttpApp { mimir: tenant_header.and_then(|name| name.parse().ok()), ..self }
     }
 
     /// Lets pages of these origins read the query API.
@@ -121,6 +130,7 @@ impl HttpApp {
         let origins = self.origins.clone();
         let metrics = self.metrics.clone();
         let tenant_header = self.tenant_header.clone();
+        let mimir = self.mimir.clone();
         let prefixes = self.prefixes.clone();
         let readiness = self.readiness.clone();
         // A request passes these from the last to the first.
@@ -131,6 +141,7 @@ impl HttpApp {
             .wrap(from_fn(move |request, next| {
                 counting::count(metrics.clone(), tenant_header.clone(), request, next)
             }))
+            .wrap(from_fn(move |request, next| mimir::translate(mimir.clone(), request, next)))
             .wrap(from_fn(move |request, next| prefix::strip(prefixes.clone(), request, next)))
             .wrap(from_fn(move |request, next| close_if_unready(readiness.clone(), request, next)))
             .configure(move |config| configure(config))

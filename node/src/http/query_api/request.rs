@@ -16,6 +16,7 @@ use crate::read::{QueryOptions, TenantScope};
 use crate::server::access::Access;
 use crate::server::endpoints::handler_of;
 use crate::server::guard::RefusesPartial;
+use crate::server::mimir::NamesTenants;
 use crate::tenants::identity::Right;
 use crate::tenants::label_policy::POLICY_HEADER;
 use crate::tenants::users::{Caller, Permission, Tenants};
@@ -97,6 +98,7 @@ impl QueryApi {
         let header = self.parts().tenant_header.as_str();
         let is_limited = caller.tenants != Tenants::All
             || has_own_tenants(request, Right::Read)
+            || request.extensions().contains::<NamesTenants>()
             || request.headers().contains_key(POLICY_HEADER);
         let by_header = if is_enforced || is_limited {
             let named = tenants_of(request.headers(), header);
