@@ -12,6 +12,7 @@ mod check;
 mod cluster;
 mod command;
 mod compact;
+mod compare;
 mod completions;
 mod error;
 mod flags;
@@ -23,6 +24,7 @@ mod node;
 mod pre_stop;
 mod preview;
 mod queries;
+mod remote;
 mod restore;
 mod ring;
 mod rules;
@@ -31,6 +33,8 @@ mod sessions;
 mod settings;
 mod status;
 mod tenant;
+mod times;
+mod translate;
 mod zone;
 
 use std::ffi::OsString;
@@ -96,6 +100,7 @@ fn run(
         ("config", arguments) => {
             finish(settings::text_of(arguments, wall_clock_ms()).and_then(|text| print(&text)))
         }
+        ("compare", arguments) => finish(compare::run(arguments, wall_clock_ms())),
         ("import", arguments) => finish(import::run(arguments, wall_clock_ms)),
         (name, arguments) => finish(text_of(name, arguments).and_then(|text| print(&text))),
     }
@@ -132,6 +137,12 @@ fn text_of(name: &str, arguments: &ArgMatches) -> Result<String, CliError> {
         "tenant" => tenant::text_of(arguments),
         other => Err(CliError::Usage(format!("the command {other} does nothing"))),
     }
+}
+
+/// For a command that sends requests.
+fn runtime() -> Result<tokio::runtime::Runtime, CliError> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    runtime.map_err(|error| CliError::Failed(format!("cannot start the runtime: {error}")))
 }
 
 fn print(text: &str) -> Result<(), CliError> {

@@ -6,18 +6,16 @@ use std::time::Duration;
 use clap::ArgMatches;
 use proto::NodeId;
 use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderValue};
-use reqwest::{Client, Response, Url};
+use reqwest::{Response, Url};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use super::error::CliError;
 use super::grid::printable;
+use super::remote::{client_for, url_of};
 use super::sessions;
-use crate::client::login::log_in;
 use crate::config::LOGIN_VARIABLE;
 
-/// Longest wait for a connection.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Longest wait for an answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 /// Largest answer in bytes.
@@ -82,7 +80,7 @@ impl Question {
         let text = arguments.get_one::<String>("node").map(String::as_str).unwrap_or_default();
         let json =
             matches!(arguments.try_get_one::<String>("output"), Ok(Some(it)) if it == "json");
-        let mut node = node_url(text)?;
+        let mut node = url_of("--node", text)?;
         node.path_segments_mut()
             .expect("http addresses have paths")
             .pop_if_empty()
@@ -156,32 +154,12 @@ impl Question {
     }
 
     fn send(&self) -> Result<(u16, HeaderMap, Vec<u8>), CliError> {
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build()
-            .map_err(|error| CliError::Failed(format!("cannot start the runtime: {error}")))?;
-        runtime.block_on(self.answer())
+        super::runtime()?.block_on(self.answer())
     }
 
     async fn answer(&self) -> Result<(u16, HeaderMap, Vec<u8>), CliError> {
-        let client = Client::builder()
-            .connect_timeout(CONNECT_TIMEOUT)
-            .timeout(self.timeout)
-            .no_proxy()
-            .redirect(reqwest::redirect::Policy::none());
-        // Plain HTTP must work on a machine without CA certificates.
-        let client = if self.node.scheme() == "http" { client.tls_certs_only([]) } else { client };
-        // First, so that credentials in the file replace it.
-        let client = client.default_headers(self.saved_session());
-        let client = match &self.login {
-            None => client,
-            Some(path) => log_in(client, path).map_err(|error| {
-                CliError::Usage(format!("--http.config.file={}: {error}", path.display()))
-            })?,
-        };
-        let client = client
-            .build()
-            .map_err(|error| CliError::Failed(format!("cannot make an HTTP client: {error}")))?;
+        let login = self.login.as_deref().map(|path| ("http.config.file", path));
+        let client = client_for(&self.node, saved_session(&self.node), login)?;
         let request = match self.post {
             true if self.is_form => {
                 let mut url = self.node.clone();
@@ -195,16 +173,10 @@ impl Question {
             true => client.post(self.node.clone()),
             false => client.get(self.node.clone()),
         };
-        let response = request.send().await.map_err(|error| self.unanswered(&error))?;
+        let response = request.timeout(self.timeout).send().await;
+        let response = response.map_err(|error| self.unanswered(&error))?;
         let (status, headers) = (response.status(), response.headers().clone());
         Ok((status.as_u16(), headers, self.body(response).await?))
-    }
-
-    /// The header with the session of `granary login`, if there is one for this node.
-    fn saved_session(&self) -> HeaderMap {
-        let token = sessions::find(&self.origin());
-        let value = token.and_then(|token| HeaderValue::try_from(format!("Bearer {token}")).ok());
-        HeaderMap::from_iter(value.map(|value| (AUTHORIZATION, value)))
     }
 
     /// The whole body, if it is not too large.
@@ -269,18 +241,11 @@ impl Question {
     }
 }
 
-/// The address of a node; `http://` may be left out.
-fn node_url(text: &str) -> Result<Url, CliError> {
-    let with_scheme = match text.contains("://") {
-        true => text.to_owned(),
-        false => format!("http://{text}"),
-    };
-    match Url::parse(&with_scheme) {
-        Ok(url) if url.has_host() && ["http", "https"].contains(&url.scheme()) => Ok(url),
-        _ => Err(CliError::Usage(format!(
-            "--node: {text:?} is no HTTP address; write it like --node=http://10.0.0.1:10902"
-        ))),
-    }
+/// The header with the session of `granary login`, if there is one for this node.
+pub(super) fn saved_session(node: &Url) -> HeaderMap {
+    let token = sessions::find(&node.origin().ascii_serialization());
+    let value = token.and_then(|token| HeaderValue::try_from(format!("Bearer {token}")).ok());
+    HeaderMap::from_iter(value.map(|value| (AUTHORIZATION, value)))
 }
 
 #[cfg(test)]
@@ -295,7 +260,7 @@ mod tests {
     }
 
     fn origin(text: &str) -> String {
-        node_url(text).expect(text).origin().ascii_serialization()
+        url_of("--node", text).expect(text).origin().ascii_serialization()
     }
 
     #[test]
@@ -304,7 +269,7 @@ mod tests {
         assert_eq!(origin("localhost:1"), "http://localhost:1");
         assert_eq!(origin("https://granary.example"), "https://granary.example");
         for text in ["", "ftp://a", "http://", "unix:///x", "a b"] {
-            assert!(node_url(text).is_err(), "{text}");
+            assert!(url_of("--node", text).is_err(), "{text}");
         }
     }
 }

@@ -245,9 +245,7 @@ pub(super) fn open_bucket(arguments: &ArgMatches) -> Result<(Bucket, Runtime), C
     let yaml = read_file(Path::new(path)).map_err(|error| usage(error.to_string()))?;
     let config = ObjstoreConfig::parse(&yaml).map_err(|error| usage(error.to_string()))?;
     let bucket = config.open_existing().map_err(|error| usage(error.to_string()))?;
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.map_err(|error| CliError::Failed(error.to_string()))?;
-    Ok((bucket, runtime))
+    Ok((bucket, super::runtime()?))
 }
 
 /// Commands have no log.

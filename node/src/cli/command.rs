@@ -39,7 +39,7 @@ pub fn granary() -> Command {
         .disable_help_subcommand(true)
         .subcommands([node(), demo(), bench(), ring(), tenant(), bucket(), status(), cluster()])
         .subcommands([super::series::command(), super::queries::command()])
-        .subcommands([super::rules::command(), super::import::command()])
+        .subcommands([super::rules::command(), super::import::command(), super::compare::command()])
         .subcommands(super::login::commands())
         .subcommands([pre_stop(), config(), completions(), version()])
 }
@@ -424,7 +424,7 @@ fn config() -> Command {
         )
         .after_long_help(example("  granary config docs > docs/flags.md"));
     group("config", "Check and show the configuration of a node", "  granary config print")
-        .subcommands([check, print, docs])
+        .subcommands([check, print, super::translate::command(), docs])
 }
 
 fn completions() -> Command {

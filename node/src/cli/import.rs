@@ -2,7 +2,10 @@
 
 mod input;
 mod report;
+mod sources;
+mod victoria;
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -14,7 +17,7 @@ use proto::openmetrics::{TimeOptions, TimeUnit};
 use serde::Deserialize;
 use storage::StorageError;
 use storage::bucket::Marker;
-use storage::import::{Importer, SORT_BYTES, Target, TextOptions};
+use storage::import::{ExportOptions, Importer, SORT_BYTES, Target, TextOptions};
 use storage::objstore::Bucket;
 
 use super::admin::Question;
@@ -24,6 +27,7 @@ use super::{CliError, print};
 use crate::config::value::{label_name, labels};
 pub(super) use input::Scratch;
 use report::Report;
+use sources::Source;
 
 /// A later sample has a wrong timestamp. It would never expire.
 const AHEAD_MS_MAX: i64 = 24 * 3_600_000;
@@ -56,13 +60,58 @@ pub(super) fn command() -> Command {
             .num_args(1..)
             .value_parser(value_parser!(PathBuf))
             .help("Prometheus data directory, snapshot or block; text or gzip file; - for stdin"),
+        Arg::new("from")
+            .long("from")
+            .value_name("SYSTEM")
+            .value_parser(["mimir", "cortex", "victoriametrics"])
+            .help("PATH is its bucket's directory or configuration file; or its URL or export"),
         Arg::new("objstore.config-file")
             .long("objstore.config-file")
             .value_name("PATH")
             .env("GRANARY_OBJSTORE_CONFIG_FILE")
             .required(true)
             .help("File with the cluster's object storage configuration"),
-        Arg::new("tenant").long("tenant").value_name("NAME").required(true).help("Target tenant"),
+        Arg::new("tenant")
+            .long("tenant")
+            .value_name("NAME")
+            .required_unless_present("from")
+            .help("Target tenant [default with --from: each tenant of the source]"),
+        Arg::new("source-tenant")
+            .long("source-tenant")
+            .value_name("OLD[=NEW]")
+            .action(ArgAction::Append)
+            .requires("from")
+            .help("Only this tenant or account, optionally with a new name; repeatable"),
+        Arg::new("start")
+            .long("start")
+            .value_name("TIME")
+            .requires("from")
+            .help("First time, in RFC 3339 or Unix seconds; blocks are imported whole"),
+        Arg::new("end")
+            .long("end")
+            .value_name("TIME")
+            .requires("from")
+            .help("End of the times [default: now]"),
+        Arg::new("match")
+            .long("match")
+            .value_name("SELECTOR")
+            .action(ArgAction::Append)
+            .requires("from")
+            .help("Only these series of a running VictoriaMetrics; repeatable"),
+        Arg::new("reread")
+            .long("reread")
+            .action(ArgAction::SetTrue)
+            .requires("from")
+            .help("Also read the days of VictoriaMetrics that an earlier run has imported"),
+        Arg::new("source.http.config.file")
+            .long("source.http.config.file")
+            .value_name("PATH")
+            .requires("from")
+            .help("Credentials for VictoriaMetrics, in promtool's format"),
+        Arg::new("dry-run")
+            .long("dry-run")
+            .action(ArgAction::SetTrue)
+            .help("Only show the tenants, times and bytes that would be imported"),
         Arg::new("label")
             .long("label")
             .value_name("NAME=VALUE")
@@ -97,10 +146,10 @@ pub(super) fn command() -> Command {
             ),
     ];
     asks_a_node(Command::new("import").args(arguments))
-        .about("Import Prometheus blocks or an OpenMetrics file into the bucket")
+        .about("Import the history of Prometheus, Mimir, Cortex or VictoriaMetrics")
         .long_about(
-            "Import Prometheus blocks or an OpenMetrics file into the bucket.\n\n\
-             Prometheus can keep running. A second run with the same tenant and labels\n\
+            "Import the history of Prometheus, Mimir, Cortex or VictoriaMetrics.\n\n\
+             The source can keep running. A second run with the same tenant and labels\n\
              uploads only what is missing from the bucket.",
         )
         .mut_arg("node", |node| {
@@ -109,32 +158,44 @@ pub(super) fn command() -> Command {
         .mut_arg("output", |output| output.hide(true))
         .after_long_help(example(
             "  granary import --objstore.config-file=bucket.yml --tenant=team-a \\\n    \
-             --label=cluster=eu /var/lib/prometheus/data",
+             --label=cluster=eu /var/lib/prometheus/data\n  \
+             granary import --objstore.config-file=bucket.yml --from=mimir mimir-bucket.yml",
         ))
 }
 
 pub(super) fn run(arguments: &ArgMatches, now_ms: fn() -> i64) -> Result<(), CliError> {
-    let name = arguments.get_one::<String>("tenant").map_or("", String::as_str);
-    let tenant = TenantName::new(name).map_err(|e| CliError::Usage(format!("--tenant: {e}")))?;
-    let paths: Vec<&PathBuf> = arguments.get_many("PATH").into_iter().flatten().collect();
-    for path in paths.iter().filter(|path| !input::is_stdin(path)) {
-        path.metadata().map_err(|e| CliError::Usage(format!("{}: {e}", path.display())))?;
-    }
-    let rules = ask_node(arguments, &tenant)?;
-    let target = target(arguments, tenant, rules.as_ref())?;
     let (bucket, runtime) = open_bucket(arguments)?;
-    let mut report = Report::new(now_ms(), rules.as_ref().map(|rules| rules.retention_ms));
+    let mut sources = Vec::new();
+    for (tenant, source) in sources::of(arguments, &runtime, now_ms())? {
+        sources.push((ask_node(arguments, &tenant)?, tenant, source));
+    }
+    let (rules, tenant, _) = &sources[0];
+    let target = target(arguments, tenant.clone(), rules.as_ref())?;
+    let is_dry = arguments.get_flag("dry-run");
+    let report = RefCell::new(Report::new(now_ms(), is_dry, arguments.contains_id("from")));
     let imported = runtime.block_on(async {
         if let Some(cluster) = rules.as_ref().and_then(|rules| rules.cluster.as_deref()) {
             check_bucket(&bucket, cluster).await?;
         }
-        let tell = &mut |progress: storage::import::Progress<'_>| report.tell(progress);
+        let tell =
+            &mut |progress: storage::import::Progress<'_>| report.borrow_mut().tell(progress);
         let mut importer = Importer::open(&bucket, Arc::new(OsFiles), target, now_ms, tell).await?;
-        for path in paths {
-            import(&mut importer, path, arguments, now_ms()).await?;
+        if is_dry {
+            importer.make_dry();
+        }
+        for (rules, tenant, source) in &sources {
+            let retention_ms = rules.as_ref().map(|rules| rules.retention_ms);
+            report.borrow_mut().begin(
+                tenant,
+                retention_ms,
+                matches!(source, Source::Server { .. }),
+            );
+            importer.switch_to(tenant).await?;
+            import(&mut importer, source, arguments, now_ms()).await?;
         }
         Ok::<(), StorageError>(())
     });
+    let mut report = report.into_inner();
     report.end_line();
     warn(&bucket);
     if imported.is_ok() || report.has_blocks() {
@@ -151,19 +212,49 @@ pub(super) fn run(arguments: &ArgMatches, now_ms: fn() -> i64) -> Result<(), Cli
 
 async fn import(
     importer: &mut Importer<'_>,
-    path: &Path,
+    source: &Source,
     arguments: &ArgMatches,
     now_ms: i64,
 ) -> Result<(), StorageError> {
     let parent = arguments.get_one::<PathBuf>("tmp-dir").cloned();
     let scratch = Scratch::create(&parent.unwrap_or_else(std::env::temp_dir), now_ms);
-    if !input::is_stdin(path) && path.is_dir() {
-        // Most blocks need no copy, so a read-only machine can import them.
-        if let Ok(scratch) = &scratch {
-            importer.set_scratch(scratch.path());
+    match source {
+        Source::Path(path) if !input::is_stdin(path) && path.is_dir() => {
+            // Most blocks need no copy, so a read-only machine can import them.
+            if let Ok(scratch) = &scratch {
+                importer.set_scratch(scratch.path());
+            }
+            importer.directory(path).await
         }
-        return importer.directory(path).await;
+        Source::Path(path) | Source::SavedExport { path, .. } => {
+            let scratch = scratch?;
+            let options = text_options(arguments, scratch.path(), now_ms)?;
+            let name = if input::is_stdin(path) { "stdin".into() } else { path.to_string_lossy() };
+            let input = &mut input::open(path, &name)?;
+            match source {
+                Source::SavedExport { account, .. } => {
+                    importer.saved_export(&name, input, account.as_deref(), &options).await
+                }
+                _ => importer.text(&name, input, &options).await,
+            }
+        }
+        Source::Folder { bucket, folder, writer, times } => {
+            importer.folder(bucket, folder, *writer, times.clone(), scratch?.path()).await
+        }
+        Source::Server { server, times } => {
+            let scratch = scratch?;
+            let mut options = ExportOptions::new(times.clone(), scratch.path());
+            options.rereads = arguments.get_flag("reread");
+            importer.export(server, &options).await
+        }
     }
+}
+
+fn text_options(
+    arguments: &ArgMatches,
+    scratch: &Path,
+    now_ms: i64,
+) -> Result<TextOptions, StorageError> {
     let unit = arguments.get_one::<String>("timestamp-unit");
     let default_s = arguments.get_one::<u32>("default-timestamp");
     let times = TimeOptions {
@@ -174,10 +265,7 @@ async fn import(
     if times.default_ms > Some(times.latest_ms) {
         return Err(StorageError::Invalid("--default-timestamp is in the future".to_owned()));
     }
-    let scratch = scratch?;
-    let options = TextOptions { times, scratch: scratch.path().to_owned(), sort_bytes: SORT_BYTES };
-    let name = if input::is_stdin(path) { "stdin".to_owned() } else { path.display().to_string() };
-    importer.text(&name, &mut input::open(path, &name)?, &options).await
+    Ok(TextOptions { times, scratch: scratch.to_owned(), sort_bytes: SORT_BYTES })
 }
 
 pub(super) fn ask_node(

@@ -127,6 +127,7 @@ fn check(files: &[&PathBuf], arguments: &ArgMatches, unknown: UnknownKeys) -> Re
             if is_fatal && !lints.is_empty() {
                 return Err(lints);
             }
+            let lints = [lints, ranges_in(&groups)].concat();
             lints.iter().for_each(|line| eprintln!("  WARNING: {line}"));
             let count: usize = groups.iter().map(|found| found.group.rules.len()).sum();
             Ok(format!(": {count} rules found"))
@@ -152,6 +153,13 @@ fn duplicates_in(groups: &[FileGroup]) -> Vec<String> {
         format!("an earlier rule has the name {} and the labels {:?}", rule.name, rule.labels)
     });
     lines.collect()
+}
+
+/// Such a rule is valid PromQL, but finds no buckets.
+fn ranges_in(groups: &[FileGroup]) -> Vec<String> {
+    let rules = groups.iter().flat_map(|found| &found.group.rules);
+    let why = "uses vmrange, and only MetricsQL takes that label as the buckets of a histogram";
+    rules.filter(|it| it.expr.contains("vmrange")).map(|it| format!("{} {why}", it.name)).collect()
 }
 
 fn text_of(path: &Path) -> Result<String, Vec<String>> {

@@ -55,6 +55,7 @@ pub(super) fn text_of(arguments: &ArgMatches, now_ms: i64) -> Result<String, Cli
     match chosen(arguments) {
         ("docs", arguments) if arguments.get_flag("thanos") => Ok(thanos::page()),
         ("docs", _) => Ok(flags_page()),
+        ("translate", arguments) => super::translate::text_of(arguments),
         ("check", arguments) => {
             let config = load(arguments)?;
             let limits = check_files(&config)?;

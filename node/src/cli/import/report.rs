@@ -1,13 +1,15 @@
 //! Shows the progress of an import: a line for each block, and on a terminal what goes on now.
 
+use std::collections::BTreeMap;
 use std::io::{IsTerminal, Write};
 
+use proto::TenantName;
 use query::functions::rfc3339;
 use storage::block::BlockMeta;
 use storage::import::Progress;
 
 use crate::cli::CliError;
-use crate::cli::grid::printable;
+use crate::cli::grid::{Grid, printable};
 
 /// Without a terminal, a text gets a line of progress after so many of its own.
 const LOGGED_LINES: u64 = 1 << 24;
@@ -19,8 +21,25 @@ enum Expiry {
     Whole,
 }
 
+/// What a tenant has got.
+#[derive(Default)]
+struct Totals {
+    times_ms: Option<(i64, i64)>,
+    blocks: usize,
+    present: usize,
+    samples: u64,
+    bytes: u64,
+}
+
 #[derive(Default)]
 pub(super) struct Report {
+    is_dry: bool,
+    /// Whether the source may have several tenants.
+    names_tenants: bool,
+    /// Whether a day of the source counts as done by a few of its minutes.
+    has_days: bool,
+    tenant: String,
+    totals: BTreeMap<String, Totals>,
     now_ms: i64,
     /// Raw, 5 minutes and 1 hour, if a node was asked.
     retention_ms: Option<[i64; 3]>,
@@ -32,17 +51,26 @@ pub(super) struct Report {
     imported: usize,
     present: usize,
     refused: usize,
-    samples: u64,
-    bytes: u64,
-    oldest_ms: Option<i64>,
     /// The times of the block that is being uploaded.
     current: String,
 }
 
 impl Report {
-    pub(super) fn new(now_ms: i64, retention_ms: Option<[i64; 3]>) -> Report {
+    pub(super) fn new(now_ms: i64, is_dry: bool, names_tenants: bool) -> Report {
         let is_terminal = std::io::stderr().is_terminal();
-        Report { now_ms, retention_ms, is_terminal, ..Report::default() }
+        Report { now_ms, is_dry, names_tenants, is_terminal, ..Report::default() }
+    }
+
+    /// The next blocks are for this tenant.
+    pub(super) fn begin(&mut self, tenant: &TenantName, kept_ms: Option<[i64; 3]>, has_days: bool) {
+        if self.names_tenants {
+            self.warned_of.clear();
+            self.line(&format!("tenant {tenant}:"));
+        }
+        self.tenant = tenant.to_string();
+        self.totals.entry(tenant.to_string()).or_default();
+        self.retention_ms = kept_ms;
+        self.has_days |= has_days;
     }
 
     pub(super) fn tell(&mut self, progress: Progress<'_>) {
@@ -64,6 +92,7 @@ impl Report {
             Progress::Present(meta) => {
                 self.line(&format!("{}: is in the bucket already", self.heading(meta)));
                 self.present += 1;
+                self.totals.entry(self.tenant.clone()).or_default().present += 1;
             }
             Progress::Refused(why) => {
                 self.refused += 1;
@@ -87,16 +116,15 @@ impl Report {
     fn count(&mut self, meta: &BlockMeta) {
         let bytes: u64 = meta.file_bytes().values().sum();
         let samples = meta.stats.num_samples;
-        self.line(&format!(
-            "{}: {samples} samples, {}, as {}",
-            self.current,
-            size(bytes),
-            meta.ulid
-        ));
+        let name = if self.is_dry { String::new() } else { format!(", as {}", meta.ulid) };
+        self.line(&format!("{}: {samples} samples, {}{name}", self.current, size(bytes)));
         self.imported += 1;
-        self.samples += samples;
-        self.bytes += bytes;
-        self.oldest_ms = Some(self.oldest_ms.map_or(meta.min_time, |ms| ms.min(meta.min_time)));
+        let totals = self.totals.entry(self.tenant.clone()).or_default();
+        totals.blocks += 1;
+        totals.samples = totals.samples.saturating_add(samples);
+        totals.bytes += bytes;
+        let (start_ms, end_ms) = totals.times_ms.unwrap_or((meta.min_time, meta.max_time));
+        totals.times_ms = Some((start_ms.min(meta.min_time), end_ms.max(meta.max_time)));
     }
 
     /// Warns before the first such block is uploaded, while Ctrl-C still saves the work.
@@ -142,24 +170,52 @@ impl Report {
     }
 
     pub(super) fn summary(&self) -> String {
-        let Report { imported, samples, present, .. } = self;
-        let mut text = format!(
-            "imported {imported} blocks with {samples} samples, {}; {present} were there already\n",
-            size(self.bytes)
+        let Report { imported, present, .. } = self;
+        let all = self.totals.values();
+        let samples = all.clone().map(|totals| totals.samples).fold(0, u64::saturating_add);
+        let mut text = if self.is_dry || self.names_tenants { self.table() } else { String::new() };
+        text += &format!(
+            "{} {imported} blocks with {samples} samples, {}; {present} were there already\n",
+            if self.is_dry { "would import" } else { "imported" },
+            size(all.clone().map(|totals| totals.bytes).sum())
         );
-        let Some(oldest_ms) = self.oldest_ms else { return text };
-        text += "queries return them after the next bucket listing\n";
+        if self.has_days && self.is_dry {
+            text +=
+                "the samples and the bytes to read are estimated from five minutes of each day\n";
+        } else if self.has_days && self.present > 0 {
+            text += "days that were there count as done, unless --reread is given\n";
+        }
+        let oldest_ms = all.filter_map(|totals| Some(totals.times_ms?.0)).min();
+        let Some(oldest_ms) = oldest_ms else { return text };
+        if !self.is_dry {
+            text += "queries return them after the next bucket listing\n";
+        }
         if self.retention_ms.is_none() {
             text += &format!(
-                "the oldest sample is from {}, and the nodes' retention applies: --node checks it\n",
+                "the oldest sample is from {}, and the nodes' retention applies: --node checks \
+                 it\n",
                 date(oldest_ms)
             );
         }
         text
     }
 
+    fn table(&self) -> String {
+        let mut grid = Grid::new(&["TENANT", "FROM", "TO", "BLOCKS", "SAMPLES", "SIZE", "PRESENT"]);
+        for (tenant, Totals { times_ms, blocks, present, samples, bytes }) in &self.totals {
+            let [from, to] = times_ms.map(|(a, b)| [date(a), date(b)]).unwrap_or_default();
+            let [blocks, present] = [blocks, present].map(usize::to_string);
+            let samples = samples.to_string();
+            grid.row(vec![tenant.clone(), from, to, blocks, samples, size(*bytes), present]);
+        }
+        grid.render()
+    }
+
     pub(super) fn outcome(&self) -> Result<(), CliError> {
         match self.refused {
+            0 if self.names_tenants && !self.has_blocks() && !(self.has_days && self.is_dry) => {
+                Err(CliError::Failed("the source has no samples for this choice".to_owned()))
+            }
             0 => Ok(()),
             count => Err(CliError::Failed(format!("{count} blocks were refused; see above"))),
         }

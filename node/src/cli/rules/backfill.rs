@@ -20,14 +20,13 @@ use crate::cli::bucket::open_bucket;
 use crate::cli::command::{asks_a_node, example};
 use crate::cli::grid::{Grid, printable};
 use crate::cli::import::{Scratch, ask_node, check_bucket};
+use crate::cli::times::time_ms;
 use crate::cli::{CliError, print};
-use crate::http::query_api::parse_time_ms;
 
 /// A request may run several queries, each until `--query.timeout`.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(600);
 /// Without a terminal, progress is a line after so many milliseconds.
 const LOG_EVERY_MS: i64 = 10_000;
-const YEAR_2000_MS: i64 = 946_684_800_000;
 const BAR_CHARS: usize = 20;
 /// A longer line may wrap, and could not be overwritten.
 const LINE_CHARS: usize = 79;
@@ -163,26 +162,15 @@ fn backfill_of(arguments: &ArgMatches) -> Result<Backfill, CliError> {
             Some(value) if value.is_empty() => {
                 return Err(CliError::Usage(format!("--{name} is empty")));
             }
-            Some(value) if ["start", "end"].contains(&name) && !is_time(value) => {
-                return Err(CliError::Usage(format!(
-                    "--{name}={} is no time of this century, such as 2026-11-01T00:00:00Z or \
-                     1793491200",
-                    printable(value)
-                )));
-            }
             value => parameters.extend(value.map(|value| (name, value.clone()))),
         }
     }
+    time_ms(arguments, "start").and(time_ms(arguments, "end"))?;
     Ok(Backfill {
         parameters,
         has_exact_labels: arguments.get_flag("exact-labels"),
         allows_missing: arguments.get_flag("allow-missing-data"),
     })
-}
-
-/// A date such as 20261101 would be a time in 1970.
-fn is_time(text: &str) -> bool {
-    parse_time_ms(text).is_ok_and(|time_ms| time_ms >= YEAR_2000_MS)
 }
 
 /// Raw results from before `oldest_ms` would be deleted at once.

@@ -1,0 +1,268 @@
+//! Finds the queries in rule files, Grafana dashboards and lists.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::Read;
+use std::path::Path;
+use std::sync::LazyLock;
+
+use query::syntax::duration_text;
+use regex::{Captures, Regex};
+use serde_json::Value;
+
+const FILE_BYTES_MAX: u64 = 32 << 20;
+const RATE_INTERVAL_MS_MIN: i64 = 300_000;
+
+/// `$name`, `${name}` and `[[name]]`. The last two may have `:format`.
+static VARIABLE: LazyLock<Regex> = LazyLock::new(|| {
+    Regex::new(r"(?-u:\$(\w+))|\$\{(?-u:(\w+))[^}]*\}|\[\[(?-u:(\w+))[^\]]*\]\]")
+        .expect("it is valid")
+});
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Query {
+    /// Its file, and its rule, panel or line.
+    pub place: String,
+    pub text: String,
+    /// Why it cannot be sent.
+    pub lacks: Option<String>,
+}
+
+/// The variables that have a value, by their names.
+#[derive(Clone, Default)]
+pub(super) struct Variables {
+    named: BTreeMap<String, Variable>,
+    /// Whether their dashboard includes its library panels.
+    has_panels: bool,
+}
+
+#[derive(Clone, Default)]
+struct Variable {
+    values: Vec<String>,
+    /// Whether even a single value is escaped for a regular expression.
+    is_pattern: bool,
+}
+
+impl Variable {
+    /// As Grafana's Prometheus data source writes it, if the format is known.
+    fn text(&self, format: &str) -> Option<String> {
+        let each = self.values.iter().map(|value| {
+            let mut text = String::new();
+            for next in value.replace('\\', r"\\\\").chars() {
+                text.push_str(if r"$^*{}[]+?.()|".contains(next) { r"\\" } else { "" });
+                text.push(next);
+            }
+            text
+        });
+        Some(match (format, &self.values[..]) {
+            (":csv" | ":raw", values) => values.join(","),
+            (":pipe", values) => values.join("|"),
+            ("", [value]) if !self.is_pattern => value.replace('\\', r"\\"),
+            ("" | ":regex", [_]) => each.collect(),
+            ("" | ":regex", _) => format!("({})", Vec::from_iter(each).join("|")),
+            _ => return None,
+        })
+    }
+}
+
+impl Variables {
+    /// Adds a value to those of a variable.
+    pub(super) fn add(&mut self, name: &str, value: &str) {
+        self.named.entry(name.to_owned()).or_default().values.push(value.to_owned());
+    }
+
+    /// Adds Grafana's own variables, unless they have a value.
+    pub(super) fn add_times(&mut self, step_ms: i64, range_ms: i64) {
+        for (name, ms) in [
+            ("__interval", step_ms),
+            ("__rate_interval", step_ms.max(RATE_INTERVAL_MS_MIN)),
+            ("__range", range_ms.max(step_ms)),
+        ] {
+            self.fall_back(name, &duration_text(ms));
+            self.fall_back(&format!("{name}_s"), &(ms / 1_000).to_string());
+            self.fall_back(&format!("{name}_ms"), &ms.to_string());
+        }
+    }
+
+    fn fall_back(&mut self, name: &str, value: &str) {
+        if !self.named.contains_key(name) {
+            self.add(name, value);
+        }
+    }
+
+    pub(super) fn query(&self, place: &str, text: &str) -> Query {
+        // A value may name another variable.
+        let text = (0..3).fold(text.trim().to_owned(), |text, _| {
+            let replaced = VARIABLE.replace_all(&text, |found: &Captures<'_>| {
+                let name = name_in(found);
+                let format = found[0].trim_matches(['$', '{', '}', '[', ']']).strip_prefix(name);
+                let text =
+                    self.named.get(name).zip(format).and_then(|(it, format)| it.text(format));
+                text.unwrap_or_else(|| found[0].to_owned())
+            });
+            replaced.into_owned()
+        });
+        // `label_replace` names the groups of its pattern in the same way.
+        let is_group =
+            |name: &str| name.parse::<u32>().is_ok() || text.contains(&format!("<{name}>"));
+        let left = VARIABLE.captures_iter(&text).find(|found| !is_group(name_in(found)));
+        let lacks = left.map(|found| format!("a value or a format for {}: see --var", &found[0]));
+        Query { place: place.to_owned(), text, lacks }
+    }
+
+    /// With the values that a dashboard was saved with, where these have none.
+    fn within(&self, dashboard: &Value) -> Option<Variables> {
+        let has_panels = dashboard["__elements"].as_object().is_some_and(|it| !it.is_empty());
+        let mut all = Variables { has_panels, ..self.clone() };
+        for variable in dashboard["templating"]["list"].as_array()? {
+            let Some((name, saved)) = variable["name"].as_str().zip(saved(variable)) else {
+                continue;
+            };
+            all.named.entry(name.to_owned()).or_insert(saved);
+        }
+        for input in dashboard["__inputs"].as_array().into_iter().flatten() {
+            let Some((name, value)) = input["name"].as_str().zip(input["value"].as_str()) else {
+                continue;
+            };
+            all.fall_back(name, value);
+        }
+        Some(all)
+    }
+}
+
+fn name_in<'t>(found: &Captures<'t>) -> &'t str {
+    found.iter().skip(1).flatten().next().map_or("", |name| name.as_str())
+}
+
+fn saved(variable: &Value) -> Option<Variable> {
+    let current = &variable["current"]["value"];
+    let values = current.as_array().map_or(std::slice::from_ref(current), Vec::as_slice);
+    let all = variable["allValue"].as_str().filter(|it| !it.is_empty()).unwrap_or(".*");
+    let is_pattern = variable["multi"] == true || variable["includeAll"] == true;
+    let mut values = Vec::from_iter(values.iter().filter_map(Value::as_str));
+    if values == ["$__all"] && variable["allValue"].as_str().is_none_or(str::is_empty) {
+        let options = variable["options"].as_array().into_iter().flatten();
+        values =
+            options.filter_map(|it| it["value"].as_str()).filter(|it| *it != "$__all").collect();
+    }
+    let text = match values[..] {
+        ["$__all"] | [] | [""] if is_pattern => all,
+        [] if variable["type"] == "constant" => variable["query"].as_str()?,
+        [""] if variable["type"] == "textbox" => "",
+        [] | [""] => return None,
+        [value] if value.starts_with("$__auto") => "$__interval",
+        ref values => {
+            let values = values.iter().copied().map(str::to_owned).collect();
+            return Some(Variable { values, is_pattern });
+        }
+    };
+    Some(Variable { values: vec![text.to_owned()], is_pattern: false })
+}
+
+/// At least one.
+pub(super) fn of_file(path: &Path, variables: &Variables) -> Result<Vec<Query>, String> {
+    let mut text = String::new();
+    let read =
+        File::open(path).and_then(|it| it.take(FILE_BYTES_MAX + 1).read_to_string(&mut text));
+    if read.map_err(|error| error.to_string())? as u64 > FILE_BYTES_MAX {
+        return Err("it is larger than 32 MiB".to_owned());
+    }
+    of_text(&path.display().to_string(), text.trim_start_matches('\u{feff}'), variables)
+}
+
+fn of_text(name: &str, text: &str, variables: &Variables) -> Result<Vec<Query>, String> {
+    let has_groups = text.lines().any(|line| line.trim() == "groups:");
+    let is_yaml = name.ends_with(".yml") || name.ends_with(".yaml") || has_groups;
+    let mut queries = Vec::new();
+    match serde_json::from_str::<Value>(text) {
+        Ok(json) if json.is_object() || json.is_array() => {
+            collect(&json, (name, ""), variables, &mut queries);
+        }
+        Err(error) if name.ends_with(".json") => return Err(error.to_string()),
+        // Not read as rules, which would refuse the whole file for one in MetricsQL.
+        _ if is_yaml => {
+            let documents = Value::from(rules::yaml::documents::<Value>(text)?);
+            collect(&documents, (name, ""), variables, &mut queries);
+        }
+        _ => {
+            let lines = (1..).zip(text.lines().map(str::trim));
+            let lines = lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
+            queries.extend(lines.map(|(at, line)| variables.query(&format!("{name}:{at}"), line)));
+        }
+    }
+    if queries.is_empty() { Err("it has no queries".to_owned()) } else { Ok(queries) }
+}
+
+/// Adds each `expr`. `place` is the file, and the last title or rule name above this value.
+fn collect(value: &Value, place: (&str, &str), variables: &Variables, all: &mut Vec<Query>) {
+    let Some(object) = value.as_object() else {
+        let items = value.as_array().into_iter().flatten();
+        return items.for_each(|item| collect(item, place, variables, all));
+    };
+    let own = ["record", "alert", "title"].iter().find_map(|key| value[*key].as_str());
+    let file = place.0;
+    let title = own.unwrap_or(place.1);
+    let within = variables.within(value);
+    let variables = within.as_ref().unwrap_or(variables);
+    let expr = value["expr"].as_str().filter(|expr| !expr.trim().is_empty());
+    let kind = value["datasource"]["type"].as_str().unwrap_or_default();
+    if let Some(panel) = value["libraryPanel"]["name"].as_str().filter(|_| !variables.has_panels) {
+        let lacks =
+            Some("the queries of this library panel: export the dashboard for sharing".to_owned());
+        all.push(Query { place: format!("{file}, {title}"), text: panel.to_owned(), lacks });
+    } else if kind != "loki" && kind != "victoriametrics-logs-datasource" {
+        all.extend(expr.map(|expr| variables.query(&format!("{file}, {title}"), expr)));
+        object.values().for_each(|inner| collect(inner, (file, title), variables, all));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn queries(name: &str, text: &str) -> Vec<String> {
+        let mut variables = Variables::default();
+        variables.add("given", "mine");
+        variables.add_times(60_000, 3_600_000);
+        let found = of_text(name, text, &variables).unwrap_or_default().into_iter();
+        found
+            .map(|it| format!("{}: {}{}", it.place, it.text, it.lacks.map_or("", |_| "!")))
+            .collect()
+    }
+
+    #[test]
+    fn rules_and_lists_are_read_even_if_they_are_not_promql() {
+        let rules = "groups:\r\n- name: g\r\n  rules:\r\n  - {alert: A, expr: rollup(x)}\r\n";
+        assert_eq!(queries("r", rules), ["r, A: rollup(x)"]);
+        assert_eq!(queries("l", "# c\n\n{a=\"b\"}\r\n1"), ["l:3: {a=\"b\"}", "l:4: 1"]);
+    }
+
+    #[test]
+    fn a_dashboard_gets_the_values_of_its_variables() {
+        let targets = [
+            json!({"expr": "$all ${two:regex} [[given]] $1 <g> $g x[$__rate_interval]"}),
+            json!({"expr": "$one [[two:csv]]"}),
+            json!({"expr": "$none "}),
+            json!({"expr": "${one:text}"}),
+            json!({"expr": "{app=\"x\"}", "datasource": {"type": "loki"}}),
+        ];
+        let dashboard = json!({"dashboard": {
+            "panels": [{"title": "row", "panels": [{"title": "P", "targets": targets}]}],
+            "templating": {"list": [
+                {"name": "all", "includeAll": true, "current": {"value": ["$__all"]}},
+                {"name": "two", "multi": true, "current": {"value": ["a.b", "c"]}},
+                {"name": "given", "current": {"value": "saved"}},
+                {"name": "one", "multi": true, "current": {"value": ["a-b"]}},
+            ]},
+        }});
+        let wanted = [
+            r"d, P: .* (a\\.b|c) mine $1 <g> $g x[5m]",
+            "d, P: a-b a.b,c",
+            "d, P: $none!",
+            "d, P: ${one:text}!",
+        ];
+        assert_eq!(queries("d", &dashboard.to_string()), wanted);
+    }
+}

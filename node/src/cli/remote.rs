@@ -1,0 +1,137 @@
+//! HTTP clients of commands, and the Prometheus API of a server that need not be granary.
+
+use std::path::Path;
+use std::time::Duration;
+
+use clap::ArgMatches;
+use reqwest::header::{CONTENT_TYPE, HeaderMap};
+use reqwest::{Client, Response, Url};
+
+use super::CliError;
+use crate::client::login::log_in;
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// A server may search for long before the first byte.
+const READ_TIMEOUT: Duration = Duration::from_secs(600);
+const BODY_BYTES_MAX: usize = 256 << 20;
+const ERROR_CHARS_MAX: usize = 600;
+
+/// The address that a flag gives; `http://` may be left out.
+pub(super) fn url_of(flag: &str, text: &str) -> Result<Url, CliError> {
+    let with_scheme = if text.contains("://") { text.to_owned() } else { format!("http://{text}") };
+    match Url::parse(&with_scheme) {
+        Ok(url) if url.has_host() && ["http", "https"].contains(&url.scheme()) => Ok(url),
+        _ => Err(CliError::Usage(format!(
+            "{flag}: {text:?} is no HTTP address; write it like {flag}=http://10.0.0.1:10902"
+        ))),
+    }
+}
+
+/// A client that sends these headers. `login` is the name of a flag and its file.
+pub(super) fn client_for(
+    url: &Url,
+    headers: HeaderMap,
+    login: Option<(&str, &Path)>,
+) -> Result<Client, CliError> {
+    let client = Client::builder()
+        .connect_timeout(CONNECT_TIMEOUT)
+        .read_timeout(READ_TIMEOUT)
+        .no_proxy()
+        .redirect(reqwest::redirect::Policy::none());
+    // Plain HTTP must work on a machine without CA certificates.
+    let client = if url.scheme() == "http" { client.tls_certs_only([]) } else { client };
+    // First, so that credentials in the file replace them.
+    let client = client.default_headers(headers);
+    let client = match login {
+        None => client,
+        Some((flag, path)) => log_in(client, path)
+            .map_err(|error| CliError::Usage(format!("--{flag}={}: {error}", path.display())))?,
+    };
+    client.build().map_err(|error| CliError::Failed(format!("cannot make an HTTP client: {error}")))
+}
+
+#[derive(Clone)]
+pub(super) struct Remote {
+    url: Url,
+    client: Client,
+}
+
+/// Why there is no result.
+pub(super) struct Failure {
+    /// `None` without a response.
+    pub status: Option<u16>,
+    pub text: String,
+}
+
+impl Remote {
+    /// `login` is the flag for the file with the credentials.
+    pub(super) fn new(
+        url: Url,
+        headers: HeaderMap,
+        arguments: &ArgMatches,
+        login: &str,
+    ) -> Result<Remote, CliError> {
+        let file = arguments.get_one::<String>(login).filter(|path| !path.is_empty());
+        let client = client_for(&url, headers, file.map(|path| (login, Path::new(path))))?;
+        Ok(Remote { url, client })
+    }
+
+    pub(super) fn below(&self, path: &str) -> Remote {
+        let mut url = self.url.clone();
+        url.set_path(&format!("{}/{path}", self.url.path().trim_end_matches('/')));
+        Remote { url, client: self.client.clone() }
+    }
+
+    /// Its address without credentials and parameters.
+    pub(super) fn name(&self) -> String {
+        format!("{}{}", self.url.origin().ascii_serialization(), self.url.path())
+    }
+
+    pub(super) fn url(&self) -> &Url {
+        &self.url
+    }
+
+    /// Posts a form, and returns a response with status 200.
+    pub(super) async fn post(&self, form: &[(&str, String)]) -> Result<Response, Failure> {
+        let mut encoded = self.url.clone();
+        encoded.query_pairs_mut().clear().extend_pairs(form);
+        let request = self.client.post(self.url.clone());
+        let request = request.header(CONTENT_TYPE, "application/x-www-form-urlencoded");
+        let sent = request.body(encoded.query().unwrap_or_default().to_owned()).send().await;
+        let response = sent.map_err(|error| self.broken(error))?;
+        let status = response.status().as_u16();
+        if status == 200 {
+            return Ok(response);
+        }
+        let body = self.body_of(response).await.unwrap_or_default();
+        let json: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
+        let body = String::from_utf8_lossy(&body);
+        let why = json["error"].as_str().unwrap_or(body.trim());
+        let text = format!("{} responds with {status}: {why:.ERROR_CHARS_MAX$}", self.name());
+        Err(Failure { status: Some(status), text })
+    }
+
+    /// The same, with the whole body.
+    pub(super) async fn fetch(&self, form: &[(&str, String)]) -> Result<Vec<u8>, Failure> {
+        self.body_of(self.post(form).await?).await
+    }
+
+    async fn body_of(&self, mut response: Response) -> Result<Vec<u8>, Failure> {
+        let mut body = Vec::new();
+        while let Some(part) = response.chunk().await.map_err(|error| self.broken(error))? {
+            if body.len() + part.len() > BODY_BYTES_MAX {
+                let text = format!("the response of {} has over 256 MiB", self.name());
+                return Err(Failure { status: Some(response.status().as_u16()), text });
+            }
+            body.extend_from_slice(&part);
+        }
+        Ok(body)
+    }
+
+    pub(super) fn broken(&self, error: reqwest::Error) -> Failure {
+        let error: &dyn std::error::Error = &error.without_url();
+        let cause = std::iter::successors(Some(error), |error| error.source()).last();
+        let text = format!("no whole response from {}: {}", self.name(), cause.unwrap_or(error));
+        Failure { status: None, text }
+    }
+}
