@@ -18,6 +18,7 @@ mod deleting;
 mod disks;
 mod importing;
 mod members;
+mod migrating;
 mod model;
 mod regions;
 mod site;

@@ -85,7 +85,8 @@ const PROBES: [Probe; 10] = [
 ];
 
 /// What the tests read in the folder that a variable names.
-const DATA: [(&str, &[&str]); 4] = [
+const DATA: [(&str, &[&str]); 5] = [
+    ("MIMIRBUCKET_DIR", &["bucket", "expected_response.json"]),
     ("PROMQLTEST_DIR", &["functions.test", "native_histograms.test"]),
     ("PROMETHEUS_TESTDATA_DIR", &["openmetrics", "promtool", "textparse", "tsdb"]),
     ("THANOSBUCKET_DIR", &["bucket", "merged", "answers.json"]),

@@ -18,7 +18,7 @@ use super::checking::DAY_MS;
 use super::model::{Adoption, Fate, Owner, Sample};
 use super::site::{DELAY_MS, SETTLED_MS, Site};
 use super::writing::SERIES;
-use super::{Result, Run, TENANTS};
+use super::{Result, Run, TENANTS, migrating};
 use crate::error::SimulationError;
 use crate::takeover;
 use crate::world::clock::EPOCH_MS;
@@ -29,14 +29,14 @@ const AGES: [i64; 4] = [5, 5, 7, 8];
 const SHORT_RETENTION: Duration = Duration::from_secs(2 * 86_400);
 
 /// A block of Prometheus with one sample of each series of its own user.
-struct OldBlock {
-    files: Arc<dyn Files>,
-    meta: BlockMeta,
-    samples: Vec<Sample>,
+pub(super) struct OldBlock {
+    pub files: Arc<dyn Files>,
+    pub meta: BlockMeta,
+    pub samples: Vec<Sample>,
 }
 
 impl OldBlock {
-    fn new(owner: Owner, number: usize) -> OldBlock {
+    pub(super) fn new(owner: Owner, number: usize) -> OldBlock {
         let (user, labels) = match owner {
             Owner::Tenant(tenant) => (format!("import-{tenant}{number}"), BTreeMap::new()),
             Owner::Thanos(env) => {
@@ -99,21 +99,27 @@ impl Run {
         self.import_for(tenant)
     }
 
-    /// `granary import`. Each tenant's blocks are always the same.
+    /// `granary import`. Each tenant's blocks are always the same, and come from three systems.
     pub(super) fn import_for(&mut self, tenant: &'static str) -> Result<()> {
         self.note(format!("import for {tenant}"));
         let bucket = Bucket::from_store(self.site.store.truth(), "the bucket");
         let target = target_of(tenant);
         for number in 0..AGES.len() {
-            let OldBlock { files, samples, .. } = OldBlock::new(Owner::Tenant(tenant), number);
+            let block = OldBlock::new(Owner::Tenant(tenant), number);
             let imported = block_on(async {
                 let report = &mut |_: storage::import::Progress<'_>| ();
+                let files = block.files.clone();
                 let opened =
                     Importer::open(&bucket, files, target.clone(), takeover::wall_clock_ms, report);
-                opened.await?.directory(Path::new("/")).await
+                let mut importer = opened.await?;
+                match number {
+                    2 => migrating::from_mimir(&mut importer, &block).await,
+                    3 => migrating::from_victoriametrics(&mut importer, &block).await,
+                    _ => importer.directory(Path::new("/")).await,
+                }
             });
             imported.map_err(|source| SimulationError::Refused { operation: "import", source })?;
-            for sample in samples {
+            for sample in block.samples {
                 self.model.samples.entry(sample).or_insert(Fate::InBucket);
             }
         }

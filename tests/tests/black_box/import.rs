@@ -1,6 +1,7 @@
 //! After `granary import` a running node answers as Prometheus does, and treats the blocks as its
 //! own.
 
+mod migrations;
 mod samples;
 
 use std::collections::BTreeMap;
