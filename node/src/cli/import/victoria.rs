@@ -17,14 +17,16 @@ use crate::cli::remote::{Failure, Remote};
 /// No pattern for the name matches a series that has none.
 const ALL_SERIES: [&str; 2] = [r#"{__name__!=""}"#, r#"{__name__=""}"#];
 const RAW: &str = "the export exceeds a -search.maxSamplesPer* limit, and goes on with \
-    reduce_mem_usage=1. If the server has -dedup.minScrapeInterval, that includes the samples of \
-    HA pairs that it has not merged yet: then stop now, and raise the limit";
+    reduce_mem_usage=1";
+const MIXED: &str = "raise that limit. Adding ?reduce_mem_usage=1 to the URL avoids it, but mixes \
+    the samples of HA pairs that -dedup.minScrapeInterval has not merged yet";
 const ATTEMPTS_MAX: usize = 5;
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 
 /// A single node, or one account of a cluster.
 pub(super) struct Server {
     export: Remote,
+    flags: Remote,
     selectors: Vec<String>,
     name: String,
     /// Whether the server is asked for its blocks as they are stored, which has no sample limit.
@@ -40,7 +42,7 @@ impl Server {
         let all = ALL_SERIES.map(str::to_owned);
         let selectors = if selectors.is_empty() { &all[..] } else { selectors }.to_vec();
         let name = format!("{} {:?} {selectors:?}", export.name(), export.url().query());
-        Server { export, selectors, name, is_raw: Cell::new(false) }
+        Server { export, flags: base.below("flags"), selectors, name, is_raw: Cell::new(false) }
     }
 
     async fn respond(&self, times: Range<i64>) -> Result<Response, String> {
@@ -61,6 +63,9 @@ impl Server {
                 Err(Failure { text, .. })
                     if text.contains("-search.maxSamplesPer") && !self.is_raw.replace(true) =>
                 {
+                    if !self.flags.fetch(&[]).await.is_ok_and(|flags| keeps_all_samples(&flags)) {
+                        return Err(format!("{}; {MIXED}", printable(&text)));
+                    }
                     eprintln!("warning: {RAW}");
                 }
                 Err(failure) => return Err(ended_by(&failure)),
@@ -80,6 +85,15 @@ impl Exporter for Server {
         });
         responses.try_flatten().boxed_local()
     }
+}
+
+/// Whether a server with these flags stores only what it exports, apart from exact copies.
+fn keeps_all_samples(flags: &[u8]) -> bool {
+    String::from_utf8_lossy(flags).lines().all(|line| {
+        let interval =
+            line.strip_prefix("-dedup.minScrapeInterval=").map(|it| it.trim_matches('"'));
+        line.starts_with('-') && interval.is_none_or(|it| ["0s", "1ms"].contains(&it))
+    })
 }
 
 fn ended_by(Failure { status, text }: &Failure) -> String {
@@ -111,4 +125,16 @@ pub(super) async fn accounts(
         text: format!("{} responds with no list of accounts: {error}", tenants.name()),
     });
     Ok(response?.data)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stored_blocks_are_read_only_of_a_server_that_thins_no_samples() {
+        assert!(keeps_all_samples(b"-a=\"1\"\n-dedup.minScrapeInterval=\"1ms\"\n"));
+        assert!(!keeps_all_samples(b"-a=\"1\"\n-dedup.minScrapeInterval=\"30s\"\n"));
+        assert!(!keeps_all_samples(b"<html>"));
+    }
 }
