@@ -89,6 +89,12 @@ impl ClusterState {
         self.zonings.get(&ring.name).map_or(Phase::Nodes, |zoning| zoning.phase)
     }
 
+    /// Whether writers still count zones, although readers have stopped. That ends as soon as all
+    /// nodes know it.
+    pub fn is_leaving_zones(&self, ring: &Hashring) -> bool {
+        matches!(self.phase_of(ring), Phase::Leaving { .. })
+    }
+
     pub(crate) fn is_entering_zones(&self, ring: &Hashring) -> bool {
         self.phase_of(ring) == Phase::Entering
     }
@@ -150,7 +156,7 @@ impl ClusterState {
     /// Whether a switch that is due must not wait for nodes that are down: readers count nodes
     /// already, or too few zones are left for any write.
     pub(crate) fn is_switch_urgent(&self, ring: &Hashring) -> bool {
-        matches!(self.phase_of(ring), Phase::Leaving { .. })
+        self.is_leaving_zones(ring)
             || self.write_domains(ring).count(self.writable(ring)) < ring.write_copies() as usize
     }
 

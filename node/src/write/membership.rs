@@ -153,8 +153,8 @@ impl Routing for ClusterRouting {
     }
 
     async fn await_substitutes(&self, tenant: &TenantName) -> bool {
-        has_leaving_node(&self.cluster.state(), tenant)
-            && self.cluster.watch().wait_for(|state| !has_leaving_node(state, tenant)).await.is_ok()
+        gets_spare(&self.cluster.state(), tenant)
+            && self.cluster.watch().wait_for(|state| !gets_spare(state, tenant)).await.is_ok()
     }
 
     fn may_acknowledge(&self) -> bool {
@@ -167,6 +167,13 @@ impl Routing for ClusterRouting {
         !quota::is_moving(&self.cluster.state(), &lease, tenant)
             && quota::is_used_up(&lease, tenant)
     }
+}
+
+/// Whether the tenant is about to get another node for its copies. After the last node of a zone
+/// is drained, a substitute in a zone that has a copy already counts only once writers count nodes.
+fn gets_spare(state: &ClusterState, tenant: &TenantName) -> bool {
+    has_leaving_node(state, tenant)
+        || state.ring_of(tenant).is_some_and(|ring| state.is_leaving_zones(ring))
 }
 
 fn has_leaving_node(state: &ClusterState, tenant: &TenantName) -> bool {

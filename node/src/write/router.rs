@@ -70,8 +70,8 @@ pub trait Routing: Send + Sync {
     fn is_current_for(&self, _tenant: &TenantName, ring: &RingView) -> bool {
         self.is_current(ring)
     }
-    /// Waits until those of the tenant's nodes that are leaving have been replaced. Returns `false`
-    /// at once if there are none.
+    /// Waits until those of the tenant's nodes that are leaving have substitutes whose copies
+    /// count. Returns `false` at once if none are on their way.
     async fn await_substitutes(&self, _tenant: &TenantName) -> bool {
         false
     }

@@ -95,8 +95,9 @@ async fn a_node_keeps_its_zone_until_all_readers_count_nodes() {
     play.stuck_at = Some(play.index);
     assert!(play.switch() && !play.switch());
     assert_eq!(play.domains(&[11, 12]), (1, 2));
+    assert!(play.state.is_leaving_zones(play.ring()));
     play.stuck_at = None;
-    assert!(play.switch());
+    assert!(play.switch() && !play.state.is_leaving_zones(play.ring()));
     assert_eq!(play.domains(&[11, 12]), (2, 2));
     assert!(play.switch());
     assert_eq!((play.domains(&[11, 12]), play.domains(&[21, 12])), ((2, 2), (1, 2)));
