@@ -2,6 +2,7 @@
 
 mod input;
 mod report;
+mod scratch;
 mod sources;
 mod victoria;
 
@@ -25,8 +26,8 @@ use super::bucket::{open_bucket, warn};
 use super::command::{asks_a_node, example};
 use super::{CliError, print};
 use crate::config::value::{label_name, labels};
-pub(super) use input::Scratch;
 use report::Report;
+pub(super) use scratch::Scratch;
 use sources::Source;
 
 /// A later sample has a wrong timestamp. It would never expire.

@@ -1,9 +1,8 @@
-//! Opens a text for an import, and makes the folder in which it is sorted.
+//! Opens a text for an import.
 
-use std::fs::{DirBuilder, File};
+use std::fs::File;
 use std::io::{self, BufRead, BufReader, Cursor, Read};
-use std::os::unix::fs::DirBuilderExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use flate2::read::MultiGzDecoder;
 use storage::StorageError;
@@ -61,31 +60,4 @@ fn read_head(input: &mut dyn Read) -> io::Result<Vec<u8>> {
     let mut head = Vec::new();
     input.take(HEAD_BYTES).read_to_end(&mut head)?;
     Ok(head)
-}
-
-/// A folder that only this user can read, and that is removed with this value.
-pub(in crate::cli) struct Scratch(PathBuf);
-
-impl Scratch {
-    pub(in crate::cli) fn create(parent: &Path, now_ms: i64) -> Result<Scratch, StorageError> {
-        let path = parent.join(format!("granary-import-{}-{now_ms}", std::process::id()));
-        match DirBuilder::new().mode(0o700).create(&path) {
-            Ok(()) => Ok(Scratch(path)),
-            Err(error) => {
-                Err(StorageError::io(format!("create {} (--tmp-dir)", path.display()), error))
-            }
-        }
-    }
-
-    pub(in crate::cli) fn path(&self) -> &Path {
-        &self.0
-    }
-}
-
-impl Drop for Scratch {
-    fn drop(&mut self) {
-        if let Err(error) = std::fs::remove_dir_all(&self.0) {
-            eprintln!("warning: {} stays: {error}", self.0.display());
-        }
-    }
 }
