@@ -13,6 +13,7 @@ use super::command::{asks_a_node, example, group};
 use super::grid::{Grid, printable};
 use super::{CliError, chosen};
 use crate::http::query_api::deletion::ID_HEADER;
+use crate::read::endpoints::NOT_DELETED;
 
 #[derive(Deserialize)]
 struct Preview {
@@ -129,7 +130,7 @@ fn delete(arguments: &ArgMatches) -> Result<String, CliError> {
     }
     let found: ApiResponse<Preview> = preview.answer_of()?;
     if found.data.series == Some(0)
-        && found.warnings.is_empty()
+        && !found.warnings.iter().any(|warning| is_about_own_series(warning))
         && !arguments.get_flag("allow-empty")
     {
         let (tenant, end) = (printable(&found.data.tenant), time(found.data.end_ms));
@@ -150,6 +151,11 @@ fn delete(arguments: &ArgMatches) -> Result<String, CliError> {
         false => format!("undo it with `granary series undo {id}`"),
     };
     Ok(question.outcome(&id, &format!("deletion {id} has hidden the samples; {next}")))
+}
+
+/// A deletion does not reach other stores, so their warnings do not make its preview incomplete.
+fn is_about_own_series(warning: &str) -> bool {
+    !warning.contains(NOT_DELETED)
 }
 
 fn time(ms: i64) -> String {
@@ -195,7 +201,8 @@ impl ApiResponse<Preview> {
             );
         }
         for warning in &self.warnings {
-            text += &format!("warning: more series may match: {}\n", printable(warning));
+            let meaning = if is_about_own_series(warning) { "more series may match: " } else { "" };
+            text += &format!("warning: {meaning}{}\n", printable(warning));
         }
         text + &match skips_delay {
             true => "The deletion cannot be undone.\n".to_owned(),

@@ -90,6 +90,23 @@ fn clusters_that_name_each_other_see_each_series_once() {
 }
 
 #[test]
+fn deletions_name_the_other_stores_and_still_refuse_a_typo() {
+    let flags = [format!("--endpoint=a={}", ports::free()), "--web.enable-admin-api".to_owned()];
+    let cluster = start(ClusterPlan::of(1).make(), &flags);
+    let node = &cluster.nodes[0];
+    send(node, "a", &[], now_ms() - 60_000);
+    for (arguments, succeeds, says) in [
+        (&["series", "delete", "--tenant=a", "typo"][..], false, "no matching series"),
+        (&["series", "delete", "--tenant=a", "up"], true, "They are not deleted"),
+        (&["tenant", "delete", "a"], true, "in other stores (--endpoint) stay"),
+    ] {
+        let output = node.ask(&[arguments, &["--yes"]].concat());
+        let text = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success() == succeeds && text.contains(says), "{text}");
+    }
+}
+
+#[test]
 fn a_cluster_is_read_over_tls_with_a_token_and_only_with_its_tenants() {
     let mut region = ClusterPlan::of(1).start();
     let address = ports::free();

@@ -45,6 +45,10 @@ pub(super) fn delete(arguments: &ArgMatches, tenant: &TenantName) -> Result<Stri
         return Err(CliError::Failed(text));
     }
     eprint!("{}", found.text());
+    let status = Question::get(arguments, &["status"])?.answer_of::<serde_json::Value>();
+    if status.is_ok_and(|status| status["endpoints"][0].is_object()) {
+        eprintln!("Its series in other stores (--endpoint) stay, and are hidden only meanwhile.");
+    }
     if !arguments.get_flag("yes") && !is_confirmed()? {
         return Err(CliError::Failed("nothing was deleted; --yes skips the question".to_owned()));
     }

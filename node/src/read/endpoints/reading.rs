@@ -45,6 +45,10 @@ pub(crate) enum Reach {
     Nowhere,
 }
 
+/// What [`Reach::OnlyWarn`] says of a store.
+pub(crate) const NOT_DELETED: &str =
+    "may have such series too. They are not deleted, and queries still show them";
+
 /// The stores of one query.
 pub(in crate::read) struct Reachable {
     stores: Vec<Arc<Store>>,
@@ -303,9 +307,7 @@ impl Read<'_> {
 
     fn why_not_read(self, store: &Store) -> Option<&'static str> {
         if self.reachable.reach == Reach::OnlyWarn {
-            return Some(
-                "may have such series too. They are not deleted, and queries still show them",
-            );
+            return Some(NOT_DELETED);
         }
         let reads_all = self.fanout.scope == TenantScope::All;
         let may_be_foreign = match &store.entry.spec.owner {

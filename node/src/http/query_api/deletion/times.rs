@@ -1,5 +1,9 @@
-//! Refuses numbers that parse as Unix seconds, but would delete more than was meant.
+//! Refuses numbers that parse as Unix seconds, but would not delete what was meant.
 
+use std::ops::Range;
+
+/// Dates of this century without their dashes.
+const DATES: Range<f64> = 20_000_101.0..21_000_101.0;
 const YEAR_2001: f64 = 1e9;
 const YEAR: f64 = 366.0 * 86_400.0;
 /// Go's zero time, which its clients send for no start. Their least time is earlier.
@@ -20,6 +24,12 @@ pub(super) fn check(
             let why = "it is more than a year ahead, and may be in milliseconds; give seconds or \
                        RFC 3339";
             return Err((name, why));
+        }
+        if time.is_some_and(|time| DATES.contains(&time)) {
+            return Err((
+                name,
+                "it looks like a date, but as Unix seconds is in 1970; give RFC 3339",
+            ));
         }
     }
     let is_early = start.is_some_and(|start| start < YEAR_2001 && start > YEAR_1 && start != 0.0);
@@ -47,6 +57,8 @@ mod tests {
             (None, Some(2_026_123_112.0), Some("end")),
             (Some(now * 1e3), None, Some("start")),
             (Some(20_261_231.0), None, Some("start")),
+            (None, Some(20_261_231.0), Some("end")),
+            (Some(20_261_230.0), Some(20_270_102.0), Some("start")),
             (Some(-3_600.0), Some(now), Some("start")),
             (Some(now / 10.0), Some(now), Some("start")),
             (Some(0.0), Some(9_999_999_999.0), None),
