@@ -4,6 +4,7 @@ use std::fmt::Write;
 use std::time::Duration;
 
 use clap::ArgMatches;
+use cluster::state::{DEFAULT_HASHRING, GlobRoute};
 use serde::Deserialize;
 
 use super::admin::{Id, Question};
@@ -319,7 +320,7 @@ fn progress(rings: &Rings, id: &Id) -> Progress {
 }
 
 fn table(rings: &Rings) -> String {
-    let texts: Vec<String> = rings.hashrings.iter().map(ring).collect();
+    let texts: Vec<String> = rings.hashrings.iter().map(|one| ring(one, rings)).collect();
     match texts.is_empty() {
         true => "no hashrings yet\n".to_owned(),
         false => texts.join("\n"),
@@ -340,13 +341,21 @@ fn failure_domain(ring: &Hashring) -> Option<String> {
     })
 }
 
-fn ring(ring: &Hashring) -> String {
-    let routed = [&ring.tenants[..], &ring.tenant_globs].concat();
-    let tenants = match (routed.is_empty(), ring.has_tenants) {
+fn tenants_of(ring: &Hashring, all: &Rings) -> String {
+    const REST: &str = "every tenant that is not routed elsewhere";
+    let routed = [&ring.tenants[..], &ring.tenant_globs].concat().join(", ");
+    let mut globs = all.hashrings.iter().flat_map(|ring| &ring.tenant_globs);
+    let has_rest = ring.name == DEFAULT_HASHRING && globs.all(|glob| glob != GlobRoute::ALL);
+    match (routed.is_empty(), ring.has_tenants) {
         (true, Some(false)) => "none".to_owned(),
-        (true, _) => "every tenant that is not routed elsewhere".to_owned(),
-        (false, _) => routed.join(", "),
-    };
+        (true, _) => REST.to_owned(),
+        (false, _) if has_rest => format!("{routed}, and {REST}"),
+        (false, _) => routed,
+    }
+}
+
+fn ring(ring: &Hashring, all: &Rings) -> String {
+    let tenants = tenants_of(ring, all);
     let spare = match ring.disks_spare {
         0 => "no disk may be lost now".to_owned(),
         1 => "1 disk may be lost".to_owned(),
@@ -448,6 +457,15 @@ mod tests {
         let error = text("drain", "y").unwrap_err().to_string();
         assert!(error.contains("Keep it running") && error.contains("may be lost"), "{error}");
         assert!(text("remove", "y").unwrap().contains("may be lost"));
+    }
+
+    #[test]
+    fn a_route_to_the_default_ring_does_not_hide_its_other_tenants() {
+        let mut all = rings();
+        all.hashrings[0].tenants.push("c".to_owned());
+        assert!(tenants_of(&all.hashrings[0], &all).starts_with("c, and every tenant"));
+        all.hashrings[1].tenant_globs.push("*".to_owned());
+        assert_eq!(tenants_of(&all.hashrings[0], &all), "c");
     }
 
     #[test]

@@ -202,7 +202,9 @@ fn refused_files(status: &Status) -> impl Iterator<Item = String> {
 
 /// The files without a column, where they differ.
 fn different_files(members: &[Member]) -> impl Iterator<Item = String> {
-    ["endpoints", "hashrings", "otlp", "rules"].into_iter().filter_map(|file| {
+    let mut files = BTreeSet::from_iter(members.iter().flat_map(|member| member.files.keys()));
+    files.retain(|file| !["users", "limits", "secret"].contains(&file.as_str()));
+    files.into_iter().filter_map(|file| {
         let known = members.iter().filter_map(|member| Some((member, member.files.get(file)?)));
         // Nodes without rule files have no say in them.
         let known = known.filter(|(_, hash)| file != "rules" || *hash != "none");
@@ -247,12 +249,15 @@ mod tests {
         let members = [("a", "1", "2"), ("b", "none", "none")].map(|(name, otlp, rules)| {
             let member = serde_json::json!({
                 "id": name, "name": name, "address": "", "hashring": "", "state": "", "live": true,
-                "files": {"hashrings": "3", "otlp": otlp, "rules": rules},
+                "files": {
+                    "hashrings": "3", "otlp": otlp, "relabel": name, "rules": rules, "users": name,
+                },
             });
             serde_json::from_str(&member.to_string()).unwrap()
         });
         let lines = Vec::from_iter(different_files(&members));
-        assert_eq!(lines, ["the otlp files differ: a 1, b none"]);
+        let wanted = ["the otlp files differ: a 1, b none", "the relabel files differ: a a, b b"];
+        assert_eq!(lines, wanted);
     }
 
     #[test]
