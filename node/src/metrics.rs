@@ -183,7 +183,7 @@ metrics! {
         plain("granary_backup_failing", "Whether the last backup of the cluster's state failed");
     upload_last_success_seconds: Gauge = plain(
         "granary_shipper_last_successful_upload_timestamp_seconds",
-        "When a block was last uploaded"
+        "When the upload queue was last empty"
     );
     blocks_unshipped: Gauge =
         plain("granary_blocks_unshipped", "Local blocks that are not in the bucket yet");

@@ -27,7 +27,7 @@ const FUNCTIONS: &str = "\
     tmin_over_time topk_avg topk_last topk_max topk_median topk_min ttf union zscore \
     zscore_over_time";
 /// The parts of an error of PromQL's parser, and what MetricsQL allows there.
-const LENIENCIES: [(&str, &str, &str); 7] = [
+const LENIENCIES: [(&str, &str, &str); 9] = [
     ("expected type range vector", "got instant vector", "a function without its range"),
     ("expected type instant vector", "got range vector", "a range in place of an instant vector"),
     ("binary expression must contain only", "", "a range in place of an instant vector"),
@@ -35,6 +35,8 @@ const LENIENCIES: [(&str, &str, &str); 7] = [
     ("not allowed in binary scalar expression", "", "a scalar in place of a vector"),
     ("ranges only allowed for vector selectors", "", "a subquery without a colon"),
     ("must be preceded by", "", "offset or @ after an expression"),
+    ("for aggregate expression", "expected 1, got 2", "an aggregation of several arguments"),
+    ("unexpected <op:*> in grouping opts", "", "`*` in place of label names"),
 ];
 
 /// What an expression uses of MetricsQL. `error` is what PromQL's parser says about it.
@@ -44,8 +46,18 @@ pub(crate) fn feature_of(expr: &str, error: &str) -> Option<String> {
         if FUNCTIONS.split(' ').any(|known| known == name) {
             return Some(format!("the function {name}"));
         }
+        if !name.contains(char::is_lowercase) {
+            return Some("a function name in capitals".to_owned());
+        }
     }
-    let code = without_texts(expr).to_ascii_lowercase();
+    let code = without_texts(expr);
+    // In lower case, it would be minutes.
+    let is_millions =
+        |word: &&str| word.strip_suffix('M').is_some_and(|it| it.parse::<f64>().is_ok());
+    if let Some(number) = words(&code).find(is_millions) {
+        return Some(format!("the number {number}"));
+    }
+    let code = code.to_ascii_lowercase();
     let has_word = |text: &str, word: &str| words(text).any(|it| it == word);
     let mut filters = code.split('{').skip(1).filter_map(|rest| rest.split('}').next());
     let outside = String::from_iter(code.split(['{', '}']).step_by(2).flat_map(|it| [it, " "]));
@@ -121,6 +133,10 @@ mod tests {
             ("sum(x) default 0", "the keyword default"),
             (r#"x{a="1" or b="2"}"#, "`or` between label matchers"),
             ("x > 2Gi", "the number 2gi"),
+            ("x > 5M", "the number 5M"),
+            ("RATE(x[5m])", "a function name in capitals"),
+            ("sum(x, y)", "an aggregation of several arguments"),
+            ("x * on (a) group_left (*) y", "`*` in place of label names"),
             ("sum(rate(x))", "a function without its range"),
             ("max_over_time(sum(x)[1h])", "a subquery without a colon"),
             ("sum(x[5m])", "a range in place of an instant vector"),

@@ -318,7 +318,8 @@ class Platforms(unittest.TestCase):
             entry["path"]: entry["backend"]["service"]["port"]["name"]
             for entry in rule["http"]["paths"]
         }
-        writes = ["/api/v1/receive", "/api/v1/write", "/api/v1/push", "/v1/metrics"]
+        writes = ["/api/v1/receive", "/api/v1/write", "/api/v1/push", "/api/prom/push"]
+        writes += ["/v1/metrics"]
         writes += ["/otlp/v1/metrics", "/api/v1/otlp", "/api/v1/otlp/v1/metrics"]
         self.assertEqual(found, {**dict.fromkeys(writes, "remote-write"), "/": "http"})
 

@@ -27,7 +27,7 @@ pub(super) fn run(
 ) -> Result<(), CliError> {
     let mut config = settings::load(arguments)?;
     telemetry::start(&config.log);
-    config.warnings().iter().for_each(|text| tracing::warn!("{text}"));
+    config.all_warnings().iter().for_each(|text| tracing::warn!("{text}"));
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()

@@ -106,7 +106,7 @@ impl Remote {
         let body = self.body_of(response).await.unwrap_or_default();
         let json: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
         let body = String::from_utf8_lossy(&body);
-        let why = json["error"].as_str().unwrap_or(body.trim());
+        let why = json["error"].as_str().unwrap_or(body.trim()).replace('\n', "; ");
         let text = format!("{} responds with {status}: {why:.ERROR_CHARS_MAX$}", self.name());
         Err(Failure { status: Some(status), text })
     }

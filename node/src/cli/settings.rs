@@ -60,7 +60,7 @@ pub(super) fn text_of(arguments: &ArgMatches, now_ms: i64) -> Result<String, Cli
             let config = load(arguments)?;
             let limits = check_files(&config)?;
             let mut lines = vec!["the configuration is valid".to_owned()];
-            lines.extend(config.warnings());
+            lines.extend(config.all_warnings());
             print(&(lines.join("\n") + "\n"))?;
             match arguments.get_flag("preview") {
                 true => preview::text_of(arguments, &config, &limits, now_ms),

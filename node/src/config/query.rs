@@ -185,7 +185,7 @@ pub(super) const QUERY: Section = Section {
             example: "2s",
             help: "Log queries that take longer than this.",
             more: "0 logs no slow queries, and a negative value such as -1s logs all queries. \
-                   Failed queries are logged in any case.",
+                   Failed queries are logged too, up to ten a second.",
             hidden: false,
             set: |config, values| values.put(&mut config.slow_query, slow_query),
             get: |config| match config.slow_query {

@@ -95,6 +95,20 @@ impl Config {
         written
     }
 
+    /// [`NodeConfig::warnings`], and those about the other settings.
+    pub(crate) fn all_warnings(&self) -> Vec<String> {
+        let mut warnings = self.warnings();
+        // No default fits both, because Cortex adds the suffixes.
+        if self.accepts_mimir && self.receive.otlp_file.as_os_str().is_empty() {
+            warnings.push(
+                "OTLP metrics get suffixes such as _total, which Mimir does not add by default: \
+                 choose a translation_strategy in --receive.otlp-config-file"
+                    .to_owned(),
+            );
+        }
+        warnings
+    }
+
     /// The names of the settings that a node would lose if it got only the [`NodeConfig`].
     pub(crate) fn beyond_node_config(&self) -> Vec<&'static str> {
         let mut kept = Config::from(self.node.clone());

@@ -19,7 +19,7 @@ spec:
     - host: {{ quote $ingress.host }}
       http:
         paths:
-          {{- range list "/api/v1/receive" "/api/v1/write" "/api/v1/push"
+          {{- range list "/api/v1/receive" "/api/v1/write" "/api/v1/push" "/api/prom/push"
             "/v1/metrics" "/otlp/v1/metrics" "/api/v1/otlp" "/api/v1/otlp/v1/metrics" }}
           - path: {{ . }}
             pathType: Exact

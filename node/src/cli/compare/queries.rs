@@ -105,7 +105,9 @@ impl Variables {
         // `label_replace` names the groups of its pattern in the same way.
         let is_group =
             |name: &str| name.parse::<u32>().is_ok() || text.contains(&format!("<{name}>"));
-        let left = VARIABLE.captures_iter(&text).find(|found| !is_group(name_in(found)));
+        let code = text.lines().filter(|line| !line.trim_start().starts_with('#'));
+        let mut found = code.flat_map(|line| VARIABLE.captures_iter(line));
+        let left = found.find(|found| !is_group(name_in(found)));
         let lacks = left.map(|found| format!("a value or a format for {}: see --var", &found[0]));
         Query { place: place.to_owned(), text, lacks }
     }
@@ -245,6 +247,7 @@ mod tests {
             json!({"expr": "$all ${two:regex} [[given]] $1 <g> $g x[$__rate_interval]"}),
             json!({"expr": "$one [[two:csv]]"}),
             json!({"expr": "$none "}),
+            json!({"expr": "# $none\n1"}),
             json!({"expr": "${one:text}"}),
             json!({"expr": "{app=\"x\"}", "datasource": {"type": "loki"}}),
         ];
@@ -261,6 +264,7 @@ mod tests {
             r"d, P: .* (a\\.b|c) mine $1 <g> $g x[5m]",
             "d, P: a-b a.b,c",
             "d, P: $none!",
+            "d, P: # $none\n1",
             "d, P: ${one:text}!",
         ];
         assert_eq!(queries("d", &dashboard.to_string()), wanted);

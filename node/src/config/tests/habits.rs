@@ -56,3 +56,11 @@ fn writes_too_large_for_other_nodes_get_a_warning() {
     let warnings = flags(&[large, SECRET]).expect("valid").warnings();
     assert!(warnings[0].ends_with("lower it to 64MiB"), "{warnings:?}");
 }
+
+#[test]
+fn users_of_mimir_are_told_to_choose_their_otlp_names() {
+    let mut config = Config { accepts_mimir: true, ..Config::default() };
+    assert!(config.all_warnings()[0].contains("--receive.otlp-config-file"));
+    config.receive.otlp_file = "otlp.yml".into();
+    assert_eq!(config.all_warnings(), Vec::<String>::new());
+}

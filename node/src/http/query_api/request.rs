@@ -38,7 +38,7 @@ impl QueryApi {
         params: &Params,
     ) -> Result<QueryOptions, ApiError> {
         if params.all("storeMatch[]").next().is_some() {
-            return Err(invalid("storeMatch[]", "granary always asks all replicas"));
+            return Err(invalid("storeMatch[]", "granary chooses the stores of a query itself"));
         }
         let scope = self.scope(request, params);
         let used: Vec<&TenantName> = scope.iter().flat_map(|(scope, _)| scope.named()).collect();
