@@ -175,6 +175,22 @@ fn a_change_between_two_copies_within_a_chunk_adds_no_increase() {
 }
 
 #[test]
+fn copies_with_different_samples_do_not_add_to_a_counter() {
+    let whole = Samples::from_iter((0..480).map(|minute| (minute * 60_000, minute as f64)));
+    let some = |keeps: fn(i64) -> bool| {
+        let kept = whole.iter().copied().filter(|(_, minute)| keeps(*minute as i64));
+        copy(&Vec::from_iter(kept), FIVE_MINUTES_MS)
+    };
+    for (copies, error_max) in [
+        ([some(|minute| minute % 10 != 4), some(|_| true)], 0.0),
+        ([some(|minute| minute % 2 == 0), some(|minute| minute % 2 == 1)], 2.0),
+    ] {
+        let found = samples_of(&read(&copies, Aggregate::Counter, FIVE_MINUTES_MS, 0));
+        assert!((increases(&found) - 479.0).abs() <= error_max, "{}", increases(&found));
+    }
+}
+
+#[test]
 fn each_window_comes_from_the_best_resolution_that_is_there() {
     let raw = raw(0, 8 * HOUR_MS);
     let middle = raw.partition_point(|sample| sample.0 < 4 * HOUR_MS);

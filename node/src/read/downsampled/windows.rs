@@ -55,6 +55,8 @@ impl Windows<'_> {
         }
         all.sort_by_key(|share| share.window);
         let mut chosen = Chosen::default();
+        let totals = self.sources.iter().map(|it| it.counts.iter().map(|c| c.1 as u64).sum());
+        let totals: Vec<u64> = totals.collect();
         for shares in all.chunk_by_mut(|a, b| a.window == b.window) {
             let count_min = self.count_min(shares);
             shares.sort_by_key(|share| {
@@ -62,14 +64,37 @@ impl Windows<'_> {
                 let rank = resolution_rank(resolution_ms, self.wanted.resolution_max_ms);
                 (share.count < count_min, rank, Reverse(share.count))
             });
-            // The increases of a counter do not depend on how many samples show them.
-            if shares.len() == 1 || self.wanted.aggregate == Aggregate::Counter {
+            if shares.len() == 1 {
                 chosen.shares.push(shares[0].clone());
+            } else if self.wanted.aggregate == Aggregate::Counter {
+                chosen.shares.push(self.steady(shares, &totals).clone());
             } else {
                 self.join(shares, count_min, &mut chosen);
             }
         }
         chosen
+    }
+
+    /// The share of a counter, whose increases do not depend on how many samples show them. Copies
+    /// with different samples end a window at different values, so a change between them is
+    /// inexact. The copy with the most samples in all therefore stays, up to its gaps.
+    fn steady<'s>(&self, shares: &'s [Share], totals: &[u64]) -> &'s Share {
+        let best = &shares[0];
+        let Source { resolution_ms, replica, .. } = self.sources[best.source];
+        let others = shares[1..].iter().filter(|share| {
+            let source = &self.sources[share.source];
+            let has = |window: i64| {
+                source
+                    .last_of_window(window.saturating_mul(self.window_ms), self.window_ms)
+                    .is_some()
+            };
+            let is_dense =
+                2 * share.count >= best.count && has(share.window - 1) && has(share.window + 1);
+            (source.resolution_ms, source.replica) == (resolution_ms, replica)
+                && (share.count == best.count || is_dense)
+        });
+        let rank = |share: &&Share| (Reverse(totals[share.source]), share.source);
+        others.chain([best]).min_by_key(rank).unwrap_or(best)
     }
 
     /// Cuts the values of all sources into windows.
