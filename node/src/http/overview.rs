@@ -5,7 +5,7 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use actix_web::http::StatusCode;
-use actix_web::{HttpRequest, HttpResponse, ResponseError, web};
+use actix_web::{HttpMessage, HttpRequest, HttpResponse, ResponseError, web};
 use cluster::WallClock;
 use proto::TenantName;
 use serde::Serialize;
@@ -16,6 +16,7 @@ use super::tenant::tenant_of;
 use crate::blocks::Blocks;
 use crate::peer::reports::Reporter;
 use crate::read::TenantScope;
+use crate::server::mimir::NamesTenants;
 use crate::tenants::fair_budget::{FairBudget, Held};
 use crate::tenants::limits_file::Limits;
 use crate::tenants::users::{Caller, Permission, Tenants};
@@ -126,7 +127,12 @@ impl OverviewEdge {
         };
         let is_exempt = is_admin && !caller.name.is_empty();
         let Some(header) = self.enforced_header.as_ref().filter(|_| !is_exempt) else {
-            return Ok(own);
+            let header = request.extensions().get::<NamesTenants>().map(|it| it.0.clone());
+            let named = header.map(|header| tenant_of(request.headers(), header.as_str()));
+            return match named.transpose().map_err(bad_request)?.flatten() {
+                Some(tenant) => narrowed(&own, tenant),
+                None => Ok(own),
+            };
         };
         match tenant_of(request.headers(), header).map_err(bad_request)? {
             Some(tenant) => narrowed(&own, tenant),

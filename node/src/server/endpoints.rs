@@ -167,8 +167,8 @@ impl Need {
         let decoded = request.match_info().as_str();
         if is_destructive(decoded) {
             Need::AdminOfAll
-        } else if DELETION_PATHS.contains(&decoded) {
-            Need::Delete
+        } else if let need @ (Need::Delete | Need::Tenants) = Need::of(decoded) {
+            need
         } else {
             Need::of(request.path())
         }

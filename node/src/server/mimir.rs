@@ -16,7 +16,7 @@ pub(crate) const TENANT_HEADERS: [&str; 2] = ["X-Scope-OrgID", "THANOS-TENANT"];
 const PREFIXES: [&str; 2] = ["/prometheus", "/api/prom"];
 
 /// In the extensions of a request whose tenant header always counts, as in Mimir.
-pub(crate) struct NamesTenants;
+pub(crate) struct NamesTenants(pub HeaderName);
 
 /// `header` is that of `--receive.tenant-header`, if the flag is set.
 pub(super) async fn translate<B: MessageBody>(
@@ -26,8 +26,10 @@ pub(super) async fn translate<B: MessageBody>(
 ) -> Result<ServiceResponse<B>, Error> {
     if let Some(header) = header {
         join_headers(request.headers_mut(), &header);
-        request.extensions_mut().insert(NamesTenants);
-        if let Some(path) = path_for(request.path()) {
+        request.extensions_mut().insert(NamesTenants(header));
+        // Routes match the decoded path.
+        let is_allowed = path_for(request.match_info().as_str()).is_some();
+        if let Some(path) = path_for(request.path()).filter(|_| is_allowed) {
             reroute(&mut request, &path)?;
         }
     }

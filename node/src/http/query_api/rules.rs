@@ -170,8 +170,10 @@ impl Filter<'_> {
         })
     }
 
+    /// Mimir's clients leave out the brackets of `name`.
     fn allows(&self, name: &str, value: &str) -> bool {
-        self.params.all(name).next().is_none() || self.params.all(name).any(|asked| asked == value)
+        let asked = || self.params.all(name).chain(self.params.all(name.trim_end_matches("[]")));
+        asked().next().is_none() || asked().any(|asked| asked == value)
     }
 
     /// Removes what was not asked for; returns whether a rule is left.
