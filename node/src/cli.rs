@@ -35,6 +35,7 @@ mod status;
 mod tenant;
 mod times;
 mod translate;
+mod vmalert;
 mod zone;
 
 use std::ffi::OsString;

@@ -129,7 +129,7 @@ pub(super) fn run(arguments: &ArgMatches, now_ms: i64) -> Result<(), CliError> {
     let times = Times::of(arguments, now_ms)?;
     let queries = queries_of(arguments, times)?;
     let leniency = leniency_of(arguments)?;
-    let tenant = arguments.get_one::<String>("tenant");
+    let tenant = single_tenant(arguments);
     let [old, new] = remotes(arguments)?;
     let runtime = runtime()?;
     // `absent(x)` would be equal for a mistyped tenant.
@@ -199,6 +199,11 @@ fn texts<'a>(arguments: &'a ArgMatches, name: &str) -> impl Iterator<Item = &'a 
     arguments.get_many::<String>(name).into_iter().flatten()
 }
 
+/// Only the header can name several tenants.
+fn single_tenant(arguments: &ArgMatches) -> Option<&String> {
+    arguments.get_one::<String>("tenant").filter(|tenant| !tenant.contains('|'))
+}
+
 fn queries_of(arguments: &ArgMatches, times: Times) -> Result<Vec<Query>, CliError> {
     let mut variables = Variables::default();
     for text in texts(arguments, "var") {
@@ -206,7 +211,10 @@ fn queries_of(arguments: &ArgMatches, times: Times) -> Result<Vec<Query>, CliErr
         let (name, value) = text.split_once('=').ok_or_else(why)?;
         variables.add(name, value);
     }
-    variables.add_times(times.step_ms, times.end_ms - times.start_ms);
+    variables.add_times(times.step_ms, times.start_ms..times.end_ms);
+    variables
+        .tenants
+        .extend(texts(arguments, "tenant").flat_map(|it| it.split('|')).map(String::from));
     let mut all =
         Vec::from_iter(texts(arguments, "query").map(|it| variables.query("--query", it)));
     for path in arguments.get_many::<PathBuf>("FILE").into_iter().flatten() {
@@ -224,7 +232,7 @@ fn leniency_of(arguments: &ArgMatches) -> Result<Leniency, CliError> {
         return Err(CliError::Usage("--tolerance is a fraction below 1: 0.01 means 1%".to_owned()));
     }
     let mut labels = BTreeSet::from_iter(texts(arguments, "ignore-label").cloned());
-    labels.extend(arguments.contains_id("tenant").then(|| "tenant_id".to_owned()));
+    labels.extend(single_tenant(arguments).map(|_| "tenant_id".to_owned()));
     Ok(Leniency { tolerance, labels })
 }
 

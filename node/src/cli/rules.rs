@@ -119,7 +119,7 @@ fn check(files: &[&PathBuf], arguments: &ArgMatches, unknown: UnknownKeys) -> Re
     let mut has_lints = false;
     for (name, text) in read {
         print(&format!("Checking {name}\n"))?;
-        let groups = text.and_then(|text| groups_of(&text, unknown)).and_then(fit_for_nodes);
+        let groups = text.clone().and_then(|it| groups_of(&it, unknown)).and_then(fit_for_nodes);
         has_errors |= groups.is_err();
         report(groups.and_then(|groups| {
             let lints = if finds_duplicates { duplicates_in(&groups) } else { Vec::new() };
@@ -127,7 +127,7 @@ fn check(files: &[&PathBuf], arguments: &ArgMatches, unknown: UnknownKeys) -> Re
             if is_fatal && !lints.is_empty() {
                 return Err(lints);
             }
-            let lints = [lints, ranges_in(&groups)].concat();
+            let lints = [lints, super::vmalert::differences(&text?, &groups)].concat();
             lints.iter().for_each(|line| eprintln!("  WARNING: {line}"));
             let count: usize = groups.iter().map(|found| found.group.rules.len()).sum();
             Ok(format!(": {count} rules found"))
@@ -153,13 +153,6 @@ fn duplicates_in(groups: &[FileGroup]) -> Vec<String> {
         format!("an earlier rule has the name {} and the labels {:?}", rule.name, rule.labels)
     });
     lines.collect()
-}
-
-/// Such a rule is valid PromQL, but finds no buckets.
-fn ranges_in(groups: &[FileGroup]) -> Vec<String> {
-    let rules = groups.iter().flat_map(|found| &found.group.rules);
-    let why = "uses vmrange, and only MetricsQL takes that label as the buckets of a histogram";
-    rules.filter(|it| it.expr.contains("vmrange")).map(|it| format!("{} {why}", it.name)).collect()
 }
 
 fn text_of(path: &Path) -> Result<String, Vec<String>> {

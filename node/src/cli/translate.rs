@@ -52,8 +52,30 @@ const KEYS: [(&str, &str, &str); 20] = [
 const HA_PAIRS: &str = "granary stores both servers of an HA pair: double the series and rate \
     limits, and add their replica label to --query.replica-label";
 const OTLP_NAMES: &str = "set translation_strategy in --receive.otlp-config-file";
+const OTLP_KEY: &str = "set it, without otel_ in its name, in --receive.otlp-config-file";
+const ALL_NAMESPACES: &str = "the tenant's limit applies to all namespaces, so raise it";
+const PER_DISTRIBUTOR: &str = "it is the sum over all nodes here. Cortex applies it to each \
+    distributor by default: then multiply it by their number";
+/// Our keys that may refuse more than theirs.
+const STRICTER: [(&str, &str); 5] = [
+    ("ingestion_rate", PER_DISTRIBUTOR),
+    ("ingestion_burst_size", PER_DISTRIBUTOR),
+    ("max_label_names_per_series", "it also applies to *_info series, which may have 80 in Mimir"),
+    ("max_total_query_length", "it also counts ranges such as [90d] here, and limits label calls"),
+    ("max_fetched_chunk_bytes_per_query", "it also limits the memory of a query here"),
+];
 /// What replaces some of the other keys.
-const ADVICE: [(&str, &str); 10] = [
+const ADVICE: [(&str, &str); 20] = [
+    ("ingestion_rate_strategy", "granary limits only the sum over all nodes"),
+    ("max_label_names_per_info_series", "max_label_names_per_series applies to those series too"),
+    ("label_value_length_over_limit_strategy", "granary refuses series with longer values"),
+    ("ruler_max_rules_per_rule_group_by_namespace", ALL_NAMESPACES),
+    ("ruler_max_rule_groups_per_tenant_by_namespace", ALL_NAMESPACES),
+    ("ruler_evaluation_delay_duration", "give the groups a query_offset"),
+    ("ruler_query_offset", "give the groups a query_offset"),
+    ("promote_otel_resource_attributes", OTLP_KEY),
+    ("otel_keep_identifying_resource_attributes", OTLP_KEY),
+    ("otel_convert_histograms_to_nhcb", OTLP_KEY),
     ("ingestion_burst_factor", "multiply it by the rate, and set ingestion_burst_size"),
     ("max_series_per_user", "granary limits only all nodes together, with head_series_limit"),
     ("otel_metric_suffixes_enabled", OTLP_NAMES),
@@ -91,7 +113,13 @@ pub(super) fn text_of(arguments: &ArgMatches) -> Result<String, CliError> {
     let (limits, left_out) =
         translated.map_err(|why| CliError::Usage(format!("{}: {why}", path.display())))?;
     left_out.iter().for_each(|line| eprintln!("not carried over: {}", printable(line)));
+    stricter_in(&limits).for_each(|line| eprintln!("may be stricter: {line}"));
     Ok(limits)
+}
+
+fn stricter_in(limits: &str) -> impl Iterator<Item = String> {
+    let found = STRICTER.iter().filter(|(key, _)| limits.contains(&format!("  {key}: ")));
+    found.map(|(key, why)| format!("{key}: {why}"))
 }
 
 /// A key of the limits file. Without a tenant it is a default.
@@ -131,7 +159,7 @@ fn translate(text: &str, copies: u64) -> Result<(String, Vec<String>), String> {
                 |rule| format!("the rule {rule} touches the label that tells an HA pair apart");
             own.extend(merging.into_iter().map(|rule| (RELABEL, Err(why(rule)))));
         }
-        for (key, entry) in own {
+        for (key, entry) in own.into_iter().flat_map(|(key, entry)| without_bad_items(key, entry)) {
             match entry.and_then(|entry| checked(entry, tenant)) {
                 Ok(entries) => all.extend(entries),
                 Err(why) => left_out.push(format!("{whose}.{key}: {why}")),
@@ -143,6 +171,24 @@ fn translate(text: &str, copies: u64) -> Result<(String, Vec<String>), String> {
         return Err("the limits file would exceed 1 MiB: move common keys to `limits`".to_owned());
     }
     Ok((text, left_out))
+}
+
+/// One blocked query that is refused must not take the others with it.
+fn without_bad_items(
+    key: &str,
+    entry: Result<Entry, String>,
+) -> Vec<(&str, Result<Entry, String>)> {
+    let Ok((section, own @ "blocked_queries", Value::Array(mut items))) = entry else {
+        return vec![(key, entry)];
+    };
+    let mut all = Vec::new();
+    items.retain(|item| {
+        let why = checked((section, own, json!([item])), None).err();
+        all.extend(why.iter().map(|why| (key, Err(format!("the item {item}: {why}")))));
+        why.is_none()
+    });
+    all.push((key, Ok((section, own, items.into()))));
+    all
 }
 
 fn checked((section, keys, value): Entry, tenant: Option<&String>) -> Result<Entries, String> {
@@ -157,7 +203,7 @@ fn checked((section, keys, value): Entry, tenant: Option<&String>) -> Result<Ent
 fn entry_for(key: &str, value: &Value, has_tenant: bool, copies: u64) -> Result<Entry, String> {
     let Some((_, section, keys)) = KEYS.iter().find(|(known, ..)| *known == key) else {
         let advice = ADVICE.iter().find(|(known, _)| *known == key);
-        return Err(advice.map_or("granary has no such limit", |(_, text)| text).to_owned());
+        return Err(advice.map_or("granary has no such setting", |(_, text)| text).to_owned());
     };
     let number = value.as_str().and_then(|text| text.replace('_', "").parse::<f64>().ok());
     let number = number.filter(|number| (0.0..1e15).contains(number)).map(|it| it.ceil() as u64);
@@ -251,6 +297,15 @@ mod tests {
         let (limits, left_out) = translate(text, 2).unwrap();
         assert!(limits.ends_with("\"a\":\n      metric_relabel_configs: []\n"), "{limits}");
         assert!(left_out.concat().contains("an HA pair apart"), "{left_out:?}");
+    }
+
+    #[test]
+    fn stricter_limits_and_refused_items_are_named() {
+        let text = "limits: {ingestion_rate: 5, blocked_queries: [{pattern: up}, {pattern: 'a('}]}";
+        let (limits, left_out) = translate(text, 2).unwrap();
+        assert!(limits.contains(r#"blocked_queries: [{"pattern":"up"}]"#), "{limits}");
+        assert!(left_out.len() == 1 && left_out[0].contains("a("), "{left_out:?}");
+        assert!(String::from_iter(stricter_in(&limits)).contains("each distributor"));
     }
 
     #[test]

@@ -1,8 +1,9 @@
 //! Finds the queries in rule files, Grafana dashboards and lists.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::Read;
+use std::ops::Range;
 use std::path::Path;
 use std::sync::LazyLock;
 
@@ -10,12 +11,15 @@ use query::syntax::duration_text;
 use regex::{Captures, Regex};
 use serde_json::Value;
 
+use crate::cli::vmalert::choosing_key;
+
 const FILE_BYTES_MAX: u64 = 32 << 20;
 const RATE_INTERVAL_MS_MIN: i64 = 300_000;
 
-/// `$name`, `${name}` and `[[name]]`. The last two may have `:format`.
+/// `$name`, `${name}` and `[[name]]`, of which the last two may have `:format`; and vmalert's
+/// `%{name}`.
 static VARIABLE: LazyLock<Regex> = LazyLock::new(|| {
-    Regex::new(r"(?-u:\$(\w+))|\$\{(?-u:(\w+))[^}]*\}|\[\[(?-u:(\w+))[^\]]*\]\]")
+    Regex::new(r"(?-u:\$(\w+))|[$%]\{(?-u:(\w+))[^}]*\}|\[\[(?-u:(\w+))[^\]]*\]\]")
         .expect("it is valid")
 });
 
@@ -34,6 +38,8 @@ pub(super) struct Variables {
     named: BTreeMap<String, Variable>,
     /// Whether their dashboard includes its library panels.
     has_panels: bool,
+    /// Those of `--tenant`.
+    pub tenants: BTreeSet<String>,
 }
 
 #[derive(Clone, Default)]
@@ -72,11 +78,13 @@ impl Variables {
     }
 
     /// Adds Grafana's own variables, unless they have a value.
-    pub(super) fn add_times(&mut self, step_ms: i64, range_ms: i64) {
+    pub(super) fn add_times(&mut self, step_ms: i64, times: Range<i64>) {
+        self.fall_back("__from", &times.start.to_string());
+        self.fall_back("__to", &times.end.to_string());
         for (name, ms) in [
             ("__interval", step_ms),
             ("__rate_interval", step_ms.max(RATE_INTERVAL_MS_MIN)),
-            ("__range", range_ms.max(step_ms)),
+            ("__range", step_ms.max(times.end - times.start)),
         ] {
             self.fall_back(name, &duration_text(ms));
             self.fall_back(&format!("{name}_s"), &(ms / 1_000).to_string());
@@ -95,7 +103,8 @@ impl Variables {
         let text = (0..3).fold(text.trim().to_owned(), |text, _| {
             let replaced = VARIABLE.replace_all(&text, |found: &Captures<'_>| {
                 let name = name_in(found);
-                let format = found[0].trim_matches(['$', '{', '}', '[', ']']).strip_prefix(name);
+                let format =
+                    found[0].trim_matches(['$', '%', '{', '}', '[', ']']).strip_prefix(name);
                 let text =
                     self.named.get(name).zip(format).and_then(|(it, format)| it.text(format));
                 text.unwrap_or_else(|| found[0].to_owned())
@@ -207,15 +216,33 @@ fn collect(value: &Value, place: (&str, &str), variables: &Variables, all: &mut 
     let within = variables.within(value);
     let variables = within.as_ref().unwrap_or(variables);
     let expr = value["expr"].as_str().filter(|expr| !expr.trim().is_empty());
-    let kind = value["datasource"]["type"].as_str().unwrap_or_default();
-    if let Some(panel) = value["libraryPanel"]["name"].as_str().filter(|_| !variables.has_panels) {
-        let lacks =
-            Some("the queries of this library panel: export the dashboard for sharing".to_owned());
-        all.push(Query { place: format!("{file}, {title}"), text: panel.to_owned(), lacks });
+    let source = &value["datasource"];
+    let kind = source["type"].as_str().or(source.as_str()).unwrap_or_default().to_lowercase();
+    if let Some((text, lacks)) = why_unfit(value, variables) {
+        let place = format!("{file}, {}", own.or(value["name"].as_str()).unwrap_or(title));
+        all.push(Query { place, text, lacks: Some(lacks) });
     } else if kind != "loki" && kind != "victoriametrics-logs-datasource" {
         all.extend(expr.map(|expr| variables.query(&format!("{file}, {title}"), expr)));
         object.values().for_each(|inner| collect(inner, (file, title), variables, all));
     }
+}
+
+/// The name of a panel or group whose queries cannot be compared, and what they lack.
+fn why_unfit(value: &Value, variables: &Variables) -> Option<(String, String)> {
+    if let Some(panel) = value["libraryPanel"]["name"].as_str().filter(|_| !variables.has_panels) {
+        let lacks = "the queries of this library panel: export the dashboard for sharing";
+        return Some((panel.to_owned(), lacks.to_owned()));
+    }
+    let sources = value["source_tenants"].as_array().into_iter().flatten();
+    let sources = BTreeSet::from_iter(sources.filter_map(Value::as_str).map(str::to_owned));
+    let lacks = match choosing_key(value) {
+        Some(key) => format!("what vmalert's `{key}` chooses: write that into its rules"),
+        None if sources.is_empty() || sources == variables.tenants => return None,
+        None => {
+            format!("its source_tenants: pass --tenant='{}'", Vec::from_iter(sources).join("|"))
+        }
+    };
+    Some((format!("the group {}", value["name"]), lacks))
 }
 
 #[cfg(test)]
@@ -227,7 +254,7 @@ mod tests {
     fn queries(name: &str, text: &str) -> Vec<String> {
         let mut variables = Variables::default();
         variables.add("given", "mine");
-        variables.add_times(60_000, 3_600_000);
+        variables.add_times(60_000, 0..3_600_000);
         let found = of_text(name, text, &variables).unwrap_or_default().into_iter();
         found
             .map(|it| format!("{}: {}{}", it.place, it.text, it.lacks.map_or("", |_| "!")))
@@ -239,6 +266,16 @@ mod tests {
         let rules = "groups:\r\n- name: g\r\n  rules:\r\n  - {alert: A, expr: rollup(x)}\r\n";
         assert_eq!(queries("r", rules), ["r, A: rollup(x)"]);
         assert_eq!(queries("l", "# c\n\n{a=\"b\"}\r\n1"), ["l:3: {a=\"b\"}", "l:4: 1"]);
+    }
+
+    #[test]
+    fn a_rule_that_reads_other_data_than_its_query_names_is_not_sent() {
+        let rules = |keys: &str, expr: &str| {
+            queries("r.yml", &format!("groups: [{{name: g, {keys} rules: [{{expr: '{expr}'}}]}}]"))
+        };
+        assert_eq!(rules("params: {a: [b]},", "up"), ["r.yml, g: the group \"g\"!"]);
+        assert_eq!(rules("source_tenants: [a, b],", "up"), ["r.yml, g: the group \"g\"!"]);
+        assert_eq!(rules("", "%{given} %{JOB}"), ["r.yml, : mine %{JOB}!"]);
     }
 
     #[test]

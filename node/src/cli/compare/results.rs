@@ -82,6 +82,10 @@ fn series_of(body: &[u8], leniency: &Leniency) -> Result<BTreeMap<Labels, Points
         serde_json::from_slice(body).map_err(|error| format!("is no range of series: {error}"))?;
     let mut all: BTreeMap<Labels, Points> = BTreeMap::new();
     for Series { mut metric, values, histograms } in response.data.result {
+        // Mimir's name for it in a query of several tenants.
+        if let Some(tenant) = metric.remove("__tenant_id__") {
+            metric.insert("tenant_id".to_owned(), tenant);
+        }
         metric.retain(|name, _| !leniency.labels.contains(name));
         let labels = Labels::from_pairs(metric).map_err(|error| format!("is invalid: {error}"))?;
         let points = all.entry(labels.clone()).or_default();
