@@ -8,6 +8,7 @@ mod directory;
 mod local;
 mod mimir;
 mod relabel;
+mod repair;
 mod runs;
 mod series;
 mod text;
@@ -92,6 +93,8 @@ pub struct Importer<'a> {
     scratch: Option<PathBuf>,
     has_warned_of_overlap: bool,
     is_dry: bool,
+    rereads: bool,
+    rounds_down: bool,
     now_ms: fn() -> i64,
     report: &'a mut dyn FnMut(Progress<'_>),
 }
@@ -132,6 +135,8 @@ impl<'a> Importer<'a> {
             scratch: None,
             has_warned_of_overlap: false,
             is_dry: false,
+            rereads: false,
+            rounds_down: false,
             now_ms,
             report,
         })
@@ -153,6 +158,16 @@ impl<'a> Importer<'a> {
     /// From now on, blocks are reported as imported but are not uploaded.
     pub fn make_dry(&mut self) {
         self.is_dry = true;
+    }
+
+    /// From now on, what earlier runs have imported from other systems is read again.
+    pub fn reread(&mut self) {
+        self.rereads = true;
+    }
+
+    /// From now on, counters from VictoriaMetrics are never above the values that it was sent.
+    pub fn round_counters_down(&mut self) {
+        self.rounds_down = true;
     }
 
     /// Names an empty folder for a copy of one block, which the caller removes. Without one,

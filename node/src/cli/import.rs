@@ -103,7 +103,12 @@ pub(super) fn command() -> Command {
             .long("reread")
             .action(ArgAction::SetTrue)
             .requires("from")
-            .help("Also read the days of VictoriaMetrics that an earlier run has imported"),
+            .help("Also read the days or blocks that an earlier run has imported"),
+        Arg::new("round-counters-down")
+            .long("round-counters-down")
+            .action(ArgAction::SetTrue)
+            .requires("from")
+            .help("Keep VictoriaMetrics' rounded counters below the values that it was sent"),
         Arg::new("source.http.config.file")
             .long("source.http.config.file")
             .value_name("PATH")
@@ -184,6 +189,12 @@ pub(super) fn run(arguments: &ArgMatches, now_ms: fn() -> i64) -> Result<(), Cli
         if is_dry {
             importer.make_dry();
         }
+        if arguments.get_flag("reread") {
+            importer.reread();
+        }
+        if arguments.get_flag("round-counters-down") {
+            importer.round_counters_down();
+        }
         for (rules, tenant, source) in &sources {
             let retention_ms = rules.as_ref().map(|rules| rules.retention_ms);
             report.borrow_mut().begin(
@@ -244,9 +255,7 @@ async fn import(
         }
         Source::Server { server, times } => {
             let scratch = scratch?;
-            let mut options = ExportOptions::new(times.clone(), scratch.path());
-            options.rereads = arguments.get_flag("reread");
-            importer.export(server, &options).await
+            importer.export(server, &ExportOptions::new(times.clone(), scratch.path())).await
         }
     }
 }

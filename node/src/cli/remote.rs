@@ -14,7 +14,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// A server may search for long before the first byte.
 const READ_TIMEOUT: Duration = Duration::from_secs(600);
 const BODY_BYTES_MAX: usize = 256 << 20;
-const ERROR_CHARS_MAX: usize = 600;
+/// What is shown of the start and of the end of a long error, in bytes. The cause comes last.
+const ERROR_ENDS: [usize; 2] = [200, 500];
 
 /// The address that a flag gives; `http://` may be left out.
 pub(super) fn url_of(flag: &str, text: &str) -> Result<Url, CliError> {
@@ -107,7 +108,7 @@ impl Remote {
         let json: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
         let body = String::from_utf8_lossy(&body);
         let why = json["error"].as_str().unwrap_or(body.trim()).replace('\n', "; ");
-        let text = format!("{} responds with {status}: {why:.ERROR_CHARS_MAX$}", self.name());
+        let text = format!("{} responds with {status}: {}", self.name(), shortened(why));
         Err(Failure { status: Some(status), text })
     }
 
@@ -134,4 +135,13 @@ impl Remote {
         let text = format!("no whole response from {}: {}", self.name(), cause.unwrap_or(error));
         Failure { status: None, text }
     }
+}
+
+fn shortened(mut text: String) -> String {
+    let start = text.floor_char_boundary(ERROR_ENDS[0]);
+    let end = text.floor_char_boundary(text.len().saturating_sub(ERROR_ENDS[1]));
+    if start < end {
+        text.replace_range(start..end, " ... ");
+    }
+    text
 }

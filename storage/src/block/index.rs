@@ -2,6 +2,7 @@
 
 mod deleted;
 mod labels;
+mod lenient;
 mod scan;
 mod verify;
 
@@ -24,6 +25,7 @@ use crate::StorageError;
 use crate::budget::ENTRY_BYTES;
 use crate::series::Selection;
 
+pub(crate) use lenient::LenientIndex;
 pub(crate) use scan::SeriesScan;
 
 /// Longest series entry that is accepted: 256 labels of the greatest length fit.

@@ -139,7 +139,8 @@ impl Importer<'_> {
             return Ok(());
         }
         (self.report)(Progress::Begun(local));
-        match self.open_block(&dir, local, &mut meta, self.scratch.as_deref()).await {
+        let scratch = self.scratch.clone();
+        match self.open_block(&dir, local, &mut meta, scratch.as_deref()).await {
             Ok(block) => {
                 seen.uploaded += usize::from(self.inventory.has_sources(local));
                 self.upload(&block, meta).await?;
@@ -151,7 +152,7 @@ impl Importer<'_> {
     }
 
     pub(super) async fn open_block(
-        &self,
+        &mut self,
         dir: &Path,
         local: &BlockMeta,
         meta: &mut BlockMeta,
@@ -165,7 +166,7 @@ impl Importer<'_> {
         if bytes > NO_TOMBSTONES_BYTES || local.stats.num_tombstones > 0 {
             return Err(StorageError::Invalid(TOMBSTONES.to_owned()));
         }
-        let block = OpenBlock::verified(self.files.as_ref(), dir, local).await?;
+        let block = self.verified_or_repaired(dir, local, meta, scratch).await?;
         self.keeping_own_labels(block, meta, scratch).await
     }
 

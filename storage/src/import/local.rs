@@ -36,24 +36,18 @@ impl OpenBlock {
         dir: &Path,
         meta: &BlockMeta,
     ) -> Result<OpenBlock, StorageError> {
-        let segments = (0..SEGMENTS_MAX as u32).map(segment_path);
-        let segments = segments.take_while(|name| files.exists(&dir.join(name)).unwrap_or(true));
-        let mut opened = Vec::new();
-        let mut sources = Vec::new();
-        for name in segments.chain([INDEX_FILE.to_owned()]) {
-            let path = dir.join(&name);
-            let failed = StorageError::failed("read", path.display());
-            let file = files.open(&path, OpenMode::READ).map_err(&failed)?;
-            let bytes = file.len().map_err(&failed)?;
-            opened.push(OpenFile { name, file, bytes });
-            sources.push(Source::Local(Box::new(FileSource::open(files, &path)?)));
-        }
+        let (opened, mut sources) = open_files(files, dir)?;
         let index = Index::open(sources.pop().expect("the index is the last file")).await?;
         let mut chunks = 0;
         for source in &sources {
             chunks += verify_segment(source, check_encoding).await?;
         }
-        index.verify(&meta.stats).await?;
+        let [first_ms, last_ms] = index.verify(&meta.stats).await?;
+        // No job of the nodes accepts such a block.
+        if meta.resolution_ms() == 0 && (first_ms < meta.min_time || last_ms > meta.max_time) {
+            let reason = "a chunk is outside of the time of its block";
+            return Err(StorageError::corrupt(dir.display().to_string(), reason));
+        }
         if chunks != meta.stats.num_chunks {
             let reason = format!("it has {chunks} chunks, the meta says {}", meta.stats.num_chunks);
             return Err(StorageError::corrupt(dir.display().to_string(), reason));
@@ -85,6 +79,26 @@ impl OpenBlock {
         }
         thanos.files.push(BlockFile { rel_path: META_FILE.to_owned(), size_bytes: None });
     }
+}
+
+/// The segments of a block in order, then its index.
+pub(super) fn open_files(
+    files: &dyn Files,
+    dir: &Path,
+) -> Result<(Vec<OpenFile>, Vec<Source>), StorageError> {
+    let segments = (0..SEGMENTS_MAX as u32).map(segment_path);
+    let segments = segments.take_while(|name| files.exists(&dir.join(name)).unwrap_or(true));
+    let mut opened = Vec::new();
+    let mut sources = Vec::new();
+    for name in segments.chain([INDEX_FILE.to_owned()]) {
+        let path = dir.join(&name);
+        let failed = StorageError::failed("read", path.display());
+        let file = files.open(&path, OpenMode::READ).map_err(&failed)?;
+        let bytes = file.len().map_err(&failed)?;
+        opened.push(OpenFile { name, file, bytes });
+        sources.push(Source::Local(Box::new(FileSource::open(files, &path)?)));
+    }
+    Ok((opened, sources))
 }
 
 /// Each query that meets a chunk of another encoding fails.

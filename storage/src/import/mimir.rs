@@ -41,7 +41,7 @@ pub enum Writer {
 struct Block {
     /// Without its sources, which take much memory as text.
     meta: BlockMeta,
-    /// Empty if they are too many to be looked up, or of several days.
+    /// Empty if they are too many to be looked up, or do not prove its samples.
     sources: Vec<Ulid>,
     shard: Option<Shard>,
     objects: Objects,
@@ -86,6 +86,22 @@ impl Block {
 /// Blocks that a tool has split by days may share their sources.
 fn on_its_day(source: Ulid, block: &BlockMeta) -> Ulid {
     derived(source, &block.min_time.div_euclid(DAY_MS).to_le_bytes())
+}
+
+/// A tool may also split a block into parts of a day. Their sources then prove nothing.
+fn forget_split_sources(of_day: &mut [Block]) {
+    let mut ends_ms: BTreeMap<Ulid, i64> = BTreeMap::new();
+    let mut split = BTreeSet::new();
+    for Block { meta, sources, .. } in &*of_day {
+        for source in sources {
+            let end_ms = ends_ms.entry(*source).or_insert(meta.max_time);
+            split.extend((meta.min_time >= *end_ms).then_some(*source));
+            *end_ms = meta.max_time.min(*end_ms);
+        }
+    }
+    for block in of_day.iter_mut().filter(|it| it.sources.iter().any(|it| split.contains(it))) {
+        block.sources = Vec::new();
+    }
 }
 
 impl Importer<'_> {
@@ -137,7 +153,7 @@ impl Importer<'_> {
         }));
         for (block, is_present) in blocks.iter().zip(present) {
             let local = block.as_local(writer);
-            if is_present {
+            if is_present && !self.rereads {
                 (self.report)(Progress::Present(&local));
                 continue;
             }
@@ -163,9 +179,10 @@ impl Importer<'_> {
         });
         let mut reads = reads.buffered(METAS_AT_ONCE);
         let mut blocks = Vec::new();
+        let nearby = times.start.saturating_sub(DAY_MS)..times.end.saturating_add(DAY_MS);
         while let Some((ulid, meta, objects)) = reads.next().await {
             let error = match of_block(meta)? {
-                Ok(meta) if !meta.overlaps(times.start, times.end - 1) => continue,
+                Ok(meta) if !meta.overlaps(nearby.start, nearby.end) => continue,
                 Ok(meta) if meta.resolution_ms() > 0 => {
                     StorageError::Invalid("it is downsampled; import it as a directory".into())
                 }
@@ -182,8 +199,11 @@ impl Importer<'_> {
             (self.report)(Progress::Found(1));
             self.refuse(&folder.place(ulid), &error);
         }
-        (self.report)(Progress::Found(blocks.len()));
         blocks.sort_by_key(|block| block.meta.min_time);
+        let day_of = |block: &Block| block.meta.min_time.div_euclid(DAY_MS);
+        blocks.chunk_by_mut(|a, b| day_of(a) == day_of(b)).for_each(forget_split_sources);
+        blocks.retain(|block| block.meta.overlaps(times.start, times.end - 1));
+        (self.report)(Progress::Found(blocks.len()));
         Ok(blocks)
     }
 

@@ -14,7 +14,7 @@ use crate::block::{BlockMeta, BlockSpec, BlockWriter};
 use crate::{Chunk, StorageError};
 
 /// Names the block that is being written.
-const UNNAMED: Ulid = Ulid(0);
+pub(super) const UNNAMED: Ulid = Ulid(0);
 
 pub(super) struct NewBlock {
     writer: BlockWriter,

@@ -52,8 +52,6 @@ pub struct ExportOptions {
     pub times: Range<i64>,
     /// An empty folder for the blocks of one day. The caller removes it.
     pub scratch: PathBuf,
-    /// Whether days are read that count as done.
-    pub rereads: bool,
     /// Memory for the series of one block.
     pub block_bytes: usize,
 }
@@ -61,7 +59,7 @@ pub struct ExportOptions {
 impl ExportOptions {
     /// The options for these times.
     pub fn new(times: Range<i64>, scratch: &Path) -> ExportOptions {
-        ExportOptions { times, scratch: scratch.to_owned(), rereads: false, block_bytes: 192 << 20 }
+        ExportOptions { times, scratch: scratch.to_owned(), block_bytes: 192 << 20 }
     }
 }
 
@@ -217,7 +215,7 @@ impl Importer<'_> {
     ) -> Result<(), StorageError> {
         // Each run reads the newest day again.
         self.has_warned_of_overlap = true;
-        let mut reader = Reader { exporter, parser: Parser::default() };
+        let mut reader = Reader { exporter, parser: Parser::new(self.rounds_down) };
         let Range { start: start_ms, end: end_ms } = options.times;
         let dir = day_folder(options);
         for number in start_ms.div_euclid(DAY_MS)..=(end_ms - 1).div_euclid(DAY_MS) {
@@ -241,8 +239,12 @@ impl Importer<'_> {
                 .remove_dir_all(&dir)
                 .map_err(StorageError::failed("remove", dir.display()))?;
         }
-        reader.parser.warnings().for_each(|text| (self.report)(Progress::Warning(text)));
+        self.pass_warnings(&mut reader.parser);
         Ok(())
+    }
+
+    fn pass_warnings(&mut self, parser: &mut Parser) {
+        parser.warnings.drain(..).for_each(|text| (self.report)(Progress::Warning(text)));
     }
 
     async fn day(
@@ -252,6 +254,7 @@ impl Importer<'_> {
         options: &ExportOptions,
     ) -> Result<(), Stop> {
         let probe = reader.probe(&day).await?;
+        self.pass_warnings(&mut reader.parser);
         let name = format!("{} {} {}", reader.exporter.name(), day.end, probe.hash);
         let mark = derived(Ulid::from_parts(day.start.unsigned_abs(), 0), name.as_bytes());
         let mut outline = BlockMeta {
@@ -263,7 +266,7 @@ impl Importer<'_> {
         outline.stats.num_samples = probe.samples as u64;
         let mut meta = self.meta_for(&outline)?;
         let is_known = probe.samples > 0.0;
-        if is_known && !options.rereads && self.inventory.has_source(meta.ulid) {
+        if is_known && !self.rereads && self.inventory.has_source(meta.ulid) {
             (self.report)(Progress::Found(1));
             (self.report)(Progress::Present(&outline));
         } else if !self.is_dry {

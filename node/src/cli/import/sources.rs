@@ -154,7 +154,7 @@ pub(super) fn of(
                 of_saved_export(&choice, path)?
             }
             (Some(system), None) => {
-                refuse(arguments, &["match", "reread"], "a bucket")?;
+                refuse(arguments, &["match", "round-counters-down"], "a bucket")?;
                 let writer = if system == "cortex" { Writer::Cortex } else { Writer::Mimir };
                 let times = times_of(arguments, i64::MAX)?;
                 runtime.block_on(of_bucket(&choice, path, writer, times))?
@@ -238,6 +238,12 @@ async fn of_server(
     let url = url_of("PATH", url).map_err(|_| usage("the source is no HTTP address"))?;
     if url.path().contains("/select/multitenant") {
         return Err(usage("that path mixes all accounts: give the address of vmselect without it"));
+    }
+    if url.query_pairs().any(|(name, _)| name == "reduce_mem_usage") {
+        return Err(usage(
+            "remove reduce_mem_usage: such an export mixes HA pairs, and can end early without \
+             an error",
+        ));
     }
     let base = Remote::new(url, HeaderMap::new(), arguments, "source.http.config.file")?;
     let selectors = arguments.get_many::<String>("match").into_iter().flatten();

@@ -1,6 +1,6 @@
 //! The API of a running VictoriaMetrics.
 
-use std::cell::Cell;
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
@@ -10,67 +10,79 @@ use futures::stream::{self, LocalBoxStream, StreamExt, TryStreamExt};
 use reqwest::Response;
 use storage::import::Exporter;
 
+use self::part::{LABELS, Part};
 use crate::cli::admin::ApiResponse;
 use crate::cli::grid::printable;
 use crate::cli::remote::{Failure, Remote};
 
+mod part;
+
 /// No pattern for the name matches a series that has none.
 const ALL_SERIES: [&str; 2] = [r#"{__name__!=""}"#, r#"{__name__=""}"#];
-const RAW: &str = "the export exceeds a -search.maxSamplesPer* limit, and goes on with \
-    reduce_mem_usage=1";
-const MIXED: &str = "raise that limit. Adding ?reduce_mem_usage=1 to the URL avoids it, but mixes \
-    the samples of HA pairs that -dedup.minScrapeInterval has not merged yet";
+/// In the errors of the limits that fewer series avoid.
+const TOO_MANY: [&str; 2] = ["-search.maxSamplesPerQuery", "number of matching timeseries exceeds"];
 const ATTEMPTS_MAX: usize = 5;
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 
 /// A single node, or one account of a cluster.
 pub(super) struct Server {
-    export: Remote,
-    flags: Remote,
+    api: Remote,
     selectors: Vec<String>,
     name: String,
-    /// Whether the server is asked for its blocks as they are stored, which has no sample limit.
-    is_raw: Cell<bool>,
+    /// Each is a request of its own. Later days begin with the parts of earlier ones.
+    parts: RefCell<Vec<Part>>,
 }
 
 impl Server {
     pub(super) fn new(base: &Remote, account: Option<&str>, selectors: &[String]) -> Server {
-        let export = base.below(&match account {
-            Some(account) => format!("select/{account}/prometheus/api/v1/export"),
-            None => "api/v1/export".to_owned(),
+        let api = base.below(&match account {
+            Some(account) => format!("select/{account}/prometheus/api/v1"),
+            None => "api/v1".to_owned(),
         });
         let all = ALL_SERIES.map(str::to_owned);
         let selectors = if selectors.is_empty() { &all[..] } else { selectors }.to_vec();
-        let name = format!("{} {:?} {selectors:?}", export.name(), export.url().query());
-        Server { export, flags: base.below("flags"), selectors, name, is_raw: Cell::new(false) }
+        let name = format!("{}/export {:?} {selectors:?}", api.name(), api.url().query());
+        Server { api, selectors, name, parts: RefCell::new(vec![Part::default()]) }
     }
 
-    async fn respond(&self, times: Range<i64>) -> Result<Response, String> {
-        let mut form = seconds_of(&times).to_vec();
-        form.push(("max_rows_per_line", "100000".to_owned()));
-        form.extend(self.selectors.iter().map(|selector| ("match[]", selector.clone())));
-        let mut attempts = 0;
+    /// The response for a part, which is halved until the server accepts it. `None` after the last.
+    async fn respond(&self, at: usize, times: &Range<i64>) -> Result<Option<Response>, String> {
+        let mut attempts = 1;
         loop {
-            attempts += 1;
-            let raw = self.is_raw.get().then(|| ("reduce_mem_usage", "1".to_owned()));
-            match self.export.post(&[&form[..], raw.as_slice()].concat()).await {
-                Ok(response) => return Ok(response),
+            let Some(part) = self.parts.borrow().get(at).cloned() else { return Ok(None) };
+            let mut form = seconds_of(times).to_vec();
+            form.push(("max_rows_per_line", "100000".to_owned()));
+            form.extend(self.selectors.iter().map(|selector| ("match[]", part.narrow(selector))));
+            match self.api.below("export").post(&form).await {
+                Ok(response) => return Ok(Some(response)),
+                Err(failure) if TOO_MANY.iter().any(|words| failure.text.contains(words)) => {
+                    let halves = self.halves(&part, times).await;
+                    let halves = halves.ok_or_else(|| ended_by(&failure))?;
+                    self.parts.borrow_mut().splice(at..=at, halves);
+                }
                 Err(Failure { status: None | Some(429 | 502..=504), .. })
                     if attempts < ATTEMPTS_MAX =>
                 {
+                    attempts += 1;
                     tokio::time::sleep(RETRY_PAUSE).await;
-                }
-                Err(Failure { text, .. })
-                    if text.contains("-search.maxSamplesPer") && !self.is_raw.replace(true) =>
-                {
-                    if !self.flags.fetch(&[]).await.is_ok_and(|flags| keeps_all_samples(&flags)) {
-                        return Err(format!("{}; {MIXED}", printable(&text)));
-                    }
-                    eprintln!("warning: {RAW}");
                 }
                 Err(failure) => return Err(ended_by(&failure)),
             }
         }
+    }
+
+    async fn halves(&self, part: &Part, times: &Range<i64>) -> Option<[Part; 2]> {
+        for (at, label) in LABELS.iter().enumerate() {
+            // With a selector, the list would have limits of its own.
+            let list = self.api.below(&format!("label/{label}/values"));
+            let body = list.fetch(&seconds_of(times)).await.ok()?;
+            let values: ApiResponse<_> =
+                serde_json::from_str(&String::from_utf8_lossy(&body)).ok()?;
+            if let Some(halves) = part.halves(at, values.data) {
+                return Some(halves);
+            }
+        }
+        None
     }
 }
 
@@ -80,20 +92,15 @@ impl Exporter for Server {
     }
 
     fn export(&self, times: Range<i64>) -> LocalBoxStream<'_, Result<Bytes, String>> {
-        let responses = stream::once(self.respond(times)).map_ok(|response| {
-            response.bytes_stream().map_err(|error| ended_by(&self.export.broken(error)))
+        let responses = stream::try_unfold((0, times), move |(at, times)| async move {
+            let response = self.respond(at, &times).await?;
+            Ok::<_, String>(response.map(|response| (response, (at + 1, times))))
         });
-        responses.try_flatten().boxed_local()
+        let bodies = responses.map_ok(|response| {
+            response.bytes_stream().map_err(|error| ended_by(&self.api.broken(error)))
+        });
+        bodies.try_flatten().boxed_local()
     }
-}
-
-/// Whether a server with these flags stores only what it exports, apart from exact copies.
-fn keeps_all_samples(flags: &[u8]) -> bool {
-    String::from_utf8_lossy(flags).lines().all(|line| {
-        let interval =
-            line.strip_prefix("-dedup.minScrapeInterval=").map(|it| it.trim_matches('"'));
-        line.starts_with('-') && interval.is_none_or(|it| ["0s", "1ms"].contains(&it))
-    })
 }
 
 fn ended_by(Failure { status, text }: &Failure) -> String {
@@ -125,16 +132,4 @@ pub(super) async fn accounts(
         text: format!("{} responds with no list of accounts: {error}", tenants.name()),
     });
     Ok(response?.data)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn stored_blocks_are_read_only_of_a_server_that_thins_no_samples() {
-        assert!(keeps_all_samples(b"-a=\"1\"\n-dedup.minScrapeInterval=\"1ms\"\n"));
-        assert!(!keeps_all_samples(b"-a=\"1\"\n-dedup.minScrapeInterval=\"30s\"\n"));
-        assert!(!keeps_all_samples(b"<html>"));
-    }
 }

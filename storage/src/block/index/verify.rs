@@ -15,9 +15,11 @@ const STEP_GROUPS: usize = 32;
 
 impl Index {
     /// Reads every series and postings list, and compares their numbers with the meta's.
-    pub(crate) async fn verify(&self, stats: &BlockStats) -> Result<(), StorageError> {
+    /// Returns the first and the last time of the chunks.
+    pub(crate) async fn verify(&self, stats: &BlockStats) -> Result<[i64; 2], StorageError> {
         let ids = self.all_series().await?;
         let mut chunks = 0u64;
+        let mut times = [i64::MAX, i64::MIN];
         let mut series = Vec::new();
         for some in ids.chunks(STEP_SERIES) {
             self.series_into(some, |_| false, &mut series).await?;
@@ -31,6 +33,9 @@ impl Index {
                 }
                 before = &entry.labels;
                 chunks += entry.chunks.len() as u64;
+                for chunk in &entry.chunks {
+                    times = [times[0].min(chunk.min_ms), times[1].max(chunk.max_ms)];
+                }
             }
             give_way().await;
         }
@@ -51,7 +56,7 @@ impl Index {
             }
             give_way().await;
         }
-        Ok(())
+        Ok(times)
     }
 
     /// Reads the label indices and their offset table, which only older readers use. The indices

@@ -108,6 +108,43 @@ async fn the_partitions_of_cortex_are_all_imported_with_their_other_labels() {
 }
 
 #[tokio::test]
+async fn parts_of_a_day_with_the_same_sources_do_not_stand_for_each_other() {
+    let world = World::new().await;
+    for (number, time_ms) in [(10, 1), (11, 2)] {
+        let path = block(&world.tenant(), number, &[time_ms], &[]).join(META_FILE);
+        let mut meta = BlockMeta::parse("", &fs::read(&path).unwrap()).unwrap();
+        meta.compaction.sources = vec![ulid(7).to_string()];
+        fs::write(path, meta.to_json()).unwrap();
+        assert_eq!(world.import_folder(Writer::Mimir).await.pop().unwrap(), "imported");
+    }
+    assert_eq!(world.import_folder(Writer::Mimir).await, ["present", "present"]);
+}
+
+#[tokio::test]
+async fn blocks_that_only_other_systems_would_read_are_repaired() {
+    let world = World::new().await;
+    let path = block_of(&world.tenant(), 1, &[1], &[], ("a", "cafe")).join("index");
+    let mut index = fs::read(&path).unwrap();
+    let at = index.windows(4).position(|bytes| bytes == b"cafe").unwrap();
+    index[at + 3] = 0xe9;
+    let symbols = 9..9 + u32::from_be_bytes(*index[5..].first_chunk().unwrap()) as usize;
+    let checksum = crc32c::crc32c(&index[symbols.clone()]);
+    index[symbols.end..][..4].copy_from_slice(&checksum.to_be_bytes());
+    fs::write(path, index).unwrap();
+
+    let path = block(&world.tenant(), 2, &[2, 4], &[]).join(META_FILE);
+    let mut meta = BlockMeta::parse("", &fs::read(&path).unwrap()).unwrap();
+    meta.max_time = meta.min_time + 1;
+    fs::write(path, meta.to_json()).unwrap();
+
+    let told = world.import_folder(Writer::Mimir).await;
+    assert!(told[0].contains("is repaired") && told[2].contains("is repaired"), "{told:?}");
+    assert_eq!(world.import_folder(Writer::Mimir).await, ["present", "present"]);
+    let samples = world.samples().await;
+    assert!(samples.len() == 3 && samples.iter().any(|it| it.0.contains("xe9")), "{samples:?}");
+}
+
+#[tokio::test]
 async fn damaged_and_missing_blocks_are_named_and_marked_ones_are_skipped() {
     let world = World::new().await;
     let folder = world.tenant();

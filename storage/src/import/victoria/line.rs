@@ -3,57 +3,73 @@
 //! The lists are not left to serde_json, which rounds floats inexactly, and which refuses the `NaN`
 //! and `+Inf` of older releases.
 
-use std::collections::BTreeMap;
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
 
 use proto::{Labels, STALE_NAN_BITS, Sample};
 use serde::de::DeserializeOwned;
 
+use crate::import::repair::escaped;
+
 pub(super) const LINE_BYTES_MAX: usize = 128 << 20;
+
+/// VictoriaMetrics may round a value up by half this share of it.
+const ROUNDING: f64 = 2e-12;
+const NOT_UTF_8: &str = "bytes that are not UTF-8 are escaped";
+const RANGES: &str = "series with the label vmrange are imported, but histogram_quantile needs le";
+const ROUNDED: &str = "VictoriaMetrics has rounded counters with fractions. One that is idle where \
+    its imported samples end can seem to reset there, which makes its rates too high. Pass \
+    --round-counters-down from the first run on";
 
 /// Reads lines, and remembers what the operator should know of them.
 #[derive(Default)]
 pub(super) struct Parser {
     /// Those of the last line, in its order.
     pub samples: Vec<Sample>,
-    /// A series whose labels were not UTF-8.
-    escaped: Option<Labels>,
-    has_ranges: bool,
+    /// One of each kind, until the caller takes it.
+    pub warnings: Vec<String>,
+    kinds_warned: BTreeSet<&'static str>,
+    rounds_down: bool,
 }
 
 impl Parser {
+    pub(super) fn new(rounds_down: bool) -> Parser {
+        Parser { rounds_down, ..Parser::default() }
+    }
+
     /// The labels of a line that is not empty.
     pub(super) fn line(&mut self, line: &[u8]) -> Result<Option<Labels>, String> {
         self.samples.clear();
         if line.len() > LINE_BYTES_MAX {
             return Err("it is longer than 128 MiB: export with max_rows_per_line=100000".into());
         }
-        let labels = match str::from_utf8(line) {
-            Ok(text) => parse(text, &mut self.samples)?,
-            Err(_) => {
-                self.escaped = parse(&escaped(line), &mut self.samples)?;
-                self.escaped.clone()
+        // VictoriaMetrics accepts any bytes in labels.
+        let text = str::from_utf8(line).map_or_else(|_| escaped(line, r"\\x").into(), Cow::from);
+        let Some(labels) = parse(&text, &mut self.samples)? else { return Ok(None) };
+        if matches!(text, Cow::Owned(_)) {
+            self.warn(NOT_UTF_8, &labels);
+        }
+        if labels.get("vmrange").is_some() {
+            self.warn(RANGES, &labels);
+        }
+        if ["_total", "_sum"].iter().any(|end| labels.metric_name().ends_with(end)) {
+            let values = self.samples.iter_mut().map(|sample| &mut sample.value);
+            let mut fractions = values.filter(|value| value.fract() > 0.0);
+            if self.rounds_down {
+                // Whole numbers stay, and so must the order.
+                fractions.for_each(|value| *value = value.floor().max(*value * (1.0 - ROUNDING)));
+            } else if fractions.next().is_some() {
+                self.warn(ROUNDED, &labels);
             }
-        };
-        self.has_ranges |= labels.as_ref().is_some_and(|labels| labels.get("vmrange").is_some());
-        Ok(labels)
+        }
+        Ok(Some(labels))
     }
 
-    pub(super) fn warnings(&self) -> impl Iterator<Item = String> {
-        let ranges = "series with the label vmrange are imported, but histogram_quantile needs le";
-        let escaped = self.escaped.as_ref();
-        let escaped = escaped.map(|it| format!("bytes that are not UTF-8 are escaped, as in {it}"));
-        escaped.into_iter().chain(self.has_ranges.then(|| ranges.to_owned()))
+    fn warn(&mut self, kind: &'static str, example: &Labels) {
+        if self.kinds_warned.insert(kind) {
+            self.warnings.push(format!("{kind}; an example is {example}"));
+        }
     }
-}
-
-/// VictoriaMetrics accepts any bytes in labels. Each invalid one becomes text such as `\xe9`.
-fn escaped(line: &[u8]) -> String {
-    let mut text = String::new();
-    for chunk in line.utf8_chunks() {
-        text.push_str(chunk.valid());
-        text.extend(chunk.invalid().iter().map(|byte| format!("\\\\x{byte:02x}")));
-    }
-    text
 }
 
 fn parse(text: &str, samples: &mut Vec<Sample>) -> Result<Option<Labels>, String> {
@@ -158,7 +174,19 @@ mod tests {
         let mut parser = Parser::default();
         let line = b"{\"metric\":{\"p\":\"caf\xe9\"},\"values\":[1],\"timestamps\":[1]}";
         assert_eq!(parser.line(line).unwrap().unwrap().get("p"), Some(r"caf\xe9"));
-        assert_eq!(parser.warnings().count(), 1);
+        assert_eq!(parser.warnings.len(), 1);
+    }
+
+    #[test]
+    fn a_rounded_counter_gets_a_warning_or_stays_below_the_value_that_was_sent() {
+        let line = br#"{"metric":{"__name__":"a_sum"},"values":[995,995.19660821,null],
+            "timestamps":[1,2,3]}"#;
+        let [mut exact, mut lower] = [false, true].map(Parser::new);
+        assert_eq!(exact.line(line).unwrap(), lower.line(line).unwrap());
+        assert!(exact.warnings[0].contains("--round-counters-down") && lower.warnings.is_empty());
+        let values = Vec::from_iter(lower.samples.iter().map(|sample| sample.value));
+        assert_eq!([values[0].to_bits(), values[2].to_bits()], [995f64.to_bits(), STALE_NAN_BITS]);
+        assert!((995.196_608_2..995.196_608_209_864).contains(&values[1]), "{values:?}");
     }
 
     proptest! {

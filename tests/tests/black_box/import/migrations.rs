@@ -86,7 +86,8 @@ fn the_history_of_victoriametrics_is_imported_and_compared() {
     let folder = cluster.folder();
     let old = ports::free();
     let mut command = Command::new(program);
-    command.arg(format!("-httpListenAddr={old}")).arg("-search.maxSamplesPerQuery=900");
+    // Only one metric at a time stays below this limit.
+    command.arg(format!("-httpListenAddr={old}")).arg("-search.maxSamplesPerQuery=1440");
     command.arg(format!("-storageDataPath={}/old", folder.display()));
     let _server = Process::start("VictoriaMetrics", &mut command, &folder.join("old.log"));
     wait_for("VictoriaMetrics", LIMIT, || http::get(old, "/health"));
@@ -96,7 +97,7 @@ fn the_history_of_victoriametrics_is_imported_and_compared() {
     let stale = (start_ms + 100 * 120_000, f64::from_bits(proto::STALE_NAN_BITS));
     let series = [
         (write::labels(&[("__name__", "x"), ("i", "stays")]), Vec::from_iter(steps(1_440))),
-        (write::labels(&[("__name__", "x"), ("i", "ends")]), steps(100).chain([stale]).collect()),
+        (write::labels(&[("__name__", "w"), ("i", "ends")]), steps(100).chain([stale]).collect()),
         (write::labels(&[("i", "nameless")]), vec![(start_ms + DAY_MS - 1, f64::INFINITY)]),
     ];
     write::post_to("/api/v1/write", old, None, &write::body(&series), Framing::Length).unwrap();
@@ -116,7 +117,6 @@ fn the_history_of_victoriametrics_is_imported_and_compared() {
     let flags = ["--from=victoriametrics", "--tenant=a", "--start", &seconds(start_ms - DAY_MS)];
     let said = import(folder, Path::new(&url), &flags).unwrap();
     assert!(said.contains("imported 2 blocks with 1542 samples"), "{said}");
-    assert!(said.contains("reduce_mem_usage"), "{said}");
     let said = import(folder, Path::new(&url), &flags).unwrap();
     assert!(said.contains("imported 0 blocks") && said.contains("2 were there"), "{said}");
     import(folder, &folder.join("export.json"), &[flags[0], "--tenant=b"]).unwrap();
@@ -143,9 +143,9 @@ fn the_history_of_victoriametrics_is_imported_and_compared() {
         let output = node.ask(&[&arguments[..], &["--query", query]].concat());
         (output.status.code(), String::from_utf8_lossy(&output.stdout).into_owned())
     };
-    let (status, said) = compare(r#"count(x{i="ends"}) or vector(0)"#);
+    let (status, said) = compare(r#"count(w{i="ends"}) or vector(0)"#);
     assert!(status == Some(0) && said.contains("1 equal"), "{said}");
-    let (status, said) = compare(r#"increase(x{i="ends"}[5m])"#);
+    let (status, said) = compare(r#"increase(w{i="ends"}[5m])"#);
     assert!(status == Some(1) && said.contains("series differ"), "{said}");
     assert_eq!(compare("unknown").0, Some(1));
 }
@@ -173,5 +173,12 @@ fn the_clients_of_mimir_and_of_thanos_work_side_by_side() {
     assert_eq!(tenants(&[("X-Scope-OrgID", "a|b")]), json!([200, ["a", "b"]]));
     assert_eq!(tenants(&[mimir, thanos]), json!([400, []]));
     assert_eq!(http::get(at.http, "/ready").unwrap().status, 200);
-    assert_eq!(http::get(at.http, "/prometheus/api/v1/granary/status").unwrap().status, 404);
+    for path in ["granary/status", "status/top_queries", "status/%74op_queries"] {
+        let response = http::get(at.http, &format!("/prometheus/api/v1/{path}")).unwrap();
+        assert_eq!(response.status, 404, "{path}");
+    }
+    let path = "/api/v1/status/top_queries?tenant=b";
+    let request =
+        Request { method: "GET", path, headers: &[mimir], body: b"", framing: Framing::Length };
+    assert_eq!(http::send(at.http, &request).unwrap().status, 403);
 }
