@@ -210,7 +210,7 @@ fn tenant() -> Command {
             Arg::new("by-node")
                 .long("by-node")
                 .action(ArgAction::SetTrue)
-                .help("Print one row for each node, with the tenants and series that it owns"),
+                .help("Print one row for each node that has tenants, with the series it owns"),
         )
         .after_long_help(example("  granary tenant ls\n  granary tenant ls --by-node"));
     let route = asks_a_node(Command::new("route"))

@@ -92,7 +92,7 @@ pub(super) const QUERY: Section = Section {
             }),
             example: "2GiB",
             help: "Memory for all queries, including reads for other nodes.",
-            more: "A single query may use half of it.",
+            more: "A single query may use at most half of it.",
             hidden: false,
             set: |config, values| values.put(&mut config.query.bytes_max, size),
             get: |config| vec![size_text(config.query.bytes_max)],
