@@ -91,6 +91,9 @@ impl Reader<'_> {
         let mut stream = self.exporter.export(times.clone());
         let mut text = Vec::new();
         while let Some(next) = stream.next().await {
+            if journal::planted!("broken-export-is-whole") && next.is_err() {
+                break;
+            }
             let next = next.map_err(StorageError::Invalid)?;
             let mut bytes = &next[..];
             while !bytes.is_empty() {

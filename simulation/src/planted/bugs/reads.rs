@@ -1,8 +1,8 @@
-//! The planted bugs of reads that skip replicas.
+//! The planted bugs of reads: of replicas, and of other systems.
 
 use super::{Bug, bug};
 
-pub const BUGS: [Bug; 7] = [
+pub const BUGS: [Bug; 9] = [
     bug(
         "G94",
         "skip-too-many",
@@ -51,5 +51,19 @@ pub const BUGS: [Bug; 7] = [
         "a backfill evaluates a rule before the node has listed the results that it reads",
         &["I37"],
         "a chained rule lacks results after a backfill that succeeded",
+    ),
+    bug(
+        "G131",
+        "import-marked-blocks",
+        "an import from Mimir ignores deletion marks",
+        &["I41"],
+        "samples that were deleted in the old system come back",
+    ),
+    bug(
+        "G132",
+        "broken-export-is-whole",
+        "an export of VictoriaMetrics that breaks off counts as complete",
+        &["I37", "I41"],
+        "half of a day is imported, and the next run skips that day",
     ),
 ];

@@ -147,6 +147,9 @@ impl Folder {
         let marks = index.block_deletion_marks.iter().flatten().filter_map(Indexed::ulid);
         marks.for_each(|ulid| _ = expected.remove(&ulid));
         for ulid in &marked {
+            if journal::planted!("import-marked-blocks") {
+                continue;
+            }
             listed.marked.extend(blocks.remove(ulid).and_then(|mut it| it.remove(META_FILE)));
             expected.remove(ulid);
         }
