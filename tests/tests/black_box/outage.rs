@@ -95,6 +95,9 @@ fn nobody_notices_what_happens_to_the_bucket() {
     disk.fill();
     work_on(&cluster, "its disk is full", || ());
     disk.free();
+    // Its LevelDB repeats a write error until it is opened again.
+    s3.process.kill();
+    s3.restart();
     wait_uploaded(&cluster, "full");
 
     let history = workload.finish();
