@@ -56,16 +56,20 @@ const OTLP_KEY: &str = "set it, without otel_ in its name, in --receive.otlp-con
 const ALL_NAMESPACES: &str = "the tenant's limit applies to all namespaces, so raise it";
 const PER_DISTRIBUTOR: &str = "it is the sum over all nodes here. Cortex applies it to each \
     distributor by default: then multiply it by their number";
+const REPLICA_COUNTS: &str = "the replica label of an HA pair counts here, so leave room for it";
 /// Our keys that may refuse more than theirs.
-const STRICTER: [(&str, &str); 5] = [
+const STRICTER: [(&str, &str); 8] = [
     ("ingestion_rate", PER_DISTRIBUTOR),
     ("ingestion_burst_size", PER_DISTRIBUTOR),
     ("max_label_names_per_series", "it also applies to *_info series, which may have 80 in Mimir"),
+    ("max_label_names_per_series", REPLICA_COUNTS),
+    ("max_labels_size_bytes", REPLICA_COUNTS),
+    ("time_range_longer_than", "it also blocks instant queries with ranges such as [90d] here"),
     ("max_total_query_length", "it also counts ranges such as [90d] here, and limits label calls"),
     ("max_fetched_chunk_bytes_per_query", "it also limits the memory of a query here"),
 ];
 /// What replaces some of the other keys.
-const ADVICE: [(&str, &str); 20] = [
+const ADVICE: [(&str, &str); 21] = [
     ("ingestion_rate_strategy", "granary limits only the sum over all nodes"),
     ("max_label_names_per_info_series", "max_label_names_per_series applies to those series too"),
     ("label_value_length_over_limit_strategy", "granary refuses series with longer values"),
@@ -74,6 +78,7 @@ const ADVICE: [(&str, &str); 20] = [
     ("ruler_evaluation_delay_duration", "give the groups a query_offset"),
     ("ruler_query_offset", "give the groups a query_offset"),
     ("promote_otel_resource_attributes", OTLP_KEY),
+    ("promote_resource_attributes", "set it in --receive.otlp-config-file"),
     ("otel_keep_identifying_resource_attributes", OTLP_KEY),
     ("otel_convert_histograms_to_nhcb", OTLP_KEY),
     ("ingestion_burst_factor", "multiply it by the rate, and set ingestion_burst_size"),
@@ -118,7 +123,7 @@ pub(super) fn text_of(arguments: &ArgMatches) -> Result<String, CliError> {
 }
 
 fn stricter_in(limits: &str) -> impl Iterator<Item = String> {
-    let found = STRICTER.iter().filter(|(key, _)| limits.contains(&format!("  {key}: ")));
+    let found = STRICTER.iter().filter(|(key, _)| limits.contains(key));
     found.map(|(key, why)| format!("{key}: {why}"))
 }
 
@@ -206,6 +211,7 @@ fn entry_for(key: &str, value: &Value, has_tenant: bool, copies: u64) -> Result<
         return Err(advice.map_or("granary has no such setting", |(_, text)| text).to_owned());
     };
     let number = value.as_str().and_then(|text| text.replace('_', "").parse::<f64>().ok());
+    let is_huge = number.is_some_and(|number| number >= 1e15);
     let number = number.filter(|number| (0.0..1e15).contains(number)).map(|it| it.ceil() as u64);
     let value = match (key, number) {
         _ if value.is_null() => return Err("it has no value".to_owned()),
@@ -220,6 +226,7 @@ fn entry_for(key: &str, value: &Value, has_tenant: bool, copies: u64) -> Result<
             return Err("granary accepts at most 16384".to_owned());
         }
         _ if value.as_str().is_some_and(|text| text.eq_ignore_ascii_case(".inf")) => json!(0),
+        (SERIES | "max_global_series_per_metric", _) if is_huge => json!(0),
         (SERIES, Some(series)) => json!(series * copies),
         (SERIES, None) => return Err(format!("{value} is no number; the default applies")),
         (_, Some(number)) => json!(number),
@@ -306,6 +313,12 @@ mod tests {
         assert!(limits.contains(r#"blocked_queries: [{"pattern":"up"}]"#), "{limits}");
         assert!(left_out.len() == 1 && left_out[0].contains("a("), "{left_out:?}");
         assert!(String::from_iter(stricter_in(&limits)).contains("each distributor"));
+        let text = "limits: {max_label_names_per_series: 30, max_global_series_per_user: 9e18, \
+                    blocked_queries: [{pattern: up, time_range_longer_than: 7d}]}";
+        let (limits, _) = translate(text, 2).unwrap();
+        let stricter = String::from_iter(stricter_in(&limits));
+        assert!(stricter.contains("instant") && stricter.contains("replica"), "{stricter}");
+        assert!(limits.contains("head_series_limit: 0"), "{limits}");
     }
 
     #[test]

@@ -23,6 +23,10 @@ static VARIABLE: LazyLock<Regex> = LazyLock::new(|| {
         .expect("it is valid")
 });
 
+static STRING_OR_COMMENT: LazyLock<Regex> = LazyLock::new(|| {
+    Regex::new(r#"("(?:\\.|[^"])*"|'(?:\\.|[^'])*'|`[^`]*`)|#.*"#).expect("it is valid")
+});
+
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Query {
     /// Its file, and its rule, panel or line.
@@ -47,6 +51,8 @@ struct Variable {
     values: Vec<String>,
     /// Whether even a single value is escaped for a regular expression.
     is_pattern: bool,
+    /// Whether its value stands for "All". Grafana escapes that in no format.
+    is_all: bool,
 }
 
 impl Variable {
@@ -61,6 +67,7 @@ impl Variable {
             text
         });
         Some(match (format, &self.values[..]) {
+            ("" | ":regex", [value]) if self.is_all => value.clone(),
             (":csv" | ":raw", values) => values.join(","),
             (":pipe", values) => values.join("|"),
             ("", [value]) if !self.is_pattern => value.replace('\\', r"\\"),
@@ -114,18 +121,29 @@ impl Variables {
         // `label_replace` names the groups of its pattern in the same way.
         let is_group =
             |name: &str| name.parse::<u32>().is_ok() || text.contains(&format!("<{name}>"));
-        let code = text.lines().filter(|line| !line.trim_start().starts_with('#'));
-        let mut found = code.flat_map(|line| VARIABLE.captures_iter(line));
-        let left = found.find(|found| !is_group(name_in(found)));
+        let code = STRING_OR_COMMENT.replace_all(&text, "$1");
+        let left = VARIABLE.captures_iter(&code).find(|found| !is_group(name_in(found)));
         let lacks = left.map(|found| format!("a value or a format for {}: see --var", &found[0]));
         Query { place: place.to_owned(), text, lacks }
+    }
+
+    /// Those of each copy of a panel that Grafana repeats for the values of a variable.
+    fn repeats(&self, panel: &Value) -> Option<Vec<Variables>> {
+        let name = panel["repeat"].as_str()?;
+        let variable = self.named.get(name)?;
+        Some(Vec::from_iter(variable.values.iter().map(|value| {
+            let mut all = self.clone();
+            all.named.insert(name.into(), Variable { values: vec![value.clone()], ..*variable });
+            all
+        })))
     }
 
     /// With the values that a dashboard was saved with, where these have none.
     fn within(&self, dashboard: &Value) -> Option<Variables> {
         let has_panels = dashboard["__elements"].as_object().is_some_and(|it| !it.is_empty());
         let mut all = Variables { has_panels, ..self.clone() };
-        for variable in dashboard["templating"]["list"].as_array()? {
+        let list = dashboard["templating"]["list"].as_array().or(dashboard["variables"].as_array());
+        for variable in list?.iter().map(|it| it.get("spec").unwrap_or(it)) {
             let Some((name, saved)) = variable["name"].as_str().zip(saved(variable)) else {
                 continue;
             };
@@ -157,17 +175,19 @@ fn saved(variable: &Value) -> Option<Variable> {
             options.filter_map(|it| it["value"].as_str()).filter(|it| *it != "$__all").collect();
     }
     let text = match values[..] {
-        ["$__all"] | [] | [""] if is_pattern => all,
+        ["$__all"] | [] | [""] if is_pattern => {
+            return Some(Variable { values: vec![all.to_owned()], is_pattern, is_all: true });
+        }
         [] if variable["type"] == "constant" => variable["query"].as_str()?,
         [""] if variable["type"] == "textbox" => "",
         [] | [""] => return None,
         [value] if value.starts_with("$__auto") => "$__interval",
         ref values => {
             let values = values.iter().copied().map(str::to_owned).collect();
-            return Some(Variable { values, is_pattern });
+            return Some(Variable { values, is_pattern, is_all: false });
         }
     };
-    Some(Variable { values: vec![text.to_owned()], is_pattern: false })
+    Some(Variable { values: vec![text.to_owned()], ..Variable::default() })
 }
 
 /// At least one.
@@ -191,10 +211,7 @@ fn of_text(name: &str, text: &str, variables: &Variables) -> Result<Vec<Query>, 
         }
         Err(error) if name.ends_with(".json") => return Err(error.to_string()),
         // Not read as rules, which would refuse the whole file for one in MetricsQL.
-        _ if is_yaml => {
-            let documents = Value::from(rules::yaml::documents::<Value>(text)?);
-            collect(&documents, (name, ""), variables, &mut queries);
-        }
+        _ if is_yaml => collect(&yaml_of(text)?, (name, ""), variables, &mut queries),
         _ => {
             let lines = (1..).zip(text.lines().map(str::trim));
             let lines = lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
@@ -210,11 +227,15 @@ fn collect(value: &Value, place: (&str, &str), variables: &Variables, all: &mut 
         let items = value.as_array().into_iter().flatten();
         return items.for_each(|item| collect(item, place, variables, all));
     };
+    if value["kind"] == "ConfigMap" {
+        return collect_embedded(&value["data"], place.0, variables, all);
+    }
     let own = ["record", "alert", "title"].iter().find_map(|key| value[*key].as_str());
     let file = place.0;
     let title = own.unwrap_or(place.1);
     let within = variables.within(value);
     let variables = within.as_ref().unwrap_or(variables);
+    let repeats = variables.repeats(value);
     let expr = value["expr"].as_str().filter(|expr| !expr.trim().is_empty());
     let source = &value["datasource"];
     let kind = source["type"].as_str().or(source.as_str()).unwrap_or_default().to_lowercase();
@@ -222,9 +243,30 @@ fn collect(value: &Value, place: (&str, &str), variables: &Variables, all: &mut 
         let place = format!("{file}, {}", own.or(value["name"].as_str()).unwrap_or(title));
         all.push(Query { place, text, lacks: Some(lacks) });
     } else if kind != "loki" && kind != "victoriametrics-logs-datasource" {
-        all.extend(expr.map(|expr| variables.query(&format!("{file}, {title}"), expr)));
-        object.values().for_each(|inner| collect(inner, (file, title), variables, all));
+        for variables in repeats.as_deref().unwrap_or(std::slice::from_ref(variables)) {
+            all.extend(expr.map(|expr| variables.query(&format!("{file}, {title}"), expr)));
+            object.values().for_each(|inner| collect(inner, (file, title), variables, all));
+        }
     }
+}
+
+/// Adds the queries of the rule files and dashboards in a `ConfigMap`.
+fn collect_embedded(files: &Value, name: &str, variables: &Variables, all: &mut Vec<Query>) {
+    for (key, text) in files.as_object().into_iter().flatten() {
+        let Some(text) = text.as_str().filter(|text| text.contains("expr")) else { continue };
+        let place = format!("{name}, {key}");
+        match serde_json::from_str(text).or_else(|_| yaml_of(text)) {
+            Ok(value) => collect(&value, (&place, ""), variables, all),
+            Err(why) => {
+                let lacks = Some(format!("valid YAML or JSON: {why}"));
+                all.push(Query { place, text: key.clone(), lacks });
+            }
+        }
+    }
+}
+
+fn yaml_of(text: &str) -> Result<Value, String> {
+    rules::yaml::documents::<Value>(text).map(Value::from)
 }
 
 /// The name of a panel or group whose queries cannot be compared, and what they lack.
@@ -276,6 +318,28 @@ mod tests {
         assert_eq!(rules("params: {a: [b]},", "up"), ["r.yml, g: the group \"g\"!"]);
         assert_eq!(rules("source_tenants: [a, b],", "up"), ["r.yml, g: the group \"g\"!"]);
         assert_eq!(rules("", "%{given} %{JOB}"), ["r.yml, : mine %{JOB}!"]);
+    }
+
+    #[test]
+    fn the_files_in_a_config_map_are_read_or_named() {
+        let data = json!({"a": "groups: [{rules: [{record: r, expr: up}]}]", "b": "expr: ["});
+        let map = json!({"kind": "ConfigMap", "data": data});
+        assert_eq!(queries("m", &map.to_string()), ["m, a, r: up", "m, b: b!"]);
+    }
+
+    #[test]
+    fn all_is_never_escaped_and_a_repeated_panel_gets_each_value() {
+        let all = json!({"value": "$__all"});
+        let dashboard = json!({
+            "panels": [{"repeat": "r", "targets": [{"expr": "$a ${a:regex} ${b:regex} $r # $x"}]}],
+            "variables": [
+                {"spec": {"name": "a", "includeAll": true, "allValue": r"a\\.b", "current": all}},
+                {"spec": {"name": "b", "includeAll": true, "current": all}},
+                {"spec": {"name": "r", "multi": true, "current": {"value": ["1", "2"]}}},
+            ],
+        });
+        let wanted = [1, 2].map(|value| format!(r"d, : a\\.b a\\.b .* {value} # $x"));
+        assert_eq!(queries("d", &dashboard.to_string()), wanted);
     }
 
     #[test]
