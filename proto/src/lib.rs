@@ -27,7 +27,9 @@ pub use labels::{Labels, LabelsBuilder, LabelsError};
 pub use maps::{FixedMap, FixedSet, HashKey, KeyedMap};
 pub use matcher::{MatchOp, Matcher, MatcherError, Regexes};
 pub use record::{MetadataEntry, MetricType, SampleBatch};
-pub use sample::{STALE_NAN_BITS, Sample, Times, cmp_values, greater_value, is_stale, same_value};
+pub use sample::{
+    STALE_NAN_BITS, Sample, Times, cmp_values, greater_value, is_stale, leveled, same_value,
+};
 pub use tenant::{TenantName, TenantNameError};
 
 /// Generated messages and services of `proto/*.proto`.

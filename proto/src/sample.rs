@@ -63,6 +63,14 @@ pub fn cmp_values(a: f64, b: f64) -> Ordering {
     (!is_stale(a), a.to_bits()).cmp(&(!is_stale(b), b.to_bits()))
 }
 
+/// The next value of a counter, or the one `before` if it is lower only by rounding.
+///
+/// VictoriaMetrics keeps 12 digits, so an idle counter from there would seem to reset.
+#[inline]
+pub fn leveled(before: f64, value: f64) -> f64 {
+    if value < before && value >= before * (1.0 - 1e-11) { before } else { value }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -3,12 +3,12 @@
 //! A downsampled value stands for a window of time: 5 minutes or an hour. [`windows`] chooses
 //! between the copies of a window.
 
+mod counters;
 mod instants;
 mod windows;
 
 use std::sync::Arc;
 
-use proto::histogram::{CounterResetHint, FloatHistogram};
 use query::{Aggregate, Columns};
 use storage::ChunkView;
 use storage::chunk::{Aggregates, ChunkError, ENCODING_AGGREGATES};
@@ -21,7 +21,8 @@ use windows::{Chosen, Share, Windows};
 /// The warning for [`QuerySlot::note_conflict`].
 pub(super) const CONFLICT: &str = "counts, sums and averages may lack samples: a series has \
     overlapping copies that differ, and downsampled ones cannot be joined. Each window comes from \
-    the copy with the most samples. While raw samples are kept, max_source_resolution=0s is exact";
+    the copy with the most samples, so a rate can be inexact at a reset too. While raw samples are \
+    kept, max_source_resolution=0s is exact";
 
 /// What the samples are read for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,6 +53,8 @@ struct Source {
     /// For [`Aggregate::Counter`]: the counter at each value. It may start again, and `values` do
     /// not.
     counters: Vec<f64>,
+    /// For [`Aggregate::Counter`]: the index of each chunk's first value.
+    chunk_starts: Vec<usize>,
     /// Times, each with the number of raw samples that it stands for. Aggregates leave out stale
     /// markers and NaN, so these never count.
     counts: Vec<(i64, f64)>,
@@ -95,147 +98,44 @@ pub fn read_downsampled(
         let replica = with_raw.next().is_none().then_some(first);
         sources.push(Source { replica, ..Source::of_raw(raw, aggregate) });
     }
-    let Chosen { shares, has_conflict } =
+    let Chosen { shares, mut has_conflict } =
         Windows { sources: &sources, wanted: *wanted, reading, window_ms }.choose();
-    if has_conflict {
-        slot.note_conflict();
-    }
     if shows_instants {
         // A value is seen until the end of the next window.
         let times = TimeRange { start_ms: start_ms.saturating_sub(2 * window_ms), end_ms };
         instants::append(&sources, &shares, times, columns);
+    } else if aggregate == Aggregate::Counter {
+        has_conflict |= counters::append(&sources, shares, wanted.times, columns);
     } else {
-        append(&sources, shares, wanted, columns);
+        append(&sources, shares, wanted.times, columns);
+    }
+    if has_conflict {
+        slot.note_conflict();
     }
     Ok(())
 }
 
 /// Appends the values that stand for the wanted time.
-fn append(sources: &[Source], shares: Vec<Share>, wanted: &Wanted, columns: &mut Columns) {
-    let Wanted { times: TimeRange { start_ms, end_ms }, aggregate, .. } = *wanted;
-    let is_counter = aggregate == Aggregate::Counter;
-    let mut joint = Joint::default();
-    let mut total = HistogramTotal::default();
+fn append(sources: &[Source], shares: Vec<Share>, times: TimeRange, columns: &mut Columns) {
     for Share { source, values, .. } in shares {
-        let Source { resolution_ms, values: own, .. } = &sources[source];
-        for at in values.clone() {
-            let time_ms = own.timestamps[at];
-            if time_ms.saturating_add(*resolution_ms) < start_ms || time_ms > end_ms {
-                continue;
-            }
-            if let Some(histogram) = own.histograms.get(at).filter(|_| is_counter) {
-                // A reset splits a window. Its parts would seem to be a shorter interval.
-                let is_split = *resolution_ms > 0
-                    && at + 1 < values.end
-                    && own.timestamps[at + 1].div_euclid(*resolution_ms)
-                        == time_ms.div_euclid(*resolution_ms)
-                    && total.last.is_some();
-                let histogram = total.next(histogram);
-                if !is_split {
-                    columns.append(own, at..at + 1);
-                    columns.histograms.set(columns.len() - 1, histogram);
-                }
-                continue;
-            }
-            columns.append(own, at..at + 1);
-            if is_counter {
-                joint.add(sources, source, at, columns);
-            }
+        for at in values.filter(|at| sources[source].stands_in(*at, times)) {
+            columns.append(&sources[source].values, at..at + 1);
         }
     }
-}
-
-/// Joins counters of different sources, whose sums of increases begin at different values.
-#[derive(Default)]
-struct Joint {
-    /// Source and index of the last value, and the value in the answer.
-    last: Option<(usize, usize, f64)>,
-    /// What the answer has more than the source.
-    more: f64,
-}
-
-impl Joint {
-    /// Corrects the float that was just appended.
-    fn add(&mut self, sources: &[Source], source: usize, at: usize, columns: &mut Columns) {
-        let Some(value) = columns.values.last_mut() else { return };
-        let own = &sources[source];
-        let counter = own.counters[at];
-        let mut is_reset = false;
-        if let Some((other, before, total)) = self.last {
-            if other == source {
-                is_reset = before + 1 == at && counter < own.counters[before];
-            } else {
-                let increase = sources[other].increase_to(before, own, at);
-                self.more = total + increase - *value;
-                is_reset = increase == counter;
-            }
-            is_reset &= own.resolution_ms == 0 && counter < total;
-        }
-        if is_reset {
-            // Raw samples keep their resets: `resets` counts them, and `rate` does not extrapolate
-            // a counter to below zero.
-            self.more = counter - *value;
-            *value = counter;
-        } else {
-            *value += self.more;
-        }
-        self.last = Some((source, at, *value));
-    }
-}
-
-/// Makes a counter of histograms go on over its resets, as one of floats does.
-#[derive(Default)]
-struct HistogramTotal {
-    /// The last histogram, and the total up to it.
-    last: Option<(Arc<FloatHistogram>, Arc<FloatHistogram>)>,
-    /// The total before the last reset.
-    before: Option<Arc<FloatHistogram>>,
-}
-
-impl HistogramTotal {
-    fn next(&mut self, histogram: &Arc<FloatHistogram>) -> Arc<FloatHistogram> {
-        if histogram.counter_reset_hint == CounterResetHint::Gauge {
-            self.before = None;
-        } else if let Some((last, total)) = self.last.take()
-            && histogram.is_reset_after(&last)
-        {
-            self.before = Some(total);
-        }
-        // Custom and exponential buckets cannot be added. Such a change stays a reset.
-        let sum = self.before.as_deref().cloned().and_then(|mut sum| {
-            sum.add(histogram).ok()?;
-            Some(Arc::new(FloatHistogram { counter_reset_hint: CounterResetHint::Unknown, ..sum }))
-        });
-        let total = sum.unwrap_or_else(|| Arc::clone(histogram));
-        self.last = Some((Arc::clone(histogram), Arc::clone(&total)));
-        total
-    }
-}
-
-/// The increase of a counter, which starts again at 0 if it fell.
-fn increase(from: f64, to: f64) -> f64 {
-    if to >= from { to - from } else { to }
 }
 
 impl Source {
-    /// The increase from a value of this source to one of another. Inside a chunk counters go on
-    /// over restarts, so only one source with values on both sides tells the increase. The last
-    /// values of a window stand for the same moment, whatever their times.
-    fn increase_to(&self, from: usize, other: &Source, to: usize) -> f64 {
-        let window_ms = self.resolution_ms.max(other.resolution_ms).max(1);
-        let since_ms = self.values.timestamps[from];
-        if let Some(before) = other.last_of_window(since_ms, window_ms) {
-            return other.values.values[to] - other.values.values[before];
-        }
-        let to_ms = other.values.timestamps[to];
-        let ends =
-            self.last_of_window(to_ms, window_ms).zip(other.last_of_window(to_ms, window_ms));
-        if let Some((own_end, other_end)) = ends {
-            let until_end = self.values.values[own_end] - self.values.values[from];
-            let behind = other.values.values[other_end] - other.values.values[to];
-            return (until_end - behind).max(0.0);
-        }
-        increase(self.counters[from], other.counters[to])
+    fn stands_in(&self, at: usize, times: TimeRange) -> bool {
+        let time_ms = self.values.timestamps[at];
+        time_ms.saturating_add(self.resolution_ms) >= times.start_ms && time_ms <= times.end_ms
+    }
+
+    /// The number of raw samples in a window.
+    fn count_in(&self, window: i64, window_ms: i64) -> u64 {
+        let first = self.counts.partition_point(|it| it.0.div_euclid(window_ms) < window);
+        let within = self.counts[first..].iter();
+        let within = within.take_while(|it| it.0.div_euclid(window_ms) == window);
+        within.map(|it| it.1).sum::<f64>() as u64
     }
 
     /// The earliest time that a raw sample of a value may have.
@@ -359,36 +259,6 @@ impl Source {
             self.values.mark_downsampled(count, self.resolution_ms);
         }
         Ok(())
-    }
-
-    /// Adds up the increases of a counter.
-    ///
-    /// In a downsampled chunk it never falls, but it begins again with each chunk. So the chunk has
-    /// the counter's last raw value, too, with the time of the last window: the next chunk begins
-    /// with a raw value, and tells by it whether the counter started again in between.
-    fn add_counter(&mut self, samples: &Columns) {
-        for (at, time_ms) in samples.timestamps.iter().enumerate() {
-            let value = samples.values[at];
-            let histogram = samples.histograms.get(at);
-            if value.is_nan() {
-                continue;
-            }
-            if !self.is_next(*time_ms) {
-                if self.values.timestamps.last() == Some(time_ms) && histogram.is_none() {
-                    self.counters.pop();
-                    self.counters.push(value);
-                }
-                continue;
-            }
-            let last = self.values.values.last().zip(self.counters.last());
-            let total = last.map_or(value, |(total, counter)| total + increase(*counter, value));
-            match histogram {
-                Some(histogram) => self.values.push_histogram(*time_ms, Arc::clone(histogram)),
-                None => self.values.push(*time_ms, total),
-            }
-            self.values.mark_downsampled(1.0, self.resolution_ms);
-            self.counters.push(value);
-        }
     }
 }
 

@@ -14,7 +14,7 @@ use storage::{ChunkView, PackedSeries};
 
 use self::placing::{ITEM_SERIES, Placed, Placing, export, hash_of};
 use super::downsampled::{Downsampled, Reading};
-use super::samples::{Replica, Wanted, read_copies, read_replicas};
+use super::samples::{Replica, Wanted, read_replicas, read_wanted};
 pub use super::shown::LabelRules;
 use super::{QuerySlot, ReadError};
 
@@ -100,12 +100,12 @@ impl Merged {
         columns: &mut Columns,
     ) -> Result<(), ReadError> {
         let series = &self.series[index];
-        if series.further.is_empty() && self.group(series.first).resolution_ms() == 0 {
-            return read_copies(self.chunks(series.first), wanted.times, &self.slot, columns);
-        }
         let mut wanted = *wanted;
         if wanted.aggregate == Aggregate::Counter && self.is_delta(index) {
             wanted.aggregate = Aggregate::Sum;
+        }
+        if series.further.is_empty() && self.group(series.first).resolution_ms() == 0 {
+            return read_wanted(self.chunks(series.first), &wanted, &self.slot, columns);
         }
         read_replicas(&self.replicas(index), &wanted, reading, &self.slot, columns)
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use journal::planted;
 use proto::histogram::CounterResetHint as Hint;
-use proto::{STALE_NAN_BITS, cmp_values, greater_value};
+use proto::{STALE_NAN_BITS, cmp_values, greater_value, leveled};
 use query::{Aggregate, Columns};
 use storage::ChunkView;
 use storage::chunk::{
@@ -58,6 +58,33 @@ pub fn read_copies<'c>(
         merge_mixed_tail(columns, base);
     }
     Ok(())
+}
+
+/// [`read_copies`] for a query. A counter does not fall by rounding; see [`leveled`].
+pub(super) fn read_wanted<'c>(
+    chunks: impl Iterator<Item = ChunkView<'c>>,
+    wanted: &Wanted,
+    slot: &QuerySlot,
+    columns: &mut Columns,
+) -> Result<(), ReadError> {
+    let base = columns.len();
+    read_copies(chunks, wanted.times, slot, columns)?;
+    if wanted.aggregate == Aggregate::Counter {
+        level(&mut columns.values[base..]);
+    }
+    Ok(())
+}
+
+fn level(counter: &mut [f64]) {
+    // Without an early end the loop is vectorised.
+    if counter.array_windows().fold(true, |all, [a, b]| all & (a <= b)) {
+        return;
+    }
+    let mut before = 0.0;
+    for value in counter.iter_mut().filter(|value| !value.is_nan()) {
+        *value = leveled(before, *value);
+        before = *value;
+    }
 }
 
 fn is_ascending(times: &[i64]) -> bool {
@@ -208,7 +235,7 @@ fn read_replica(
         }
     }
     if replica.downsampled.is_empty() {
-        return read_copies(replica.raw.iter().copied(), wanted.times, slot, columns);
+        return read_wanted(replica.raw.iter().copied(), wanted, slot, columns);
     }
     read_downsampled(std::slice::from_ref(replica), wanted, Reading::Range, slot, columns)
 }
@@ -380,6 +407,20 @@ mod tests {
         assert_eq!(hints(&[rising, &[(2, 9.0)]], 0), [false, false, false, true]);
         assert_eq!(hints(&[rising, &[(3, 9.0)]], 0), [false, false, false]);
         assert_eq!(hints(&[&[(0, 9.0), (2, 9.0)], rising], 2), [true, false, true]);
+    }
+
+    #[test]
+    fn a_counter_keeps_its_resets_but_does_not_fall_by_rounding() {
+        let stale = f64::from_bits(STALE_NAN_BITS);
+        for (mut values, wanted) in [
+            ([100.0, 99.999_999_999_998_6, 100.0], [100.0; 3]),
+            ([995.196_608_21, stale, 995.196_608_209_864], [995.196_608_21, stale, 995.196_608_21]),
+            ([1e10, 1e10 - 1.0, 0.0], [1e10, 1e10 - 1.0, 0.0]),
+            ([f64::INFINITY, -1.0, -2.0], [f64::INFINITY, -1.0, -2.0]),
+        ] {
+            level(&mut values);
+            assert_eq!(values.map(f64::to_bits), wanted.map(f64::to_bits));
+        }
     }
 
     #[test]

@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use proto::histogram::{CounterResetHint, FloatHistogram};
+use proto::leveled;
 
 use crate::StorageError;
 use crate::chunk::{
@@ -126,10 +127,11 @@ impl Output {
     }
 
     fn push_float(&mut self, value: f64, begins_window: bool) {
+        let last = self.floats.last().map_or(value, |window| leveled(window.last, value));
         let counter = self.floats.last().map_or(value, |window| {
-            window.counter + if value < window.last { value } else { value - window.last }
+            window.counter + if last < window.last { last } else { last - window.last }
         });
-        let alone = FloatWindow { sum: value, min: value, max: value, counter, last: value };
+        let alone = FloatWindow { sum: value, min: value, max: value, counter, last };
         match self.floats.last_mut() {
             Some(window) if !begins_window => {
                 let FloatWindow { sum, min, max, .. } = *window;

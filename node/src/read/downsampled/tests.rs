@@ -5,6 +5,7 @@ mod copies;
 use proto::varint::put_uvarint;
 use storage::Chunk;
 
+use super::counters::increase;
 use super::*;
 
 const FIVE_MINUTES_MS: i64 = 300_000;
@@ -191,6 +192,18 @@ fn copies_with_different_samples_do_not_add_to_a_counter() {
 }
 
 #[test]
+fn a_counter_has_one_value_at_the_end_of_each_window_wherever_its_chunks_end() {
+    let raw = raw(0, 6 * HOUR_MS);
+    for resolution_ms in [FIVE_MINUTES_MS, HOUR_MS] {
+        let chunks = [&raw[..480], &raw[480..723], &raw[730..]];
+        let chunks = chunks.map(|part| downsampled(part, resolution_ms)).to_vec();
+        let found = read(&[(resolution_ms, chunks)], Aggregate::Counter, resolution_ms, 0);
+        let ends = (resolution_ms - 1..6 * HOUR_MS).step_by(resolution_ms as usize);
+        assert_eq!(found.timestamps, Vec::from_iter([0].into_iter().chain(ends)));
+    }
+}
+
+#[test]
 fn each_window_comes_from_the_best_resolution_that_is_there() {
     let raw = raw(0, 8 * HOUR_MS);
     let middle = raw.partition_point(|sample| sample.0 < 4 * HOUR_MS);
@@ -259,6 +272,26 @@ fn damaged_chunks_are_an_error() {
 }
 
 proptest::proptest! {
+    /// As when an import fills an outage, or ends where the writes begin.
+    #[test]
+    fn a_copy_that_fills_a_gap_adds_its_whole_increase(
+        resolution_ms in proptest::sample::select(vec![FIVE_MINUTES_MS, HOUR_MS]),
+        (start, length) in (1_000..1_240_usize, 500..900_usize),
+        overlap in proptest::sample::select(vec![0, 3, 100, 700]),
+    ) {
+        // It rises unevenly, and is reset before the gap and in it.
+        let raw = Samples::from_iter((0..3_000_usize).map(|at| {
+            let reset = [start + 250, 200, 0].into_iter().find(|reset| *reset <= at).unwrap();
+            (at as i64 * 15_000, (at - reset).pow(2) as f64)
+        }));
+        let [before, filling, after] =
+            [&raw[..start], &raw[start - overlap..start + length + overlap], &raw[start + length..]]
+                .map(|part| downsampled(part, resolution_ms));
+        let copies = [(resolution_ms, vec![before, after]), (resolution_ms, vec![filling])];
+        let found = samples_of(&read(&copies, Aggregate::Counter, resolution_ms, 0));
+        proptest::prop_assert_eq!(increases(&found), increases(&raw));
+    }
+
     /// The counter rises by 1 a second, and the first server is down for a while.
     #[test]
     fn a_downsampled_pair_has_a_value_in_each_window_and_the_increase_of_its_raw_samples(

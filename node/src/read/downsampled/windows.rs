@@ -81,35 +81,29 @@ impl Windows<'_> {
     fn steady<'s>(&self, shares: &'s [Share], totals: &[u64]) -> &'s Share {
         let best = &shares[0];
         let Source { resolution_ms, replica, .. } = self.sources[best.source];
-        let others = shares[1..].iter().filter(|share| {
+        let alike = shares.iter().filter(|share| {
             let source = &self.sources[share.source];
-            let has = |window: i64| {
-                source
-                    .last_of_window(window.saturating_mul(self.window_ms), self.window_ms)
-                    .is_some()
-            };
-            let is_dense =
-                2 * share.count >= best.count && has(share.window - 1) && has(share.window + 1);
             (source.resolution_ms, source.replica) == (resolution_ms, replica)
-                && (share.count == best.count || is_dense)
         });
-        let rank = |share: &&Share| (Reverse(totals[share.source]), share.source);
-        others.chain([best]).min_by_key(rank).unwrap_or(best)
+        let steadiest = alike.min_by_key(|share| {
+            let spans = self.sources[share.source].spans_window(&share.values, self.window_ms);
+            let is_dense = share.count == best.count || spans && 2 * share.count >= best.count;
+            (!spans, !is_dense, Reverse(totals[share.source]), share.source)
+        });
+        steadiest.unwrap_or(best)
     }
 
     /// Cuts the values of all sources into windows.
     fn shares(&self) -> Vec<Share> {
         let mut shares = Vec::new();
-        for (source, Source { values, counts, .. }) in self.sources.iter().enumerate() {
+        for (source, Source { values, .. }) in self.sources.iter().enumerate() {
             let mut end = 0;
             for times in values.timestamps.chunk_by(|a, b| self.window_of(*a) == self.window_of(*b))
             {
                 let start = end;
                 end += times.len();
                 let window = self.window_of(times[0]);
-                let later = &counts[counts.partition_point(|c| self.window_of(c.0) < window)..];
-                let within = later.iter().take_while(|c| self.window_of(c.0) == window);
-                let count = within.map(|c| c.1).sum::<f64>() as u64;
+                let count = self.sources[source].count_in(window, self.window_ms);
                 shares.push(Share { window, source, values: start..end, count });
             }
         }

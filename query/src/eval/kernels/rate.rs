@@ -69,6 +69,7 @@ impl Resets {
 #[derive(Default)]
 pub(super) struct Layout {
     timestamps: Vec<i64>,
+    resolutions_ms: Vec<i64>,
     windows: Vec<Placed>,
     known: KnownFactors,
 }
@@ -78,7 +79,7 @@ pub(super) struct Layout {
 #[derive(Default)]
 struct KnownFactors([(Shape, (f64, f64)); 32]);
 
-/// All that [`Extent::factor`] depends on, if nothing is known of the counter's start.
+/// All that [`Extent::factor`] depends on for raw samples, if the counter's start is unknown.
 type Shape = (usize, i64, i64, i64);
 
 impl KnownFactors {
@@ -107,13 +108,14 @@ struct Placed {
 }
 
 impl Layout {
-    fn fit(&mut self, call: &Call, timestamps: &[i64]) {
-        if self.timestamps == timestamps {
+    fn fit(&mut self, call: &Call, columns: &Columns) {
+        if self.timestamps == columns.timestamps && self.resolutions_ms == columns.resolutions_ms {
             return;
         }
-        timestamps.clone_into(&mut self.timestamps);
+        self.timestamps.clone_from(&columns.timestamps);
+        self.resolutions_ms.clone_from(&columns.resolutions_ms);
         self.windows.clear();
-        place(call, timestamps, &mut self.known, |placed| self.windows.push(placed));
+        place(call, columns, &mut self.known, |placed| self.windows.push(placed));
     }
 
     /// Extrapolates the `increase` from the first to the last sample of each window.
@@ -126,12 +128,12 @@ impl Layout {
         out: &mut [f64],
     ) {
         if call.windows.count > LAYOUT_WINDOWS_MAX {
-            return place(call, &columns.timestamps, &mut self.known, |placed| {
+            return place(call, columns, &mut self.known, |placed| {
                 let increase = increase(placed.first, placed.last);
                 out[placed.step] = placed.extrapolated(call, columns, increase);
             });
         }
-        self.fit(call, &columns.timestamps);
+        self.fit(call, columns);
         for placed in &self.windows {
             let increase = increase(placed.first, placed.last);
             out[placed.step] = placed.extrapolated(call, columns, increase);
@@ -156,7 +158,7 @@ impl Placed {
         if call.function == Window::Delta || first < 0.0 {
             return increase * self.factor;
         }
-        let extent = extent(call, &columns.timestamps, self.step, self.first, self.last);
+        let extent = extent(call, columns, self.step, self.first, self.last);
         let counter = Some(CounterIncrease { first, increase });
         increase * factor(call, &Extent { counter, ..extent })
     }
@@ -164,14 +166,17 @@ impl Placed {
 
 /// Calls `take` with each window that has at least two samples.
 #[inline]
-fn place(call: &Call, timestamps: &[i64], known: &mut KnownFactors, mut take: impl FnMut(Placed)) {
-    call.windows.sweep(timestamps, |step, range| {
+fn place(call: &Call, columns: &Columns, known: &mut KnownFactors, mut take: impl FnMut(Placed)) {
+    call.windows.sweep(&columns.timestamps, |step, range| {
         if range.len() < 2 {
             return;
         }
         let first = range.start;
         let last = range.end - 1;
-        let (factor, zero_far) = known.of(call, &extent(call, timestamps, step, first, last));
+        let extent = extent(call, columns, step, first, last);
+        let is_raw = extent.spans_ms == [0, 0];
+        let (factor, zero_far) =
+            if is_raw { known.of(call, &extent) } else { factors(call, &extent) };
         take(Placed { step, first, last, factor, zero_far });
     });
 }
@@ -183,12 +188,13 @@ fn factors(call: &Call, extent: &Extent) -> (f64, f64) {
 }
 
 #[inline(always)]
-fn extent(call: &Call, timestamps: &[i64], step: usize, first: usize, last: usize) -> Extent {
+fn extent(call: &Call, columns: &Columns, step: usize, first: usize, last: usize) -> Extent {
     Extent {
         start_ms: call.windows.start(step),
         end_ms: call.windows.end(step),
-        first_ms: timestamps[first],
-        last_ms: timestamps[last],
+        first_ms: columns.timestamps[first],
+        last_ms: columns.timestamps[last],
+        spans_ms: Extent::spans_ms(columns, [first, last]),
         samples: last - first + 1,
         started_ms: None,
         counter: None,
@@ -210,6 +216,8 @@ pub(in crate::eval) struct Extent {
     pub first_ms: i64,
     /// Time of the last sample.
     pub last_ms: i64,
+    /// The time that the first and the last value stand for; 0 for a raw sample.
+    pub spans_ms: [i64; 2],
     pub samples: usize,
     /// When the counter started, if that is known and within the window.
     pub started_ms: Option<i64>,
@@ -230,6 +238,16 @@ struct ToEnds {
 }
 
 impl Extent {
+    /// A downsampled value inside of its window is the first or the last sample of a series.
+    #[inline(always)]
+    pub(in crate::eval) fn spans_ms(columns: &Columns, ends: [usize; 2]) -> [i64; 2] {
+        ends.map(|at| {
+            let span_ms = columns.resolution_ms(at);
+            let is_whole = span_ms > 0 && columns.timestamps[at].rem_euclid(span_ms) == span_ms - 1;
+            if is_whole { span_ms } else { 0 }
+        })
+    }
+
     #[inline(always)]
     fn shape(&self) -> Shape {
         (
@@ -248,9 +266,11 @@ impl Extent {
     fn to_ends(&self) -> ToEnds {
         let average =
             if self.samples > 1 { self.sampled() / (self.samples - 1) as f64 } else { 0.0 };
+        // Raw samples beside downsampled ones shorten the average.
+        let [before, after] = self.spans_ms.map(|span_ms| average.max(seconds(span_ms)));
         ToEnds {
-            start: extrapolated_by(self.first_ms.saturating_sub(self.start_ms), average),
-            end: extrapolated_by(self.end_ms.saturating_sub(self.last_ms), average),
+            start: extrapolated_by(self.first_ms.saturating_sub(self.start_ms), before),
+            end: extrapolated_by(self.end_ms.saturating_sub(self.last_ms), after),
         }
     }
 
@@ -321,4 +341,30 @@ pub(super) fn transitions(
 /// Whether a value differs from the one before. NaN equals NaN.
 pub(in crate::eval) fn is_change(before: f64, value: f64) -> bool {
     value != before && !(value.is_nan() && before.is_nan())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_downsampled_value_before_raw_samples_is_extrapolated_over_its_window() {
+        for (first_ms, wanted) in [(299_999, 900.0), (200_000, 735.0)] {
+            let mut columns = Columns::default();
+            columns.push(first_ms, 1.0);
+            columns.mark_downsampled(5.0, 300_000);
+            (6..=15).for_each(|minute| columns.push(minute * 60_000, 1.0));
+            let extent = Extent {
+                start_ms: 0,
+                end_ms: 900_000,
+                first_ms,
+                last_ms: 900_000,
+                spans_ms: Extent::spans_ms(&columns, [0, 10]),
+                samples: 11,
+                started_ms: None,
+                counter: None,
+            };
+            assert!((extent.factor() * extent.sampled() - wanted).abs() < 1e-6, "{first_ms}");
+        }
+    }
 }

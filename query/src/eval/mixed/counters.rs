@@ -59,6 +59,7 @@ pub(super) fn extrapolated(
         end_ms: call.windows.end(step),
         first_ms: samples.time(0),
         last_ms: samples.time(last),
+        spans_ms: Extent::spans_ms(samples.columns, [samples.range.start, samples.range.end - 1]),
         samples: samples.len(),
         started_ms: started,
         counter: if is_counter { counter_increase(&value, samples) } else { None },

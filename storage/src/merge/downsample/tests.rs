@@ -66,6 +66,15 @@ fn assert_windows(chunk: &Chunk, raw: &mut &[(i64, Value)], resolution_ms: i64) 
 }
 
 #[test]
+fn a_drop_by_rounding_is_no_reset() {
+    let values = [100.0, 99.999_999_999_998_6, 100.0, 99.999_999_999_998_6, 5.0];
+    let raw = Vec::from_iter((0..).zip(values.map(Value::Float)));
+    let chunks = downsample(&encoded(&raw), 300_000).unwrap();
+    let counter = numbers(Aggregates::of(chunks[0].view()).unwrap().counter);
+    assert_eq!(counter, [(0, 100.0), (4, 105.0), (4, 5.0)]);
+}
+
+#[test]
 fn aggregates_and_the_increase_are_those_of_the_raw_samples() {
     for seed in 0..120 {
         let resolution_ms = if seed % 3 == 0 { 3_600_000 } else { 300_000 };

@@ -116,3 +116,17 @@ fn an_instant_sees_a_series_from_its_first_sample_to_its_last() {
         }
     }
 }
+
+#[test]
+fn a_reset_warns_only_where_no_copy_is_complete() {
+    let counter = |minutes: std::ops::Range<i64>| {
+        Samples::from_iter(minutes.map(|minute| (minute * MINUTE_MS, (minute % 150) as f64)))
+    };
+    let with_gap = hourly(&[&counter(0..130), &counter(155..290)]);
+    let times = TimeRange { start_ms: 0, end_ms: 5 * HOUR_MS };
+    let wanted = Wanted { times, aggregate: Aggregate::Counter, resolution_max_ms: HOUR_MS };
+    for (minutes, warns) in [(135..145, true), (0..290, false), (0..100, false)] {
+        let copies = [with_gap.clone(), hourly(&[&counter(minutes.clone())])];
+        assert_eq!(read_servers(&[&copies], wanted, Reading::Range).1, warns, "{minutes:?}");
+    }
+}

@@ -1,0 +1,288 @@
+//! Makes one counter of chunks and copies that each count from their own start.
+//!
+//! `rate` extrapolates by the mean distance of the values. So while a series goes on, each window
+//! has one value, at its end, wherever its chunks begin and end.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use proto::histogram::{CounterResetHint, FloatHistogram};
+use proto::leveled;
+use query::Columns;
+
+use super::Source;
+use super::windows::Share;
+use crate::read::sources::TimeRange;
+
+/// A copy has all of a window if it ends at most so many scrape intervals early.
+const EARLY_INTERVALS_MAX: f64 = 1.5;
+/// A shorter time between two chunks is no gap.
+const GAP_MS_MIN: i64 = 300_000;
+
+/// Appends the values that stand for these times. Returns whether a reset may have cost some
+/// of the increase that the raw samples of all copies show.
+pub(super) fn append(
+    sources: &[Source],
+    shares: Vec<Share>,
+    times: TimeRange,
+    columns: &mut Columns,
+) -> bool {
+    let mut joint = Joint::default();
+    let mut total = HistogramTotal::default();
+    let mut last_ms = None;
+    for Share { source, values, .. } in shares {
+        let own = &sources[source];
+        for at in values {
+            let before_ms = last_ms.replace(own.values.timestamps[at]);
+            if !own.stands_in(at, times) {
+                continue;
+            }
+            let shown_ms = own.shown_ms(at, before_ms).filter(|it| *it <= times.end_ms);
+            if let Some(histogram) = own.values.histograms.get(at) {
+                let histogram = total.next(histogram);
+                let Some(time_ms) = shown_ms else { continue };
+                columns.push_histogram(time_ms, histogram);
+            } else {
+                let value = joint.next(sources, source, at);
+                let Some(time_ms) = shown_ms else { continue };
+                columns.push(time_ms, value);
+            }
+            columns.mark_downsampled(1.0, own.resolution_ms);
+        }
+    }
+    joint.is_inexact
+}
+
+/// Joins counters of different sources, whose sums of increases begin at different values.
+#[derive(Default)]
+struct Joint {
+    /// Source and index of the last value, and the value in the result.
+    last: Option<(usize, usize, f64)>,
+    /// What the result has more than the source.
+    more: f64,
+    is_inexact: bool,
+}
+
+impl Joint {
+    /// The value in the result for a float of a source.
+    fn next(&mut self, sources: &[Source], source: usize, at: usize) -> f64 {
+        let own = &sources[source];
+        let counter = own.counters[at];
+        let mut value = own.values.values[at];
+        if let Some((other, before, total)) = self.last {
+            let mut is_reset =
+                other == source && before + 1 == at && counter < own.counters[before];
+            if other == source {
+                self.is_inexact |= sources.len() > 1 && own.is_reset_in_gap([before, at], sources);
+            } else {
+                let increase = self.increase(sources, [other, source], [before, at]);
+                self.more = total + increase - value;
+                is_reset = increase == counter;
+            }
+            if is_reset && own.resolution_ms == 0 && counter < total {
+                // Raw samples keep their resets: `resets` counts them, and `rate` does not
+                // extrapolate a counter to below zero.
+                self.more = counter - value;
+                value = counter;
+            } else {
+                value += self.more;
+                // The rounding of that sum must not look like a reset.
+                if value < total && counter >= 0.0 {
+                    value = total;
+                }
+            }
+        }
+        self.last = Some((source, at, value));
+        value
+    }
+
+    /// The increase from a value of one source to one of another, in a later window.
+    fn increase(&mut self, all: &[Source], sources: [usize; 2], [from, to]: [usize; 2]) -> f64 {
+        let [old, new] = sources.map(|source| &all[source]);
+        let Bridge { own, theirs, increase } = old.bridge(from, new, to);
+        let overlap_has_reset = increase < 0.0 && old.counters[own] < new.counters[theirs];
+        self.is_inexact |= overlap_has_reset
+            || old.is_reset_in_gap([from, own], all)
+            || new.is_reset_in_gap([theirs, to], all);
+        let before = old.values.values[own] - old.values.values[from];
+        let after = new.values.values[to] - new.values.values[theirs];
+        (before + increase + after).max(0.0)
+    }
+}
+
+/// Makes a counter of histograms go on over its resets, as one of floats does.
+#[derive(Default)]
+struct HistogramTotal {
+    /// The last histogram, and the total up to it.
+    last: Option<(Arc<FloatHistogram>, Arc<FloatHistogram>)>,
+    /// The total before the last reset.
+    before: Option<Arc<FloatHistogram>>,
+}
+
+impl HistogramTotal {
+    fn next(&mut self, histogram: &Arc<FloatHistogram>) -> Arc<FloatHistogram> {
+        if histogram.counter_reset_hint == CounterResetHint::Gauge {
+            self.before = None;
+        } else if let Some((last, total)) = self.last.take()
+            && histogram.is_reset_after(&last)
+        {
+            self.before = Some(total);
+        }
+        // Custom and exponential buckets cannot be added. Such a change stays a reset.
+        let sum = self.before.as_deref().cloned().and_then(|mut sum| {
+            sum.add(histogram).ok()?;
+            Some(Arc::new(FloatHistogram { counter_reset_hint: CounterResetHint::Unknown, ..sum }))
+        });
+        let total = sum.unwrap_or_else(|| Arc::clone(histogram));
+        self.last = Some((Arc::clone(histogram), Arc::clone(&total)));
+        total
+    }
+}
+
+/// The increase of a counter, which starts again at 0 if it fell.
+pub(super) fn increase(from: f64, to: f64) -> f64 {
+    let to = leveled(from, to);
+    if to >= from { to - from } else { to }
+}
+
+fn end_of_window(time_ms: i64, window_ms: i64) -> i64 {
+    time_ms.saturating_add(window_ms - 1 - time_ms.rem_euclid(window_ms))
+}
+
+impl Source {
+    /// The time of a value in the result. `None` if a later value stands for its window.
+    fn shown_ms(&self, at: usize, before_ms: Option<i64>) -> Option<i64> {
+        let time_ms = self.values.timestamps[at];
+        let window_ms = self.resolution_ms.max(1);
+        let end_ms = end_of_window(time_ms, window_ms);
+        if self.values.timestamps.get(at + 1).is_some_and(|next_ms| *next_ms <= end_ms) {
+            let continues = before_ms > Some(end_ms.saturating_sub(window_ms.saturating_mul(2)));
+            return (!continues).then_some(time_ms);
+        }
+        Some(if self.ends_window(at, window_ms) { end_ms } else { time_ms })
+    }
+
+    /// Whether no scrape was due between a value and the end of its window.
+    fn ends_window(&self, at: usize, window_ms: i64) -> bool {
+        let time_ms = self.values.timestamps[at];
+        let rest = (end_of_window(time_ms, window_ms) - time_ms) as f64 / window_ms as f64;
+        let window = time_ms.div_euclid(window_ms);
+        rest == 0.0 || {
+            let [before, own] = [window - 1, window].map(|it| self.count_in(it, window_ms));
+            before > 0 && rest * before.max(own) as f64 <= EARLY_INTERVALS_MAX
+        }
+    }
+
+    /// Whether it has the ends of both the window of these values and the one before.
+    pub(super) fn spans_window(&self, values: &Range<usize>, window_ms: i64) -> bool {
+        let before_ms = self.values.timestamps[values.start].saturating_sub(window_ms);
+        self.last_of_window(before_ms, window_ms).is_some_and(|at| self.ends_window(at, window_ms))
+            && self.ends_window(values.end - 1, window_ms)
+    }
+
+    /// The values whose counter is the scraped one. Inside a chunk it goes on over resets.
+    fn scraped(&self, times: TimeRange) -> impl Iterator<Item = usize> {
+        let all = &self.values.timestamps;
+        let first = all.partition_point(|time_ms| *time_ms < times.start_ms);
+        (first..all.partition_point(|time_ms| *time_ms <= times.end_ms)).filter(|at| {
+            self.resolution_ms == 0
+                || at + 1 == self.values.len()
+                || [*at, at + 1].iter().any(|at| self.chunk_starts.binary_search(at).is_ok())
+        })
+    }
+
+    /// Whether a reset between two values lies in a gap of which another copy has samples.
+    fn is_reset_in_gap(&self, [a, b]: [usize; 2], all: &[Source]) -> bool {
+        let resets = (a.min(b)..a.max(b)).filter(|at| {
+            self.counters[at + 1] < self.counters[*at] && self.chunk_starts.contains(&(at + 1))
+        });
+        resets.map(|at| &self.values.timestamps[at..]).any(|gap| {
+            all.iter().map(|other| &other.values.timestamps).any(|times| {
+                let inside = times.get(times.partition_point(|time_ms| *time_ms <= gap[0]));
+                gap[1].saturating_sub(gap[0]) > GAP_MS_MIN && inside.is_some_and(|it| *it < gap[1])
+            })
+        })
+    }
+
+    /// The most exact way from this source to another, near two of their values.
+    fn bridge(&self, from: usize, other: &Source, to: usize) -> Bridge {
+        let window_ms = self.resolution_ms.max(other.resolution_ms).max(1);
+        let from_ms = self.values.timestamps[from];
+        let to_ms = other.values.timestamps[to];
+        let near_ms =
+            [from_ms, to_ms, from_ms.saturating_sub(window_ms), to_ms.saturating_add(window_ms)];
+        let shared = near_ms.map(|time_ms| {
+            let own = self.last_of_window(time_ms, window_ms)?;
+            Some(Bridge { own, theirs: other.last_of_window(time_ms, window_ms)?, increase: 0.0 })
+        });
+        let same_moment = shared.map(|bridge| {
+            bridge.filter(|it| {
+                self.ends_window(it.own, window_ms) && other.ends_window(it.theirs, window_ms)
+            })
+        });
+        let since_ms = from_ms.saturating_sub(from_ms.rem_euclid(window_ms));
+        let times = TimeRange { start_ms: since_ms, end_ms: end_of_window(to_ms, window_ms) };
+        same_moment[0]
+            .or(same_moment[1])
+            .or_else(|| self.bridge_of_scraped(other, times))
+            .or(same_moment[2].or(same_moment[3]))
+            .or(shared[0].or(shared[1]))
+            .unwrap_or_else(|| self.bridge_of_counters(from, other, to))
+    }
+
+    /// Between the scraped values that are closest in time.
+    fn bridge_of_scraped(&self, other: &Source, times: TimeRange) -> Option<Bridge> {
+        let pairs = self.scraped(times).flat_map(|a| other.scraped(times).map(move |b| (a, b)));
+        let (own, theirs) = pairs.min_by_key(|(own, theirs)| {
+            self.values.timestamps[*own].abs_diff(other.values.timestamps[*theirs])
+        })?;
+        Some(self.bridge_of_counters(own, other, theirs))
+    }
+
+    fn bridge_of_counters(&self, own: usize, other: &Source, theirs: usize) -> Bridge {
+        let increase = match self.values.timestamps[own] <= other.values.timestamps[theirs] {
+            true => increase(self.counters[own], other.counters[theirs]),
+            false => -increase(other.counters[theirs], self.counters[own]),
+        };
+        Bridge { own, theirs, increase }
+    }
+
+    /// Adds up the increases of a counter.
+    ///
+    /// In a downsampled chunk it never falls, but it begins again with each chunk. So the chunk has
+    /// the counter's last raw value, too, with the time of the last window: the next chunk begins
+    /// with a raw value, and tells by it whether the counter started again in between.
+    pub(super) fn add_counter(&mut self, samples: &Columns) {
+        self.chunk_starts.push(self.values.len());
+        for (at, time_ms) in samples.timestamps.iter().enumerate() {
+            let value = samples.values[at];
+            let histogram = samples.histograms.get(at);
+            if value.is_nan() {
+                continue;
+            }
+            if !self.is_next(*time_ms) {
+                if self.values.timestamps.last() == Some(time_ms) && histogram.is_none() {
+                    self.counters.pop();
+                    self.counters.push(value);
+                }
+                continue;
+            }
+            let last = self.values.values.last().zip(self.counters.last());
+            let total = last.map_or(value, |(total, counter)| total + increase(*counter, value));
+            match histogram {
+                Some(histogram) => self.values.push_histogram(*time_ms, Arc::clone(histogram)),
+                None => self.values.push(*time_ms, total),
+            }
+            self.values.mark_downsampled(1.0, self.resolution_ms);
+            self.counters.push(value);
+        }
+    }
+}
+
+/// A value of each of two sources, and the increase from the first to the second.
+#[derive(Clone, Copy)]
+struct Bridge {
+    own: usize,
+    theirs: usize,
+    increase: f64,
+}
