@@ -94,7 +94,6 @@ pub struct Importer<'a> {
     has_warned_of_overlap: bool,
     is_dry: bool,
     rereads: bool,
-    rounds_down: bool,
     now_ms: fn() -> i64,
     report: &'a mut dyn FnMut(Progress<'_>),
 }
@@ -136,7 +135,6 @@ impl<'a> Importer<'a> {
             has_warned_of_overlap: false,
             is_dry: false,
             rereads: false,
-            rounds_down: false,
             now_ms,
             report,
         })
@@ -163,11 +161,6 @@ impl<'a> Importer<'a> {
     /// From now on, what earlier runs have imported from other systems is read again.
     pub fn reread(&mut self) {
         self.rereads = true;
-    }
-
-    /// From now on, counters from VictoriaMetrics are never above the values that it was sent.
-    pub fn round_counters_down(&mut self) {
-        self.rounds_down = true;
     }
 
     /// Names an empty folder for a copy of one block, which the caller removes. Without one,

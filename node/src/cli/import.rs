@@ -104,11 +104,6 @@ pub(super) fn command() -> Command {
             .action(ArgAction::SetTrue)
             .requires("from")
             .help("Also read the days or blocks that an earlier run has imported"),
-        Arg::new("round-counters-down")
-            .long("round-counters-down")
-            .action(ArgAction::SetTrue)
-            .requires("from")
-            .help("Keep VictoriaMetrics' rounded counters below the values that it was sent"),
         Arg::new("source.http.config.file")
             .long("source.http.config.file")
             .value_name("PATH")
@@ -191,9 +186,6 @@ pub(super) fn run(arguments: &ArgMatches, now_ms: fn() -> i64) -> Result<(), Cli
         }
         if arguments.get_flag("reread") {
             importer.reread();
-        }
-        if arguments.get_flag("round-counters-down") {
-            importer.round_counters_down();
         }
         for (rules, tenant, source) in &sources {
             let retention_ms = rules.as_ref().map(|rules| rules.retention_ms);

@@ -1,10 +1,13 @@
 //! HTTP clients of commands, and the Prometheus API of a server that need not be granary.
 
+use std::io::{self, Write};
 use std::path::Path;
 use std::time::Duration;
 
+use bytes::{Buf, Bytes};
 use clap::ArgMatches;
-use reqwest::header::{CONTENT_TYPE, HeaderMap};
+use flate2::write::MultiGzDecoder;
+use reqwest::header::{ACCEPT_ENCODING, CONTENT_ENCODING, CONTENT_TYPE, HeaderMap};
 use reqwest::{Client, Response, Url};
 
 use super::CliError;
@@ -92,19 +95,21 @@ impl Remote {
         &self.url
     }
 
-    /// Posts a form, and returns a response with status 200.
-    pub(super) async fn post(&self, form: &[(&str, String)]) -> Result<Response, Failure> {
+    /// Posts a form, and returns the body of a response with status 200.
+    pub(super) async fn post(&self, form: &[(&str, String)]) -> Result<Body, Failure> {
         let mut encoded = self.url.clone();
         encoded.query_pairs_mut().clear().extend_pairs(form);
-        let request = self.client.post(self.url.clone());
+        // vmauth ends a response normally when its backend dies. Only gzip's trailer shows that.
+        let request = self.client.post(self.url.clone()).header(ACCEPT_ENCODING, "gzip");
         let request = request.header(CONTENT_TYPE, "application/x-www-form-urlencoded");
         let sent = request.body(encoded.query().unwrap_or_default().to_owned()).send().await;
-        let response = sent.map_err(|error| self.broken(error))?;
+        let response = sent.map_err(|error| broken(&self.name(), &error.without_url()))?;
         let status = response.status().as_u16();
+        let body = Body::of(response, self.name());
         if status == 200 {
-            return Ok(response);
+            return Ok(body);
         }
-        let body = self.body_of(response).await.unwrap_or_default();
+        let body = body.whole().await.unwrap_or_default();
         let json: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
         let body = String::from_utf8_lossy(&body);
         let why = json["error"].as_str().unwrap_or(body.trim()).replace('\n', "; ");
@@ -114,27 +119,61 @@ impl Remote {
 
     /// The same, with the whole body.
     pub(super) async fn fetch(&self, form: &[(&str, String)]) -> Result<Vec<u8>, Failure> {
-        self.body_of(self.post(form).await?).await
+        self.post(form).await?.whole().await
+    }
+}
+
+/// The body of a response, which is unpacked in small pieces.
+pub(super) struct Body {
+    server: String,
+    response: Response,
+    gzip: Option<MultiGzDecoder<Vec<u8>>>,
+    unread: Bytes,
+}
+
+impl Body {
+    fn of(response: Response, server: String) -> Body {
+        let encoding = response.headers().get(CONTENT_ENCODING);
+        let gzip = encoding.filter(|it| *it == "gzip").map(|_| MultiGzDecoder::new(Vec::new()));
+        Body { server, response, gzip, unread: Bytes::new() }
     }
 
-    async fn body_of(&self, mut response: Response) -> Result<Vec<u8>, Failure> {
+    /// The next piece, which may be empty. `None` after the last.
+    pub(super) async fn piece(&mut self) -> Result<Option<Bytes>, Failure> {
+        while self.unread.is_empty() {
+            let next = self.response.chunk().await;
+            let Some(next) = next.map_err(|it| broken(&self.server, &it.without_url()))? else {
+                let rest = self.gzip.take().map(|gzip| gzip.finish().map(Bytes::from));
+                let cause = io::Error::other("it ends early, or is damaged");
+                return rest.transpose().map_err(|_| broken(&self.server, &cause));
+            };
+            self.unread = next;
+        }
+        let Some(gzip) = &mut self.gzip else { return Ok(Some(std::mem::take(&mut self.unread))) };
+        // These unpack to at most a thousand times their size.
+        let length = self.unread.len().min(4_096);
+        gzip.write_all(&self.unread[..length]).map_err(|error| broken(&self.server, &error))?;
+        self.unread.advance(length);
+        Ok(Some(std::mem::take(gzip.get_mut()).into()))
+    }
+
+    async fn whole(mut self) -> Result<Vec<u8>, Failure> {
         let mut body = Vec::new();
-        while let Some(part) = response.chunk().await.map_err(|error| self.broken(error))? {
-            if body.len() + part.len() > BODY_BYTES_MAX {
-                let text = format!("the response of {} has over 256 MiB", self.name());
-                return Err(Failure { status: Some(response.status().as_u16()), text });
+        while let Some(piece) = self.piece().await? {
+            if body.len() + piece.len() > BODY_BYTES_MAX {
+                let text = format!("the response of {} has over 256 MiB", self.server);
+                return Err(Failure { status: Some(self.response.status().as_u16()), text });
             }
-            body.extend_from_slice(&part);
+            body.extend_from_slice(&piece);
         }
         Ok(body)
     }
+}
 
-    pub(super) fn broken(&self, error: reqwest::Error) -> Failure {
-        let error: &dyn std::error::Error = &error.without_url();
-        let cause = std::iter::successors(Some(error), |error| error.source()).last();
-        let text = format!("no whole response from {}: {}", self.name(), cause.unwrap_or(error));
-        Failure { status: None, text }
-    }
+fn broken(server: &str, error: &dyn std::error::Error) -> Failure {
+    let cause = std::iter::successors(Some(error), |error| error.source()).last();
+    let text = format!("no whole response from {server}: {}", cause.unwrap_or(error));
+    Failure { status: None, text }
 }
 
 fn shortened(mut text: String) -> String {
@@ -144,4 +183,27 @@ fn shortened(mut text: String) -> String {
         text.replace_range(start..end, " ... ");
     }
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use flate2::Compression;
+    use flate2::write::GzEncoder;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_packed_body_that_is_cut_anywhere_is_an_error() {
+        let text = b"a line\n".repeat(10_000);
+        let mut packed = GzEncoder::new(Vec::new(), Compression::default());
+        packed.write_all(&text).unwrap();
+        packed.flush().unwrap();
+        let packed = packed.finish().unwrap();
+        for length in 0..=packed.len() {
+            let response = hyper::Response::builder().header(CONTENT_ENCODING, "gzip");
+            let response = response.body(packed[..length].to_vec()).unwrap();
+            let body = Body::of(response.into(), String::new()).whole().await.ok();
+            assert_eq!(body.as_ref(), (length == packed.len()).then_some(&text), "{length}");
+        }
+    }
 }

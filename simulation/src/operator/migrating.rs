@@ -64,21 +64,23 @@ impl Exporter for Server<'_> {
         "VictoriaMetrics"
     }
 
-    /// The first request is the probe. The second breaks off after a series that must not show.
+    /// Each run probes first. Its export breaks off after series that must not show: in the first
+    /// run with an error, and in the second without one, as behind a proxy.
     fn export(&self, _: Range<i64>) -> LocalBoxStream<'_, Result<Bytes, String>> {
-        let breaks = self.requests.replace(self.requests.get() + 1) == 1;
+        let request = self.requests.replace(self.requests.get() + 1);
+        let breaks = [1, 3].contains(&request);
         let lines = self.samples.iter().map(move |Sample { user, series, time_ms, .. }| {
             let user = if breaks { "half" } else { user };
             let metric = json!({"__name__": "m", "series": series.to_string(), "user": user});
             let line = json!({"metric": metric, "values": [1], "timestamps": [time_ms]});
             Ok(Bytes::from(format!("{line}\n")))
         });
-        let error = breaks.then(|| Err("connection reset".to_owned()));
+        let error = (request == 1).then(|| Err("connection reset".to_owned()));
         stream::iter(lines.chain(error)).boxed_local()
     }
 }
 
-/// Runs twice, because the first export breaks off. Each series becomes a block.
+/// Runs three times, because two exports break off. Each series becomes a block.
 pub(super) async fn from_victoriametrics(
     importer: &mut Importer<'_>,
     block: &OldBlock,
@@ -92,6 +94,7 @@ pub(super) async fn from_victoriametrics(
         Err(_) => {
             let removed = block.files.remove_dir_all(Path::new(SCRATCH));
             removed.map_err(|error| StorageError::io("empty the scratch folder", error))?;
+            importer.export(&server, &options).await?;
             importer.export(&server, &options).await
         }
     }

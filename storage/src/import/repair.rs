@@ -9,7 +9,7 @@ use proto::Labels;
 
 use super::local::{OpenBlock, open_files};
 use super::series::{NewBlock, UNNAMED};
-use super::{Importer, Progress};
+use super::{DAY_MS, Importer, Progress};
 use crate::StorageError;
 use crate::block::BlockMeta;
 use crate::block::ahead::ReadAhead;
@@ -67,6 +67,12 @@ impl Importer<'_> {
             block.add(&equal[0].0, chunks)?;
         }
         let Some(copy) = block.finish()? else { return Ok(None) };
+        if copy.min_time < meta.min_time.saturating_sub(DAY_MS)
+            || copy.max_time > meta.max_time.saturating_add(DAY_MS)
+        {
+            let why = "it has samples over a day outside of its time, so it would not expire";
+            return Err(StorageError::Invalid(why.to_owned()));
+        }
         let written = folder.join(UNNAMED.to_string());
         let block = OpenBlock::verified(self.files.as_ref(), &written, &copy).await?;
         meta.min_time = meta.min_time.min(copy.min_time);

@@ -4,7 +4,8 @@
 //! a hash of a few minutes' samples, so another server at the same address does not count as
 //! imported. See docs/dev/adr/0051.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
 use std::io::BufRead;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -29,6 +30,7 @@ mod line;
 mod saved;
 
 const PROBE_MS: i64 = 300_000;
+const PROBE_SERIES_MAX: usize = 1 << 20;
 /// Senders may still deliver later samples, so their day is read again by the next run.
 const SETTLED_MS: i64 = 12 * 3_600_000;
 /// What a series and a chunk take in memory beside their bytes.
@@ -76,6 +78,10 @@ impl From<StorageError> for Stop {
     }
 }
 
+fn wrong_line(why: impl Display) -> Stop {
+    Stop::Damaged(format!("has a wrong line: {why}"))
+}
+
 struct Reader<'r> {
     exporter: &'r dyn Exporter,
     parser: Parser,
@@ -91,9 +97,6 @@ impl Reader<'_> {
         let mut stream = self.exporter.export(times.clone());
         let mut text = Vec::new();
         while let Some(next) = stream.next().await {
-            if journal::planted!("broken-export-is-whole") && next.is_err() {
-                break;
-            }
             let next = next.map_err(StorageError::Invalid)?;
             let mut bytes = &next[..];
             while !bytes.is_empty() {
@@ -101,7 +104,7 @@ impl Reader<'_> {
                 if !text.ends_with(b"\n") && text.len() <= LINE_BYTES_MAX {
                     break;
                 }
-                let labels = self.parser.line(&text).map_err(Stop::Damaged)?;
+                let labels = self.parser.line(&text).map_err(wrong_line)?;
                 let samples = &mut self.parser.samples;
                 samples.retain(|sample| times.contains(&sample.timestamp_ms));
                 if let Some(labels) = labels.filter(|_| !samples.is_empty()) {
@@ -113,7 +116,7 @@ impl Reader<'_> {
         if text.is_empty() {
             return Ok(());
         }
-        Err(Stop::Damaged(self.parser.line(&text).err().unwrap_or("it has no end".to_owned())))
+        Err(wrong_line(self.parser.line(&text).err().unwrap_or("it has no end".to_owned())))
     }
 
     /// Reads the minutes in the middle of a day.
@@ -124,7 +127,11 @@ impl Reader<'_> {
         let mut probe = Probe::default();
         let read = self.read(times, |labels, samples, line_bytes| {
             remove_copies(samples);
-            let seed = SeriesId::of(labels.as_bytes(), 0).0 as u64;
+            let seed = hash_of(&labels);
+            probe.series.insert(seed);
+            if probe.series.len() > PROBE_SERIES_MAX {
+                probe.series.pop_last();
+            }
             // The order of the lines varies.
             for Sample { timestamp_ms, value } in samples.iter() {
                 let hash = SeriesId::of(&value.to_le_bytes(), seed ^ *timestamp_ms as u64).0;
@@ -140,10 +147,16 @@ impl Reader<'_> {
     }
 }
 
+fn hash_of(labels: &Labels) -> u64 {
+    SeriesId::of(labels.as_bytes(), 0).0 as u64
+}
+
 /// A hash of some samples, and estimates for their day.
 #[derive(Default)]
 struct Probe {
     hash: u128,
+    /// Hashes of their series, which the export of the day must have too.
+    series: BTreeSet<u64>,
     samples: f64,
     bytes: f64,
 }
@@ -207,7 +220,7 @@ fn day_folder(options: &ExportOptions) -> PathBuf {
 
 impl Importer<'_> {
     /// Imports the days that earlier runs have not finished. A day is uploaded once all of it is
-    /// read. One with a wrong line is refused, and does not stop the others.
+    /// read. One that is damaged is refused, and does not stop the others.
     ///
     /// # Errors
     /// The server, the bucket or the disk has failed.
@@ -218,7 +231,7 @@ impl Importer<'_> {
     ) -> Result<(), StorageError> {
         // Each run reads the newest day again.
         self.has_warned_of_overlap = true;
-        let mut reader = Reader { exporter, parser: Parser::new(self.rounds_down) };
+        let mut reader = Reader { exporter, parser: Parser::default() };
         let Range { start: start_ms, end: end_ms } = options.times;
         let dir = day_folder(options);
         for number in start_ms.div_euclid(DAY_MS)..=(end_ms - 1).div_euclid(DAY_MS) {
@@ -232,7 +245,7 @@ impl Importer<'_> {
                 Err(Stop::Damaged(why)) => {
                     (self.report)(Progress::Found(1));
                     (self.report)(Progress::Refused(format!(
-                        "the export from {} to {} in Unix time has a wrong line: {why}",
+                        "the export from {} to {} in Unix time {why}",
                         day.start / 1_000,
                         day.end / 1_000
                     )));
@@ -274,7 +287,8 @@ impl Importer<'_> {
             (self.report)(Progress::Present(&outline));
         } else if !self.is_dry {
             let is_settled = day.end + SETTLED_MS <= (self.now_ms)();
-            self.read_day(reader, day, (is_known && is_settled).then_some(mark), options).await?;
+            let mark = (is_known && is_settled).then_some(mark);
+            self.read_day(reader, day, probe.series, mark, options).await?;
         } else if is_known {
             let file =
                 BlockFile { rel_path: "export".into(), size_bytes: Some(probe.bytes as u64) };
@@ -290,6 +304,7 @@ impl Importer<'_> {
         &mut self,
         reader: &mut Reader<'_>,
         day: Range<i64>,
+        mut expected: BTreeSet<u64>,
         mark: Option<Ulid>,
         options: &ExportOptions,
     ) -> Result<(), Stop> {
@@ -305,9 +320,20 @@ impl Importer<'_> {
         let read = reader.read(day, |labels, samples, _| {
             lines += 1;
             self.count_line(lines);
+            expected.remove(&hash_of(&labels));
             blocks.add(labels, samples)
         });
         read.await?;
+        if journal::planted!("broken-export-is-whole") {
+            expected.clear();
+        }
+        if !expected.is_empty() {
+            return Err(Stop::Damaged(format!(
+                "lacks {} series that the server had a moment ago. A proxy may have cut it short: \
+                 run the import again",
+                expected.len()
+            )));
+        }
         blocks.write()?;
         if let Some(((_, last), mark)) = blocks.written.last_mut().zip(mark) {
             // The bucket may have the same samples without the mark.

@@ -154,7 +154,7 @@ pub(super) fn of(
                 of_saved_export(&choice, path)?
             }
             (Some(system), None) => {
-                refuse(arguments, &["match", "round-counters-down"], "a bucket")?;
+                refuse(arguments, &["match"], "a bucket")?;
                 let writer = if system == "cortex" { Writer::Cortex } else { Writer::Mimir };
                 let times = times_of(arguments, i64::MAX)?;
                 runtime.block_on(of_bucket(&choice, path, writer, times))?

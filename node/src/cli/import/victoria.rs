@@ -7,13 +7,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::stream::{self, LocalBoxStream, StreamExt, TryStreamExt};
-use reqwest::Response;
 use storage::import::Exporter;
 
 use self::part::{LABELS, Part};
 use crate::cli::admin::ApiResponse;
 use crate::cli::grid::printable;
-use crate::cli::remote::{Failure, Remote};
+use crate::cli::remote::{Body, Failure, Remote};
 
 mod part;
 
@@ -46,7 +45,7 @@ impl Server {
     }
 
     /// The response for a part, which is halved until the server accepts it. `None` after the last.
-    async fn respond(&self, at: usize, times: &Range<i64>) -> Result<Option<Response>, String> {
+    async fn respond(&self, at: usize, times: &Range<i64>) -> Result<Option<Body>, String> {
         let mut attempts = 1;
         loop {
             let Some(part) = self.parts.borrow().get(at).cloned() else { return Ok(None) };
@@ -56,7 +55,7 @@ impl Server {
             match self.api.below("export").post(&form).await {
                 Ok(response) => return Ok(Some(response)),
                 Err(failure) if TOO_MANY.iter().any(|words| failure.text.contains(words)) => {
-                    let halves = self.halves(&part, times).await;
+                    let halves = self.halves(&part, times).await.map_err(|it| ended_by(&it))?;
                     let halves = halves.ok_or_else(|| ended_by(&failure))?;
                     self.parts.borrow_mut().splice(at..=at, halves);
                 }
@@ -71,18 +70,15 @@ impl Server {
         }
     }
 
-    async fn halves(&self, part: &Part, times: &Range<i64>) -> Option<[Part; 2]> {
+    async fn halves(&self, part: &Part, times: &Range<i64>) -> Result<Option<[Part; 2]>, Failure> {
         for (at, label) in LABELS.iter().enumerate() {
             // With a selector, the list would have limits of its own.
-            let list = self.api.below(&format!("label/{label}/values"));
-            let body = list.fetch(&seconds_of(times)).await.ok()?;
-            let values: ApiResponse<_> =
-                serde_json::from_str(&String::from_utf8_lossy(&body)).ok()?;
-            if let Some(halves) = part.halves(at, values.data) {
-                return Some(halves);
+            let values = list(&self.api.below(&format!("label/{label}/values")), times).await?;
+            if let Some(halves) = part.halves(at, values) {
+                return Ok(Some(halves));
             }
         }
-        None
+        Ok(None)
     }
 }
 
@@ -96,8 +92,11 @@ impl Exporter for Server {
             let response = self.respond(at, &times).await?;
             Ok::<_, String>(response.map(|response| (response, (at + 1, times))))
         });
-        let bodies = responses.map_ok(|response| {
-            response.bytes_stream().map_err(|error| ended_by(&self.api.broken(error)))
+        let bodies = responses.map_ok(|body| {
+            stream::try_unfold(body, |mut body| async move {
+                let piece = body.piece().await.map_err(|failure| ended_by(&failure))?;
+                Ok(piece.map(|piece| (piece, body)))
+            })
         });
         bodies.try_flatten().boxed_local()
     }
@@ -106,7 +105,10 @@ impl Exporter for Server {
 fn ended_by(Failure { status, text }: &Failure) -> String {
     let remedy = match status {
         _ if text.contains("-denyQueriesOutsideRetention") => "; give a later --start",
-        _ if text.contains("-search.max") => "; raise that limit, or import parts with --match",
+        _ if text.contains("-search.maxSamplesPerSeries") => "; raise that limit",
+        _ if text.contains("-search.max") => {
+            "; raise that limit, or import parts with a --match that has no `or`"
+        }
         None | Some(429 | 500..) => "; its log may have the cause, and a second run goes on here",
         Some(401 | 403) => "; see --source.http.config.file",
         Some(_) => "",
@@ -125,11 +127,15 @@ pub(super) async fn accounts(
     base: &Remote,
     times: &Range<i64>,
 ) -> Result<BTreeSet<String>, Failure> {
-    let tenants = base.below("admin/tenants");
-    let body = tenants.fetch(&seconds_of(times)).await?;
-    let response = serde_json::from_slice::<ApiResponse<_>>(&body).map_err(|error| Failure {
+    list(&base.below("admin/tenants"), times).await.map(BTreeSet::from_iter)
+}
+
+async fn list(api: &Remote, times: &Range<i64>) -> Result<Vec<String>, Failure> {
+    let body = api.fetch(&seconds_of(times)).await?;
+    let response = serde_json::from_str::<ApiResponse<_>>(&String::from_utf8_lossy(&body));
+    let response = response.map_err(|error| Failure {
         status: Some(200),
-        text: format!("{} responds with no list of accounts: {error}", tenants.name()),
+        text: format!("{} responds with no list of names: {error}", api.name()),
     });
     Ok(response?.data)
 }

@@ -145,6 +145,17 @@ async fn blocks_that_only_other_systems_would_read_are_repaired() {
 }
 
 #[tokio::test]
+async fn a_repair_does_not_stretch_a_block_over_days() {
+    let world = World::new().await;
+    let path = block(&world.tenant(), 2, &[2, 2 * DAY_MS], &[]).join(META_FILE);
+    let mut meta = BlockMeta::parse("", &fs::read(&path).unwrap()).unwrap();
+    meta.max_time = meta.min_time + 1;
+    fs::write(path, meta.to_json()).unwrap();
+    let told = world.import_folder(Writer::Mimir).await;
+    assert!(told.len() == 1 && told[0].contains("over a day outside"), "{told:?}");
+}
+
+#[tokio::test]
 async fn damaged_and_missing_blocks_are_named_and_marked_ones_are_skipped() {
     let world = World::new().await;
     let folder = world.tenant();
@@ -175,6 +186,8 @@ struct Server {
     /// What ends the export of the second day's last hours.
     ending: RefCell<Option<Result<Bytes, String>>>,
     exported_ms: Cell<i64>,
+    /// Whether the export of a day ends after its first line, without an error.
+    is_cut: Cell<bool>,
 }
 
 impl Exporter for Server {
@@ -190,7 +203,7 @@ impl Exporter for Server {
         let lines = ["x", "y"].map(|name| {
             format!("{}\n", json!({"metric": {"n": name}, "values": values, "timestamps": own}))
         });
-        let lines = lines.concat();
+        let lines = if self.is_cut.get() && own.len() > 2 { &lines[0] } else { &lines.concat() };
         let pieces = lines.as_bytes().chunks(7).map(|piece| Ok(Bytes::copy_from_slice(piece)));
         let ending = self.ending.borrow().clone();
         let ending = ending.filter(|_| times.contains(&(NOON_MS + DAY_MS + 3_600_000)));
@@ -215,6 +228,17 @@ async fn a_day_is_imported_whole_or_not_at_all_and_only_once() {
     server.exported_ms.set(0);
     assert_eq!(world.import_export(&server).await, ["present"; 3]);
     assert!(server.exported_ms.get() < DAY_MS);
+}
+
+#[tokio::test]
+async fn an_export_that_ends_early_without_an_error_is_refused() {
+    let world = World::new().await;
+    let server = Server::default();
+    server.is_cut.set(true);
+    let told = world.import_export(&server).await;
+    assert!(told.len() == 3 && told.iter().all(|it| it.contains("lacks 1 series")), "{told:?}");
+    server.is_cut.set(false);
+    assert_eq!(world.import_export(&server).await, ["imported"; 6]);
 }
 
 #[tokio::test]

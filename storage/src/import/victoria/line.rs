@@ -13,13 +13,8 @@ use crate::import::repair::escaped;
 
 pub(super) const LINE_BYTES_MAX: usize = 128 << 20;
 
-/// VictoriaMetrics may round a value up by half this share of it.
-const ROUNDING: f64 = 2e-12;
 const NOT_UTF_8: &str = "bytes that are not UTF-8 are escaped";
 const RANGES: &str = "series with the label vmrange are imported, but histogram_quantile needs le";
-const ROUNDED: &str = "VictoriaMetrics has rounded counters with fractions. One that is idle where \
-    its imported samples end can seem to reset there, which makes its rates too high. Pass \
-    --round-counters-down from the first run on";
 
 /// Reads lines, and remembers what the operator should know of them.
 #[derive(Default)]
@@ -29,14 +24,9 @@ pub(super) struct Parser {
     /// One of each kind, until the caller takes it.
     pub warnings: Vec<String>,
     kinds_warned: BTreeSet<&'static str>,
-    rounds_down: bool,
 }
 
 impl Parser {
-    pub(super) fn new(rounds_down: bool) -> Parser {
-        Parser { rounds_down, ..Parser::default() }
-    }
-
     /// The labels of a line that is not empty.
     pub(super) fn line(&mut self, line: &[u8]) -> Result<Option<Labels>, String> {
         self.samples.clear();
@@ -51,16 +41,6 @@ impl Parser {
         }
         if labels.get("vmrange").is_some() {
             self.warn(RANGES, &labels);
-        }
-        if ["_total", "_sum"].iter().any(|end| labels.metric_name().ends_with(end)) {
-            let values = self.samples.iter_mut().map(|sample| &mut sample.value);
-            let mut fractions = values.filter(|value| value.fract() > 0.0);
-            if self.rounds_down {
-                // Whole numbers stay, and so must the order.
-                fractions.for_each(|value| *value = value.floor().max(*value * (1.0 - ROUNDING)));
-            } else if fractions.next().is_some() {
-                self.warn(ROUNDED, &labels);
-            }
         }
         Ok(Some(labels))
     }
@@ -175,18 +155,6 @@ mod tests {
         let line = b"{\"metric\":{\"p\":\"caf\xe9\"},\"values\":[1],\"timestamps\":[1]}";
         assert_eq!(parser.line(line).unwrap().unwrap().get("p"), Some(r"caf\xe9"));
         assert_eq!(parser.warnings.len(), 1);
-    }
-
-    #[test]
-    fn a_rounded_counter_gets_a_warning_or_stays_below_the_value_that_was_sent() {
-        let line = br#"{"metric":{"__name__":"a_sum"},"values":[995,995.19660821,null],
-            "timestamps":[1,2,3]}"#;
-        let [mut exact, mut lower] = [false, true].map(Parser::new);
-        assert_eq!(exact.line(line).unwrap(), lower.line(line).unwrap());
-        assert!(exact.warnings[0].contains("--round-counters-down") && lower.warnings.is_empty());
-        let values = Vec::from_iter(lower.samples.iter().map(|sample| sample.value));
-        assert_eq!([values[0].to_bits(), values[2].to_bits()], [995f64.to_bits(), STALE_NAN_BITS]);
-        assert!((995.196_608_2..995.196_608_209_864).contains(&values[1]), "{values:?}");
     }
 
     proptest! {

@@ -21,7 +21,7 @@ const EARLIEST_MS: i64 = 100_000_000_000;
 /// A line is wrong, or names no account.
 pub fn accounts_in(name: &str, input: &mut dyn BufRead) -> Result<BTreeSet<String>, StorageError> {
     let mut accounts = BTreeSet::new();
-    each_line(name, input, Parser::default(), |labels, _| {
+    each_line(name, input, |labels, _| {
         let why = || format!("{labels} has no label {}: give --tenant", ACCOUNT_LABELS[0]);
         Ok(account_of(&labels).map(|account| _ = accounts.insert(account)).ok_or_else(why))
     })?;
@@ -37,10 +37,10 @@ fn account_of(labels: &Labels) -> Option<String> {
 fn each_line(
     name: &str,
     input: &mut dyn BufRead,
-    mut parser: Parser,
     mut visit: impl FnMut(Labels, &[Sample]) -> Result<Result<(), String>, StorageError>,
 ) -> Result<Parser, StorageError> {
     let mut text = Vec::new();
+    let mut parser = Parser::default();
     for number in 1u64.. {
         let read = read_line(input, &mut text, LINE_BYTES_MAX);
         read.map_err(|error| StorageError::io(format!("read line {number} of {name}"), error))?;
@@ -75,28 +75,27 @@ impl Importer<'_> {
         let valid = EARLIEST_MS..=options.times.latest_ms;
         let mut has_accounts = false;
         let mut lines = 0;
-        let mut parser =
-            each_line(name, input, Parser::new(self.rounds_down), |mut labels, samples| {
-                lines += 1;
-                self.count_line(lines);
-                if let Some(Sample { timestamp_ms, .. }) =
-                    samples.iter().find(|sample| !valid.contains(&sample.timestamp_ms))
-                {
-                    let why = "is not in milliseconds, or over a day in the future";
-                    return Ok(Err(format!("the timestamp {timestamp_ms} of {labels} {why}")));
-                }
-                let own = account_of(&labels);
-                if account.is_none() {
-                    has_accounts |= own.is_some();
-                } else if own.as_deref() == account {
-                    let pairs = labels.iter().filter(|(name, _)| !ACCOUNT_LABELS.contains(name));
-                    labels = Labels::from_pairs(pairs).expect("fewer labels are valid too");
-                } else {
-                    return Ok(Ok(()));
-                }
-                sorter.add_series(labels, samples);
-                sorter.make_room().map(Ok).map_err(&failed)
-            })?;
+        let mut parser = each_line(name, input, |mut labels, samples| {
+            lines += 1;
+            self.count_line(lines);
+            if let Some(Sample { timestamp_ms, .. }) =
+                samples.iter().find(|sample| !valid.contains(&sample.timestamp_ms))
+            {
+                let why = "is not in milliseconds, or over a day in the future";
+                return Ok(Err(format!("the timestamp {timestamp_ms} of {labels} {why}")));
+            }
+            let own = account_of(&labels);
+            if account.is_none() {
+                has_accounts |= own.is_some();
+            } else if own.as_deref() == account {
+                let pairs = labels.iter().filter(|(name, _)| !ACCOUNT_LABELS.contains(name));
+                labels = Labels::from_pairs(pairs).expect("fewer labels are valid too");
+            } else {
+                return Ok(Ok(()));
+            }
+            sorter.add_series(labels, samples);
+            sorter.make_room().map(Ok).map_err(&failed)
+        })?;
         self.pass_warnings(&mut parser);
         if has_accounts {
             (self.report)(Progress::Warning(format!(

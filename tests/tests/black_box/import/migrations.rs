@@ -151,6 +151,27 @@ fn the_history_of_victoriametrics_is_imported_and_compared() {
 }
 
 #[test]
+fn a_rounded_sample_that_fills_a_gap_resets_no_counter() {
+    let cluster = start("--retention.resolution-raw=1y");
+    let at = &cluster.nodes[0].at;
+    let end_ms = now_ms();
+    let exact = [60_000, 0].map(|ago_ms| (end_ms - ago_ms, 995.196_608_209_864));
+    let body = write::body(&[(write::labels(&[("__name__", "x")]), exact.to_vec())]);
+    assert_eq!(send(at.write, "/api/v1/receive", &[("THANOS-TENANT", "a")], &body).status, 204);
+    let metric = json!({"__name__": "x"});
+    let line = json!({"metric": metric, "values": [995.196_608_21], "timestamps": [end_ms - 9]});
+    let export = cluster.folder().join("export.json");
+    fs::write(&export, format!("{line}\n")).unwrap();
+    import(cluster.folder(), &export, &["--from=victoriametrics", "--tenant=a"]).unwrap();
+    let resets = wait_for("the imported sample", LIMIT, || {
+        let text = "resets(x[5m]) and count_over_time(x[5m]) == 3";
+        let mut found = query::instant(at.http, text, Some(end_ms))?.complete()?.series();
+        found.pop().ok_or_else(|| "it is not there".to_owned())
+    });
+    assert_eq!(resets.points[0].1, "0");
+}
+
+#[test]
 fn the_clients_of_mimir_and_of_thanos_work_side_by_side() {
     let cluster = start("--web.mimir-compatibility");
     let at = &cluster.nodes[0].at;

@@ -3,15 +3,15 @@
 //! Shorter times would not help: the limits count whole blocks of up to 8,192 samples.
 
 /// The labels by which a part is halved, in this order.
-pub(super) const LABELS: [&str; 3] = ["__name__", "instance", "pod"];
+pub(super) const LABELS: [&str; 4] = ["__name__", "instance", "pod", "host"];
 
 /// The series whose values of [`LABELS`] lie within bounds. The default has all series.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Part {
     /// The least value of each label; empty for no bound.
-    from: [String; 3],
+    from: [String; LABELS.len()],
     /// The least value that is too great; empty for no bound.
-    below: [String; 3],
+    below: [String; LABELS.len()],
 }
 
 impl Part {
