@@ -319,6 +319,13 @@ impl Answered {
         serde_json::from_str(&text.expect("answers")).expect("a list of answers")
     }
 
+    /// Where a chunk ends, Thanos has extra values, which change the extrapolation.
+    fn is_downsampled_rate(&self) -> bool {
+        ["rate at", "increase at", "automatic resolution"]
+            .iter()
+            .any(|it| self.name.starts_with(it))
+    }
+
     /// How far our values may be off, relatively.
     fn tolerance(&self) -> f64 {
         let is_downsampled = self.params.get("max_source_resolution").is_none_or(|r| r != "0s");
@@ -327,6 +334,7 @@ impl Answered {
             Some("avg_over_time") if is_downsampled => 0.01,
             // Where one server of a pair was away, Thanos changes to the other one elsewhere.
             Some("deduplicated") if self.name.contains("rate") => 0.2,
+            _ if self.is_downsampled_rate() => 0.1,
             _ => 1e-9,
         }
     }
@@ -361,10 +369,46 @@ fn is_near(ours: &Value, theirs: &Value, tolerance: f64) -> bool {
     }
 }
 
+/// By how much more Thanos' rates differ from those of the raw samples than ours do.
+fn lead_over_thanos(rows: [&[Value]; 3]) -> f64 {
+    let [ours, theirs, raw] = rows.map(|rows| {
+        let points = rows.iter().flat_map(|row| {
+            let points = row["values"].as_array().into_iter().flatten();
+            points.filter_map(|it| {
+                Some((format!("{} {}", row["metric"], it[0]), it[1].as_str()?.parse::<f64>().ok()?))
+            })
+        });
+        BTreeMap::from_iter(points)
+    });
+    let differing =
+        Vec::from_iter(ours.keys().filter(|at| (ours[*at] / theirs[*at] - 1.0).abs() > 1e-9));
+    assert!(3 * differing.len() < ours.len(), "most ranges have no end of a chunk");
+    let leads = differing
+        .into_iter()
+        .map(|at| ((theirs[at] - raw[at]).abs() - (ours[at] - raw[at]).abs()) / raw[at]);
+    leads.sum()
+}
+
 /// Tenant of the blocks that name none.
 const ADOPTED: &str = "monitoring";
 
 impl Answered {
+    async fn ask(
+        &self,
+        node: std::net::SocketAddr,
+        params: &BTreeMap<String, String>,
+    ) -> Vec<Value> {
+        let replicas = ["receive", "prometheus_replica"].map(|label| ("replicaLabels[]", label));
+        let params = params.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+        let base = format!("http://{node}{}", self.path);
+        let url = reqwest::Url::parse_with_params(&base, params.chain(replicas)).expect("a URL");
+        let text = wait_for(url.as_str(), |text| {
+            text.contains("\"success\"") && !text.contains("\"warnings\"")
+        });
+        let ours: Value = serde_json::from_str(&text.await).expect("an answer is JSON");
+        Answered::rows(&self.without_tenant(ours["data"].clone()))
+    }
+
     /// Our data of the answer, as Thanos would give it: it does not know our tenant.
     fn without_tenant(&self, mut data: Value) -> Value {
         let asks_for_tenants = self.params.values().any(|value| value.contains("tenant_id"))
@@ -438,6 +482,7 @@ async fn an_adopted_bucket_answers_what_thanos_answers() {
     })
     .await;
     let mut wrong = Vec::new();
+    let mut lead = 0.0;
     for answered in Answered::all() {
         // Ours counts raw samples, not windows, and finds data that is left in a coarser
         // resolution.
@@ -451,21 +496,18 @@ async fn an_adopted_bucket_answers_what_thanos_answers() {
             false => ("dedup", "false"),
         };
         params.entry(name.to_owned()).or_insert(value.to_owned());
-        let replicas = ["receive", "prometheus_replica"].map(|label| ("replicaLabels[]", label));
-        let params = params.iter().map(|(name, value)| (name.as_str(), value.as_str()));
-        let base = format!("http://{}{}", node.http_address, answered.path);
-        let url = reqwest::Url::parse_with_params(&base, params.chain(replicas)).expect("a URL");
-        let text = wait_for(url.as_str(), |text| {
-            text.contains("\"success\"") && !text.contains("\"warnings\"")
-        });
-        let ours: Value = serde_json::from_str(&text.await).expect("an answer is JSON");
-        let ours = Answered::rows(&answered.without_tenant(ours["data"].clone()));
+        let ours = answered.ask(node.http_address, &params).await;
         let theirs = Answered::rows(&answered.answer["data"]);
         if !is_near(&ours.clone().into(), &theirs.clone().into(), answered.tolerance()) {
             wrong.push(format!("{}\nours:   {ours:?}\ntheirs: {theirs:?}", answered.name));
+        } else if answered.is_downsampled_rate() {
+            params.insert("max_source_resolution".to_owned(), "0s".to_owned());
+            lead +=
+                lead_over_thanos([&ours, &theirs, &answered.ask(node.http_address, &params).await]);
         }
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n\n"));
+    assert!(lead > 0.0, "Thanos' rates are closer to the raw ones: {lead}");
     let mut after = contents(&directories.bucket());
     // The cluster's own folder has its marker and its backup.
     after.retain(|path, _| !path.starts_with(directories.bucket().join("granary")));
