@@ -29,15 +29,16 @@ pub(super) fn append(
 ) -> bool {
     let mut joint = Joint::default();
     let mut total = HistogramTotal::default();
-    let mut last_ms = None;
+    let mut last_shown = None;
     for Share { source, values, .. } in shares {
         let own = &sources[source];
         for at in values {
-            let before_ms = last_ms.replace(own.values.timestamps[at]);
+            let shown_ms = own.shown_ms(at, last_shown);
+            last_shown = shown_ms.map(|_| (own, at)).or(last_shown);
             if !own.stands_in(at, times) {
                 continue;
             }
-            let shown_ms = own.shown_ms(at, before_ms).filter(|it| *it <= times.end_ms);
+            let shown_ms = shown_ms.filter(|it| *it <= times.end_ms);
             if let Some(histogram) = own.values.histograms.get(at) {
                 let histogram = total.next(histogram);
                 let Some(time_ms) = shown_ms else { continue };
@@ -151,13 +152,21 @@ fn end_of_window(time_ms: i64, window_ms: i64) -> i64 {
 
 impl Source {
     /// The time of a value in the result. `None` if a later value stands for its window.
-    fn shown_ms(&self, at: usize, before_ms: Option<i64>) -> Option<i64> {
+    fn shown_ms(&self, at: usize, before: Option<(&Source, usize)>) -> Option<i64> {
         let time_ms = self.values.timestamps[at];
         let window_ms = self.resolution_ms.max(1);
         let end_ms = end_of_window(time_ms, window_ms);
         if self.values.timestamps.get(at + 1).is_some_and(|next_ms| *next_ms <= end_ms) {
-            let continues = before_ms > Some(end_ms.saturating_sub(window_ms.saturating_mul(2)));
-            return (!continues).then_some(time_ms);
+            // Each reset of a histogram begins a chunk, so its windows can have many parts.
+            if self.values.histograms.get(at).is_some() {
+                return before.is_none().then_some(time_ms);
+            }
+            let continues = before.is_some_and(|(source, at)| {
+                end_ms.saturating_sub(source.values.timestamps[at]) / window_ms == 1
+                    && source.ends_window(at, window_ms)
+            });
+            let last = self.last_of_window(time_ms, window_ms).unwrap_or(at);
+            return (!continues || !self.ends_window(last, window_ms)).then_some(time_ms);
         }
         Some(if self.ends_window(at, window_ms) { end_ms } else { time_ms })
     }

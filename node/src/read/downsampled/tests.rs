@@ -204,6 +204,16 @@ fn a_counter_has_one_value_at_the_end_of_each_window_wherever_its_chunks_end() {
 }
 
 #[test]
+fn the_first_value_after_a_gap_stays_unless_both_ends_of_its_window_have_one() {
+    let raw = raw(0, 3 * HOUR_MS);
+    for [gap, end] in [[120, 400], [120, 720], [250, 400]] {
+        let chunks = [&raw[..gap], &raw[280..end]].map(|part| downsampled(part, HOUR_MS));
+        let found = read(&[(HOUR_MS, chunks.to_vec())], Aggregate::Counter, HOUR_MS, 0);
+        assert!(found.timestamps.contains(&raw[280].0), "{gap} {end}");
+    }
+}
+
+#[test]
 fn each_window_comes_from_the_best_resolution_that_is_there() {
     let raw = raw(0, 8 * HOUR_MS);
     let middle = raw.partition_point(|sample| sample.0 < 4 * HOUR_MS);

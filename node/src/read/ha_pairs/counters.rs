@@ -96,7 +96,10 @@ impl<'c> Counter<'c> {
             (None, None) => columns.values[at] = self.float(old.value, new.value, &step),
             (Some(before), Some(seen)) if seen.counter_reset_hint != CounterResetHint::Gauge => {
                 let shown = if is_change {
-                    self.first_histogram(seen, &step)
+                    // Downsampled values of both servers have the same times.
+                    let base = new.earlier(old.time_ms).find(|it| it.time_ms == old.time_ms);
+                    let base = base.filter(|it| it.value <= new.value).and_then(Reading::histogram);
+                    self.first_histogram(base.unwrap_or(seen), seen, &step)
                 } else {
                     self.next_histogram(before, seen)
                 };
@@ -166,13 +169,19 @@ impl<'c> Counter<'c> {
     }
 
     /// The first histogram of a server. Its own hint compares it with one that the answer lacks.
-    fn first_histogram(&mut self, seen: &FloatHistogram, step: &Step) -> Arc<FloatHistogram> {
+    /// `base` is the one of that server which stands for the last one of the result.
+    fn first_histogram(
+        &mut self,
+        base: &FloatHistogram,
+        seen: &FloatHistogram,
+        step: &Step,
+    ) -> Arc<FloatHistogram> {
         match step {
             Step::AsSeen => {}
             Step::Increase(_) => {
                 self.histogram_shift = self.histogram.as_deref().and_then(|last| {
                     let mut shift = last.clone();
-                    shift.subtract(seen).ok().map(|_| shift)
+                    shift.subtract(base).ok().map(|_| shift)
                 });
             }
             Step::Reset => {
@@ -190,7 +199,7 @@ impl<'c> Counter<'c> {
         seen: &Arc<FloatHistogram>,
     ) -> Arc<FloatHistogram> {
         if self.histogram_shift.is_some() && seen.is_reset_after(before) {
-            return self.first_histogram(seen, &Step::Reset);
+            return self.first_histogram(seen, seen, &Step::Reset);
         }
         if self.histogram_shift.is_some() { self.shifted(seen) } else { seen.clone() }
     }

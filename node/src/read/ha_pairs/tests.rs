@@ -165,7 +165,16 @@ fn servers_without_a_common_time_show_only_a_deep_fall_as_a_reset() {
 
 #[test]
 fn a_change_of_server_is_no_reset_of_a_histogram() {
-    let [a, b] = [(0, 600, 0), (5, 900, 60)].map(|(start_s, end_s, lag)| {
+    assert_eq!(last_count_after_a_change(5), 1_885.0);
+}
+
+#[test]
+fn a_change_between_histograms_with_equal_times_loses_no_increase() {
+    assert_eq!(last_count_after_a_change(0), 1_900.0);
+}
+
+fn last_count_after_a_change(offset_s: i64) -> f64 {
+    let [a, b] = [(0, 600, 0), (offset_s, 900, 60)].map(|(start_s, end_s, lag)| {
         let mut columns = Columns::default();
         for (time, count) in every(15, start_s, end_s, |time| (1_000 + time - lag) as f64) {
             let histogram = FloatHistogram { count, zero_count: count, ..Default::default() };
@@ -178,7 +187,7 @@ fn a_change_of_server_is_no_reset_of_a_histogram() {
     let all: Vec<_> = (0..found.len()).map(|at| found.histograms.get(at).unwrap()).collect();
     assert!(all.windows(2).all(|pair| !pair[1].is_reset_after(pair[0])));
     assert!(all.is_sorted_by_key(|histogram| histogram.count));
-    assert_eq!(all.last().unwrap().count, 1_885.0);
+    all.last().unwrap().count
 }
 
 proptest! {

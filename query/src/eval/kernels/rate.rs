@@ -266,8 +266,12 @@ impl Extent {
     fn to_ends(&self) -> ToEnds {
         let average =
             if self.samples > 1 { self.sampled() / (self.samples - 1) as f64 } else { 0.0 };
-        // Raw samples beside downsampled ones shorten the average.
-        let [before, after] = self.spans_ms.map(|span_ms| average.max(seconds(span_ms)));
+        // Raw samples beside downsampled ones shorten the average. Less than a window gives no
+        // slope to extend, because a window's value was scraped some time before its end.
+        let [before, after] = self
+            .spans_ms
+            .map(seconds)
+            .map(|span| if span <= self.sampled() { average.max(span) } else { average });
         ToEnds {
             start: extrapolated_by(self.first_ms.saturating_sub(self.start_ms), before),
             end: extrapolated_by(self.end_ms.saturating_sub(self.last_ms), after),
@@ -365,6 +369,8 @@ mod tests {
                 counter: None,
             };
             assert!((extent.factor() * extent.sampled() - wanted).abs() < 1e-6, "{first_ms}");
+            let brief = Extent { last_ms: first_ms + 1, samples: 2, ..extent };
+            assert!((brief.factor() - 2.0).abs() < 1e-6, "a series that ends has no spike");
         }
     }
 }
