@@ -74,7 +74,7 @@ impl Joint {
             let mut is_reset =
                 other == source && before + 1 == at && counter < own.counters[before];
             if other == source {
-                self.is_inexact |= sources.len() > 1 && own.is_reset_in_gap([before, at], sources);
+                self.is_inexact |= sources.len() > 1 && own.skips_samples([before, at], sources);
             } else {
                 let increase = self.increase(sources, [other, source], [before, at]);
                 self.more = total + increase - value;
@@ -103,8 +103,8 @@ impl Joint {
         let Bridge { own, theirs, increase } = old.bridge(from, new, to);
         let overlap_has_reset = increase < 0.0 && old.counters[own] < new.counters[theirs];
         self.is_inexact |= overlap_has_reset
-            || old.is_reset_in_gap([from, own], all)
-            || new.is_reset_in_gap([theirs, to], all);
+            || old.skips_samples([from, own], all)
+            || new.skips_samples([theirs, to], all);
         let before = old.values.values[own] - old.values.values[from];
         let after = new.values.values[to] - new.values.values[theirs];
         (before + increase + after).max(0.0)
@@ -200,12 +200,11 @@ impl Source {
         })
     }
 
-    /// Whether a reset between two values lies in a gap of which another copy has samples.
-    fn is_reset_in_gap(&self, [a, b]: [usize; 2], all: &[Source]) -> bool {
-        let resets = (a.min(b)..a.max(b)).filter(|at| {
-            self.counters[at + 1] < self.counters[*at] && self.chunk_starts.contains(&(at + 1))
-        });
-        resets.map(|at| &self.values.timestamps[at..]).any(|gap| {
+    /// Whether a gap between two values has samples in another copy. It may hide a reset.
+    fn skips_samples(&self, [a, b]: [usize; 2], all: &[Source]) -> bool {
+        let ends =
+            (a.min(b)..a.max(b)).filter(|at| self.chunk_starts.binary_search(&(at + 1)).is_ok());
+        ends.map(|at| &self.values.timestamps[at..]).any(|gap| {
             all.iter().map(|other| &other.values.timestamps).any(|times| {
                 let inside = times.get(times.partition_point(|time_ms| *time_ms <= gap[0]));
                 gap[1].saturating_sub(gap[0]) > GAP_MS_MIN && inside.is_some_and(|it| *it < gap[1])

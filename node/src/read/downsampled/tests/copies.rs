@@ -118,7 +118,7 @@ fn an_instant_sees_a_series_from_its_first_sample_to_its_last() {
 }
 
 #[test]
-fn a_reset_warns_only_where_no_copy_is_complete() {
+fn a_gap_warns_only_where_no_copy_is_complete() {
     let counter = |minutes: std::ops::Range<i64>| {
         Samples::from_iter(minutes.map(|minute| (minute * MINUTE_MS, (minute % 150) as f64)))
     };
