@@ -326,6 +326,8 @@ def add_ons(release: Release) -> None:
         {
             "web": {"externalPrefix": "/metrics-store"},
             "ingress": {"enabled": True, "host": "granary.example.org", "tlsSecret": "tls"},
+            # The Ingress also has the write path of Cortex, which needs this flag.
+            "extraEnv": [{"name": "GRANARY_WEB_MIMIR_COMPATIBILITY", "value": "true"}],
             "grafana": {"dashboards": {"enabled": True}, "dataSources": {"enabled": True}},
         }
     )
