@@ -254,6 +254,13 @@ mod tests {
     use super::*;
     use crate::kv::conformance;
 
+    /// sled's threads may hold its file lock for a moment after the drop.
+    fn reopen(store: SledStore, path: &Path) -> SledStore {
+        drop(store);
+        std::fs::File::open(path.join("db")).unwrap().lock().unwrap();
+        SledStore::open(path).unwrap()
+    }
+
     #[test]
     fn conforms() {
         let folder = tempfile::tempdir().unwrap();
@@ -267,8 +274,7 @@ mod tests {
         let store = SledStore::open(&path).unwrap();
         store.put(b"k", b"v").unwrap();
         store.flush().unwrap();
-        drop(store);
-        let store = SledStore::open(&path).unwrap();
+        let store = reopen(store, &path);
         assert_eq!(store.get(b"k").unwrap().as_deref(), Some(b"v".as_slice()));
         assert!(!store.rebuilt());
     }
@@ -285,8 +291,7 @@ mod tests {
                 Some(value) => store.db.insert([USER_PREFIX, 7], value).unwrap(),
             };
             store.flush().unwrap();
-            drop(store);
-            let store = SledStore::open(&path).unwrap();
+            let store = reopen(store, &path);
             assert!(store.rebuilt());
             assert_eq!(store.scan_prefix(b"").unwrap(), []);
             assert!(folder.path().join("kv.broken-0").exists());
