@@ -48,7 +48,7 @@ fn import(cluster: &Cluster, tenant: &str, start_ms: i64, series: &[(&str, Vec<O
     let mut text = String::new();
     for (name, values) in series {
         for (step, value) in (0..).zip(values).filter_map(|(step, it)| Some((step, (*it)?))) {
-            let time = seconds(start_ms + step * STEP_MS + 1);
+            let time = seconds(start_ms + step * STEP_MS);
             writeln!(text, "{name} {value} {time}").expect("a text grows");
         }
     }
