@@ -21,8 +21,8 @@ use windows::{Chosen, Share, Windows};
 /// The warning for [`QuerySlot::note_conflict`].
 pub(super) const CONFLICT: &str = "counts, sums and averages may lack samples: a series has \
     overlapping copies that differ, and downsampled ones cannot be joined. Each window comes from \
-    the copy with the most samples, so a rate can be inexact at a reset too. While raw samples are \
-    kept, max_source_resolution=0s is exact";
+    the copy with the most samples, so a rate can be inexact too. While raw samples are kept, \
+    max_source_resolution=0s is exact";
 
 /// What the samples are read for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

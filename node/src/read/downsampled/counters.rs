@@ -19,15 +19,15 @@ const EARLY_INTERVALS_MAX: f64 = 1.5;
 /// A shorter time between two chunks is no gap.
 const GAP_MS_MIN: i64 = 300_000;
 
-/// Appends the values that stand for these times. Returns whether a reset may have cost some
-/// of the increase that the raw samples of all copies show.
+/// Appends the values that stand for these times. Returns whether they may lack some of the
+/// increase that the raw samples of all copies show.
 pub(super) fn append(
     sources: &[Source],
     shares: Vec<Share>,
     times: TimeRange,
     columns: &mut Columns,
 ) -> bool {
-    let mut joint = Joint::default();
+    let mut joint = Joint { is_inexact: lacks_an_end(sources, &shares, times), ..Joint::default() };
     let mut total = HistogramTotal::default();
     let mut last_shown = None;
     for Share { source, values, .. } in shares {
@@ -52,6 +52,22 @@ pub(super) fn append(
         }
     }
     joint.is_inexact
+}
+
+/// Whether a copy that was not chosen begins earlier or ends later, within the wanted time.
+fn lacks_an_end(sources: &[Source], shares: &[Share], times: TimeRange) -> bool {
+    let Some((first, last)) = shares.first().zip(shares.last()) else { return false };
+    let begins = &sources[first.source];
+    // A histogram of Thanos has no first raw sample.
+    let first_ms = match begins.values.histograms.get(first.values.start) {
+        Some(_) => begins.first_ms(first.values.start),
+        None => begins.values.timestamps[first.values.start],
+    };
+    let last_ms = sources[last.source].values.timestamps[last.values.end - 1];
+    let TimeRange { start_ms, end_ms } = times;
+    let before = [start_ms.saturating_sub(1), first_ms.saturating_sub(GAP_MS_MIN).min(end_ms)];
+    let after = [last_ms.saturating_add(GAP_MS_MIN).max(start_ms), end_ms.saturating_add(1)];
+    sources.iter().any(|it| it.has_sample_between(before) || it.has_sample_between(after))
 }
 
 /// Joins counters of different sources, whose sums of increases begin at different values.
@@ -101,8 +117,14 @@ impl Joint {
     fn increase(&mut self, all: &[Source], sources: [usize; 2], [from, to]: [usize; 2]) -> f64 {
         let [old, new] = sources.map(|source| &all[source]);
         let Bridge { own, theirs, increase } = old.bridge(from, new, to);
-        let overlap_has_reset = increase < 0.0 && old.counters[own] < new.counters[theirs];
-        self.is_inexact |= overlap_has_reset
+        let mut ends =
+            [(old, own), (new, theirs)].map(|(it, at)| (it.values.timestamps[at], it.counters[at]));
+        ends.sort_by_key(|(time_ms, _)| *time_ms);
+        let [(from_ms, first), (to_ms, second)] = ends;
+        let span = [from_ms, to_ms];
+        let has_reset = leveled(first, second) < first;
+        self.is_inexact |= has_reset && all.iter().any(|it| it.runs_between(span))
+            || is_long(span) && all.iter().any(|it| it.has_sample_between(span))
             || old.skips_samples([from, own], all)
             || new.skips_samples([theirs, to], all);
         let before = old.values.values[own] - old.values.values[from];
@@ -144,6 +166,10 @@ impl HistogramTotal {
 pub(super) fn increase(from: f64, to: f64) -> f64 {
     let to = leveled(from, to);
     if to >= from { to - from } else { to }
+}
+
+fn is_long([from_ms, to_ms]: [i64; 2]) -> bool {
+    to_ms.saturating_sub(from_ms) > GAP_MS_MIN
 }
 
 fn end_of_window(time_ms: i64, window_ms: i64) -> i64 {
@@ -189,27 +215,58 @@ impl Source {
             && self.ends_window(values.end - 1, window_ms)
     }
 
-    /// The values whose counter is the scraped one. Inside a chunk it goes on over resets.
+    /// Whether the counter of a value is the scraped one. Inside a chunk it goes on over resets.
+    fn is_scraped(&self, at: usize) -> bool {
+        at + 1 == self.values.len() || self.may_follow_gap(at) || self.may_follow_gap(at + 1)
+    }
+
+    fn may_follow_gap(&self, at: usize) -> bool {
+        self.resolution_ms == 0 || self.chunk_starts.binary_search(&at).is_ok()
+    }
+
     fn scraped(&self, times: TimeRange) -> impl Iterator<Item = usize> {
         let all = &self.values.timestamps;
         let first = all.partition_point(|time_ms| *time_ms < times.start_ms);
-        (first..all.partition_point(|time_ms| *time_ms <= times.end_ms)).filter(|at| {
-            self.resolution_ms == 0
-                || at + 1 == self.values.len()
-                || [*at, at + 1].iter().any(|at| self.chunk_starts.binary_search(at).is_ok())
+        let end = all.partition_point(|time_ms| *time_ms <= times.end_ms);
+        (first..end).filter(|at| self.is_scraped(*at))
+    }
+
+    /// Whether it surely has a raw sample after the first time and before the second.
+    fn has_sample_between(&self, [from_ms, to_ms]: [i64; 2]) -> bool {
+        let times = &self.values.timestamps;
+        let later = times.partition_point(|time_ms| *time_ms <= from_ms)..times.len();
+        let mut between = later.take_while(|at| times[*at] < to_ms);
+        between.any(|at| self.is_scraped(at) || self.first_ms(at) > from_ms)
+    }
+
+    /// Whether one of its windows goes on for at least two scrapes between these times.
+    fn runs_between(&self, [from_ms, to_ms]: [i64; 2]) -> bool {
+        let times = &self.values.timestamps;
+        let later = times.partition_point(|time_ms| *time_ms <= from_ms).max(1)..times.len();
+        let between = later.take_while(|at| times[at - 1] < to_ms);
+        between.filter(|at| !self.may_follow_gap(*at)).any(|at| {
+            let first_ms = self.first_ms(at).max(times[at - 1]);
+            let within_ms = times[at].min(to_ms).saturating_sub(first_ms.max(from_ms));
+            let count = self.count_in(times[at].div_euclid(self.resolution_ms), self.resolution_ms);
+            count as f64 * within_ms as f64 > 2.0 * (times[at] - first_ms) as f64
         })
     }
 
     /// Whether a gap between two values has samples in another copy. It may hide a reset.
     fn skips_samples(&self, [a, b]: [usize; 2], all: &[Source]) -> bool {
-        let ends =
-            (a.min(b)..a.max(b)).filter(|at| self.chunk_starts.binary_search(&(at + 1)).is_ok());
-        ends.map(|at| &self.values.timestamps[at..]).any(|gap| {
-            all.iter().map(|other| &other.values.timestamps).any(|times| {
-                let inside = times.get(times.partition_point(|time_ms| *time_ms <= gap[0]));
-                gap[1].saturating_sub(gap[0]) > GAP_MS_MIN && inside.is_some_and(|it| *it < gap[1])
-            })
+        (a.min(b)..a.max(b)).any(|at| {
+            let gap = [at, at + 1].map(|at| self.values.timestamps[at]);
+            is_long(gap) && self.may_follow_gap(at + 1) && all.iter().any(|it| it.fills(gap, self))
         })
+    }
+
+    /// Whether it has samples in a gap of another copy.
+    fn fills(&self, gap: [i64; 2], other: &Source) -> bool {
+        let window_ms = self.resolution_ms.max(other.resolution_ms).max(1);
+        let counts = |of: &Source| gap.map(|ms| of.count_in(ms.div_euclid(window_ms), window_ms));
+        // Chunks of Thanos go on over the gaps of the raw samples that they were made of.
+        let is_made_of_it = other.resolution_ms == 0 && counts(self) == counts(other);
+        self.has_sample_between(gap) || self.runs_between(gap) && !is_made_of_it
     }
 
     /// The most exact way from this source to another, near two of their values.

@@ -1,5 +1,10 @@
 //! Windows that several copies have, and the times at which an instant sees a series.
 
+use std::collections::BTreeSet;
+
+use proptest::collection::{btree_set, vec};
+use proptest::sample::select;
+
 use super::*;
 use crate::read::samples::read_replicas;
 
@@ -128,5 +133,55 @@ fn a_gap_warns_only_where_no_copy_is_complete() {
     for (minutes, warns) in [(135..145, true), (0..290, false), (0..100, false)] {
         let copies = [with_gap.clone(), hourly(&[&counter(minutes.clone())])];
         assert_eq!(read_servers(&[&copies], wanted, Reading::Range).1, warns, "{minutes:?}");
+    }
+}
+
+/// A counter that rises by 1 a minute.
+fn counter_with(resets: &BTreeSet<i64>, minutes: impl IntoIterator<Item = i64>) -> Samples {
+    let since = |minute| minute - resets.range(..=minute).last().unwrap_or(&-1_000);
+    minutes.into_iter().map(|minute| (minute * MINUTE_MS, since(minute) as f64)).collect()
+}
+
+#[test]
+fn a_gap_in_raw_samples_warns_only_if_a_downsampled_copy_fills_it() {
+    let resets = BTreeSet::from([145]);
+    let with_gap = counter_with(&resets, (0..130).chain(150..300));
+    let other_gap = counter_with(&resets, (0..150).chain(175..300));
+    let sparse = counter_with(&resets, (0..300).step_by(10));
+    let times = TimeRange { start_ms: 0, end_ms: 5 * HOUR_MS };
+    let wanted = Wanted { times, aggregate: Aggregate::Counter, resolution_max_ms: 0 };
+    for (raw, other) in [(&with_gap, &other_gap), (&with_gap, &with_gap), (&sparse, &sparse)] {
+        let copies = [copy(raw, 0), copy(other, HOUR_MS)];
+        assert_eq!(read_servers(&[&copies], wanted, Reading::Range).1, raw != other);
+    }
+}
+
+proptest::proptest! {
+    #![proptest_config(proptest::test_runner::Config::with_cases(2_000))]
+
+    /// Each copy begins and ends in turn at its edges.
+    #[test]
+    fn copies_with_gaps_and_resets_give_the_increase_of_all_samples_or_a_warning(
+        copies in vec((select(vec![FIVE_MINUTES_MS, HOUR_MS]), btree_set(0..90_i64, 2..7)), 2..4),
+        resets in btree_set(0..630_i64, 0..4),
+    ) {
+        // Within a window, one reset can hide another.
+        let is_alone = |minute: &i64| resets.range(minute - 60..*minute).next().is_none();
+        let resets = resets.iter().copied().filter(is_alone).collect();
+        let mut all = BTreeSet::new();
+        let stored = copies.iter().map(|(resolution_ms, edges)| {
+            let edges = Vec::from_iter(edges.iter().map(|edge| 7 * edge));
+            let chunks = edges.chunks_exact(2).flat_map(|run| {
+                all.extend(run[0]..run[1]);
+                copy(&counter_with(&resets, run[0]..run[1]), *resolution_ms).1
+            });
+            (*resolution_ms, chunks.collect())
+        });
+        let stored = Vec::from_iter(stored);
+        let times = TimeRange { start_ms: 0, end_ms: 11 * HOUR_MS };
+        let wanted = Wanted { times, aggregate: Aggregate::Counter, resolution_max_ms: HOUR_MS };
+        let (found, is_warned) = read_servers(&[&stored], wanted, Reading::Range);
+        let error = increases(&samples_of(&found)) - increases(&counter_with(&resets, all));
+        proptest::prop_assert!(is_warned || error.abs() <= 5.0, "off by {error}");
     }
 }
