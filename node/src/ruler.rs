@@ -37,6 +37,7 @@ mod board;
 mod deferred;
 mod definition;
 mod endings;
+mod handed_over;
 mod notifier;
 mod reporting;
 mod results;

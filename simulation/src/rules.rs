@@ -103,7 +103,7 @@ struct Run {
 pub fn run(seed: u64) -> Ending {
     takeover::seed(seed);
     let mut run = Run::new(seed);
-    let outcome = run.execute();
+    let outcome = run.execute(seed % 2 == 1);
     let mut summary = format!("seed {seed}: {} s of rules\n", run.fleet.elapsed_ms() / 1000);
     for (_, (fault, ..)) in FAULTS {
         let _ = writeln!(summary, "fault {fault:?}: {}", run.counts.get(&fault).unwrap_or(&0));
@@ -155,7 +155,7 @@ impl Run {
         }
     }
 
-    fn execute(&mut self) -> Result<()> {
+    fn execute(&mut self, ends_cut_off: bool) -> Result<()> {
         self.wait_until_ready()?;
         // A series that was never seen cannot be missed.
         self.pass(30_000)?;
@@ -176,10 +176,24 @@ impl Run {
             self.pass(calm_ms)?;
         }
         self.change_file()?;
+        if ends_cut_off && let Some(host) = self.evaluator_of_version() {
+            // Its successor never sees the old rules.
+            self.isolate(&host, 25_000)?;
+            self.wait_until_ready()?;
+        }
         self.pass(judge::ENDED_WITHIN_MS.max(judge::HEARD_WITHIN_MS))?;
         let end_ms = self.fleet.now_ms();
         let stored = self.read()?;
         Ok(judge::all(&stored, &self.alertmanagers, self.version.number, end_ms)?)
+    }
+
+    /// The host that records the series `version`; `None` while its group moves.
+    fn evaluator_of_version(&self) -> Option<Arc<Host>> {
+        let state = self.fleet.newest_state()?;
+        let (key, _) = state.rules.all().find(|(key, _)| key.name.starts_with("first"))?;
+        let node = state.rules.evaluators.of(&key)?;
+        let mut hosts = self.fleet.hosts.iter();
+        hosts.find(|host| host.running().is_some_and(|it| it.cluster.node_id() == node)).cloned()
     }
 
     fn change_file(&mut self) -> Result<()> {

@@ -13,6 +13,7 @@ use tokio::sync::watch;
 use super::deferred::Deferred;
 use super::definition::Definition;
 use super::endings::Ending;
+use super::handed_over::HandedOver;
 use crate::env::Alertmanager;
 use crate::read::late::Late;
 
@@ -75,6 +76,7 @@ pub(super) struct Board {
     pub alertmanagers: Mutex<Vec<Arc<dyn Alertmanager>>>,
     /// Series that get stale markers later.
     pub endings: Mutex<Vec<Ending>>,
+    pub handed_over: Mutex<BTreeMap<GroupKey, HandedOver>>,
     /// Tells of new states of alerts.
     pub news: watch::Sender<()>,
 }

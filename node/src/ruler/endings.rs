@@ -28,6 +28,8 @@ pub(super) struct Ending {
     pub series: BTreeSet<Labels>,
     /// The evaluation time at which they end.
     pub time_ms: i64,
+    /// When the rules were known to be gone.
+    pub changed_ms: i64,
 }
 
 impl Ruler {
@@ -36,7 +38,12 @@ impl Ruler {
             sleep(CHECK_EVERY).await;
             let Some(now_ms) = self.now_ms() else { continue };
             let lookback_ms = millis(self.querier.parts.settings.lookback);
-            let endings = std::mem::take(&mut *self.board.endings.lock());
+            let mut endings = std::mem::take(&mut *self.board.endings.lock());
+            let state = self.cluster.state();
+            self.board.handed_over.lock().retain(|key, group| {
+                endings.extend(group.follow(state.rules.get(key), now_ms));
+                now_ms - group.end_ms <= lookback_ms
+            });
             let mut tenants = BTreeMap::new();
             for ending in endings {
                 let Definition { tenant, interval_ms, .. } = &*ending.definition;
@@ -49,7 +56,7 @@ impl Ruler {
                     self.write_markers(&ending, ending.series.clone(), now_ms).await.ok();
                     continue;
                 }
-                if age_ms >= 2 * interval_ms {
+                if now_ms - ending.changed_ms >= 2 * interval_ms {
                     let groups = tenants.entry(tenant.clone()).or_insert_with(|| {
                         let rules = &self.cluster.state().rules;
                         Parsed::default().define(rules, tenant, millis(self.config.interval))
@@ -71,11 +78,13 @@ impl Ruler {
         groups: &[Arc<Definition>],
         now_ms: i64,
     ) -> Result<(), Obstacle> {
+        let Definition { group, interval_ms, .. } = &*ending.definition;
         let ended_ms = ending.data_ms();
+        let changed_ms = ending.changed_ms - group.query_offset_ms;
         for successor in groups.iter().filter(|group| ending.may_go_on_in(group)) {
             let source = TenantSource::new(self, successor, Patience::None);
             // Its first time after the change may still have had the old rules.
-            let from_ms = ended_ms + successor.group.query_offset_ms + successor.interval_ms;
+            let from_ms = changed_ms + successor.group.query_offset_ms + successor.interval_ms;
             if from_ms >= now_ms || source.last_finished(from_ms, now_ms).await?.is_none() {
                 return Err(Obstacle(format!("{} may continue the series", Named(&successor.key))));
             }
@@ -84,8 +93,9 @@ impl Ruler {
         let mut ended = BTreeSet::new();
         for metric in BTreeSet::from_iter(ending.series.iter().map(Labels::metric_name)) {
             let selector = format!("{{{METRIC_NAME}={}}}", quoted(metric));
-            // A marker must not bring back the series of a tenant that was deleted meanwhile.
-            let present = source.stored_series(&selector, ended_ms).await?;
+            // A marker must not bring back the series of a tenant that was deleted meanwhile,
+            // or shorten one that the next evaluator has ended.
+            let present = source.stored_series(&selector, ended_ms + interval_ms).await?;
             let since = format!("last_over_time({selector}[{}ms])", now_ms - ended_ms);
             let continued = source.stored_series(&since, now_ms).await?;
             let idle = present.difference(&continued);

@@ -16,6 +16,7 @@ use super::board::{Evaluated, has_series};
 use super::deferred::Retries;
 use super::definition::{Definition, Named};
 use super::endings::Ending;
+use super::handed_over::HandedOver;
 use super::results::Results;
 use super::schedule::{Due, Patience, Schedule, Step};
 use super::source::{Met, Obstacle, TenantSource};
@@ -278,6 +279,7 @@ impl<'r> Runner<'r> {
                 names: dropped.iter().map(|dropped| dropped.rule().name.clone()).collect(),
                 series: dropped.iter().flat_map(Dropped::series).collect(),
                 time_ms,
+                changed_ms: time_ms,
             });
         }
     }
@@ -302,11 +304,16 @@ impl<'r> Runner<'r> {
 }
 
 impl Drop for Runner<'_> {
-    /// The group may move to another node between a change and the next evaluation.
+    /// The group may move to another node just after a change, or just before one.
     fn drop(&mut self) {
-        if let Some(last_ms) = self.finished.time_ms {
-            self.end_dropped(last_ms + self.finished.definition.interval_ms);
-        }
+        let Some(last_ms) = self.finished.time_ms else { return };
+        let definition = self.finished.definition.clone();
+        let next_ms = last_ms + definition.interval_ms;
+        self.end_dropped(next_ms);
+        let key = definition.key.clone();
+        let group =
+            HandedOver::new(definition, std::mem::take(&mut self.finished.outcomes), next_ms);
+        self.ruler.board.handed_over.lock().insert(key, group);
     }
 }
 
