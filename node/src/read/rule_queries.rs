@@ -15,10 +15,11 @@ use query::pieces::Workspace;
 use query::{Engine, InstantQuery, Plan, QueryError, QueryResult, QueryTimes};
 use tokio::time::Instant;
 
-use super::late::Punctuality;
+use super::late::{Evidence, Punctuality};
 use super::running::prepare_error;
 use super::workspace::{QuerySpace, Settings, Totals};
 use super::{Budget, Fanout, QuerierError, RunningQuery, distributed};
+use crate::config::millis;
 use crate::metrics::Metrics;
 use crate::tracking::reads::Reads;
 use crate::tracking::{Origin, RULE, Tracked};
@@ -101,7 +102,15 @@ pub(crate) struct Batch<T> {
 /// What came of one query of a batch.
 pub(crate) struct Reply<T> {
     pub found: Result<(T, Punctuality), QuerierError>,
+    /// No source was read before this time.
+    pub began: Instant,
     pub took: Duration,
+}
+
+impl<T> Reply<T> {
+    pub(crate) fn refused(error: QuerierError) -> Reply<T> {
+        Reply { found: Err(error), began: Instant::now(), took: Duration::ZERO }
+    }
 }
 
 impl RunningQuery<'_> {
@@ -131,6 +140,7 @@ impl RunningQuery<'_> {
             fanout: self.fanout.clone(),
             settings: Settings { rule, ..self.settings.clone() },
             replies: replies.clone(),
+            began,
             replied: began,
         };
         let ended =
@@ -143,7 +153,7 @@ impl RunningQuery<'_> {
             Err(timeout) => Err(timeout),
         };
         let took = began.elapsed().saturating_sub(replies.iter().map(|reply| reply.took).sum());
-        replies.push(Reply { found, took });
+        replies.push(Reply { found, began, took });
         replies
     }
 }
@@ -156,6 +166,7 @@ struct Run<T> {
     fanout: Fanout,
     settings: Settings,
     replies: Arc<Mutex<Vec<Reply<T>>>>,
+    began: Instant,
     /// When the last reply was made.
     replied: Instant,
 }
@@ -212,7 +223,7 @@ impl<T: Send + 'static> Run<T> {
             });
             let value = computed.await??;
             let Totals { evidence, .. } = std::mem::take(&mut *space.totals.lock());
-            if !self.reply(value, evidence.punctuality(self.batch.wait_ms), first) {
+            if !self.reply(value, evidence, first) {
                 break;
             }
         }
@@ -235,7 +246,7 @@ impl<T: Send + 'static> Run<T> {
             let is_small = pieces == 1 && fetched_bytes < small_bytes_max;
             self.batch.parsed.set_small(self.key_of(&text), is_small);
             bytes += fetched_bytes;
-            let may_go_on = self.reply(value, evidence.punctuality(self.batch.wait_ms), first);
+            let may_go_on = self.reply(value, evidence, first);
             if !may_go_on || bytes + space.used_bytes() >= small_bytes_max {
                 break;
             }
@@ -244,11 +255,15 @@ impl<T: Send + 'static> Run<T> {
     }
 
     /// Records a result. Returns whether a batch that began at `first` may go on.
-    fn reply(&mut self, value: T, punctuality: Punctuality, first: Instant) -> bool {
-        let is_late = punctuality.awaited.is_some() || punctuality.has_gap;
+    fn reply(&mut self, value: T, evidence: Evidence, first: Instant) -> bool {
         let now = Instant::now();
+        // A series that was read early seems to lag behind those that were read later.
+        let ahead_ms = self.batch.wait_ms.saturating_add(millis(now - self.began));
+        let punctuality = evidence.punctuality(ahead_ms);
+        let is_late = punctuality.awaited.is_some() || punctuality.has_gap;
         let took = now - std::mem::replace(&mut self.replied, now);
-        self.replies.lock().push(Reply { found: Ok((value, punctuality)), took });
+        let found = Ok((value, punctuality));
+        self.replies.lock().push(Reply { found, began: self.began, took });
         !is_late && now - first <= BATCH_TIME_MAX
     }
 

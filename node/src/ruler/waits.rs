@@ -3,6 +3,8 @@
 //! Nothing tells a series that has ended without a stale marker from one whose sender is slow. So
 //! a group waits while its series move forward, and bounds the time that it waits in vain.
 
+use std::ops::Range;
+
 use journal::planted;
 
 use super::schedule::Patience;
@@ -48,21 +50,25 @@ impl Wait {
         self.position = None;
     }
 
-    /// How much longer to wait after a look at the series. `wait_ms` is the time for one sample.
+    /// How much longer to wait after a read of the series; `None` if its result is final. `wait_ms`
+    /// is the time for one sample.
+    ///
+    /// A replica may respond at any moment of `read_ms`. So only a read that began after the
+    /// deadline shows that a sample is overdue.
     pub(super) fn left_ms(
         &mut self,
         history: &mut History,
         found: &Punctuality,
         wait_ms: i64,
-        now_ms: i64,
-    ) -> i64 {
-        let began_ms = *self.began_ms.get_or_insert(now_ms);
+        read_ms: Range<i64>,
+    ) -> Option<i64> {
+        let began_ms = *self.began_ms.get_or_insert(read_ms.start);
         let awaited = self.awaited(found, wait_ms);
         let position = awaited.map(|awaited| awaited.position);
         if std::mem::replace(&mut self.position, position).is_some_and(|it| Some(it) != position) {
-            history.moved_ms = now_ms;
+            history.moved_ms = read_ms.end;
         }
-        let Some(awaited) = awaited.filter(|_| !planted!("rules-do-not-wait")) else { return 0 };
+        let awaited = awaited.filter(|_| !planted!("rules-do-not-wait"))?;
         let wait_ms = if planted!("alerts-wait-without-end") { i64::MAX } else { wait_ms };
         let mut deadline_ms = awaited.due_ms.saturating_add(wait_ms);
         let new = found.awaited.filter(|late| late.due_ms > history.abandoned_ms);
@@ -81,12 +87,14 @@ impl Wait {
             }
             deadline_ms = deadline_ms.max(stalled_ms.min(until_ms));
         }
-        let left_ms = deadline_ms.saturating_sub(now_ms).max(0);
-        if let Some(late) = new.filter(|_| left_ms == 0) {
-            history.abandoned_ms = late.due_ms;
-            history.lost_ms = (history.lost_ms + now_ms - began_ms).min(wait_ms);
+        if read_ms.start < deadline_ms {
+            return Some(deadline_ms.saturating_sub(read_ms.end).max(0));
         }
-        left_ms
+        if let Some(late) = new {
+            history.abandoned_ms = late.due_ms;
+            history.lost_ms = (history.lost_ms + read_ms.start - began_ms).min(wait_ms);
+        }
+        None
     }
 
     fn awaited(&self, found: &Punctuality, wait_ms: i64) -> Option<Awaited> {

@@ -30,6 +30,14 @@ async fn replies_with(
         counter.fetch_add(1, Ordering::Relaxed);
         work();
     });
+    let querier = querier(blocking, bytes_max);
+    let querier = if is_split { querier.splitting_all() } else { querier };
+    let replies = evaluate(&querier, texts, parsed).await.into_iter();
+    let found = replies.map(|reply| reply.found.map(|it| it.0).map_err(|error| error.to_string()));
+    (found.collect(), trips.load(Ordering::Relaxed))
+}
+
+fn querier(blocking: Blocking, bytes_max: u64) -> Querier {
     let mut replica = FakeReplica { blocking: Some(blocking.clone()), ..FakeReplica::default() };
     replica.add("a", &[("__name__", "punctual")], &[(90_000, 1.0), (100_000, 1.0)]);
     replica.add("a", &[("__name__", "late")], &[(70_000, 1.0), (80_000, 1.0)]);
@@ -48,7 +56,7 @@ async fn replies_with(
             &samples,
         );
     }
-    let querier = Querier::new(QueryParts {
+    Querier::new(QueryParts {
         sources: sources(1, 1, vec![(1, replica)]),
         clock: Arc::new(SystemClock),
         blocking,
@@ -65,8 +73,14 @@ async fn replies_with(
         limits: Arc::default(),
         metrics: Arc::default(),
         workers: query::Workers::one(),
-    });
-    let querier = if is_split { querier.splitting_all() } else { querier };
+    })
+}
+
+async fn evaluate(
+    querier: &Querier,
+    texts: &[&str],
+    parsed: Arc<ParsedQueries>,
+) -> Vec<Reply<usize>> {
     let batch = Batch {
         wait_ms: 10_000,
         group: String::new(),
@@ -78,9 +92,7 @@ async fn replies_with(
     };
     let scope = TenantScope::Only([proto::TenantName::new("a").unwrap()].into());
     let running = querier.admit(querier.options(scope)).await.unwrap();
-    let replies = running.evaluate_batch(batch).await.into_iter();
-    let found = replies.map(|reply| reply.found.map(|it| it.0).map_err(|error| error.to_string()));
-    (found.collect(), trips.load(Ordering::Relaxed))
+    running.evaluate_batch(batch).await
 }
 
 #[tokio::test(start_paused = true)]
@@ -115,6 +127,19 @@ async fn a_series_is_not_late_if_another_piece_shows_that_its_sender_has_moved_o
         let (found, _) =
             replies_with(&[text, "late", "punctual"], Arc::default(), 1 << 30, true).await;
         assert_eq!(found, [Ok(1), Ok(1)], "{text}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn what_a_sender_delivers_during_a_slow_read_ends_no_series() {
+    // The sender is 40 s ahead of the missing sample, and the group waits for 10 s.
+    for (seconds, is_awaited) in [(25, false), (35, true)] {
+        let slow = Blocking::new(move |work| {
+            tokio::spawn(tokio::time::sleep(Duration::from_secs(seconds)).map(|()| work()));
+        });
+        let began = Instant::now();
+        let reply = evaluate(&querier(slow, BYTES_MAX), &["ended"], Arc::default()).await.remove(0);
+        assert_eq!((reply.began, reply.found.unwrap().1.awaited.is_some()), (began, is_awaited));
     }
 }
 

@@ -20,9 +20,10 @@ fn catch_up(patience: Patience, look: impl Fn(i64, i64) -> Option<Punctuality>) 
     while time <= now {
         let mut wait = Wait::new(patience, time * 1000);
         let mut left_ms = |now: i64| {
-            wait.left_ms(&mut history, &look(time, now).unwrap_or_default(), 60_000, now * 1000)
+            let found = look(time, now).unwrap_or_default();
+            wait.left_ms(&mut history, &found, 60_000, now * 1000..now * 1000)
         };
-        while left_ms(now) > 0 {
+        while left_ms(now).is_some() {
             now += 1;
         }
         incomplete.extend(look(time, now).map(|_| time));
@@ -80,4 +81,17 @@ fn series_that_always_have_gaps_hold_up_only_the_times_of_the_outage() {
 fn a_group_catches_up_although_series_keep_ending() {
     let (_, on_time) = catch_up(RECOVERING, |time, _| (time < 1_600).then(|| late(time)));
     assert!(on_time <= 1_600 + 60 + 300, "{on_time}");
+}
+
+#[test]
+fn only_a_read_that_begins_after_the_deadline_ends_the_wait() {
+    let on_time = Patience::Backlog { since_ms: 0, until_ms: i64::MAX, backoff_ms: 0 };
+    for patience in [Patience::Usual, on_time] {
+        let mut history = History::default();
+        let mut wait = Wait::new(patience, 1_000_000);
+        let reads = [1_000..1_001, 1_002..1_062, 1_062..1_122].map(|read| {
+            wait.left_ms(&mut history, &late(1_000), 60_000, read.start * 1000..read.end * 1000)
+        });
+        assert_eq!(reads, [Some(59_000), Some(0), None]);
+    }
 }
