@@ -55,6 +55,8 @@ struct Source {
     counters: Vec<f64>,
     /// For [`Aggregate::Counter`]: the index of each chunk's first value.
     chunk_starts: Vec<usize>,
+    /// For [`Aggregate::Counter`]: the times of the downsampled chunks with a reset inside.
+    with_resets: Vec<TimeRange>,
     /// Times, each with the number of raw samples that it stands for. Aggregates leave out stale
     /// markers and NaN, so these never count.
     counts: Vec<(i64, f64)>,

@@ -123,10 +123,12 @@ impl Joint {
         let [(from_ms, first), (to_ms, second)] = ends;
         let span = [from_ms, to_ms];
         let has_reset = leveled(first, second) < first;
-        self.is_inexact |= has_reset && all.iter().any(|it| it.runs_between(span))
-            || is_long(span) && all.iter().any(|it| it.has_sample_between(span))
-            || old.skips_samples([from, own], all)
-            || new.skips_samples([theirs, to], all);
+        // A counter that has not fallen may have been reset all the same, and have risen since.
+        self.is_inexact |=
+            all.iter().any(|it| (has_reset || it.may_reset(span)) && it.runs_between(span))
+                || is_long(span) && all.iter().any(|it| it.has_sample_between(span))
+                || old.skips_samples([from, own], all)
+                || new.skips_samples([theirs, to], all);
         let before = old.values.values[own] - old.values.values[from];
         let after = new.values.values[to] - new.values.values[theirs];
         (before + increase + after).max(0.0)
@@ -252,6 +254,11 @@ impl Source {
         })
     }
 
+    /// A chunk shows whether it has a reset, but not where.
+    fn may_reset(&self, [from_ms, to_ms]: [i64; 2]) -> bool {
+        self.with_resets.iter().any(|chunk| chunk.start_ms < to_ms && from_ms < chunk.end_ms)
+    }
+
     /// Whether a gap between two values has samples in another copy. It may hide a reset.
     fn skips_samples(&self, [a, b]: [usize; 2], all: &[Source]) -> bool {
         (a.min(b)..a.max(b)).any(|at| {
@@ -327,7 +334,10 @@ impl Source {
             }
             if !self.is_next(*time_ms) {
                 if self.values.timestamps.last() == Some(time_ms) && histogram.is_none() {
-                    self.counters.pop();
+                    if self.counters.pop().is_some_and(|total| leveled(total, value) < total) {
+                        let start_ms = samples.timestamps[0];
+                        self.with_resets.push(TimeRange { start_ms, end_ms: *time_ms });
+                    }
                     self.counters.push(value);
                 }
                 continue;

@@ -156,18 +156,26 @@ fn a_gap_in_raw_samples_warns_only_if_a_downsampled_copy_fills_it() {
     }
 }
 
+#[test]
+fn a_reset_in_an_overlap_warns_although_the_counter_has_risen_since() {
+    let times = TimeRange { start_ms: 0, end_ms: 11 * HOUR_MS };
+    let wanted = Wanted { times, aggregate: Aggregate::Counter, resolution_max_ms: HOUR_MS };
+    for resets in [BTreeSet::from([425, 438]), BTreeSet::new()] {
+        let copies =
+            [378..448, 434..462].map(|minutes| copy(&counter_with(&resets, minutes), HOUR_MS));
+        assert_eq!(read_servers(&[&copies], wanted, Reading::Range).1, !resets.is_empty());
+    }
+}
+
 proptest::proptest! {
     #![proptest_config(proptest::test_runner::Config::with_cases(2_000))]
 
     /// Each copy begins and ends in turn at its edges.
     #[test]
     fn copies_with_gaps_and_resets_give_the_increase_of_all_samples_or_a_warning(
-        copies in vec((select(vec![FIVE_MINUTES_MS, HOUR_MS]), btree_set(0..90_i64, 2..7)), 2..4),
-        resets in btree_set(0..630_i64, 0..4),
+        copies in vec((select(vec![0, FIVE_MINUTES_MS, HOUR_MS]), btree_set(0..90_i64, 2..7)), 2..4),
+        resets in btree_set(0..630_i64, 0..12),
     ) {
-        // Within a window, one reset can hide another.
-        let is_alone = |minute: &i64| resets.range(minute - 60..*minute).next().is_none();
-        let resets = resets.iter().copied().filter(is_alone).collect();
         let mut all = BTreeSet::new();
         let stored = copies.iter().map(|(resolution_ms, edges)| {
             let edges = Vec::from_iter(edges.iter().map(|edge| 7 * edge));
@@ -183,5 +191,23 @@ proptest::proptest! {
         let (found, is_warned) = read_servers(&[&stored], wanted, Reading::Range);
         let error = increases(&samples_of(&found)) - increases(&counter_with(&resets, all));
         proptest::prop_assert!(is_warned || error.abs() <= 5.0, "off by {error}");
+    }
+
+    /// Finer resolutions expire first, a block of two hours at a time.
+    #[test]
+    fn the_resolutions_of_one_counter_give_its_increase_without_a_warning(
+        first_blocks in btree_set(0..5_i64, 2),
+        resets in btree_set(0..630_i64, 0..12),
+        resolution_max_ms in select(vec![0, FIVE_MINUTES_MS, HOUR_MS]),
+    ) {
+        let each = [0].into_iter().chain(first_blocks).zip([HOUR_MS, FIVE_MINUTES_MS, 0]);
+        let copies = each.map(|(block, resolution_ms)| {
+            copy(&counter_with(&resets, 120 * block..630), resolution_ms)
+        });
+        let times = TimeRange { start_ms: 0, end_ms: 11 * HOUR_MS };
+        let wanted = Wanted { times, aggregate: Aggregate::Counter, resolution_max_ms };
+        let (found, is_warned) = read_servers(&[&Vec::from_iter(copies)], wanted, Reading::Range);
+        let increase = increases(&counter_with(&resets, 0..630));
+        proptest::prop_assert_eq!((increases(&samples_of(&found)), is_warned), (increase, false));
     }
 }
