@@ -62,7 +62,7 @@ impl Start {
     }
 
     pub(super) fn evaluator(&self, edges: &Edges) -> Evaluator {
-        Evaluator::new(self.query_parts(edges, edges.admission.of_parts()))
+        Evaluator::new(self.query_parts(edges, edges.admission.of_parts()), edges.cluster.clone())
     }
 
     fn query_parts(&self, edges: &Edges, admission: Admission) -> QueryParts {

@@ -23,6 +23,8 @@ use crate::world::clock::{EPOCH_MS, true_ms};
 
 /// Time limit of a request.
 const LIMIT: Duration = Duration::from_secs(2);
+/// Time limit of a query beside a node that is cut off.
+const HINDERED_LIMIT: Duration = Duration::from_secs(10);
 
 pub struct Sender {
     scrape: fn(i64) -> Scrape,
@@ -126,6 +128,24 @@ pub async fn read(found: Rc<RefCell<Option<Stored>>>, trace: SharedTrace) -> tur
     Ok(())
 }
 
+/// Finds the nodes that do not respond in full and in time to a query that they may distribute.
+pub async fn find_stuck(
+    nodes: Vec<String>,
+    found: Rc<RefCell<Option<Vec<String>>>>,
+    trace: SharedTrace,
+) -> turmoil::Result {
+    let mut stuck = Vec::new();
+    for node in nodes {
+        let now = true_ms() / 1000;
+        let path = format!("query_range?start={now}&end={now}&step=1&");
+        if ask_node(&node, &path, "sum(load)", HINDERED_LIMIT, &trace).await.is_none() {
+            stuck.push(node);
+        }
+    }
+    *found.borrow_mut() = Some(stuck);
+    Ok(())
+}
+
 async fn try_read(trace: &SharedTrace) -> Option<Stored> {
     let records = finished("records", trace).await?;
     let alerts = finished("alerts", trace).await?;
@@ -153,9 +173,19 @@ async fn at_times(
 }
 
 async fn ask(path: &str, query: &str, trace: &SharedTrace) -> Option<Vec<Series>> {
+    ask_node("node-0", path, query, LIMIT, trace).await
+}
+
+async fn ask_node(
+    node: &str,
+    path: &str,
+    query: &str,
+    limit: Duration,
+    trace: &SharedTrace,
+) -> Option<Vec<Series>> {
     let path = format!("/api/v1/{path}partial_response=false&query={}", percent_encoded(query));
     let request = Request::get(path).body(Full::new(Bytes::new())).ok()?;
-    let answer = client::send("node-0", HTTP_PORT, request, LIMIT, trace).await.ok()?;
+    let answer = client::send(node, HTTP_PORT, request, limit, trace).await.ok()?;
     let body: Value = serde_json::from_slice(&answer.body).ok()?;
     let all = body["data"]["result"].as_array()?.iter().map(|series| {
         let values = series["values"].as_array()?.iter();

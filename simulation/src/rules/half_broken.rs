@@ -1,8 +1,10 @@
 //! Faults that leave a node running, but unable to do all of its work.
 
+use std::cell::RefCell;
+use std::rc::Rc;
 use std::sync::Arc;
 
-use super::{Result, Run};
+use super::{Result, Run, clients};
 use crate::Violation;
 use crate::host::Host;
 
@@ -51,9 +53,13 @@ impl Run {
         self.expect_it_aside(host, length_ms)
     }
 
-    /// I44: exactly the nodes that can do the work are ready.
+    /// I44: exactly the nodes that can do the work are ready, and they respond to queries.
     fn expect_it_aside(&mut self, host: &Host, length_ms: i64) -> Result<()> {
         self.pass(STEPS_ASIDE_MS)?;
+        let found = Rc::new(RefCell::new(None));
+        let others = self.others(host).iter().map(|other| other.name.clone()).collect();
+        let reader = clients::find_stuck(others, found.clone(), self.trace.clone());
+        self.fleet.sim.client(format!("reader-{}", self.fleet.elapsed_ms()), reader);
         for _ in 0..(length_ms - STEPS_ASIDE_MS) / 1_000 {
             let mut all = self.fleet.hosts.iter();
             if let Some(wrong) = all.find(|it| it.is_ready() == (it.name == host.name)) {
@@ -62,6 +68,11 @@ impl Run {
                 return Err(Violation::new("I44", text).into());
             }
             self.pass(1_000)?;
+        }
+        let stuck = self.wait_for("the queries do not end", |_| found.take())?;
+        if !stuck.is_empty() {
+            let text = format!("{} is cut off, and queries fail on {stuck:?}", host.name);
+            return Err(Violation::new("I44", text).into());
         }
         self.heal_links();
         Ok(())

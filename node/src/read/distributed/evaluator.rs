@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
+use cluster::Cluster;
 use futures::FutureExt;
 use futures::stream::{self, Stream, StreamExt, TryStreamExt};
 use proto::rpc::{EvaluateResponse, Versioned};
@@ -32,15 +33,16 @@ pub(crate) type EvaluateStream =
 /// Evaluates parts for other nodes. As on those, rules and each tenant have slots of their own.
 pub(crate) struct Evaluator {
     parts: QueryParts,
+    cluster: Cluster,
     of_rules: Admission,
     tenant_slots: TenantSlots,
 }
 
 impl Evaluator {
     /// `parts` has the slots for queries.
-    pub(crate) fn new(parts: QueryParts) -> Evaluator {
+    pub(crate) fn new(parts: QueryParts, cluster: Cluster) -> Evaluator {
         let of_rules = parts.admission.of_parts();
-        Evaluator { parts, of_rules, tenant_slots: TenantSlots::default() }
+        Evaluator { parts, cluster, of_rules, tenant_slots: TenantSlots::default() }
     }
 
     async fn slot(&self, task: &Task, scope: &TenantScope) -> QuerySlot {
@@ -62,6 +64,7 @@ pub(crate) fn evaluate(
     let mut task: Task = unversioned(task)?;
     let slot = Arc::new(OnceLock::new());
     let admitted = slot.clone();
+    let cluster = evaluator.cluster.clone();
     let work = async move {
         let time_left = task.timeout;
         let done = timeout(time_left, async {
@@ -76,11 +79,16 @@ pub(crate) fn evaluate(
             Err(_) => stream::iter([Err(Status::deadline_exceeded("the query timed out"))]).boxed(),
         }
     };
-    let turns = stream::unfold(Some(work.boxed()), |work| async move {
-        let mut work = work?;
+    let turns = stream::unfold(Some((work.boxed(), cluster)), |next| async move {
+        let (mut work, cluster) = next?;
+        if let Err(status) = check_links(&cluster) {
+            return Some((stream::iter([Err(status)]).boxed(), None));
+        }
         Some(match timeout(HEARTBEAT_INTERVAL, &mut work).await {
             Ok(messages) => (messages, None),
-            Err(_) => (stream::iter([Ok(EvaluateResponse::default())]).boxed(), Some(work)),
+            Err(_) => {
+                (stream::iter([Ok(EvaluateResponse::default())]).boxed(), Some((work, cluster)))
+            }
         })
     });
     let messages = turns.flatten().map_ok(move |message| {
@@ -90,6 +98,14 @@ pub(crate) fn evaluate(
         EvaluateResponse { cpu_nanoseconds, ..message }
     });
     Ok(messages.boxed())
+}
+
+/// The reads of a node that is cut off may hang, while its heartbeats keep the coordinator waiting.
+fn check_links(cluster: &Cluster) -> Result<(), Status> {
+    if journal::planted!("cut-off-node-keeps-parts") {
+        return Ok(());
+    }
+    cluster.health().why_cut_off().map_or(Ok(()), |why| Err(Status::aborted(why)))
 }
 
 /// Keeps the slot until the last message is taken, and ends the work of a canceled query.

@@ -2,7 +2,7 @@
 
 use super::{Bug, bug};
 
-pub const BUGS: [Bug; 15] = [
+pub const BUGS: [Bug; 16] = [
     bug(
         "G76",
         "finished-before-ack",
@@ -107,5 +107,12 @@ pub const BUGS: [Bug; 15] = [
         "after an outage, a group waits for its senders only during the first minute",
         &["I27"],
         "results lack the samples of a sender that is catching up",
+    ),
+    bug(
+        "G133",
+        "cut-off-node-keeps-parts",
+        "a node that can call nobody still evaluates parts of queries",
+        &["I44"],
+        "the queries of the others wait for it",
     ),
 ];
