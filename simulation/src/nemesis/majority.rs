@@ -29,6 +29,8 @@ pub struct Recovered {
     pub cluster: ClusterId,
     /// Nodes whose disks are gone, until the cluster knows that.
     pub lost: BTreeSet<NodeId>,
+    /// The members at the recovery. That a disk is gone shows only once its host runs again.
+    members: BTreeSet<NodeId>,
     asked_ms: i64,
 }
 
@@ -58,7 +60,9 @@ impl Nemesis {
         });
         let running: Vec<_> = running.collect();
         let newest = running.iter().max_by_key(|(_, _, cluster)| cluster.applied());
-        let Some(voters) = newest.map(|(_, _, cluster)| cluster.voters()) else { return };
+        let Some((_, _, newest)) = newest else { return };
+        let voters = newest.voters();
+        let members = newest.state().members.keys().copied().collect();
         let mut lost: Vec<(usize, NodeId)> =
             running.iter().map(|(index, id, _)| (*index, *id)).collect();
         lost.retain(|(_, id)| voters.contains(id));
@@ -91,7 +95,7 @@ impl Nemesis {
             self.replace_disk(*host, fleet);
         }
         let lost = lost.into_iter().map(|(_, id)| id).chain(replaced).collect();
-        self.recovered = Some(Recovered { cluster, lost, asked_ms: self.now_ms });
+        self.recovered = Some(Recovered { cluster, lost, members, asked_ms: self.now_ms });
         self.count("majority lost");
     }
 
@@ -104,7 +108,7 @@ impl Nemesis {
     pub(super) fn remove_lost(&mut self, fleet: &mut Fleet) {
         let now_ms = self.now_ms;
         let Some(recovered) = &mut self.recovered else { return };
-        if recovered.lost.is_empty() || now_ms < recovered.asked_ms + ASK_EVERY_MS {
+        if now_ms < recovered.asked_ms + ASK_EVERY_MS {
             return;
         }
         recovered.asked_ms = now_ms;
@@ -116,6 +120,9 @@ impl Nemesis {
         let Some((asked, cluster)) = newest else { return };
         let state = cluster.state();
         let state_of = |id: &NodeId| state.members.get(id).map(|member| member.state);
+        recovered
+            .lost
+            .extend(replaced(fleet).into_iter().filter(|id| recovered.members.contains(id)));
         recovered.lost.retain(|id| !matches!(state_of(id), None | Some(MemberState::Lost)));
         let paths = recovered.lost.iter().map(|id| format!("/api/v1/granary/nodes/{id}/remove"));
         let paths: Vec<String> = paths.collect();
