@@ -22,12 +22,19 @@ pub(super) struct History {
     abandoned_ms: i64,
     /// The time that this took, less what the group has made up for since.
     lost_ms: i64,
+    /// The time that the reads of the current evaluation would have taken without waits.
+    busy_ms: i64,
 }
 
 impl History {
-    /// A group may lose half of each interval, so that it always catches up.
+    /// A group may lose half of the time that its reads leave, so that it always catches up.
     pub(super) fn note_evaluation(&mut self, interval_ms: i64) {
-        self.lost_ms = (self.lost_ms - interval_ms / 2).max(0);
+        let spare_ms = (interval_ms - std::mem::take(&mut self.busy_ms)).max(0);
+        self.lost_ms = (self.lost_ms - spare_ms / 2).max(0);
+    }
+
+    fn newly_late(&self, found: &Punctuality) -> Option<Awaited> {
+        found.awaited.filter(|late| late.due_ms > self.abandoned_ms)
     }
 }
 
@@ -45,11 +52,6 @@ impl Wait {
         Wait { patience, time_ms, began_ms: None, position: None }
     }
 
-    /// Other series are awaited from now on, which is no progress.
-    pub(super) fn forget_position(&mut self) {
-        self.position = None;
-    }
-
     /// How much longer to wait after a read of the series; `None` if its result is final. `wait_ms`
     /// is the time for one sample.
     ///
@@ -63,15 +65,39 @@ impl Wait {
         read_ms: Range<i64>,
     ) -> Option<i64> {
         let began_ms = *self.began_ms.get_or_insert(read_ms.start);
-        let awaited = self.awaited(found, wait_ms);
-        let position = awaited.map(|awaited| awaited.position);
+        // All silent series count, because the time of a read decides which of them are awaited.
+        let lacking =
+            Awaited::all([found.silent, found.gaps.filter(|_| self.is_in_outage(wait_ms))]);
+        let position = lacking.map(|lacking| lacking.position);
         if std::mem::replace(&mut self.position, position).is_some_and(|it| Some(it) != position) {
             history.moved_ms = read_ms.end;
         }
-        let awaited = awaited.filter(|_| !planted!("rules-do-not-wait"))?;
+        let took_ms = read_ms.end - read_ms.start;
+        if let Some(deadline_ms) = self.deadline_ms(history, found, wait_ms, began_ms) {
+            if read_ms.start < deadline_ms {
+                return Some(deadline_ms.saturating_sub(read_ms.end).max(0));
+            }
+            if let Some(late) = history.newly_late(found) {
+                history.abandoned_ms = late.due_ms;
+                let lost_ms = history.lost_ms + read_ms.start - began_ms;
+                history.lost_ms = lost_ms.min(wait_ms.saturating_add(took_ms));
+            }
+        }
+        history.busy_ms += took_ms;
+        None
+    }
+
+    /// `None` if nothing is awaited.
+    fn deadline_ms(
+        &self,
+        history: &History,
+        found: &Punctuality,
+        wait_ms: i64,
+        began_ms: i64,
+    ) -> Option<i64> {
+        let awaited = self.awaited(found, wait_ms).filter(|_| !planted!("rules-do-not-wait"))?;
         let wait_ms = if planted!("alerts-wait-without-end") { i64::MAX } else { wait_ms };
         let mut deadline_ms = awaited.due_ms.saturating_add(wait_ms);
-        let new = found.awaited.filter(|late| late.due_ms > history.abandoned_ms);
         if let Patience::Backlog { since_ms, until_ms, backoff_ms } = self.patience {
             let is_due = found.awaited.is_some() || found.gaps.is_some();
             let retried_ms = since_ms + if is_due { backoff_ms } else { 0 };
@@ -79,7 +105,7 @@ impl Wait {
             // Far behind, all samples are overdue at first sight, also those of a sender that is
             // catching up.
             let is_behind = since_ms > 0 || (began_ms - self.time_ms) / 2 > wait_ms;
-            if new.is_some() && is_behind {
+            if history.newly_late(found).is_some() && is_behind {
                 stalled_ms = stalled_ms.max(began_ms.saturating_add(wait_ms - history.lost_ms));
             }
             if planted!("backlog-is-overtaken") {
@@ -87,25 +113,20 @@ impl Wait {
             }
             deadline_ms = deadline_ms.max(stalled_ms.min(until_ms));
         }
-        if read_ms.start < deadline_ms {
-            return Some(deadline_ms.saturating_sub(read_ms.end).max(0));
-        }
-        if let Some(late) = new {
-            history.abandoned_ms = late.due_ms;
-            history.lost_ms = (history.lost_ms + read_ms.start - began_ms).min(wait_ms);
-        }
-        None
+        Some(deadline_ms)
     }
 
     fn awaited(&self, found: &Punctuality, wait_ms: i64) -> Option<Awaited> {
         match self.patience {
-            // The samples of an outage can arrive in any order. Later on, irregular series would
-            // keep the group from ever catching up.
-            Patience::Backlog { since_ms, .. } if self.time_ms - since_ms <= wait_ms => {
-                Awaited::all([found.silent, found.gaps])
-            }
+            _ if self.is_in_outage(wait_ms) => Awaited::all([found.silent, found.gaps]),
             Patience::Usual | Patience::Backlog { .. } => found.awaited,
             Patience::None | Patience::Partial | Patience::WithoutBucket => None,
         }
+    }
+
+    /// The samples of an outage can arrive in any order. Later on, a wait for gaps in irregular
+    /// series would keep the group from ever catching up.
+    fn is_in_outage(&self, wait_ms: i64) -> bool {
+        matches!(self.patience, Patience::Backlog { since_ms, .. } if self.time_ms - since_ms <= wait_ms)
     }
 }

@@ -53,7 +53,6 @@ impl TenantSource<'_> {
                     return Ok(found);
                 }
                 is_scraped = true;
-                wait.forget_position();
                 continue;
             };
             drop(found);

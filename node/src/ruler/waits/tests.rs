@@ -4,6 +4,7 @@ use super::*;
 
 const RECOVERING: Patience =
     Patience::Backlog { since_ms: 1_600_000, until_ms: i64::MAX, backoff_ms: 0 };
+const ON_TIME: Patience = Patience::Backlog { since_ms: 0, until_ms: i64::MAX, backoff_ms: 0 };
 
 fn late(due: i64) -> Punctuality {
     let awaited = Some(Awaited { due_ms: due * 1000, position: due });
@@ -42,9 +43,7 @@ fn sent(now: i64) -> i64 {
 #[test]
 fn a_group_never_overtakes_a_sender_that_is_catching_up() {
     // Cluster time can also jump, and then the group knows of no outage.
-    for patience in
-        [RECOVERING, Patience::Backlog { since_ms: 0, until_ms: i64::MAX, backoff_ms: 0 }]
-    {
+    for patience in [RECOVERING, ON_TIME] {
         let look = |time, now| (sent(now) < time).then(|| late(sent(now) + 10));
         assert_eq!(catch_up(patience, look), (vec![], 1_897));
     }
@@ -85,13 +84,44 @@ fn a_group_catches_up_although_series_keep_ending() {
 
 #[test]
 fn only_a_read_that_begins_after_the_deadline_ends_the_wait() {
-    let on_time = Patience::Backlog { since_ms: 0, until_ms: i64::MAX, backoff_ms: 0 };
-    for patience in [Patience::Usual, on_time] {
+    for patience in [Patience::Usual, ON_TIME] {
         let mut history = History::default();
         let mut wait = Wait::new(patience, 1_000_000);
         let reads = [1_000..1_001, 1_002..1_062, 1_062..1_122].map(|read| {
             wait.left_ms(&mut history, &late(1_000), 60_000, read.start * 1000..read.end * 1000)
         });
         assert_eq!(reads, [Some(59_000), Some(0), None]);
+    }
+}
+
+#[test]
+fn a_series_that_only_some_reads_await_does_not_prolong_the_wait() {
+    let mut history = History::default();
+    let mut wait = Wait::new(ON_TIME, 1_000_000);
+    let silent = Awaited::all([late(925).silent, late(1_000).silent]);
+    let ended = (1_000..1_200).find(|now| {
+        let awaited = if now % 2 == 0 { silent } else { late(1_000).awaited };
+        let found = Punctuality { awaited, silent, ..Punctuality::default() };
+        wait.left_ms(&mut history, &found, 60_000, now * 1000..now * 1000).is_none()
+    });
+    assert_eq!(ended, Some(1_060));
+}
+
+#[test]
+fn a_group_with_slow_reads_keeps_up_although_series_keep_ending() {
+    for wait_ms in [3_000, 60_000] {
+        let mut history = History::default();
+        let mut now_ms = 0;
+        for time in (1_000..5_000).step_by(10) {
+            let mut wait = Wait::new(ON_TIME, time * 1000);
+            let mut left_ms = Some((time * 1000 - now_ms).max(0));
+            while let Some(pause_ms) = left_ms {
+                let read_ms = now_ms + pause_ms..now_ms + pause_ms + 8_000;
+                now_ms = read_ms.end;
+                left_ms = wait.left_ms(&mut history, &late(time), wait_ms, read_ms);
+            }
+            history.note_evaluation(10_000);
+            assert!(now_ms - time * 1000 <= 3 * wait_ms + 30_000, "at {time}, it is {now_ms} ms");
+        }
     }
 }
