@@ -184,8 +184,18 @@ impl Schedule {
             self.delay_ms = 0;
             return Step::Skip(((time_ms - next_ms) / timing.interval_ms).unsigned_abs());
         }
-        let is_current = self.recovering_ms().is_none() || time_ms >= newest_ms;
+        let is_current = time_ms >= newest_ms || self.has_recovered(time_ms, now_ms);
         Step::Evaluate(Due { time_ms, patience: self.patience(), is_current })
+    }
+
+    /// Whether a time is late only through waits and slow queries, which may keep a group from ever
+    /// reaching the newest one.
+    fn has_recovered(&self, time_ms: i64, now_ms: i64) -> bool {
+        let Some(since_ms) = self.recovering_ms() else { return true };
+        let Timing { interval_ms, wait_ms, .. } = self.timing;
+        let has_waited =
+            matches!(self.patience(), Patience::Backlog { until_ms, .. } if until_ms <= now_ms);
+        time_ms > since_ms && (has_waited || now_ms - time_ms - interval_ms <= wait_ms)
     }
 
     fn patience(&self) -> Patience {

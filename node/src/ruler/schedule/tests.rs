@@ -65,6 +65,19 @@ fn a_takeover_evaluates_the_missed_times_and_sends_only_the_newest() {
 }
 
 #[test]
+fn a_group_that_never_reaches_the_newest_time_sends_alerts_again() {
+    let timing = Timing { backlog_wait_ms: 300_000, ..ALERTS };
+    // It is no later than its wait makes it.
+    play(timing, "1000 990 => take over; 1012 => record 1000; 1024 => send 1010");
+    // It has waited for the senders' backlog until 1040.
+    play(
+        timing,
+        "1000 960 => take over; 1001 => record 970; 1009 => record 980; 1017 => record 990;
+         1025 => record 1000; 1033 => record 1010; 1041 => send 1020",
+    );
+}
+
+#[test]
 fn a_blocked_group_retries_its_time_and_alerts_from_memory() {
     play(
         ALERTS,
