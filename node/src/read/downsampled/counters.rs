@@ -6,13 +6,15 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use proto::histogram::{CounterResetHint, FloatHistogram};
 use proto::leveled;
 use query::Columns;
 
+use self::histograms::HistogramTotal;
 use super::Source;
 use super::windows::Share;
 use crate::read::sources::TimeRange;
+
+mod histograms;
 
 /// A copy has all of a window if it ends at most so many scrape intervals early.
 const EARLY_INTERVALS_MAX: f64 = 1.5;
@@ -39,8 +41,7 @@ pub(super) fn append(
                 continue;
             }
             let shown_ms = shown_ms.filter(|it| *it <= times.end_ms);
-            if let Some(histogram) = own.values.histograms.get(at) {
-                let histogram = total.next(histogram);
+            if let Some(histogram) = total.next(sources, source, at) {
                 let Some(time_ms) = shown_ms else { continue };
                 columns.push_histogram(time_ms, histogram);
             } else {
@@ -51,17 +52,19 @@ pub(super) fn append(
             columns.mark_downsampled(1.0, own.resolution_ms);
         }
     }
-    joint.is_inexact
+    joint.is_inexact || total.is_inexact
 }
 
 /// Whether a copy that was not chosen begins earlier or ends later, within the wanted time.
 fn lacks_an_end(sources: &[Source], shares: &[Share], times: TimeRange) -> bool {
     let Some((first, last)) = shares.first().zip(shares.last()) else { return false };
     let begins = &sources[first.source];
-    // A histogram of Thanos has no first raw sample.
+    // A histogram of Thanos has no first raw sample, but only one value for its first window.
     let first_ms = match begins.values.histograms.get(first.values.start) {
-        Some(_) => begins.first_ms(first.values.start),
-        None => begins.values.timestamps[first.values.start],
+        Some(_) if first.values.len() == 1 && first.count > 1 => {
+            begins.first_ms(first.values.start)
+        }
+        _ => begins.values.timestamps[first.values.start],
     };
     let last_ms = sources[last.source].values.timestamps[last.values.end - 1];
     let TimeRange { start_ms, end_ms } = times;
@@ -132,35 +135,6 @@ impl Joint {
         let before = old.values.values[own] - old.values.values[from];
         let after = new.values.values[to] - new.values.values[theirs];
         (before + increase + after).max(0.0)
-    }
-}
-
-/// Makes a counter of histograms go on over its resets, as one of floats does.
-#[derive(Default)]
-struct HistogramTotal {
-    /// The last histogram, and the total up to it.
-    last: Option<(Arc<FloatHistogram>, Arc<FloatHistogram>)>,
-    /// The total before the last reset.
-    before: Option<Arc<FloatHistogram>>,
-}
-
-impl HistogramTotal {
-    fn next(&mut self, histogram: &Arc<FloatHistogram>) -> Arc<FloatHistogram> {
-        if histogram.counter_reset_hint == CounterResetHint::Gauge {
-            self.before = None;
-        } else if let Some((last, total)) = self.last.take()
-            && histogram.is_reset_after(&last)
-        {
-            self.before = Some(total);
-        }
-        // Custom and exponential buckets cannot be added. Such a change stays a reset.
-        let sum = self.before.as_deref().cloned().and_then(|mut sum| {
-            sum.add(histogram).ok()?;
-            Some(Arc::new(FloatHistogram { counter_reset_hint: CounterResetHint::Unknown, ..sum }))
-        });
-        let total = sum.unwrap_or_else(|| Arc::clone(histogram));
-        self.last = Some((Arc::clone(histogram), Arc::clone(&total)));
-        total
     }
 }
 

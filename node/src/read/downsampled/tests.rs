@@ -1,6 +1,7 @@
 //! Downsamples raw samples by Thanos' rules, and compares what is read with the raw samples.
 
 mod copies;
+mod histograms;
 
 use proto::varint::put_uvarint;
 use storage::Chunk;

@@ -26,7 +26,7 @@ pub(super) struct Share {
     pub(super) source: usize,
     pub(super) values: Range<usize>,
     /// Raw samples behind them.
-    count: u64,
+    pub(super) count: u64,
 }
 
 /// The values of a series.

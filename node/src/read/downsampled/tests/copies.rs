@@ -137,7 +137,10 @@ fn a_gap_warns_only_where_no_copy_is_complete() {
 }
 
 /// A counter that rises by 1 a minute.
-fn counter_with(resets: &BTreeSet<i64>, minutes: impl IntoIterator<Item = i64>) -> Samples {
+pub(super) fn counter_with(
+    resets: &BTreeSet<i64>,
+    minutes: impl IntoIterator<Item = i64>,
+) -> Samples {
     let since = |minute| minute - resets.range(..=minute).last().unwrap_or(&-1_000);
     minutes.into_iter().map(|minute| (minute * MINUTE_MS, since(minute) as f64)).collect()
 }
@@ -162,7 +165,7 @@ fn a_reset_in_an_overlap_warns_although_the_counter_has_risen_since() {
     let wanted = Wanted { times, aggregate: Aggregate::Counter, resolution_max_ms: HOUR_MS };
     for resets in [BTreeSet::from([425, 438]), BTreeSet::new()] {
         let copies =
-            [378..448, 434..462].map(|minutes| copy(&counter_with(&resets, minutes), HOUR_MS));
+            [378..448, 434..470].map(|minutes| copy(&counter_with(&resets, minutes), HOUR_MS));
         assert_eq!(read_servers(&[&copies], wanted, Reading::Range).1, !resets.is_empty());
     }
 }

@@ -1,0 +1,88 @@
+//! Makes a counter of histograms go on over its resets, as one of floats does.
+//!
+//! Each reset of a histogram begins a chunk, which has its first and last raw sample. So the values
+//! of all copies together show whether the chosen ones miss any increase.
+
+use std::sync::Arc;
+
+use proto::histogram::{CounterResetHint, FloatHistogram};
+use proto::leveled;
+
+use super::{Source, increase, is_long};
+
+#[derive(Default)]
+pub(super) struct HistogramTotal {
+    last: Option<Last>,
+    /// The total before the last reset.
+    before: Option<Arc<FloatHistogram>>,
+    pub is_inexact: bool,
+}
+
+/// A histogram, where it came from, and the total up to it.
+struct Last {
+    source: usize,
+    at: usize,
+    histogram: Arc<FloatHistogram>,
+    total: Arc<FloatHistogram>,
+}
+
+impl HistogramTotal {
+    /// The value in the result for a value of a source; `None` if that is a float.
+    pub(super) fn next(
+        &mut self,
+        all: &[Source],
+        source: usize,
+        at: usize,
+    ) -> Option<Arc<FloatHistogram>> {
+        let own = &all[source];
+        let mut histogram = Arc::clone(own.values.histograms.get(at)?);
+        if histogram.counter_reset_hint == CounterResetHint::Gauge {
+            self.before = None;
+        } else if let Some(last) = self.last.take() {
+            let is_neighbour = (last.source, last.at + 1) == (source, at);
+            if !is_neighbour {
+                // The hint is about the previous value of its own copy.
+                Arc::make_mut(&mut histogram).counter_reset_hint = CounterResetHint::Unknown;
+            }
+            let span = [all[last.source].values.timestamps[last.at], own.values.timestamps[at]];
+            if !is_neighbour || is_long(span) && own.may_follow_gap(at) {
+                self.is_inexact |=
+                    misses_increase(all, span, [last.histogram.count, histogram.count]);
+            }
+            if histogram.is_reset_after(&last.histogram) {
+                self.before = Some(last.total);
+            }
+        }
+        // Custom and exponential buckets cannot be added. Such a change stays a reset.
+        let sum = self.before.as_deref().cloned().and_then(|mut sum| {
+            sum.add(&histogram).ok()?;
+            Some(Arc::new(FloatHistogram { counter_reset_hint: CounterResetHint::Unknown, ..sum }))
+        });
+        let total = sum.unwrap_or_else(|| Arc::clone(&histogram));
+        self.last = Some(Last { source, at, histogram, total: Arc::clone(&total) });
+        Some(total)
+    }
+}
+
+/// Whether the histograms between two others show more increase than the counts of these two.
+fn misses_increase(all: &[Source], span: [i64; 2], [first, last]: [f64; 2]) -> bool {
+    let mut between = Vec::from_iter(all.iter().flat_map(|source| source.counts_between(span)));
+    between.sort_by_key(|(time_ms, _)| *time_ms);
+    let mut before = first;
+    let mut shown = 0.0;
+    for count in between.into_iter().map(|(_, count)| count).chain([last]) {
+        shown += increase(std::mem::replace(&mut before, count), count);
+    }
+    let chosen = increase(first, last);
+    leveled(shown, chosen) < shown
+}
+
+impl Source {
+    /// The times and counts of its histograms after the first time and before the second.
+    fn counts_between(&self, [from_ms, to_ms]: [i64; 2]) -> impl Iterator<Item = (i64, f64)> {
+        let times = &self.values.timestamps;
+        let later = times.partition_point(|time_ms| *time_ms <= from_ms)..times.len();
+        let between = later.take_while(move |at| times[*at] < to_ms);
+        between.filter_map(|at| Some((times[at], self.values.histograms.get(at)?.count)))
+    }
+}
