@@ -22,15 +22,12 @@ pub(super) struct History {
     abandoned_ms: i64,
     /// The time that this took, less what the group has made up for since.
     lost_ms: i64,
-    /// The time that the reads of the current evaluation would have taken without waits.
-    busy_ms: i64,
 }
 
 impl History {
-    /// A group may lose half of the time that its reads leave, so that it always catches up.
+    /// A group may lose half of each interval, so that it catches up.
     pub(super) fn note_evaluation(&mut self, interval_ms: i64) {
-        let spare_ms = (interval_ms - std::mem::take(&mut self.busy_ms)).max(0);
-        self.lost_ms = (self.lost_ms - spare_ms / 2).max(0);
+        self.lost_ms = (self.lost_ms - interval_ms / 2).max(0);
     }
 
     fn newly_late(&self, found: &Punctuality) -> Option<Awaited> {
@@ -72,18 +69,14 @@ impl Wait {
         if std::mem::replace(&mut self.position, position).is_some_and(|it| Some(it) != position) {
             history.moved_ms = read_ms.end;
         }
-        let took_ms = read_ms.end - read_ms.start;
-        if let Some(deadline_ms) = self.deadline_ms(history, found, wait_ms, began_ms) {
-            if read_ms.start < deadline_ms {
-                return Some(deadline_ms.saturating_sub(read_ms.end).max(0));
-            }
-            if let Some(late) = history.newly_late(found) {
-                history.abandoned_ms = late.due_ms;
-                let lost_ms = history.lost_ms + read_ms.start - began_ms;
-                history.lost_ms = lost_ms.min(wait_ms.saturating_add(took_ms));
-            }
+        let deadline_ms = self.deadline_ms(history, found, wait_ms, began_ms)?;
+        if read_ms.start < deadline_ms {
+            return Some(deadline_ms.saturating_sub(read_ms.end).max(0));
         }
-        history.busy_ms += took_ms;
+        if let Some(late) = history.newly_late(found) {
+            history.abandoned_ms = late.due_ms;
+            history.lost_ms = (history.lost_ms + read_ms.start - began_ms).min(wait_ms);
+        }
         None
     }
 

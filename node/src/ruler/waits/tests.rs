@@ -106,22 +106,3 @@ fn a_series_that_only_some_reads_await_does_not_prolong_the_wait() {
     });
     assert_eq!(ended, Some(1_060));
 }
-
-#[test]
-fn a_group_with_slow_reads_keeps_up_although_series_keep_ending() {
-    for wait_ms in [3_000, 60_000] {
-        let mut history = History::default();
-        let mut now_ms = 0;
-        for time in (1_000..5_000).step_by(10) {
-            let mut wait = Wait::new(ON_TIME, time * 1000);
-            let mut left_ms = Some((time * 1000 - now_ms).max(0));
-            while let Some(pause_ms) = left_ms {
-                let read_ms = now_ms + pause_ms..now_ms + pause_ms + 8_000;
-                now_ms = read_ms.end;
-                left_ms = wait.left_ms(&mut history, &late(time), wait_ms, read_ms);
-            }
-            history.note_evaluation(10_000);
-            assert!(now_ms - time * 1000 <= 3 * wait_ms + 30_000, "at {time}, it is {now_ms} ms");
-        }
-    }
-}
