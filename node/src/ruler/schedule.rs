@@ -126,12 +126,14 @@ pub(super) struct Schedule {
     delay_ms: i64,
     /// The first time that the current outage has held up.
     missed_ms: i64,
+    /// When the last evaluation began.
+    began_ms: i64,
 }
 
 impl Schedule {
     pub(super) fn new(timing: Timing, now_ms: i64) -> Schedule {
         let phase = Phase::TakingOver { since_ms: now_ms };
-        Schedule { timing, phase, delay_ms: 0, missed_ms: now_ms }
+        Schedule { timing, phase, delay_ms: 0, missed_ms: now_ms, began_ms: now_ms }
     }
 
     /// The first time that is not finished; `None` until the takeover.
@@ -185,6 +187,7 @@ impl Schedule {
             return Step::Skip(((time_ms - next_ms) / timing.interval_ms).unsigned_abs());
         }
         let is_current = time_ms >= newest_ms || self.has_recovered(time_ms, now_ms);
+        self.began_ms = now_ms;
         Step::Evaluate(Due { time_ms, patience: self.patience(), is_current })
     }
 
@@ -193,9 +196,10 @@ impl Schedule {
     fn has_recovered(&self, time_ms: i64, now_ms: i64) -> bool {
         let Some(since_ms) = self.recovering_ms() else { return true };
         let Timing { interval_ms, wait_ms, .. } = self.timing;
-        let has_waited =
-            matches!(self.patience(), Patience::Backlog { until_ms, .. } if until_ms <= now_ms);
-        time_ms > since_ms && (has_waited || now_ms - time_ms - interval_ms <= wait_ms)
+        // A quick group soon reaches the newest time, and would page for the past on its way.
+        let is_slow = now_ms - self.began_ms >= interval_ms / 2
+            && matches!(self.patience(), Patience::Backlog { until_ms, .. } if until_ms <= self.began_ms);
+        time_ms > since_ms && (is_slow || now_ms - time_ms - interval_ms <= wait_ms)
     }
 
     fn patience(&self) -> Patience {

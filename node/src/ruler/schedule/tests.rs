@@ -73,7 +73,17 @@ fn a_group_that_never_reaches_the_newest_time_sends_alerts_again() {
     play(
         timing,
         "1000 960 => take over; 1001 => record 970; 1009 => record 980; 1017 => record 990;
-         1025 => record 1000; 1033 => record 1010; 1041 => send 1020",
+         1025 => record 1000; 1033 => record 1010; 1041 => record 1020; 1052 => send 1030",
+    );
+}
+
+#[test]
+fn a_quick_group_sends_no_old_alerts_after_a_long_wait_for_its_senders() {
+    play(
+        Timing { backlog_wait_ms: 300_000, ..ALERTS },
+        "1000 950 => take over; 1000 => record 960; 1010 => record 970; 1020 => record 980;
+         1030 => record 990; 1040 => record 1000; 1071 => record 1010; 1071 => record 1020;
+         1072 => record 1030; 1072 => record 1040; 1072 => record 1050; 1072 => send 1060",
     );
 }
 
