@@ -21,7 +21,8 @@ use windows::{Chosen, Share, Windows};
 /// The warning for [`QuerySlot::note_conflict`].
 pub(super) const CONFLICT: &str = "counts, sums and averages may lack samples: a series has \
     overlapping copies that differ, and downsampled ones cannot be joined. Each window comes from \
-    the copy with the most samples, so a rate can be inexact too. While raw samples are kept, \
+    the copy with the most samples, so a rate can be inexact too. So can the rate of a native \
+    histogram that Thanos has downsampled across a reset. While raw samples are kept, \
     max_source_resolution=0s is exact";
 
 /// What the samples are read for.
@@ -55,7 +56,7 @@ struct Source {
     counters: Vec<f64>,
     /// For [`Aggregate::Counter`]: the index of each chunk's first value.
     chunk_starts: Vec<usize>,
-    /// For [`Aggregate::Counter`]: the times of the downsampled chunks with a reset inside.
+    /// For [`Aggregate::Counter`]: the times of the downsampled chunks that may have a reset inside.
     with_resets: Vec<TimeRange>,
     /// Times, each with the number of raw samples that it stands for. Aggregates leave out stale
     /// markers and NaN, so these never count.
@@ -187,7 +188,9 @@ impl Source {
             let counts = whole(parts.count, "count")?;
             source.counts.extend(counts.timestamps.iter().copied().zip(counts.values.clone()));
             match aggregate {
-                Aggregate::Counter => source.add_counter(&whole(parts.counter, "counter")?),
+                Aggregate::Counter => {
+                    source.add_downsampled_counter(&whole(parts.counter, "counter")?, &counts)
+                }
                 _ => source.add_windows(&parts, &counts, aggregate)?,
             }
             slot.hold_decoded(source.values.samples())?;

@@ -293,6 +293,18 @@ impl Source {
         Bridge { own, theirs, increase }
     }
 
+    /// Adds a downsampled chunk, whose windows have so many raw samples.
+    pub(super) fn add_downsampled_counter(&mut self, samples: &Columns, counts: &Columns) {
+        self.add_counter(samples);
+        // Thanos stores no raw histograms, so its chunks do not show whether they have a reset.
+        let has_first = samples.len() > counts.len() || counts.values.first() == Some(&1.0);
+        if let (Some(_), false, Some(&end_ms)) =
+            (samples.histograms.get(0), has_first, samples.timestamps.last())
+        {
+            self.with_resets.push(TimeRange { start_ms: samples.timestamps[0], end_ms });
+        }
+    }
+
     /// Adds up the increases of a counter.
     ///
     /// In a downsampled chunk it never falls, but it begins again with each chunk. So the chunk has

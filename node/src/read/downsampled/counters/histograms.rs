@@ -1,7 +1,7 @@
 //! Makes a counter of histograms go on over its resets, as one of floats does.
 //!
-//! Each reset of a histogram begins a chunk, which has its first and last raw sample. So the values
-//! of all copies together show whether the chosen ones miss any increase.
+//! In our blocks each reset of a histogram begins a chunk, which has its first and last raw sample.
+//! So the values of all copies together show whether the chosen ones miss any increase.
 
 use std::sync::Arc;
 
@@ -50,6 +50,8 @@ impl HistogramTotal {
                     misses_increase(all, span, [last.histogram.count, histogram.count]);
             }
             if histogram.is_reset_after(&last.histogram) {
+                // A chunk of Thanos goes on over a reset, and the next one then seems to fall.
+                self.is_inexact |= all[last.source].may_reset([span[0].saturating_sub(1), span[1]]);
                 self.before = Some(last.total);
             }
         }

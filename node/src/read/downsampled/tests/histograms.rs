@@ -9,6 +9,17 @@ use proto::histogram::{CounterResetHint, FloatHistogram};
 use super::copies::counter_with;
 use super::*;
 
+fn chunk_of(counts: &[(i64, f64)]) -> Columns {
+    let mut chunk = Columns::default();
+    let mut counter_reset_hint = CounterResetHint::Unknown;
+    for &(time_ms, count) in counts {
+        let histogram = FloatHistogram { counter_reset_hint, count, ..Default::default() };
+        chunk.push_histogram(time_ms, Arc::new(histogram));
+        counter_reset_hint = CounterResetHint::NotReset;
+    }
+    chunk
+}
+
 /// Histograms with these counts, as compaction downsamples them: a reset or a gap begins a chunk.
 fn source(samples: &[(i64, f64)], resolution_ms: i64) -> Source {
     let mut source = Source { resolution_ms, replica: Some(0), ..Source::default() };
@@ -24,14 +35,7 @@ fn source(samples: &[(i64, f64)], resolution_ms: i64) -> Source {
         if run[0].0 < values[0].0 {
             values.insert(0, run[0]);
         }
-        let mut chunk = Columns::default();
-        let mut counter_reset_hint = CounterResetHint::Unknown;
-        for (time_ms, count) in values {
-            let histogram = FloatHistogram { counter_reset_hint, count, ..Default::default() };
-            chunk.push_histogram(time_ms, Arc::new(histogram));
-            counter_reset_hint = CounterResetHint::NotReset;
-        }
-        source.add_counter(&chunk);
+        source.add_counter(&chunk_of(&values));
     }
     source
 }
@@ -53,6 +57,22 @@ fn a_reset_between_two_copies_counts_although_the_second_one_has_none() {
     let resets = BTreeSet::from([100]);
     let copies = [0..100, 105..240].map(|minutes| source(&counter_with(&resets, minutes), HOUR_MS));
     assert_eq!(increase_of(&copies), (99.0 + 139.0, false));
+}
+
+#[test]
+fn a_fall_after_a_chunk_of_thanos_warns_because_it_may_be_no_reset() {
+    for (has_first, next, warns) in
+        [(false, 310.0, true), (false, 1_010.0, false), (true, 310.0, false)]
+    {
+        let mut source = Source { resolution_ms: HOUR_MS, ..Source::default() };
+        let windows = [(HOUR_MS - 1, 700.0), (2 * HOUR_MS - 1, 1_000.0)];
+        let mut counts = Columns::default();
+        windows.iter().for_each(|(time_ms, _)| counts.push(*time_ms, 60.0));
+        let values = Samples::from_iter(has_first.then_some((0, 1.0)).into_iter().chain(windows));
+        source.add_downsampled_counter(&chunk_of(&values), &counts);
+        source.add_counter(&chunk_of(&[(3 * HOUR_MS - 1, next)]));
+        assert_eq!(increase_of(&[source]).1, warns, "{has_first}, {next}");
+    }
 }
 
 proptest::proptest! {
