@@ -56,7 +56,7 @@ struct Source {
     counters: Vec<f64>,
     /// For [`Aggregate::Counter`]: the index of each chunk's first value.
     chunk_starts: Vec<usize>,
-    /// For [`Aggregate::Counter`]: the times of the downsampled chunks that may have a reset inside.
+    /// For [`Aggregate::Counter`]: the times of the downsampled chunks that may hide a reset.
     with_resets: Vec<TimeRange>,
     /// Times, each with the number of raw samples that it stands for. Aggregates leave out stale
     /// markers and NaN, so these never count.

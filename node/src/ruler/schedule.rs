@@ -196,9 +196,9 @@ impl Schedule {
     fn has_recovered(&self, time_ms: i64, now_ms: i64) -> bool {
         let Some(since_ms) = self.recovering_ms() else { return true };
         let Timing { interval_ms, wait_ms, .. } = self.timing;
+        let Patience::Backlog { until_ms, .. } = self.patience() else { return true };
         // A quick group soon reaches the newest time, and would page for the past on its way.
-        let is_slow = now_ms - self.began_ms >= interval_ms / 2
-            && matches!(self.patience(), Patience::Backlog { until_ms, .. } if until_ms <= self.began_ms);
+        let is_slow = until_ms <= self.began_ms && now_ms - self.began_ms >= interval_ms / 2;
         time_ms > since_ms && (is_slow || now_ms - time_ms - interval_ms <= wait_ms)
     }
 

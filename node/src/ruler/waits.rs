@@ -120,6 +120,7 @@ impl Wait {
     /// The samples of an outage can arrive in any order. Later on, a wait for gaps in irregular
     /// series would keep the group from ever catching up.
     fn is_in_outage(&self, wait_ms: i64) -> bool {
-        matches!(self.patience, Patience::Backlog { since_ms, .. } if self.time_ms - since_ms <= wait_ms)
+        let Patience::Backlog { since_ms, .. } = self.patience else { return false };
+        self.time_ms - since_ms <= wait_ms
     }
 }

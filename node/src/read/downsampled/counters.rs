@@ -59,7 +59,7 @@ pub(super) fn append(
 fn lacks_an_end(sources: &[Source], shares: &[Share], times: TimeRange) -> bool {
     let Some((first, last)) = shares.first().zip(shares.last()) else { return false };
     let begins = &sources[first.source];
-    // A histogram of Thanos has no first raw sample, but only one value for its first window.
+    // A histogram of Thanos has no first raw sample: its first window has a single value.
     let first_ms = match begins.values.histograms.get(first.values.start) {
         Some(_) if first.values.len() == 1 && first.count > 1 => {
             begins.first_ms(first.values.start)

@@ -1,4 +1,4 @@
-//! Repeats the query of a rule until its samples are there or overdue. [`Wait`] decides when that is.
+//! Repeats the query of a rule until its samples are there, or [`Wait`] gives up on them.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
