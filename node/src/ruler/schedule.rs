@@ -13,6 +13,8 @@ const SLEEP_MS_MAX: i64 = 10_000;
 const AGE_MARGIN_MS: i64 = 60_000;
 /// A group that moves from a failed node is this late without any sender being held up.
 const HANDOVER_MS: i64 = 20_000;
+/// A group that is still behind so long after its wait for the senders sends its alerts late.
+const CATCH_UP_MS: i64 = 60_000;
 
 /// The evaluation times of a group, and how long it waits.
 #[derive(Clone, Copy, Debug)]
@@ -126,14 +128,12 @@ pub(super) struct Schedule {
     delay_ms: i64,
     /// The first time that the current outage has held up.
     missed_ms: i64,
-    /// When the last evaluation began.
-    began_ms: i64,
 }
 
 impl Schedule {
     pub(super) fn new(timing: Timing, now_ms: i64) -> Schedule {
         let phase = Phase::TakingOver { since_ms: now_ms };
-        Schedule { timing, phase, delay_ms: 0, missed_ms: now_ms, began_ms: now_ms }
+        Schedule { timing, phase, delay_ms: 0, missed_ms: now_ms }
     }
 
     /// The first time that is not finished; `None` until the takeover.
@@ -187,7 +187,6 @@ impl Schedule {
             return Step::Skip(((time_ms - next_ms) / timing.interval_ms).unsigned_abs());
         }
         let is_current = time_ms >= newest_ms || self.has_recovered(time_ms, now_ms);
-        self.began_ms = now_ms;
         Step::Evaluate(Due { time_ms, patience: self.patience(), is_current })
     }
 
@@ -198,7 +197,7 @@ impl Schedule {
         let Timing { interval_ms, wait_ms, .. } = self.timing;
         let Patience::Backlog { until_ms, .. } = self.patience() else { return true };
         // A quick group soon reaches the newest time, and would page for the past on its way.
-        let is_slow = until_ms <= self.began_ms && now_ms - self.began_ms >= interval_ms / 2;
+        let is_slow = now_ms.saturating_sub(until_ms) >= CATCH_UP_MS;
         time_ms > since_ms && (is_slow || now_ms - time_ms - interval_ms <= wait_ms)
     }
 

@@ -72,8 +72,8 @@ fn a_group_that_never_reaches_the_newest_time_sends_alerts_again() {
     // It has waited for the senders' backlog until 1040.
     play(
         timing,
-        "1000 960 => take over; 1001 => record 970; 1009 => record 980; 1017 => record 990;
-         1025 => record 1000; 1033 => record 1010; 1041 => record 1020; 1052 => send 1030",
+        "1000 960 => take over; 1001 => record 970; 1020 => record 980; 1040 => record 990;
+         1060 => record 1000; 1099 => record 1010; 1100 => send 1020",
     );
 }
 
