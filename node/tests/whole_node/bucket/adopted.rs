@@ -28,6 +28,12 @@ impl Answered {
             .any(|it| self.name.starts_with(it))
     }
 
+    /// A chunk of this histogram goes on over a reset, so both systems see a second one after it.
+    fn expects_warning(&self) -> bool {
+        let has = |name, text| self.params.get(name).is_some_and(|it: &String| it.contains(text));
+        has("query", "rate(rpc_duration_seconds") && has("max_source_resolution", "5m")
+    }
+
     /// How far our values may be off, relatively.
     fn tolerance(&self) -> f64 {
         let is_downsampled = self.params.get("max_source_resolution").is_none_or(|r| r != "0s");
@@ -127,7 +133,7 @@ impl Answered {
         let base = format!("http://{node}{}", self.path);
         let url = reqwest::Url::parse_with_params(&base, params.chain(replicas)).expect("a URL");
         let text = wait_for(url.as_str(), |text| {
-            text.contains("\"success\"") && !text.contains("\"warnings\"")
+            text.contains("\"success\"") && text.contains("\"warnings\"") == self.expects_warning()
         });
         let ours: Value = serde_json::from_str(&text.await).expect("an answer is JSON");
         Answered::rows(&self.without_tenant(ours["data"].clone()))
