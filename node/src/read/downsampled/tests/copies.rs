@@ -176,7 +176,10 @@ proptest::proptest! {
     /// Each copy begins and ends in turn at its edges.
     #[test]
     fn copies_with_gaps_and_resets_give_the_increase_of_all_samples_or_a_warning(
-        copies in vec((select(vec![0, FIVE_MINUTES_MS, HOUR_MS]), btree_set(0..90_i64, 2..7)), 2..4),
+        copies in vec(
+            (select(vec![0, FIVE_MINUTES_MS, HOUR_MS]), btree_set(0..90_i64, 2..7)),
+            2..4,
+        ),
         resets in btree_set(0..630_i64, 0..12),
     ) {
         let mut all = BTreeSet::new();
