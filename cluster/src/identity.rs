@@ -340,10 +340,14 @@ impl Identity {
         let began = Instant::now();
         let answer = send(self.header_to(to)).await;
         let Err(status) = &answer else { return answer };
-        if self.has_reached(status) || may_report_earlier_attempt(status, began.elapsed()) {
-            return send(self.header_to(to)).await;
+        if !self.has_reached(status) && !may_report_earlier_attempt(status, began.elapsed()) {
+            return answer;
         }
-        answer
+        // The other node takes such a call for one from an old copy of this node's disk.
+        send(self.header_to(to)).await.map_err(|status| match self.has_reached(&status) {
+            true => Status::new(status.code(), "the call took so long to arrive that it expired"),
+            false => status,
+        })
     }
 
     /// Whether a call was refused because of a later incarnation that this node has reached by now.

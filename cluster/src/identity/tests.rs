@@ -107,6 +107,14 @@ fn a_call_is_repeated_if_the_incarnation_advanced_meanwhile() {
     assert_eq!(call.now_or_never().unwrap().unwrap(), NodeId(42));
     assert_eq!(tries.get(), 2);
 
+    let always_late = own.call(NodeId(9), |header| {
+        own.advance().unwrap();
+        other.check_answer(&own.header()).unwrap();
+        std::future::ready(other.check_header(Some(&header)))
+    });
+    let refusal = always_late.now_or_never().unwrap().unwrap_err();
+    assert_eq!(refusal.message(), "the call took so long to arrive that it expired");
+
     other.observe(NodeId(42), Incarnation(u64::MAX));
     let call = own.call(NodeId(9), |header| {
         tries.set(tries.get() + 1);
