@@ -3,6 +3,7 @@
 //! A downsampled value stands for a window of time: 5 minutes or an hour. [`windows`] chooses
 //! between the copies of a window.
 
+mod caveats;
 mod counters;
 mod instants;
 mod windows;
@@ -16,14 +17,9 @@ use storage::chunk::{Aggregates, ChunkError, ENCODING_AGGREGATES};
 use super::samples::{Replica, Wanted, decode, forget_hints, read_raw};
 use super::sources::TimeRange;
 use super::{QuerySlot, ReadError};
+pub(super) use caveats::Caveat;
+use counters::histograms::after_hidden_reset;
 use windows::{Chosen, Share, Windows};
-
-/// The warning for [`QuerySlot::note_conflict`].
-pub(super) const CONFLICT: &str = "counts, sums and averages may lack samples: a series has \
-    overlapping copies that differ, and downsampled ones cannot be joined. Each window comes from \
-    the copy with the most samples, so a rate can be inexact too. So can the rate of a native \
-    histogram that Thanos has downsampled across a reset. While raw samples are kept, \
-    max_source_resolution=0s is exact";
 
 /// What the samples are read for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,7 +52,8 @@ struct Source {
     counters: Vec<f64>,
     /// For [`Aggregate::Counter`]: the index of each chunk's first value.
     chunk_starts: Vec<usize>,
-    /// For [`Aggregate::Counter`]: the times of the downsampled chunks that may hide a reset.
+    /// For [`Aggregate::Counter`]: the times in which downsampled chunks hide a reset. For
+    /// histograms, each lasts until its chunk ends.
     with_resets: Vec<TimeRange>,
     /// Times, each with the number of raw samples that it stands for. Aggregates leave out stale
     /// markers and NaN, so these never count.
@@ -101,20 +98,18 @@ pub fn read_downsampled(
         let replica = with_raw.next().is_none().then_some(first);
         sources.push(Source { replica, ..Source::of_raw(raw, aggregate) });
     }
-    let Chosen { shares, mut has_conflict } =
+    let Chosen { shares, has_conflict } =
         Windows { sources: &sources, wanted: *wanted, reading, window_ms }.choose();
     if shows_instants {
         // A value is seen until the end of the next window.
         let times = TimeRange { start_ms: start_ms.saturating_sub(2 * window_ms), end_ms };
         instants::append(&sources, &shares, times, columns);
     } else if aggregate == Aggregate::Counter {
-        has_conflict |= counters::append(&sources, shares, wanted.times, columns);
+        slot.note_caveats(counters::append(&sources, shares, wanted.times, columns));
     } else {
         append(&sources, shares, wanted.times, columns);
     }
-    if has_conflict {
-        slot.note_conflict();
-    }
+    slot.note_caveats(has_conflict.then_some(Caveat::Conflict));
     Ok(())
 }
 
@@ -189,7 +184,13 @@ impl Source {
             source.counts.extend(counts.timestamps.iter().copied().zip(counts.values.clone()));
             match aggregate {
                 Aggregate::Counter => {
-                    source.add_downsampled_counter(&whole(parts.counter, "counter")?, &counts)
+                    let counter = whole(parts.counter, "counter")?;
+                    source.add_counter(&counter);
+                    // Only our chunks have a first raw sample, and none of them has a reset.
+                    if counter.histograms.get(0).is_some() && counter.len() == counts.len() {
+                        let sums = whole(parts.sum, "sum")?;
+                        source.with_resets.extend(after_hidden_reset(&counter, &sums, &counts));
+                    }
                 }
                 _ => source.add_windows(&parts, &counts, aggregate)?,
             }

@@ -16,6 +16,7 @@ use tokio::sync::Notify;
 
 use super::costs::Costs;
 use super::distributed::Sharded;
+use super::downsampled::Caveat;
 use super::endpoints::Reachable;
 use super::peers::calls::Calls;
 use super::{Across, ReadError, TenantScope};
@@ -63,7 +64,7 @@ struct Query {
     canceled: AtomicBool,
     /// Whether all of its work is polled on the pool.
     is_on_pool: AtomicBool,
-    has_conflict: AtomicBool,
+    caveats: Mutex<BTreeSet<Caveat>>,
     /// Whether a partial response may lack only samples that are lost.
     accepts_only_losses: AtomicBool,
     /// For a rule group with `source_tenants`, its own tenant and what it reads.
@@ -366,14 +367,14 @@ impl QuerySlot {
         Ok(self.budget.take(more as u64)?)
     }
 
-    /// Records that copies of a downsampled window could not be joined. That shows only when the
-    /// samples are decoded, after the sources have given their warnings.
-    pub(super) fn note_conflict(&self) {
-        self.query.has_conflict.store(true, Ordering::Relaxed);
+    pub(super) fn note_caveats(&self, caveats: impl IntoIterator<Item = Caveat>) {
+        for caveat in caveats {
+            self.query.caveats.lock().insert(caveat);
+        }
     }
 
-    pub(super) fn has_conflict(&self) -> bool {
-        self.query.has_conflict.load(Ordering::Relaxed)
+    pub(super) fn caveats(&self) -> BTreeSet<Caveat> {
+        self.query.caveats.lock().clone()
     }
 
     /// Tells all work for the query to end: nobody waits for its answer.

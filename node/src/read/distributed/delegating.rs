@@ -149,11 +149,9 @@ impl Coordinator<'_> {
     }
 
     async fn accept(&self, report: Report) -> Result<(), Stopped> {
-        let Report { fetched_bytes, evidence, has_conflict, costs } = report;
+        let Report { fetched_bytes, evidence, caveats, costs } = report;
         let slot = &self.space.fanout.slot;
-        if has_conflict {
-            slot.note_conflict();
-        }
+        slot.note_caveats(caveats);
         if let Some(all) = slot.costs() {
             all.lock().add(costs);
         }

@@ -202,7 +202,7 @@ fn report_of(space: &QuerySpace) -> Report {
     Report {
         fetched_bytes: totals.fetched_bytes,
         evidence: std::mem::take(&mut totals.evidence),
-        has_conflict: slot.has_conflict(),
+        caveats: slot.caveats(),
         costs: costs.unwrap_or_default(),
     }
 }

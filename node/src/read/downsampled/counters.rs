@@ -10,25 +10,25 @@ use proto::leveled;
 use query::Columns;
 
 use self::histograms::HistogramTotal;
-use super::Source;
 use super::windows::Share;
+use super::{Caveat, Source};
 use crate::read::sources::TimeRange;
 
-mod histograms;
+pub(super) mod histograms;
 
 /// A copy has all of a window if it ends at most so many scrape intervals early.
 const EARLY_INTERVALS_MAX: f64 = 1.5;
 /// A shorter time between two chunks is no gap.
 const GAP_MS_MIN: i64 = 300_000;
 
-/// Appends the values that stand for these times. Returns whether they may lack some of the
-/// increase that the raw samples of all copies show.
+/// Appends the values that stand for these times. Returns why their increase may differ from that
+/// of the raw samples of all copies.
 pub(super) fn append(
     sources: &[Source],
     shares: Vec<Share>,
     times: TimeRange,
     columns: &mut Columns,
-) -> bool {
+) -> Vec<Caveat> {
     let mut joint = Joint { is_inexact: lacks_an_end(sources, &shares, times), ..Joint::default() };
     let mut total = HistogramTotal::default();
     let mut last_shown = None;
@@ -52,7 +52,8 @@ pub(super) fn append(
             columns.mark_downsampled(1.0, own.resolution_ms);
         }
     }
-    joint.is_inexact || total.is_inexact
+    let conflict = (joint.is_inexact || total.is_inexact).then_some(Caveat::Conflict);
+    conflict.into_iter().chain(total.may_overcount.then_some(Caveat::FalseReset)).collect()
 }
 
 /// Whether a copy that was not chosen begins earlier or ends later, within the wanted time.
@@ -291,18 +292,6 @@ impl Source {
             false => -increase(other.counters[theirs], self.counters[own]),
         };
         Bridge { own, theirs, increase }
-    }
-
-    /// Adds a downsampled chunk, whose windows have so many raw samples.
-    pub(super) fn add_downsampled_counter(&mut self, samples: &Columns, counts: &Columns) {
-        self.add_counter(samples);
-        // Thanos stores no raw histograms, so its chunks do not show whether they have a reset.
-        let has_first = samples.len() > counts.len() || counts.values.first() == Some(&1.0);
-        if let (Some(_), false, Some(&end_ms)) =
-            (samples.histograms.get(0), has_first, samples.timestamps.last())
-        {
-            self.with_resets.push(TimeRange { start_ms: samples.timestamps[0], end_ms });
-        }
     }
 
     /// Adds up the increases of a counter.

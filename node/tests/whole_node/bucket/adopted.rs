@@ -31,7 +31,7 @@ impl Answered {
     /// A chunk of this histogram goes on over a reset, so both systems see a second one after it.
     fn expects_warning(&self) -> bool {
         let has = |name, text| self.params.get(name).is_some_and(|it: &String| it.contains(text));
-        has("query", "rate(rpc_duration_seconds") && has("max_source_resolution", "5m")
+        has("query", "rate(rpc_duration_seconds") && !has("max_source_resolution", "0s")
     }
 
     /// How far our values may be off, relatively.

@@ -2,13 +2,23 @@
 //!
 //! In our blocks each reset of a histogram begins a chunk, which has its first and last raw sample.
 //! So the values of all copies together show whether the chosen ones miss any increase.
+//!
+//! A chunk of Thanos goes on over resets and has no raw samples, so the counter seems to fall where
+//! the next chunk begins. Thanos adds that false reset to the counters of its 1-hour blocks.
 
 use std::sync::Arc;
 
 use proto::histogram::{CounterResetHint, FloatHistogram};
 use proto::leveled;
+use query::Columns;
 
 use super::{Source, increase, is_long};
+use crate::read::sources::TimeRange;
+
+/// Thanos makes blocks of this resolution from raw samples, and coarser ones from those blocks.
+const FROM_RAW_MS: i64 = 300_000;
+/// Relative rounding error of a window's mean, at most.
+const ROUNDING: f64 = 1e-9;
 
 #[derive(Default)]
 pub(super) struct HistogramTotal {
@@ -16,6 +26,7 @@ pub(super) struct HistogramTotal {
     /// The total before the last reset.
     before: Option<Arc<FloatHistogram>>,
     pub is_inexact: bool,
+    pub may_overcount: bool,
 }
 
 /// A histogram, where it came from, and the total up to it.
@@ -49,9 +60,11 @@ impl HistogramTotal {
                 self.is_inexact |=
                     misses_increase(all, span, [last.histogram.count, histogram.count]);
             }
+            if !is_neighbour || own.may_follow_gap(at) || own.resolution_ms > FROM_RAW_MS {
+                self.may_overcount |= all[last.source].is_after_hidden_reset(span[0])
+                    || own.is_after_hidden_reset(span[1]);
+            }
             if histogram.is_reset_after(&last.histogram) {
-                // A chunk of Thanos goes on over a reset, and the next one then seems to fall.
-                self.is_inexact |= all[last.source].may_reset([span[0].saturating_sub(1), span[1]]);
                 self.before = Some(last.total);
             }
         }
@@ -64,6 +77,25 @@ impl HistogramTotal {
         self.last = Some(Last { source, at, histogram, total: Arc::clone(&total) });
         Some(total)
     }
+}
+
+/// The part of a chunk in which its counter may be above the scraped values.
+///
+/// Without a reset, a window's mean is at least the counter of the window before it. A reset shows
+/// in the mean of its own window or of the next one.
+pub(in crate::read::downsampled) fn after_hidden_reset(
+    counter: &Columns,
+    sums: &Columns,
+    counts: &Columns,
+) -> Option<TimeRange> {
+    let is_above_next_mean = |at: usize| {
+        let mut mean = FloatHistogram::clone(sums.histograms.get(at + 1)?);
+        mean.divide(counts.values.get(at + 1)? * (1.0 - ROUNDING));
+        mean.counter_reset_hint = CounterResetHint::Unknown;
+        Some(mean.is_reset_after(counter.histograms.get(at)?))
+    };
+    let first = (0..counter.len()).find(|at| is_above_next_mean(*at) == Some(true))?;
+    Some(TimeRange { start_ms: counter.timestamps[first], end_ms: *counter.timestamps.last()? })
 }
 
 /// Whether the histograms between two others show more increase than the counts of these two.
@@ -80,6 +112,10 @@ fn misses_increase(all: &[Source], span: [i64; 2], [first, last]: [f64; 2]) -> b
 }
 
 impl Source {
+    fn is_after_hidden_reset(&self, time_ms: i64) -> bool {
+        self.with_resets.iter().any(|it| (it.start_ms..=it.end_ms).contains(&time_ms))
+    }
+
     /// The times and counts of its histograms after the first time and before the second.
     fn counts_between(&self, [from_ms, to_ms]: [i64; 2]) -> impl Iterator<Item = (i64, f64)> {
         let times = &self.values.timestamps;

@@ -40,16 +40,61 @@ fn source(samples: &[(i64, f64)], resolution_ms: i64) -> Source {
     source
 }
 
+/// The last time, the counter, the sum and the number of samples.
+type Window = (i64, [f64; 3]);
+
+/// One chunk as Thanos makes it, of raw samples or of finer windows: it adds up each reset.
+fn thanos_chunk(input: &[Window], resolution_ms: i64) -> Vec<Window> {
+    let counters = Samples::from_iter(input.iter().map(|(time_ms, it)| (*time_ms, it[0])));
+    let mut end = 0;
+    let windows = input.chunk_by(|a, b| a.0 / resolution_ms == b.0 / resolution_ms).map(|window| {
+        end += window.len();
+        let last_ms = input[input.len() - 1].0;
+        let end_ms = ((window[0].0 / resolution_ms + 1) * resolution_ms - 1).min(last_ms);
+        let [sum, count] = [1, 2].map(|part| window.iter().map(|it| it.1[part]).sum());
+        (end_ms, [counters[0].1 + increases(&counters[..end]), sum, count])
+    });
+    windows.collect()
+}
+
+/// Ten hours with a sample each minute, in chunks of Thanos: at 5 minutes and at 1 hour.
+fn thanos_sources(resets: &BTreeSet<i64>, chunk_minutes: usize) -> [Source; 2] {
+    let raw = counter_with(resets, 0..600).into_iter();
+    let raw = Vec::from_iter(raw.map(|(time_ms, count)| (time_ms, [count, count, 1.0])));
+    let fine =
+        Vec::from_iter(raw.chunks(chunk_minutes).map(|it| thanos_chunk(it, FIVE_MINUTES_MS)));
+    let coarse = vec![thanos_chunk(&fine.concat(), HOUR_MS)];
+    [(fine, FIVE_MINUTES_MS), (coarse, HOUR_MS)].map(|(chunks, resolution_ms)| {
+        let mut source = Source { resolution_ms, replica: Some(0), ..Source::default() };
+        for chunk in chunks {
+            let parts =
+                [0, 1, 2].map(|part| Samples::from_iter(chunk.iter().map(|it| (it.0, it.1[part]))));
+            let [counter, sums] = [0, 1].map(|part| chunk_of(&parts[part]));
+            let mut counts = Columns::default();
+            parts[2].iter().for_each(|(time_ms, count)| counts.push(*time_ms, *count));
+            source.counts.extend(&parts[2]);
+            source.add_counter(&counter);
+            source.with_resets.extend(after_hidden_reset(&counter, &sums, &counts));
+        }
+        source
+    })
+}
+
 /// The increase that `rate` sees, and whether the query gets a warning.
 fn increase_of(sources: &[Source]) -> (f64, bool) {
-    let times = TimeRange { start_ms: 0, end_ms: 11 * HOUR_MS };
+    let (increase, caveats) = increase_until(sources, 11 * HOUR_MS);
+    (increase, !caveats.is_empty())
+}
+
+fn increase_until(sources: &[Source], end_ms: i64) -> (f64, Vec<Caveat>) {
+    let times = TimeRange { start_ms: 0, end_ms };
     let wanted = Wanted { times, aggregate: Aggregate::Counter, resolution_max_ms: HOUR_MS };
     let window_ms = sources.iter().map(|source| source.resolution_ms).max().unwrap();
     let chosen = Windows { sources, wanted, reading: Reading::Range, window_ms }.choose();
     let mut found = Columns::default();
-    let is_warned = counters::append(sources, chosen.shares, times, &mut found);
+    let caveats = counters::append(sources, chosen.shares, times, &mut found);
     let count = |at| found.histograms.get(at).unwrap().count;
-    (count(found.len() - 1) - count(0), is_warned)
+    (count(found.len() - 1) - count(0), caveats)
 }
 
 #[test]
@@ -60,19 +105,21 @@ fn a_reset_between_two_copies_counts_although_the_second_one_has_none() {
 }
 
 #[test]
-fn a_fall_after_a_chunk_of_thanos_warns_because_it_may_be_no_reset() {
-    for (has_first, next, warns) in
-        [(false, 310.0, true), (false, 1_010.0, false), (true, 310.0, false)]
-    {
-        let mut source = Source { resolution_ms: HOUR_MS, ..Source::default() };
-        let windows = [(HOUR_MS - 1, 700.0), (2 * HOUR_MS - 1, 1_000.0)];
-        let mut counts = Columns::default();
-        windows.iter().for_each(|(time_ms, _)| counts.push(*time_ms, 60.0));
-        let values = Samples::from_iter(has_first.then_some((0, 1.0)).into_iter().chain(windows));
-        source.add_downsampled_counter(&chunk_of(&values), &counts);
-        source.add_counter(&chunk_of(&[(3 * HOUR_MS - 1, next)]));
-        assert_eq!(increase_of(&[source]).1, warns, "{has_first}, {next}");
+fn a_false_reset_of_thanos_warns_at_both_resolutions() {
+    let sources = thanos_sources(&BTreeSet::from([200]), 300);
+    for (source, first_minute) in sources.into_iter().zip([4.0, 59.0]) {
+        let source = [source];
+        // The chunk ends at 99, which is counted again.
+        let too_high = 598.0 - first_minute + 99.0;
+        assert_eq!(increase_until(&source, 11 * HOUR_MS), (too_high, vec![Caveat::FalseReset]));
+        assert_eq!(increase_until(&source, 2 * HOUR_MS), (119.0 - first_minute, vec![]));
     }
+}
+
+#[test]
+fn a_reset_inside_a_fine_chunk_of_thanos_is_exact() {
+    let [fine, _] = thanos_sources(&BTreeSet::from([200]), 300);
+    assert_eq!(increase_until(&[fine], 4 * HOUR_MS), (238.0 - 4.0, vec![]));
 }
 
 proptest::proptest! {
@@ -93,6 +140,20 @@ proptest::proptest! {
         let (found, is_warned) = increase_of(&sources);
         let error = found - increases(&counter_with(&resets, all));
         proptest::prop_assert!(is_warned || error.abs() <= 5.0, "off by {error}");
+    }
+
+    #[test]
+    fn chunks_of_thanos_give_the_increase_to_one_window_or_a_warning(
+        resets in btree_set(1..600_i64, 0..4),
+        chunk_minutes in select(vec![100, 120, 150, 200, 300]),
+    ) {
+        let sources = thanos_sources(&resets, chunk_minutes);
+        for (source, window) in sources.into_iter().zip([5, 60]) {
+            let (found, is_warned) = increase_of(&[source]);
+            let error = found - increases(&counter_with(&resets, window - 1..600));
+            proptest::prop_assert!(is_warned || error.abs() <= window as f64, "off by {error}");
+            proptest::prop_assert!(!is_warned || !resets.is_empty());
+        }
     }
 
     #[test]

@@ -1,0 +1,30 @@
+//! Why a result from downsampled samples may be wrong.
+
+use serde::{Deserialize, Serialize};
+
+/// These show only when samples are decoded, after the sources have given their warnings.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(in crate::read) enum Caveat {
+    /// Copies of a window could not be joined.
+    Conflict,
+    /// A counter of histograms may count a reset that never happened.
+    FalseReset,
+}
+
+impl Caveat {
+    pub(in crate::read) fn warning(self) -> &'static str {
+        match self {
+            Caveat::Conflict => {
+                "counts, sums and averages may lack samples: a series has overlapping copies that \
+                 differ, and downsampled ones cannot be joined. Each window comes from the copy \
+                 with the most samples, so a rate can be inexact too. While raw samples are kept, \
+                 max_source_resolution=0s is exact"
+            }
+            Caveat::FalseReset => {
+                "the rate of a native histogram may be far too high: Thanos has downsampled it \
+                 after a counter reset, and its blocks then show resets that never happened. While \
+                 raw samples are kept, max_source_resolution=0s is exact"
+            }
+        }
+    }
+}
