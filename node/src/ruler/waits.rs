@@ -1,7 +1,8 @@
 //! Decides how long a query of a rule waits for samples that are due. Pure.
 //!
 //! Nothing tells a series that has ended without a stale marker from one whose sender is slow. So
-//! a group waits while its series move forward, and bounds the time that it waits in vain.
+//! a group waits while its series move forward, and bounds the time that it waits in vain. Once
+//! that is used up it would overtake a slow sender, so it also stays behind a growing backlog.
 
 use std::ops::Range;
 
@@ -13,10 +14,20 @@ use crate::read::late::{Awaited, Punctuality};
 #[cfg(test)]
 mod tests;
 
+/// A group whose waits are used up goes at twice real speed. It watches so many waits ahead, so
+/// that it sees a sender move before it has reached it.
+const AHEAD_WAITS: i64 = 3;
+
+/// A sample up to this time that arrives during an evaluation shows that a sender is catching up.
+pub(super) fn backlog_end_ms(time_ms: i64, began_ms: i64, wait_ms: i64) -> i64 {
+    let ahead_ms = time_ms.saturating_add(wait_ms.saturating_mul(AHEAD_WAITS));
+    began_ms.saturating_sub(wait_ms).min(ahead_ms)
+}
+
 /// What the earlier waits of a group have shown. Times are in milliseconds.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct History {
-    /// When awaited series last moved forward.
+    /// When awaited series last moved forward, or the backlog grew.
     moved_ms: i64,
     /// The samples that were due up to this time were awaited in vain.
     abandoned_ms: i64,
@@ -42,11 +53,12 @@ pub(super) struct Wait {
     time_ms: i64,
     began_ms: Option<i64>,
     position: Option<i64>,
+    backlog: Option<u64>,
 }
 
 impl Wait {
     pub(super) fn new(patience: Patience, time_ms: i64) -> Wait {
-        Wait { patience, time_ms, began_ms: None, position: None }
+        Wait { patience, time_ms, began_ms: None, position: None, backlog: None }
     }
 
     /// How much longer to wait after a read of the series; `None` if its result is final. `wait_ms`
@@ -66,7 +78,12 @@ impl Wait {
         let lacking =
             Awaited::all([found.silent, found.gaps.filter(|_| self.is_in_outage(wait_ms))]);
         let position = lacking.map(|lacking| lacking.position);
-        if std::mem::replace(&mut self.position, position).is_some_and(|it| Some(it) != position) {
+        let has_moved = self.position.is_some_and(|it| Some(it) != position);
+        let has_grown = self.backlog.is_some_and(|it| found.backlog > it);
+        self.position = position;
+        // Reads from other replicas may see less.
+        self.backlog = self.backlog.max(Some(found.backlog));
+        if has_moved || has_grown {
             history.moved_ms = read_ms.end;
         }
         let deadline_ms = self.deadline_ms(history, found, wait_ms, began_ms)?;
