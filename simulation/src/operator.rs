@@ -145,7 +145,10 @@ impl Run {
             step(self)?;
             self.check_complete()?;
         }
-        Ok(())
+        // Few runs draw this step after a deletion.
+        self.note("| await erasure");
+        self.await_erasure()?;
+        self.check_complete()
     }
 
     fn sequel_of(&mut self, last: &str) -> Option<&'static Step> {

@@ -14,7 +14,7 @@ pub const BUGS: [Bug; 23] = [
         "G88",
         "restore-forgets-deletions",
         "a restore leaves out the deletions of the backup",
-        &["I41"],
+        &["I37", "I41"],
         "a deleted tenant comes back from old disks",
     ),
     bug(
