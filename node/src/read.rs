@@ -52,6 +52,7 @@ mod wire;
 mod workspace;
 
 pub use admission::Admission;
+pub(crate) use downsampled::Caveat;
 pub use error::ReadError;
 pub use exemplars::{SeriesExemplars, selectors_of};
 pub use fanout::{Answer, Fanout, Sources};

@@ -17,8 +17,7 @@ use storage::chunk::{Aggregates, ChunkError, ENCODING_AGGREGATES};
 use super::samples::{Replica, Wanted, decode, forget_hints, read_raw};
 use super::sources::TimeRange;
 use super::{QuerySlot, ReadError};
-pub(super) use caveats::Caveat;
-use counters::histograms::after_hidden_reset;
+pub(crate) use caveats::Caveat;
 use windows::{Chosen, Share, Windows};
 
 /// What the samples are read for.
@@ -55,6 +54,8 @@ struct Source {
     /// For [`Aggregate::Counter`]: the times in which downsampled chunks hide a reset. For
     /// histograms, each lasts until its chunk ends.
     with_resets: Vec<TimeRange>,
+    /// For [`Aggregate::Counter`]: the times of histogram chunks that are too short to tell.
+    lone_windows_ms: Vec<i64>,
     /// Times, each with the number of raw samples that it stands for. Aggregates leave out stale
     /// markers and NaN, so these never count.
     counts: Vec<(i64, f64)>,
@@ -188,8 +189,7 @@ impl Source {
                     source.add_counter(&counter);
                     // Only our chunks have a first raw sample, and none of them has a reset.
                     if counter.histograms.get(0).is_some() && counter.len() == counts.len() {
-                        let sums = whole(parts.sum, "sum")?;
-                        source.with_resets.extend(after_hidden_reset(&counter, &sums, &counts));
+                        source.find_hidden_reset(&counter, &whole(parts.sum, "sum")?, &counts);
                     }
                 }
                 _ => source.add_windows(&parts, &counts, aggregate)?,

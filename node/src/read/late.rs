@@ -15,6 +15,7 @@ use query::{Aggregate, Columns, Interner, PairId, Plan, Selected, SourceError};
 use serde::{Deserialize, Serialize};
 
 use self::senders::{Sender, Senders};
+use super::Caveat;
 
 mod senders;
 #[cfg(test)]
@@ -109,6 +110,7 @@ pub(crate) struct Punctuality {
     pub backlog: u64,
     /// Whether too few sources answered.
     pub is_partial: bool,
+    pub caveat: Option<Caveat>,
 }
 
 /// A series that lacks a sample.
@@ -262,6 +264,7 @@ impl Evidence {
             has_gap,
             backlog,
             is_partial,
+            caveat: None,
         }
     }
 }

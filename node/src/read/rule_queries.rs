@@ -259,7 +259,8 @@ impl<T: Send + 'static> Run<T> {
         let now = Instant::now();
         // A series that was read early seems to lag behind those that were read later.
         let ahead_ms = self.batch.wait_ms.saturating_add(millis(now - self.began));
-        let punctuality = evidence.punctuality(ahead_ms);
+        let caveat = self.fanout.slot.take_caveats().pop_last();
+        let punctuality = Punctuality { caveat, ..evidence.punctuality(ahead_ms) };
         let is_late = punctuality.awaited.is_some() || punctuality.has_gap;
         let took = now - std::mem::replace(&mut self.replied, now);
         let found = Ok((value, punctuality));

@@ -129,7 +129,7 @@ impl RunningQuery<'_> {
             self.fanout.sources.views.view()
         });
         let finish = move |mut result: QueryResult| {
-            result.warnings.extend(slot.caveats().iter().map(|it| it.warning().to_owned()));
+            result.warnings.extend(slot.take_caveats().iter().map(|it| it.warning().to_owned()));
             if let Some((view, costs)) = view.zip(slot.costs()) {
                 let evaluation = totals.lock().evaluation();
                 let preparation = began.elapsed().saturating_sub(evaluation).as_secs_f64();

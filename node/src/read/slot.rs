@@ -373,8 +373,9 @@ impl QuerySlot {
         }
     }
 
-    pub(super) fn caveats(&self) -> BTreeSet<Caveat> {
-        self.query.caveats.lock().clone()
+    /// Those that were noted since the last call.
+    pub(crate) fn take_caveats(&self) -> BTreeSet<Caveat> {
+        std::mem::take(&mut self.query.caveats.lock())
     }
 
     /// Tells all work for the query to end: nobody waits for its answer.

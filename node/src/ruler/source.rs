@@ -22,7 +22,7 @@ use crate::read::endpoints::Reach;
 use crate::read::late::{Late, Punctuality, RuleTimes};
 use crate::read::losses::{Loss, loss_of};
 use crate::read::rule_queries::{Batch, Reply};
-use crate::read::{Across, Budget, QuerierError, QueryOptions, ReadError, TenantScope};
+use crate::read::{Across, Budget, Caveat, QuerierError, QueryOptions, ReadError, TenantScope};
 use crate::tenants::fair_budget::{FairBudget, Held};
 use crate::tenants::label_policy::LabelPolicy;
 use crate::tenants::query_limits::TenantSlots;
@@ -91,6 +91,8 @@ pub(super) struct Met {
     pub waited: Duration,
     /// Queries that lacked nodes, the bucket or lost samples.
     pub partial: usize,
+    /// Why the result of the current rule may be wrong.
+    pub caveat: Option<Caveat>,
     /// It begins with that of the group's earlier evaluations.
     pub history: History,
 }
@@ -237,7 +239,8 @@ impl<'a> TenantSource<'a> {
         outcome.took = Some(began.elapsed().saturating_sub(self.met.lock().waited - waited));
         let warning = (self.met.lock().partial > partial)
             .then(|| "it lacks data, and has used what is left: see `granary status`".to_owned());
-        outcome.error = samples.as_ref().err().cloned().or(warning);
+        let caveat = self.met.lock().caveat.take().map(|it| it.warning().to_owned());
+        outcome.error = samples.as_ref().err().cloned().or(warning).or(caveat);
         samples.unwrap_or_default()
     }
 
@@ -401,8 +404,11 @@ impl Source for TenantSource<'_> {
         expr: &str,
         time_ms: i64,
     ) -> Result<(Answer, Vec<i64>), String> {
-        let (mut answer, Punctuality { late, is_partial, .. }) =
+        let (mut answer, Punctuality { late, is_partial, caveat, .. }) =
             self.wait_for(expr, time_ms).await?;
+        if caveat.is_some() {
+            self.met.lock().caveat = caveat;
+        }
         let mut lags_ms = Vec::new();
         if let Some(mut late) = late {
             let (series, lags) = std::mem::take(&mut late.series).into_iter().unzip();

@@ -90,8 +90,11 @@ impl Store for StoreApi {
         if journal::planted!("store-api-without-warning") {
             warnings.clear();
         }
+        let caveats = running.slot().take_caveats().into_iter().filter(|_| takes_notes);
+        let notes = note.into_iter().chain(caveats.map(|it| it.warning().to_owned()));
         // Warnings go first: a client with a limit may not read to the end.
-        let results = warnings.iter().cloned().chain(note).map(SeriesResult::Warning).chain(series);
+        let results =
+            warnings.iter().cloned().chain(notes).map(SeriesResult::Warning).chain(series);
         let messages = results.map(|result| SeriesResponse { result: Some(result) }).collect();
         Ok(respond(send(messages, running.slot().clone()), &warnings))
     }

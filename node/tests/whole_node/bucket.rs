@@ -24,6 +24,7 @@ use tokio::sync::watch;
 use ulid::Ulid;
 
 mod adopted;
+mod false_resets;
 mod merging;
 mod resolutions;
 
@@ -78,6 +79,7 @@ impl Directories {
         let mut config = NodeConfig::default();
         let any = "127.0.0.1:0".parse().expect("an address");
         (config.http_address, config.remote_write_address, config.grpc_address) = (any, any, any);
+        config.thanos_address = Some(any);
         config.tsdb.path = self.folder.path().join("data");
         config.tsdb.wal_segment_bytes = 1 << 20;
         config.tsdb.window_grace = Duration::from_secs(1);

@@ -25,7 +25,7 @@ use super::reply::ApiError;
 use crate::read::export::wire::{by_message, put_field_head, put_labels};
 use crate::read::export::{ChunkForm, Export, ExportRequest};
 use crate::read::sources::TimeRange;
-use crate::read::{Budget, ReadError};
+use crate::read::{Budget, Caveat, ReadError};
 
 const SAMPLES_TYPE: &str = "application/x-protobuf";
 const CHUNKS_TYPE: &str = "application/x-streamed-protobuf; proto=prometheus.ChunkedReadResponse";
@@ -67,6 +67,10 @@ impl QueryApi {
             body = written.await?.items;
         }
         let slot = running.slot().clone();
+        // The response has no place for a warning.
+        if slot.take_caveats().contains(&Caveat::FalseReset) {
+            return Err(ReadError::Limit(Caveat::FalseReset.warning().to_owned()).into());
+        }
         let headers = match read.response_type {
             ResponseType::Samples => {
                 let budget = slot.budget.clone();

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 /// These show only when samples are decoded, after the sources have given their warnings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(in crate::read) enum Caveat {
+pub(crate) enum Caveat {
     /// Copies of a window could not be joined.
     Conflict,
     /// A counter of histograms may count a reset that never happened.
@@ -12,7 +12,7 @@ pub(in crate::read) enum Caveat {
 }
 
 impl Caveat {
-    pub(in crate::read) fn warning(self) -> &'static str {
+    pub(crate) fn warning(self) -> &'static str {
         match self {
             Caveat::Conflict => {
                 "counts, sums and averages may lack samples: a series has overlapping copies that \
@@ -22,8 +22,8 @@ impl Caveat {
             }
             Caveat::FalseReset => {
                 "the rate of a native histogram may be far too high: Thanos has downsampled it \
-                 after a counter reset, and its blocks then show resets that never happened. While \
-                 raw samples are kept, max_source_resolution=0s is exact"
+                 after a reset or a change of its schema, and its blocks can then count resets \
+                 that never happened. While raw samples are kept, max_source_resolution=0s is exact"
             }
         }
     }

@@ -14,7 +14,7 @@ use super::windows::Share;
 use super::{Caveat, Source};
 use crate::read::sources::TimeRange;
 
-pub(super) mod histograms;
+mod histograms;
 
 /// A copy has all of a window if it ends at most so many scrape intervals early.
 const EARLY_INTERVALS_MAX: f64 = 1.5;

@@ -2,7 +2,7 @@
 //! that is possible, and the others are decoded and written anew.
 
 use bytes::Bytes;
-use query::Columns;
+use query::{Aggregate, Columns};
 use storage::chunk::{
     Aggregates, ChunkWriter, ENCODING_AGGREGATES, ENCODING_FLOAT_HISTOGRAM, ENCODING_HISTOGRAM,
     Value,
@@ -34,6 +34,12 @@ impl ExportedSeries<'_> {
         if let ([only], false) = (replicas.as_slice(), self.entry.is_delta)
             && let Some(chunks) = self.chunks_of(only, form)?
         {
+            // Only decoding shows the caveats of a counter.
+            if self.export.wanted.aggregate == Aggregate::Counter
+                && chunks.iter().any(has_downsampled_histograms)
+            {
+                self.read(&mut Columns::default())?;
+            }
             return Ok(chunks);
         }
         let mut samples = Columns::default();
@@ -118,6 +124,11 @@ fn is_accepted(
     let parts = Aggregates::of(chunk)?;
     let all = [parts.count, parts.sum, parts.min, parts.max, parts.counter];
     Ok(all.iter().flatten().all(|part| PORTABLE.contains(&part.encoding)) && accepts(&parts))
+}
+
+fn has_downsampled_histograms(chunk: &Chunk) -> bool {
+    chunk.encoding == ENCODING_AGGREGATES
+        && Aggregates::of(chunk.view()).is_ok_and(|parts| parts.min.is_none())
 }
 
 fn owned(chunk: ChunkView<'_>) -> Chunk {

@@ -120,7 +120,7 @@ fn lead_over_thanos(bucket: &Path, query: &str, rows: [&[Value]; 3]) -> f64 {
 }
 
 /// Tenant of the blocks that name none.
-const ADOPTED: &str = "monitoring";
+pub(super) const ADOPTED: &str = "monitoring";
 
 impl Answered {
     async fn ask(
@@ -191,11 +191,7 @@ fn contents(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     all
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_adopted_bucket_answers_what_thanos_answers() {
-    let Some(directories) = copied("bucket", "tenant_id") else { return };
-    let before = contents(&directories.bucket());
-    let node = directories.start().await;
+pub(super) async fn adopt(node: &Node) {
     let api = format!("http://{}/api/v1", node.http_address);
     let url = format!("{api}/granary/bucket/adopt?tenant={ADOPTED}");
     let adopted = async {
@@ -211,6 +207,14 @@ async fn an_adopted_bucket_answers_what_thanos_answers() {
         text.contains("\"left_out\":0") && !text.contains("\"blocks\":0")
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_adopted_bucket_answers_what_thanos_answers() {
+    let Some(directories) = copied("bucket", "tenant_id") else { return };
+    let before = contents(&directories.bucket());
+    let node = directories.start().await;
+    adopt(&node).await;
     let mut wrong = Vec::new();
     let mut lead = 0.0;
     for answered in Answered::all() {

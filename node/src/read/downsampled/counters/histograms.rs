@@ -4,7 +4,8 @@
 //! So the values of all copies together show whether the chosen ones miss any increase.
 //!
 //! A chunk of Thanos goes on over resets and has no raw samples, so the counter seems to fall where
-//! the next chunk begins. Thanos adds that false reset to the counters of its 1-hour blocks.
+//! the next chunk begins. Thanos adds that false reset to the counters of its 1-hour blocks. It also
+//! counts resets inside a chunk in which the schema changes.
 
 use std::sync::Arc;
 
@@ -15,8 +16,6 @@ use query::Columns;
 use super::{Source, increase, is_long};
 use crate::read::sources::TimeRange;
 
-/// Thanos makes blocks of this resolution from raw samples, and coarser ones from those blocks.
-const FROM_RAW_MS: i64 = 300_000;
 /// Relative rounding error of a window's mean, at most.
 const ROUNDING: f64 = 1e-9;
 
@@ -60,11 +59,10 @@ impl HistogramTotal {
                 self.is_inexact |=
                     misses_increase(all, span, [last.histogram.count, histogram.count]);
             }
-            if !is_neighbour || own.may_follow_gap(at) || own.resolution_ms > FROM_RAW_MS {
-                self.may_overcount |= all[last.source].is_after_hidden_reset(span[0])
-                    || own.is_after_hidden_reset(span[1]);
-            }
+            self.may_overcount |= all[last.source].is_after_hidden_reset(span[0])
+                || own.is_after_hidden_reset(span[1]);
             if histogram.is_reset_after(&last.histogram) {
+                self.may_overcount |= all[last.source].lone_windows_ms.contains(&span[0]);
                 self.before = Some(last.total);
             }
         }
@@ -77,25 +75,6 @@ impl HistogramTotal {
         self.last = Some(Last { source, at, histogram, total: Arc::clone(&total) });
         Some(total)
     }
-}
-
-/// The part of a chunk in which its counter may be above the scraped values.
-///
-/// Without a reset, a window's mean is at least the counter of the window before it. A reset shows
-/// in the mean of its own window or of the next one.
-pub(in crate::read::downsampled) fn after_hidden_reset(
-    counter: &Columns,
-    sums: &Columns,
-    counts: &Columns,
-) -> Option<TimeRange> {
-    let is_above_next_mean = |at: usize| {
-        let mut mean = FloatHistogram::clone(sums.histograms.get(at + 1)?);
-        mean.divide(counts.values.get(at + 1)? * (1.0 - ROUNDING));
-        mean.counter_reset_hint = CounterResetHint::Unknown;
-        Some(mean.is_reset_after(counter.histograms.get(at)?))
-    };
-    let first = (0..counter.len()).find(|at| is_above_next_mean(*at) == Some(true))?;
-    Some(TimeRange { start_ms: counter.timestamps[first], end_ms: *counter.timestamps.last()? })
 }
 
 /// Whether the histograms between two others show more increase than the counts of these two.
@@ -112,6 +91,31 @@ fn misses_increase(all: &[Source], span: [i64; 2], [first, last]: [f64; 2]) -> b
 }
 
 impl Source {
+    /// Notes the part of a chunk in which its counter may be above the scraped values.
+    ///
+    /// Without a reset, a window's mean is at least the counter of the window before it. A reset
+    /// shows in the mean of its own window or of the next one.
+    pub(in crate::read::downsampled) fn find_hidden_reset(
+        &mut self,
+        counter: &Columns,
+        sums: &Columns,
+        counts: &Columns,
+    ) {
+        let is_above_mean = |at: usize, window: usize| {
+            let mut mean = FloatHistogram::clone(sums.histograms.get(window)?);
+            mean.divide(counts.values.get(window)? * (1.0 - ROUNDING));
+            mean.counter_reset_hint = CounterResetHint::Unknown;
+            Some(mean.is_reset_after(counter.histograms.get(at)?))
+        };
+        let times = &counter.timestamps;
+        if let Some(first) = (0..times.len()).find(|at| is_above_mean(*at, at + 1) == Some(true)) {
+            let end_ms = times[times.len() - 1];
+            self.with_resets.push(TimeRange { start_ms: times[first], end_ms });
+        } else if times.len() == 1 && is_above_mean(0, 0) == Some(true) {
+            self.lone_windows_ms.push(times[0]);
+        }
+    }
+
     fn is_after_hidden_reset(&self, time_ms: i64) -> bool {
         self.with_resets.iter().any(|it| (it.start_ms..=it.end_ms).contains(&time_ms))
     }

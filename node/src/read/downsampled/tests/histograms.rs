@@ -64,20 +64,22 @@ fn thanos_sources(resets: &BTreeSet<i64>, chunk_minutes: usize) -> [Source; 2] {
     let fine =
         Vec::from_iter(raw.chunks(chunk_minutes).map(|it| thanos_chunk(it, FIVE_MINUTES_MS)));
     let coarse = vec![thanos_chunk(&fine.concat(), HOUR_MS)];
-    [(fine, FIVE_MINUTES_MS), (coarse, HOUR_MS)].map(|(chunks, resolution_ms)| {
-        let mut source = Source { resolution_ms, replica: Some(0), ..Source::default() };
-        for chunk in chunks {
-            let parts =
-                [0, 1, 2].map(|part| Samples::from_iter(chunk.iter().map(|it| (it.0, it.1[part]))));
-            let [counter, sums] = [0, 1].map(|part| chunk_of(&parts[part]));
-            let mut counts = Columns::default();
-            parts[2].iter().for_each(|(time_ms, count)| counts.push(*time_ms, *count));
-            source.counts.extend(&parts[2]);
-            source.add_counter(&counter);
-            source.with_resets.extend(after_hidden_reset(&counter, &sums, &counts));
-        }
-        source
-    })
+    [source_of_windows(&fine, FIVE_MINUTES_MS), source_of_windows(&coarse, HOUR_MS)]
+}
+
+fn source_of_windows(chunks: &[Vec<Window>], resolution_ms: i64) -> Source {
+    let mut source = Source { resolution_ms, replica: Some(0), ..Source::default() };
+    for chunk in chunks {
+        let parts =
+            [0, 1, 2].map(|part| Samples::from_iter(chunk.iter().map(|it| (it.0, it.1[part]))));
+        let [counter, sums] = [0, 1].map(|part| chunk_of(&parts[part]));
+        let mut counts = Columns::default();
+        parts[2].iter().for_each(|(time_ms, count)| counts.push(*time_ms, *count));
+        source.counts.extend(&parts[2]);
+        source.add_counter(&counter);
+        source.find_hidden_reset(&counter, &sums, &counts);
+    }
+    source
 }
 
 /// The increase that `rate` sees, and whether the query gets a warning.
@@ -117,9 +119,21 @@ fn a_false_reset_of_thanos_warns_at_both_resolutions() {
 }
 
 #[test]
-fn a_reset_inside_a_fine_chunk_of_thanos_is_exact() {
-    let [fine, _] = thanos_sources(&BTreeSet::from([200]), 300);
-    assert_eq!(increase_until(&[fine], 4 * HOUR_MS), (238.0 - 4.0, vec![]));
+fn a_false_reset_inside_a_chunk_or_after_a_single_window_warns() {
+    // The counters and the means of each chunk.
+    for (chunks, warns) in [
+        (&[&[(105.0, 103.0), (215.0, 108.0), (220.0, 113.0)][..]][..], true),
+        (&[&[(905.0, 103.0)], &[(110.0, 108.0), (115.0, 113.0)]], true),
+        (&[&[(105.0, 103.0)], &[(110.0, 108.0), (115.0, 113.0)]], false),
+    ] {
+        let mut ends_ms = (1..).map(|window| window * FIVE_MINUTES_MS - 1);
+        let chunks = Vec::from_iter(chunks.iter().map(|chunk| {
+            let windows = chunk.iter().zip(&mut ends_ms);
+            windows.map(|((counter, mean), end_ms)| (end_ms, [*counter, 5.0 * mean, 5.0])).collect()
+        }));
+        let source = source_of_windows(&chunks, FIVE_MINUTES_MS);
+        assert_eq!(increase_of(&[source]).1, warns, "{chunks:?}");
+    }
 }
 
 proptest::proptest! {

@@ -1,0 +1,92 @@
+//! Every reader learns that Thanos has downsampled a histogram across a reset.
+
+use futures::TryStreamExt;
+use prost::Message;
+use proto::remote_read::{self, ReadHints, ReadRequest};
+use proto::thanos::series_response::Result as SeriesResult;
+use proto::thanos::store_client::StoreClient;
+use proto::thanos::{Aggr, LabelMatcher, SeriesRequest};
+
+use super::adopted::{ADOPTED, adopt};
+use super::*;
+
+const METRIC: &str = "rpc_duration_seconds";
+const WARNING: &str = "the rate of a native histogram may be far too high";
+/// The ends of two half hours, in seconds: one with a false reset, and one before the real reset.
+const ENDS: [(i64, bool); 2] = [(1_787_913_600, true), (1_787_792_400, false)];
+
+async fn store_api_warns(node: &Node, end_s: i64) -> bool {
+    let address = node.thanos_address.expect("the StoreAPI is on");
+    let channel = tonic::transport::Endpoint::from_shared(format!("http://{address}"));
+    let mut client = StoreClient::new(channel.expect("a URL").connect_lazy());
+    let request = SeriesRequest {
+        min_time: (end_s - 1_800) * 1000,
+        max_time: end_s * 1000,
+        matchers: vec![LabelMatcher { r#type: 0, name: "__name__".into(), value: METRIC.into() }],
+        max_resolution_window: 300_000,
+        aggregates: vec![Aggr::Counter.into()],
+        ..SeriesRequest::default()
+    };
+    let messages = client.series(request).await.expect("a response").into_inner();
+    let messages: Vec<_> = messages.try_collect().await.expect("all messages");
+    let mut results = messages.into_iter().filter_map(|message| message.result);
+    assert!(results.clone().any(|result| matches!(result, SeriesResult::Series(_))));
+    results.any(|result| matches!(result, SeriesResult::Warning(it) if it.starts_with(WARNING)))
+}
+
+async fn remote_read_refuses(node: &Node, end_s: i64) -> bool {
+    let matcher =
+        remote_read::LabelMatcher { r#type: 0, name: "__name__".into(), value: METRIC.into() };
+    let query = remote_read::Query {
+        start_timestamp_ms: (end_s - 1_800) * 1000,
+        end_timestamp_ms: end_s * 1000,
+        matchers: vec![matcher],
+        hints: Some(ReadHints { func: "rate".to_owned(), ..ReadHints::default() }),
+    };
+    let queries = vec![query.encode_to_vec().into()];
+    let body = ReadRequest { queries, ..ReadRequest::default() }.encode_to_vec();
+    let body = snap::raw::Encoder::new().compress_vec(&body).expect("a small body");
+    let url = format!("http://{}/api/v1/read", node.http_address);
+    let response = reqwest::Client::new().post(url).body(body).send().await.expect("a response");
+    let is_refused = !response.status().is_success();
+    assert_eq!(response.text().await.expect("a body").contains(WARNING), is_refused);
+    is_refused
+}
+
+/// Whether each of two rules, one for each of [`ENDS`], shows the warning.
+async fn rules_warn(node: &Node) -> Vec<bool> {
+    let rules = ENDS.map(|(end_s, _)| {
+        let expr = format!("histogram_count(increase({METRIC}[30m] @ {end_s}))");
+        serde_json::json!({ "record": format!("until_{end_s}"), "expr": expr })
+    });
+    let group = serde_json::json!({ "name": "g", "interval": "5s", "rules": rules });
+    let base = format!("http://{}", node.http_address);
+    let request = reqwest::Client::new().post(format!("{base}/config/v1/rules/n"));
+    let sent = request.header("X-Scope-OrgID", ADOPTED).body(group.to_string()).send().await;
+    sent.expect("a response").error_for_status().expect("the group is accepted");
+    let url = format!("{base}/api/v1/rules");
+    let text = wait_for(&url, |text| text.contains("until_") && !text.contains("unknown")).await;
+    let listed: Value = serde_json::from_str(&text).expect("JSON");
+    let rules = listed["data"]["groups"][0]["rules"].as_array().expect("rules").iter();
+    rules.map(|rule| rule["lastError"].as_str().is_some_and(|it| it.starts_with(WARNING))).collect()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_store_api_remote_read_and_rules_tell_of_a_false_reset() {
+    let Some(directories) = copied("bucket", "tenant_id") else { return };
+    for block in directories.uploaded().iter().map(|name| directories.bucket().join(name)) {
+        let meta: Value =
+            serde_json::from_slice(&std::fs::read(block.join(META_FILE)).unwrap()).unwrap();
+        if meta["thanos"]["downsample"]["resolution"] != 300_000 {
+            std::fs::remove_dir_all(block).unwrap();
+        }
+    }
+    let node = directories.start().await;
+    adopt(&node).await;
+    for (end_s, is_wrong) in ENDS {
+        assert_eq!(store_api_warns(&node, end_s).await, is_wrong);
+        assert_eq!(remote_read_refuses(&node, end_s).await, is_wrong);
+    }
+    assert_eq!(rules_warn(&node).await, ENDS.map(|(_, is_wrong)| is_wrong));
+    node.stop(Duration::from_secs(5)).await;
+}
