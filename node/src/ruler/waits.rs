@@ -1,8 +1,8 @@
 //! Decides how long a query of a rule waits for samples that are due. Pure.
 //!
 //! Nothing tells a series that has ended without a stale marker from one whose sender is slow. So
-//! a group waits while its series move forward, and bounds the time that it waits in vain. Once
-//! that is used up it would overtake a slow sender, so it also stays behind a growing backlog.
+//! a group waits while its series move forward, and bounds the time that it waits in vain. With
+//! that time used up it would overtake a slow sender, so there is no bound near a growing backlog.
 
 use std::ops::Range;
 
@@ -27,8 +27,10 @@ pub(super) fn backlog_end_ms(time_ms: i64, began_ms: i64, wait_ms: i64) -> i64 {
 /// What the earlier waits of a group have shown. Times are in milliseconds.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct History {
-    /// When awaited series last moved forward, or the backlog grew.
+    /// When awaited series last moved forward.
     moved_ms: i64,
+    /// When the backlog last grew.
+    grown_ms: Option<i64>,
     /// The samples that were due up to this time were awaited in vain.
     abandoned_ms: i64,
     /// The time that this took, less what the group has made up for since.
@@ -39,6 +41,14 @@ impl History {
     /// A group may lose half of each interval, so that it catches up.
     pub(super) fn note_evaluation(&mut self, interval_ms: i64) {
         self.lost_ms = (self.lost_ms - interval_ms / 2).max(0);
+    }
+
+    /// The wait for a series that is newly late. It is never longer than usual, because the groups
+    /// that read this one would give up on it.
+    fn allowed_ms(&self, wait_ms: i64, began_ms: i64) -> i64 {
+        // Growth between two queries is not seen, so one pause of the sender may be missed.
+        let is_near_sender = self.grown_ms.is_some_and(|it| (began_ms - it) / 2 <= wait_ms);
+        if is_near_sender { wait_ms } else { wait_ms - self.lost_ms }
     }
 
     fn newly_late(&self, found: &Punctuality) -> Option<Awaited> {
@@ -78,14 +88,14 @@ impl Wait {
         let lacking =
             Awaited::all([found.silent, found.gaps.filter(|_| self.is_in_outage(wait_ms))]);
         let position = lacking.map(|lacking| lacking.position);
-        let has_moved = self.position.is_some_and(|it| Some(it) != position);
-        let has_grown = self.backlog.is_some_and(|it| found.backlog > it);
-        self.position = position;
-        // Reads from other replicas may see less.
-        self.backlog = self.backlog.max(Some(found.backlog));
-        if has_moved || has_grown {
+        if std::mem::replace(&mut self.position, position).is_some_and(|it| Some(it) != position) {
             history.moved_ms = read_ms.end;
         }
+        if self.backlog.is_some_and(|it| found.backlog > it) {
+            history.grown_ms = Some(read_ms.end);
+        }
+        // Reads from other replicas may see less.
+        self.backlog = self.backlog.max(Some(found.backlog));
         let deadline_ms = self.deadline_ms(history, found, wait_ms, began_ms)?;
         if read_ms.start < deadline_ms {
             return Some(deadline_ms.saturating_sub(read_ms.end).max(0));
@@ -116,7 +126,8 @@ impl Wait {
             // catching up.
             let is_behind = since_ms > 0 || (began_ms - self.time_ms) / 2 > wait_ms;
             if history.newly_late(found).is_some() && is_behind {
-                stalled_ms = stalled_ms.max(began_ms.saturating_add(wait_ms - history.lost_ms));
+                let own_ms = history.allowed_ms(wait_ms, began_ms);
+                stalled_ms = stalled_ms.max(began_ms.saturating_add(own_ms));
             }
             if planted!("backlog-is-overtaken") {
                 stalled_ms = since_ms.saturating_add(wait_ms);

@@ -90,6 +90,7 @@ fn series_that_keep_ending_do_not_make_a_group_overtake_a_sender_that_pauses() {
     let mut now = 1_600;
     for time in (1_010..2_400).step_by(10) {
         let mut wait = Wait::new(RECOVERING, time * 1000);
+        let began = now;
         let end = backlog_end_ms(time * 1000, now * 1000, 60_000) / 1000;
         let mut left_ms = |now: i64| {
             let slow = late(sent(now) + 10).awaited.filter(|_| sent(now) < time);
@@ -102,6 +103,7 @@ fn series_that_keep_ending_do_not_make_a_group_overtake_a_sender_that_pauses() {
             now += 1;
         }
         assert!(sent(now) >= time, "{time} was evaluated at {now}");
+        assert!(now - began < 120, "the groups that read it give up on {time}");
         history.note_evaluation(10_000);
     }
     assert!(now <= 3_000, "{now}");
