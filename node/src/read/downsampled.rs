@@ -54,8 +54,9 @@ struct Source {
     /// For [`Aggregate::Counter`]: the times in which downsampled chunks hide a reset. For
     /// histograms, each lasts until its chunk ends.
     with_resets: Vec<TimeRange>,
-    /// For [`Aggregate::Counter`]: the times of histogram chunks that are too short to tell.
-    lone_windows_ms: Vec<i64>,
+    /// For [`Aggregate::Counter`]: the ends of histogram chunks that may hide a reset which their
+    /// means do not show.
+    doubtful_ends_ms: Vec<i64>,
     /// Times, each with the number of raw samples that it stands for. Aggregates leave out stale
     /// markers and NaN, so these never count.
     counts: Vec<(i64, f64)>,
@@ -183,17 +184,11 @@ impl Source {
             let parts = Aggregates::of(*chunk)?;
             let counts = whole(parts.count, "count")?;
             source.counts.extend(counts.timestamps.iter().copied().zip(counts.values.clone()));
-            match aggregate {
-                Aggregate::Counter => {
-                    let counter = whole(parts.counter, "counter")?;
-                    source.add_counter(&counter);
-                    // Only our chunks have a first raw sample, and none of them has a reset.
-                    if counter.histograms.get(0).is_some() && counter.len() == counts.len() {
-                        source.find_hidden_reset(&counter, &whole(parts.sum, "sum")?, &counts);
-                    }
-                }
+            let windows = match aggregate {
+                Aggregate::Counter => source.add_counter_windows(&parts, &counts)?,
                 _ => source.add_windows(&parts, &counts, aggregate)?,
-            }
+            };
+            slot.note_caveats((windows < counts.len()).then_some(Caveat::LostWindows));
             slot.hold_decoded(source.values.samples())?;
         }
         Ok(source)
@@ -221,13 +216,31 @@ impl Source {
         }
     }
 
-    /// Adds one value for each window of a chunk.
+    /// Adds the counter of a chunk, and returns the number of windows that it has values for.
+    fn add_counter_windows(
+        &mut self,
+        parts: &Aggregates<'_>,
+        counts: &Columns,
+    ) -> Result<usize, ReadError> {
+        let counter = whole(parts.counter, "counter")?;
+        self.add_counter(&counter);
+        if counter.histograms.get(0).is_none() {
+            return Ok(counts.len());
+        }
+        // Only our chunks have a first raw sample, and none of them has a reset.
+        if counter.len() == counts.len() {
+            self.find_hidden_reset(&counter, &whole(parts.sum, "sum")?, counts);
+        }
+        Ok(counter.len().min(counts.len()))
+    }
+
+    /// Adds one value for each window of a chunk, and returns their number.
     fn add_windows(
         &mut self,
         parts: &Aggregates<'_>,
         counts: &Columns,
         aggregate: Aggregate,
-    ) -> Result<(), ReadError> {
+    ) -> Result<usize, ReadError> {
         let (part, is_mean) = match aggregate {
             Aggregate::Min if parts.min.is_some() => (parts.min, false),
             Aggregate::Max if parts.max.is_some() => (parts.max, false),
@@ -238,21 +251,23 @@ impl Source {
             }
         };
         let values = whole(part, "sum")?;
-        if values.timestamps != counts.timestamps {
-            return Err(ChunkError::Aggregate("count for each window").into());
+        let no_count = || ChunkError::Aggregate("count for each window");
+        if values.len() != counts.len() && values.histograms.get(0).is_none() {
+            return Err(no_count().into());
         }
-        // A histogram of Thanos has no first raw sample, so its counter begins with a window.
-        if let (Some(&time_ms), Some(first_ms)) = (values.timestamps.first(), parts.first_ms())
-            && (first_ms < time_ms || first_ms == time_ms && counts.values[0] <= 1.0)
-            && self.is_next(time_ms)
-        {
-            self.firsts_ms.push((time_ms, first_ms));
-        }
+        let mut counts = counts.timestamps.iter().zip(&counts.values);
         for (at, time_ms) in values.timestamps.iter().enumerate() {
+            let (_, &count) = counts.find(|(ms, _)| *ms == time_ms).ok_or_else(no_count)?;
             if !self.is_next(*time_ms) {
                 continue;
             }
-            let count = counts.values[at];
+            // A histogram of Thanos has no first raw sample, so its counter begins with a window.
+            if at == 0
+                && let Some(first_ms) = parts.first_ms()
+                && (first_ms < *time_ms || first_ms == *time_ms && count <= 1.0)
+            {
+                self.firsts_ms.push((*time_ms, first_ms));
+            }
             let divisor = if is_mean { count } else { 1.0 };
             match values.histograms.get(at) {
                 Some(sum) => {
@@ -264,7 +279,7 @@ impl Source {
             }
             self.values.mark_downsampled(count, self.resolution_ms);
         }
-        Ok(())
+        Ok(values.len())
     }
 }
 

@@ -67,9 +67,9 @@ impl QueryApi {
             body = written.await?.items;
         }
         let slot = running.slot().clone();
-        // The response has no place for a warning.
-        if slot.take_caveats().contains(&Caveat::FalseReset) {
-            return Err(ReadError::Limit(Caveat::FalseReset.warning().to_owned()).into());
+        // The response has no place for a warning. Of copies that differ it has the best one.
+        if let Some(caveat) = slot.take_caveats().into_iter().find(|it| *it != Caveat::Conflict) {
+            return Err(ReadError::Limit(caveat.warning().to_owned()).into());
         }
         let headers = match read.response_type {
             ResponseType::Samples => {

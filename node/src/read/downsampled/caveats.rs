@@ -9,6 +9,8 @@ pub(crate) enum Caveat {
     Conflict,
     /// A counter of histograms may count a reset that never happened.
     FalseReset,
+    /// A chunk of histograms has counts for more windows than it has values.
+    LostWindows,
 }
 
 impl Caveat {
@@ -24,6 +26,11 @@ impl Caveat {
                 "the rate of a native histogram may be far too high: Thanos has downsampled it \
                  after a reset or a change of its schema, and its blocks can then count resets \
                  that never happened. While raw samples are kept, max_source_resolution=0s is exact"
+            }
+            Caveat::LostWindows => {
+                "a native histogram lacks samples: Thanos has lost some of them in downsampling, \
+                 as it does when the zero threshold changes. While raw samples are kept, \
+                 max_source_resolution=0s is exact"
             }
         }
     }

@@ -4,8 +4,8 @@
 //! So the values of all copies together show whether the chosen ones miss any increase.
 //!
 //! A chunk of Thanos goes on over resets and has no raw samples, so the counter seems to fall where
-//! the next chunk begins. Thanos adds that false reset to the counters of its 1-hour blocks. It also
-//! counts resets inside a chunk in which the schema changes.
+//! the next chunk begins. Thanos adds that false reset to the counters of its 1-hour blocks. It
+//! also counts resets inside a chunk in which the schema changes.
 
 use std::sync::Arc;
 
@@ -62,7 +62,8 @@ impl HistogramTotal {
             self.may_overcount |= all[last.source].is_after_hidden_reset(span[0])
                 || own.is_after_hidden_reset(span[1]);
             if histogram.is_reset_after(&last.histogram) {
-                self.may_overcount |= all[last.source].lone_windows_ms.contains(&span[0]);
+                self.may_overcount |=
+                    all[last.source].doubtful_ends_ms.binary_search(&span[0]).is_ok();
                 self.before = Some(last.total);
             }
         }
@@ -94,7 +95,7 @@ impl Source {
     /// Notes the part of a chunk in which its counter may be above the scraped values.
     ///
     /// Without a reset, a window's mean is at least the counter of the window before it. A reset
-    /// shows in the mean of its own window or of the next one.
+    /// shows in the mean of its own window or of the next one, unless the counter was still small.
     pub(in crate::read::downsampled) fn find_hidden_reset(
         &mut self,
         counter: &Columns,
@@ -107,12 +108,20 @@ impl Source {
             mean.counter_reset_hint = CounterResetHint::Unknown;
             Some(mean.is_reset_after(counter.histograms.get(at)?))
         };
-        let times = &counter.timestamps;
-        if let Some(first) = (0..times.len()).find(|at| is_above_mean(*at, at + 1) == Some(true)) {
-            let end_ms = times[times.len() - 1];
-            self.with_resets.push(TimeRange { start_ms: times[first], end_ms });
-        } else if times.len() == 1 && is_above_mean(0, 0) == Some(true) {
-            self.lone_windows_ms.push(times[0]);
+        let Some(last) = counter.len().checked_sub(1) else { return };
+        let end_ms = counter.timestamps[last];
+        // No later mean checks the last window. A false reset in it adds the whole count again.
+        let doubles_at_end = || {
+            let before = counter.histograms.get(last.checked_sub(1)?)?.count;
+            let mean = sums.histograms.get(last)?.count / counts.values.get(last)?;
+            let excess = counter.histograms.get(last)?.count - mean;
+            (excess >= before && mean < 2.0 * before).then_some(last)
+        };
+        let first = (0..last).find(|at| is_above_mean(*at, at + 1) == Some(true));
+        if let Some(first) = first.or_else(doubles_at_end) {
+            self.with_resets.push(TimeRange { start_ms: counter.timestamps[first], end_ms });
+        } else if is_above_mean(last, last) == Some(true) {
+            self.doubtful_ends_ms.push(end_ms);
         }
     }
 

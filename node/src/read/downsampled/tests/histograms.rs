@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use proptest::collection::{btree_set, vec};
 use proptest::sample::select;
 use proto::histogram::{CounterResetHint, FloatHistogram};
+use storage::chunk::{ChunkWriter, Value};
 
 use super::copies::counter_with;
 use super::*;
@@ -119,12 +120,18 @@ fn a_false_reset_of_thanos_warns_at_both_resolutions() {
 }
 
 #[test]
-fn a_false_reset_inside_a_chunk_or_after_a_single_window_warns() {
+fn a_false_reset_warns_wherever_it_is_in_a_chunk() {
     // The counters and the means of each chunk.
     for (chunks, warns) in [
         (&[&[(105.0, 103.0), (215.0, 108.0), (220.0, 113.0)][..]][..], true),
         (&[&[(905.0, 103.0)], &[(110.0, 108.0), (115.0, 113.0)]], true),
+        (&[&[(105.0, 103.0), (215.0, 108.0)]], true),
+        // The real reset came when the count was 2.
+        (&[&[(102.0, 98.0), (107.0, 103.0)], &[(106.0, 106.0)]], true),
         (&[&[(105.0, 103.0)], &[(110.0, 108.0), (115.0, 113.0)]], false),
+        (&[&[(1.0, 1.0), (6.0, 4.0)]], false),
+        (&[&[(0.0, 0.0), (0.0, 0.0)]], false),
+        (&[&[(105.0, 103.0), (105.0, 105.0)], &[(5.0, 3.0)]], false),
     ] {
         let mut ends_ms = (1..).map(|window| window * FIVE_MINUTES_MS - 1);
         let chunks = Vec::from_iter(chunks.iter().map(|chunk| {
@@ -133,6 +140,29 @@ fn a_false_reset_inside_a_chunk_or_after_a_single_window_warns() {
         }));
         let source = source_of_windows(&chunks, FIVE_MINUTES_MS);
         assert_eq!(increase_of(&[source]).1, warns, "{chunks:?}");
+    }
+}
+
+#[test]
+fn a_chunk_that_has_lost_windows_gives_the_others_and_a_warning() {
+    let ends_ms = [1, 2, 3].map(|window| window * FIVE_MINUTES_MS - 1);
+    let count = storage::chunk::encode(ends_ms.into_iter().zip([1.0, 2.0, 4.0])).unwrap().unwrap();
+    let mut writer = ChunkWriter::default();
+    for time_ms in &ends_ms[1..] {
+        let histogram = FloatHistogram { count: 8.0, ..Default::default() };
+        writer.push(*time_ms, &Value::Histogram(Arc::new(histogram)));
+    }
+    let written = writer.finish();
+    let (count, rest) = (Some(count.view()), Some(written[0].view()));
+    let data = Aggregates { count, sum: rest, min: None, max: None, counter: rest }.encode();
+    let [min_ms, _, max_ms] = ends_ms;
+    let chunks = vec![ChunkView { min_ms, max_ms, encoding: ENCODING_AGGREGATES, data: &data }];
+    let copy = Downsampled { resolution_ms: FIVE_MINUTES_MS, chunks };
+    for (aggregate, counts) in [(Aggregate::Average, [4.0, 2.0]), (Aggregate::Counter, [8.0; 2])] {
+        let slot = QuerySlot::default();
+        let found = Source::of_downsampled(&copy, aggregate, &slot).unwrap().values;
+        assert_eq!([0, 1].map(|at| found.histograms.get(at).unwrap().count), counts);
+        assert_eq!(slot.take_caveats(), BTreeSet::from([Caveat::LostWindows]));
     }
 }
 
