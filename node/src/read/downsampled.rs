@@ -55,8 +55,8 @@ struct Source {
     /// histograms, each lasts until its chunk ends.
     with_resets: Vec<TimeRange>,
     /// For [`Aggregate::Counter`]: the ends of histogram chunks that may hide a reset which their
-    /// means do not show.
-    doubtful_ends_ms: Vec<i64>,
+    /// means do not show, each with the mean count of its window.
+    doubtful_ends: Vec<(i64, f64)>,
     /// Times, each with the number of raw samples that it stands for. Aggregates leave out stale
     /// markers and NaN, so these never count.
     counts: Vec<(i64, f64)>,
@@ -185,6 +185,8 @@ impl Source {
             let counts = whole(parts.count, "count")?;
             source.counts.extend(counts.timestamps.iter().copied().zip(counts.values.clone()));
             let windows = match aggregate {
+                // A deletion may leave only windows that Thanos has lost.
+                _ if parts.min.is_none() && parts.sum.and(parts.counter).is_none() => 0,
                 Aggregate::Counter => source.add_counter_windows(&parts, &counts)?,
                 _ => source.add_windows(&parts, &counts, aggregate)?,
             };
@@ -224,14 +226,13 @@ impl Source {
     ) -> Result<usize, ReadError> {
         let counter = whole(parts.counter, "counter")?;
         self.add_counter(&counter);
-        if counter.histograms.get(0).is_none() {
+        // Only our chunks of histograms have a first raw sample, and none of them has a reset.
+        if counter.histograms.get(0).is_none() || counter.len() > counts.len() {
             return Ok(counts.len());
         }
-        // Only our chunks have a first raw sample, and none of them has a reset.
-        if counter.len() == counts.len() {
-            self.find_hidden_reset(&counter, &whole(parts.sum, "sum")?, counts);
-        }
-        Ok(counter.len().min(counts.len()))
+        let sums = whole(parts.sum, "sum")?;
+        self.find_hidden_reset(&counter, &sums, counts);
+        Ok(counter.len().min(sums.len()))
     }
 
     /// Adds one value for each window of a chunk, and returns their number.

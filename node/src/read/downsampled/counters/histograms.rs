@@ -60,10 +60,12 @@ impl HistogramTotal {
                     misses_increase(all, span, [last.histogram.count, histogram.count]);
             }
             self.may_overcount |= all[last.source].is_after_hidden_reset(span[0])
-                || own.is_after_hidden_reset(span[1]);
+                || own.is_after_hidden_reset(span[1])
+                || own
+                    .mean_at_doubtful_end(span[1])
+                    .is_some_and(|mean| counts_again(&last.histogram, &histogram, mean));
             if histogram.is_reset_after(&last.histogram) {
-                self.may_overcount |=
-                    all[last.source].doubtful_ends_ms.binary_search(&span[0]).is_ok();
+                self.may_overcount |= all[last.source].mean_at_doubtful_end(span[0]).is_some();
                 self.before = Some(last.total);
             }
         }
@@ -76,6 +78,17 @@ impl HistogramTotal {
         self.last = Some(Last { source, at, histogram, total: Arc::clone(&total) });
         Some(total)
     }
+}
+
+/// Whether a counter has gained all that it had before, and the mean of its window has not.
+fn counts_again(before: &FloatHistogram, counter: &FloatHistogram, mean: f64) -> bool {
+    if mean >= 2.0 * before.count || counter.count - mean < before.count * (1.0 - 2.0 * ROUNDING) {
+        return false;
+    }
+    let mut half =
+        FloatHistogram { counter_reset_hint: CounterResetHint::Unknown, ..counter.clone() };
+    half.divide(2.0 * (1.0 - ROUNDING));
+    !half.is_reset_after(before)
 }
 
 /// Whether the histograms between two others show more increase than the counts of these two.
@@ -102,27 +115,26 @@ impl Source {
         sums: &Columns,
         counts: &Columns,
     ) {
-        let is_above_mean = |at: usize, window: usize| {
+        let mean_of = |window: usize| {
             let mut mean = FloatHistogram::clone(sums.histograms.get(window)?);
             mean.divide(counts.values.get(window)? * (1.0 - ROUNDING));
-            mean.counter_reset_hint = CounterResetHint::Unknown;
-            Some(mean.is_reset_after(counter.histograms.get(at)?))
+            Some(FloatHistogram { counter_reset_hint: CounterResetHint::Unknown, ..mean })
+        };
+        let is_above = |at: usize, mean: Option<FloatHistogram>| {
+            mean.zip(counter.histograms.get(at)).is_some_and(|(mean, it)| mean.is_reset_after(it))
         };
         let Some(last) = counter.len().checked_sub(1) else { return };
         let end_ms = counter.timestamps[last];
-        // No later mean checks the last window. A false reset in it adds the whole count again.
-        let doubles_at_end = || {
-            let before = counter.histograms.get(last.checked_sub(1)?)?.count;
-            let mean = sums.histograms.get(last)?.count / counts.values.get(last)?;
-            let excess = counter.histograms.get(last)?.count - mean;
-            (excess >= before && mean < 2.0 * before).then_some(last)
-        };
-        let first = (0..last).find(|at| is_above_mean(*at, at + 1) == Some(true));
-        if let Some(first) = first.or_else(doubles_at_end) {
+        if let Some(first) = (0..last).find(|at| is_above(*at, mean_of(at + 1))) {
             self.with_resets.push(TimeRange { start_ms: counter.timestamps[first], end_ms });
-        } else if is_above_mean(last, last) == Some(true) {
-            self.doubtful_ends_ms.push(end_ms);
+        } else if is_above(last, mean_of(last)) {
+            self.doubtful_ends.extend(mean_of(last).map(|mean| (end_ms, mean.count)));
         }
+    }
+
+    fn mean_at_doubtful_end(&self, time_ms: i64) -> Option<f64> {
+        let found = self.doubtful_ends.binary_search_by_key(&time_ms, |(end_ms, _)| *end_ms);
+        found.ok().map(|at| self.doubtful_ends[at].1)
     }
 
     fn is_after_hidden_reset(&self, time_ms: i64) -> bool {

@@ -126,6 +126,7 @@ fn a_false_reset_warns_wherever_it_is_in_a_chunk() {
         (&[&[(105.0, 103.0), (215.0, 108.0), (220.0, 113.0)][..]][..], true),
         (&[&[(905.0, 103.0)], &[(110.0, 108.0), (115.0, 113.0)]], true),
         (&[&[(105.0, 103.0), (215.0, 108.0)]], true),
+        (&[&[(100.0, 98.0), (105.0, 103.0)], &[(215.0, 108.0)]], true),
         // The real reset came when the count was 2.
         (&[&[(102.0, 98.0), (107.0, 103.0)], &[(106.0, 106.0)]], true),
         (&[&[(105.0, 103.0)], &[(110.0, 108.0), (115.0, 113.0)]], false),
@@ -147,22 +148,32 @@ fn a_false_reset_warns_wherever_it_is_in_a_chunk() {
 fn a_chunk_that_has_lost_windows_gives_the_others_and_a_warning() {
     let ends_ms = [1, 2, 3].map(|window| window * FIVE_MINUTES_MS - 1);
     let count = storage::chunk::encode(ends_ms.into_iter().zip([1.0, 2.0, 4.0])).unwrap().unwrap();
-    let mut writer = ChunkWriter::default();
-    for time_ms in &ends_ms[1..] {
-        let histogram = FloatHistogram { count: 8.0, ..Default::default() };
-        writer.push(*time_ms, &Value::Histogram(Arc::new(histogram)));
-    }
-    let written = writer.finish();
-    let (count, rest) = (Some(count.view()), Some(written[0].view()));
-    let data = Aggregates { count, sum: rest, min: None, max: None, counter: rest }.encode();
-    let [min_ms, _, max_ms] = ends_ms;
-    let chunks = vec![ChunkView { min_ms, max_ms, encoding: ENCODING_AGGREGATES, data: &data }];
-    let copy = Downsampled { resolution_ms: FIVE_MINUTES_MS, chunks };
-    for (aggregate, counts) in [(Aggregate::Average, [4.0, 2.0]), (Aggregate::Counter, [8.0; 2])] {
+    for (lost, aggregate, expected) in [
+        ([1, 1], Aggregate::Average, &[4.0, 2.0][..]),
+        ([1, 1], Aggregate::Counter, &[8.0; 2]),
+        ([1, 0], Aggregate::Counter, &[8.0; 3]),
+        ([3, 3], Aggregate::Average, &[]),
+        ([3, 0], Aggregate::Counter, &[]),
+    ] {
+        let written = lost.map(|lost| {
+            let mut writer = ChunkWriter::default();
+            for time_ms in &ends_ms[lost..] {
+                let histogram = FloatHistogram { count: 8.0, ..Default::default() };
+                writer.push(*time_ms, &Value::Histogram(Arc::new(histogram)));
+            }
+            writer.finish()
+        });
+        let [sum, counter] = written.each_ref().map(|chunks| chunks.first().map(Chunk::view));
+        let count = Some(count.view());
+        let data = Aggregates { count, sum, min: None, max: None, counter }.encode();
+        let [min_ms, _, max_ms] = ends_ms;
+        let chunks = vec![ChunkView { min_ms, max_ms, encoding: ENCODING_AGGREGATES, data: &data }];
+        let copy = Downsampled { resolution_ms: FIVE_MINUTES_MS, chunks };
         let slot = QuerySlot::default();
         let found = Source::of_downsampled(&copy, aggregate, &slot).unwrap().values;
-        assert_eq!([0, 1].map(|at| found.histograms.get(at).unwrap().count), counts);
-        assert_eq!(slot.take_caveats(), BTreeSet::from([Caveat::LostWindows]));
+        let counts = (0..found.len()).map(|at| found.histograms.get(at).unwrap().count);
+        assert_eq!(Vec::from_iter(counts), expected, "{lost:?}");
+        assert_eq!(slot.take_caveats(), BTreeSet::from([Caveat::LostWindows]), "{lost:?}");
     }
 }
 
