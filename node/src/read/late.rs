@@ -30,15 +30,6 @@ const EXAMPLES_MAX: usize = 256;
 /// Senders repeat a request within this time. A series that is overtaken for longer has ended.
 const STALL_MS_MAX: i64 = 60_000;
 
-/// The times by which the query of a rule judges its series.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(crate) struct RuleTimes {
-    /// The evaluation time.
-    pub time_ms: i64,
-    /// See [`Punctuality::backlog`].
-    pub backlog_end_ms: i64,
-}
-
 /// The series of a query that lack a sample which is due, and whose sender has not moved on.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Late {
@@ -105,9 +96,6 @@ pub(crate) struct Punctuality {
     /// Whether one of those lacks its newest sample. Replicas are read at different moments, so a
     /// read may see one request and miss the one before it.
     pub has_gap: bool,
-    /// The number of samples from the evaluation time to `backlog_end_ms`. It grows while a sender
-    /// is catching up, even one that is ahead of the group.
-    pub backlog: u64,
     /// Whether too few sources answered.
     pub is_partial: bool,
     pub caveat: Option<Caveat>,
@@ -137,7 +125,6 @@ pub(super) struct Evidence {
     gaps: Option<Awaited>,
     #[serde(default)]
     has_gap: bool,
-    backlog: u64,
     /// Set if the series are of several tenants, which share no sender.
     #[serde(skip)]
     pub tenant_label: Option<String>,
@@ -159,7 +146,7 @@ impl Evidence {
         &mut self,
         plan: &Plan,
         selected: &Selected,
-        RuleTimes { time_ms, backlog_end_ms }: RuleTimes,
+        time_ms: i64,
         own: &BTreeSet<String>,
     ) -> Result<(), SourceError> {
         self.is_partial |= selected.sets.iter().any(|set| !set.warnings.is_empty());
@@ -168,10 +155,6 @@ impl Evidence {
         }
         let names = selected.dictionary.lock();
         each_series(plan, selected, time_ms, |labels, columns, end_ms| {
-            if backlog_end_ms > time_ms && !own.contains(metric_of(labels, &names)) {
-                let until = |ms| columns.timestamps.partition_point(|it| *it <= ms) as u64;
-                self.backlog += until(backlog_end_ms) - until(end_ms);
-            }
             if let Some(gap) = gap_at(columns, end_ms)
                 && !own.contains(metric_of(labels, &names))
             {
@@ -215,7 +198,6 @@ impl Evidence {
         self.is_partial |= other.is_partial;
         self.gaps = Awaited::all([self.gaps, other.gaps]);
         self.has_gap |= other.has_gap;
-        self.backlog += other.backlog;
         self.senders.merge(other.senders);
         if let Some(labels) = &other.unnamed {
             keep_shared(&mut self.unnamed, labels.iter().map(|(name, value)| (&**name, &**value)));
@@ -243,8 +225,7 @@ impl Evidence {
 
     /// `wait_ms` is how far one shard of a sender's queue may be ahead of another.
     pub(super) fn punctuality(self, mut wait_ms: i64) -> Punctuality {
-        let Evidence { mut silent, unnamed, senders, is_partial, gaps, has_gap, backlog, .. } =
-            self;
+        let Evidence { mut silent, unnamed, senders, is_partial, gaps, has_gap, .. } = self;
         if journal::planted!("overtaken-series-has-ended") {
             wait_ms = 0;
         }
@@ -262,7 +243,6 @@ impl Evidence {
             overtaken,
             gaps,
             has_gap,
-            backlog,
             is_partial,
             caveat: None,
         }

@@ -11,7 +11,6 @@ use query::{
 };
 use storage::Budget;
 
-use super::late::RuleTimes;
 pub(crate) use super::queryable::COARSER;
 use super::rule_queries::view::RuleView;
 use super::sources::TimeRange;
@@ -51,8 +50,7 @@ impl RunningQuery<'_> {
         encode: impl FnOnce(QueryResult) -> T + Send + 'static,
     ) -> Result<T, QuerierError> {
         let (QueryTimes::Instant(end_ms) | QueryTimes::Range { end_ms, .. }) = times;
-        let rule = RuleTimes { time_ms: end_ms, backlog_end_ms: end_ms };
-        self.settings.rule = Some((rule, Arc::default()));
+        self.settings.rule = Some((end_ms, Arc::default()));
         self.settings.distributor = None;
         self.evaluate(text, times, encode).await
     }

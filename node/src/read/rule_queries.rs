@@ -15,7 +15,7 @@ use query::pieces::Workspace;
 use query::{Engine, InstantQuery, Plan, QueryError, QueryResult, QueryTimes};
 use tokio::time::Instant;
 
-use super::late::{Evidence, Punctuality, RuleTimes};
+use super::late::{Evidence, Punctuality};
 use super::running::prepare_error;
 use super::workspace::{QuerySpace, Settings, Totals};
 use super::{Budget, Fanout, QuerierError, RunningQuery, distributed};
@@ -89,7 +89,7 @@ pub(crate) struct Batch<T> {
     /// The name of their group.
     pub group: String,
     pub texts: Vec<String>,
-    pub times: RuleTimes,
+    pub time_ms: i64,
     /// How long their group waits for a sample that is due.
     pub wait_ms: i64,
     /// The metrics that nobody waits for.
@@ -132,7 +132,7 @@ impl RunningQuery<'_> {
         let began = Instant::now();
         // The replies before a query that times out still count.
         let replies = Arc::new(Mutex::new(Vec::new()));
-        let rule = Some((batch.times, batch.own.clone()));
+        let rule = Some((batch.time_ms, batch.own.clone()));
         let run = Run {
             batch,
             engine: Engine::new(self.engine),
@@ -269,10 +269,9 @@ impl<T: Send + 'static> Run<T> {
     }
 
     fn plan(&self, text: &str) -> Result<Plan, QueryError> {
-        let plan =
-            self.engine.prepare_at(&self.batch.parsed.get(text)?, self.batch.times.time_ms)?;
+        let plan = self.engine.prepare_at(&self.batch.parsed.get(text)?, self.batch.time_ms)?;
         let Fanout { scope, tenant_label, .. } = &self.fanout;
-        let reads = Reads::by_rule(self.batch.times.time_ms);
+        let reads = Reads::by_rule(self.batch.time_ms);
         for request in plan.requests() {
             self.metrics.tracker.reads.record(scope, tenant_label, &request.matchers, reads);
         }
@@ -282,7 +281,7 @@ impl<T: Send + 'static> Run<T> {
     /// Only queries that run alone are listed. The others are small.
     fn track(&self, text: &str) -> Tracked {
         let mut origin = Origin::new(RULE, text, &self.batch.group);
-        origin.times = Some(QueryTimes::Instant(self.batch.times.time_ms));
+        origin.times = Some(QueryTimes::Instant(self.batch.time_ms));
         // The readers of a source must not see the rules of another tenant.
         let owner = self.fanout.slot.owner_across().unwrap_or(&self.fanout.scope);
         let tracked = Tracked::begin(&self.metrics.tracker, origin, owner.clone());

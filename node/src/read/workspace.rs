@@ -17,7 +17,7 @@ use storage::{Selection, StorageError};
 use tokio::time::{Instant, sleep};
 
 use super::distributed::{Distributor, Sharded};
-use super::late::{Evidence, RuleTimes};
+use super::late::Evidence;
 use super::rule_queries::view::{RuleView, times_read_for};
 use super::sources::TimeRange;
 use super::{Budget, Fanout, QuerierError, QuerySlot, ReadError};
@@ -33,8 +33,8 @@ pub(super) struct Settings {
     pub splitting: Splitting,
     /// The tenant's `max_fetched_chunk_bytes_per_query`.
     pub fetched_bytes_max: u64,
-    /// For a rule, its times and the metrics that nobody waits for.
-    pub rule: Option<(RuleTimes, Arc<BTreeSet<String>>)>,
+    /// For a rule, its time and the metrics that nobody waits for.
+    pub rule: Option<(i64, Arc<BTreeSet<String>>)>,
     /// `None` if it is evaluated on this node alone.
     pub distributor: Option<Arc<Distributor>>,
 }
@@ -231,10 +231,10 @@ impl Workspace for QuerySpace {
 
     fn inspect(&self, plan: &Plan, selected: &Selected) -> Result<(), SourceError> {
         self.count(self.used_bytes(), |evidence| match &self.settings.rule {
-            Some((times, own)) => {
+            Some((time_ms, own)) => {
                 let Fanout { slot, tenant_label, .. } = &*self.fanout;
                 evidence.tenant_label = slot.is_of_sources().then(|| tenant_label.clone());
-                evidence.add(plan, selected, *times, own)
+                evidence.add(plan, selected, *time_ms, own)
             }
             None => Ok(()),
         })

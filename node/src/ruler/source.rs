@@ -16,10 +16,10 @@ use super::Ruler;
 use super::board::Outcome;
 use super::definition::{Definition, FINISHED};
 use super::schedule::Patience;
-use super::waits::{History, backlog_end_ms};
+use super::waits::History;
 use crate::config::millis;
 use crate::read::endpoints::Reach;
-use crate::read::late::{Late, Punctuality, RuleTimes};
+use crate::read::late::{Late, Punctuality};
 use crate::read::losses::{Loss, loss_of};
 use crate::read::rule_queries::{Batch, Reply};
 use crate::read::{Across, Budget, Caveat, QuerierError, QueryOptions, ReadError, TenantScope};
@@ -107,8 +107,6 @@ pub(super) struct TenantSource<'a> {
     /// The tenants that it reads instead of its own, or why it may not.
     sources: Result<Option<(TenantScope, LabelPolicy)>, String>,
     patience: Patience,
-    /// It fixes the end of the backlog, so that reads can be compared.
-    began_ms: i64,
     is_background: bool,
     batch_rules_max: usize,
     pub met: Mutex<Met>,
@@ -156,7 +154,6 @@ impl<'a> TenantSource<'a> {
             environment,
             sources: ruler.sources_of(definition),
             patience,
-            began_ms: ruler.now_ms().unwrap_or(0),
             is_background: false,
             batch_rules_max: BATCH_RULES_MAX,
             met: Mutex::default(),
@@ -337,9 +334,7 @@ impl<'a> TenantSource<'a> {
                 }
                 let group = self.definition.key.name.clone();
                 let wait_ms = self.ruler.wait_ms(self.definition);
-                let backlog_end_ms = backlog_end_ms(time_ms, self.began_ms, wait_ms);
-                let times = RuleTimes { time_ms, backlog_end_ms };
-                let batch = Batch { group, texts, times, wait_ms, own, parsed, encode };
+                let batch = Batch { group, texts, time_ms, wait_ms, own, parsed, encode };
                 running.evaluate_batch(batch).await
             }
             Err(error) => vec![Reply::refused(error)],

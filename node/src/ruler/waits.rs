@@ -1,8 +1,7 @@
 //! Decides how long a query of a rule waits for samples that are due. Pure.
 //!
 //! Nothing tells a series that has ended without a stale marker from one whose sender is slow. So
-//! a group waits while its series move forward, and bounds the time that it waits in vain. With
-//! that time used up it would overtake a slow sender, so there is no bound near a growing backlog.
+//! a group waits while its series move forward, and bounds the time that it waits in vain.
 
 use std::ops::Range;
 
@@ -14,23 +13,11 @@ use crate::read::late::{Awaited, Punctuality};
 #[cfg(test)]
 mod tests;
 
-/// A group whose waits are used up goes at twice real speed. It watches so many waits ahead, so
-/// that it sees a sender move before it has reached it.
-const AHEAD_WAITS: i64 = 3;
-
-/// A sample up to this time that arrives during an evaluation shows that a sender is catching up.
-pub(super) fn backlog_end_ms(time_ms: i64, began_ms: i64, wait_ms: i64) -> i64 {
-    let ahead_ms = time_ms.saturating_add(wait_ms.saturating_mul(AHEAD_WAITS));
-    began_ms.saturating_sub(wait_ms).min(ahead_ms)
-}
-
 /// What the earlier waits of a group have shown. Times are in milliseconds.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct History {
     /// When awaited series last moved forward.
     moved_ms: i64,
-    /// When the backlog last grew.
-    grown_ms: Option<i64>,
     /// The samples that were due up to this time were awaited in vain.
     abandoned_ms: i64,
     /// The time that this took, less what the group has made up for since.
@@ -41,14 +28,6 @@ impl History {
     /// A group may lose half of each interval, so that it catches up.
     pub(super) fn note_evaluation(&mut self, interval_ms: i64) {
         self.lost_ms = (self.lost_ms - interval_ms / 2).max(0);
-    }
-
-    /// The wait for a series that is newly late. It is never longer than usual, because the groups
-    /// that read this one would give up on it.
-    fn allowed_ms(&self, wait_ms: i64, began_ms: i64) -> i64 {
-        // Growth between two queries is not seen, so one pause of the sender may be missed.
-        let is_near_sender = self.grown_ms.is_some_and(|it| (began_ms - it) / 2 <= wait_ms);
-        if is_near_sender { wait_ms } else { wait_ms - self.lost_ms }
     }
 
     fn newly_late(&self, found: &Punctuality) -> Option<Awaited> {
@@ -63,12 +42,11 @@ pub(super) struct Wait {
     time_ms: i64,
     began_ms: Option<i64>,
     position: Option<i64>,
-    backlog: Option<u64>,
 }
 
 impl Wait {
     pub(super) fn new(patience: Patience, time_ms: i64) -> Wait {
-        Wait { patience, time_ms, began_ms: None, position: None, backlog: None }
+        Wait { patience, time_ms, began_ms: None, position: None }
     }
 
     /// How much longer to wait after a read of the series; `None` if its result is final. `wait_ms`
@@ -91,11 +69,6 @@ impl Wait {
         if std::mem::replace(&mut self.position, position).is_some_and(|it| Some(it) != position) {
             history.moved_ms = read_ms.end;
         }
-        if self.backlog.is_some_and(|it| found.backlog > it) {
-            history.grown_ms = Some(read_ms.end);
-        }
-        // Reads from other replicas may see less.
-        self.backlog = self.backlog.max(Some(found.backlog));
         let deadline_ms = self.deadline_ms(history, found, wait_ms, began_ms)?;
         if read_ms.start < deadline_ms {
             return Some(deadline_ms.saturating_sub(read_ms.end).max(0));
@@ -126,8 +99,7 @@ impl Wait {
             // catching up.
             let is_behind = since_ms > 0 || (began_ms - self.time_ms) / 2 > wait_ms;
             if history.newly_late(found).is_some() && is_behind {
-                let own_ms = history.allowed_ms(wait_ms, began_ms);
-                stalled_ms = stalled_ms.max(began_ms.saturating_add(own_ms));
+                stalled_ms = stalled_ms.max(began_ms.saturating_add(wait_ms - history.lost_ms));
             }
             if planted!("backlog-is-overtaken") {
                 stalled_ms = since_ms.saturating_add(wait_ms);

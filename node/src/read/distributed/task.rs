@@ -16,7 +16,7 @@ use super::sharded::{Sharded, Share};
 use crate::read::ReadError;
 use crate::read::costs::Costs;
 use crate::read::downsampled::Caveat;
-use crate::read::late::{Evidence, RuleTimes};
+use crate::read::late::Evidence;
 use crate::read::workspace::QuerySpace;
 
 /// Plans and partial results are internal types of the engine, which any release may change. Raise
@@ -44,7 +44,7 @@ pub(super) struct Task {
     pub splitting: Splitting,
     pub has_stats: bool,
     /// See `Settings::rule`.
-    pub rule: Option<(RuleTimes, BTreeSet<String>)>,
+    pub rule: Option<(i64, BTreeSet<String>)>,
     /// Nodes that have failed or were too slow.
     pub missed: BTreeSet<NodeId>,
 }

@@ -20,8 +20,7 @@ async fn found_with_wait(series: &[(String, i64)], wait_ms: i64) -> Punctuality 
     let plan = Engine::default().prepare("cpu", QueryTimes::Instant(100_000)).unwrap();
     let selected = query::select(&plan, &store).await.unwrap();
     let mut evidence = Evidence::default();
-    let times = RuleTimes { time_ms: 100_000, backlog_end_ms: 150_000 };
-    evidence.add(&plan, &selected, times, &BTreeSet::new()).unwrap();
+    evidence.add(&plan, &selected, 100_000, &BTreeSet::new()).unwrap();
     evidence.punctuality(wait_ms)
 }
 
@@ -47,13 +46,6 @@ async fn a_series_is_not_late_once_its_own_sender_has_moved_on() {
             (None, None) => "ended",
         };
         assert_eq!(state, expected, "{silent}");
-    }
-}
-
-#[tokio::test]
-async fn the_backlog_has_the_samples_from_the_evaluation_time_to_its_end() {
-    for (last_ms, backlog) in [(90_000, 0), (100_000, 0), (120_000, 4), (200_000, 10)] {
-        assert_eq!(found(&[("id='a'".to_owned(), last_ms)]).await.backlog, backlog, "{last_ms}");
     }
 }
 

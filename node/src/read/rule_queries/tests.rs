@@ -85,7 +85,7 @@ async fn evaluate(
         wait_ms: 10_000,
         group: String::new(),
         texts: texts.iter().map(|text| (*text).to_owned()).collect(),
-        times: RuleTimes { time_ms: TIME_MS, backlog_end_ms: TIME_MS },
+        time_ms: TIME_MS,
         own: Arc::default(),
         parsed,
         encode: |result, _| result.series().count(),

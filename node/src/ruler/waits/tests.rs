@@ -83,33 +83,6 @@ fn a_group_catches_up_although_series_keep_ending() {
 }
 
 #[test]
-fn series_that_keep_ending_do_not_make_a_group_overtake_a_sender_that_pauses() {
-    // It starts ahead of the group, sends every 40 s, and has caught up at 2_400 s.
-    let sent = |now: i64| (1_200 + 30 * ((now - 1_600) / 40)).max(now * i64::from(now >= 2_400));
-    let mut history = History::default();
-    let mut now = 1_600;
-    for time in (1_010..2_400).step_by(10) {
-        let mut wait = Wait::new(RECOVERING, time * 1000);
-        let began = now;
-        let end = backlog_end_ms(time * 1000, now * 1000, 60_000) / 1000;
-        let mut left_ms = |now: i64| {
-            let slow = late(sent(now) + 10).awaited.filter(|_| sent(now) < time);
-            let awaited = Awaited::all([slow, late(time).awaited]);
-            let backlog = (sent(now).min(end) - time).max(0).unsigned_abs();
-            let found = Punctuality { awaited, silent: awaited, backlog, ..Punctuality::default() };
-            wait.left_ms(&mut history, &found, 60_000, now * 1000..now * 1000)
-        };
-        while left_ms(now).is_some() {
-            now += 1;
-        }
-        assert!(sent(now) >= time, "{time} was evaluated at {now}");
-        assert!(now - began < 120, "the groups that read it give up on {time}");
-        history.note_evaluation(10_000);
-    }
-    assert!(now <= 3_000, "{now}");
-}
-
-#[test]
 fn only_a_read_that_begins_after_the_deadline_ends_the_wait() {
     for patience in [Patience::Usual, ON_TIME] {
         let mut history = History::default();
