@@ -15,7 +15,7 @@ pub const BUGS: [Bug; 23] = [
         "restore-forgets-deletions",
         "a restore leaves out the deletions of the backup",
         &["I37", "I41"],
-        "a deleted tenant comes back from old disks",
+        "a deleted tenant comes back from old disks, or the next user of its name loses samples",
     ),
     bug(
         "G89",
