@@ -65,7 +65,9 @@ impl HistogramTotal {
                     .mean_at_doubtful_end(span[1])
                     .is_some_and(|mean| counts_again(&last.histogram, &histogram, mean));
             if histogram.is_reset_after(&last.histogram) {
-                self.may_overcount |= all[last.source].mean_at_doubtful_end(span[0]).is_some();
+                // A fall to below the last mean is a real reset.
+                let mean = all[last.source].mean_at_doubtful_end(span[0]);
+                self.may_overcount |= mean.is_some_and(|mean| histogram.count >= mean);
                 self.before = Some(last.total);
             }
         }
@@ -82,7 +84,7 @@ impl HistogramTotal {
 
 /// Whether a counter has gained all that it had before, and the mean of its window has not.
 fn counts_again(before: &FloatHistogram, counter: &FloatHistogram, mean: f64) -> bool {
-    if mean >= 2.0 * before.count || counter.count - mean < before.count * (1.0 - 2.0 * ROUNDING) {
+    if mean >= 2.0 * before.count || counter.count - mean < before.count {
         return false;
     }
     let mut half =
@@ -128,7 +130,8 @@ impl Source {
         if let Some(first) = (0..last).find(|at| is_above(*at, mean_of(at + 1))) {
             self.with_resets.push(TimeRange { start_ms: counter.timestamps[first], end_ms });
         } else if is_above(last, mean_of(last)) {
-            self.doubtful_ends.extend(mean_of(last).map(|mean| (end_ms, mean.count)));
+            let least = mean_of(last).map(|mean| mean.count * (1.0 - 2.0 * ROUNDING));
+            self.doubtful_ends.extend(least.map(|mean| (end_ms, mean)));
         }
     }
 

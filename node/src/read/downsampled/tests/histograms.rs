@@ -130,6 +130,9 @@ fn a_false_reset_warns_wherever_it_is_in_a_chunk() {
         // The real reset came when the count was 2.
         (&[&[(102.0, 98.0), (107.0, 103.0)], &[(106.0, 106.0)]], true),
         (&[&[(105.0, 103.0)], &[(110.0, 108.0), (115.0, 113.0)]], false),
+        (&[&[(102.0, 98.0), (107.0, 105.0)], &[(105.0, 105.0)]], true),
+        // A deletion takes the first raw sample from our chunks, which end at each real reset.
+        (&[&[(100.0, 98.0), (105.0, 103.0)], &[(1.0, 1.0), (6.0, 4.0)]], false),
         (&[&[(1.0, 1.0), (6.0, 4.0)]], false),
         (&[&[(0.0, 0.0), (0.0, 0.0)]], false),
         (&[&[(105.0, 103.0), (105.0, 105.0)], &[(5.0, 3.0)]], false),
