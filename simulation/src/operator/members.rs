@@ -82,7 +82,7 @@ impl Run {
         self.site.pass(SETTLED_MS)
     }
 
-    /// A query node joins, and is removed again. Its bucket is not mounted, or is an old copy.
+    /// A query node joins, and is removed again. Its bucket is empty, down, or an old copy.
     pub(super) fn start_blind_node(&mut self) -> Result<()> {
         if self.site.nodes.len() == 1 {
             return self.lose_bucket_briefly();
@@ -92,6 +92,8 @@ impl Run {
             bucket.become_copy_of(&self.site.store.objects(None));
             self.import()?;
             self.write_some()?;
+        } else if self.sometimes(50, "that it cannot reach") {
+            bucket.fail(BucketFault::Unreachable, 100);
         }
         let name = self.site.new_name("query");
         let founders = Vec::from_iter(self.site.nodes.iter().map(|host| host.name.as_str()));
