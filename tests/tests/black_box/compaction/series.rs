@@ -92,7 +92,9 @@ fn showing(views: &BTreeMap<String, String>, text: &str) -> Vec<String> {
 fn files_with_secret(folder: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for path in std::fs::read_dir(folder).into_iter().flatten().flatten().map(|it| it.path()) {
-        if path.ends_with("cluster") || path.ends_with("backup.json") {
+        // While the backup is written, its name ends with `#` and a number.
+        let name = path.file_name().unwrap_or_default().to_string_lossy();
+        if name == "cluster" || name.split('#').next() == Some("backup.json") {
             continue;
         }
         let pattern = regex::bytes::Regex::new(&regex::escape(SECRET)).expect("a literal");
