@@ -90,7 +90,11 @@ impl Store for StoreApi {
         if journal::planted!("store-api-without-warning") {
             warnings.clear();
         }
-        let caveats = running.slot().take_caveats().into_iter().filter(|_| takes_notes);
+        let caveats = running.slot().take_caveats();
+        if let Some(fatal) = caveats.iter().find(|it| !takes_notes && it.is_fatal()) {
+            return Err(Status::aborted(fatal.warning()));
+        }
+        let caveats = caveats.into_iter().filter(|_| takes_notes);
         let notes = note.into_iter().chain(caveats.map(|it| it.warning().to_owned()));
         // Warnings go first: a client with a limit may not read to the end.
         let results =

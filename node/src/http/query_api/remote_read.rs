@@ -25,7 +25,7 @@ use super::reply::ApiError;
 use crate::read::export::wire::{by_message, put_field_head, put_labels};
 use crate::read::export::{ChunkForm, Export, ExportRequest};
 use crate::read::sources::TimeRange;
-use crate::read::{Budget, Caveat, ReadError};
+use crate::read::{Budget, ReadError};
 
 const SAMPLES_TYPE: &str = "application/x-protobuf";
 const CHUNKS_TYPE: &str = "application/x-streamed-protobuf; proto=prometheus.ChunkedReadResponse";
@@ -67,9 +67,9 @@ impl QueryApi {
             body = written.await?.items;
         }
         let slot = running.slot().clone();
-        // The response has no place for a warning. Of copies that differ it has the best one.
-        if let Some(caveat) = slot.take_caveats().into_iter().find(|it| *it != Caveat::Conflict) {
-            return Err(ReadError::Limit(caveat.warning().to_owned()).into());
+        // The response has no place for a warning.
+        if let Some(caveat) = slot.take_caveats().into_iter().find(|it| it.is_fatal()) {
+            return Err(ApiError::execution(caveat.warning()));
         }
         let headers = match read.response_type {
             ResponseType::Samples => {

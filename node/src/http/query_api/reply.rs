@@ -103,6 +103,11 @@ impl ApiError {
         ApiError { may_retry: true, ..ApiError::timeout(text) }
     }
 
+    /// A valid request that would fail again.
+    pub(crate) fn execution(text: impl Into<String>) -> ApiError {
+        ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "execution", text)
+    }
+
     fn head(&self) -> HttpResponseBuilder {
         let mut response = HttpResponse::build(self.status);
         if self.may_retry {

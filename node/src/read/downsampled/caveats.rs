@@ -14,6 +14,11 @@ pub(crate) enum Caveat {
 }
 
 impl Caveat {
+    /// Whether a reader that takes no warnings must fail. Of copies that differ it gets the best.
+    pub(crate) fn is_fatal(self) -> bool {
+        self != Caveat::Conflict
+    }
+
     pub(crate) fn warning(self) -> &'static str {
         match self {
             Caveat::Conflict => {

@@ -2,7 +2,7 @@
 //! that is possible, and the others are decoded and written anew.
 
 use bytes::Bytes;
-use query::{Aggregate, Columns};
+use query::Columns;
 use storage::chunk::{
     Aggregates, ChunkWriter, ENCODING_AGGREGATES, ENCODING_FLOAT_HISTOGRAM, ENCODING_HISTOGRAM,
     Value,
@@ -34,10 +34,8 @@ impl ExportedSeries<'_> {
         if let ([only], false) = (replicas.as_slice(), self.entry.is_delta)
             && let Some(chunks) = self.chunks_of(only, form)?
         {
-            // Only decoding shows the caveats of a counter.
-            if self.export.wanted.aggregate == Aggregate::Counter
-                && chunks.iter().any(has_downsampled_histograms)
-            {
+            // Only decoding shows their caveats.
+            if chunks.iter().any(has_downsampled_histograms) {
                 self.read(&mut Columns::default())?;
             }
             return Ok(chunks);

@@ -15,7 +15,8 @@ const WARNING: &str = "the rate of a native histogram may be far too high";
 /// The ends of two half hours, in seconds: one with a false reset, and one before the real reset.
 const ENDS: [(i64, bool); 2] = [(1_787_913_600, true), (1_787_792_400, false)];
 
-async fn store_api_warns(node: &Node, end_s: i64) -> bool {
+/// Whether the call gets the warning: as a message or, if it is strict, as its error.
+async fn store_api_warns(node: &Node, end_s: i64, is_strict: bool) -> bool {
     let address = node.thanos_address.expect("the StoreAPI is on");
     let channel = tonic::transport::Endpoint::from_shared(format!("http://{address}"));
     let mut client = StoreClient::new(channel.expect("a URL").connect_lazy());
@@ -25,9 +26,16 @@ async fn store_api_warns(node: &Node, end_s: i64) -> bool {
         matchers: vec![LabelMatcher { r#type: 0, name: "__name__".into(), value: METRIC.into() }],
         max_resolution_window: 300_000,
         aggregates: vec![Aggr::Counter.into()],
+        partial_response_disabled: is_strict,
         ..SeriesRequest::default()
     };
-    let messages = client.series(request).await.expect("a response").into_inner();
+    let messages = match client.series(request).await {
+        Ok(response) => response.into_inner(),
+        Err(status) => {
+            assert!(is_strict && status.message().starts_with(WARNING), "{status}");
+            return true;
+        }
+    };
     let messages: Vec<_> = messages.try_collect().await.expect("all messages");
     let mut results = messages.into_iter().filter_map(|message| message.result);
     assert!(results.clone().any(|result| matches!(result, SeriesResult::Series(_))));
@@ -84,7 +92,9 @@ async fn the_store_api_remote_read_and_rules_tell_of_a_false_reset() {
     let node = directories.start().await;
     adopt(&node).await;
     for (end_s, is_wrong) in ENDS {
-        assert_eq!(store_api_warns(&node, end_s).await, is_wrong);
+        for is_strict in [false, true] {
+            assert_eq!(store_api_warns(&node, end_s, is_strict).await, is_wrong);
+        }
         assert_eq!(remote_read_refuses(&node, end_s).await, is_wrong);
     }
     assert_eq!(rules_warn(&node).await, ENDS.map(|(_, is_wrong)| is_wrong));
