@@ -82,13 +82,17 @@ impl Run {
         self.site.pass(SETTLED_MS)
     }
 
-    /// A query node joins, and is removed again. Its bucket is empty, down, or an old copy.
+    /// A query node joins, and is removed again. Its bucket is empty, down, or an old copy, or it
+    /// goes down while the node's list is still recent.
     pub(super) fn start_blind_node(&mut self) -> Result<()> {
         if self.site.nodes.len() == 1 {
             return self.lose_bucket_briefly();
         }
-        let bucket = Store::new(0, self.site.trace.clone());
-        if self.sometimes(50, "on an old copy") {
+        let mut bucket = Store::new(0, self.site.trace.clone());
+        let misses_import = self.sometimes(40, "that it loses before an import");
+        if misses_import {
+            bucket = self.site.store.with_own_faults();
+        } else if self.sometimes(50, "on an old copy") {
             bucket.become_copy_of(&self.site.store.objects(None));
             self.import()?;
             self.write_some()?;
@@ -101,9 +105,17 @@ impl Run {
         config.roles.receive = false;
         config.roles.compact = false;
         config.roles.rule = false;
-        let host = self.site.new_host(config, bucket);
+        let host = self.site.new_host(config, bucket.clone());
         self.site.fleet.add(host.clone());
         self.site.pass(2 * SETTLED_MS)?;
+        if misses_import {
+            bucket.fail(BucketFault::Unreachable, 100);
+            for tenant in TENANTS {
+                self.import_for(tenant)?;
+                // Listed blocks of the other tenant would fail the read, which warns anyway.
+                self.ask(std::slice::from_ref(&host), &[Question::Samples(Some(tenant), 0)])?;
+            }
+        }
         self.check()?;
         self.check_undisturbed(Question::History, "beside a node without the bucket")?;
         self.ask(std::slice::from_ref(&host), &[Question::History, Question::Users(None)])?;

@@ -23,6 +23,11 @@ impl Store {
         deleted
     }
 
+    /// The same objects for a host that has faults of its own.
+    pub(crate) fn with_own_faults(&self) -> Store {
+        Store { memory: self.memory.clone(), ..Store::new(0, self.trace.clone()) }
+    }
+
     /// Makes the bucket have exactly these objects.
     pub fn become_copy_of(&self, objects: &BTreeMap<String, Bytes>) {
         let present = self.objects(None);
