@@ -488,7 +488,7 @@ pub const BUGS: [Bug; 69] = [
         "G75",
         "globs-move-at-once",
         "a tenant that a glob moves does not wait until all nodes know its route",
-        &["I2", "I5", "I6", "I30"],
+        &["I2", "I5", "I6", "I30", "I40"],
         "queries do not rely on the hashring that has its samples",
     ),
     bug(

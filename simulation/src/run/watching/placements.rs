@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use cluster::ClusterState;
-use proto::NodeId;
+use proto::{NodeId, TenantName};
 
 use crate::fleet::Fleet;
 use crate::run::SharedState;
@@ -48,6 +48,13 @@ impl PlacementWatch {
                     );
                     return Err(Violation::new("I40", text));
                 }
+                if let Some(tenant) = shared.moved.iter().find(|it| skips_ring(read, written, it)) {
+                    let ring = written.ring_name_of(tenant);
+                    let text = format!(
+                        "at {now_ms}: {writer} writes {tenant} to {ring}, which {reader} skips"
+                    );
+                    return Err(Violation::new("I40", text));
+                }
             }
         }
         shared.checked("I40");
@@ -86,4 +93,11 @@ fn unread_node<'a>(read: &'a ClusterState, written: &ClusterState) -> Option<(&'
             Some((tenant, *node))
         })
     })
+}
+
+/// Whether a hashring accepts a tenant's writes by one state, and is not relied on by the other.
+fn skips_ring(read: &ClusterState, written: &ClusterState, tenant: &TenantName) -> bool {
+    let open = written.ring_of(tenant).filter(|ring| ring.is_open());
+    !written.is_moving(tenant.as_str())
+        && open.is_some_and(|ring| !read.may_have(&ring.name, tenant.as_str(), i64::MAX))
 }
