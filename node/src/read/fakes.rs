@@ -23,6 +23,8 @@ use super::{Budget, Fanout, QuerySlot, ReadError, Sources, TenantScope};
 #[derive(Clone, Default)]
 pub struct FakeReplica {
     pub(super) series: Vec<SeriesChunks>,
+    /// Downsampled series, which every selection gets.
+    pub(super) downsampled: Vec<PackedSeries>,
     /// Blocks that it claims to have.
     pub blocks: Vec<Ulid>,
     /// Blocks that it claims to have read.
@@ -73,7 +75,10 @@ impl LocalReplica for FakeReplica {
             budget.take_series(&found)?;
         }
         Ok(LocalSeries {
-            series: vec![PackedSeries::pack(found)],
+            series: [PackedSeries::pack(found)]
+                .into_iter()
+                .chain(self.downsampled.clone())
+                .collect(),
             blocks: self.blocks_read.iter().copied().collect(),
         })
     }

@@ -7,15 +7,16 @@ use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 use proto::histogram::{Buckets, CounterResetHint};
 use proto::labels::{DELTA, TEMPORALITY_LABEL};
-use proto::{FloatHistogram, Matcher};
-use storage::Chunk;
-use storage::chunk::ChunkIter;
+use proto::{FloatHistogram, Labels, Matcher, SeriesId, TenantName};
+use storage::chunk::{Aggregates, ChunkIter, ChunkWriter, ENCODING_AGGREGATES, Value};
+use storage::packed::SeriesPacker;
+use storage::{Chunk, ChunkView};
 
 use super::*;
 use crate::config::QueryConfig;
 use crate::env::SystemClock;
 use crate::read::fakes::{FakeReplica, sources};
-use crate::read::{Admission, Querier, QueryParts, TenantScope};
+use crate::read::{Admission, Caveat, Querier, QueryParts, TenantScope};
 
 const BYTES_MAX: u64 = 2 << 20;
 const DELTAS: (&str, &str) = (TEMPORALITY_LABEL, DELTA);
@@ -123,6 +124,33 @@ fn the_total_of_histograms_is_a_counter() {
     let total = totals.histograms.get(1).unwrap();
     assert_eq!((total.count, total.counter_reset_hint), (4.0, CounterResetHint::Unknown));
     assert_eq!(Vec::from_iter(total.positive.iter()), [(1, 2.0), (2, 2.0)]);
+}
+
+#[test]
+fn a_stored_chunk_that_has_lost_windows_gets_its_caveat_with_any_aggregate() {
+    let [min_ms, max_ms] = [299_999, 599_999];
+    let counts = storage::chunk::encode([(min_ms, 1.0), (max_ms, 1.0)]).unwrap().unwrap();
+    let mut writer = ChunkWriter::default();
+    writer.push(max_ms, &Value::Histogram(Arc::default()));
+    let last_window = writer.finish();
+    let sum = last_window.first().map(Chunk::view);
+    let count = Some(counts.view());
+    let data = Aggregates { count, sum, min: None, max: None, counter: sum }.encode();
+    let chunk = ChunkView { min_ms, max_ms, encoding: ENCODING_AGGREGATES, data: &data };
+    let tenant = TenantName::new("a").unwrap();
+    let labels = Labels::from_pairs([("__name__", "m")]).unwrap();
+    let mut packer = SeriesPacker::default();
+    packer.add(&tenant, SeriesId(0), labels.as_bytes(), [chunk].into_iter()).unwrap();
+    let replica = FakeReplica { downsampled: vec![packer.finish_at(300_000)], ..<_>::default() };
+    for aggregate in [Aggregate::Average, Aggregate::Sum, Aggregate::Counter] {
+        let request = ExportRequest { aggregate, ..request(0, max_ms) };
+        let found = export(replica.clone(), request, |export| {
+            let chunks = export.series().next().unwrap().chunks(ChunkForm::Stored(&|_| true))?;
+            Ok((chunks[0].encoding, export.slot.take_caveats()))
+        });
+        let expected = (ENCODING_AGGREGATES, BTreeSet::from([Caveat::LostWindows]));
+        assert_eq!(found.unwrap(), expected, "{aggregate:?}");
+    }
 }
 
 #[test]
