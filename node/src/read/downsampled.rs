@@ -60,6 +60,8 @@ struct Source {
     /// Times, each with the number of raw samples that it stands for. Aggregates leave out stale
     /// markers and NaN, so these never count.
     counts: Vec<(i64, f64)>,
+    /// The ends of the windows that have a count, and whose histograms Thanos has lost.
+    lost_ms: Vec<i64>,
 }
 
 /// Appends the wanted samples of what the servers scraped. Begins with the last value that stands
@@ -86,6 +88,7 @@ pub fn read_downsampled(
             let source = Source::of_downsampled(&Downsampled { chunks, ..*copy }, aggregate, slot)?;
             samples += source.values.samples();
             slot.hold_decoded(samples)?;
+            slot.note_caveats(source.has_loss_near(wanted.times).then_some(Caveat::LostWindows));
             sources.push(Source { replica: Some(number), ..source });
         }
     }
@@ -128,6 +131,21 @@ impl Source {
     fn stands_in(&self, at: usize, times: TimeRange) -> bool {
         let time_ms = self.values.timestamps[at];
         time_ms.saturating_add(self.resolution_ms) >= times.start_ms && time_ms <= times.end_ms
+    }
+
+    /// A window counts from its start, and an instant sees it until the end of the next one.
+    fn has_loss_near(&self, times: TimeRange) -> bool {
+        let start_ms = times.start_ms.saturating_sub(2 * self.resolution_ms);
+        let near = start_ms..=times.end_ms.saturating_add(self.resolution_ms);
+        self.lost_ms.iter().any(|time_ms| near.contains(time_ms))
+    }
+
+    /// Notes the windows that a part of a chunk lacks.
+    fn note_losses(&mut self, counts: &Columns, part: &Columns) {
+        if part.len() < counts.len() {
+            let is_lost = |time_ms: &&i64| part.timestamps.binary_search(time_ms).is_err();
+            self.lost_ms.extend(counts.timestamps.iter().filter(is_lost));
+        }
     }
 
     /// The number of raw samples in a window.
@@ -184,13 +202,14 @@ impl Source {
             let parts = Aggregates::of(*chunk)?;
             let counts = whole(parts.count, "count")?;
             source.counts.extend(counts.timestamps.iter().copied().zip(counts.values.clone()));
-            let windows = match aggregate {
+            match aggregate {
                 // A deletion may leave only windows that Thanos has lost.
-                _ if parts.min.is_none() && parts.sum.and(parts.counter).is_none() => 0,
+                _ if parts.min.is_none() && parts.sum.and(parts.counter).is_none() => {
+                    source.lost_ms.extend(&counts.timestamps);
+                }
                 Aggregate::Counter => source.add_counter_windows(&parts, &counts)?,
                 _ => source.add_windows(&parts, &counts, aggregate)?,
-            };
-            slot.note_caveats((windows < counts.len()).then_some(Caveat::LostWindows));
+            }
             slot.hold_decoded(source.values.samples())?;
         }
         Ok(source)
@@ -218,30 +237,32 @@ impl Source {
         }
     }
 
-    /// Adds the counter of a chunk, and returns the number of windows that it has values for.
+    /// Adds the counter of a chunk.
     fn add_counter_windows(
         &mut self,
         parts: &Aggregates<'_>,
         counts: &Columns,
-    ) -> Result<usize, ReadError> {
+    ) -> Result<(), ReadError> {
         let counter = whole(parts.counter, "counter")?;
         self.add_counter(&counter);
         // Only our chunks of histograms have a first raw sample, and none of them has a reset.
         if counter.histograms.get(0).is_none() || counter.len() > counts.len() {
-            return Ok(counts.len());
+            return Ok(());
         }
         let sums = whole(parts.sum, "sum")?;
         self.find_hidden_reset(&counter, &sums, counts);
-        Ok(counter.len().min(sums.len()))
+        self.note_losses(counts, &counter);
+        self.note_losses(counts, &sums);
+        Ok(())
     }
 
-    /// Adds one value for each window of a chunk, and returns their number.
+    /// Adds one value for each window of a chunk.
     fn add_windows(
         &mut self,
         parts: &Aggregates<'_>,
         counts: &Columns,
         aggregate: Aggregate,
-    ) -> Result<usize, ReadError> {
+    ) -> Result<(), ReadError> {
         let (part, is_mean) = match aggregate {
             Aggregate::Min if parts.min.is_some() => (parts.min, false),
             Aggregate::Max if parts.max.is_some() => (parts.max, false),
@@ -256,6 +277,7 @@ impl Source {
         if values.len() != counts.len() && values.histograms.get(0).is_none() {
             return Err(no_count().into());
         }
+        self.note_losses(counts, &values);
         let mut counts = counts.timestamps.iter().zip(&counts.values);
         for (at, time_ms) in values.timestamps.iter().enumerate() {
             let (_, &count) = counts.find(|(ms, _)| *ms == time_ms).ok_or_else(no_count)?;
@@ -280,7 +302,7 @@ impl Source {
             }
             self.values.mark_downsampled(count, self.resolution_ms);
         }
-        Ok(values.len())
+        Ok(())
     }
 }
 

@@ -117,9 +117,11 @@ impl Source {
         sums: &Columns,
         counts: &Columns,
     ) {
-        let mean_of = |window: usize| {
-            let mut mean = FloatHistogram::clone(sums.histograms.get(window)?);
-            mean.divide(counts.values.get(window)? * (1.0 - ROUNDING));
+        let mean_of = |at: usize| {
+            // Each part may have lost other windows.
+            let index_in = |part: &Columns| part.timestamps.binary_search(&counter.timestamps[at]);
+            let mut mean = FloatHistogram::clone(sums.histograms.get(index_in(sums).ok()?)?);
+            mean.divide(counts.values[index_in(counts).ok()?] * (1.0 - ROUNDING));
             Some(FloatHistogram { counter_reset_hint: CounterResetHint::Unknown, ..mean })
         };
         let is_above = |at: usize, mean: Option<FloatHistogram>| {

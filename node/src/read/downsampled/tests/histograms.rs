@@ -147,36 +147,75 @@ fn a_false_reset_warns_wherever_it_is_in_a_chunk() {
     }
 }
 
+/// Reads a chunk of Thanos whose sum and counter lack so many of their first windows.
+fn read_with_loss(
+    windows: &[[f64; 3]],
+    lost: [usize; 2],
+    aggregate: Aggregate,
+    minutes: [i64; 2],
+) -> (Vec<f64>, Vec<Caveat>) {
+    let ends_ms = (1..).map(|window| window * FIVE_MINUTES_MS - 1);
+    let part = |part: usize| ends_ms.clone().zip(windows.iter().map(move |it| it[part]));
+    let count = storage::chunk::encode(part(2)).unwrap().unwrap();
+    let written = [(1, lost[0]), (0, lost[1])].map(|(number, lost)| {
+        let mut writer = ChunkWriter::default();
+        for (time_ms, count) in part(number).skip(lost) {
+            let histogram = FloatHistogram { count, ..Default::default() };
+            writer.push(time_ms, &Value::Histogram(Arc::new(histogram)));
+        }
+        writer.finish()
+    });
+    let [sum, counter] = written.each_ref().map(|chunks| chunks.first().map(Chunk::view));
+    let parts = Aggregates { count: Some(count.view()), sum, min: None, max: None, counter };
+    let chunk = Chunk { encoding: ENCODING_AGGREGATES, data: parts.encode().into(), ..count };
+    let copy = Downsampled { resolution_ms: FIVE_MINUTES_MS, chunks: vec![chunk.view()] };
+    let replicas = [Replica { raw: Vec::new(), downsampled: vec![copy] }];
+    let [start_ms, end_ms] = minutes.map(|minute| minute * 60_000);
+    let times = TimeRange { start_ms, end_ms };
+    let wanted = Wanted { times, aggregate, resolution_max_ms: FIVE_MINUTES_MS };
+    let slot = QuerySlot::default();
+    let mut found = Columns::default();
+    read_downsampled(&replicas, &wanted, Reading::Range, &slot, &mut found).unwrap();
+    let counts = (0..found.len()).map(|at| found.histograms.get(at).unwrap().count);
+    (counts.collect(), Vec::from_iter(slot.take_caveats()))
+}
+
 #[test]
 fn a_chunk_that_has_lost_windows_gives_the_others_and_a_warning() {
-    let ends_ms = [1, 2, 3].map(|window| window * FIVE_MINUTES_MS - 1);
-    let count = storage::chunk::encode(ends_ms.into_iter().zip([1.0, 2.0, 4.0])).unwrap().unwrap();
+    let windows = [[1.0, 8.0, 1.0], [1.0, 8.0, 2.0], [1.0, 8.0, 4.0]];
     for (lost, aggregate, expected) in [
         ([1, 1], Aggregate::Average, &[4.0, 2.0][..]),
-        ([1, 1], Aggregate::Counter, &[8.0; 2]),
-        ([1, 0], Aggregate::Counter, &[8.0; 3]),
+        ([1, 1], Aggregate::Counter, &[1.0; 2]),
+        ([1, 0], Aggregate::Counter, &[1.0; 3]),
+        ([0, 1], Aggregate::Counter, &[1.0; 2]),
         ([3, 3], Aggregate::Average, &[]),
         ([3, 0], Aggregate::Counter, &[]),
     ] {
-        let written = lost.map(|lost| {
-            let mut writer = ChunkWriter::default();
-            for time_ms in &ends_ms[lost..] {
-                let histogram = FloatHistogram { count: 8.0, ..Default::default() };
-                writer.push(*time_ms, &Value::Histogram(Arc::new(histogram)));
-            }
-            writer.finish()
-        });
-        let [sum, counter] = written.each_ref().map(|chunks| chunks.first().map(Chunk::view));
-        let count = Some(count.view());
-        let data = Aggregates { count, sum, min: None, max: None, counter }.encode();
-        let [min_ms, _, max_ms] = ends_ms;
-        let chunks = vec![ChunkView { min_ms, max_ms, encoding: ENCODING_AGGREGATES, data: &data }];
-        let copy = Downsampled { resolution_ms: FIVE_MINUTES_MS, chunks };
-        let slot = QuerySlot::default();
-        let found = Source::of_downsampled(&copy, aggregate, &slot).unwrap().values;
-        let counts = (0..found.len()).map(|at| found.histograms.get(at).unwrap().count);
-        assert_eq!(Vec::from_iter(counts), expected, "{lost:?}");
-        assert_eq!(slot.take_caveats(), BTreeSet::from([Caveat::LostWindows]), "{lost:?}");
+        let found = read_with_loss(&windows, lost, aggregate, [0, 15]);
+        assert_eq!(found, (expected.to_vec(), vec![Caveat::LostWindows]), "{lost:?}");
+    }
+}
+
+#[test]
+fn lost_windows_warn_only_near_their_time() {
+    // The lost windows have more samples, so their counts would give wrong means for the others.
+    let windows = [[[8.0, 80.0, 10.0]; 6], [[8.0, 8.0, 1.0]; 6]].concat();
+    for aggregate in [Aggregate::Average, Aggregate::Sum, Aggregate::Max, Aggregate::Counter] {
+        for (minutes, warns) in [([10, 12], true), ([30, 60], true), ([45, 60], false)] {
+            let (_, caveats) = read_with_loss(&windows, [6, 6], aggregate, minutes);
+            let expected = Vec::from_iter(warns.then_some(Caveat::LostWindows));
+            assert_eq!(caveats, expected, "{aggregate:?} {minutes:?}");
+        }
+    }
+}
+
+#[test]
+fn a_false_reset_warns_after_lost_windows() {
+    // The counter stays above the means, as after a reset in the lost windows.
+    let windows = [[[8.0, 8.0, 1.0]; 6], [[16.0, 80.0, 10.0]; 6]].concat();
+    for lost in [[6, 6], [6, 0], [0, 6]] {
+        let (_, caveats) = read_with_loss(&windows, lost, Aggregate::Counter, [45, 60]);
+        assert_eq!(caveats, [Caveat::FalseReset], "{lost:?}");
     }
 }
 
