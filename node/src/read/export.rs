@@ -40,6 +40,8 @@ pub struct ExportRequest {
     pub hides_tenant: bool,
     /// Leaves deltas as they are, with their label.
     pub(crate) keeps_deltas: bool,
+    /// Whether the reader takes the counters of stored chunks, whatever `aggregate` is.
+    pub(crate) takes_counters: bool,
 }
 
 impl ExportRequest {
@@ -53,6 +55,7 @@ impl ExportRequest {
             latest_only: false,
             hides_tenant: false,
             keeps_deltas: false,
+            takes_counters: false,
         }
     }
 }
@@ -67,6 +70,7 @@ pub struct Export {
     delta: Option<PairId>,
     hidden_name: Option<String>,
     wanted: Wanted,
+    takes_counters: bool,
     slot: Arc<QuerySlot>,
     /// Says that some data is downsampled further than the reader asked for.
     pub coarser: Option<String>,
@@ -113,6 +117,7 @@ impl RunningQuery<'_> {
                 entries: Vec::new(),
                 hidden_name: hides_tenant.then_some(rules.tenant_label),
                 wanted: Wanted { times, aggregate, resolution_max_ms },
+                takes_counters: request.takes_counters,
                 slot,
                 coarser,
             };

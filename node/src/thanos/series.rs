@@ -52,6 +52,10 @@ impl SeriesWriter {
         }
     }
 
+    pub(super) fn takes_counters(&self) -> bool {
+        self.parts.contains(&Aggr::Counter)
+    }
+
     pub(super) fn write(&self, export: &Export) -> Result<Vec<SeriesResult>, ReadError> {
         let mut messages = Vec::new();
         let mut written = 0;

@@ -24,6 +24,7 @@ use crate::read::RunningQuery;
 use crate::read::endpoints::VIA_LABEL;
 use crate::read::export::ExportRequest;
 use crate::read::names::Found;
+use crate::read::past::COARSER;
 use crate::read::sources::TimeRange;
 
 impl StoreApi {
@@ -72,7 +73,7 @@ impl Store for StoreApi {
         let takes_notes = options.partial_response && !request.skip_chunks;
         let hides_tenant = options.replica_labels.contains(&self.querier.parts.tenant_label);
         let writer = SeriesWriter::of(&request);
-        let keeps_deltas = is_for_granary(&request.matchers);
+        let is_for_granary = is_for_granary(&request.matchers);
         let running = self.querier.admit(options).await.map_err(failed)?;
         let selectors = vec![self.selector(&running, request.matchers).await?];
         let times = TimeRange { start_ms: request.min_time, end_ms: request.max_time };
@@ -80,7 +81,8 @@ impl Store for StoreApi {
             aggregate: writer.aggregate(),
             labels_only: request.skip_chunks,
             hides_tenant,
-            keeps_deltas,
+            keeps_deltas: is_for_granary,
+            takes_counters: writer.takes_counters(),
             ..ExportRequest::new(selectors, times)
         };
         let written = running.export(wanted, move |export| {
@@ -95,6 +97,7 @@ impl Store for StoreApi {
             return Err(Status::aborted(fatal.warning()));
         }
         let caveats = caveats.into_iter().filter(|_| takes_notes);
+        let note = note.map(|text| if is_for_granary { note_for_granary() } else { text });
         let notes = note.into_iter().chain(caveats.map(|it| it.warning().to_owned()));
         // Warnings go first: a client with a limit may not read to the end.
         let results =
@@ -168,6 +171,14 @@ fn take_via(replica_labels: &mut Vec<String>) -> Vec<LabelMatcher> {
 /// Whether the call began in another granary cluster, which knows deltas.
 fn is_for_granary(matchers: &[LabelMatcher]) -> bool {
     matchers.iter().any(|matcher| matcher.name == VIA_LABEL)
+}
+
+/// Another cluster always asks for raw samples, so `max_source_resolution` is no help to its user.
+fn note_for_granary() -> String {
+    format!(
+        "{COARSER}: other clusters may get only the mean of each downsampled window, so sums, \
+         counts, extremes and rates can be wrong; query this cluster directly"
+    )
 }
 
 /// The labels that series do not show.

@@ -2,7 +2,7 @@
 //! that is possible, and the others are decoded and written anew.
 
 use bytes::Bytes;
-use query::Columns;
+use query::{Aggregate, Columns};
 use storage::chunk::{
     Aggregates, ChunkWriter, ENCODING_AGGREGATES, ENCODING_FLOAT_HISTOGRAM, ENCODING_HISTOGRAM,
     Value,
@@ -34,15 +34,23 @@ impl ExportedSeries<'_> {
         if let ([only], false) = (replicas.as_slice(), self.entry.is_delta)
             && let Some(chunks) = self.chunks_of(only, form)?
         {
-            // Only decoding shows their caveats.
             if chunks.iter().any(has_downsampled_histograms) {
-                self.read(&mut Columns::default())?;
+                self.find_caveats()?;
             }
             return Ok(chunks);
         }
         let mut samples = Columns::default();
         self.read(&mut samples)?;
         Ok(encode(&samples))
+    }
+
+    /// Only decoding shows the caveats of stored chunks. A counter has those of the sum too.
+    fn find_caveats(self) -> Result<(), ReadError> {
+        let mut wanted = self.export.wanted;
+        if self.export.takes_counters {
+            wanted.aggregate = Aggregate::Counter;
+        }
+        self.export.merged.read(self.entry.index, &wanted, &mut Columns::default())
     }
 
     /// `None` if the windows of downsampled data must be chosen or converted one by one.

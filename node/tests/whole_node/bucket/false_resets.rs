@@ -15,31 +15,34 @@ const WARNING: &str = "the rate of a native histogram may be far too high";
 /// The ends of two half hours, in seconds: one with a false reset, and one before the real reset.
 const ENDS: [(i64, bool); 2] = [(1_787_913_600, true), (1_787_792_400, false)];
 
-/// Whether the call gets the warning: as a message or, if it is strict, as its error.
-async fn store_api_warns(node: &Node, end_s: i64, is_strict: bool) -> bool {
-    let address = node.thanos_address.expect("the StoreAPI is on");
-    let channel = tonic::transport::Endpoint::from_shared(format!("http://{address}"));
-    let mut client = StoreClient::new(channel.expect("a URL").connect_lazy());
-    let request = SeriesRequest {
+fn half_an_hour(end_s: i64, parts: &[Aggr]) -> SeriesRequest {
+    SeriesRequest {
         min_time: (end_s - 1_800) * 1000,
         max_time: end_s * 1000,
         matchers: vec![LabelMatcher { r#type: 0, name: "__name__".into(), value: METRIC.into() }],
         max_resolution_window: 300_000,
-        aggregates: vec![Aggr::Counter.into()],
-        partial_response_disabled: is_strict,
+        aggregates: parts.iter().map(|part| i32::from(*part)).collect(),
         ..SeriesRequest::default()
-    };
+    }
+}
+
+/// Whether the call gets a warning: as a message or, if it is strict, as its error.
+async fn store_api_warns(node: &Node, request: SeriesRequest, warning: &str) -> bool {
+    let address = node.thanos_address.expect("the StoreAPI is on");
+    let channel = tonic::transport::Endpoint::from_shared(format!("http://{address}"));
+    let mut client = StoreClient::new(channel.expect("a URL").connect_lazy());
+    let is_strict = request.partial_response_disabled;
     let messages = match client.series(request).await {
         Ok(response) => response.into_inner(),
         Err(status) => {
-            assert!(is_strict && status.message().starts_with(WARNING), "{status}");
+            assert!(is_strict && status.message().contains(warning), "{status}");
             return true;
         }
     };
     let messages: Vec<_> = messages.try_collect().await.expect("all messages");
     let mut results = messages.into_iter().filter_map(|message| message.result);
     assert!(results.clone().any(|result| matches!(result, SeriesResult::Series(_))));
-    results.any(|result| matches!(result, SeriesResult::Warning(it) if it.starts_with(WARNING)))
+    results.any(|result| matches!(result, SeriesResult::Warning(it) if it.contains(warning)))
 }
 
 async fn remote_read_refuses(node: &Node, end_s: i64) -> bool {
@@ -79,9 +82,9 @@ async fn rules_warn(node: &Node) -> Vec<bool> {
     rules.map(|rule| rule["lastError"].as_str().is_some_and(|it| it.starts_with(WARNING))).collect()
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_store_api_remote_read_and_rules_tell_of_a_false_reset() {
-    let Some(directories) = copied("bucket", "tenant_id") else { return };
+/// Thanos' bucket with only its 5-minute blocks.
+fn downsampled_bucket() -> Option<Directories> {
+    let directories = copied("bucket", "tenant_id")?;
     for block in directories.uploaded().iter().map(|name| directories.bucket().join(name)) {
         let meta: Value =
             serde_json::from_slice(&std::fs::read(block.join(META_FILE)).unwrap()).unwrap();
@@ -89,14 +92,42 @@ async fn the_store_api_remote_read_and_rules_tell_of_a_false_reset() {
             std::fs::remove_dir_all(block).unwrap();
         }
     }
+    Some(directories)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_store_api_remote_read_and_rules_tell_of_a_false_reset() {
+    let Some(directories) = downsampled_bucket() else { return };
     let node = directories.start().await;
     adopt(&node).await;
     for (end_s, is_wrong) in ENDS {
-        for is_strict in [false, true] {
-            assert_eq!(store_api_warns(&node, end_s, is_strict).await, is_wrong);
+        for partial_response_disabled in [false, true] {
+            for (parts, warns) in [
+                (&[Aggr::Counter][..], is_wrong),
+                (&[Aggr::Count, Aggr::Sum, Aggr::Counter], is_wrong),
+                (&[Aggr::Count, Aggr::Sum], false),
+            ] {
+                let request =
+                    SeriesRequest { partial_response_disabled, ..half_an_hour(end_s, parts) };
+                let found = store_api_warns(&node, request, WARNING).await;
+                assert_eq!(found, warns, "{end_s} {parts:?}");
+            }
         }
         assert_eq!(remote_read_refuses(&node, end_s).await, is_wrong);
     }
     assert_eq!(rules_warn(&node).await, ENDS.map(|(_, is_wrong)| is_wrong));
+    node.stop(Duration::from_secs(5)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn another_cluster_learns_that_it_gets_only_means() {
+    let Some(directories) = downsampled_bucket() else { return };
+    let node = directories.start().await;
+    adopt(&node).await;
+    let mut request = SeriesRequest { max_resolution_window: 0, ..half_an_hour(ENDS[1].0, &[]) };
+    assert!(store_api_warns(&node, request.clone(), "max_source_resolution").await);
+    let via = LabelMatcher { r#type: 1, name: "__granary_via__".into(), value: "other".into() };
+    request.matchers.push(via);
+    assert!(store_api_warns(&node, request, "only the mean of each downsampled window").await);
     node.stop(Duration::from_secs(5)).await;
 }
