@@ -42,6 +42,8 @@ pub struct ExportRequest {
     pub(crate) keeps_deltas: bool,
     /// Whether the reader takes the counters of stored chunks, whatever `aggregate` is.
     pub(crate) takes_counters: bool,
+    /// Whether it wants more of a window than `aggregate` can stand for.
+    pub(crate) mixes_aggregates: bool,
 }
 
 impl ExportRequest {
@@ -56,6 +58,7 @@ impl ExportRequest {
             hides_tenant: false,
             keeps_deltas: false,
             takes_counters: false,
+            mixes_aggregates: false,
         }
     }
 }
@@ -71,6 +74,7 @@ pub struct Export {
     hidden_name: Option<String>,
     wanted: Wanted,
     takes_counters: bool,
+    mixes_aggregates: bool,
     slot: Arc<QuerySlot>,
     /// Says that some data is downsampled further than the reader asked for.
     pub coarser: Option<String>,
@@ -118,6 +122,7 @@ impl RunningQuery<'_> {
                 hidden_name: hides_tenant.then_some(rules.tenant_label),
                 wanted: Wanted { times, aggregate, resolution_max_ms },
                 takes_counters: request.takes_counters,
+                mixes_aggregates: request.mixes_aggregates,
                 slot,
                 coarser,
             };

@@ -52,6 +52,11 @@ impl SeriesWriter {
         }
     }
 
+    /// Thanos asks for one part, or for the two that give a mean.
+    pub(super) fn mixes_aggregates(&self) -> bool {
+        !matches!(self.parts[..], [] | [_] | [Aggr::Count, Aggr::Sum])
+    }
+
     pub(super) fn takes_counters(&self) -> bool {
         self.parts.contains(&Aggr::Counter)
     }

@@ -11,6 +11,8 @@ pub(crate) enum Caveat {
     FalseReset,
     /// A chunk of histograms has counts for more windows than it has values.
     LostWindows,
+    /// A reader asked for several aggregates, and gets means in place of all of them.
+    OnlyMeans,
 }
 
 impl Caveat {
@@ -36,6 +38,11 @@ impl Caveat {
                 "a native histogram lacks samples: Thanos has lost some of them in downsampling, \
                  as it does when the zero threshold changes. While raw samples are kept, \
                  max_source_resolution=0s is exact"
+            }
+            Caveat::OnlyMeans => {
+                "a downsampled series has the mean of each window in place of the requested \
+                 aggregates, because its chunks cannot be sent as they are stored. Ask for one \
+                 aggregate at a time"
             }
         }
     }

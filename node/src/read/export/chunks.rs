@@ -11,8 +11,8 @@ use storage::series::ENCODING_XOR;
 use storage::{Chunk, ChunkView};
 
 use super::ExportedSeries;
-use crate::read::ReadError;
 use crate::read::samples::{Replica, read_copies};
+use crate::read::{Caveat, ReadError};
 
 /// The encodings that all readers know.
 const PORTABLE: [u8; 3] = [ENCODING_XOR, ENCODING_HISTOGRAM, ENCODING_FLOAT_HISTOGRAM];
@@ -41,6 +41,9 @@ impl ExportedSeries<'_> {
         }
         let mut samples = Columns::default();
         self.read(&mut samples)?;
+        let has_only_means = self.export.mixes_aggregates
+            && (0..samples.len()).any(|at| samples.resolution_ms(at) > 0);
+        self.export.slot.note_caveats(has_only_means.then_some(Caveat::OnlyMeans));
         Ok(encode(&samples))
     }
 

@@ -86,10 +86,10 @@ async fn rules_warn(node: &Node) -> Vec<bool> {
 fn downsampled_bucket() -> Option<Directories> {
     let directories = copied("bucket", "tenant_id")?;
     for block in directories.uploaded().iter().map(|name| directories.bucket().join(name)) {
-        let meta: Value =
-            serde_json::from_slice(&std::fs::read(block.join(META_FILE)).unwrap()).unwrap();
+        let meta = std::fs::read(block.join(META_FILE)).expect("a meta file");
+        let meta: Value = serde_json::from_slice(&meta).expect("JSON");
         if meta["thanos"]["downsample"]["resolution"] != 300_000 {
-            std::fs::remove_dir_all(block).unwrap();
+            std::fs::remove_dir_all(block).expect("the copy can be changed");
         }
     }
     Some(directories)
@@ -120,14 +120,32 @@ async fn the_store_api_remote_read_and_rules_tell_of_a_false_reset() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn another_cluster_learns_that_it_gets_only_means() {
+async fn a_caller_learns_that_it_gets_only_means() {
     let Some(directories) = downsampled_bucket() else { return };
     let node = directories.start().await;
     adopt(&node).await;
-    let mut request = SeriesRequest { max_resolution_window: 0, ..half_an_hour(ENDS[1].0, &[]) };
-    assert!(store_api_warns(&node, request.clone(), "max_source_resolution").await);
-    let via = LabelMatcher { r#type: 1, name: "__granary_via__".into(), value: "other".into() };
-    request.matchers.push(via);
-    assert!(store_api_warns(&node, request, "only the mean of each downsampled window").await);
+    for partial_response_disabled in [false, true] {
+        let request =
+            |parts| SeriesRequest { partial_response_disabled, ..half_an_hour(ENDS[1].0, parts) };
+        for (parts, warns) in [
+            (&[Aggr::Sum, Aggr::Counter][..], true),
+            (&[Aggr::Min, Aggr::Max], true),
+            (&[Aggr::Count, Aggr::Sum], false),
+            (&[Aggr::Counter], false),
+        ] {
+            let without_replica_labels = vec!["prometheus_replica".to_owned()];
+            let merged = SeriesRequest { without_replica_labels, ..request(parts) };
+            let found = store_api_warns(&node, merged, "in place of the requested").await;
+            assert_eq!(found, warns, "{parts:?}");
+        }
+
+        // Another cluster is strict if it reads through Thanos Query.
+        let mut raw = SeriesRequest { max_resolution_window: 0, ..request(&[]) };
+        let found = store_api_warns(&node, raw.clone(), "max_source_resolution").await;
+        assert_eq!(found, !partial_response_disabled);
+        let via = LabelMatcher { r#type: 1, name: "__granary_via__".into(), value: "b".into() };
+        raw.matchers.push(via);
+        assert!(store_api_warns(&node, raw, "only the mean of each downsampled window").await);
+    }
     node.stop(Duration::from_secs(5)).await;
 }
