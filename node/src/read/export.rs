@@ -9,6 +9,7 @@ pub(crate) mod wire;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use query::{Aggregate, Columns, Interner, PairId, ask_all};
 use storage::PackedSeries;
@@ -78,6 +79,8 @@ pub struct Export {
     slot: Arc<QuerySlot>,
     /// Says that some data is downsampled further than the reader asked for.
     pub coarser: Option<String>,
+    /// Whether the chunks of any series have needed such data.
+    needs_coarser: AtomicBool,
 }
 
 #[derive(Clone, Copy)]
@@ -125,6 +128,7 @@ impl RunningQuery<'_> {
                 mixes_aggregates: request.mixes_aggregates,
                 slot,
                 coarser,
+                needs_coarser: AtomicBool::new(false),
             };
             export.entries = export.sorted_entries();
             write(&export)
@@ -166,6 +170,12 @@ impl Export {
     pub fn charge(&self, bytes: usize) -> Result<(), ReadError> {
         self.slot.check()?;
         Ok(self.slot.budget.take(bytes as u64)?)
+    }
+
+    /// `coarser`, if it concerns the chunks so far. A downsampled block is read as a whole, even
+    /// if some of its time still has raw samples.
+    pub(crate) fn coarser_chunks(&self) -> Option<String> {
+        self.coarser.clone().filter(|_| self.needs_coarser.load(Ordering::Relaxed))
     }
 
     fn sorted_entries(&self) -> Vec<Entry> {

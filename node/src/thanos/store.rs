@@ -74,7 +74,6 @@ impl Store for StoreApi {
         options.resolution_max_ms = request.max_resolution_window.max(0);
         // Under ABORT, Thanos makes an error of any warning.
         let takes_notes = options.partial_response;
-        let has_samples = !request.skip_chunks;
         let hides_tenant = options.replica_labels.contains(&self.querier.parts.tenant_label);
         let writer = SeriesWriter::of(&request);
         let is_for_granary = is_for_granary(&request.matchers);
@@ -90,9 +89,8 @@ impl Store for StoreApi {
             mixes_aggregates: writer.mixes_aggregates(),
             ..ExportRequest::new(selectors, times)
         };
-        let written = running.export(wanted, move |export| {
-            Ok((writer.write(export)?, export.coarser.clone().filter(|_| has_samples)))
-        });
+        let written = running
+            .export(wanted, move |export| Ok((writer.write(export)?, export.coarser_chunks())));
         let Found { items: (series, coarser), mut warnings } = written.await.map_err(failed)?;
         if journal::planted!("store-api-without-warning") {
             warnings.clear();

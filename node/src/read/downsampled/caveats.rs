@@ -41,8 +41,8 @@ impl Caveat {
             }
             Caveat::OnlyMeans => {
                 "a downsampled series has the mean of each window in place of the requested \
-                 aggregates, because its chunks cannot be sent as they are stored. Ask for one \
-                 aggregate at a time"
+                 aggregates, because its chunks cannot be sent as they are stored. Ask for the \
+                 sum, the minimum, the maximum or the counter alone"
             }
         }
     }

@@ -1,6 +1,8 @@
 //! The samples of an exported series as chunks that do not overlap. Stored chunks are copied where
 //! that is possible, and the others are decoded and written anew.
 
+use std::sync::atomic::Ordering;
+
 use bytes::Bytes;
 use query::{Aggregate, Columns};
 use storage::chunk::{
@@ -10,12 +12,14 @@ use storage::chunk::{
 use storage::series::ENCODING_XOR;
 use storage::{Chunk, ChunkView};
 
-use super::ExportedSeries;
-use crate::read::samples::{Replica, read_copies};
+use super::{Export, ExportedSeries};
+use crate::read::samples::{Replica, Wanted, read_copies};
 use crate::read::{Caveat, ReadError};
 
 /// The encodings that all readers know.
 const PORTABLE: [u8; 3] = [ENCODING_XOR, ENCODING_HISTOGRAM, ENCODING_FLOAT_HISTOGRAM];
+/// Prometheus' default lookback: for so long, a series needs no further sample.
+const LOOKBACK_MS: i64 = 300_000;
 
 /// The chunks that a reader takes, besides raw ones within the time of its request.
 #[derive(Clone, Copy)]
@@ -30,6 +34,7 @@ impl ExportedSeries<'_> {
     /// The chunks in order of time. Downsampled data that the reader does not take as it is stored
     /// becomes raw chunks with one sample for each window.
     pub fn chunks(self, form: ChunkForm<'_>) -> Result<Vec<Chunk>, ReadError> {
+        let Export { wanted, needs_coarser, .. } = self.export;
         let replicas = self.export.merged.replicas(self.entry.index);
         if let ([only], false) = (replicas.as_slice(), self.entry.is_delta)
             && let Some(chunks) = self.chunks_of(only, form)?
@@ -37,12 +42,20 @@ impl ExportedSeries<'_> {
             if chunks.iter().any(has_downsampled_histograms) {
                 self.find_caveats()?;
             }
+            let is_coarser = has_coarser_from(wanted.times.start_ms, &replicas, wanted);
+            needs_coarser.fetch_or(is_coarser, Ordering::Relaxed);
             return Ok(chunks);
         }
         let mut samples = Columns::default();
         self.read(&mut samples)?;
-        let has_only_means = self.export.mixes_aggregates
-            && (0..samples.len()).any(|at| samples.resolution_ms(at) > 0);
+        let coarsest_ms = (0..samples.len()).map(|at| samples.resolution_ms(at)).max().unwrap_or(0);
+        // The last window may have its value after the end, and totals show no resolution.
+        let last_ms = samples.timestamps.last().filter(|_| !self.entry.is_delta);
+        let rest_ms = last_ms.map_or(wanted.times.start_ms, |ms| ms.saturating_add(LOOKBACK_MS));
+        let is_coarser =
+            coarsest_ms > wanted.resolution_max_ms || has_coarser_from(rest_ms, &replicas, wanted);
+        needs_coarser.fetch_or(is_coarser, Ordering::Relaxed);
+        let has_only_means = self.export.mixes_aggregates && coarsest_ms > 0;
         self.export.slot.note_caveats(has_only_means.then_some(Caveat::OnlyMeans));
         Ok(encode(&samples))
     }
@@ -62,19 +75,20 @@ impl ExportedSeries<'_> {
         replica: &Replica<'_>,
         form: ChunkForm<'_>,
     ) -> Result<Option<Vec<Chunk>>, ReadError> {
+        let times = self.export.wanted.times;
         let mut chunks = Vec::new();
         if !replica.downsampled.is_empty() {
             let ChunkForm::Stored(accepts) = form else { return Ok(None) };
             let Some(downsampled) = disjoint_downsampled(replica) else { return Ok(None) };
-            let end_ms = self.export.wanted.times.end_ms;
-            for chunk in downsampled.into_iter().filter(|chunk| chunk.min_ms <= end_ms) {
+            for chunk in
+                downsampled.into_iter().filter(|it| it.overlaps(times.start_ms, times.end_ms))
+            {
                 if !is_accepted(chunk, accepts)? {
                     return Ok(None);
                 }
                 chunks.push(owned(chunk));
             }
         }
-        let times = self.export.wanted.times;
         for run in overlapping_runs(&replica.raw) {
             let first = run[0];
             let is_within = times.start_ms <= first.min_ms && first.max_ms <= times.end_ms;
@@ -109,9 +123,7 @@ fn disjoint_downsampled<'c>(replica: &Replica<'c>) -> Option<Vec<ChunkView<'c>>>
     let mut spans = Vec::new();
     for copy in &replica.downsampled {
         for chunk in &copy.chunks {
-            // The first value has the time of its window's end.
-            let into_window_ms = chunk.min_ms.rem_euclid(copy.resolution_ms.max(1));
-            spans.push((chunk.min_ms.saturating_sub(into_window_ms), chunk.max_ms));
+            spans.push((start_of(chunk, copy.resolution_ms), chunk.max_ms));
             chunks.push(*chunk);
         }
     }
@@ -120,6 +132,21 @@ fn disjoint_downsampled<'c>(replica: &Replica<'c>) -> Option<Vec<ChunkView<'c>>>
     }
     spans.sort_unstable();
     spans.is_sorted_by(|earlier, later| earlier.1 < later.0).then_some(chunks)
+}
+
+/// The start of a downsampled chunk's first window, whose value has the time of its end.
+fn start_of(chunk: &ChunkView<'_>, resolution_ms: i64) -> i64 {
+    chunk.min_ms.saturating_sub(chunk.min_ms.rem_euclid(resolution_ms.max(1)))
+}
+
+/// Whether a copy that is coarser than wanted has windows between a time and the wanted end.
+fn has_coarser_from(start_ms: i64, replicas: &[Replica<'_>], wanted: &Wanted) -> bool {
+    let end_ms = wanted.times.end_ms;
+    let copies = replicas.iter().flat_map(|replica| &replica.downsampled);
+    copies.filter(|copy| copy.resolution_ms > wanted.resolution_max_ms).any(|copy| {
+        let mut chunks = copy.chunks.iter();
+        chunks.any(|it| start_of(it, copy.resolution_ms).max(start_ms) <= it.max_ms.min(end_ms))
+    })
 }
 
 fn is_accepted(

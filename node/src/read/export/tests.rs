@@ -154,6 +154,46 @@ fn a_stored_chunk_that_has_lost_windows_gets_its_caveat_with_any_aggregate() {
 }
 
 #[test]
+fn coarser_data_is_reported_only_where_no_raw_samples_replace_it() {
+    const MINUTE_MS: i64 = 60_000;
+    // Three hours with a sample each minute. Only the second one is still raw.
+    let part = |value| {
+        let ends_ms = [60, 120, 180].map(|minute| minute * MINUTE_MS - 1);
+        storage::chunk::encode(ends_ms.map(|ms| (ms, value))).unwrap().unwrap()
+    };
+    let [sixty, one] = [60.0, 1.0].map(part);
+    let [count, min] = [&sixty, &one].map(|chunk| Some(chunk.view()));
+    let data = Aggregates { count, sum: count, min, max: min, counter: min }.encode();
+    let chunk = ChunkView { encoding: ENCODING_AGGREGATES, data: &data, ..one.view() };
+    let labels = Labels::from_pairs([("__name__", "m")]).unwrap();
+    let mut packer = SeriesPacker::default();
+    let tenant = TenantName::new("a").unwrap();
+    packer.add(&tenant, SeriesId(0), labels.as_bytes(), [chunk].into_iter()).unwrap();
+    let mut replica =
+        FakeReplica { downsampled: vec![packer.finish_at(60 * MINUTE_MS)], ..<_>::default() };
+    add(&mut replica, "a", &[], &Vec::from_iter((60..120).map(|it| (it * MINUTE_MS, 1.0))));
+    for (minutes, is_reported) in [
+        ([70, 110], false),
+        ([60, 120], false),
+        ([50, 110], true),
+        // These get no downsampled value, since their windows end later.
+        ([10, 20], true),
+        ([70, 150], true),
+        ([140, 150], true),
+        ([181, 190], false),
+    ] {
+        let [start_ms, end_ms] = minutes.map(|minute| minute * MINUTE_MS);
+        let note = export(replica.clone(), request(start_ms, end_ms), |export| {
+            assert!(export.coarser.is_some());
+            assert_eq!(export.series().count(), 1);
+            export.series().next().unwrap().chunks(ChunkForm::Stored(&|_| true))?;
+            Ok(export.coarser_chunks())
+        });
+        assert_eq!(note.unwrap().is_some(), is_reported, "{minutes:?}");
+    }
+}
+
+#[test]
 fn an_answer_counts_against_the_memory_of_its_query() {
     let error = export(FakeReplica::default(), request(0, 9), |export| export.charge(2 << 20));
     assert!(matches!(error, Err(QuerierError::Read(ReadError::Limit(_)))), "{error:?}");
