@@ -18,8 +18,8 @@ use crate::read::{Caveat, ReadError};
 
 /// The encodings that all readers know.
 const PORTABLE: [u8; 3] = [ENCODING_XOR, ENCODING_HISTOGRAM, ENCODING_FLOAT_HISTOGRAM];
-/// Prometheus' default lookback: for so long, a series needs no further sample.
-const LOOKBACK_MS: i64 = 300_000;
+/// Prometheus' default lookback. A longer distance between samples is a gap.
+const SCRAPE_INTERVAL_MS_MAX: i64 = 300_000;
 
 /// The chunks that a reader takes, besides raw ones within the time of its request.
 #[derive(Clone, Copy)]
@@ -50,8 +50,8 @@ impl ExportedSeries<'_> {
         self.read(&mut samples)?;
         let coarsest_ms = (0..samples.len()).map(|at| samples.resolution_ms(at)).max().unwrap_or(0);
         // The last window may have its value after the end, and totals show no resolution.
-        let last_ms = samples.timestamps.last().filter(|_| !self.entry.is_delta);
-        let rest_ms = last_ms.map_or(wanted.times.start_ms, |ms| ms.saturating_add(LOOKBACK_MS));
+        let due_ms = next_due_ms(&samples.timestamps).filter(|_| !self.entry.is_delta);
+        let rest_ms = due_ms.unwrap_or(wanted.times.start_ms);
         let is_coarser =
             coarsest_ms > wanted.resolution_max_ms || has_coarser_from(rest_ms, &replicas, wanted);
         needs_coarser.fetch_or(is_coarser, Ordering::Relaxed);
@@ -137,6 +137,13 @@ fn disjoint_downsampled<'c>(replica: &Replica<'c>) -> Option<Vec<ChunkView<'c>>>
 /// The start of a downsampled chunk's first window, whose value has the time of its end.
 fn start_of(chunk: &ChunkView<'_>, resolution_ms: i64) -> i64 {
     chunk.min_ms.saturating_sub(chunk.min_ms.rem_euclid(resolution_ms.max(1)))
+}
+
+/// The earliest time at which a further sample may be missing. The last distance may be a gap.
+fn next_due_ms(times: &[i64]) -> Option<i64> {
+    let distances = times.array_windows().rev().take(2).map(|[a, b]| b.saturating_sub(*a));
+    let interval_ms = distances.min().unwrap_or(1).min(SCRAPE_INTERVAL_MS_MAX);
+    Some(times.last()?.saturating_add(interval_ms))
 }
 
 /// Whether a copy that is coarser than wanted has windows between a time and the wanted end.

@@ -174,16 +174,18 @@ fn coarser_data_is_reported_only_where_no_raw_samples_replace_it() {
     add(&mut replica, "a", &[], &Vec::from_iter((60..120).map(|it| (it * MINUTE_MS, 1.0))));
     for (minutes, is_reported) in [
         ([70, 110], false),
-        ([60, 120], false),
+        ([60, 119], false),
         ([50, 110], true),
         // These get no downsampled value, since their windows end later.
         ([10, 20], true),
+        ([70, 120], true),
+        ([119, 121], true),
         ([70, 150], true),
         ([140, 150], true),
         ([181, 190], false),
     ] {
         let [start_ms, end_ms] = minutes.map(|minute| minute * MINUTE_MS);
-        let note = export(replica.clone(), request(start_ms, end_ms), |export| {
+        let note = export(replica.clone(), request(start_ms, end_ms + 30_000), |export| {
             assert!(export.coarser.is_some());
             assert_eq!(export.series().count(), 1);
             export.series().next().unwrap().chunks(ChunkForm::Stored(&|_| true))?;
