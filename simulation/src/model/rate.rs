@@ -9,7 +9,7 @@ pub fn increase(samples: &[(i64, f64)], start_ms: i64, end_ms: i64) -> Option<f6
     let [(first_ms, first), .., (last_ms, last)] = samples else { return None };
     let resets = samples.windows(2).filter(|two| two[1].1 < two[0].1).map(|two| two[0].1);
     let grown = last - first + resets.sum::<f64>();
-    let covered = (last_ms - first_ms) as f64;
+    let covered = seconds(last_ms - first_ms);
     let distance = covered / (samples.len() - 1) as f64;
     let mut before = extrapolated(first_ms - start_ms, distance);
     if grown > 0.0 && *first >= 0.0 {
@@ -21,8 +21,13 @@ pub fn increase(samples: &[(i64, f64)], start_ms: i64, end_ms: i64) -> Option<f6
 
 /// How much of the gap between a sample and the end of the window is extrapolated.
 fn extrapolated(gap_ms: i64, distance: f64) -> f64 {
-    let gap = gap_ms as f64;
+    let gap = seconds(gap_ms);
     if gap >= distance * 1.1 { distance / 2.0 } else { gap }
+}
+
+/// Prometheus computes in seconds, and their rounding decides a gap of exactly 1.1 distances.
+fn seconds(ms: i64) -> f64 {
+    ms as f64 / 1000.0
 }
 
 #[cfg(test)]
@@ -42,5 +47,14 @@ mod tests {
         let reset = [(10_000, 100.0), (20_000, 5.0)];
         assert_eq!(increase(&reset, 10_000, 20_000), Some(5.0));
         assert_eq!(increase(&steady[..1], 0, 50_000), None);
+    }
+
+    #[test]
+    fn a_gap_at_the_threshold_is_rounded_as_in_prometheus() {
+        let rounded = |samples: &[_], end_ms| increase(samples, 0, end_ms).map(f64::round);
+        // Both gaps are exactly 1.1 distances. The first counts as near, the second as far.
+        assert_eq!(rounded(&[(11, 100.0), (21, 110.0)], 21), Some(21.0));
+        let far = [(55, 100.0), (105, 110.0), (155, 120.0), (205, 130.0)];
+        assert_eq!(rounded(&far, 205), Some(35.0));
     }
 }
