@@ -27,6 +27,8 @@ mod slot;
 
 use std::collections::BTreeMap;
 
+use proto::TenantName;
+
 use crate::violation::Violation;
 use crate::workload::{Fate, Outcome, Push, SeriesKey};
 use attempt::Attempt;
@@ -67,6 +69,8 @@ pub struct History {
     series: BTreeMap<SeriesKey, BTreeMap<i64, Slot>>,
     /// Series, timestamp and first attempt of each value, also of samples that must be rejected.
     places: BTreeMap<u64, (SeriesKey, i64, u64)>,
+    /// When the series of each tenant last got other owners.
+    owners_changed_ms: BTreeMap<TenantName, i64>,
     /// The counts so far.
     pub counts: Counts,
 }

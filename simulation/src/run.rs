@@ -24,6 +24,7 @@ mod exports;
 mod founding;
 mod healing;
 mod health;
+mod owners;
 mod raft_disk;
 mod reading;
 mod refusals;

@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use proto::TenantName;
+
 use super::{History, greater_bits};
 use crate::violation::Violation;
 use crate::workload::{Expect, Fate, Outcome, Protocol, Push, SentSample};
@@ -75,6 +77,11 @@ impl History {
         Err(Violation::new(invariant, evidence))
     }
 
+    /// Records that the owners of a tenant's series may lack the values that were sent so far.
+    pub(crate) fn owners_changed(&mut self, tenant: &TenantName, now_ms: i64) {
+        self.owners_changed_ms.insert(tenant.clone(), now_ms);
+    }
+
     /// Checks an acknowledged push: no value may have lost against a greater one that was
     /// acknowledged before and is surely in the head of its owners. Call this only if there was no
     /// fault yet, because with faults the push may have gone to other nodes.
@@ -85,6 +92,10 @@ impl History {
             else {
                 continue;
             };
+            let changed_ms = self.owners_changed_ms.get(&sample.series.tenant);
+            if changed_ms.is_some_and(|at_ms| slot.iter().any(|value| value.sent_ms <= *at_ms)) {
+                continue;
+            }
             let floor = slot.acked_floor(tried.sent_ms);
             if floor.is_some_and(|floor| greater_bits(floor, sample.bits) != sample.bits) {
                 let slot = self.describe_slot(&sample.series, sample.t, slot);

@@ -236,3 +236,16 @@ fn an_added_zero_is_neither_counted_nor_a_conflict() {
     assert!(history.check_written(&push, 204, None).is_err());
     assert_eq!(history.settled(&push, Outcome::Status(400), 3).unwrap_err().invariant, "I2");
 }
+
+#[test]
+fn only_owners_that_have_the_greater_value_must_report_a_conflict() {
+    let smaller = push(20, "a", &[(5, bits("a", 1))]);
+    let pushes = [(push(10, "a", &[(5, bits("a", 2))]), ACK), (smaller.clone(), ACK)];
+    for (tenant, changed_ms, may_be_silent) in [("a", 9, false), ("a", 15, true), ("b", 15, false)]
+    {
+        let mut history = history(&pushes);
+        history.owners_changed(&key(tenant).tenant, changed_ms);
+        let checked = history.check_conflicts(&smaller, 21);
+        assert_eq!(checked.is_ok(), may_be_silent, "{tenant} at {changed_ms}");
+    }
+}

@@ -7,6 +7,7 @@ use proto::{NodeId, TenantName};
 
 use super::deleting::DeletedValues;
 use super::health::Health;
+use super::owners::{Owners, Table};
 use crate::history::{Exemplars, History};
 use crate::host::Host;
 use crate::random::Random;
@@ -90,6 +91,7 @@ pub struct SharedState {
     /// Tenants that may have samples in any ring.
     pub moved: BTreeSet<TenantName>,
     pub deleted_values: DeletedValues,
+    owners: Owners,
     /// Decides which acks are urgent.
     random: Random,
     /// Number of faults so far.
@@ -121,6 +123,7 @@ impl SharedState {
             health: Health::default(),
             moved: BTreeSet::new(),
             deleted_values: DeletedValues::new(),
+            owners: Owners::default(),
             random: Random::new(0x6163_6b73),
             faults: 0,
             fault_began_ms: i64::MIN,
@@ -161,6 +164,22 @@ impl SharedState {
         self.in_flight += 1;
         self.history.sent(push, node, now_ms);
         self.record_exemplars(push, Outcome::Unknown, now_ms);
+        self.record_owners(now_ms);
+    }
+
+    fn record_owners(&mut self, now_ms: i64) {
+        // After a fault, conflicts are not checked.
+        if self.faults > 0 {
+            return;
+        }
+        let running = self.hosts.iter().filter_map(|host| host.running());
+        let states: Vec<_> = running.map(|running| running.cluster.state()).collect();
+        for tenant in self.workload.tenants() {
+            let tables = states.iter().filter_map(|state| Table::of(state, &tenant.name));
+            if self.owners.observe(&tenant.name, tables.collect()) {
+                self.history.owners_changed(&tenant.name, now_ms);
+            }
+        }
     }
 
     fn record_exemplars(&mut self, push: &Push, outcome: Outcome, now_ms: i64) {
@@ -192,6 +211,7 @@ impl SharedState {
         *self.statuses.entry(status).or_default() += 1;
         let judged = self.history.settled(push, outcome, now_ms);
         self.keep_violation(judged);
+        self.record_owners(now_ms);
         if matches!(outcome, Outcome::Status(200..=299)) && self.faults == 0 {
             let judged = self.history.check_conflicts(push, now_ms);
             self.keep_violation(judged);
