@@ -7,6 +7,7 @@ use bytes::Bytes;
 use http_body_util::Full;
 use hyper::Request;
 use proto::{MatchOp, Matcher, TenantName};
+use storage::block::META_FILE;
 
 use super::completeness::{self, View};
 use super::durable::BLOCKS;
@@ -15,7 +16,7 @@ use super::{SharedCell, SharedState};
 use crate::client::{self, percent_encoded};
 use crate::history::{Answer, Question, Reply, ShownExemplars};
 use crate::host::HTTP_PORT;
-use crate::invariants::i09_bucket_whole::DELETED_TENANT;
+use crate::invariants::i09_bucket_whole::{DELETED_TENANT, is_of_deleted_tenant};
 use crate::invariants::i16_corruption::{Damage, check_failed, check_noticed};
 use crate::model::{Aggregation, Shape};
 use crate::random::Random;
@@ -182,7 +183,13 @@ fn check_damage_noticed(
     };
     let known: Vec<String> =
         running.blocks.damaged().iter().map(|(ulid, _)| ulid.to_string()).collect();
-    let present = shared.hosts[host].disk.durable_names(Path::new(BLOCKS));
+    let disk = &shared.hosts[host].disk;
+    let mut present = disk.durable_names(Path::new(BLOCKS));
+    // Queries skip the blocks of a deleted tenant before the node has removed them.
+    present.retain(|block| {
+        let meta = Path::new(BLOCKS).join(block).join(META_FILE);
+        disk.read_durable(&meta, is_of_deleted_tenant) != Some(true)
+    });
     let now_ms = true_ms();
     let mut damages = Vec::new();
     for block in health.damaged_blocks.iter().filter(|block| present.contains(*block)) {
