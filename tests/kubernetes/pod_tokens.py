@@ -67,6 +67,11 @@ def status_of(url: str, token: str, tenant: str, body: bytes | None = b"\0") -> 
         return error.code
 
 
+def final_status_of(url: str, token: str, tenant: str) -> int | None:
+    status = status_of(url, token, tenant)
+    return None if status == 503 else status
+
+
 def own_tenant(release: Release) -> None:
     uids = release.uids()
     release.upgrade({"podTokens": {"enabled": True}})
@@ -83,6 +88,9 @@ def own_tenant(release: Release) -> None:
     for pod in release.pods().values():
         own = f"http://{pod['status']['podIP']}:19291/api/v1/receive"
         wait("the node has the new file", lambda at=own: status_of(at, token, NAMESPACE) == 204)
+        # It refuses with 503 until it has heard that all other nodes have that file too.
+        status = wait("the node refuses for good", lambda at=own: final_status_of(at, token, "a"))
+        assert status == 403, status
     assert [status_of(url, token, other) for other in ("a", "cluster", "granary")] == [403] * 3
     assert status_of(url, shell(create), NAMESPACE) == 401, "it is for the API server"
     labels = f"http://{release.address()}:10902/api/v1/labels"
