@@ -99,6 +99,7 @@ WRONG = {
     "podTokens.permissions={admin}": "'write', 'read', 'rules'",
     "users.ann.tenants={a},users.ann.permissions={write},users.ann.selectors={up}": "to [read]",
     "grafana.dataSources.enabled=true,credentials.existingSecret=s": "write the data sources",
+    "grafana.dataSources.autoDownsampling=auto": "boolean",
     "podMonitor.enabled=true": "Install the Prometheus Operator first",
     "alerts.enabled=true": "or set alerts.enabled=false",
     "ingress.enabled=true": "Set it to a host name",
@@ -274,6 +275,14 @@ class Right(unittest.TestCase):
         self.assertEqual(found, expected)
         urls = {item["url"] for item in sources}
         self.assertEqual(urls, {"http://metrics-granary-query.default.svc:10902"})
+
+    def test_data_sources_read_downsampled_data_only_on_request(self) -> None:
+        for more, expected in ("", None), ("autoDownsampling: true", "max_source_resolution=auto"):
+            objects = render(f"grafana: {{dataSources: {{enabled: true, {more}}}}}")
+            [file] = objects["Secret", "-data-sources"]["data"].values()
+            sources = yaml.safe_load(base64.b64decode(file))["datasources"]
+            found = {item["jsonData"].get("customQueryParameters") for item in sources}
+            self.assertEqual(found, {expected})
 
     def test_dashboards_are_shipped_unchanged(self):
         files = list(CHART.glob("dashboards/*.json"))

@@ -16,7 +16,6 @@ datasources:
       prometheusVersion: 2.50.0
       # The longest scrape interval of the senders. $__rate_interval builds on it.
       timeInterval: 1m
-      customQueryParameters: max_source_resolution=auto
       # With true Grafana shows the rules of the tenant.
       manageAlerts: false
     secureJsonData:

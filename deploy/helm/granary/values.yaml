@@ -185,6 +185,8 @@ grafana:
     labels: {grafana_datasource: "1"}
     # The longest scrape interval of the senders.
     timeInterval: 1m
+    # Sends max_source_resolution=auto. Long graphs then read less, and are approximate.
+    autoDownsampling: false
 
 serviceAccount:
   # For example, the cloud role that has access to the bucket. Workload identity on AKS needs the

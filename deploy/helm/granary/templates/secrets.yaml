@@ -44,8 +44,10 @@ data:
 {{- /* deploy/grafana/datasources/granary.yaml explains these. */}}
 {{- $settings := dict "httpMethod" "POST" "httpHeaderName1" "Authorization" "manageAlerts" false
   "prometheusType" "Prometheus" "prometheusVersion" "2.50.0"
-  "timeInterval" .Values.grafana.dataSources.timeInterval
-  "customQueryParameters" "max_source_resolution=auto" }}
+  "timeInterval" .Values.grafana.dataSources.timeInterval }}
+{{- if .Values.grafana.dataSources.autoDownsampling }}
+  {{- $_ := set $settings "customQueryParameters" "max_source_resolution=auto" }}
+{{- end }}
 {{- $sources := list }}
 {{- range $source, $key := $keys }}
   {{- if not (hasKey $credentials $key) }}
