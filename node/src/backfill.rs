@@ -45,6 +45,11 @@ pub trait Surroundings {
 
     /// Shows the share of the work that is done, from 0 to 1, and what goes on.
     fn show(&mut self, done: f64, what: &str);
+
+    /// The same while the work waits to try again.
+    fn show_wait(&mut self, done: f64, what: &str) {
+        self.show(done, what);
+    }
 }
 
 /// A request to a node.
@@ -295,14 +300,20 @@ impl<'r> Run<'r> {
                 Ok((status, body)) => return Err(error_of(status, &body)),
                 Err(why) => why,
             };
-            self.show(&format!("waiting: {why}"));
+            let done = self.done();
+            self.around.show_wait(done, &format!("waiting: {why}"));
             self.around.pause(RETRY_PAUSE);
         }
         Err(why)
     }
 
     fn show(&mut self, what: &str) {
-        self.around.show(self.done_steps as f64 / self.all_steps.max(1) as f64, what);
+        let done = self.done();
+        self.around.show(done, what);
+    }
+
+    fn done(&self) -> f64 {
+        self.done_steps as f64 / self.all_steps.max(1) as f64
     }
 }
 

@@ -21,29 +21,25 @@ use storage::block::BlockMeta;
 use storage::head::Head;
 use ulid::Ulid;
 
+use crate::codes::Code;
+
 const KIND: SlotKind = SlotKind { magic: b"GRDM", slot_bytes: 4096 };
 
-/// Why damage makes a node's response incomplete. Peers send only the text, so it must not change.
+/// Why damage makes a node's response incomplete. Version 0.5 looks for "is damaged" or "are
+/// damaged" in the text.
 pub(crate) enum Cause<'a> {
     Frames(u64),
     ChunkFile,
     Block(Ulid, &'a str),
 }
 
-impl Cause<'_> {
-    /// Whether a node's reason is the text of a cause.
-    pub(crate) fn is_named_in(reason: &str) -> bool {
-        reason.contains(" is damaged") || reason.contains(" are damaged")
-    }
-}
-
 impl fmt::Display for Cause<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Cause::Frames(frames) => write!(f, "{frames} frames of its journal are damaged"),
-            Cause::ChunkFile => f.write_str("a file in its directory head/chunks is damaged"),
-            Cause::Block(ulid, why) => write!(f, "its block {ulid} is damaged: {why}"),
-        }
+        f.write_str(&Code::DamagedData.tag(match self {
+            Cause::Frames(frames) => format!("{frames} frames of its journal are damaged"),
+            Cause::ChunkFile => "a file in its directory head/chunks is damaged".to_owned(),
+            Cause::Block(ulid, why) => format!("its block {ulid} is damaged: {why}"),
+        }))
     }
 }
 
@@ -316,11 +312,12 @@ mod tests {
     }
 
     #[test]
-    fn each_cause_is_recognized_by_its_text() {
+    fn new_and_old_nodes_recognize_each_cause() {
         for cause in [Cause::Frames(1), Cause::ChunkFile, Cause::Block(Ulid::nil(), "bad index")] {
-            assert!(Cause::is_named_in(&cause.to_string()), "{cause}");
+            let text = cause.to_string();
+            assert!(Code::DamagedData.is_in(&text), "{text}");
+            assert!(text.contains(" is damaged") || text.contains(" are damaged"), "{text}");
         }
-        assert!(!Cause::is_named_in("it is still replaying its journal"));
     }
 
     #[test]

@@ -7,6 +7,7 @@ pub mod bench;
 pub mod blocks;
 pub mod cli;
 pub mod client;
+mod codes;
 pub mod config;
 pub mod damage;
 pub mod demo;

@@ -12,8 +12,8 @@ use super::cluster::is_confirmed;
 use super::command::{asks_a_node, example, group};
 use super::grid::{Grid, printable};
 use super::{CliError, chosen};
+use crate::codes::Code;
 use crate::http::query_api::deletion::ID_HEADER;
-use crate::read::endpoints::NOT_DELETED;
 
 #[derive(Deserialize)]
 struct Preview {
@@ -155,7 +155,7 @@ fn delete(arguments: &ArgMatches) -> Result<String, CliError> {
 
 /// A deletion does not reach other stores, so their warnings do not make its preview incomplete.
 fn is_about_own_series(warning: &str) -> bool {
-    !warning.contains(NOT_DELETED)
+    !Code::NotDeleted.is_in(warning)
 }
 
 fn time(ms: i64) -> String {

@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use cluster::Domains;
 use proto::NodeId;
 
+use super::Notice;
 use super::sources::{ReadView, RingReplicas, TimeRange};
 
 /// The outcome of reading a replica.
@@ -81,10 +82,11 @@ pub fn judge(
     answers: &BTreeMap<NodeId, ReplicaRead>,
     bucket: &BucketRead,
 ) -> Vec<String> {
-    judge_in(view, &Domains::default(), times, answers, bucket)
+    let reasons = judge_in(view, &Domains::default(), times, answers, bucket);
+    reasons.into_iter().map(|why| Notice::Incomplete(why).to_string()).collect()
 }
 
-/// The same if nodes share failure domains.
+/// The same if nodes share failure domains. Each is the text of a [`Notice::Incomplete`].
 pub(super) fn judge_in(
     view: &ReadView,
     domains: &Domains,
@@ -95,8 +97,8 @@ pub(super) fn judge_in(
     let mut reasons = Vec::new();
     if !view.is_lease_valid {
         reasons.push(
-            "the answer may be incomplete: this node has no contact with a majority of the \
-             cluster and cannot know what it misses; check the network and the other nodes"
+            "this node has no contact with a majority of the cluster and cannot know what it \
+             misses; check the network and the other nodes"
                 .to_owned(),
         );
     }
@@ -106,8 +108,7 @@ pub(super) fn judge_in(
     reasons.dedup();
     if let BucketRead::Lacking(why) = bucket {
         reasons.push(format!(
-            "the answer may be incomplete: the bucket could not be read ({why}); samples that are \
-             only there are missing"
+            "the bucket could not be read ({why}); samples that are only there are missing"
         ));
     }
     reasons
@@ -142,8 +143,8 @@ fn judge_loss(ring: &RingReplicas, times: TimeRange) -> Option<String> {
     let nodes: Vec<&str> = loss.nodes.iter().map(String::as_str).collect();
     let name = &ring.name;
     Some(format!(
-        "the answer may be incomplete: hashring {name:?} lost data on the disks of {} before the \
-         bucket had all of it; `granary ring accept-loss {name}` ends this warning",
+        "hashring {name:?} lost data on the disks of {} before the bucket had all of it; \
+         `granary ring accept-loss {name}` ends this warning",
         nodes.join(", ")
     ))
 }
@@ -181,8 +182,8 @@ fn judge_ring(
         "bring them back".to_owned()
     };
     Some(format!(
-        "the answer may be incomplete: hashring {:?} acknowledges with {} of the {} nodes that may \
-         hold this data, and {} did not answer in full: {}; {remedy}",
+        "hashring {:?} acknowledges with {} of the {} nodes that may hold this data, and {} did \
+         not answer in full: {}; {remedy}",
         ring.name,
         ring.ack_copies,
         ring.nodes.len(),

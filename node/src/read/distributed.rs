@@ -118,25 +118,26 @@ pub(super) async fn run<T: Send + 'static>(
     }
     let began = Instant::now();
     // Boxed, as most queries never get here.
-    match Box::pin(Coordinator::run(distributor, query.plan(), space)).await {
-        Ok(result) => {
-            distributor.outcomes.set(key, Outcome::Distributed);
-            explain(space, None);
-            query.finish(result, space).await
-        }
-        Err(Stopped::Failed(error)) => Err(error),
-        Err(Stopped::Declined(reason)) => {
-            // The same text may be large again for other times.
-            if was_large && reason == SMALL {
-                distributor.outcomes.forget(key);
-            } else if space.fanout.deadline > began + TIMEOUT_MIN {
-                let until = Instant::now() + RETRY_AFTER;
-                distributor.outcomes.set(key, Outcome::Alone { reason, until });
+    let (reason, is_small) =
+        match Box::pin(Coordinator::run(distributor, query.plan(), space)).await {
+            Ok(result) => {
+                distributor.outcomes.set(key, Outcome::Distributed);
+                explain(space, None);
+                return query.finish(result, space).await;
             }
-            space.reset_totals();
-            alone(query, space, reason).await
-        }
+            Err(Stopped::Failed(error)) => return Err(error),
+            Err(Stopped::Small) => (SMALL, true),
+            Err(Stopped::Declined(reason)) => (reason, false),
+        };
+    // The same text may be large again for other times.
+    if was_large && is_small {
+        distributor.outcomes.forget(key);
+    } else if space.fanout.deadline > began + TIMEOUT_MIN {
+        let until = Instant::now() + RETRY_AFTER;
+        distributor.outcomes.set(key, Outcome::Alone { reason, until });
     }
+    space.reset_totals();
+    alone(query, space, reason).await
 }
 
 async fn alone<T: Send + 'static>(

@@ -3,7 +3,6 @@
 //! A downsampled value stands for a window of time: 5 minutes or an hour. [`windows`] chooses
 //! between the copies of a window.
 
-mod caveats;
 mod counters;
 mod instants;
 mod windows;
@@ -16,8 +15,7 @@ use storage::chunk::{Aggregates, ChunkError, ENCODING_AGGREGATES};
 
 use super::samples::{Replica, Wanted, decode, forget_hints, read_raw};
 use super::sources::TimeRange;
-use super::{QuerySlot, ReadError};
-pub(crate) use caveats::Caveat;
+use super::{Notice, QuerySlot, ReadError};
 use windows::{Chosen, Share, Windows};
 
 /// What the samples are read for.
@@ -88,7 +86,7 @@ pub fn read_downsampled(
             let source = Source::of_downsampled(&Downsampled { chunks, ..*copy }, aggregate, slot)?;
             samples += source.values.samples();
             slot.hold_decoded(samples)?;
-            slot.note_caveats(source.has_loss_near(wanted.times).then_some(Caveat::LostWindows));
+            slot.note(source.has_loss_near(wanted.times).then_some(Notice::LostWindows));
             sources.push(Source { replica: Some(number), ..source });
         }
     }
@@ -110,11 +108,11 @@ pub fn read_downsampled(
         let times = TimeRange { start_ms: start_ms.saturating_sub(2 * window_ms), end_ms };
         instants::append(&sources, &shares, times, columns);
     } else if aggregate == Aggregate::Counter {
-        slot.note_caveats(counters::append(&sources, shares, wanted.times, columns));
+        slot.note(counters::append(&sources, shares, wanted.times, columns));
     } else {
         append(&sources, shares, wanted.times, columns);
     }
-    slot.note_caveats(has_conflict.then_some(Caveat::Conflict));
+    slot.note(has_conflict.then_some(Notice::Conflict));
     Ok(())
 }
 

@@ -33,8 +33,8 @@ use crate::env::{Env, Listen, run_blocking};
 use discovery::Discovered;
 use file::{EndpointsFile, Entry};
 pub(crate) use matching::VIA_LABEL;
+pub(crate) use reading::Reach;
 pub(super) use reading::Reachable;
-pub(crate) use reading::{NOT_DELETED, Reach};
 use store::Remembered;
 pub(crate) use store::{CLUSTER_KEY, Store, TENANT_LABEL_KEY};
 

@@ -16,10 +16,10 @@ use storage::PackedSeries;
 
 use super::merge::{Merged, merge};
 use super::names::{Found, Selectors};
-use super::queryable::coarser_info;
+use super::queryable::resolution_notice;
 use super::samples::Wanted;
 use super::sources::TimeRange;
-use super::{QuerierError, QuerySlot, ReadError, RunningQuery};
+use super::{Notice, QuerierError, QuerySlot, ReadError, RunningQuery};
 
 pub use chunks::ChunkForm;
 
@@ -79,6 +79,7 @@ pub struct Export {
     slot: Arc<QuerySlot>,
     /// Says that some data is downsampled further than the reader asked for.
     pub coarser: Option<String>,
+    coarser_notice: Option<Notice>,
     /// Whether the chunks of any series have needed such data.
     needs_coarser: AtomicBool,
 }
@@ -112,9 +113,10 @@ impl RunningQuery<'_> {
         let rules = self.fanout.rules();
         let workers = self.parts.workers;
         let slot = self.slot().clone();
+        slot.note(self.fanout.replica_notices(&parts));
         let written = self.compute(move || {
             let ExportRequest { times, aggregate, hides_tenant, keeps_deltas, .. } = request;
-            let coarser = coarser_info(&parts, resolution_max_ms);
+            let coarser = resolution_notice(&parts, resolution_max_ms).filter(Notice::is_coarser);
             let mut names = Interner::default();
             let merged = merge(parts, &rules, &mut names, workers, &slot)?;
             let mut export = Export {
@@ -127,7 +129,8 @@ impl RunningQuery<'_> {
                 takes_counters: request.takes_counters,
                 mixes_aggregates: request.mixes_aggregates,
                 slot,
-                coarser,
+                coarser: coarser.as_ref().map(Notice::to_string),
+                coarser_notice: coarser,
                 needs_coarser: AtomicBool::new(false),
             };
             export.entries = export.sorted_entries();
@@ -174,8 +177,8 @@ impl Export {
 
     /// `coarser`, if it concerns the chunks so far. A downsampled block is read as a whole, even
     /// if some of its time still has raw samples.
-    pub(crate) fn coarser_chunks(&self) -> Option<String> {
-        self.coarser.clone().filter(|_| self.needs_coarser.load(Ordering::Relaxed))
+    pub(crate) fn coarser_chunks(&self) -> Option<Notice> {
+        self.coarser_notice.clone().filter(|_| self.needs_coarser.load(Ordering::Relaxed))
     }
 
     fn sorted_entries(&self) -> Vec<Entry> {

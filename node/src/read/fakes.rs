@@ -9,7 +9,9 @@ use journal::Blocking;
 use parking_lot::Mutex;
 use proto::{Labels, Matcher, MetadataEntry, MetricType, NodeId, SeriesId, TenantName};
 use query::Workers;
+use storage::chunk::{Aggregates, ENCODING_AGGREGATES};
 use storage::head::TenantStats;
+use storage::packed::SeriesPacker;
 use storage::{PackedSeries, Selection, SeriesChunks, StorageError};
 use ulid::Ulid;
 
@@ -49,6 +51,21 @@ impl FakeReplica {
             labels: Labels::from_pairs(labels.iter().copied()).unwrap(),
             chunks: chunk.into_iter().collect(),
         });
+    }
+
+    /// Adds a series that is downsampled to five minutes, with windows of ten samples of 1.
+    pub fn add_downsampled(&mut self, tenant: &str, labels: &[(&str, &str)], ends_ms: &[i64]) {
+        let [ten, one] = [10.0, 1.0].map(|value| {
+            storage::chunk::encode(ends_ms.iter().map(|ms| (*ms, value))).unwrap().unwrap()
+        });
+        let [count, min] = [&ten, &one].map(|chunk| Some(chunk.view()));
+        let data = Aggregates { count, sum: count, min, max: min, counter: min }.encode();
+        let chunk = storage::ChunkView { encoding: ENCODING_AGGREGATES, data: &data, ..one.view() };
+        let labels = Labels::from_pairs(labels.iter().copied()).unwrap();
+        let tenant = TenantName::new(tenant).unwrap();
+        let mut packer = SeriesPacker::default();
+        packer.add(&tenant, SeriesId(0), labels.as_bytes(), [chunk].into_iter()).unwrap();
+        self.downsampled.push(packer.finish_at(300_000));
     }
 
     fn takes<'a>(&'a self, selection: &'a Selection) -> impl Iterator<Item = &'a SeriesChunks> {

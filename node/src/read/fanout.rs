@@ -16,13 +16,14 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::completeness::{
     BucketRead, ReplicaRead, judge_in, lacks_only_lost, needed_until_ms, ring_needed_until_ms,
 };
+use super::notices::{Effect, Notice, Reader};
 use super::server::judged;
 use super::sources::{
     BucketReader, BucketShare, Completeness, LocalReplica, ReadView, RemoteReplicas, RingReplicas,
     TenantView, TimeRange, Views,
 };
 use super::{QuerySlot, ReadError, TenantScope};
-use crate::damage::Cause;
+use crate::codes::Code;
 use coverage::{Coverage, Next, Round};
 
 mod coverage;
@@ -391,7 +392,7 @@ impl Fanout {
         let mut damaged = BTreeSet::new();
         for (source, reply) in replies {
             if let (Source::Node(node), Ok((_, completeness))) = (source, &reply) {
-                damaged.extend(Cause::is_named_in(&completeness.reason).then_some(node));
+                damaged.extend(Code::DamagedData.is_in(&completeness.reason).then_some(node));
             }
             match (source, replica_read(&reply)) {
                 (Source::Bucket, ReplicaRead::Full(_)) => {}
@@ -406,23 +407,41 @@ impl Fanout {
                 Err(ReadError::Unavailable(_) | ReadError::Damaged(_) | ReadError::Canceled) => {}
             }
         }
-        let mut warnings = judge_in(view, domains, times, &replicas, &bucket);
+        let mut reasons = judge_in(view, domains, times, &replicas, &bucket);
         // A healthy source may be late because of the quota.
-        if let (Some(warning), Some(cpu)) = (warnings.last_mut(), &self.slot.cpu) {
-            *warning = format!("{warning}; {cpu}");
+        if let (Some(reason), Some(cpu)) = (reasons.last_mut(), &self.slot.cpu) {
+            *reason = format!("{reason}; {cpu}");
         }
         // The same query is answered in full when there is memory again.
-        if let Some(busy) = busy.filter(|_| !warnings.is_empty()) {
+        if let Some(busy) = busy.filter(|_| !reasons.is_empty()) {
             return Err(self.refused(busy));
         }
-        let is_accepted = || {
-            !self.slot.accepts_only_losses()
-                || lacks_only_lost(view, domains, &replicas, &damaged, &bucket)
-        };
-        if !(warnings.is_empty() || self.partial_response && is_accepted()) {
-            return Err(ReadError::Unavailable(warnings.join("; ")));
-        }
+        let is_lost =
+            !reasons.is_empty() && lacks_only_lost(view, domains, &replicas, &damaged, &bucket);
+        let warnings = self.accept_missing(reasons.into_iter().map(Notice::Incomplete), is_lost)?;
         Ok(Answer { parts, warnings })
+    }
+
+    /// Every reader reads its sources as one of these two.
+    pub(super) fn reader(&self) -> Reader {
+        if self.partial_response { Reader::Query } else { Reader::StrictQuery }
+    }
+
+    /// The warnings of a read that lacks data, or its error. `is_lost` if no later read has more.
+    pub(super) fn accept_missing(
+        &self,
+        notices: impl IntoIterator<Item = Notice>,
+        is_lost: bool,
+    ) -> Result<Vec<String>, ReadError> {
+        let is_strict = self.slot.accepts_only_losses() && !is_lost;
+        let reader = if is_strict { Reader::StrictQuery } else { self.reader() };
+        let notices = Vec::from_iter(notices);
+        let texts = Vec::from_iter(notices.iter().map(Notice::to_string));
+        if notices.iter().any(|notice| notice.effect(reader) == Effect::Fail) {
+            return Err(ReadError::Unavailable(texts.join("; ")));
+        }
+        self.slot.note(notices);
+        Ok(texts)
     }
 }
 

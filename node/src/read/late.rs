@@ -15,7 +15,6 @@ use query::{Aggregate, Columns, Interner, PairId, Plan, Selected, SourceError};
 use serde::{Deserialize, Serialize};
 
 use self::senders::{Sender, Senders};
-use super::Caveat;
 
 mod senders;
 #[cfg(test)]
@@ -98,7 +97,6 @@ pub(crate) struct Punctuality {
     pub has_gap: bool,
     /// Whether too few sources answered.
     pub is_partial: bool,
-    pub caveat: Option<Caveat>,
 }
 
 /// A series that lacks a sample.
@@ -244,7 +242,6 @@ impl Evidence {
             gaps,
             has_gap,
             is_partial,
-            caveat: None,
         }
     }
 }

@@ -11,10 +11,9 @@ use query::{
 };
 use storage::Budget;
 
-pub(crate) use super::queryable::COARSER;
 use super::rule_queries::view::RuleView;
 use super::sources::TimeRange;
-use super::{QuerierError, ReadError, RunningQuery};
+use super::{Notice, QuerierError, ReadError, RunningQuery};
 
 pub(crate) type StoredSeries = BTreeMap<Labels, StoredTimes>;
 
@@ -34,11 +33,6 @@ impl StoredTimes {
         }
         times
     }
-}
-
-/// Whether a read with these infos has found only downsampled data for some time.
-pub(crate) fn is_downsampled(infos: &[String]) -> bool {
-    infos.iter().any(|info| info.starts_with(COARSER))
 }
 
 impl RunningQuery<'_> {
@@ -100,11 +94,11 @@ impl RunningQuery<'_> {
         let set =
             self.read(async { view.select(&request, &names).await.map_err(QueryError::from) });
         let set = set.await?;
-        if is_downsampled(&set.infos) {
-            return Ok(None);
-        }
         let budget = self.slot().budget.clone();
         let found = self.compute(move || each_of(&set, &names, times, &budget, look)).await?;
+        if self.slot().notices().iter().any(Notice::is_coarser) {
+            return Ok(None);
+        }
         Ok(Some(found.map_err(QueryError::from)?))
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 
 use async_trait::async_trait;
 use futures::FutureExt;
@@ -22,6 +22,7 @@ use ulid::Ulid;
 use super::downsampled::Reading;
 use super::fanout::{Answer, BucketQuestion, Fanout};
 use super::merge::{LabelRules, Merged, merge};
+use super::notices::{Notice, Notices};
 use super::samples::Wanted;
 use super::sources::{BucketReader, BucketShare, Completeness, LocalSeries, TimeRange};
 use super::{QuerySlot, ReadError};
@@ -195,7 +196,9 @@ impl Queryable for Fanout {
         request: &SelectRequest,
         dictionary: &Dictionary,
     ) -> Result<SeriesSet, SourceError> {
-        self.select_by(self.rules(), request, dictionary).await
+        let (mut set, notices) = self.select_noting(self.rules(), request, dictionary).await?;
+        notices.write(self.reader(), &mut set.warnings, &mut set.infos);
+        Ok(set)
     }
 
     fn memory(&self) -> Option<Arc<dyn Memory>> {
@@ -204,13 +207,23 @@ impl Queryable for Fanout {
 }
 
 impl Fanout {
-    /// The merged series, with the labels that `rules` give them.
+    /// The merged series, with the labels that `rules` give them. The warnings are only about
+    /// missing data, and the slot gets the other notices.
     pub(super) async fn select_by(
         &self,
         rules: LabelRules,
         request: &SelectRequest,
         dictionary: &Dictionary,
     ) -> Result<SeriesSet, SourceError> {
+        Ok(self.select_noting(rules, request, dictionary).await?.0)
+    }
+
+    async fn select_noting(
+        &self,
+        rules: LabelRules,
+        request: &SelectRequest,
+        dictionary: &Dictionary,
+    ) -> Result<(SeriesSet, Notices), SourceError> {
         let times = TimeRange { start_ms: request.start_ms, end_ms: request.end_ms };
         let reading = if request.range_ms == 0 { Reading::Instant } else { Reading::Range };
         let mut selection = self.selection(&request.matchers, times);
@@ -218,83 +231,94 @@ impl Fanout {
         selection.latest_only = request.latest_only;
         selection.resolution_max_ms = self.resolution_max_ms.min(request.resolution_max_ms);
         let resolution_max_ms = selection.resolution_max_ms;
-        let Answer { parts, mut warnings } = self.shown_series(selection).await?;
+        let Answer { parts, warnings } = self.shown_series(selection).await?;
         let parts: Vec<PackedSeries> = parts.into_iter().flatten().collect();
         if let Some(sharded) = &self.slot.sharded {
             sharded.check_labels(&parts, &rules)?;
         }
-        // Rules treat warnings as missing data.
-        let is_rule = rules.hides_tenant || self.slot.is_of_sources();
-        if !is_rule {
-            warnings.extend(self.replica_warnings(&parts));
+        let mut notices = Notices::from_iter(self.replica_notices(&parts));
+        if let Some(notice) = resolution_notice(&parts, resolution_max_ms) {
+            notices.add(notice);
+            if request.resolution_max_ms == 0 {
+                notices.add(Notice::NeedsRaw);
+            }
         }
-        let mut infos = Vec::from_iter(coarser_info(&parts, resolution_max_ms));
-        if request.resolution_max_ms == 0 && !is_rule && !infos.is_empty() {
-            infos.clear();
-            warnings.push(NEEDS_RAW.to_owned());
-        }
+        let merged = self.merged(parts, rules, dictionary).await?;
+        self.slot.expect_series(merged.len());
+        let batches = batches(Selected {
+            merged,
+            resolution_max_ms,
+            reading,
+            slot: self.slot.clone(),
+            notices: notices.clone(),
+            noted: Once::new(),
+        });
+        Ok((SeriesSet { batches, warnings, infos: Vec::new() }, notices))
+    }
+
+    async fn merged(
+        &self,
+        parts: Vec<PackedSeries>,
+        rules: LabelRules,
+        dictionary: &Dictionary,
+    ) -> Result<Merged, ReadError> {
         let workers = self.sources.local.workers();
         // Another selector of the query may hold the dictionary during a large merge.
         if is_small(&parts, &self.slot)
             && let Some(mut names) = dictionary.try_lock()
         {
-            let merged = merge(parts, &rules, &mut names, workers, &self.slot)?;
-            self.slot.expect_series(merged.len());
-            let batches = batches(merged, resolution_max_ms, reading);
-            return Ok(SeriesSet { batches, warnings, infos });
+            return merge(parts, &rules, &mut names, workers, &self.slot);
         }
         let dictionary = dictionary.clone();
         let slot = self.slot.clone();
-        let merged = self
-            .compute(move || merge(parts, &rules, &mut dictionary.lock(), workers, &slot))
-            .await??;
-        self.slot.expect_series(merged.len());
-        Ok(SeriesSet { batches: batches(merged, resolution_max_ms, reading), warnings, infos })
+        self.compute(move || merge(parts, &rules, &mut dictionary.lock(), workers, &slot)).await?
     }
 }
-
-/// The warning of a query that the engine can evaluate correctly only on raw samples.
-const NEEDS_RAW: &str = "the result may be far off: this query needs raw samples, and only \
-    downsampled data is left for some of the time; apply rate or increase directly to the counter";
 
 /// Whether merging these holds up no other request, and escapes no CPU quota.
 pub(super) fn is_small(parts: &[PackedSeries], slot: &QuerySlot) -> bool {
     slot.cpu.is_none() && parts.iter().map(PackedSeries::len).sum::<usize>() <= MERGED_AT_ONCE_MAX
 }
 
-pub(crate) const COARSER: &str = "raw samples may be gone for some of the time";
-
-/// Says that samples are downsampled further than the query allows, if there are any.
-pub(super) fn coarser_info(parts: &[PackedSeries], resolution_max_ms: i64) -> Option<String> {
+/// Says that some series are downsampled. This goes by the chunks and not by their values, because
+/// a result also changes if a window has its value outside the range.
+pub(super) fn resolution_notice(parts: &[PackedSeries], allowed_ms: i64) -> Option<Notice> {
     let groups = parts.iter().flat_map(PackedSeries::groups);
-    let coarsest_ms = groups.map(PackedGroup::resolution_ms).max()?;
-    (coarsest_ms > resolution_max_ms).then(|| {
-        format!(
-            "{COARSER}: the answer uses data with a resolution of {} s; max_source_resolution and \
-             the range allow {} s",
-            coarsest_ms / 1000,
-            resolution_max_ms / 1000
-        )
-    })
+    match groups.map(PackedGroup::resolution_ms).max()? {
+        0 => None,
+        found_ms if found_ms > allowed_ms => Some(Notice::Coarser { found_ms, allowed_ms }),
+        _ => Some(Notice::Downsampled),
+    }
 }
 
-fn batches(merged: Merged, resolution_max_ms: i64, reading: Reading) -> Vec<Box<dyn SeriesBatch>> {
-    let merged = Arc::new(merged);
-    (0..merged.len())
+fn batches(selected: Selected) -> Vec<Box<dyn SeriesBatch>> {
+    let len = selected.merged.len();
+    let selected = Arc::new(selected);
+    (0..len)
         .step_by(BATCH_SERIES_MAX)
         .map(|start| -> Box<dyn SeriesBatch> {
-            let series = start..(start + BATCH_SERIES_MAX).min(merged.len());
-            Box::new(MergedBatch { merged: merged.clone(), series, resolution_max_ms, reading })
+            let series = start..(start + BATCH_SERIES_MAX).min(len);
+            Box::new(MergedBatch { of: selected.clone(), series })
         })
         .collect()
 }
 
-/// A range of the merged series. Their samples are decoded when the engine reads them.
-struct MergedBatch {
-    merged: Arc<Merged>,
-    series: Range<usize>,
+/// What the batches of one selector share.
+struct Selected {
+    merged: Merged,
     resolution_max_ms: i64,
     reading: Reading,
+    slot: Arc<QuerySlot>,
+    /// The slot gets them when samples are first read. Several rules select at once in one slot,
+    /// and the engine also selects just to plan its pieces.
+    notices: Notices,
+    noted: Once,
+}
+
+/// A range of the merged series. Their samples are decoded when the engine reads them.
+struct MergedBatch {
+    of: Arc<Selected>,
+    series: Range<usize>,
 }
 
 impl SeriesBatch for MergedBatch {
@@ -303,7 +327,7 @@ impl SeriesBatch for MergedBatch {
     }
 
     fn labels(&self, index: usize) -> &[PairId] {
-        self.merged.pairs(self.series.start + index)
+        self.of.merged.pairs(self.series.start + index)
     }
 
     fn read(
@@ -314,12 +338,13 @@ impl SeriesBatch for MergedBatch {
         aggregate: Aggregate,
         columns: &mut Columns,
     ) -> Result<(), SourceError> {
+        self.of.noted.call_once(|| self.of.slot.note(self.of.notices.iter().cloned()));
         let times = TimeRange { start_ms, end_ms };
-        let wanted = Wanted { times, aggregate, resolution_max_ms: self.resolution_max_ms };
-        Ok(self.merged.read_for(self.series.start + index, &wanted, self.reading, columns)?)
+        let wanted = Wanted { times, aggregate, resolution_max_ms: self.of.resolution_max_ms };
+        Ok(self.of.merged.read_for(self.series.start + index, &wanted, self.of.reading, columns)?)
     }
 
     fn bytes(&self) -> usize {
-        self.merged.bytes(self.series.clone())
+        self.of.merged.bytes(self.series.clone())
     }
 }

@@ -2,11 +2,9 @@
 
 use storage::PackedSeries;
 
+use super::Notice;
 use super::fanout::Fanout;
 use crate::config::DEFAULT_REPLICA_LABELS;
-
-/// How the warning about a replica label that is not in use begins.
-pub(crate) const NOT_DEDUPLICATED: &str = "HA pairs may count twice";
 
 /// Whether the series have more than one value of a label.
 fn differ_in<'p>(parts: impl Iterator<Item = &'p PackedSeries>, name: &str) -> bool {
@@ -20,15 +18,6 @@ fn has_single_sample(part: &PackedSeries) -> bool {
         let mut chunks = (0..group.len()).flat_map(|index| group.chunks(index));
         chunks.any(|chunk| chunk.min_ms == chunk.max_ms)
     })
-}
-
-/// The warning about stored series with a default replica label that the flag has replaced.
-fn not_deduplicated(name: &str) -> String {
-    format!(
-        "{NOT_DEDUPLICATED}: stored series have the label {name}, but --query.replica-label \
-         replaces the default replica labels and does not name it; add \
-         --query.replica-label={name} to deduplicate them"
-    )
 }
 
 impl Fanout {
@@ -47,9 +36,9 @@ impl Fanout {
         defaults.filter(|name| !used.iter().any(|used| used == name))
     }
 
-    /// A warning for each of those in which these series differ.
-    pub(super) fn replica_warnings(&self, parts: &[PackedSeries]) -> Vec<String> {
+    /// A notice for each of those in which these series differ.
+    pub(super) fn replica_notices(&self, parts: &[PackedSeries]) -> Vec<Notice> {
         let differing = self.unused_replica_labels().filter(|name| differ_in(parts.iter(), name));
-        differing.map(not_deduplicated).collect()
+        differing.map(|label| Notice::NotDeduplicated { label: label.to_owned() }).collect()
     }
 }

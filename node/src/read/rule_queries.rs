@@ -16,6 +16,7 @@ use query::{Engine, InstantQuery, Plan, QueryError, QueryResult, QueryTimes};
 use tokio::time::Instant;
 
 use super::late::{Evidence, Punctuality};
+use super::notices::{Effect, Notice, Reader};
 use super::running::prepare_error;
 use super::workspace::{QuerySpace, Settings, Totals};
 use super::{Budget, Fanout, QuerierError, RunningQuery, distributed};
@@ -102,6 +103,8 @@ pub(crate) struct Batch<T> {
 /// What came of one query of a batch.
 pub(crate) struct Reply<T> {
     pub found: Result<(T, Punctuality), QuerierError>,
+    /// Why the result may be wrong, although no data is missing.
+    pub notice: Option<Notice>,
     /// No source was read before this time.
     pub began: Instant,
     pub took: Duration,
@@ -109,7 +112,7 @@ pub(crate) struct Reply<T> {
 
 impl<T> Reply<T> {
     pub(crate) fn refused(error: QuerierError) -> Reply<T> {
-        Reply { found: Err(error), began: Instant::now(), took: Duration::ZERO }
+        Reply { found: Err(error), notice: None, began: Instant::now(), took: Duration::ZERO }
     }
 }
 
@@ -153,7 +156,7 @@ impl RunningQuery<'_> {
             Err(timeout) => Err(timeout),
         };
         let took = began.elapsed().saturating_sub(replies.iter().map(|reply| reply.took).sum());
-        replies.push(Reply { found, began, took });
+        replies.push(Reply { found, notice: None, began, took });
         replies
     }
 }
@@ -259,12 +262,13 @@ impl<T: Send + 'static> Run<T> {
         let now = Instant::now();
         // A series that was read early seems to lag behind those that were read later.
         let ahead_ms = self.batch.wait_ms.saturating_add(millis(now - self.began));
-        let caveat = self.fanout.slot.take_caveats().pop_last();
-        let punctuality = Punctuality { caveat, ..evidence.punctuality(ahead_ms) };
+        let notices = self.fanout.slot.take_notices();
+        let notice = notices.with(Effect::Warn, Reader::Rule).next_back().cloned();
+        let punctuality = evidence.punctuality(ahead_ms);
         let is_late = punctuality.awaited.is_some() || punctuality.has_gap;
         let took = now - std::mem::replace(&mut self.replied, now);
         let found = Ok((value, punctuality));
-        self.replies.lock().push(Reply { found, began: self.began, took });
+        self.replies.lock().push(Reply { found, notice, began: self.began, took });
         !is_late && now - first <= BATCH_TIME_MAX
     }
 

@@ -13,6 +13,7 @@ use tokio::time::{Instant, timeout_at};
 use super::cardinality::Cardinality;
 use super::label_sets::LabelSets;
 use super::names::{Families, Found, Selectors};
+use super::notices::Notices;
 use super::sources::TimeRange;
 use super::workspace::{QuerySpace, Settings};
 use super::{Fanout, QueryParts, QuerySlot, ReadError, distributed};
@@ -116,6 +117,17 @@ impl RunningQuery<'_> {
         times: QueryTimes,
         encode: impl FnOnce(QueryResult) -> T + Send + 'static,
     ) -> Result<T, QuerierError> {
+        self.evaluate_noting(text, times, |_| {}, encode).await
+    }
+
+    /// The same, but `review` may change the notices before they become warnings and infos.
+    pub(crate) async fn evaluate_noting<T: Send + 'static>(
+        &self,
+        text: String,
+        times: QueryTimes,
+        review: impl FnOnce(&mut Notices) + Send + 'static,
+        encode: impl FnOnce(QueryResult) -> T + Send + 'static,
+    ) -> Result<T, QuerierError> {
         let engine = Engine::new(self.engine);
         let plan = self.parse(vec![text], move |texts| engine.prepare(&texts[0], times)).await?;
         let plan = plan.map_err(|error| self.counted(prepare_error(error)))?;
@@ -128,8 +140,11 @@ impl RunningQuery<'_> {
             slot.count_costs();
             self.fanout.sources.views.view()
         });
+        let reader = self.fanout.reader();
         let finish = move |mut result: QueryResult| {
-            result.warnings.extend(slot.take_caveats().iter().map(|it| it.warning().to_owned()));
+            let mut notices = slot.notices();
+            review(&mut notices);
+            notices.write(reader, &mut result.warnings, &mut result.infos);
             if let Some((view, costs)) = view.zip(slot.costs()) {
                 let evaluation = totals.lock().evaluation();
                 let preparation = began.elapsed().saturating_sub(evaluation).as_secs_f64();

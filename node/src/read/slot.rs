@@ -16,8 +16,8 @@ use tokio::sync::Notify;
 
 use super::costs::Costs;
 use super::distributed::Sharded;
-use super::downsampled::Caveat;
 use super::endpoints::Reachable;
+use super::notices::{Notice, Notices};
 use super::peers::calls::Calls;
 use super::{Across, ReadError, TenantScope};
 use crate::tenants::cpu_quota::{CpuAccount, CpuQuota, CpuQuotas};
@@ -64,7 +64,7 @@ struct Query {
     canceled: AtomicBool,
     /// Whether all of its work is polled on the pool.
     is_on_pool: AtomicBool,
-    caveats: Mutex<BTreeSet<Caveat>>,
+    notices: Mutex<Notices>,
     /// Whether a partial response may lack only samples that are lost.
     accepts_only_losses: AtomicBool,
     /// For a rule group with `source_tenants`, its own tenant and what it reads.
@@ -367,15 +367,19 @@ impl QuerySlot {
         Ok(self.budget.take(more as u64)?)
     }
 
-    pub(super) fn note_caveats(&self, caveats: impl IntoIterator<Item = Caveat>) {
-        for caveat in caveats {
-            self.query.caveats.lock().insert(caveat);
+    pub(super) fn note(&self, notices: impl IntoIterator<Item = Notice>) {
+        for notice in notices {
+            self.query.notices.lock().add(notice);
         }
     }
 
+    pub(crate) fn notices(&self) -> Notices {
+        self.query.notices.lock().clone()
+    }
+
     /// Those that were noted since the last call.
-    pub(crate) fn take_caveats(&self) -> BTreeSet<Caveat> {
-        std::mem::take(&mut self.query.caveats.lock())
+    pub(crate) fn take_notices(&self) -> Notices {
+        std::mem::take(&mut self.query.notices.lock())
     }
 
     /// Tells all work for the query to end: nobody waits for its answer.

@@ -168,7 +168,7 @@ impl Queryable for QuerySpace {
     ) -> Result<SeriesSet, SourceError> {
         match self.settings.rule {
             Some(_) => RuleView(&self.fanout).select(request, dictionary).await,
-            None => self.fanout.select(request, dictionary).await,
+            None => self.fanout.select_by(self.fanout.rules(), request, dictionary).await,
         }
     }
 

@@ -22,9 +22,8 @@ use super::source::{TenantSource, is_passing};
 use crate::backfill::date;
 use crate::backfill::wire::{Deletions, Job, Place, Plan};
 use crate::config::millis;
-use crate::read::past::COARSER;
 use crate::read::sources::TimeRange;
-use crate::read::{Querier, QuerierError, ReadError, TenantScope};
+use crate::read::{Notice, Querier, QuerierError, QuerySlot, ReadError, TenantScope};
 use crate::tenants::source_tenants::SourceTenants;
 use crate::tenants::stored_group::unpack;
 use crate::tenants::users::{Caller, Tenants};
@@ -64,6 +63,20 @@ pub(crate) enum Refusal {
     TooLarge(String),
 }
 
+impl Refusal {
+    /// An endpoint that has only downsampled data fails a read, and a retry does not help.
+    fn of_read(error: QuerierError, slot: &QuerySlot) -> Refusal {
+        let notices = slot.notices();
+        let is_final = notices.iter().any(|it| matches!(it, Notice::CoarserAtEndpoint { .. }));
+        match error.into() {
+            Refusal::Unavailable(why) if is_final => {
+                Refusal::Conflict(format!("give a later --start, because {why}"))
+            }
+            refusal => refusal,
+        }
+    }
+}
+
 impl From<QuerierError> for Refusal {
     fn from(error: QuerierError) -> Refusal {
         match error {
@@ -74,9 +87,6 @@ impl From<QuerierError> for Refusal {
             | QuerierError::Engine(
                 QueryError::Limit(_) | QueryError::Source(SourceError::Limit(_)),
             ) => Refusal::TooLarge(error.to_string()),
-            error if error.to_string().contains(COARSER) => {
-                Refusal::Conflict(format!("give a later --start, because {error}"))
-            }
             error if is_passing(&error) => Refusal::Unavailable(error.to_string()),
             error => Refusal::Query(error),
         }

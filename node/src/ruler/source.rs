@@ -22,7 +22,7 @@ use crate::read::endpoints::Reach;
 use crate::read::late::{Late, Punctuality};
 use crate::read::losses::{Loss, loss_of};
 use crate::read::rule_queries::{Batch, Reply};
-use crate::read::{Across, Budget, Caveat, QuerierError, QueryOptions, ReadError, TenantScope};
+use crate::read::{Across, Budget, Notice, QuerierError, QueryOptions, ReadError, TenantScope};
 use crate::tenants::fair_budget::{FairBudget, Held};
 use crate::tenants::label_policy::LabelPolicy;
 use crate::tenants::query_limits::TenantSlots;
@@ -92,7 +92,7 @@ pub(super) struct Met {
     /// Queries that lacked nodes, the bucket or lost samples.
     pub partial: usize,
     /// Why the result of the current rule may be wrong.
-    pub caveat: Option<Caveat>,
+    pub notice: Option<Notice>,
     /// It begins with that of the group's earlier evaluations.
     pub history: History,
 }
@@ -236,8 +236,8 @@ impl<'a> TenantSource<'a> {
         outcome.took = Some(began.elapsed().saturating_sub(self.met.lock().waited - waited));
         let warning = (self.met.lock().partial > partial)
             .then(|| "it lacks data, and has used what is left: see `granary status`".to_owned());
-        let caveat = self.met.lock().caveat.take().map(|it| it.warning().to_owned());
-        outcome.error = samples.as_ref().err().cloned().or(warning).or(caveat);
+        let notice = self.met.lock().notice.take().map(|it| it.to_string());
+        outcome.error = samples.as_ref().err().cloned().or(warning).or(notice);
         samples.unwrap_or_default()
     }
 
@@ -289,7 +289,9 @@ impl<'a> TenantSource<'a> {
         encode: Encode<T>,
     ) -> Result<(T, Punctuality), String> {
         let replies = self.run_batch(vec![expr], time_ms, options, encode).await;
-        self.open(replies.into_iter().next().map_or(Err(QuerierError::Panicked), |it| it.found))
+        self.open(
+            replies.into_iter().next().unwrap_or_else(|| Reply::refused(QuerierError::Panicked)),
+        )
     }
 
     pub(super) async fn ask(
@@ -341,11 +343,11 @@ impl<'a> TenantSource<'a> {
         }
     }
 
-    fn open<T>(
-        &self,
-        found: Result<(Result<T, String>, Punctuality), QuerierError>,
-    ) -> Result<(T, Punctuality), String> {
-        match found {
+    fn open<T>(&self, reply: Encoded<T>) -> Result<(T, Punctuality), String> {
+        if reply.notice.is_some() {
+            self.met.lock().notice = reply.notice;
+        }
+        match reply.found {
             Ok((encoded, punctuality)) => Ok((encoded?, punctuality)),
             Err(error) if is_passing(&error) => Err(self.blocked(Obstacle(error.to_string()))),
             Err(error) => Err(error.to_string()),
@@ -399,11 +401,8 @@ impl Source for TenantSource<'_> {
         expr: &str,
         time_ms: i64,
     ) -> Result<(Answer, Vec<i64>), String> {
-        let (mut answer, Punctuality { late, is_partial, caveat, .. }) =
+        let (mut answer, Punctuality { late, is_partial, .. }) =
             self.wait_for(expr, time_ms).await?;
-        if caveat.is_some() {
-            self.met.lock().caveat = caveat;
-        }
         let mut lags_ms = Vec::new();
         if let Some(mut late) = late {
             let (series, lags) = std::mem::take(&mut late.series).into_iter().unzip();

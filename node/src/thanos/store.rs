@@ -20,15 +20,12 @@ use super::call::{
 use super::rpc::SeriesRequest;
 use super::rpc::store_server::Store;
 use super::series::SeriesWriter;
+use crate::read::RunningQuery;
 use crate::read::endpoints::VIA_LABEL;
 use crate::read::export::ExportRequest;
 use crate::read::names::Found;
-use crate::read::past::COARSER;
+use crate::read::notices::{Effect, Notice, Notices, Reader};
 use crate::read::sources::TimeRange;
-use crate::read::{Caveat, RunningQuery};
-
-const ONLY_MEANS: &str = "other clusters may get only the mean of each downsampled window, so \
-    sums, counts, extremes and rates can be wrong; query this cluster directly";
 
 impl StoreApi {
     /// Thanos may match on a label that this store announces, but no series has such a label.
@@ -72,8 +69,8 @@ impl Store for StoreApi {
         options.reach = reach_of(is_for_granary(&request.matchers));
         options.replica_labels = replica_labels(&request.without_replica_labels)?;
         options.resolution_max_ms = request.max_resolution_window.max(0);
-        // Under ABORT, Thanos makes an error of any warning.
-        let takes_notes = options.partial_response;
+        let reader =
+            if options.partial_response { Reader::StoreApi } else { Reader::StrictStoreApi };
         let hides_tenant = options.replica_labels.contains(&self.querier.parts.tenant_label);
         let writer = SeriesWriter::of(&request);
         let is_for_granary = is_for_granary(&request.matchers);
@@ -95,11 +92,11 @@ impl Store for StoreApi {
         if journal::planted!("store-api-without-warning") {
             warnings.clear();
         }
-        let notes = notes_of(coarser, &running.slot().take_caveats(), is_for_granary);
-        if let Some(fatal) = notes.iter().find(|note| !takes_notes && note.is_fatal) {
-            return Err(Status::aborted(&fatal.text));
+        let notices = with_coarser(running.slot().notices(), coarser, is_for_granary);
+        if let Some(fatal) = notices.with(Effect::Fail, reader).next() {
+            return Err(Status::aborted(fatal.to_string()));
         }
-        let notes = notes.into_iter().filter(|_| takes_notes).map(|note| note.text);
+        let notes = notices.with(Effect::Warn, reader).map(Notice::to_string);
         // Warnings go first: a client with a limit may not read to the end.
         let results =
             warnings.iter().cloned().chain(notes).map(SeriesResult::Warning).chain(series);
@@ -174,29 +171,19 @@ fn is_for_granary(matchers: &[LabelMatcher]) -> bool {
     matchers.iter().any(|matcher| matcher.name == VIA_LABEL)
 }
 
-/// What a caller should know about downsampled samples.
-struct Note {
-    text: String,
-    /// Whether a call that takes no warnings must fail.
-    is_fatal: bool,
-}
-
 /// Thanos knows how to read coarser data. Another cluster takes it for the raw samples that it has
 /// asked for, and `max_source_resolution` is no help to its user.
-fn notes_of(
-    coarser: Option<String>,
-    caveats: &BTreeSet<Caveat>,
-    is_for_granary: bool,
-) -> Vec<Note> {
-    // Its note on coarser data tells of the means already.
-    let skipped = (is_for_granary && coarser.is_some()).then_some(Caveat::OnlyMeans);
-    let coarser = coarser.map(|text| match is_for_granary {
-        true => Note { text: format!("{COARSER}: {ONLY_MEANS}"), is_fatal: true },
-        false => Note { text, is_fatal: false },
-    });
-    let told = caveats.iter().filter(|it| Some(**it) != skipped);
-    let told = told.map(|it| Note { text: it.warning().to_owned(), is_fatal: it.is_fatal() });
-    coarser.into_iter().chain(told).collect()
+fn with_coarser(mut notices: Notices, coarser: Option<Notice>, is_for_granary: bool) -> Notices {
+    match coarser {
+        Some(_) if is_for_granary => {
+            // The new notice mentions the means too.
+            notices.retain(|it| *it != Notice::OnlyMeans);
+            notices.add(Notice::CoarserForCluster);
+        }
+        Some(coarser) => notices.add(coarser),
+        None => {}
+    }
+    notices
 }
 
 /// The labels that series do not show.

@@ -14,6 +14,7 @@ use super::request::{
     AcceptedTime, LabelSpans, METADATA_ENTRIES_MAX, METADATA_ENTRY_BYTES_MAX, REQUEST_SERIES_MAX,
     Request, SeriesRules,
 };
+use crate::codes::Code;
 use crate::tenants::fair_budget::Held;
 use crate::tenants::limits::{LabelLimits, TenantLimits};
 
@@ -291,7 +292,7 @@ impl<'a> RequestBuilder<'a> {
     }
 
     pub(super) fn check_body(&self, bytes_max: usize) -> Result<(), WriteError> {
-        check_count("bytes decompressed", self.body_bytes, bytes_max, "size_bytes_limit")
+        check_count("bytes decompressed", self.body_bytes, bytes_max, Code::SizeBytesLimit.name())
     }
 
     /// Decompresses a body with zstd, and charges it. Later passes get that of the first one.
@@ -345,10 +346,10 @@ impl<'a> RequestBuilder<'a> {
 }
 
 fn check_size(request: &Request, limits: &TenantLimits) -> Result<(), WriteError> {
-    check_count("series", request.series(), limits.request_series_max, "series_limit")?;
+    check_count("series", request.series(), limits.request_series_max, Code::SeriesLimit.name())?;
     check_count("histograms", request.histograms(), REQUEST_SERIES_MAX, "a fixed limit")?;
     let samples = request.sent().samples as usize;
-    check_count("samples", samples, limits.request_samples_max, "samples_limit")
+    check_count("samples", samples, limits.request_samples_max, Code::SamplesLimit.name())
 }
 
 #[inline]

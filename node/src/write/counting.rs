@@ -5,6 +5,7 @@ use proto::TenantName;
 use super::WriteError;
 use super::outcome::{LeftOut, Rejected, Unavailable, WriteOutcome};
 use super::replica::{ReplicaError, ReplicaOutcome};
+use crate::codes::Code;
 use crate::metrics::{KindLabels, Metrics, Reason, ResultLabels};
 
 impl Metrics {
@@ -64,10 +65,9 @@ pub(super) fn reason_of(error: &WriteError) -> Reason {
     match error {
         WriteError::Invalid(_) => Reason::Dropped("invalid_request"),
         WriteError::TooLarge(text) => {
-            // The text ends with its limit in brackets.
-            let mut limits = ["size_bytes_limit", "series_limit", "samples_limit"].into_iter();
-            let limit = limits.find(|limit| text.trim_end_matches(')').ends_with(limit));
-            Reason::Dropped(limit.unwrap_or("too_large"))
+            let limits = [Code::SizeBytesLimit, Code::SeriesLimit, Code::SamplesLimit];
+            let limit = limits.into_iter().find(|limit| limit.is_in(text));
+            Reason::Dropped(limit.map_or("too_large", Code::name))
         }
         WriteError::SlowBody => Reason::Retried("slow_body"),
         WriteError::BrokenBody(_) => Reason::Retried("broken_body"),

@@ -14,8 +14,8 @@ use storage::StorageError;
 use storage::head::{AppendReport, Head};
 use tokio::sync::{mpsc, oneshot};
 
-use super::outcome::TOO_MANY_TENANTS;
 use super::replica::{ReplicaError, ReplicaOutcome, ReplicaReport};
+use crate::codes::Code;
 use crate::tenants::fair_budget::{FairBudget, Held};
 use crate::tenants::limits_file::Limits;
 
@@ -105,8 +105,9 @@ impl Lanes {
         if batch.labels.is_empty() || self.head.has_room_for_tenant(&batch.tenant, tenants_max) {
             return Ok(());
         }
-        let text = format!("it has series of {tenants_max} {TOO_MANY_TENANTS}");
-        Err(ReplicaError(text))
+        // Version 0.5 looks for the last two words too.
+        let text = format!("it has series of {tenants_max} tenants already");
+        Err(ReplicaError(Code::MaxTenants.tag(text)))
     }
 
     /// Sends each lane its part of a batch.

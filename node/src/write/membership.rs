@@ -11,11 +11,12 @@ use proto::tombstones::Tombstones;
 use proto::{NodeId, TenantName};
 use tokio::time::{Duration, Instant, timeout, timeout_at};
 
-use super::outcome::{BEING_DELETED, SUSPENDED, Unavailable};
+use super::outcome::{SUSPENDED, Unavailable};
 use super::request::AcceptedTime;
 use super::router::{Routing, View};
 use super::split::RingView;
 use super::tables::Tables;
+use crate::codes::Code;
 use crate::tenants::quota;
 
 /// Longest wait for a tenant's new nodes, and for its ring if the caller has no deadline.
@@ -116,7 +117,9 @@ impl Routing for ClusterRouting {
         }
         let mut state = self.cluster.state();
         if state.is_deleting(tenant.as_str()) {
-            return Err(Unavailable::NotReady(format!("the tenant {tenant} {BEING_DELETED}")));
+            return Err(Unavailable::NotReady(Code::TenantDeleted.tag(format_args!(
+                "the tenant {tenant} is being deleted; `granary tenant ls` shows what is left"
+            ))));
         }
         if self.lacks_nodes(&state, tenant) {
             state = self.await_enough_nodes(tenant).await;

@@ -5,17 +5,14 @@ use std::fmt::Write as _;
 use proto::TenantName;
 use storage::head::SERIES_CLOSED_CHUNKS_MAX;
 
+use crate::codes::Code;
+
 /// How many rejected series a message names.
 const NAMED_MAX: usize = 10;
 
 /// Why a node has no lease although it is in contact with the leader.
 pub(crate) const SUSPENDED: &str = "its clock has jumped or it was suspended, so it has no lease \
     until the next heartbeat";
-
-/// How the error of a replica ends that has no room for another tenant. Replicas send only texts.
-pub(super) const TOO_MANY_TENANTS: &str = "tenants already (max_tenants)";
-/// How the error ends while a tenant is being deleted.
-pub(super) const BEING_DELETED: &str = "is being deleted; `granary tenant ls` shows what is left";
 
 /// Samples that can never be accepted, with the first few by name.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
@@ -263,13 +260,12 @@ pub enum Unavailable {
 impl Unavailable {
     /// The reason of a refusal that concerns one tenant, and does not end by itself soon.
     pub(super) fn lasting_reason(&self) -> Option<&'static str> {
-        match self {
-            Unavailable::Exhausted { last, .. } if last.ends_with(TOO_MANY_TENANTS) => {
-                Some("max_tenants")
-            }
-            Unavailable::NotReady(why) if why.ends_with(BEING_DELETED) => Some("tenant_deleted"),
-            _ => None,
-        }
+        let (code, text) = match self {
+            Unavailable::Exhausted { last, .. } => (Code::MaxTenants, last),
+            Unavailable::NotReady(why) => (Code::TenantDeleted, why),
+            _ => return None,
+        };
+        code.is_in(text).then_some(code.name())
     }
 }
 

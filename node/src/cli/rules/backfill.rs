@@ -303,11 +303,21 @@ impl Surroundings for Terminal<'_, '_> {
     }
 
     fn show(&mut self, done: f64, what: &str) {
+        self.print(done, what, !self.has_bar);
+    }
+
+    /// A bar would cut off the reason.
+    fn show_wait(&mut self, done: f64, what: &str) {
+        self.print(done, what, true);
+    }
+}
+
+impl Terminal<'_, '_> {
+    fn print(&mut self, done: f64, what: &str, is_logged: bool) {
         let line = format!("{:3.0}% {}", (done * 100.0).floor(), printable(what));
         let now_ms = (self.now_ms)();
         // If nobody can see it, the work goes on.
-        if now_ms >= self.logged_ms + LOG_EVERY_MS && (!self.has_bar || what.starts_with("waiting"))
-        {
+        if now_ms >= self.logged_ms + LOG_EVERY_MS && is_logged {
             self.logged_ms = now_ms;
             self.clear();
             let _ = writeln!(std::io::stderr(), "{line}");

@@ -14,7 +14,7 @@ use query::json::{PIECE_BYTES, Pieces};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout};
 
-use super::reply::{ApiError, SUCCESS, end_success, json_body, success};
+use super::reply::{ApiError, Body, Head, SUCCESS, end_success, json_body, success};
 use crate::read::{QuerySlot, ReadError};
 use crate::server::counting::LastPiece;
 
@@ -31,7 +31,7 @@ const BYTES_PER_SECOND_MIN: u64 = 256 << 10;
 /// The answer of an evaluated query. Writing it cannot fail.
 pub enum Answer {
     /// The finished body.
-    Whole(Vec<u8>),
+    Whole(Body),
     /// A body that is sent in pieces.
     Large(Arc<LargeAnswer>),
 }
@@ -39,6 +39,7 @@ pub enum Answer {
 /// An answer that is sent in pieces. Its memory counts until the end.
 pub struct LargeAnswer {
     content: Content,
+    head: Head,
     slot: Arc<QuerySlot>,
 }
 
@@ -66,34 +67,36 @@ impl Answer {
     ) -> Result<Answer, ApiError> {
         let warnings = std::mem::take(&mut result.warnings);
         let infos = std::mem::take(&mut result.infos);
-        let mut end = Vec::new();
-        end_success(&warnings, &infos, &mut end);
+        let Body { bytes: mut end, head } =
+            end_success(&warnings, &infos, Vec::new()).of_query(&slot);
         let label_bytes = result.label_bytes();
         let pieces = Pieces::of(result);
         let bytes = pieces.bytes_expected();
         if bytes > WHOLE_BYTES_MAX && pieces.count() > 1 && knows_chunks {
             let pieces = Box::new(pieces);
-            return Ok(Answer::large(Content::Result { pieces, end }, bytes + label_bytes, slot));
+            let content = Content::Result { pieces, end };
+            return Ok(Answer::large(content, head, bytes + label_bytes, slot));
         }
         slot.budget.take(bytes as u64).map_err(ReadError::from)?;
         let mut body = SUCCESS.to_vec();
         pieces.append(&mut body);
         body.append(&mut end);
-        Ok(Answer::written(body, slot))
+        Ok(Answer::written(Body { bytes: body, head }, slot))
     }
 
     /// An answer with this body.
-    pub fn written(body: Vec<u8>, slot: Arc<QuerySlot>) -> Answer {
-        let bytes = body.len();
+    pub fn written(body: impl Into<Body>, slot: Arc<QuerySlot>) -> Answer {
+        let body = body.into().of_query(&slot);
+        let bytes = body.bytes.len();
         match bytes > WHOLE_BYTES_MAX {
-            true => Answer::large(Content::Written(body.into()), bytes, slot),
+            true => Answer::large(Content::Written(body.bytes.into()), body.head, bytes, slot),
             false => Answer::Whole(body),
         }
     }
 
-    fn large(content: Content, bytes: usize, slot: Arc<QuerySlot>) -> Answer {
+    fn large(content: Content, head: Head, bytes: usize, slot: Arc<QuerySlot>) -> Answer {
         slot.leave(bytes);
-        Answer::Large(Arc::new(LargeAnswer { content, slot }))
+        Answer::Large(Arc::new(LargeAnswer { content, head, slot }))
     }
 
     /// The response. `blocking` writes the pieces.
@@ -102,10 +105,11 @@ impl Answer {
             Answer::Whole(body) => json_body(body),
             Answer::Large(answer) => {
                 let (sender, pieces) = mpsc::channel(1);
+                let mut head = success(answer.head);
                 let mut response = match &answer.content {
-                    Content::Result { end, .. } => success(end).streaming(body(pieces)),
+                    Content::Result { .. } => head.streaming(body(pieces)),
                     Content::Written(bytes) => {
-                        success(bytes).body(SizedStream::new(bytes.len() as u64, body(pieces)))
+                        head.body(SizedStream::new(bytes.len() as u64, body(pieces)))
                     }
                 };
                 let (sent, last_piece) = oneshot::channel();

@@ -12,7 +12,7 @@ use super::answer::Answer;
 use super::form::Form;
 use super::params::{Params, invalid};
 use super::reply::{ApiError, TRUNCATED, respond};
-use crate::read::replica_labels::NOT_DEDUPLICATED;
+use crate::read::notices::{Notice, Notices};
 
 /// Most points of a series in the answer to a range query.
 const POINTS_MAX: u64 = 11_000;
@@ -98,11 +98,27 @@ impl QueryApi {
         let running = self.querier.admit(options).await?;
         let slot = running.slot().clone();
         let knows_chunks = request.version() >= Version::HTTP_11;
-        let answer = running.evaluate(params.query().to_owned(), times, move |mut result| {
-            response.apply(&mut result);
-            Answer::of(result, slot, knows_chunks)
-        });
+        let names_replica_labels = params.all("replicaLabels[]").any(|name| !name.is_empty());
+        let answer = running.evaluate_noting(
+            params.query().to_owned(),
+            times,
+            move |notices| review_replica_labels(notices, names_replica_labels),
+            move |mut result| {
+                response.apply(&mut result);
+                Answer::of(result, slot, knows_chunks)
+            },
+        );
         Ok(answer.await??.response(self.parts().blocking.clone()))
+    }
+}
+
+/// A request that names its own replica labels needs no advice on the flag.
+fn review_replica_labels(notices: &mut Notices, are_named: bool) {
+    notices.retain(|it| !(are_named && matches!(it, Notice::NotDeduplicated { .. })));
+    if let Some(notice) = notices.iter().find(|it| matches!(it, Notice::NotDeduplicated { .. })) {
+        // The operator who set the flag may never see a response.
+        static LOGGED: Once = Once::new();
+        LOGGED.call_once(|| tracing::warn!("{notice}"));
     }
 }
 
@@ -117,27 +133,17 @@ fn lookback(params: &Params) -> Result<Option<Duration>, ApiError> {
 struct ResponseOptions {
     limit: Option<usize>,
     stats: Option<String>,
-    names_replica_labels: bool,
     warning: Option<String>,
 }
 
 impl ResponseOptions {
     fn of(params: &Params) -> Result<ResponseOptions, ApiError> {
         let stats = params.get("stats").map(str::to_owned);
-        let names_replica_labels = params.all("replicaLabels[]").any(|name| !name.is_empty());
-        Ok(ResponseOptions { limit: params.limit()?, stats, names_replica_labels, warning: None })
+        Ok(ResponseOptions { limit: params.limit()?, stats, warning: None })
     }
 
     fn apply(&self, result: &mut QueryResult) {
         result.warnings.extend(self.warning.clone());
-        if self.names_replica_labels {
-            result.warnings.retain(|warning| !warning.starts_with(NOT_DEDUPLICATED));
-        }
-        if let Some(warning) = result.warnings.iter().find(|w| w.starts_with(NOT_DEDUPLICATED)) {
-            // The operator who set the flag may never see a response.
-            static LOGGED: Once = Once::new();
-            LOGGED.call_once(|| tracing::warn!("{warning}"));
-        }
         if self.limit.is_some_and(|limit| result.truncate(limit)) {
             result.warnings.push(TRUNCATED.to_owned());
         }

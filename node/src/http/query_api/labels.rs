@@ -11,7 +11,7 @@ use super::QueryApi;
 use super::answer::Answer;
 use super::form::Form;
 use super::params::{Params, parse_selectors};
-use super::reply::{ApiError, SUCCESS, TRUNCATED, end_success, found, respond, written};
+use super::reply::{ApiError, Body, SUCCESS, TRUNCATED, end_success, found, respond, written};
 use crate::read::label_sets::LabelSets;
 use crate::read::names::Found;
 use crate::read::queryable::MERGED_AT_ONCE_MAX;
@@ -64,8 +64,7 @@ impl QueryApi {
             }
             let mut body = SUCCESS.to_vec();
             items.write_json(&budget, &mut body)?;
-            end_success(&Vec::from_iter(warnings), &[], &mut body);
-            Ok(body)
+            Ok(end_success(&Vec::from_iter(warnings), &[], body))
         };
         let body = running.encode_label_sets(&selectors, times, encode).await?;
         Ok(self.respond_with(&running, body))
@@ -122,7 +121,7 @@ impl QueryApi {
         &self,
         running: &RunningQuery<'_>,
         entries: Vec<T>,
-        write: impl FnOnce(Vec<T>) -> Result<Vec<u8>, ApiError> + Send + 'static,
+        write: impl FnOnce(Vec<T>) -> Result<Body, ApiError> + Send + 'static,
     ) -> Result<HttpResponse, ApiError> {
         let body = match entries.len() <= MERGED_AT_ONCE_MAX {
             true => write(entries)?,
@@ -131,7 +130,7 @@ impl QueryApi {
         Ok(self.respond_with(running, body))
     }
 
-    fn respond_with(&self, running: &RunningQuery<'_>, body: Vec<u8>) -> HttpResponse {
+    fn respond_with(&self, running: &RunningQuery<'_>, body: Body) -> HttpResponse {
         Answer::written(body, running.slot().clone()).response(self.parts().blocking.clone())
     }
 

@@ -54,9 +54,7 @@ impl QueryApi {
                 let why = format!("the answer would have more than {ANSWER_BYTES_MAX} bytes");
                 invalid_query(&why)
             })?;
-            let mut body = [SUCCESS, &shown].concat();
-            end_success(&[], &[], &mut body);
-            Ok(body)
+            Ok(end_success(&[], &[], [SUCCESS, &shown].concat()))
         });
         shown.await?.map(json_body)
     }

@@ -24,6 +24,7 @@ use super::params::Params;
 use super::reply::ApiError;
 use crate::read::export::wire::{by_message, put_field_head, put_labels};
 use crate::read::export::{ChunkForm, Export, ExportRequest};
+use crate::read::notices::{Effect, Reader};
 use crate::read::sources::TimeRange;
 use crate::read::{Budget, ReadError};
 
@@ -67,9 +68,8 @@ impl QueryApi {
             body = written.await?.items;
         }
         let slot = running.slot().clone();
-        // The response has no place for a warning.
-        if let Some(caveat) = slot.take_caveats().into_iter().find(|it| it.is_fatal()) {
-            return Err(ApiError::execution(caveat.warning()));
+        if let Some(fatal) = slot.notices().with(Effect::Fail, Reader::RemoteRead).next() {
+            return Err(ApiError::execution(fatal.to_string()));
         }
         let headers = match read.response_type {
             ResponseType::Samples => {

@@ -10,18 +10,11 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::params::invalid;
-use crate::read::{QuerierError, ReadError};
+use crate::read::{Notice, QuerierError, QuerySlot, ReadError};
 use crate::server::counting::IncompleteAnswer;
 
 /// The warning of an answer that was truncated to its limit.
 pub const TRUNCATED: &str = "results truncated due to limit";
-
-/// How the list of warnings begins.
-const WARNINGS: &str = ",\"warnings\":[\"";
-/// How each warning about missing data begins.
-const INCOMPLETE: &str = "\"the answer may be incomplete";
-/// The warnings of an answer are looked for in so many bytes at its end.
-const END_BYTES_MAX: usize = 256 << 10;
 
 /// Why a request has no answer, in Prometheus' terms.
 #[derive(Debug, thiserror::Error)]
@@ -181,50 +174,63 @@ pub fn respond(answer: Result<HttpResponse, ApiError>) -> HttpResponse {
 /// The start of a successful answer, before its data.
 pub const SUCCESS: &[u8] = b"{\"status\":\"success\",\"data\":";
 
+/// A successful response, or its end.
+pub struct Body {
+    pub bytes: Vec<u8>,
+    pub head: Head,
+}
+
+/// What the head of a response says about its warnings.
+#[derive(Clone, Copy, Default)]
+pub struct Head {
+    has_warnings: bool,
+    is_incomplete: bool,
+}
+
+impl From<Vec<u8>> for Body {
+    fn from(bytes: Vec<u8>) -> Body {
+        Body { bytes, head: Head::default() }
+    }
+}
+
+impl Body {
+    /// Marks it as incomplete if it warns, and its query has lacked data.
+    pub fn of_query(mut self, slot: &QuerySlot) -> Body {
+        self.head.is_incomplete =
+            self.head.has_warnings && slot.notices().iter().any(Notice::is_missing_data);
+        self
+    }
+}
+
 /// Appends the end of a successful answer, after its data.
-pub fn end_success(warnings: &[String], infos: &[String], body: &mut Vec<u8>) {
+pub fn end_success(warnings: &[String], infos: &[String], mut bytes: Vec<u8>) -> Body {
     for (name, texts) in [("warnings", warnings), ("infos", infos)] {
         if !texts.is_empty() {
-            body.extend_from_slice(format!(",\"{name}\":").as_bytes());
-            write_texts(texts, body);
+            bytes.extend_from_slice(format!(",\"{name}\":").as_bytes());
+            write_texts(texts, &mut bytes);
         }
     }
-    body.push(b'}');
+    bytes.push(b'}');
+    Body { bytes, head: Head { has_warnings: !warnings.is_empty(), is_incomplete: false } }
 }
 
 /// A body of JSON.
-pub fn json_body(body: Vec<u8>) -> HttpResponse {
-    success(&body).body(body)
+pub fn json_body(body: Body) -> HttpResponse {
+    success(body.head).body(body.bytes)
 }
 
-/// The head of a successful answer whose body ends with `end`.
-pub fn success(end: &[u8]) -> HttpResponseBuilder {
+/// The head of a successful answer.
+pub fn success(head: Head) -> HttpResponseBuilder {
     let mut response = HttpResponse::Ok();
     response.content_type(ContentType::json());
-    if let Some(warnings) = warnings_in(end) {
+    if head.has_warnings {
         // A cache in front, such as Thanos' query-frontend, would keep a gap after the outage.
         response.insert_header((CACHE_CONTROL, "no-store"));
-        if warnings.contains(INCOMPLETE) {
-            response.extensions_mut().insert(IncompleteAnswer);
-        }
+    }
+    if head.is_incomplete {
+        response.extensions_mut().insert(IncompleteAnswer);
     }
     response
-}
-
-/// Reads back what [`end_success`] wrote, so that each answer counts by what its client is told. No
-/// data can look like the start of the warnings: its quotes are escaped.
-fn warnings_in(body: &[u8]) -> Option<String> {
-    if !body.ends_with(b"\"]}") {
-        return None;
-    }
-    let end = &body[body.len().saturating_sub(END_BYTES_MAX)..];
-    // The strict check is far faster, and fails only if `end` begins within a character.
-    let end = std::str::from_utf8(end).map_or_else(|_| String::from_utf8_lossy(end), Into::into);
-    // `contains` is far faster than the search for a position.
-    if !end.contains(WARNINGS) {
-        return None;
-    }
-    end.rfind(WARNINGS).map(|at| end[at..].to_owned())
 }
 
 /// A successful answer.
@@ -233,10 +239,9 @@ pub fn found(data: &impl Serialize, warnings: BTreeSet<String>) -> Result<HttpRe
 }
 
 /// The body of a successful answer.
-pub fn written(data: &impl Serialize, warnings: BTreeSet<String>) -> Result<Vec<u8>, ApiError> {
+pub fn written(data: &impl Serialize, warnings: BTreeSet<String>) -> Result<Body, ApiError> {
     let warnings: Vec<String> = warnings.into_iter().collect();
     let mut body = SUCCESS.to_vec();
     serde_json::to_writer(&mut body, data).map_err(|e| ApiError::internal(e.to_string()))?;
-    end_success(&warnings, &[], &mut body);
-    Ok(body)
+    Ok(end_success(&warnings, &[], body))
 }

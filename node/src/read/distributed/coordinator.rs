@@ -18,11 +18,12 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 use tonic::Status;
 
+use super::Distributor;
 use super::assignment::assign;
 use super::history::{self, Piece, is_forced};
 use super::sharded::{SERIES_MAY_MERGE, Share};
 use super::task::take;
-use super::{Distributor, SMALL};
+use crate::codes::Code;
 use crate::read::sources::{BucketShare, TimeRange};
 use crate::read::workspace::QuerySpace;
 
@@ -35,6 +36,8 @@ const SERIES_COST_MS: u64 = 20 * 60_000;
 
 /// Why a query has no distributed result.
 pub(super) enum Stopped {
+    /// It is quicker on one node.
+    Small,
     /// It may still succeed on one node.
     Declined(&'static str),
     Failed(QueryError),
@@ -43,7 +46,9 @@ pub(super) enum Stopped {
 impl<E: Into<QueryError>> From<E> for Stopped {
     fn from(error: E) -> Stopped {
         match error.into() {
-            QueryError::Source(SourceError::Internal(text)) if text == SERIES_MAY_MERGE => {
+            QueryError::Source(SourceError::Internal(text))
+                if Code::SeriesMayMerge.is_in(&text) =>
+            {
                 Stopped::Declined(SERIES_MAY_MERGE)
             }
             QueryError::Limit(_) | QueryError::Source(SourceError::Limit(_)) => {
@@ -127,7 +132,7 @@ impl Coordinator<'_> {
         if !recent.is_empty() {
             let piece = plan.piece(recent.clone());
             let result = match self.by_legs(&piece).await {
-                Err(Stopped::Declined(_)) => {
+                Err(Stopped::Small | Stopped::Declined(_)) => {
                     self.evaluate(self.own(), &piece, &[], &self.space).await
                 }
                 result => result,
@@ -228,7 +233,7 @@ impl Coordinator<'_> {
         let series: u64 = found.map(|found| found.series).sum();
         let work = series.saturating_mul(1 + end_ms.abs_diff(start_ms) / SERIES_COST_MS);
         if series == 0 || work < SMALL_SERIES_MAX && !is_forced(&self.space) {
-            return Err(Stopped::Declined(SMALL));
+            return Err(Stopped::Small);
         }
         let distributor = self.distributor.clone();
         let assigned = self.space.fanout.compute(move || {

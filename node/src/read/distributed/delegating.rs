@@ -149,9 +149,9 @@ impl Coordinator<'_> {
     }
 
     async fn accept(&self, report: Report) -> Result<(), Stopped> {
-        let Report { fetched_bytes, evidence, caveats, costs } = report;
+        let Report { fetched_bytes, evidence, notices, costs } = report;
         let slot = &self.space.fanout.slot;
-        slot.note_caveats(caveats);
+        slot.note(notices.iter().cloned());
         if let Some(all) = slot.costs() {
             all.lock().add(costs);
         }

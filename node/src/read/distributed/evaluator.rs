@@ -202,7 +202,7 @@ fn report_of(space: &QuerySpace) -> Report {
     Report {
         fetched_bytes: totals.fetched_bytes,
         evidence: std::mem::take(&mut totals.evidence),
-        caveats: slot.take_caveats(),
+        notices: slot.take_notices(),
         costs: costs.unwrap_or_default(),
     }
 }

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use storage::shards::{ShardFilter, Shards};
 use storage::{PackedSeries, Selection};
 
+use crate::codes::Code;
 use crate::read::ReadError;
 use crate::read::shown::LabelRules;
 use crate::read::sources::Completeness;
@@ -83,7 +84,7 @@ fn merges(name: &str, value: &str, tenant: &str, rules: &LabelRules) -> bool {
 }
 
 fn may_merge() -> ReadError {
-    ReadError::Damaged(SERIES_MAY_MERGE.to_owned())
+    ReadError::Damaged(Code::SeriesMayMerge.tag(SERIES_MAY_MERGE))
 }
 
 #[cfg(test)]

@@ -15,13 +15,13 @@ use tonic::Status;
 use super::sharded::{Sharded, Share};
 use crate::read::ReadError;
 use crate::read::costs::Costs;
-use crate::read::downsampled::Caveat;
 use crate::read::late::Evidence;
+use crate::read::notices::Notices;
 use crate::read::workspace::QuerySpace;
 
 /// Plans and partial results are internal types of the engine, which any release may change. Raise
 /// the last number when they change between releases.
-const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), "/4");
+const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), "/5");
 
 /// The coordinator's settings apply, so the result does not depend on who evaluates a part.
 #[derive(Serialize, Deserialize)]
@@ -53,7 +53,7 @@ pub(super) struct Task {
 pub(super) struct Report {
     pub fetched_bytes: u64,
     pub evidence: Evidence,
-    pub caveats: BTreeSet<Caveat>,
+    pub notices: Notices,
     pub costs: Costs,
 }
 

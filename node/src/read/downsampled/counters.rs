@@ -11,7 +11,7 @@ use query::Columns;
 
 use self::histograms::HistogramTotal;
 use super::windows::Share;
-use super::{Caveat, Source};
+use super::{Notice, Source};
 use crate::read::sources::TimeRange;
 
 mod histograms;
@@ -28,7 +28,7 @@ pub(super) fn append(
     shares: Vec<Share>,
     times: TimeRange,
     columns: &mut Columns,
-) -> Vec<Caveat> {
+) -> Vec<Notice> {
     let mut joint = Joint { is_inexact: lacks_an_end(sources, &shares, times), ..Joint::default() };
     let mut total = HistogramTotal::default();
     let mut last_shown = None;
@@ -52,8 +52,8 @@ pub(super) fn append(
             columns.mark_downsampled(1.0, own.resolution_ms);
         }
     }
-    let conflict = (joint.is_inexact || total.is_inexact).then_some(Caveat::Conflict);
-    conflict.into_iter().chain(total.may_overcount.then_some(Caveat::FalseReset)).collect()
+    let conflict = (joint.is_inexact || total.is_inexact).then_some(Notice::Conflict);
+    conflict.into_iter().chain(total.may_overcount.then_some(Notice::FalseReset)).collect()
 }
 
 /// Whether a copy that was not chosen begins earlier or ends later, within the wanted time.

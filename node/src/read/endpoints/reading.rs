@@ -21,8 +21,9 @@ use super::matching::{Known, VIA_BESIDE, VIA_LABEL, VIA_PAIR, split_via};
 use super::requests::{Call, Wanted};
 use super::store::{self, Health, Store};
 use super::unpacking::{Unpacked, Unpacker};
+use crate::codes::Code::{NotDeleted, OnlyDownsampled};
 use crate::read::sources::TimeRange;
-use crate::read::{Answer, Fanout, ReadError, TenantScope};
+use crate::read::{Answer, Fanout, Notice, ReadError, TenantScope};
 
 /// A year of one series that is scraped every five seconds fits.
 const MESSAGE_BYTES_MAX: usize = 32 << 20;
@@ -45,8 +46,8 @@ pub(crate) enum Reach {
     Nowhere,
 }
 
-/// What [`Reach::OnlyWarn`] says of a store.
-pub(crate) const NOT_DELETED: &str =
+/// What [`Reach::OnlyWarn`] says of a store. Version 0.5 looks for these words.
+const NOT_DELETED: &str =
     "may have such series too. They are not deleted, and queries still show them";
 
 /// The stores of one query.
@@ -195,17 +196,16 @@ impl Read<'_> {
         let each = || asked.iter().zip(&replies);
         let mut lacking = BTreeSet::new();
         for (store, reply) in each().filter(|(_, reply)| !reply.warnings.is_empty()) {
+            let address = &store.address;
+            if reply.warnings.iter().any(|why| OnlyDownsampled.is_in(why)) {
+                self.fanout.slot.note([Notice::CoarserAtEndpoint { address: address.clone() }]);
+            }
             if !each().any(|(other, its)| its.warnings.is_empty() && self.stands_in(other, store)) {
-                lacking.extend(reply.warnings.iter().map(|why| {
-                    format!("the answer may be incomplete: endpoint {} {why}", store.address)
-                }));
+                let reasons = reply.warnings.iter().map(|why| format!("endpoint {address} {why}"));
+                lacking.extend(reasons.map(Notice::Incomplete));
             }
         }
-        let Fanout { partial_response, slot, .. } = self.fanout;
-        if !lacking.is_empty() && (!partial_response || slot.accepts_only_losses()) {
-            return Err(ReadError::Unavailable(Vec::from_iter(lacking).join("; ")));
-        }
-        all.warnings.extend(lacking);
+        all.warnings.extend(self.fanout.accept_missing(lacking, false)?);
         all.parts.extend(replies.into_iter().flat_map(|reply| reply.parts).map(part_of));
         Ok(all)
     }
@@ -305,9 +305,9 @@ impl Read<'_> {
         !is_skipped && !has_no_such_label && !store.selectors_for(self.selection).is_empty()
     }
 
-    fn why_not_read(self, store: &Store) -> Option<&'static str> {
+    fn why_not_read(self, store: &Store) -> Option<String> {
         if self.reachable.reach == Reach::OnlyWarn {
-            return Some(NOT_DELETED);
+            return Some(NotDeleted.tag(NOT_DELETED));
         }
         let reads_all = self.fanout.scope == TenantScope::All;
         let may_be_foreign = match &store.entry.spec.owner {
@@ -318,7 +318,7 @@ impl Read<'_> {
             }
         };
         (may_be_foreign && matches!(self.wanted, Wanted::Metadata(_)))
-            .then_some("is left out, because its metadata may be of other tenants")
+            .then(|| "is left out, because its metadata may be of other tenants".to_owned())
     }
 
     /// A store gets half of the time that is left, so that the query can go on without it.

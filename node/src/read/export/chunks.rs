@@ -14,7 +14,7 @@ use storage::{Chunk, ChunkView};
 
 use super::{Export, ExportedSeries};
 use crate::read::samples::{Replica, Wanted, read_copies};
-use crate::read::{Caveat, ReadError};
+use crate::read::{Notice, ReadError};
 
 /// The encodings that all readers know.
 const PORTABLE: [u8; 3] = [ENCODING_XOR, ENCODING_HISTOGRAM, ENCODING_FLOAT_HISTOGRAM];
@@ -40,7 +40,7 @@ impl ExportedSeries<'_> {
             && let Some(chunks) = self.chunks_of(only, form)?
         {
             if chunks.iter().any(has_downsampled_histograms) {
-                self.find_caveats()?;
+                self.find_notices()?;
             }
             let is_coarser = has_coarser_from(wanted.times.start_ms, &replicas, wanted);
             needs_coarser.fetch_or(is_coarser, Ordering::Relaxed);
@@ -56,12 +56,12 @@ impl ExportedSeries<'_> {
             coarsest_ms > wanted.resolution_max_ms || has_coarser_from(rest_ms, &replicas, wanted);
         needs_coarser.fetch_or(is_coarser, Ordering::Relaxed);
         let has_only_means = self.export.mixes_aggregates && coarsest_ms > 0;
-        self.export.slot.note_caveats(has_only_means.then_some(Caveat::OnlyMeans));
+        self.export.slot.note(has_only_means.then_some(Notice::OnlyMeans));
         Ok(encode(&samples))
     }
 
-    /// Only decoding shows the caveats of stored chunks. A counter has those of the sum too.
-    fn find_caveats(self) -> Result<(), ReadError> {
+    /// Only decoding shows the notices of stored chunks. A counter has those of the sum too.
+    fn find_notices(self) -> Result<(), ReadError> {
         let mut wanted = self.export.wanted;
         if self.export.takes_counters {
             wanted.aggregate = Aggregate::Counter;

@@ -16,7 +16,7 @@ use super::*;
 use crate::config::QueryConfig;
 use crate::env::SystemClock;
 use crate::read::fakes::{FakeReplica, sources};
-use crate::read::{Admission, Caveat, Querier, QueryParts, TenantScope};
+use crate::read::{Admission, Notice, Querier, QueryParts, TenantScope};
 
 const BYTES_MAX: u64 = 2 << 20;
 const DELTAS: (&str, &str) = (TEMPORALITY_LABEL, DELTA);
@@ -127,7 +127,7 @@ fn the_total_of_histograms_is_a_counter() {
 }
 
 #[test]
-fn a_stored_chunk_that_has_lost_windows_gets_its_caveat_with_any_aggregate() {
+fn a_stored_chunk_that_has_lost_windows_gets_its_notice_with_any_aggregate() {
     let [min_ms, max_ms] = [299_999, 599_999];
     let counts = storage::chunk::encode([(min_ms, 1.0), (max_ms, 1.0)]).unwrap().unwrap();
     let mut writer = ChunkWriter::default();
@@ -146,9 +146,9 @@ fn a_stored_chunk_that_has_lost_windows_gets_its_caveat_with_any_aggregate() {
         let request = ExportRequest { aggregate, ..request(0, max_ms) };
         let found = export(replica.clone(), request, |export| {
             let chunks = export.series().next().unwrap().chunks(ChunkForm::Stored(&|_| true))?;
-            Ok((chunks[0].encoding, export.slot.take_caveats()))
+            Ok((chunks[0].encoding, export.slot.take_notices()))
         });
-        let expected = (ENCODING_AGGREGATES, BTreeSet::from([Caveat::LostWindows]));
+        let expected = (ENCODING_AGGREGATES, [Notice::LostWindows].into_iter().collect());
         assert_eq!(found.unwrap(), expected, "{aggregate:?}");
     }
 }

@@ -15,7 +15,8 @@ use crate::backfill::date;
 use crate::backfill::wire::{Outcome, Part, STEPS_MAX};
 use crate::config::millis;
 use crate::read::endpoints::Reach;
-use crate::read::past::{self, StoredSeries};
+use crate::read::notices;
+use crate::read::past::StoredSeries;
 use crate::read::{QuerierError, QueryOptions};
 use crate::ruler::Ruler;
 use crate::ruler::definition::Definition;
@@ -124,7 +125,8 @@ impl Evaluation<'_> {
         let rules = || self.part.job.rules.iter().map(|at| &source.definition.group.rules[*at]);
         options.replica_labels.retain(|name| !rules().any(|rule| rule.labels.contains_key(name)));
         let running = self.reader.querier.admit(options).await?;
-        running.stored_times(metric, self.grid.times_around()).await?.ok_or_else(|| {
+        let stored = running.stored_times(metric, self.grid.times_around()).await;
+        stored.map_err(|error| Refusal::of_read(error, running.slot()))?.ok_or_else(|| {
             Refusal::Conflict(format!(
                 "{metric} is downsampled after {}, so its gaps are unknown: give a later --start",
                 date(self.grid.first_ms)
@@ -218,26 +220,28 @@ impl Evaluation<'_> {
             self.reader.querier.admit(QueryOptions { origin, ..source.options() }).await?;
         let environment = source.environment.clone();
         let text = environment.query_for(&rule.expr);
+        let slot = running.slot().clone();
         let evaluated = running.evaluate_as_rule(text, times, move |result| {
             if steps.len() > 1 && is_too_large(result.series_len(), steps.len()) {
                 return Err(Refusal::TooLarge("the rule has too many series".to_owned()));
             }
-            let series = group.rules[at].recorded_series(&group, &environment, &result);
-            Ok((series, past::is_downsampled(&result.infos)))
+            Ok(group.rules[at].recorded_series(&group, &environment, &result))
         });
-        let (series, is_downsampled) = match evaluated.await {
+        let series = match evaluated.await {
             Err(QuerierError::Engine(QueryError::Execution(why))) => return Ok(Err(why)),
-            evaluated => evaluated??,
+            evaluated => evaluated.map_err(|error| Refusal::of_read(error, &slot))??,
         };
-        if is_downsampled && !self.part.allows_missing {
-            return Err(Refusal::Conflict(format!(
-                "{} reads downsampled data after {}: give a later --start, or --allow-missing-data \
-                 for approximate results",
-                rule.name,
-                date(start_ms)
-            )));
-        }
-        Ok(series)
+        let noted = slot.notices();
+        let fatal = noted.with(notices::Effect::Fail, notices::Reader::Backfill).next();
+        let Some(fatal) = fatal.filter(|_| !self.part.allows_missing) else { return Ok(series) };
+        let what = match fatal.is_coarser() {
+            true => format!("reads downsampled data after {}", date(start_ms)),
+            false => format!("may be wrong after {} ({fatal})", date(start_ms)),
+        };
+        Err(Refusal::Conflict(format!(
+            "{} {what}: give a later --start, or --allow-missing-data for approximate results",
+            rule.name
+        )))
     }
 }
 

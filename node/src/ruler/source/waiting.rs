@@ -30,7 +30,7 @@ impl TenantSource<'_> {
         let mut asked = self.ahead.lock().pop_front();
         loop {
             let (began, mut found) = match asked.take() {
-                Some(reply) => (reply.began, self.open(reply.found)?),
+                Some(reply) => (reply.began, self.open(reply)?),
                 None => (Instant::now(), self.ask(expr, time_ms, self.options()).await?),
             };
             let now_ms = self.ruler.now_ms().ok_or_else(|| self.blocked(Obstacle::no_lease()))?;

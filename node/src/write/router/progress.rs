@@ -16,8 +16,9 @@ use tokio::time::{Instant, sleep_until};
 
 use super::stage::{ReplicaReply, Stage};
 use super::{Attempt, Router};
+use crate::codes::Code;
 use crate::config::value::size_text;
-use crate::write::outcome::{Rejections, TOO_MANY_TENANTS, Unavailable, WriteOutcome};
+use crate::write::outcome::{Rejections, Unavailable, WriteOutcome};
 use crate::write::replica::ReplicaReport;
 use crate::write::request::{Request, Sent, shown};
 use crate::write::tally::Decision;
@@ -190,7 +191,7 @@ impl<'a> Progress<'a> {
                 self.takers.push((node, reply.groups.clone()));
                 self.record_report(node, report);
             }
-            Err(error) if error.0.ends_with(TOO_MANY_TENANTS) => {
+            Err(error) if Code::MaxTenants.is_in(&error.0) => {
                 self.last_error = format!("node {node}: {error}, and other nodes are down");
                 self.without_room.insert(node, format!("node {node}: {error}"));
             }

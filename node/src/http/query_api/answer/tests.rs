@@ -76,7 +76,9 @@ impl Sending {
 fn a_small_answer_is_whole() {
     for knows_chunks in [true, false] {
         let answer = Answer::of(result(3), Arc::default(), knows_chunks);
-        let Ok(Answer::Whole(body)) = answer else { panic!("it should be whole") };
+        let Ok(Answer::Whole(Body { bytes: body, .. })) = answer else {
+            panic!("it should be whole")
+        };
         assert!(body == whole(3));
     }
 }

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use crate::http::query_api::labels::LabelObject;
 use crate::http::query_api::params::invalid;
-use crate::http::query_api::reply::{ApiError, found};
+use crate::http::query_api::reply::{ApiError, json_body, written};
 use crate::read::names::{Found, Selectors};
 use crate::read::sources::TimeRange;
 use crate::read::{RunningQuery, selectors_of};
@@ -75,7 +75,7 @@ pub(super) async fn of(
     let tenant = deletion.tenant.clone();
     let rules = running.compute(move || rules_reading(&state, &tenant, &series, false));
     preview["rules"] = rules.await?;
-    found(&preview, warnings)
+    Ok(json_body(written(&preview, warnings)?.of_query(running.slot())))
 }
 
 /// The same if the series do not fit into the memory of a query: only their metrics.
@@ -96,7 +96,7 @@ pub(super) async fn of_metrics(
     let tenant = deletion.tenant.clone();
     preview["rules"] =
         running.compute(move || rules_reading(&state, &tenant, &metrics, true)).await?;
-    found(&preview, warnings)
+    Ok(json_body(written(&preview, warnings)?.of_query(running.slot())))
 }
 
 fn outline(deletion: &SeriesDeletion, times: TimeRange) -> Value {

@@ -45,3 +45,27 @@ async fn exactly_the_answers_that_may_lack_data_are_marked() {
         }
     }
 }
+
+#[actix_web::test]
+async fn downsampled_data_gets_an_info_that_stops_neither_strict_callers_nor_caches() {
+    let mut replica = FakeReplica::default();
+    replica.add_downsampled("a", &[("__name__", "m_total")], &[299_999, 599_999]);
+    let api = web::Data::new(QueryApi::new(parts(sources(1, 1, vec![(1, replica)]))));
+    let app = test::init_service(App::new().app_data(api).configure(configure)).await;
+    for (query, resolution, info, warns) in [
+        ("count_over_time(m_total[1h])", "5m", "the result uses downsampled data", false),
+        // It is empty because no window has ended yet.
+        ("count_over_time(m_total[1h]+offset+9m)", "5m", "the result uses downsampled", false),
+        ("count_over_time(m_total[1h])", "0s", "raw samples may be gone", false),
+        ("irate(m_total[1h])", "5m", "raw samples may be gone", true),
+    ] {
+        let request = test::TestRequest::get().uri(&format!(
+            "/api/v1/query?query={query}&time=600&max_source_resolution={resolution}\
+             &partial_response=false"
+        ));
+        let response = test::call_service(&app, as_caller(request, Caller::anyone())).await;
+        assert_eq!(response.headers().contains_key("Cache-Control"), warns, "{query}");
+        let body: Value = test::read_body_json(response).await;
+        assert!(body["infos"][0].as_str().is_some_and(|it| it.starts_with(info)), "{body}");
+    }
+}

@@ -28,7 +28,7 @@ fn read_servers(servers: &[&[Stored]], wanted: Wanted, reading: Reading) -> (Col
     let mut columns = Columns::default();
     read_replicas(&replicas, &wanted, reading, &slot, &mut columns).unwrap();
     assert!(columns.timestamps.is_sorted_by(|a, b| a < b));
-    (columns, slot.take_caveats().contains(&Caveat::Conflict))
+    (columns, slot.take_notices().contains(&Notice::Conflict))
 }
 
 /// Minimum, maximum and count from a time on, and whether the count gets a warning.

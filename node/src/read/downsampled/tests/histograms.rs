@@ -85,19 +85,19 @@ fn source_of_windows(chunks: &[Vec<Window>], resolution_ms: i64) -> Source {
 
 /// The increase that `rate` sees, and whether the query gets a warning.
 fn increase_of(sources: &[Source]) -> (f64, bool) {
-    let (increase, caveats) = increase_until(sources, 11 * HOUR_MS);
-    (increase, !caveats.is_empty())
+    let (increase, notices) = increase_until(sources, 11 * HOUR_MS);
+    (increase, !notices.is_empty())
 }
 
-fn increase_until(sources: &[Source], end_ms: i64) -> (f64, Vec<Caveat>) {
+fn increase_until(sources: &[Source], end_ms: i64) -> (f64, Vec<Notice>) {
     let times = TimeRange { start_ms: 0, end_ms };
     let wanted = Wanted { times, aggregate: Aggregate::Counter, resolution_max_ms: HOUR_MS };
     let window_ms = sources.iter().map(|source| source.resolution_ms).max().unwrap();
     let chosen = Windows { sources, wanted, reading: Reading::Range, window_ms }.choose();
     let mut found = Columns::default();
-    let caveats = counters::append(sources, chosen.shares, times, &mut found);
+    let notices = counters::append(sources, chosen.shares, times, &mut found);
     let count = |at| found.histograms.get(at).unwrap().count;
-    (count(found.len() - 1) - count(0), caveats)
+    (count(found.len() - 1) - count(0), notices)
 }
 
 #[test]
@@ -114,7 +114,7 @@ fn a_false_reset_of_thanos_warns_at_both_resolutions() {
         let source = [source];
         // The chunk ends at 99, which is counted again.
         let too_high = 598.0 - first_minute + 99.0;
-        assert_eq!(increase_until(&source, 11 * HOUR_MS), (too_high, vec![Caveat::FalseReset]));
+        assert_eq!(increase_until(&source, 11 * HOUR_MS), (too_high, vec![Notice::FalseReset]));
         assert_eq!(increase_until(&source, 2 * HOUR_MS), (119.0 - first_minute, vec![]));
     }
 }
@@ -153,7 +153,7 @@ fn read_with_loss(
     lost: [usize; 2],
     aggregate: Aggregate,
     minutes: [i64; 2],
-) -> (Vec<f64>, Vec<Caveat>) {
+) -> (Vec<f64>, Vec<Notice>) {
     let ends_ms = (1..).map(|window| window * FIVE_MINUTES_MS - 1);
     let part = |part: usize| ends_ms.clone().zip(windows.iter().map(move |it| it[part]));
     let count = storage::chunk::encode(part(2)).unwrap().unwrap();
@@ -177,7 +177,7 @@ fn read_with_loss(
     let mut found = Columns::default();
     read_downsampled(&replicas, &wanted, Reading::Range, &slot, &mut found).unwrap();
     let counts = (0..found.len()).map(|at| found.histograms.get(at).unwrap().count);
-    (counts.collect(), Vec::from_iter(slot.take_caveats()))
+    (counts.collect(), slot.take_notices().iter().cloned().collect())
 }
 
 #[test]
@@ -192,7 +192,7 @@ fn a_chunk_that_has_lost_windows_gives_the_others_and_a_warning() {
         ([3, 0], Aggregate::Counter, &[]),
     ] {
         let found = read_with_loss(&windows, lost, aggregate, [0, 15]);
-        assert_eq!(found, (expected.to_vec(), vec![Caveat::LostWindows]), "{lost:?}");
+        assert_eq!(found, (expected.to_vec(), vec![Notice::LostWindows]), "{lost:?}");
     }
 }
 
@@ -202,9 +202,9 @@ fn lost_windows_warn_only_near_their_time() {
     let windows = [[[8.0, 80.0, 10.0]; 6], [[8.0, 8.0, 1.0]; 6]].concat();
     for aggregate in [Aggregate::Average, Aggregate::Sum, Aggregate::Max, Aggregate::Counter] {
         for (minutes, warns) in [([10, 12], true), ([30, 60], true), ([45, 60], false)] {
-            let (_, caveats) = read_with_loss(&windows, [6, 6], aggregate, minutes);
-            let expected = Vec::from_iter(warns.then_some(Caveat::LostWindows));
-            assert_eq!(caveats, expected, "{aggregate:?} {minutes:?}");
+            let (_, notices) = read_with_loss(&windows, [6, 6], aggregate, minutes);
+            let expected = Vec::from_iter(warns.then_some(Notice::LostWindows));
+            assert_eq!(notices, expected, "{aggregate:?} {minutes:?}");
         }
     }
 }
@@ -214,8 +214,8 @@ fn a_false_reset_warns_after_lost_windows() {
     // The counter stays above the means, as after a reset in the lost windows.
     let windows = [[[8.0, 8.0, 1.0]; 6], [[16.0, 80.0, 10.0]; 6]].concat();
     for lost in [[6, 6], [6, 0], [0, 6]] {
-        let (_, caveats) = read_with_loss(&windows, lost, Aggregate::Counter, [45, 60]);
-        assert_eq!(caveats, [Caveat::FalseReset], "{lost:?}");
+        let (_, notices) = read_with_loss(&windows, lost, Aggregate::Counter, [45, 60]);
+        assert_eq!(notices, [Notice::FalseReset], "{lost:?}");
     }
 }
 
