@@ -192,7 +192,7 @@ impl Reader<'_> {
         params: &[(&str, &str)],
     ) -> Result<T, CliError> {
         let question = Question::below_api(self.arguments, path)?.with("start", &self.start);
-        let question = question.with("count_as_read", "false");
+        let question = question.with("count_as_read", "false").with("tenant_label", "true");
         let question = params.iter().fold(question, |question, (name, it)| question.with(name, it));
         let response: ApiResponse<T> = question.answer_of()?;
         self.warnings.extend(response.warnings);

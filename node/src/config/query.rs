@@ -179,6 +179,19 @@ pub(super) const QUERY: Section = Section {
             get: |config| vec![config.distributes_queries.to_string()],
         },
         Setting {
+            name: "query.omit-tenant-label",
+            kind: Kind::Bool,
+            default: Text("false"),
+            example: "true",
+            help: "Leave the tenant label out of queries that read one tenant.",
+            more: "Series then have the labels that they were sent with, as in Prometheus and \
+                   Mimir. Queries over several or all tenants keep the label, and so does the \
+                   StoreAPI. The parameter tenant_label overrides this flag.",
+            hidden: false,
+            set: |config, values| values.put(&mut config.omits_tenant_label, switch),
+            get: |config| vec![config.omits_tenant_label.to_string()],
+        },
+        Setting {
             name: "query-frontend.log-queries-longer-than",
             kind: Kind::Duration,
             default: Text("10s"),

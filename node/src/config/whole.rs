@@ -22,6 +22,8 @@ pub struct Config {
     pub thanos_labels: BTreeMap<String, String>,
     /// Whether other nodes evaluate parts of large queries.
     pub distributes_queries: bool,
+    /// Whether queries of one tenant leave out the tenant label.
+    pub omits_tenant_label: bool,
     /// Whether even small queries are evaluated in pieces, for tests.
     pub splits_all_queries: bool,
     /// A limit to the time between two heartbeats in the bucket, for tests.
@@ -58,6 +60,7 @@ impl Config {
             node: NodeConfig::unset(),
             thanos_labels: BTreeMap::new(),
             distributes_queries: false,
+            omits_tenant_label: false,
             splits_all_queries: false,
             heartbeat_period: None,
             bucket_file: PathBuf::new(),

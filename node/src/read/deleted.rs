@@ -10,7 +10,15 @@ use super::fanout::Fanout;
 impl Fanout {
     /// Splits matchers as the reader's scope does, without the tenants that are being deleted.
     pub(super) fn split(&self, matchers: &[Matcher]) -> (Vec<Matcher>, Vec<Matcher>) {
-        let (tenants, labels) = self.scope.split(&self.tenant_label, matchers);
+        let (tenants, labels) = match self.slot.implied_tenant() {
+            None => self.scope.split(&self.tenant_label, matchers),
+            // As in rules, `own` selects all series, and other matchers see the sent label.
+            Some(tenant) => {
+                let own = Matcher::equal(&self.tenant_label, tenant.as_str());
+                let others = matchers.iter().filter(|it| **it != own).cloned().collect();
+                (vec![own], others)
+            }
+        };
         (self.without(self.sources.views.deleted_tenants(), tenants), labels)
     }
 

@@ -83,8 +83,7 @@ impl Fanout {
         if is_small { merge_sets() } else { self.compute(merge_sets).await? }
     }
 
-    /// Names of all labels. If there are any, the tenant label and the external ones are among
-    /// them.
+    /// Names of all labels. If there are any, those that this node adds are among them.
     pub async fn label_names(
         &self,
         selectors: &Selectors,
@@ -93,7 +92,13 @@ impl Fanout {
         let rules = self.rules();
         let selections = self.selections(selectors, times).await?;
         let mut found = self.strings("", &selections).await?;
-        if found.items.contains(&self.tenant_label) {
+        if found.items.is_empty() {
+            return Ok(found);
+        }
+        if rules.hides_tenant && found.items.remove(&self.tenant_label) {
+            let sent = self.label_values(&self.tenant_label, selectors, times).await?;
+            found.add_if_any(&self.tenant_label, sent);
+        } else if found.items.contains(&self.tenant_label) {
             // Sent tenant labels get names that other series have stored, or the first other one.
             let mut exports = 1;
             while found.items.contains(&rules.exported(exports)) {
@@ -106,11 +111,9 @@ impl Fanout {
                 found.add_if_any(&rules.exported(exports), sent);
             }
         }
-        if !found.items.is_empty() {
-            found.items.insert(self.tenant_label.clone());
-            found.items.extend(rules.external_labels.keys().cloned());
-        }
-        found.items.retain(|name| *name == self.tenant_label || !rules.is_replica(name));
+        found.items.extend(rules.external_labels.keys().cloned());
+        found.items.retain(|name| !rules.is_replica(name));
+        found.items.extend((!rules.hides_tenant).then_some(rules.tenant_label));
         Ok(found)
     }
 
@@ -121,7 +124,8 @@ impl Fanout {
         selectors: &Selectors,
         times: TimeRange,
     ) -> Result<Found<BTreeSet<String>>, ReadError> {
-        if name == self.tenant_label {
+        let implied = self.slot.implied_tenant();
+        if name == self.tenant_label && implied.is_none() {
             return self.tenant_names(selectors, times).await;
         }
         if name.is_empty() {
@@ -130,7 +134,10 @@ impl Fanout {
         let rules = self.rules();
         let selections = self.selections(selectors, times).await?;
         let mut found = self.strings(name, &selections).await?;
-        if let Some(exports) = rules.exports_of(name) {
+        if let Some(tenant) = implied.filter(|_| name == self.tenant_label) {
+            found.items.remove(tenant.as_str());
+        }
+        if let Some(exports) = rules.exports_of(name).filter(|_| implied.is_none()) {
             found.add(self.sent_tenants(exports, &selections).await?);
         }
         if let Some(value) = rules.external_labels.get(name)

@@ -70,6 +70,8 @@ pub struct QueryOptions {
     /// The series of `scope` that the reader may see, if not all.
     pub(crate) policy: Option<LabelPolicy>,
     pub(crate) reach: Reach,
+    /// Whether series get no tenant label. It has an effect only if `scope` is one tenant.
+    pub(crate) omits_tenant_label: bool,
     /// Set for a rule group with `source_tenants`. The limits are those of `scope` all the same.
     pub(crate) across: Option<Across>,
 }
@@ -102,6 +104,8 @@ pub struct Querier {
     splitting: Splitting,
     distributor: Option<Arc<Distributor>>,
     pub(crate) endpoints: Option<Arc<Endpoints>>,
+    /// `--query.omit-tenant-label`, which only the HTTP API follows.
+    pub(crate) omits_tenant_label: bool,
 }
 
 impl Querier {
@@ -113,6 +117,7 @@ impl Querier {
             splitting: Splitting::IfNeeded,
             distributor: None,
             endpoints: None,
+            omits_tenant_label: false,
         }
     }
 
@@ -145,6 +150,7 @@ impl Querier {
             origin: None,
             policy: None,
             reach: Reach::All,
+            omits_tenant_label: false,
             across: None,
         }
     }
@@ -171,6 +177,9 @@ impl Querier {
         }
         if let Some(stores) = self.endpoints.as_ref().and_then(|it| it.reachable(options.reach)) {
             slot.reach(stores);
+        }
+        if let Some(tenant) = options.scope.payer().filter(|_| options.omits_tenant_label) {
+            slot.imply(tenant);
         }
         let engine = self.engine_options(&options);
         let settings = self.settings(&options.scope, &slot);

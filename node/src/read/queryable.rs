@@ -59,7 +59,7 @@ impl Fanout {
     pub(super) fn rules(&self) -> LabelRules {
         LabelRules {
             tenant_label: self.tenant_label.clone(),
-            hides_tenant: false,
+            hides_tenant: self.slot.implied_tenant().is_some(),
             keeps_own_name: self.slot.owner_across().is_some(),
             replica_labels: self.replica_labels.clone(),
             external_labels: self.sources.local.external_labels(),

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use proto::{MatchOp, Matcher, Regexes};
+use proto::{MatchOp, Matcher, Regexes, TenantName};
 use query::ask_all;
 use storage::{PackedSeries, Selection};
 
@@ -75,12 +75,30 @@ impl LabelRules {
 
     /// Whether a label of this name may show another value than the stored one.
     pub(super) fn changes(&self, name: &str) -> bool {
-        self.exports_of(name).is_some() || self.external_labels.contains_key(name)
+        self.exports_of(name).is_some()
+            || self.hides_tenant && name == self.tenant_label
+            || self.external_labels.contains_key(name)
     }
 
     /// The matchers on stored labels that together find the series whose shown labels match.
-    fn stored(&self, shown: &[Matcher]) -> Result<Vec<Matchers>, ReadError> {
-        let mut all = self.by_export(shown)?;
+    ///
+    /// `allowed` restricts the reader. It always sees a sent tenant label as exported, so that a
+    /// request cannot change its meaning by omitting the label of the `implied` tenant.
+    fn stored(
+        &self,
+        shown: Matchers,
+        allowed: Matchers,
+        implied: Option<TenantName>,
+    ) -> Result<Vec<Matchers>, ReadError> {
+        let mut all = Vec::new();
+        if let Some(tenant) = implied {
+            let allowed = self.by_export(&allowed)?;
+            for own in by_external(shown, &self.tenant_label, tenant.as_str()) {
+                all.extend(allowed.iter().map(|allowed| [&own[..], allowed].concat()));
+            }
+        } else {
+            all = self.by_export(&[shown, allowed].concat())?;
+        }
         for (name, value) in &self.external_labels {
             all = all.into_iter().flat_map(|matchers| by_external(matchers, name, value)).collect();
             if all.len() > SELECTIONS_MAX {
@@ -149,30 +167,39 @@ impl Fanout {
         if let Some(bucket) = &self.sources.bucket {
             shown.except_blocks = bucket.mixed_sources(&shown);
         }
-        let Some(policy) = self.slot.policy() else { return self.by_stored_labels(shown).await };
+        let Some(policy) = self.slot.policy() else {
+            return self.by_stored_labels(shown, Vec::new()).await;
+        };
         let mut all = Vec::new();
         // A series that two selectors allow is read twice, and merged like two replicas of it.
         for allowed in &policy.0 {
-            let (tenants, labels) = allowed.tenants.split(&self.tenant_label, &allowed.matchers);
+            let (tenants, mut labels) =
+                allowed.tenants.split(&self.tenant_label, &allowed.matchers);
             let mut visible = shown.clone();
             // The last matcher says who pays for the read.
             visible.tenants.splice(0..0, tenants);
-            if !(journal::planted!("selectors-skip-old-samples") && shown.resolution_max_ms > 0) {
-                visible.matchers.extend(labels);
+            if journal::planted!("selectors-skip-old-samples") && shown.resolution_max_ms > 0 {
+                labels.clear();
             }
-            all.extend(self.by_stored_labels(visible).await?);
+            all.extend(self.by_stored_labels(visible, labels).await?);
         }
         Ok(all)
     }
 
-    async fn by_stored_labels(&self, shown: Selection) -> Result<Vec<Selection>, ReadError> {
+    async fn by_stored_labels(
+        &self,
+        mut shown: Selection,
+        allowed: Matchers,
+    ) -> Result<Vec<Selection>, ReadError> {
         let rules = self.rules();
-        if !shown.matchers.iter().any(|matcher| rules.changes(matcher.name())) {
+        if !shown.matchers.iter().chain(&allowed).any(|matcher| rules.changes(matcher.name())) {
+            shown.matchers.extend(allowed);
             return Ok(vec![shown]);
         }
         // A renamed matcher compiles its regular expression again.
         let matchers = shown.matchers.clone();
-        let all = self.compute(move || rules.stored(&matchers)).await??;
+        let implied = self.slot.implied_tenant().cloned();
+        let all = self.compute(move || rules.stored(matchers, allowed, implied)).await??;
         Ok(all.into_iter().map(|matchers| Selection { matchers, ..shown.clone() }).collect())
     }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use journal::Blocking;
 use parking_lot::Mutex;
-use proto::NodeId;
+use proto::{NodeId, TenantName};
 use query::{Memory, SourceError};
 use storage::{Budget, SharedMemory, StorageError};
 use tokio::sync::Notify;
@@ -73,6 +73,8 @@ struct Query {
     missed: Mutex<BTreeSet<NodeId>>,
     /// Set if the reader may see only some series. [`super::Fanout`] is public and cannot have it.
     policy: OnceLock<LabelPolicy>,
+    /// The only tenant of a query whose series get no tenant label.
+    implied_tenant: OnceLock<TenantName>,
     /// Set if the query reads other stores too.
     reachable: OnceLock<Reachable>,
     /// Set if the reader has asked for statistics.
@@ -160,6 +162,14 @@ impl QuerySlot {
 
     pub(super) fn policy(&self) -> Option<&LabelPolicy> {
         self.query.policy.get()
+    }
+
+    pub(super) fn imply(&self, tenant: TenantName) {
+        self.query.implied_tenant.get_or_init(|| tenant);
+    }
+
+    pub(super) fn implied_tenant(&self) -> Option<&TenantName> {
+        self.query.implied_tenant.get()
     }
 
     pub(super) fn reach(&self, reachable: Reachable) {

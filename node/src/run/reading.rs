@@ -47,6 +47,7 @@ impl Start {
     pub(super) fn querier(&self, edges: &Edges, admission: Admission) -> Querier {
         let mut querier =
             Querier::new(self.query_parts(edges, admission)).reaching(edges.endpoints.clone());
+        querier.omits_tenant_label = self.config.omits_tenant_label;
         if self.config.distributes_queries {
             let tables = Tables::default();
             querier = querier.distributing(Distributor {

@@ -189,11 +189,21 @@ impl<'a> Call<'a> {
         options.replica_labels.clear();
         options.partial_response = true;
         options.reach = Reach::OnlyWarn;
+        // A selector must delete the series that a query with it shows.
+        let omits_label =
+            !self.params.flag("tenant_label", !self.api.querier.omits_tenant_label)?;
+        options.omits_tenant_label = omits_label;
         let running = self.api.querier.admit(options.clone()).await?;
         let selectors = running.parse(texts.clone(), |texts| parse_filters(&texts)).await??;
         let mut deletion = SeriesDeletion::default();
         for (text, shown) in texts.iter().zip(&selectors) {
-            preview::check_selector(text, shown, &tenant, &self.api.parts().tenant_label)?;
+            preview::check_selector(
+                text,
+                shown,
+                &tenant,
+                &self.api.parts().tenant_label,
+                omits_label,
+            )?;
             deletion.matchers.extend(running.stored_matchers(shown).await?.into_iter().map(
                 |all| {
                     all.iter()

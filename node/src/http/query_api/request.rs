@@ -48,6 +48,15 @@ impl QueryApi {
         if let Some(access) = request.extensions().get::<Access>() {
             options.restrict(&access.restriction, is_named).map_err(ApiError::forbidden)?;
         }
+        let has_one_tenant = options.scope.payer().is_some();
+        let is_omitted = self.querier.omits_tenant_label && has_one_tenant;
+        options.omits_tenant_label = !params.flag("tenant_label", !is_omitted)?;
+        if options.omits_tenant_label && !has_one_tenant {
+            return Err(invalid(
+                "tenant_label",
+                "false needs one tenant: add the parameter tenant",
+            ));
+        }
         options.origin = Some(origin_of(request, params)?);
         options.replica_labels = self.replica_labels(params)?;
         options.partial_response = params.flag("partial_response", options.partial_response)?
@@ -59,7 +68,7 @@ impl QueryApi {
     }
 
     /// The options of a path that cannot carry a warning, where an incomplete answer is an error.
-    /// Also returns whether series lose the tenant label, which only those of one tenant may.
+    /// Also returns whether the export has to remove the tenant label.
     pub(super) fn export_options(
         &self,
         request: &HttpRequest,
@@ -74,13 +83,9 @@ impl QueryApi {
         }
         let mut options = self.options(request, params)?;
         options.partial_response = false;
-        let hides_tenant = !params.flag("tenant_label", true)?;
-        if hides_tenant && options.scope.payer().is_none() {
-            return Err(invalid(
-                "tenant_label",
-                "false needs one tenant: add the parameter tenant",
-            ));
-        }
+        // Without the flag, a sent tenant label stays exported on these paths: scrapers rely on it.
+        let hides_tenant = options.omits_tenant_label && !self.querier.omits_tenant_label;
+        options.omits_tenant_label &= !hides_tenant;
         Ok((options, hides_tenant))
     }
 

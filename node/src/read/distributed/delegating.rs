@@ -134,6 +134,7 @@ impl Coordinator<'_> {
                 TenantScope::Only(tenants) => Some(tenants.clone()),
             },
             tenant_label: fanout.tenant_label.clone(),
+            omits_tenant_label: fanout.slot.implied_tenant().is_some(),
             replica_labels: fanout.replica_labels.clone(),
             external_labels: fanout.sources.local.external_labels(),
             resolution_max_ms: fanout.resolution_max_ms,

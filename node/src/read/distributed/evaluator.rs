@@ -164,6 +164,9 @@ async fn admit(evaluator: &Evaluator, task: &mut Task) -> Result<QuerySpace, Sta
     let slot = timeout(SLOT_WAIT_MAX, evaluator.slot(task, &scope)).await;
     let slot = slot.map_err(|_| Status::resource_exhausted("it has no free slot"))?;
     slot.note_missed(task.missed.iter().copied());
+    if let Some(tenant) = scope.payer().filter(|_| task.omits_tenant_label) {
+        slot.imply(tenant);
+    }
     if task.has_stats {
         slot.count_costs();
     }

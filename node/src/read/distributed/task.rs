@@ -33,6 +33,7 @@ pub(super) struct Task {
     /// `None` for all tenants.
     pub tenants: Option<BTreeSet<TenantName>>,
     pub tenant_label: String,
+    pub omits_tenant_label: bool,
     pub replica_labels: Vec<String>,
     pub external_labels: BTreeMap<String, String>,
     pub resolution_max_ms: i64,

@@ -11,6 +11,8 @@ use crate::config::NodeConfig;
 use crate::read::fakes::{self, FakeReplica};
 use crate::read::labeled::LabeledReplica;
 use crate::read::sources::TimeRange;
+use crate::scope::TenantScope;
+use crate::tenants::label_policy::{Allowed, LabelPolicy};
 
 const NAMES: [&str; 7] = [
     "tenant_id",
@@ -73,6 +75,33 @@ async fn compare(series: Vec<Pairs>, matchers: Vec<Matcher>) {
     let model = Selection { matchers: matchers.clone(), ..Selection::default() };
     let expected: BTreeSet<Labels> =
         series.into_iter().map(shown).filter(|labels| model.takes_labels(labels)).collect();
+    assert_finds(&fanout, matchers, expected).await;
+}
+
+/// The reader's selectors see the usual labels, and its matchers those without the tenant.
+async fn compare_omitting(series: Vec<Pairs>, matchers: Vec<Matcher>, allowed: Vec<Matcher>) {
+    let fanout = fanout(&series);
+    fanout.slot.imply(TenantName::new("a").unwrap());
+    let entry = Allowed { tenants: TenantScope::All, matchers: allowed.clone() };
+    if !allowed.is_empty() {
+        fanout.slot.restrict(LabelPolicy(vec![entry]));
+    }
+    let allowed = Selection { matchers: allowed, ..Selection::default() };
+    let mut model = Selection { matchers: matchers.clone(), ..Selection::default() };
+    model.matchers.retain(|it| *it != Matcher::equal("tenant_id", "a"));
+    let mut expected = BTreeSet::new();
+    for sent in series.into_iter().filter(|sent| allowed.takes_labels(&shown(sent.clone()))) {
+        let mut pairs = Pairs::from([("tenant_id", "a"), ("cluster", "a"), ("zone", "b")]);
+        pairs.extend(sent);
+        if model.takes_labels(&Labels::from_pairs(pairs.clone()).unwrap()) {
+            pairs.retain(|name, value| (*name, *value) != ("tenant_id", "a"));
+            expected.insert(Labels::from_pairs(pairs).unwrap());
+        }
+    }
+    assert_finds(&fanout, matchers, expected).await;
+}
+
+async fn assert_finds(fanout: &Fanout, matchers: Vec<Matcher>, expected: BTreeSet<Labels>) {
     let selectors = vec![matchers];
     let sets = fanout.label_sets(&selectors, TimeRange::ALWAYS).await.unwrap().items;
     assert_eq!(sets, Vec::from_iter(expected.clone()));
@@ -93,6 +122,16 @@ proptest! {
     ) {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
         runtime.block_on(compare(series, matchers));
+    }
+
+    #[test]
+    fn omitting_the_tenant_label_shows_the_sent_labels_of_the_same_allowed_series(
+        series in prop::collection::vec(any_series(), 0..8),
+        matchers in prop::collection::vec(any_matcher(), 0..3),
+        allowed in prop::collection::vec(any_matcher(), 0..3),
+    ) {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
+        runtime.block_on(compare_omitting(series, matchers, allowed));
     }
 }
 

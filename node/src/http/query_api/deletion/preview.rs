@@ -31,9 +31,11 @@ pub(super) fn check_selector(
     matchers: &[Matcher],
     tenant: &TenantName,
     tenant_label: &str,
+    omits_label: bool,
 ) -> Result<(), ApiError> {
-    let (of_tenant, others): (Vec<_>, Vec<_>) =
-        matchers.iter().partition(|matcher| matcher.name() == tenant_label);
+    let (of_tenant, others): (Vec<_>, Vec<_>) = matchers.iter().partition(|matcher| {
+        matcher.name() == tenant_label && (!omits_label || matcher.matches(tenant.as_str()))
+    });
     let why = if of_tenant.iter().any(|matcher| !matcher.matches(tenant.as_str())) {
         format!("{text} matches no series of the tenant {tenant}")
     } else if others.iter().all(|matcher| matches_all(matcher)) {
@@ -165,7 +167,7 @@ mod tests {
         ] {
             let matchers = parse_filters(&[text.to_owned()]).unwrap().concat();
             let checked =
-                check_selector(text, &matchers, &TenantName::new("a").unwrap(), "tenant_id");
+                check_selector(text, &matchers, &TenantName::new("a").unwrap(), "tenant_id", false);
             let error = checked.err().map(|error| error.to_string()).unwrap_or_default();
             assert!(
                 error.contains(refusal) && error.is_empty() == refusal.is_empty(),
