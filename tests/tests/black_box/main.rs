@@ -51,6 +51,7 @@ mod secrets;
 mod series_id;
 mod settings;
 mod silent_connections;
+mod tenant_label;
 mod users;
 mod views;
 mod zones;

@@ -2,6 +2,7 @@
 //! `/federate`. They get the samples that PromQL shows.
 
 pub mod client;
+mod notices;
 mod pairs;
 mod prometheus;
 mod store_api;
@@ -48,8 +49,12 @@ fn start(mut cluster: Cluster) -> (Cluster, SocketAddr) {
 
 /// A node with a bucket that a real Thanos wrote: HA pairs, native histograms, downsampled blocks.
 fn start_with_thanos_bucket() -> Option<(Cluster, SocketAddr)> {
+    adopt_thanos_bucket(ClusterPlan::of(1))
+}
+
+fn adopt_thanos_bucket(plan: ClusterPlan) -> Option<(Cluster, SocketAddr)> {
     let folder = parts::data("THANOSBUCKET_DIR")?;
-    let cluster = ClusterPlan::of(1).flag("--sync-block-duration=500ms").make();
+    let cluster = plan.flag("--sync-block-duration=500ms").make();
     let mut copy = Command::new("cp");
     copy.args(["-r", "--no-preserve=mode"]).arg(folder.join("bucket")).arg(cluster.bucket());
     assert!(copy.status().is_ok_and(|status| status.success()));
