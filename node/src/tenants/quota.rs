@@ -1,5 +1,8 @@
 //! What this node may use of the limits that hold over the whole cluster: a share of each, which
 //! comes with the lease. `cluster/src/lease/shares.rs` says who gets which.
+//!
+//! A burst is over before a share could arrive. So any node may spend a tenant's whole burst, until
+//! the leader reports that the nodes together have spent it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,6 +25,8 @@ const SERIES_RESERVE: u64 = 16;
 const REFUSED_MAX: usize = 10_000;
 /// Time over which the speed of a tenant is measured.
 const MEASURE: Duration = Duration::from_secs(1);
+/// A node asks for a share of the rate that fills its bucket in this time.
+const REFILL_SECONDS: u64 = 8;
 /// Longest wait of a request whose tenant is over its rate.
 const TURN_WAIT_MAX: Duration = Duration::from_secs(1);
 
@@ -43,6 +48,10 @@ pub struct Quota {
 struct Bucket {
     /// Less than 0 after a request that was larger than the whole bucket.
     tokens: f64,
+    /// The size of the bucket.
+    burst: f64,
+    /// Tokens that must stay in the bucket, because other nodes have spent the rest of the burst.
+    withheld: Option<f64>,
     filled: Instant,
     /// Samples that the tenant wanted to send since `measured`.
     asked: u64,
@@ -60,13 +69,53 @@ struct Bucket {
 struct Flow {
     rate: f64,
     burst: f64,
+    /// Whether all nodes together have spent the burst.
+    is_spent: bool,
 }
 
 impl Flow {
-    /// The flow of a node whose share of the tenant's rate is `share`.
-    fn of(limits: &TenantLimits, share: u64) -> Flow {
-        let rate = share as f64;
-        Flow { rate, burst: limits.burst_samples() as f64 * rate / limits.rate_max as f64 }
+    /// The flow of a node with these shares. Without any, it may use the whole rate.
+    fn of(tenant: &TenantName, limits: &TenantLimits, shares: Option<&Shares>) -> Flow {
+        let rate = shares.map(|shares| shares.of(&samples_key(tenant), limits.rate_max));
+        let burst = shares.and_then(|shares| shares.by_need.get(&burst_key(tenant)));
+        Flow {
+            rate: rate.unwrap_or(limits.rate_max) as f64,
+            burst: limits.burst_samples() as f64,
+            is_spent: burst.is_some_and(|share| share.is_used_up),
+        }
+    }
+}
+
+/// What a tenant asks of this node's bucket.
+#[derive(Clone, Copy, Debug, Default)]
+struct Demand {
+    /// Samples a second.
+    rate: u64,
+    /// Samples that the bucket lacks.
+    spent: u64,
+}
+
+impl Demand {
+    fn needs(
+        self,
+        tenant: &TenantName,
+        limits: &TenantLimits,
+        held: &Shares,
+    ) -> [(String, Need); 2] {
+        // The bucket must fill up again even if the tenant has paused.
+        let rate = self.rate.max(self.spent.div_ceil(REFILL_SECONDS));
+        let mut wanted = with_reserve(rate, limits.rate_max, 1);
+        if rate == 0 {
+            wanted = wanted.min(held.even_part(limits.rate_max));
+        }
+        let used = self.spent;
+        [
+            (samples_key(tenant), Need { limit: limits.rate_max, copies: 1, used: 0, wanted }),
+            (
+                burst_key(tenant),
+                Need { limit: limits.burst_samples(), copies: 1, used, wanted: used },
+            ),
+        ]
     }
 }
 
@@ -74,6 +123,8 @@ impl Bucket {
     fn full(now: Instant, flow: Flow) -> Bucket {
         Bucket {
             tokens: flow.burst,
+            burst: flow.burst,
+            withheld: None,
             filled: now,
             asked: 0,
             measured: now,
@@ -84,9 +135,23 @@ impl Bucket {
     }
 
     fn fill(&mut self, now: Instant, flow: Flow) {
+        if self.burst != flow.burst {
+            // Else a raised limit would look like a spent burst.
+            *self = Bucket { rate: self.rate, ..Bucket::full(now, flow) };
+        }
         let passed = now.saturating_duration_since(self.filled).as_secs_f64();
         self.tokens = (self.tokens + passed * flow.rate).min(flow.burst);
         self.filled = now;
+        if flow.is_spent {
+            self.withheld.get_or_insert(self.tokens.max(0.0));
+        } else if self.tokens >= flow.burst {
+            self.withheld = None;
+        }
+    }
+
+    /// Tokens that are missing for so many samples.
+    fn lacking(&self, samples: f64) -> f64 {
+        (self.withheld.unwrap_or(0.0) + samples).min(self.burst) - self.tokens
     }
 
     /// Takes the samples of a request. A full bucket is enough for any request, else a large one
@@ -94,7 +159,8 @@ impl Bucket {
     fn take(&mut self, now: Instant, flow: Flow, samples: usize) -> bool {
         self.fill(now, flow);
         self.asked += samples as u64;
-        let is_enough = flow.rate > 0.0 && self.tokens >= (samples as f64).min(flow.burst);
+        let may_pass = samples as f64 <= flow.burst || flow.rate > 0.0;
+        let is_enough = may_pass && self.lacking(samples as f64) <= 0.0;
         if is_enough {
             self.tokens -= samples as f64;
         }
@@ -112,7 +178,7 @@ impl Bucket {
         // One large request must not keep small ones out for longer than a wait.
         let needed = (samples as f64).min(flow.burst).min(flow.rate * TURN_WAIT_MAX.as_secs_f64());
         let ahead = self.last_turn.saturating_duration_since(now);
-        let lacking = if ahead.is_zero() { needed - self.tokens } else { needed };
+        let lacking = if ahead.is_zero() { self.lacking(needed) } else { needed };
         if lacking <= 0.0 {
             self.over_rate = None;
             return Some(now);
@@ -136,6 +202,10 @@ impl Bucket {
             self.measured = now;
         }
         self.rate
+    }
+
+    fn demand(&self) -> Demand {
+        Demand { rate: self.rate, spent: (self.burst - self.tokens) as u64 }
     }
 }
 
@@ -174,13 +244,17 @@ impl Quota {
         self.lease.shares().map_or(limit, |shares| shares.of(key, limit))
     }
 
+    fn flow(&self, tenant: &TenantName, limits: &TenantLimits) -> Flow {
+        Flow::of(tenant, limits, self.lease.shares().as_deref())
+    }
+
     /// Spreads the requests of a tenant that is over its rate evenly, before they cost the time to
     /// parse them. `false` if a request would wait too long. [`Quota::may_send`] has the last word.
     pub async fn wait_for_turn(&self, tenant: &TenantName, limits: &TenantLimits) -> bool {
         if limits.rate_max == u64::MAX {
             return true;
         }
-        let flow = Flow::of(limits, self.share(&samples_key(tenant), limits.rate_max));
+        let flow = self.flow(tenant, limits);
         let now = Instant::now();
         let turn = self.buckets.lock().get_mut(tenant).map_or(Some(now), |b| b.turn(now, flow));
         if let Some(turn) = turn.filter(|turn| *turn > now) {
@@ -194,25 +268,25 @@ impl Quota {
         if limits.rate_max == u64::MAX {
             return true;
         }
-        let flow = Flow::of(limits, self.share(&samples_key(tenant), limits.rate_max));
+        let flow = self.flow(tenant, limits);
         let now = Instant::now();
         let mut buckets = self.buckets.lock();
         let bucket = buckets.entry(tenant.clone()).or_insert_with(|| Bucket::full(now, flow));
         bucket.take(now, flow, samples)
     }
 
-    /// Samples a second that tenants want to send. Forgets those that have paused for long.
-    fn rates(&self) -> BTreeMap<TenantName, u64> {
+    /// What tenants want to send. Forgets those that have paused for long.
+    fn demands(&self) -> BTreeMap<TenantName, Demand> {
         let now = Instant::now();
         let mut buckets = self.buckets.lock();
         buckets.retain(|tenant, bucket| {
             let limits = self.limits.of(tenant);
-            let flow = Flow::of(&limits, self.share(&samples_key(tenant), limits.rate_max));
+            let flow = self.flow(tenant, &limits);
             bucket.fill(now, flow);
             let is_in_use = bucket.measure(now) > 0 || bucket.asked > 0;
             limits.rate_max != u64::MAX && (is_in_use || bucket.tokens < flow.burst)
         });
-        buckets.iter().map(|(tenant, bucket)| (tenant.clone(), bucket.rate)).collect()
+        buckets.iter().map(|(tenant, bucket)| (tenant.clone(), bucket.demand())).collect()
     }
 
     /// Remembers a tenant for the next heartbeat: else the leader would never hear of one that has
@@ -291,6 +365,11 @@ pub fn samples_key(tenant: &TenantName) -> String {
     format!("samples/{tenant}")
 }
 
+/// The key of `ingestion_burst_size`.
+fn burst_key(tenant: &TenantName) -> String {
+    format!("burst/{tenant}")
+}
+
 /// Tells the leader what this node uses of the limits, and of which it needs more.
 pub struct Usage {
     /// The limits.
@@ -302,14 +381,15 @@ pub struct Usage {
 impl Needs for Usage {
     fn needs(&self, held: &Shares) -> BTreeMap<String, Need> {
         let series: BTreeMap<TenantName, u64> = self.head.counted_series().into_iter().collect();
-        let rates = self.quota.rates();
+        let demands = self.quota.demands();
         let shared = held.by_need.keys().filter_map(|key| key.split_once('/'));
         let shared = shared.filter_map(|(_, tenant)| TenantName::new(tenant).ok());
         let refused = std::mem::take(&mut *self.quota.refused.lock());
-        let tenants = series.keys().chain(rates.keys()).chain(&refused).cloned().chain(shared);
+        let tenants = series.keys().chain(demands.keys()).chain(&refused).cloned().chain(shared);
         let mut needs = BTreeMap::new();
         for tenant in tenants.collect::<BTreeSet<_>>() {
-            let TenantLimits { series_max, rate_max, .. } = self.quota.limits.of(&tenant);
+            let limits = self.quota.limits.of(&tenant);
+            let TenantLimits { series_max, rate_max, .. } = limits;
             if series_max != u64::MAX {
                 // After a move to another hashring, old copies must not keep new ones away.
                 let is_here = self.quota.is_in_ring_of(&tenant);
@@ -326,13 +406,10 @@ impl Needs for Usage {
                 add_need(&mut needs, held, series_key(&tenant), need);
             }
             if rate_max != u64::MAX {
-                let rate = rates.get(&tenant).copied().unwrap_or(0);
-                let mut wanted = with_reserve(rate, rate_max, 1);
-                if rate == 0 {
-                    wanted = wanted.min(held.even_part(rate_max));
+                let demand = demands.get(&tenant).copied().unwrap_or_default();
+                for (key, need) in demand.needs(&tenant, &limits, held) {
+                    add_need(&mut needs, held, key, need);
                 }
-                let need = Need { limit: rate_max, copies: 1, used: 0, wanted };
-                add_need(&mut needs, held, samples_key(&tenant), need);
             }
         }
         needs
@@ -354,69 +431,4 @@ fn add_need(needs: &mut BTreeMap<String, Need>, held: &Shares, key: String, need
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test(start_paused = true)]
-    async fn a_bucket_holds_a_burst_and_fills_with_the_share() {
-        let limits = TenantLimits { rate_max: 100, ..TenantLimits::default() };
-        let flow = Flow::of(&limits, 50);
-        assert_eq!(flow, Flow { rate: 50.0, burst: 1_000.0 });
-        let start = Instant::now();
-        let mut bucket = Bucket::full(start, flow);
-        for (second, samples, is_taken) in [
-            (0, 600, true),
-            (0, 600, false),
-            (4, 600, true),
-            (4, 1, false),
-            (5, 50, true),
-            (100, 5_000, true), // larger than the bucket, which is full
-            (179, 1, false),    // 4,000 are paid back after 80 s
-            (181, 1, true),
-        ] {
-            let now = start + Duration::from_secs(second);
-            assert_eq!(bucket.take(now, flow, samples), is_taken, "{samples} in second {second}");
-        }
-        let mut none = Bucket::full(start, Flow::of(&limits, 0));
-        assert!(!none.take(start, Flow::of(&limits, 0), 1), "a node without a share");
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn the_measured_speed_counts_what_was_refused_and_goes_down_slowly() {
-        let start = Instant::now();
-        let none = Flow { rate: 0.0, burst: 0.0 };
-        let mut bucket = Bucket::full(start, none);
-        bucket.take(start, none, 1_600);
-        assert_eq!(bucket.measure(start), 0);
-        assert_eq!(bucket.measure(start + Duration::from_secs(2)), 800);
-        assert_eq!(bucket.measure(start + Duration::from_secs(3)), 700);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn requests_over_the_rate_get_turns_for_a_second_and_the_others_none() {
-        let flow = Flow { rate: 400.0, burst: 1_000.0 };
-        let start = Instant::now();
-        let mut bucket = Bucket::full(start, flow);
-        assert!(bucket.take(start, flow, 1_000));
-        assert_eq!(bucket.turn(start, flow), Some(start), "the tenant has kept its limit so far");
-        assert!(!bucket.take(start, flow, 100));
-        let turns: Vec<_> = (0..9).filter_map(|_| bucket.turn(start, flow)).collect();
-        assert_eq!(turns, [250, 500, 750, 1_000].map(|ms| start + Duration::from_millis(ms)));
-        assert!(turns.iter().all(|turn| bucket.take(*turn, flow, 100)));
-        assert_eq!(bucket.asked, 2_000, "refused requests count for the node's share");
-        let later = start + Duration::from_secs(2);
-        assert!((0..9).all(|_| bucket.turn(later, flow) == Some(later)));
-    }
-
-    #[test]
-    fn only_needs_beyond_an_even_part_are_told() {
-        let held = Shares { even: cluster::lease::shares::EVEN_PARTS / 2, ..Shares::default() };
-        let mut needs = BTreeMap::new();
-        for (key, used) in [("little", 100), ("much", 200)] {
-            let wanted = with_reserve(used, 1_000, SERIES_RESERVE);
-            let need = Need { limit: 1_000, copies: 2, used, wanted };
-            add_need(&mut needs, &held, key.to_owned(), need);
-        }
-        assert_eq!(needs.keys().collect::<Vec<_>>(), ["much"]);
-    }
-}
+mod tests;

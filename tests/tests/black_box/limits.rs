@@ -107,10 +107,10 @@ fn a_tenant_that_sends_too_fast_has_to_wait() {
     let flag = format!("--receive.limits-config-file={}", path.display());
     let cluster = ClusterPlan::of(3).flag(&flag).start();
     let node = &cluster.nodes[0];
-    wait_for("a share of the limit", LIMIT, || match write_series(node, "c", 0..10).status {
-        204 => Ok(()),
-        status => Err(format!("status {status}")),
-    });
+    for samples in [10, 500, 500] {
+        let response = write_series(node, "c", 0..samples);
+        assert_eq!(response.status, 204, "one node accepts a burst: {}", response.body);
+    }
     let refused = wait_for("the end of the burst", LIMIT, || {
         let response = write_series(node, "c", 0..1_000);
         if response.status == 503 { Ok(response) } else { Err(format!("{}", response.status)) }
