@@ -10,10 +10,14 @@
 mod line;
 mod value;
 
+use std::fmt::Debug;
+
+use tracing::field::Field;
 use tracing::level_filters::LevelFilter;
+use tracing::{Event, Subscriber};
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::fmt::time::SystemTime;
-use tracing_subscriber::layer::SubscriberExt;
+use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
 use tracing_subscriber::util::SubscriberInitExt;
 
 use crate::config::{LogConfig, LogLevel};
@@ -25,8 +29,25 @@ use line::{Fields, Line};
 const OWN_TARGETS: [&str; 7] =
     ["granary", "node", "cluster", "storage", "journal", "query", "proto"];
 
-/// openraft warns at every heartbeat to a dead member. The membership actor logs that once.
+/// openraft logs only from `debug` on. It warns at every heartbeat to a dead member, and logs an
+/// error for each call that a stop or an election interrupts. The node reports real failures.
 const RAFT_TARGET: &str = "openraft";
+
+/// Drops the error that actix logs if a client connects just as a server stops. A worker that dies
+/// has a message of its own.
+struct QuietStop;
+
+impl<S: Subscriber> Layer<S> for QuietStop {
+    fn event_enabled(&self, event: &Event<'_>, _: Context<'_, S>) -> bool {
+        let mut is_harmless = false;
+        if event.metadata().target() == "actix_server::accept" {
+            event.record(&mut |_: &Field, value: &dyn Debug| {
+                is_harmless |= format!("{value:?}") == "No workers";
+            });
+        }
+        !is_harmless
+    }
+}
 
 /// Starts logging for the whole process. A second call does nothing and returns false.
 pub fn start(config: &LogConfig) -> bool {
@@ -35,7 +56,12 @@ pub fn start(config: &LogConfig) -> bool {
         .with_ansi(false)
         .fmt_fields(Fields(config.format))
         .event_format(Line { format: config.format, clock: SystemTime });
-    tracing_subscriber::registry().with(filter(config.level)).with(layer).try_init().is_ok()
+    tracing_subscriber::registry()
+        .with(filter(config.level))
+        .with(QuietStop)
+        .with(layer)
+        .try_init()
+        .is_ok()
 }
 
 fn filter(level: LogLevel) -> Targets {
@@ -47,7 +73,7 @@ fn filter(level: LogLevel) -> Targets {
         LogLevel::Trace => LevelFilter::TRACE,
     };
     let others = if level == LevelFilter::INFO { LevelFilter::WARN } else { level };
-    let raft = if level <= LevelFilter::INFO { LevelFilter::ERROR.min(level) } else { level };
+    let raft = if level <= LevelFilter::INFO { LevelFilter::OFF } else { level };
     let own = OWN_TARGETS.map(|target| (target, level));
     Targets::new().with_default(others).with_target(RAFT_TARGET, raft).with_targets(own)
 }

@@ -49,7 +49,7 @@ fn written(format: LogFormat, level: LogLevel, log: impl FnOnce()) -> String {
         .with_writer(kept.clone())
         .fmt_fields(Fields(format))
         .event_format(Line { format, clock: Noon });
-    let subscriber = tracing_subscriber::registry().with(filter(level)).with(layer);
+    let subscriber = tracing_subscriber::registry().with(filter(level)).with(QuietStop).with(layer);
     tracing::subscriber::with_default(subscriber, log);
     let bytes = kept.0.lock().clone();
     String::from_utf8(bytes).expect("lines are text")
@@ -87,6 +87,19 @@ fn json_has_the_same_as_one_object() {
         "error": "disk \"full\"", "type": "Some(1)",
     });
     assert_eq!(read, expected);
+}
+
+#[test]
+fn libraries_log_no_error_for_a_normal_stop() {
+    let text = written(LogFormat::Logfmt, LogLevel::Info, || {
+        tracing::error!(target: "openraft::raft::raft_inner", "recv_msg: error: raft stopped");
+        tracing::error!(target: "actix_server::accept", "No workers");
+        tracing::error!(target: "actix_server::accept", "Error accepting connection");
+    });
+    assert_eq!(
+        text,
+        "ts=2026-01-31T12:00:00.123Z level=error msg=\"Error accepting connection\"\n"
+    );
 }
 
 #[test]
