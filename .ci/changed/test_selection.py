@@ -1,0 +1,61 @@
+"""Checks the selection, and that map.toml keeps up with the sources."""
+
+import re
+import unittest
+
+from selection import BLACK_BOX, CRATES, MAP, ROOT, ROWS, crates_for, module_of, modules_for
+
+# A black-box test adds about three seconds to a run on two cores.
+ROW_TESTS_MAX = 40
+
+
+def count_tests(source: str) -> int:
+    return len(re.findall(r"#\[(?:tokio::)?test\b", source)) - source.count("#[ignore")
+
+
+TESTS = {
+    module_of(str(path.relative_to(ROOT))): count_tests(path.read_text())
+    for path in (ROOT / BLACK_BOX).rglob("*.rs")
+}
+MAPPED = [module for row in ROWS.values() for module in row] + MAP["unmapped"].split()
+
+
+def is_within(module: str, parents: list[str]) -> bool:
+    return any(f"{module}::".startswith(f"{parent}::") for parent in parents)
+
+
+def tests_in(modules: list[str]) -> int:
+    return sum(count for module, count in TESTS.items() if is_within(module, modules))
+
+
+class Selection(unittest.TestCase):
+    def test_a_path_selects_its_crate_and_its_longest_row(self) -> None:
+        for path, crates, modules in [
+            ("node/src/read.rs", ["node"], ROWS["node/src/read"]),
+            ("node/src/read/new.rs", ["node"], ROWS["node/src/read"]),
+            ("node/src/read/endpoints/new.rs", ["node"], ROWS["node/src/read/endpoints"]),
+            ("node/src/readiness.rs", ["node"], ROWS["node/src/readiness"]),
+            ("query/src/lib.rs", ["query"], ROWS["query"]),
+            ("tests/tests/black_box/on_call/protocols.rs", [], ["on_call"]),
+            ("docs/flags.md", ["node"], []),
+            ("README.md", [], []),
+        ]:
+            self.assertEqual((crates_for(path), modules_for(path)), (crates, modules), path)
+        self.assertIn("storage", crates_for("Cargo.lock"))
+
+    def test_each_crate_and_each_module_of_node_has_a_row(self) -> None:
+        paths = CRATES + [f"node/src/{path.stem}" for path in (ROOT / "node/src").glob("*.rs")]
+        self.assertEqual([path for path in paths if path not in ROWS], [], "add them to map.toml")
+
+    def test_each_black_box_module_is_in_a_row(self) -> None:
+        forgotten = [it for it, count in TESTS.items() if count and not is_within(it, MAPPED)]
+        self.assertEqual(forgotten, [], "add them to map.toml")
+
+    def test_the_map_names_only_what_exists(self) -> None:
+        gone = [row for row in ROWS if not (ROOT / row).is_dir() and not any(ROOT.glob(f"{row}.*"))]
+        gone += [module for module in MAPPED if not tests_in([module])]
+        self.assertEqual(gone, [], "remove them from map.toml")
+
+    def test_no_row_has_too_many_tests(self) -> None:
+        large = [row for row, modules in ROWS.items() if tests_in(modules) > ROW_TESTS_MAX]
+        self.assertEqual(large, [], "split these rows of map.toml")
