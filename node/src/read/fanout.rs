@@ -408,6 +408,10 @@ impl Fanout {
             }
         }
         let mut reasons = judge_in(view, domains, times, &replicas, &bucket);
+        if !view.is_lease_valid && self.sources.views.is_drained() {
+            let why = "this node was drained and cannot know what it misses; query another node";
+            reasons = vec![why.to_owned()];
+        }
         // A healthy source may be late because of the quota.
         if let (Some(reason), Some(cpu)) = (reasons.last_mut(), &self.slot.cpu) {
             *reason = format!("{reason}; {cpu}");

@@ -434,6 +434,10 @@ pub trait Views: Send + Sync {
     fn why_time_is_uncertain(&self) -> Option<String> {
         None
     }
+    /// Whether this node leaves the cluster, or has left it.
+    fn is_drained(&self) -> bool {
+        false
+    }
     /// Whether this process has had a lease. Until then its state may lack any deletion.
     fn has_caught_up(&self) -> bool {
         true

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cluster::state::{Effect, LostDisk};
-use cluster::{Cluster, ClusterState, Hashring, Keeping, WallClock};
+use cluster::{Cluster, ClusterState, Hashring, Keeping, MemberState, WallClock};
 use proto::{Matcher, NodeId};
 use storage::erase::TenantTombstones;
 
@@ -114,6 +114,12 @@ impl Views for ClusterViews {
         let imports = self.0.state().imports();
         imports
             .is_some_and(|it| it.times.from_ms <= times.end_ms && it.times.to_ms >= times.start_ms)
+    }
+
+    fn is_drained(&self) -> bool {
+        let state = self.0.state();
+        let own = state.members.get(&self.0.node_id());
+        own.is_some_and(|own| own.state == MemberState::Leaving) || self.0.has_left()
     }
 
     fn has_caught_up(&self) -> bool {

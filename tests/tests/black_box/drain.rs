@@ -1,11 +1,11 @@
 //! A node joins a hashring in use, and another one is drained and goes with its disk. No write is
-//! refused, and no acknowledged sample is lost.
+//! refused, no acknowledged sample is lost, and no error is logged.
 
 use std::time::Duration;
 
 use tests::clock::wait_for;
 use tests::workload::Workload;
-use tests::{ClusterPlan, Node};
+use tests::{ClusterPlan, Node, http};
 
 const TENANTS: [&str; 2] = ["one", "two"];
 const SERIES: usize = 20;
@@ -21,6 +21,11 @@ fn shards_of(id: &str, shown_by: &Node) -> usize {
         owners.as_array().is_some_and(|owners| owners.iter().any(|owner| owner == id))
     });
     owned.count()
+}
+
+fn assert_no_error(node: &Node) {
+    let log = node.log_text();
+    assert!(!log.contains("level=error"), "{log}");
 }
 
 #[test]
@@ -41,7 +46,7 @@ fn a_node_joins_and_another_one_goes_with_its_disk() {
     });
     workload.wait_more(WRITES_BETWEEN);
 
-    let drained = cluster.nodes.remove(0);
+    let mut drained = cluster.nodes.remove(0);
     let drained_id = drained.id();
     let output = cluster.nodes[0].ask(&["ring", "drain", &drained.name]);
     let error = String::from_utf8_lossy(&output.stderr);
@@ -53,7 +58,14 @@ fn a_node_joins_and_another_one_goes_with_its_disk() {
     let since_drain = log.split_once("it was drained").map_or("", |(_, rest)| rest);
     assert!(!since_drain.contains("cluster recover"), "{since_drain}");
     cluster.nodes[0].wait_log(&format!("a member was removed\" node={drained_id}"), LIMIT);
-    drop(drained);
+    wait_for("the drained node to say why it may miss samples", LIMIT, || {
+        let body = http::get(drained.at.http, "/api/v1/query?query=up")?.body;
+        assert!(!body.contains("check the network"), "{body}");
+        body.contains("this node was drained").then_some(()).ok_or(body)
+    });
+    drained.terminate();
+    assert!(drained.wait_end().success());
+    assert_no_error(&drained);
     std::fs::remove_dir_all(cluster.folder().join("default-0")).expect("the disk is not needed");
     workload.wait_more(WRITES_BETWEEN);
 
@@ -71,4 +83,5 @@ fn a_node_joins_and_another_one_goes_with_its_disk() {
         let what = format!("{} to read every acknowledged sample", node.name);
         wait_for(&what, LIMIT, || history.is_read_by(node.at.http));
     }
+    cluster.nodes.iter().for_each(assert_no_error);
 }
