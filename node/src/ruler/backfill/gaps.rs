@@ -1,4 +1,4 @@
-//! Decides which results of a backfill are stored: those of the times that have none.
+//! Decides which results of a backfill are stored: those of the times that have too few.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -126,7 +126,10 @@ struct Share {
     /// One that no other rule records.
     has_own: bool,
     has_some: bool,
-    lacks_some: bool,
+    lacking: usize,
+    /// Stored series that the rule does not give now. They stand in for lacking ones, as after a
+    /// change of the rule or a tie in `topk`.
+    surplus: usize,
 }
 
 /// The state of a series at one step.
@@ -181,8 +184,7 @@ impl Gaps {
     ) -> Option<Counts> {
         let mut counts = Counts::default();
         let taken = Vec::from_iter(rules.iter().map(|rule| self.taken(rule, rules, &mut counts)));
-        let mut unknown = self.grid.filled().filter(|step| *step >= self.evaluated);
-        if unknown.any(|step| taken.iter().any(|steps| steps[step] == Has::Nothing)) {
+        if self.grid.filled().any(|step| step >= self.evaluated) && self.may_have_gaps(&taken) {
             return None;
         }
         let mut filled = vec![vec![false; self.grid.len]; rules.len()];
@@ -228,27 +230,36 @@ impl Gaps {
         Some(counts)
     }
 
+    fn may_have_gaps(&self, taken: &[Vec<Has>]) -> bool {
+        let mut stored = self.stored.keys().map(|labels| self.stored_cells(labels));
+        self.grid.filled().any(|step| taken.iter().any(|steps| steps[step] == Has::Nothing))
+            || stored.any(|cells| self.grid.filled().any(|step| !cells[step].is_stored))
+    }
+
     /// Whether a time has only some series of a rule. Another rule may have stored those.
     pub(super) fn has_partial_results(&self, rules: &[Recorded]) -> bool {
         let mut shares = rules.iter().flat_map(|rule| self.shares(rule, rules));
-        shares.any(|share| share.has_some && share.lacks_some)
+        shares.any(|share| share.has_some && share.lacking > 0)
     }
 
     fn shares(&self, rule: &Recorded, all: &[Recorded]) -> Vec<Share> {
         let mut shares = vec![Share::default(); self.grid.len];
-        for (labels, samples) in &rule.series {
-            let cells = self.stored_cells(labels);
-            if !self.is_shared {
-                shares.iter_mut().zip(cells).for_each(|(it, cell)| it.has_own |= cell.is_stored);
-                continue;
-            }
-            let is_own = !self.of_others.contains(labels)
-                && all.iter().filter(|it| it.series.contains_key(labels)).count() == 1;
-            for step in samples.iter().filter_map(|(time_ms, _)| self.grid.step_of(*time_ms)) {
-                let is_stored = cells[step].is_stored;
-                shares[step].has_own |= is_stored && is_own;
-                shares[step].has_some |= is_stored;
-                shares[step].lacks_some |= !is_stored;
+        for labels in BTreeSet::from_iter(rule.series.keys().chain(self.stored.keys())) {
+            let samples = rule.series.get(labels);
+            let recorders = all.iter().filter(|it| it.series.contains_key(labels)).count();
+            let is_own =
+                !self.of_others.contains(labels) && recorders == usize::from(samples.is_some());
+            let mut cells = self.stored_cells(labels);
+            let steps = samples.into_iter().flatten().filter_map(|(ms, _)| self.grid.step_of(*ms));
+            steps.for_each(|step| cells[step].is_evaluated = true);
+            for (step, (share, cell)) in shares.iter_mut().zip(cells).enumerate() {
+                let is_of_rule = if self.is_shared { cell.is_evaluated } else { samples.is_some() };
+                let is_lacking = cell.is_evaluated && !cell.is_stored;
+                share.has_own |= cell.is_stored && is_of_rule && is_own;
+                share.has_some |= cell.is_stored && is_of_rule;
+                share.lacking +=
+                    usize::from(is_lacking && !self.is_deleted(labels, self.grid.time_ms(step)));
+                share.surplus += usize::from(cell.is_stored && !cell.is_evaluated && is_own);
             }
         }
         shares
@@ -257,7 +268,8 @@ impl Gaps {
     fn taken(&self, rule: &Recorded, all: &[Recorded], counts: &mut Counts) -> Vec<Has> {
         let shares = self.shares(rule, all).into_iter();
         let mut steps = Vec::from_iter(shares.map(|share| {
-            let is_taken = share.has_own || share.has_some && !share.lacks_some;
+            let is_taken = share.has_own && share.surplus >= share.lacking
+                || share.has_some && share.lacking == 0;
             if is_taken { Has::Result } else { Has::Nothing }
         }));
         let mut likenesses: BTreeMap<Vec<&str>, Likeness<'_>> = BTreeMap::new();

@@ -64,8 +64,18 @@ fn only_times_without_a_result_are_filled_and_series_end() {
     let rule = [recorded(&[("a=1", "vvvvvvvv"), ("a=2", "vvv....."), ("a=3", "...vvvvv")])];
     for shift_ms in [0, -4, 4] {
         let gaps = gaps(&[("a=1", "vvv...vv"), ("a=2", "vvv.....")], shift_ms);
-        assert_eq!(drawn(&gaps, &rule), ["...vvv..", "...x....", "...vvvx."]);
+        assert_eq!(drawn(&gaps, &rule), ["...vvv..", "...x....", "...vvvvv"]);
     }
+}
+
+#[test]
+fn the_gap_of_one_series_is_filled_unless_another_one_stands_in_for_it() {
+    let rule = [recorded(&[("site=a", "vvvvvvvv"), ("site=b", "vvvvvvvv")])];
+    let stored = [("site=a", "vvvvvvvv"), ("site=b", "vvx...vv"), ("site=c", "..vvvvx.")];
+    assert_eq!(drawn(&gaps(&stored[..2], 0), &rule), ["..vvvv.."]);
+    assert!(drawn(&gaps(&stored, 0), &rule).is_empty());
+    let first = [recorded(&[("site=a", "v"), ("site=b", "v")])];
+    assert_eq!(Gaps { evaluated: 1, ..gaps(&stored[..2], 0) }.fill(&first, |_, _| ()), None);
 }
 
 #[test]
