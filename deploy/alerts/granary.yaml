@@ -633,19 +633,34 @@ groups:
             errors.
           runbook_url: https://example.org/granary/runbooks#granaryrulesfail
 
-      # A sender that restarts is late for some minutes.
+      # An evaluation counts as late only once a sender is 90 seconds behind.
       - alert: GranarySenderLate
         expr: |
           sum by (namespace, job, tenant) (
             increase(granary_rule_evaluations_total{result="late"}[10m])
           ) > 0
-        for: 30m
         labels: {severity: warning}
         annotations:
           summary: >-
-            Rules of tenant {{ $labels.tenant }} keep being evaluated on incomplete data. See
-            /alerts in the web UI for the sender that is late.
+            Samples that the rules of tenant {{ $labels.tenant }} read are late or have stopped. See
+            /alerts in the web UI for the sender.
           runbook_url: https://example.org/granary/runbooks#granarysenderlate
+
+      - alert: GranaryRecordedIncomplete
+        expr: |
+          max by (namespace, job, tenant) (
+            last_over_time(granary_rule_incomplete_end_timestamp_seconds[1h])
+          ) > time() - 3600
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            Rules of tenant {{ $labels.tenant }} have recorded from incomplete data from
+            {{ range printf `min(last_over_time(granary_rule_incomplete_start_timestamp_seconds{
+            namespace=%q, job=%q, tenant=%q}[1h])
+            and last_over_time(granary_rule_incomplete_end_timestamp_seconds[1h]) > time() - 3600)`
+            $labels.namespace $labels.job $labels.tenant | query }}{{ .Value | humanizeTimestamp }}{{ end }}
+            to {{ $value | humanizeTimestamp }}.
+          runbook_url: https://example.org/granary/runbooks#granaryrecordedincomplete
 
       - alert: GranaryRuleFilesInvalid
         expr: granary_rule_files_valid == 0 or granary_alertmanager_files_valid == 0

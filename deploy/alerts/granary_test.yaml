@@ -33,7 +33,7 @@ tests:
       - series: granary_rule_evaluations_total{instance="0",tenant="a",result="failed"}
         values: 0x60 1+1x3 4x235
       - series: granary_rule_evaluations_total{instance="0",tenant="a",result="late"}
-        values: 0x60 1+1x9 10x229
+        values: 0x300
       - {series: 'granary_rule_files_valid{instance="0"}', values: '1x60 0x2 1x236'}
     promql_expr_test:
       - {expr: 'max_over_time(ALERTS{alertstate="firing"}[5h])', eval_time: 5h}
@@ -985,7 +985,7 @@ tests:
       - series: granary_rule_evaluations_total{job="granary",instance="0",tenant="a",result="failed"}
         values: 0x10 1+1x49
       - series: granary_rule_evaluations_total{job="granary",instance="0",tenant="b",result="late"}
-        values: 0x10 1+1x49
+        values: 0x40 1 2x18
       - series: granary_rule_evaluations_total{job="granary",instance="0",tenant="c",result="ok"}
         values: 0+1x60
     promql_expr_test:
@@ -1008,6 +1008,30 @@ tests:
               ALERTS{alertname="GranarySenderLate",alertstate="firing",severity="warning",
               job="granary",tenant="b"}
             value: 1
+
+  - name: GranaryRecordedIncomplete names the times of the last outage
+    interval: 1m
+    input_series:
+      - {series: 'granary_ready{job="granary",instance="0"}', values: '1x200'}
+      - series: granary_rule_incomplete_start_timestamp_seconds{job="granary",instance="0",tenant="a"}
+        values: _x5 60x195
+      - series: granary_rule_incomplete_end_timestamp_seconds{job="granary",instance="0",tenant="a"}
+        values: _x5 240x195
+      - series: granary_rule_incomplete_start_timestamp_seconds{job="granary",instance="1",tenant="a"}
+        values: _x128 7200x2
+      - series: granary_rule_incomplete_end_timestamp_seconds{job="granary",instance="1",tenant="a"}
+        values: _x128 7620x2
+    alert_rule_test:
+      - {alertname: GranaryRecordedIncomplete, eval_time: 70m}
+      - alertname: GranaryRecordedIncomplete
+        eval_time: 150m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: granary, tenant: a}
+            exp_annotations:
+              summary: >-
+                Rules of tenant a have recorded from incomplete data from
+                1970-01-01 02:00:00 +0000 UTC to 1970-01-01 02:07:00 +0000 UTC.
+              runbook_url: https://example.org/granary/runbooks#granaryrecordedincomplete
 
   - name: GranaryRuleFilesInvalid
     interval: 1m

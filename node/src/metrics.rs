@@ -262,6 +262,10 @@ metrics! {
         seconds("granary_rule_wait", "Time that evaluations waited for samples that were due");
     rule_groups_behind: Family<TenantLabels, Gauge> =
         plain("granary_rule_groups_behind", "Groups that are behind, or have no evaluator");
+    rule_incomplete_start: Family<TenantLabels, Gauge> =
+        plain("granary_rule_incomplete_start_timestamp_seconds", "First of the latest times that rules recorded from incomplete data");
+    rule_incomplete_end: Family<TenantLabels, Gauge> =
+        plain("granary_rule_incomplete_end_timestamp_seconds", "Last time that rules recorded from incomplete data");
     rule_groups_unsent: Gauge = plain("granary_rule_groups_unsent", "Groups whose alerts fire, and have no Alertmanager");
     rule_files_valid: Gauge =
         plain("granary_rule_files_valid", "0 while this node's rule files are broken or refused");

@@ -9,7 +9,8 @@
 //!
 //! A runner follows its `schedule`, which begins with a `takeover`. It retries `deferred` rules in
 //! the background, and leaves the series of removed rules to `endings`. `waits` decides how long a
-//! query waits for late samples. `backfill` evaluates past times on request.
+//! query waits for late samples, and `missed` finds the times at which it gave up too early.
+//! `backfill` evaluates past times on request.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,6 +32,7 @@ use crate::readiness::Readiness;
 use crate::tenants::source_tenants::{DISABLED, SourceTenants};
 use crate::write::Ingester;
 
+mod absence;
 mod assignment;
 pub(crate) mod backfill;
 mod board;
@@ -38,6 +40,7 @@ mod deferred;
 mod definition;
 mod endings;
 mod handed_over;
+mod missed;
 mod notifier;
 mod reporting;
 mod results;

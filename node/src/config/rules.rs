@@ -25,6 +25,8 @@ pub struct RulesConfig {
     pub alert_wait: Duration,
     /// The same for other groups.
     pub record_wait: Duration,
+    /// How long a recording rule waits while all its inputs are silent.
+    pub silence_wait: Duration,
     /// How long a group with alerts catches up before it takes the newest time.
     pub backlog_wait: Duration,
     /// `--alertmanagers.url`; they may hold passwords.
@@ -156,6 +158,18 @@ pub(super) const RULES: Section = Section {
             hidden: false,
             set: |config, values| values.put(&mut config.rules.record_wait, duration),
             get: |config| vec![duration_text(config.rules.record_wait)],
+        },
+        Setting {
+            name: "rules.silence-wait",
+            kind: Kind::Duration,
+            default: Text("15m"),
+            example: "1h",
+            help: "How long a recording rule waits while all of its inputs are silent.",
+            more: "It catches up when the backlog arrives. Alerts, and rules that report absence, \
+                stay on time.",
+            hidden: false,
+            set: |config, values| values.put(&mut config.rules.silence_wait, duration),
+            get: |config| vec![duration_text(config.rules.silence_wait)],
         },
         Setting {
             name: "rules.backlog-wait",

@@ -7,6 +7,8 @@ use proto::TenantName;
 use super::{EvaluationLabels, Metrics, TenantLabels};
 
 const RESULTS: [&str; 4] = ["ok", "late", "failed", "skipped"];
+/// GranaryRecordedIncomplete fires for so long, and names all incomplete times since it began.
+const INCIDENT_SECONDS: i64 = 3_600;
 
 impl Metrics {
     /// All results of the tenant show from now on, so that the first of a kind is an increase.
@@ -26,6 +28,16 @@ impl Metrics {
         self.rule_template_failures.get_or_create(&self.tenant_labels(tenant)).inc_by(count);
     }
 
+    pub(crate) fn show_incomplete(&self, tenant: &TenantName, first_ms: i64, last_ms: i64) {
+        let labels = self.tenant_labels(tenant);
+        let start = self.rule_incomplete_start.get_or_create(&labels);
+        let end = self.rule_incomplete_end.get_or_create(&labels);
+        if !(start.get()..=end.get() + INCIDENT_SECONDS).contains(&(first_ms / 1000)) {
+            start.set(first_ms / 1000);
+        }
+        end.set(end.get().max(last_ms / 1000));
+    }
+
     pub(crate) fn show_groups_behind(&self, counts: BTreeMap<String, i64>) {
         self.rule_groups_behind.clear();
         for (tenant, count) in counts {
@@ -35,7 +47,10 @@ impl Metrics {
     }
 
     pub(super) fn forget_evaluations(&self, tenant: &TenantName) {
-        self.rule_template_failures.remove(&TenantLabels { tenant: tenant.to_string() });
+        let labels = TenantLabels { tenant: tenant.to_string() };
+        self.rule_template_failures.remove(&labels);
+        self.rule_incomplete_start.remove(&labels);
+        self.rule_incomplete_end.remove(&labels);
         for result in RESULTS {
             self.rule_evaluations.remove(&EvaluationLabels { tenant: tenant.to_string(), result });
         }

@@ -1,15 +1,16 @@
-//! Tells whether samples of a query are still on their way.
+//! Finds the samples that are overdue in a rule's query.
 //!
-//! Remote write never says that it has sent all up to a time. But the last two samples of a series
-//! show when its next one is due. A series has ended if it has a stale marker, or if its sender has
-//! moved on without it. One shard of a sender's queue may stall while the others go on, so that
-//! takes as long as the group waits. After that the ruler checks whether the series was scraped:
-//! then it would have ended with a marker.
+//! Remote write never says that it has sent everything up to a time. But the last samples of a
+//! series show when its next one is due, unless they end with a stale marker. The ruler decides how
+//! long to wait for it: see ADR 0055.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{BuildHasher, Hash, Hasher};
 use std::ops::Range;
+use std::sync::Arc;
 
 use proto::labels::METRIC_NAME;
+use proto::maps::FixedHasher;
 use proto::{Labels, is_stale};
 use query::{Aggregate, Columns, Interner, PairId, Plan, Selected, SourceError};
 use serde::{Deserialize, Serialize};
@@ -21,13 +22,26 @@ mod senders;
 mod tests;
 
 /// Samples so far around the end of a selector tell whether its series is late.
-pub(super) const AROUND_MS: i64 = 5 * 60_000;
+pub(crate) const AROUND_MS: i64 = 5 * 60_000;
 /// Most late series that are told apart.
 const NAMED_MAX: usize = 1 << 16;
-/// Most jobs for which one query checks whether they are scraped.
-const EXAMPLES_MAX: usize = 256;
-/// Senders repeat a request within this time. A series that is overtaken for longer has ended.
-const STALL_MS_MAX: i64 = 60_000;
+/// Senders repeat a request within this time, so an older gap is permanent.
+const RETRY_MS_MAX: i64 = 60_000;
+/// Scrapes are early by up to this much.
+const JITTER_MS: i64 = 100;
+
+/// When the next sample of each series was due, by the hash of its labels.
+pub(crate) type DueTimes = BTreeMap<u64, i64>;
+
+/// What the query of a rule looks for, beside its result.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(crate) struct RuleRead {
+    pub time_ms: i64,
+    /// The metrics that its own group writes. Nobody waits for them.
+    pub own: Arc<BTreeSet<String>>,
+    /// Series that earlier evaluations have lacked.
+    pub watched: Arc<DueTimes>,
+}
 
 /// The series of a query that lack a sample which is due, and whose sender has not moved on.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -40,63 +54,49 @@ pub(crate) struct Late {
     pub series: Vec<(Labels, i64)>,
 }
 
-/// The samples that are worth a wait: those of late series, and those that a slower shard of
-/// their sender may still bring.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Awaited {
-    /// When the last of them was due.
-    pub due_ms: i64,
-    /// Changes when any of the series moves forward.
-    pub position: i64,
+/// How far some series have been delivered.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Progress {
+    /// The newest sample or stale marker of any of them.
+    pub newest_ms: Option<i64>,
+    /// The latest time at which one of them lacks a sample.
+    pub due_ms: Option<i64>,
 }
 
-impl Awaited {
-    fn at(due_ms: i64) -> Awaited {
-        Awaited { due_ms, position: due_ms }
+impl Progress {
+    pub(crate) fn and(self, other: Progress) -> Progress {
+        let due_ms = self.due_ms.max(other.due_ms);
+        Progress { newest_ms: self.newest_ms.max(other.newest_ms), due_ms }
     }
-
-    /// All of these together.
-    pub(crate) fn all(each: impl IntoIterator<Item = Option<Awaited>>) -> Option<Awaited> {
-        each.into_iter().flatten().reduce(|all, next| Awaited {
-            due_ms: all.due_ms.max(next.due_ms),
-            position: all.position.wrapping_add(next.position),
-        })
-    }
-}
-
-/// Series that lack a sample, although others of their last scrape or export have moved on.
-#[derive(Debug)]
-pub(crate) struct Overtaken {
-    /// The newest of them in each job.
-    pub examples: Vec<Example>,
-    /// What is late if they were scraped.
-    pub late: Late,
-    pub awaited: Awaited,
-}
-
-/// The target of a series, and the times of its last two samples.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Example {
-    pub job: String,
-    pub instance: String,
-    pub times_ms: [i64; 2],
 }
 
 /// How far the data of a query is complete.
 #[derive(Debug, Default)]
 pub(crate) struct Punctuality {
+    /// By the name of each metric.
+    pub metrics: BTreeMap<String, Progress>,
+    /// The series that are overdue, except in selectors with a long offset.
+    pub missing: DueTimes,
+    /// The watched series that are back, with the time of their next value. It is `None` if they
+    /// have ended with a stale marker.
+    pub returned: BTreeMap<u64, Option<i64>>,
+    /// Alerts on these series keep their state.
     pub late: Option<Late>,
-    pub awaited: Option<Awaited>,
-    /// All series that lack a sample, however far their senders are ahead.
-    pub silent: Option<Awaited>,
-    pub overtaken: Option<Overtaken>,
-    /// The series that have missed a sample in the last minute, and have later ones.
-    pub gaps: Option<Awaited>,
-    /// Whether one of those lacks its newest sample. Replicas are read at different moments, so a
-    /// read may see one request and miss the one before it.
+    /// The number of recent values up to the query's time. It grows while a backlog arrives.
+    pub values: usize,
+    /// The latest time in the last minute at which a series lacks a sample, and has later ones.
+    pub gap_ms: Option<i64>,
+    /// Whether such a series lacks its newest sample. Replicas are read at different moments, so
+    /// a read may see one request and miss the one before it.
     pub has_gap: bool,
     /// Whether too few sources answered.
     pub is_partial: bool,
+}
+
+impl Punctuality {
+    pub(crate) fn due_ms(&self) -> Option<i64> {
+        self.metrics.values().filter_map(|metric| metric.due_ms).max()
+    }
 }
 
 /// A series that lacks a sample.
@@ -104,6 +104,8 @@ pub(crate) struct Punctuality {
 struct Silent {
     /// `None` beyond [`NAMED_MAX`] series.
     labels: Option<Labels>,
+    /// `None` in a selector with a long offset.
+    hash: Option<u64>,
     sender: Sender,
     last_ms: i64,
     due_ms: i64,
@@ -114,73 +116,43 @@ struct Silent {
 /// has moved on may be in different pieces.
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Evidence {
+    metrics: BTreeMap<String, Progress>,
     silent: Vec<Silent>,
     /// The labels that all silent series without labels of their own have.
     unnamed: Option<BTreeMap<String, String>>,
     senders: Senders,
+    returned: BTreeMap<u64, Option<i64>>,
     is_partial: bool,
-    #[serde(default)]
-    gaps: Option<Awaited>,
-    #[serde(default)]
+    values: usize,
+    gap_ms: Option<i64>,
     has_gap: bool,
     /// Set if the series are of several tenants, which share no sender.
     #[serde(skip)]
     pub tenant_label: Option<String>,
 }
 
-impl Punctuality {
-    /// Makes the overtaken series late ones, however far their sender is ahead.
-    pub(crate) fn await_overtaken(&mut self) {
-        let Some(Overtaken { late, mut awaited, .. }) = self.overtaken.take() else { return };
-        awaited.due_ms = awaited.due_ms.max(self.awaited.map_or(i64::MIN, |it| it.due_ms));
-        self.late = Some(late);
-        self.awaited = Some(awaited);
-    }
-}
-
 impl Evidence {
-    /// Adds a whole query or a piece. `own` are the metrics that nobody waits for.
+    /// Adds a whole query or a piece.
     pub(super) fn add(
         &mut self,
         plan: &Plan,
         selected: &Selected,
-        time_ms: i64,
-        own: &BTreeSet<String>,
+        rule: &RuleRead,
     ) -> Result<(), SourceError> {
         self.is_partial |= selected.sets.iter().any(|set| !set.warnings.is_empty());
         if !plan.has_last_step() {
             return Ok(());
         }
         let names = selected.dictionary.lock();
-        each_series(plan, selected, time_ms, |labels, columns, end_ms| {
-            if let Some(gap) = gap_at(columns, end_ms)
-                && !own.contains(metric_of(labels, &names))
-            {
-                self.gaps = Awaited::all([self.gaps, Some(Awaited::at(gap.start))]);
-                self.has_gap |= gap.end > end_ms;
-            }
-            if let Some((last_ms, due_ms)) = last_and_due_ms(columns)
-                && due_ms <= end_ms
-                && !own.contains(metric_of(labels, &names))
-            {
-                let sender = Sender::of(labels, &names, self.tenant_label.as_deref());
-                self.senders.watch(sender, &[last_ms]);
-                let labels = self.name(labels, &names);
-                self.silent.push(Silent {
-                    labels,
-                    sender,
-                    last_ms,
-                    due_ms,
-                    lag_ms: end_ms - due_ms,
-                });
-            }
+        each_series(plan, selected, rule.time_ms, |labels, columns, end_ms| {
+            self.add_series(labels, &names, columns, end_ms, rule);
         })?;
         // Any series of a piece may matter for a later one.
         let first_due_ms = self.silent.iter().map(|series| series.due_ms).min();
         let Some(from_ms) = plan.is_piece().then_some(i64::MIN).or(first_due_ms) else {
             return Ok(());
         };
-        each_series(plan, selected, time_ms, |labels, columns, _| {
+        each_series(plan, selected, rule.time_ms, |labels, columns, _| {
             if columns.timestamps.last() >= Some(&from_ms) {
                 let sender = Sender::of(labels, &names, self.tenant_label.as_deref());
                 if plan.is_piece() {
@@ -191,10 +163,61 @@ impl Evidence {
         })
     }
 
+    fn add_series(
+        &mut self,
+        labels: &[PairId],
+        names: &Interner,
+        columns: &Columns,
+        end_ms: i64,
+        rule: &RuleRead,
+    ) {
+        let metric = metric_of(labels, names);
+        let Some(&last_ms) = columns.timestamps.last().filter(|_| !rule.own.contains(metric))
+        else {
+            return;
+        };
+        let past = &columns.values[..columns.timestamps.partition_point(|ms| *ms <= end_ms)];
+        self.values += past.iter().filter(|value| !is_stale(**value)).count();
+        if let Some(gap) = gap_at(columns, end_ms) {
+            self.gap_ms = self.gap_ms.max(Some(gap.start));
+            self.has_gap |= gap.end > end_ms;
+        }
+        let due_ms = due_ms(columns).filter(|due_ms| *due_ms <= end_ms);
+        self.add_progress(metric, Progress { newest_ms: Some(last_ms), due_ms });
+        let sees_present = end_ms.saturating_add(AROUND_MS) > rule.time_ms;
+        let needs_hash = sees_present && (due_ms.is_some() || !rule.watched.is_empty());
+        let hash = needs_hash.then(|| hash_of(labels, names));
+        if let Some((hash, missed_ms)) = hash.and_then(|hash| rule.watched.get_key_value(&hash))
+            && last_ms >= *missed_ms
+        {
+            let at = columns.timestamps.partition_point(|ms| *ms < missed_ms - JITTER_MS);
+            let value_ms = (!is_stale(columns.values[at])).then_some(columns.timestamps[at]);
+            self.returned.insert(*hash, value_ms);
+        }
+        if let Some(due_ms) = due_ms {
+            let sender = Sender::of(labels, names, self.tenant_label.as_deref());
+            self.senders.watch(sender, &[last_ms]);
+            let labels = self.name(labels, names);
+            let lag_ms = end_ms - due_ms;
+            self.silent.push(Silent { labels, hash, sender, last_ms, due_ms, lag_ms });
+        }
+    }
+
+    fn add_progress(&mut self, metric: &str, more: Progress) {
+        if let Some(known) = self.metrics.get_mut(metric) {
+            *known = known.and(more);
+        } else {
+            self.metrics.insert(metric.to_owned(), more);
+        }
+    }
+
     /// Adds what other pieces have shown.
     pub(super) fn merge(&mut self, other: Evidence) {
+        other.metrics.iter().for_each(|(metric, more)| self.add_progress(metric, *more));
+        self.returned.extend(other.returned);
         self.is_partial |= other.is_partial;
-        self.gaps = Awaited::all([self.gaps, other.gaps]);
+        self.values += other.values;
+        self.gap_ms = self.gap_ms.max(other.gap_ms);
         self.has_gap |= other.has_gap;
         self.senders.merge(other.senders);
         if let Some(labels) = &other.unnamed {
@@ -221,69 +244,22 @@ impl Evidence {
         self.senders.bytes() + size_of_val(self.silent.as_slice())
     }
 
-    /// `wait_ms` is how far one shard of a sender's queue may be ahead of another.
-    pub(super) fn punctuality(self, mut wait_ms: i64) -> Punctuality {
-        let Evidence { mut silent, unnamed, senders, is_partial, gaps, has_gap, .. } = self;
-        if journal::planted!("overtaken-series-has-ended") {
-            wait_ms = 0;
-        }
-        let awaited = awaited_of(silent.iter().filter(|it| {
-            senders.newest_ms(it.sender, it.last_ms) < it.due_ms.saturating_add(wait_ms)
-        }));
-        let overtaken = overtaken_of(&silent, &senders, &unnamed)
-            .filter(|_| !journal::planted!("overtaken-series-has-ended"));
-        let all = awaited_of(silent.iter());
-        silent.retain(|it| senders.newest_ms(it.sender, it.last_ms) < it.due_ms);
-        Punctuality {
-            late: late_of(silent, unnamed),
-            awaited,
-            silent: all,
-            overtaken,
-            gaps,
-            has_gap,
+    pub(super) fn punctuality(self) -> Punctuality {
+        let Evidence {
+            metrics,
+            mut silent,
+            senders,
+            returned,
             is_partial,
-        }
-    }
-}
-
-fn awaited_of<'s>(series: impl Iterator<Item = &'s Silent>) -> Option<Awaited> {
-    Awaited::all(series.map(|it| Some(Awaited::at(it.due_ms))))
-}
-
-fn overtaken_of(
-    silent: &[Silent],
-    senders: &Senders,
-    unnamed: &Option<BTreeMap<String, String>>,
-) -> Option<Overtaken> {
-    let mut newest_of_jobs = BTreeMap::new();
-    for series in silent.iter().filter(|it| it.is_overtaken(senders)) {
-        let Some(labels) = &series.labels else { continue };
-        let [job, instance] = ["job", "instance"].map(|name| labels.get(name).unwrap_or_default());
-        let example = (series.last_ms, series.due_ms, instance);
-        newest_of_jobs.entry(job).and_modify(|it| *it = example.max(*it)).or_insert(example);
-    }
-    let examples = newest_of_jobs.into_iter().map(|(job, (last_ms, due_ms, instance))| Example {
-        job: job.to_owned(),
-        instance: instance.to_owned(),
-        times_ms: [last_ms - (due_ms - last_ms), last_ms],
-    });
-    let mut examples = Vec::from_iter(examples);
-    examples.sort_by_key(|example| std::cmp::Reverse(example.times_ms[1]));
-    examples.truncate(EXAMPLES_MAX);
-    if examples.is_empty() {
-        return None;
-    }
-    let late = silent.iter().filter(|it| {
-        it.is_overtaken(senders) || senders.newest_ms(it.sender, it.last_ms) < it.due_ms
-    });
-    let awaited = awaited_of(late.clone())?;
-    Some(Overtaken { examples, awaited, late: late_of(late.cloned().collect(), unnamed.clone())? })
-}
-
-impl Silent {
-    fn is_overtaken(&self, senders: &Senders) -> bool {
-        self.lag_ms <= STALL_MS_MAX
-            && senders.newest_of_scrape_ms(self.sender, self.last_ms) >= Some(self.due_ms)
+            values,
+            gap_ms,
+            has_gap,
+            ..
+        } = self;
+        let missing = silent.iter().filter_map(|it| Some((it.hash?, it.due_ms))).collect();
+        silent.retain(|it| senders.newest_ms(it.sender, it.last_ms) < it.due_ms);
+        let late = late_of(silent, self.unnamed);
+        Punctuality { metrics, missing, returned, late, values, gap_ms, has_gap, is_partial }
     }
 }
 
@@ -291,7 +267,7 @@ impl Silent {
 /// to the next one.
 fn gap_at(columns: &Columns, end_ms: i64) -> Option<Range<i64>> {
     let each = columns.timestamps.array_windows().zip(columns.values.array_windows()).rev();
-    let mut recent = each.take_while(|([_, _, next_ms], _)| *next_ms > end_ms - STALL_MS_MAX);
+    let mut recent = each.take_while(|([_, _, next_ms], _)| *next_ms > end_ms - RETRY_MS_MAX);
     recent.find_map(|([before_ms, last_ms, next_ms], [before, last, _])| {
         let interval_ms = last_ms - before_ms;
         let due_ms = last_ms + interval_ms;
@@ -351,9 +327,25 @@ fn metric_of<'n>(labels: &[PairId], names: &'n Interner) -> &'n str {
     pairs.find(|(name, _)| *name == METRIC_NAME).map_or("", |(_, value)| value)
 }
 
-fn last_and_due_ms(columns: &Columns) -> Option<(i64, i64)> {
-    let [before_ms, last_ms] = *columns.timestamps.last_chunk::<2>()?;
-    let values: &[f64; 2] = columns.values.last_chunk()?;
-    let due_ms = last_ms + (last_ms - before_ms);
-    (!values.iter().any(|value| is_stale(*value))).then_some((last_ms, due_ms))
+/// The pieces of a query do not share a dictionary, so this hashes the texts.
+fn hash_of(labels: &[PairId], names: &Interner) -> u64 {
+    let mut hasher = FixedHasher::default().build_hasher();
+    labels.iter().for_each(|pair| names.pair(*pair).hash(&mut hasher));
+    hasher.finish()
+}
+
+/// When the next sample is due; `None` after a stale marker or a single sample.
+fn due_ms(columns: &Columns) -> Option<i64> {
+    let last = columns.len().checked_sub(1).filter(|last| !is_stale(columns.values[*last]))?;
+    Some(columns.timestamps[last] + interval_ms(columns, last)?)
+}
+
+/// The median of the three distances before a sample. One of them may be a gap, or a switch to the
+/// other server of an HA pair.
+pub(crate) fn interval_ms(columns: &Columns, at: usize) -> Option<i64> {
+    let Columns { timestamps, values, .. } = columns;
+    let mut before = (0..at).rev().filter(|at| !is_stale(values[*at]));
+    let mut latest = [(); 3].map(|()| before.next().map(|i| timestamps[i + 1] - timestamps[i]));
+    latest.sort_unstable();
+    latest[1].or(latest[2])
 }

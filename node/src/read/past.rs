@@ -1,7 +1,6 @@
 //! The reads of a backfill. They see series as the queries of rules do.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use proto::labels::METRIC_NAME;
 use proto::{Labels, Matcher, is_stale};
@@ -11,6 +10,7 @@ use query::{
 };
 use storage::Budget;
 
+use super::late::RuleRead;
 use super::rule_queries::view::RuleView;
 use super::sources::TimeRange;
 use super::{Notice, QuerierError, ReadError, RunningQuery};
@@ -44,7 +44,7 @@ impl RunningQuery<'_> {
         encode: impl FnOnce(QueryResult) -> T + Send + 'static,
     ) -> Result<T, QuerierError> {
         let (QueryTimes::Instant(end_ms) | QueryTimes::Range { end_ms, .. }) = times;
-        self.settings.rule = Some((end_ms, Arc::default()));
+        self.settings.rule = Some(RuleRead { time_ms: end_ms, ..RuleRead::default() });
         self.settings.distributor = None;
         self.evaluate(text, times, encode).await
     }

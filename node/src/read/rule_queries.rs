@@ -15,12 +15,11 @@ use query::pieces::Workspace;
 use query::{Engine, InstantQuery, Plan, QueryError, QueryResult, QueryTimes};
 use tokio::time::Instant;
 
-use super::late::{Evidence, Punctuality};
+use super::late::{DueTimes, Evidence, Punctuality, RuleRead};
 use super::notices::{Effect, Notice, Reader};
 use super::running::prepare_error;
 use super::workspace::{QuerySpace, Settings, Totals};
 use super::{Budget, Fanout, QuerierError, RunningQuery, distributed};
-use crate::config::millis;
 use crate::metrics::Metrics;
 use crate::tracking::reads::Reads;
 use crate::tracking::{Origin, RULE, Tracked};
@@ -90,6 +89,8 @@ pub(crate) struct Batch<T> {
     /// The name of their group.
     pub group: String,
     pub texts: Vec<String>,
+    /// The series that each of the first queries watches.
+    pub watched: Vec<Arc<DueTimes>>,
     pub time_ms: i64,
     /// How long their group waits for a sample that is due.
     pub wait_ms: i64,
@@ -135,7 +136,11 @@ impl RunningQuery<'_> {
         let began = Instant::now();
         // The replies before a query that times out still count.
         let replies = Arc::new(Mutex::new(Vec::new()));
-        let rule = Some((batch.time_ms, batch.own.clone()));
+        let rule = Some(RuleRead {
+            time_ms: batch.time_ms,
+            own: batch.own.clone(),
+            ..RuleRead::default()
+        });
         let run = Run {
             batch,
             engine: Engine::new(self.engine),
@@ -218,7 +223,8 @@ impl<T: Send + 'static> Run<T> {
         while let Some(next) = space.fanout.slot.calls.together(selects.next()).await {
             let first = *first.get_or_insert_with(Instant::now);
             let (plan, selected) = next?;
-            let (own, budget) = (space.clone(), self.fanout.slot.budget.clone());
+            let own = self.space_of_next(space);
+            let budget = self.fanout.slot.budget.clone();
             let encode = self.batch.encode;
             let computed = space.compute(move |cancel| -> Result<T, QueryError> {
                 own.inspect(&plan, &selected)?;
@@ -243,7 +249,7 @@ impl<T: Send + 'static> Run<T> {
             let (encode, budget) = (self.batch.encode, self.fanout.slot.budget.clone());
             let finish = move |result: QueryResult| (result.pieces(), encode(result, &budget));
             let tracked = self.track(&text);
-            let evaluated = distributed::run(plan, &space, finish).await;
+            let evaluated = distributed::run(plan, &self.space_of_next(&space), finish).await;
             let (pieces, value) = evaluated.inspect_err(|error| tracked.fail(error))?;
             let Totals { evidence, fetched_bytes, .. } = std::mem::take(&mut *space.totals.lock());
             let is_small = pieces == 1 && fetched_bytes < small_bytes_max;
@@ -257,15 +263,19 @@ impl<T: Send + 'static> Run<T> {
         Ok(())
     }
 
+    fn space_of_next(&self, space: &QuerySpace) -> QuerySpace {
+        let watched = self.batch.watched.get(self.replies.lock().len()).filter(|it| !it.is_empty());
+        watched.map_or_else(|| space.clone(), |watched| space.watching(watched.clone()))
+    }
+
     /// Records a result. Returns whether a batch that began at `first` may go on.
     fn reply(&mut self, value: T, evidence: Evidence, first: Instant) -> bool {
         let now = Instant::now();
-        // A series that was read early seems to lag behind those that were read later.
-        let ahead_ms = self.batch.wait_ms.saturating_add(millis(now - self.began));
         let notices = self.fanout.slot.take_notices();
         let notice = notices.with(Effect::Warn, Reader::Rule).next_back().cloned();
-        let punctuality = evidence.punctuality(ahead_ms);
-        let is_late = punctuality.awaited.is_some() || punctuality.has_gap;
+        let punctuality = evidence.punctuality();
+        let awaited_ms = self.batch.time_ms.saturating_sub(self.batch.wait_ms);
+        let is_late = punctuality.due_ms() >= Some(awaited_ms) || punctuality.has_gap;
         let took = now - std::mem::replace(&mut self.replied, now);
         let found = Ok((value, punctuality));
         self.replies.lock().push(Reply { found, notice, began: self.began, took });

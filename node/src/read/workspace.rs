@@ -17,7 +17,7 @@ use storage::{Selection, StorageError};
 use tokio::time::{Instant, sleep};
 
 use super::distributed::{Distributor, Sharded};
-use super::late::Evidence;
+use super::late::{DueTimes, Evidence, RuleRead};
 use super::rule_queries::view::{RuleView, times_read_for};
 use super::sources::TimeRange;
 use super::{Budget, Fanout, QuerierError, QuerySlot, ReadError};
@@ -33,8 +33,7 @@ pub(super) struct Settings {
     pub splitting: Splitting,
     /// The tenant's `max_fetched_chunk_bytes_per_query`.
     pub fetched_bytes_max: u64,
-    /// For a rule, its time and the metrics that nobody waits for.
-    pub rule: Option<(i64, Arc<BTreeSet<String>>)>,
+    pub rule: Option<RuleRead>,
     /// `None` if it is evaluated on this node alone.
     pub distributor: Option<Arc<Distributor>>,
 }
@@ -82,6 +81,13 @@ impl QuerySpace {
 
     pub(super) fn splitting(&self) -> Splitting {
         self.settings.splitting
+    }
+
+    /// The same space for the query of a rule that watches these series.
+    pub(super) fn watching(&self, watched: Arc<DueTimes>) -> QuerySpace {
+        let rule = self.settings.rule.clone().map(|rule| RuleRead { watched, ..rule });
+        let settings = Settings { rule, ..Settings::clone(&self.settings) };
+        QuerySpace { settings: settings.into(), ..self.clone() }
     }
 
     /// A part that may take at most so many bytes.
@@ -231,10 +237,10 @@ impl Workspace for QuerySpace {
 
     fn inspect(&self, plan: &Plan, selected: &Selected) -> Result<(), SourceError> {
         self.count(self.used_bytes(), |evidence| match &self.settings.rule {
-            Some((time_ms, own)) => {
+            Some(rule) => {
                 let Fanout { slot, tenant_label, .. } = &*self.fanout;
                 evidence.tenant_label = slot.is_of_sources().then(|| tenant_label.clone());
-                evidence.add(plan, selected, *time_ms, own)
+                evidence.add(plan, selected, rule)
             }
             None => Ok(()),
         })

@@ -306,7 +306,11 @@ impl Ruler {
         let is_behind =
             definition.created_ms < oldest_ms && definition.interval_ms < self.accept_age_ms / 2;
         match source.last_finished(skipped_ms, now_ms).await {
-            Ok(Some(finished_ms)) => Ok(finished_ms),
+            Ok(Some(finished_ms)) => {
+                let waiting = source.waiting_at(finished_ms).await;
+                let waiting = waiting.map_err(|obstacle| Refusal::Unavailable(obstacle.0))?;
+                Ok(waiting.into_values().min().map_or(finished_ms, |next_ms| next_ms - 1))
+            }
             Ok(None) if is_behind && end_ms > skipped_ms => Err(Refusal::Unavailable(format!(
                 "group {} has not gone on yet: see `granary rules ls`, or give an earlier --end",
                 definition.key.name

@@ -14,6 +14,8 @@ use super::deferred::Deferred;
 use super::definition::Definition;
 use super::endings::Ending;
 use super::handed_over::HandedOver;
+use super::missed::Watch;
+use super::waits::Wait;
 use crate::env::Alertmanager;
 use crate::read::late::Late;
 
@@ -25,6 +27,8 @@ pub(super) struct Outcome {
     /// `None` before the first evaluation.
     pub took: Option<Duration>,
     pub deferred: Option<Deferred>,
+    pub wait: Wait,
+    pub watch: Watch,
 }
 
 impl Outcome {
@@ -58,6 +62,23 @@ impl Evaluated {
 
     pub(super) fn has_deferred(&self) -> bool {
         self.outcomes.iter().any(|outcome| outcome.deferred.is_some())
+    }
+
+    /// Whether a rule is deferred because it cannot read its data.
+    pub(super) fn has_unreadable(&self) -> bool {
+        self.outcomes.iter().flat_map(|outcome| &outcome.deferred).any(|it| it.failure.is_some())
+    }
+
+    /// The first time that each deferred recording rule has missed, by its name.
+    pub(super) fn waiting(&self) -> BTreeMap<&str, i64> {
+        let mut waiting = BTreeMap::new();
+        for (rule, outcome) in self.definition.group.rules.iter().zip(&self.outcomes) {
+            if let (None, Some(Deferred { next_ms, .. })) = (&rule.alerting, &outcome.deferred) {
+                let first_ms = waiting.entry(&*rule.name).or_insert(*next_ms);
+                *first_ms = (*first_ms).min(*next_ms);
+            }
+        }
+        waiting
     }
 }
 

@@ -8,12 +8,15 @@ use proto::{Labels, TenantName};
 use rules::Group;
 
 use super::Ruler;
+use super::absence::reports_absence;
 use super::schedule::Timing;
 use crate::config::millis;
 use crate::tenants::stored_group::unpack;
 
 /// The metric with a sample for each time that a group has finished.
 pub(super) const FINISHED: &str = "granary_rule_group_data_lag_seconds";
+/// The metric that says, at each of these times, how far a deferred recording rule is behind.
+pub(super) const WAITING: &str = "granary_rule_waiting_seconds";
 /// With more rules it takes too long to find what alerts read: all groups count as urgent.
 const ANALYSED_RULES_MAX: usize = 2_000;
 
@@ -31,8 +34,11 @@ pub(super) struct Definition {
     pub metrics: Arc<BTreeSet<String>>,
     /// All groups of the tenant.
     pub siblings: Arc<[Arc<Group>]>,
+    /// The metrics that they write.
+    pub recorded: Arc<BTreeSet<String>>,
     /// Computed only on the node that evaluates the group.
     hurried: OnceLock<Vec<bool>>,
+    punctual: OnceLock<Vec<bool>>,
 }
 
 /// A group as log lines name it: tenant, namespace and name.
@@ -73,7 +79,7 @@ impl Definition {
         // Recorded metrics of the same names in its sources are worth a wait.
         let has_no_sources = group.spec.source_tenants().is_empty();
         let own = group.rules.iter().filter(|rule| has_no_sources || rule.alerting.is_some());
-        let metrics = own.flat_map(rules::Rule::metrics).chain([FINISHED]);
+        let metrics = own.flat_map(rules::Rule::metrics).chain([FINISHED, WAITING]);
         Definition {
             key,
             tenant: tenant.clone(),
@@ -83,7 +89,9 @@ impl Definition {
             is_urgent: group.has_alerts(),
             metrics: Arc::new(metrics.map(str::to_owned).collect()),
             siblings: [group.clone()].into(),
+            recorded: Arc::default(),
             hurried: OnceLock::new(),
+            punctual: OnceLock::new(),
             group,
         }
     }
@@ -108,10 +116,20 @@ impl Definition {
         hurried[at]
     }
 
-    /// The series of its finished times.
-    pub(super) fn finished_series(&self) -> Result<Labels, String> {
+    /// Whether a rule stays on time while its inputs are silent.
+    pub(super) fn is_punctual(&self, at: usize) -> bool {
+        let punctual = self.punctual.get_or_init(|| {
+            let rules = self.group.rules.iter();
+            rules.map(|it| it.alerting.is_some() || reports_absence(it, &self.siblings)).collect()
+        });
+        punctual[at]
+    }
+
+    /// Its series of [`FINISHED`], or a rule's series of [`WAITING`].
+    pub(super) fn series_of(&self, metric: &str, rule: Option<&str>) -> Result<Labels, String> {
         let GroupKey { namespace, name, .. } = &self.key;
-        let pairs = [("__name__", FINISHED), ("rule_group", name), ("rule_namespace", namespace)];
+        let pairs = [("__name__", metric), ("rule_group", name), ("rule_namespace", namespace)];
+        let pairs = pairs.into_iter().chain(rule.map(|rule| ("rule", rule)));
         Labels::from_pairs(pairs).map_err(|error| error.to_string())
     }
 }
@@ -148,16 +166,23 @@ impl Parsed {
             }
         }
         let siblings: Arc<[Arc<Group>]> = found.iter().map(|(.., group)| group.clone()).collect();
+        let recorded = siblings.iter().flat_map(|group| metrics_of(group)).map(str::to_owned);
+        let recorded = Arc::new(BTreeSet::from_iter(recorded));
         let all =
             found.into_iter().zip(urgent(&siblings)).map(|((key, stored, group), is_urgent)| {
                 let alone = Definition::alone(key, tenant, stored, group, interval_ms);
-                Arc::new(Definition { is_urgent, siblings: siblings.clone(), ..alone })
+                Arc::new(Definition {
+                    is_urgent,
+                    siblings: siblings.clone(),
+                    recorded: recorded.clone(),
+                    ..alone
+                })
             });
         all.collect()
     }
 }
 
-pub(super) fn metrics_of(group: &Group) -> impl Iterator<Item = &str> {
+fn metrics_of(group: &Group) -> impl Iterator<Item = &str> {
     group.rules.iter().flat_map(rules::Rule::metrics)
 }
 

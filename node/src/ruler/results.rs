@@ -8,8 +8,11 @@ use proto::{Labels, Times, is_stale};
 use rules::{Sample, Value};
 
 use super::Ruler;
-use super::definition::{Definition, Named};
+use super::definition::{Definition, FINISHED, Named, WAITING};
+use super::missed::{Missed, USUAL_DELAY_MS};
 use super::source::Obstacle;
+use crate::backfill::date;
+use crate::config::millis;
 use crate::write::outcome::WriteOutcome;
 use crate::write::{Ingester, RequestBuilder, WriteError};
 
@@ -70,6 +73,12 @@ impl<'a> Results<'a> {
                 }
             }
         }
+    }
+
+    /// Tells the group's next evaluator that a rule is so far behind, or has caught up.
+    pub(super) fn add_waiting(&mut self, rule: &str, behind_ms: Option<i64>) {
+        let value = behind_ms.map_or(Value::STALE, |ms| Value::Float(ms as f64 / 1000.0));
+        self.pending.extend(self.definition.series_of(WAITING, Some(rule)).map(|it| (it, value)));
     }
 
     /// Adds series that end now.
@@ -152,9 +161,37 @@ impl<'a> Results<'a> {
 
     /// Marks a time as finished, with the seconds of missing data; or ends that series.
     pub(super) async fn finish(&self, time_ms: i64, value: f64) -> Result<(), Obstacle> {
-        let series = self.definition.finished_series().map_err(Obstacle)?;
-        let written =
-            self.ingester()?.write_exempt(&self.definition.tenant, &series, (time_ms, value));
+        self.write_lags(&[(time_ms, value)]).await
+    }
+
+    /// Raises the lag of finished times. Of two values for one time, the greater one wins.
+    pub(super) async fn mark_incomplete(&self, missed: Option<Missed>) -> Result<(), Obstacle> {
+        let Some(missed) = missed else { return Ok(()) };
+        let Definition { key, tenant, group, created_ms, interval_ms, .. } = self.definition;
+        let timing = self.ruler.timing(self.definition);
+        let offset_ms = group.query_offset_ms;
+        let [from_ms, until_ms] = [missed.from_ms, missed.until_ms].map(|ms| ms + offset_ms);
+        let first_ms = timing.time_after((from_ms - 1).max(*created_ms));
+        let oldest_ms = timing.oldest_ms(self.ruler.now_ms().ok_or_else(Obstacle::no_lease)?);
+        let times_ms = (first_ms.max(oldest_ms)..=until_ms).step_by(*interval_ms as usize);
+        let lags = Vec::from_iter(times_ms.map(|ms| (ms, (ms - from_ms).max(1) as f64 / 1000.0)));
+        for part in lags.chunks(WRITE_SAMPLES_MAX) {
+            self.write_lags(part).await?;
+        }
+        let usual_ms = USUAL_DELAY_MS.min(millis(self.ruler.config.record_wait));
+        if first_ms <= until_ms && missed.delay_ms >= usual_ms {
+            self.ruler.metrics.show_incomplete(tenant, first_ms - offset_ms, missed.until_ms);
+            if self.ruler.metrics.is_log_due("incomplete results") {
+                let [start, end] = [first_ms - offset_ms, missed.until_ms].map(date);
+                tracing::warn!(group = %Named(key), start, end, "rules have recorded from incomplete data");
+            }
+        }
+        Ok(())
+    }
+
+    async fn write_lags(&self, lags: &[(i64, f64)]) -> Result<(), Obstacle> {
+        let series = self.definition.series_of(FINISHED, None).map_err(Obstacle)?;
+        let written = self.ingester()?.write_exempt(&self.definition.tenant, &series, lags);
         if let Some(why) = loss(written.await)? {
             tracing::warn!(group = %Named(&self.definition.key), why, "a finished time was not stored");
         }

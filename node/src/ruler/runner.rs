@@ -1,6 +1,6 @@
 //! Evaluates one group: it carries out the steps of its [`Schedule`].
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,11 +20,13 @@ use super::handed_over::HandedOver;
 use super::results::Results;
 use super::schedule::{Due, Patience, Schedule, Step};
 use super::source::{Met, Obstacle, TenantSource};
-use super::waits::History;
+use super::waits::Senders;
 
 /// After an outage of this length, firing alerts would expire in Alertmanager while their group
 /// catches up. After a longer one they have expired already.
 const KEPT_ALIVE_MS: Range<i64> = 40_000..180_000;
+/// A sender counts as late from this delay on. The stale markers of a removed target come sooner.
+const SENDER_LATE_MS: i64 = 90_000;
 
 /// The newest definition of a group; `None` once it is removed.
 pub(super) type Orders = watch::Receiver<Option<Arc<Definition>>>;
@@ -34,7 +36,8 @@ pub(super) struct Runner<'r> {
     /// The state after the last finished time.
     pub finished: Evaluated,
     schedule: Schedule,
-    waits: History,
+    /// The rules that were deferred at that time.
+    pub waiting: BTreeSet<String>,
     /// The rules that the group has lost since then.
     dropped: Vec<Dropped>,
     /// Alerts that went on in memory while the group was blocked.
@@ -73,7 +76,7 @@ impl<'r> Runner<'r> {
             ruler,
             schedule: Schedule::new(ruler.timing(&definition), ruler.now_ms().unwrap_or(0)),
             finished: Evaluated::new(definition),
-            waits: History::default(),
+            waiting: BTreeSet::new(),
             dropped: Vec::new(),
             provisional: None,
         };
@@ -166,9 +169,10 @@ impl<'r> Runner<'r> {
         let ruler = self.ruler;
         let definition = self.finished.definition.clone();
         let source = TenantSource::new(ruler, &definition, patience);
-        source.met.lock().history = self.waits;
-        let mut results =
-            Results::new(ruler, &definition, time_ms - definition.group.query_offset_ms);
+        let moved_ms = self.finished.outcomes.iter().map(|outcome| outcome.wait.moved_ms).max();
+        source.met.lock().wait.moved_ms = moved_ms.unwrap_or(0);
+        let data_ms = time_ms - definition.group.query_offset_ms;
+        let mut results = Results::new(ruler, &definition, data_ms);
         if planted!("finished-before-ack") {
             results.finish(time_ms, 0.0).await?;
         }
@@ -181,17 +185,29 @@ impl<'r> Runner<'r> {
             }
             results.add(at, source.evaluate_or_defer(&mut next, at, time_ms).await?);
         }
-        let Met { late, waited_ms, waited, partial, history, .. } =
+        let Met { late, waited_ms, waited, partial, missed, delay_ms, .. } =
             std::mem::take(&mut *source.met.lock());
-        let lag_ms = late.as_ref().map_or(i64::from(partial > 0), |late| late.lag_ms.max(1));
-        let lag_seconds = lag_ms as f64 / 1000.0;
+        let delay_ms = match next.outcomes.iter().map(|outcome| outcome.wait.senders).max() {
+            Some(Senders::Silent(since_ms)) => delay_ms.max(data_ms - since_ms),
+            Some(Senders::Sending | Senders::Unknown) | None => delay_ms,
+        };
+        let late_ms = Some(delay_ms).filter(|delay_ms| *delay_ms >= SENDER_LATE_MS);
+        // Only a backlog shows that recorded results were incomplete, and raises their lag.
+        let only_alerts = definition.group.rules.iter().all(|rule| rule.alerting.is_some());
+        let lag_ms = late_ms.filter(|_| only_alerts).unwrap_or(i64::from(partial > 0));
         next.time_ms = Some(time_ms);
         next.late = late;
         if is_current {
             ruler.board.show(&next);
         }
+        let waiting = next.waiting();
+        for rule in self.waiting.iter().map(String::as_str).chain(waiting.keys().copied()) {
+            results.add_waiting(rule, waiting.get(rule).map(|next_ms| time_ms - next_ms));
+        }
         results.flush(|labels| has_series(&next.outcomes, labels)).await?;
-        results.finish(time_ms, lag_seconds).await?;
+        results.mark_incomplete(missed).await?;
+        results.finish(time_ms, lag_ms as f64 / 1000.0).await?;
+        self.waiting = waiting.into_keys().map(str::to_owned).collect();
         for (at, why) in std::mem::take(&mut results.errors) {
             next.outcomes[at].error = Some(why);
         }
@@ -199,17 +215,15 @@ impl<'r> Runner<'r> {
             ruler.board.show(&next);
         }
         self.schedule.adapt_delay(waited_ms.map(|until_ms| until_ms - time_ms));
-        self.waits = history;
-        self.waits.note_evaluation(definition.interval_ms);
         ruler.metrics.rule_wait_seconds.observe(waited.as_secs_f64());
-        self.count(&next);
+        self.count(&next, late_ms);
         self.finished = next;
         self.dropped.retain(|dropped| dropped.has_moved(&definition));
         self.end_dropped(time_ms);
         Ok(())
     }
 
-    fn count(&self, evaluated: &Evaluated) {
+    fn count(&self, evaluated: &Evaluated, late_ms: Option<i64>) {
         let Definition { key, tenant, group, .. } = &*evaluated.definition;
         let metrics = &self.ruler.metrics;
         let mut outcomes = group.rules.iter().zip(&evaluated.outcomes);
@@ -226,11 +240,12 @@ impl<'r> Runner<'r> {
         if let Some((rule, error)) = failed.filter(|_| metrics.is_log_due("failed rule")) {
             tracing::warn!(group = %Named(key), rule, error, "a rule has failed");
         }
-        if let Some(late) = evaluated.late.as_ref().filter(|_| metrics.is_log_due("late sender")) {
-            let series = Labels::from_pairs(&late.labels).ok().map(|labels| labels.to_string());
-            tracing::warn!(group = %Named(key), series, late.lag_ms, "a rule group lacks data");
+        if let Some(late_ms) = late_ms.filter(|_| metrics.is_log_due("late sender")) {
+            let labels = evaluated.late.as_ref().and_then(|it| Labels::from_pairs(&it.labels).ok());
+            let series = labels.map(|labels| labels.to_string());
+            tracing::warn!(group = %Named(key), series, late_ms, "a rule group lacks data");
         }
-        let result = match (failed, &evaluated.late) {
+        let result = match (failed, late_ms) {
             (Some(_), _) => "failed",
             (None, Some(_)) => "late",
             (None, None) => "ok",

@@ -15,11 +15,12 @@ use tokio::time::Instant;
 use super::Ruler;
 use super::board::Outcome;
 use super::definition::{Definition, FINISHED};
+use super::missed::{Missed, Watch};
 use super::schedule::Patience;
-use super::waits::History;
+use super::waits::Wait;
 use crate::config::millis;
 use crate::read::endpoints::Reach;
-use crate::read::late::{Late, Punctuality};
+use crate::read::late::{DueTimes, Late, Punctuality};
 use crate::read::losses::{Loss, loss_of};
 use crate::read::rule_queries::{Batch, Reply};
 use crate::read::{Across, Budget, Notice, QuerierError, QueryOptions, ReadError, TenantScope};
@@ -93,8 +94,34 @@ pub(super) struct Met {
     pub partial: usize,
     /// Why the result of the current rule may be wrong.
     pub notice: Option<Notice>,
-    /// It begins with that of the group's earlier evaluations.
-    pub history: History,
+    /// Earlier results that have turned out to be incomplete.
+    pub missed: Option<Missed>,
+    /// How late the samples were that any rule has missed.
+    pub delay_ms: i64,
+    /// The current rule, and what it remembers of its inputs.
+    pub at: usize,
+    pub had_result: bool,
+    pub wait: Wait,
+    pub watch: Watch,
+    /// Whether it still lacks samples, and has to be retried in the background.
+    pub is_silent: bool,
+}
+
+impl Met {
+    fn begin_rule(&mut self, outcome: &Outcome, at: usize) {
+        // A sender that is catching up for one rule has the inputs of the others too.
+        let moved_ms = self.wait.moved_ms.max(outcome.wait.moved_ms);
+        self.at = at;
+        self.had_result = !outcome.state.series().is_empty();
+        self.wait = outcome.wait.clone();
+        self.wait.moved_ms = moved_ms;
+        self.watch = outcome.watch.clone();
+    }
+
+    fn end_rule(&self, outcome: &mut Outcome) {
+        outcome.wait = self.wait.clone();
+        outcome.watch = self.watch.clone();
+    }
 }
 
 type Encode<T> = fn(QueryResult, &Budget) -> Result<T, String>;
@@ -197,6 +224,18 @@ impl<'a> TenantSource<'a> {
         Err(obstacle)
     }
 
+    /// Whether the last rule has given no result because it waits for its senders.
+    pub(super) fn take_silence(&self) -> bool {
+        std::mem::take(&mut self.met.lock().is_silent)
+    }
+
+    /// Selects the group's series of one of the ruler's own metrics.
+    pub(super) fn selector_of(&self, metric: &str) -> String {
+        let key = &self.definition.key;
+        let [namespace, name] = [&key.namespace, &key.name].map(|text| quoted(text));
+        format!("{metric}{{rule_namespace={namespace}, rule_group={name}}}")
+    }
+
     /// Whether the last minutes of the tenant's data can be read.
     pub(super) async fn check_recent_data(&self) -> Result<(), Obstacle> {
         let now_ms = self.ruler.now_ms().ok_or_else(Obstacle::no_lease)?;
@@ -209,12 +248,7 @@ impl<'a> TenantSource<'a> {
         from_ms: i64,
         now_ms: i64,
     ) -> Result<Option<i64>, Obstacle> {
-        let query = format!(
-            "{FINISHED}{{rule_namespace={}, rule_group={}}}[{}ms]",
-            quoted(&self.definition.key.namespace),
-            quoted(&self.definition.key.name),
-            (now_ms - from_ms).max(1)
-        );
+        let query = format!("{}[{}ms]", self.selector_of(FINISHED), (now_ms - from_ms).max(1));
         let found = self.run(&query, now_ms, self.own_options(), |result, _| {
             Ok(result.series().filter_map(|series| Some(series.samples.last()?.0)).max())
         });
@@ -231,8 +265,10 @@ impl<'a> TenantSource<'a> {
         let group = &self.definition.group;
         let began = Instant::now();
         let Met { waited, partial, .. } = *self.met.lock();
+        self.met.lock().begin_rule(outcome, at);
         let samples =
             outcome.state.evaluate(group, &group.rules[at], time_ms, &self.environment, self).await;
+        self.met.lock().end_rule(outcome);
         outcome.took = Some(began.elapsed().saturating_sub(self.met.lock().waited - waited));
         let warning = (self.met.lock().partial > partial)
             .then(|| "it lacks data, and has used what is left: see `granary status`".to_owned());
@@ -246,12 +282,13 @@ impl<'a> TenantSource<'a> {
     pub(super) async fn ask_ahead(
         &self,
         rules: &[Rule],
+        outcomes: &[Outcome],
         time_ms: i64,
         is_hurried: bool,
     ) -> Duration {
         if self.ahead.lock().is_empty() {
-            let texts =
-                independent(rules, self.batch_rules_max).iter().map(|rule| &*rule.expr).collect();
+            let each = independent(rules, self.batch_rules_max).iter().zip(outcomes);
+            let queries = each.map(|(rule, of)| (&*rule.expr, of.watch.series.clone())).collect();
             let mut options = self.options();
             // The bucket gets half of a query's time.
             let limit_ms = 2 * self.definition.interval_ms.max(HURRIED_MS_MIN);
@@ -259,7 +296,7 @@ impl<'a> TenantSource<'a> {
             if is_limited {
                 options.timeout = Duration::from_millis(limit_ms.unsigned_abs());
             }
-            let mut replies = self.run_batch(texts, time_ms, options, answer_of).await;
+            let mut replies = self.run_batch(queries, time_ms, options, answer_of).await;
             if let Some(Reply { found: Err(error @ QuerierError::Timeout(_)), .. }) =
                 replies.last_mut()
                 && is_limited
@@ -288,10 +325,8 @@ impl<'a> TenantSource<'a> {
         options: QueryOptions,
         encode: Encode<T>,
     ) -> Result<(T, Punctuality), String> {
-        let replies = self.run_batch(vec![expr], time_ms, options, encode).await;
-        self.open(
-            replies.into_iter().next().unwrap_or_else(|| Reply::refused(QuerierError::Panicked)),
-        )
+        let replies = self.run_batch(vec![(expr, Arc::default())], time_ms, options, encode).await;
+        self.open(only(replies))
     }
 
     pub(super) async fn ask(
@@ -314,7 +349,7 @@ impl<'a> TenantSource<'a> {
 
     async fn run_batch<T: Send + 'static>(
         &self,
-        texts: Vec<&str>,
+        queries: Vec<(&str, Arc<DueTimes>)>,
         time_ms: i64,
         options: QueryOptions,
         encode: Encode<T>,
@@ -323,7 +358,8 @@ impl<'a> TenantSource<'a> {
         if let (Err(why), Reach::OneOfEachPair) = (&self.sources, options.reach) {
             return vec![Reply::refused(QuerierError::Blocked(why.clone()))];
         }
-        let texts = texts.into_iter().map(|text| self.environment.query_for(text)).collect();
+        let texts = queries.iter().map(|(text, _)| self.environment.query_for(text)).collect();
+        let watched = queries.into_iter().map(|(_, watched)| watched).collect();
         let _turn = self.ruler.turns.take(self.definition, self.is_background).await;
         let (own, parsed) = (self.definition.metrics.clone(), self.ruler.parsed.clone());
         match self.ruler.querier.admit(options).await {
@@ -336,7 +372,7 @@ impl<'a> TenantSource<'a> {
                 }
                 let group = self.definition.key.name.clone();
                 let wait_ms = self.ruler.wait_ms(self.definition);
-                let batch = Batch { group, texts, time_ms, wait_ms, own, parsed, encode };
+                let batch = Batch { group, texts, watched, time_ms, wait_ms, own, parsed, encode };
                 running.evaluate_batch(batch).await
             }
             Err(error) => vec![Reply::refused(error)],
@@ -357,6 +393,10 @@ impl<'a> TenantSource<'a> {
     fn blocked(&self, obstacle: Obstacle) -> String {
         self.met.lock().obstacle.insert(obstacle).0.clone()
     }
+}
+
+fn only<T>(mut replies: Vec<Reply<T>>) -> Reply<T> {
+    replies.pop().unwrap_or_else(|| Reply::refused(QuerierError::Panicked))
 }
 
 /// The first rules, up to one that may read what another of them writes.

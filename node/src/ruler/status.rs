@@ -91,6 +91,12 @@ impl GroupStatus {
     }
 }
 
+fn wait_for_senders(group: &Evaluated) -> Option<String> {
+    let deferred = group.outcomes.iter().flat_map(|outcome| &outcome.deferred);
+    let first_ms = deferred.filter(|it| it.failure.is_none()).map(|it| it.next_ms).min()?;
+    Some(format!("recording rules lack their samples since {}", time_text(Some(first_ms))))
+}
+
 impl Ruler {
     /// The groups that this node evaluates, as JSON.
     pub(crate) fn report_groups(&self, scope: &TenantScope) -> Vec<u8> {
@@ -104,7 +110,10 @@ impl Ruler {
             .collect();
         let groups = entries.into_iter().map(|entry| GroupStatus {
             evaluator: self.node_name.clone(),
-            waits_for: entry.obstacle.unwrap_or_default(),
+            waits_for: entry
+                .obstacle
+                .or_else(|| wait_for_senders(&entry.shown))
+                .unwrap_or_default(),
             ..self.status_of(&entry.shown)
         });
         serde_json::to_vec(&groups.collect::<Vec<_>>()).expect("all keys are texts")

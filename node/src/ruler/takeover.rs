@@ -9,10 +9,12 @@ use proto::{Labels, LabelsBuilder};
 use rules::{ALERTS_FOR_STATE, ALERTS_KEPT_SINCE, Rule, SavedAlert, Takeover};
 
 use super::board::Evaluated;
-use super::definition::Definition;
+use super::deferred::Deferred;
+use super::definition::{Definition, WAITING};
 use super::runner::Runner;
 use super::schedule::Patience;
 use super::source::{Obstacle, TenantSource, quoted};
+use super::waits::Wait;
 
 /// The last finished time is first looked for in so much time, which needs no bucket; milliseconds.
 const RECENT_MS: i64 = 10 * 60_000;
@@ -36,9 +38,21 @@ impl Runner<'_> {
         }
         let Some(finished_ms) = found? else { return Ok(first_ms) };
         let mut restored = Evaluated::new(definition.clone());
-        for at in 0..definition.group.rules.len() {
-            self.restore(&mut restored, at, finished_ms, &history).await?;
+        let waiting = history.waiting_at(finished_ms).await?;
+        let rules = definition.group.rules.iter();
+        let missed = Vec::from_iter(
+            rules.map(|it| waiting.get(&it.name).copied().filter(|_| it.alerting.is_none())),
+        );
+        for (at, next_ms) in missed.iter().enumerate() {
+            let time_ms = next_ms.map_or(finished_ms, |next_ms| next_ms - definition.interval_ms);
+            self.restore(&mut restored, at, time_ms, &history).await?;
         }
+        for (outcome, next_ms) in restored.outcomes.iter_mut().zip(missed) {
+            let Some(next_ms) = next_ms else { continue };
+            outcome.deferred.get_or_insert(Deferred::for_senders(next_ms));
+            outcome.wait = Wait::after(next_ms..now_ms);
+        }
+        self.waiting = waiting.into_keys().collect();
         restored.time_ms = Some(finished_ms);
         self.finished = restored;
         Ok(finished_ms)
@@ -125,6 +139,27 @@ impl Runner<'_> {
             }
         }
         Ok(saved)
+    }
+}
+
+impl TenantSource<'_> {
+    /// The first time that each recording rule had yet to record when the group finished `time_ms`.
+    pub(super) async fn waiting_at(&self, time_ms: i64) -> Result<BTreeMap<String, i64>, Obstacle> {
+        let mut options = self.own_options();
+        options.lookback = Duration::from_millis(1);
+        let data_ms = time_ms - self.definition.group.query_offset_ms;
+        let found = self.ask(&self.selector_of(WAITING), data_ms, options).await;
+        if self.take_obstacle().is_err() {
+            // That time may have left the nodes' disks, and alerts must not wait for the bucket.
+            self.check_recent_data().await?;
+        }
+        let each = found.iter().flat_map(|(answer, _)| &answer.samples).filter_map(|sample| {
+            // Anybody who may write for the tenant can give these series any value.
+            let behind_ms =
+                ((sample.value.float() * 1000.0) as i64).clamp(0, self.ruler.accept_age_ms);
+            Some((sample.labels.get("rule")?.to_owned(), time_ms - behind_ms))
+        });
+        Ok(each.collect())
     }
 }
 

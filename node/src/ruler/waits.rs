@@ -1,126 +1,186 @@
-//! Decides how long a query of a rule waits for samples that are due. Pure.
+//! Decides how long a rule waits for samples that are overdue. Pure.
 //!
-//! Nothing tells a series that has ended without a stale marker from one whose sender is slow. So
-//! a group waits while its series move forward, and bounds the time that it waits in vain.
+//! Nothing tells a series that has ended without a stale marker from one whose sender is slow. So a
+//! rule waits briefly while its other inputs go on, and long while all of them are silent.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 use journal::planted;
 
 use super::schedule::Patience;
-use crate::read::late::{Awaited, Punctuality};
+use crate::read::late::{Progress, Punctuality};
 
 #[cfg(test)]
 mod tests;
 
-/// What the earlier waits of a group have shown. Times are in milliseconds.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct History {
-    /// When awaited series last moved forward.
-    moved_ms: i64,
-    /// The samples that were due up to this time were awaited in vain.
-    abandoned_ms: i64,
-    /// The time that this took, less what the group has made up for since.
-    lost_ms: i64,
+/// When a sender is cut off, the shards of its queue stop at most this far apart.
+const SPREAD_MS_MAX: i64 = 30_000;
+
+/// The settings for one evaluation of a rule.
+#[derive(Clone, Copy)]
+pub(super) struct Terms<'t> {
+    /// The time of its query.
+    pub time_ms: i64,
+    pub patience: Patience,
+    /// How long it waits for a sample.
+    pub wait_ms: i64,
+    /// The same while all inputs are silent; 0 if the rule must stay on time.
+    pub silence_wait_ms: i64,
+    /// The same for the backlog after that; 0 if that would hold up its group.
+    pub backlog_wait_ms: i64,
+    /// The metrics that the tenant's rules write.
+    pub recorded: &'t BTreeSet<String>,
 }
 
-impl History {
-    /// A group may lose half of each interval, so that it catches up.
-    pub(super) fn note_evaluation(&mut self, interval_ms: i64) {
-        self.lost_ms = (self.lost_ms - interval_ms / 2).max(0);
-    }
-
-    fn newly_late(&self, found: &Punctuality) -> Option<Awaited> {
-        found.awaited.filter(|late| late.due_ms > self.abandoned_ms)
-    }
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Decision {
+    /// The result is final.
+    Use,
+    /// Read again, at the latest after so many milliseconds.
+    Wait(i64),
+    /// All inputs are silent. The rule waits in the background, and its group goes on.
+    Defer,
 }
 
-/// The wait of one query.
+/// The state of a rule's senders. A group has the greatest state of its rules.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Senders {
+    #[default]
+    Unknown,
+    /// Since this time.
+    Silent(i64),
+    Sending,
+}
+
+/// What a rule remembers of its waits.
+#[derive(Clone, Debug, Default)]
 pub(super) struct Wait {
-    patience: Patience,
-    /// The evaluation time.
-    time_ms: i64,
-    began_ms: Option<i64>,
-    position: Option<i64>,
+    pub senders: Senders,
+    /// When an overdue sample last arrived.
+    pub moved_ms: i64,
+    /// It has given up on the samples that were due up to this time.
+    abandoned_ms: i64,
+    /// The time of the last query, and the number of values that it found.
+    last_read: (i64, usize),
+    /// From the first to the last read that found all inputs silent.
+    silence_ms: Range<i64>,
 }
 
 impl Wait {
-    pub(super) fn new(patience: Patience, time_ms: i64) -> Wait {
-        Wait { patience, time_ms, began_ms: None, position: None }
+    /// For a rule that another node has been waiting with.
+    pub(super) fn after(silence_ms: Range<i64>) -> Wait {
+        Wait { moved_ms: silence_ms.end, silence_ms, ..Wait::default() }
     }
 
-    /// How much longer to wait after a read of the series; `None` if its result is final. `wait_ms`
-    /// is the time for one sample.
-    ///
-    /// A replica may respond at any moment of `read_ms`. So only a read that began after the
-    /// deadline shows that a sample is overdue.
-    pub(super) fn left_ms(
+    /// The rule waits for another one, whose sender may have its other inputs too.
+    pub(super) fn follow(&mut self, input: &Wait) {
+        self.senders = input.senders;
+        self.silence_ms = input.silence_ms.clone();
+    }
+
+    /// A replica may respond at any moment of `read_ms`. So only a read that began after a deadline
+    /// shows that a sample has missed it.
+    pub(super) fn decide(
         &mut self,
-        history: &mut History,
         found: &Punctuality,
-        wait_ms: i64,
+        terms: Terms<'_>,
         read_ms: Range<i64>,
-    ) -> Option<i64> {
-        let began_ms = *self.began_ms.get_or_insert(read_ms.start);
-        // All silent series count, because the time of a read decides which of them are awaited.
-        let lacking =
-            Awaited::all([found.silent, found.gaps.filter(|_| self.is_in_outage(wait_ms))]);
-        let position = lacking.map(|lacking| lacking.position);
-        if std::mem::replace(&mut self.position, position).is_some_and(|it| Some(it) != position) {
-            history.moved_ms = read_ms.end;
+    ) -> Decision {
+        let inputs = Inputs::of(found, terms);
+        self.senders = inputs.senders;
+        let outage_ms = match terms.patience {
+            Patience::None | Patience::Partial | Patience::WithoutBucket => return Decision::Use,
+            Patience::Usual => 0,
+            Patience::Backlog { since_ms, .. } => since_ms,
+        };
+        // A backlog can arrive in any order. At other times, a gap is a scrape that never happened.
+        let is_backlog = terms.time_ms - outage_ms.max(self.silence_ms.end) <= terms.wait_ms;
+        let due_ms = found.due_ms().max(found.gap_ms.filter(|_| is_backlog)).unwrap_or(i64::MIN);
+        let (time_ms, values) =
+            std::mem::replace(&mut self.last_read, (terms.time_ms, found.values));
+        let has_moved = time_ms == terms.time_ms && values < found.values;
+        self.moved_ms = self.moved_ms.max(if has_moved { read_ms.end } else { outage_ms });
+        if due_ms <= self.abandoned_ms
+            || planted!("rules-do-not-wait")
+            || planted!("overtaken-series-has-ended") && inputs.senders == Senders::Sending
+        {
+            return Decision::Use;
         }
-        let deadline_ms = self.deadline_ms(history, found, wait_ms, began_ms)?;
+        let is_silent = inputs.silent_ms > Some(self.abandoned_ms);
+        let deadline_ms = self.deadline_ms(due_ms, inputs.extended(terms), is_silent);
         if read_ms.start < deadline_ms {
-            return Some(deadline_ms.saturating_sub(read_ms.end).max(0));
+            return Decision::Wait(deadline_ms.saturating_sub(read_ms.end).max(0));
         }
-        if let Some(late) = history.newly_late(found) {
-            history.abandoned_ms = late.due_ms;
-            history.lost_ms = (history.lost_ms + read_ms.start - began_ms).min(wait_ms);
+        let silent_for_ms = (read_ms.start - due_ms.max(self.moved_ms)).max(0);
+        if is_silent && silent_for_ms < terms.silence_wait_ms && !planted!("backlog-is-overtaken") {
+            let is_new = terms.time_ms > self.silence_ms.end;
+            let start_ms = if is_new { read_ms.start } else { self.silence_ms.start };
+            self.silence_ms = start_ms..read_ms.end;
+            return Decision::Defer;
         }
-        None
+        self.abandoned_ms = due_ms;
+        Decision::Use
     }
 
-    /// `None` if nothing is awaited.
-    fn deadline_ms(
-        &self,
-        history: &History,
-        found: &Punctuality,
-        wait_ms: i64,
-        began_ms: i64,
-    ) -> Option<i64> {
-        let awaited = self.awaited(found, wait_ms).filter(|_| !planted!("rules-do-not-wait"))?;
-        let wait_ms = if planted!("alerts-wait-without-end") { i64::MAX } else { wait_ms };
-        let mut deadline_ms = awaited.due_ms.saturating_add(wait_ms);
-        if let Patience::Backlog { since_ms, until_ms, backoff_ms } = self.patience {
-            let is_due = found.awaited.is_some() || found.gaps.is_some();
-            let retried_ms = since_ms + if is_due { backoff_ms } else { 0 };
-            let mut stalled_ms = retried_ms.max(history.moved_ms).saturating_add(wait_ms);
-            // Far behind, all samples are overdue at first sight, also those of a sender that is
-            // catching up.
-            let is_behind = since_ms > 0 || (began_ms - self.time_ms) / 2 > wait_ms;
-            if history.newly_late(found).is_some() && is_behind {
-                stalled_ms = stalled_ms.max(began_ms.saturating_add(wait_ms - history.lost_ms));
-            }
-            if planted!("backlog-is-overtaken") {
-                stalled_ms = since_ms.saturating_add(wait_ms);
-            }
+    /// The end of the brief wait.
+    fn deadline_ms(&self, due_ms: i64, terms: Terms<'_>, is_silent: bool) -> i64 {
+        let wait_ms = if planted!("alerts-wait-without-end") { i64::MAX } else { terms.wait_ms };
+        let mut deadline_ms = due_ms.saturating_add(wait_ms);
+        let moved_ms = if planted!("backlog-is-overtaken") { 0 } else { self.moved_ms };
+        if let Patience::Backlog { since_ms, until_ms, backoff_ms } = terms.patience {
+            let stalled_ms = moved_ms.max(since_ms + backoff_ms).saturating_add(wait_ms);
             deadline_ms = deadline_ms.max(stalled_ms.min(until_ms));
         }
-        Some(deadline_ms)
-    }
-
-    fn awaited(&self, found: &Punctuality, wait_ms: i64) -> Option<Awaited> {
-        match self.patience {
-            _ if self.is_in_outage(wait_ms) => Awaited::all([found.silent, found.gaps]),
-            Patience::Usual | Patience::Backlog { .. } => found.awaited,
-            Patience::None | Patience::Partial | Patience::WithoutBucket => None,
+        let Range { start, end } = self.silence_ms;
+        if !is_silent && terms.time_ms <= end {
+            // Each shard doubles its pauses, so the last one is about as long as the silence.
+            let retry_ms = terms.backlog_wait_ms.min(end - start);
+            deadline_ms = deadline_ms.max(moved_ms.max(end) + retry_ms);
         }
+        deadline_ms
+    }
+}
+
+struct Inputs {
+    senders: Senders,
+    /// Since when all senders are silent, or all series of a metric that another group records.
+    silent_ms: Option<i64>,
+    lacks_results: bool,
+}
+
+impl Inputs {
+    fn of(found: &Punctuality, terms: Terms<'_>) -> Inputs {
+        let mut sent = Progress::default();
+        let mut silent_ms = None;
+        let mut lacks_results = false;
+        for (metric, progress) in &found.metrics {
+            if terms.recorded.contains(metric) {
+                silent_ms = silent_ms.max(silent_since_ms(*progress, 0));
+                lacks_results |= progress.due_ms.is_some();
+            } else {
+                sent = sent.and(*progress);
+            }
+        }
+        let stopped_ms = silent_since_ms(sent, SPREAD_MS_MAX.min(terms.wait_ms / 2));
+        let senders = match (stopped_ms, sent.newest_ms) {
+            (Some(since_ms), _) => Senders::Silent(since_ms),
+            (None, Some(_)) => Senders::Sending,
+            (None, None) => Senders::Unknown,
+        };
+        Inputs { senders, silent_ms: silent_ms.max(stopped_ms), lacks_results }
     }
 
-    /// The samples of an outage can arrive in any order. Later on, a wait for gaps in irregular
-    /// series would keep the group from ever catching up.
-    fn is_in_outage(&self, wait_ms: i64) -> bool {
-        let Patience::Backlog { since_ms, .. } = self.patience else { return false };
-        self.time_ms - since_ms <= wait_ms
+    /// The results of another group take twice as long, since that one may be waiting too.
+    fn extended<'t>(&self, terms: Terms<'t>) -> Terms<'t> {
+        let factor = 1 + i64::from(self.lacks_results);
+        let [wait_ms, backlog_wait_ms] =
+            [terms.wait_ms, terms.backlog_wait_ms].map(|ms| ms.saturating_mul(factor));
+        Terms { wait_ms, backlog_wait_ms, ..terms }
     }
+}
+
+/// When a sample was due that none of the series has passed by `margin_ms`.
+fn silent_since_ms(progress: Progress, margin_ms: i64) -> Option<i64> {
+    progress.due_ms.filter(|due_ms| progress.newest_ms < Some(due_ms + margin_ms))
 }

@@ -101,17 +101,17 @@ impl Ingester {
         self.commit(tenant, self.accepted()?, Instant::now() + BODY_DEADLINE, is_exempt, fill).await
     }
 
-    /// Writes a sample that the cluster itself needs, whatever the limits of the tenant say.
+    /// Writes samples that the cluster itself needs, whatever the limits of the tenant say.
     pub(crate) async fn write_exempt(
         &self,
         tenant: &TenantName,
         labels: &Labels,
-        sample: (i64, f64),
+        samples: &[(i64, f64)],
     ) -> Result<WriteOutcome, WriteError> {
         let deadline = Instant::now() + BODY_DEADLINE;
         self.commit(tenant, self.accepted()?, deadline, true, |builder| {
             builder.expect_conflicts();
-            builder.series(labels, &[sample])
+            builder.series(labels, samples)
         })
         .await
     }

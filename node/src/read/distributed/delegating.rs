@@ -144,7 +144,7 @@ impl Coordinator<'_> {
             fetched_bytes_max: settings.fetched_bytes_max,
             splitting: settings.splitting,
             has_stats: fanout.slot.costs().is_some(),
-            rule: settings.rule.as_ref().map(|(time_ms, own)| (*time_ms, own.as_ref().clone())),
+            rule: settings.rule.clone(),
             missed: fanout.slot.missed(),
         }
     }

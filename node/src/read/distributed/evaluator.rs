@@ -188,7 +188,7 @@ async fn admit(evaluator: &Evaluator, task: &mut Task) -> Result<QuerySpace, Sta
         blocking: parts.blocking.clone(),
         splitting: task.splitting,
         fetched_bytes_max: task.fetched_bytes_max,
-        rule: task.rule.take().map(|(time_ms, own)| (time_ms, Arc::new(own))),
+        rule: task.rule.take(),
         distributor: None,
     };
     Ok(QuerySpace::new(fanout, settings))

@@ -15,7 +15,7 @@ use tonic::Status;
 use super::sharded::{Sharded, Share};
 use crate::read::ReadError;
 use crate::read::costs::Costs;
-use crate::read::late::Evidence;
+use crate::read::late::{Evidence, RuleRead};
 use crate::read::notices::Notices;
 use crate::read::workspace::QuerySpace;
 
@@ -44,8 +44,7 @@ pub(super) struct Task {
     pub fetched_bytes_max: u64,
     pub splitting: Splitting,
     pub has_stats: bool,
-    /// See `Settings::rule`.
-    pub rule: Option<(i64, BTreeSet<String>)>,
+    pub rule: Option<RuleRead>,
     /// Nodes that have failed or were too slow.
     pub missed: BTreeSet<NodeId>,
 }

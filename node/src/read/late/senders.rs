@@ -2,8 +2,8 @@
 //! without a stale marker, as those of cAdvisor and OTLP do, is not late once its sender has moved
 //! on.
 //!
-//! Samples do not name their sender. To mistake two senders for one would give results on
-//! incomplete data, so only two kinds of evidence count: see [`Sender`].
+//! This decides only which alerts keep their state, and never how long a rule waits. Samples do not
+//! name their sender, so two kinds of evidence count: see [`Sender`].
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, Hash, Hasher};

@@ -7,10 +7,10 @@ use super::*;
 
 /// Each series has a sample every 5 s, up to its millisecond.
 async fn found(series: &[(String, i64)]) -> Punctuality {
-    found_with_wait(series, 10_000).await
+    found_watching(series, DueTimes::new()).await
 }
 
-async fn found_with_wait(series: &[(String, i64)], wait_ms: i64) -> Punctuality {
+async fn found_watching(series: &[(String, i64)], watched: DueTimes) -> Punctuality {
     let mut store = MemoryStore::default();
     for (labels, last_ms) in series {
         let labels = query::notation::metric(&format!("cpu{{{labels}}}")).unwrap();
@@ -20,8 +20,9 @@ async fn found_with_wait(series: &[(String, i64)], wait_ms: i64) -> Punctuality 
     let plan = Engine::default().prepare("cpu", QueryTimes::Instant(100_000)).unwrap();
     let selected = query::select(&plan, &store).await.unwrap();
     let mut evidence = Evidence::default();
-    evidence.add(&plan, &selected, 100_000, &BTreeSet::new()).unwrap();
-    evidence.punctuality(wait_ms)
+    let rule = RuleRead { time_ms: 100_000, watched: watched.into(), ..RuleRead::default() };
+    evidence.add(&plan, &selected, &rule).unwrap();
+    evidence.punctuality()
 }
 
 #[tokio::test]
@@ -33,37 +34,36 @@ async fn a_series_is_not_late_once_its_own_sender_has_moved_on() {
         ("id='/a', name='a'", 50_123, "id='/b', name='b'", "ended"),
         ("instance='i', route='a'", 50_000, "instance='i', route='b'", "ended"),
         (&first, 50_123, &second, "ended"),
-        ("pod='gone'", 90_000, "pod='live'", "awaited"),
         ("instance='i', site='a'", 50_123, "instance='i', site='b'", "late"),
         ("cluster='a', instance='i'", 50_000, "cluster='b', instance='i'", "late"),
         ("instance='a', pod='a'", 50_000, "instance='b', pod='b'", "late"),
         ("id='a'", 50_000, "id='b'", "late"),
     ] {
         let found = found(&[(silent.to_owned(), last_ms), (other.to_owned(), 100_000)]).await;
-        let state = match (found.late, found.awaited) {
-            (Some(_), _) => "late",
-            (None, Some(_)) => "awaited",
-            (None, None) => "ended",
-        };
+        let state = if found.late.is_some() { "late" } else { "ended" };
         assert_eq!(state, expected, "{silent}");
     }
 }
 
 #[tokio::test]
-async fn a_stalled_shard_is_awaited_as_long_as_its_group_waits() {
-    let series = [("instance='i', n='1'", 65_000), ("instance='i', n='2'", 100_000)];
-    let series = series.map(|(labels, last_ms)| (labels.to_owned(), last_ms));
-    assert_eq!(found_with_wait(&series, 60_000).await.awaited.unwrap().due_ms, 70_000);
-    // Its sender is further ahead than that, as after an outage.
-    let mut found = found(&series).await;
-    assert!(found.awaited.is_none() && found.late.is_none());
-    assert_eq!(found.silent.unwrap().due_ms, 70_000);
-    let example = Example { job: String::new(), instance: "i".into(), times_ms: [60_000, 65_000] };
-    assert_eq!(found.overtaken.as_ref().unwrap().examples, [example]);
-    found.await_overtaken();
-    assert_eq!((found.awaited.unwrap().due_ms, found.late.unwrap().lag_ms), (70_000, 30_000));
-    let ended = [(series[0].0.clone(), 30_000), series[1].clone()];
-    assert!(found_with_wait(&ended, 10_000).await.overtaken.is_none());
+async fn a_watched_series_reports_the_sample_that_was_missing() {
+    let series = |last_ms| [("n='1'".to_owned(), last_ms), ("n='2'".to_owned(), 105_000)];
+    let before = found(&series(65_000)).await;
+    assert_eq!(before.metrics["cpu"], Progress { newest_ms: Some(105_000), due_ms: Some(70_000) });
+    assert!(found_watching(&series(65_000), before.missing.clone()).await.returned.is_empty());
+    let after = found_watching(&series(80_000), before.missing).await;
+    assert_eq!(Vec::from_iter(after.returned.into_values()), [Some(70_000)]);
+    assert_eq!(Vec::from_iter(after.missing.into_values()), [85_000]);
+    assert_eq!(after.values, before.values + 3);
+}
+
+#[test]
+fn neither_a_gap_nor_a_switch_of_servers_changes_the_interval() {
+    for last_ms in [72, 90, 200] {
+        let mut columns = Columns::default();
+        [0, 30, 60, last_ms].into_iter().for_each(|time_ms| columns.push(time_ms, 1.0));
+        assert_eq!(due_ms(&columns), Some(last_ms + 30));
+    }
 }
 
 #[test]

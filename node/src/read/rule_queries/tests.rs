@@ -85,6 +85,7 @@ async fn evaluate(
         wait_ms: 10_000,
         group: String::new(),
         texts: texts.iter().map(|text| (*text).to_owned()).collect(),
+        watched: Vec::new(),
         time_ms: TIME_MS,
         own: Arc::default(),
         parsed,
@@ -123,23 +124,9 @@ async fn a_rule_that_does_not_fit_into_memory_is_split_even_if_it_was_small_befo
 #[tokio::test(start_paused = true)]
 async fn a_series_is_not_late_if_another_piece_shows_that_its_sender_has_moved_on() {
     for text in ["sum(ended)", "max_over_time(sum(ended / ended)[90s:10s])"] {
-        // A late query would be the last one.
-        let (found, _) =
-            replies_with(&[text, "late", "punctual"], Arc::default(), 1 << 30, true).await;
-        assert_eq!(found, [Ok(1), Ok(1)], "{text}");
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn what_a_sender_delivers_during_a_slow_read_ends_no_series() {
-    // The sender is 40 s ahead of the missing sample, and the group waits for 10 s.
-    for (seconds, is_awaited) in [(25, false), (35, true)] {
-        let slow = Blocking::new(move |work| {
-            tokio::spawn(tokio::time::sleep(Duration::from_secs(seconds)).map(|()| work()));
-        });
-        let began = Instant::now();
-        let reply = evaluate(&querier(slow, BYTES_MAX), &["ended"], Arc::default()).await.remove(0);
-        assert_eq!((reply.began, reply.found.unwrap().1.awaited.is_some()), (began, is_awaited));
+        let querier = querier(Blocking::inline(), 1 << 30).splitting_all();
+        let (_, found) = evaluate(&querier, &[text], Arc::default()).await.remove(0).found.unwrap();
+        assert_eq!((found.due_ms(), found.late), (Some(60_000), None), "{text}");
     }
 }
 

@@ -7,9 +7,9 @@ use query::Columns;
 use super::{Reader, Refusal};
 use crate::backfill::date;
 use crate::backfill::wire::Plan;
-use crate::read::QueryOptions;
 use crate::read::endpoints::Reach;
 use crate::read::sources::TimeRange;
+use crate::read::{QueryOptions, late};
 use crate::ruler::Ruler;
 use crate::ruler::definition::Definition;
 use crate::ruler::schedule::Patience;
@@ -61,13 +61,7 @@ impl Ruler {
 fn lack_of(columns: &Columns, open: TimeRange) -> Option<Lack> {
     let Columns { timestamps, values, .. } = columns;
     let last = timestamps.len().checked_sub(1)?;
-    // The median of the latest distances, because one of them may be a gap.
-    let interval_ms = |at: usize| {
-        let mut before = (0..at).rev().filter(|at| !is_stale(values[*at]));
-        let mut latest = [(); 3].map(|()| before.next().map(|i| timestamps[i + 1] - timestamps[i]));
-        latest.sort_unstable();
-        latest[1].or(latest[2]).unwrap_or(INTERVAL_MS)
-    };
+    let interval_ms = |at: usize| late::interval_ms(columns, at).unwrap_or(INTERVAL_MS);
     if !is_stale(values[last]) && timestamps[last] + interval_ms(last) <= open.end_ms {
         return Some(Lack::Rest(timestamps[last]));
     }

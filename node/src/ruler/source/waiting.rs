@@ -1,17 +1,14 @@
-//! Repeats the query of a rule until its samples are there, or [`Wait`] gives up on them.
+//! Repeats the query of a rule until its samples are there, or its `Wait` gives up on them.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use rules::Answer;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
-use super::{Obstacle, TenantSource, quoted};
+use super::{Obstacle, TenantSource, answer_of, only};
 use crate::config::millis;
-use crate::read::QueryOptions;
-use crate::read::late::{Late, Overtaken, Punctuality};
-use crate::ruler::definition::metrics_of;
-use crate::ruler::waits::Wait;
+use crate::read::late::Punctuality;
+use crate::ruler::waits::{Decision, Terms};
 
 /// Least and most time between two looks at late series, milliseconds.
 const LOOK_EVERY_MS: (i64, i64) = (500, 10_000);
@@ -22,17 +19,21 @@ impl TenantSource<'_> {
         expr: &str,
         time_ms: i64,
     ) -> Result<(Answer, Punctuality), String> {
-        let mut wait = Wait::new(self.patience, time_ms);
+        let terms = self.terms(time_ms);
         let mut waited_ms = 0;
         let mut has_seen_gap = false;
-        let mut is_scraped = false;
         // The replies after this one belong to the next rules.
         let mut asked = self.ahead.lock().pop_front();
         loop {
-            let (began, mut found) = match asked.take() {
-                Some(reply) => (reply.began, self.open(reply)?),
-                None => (Instant::now(), self.ask(expr, time_ms, self.options()).await?),
+            let reply = match asked.take() {
+                Some(reply) => reply,
+                None => {
+                    let queries = vec![(expr, self.met.lock().watch.series.clone())];
+                    only(self.run_batch(queries, time_ms, self.options(), answer_of).await)
+                }
             };
+            let began = reply.began;
+            let found = self.open(reply)?;
             let now_ms = self.ruler.now_ms().ok_or_else(|| self.blocked(Obstacle::no_lease()))?;
             if waited_ms > 0 {
                 self.met.lock().waited_ms = Some(now_ms);
@@ -41,19 +42,20 @@ impl TenantSource<'_> {
             if found.1.has_gap && !std::mem::replace(&mut has_seen_gap, true) {
                 continue;
             }
-            if is_scraped {
-                found.1.await_overtaken();
-            }
-            let wait_ms = self.wait_ms_for(found.1.late.as_ref());
-            let read_ms = now_ms - millis(began.elapsed())..now_ms;
-            let left_ms = wait.left_ms(&mut self.met.lock().history, &found.1, wait_ms, read_ms);
-            let Some(left_ms) = left_ms else {
-                let Some(overtaken) = &found.1.overtaken else { return Ok(found) };
-                if !self.was_scraped(overtaken).await? {
+            let read_ms = now_ms - millis(began.elapsed());
+            let decision = self.met.lock().wait.decide(&found.1, terms, read_ms..now_ms);
+            let left_ms = match decision {
+                Decision::Use => {
+                    self.note_missed(&found.1, time_ms, read_ms);
                     return Ok(found);
                 }
-                is_scraped = true;
-                continue;
+                Decision::Wait(left_ms) if !self.is_background => left_ms,
+                Decision::Wait(_) | Decision::Defer => {
+                    // Some of the next rules may be deferred with this one.
+                    self.ahead.lock().clear();
+                    self.met.lock().is_silent = true;
+                    return Err("it waits for its senders".to_owned());
+                }
             };
             drop(found);
             // The replies for the next rules will be outdated after the pause.
@@ -66,50 +68,31 @@ impl TenantSource<'_> {
         }
     }
 
-    /// Whether series got their last samples in a scrape, whose `up` has the same time. Such series
-    /// end with a stale marker, so without one they are late.
-    async fn was_scraped(&self, overtaken: &Overtaken) -> Result<bool, String> {
-        let examples = &overtaken.examples;
-        // The last sample of `up` may be in a stalled request too.
-        let times_ms = BTreeSet::from_iter(examples.iter().flat_map(|example| example.times_ms));
-        let Some((first_ms, last_ms)) = times_ms.first().zip(times_ms.last()) else {
-            return Ok(false);
-        };
-        let query = format!(
-            "up{{job=~{}, instance=~{}}}[{}ms]",
-            one_of(examples.iter().map(|example| &*example.job)),
-            one_of(examples.iter().map(|example| &*example.instance)),
-            last_ms - first_ms + 1
-        );
-        // The other server of an HA pair scrapes at other times.
-        let options = QueryOptions { replica_labels: Vec::new(), ..self.options() };
-        let scrapes = self.run(&query, *last_ms, options, |result, _| {
-            let mut scrapes_ms = BTreeSet::new();
-            result.series().for_each(|it| scrapes_ms.extend(it.samples.iter().map(|it| it.0)));
-            Ok(scrapes_ms)
-        });
-        Ok(!scrapes.await?.0.is_disjoint(&times_ms))
-    }
-
-    /// The results of another group take twice as long, since that one may be waiting too.
-    fn wait_ms_for(&self, late: Option<&Late>) -> i64 {
-        let series = late.into_iter().flat_map(|late| &late.series);
-        let names = BTreeSet::from_iter(series.map(|(labels, _)| labels.metric_name()));
-        let mut recorded = self.definition.siblings.iter().flat_map(|group| metrics_of(group));
-        let is_recorded = !names.is_empty() && recorded.any(|name| names.contains(name));
-        self.ruler.wait_ms(self.definition).saturating_mul(if is_recorded { 2 } else { 1 })
-    }
-}
-
-/// A quoted regular expression that matches exactly these values.
-fn one_of<'v>(values: impl Iterator<Item = &'v str>) -> String {
-    let mut pattern = String::new();
-    for (at, value) in values.enumerate() {
-        pattern.extend((at > 0).then_some('|'));
-        for character in value.chars() {
-            pattern.extend(r"\.+*?()|[]{}^$".contains(character).then_some('\\'));
-            pattern.push(character);
+    fn terms(&self, time_ms: i64) -> Terms<'_> {
+        let config = &self.ruler.config;
+        let is_punctual = self.definition.is_punctual(self.met.lock().at);
+        Terms {
+            time_ms,
+            patience: self.patience,
+            wait_ms: self.ruler.wait_ms(self.definition),
+            silence_wait_ms: if is_punctual { 0 } else { millis(config.silence_wait) },
+            backlog_wait_ms: if self.is_background { millis(config.record_wait) } else { 0 },
+            recorded: &self.definition.recorded,
         }
     }
-    quoted(&pattern)
+
+    fn note_missed(&self, found: &Punctuality, time_ms: i64, read_ms: i64) {
+        // What a node has failed to return says nothing about senders.
+        if found.is_partial {
+            return;
+        }
+        let mut met = self.met.lock();
+        let Some(missed) = met.watch.advance(found, time_ms, read_ms) else { return };
+        met.delay_ms = met.delay_ms.max(missed.delay_ms);
+        // More data would not have made a rule report absence.
+        let may_be_wrong = met.had_result || !self.definition.is_punctual(met.at);
+        if may_be_wrong && self.definition.group.rules[met.at].alerting.is_none() {
+            met.missed = met.missed.into_iter().chain([missed]).min_by_key(|it| it.from_ms);
+        }
+    }
 }

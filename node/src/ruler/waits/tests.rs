@@ -1,108 +1,140 @@
-//! A group with an interval of 10 s catches up after an outage from 1000 s to 1600 s.
+//! A rule with an interval of 10 s reads series with a sample every 10 s. Times are in seconds.
 
 use super::*;
 
-const RECOVERING: Patience =
-    Patience::Backlog { since_ms: 1_600_000, until_ms: i64::MAX, backoff_ms: 0 };
-const ON_TIME: Patience = Patience::Backlog { since_ms: 0, until_ms: i64::MAX, backoff_ms: 0 };
+const ALERT: Terms<'static> = Terms {
+    time_ms: 0,
+    patience: Patience::Usual,
+    wait_ms: 10_000,
+    silence_wait_ms: 0,
+    backlog_wait_ms: 0,
+    recorded: &BTreeSet::new(),
+};
+/// In a group with alerts.
+const URGENT: Terms<'static> = Terms { silence_wait_ms: 900_000, backlog_wait_ms: 60_000, ..ALERT };
+const RECORD: Terms<'static> = Terms { patience: since(0), wait_ms: 60_000, ..URGENT };
+/// After the cluster was down until 1600.
+const RECOVERING: Terms<'static> = Terms { patience: since(1_600_000), ..RECORD };
 
-fn late(due: i64) -> Punctuality {
-    let awaited = Some(Awaited { due_ms: due * 1000, position: due });
-    Punctuality { awaited, silent: awaited, ..Punctuality::default() }
+const fn since(since_ms: i64) -> Patience {
+    Patience::Backlog { since_ms, until_ms: i64::MAX, backoff_ms: 0 }
 }
 
-/// `look` gets an evaluation time and the present, and returns what is missing. Returns the times
-/// that were evaluated without all samples, and when the group was on time again.
-fn catch_up(patience: Patience, look: impl Fn(i64, i64) -> Option<Punctuality>) -> (Vec<i64>, i64) {
-    let mut history = History::default();
-    let mut time = 1_010;
-    let mut now = 1_600;
-    let mut incomplete = Vec::new();
-    while time <= now {
-        let mut wait = Wait::new(patience, time * 1000);
-        let mut left_ms = |now: i64| {
-            let found = look(time, now).unwrap_or_default();
-            wait.left_ms(&mut history, &found, 60_000, now * 1000..now * 1000)
-        };
-        while left_ms(now).is_some() {
-            now += 1;
-        }
-        incomplete.extend(look(time, now).map(|_| time));
-        history.note_evaluation(10_000);
-        time += 10;
-        assert!(now < 5_000, "it never catches up");
-    }
-    (incomplete, now)
-}
-
-/// The newest sample of a sender that sends its backlog at three times real speed.
-fn sent(now: i64) -> i64 {
-    (1_000 + 3 * (now - 1_600)).min(now) / 10 * 10
-}
-
-#[test]
-fn a_group_never_overtakes_a_sender_that_is_catching_up() {
-    // Cluster time can also jump, and then the group knows of no outage.
-    for patience in [RECOVERING, ON_TIME] {
-        let look = |time, now| (sent(now) < time).then(|| late(sent(now) + 10));
-        assert_eq!(catch_up(patience, look), (vec![], 1_897));
-    }
-}
-
-#[test]
-fn a_series_that_has_ended_does_not_use_up_the_wait_for_others() {
-    let (incomplete, _) = catch_up(RECOVERING, |time, now| match sent(now) < time {
-        true => Some(late(sent(now) + 10)),
-        false => (time <= 1_100).then(|| late(1_005)),
+/// What a query at `time` finds if its metrics, `0` and so on, are delivered up to these times.
+fn found(time: i64, delivered: &[i64]) -> Punctuality {
+    let seen = delivered.iter().enumerate().filter(|(_, last)| **last > time - 300);
+    let metrics = seen.map(|(at, last)| {
+        let last_ms = (time + 300).min(last / 10 * 10) * 1000;
+        let due_ms = (last_ms < time * 1000).then_some(last_ms + 10_000);
+        (at.to_string(), Progress { newest_ms: Some(last_ms), due_ms })
     });
-    assert_eq!(incomplete.last(), Some(&1_100));
+    let values = delivered.iter().map(|last| time.min(*last) as usize / 10).sum();
+    Punctuality { metrics: metrics.collect(), values, ..Punctuality::default() }
+}
+
+/// Evaluates the times from 1010 to 3000, starting at `now`. `look` gets such a time and the
+/// present. Returns the first time that lacked a sample of metric `0`, and the longest delay.
+fn run(
+    terms: Terms<'_>,
+    mut now: i64,
+    look: impl Fn(i64, i64) -> Punctuality,
+) -> (Option<i64>, i64) {
+    let mut wait = Wait::default();
+    let mut incomplete = None;
+    let mut delay = 0;
+    for time in (1_010..=3_000).step_by(10) {
+        now = now.max(time);
+        let terms = Terms { time_ms: time * 1000, ..terms };
+        while wait.decide(&look(time, now), terms, now * 1000..now * 1000) != Decision::Use {
+            now += 1;
+            assert!(now < 3_100, "it never catches up");
+        }
+        let Punctuality { metrics, gap_ms, .. } = look(time, now);
+        let is_complete =
+            gap_ms.is_none() && metrics.get("0").is_some_and(|it| it.due_ms.is_none());
+        incomplete = incomplete.or((!is_complete).then_some(time));
+        delay = delay.max(now - time);
+    }
+    (incomplete, delay)
+}
+
+/// The newest sample of a sender that is cut off at 1000, and later sends at three times real speed.
+fn sent(now: i64, back: i64) -> i64 {
+    (1_000 + 3 * (now - back).max(0)).min(now)
 }
 
 #[test]
-fn a_backlog_that_comes_out_of_order_is_awaited() {
-    let look = |time: i64, now: i64| {
-        let gaps = late(time).awaited;
-        (time < 1_600 && sent(now) < time).then(|| Punctuality { gaps, ..Punctuality::default() })
+fn a_recording_rule_waits_for_its_only_sender_for_15_minutes() {
+    for (back, expected) in
+        [(1_180, (None, 174)), (1_900, (None, 894)), (2_000, (Some(1_010), 900))]
+    {
+        for terms in [URGENT, RECORD] {
+            assert_eq!(run(terms, 0, |time, now| found(time, &[sent(now, back)])), expected);
+        }
+    }
+}
+
+#[test]
+fn an_alert_stays_on_time() {
+    let (incomplete, delay) = run(ALERT, 0, |time, now| found(time, &[sent(now, 1_180)]));
+    assert_eq!((incomplete, delay), (Some(1_010), 10));
+}
+
+#[test]
+fn a_rule_waits_briefly_while_other_inputs_go_on() {
+    for (terms, delay) in [(URGENT, 10), (RECORD, 60)] {
+        assert_eq!(run(terms, 0, |time, now| found(time, &[1_000, now])), (Some(1_010), delay));
+        assert_eq!(run(terms, 0, |time, now| found(time, &[now, time - 10])), (None, delay));
+    }
+}
+
+#[test]
+fn a_shard_that_stops_earlier_and_returns_later_is_awaited() {
+    let look = |time, now| found(time, &[sent(now, 1_230), if now < 1_180 { 1_010 } else { now }]);
+    assert_eq!([URGENT, RECORD].map(|terms| run(terms, 0, look).0), [None, None]);
+}
+
+#[test]
+fn a_rule_waits_for_another_group_although_its_senders_go_on() {
+    let terms = Terms { recorded: &["0".to_owned()].into(), ..URGENT };
+    assert_eq!(run(terms, 0, |time, now| found(time, &[sent(now, 1_180), now])).0, None);
+    // A recorded constant says nothing about senders.
+    let terms = Terms { recorded: &["1".to_owned()].into(), ..URGENT };
+    assert_eq!(run(terms, 0, |time, now| found(time, &[sent(now, 1_180), now])).0, None);
+}
+
+#[test]
+fn a_rule_stays_behind_a_slow_sender_although_series_keep_ending() {
+    for terms in [URGENT, RECORD, RECOVERING] {
+        let look =
+            |time: i64, now| found(time, &[sent(now, 1_600), sent(now, 1_600).min(time - 10)]);
+        assert_eq!(run(terms, 1_600, look).0, None);
+    }
+}
+
+#[test]
+fn after_an_outage_a_rule_stays_behind_the_slower_of_two_senders() {
+    assert_eq!(run(RECOVERING, 1_600, |time, now| found(time, &[sent(now, 1_650), now])).0, None);
+}
+
+#[test]
+fn gaps_are_awaited_only_in_a_backlog() {
+    let with_gap = |time: i64, now, has_gap: bool| Punctuality {
+        gap_ms: has_gap.then_some(time * 1000),
+        values: usize::from(!has_gap),
+        ..found(time, &[now])
     };
-    assert_eq!(catch_up(RECOVERING, look), (vec![], 1_797));
-}
-
-#[test]
-fn series_that_always_have_gaps_hold_up_only_the_times_of_the_outage() {
-    let look = |time: i64, now: i64| {
-        let gaps = late(now.min(time + 30)).awaited;
-        Some(Punctuality { gaps, ..Punctuality::default() })
-    };
-    assert!(catch_up(RECOVERING, look).1 <= 1_800);
-}
-
-#[test]
-fn a_group_catches_up_although_series_keep_ending() {
-    let (_, on_time) = catch_up(RECOVERING, |time, _| (time < 1_600).then(|| late(time)));
-    assert!(on_time <= 1_600 + 60 + 300, "{on_time}");
+    let out_of_order = |time, now| with_gap(time, now, time < 1_600 && sent(now, 1_600) < time);
+    assert_eq!(run(RECOVERING, 1_600, out_of_order).0, None);
+    assert_eq!(run(RECORD, 0, |time, now| with_gap(time, now, true)).1, 0);
 }
 
 #[test]
 fn only_a_read_that_begins_after_the_deadline_ends_the_wait() {
-    for patience in [Patience::Usual, ON_TIME] {
-        let mut history = History::default();
-        let mut wait = Wait::new(patience, 1_000_000);
-        let reads = [1_000..1_001, 1_002..1_062, 1_062..1_122].map(|read| {
-            wait.left_ms(&mut history, &late(1_000), 60_000, read.start * 1000..read.end * 1000)
-        });
-        assert_eq!(reads, [Some(59_000), Some(0), None]);
-    }
-}
-
-#[test]
-fn a_series_that_only_some_reads_await_does_not_prolong_the_wait() {
-    let mut history = History::default();
-    let mut wait = Wait::new(ON_TIME, 1_000_000);
-    let silent = Awaited::all([late(925).silent, late(1_000).silent]);
-    let ended = (1_000..1_200).find(|now| {
-        let awaited = if now % 2 == 0 { silent } else { late(1_000).awaited };
-        let found = Punctuality { awaited, silent, ..Punctuality::default() };
-        wait.left_ms(&mut history, &found, 60_000, now * 1000..now * 1000).is_none()
+    let mut wait = Wait::default();
+    let terms = Terms { time_ms: 1_000_000, ..RECORD };
+    let reads = [1_000..1_001, 1_002..1_062, 1_062..1_122].map(|read| {
+        wait.decide(&found(1_000, &[990, read.start]), terms, read.start * 1000..read.end * 1000)
     });
-    assert_eq!(ended, Some(1_060));
+    assert_eq!(reads, [Decision::Wait(59_000), Decision::Wait(0), Decision::Use]);
 }

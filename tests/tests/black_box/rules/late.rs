@@ -46,3 +46,123 @@ fn a_sender_that_is_40_s_late_gives_the_same_recorded_values() {
     assert_eq!(late, punctual[..late.len()]);
     wait_values(at.http, "max(max_over_time(granary_rule_group_data_lag_seconds[1h]))", &["0"]);
 }
+
+/// A node with short waits, and sites whose counters rise by 10 a second.
+struct Sites {
+    cluster: tests::Cluster,
+    /// The first second that each site has not delivered.
+    next: Vec<i64>,
+}
+
+impl Sites {
+    fn start(count: usize, rules: &str) -> Sites {
+        let plan = ClusterPlan::of(1).flag("--rules.alert-wait=2s").flag("--rules.record-wait=2s");
+        let mut cluster = plan.make();
+        let pattern = cluster.folder().join("rules*.yml");
+        cluster.nodes[0].flags.push(format!("--rule-file=a={}", pattern.display()));
+        cluster.nodes[0].start();
+        cluster.nodes[0].wait_ready();
+        let mut sites = Sites { cluster, next: vec![now_ms() / 1000 - 60; count] };
+        sites.send_until(count, "requests");
+        tests::tls::replace(&sites.cluster.folder().join("rules.yml"), rules);
+        sites
+    }
+
+    /// The first `count` sites deliver their samples until the query has a result.
+    fn send_until(&mut self, count: usize, text: &str) {
+        let at = self.cluster.nodes[0].at;
+        wait_for(text, LIMIT, || {
+            let end = now_ms() / 1000 + 1;
+            let series = self.next[..count].iter().enumerate().map(|(site, next)| {
+                let samples = (next - 1..end).map(|second| (second * 1000, (10 * second) as f64));
+                (
+                    labels(&[("__name__", "requests"), ("site", &site.to_string())]),
+                    samples.collect(),
+                )
+            });
+            if count > 0 && write(at.write, Some("a"), &Vec::from_iter(series))?.is_success() {
+                self.next[..count].fill(end);
+            }
+            query::instant(at.http, text, None)?.series().pop().ok_or("no result".to_owned())
+        });
+    }
+
+    fn points(&self, selector: &str) -> Vec<(i64, String)> {
+        points(self.cluster.nodes[0].at.http, selector).expect("one series")
+    }
+}
+
+#[test]
+fn recording_rules_wait_for_a_silent_sender_across_a_restart_and_alerts_go_on() {
+    let rules = "
+groups:
+- name: mixed
+  interval: 1s
+  rules:
+  - {record: rise, expr: 'round(sum(rate(requests[5s])))'}
+  - {record: twice, expr: 2 * rise}
+  - {record: gone, expr: 'absent_over_time(requests[4s])'}
+  - {alert: Gone, expr: gone, for: 4s}
+- name: other
+  interval: 1s
+  rules:
+  - {record: total, expr: 'round(increase(requests[30s]))'}
+  - {record: latest, expr: 'sum_over_time(twice[1s])'}
+";
+    let mut sites = Sites::start(1, rules);
+    sites.send_until(1, "count_over_time(latest[3s]) > 1 and count_over_time(twice[1m]) > 3");
+    let cut_ms = sites.next[0] * 1000;
+    sites.send_until(0, "ALERTS{alertstate='firing'}");
+    let node = &mut sites.cluster.nodes[0];
+    node.kill();
+    node.start();
+    node.wait_ready();
+    let back = now_ms() / 1000;
+    sites.send_until(1, &format!("timestamp(latest) > {back} and on () timestamp(total) > {back}"));
+    for (metric, value) in [("rise", "10"), ("twice", "20"), ("total", "300"), ("latest", "20")] {
+        let mut found = sites.points(metric);
+        found.retain(|(time_ms, _)| (cut_ms..=back * 1000).contains(time_ms));
+        let expected = (cut_ms..=back * 1000).step_by(1000).map(|ms| (ms, value.to_owned()));
+        assert_eq!(found, Vec::from_iter(expected), "{metric}");
+    }
+    let lags = sites.points("granary_rule_group_data_lag_seconds{rule_group='other'}");
+    assert!(lags.iter().all(|(_, lag)| lag == "0"), "{lags:?}");
+    sites.send_until(1, "absent(granary_rule_waiting_seconds)");
+}
+
+#[test]
+fn the_lag_names_exactly_the_times_that_lack_a_backlog() {
+    let rule = "{record: sites, expr: 'sum(count_over_time(requests[1s]))'}";
+    let mut sites =
+        Sites::start(3, &format!("groups: [{{name: g, interval: 1s, rules: [{rule}]}}]"));
+    sites.send_until(3, "sites == 3");
+    // The third site ends for good, and the second one comes back.
+    sites.send_until(2, "max_over_time(sites[4s]) == 2");
+    sites.send_until(1, "max_over_time(sites[6s]) == 1");
+    sites.send_until(2, "min_over_time(sites[2s]) == 2");
+    let wrong = sites.points("sites").into_iter().filter(|(_, value)| value == "1");
+    let wrong_ms = Vec::from_iter(wrong.map(|(time_ms, _)| time_ms));
+    let lags = sites.points("granary_rule_group_data_lag_seconds").into_iter();
+    assert_eq!(Vec::from_iter(lags.filter(|(_, lag)| lag != "0").map(|it| it.0)), wrong_ms);
+    let page = tests::http::get(sites.cluster.nodes[0].at.http, "/metrics").unwrap().body;
+    for (bound, time_ms) in [("start", wrong_ms[0]), ("end", wrong_ms[wrong_ms.len() - 1])] {
+        let name = format!("granary_rule_incomplete_{bound}_timestamp_seconds");
+        assert!(page.contains(&format!("{name}{{tenant=\"a\"}} {}\n", time_ms / 1000)), "{page}");
+    }
+}
+
+#[test]
+fn a_target_whose_stale_marker_comes_late_is_no_late_sender() {
+    let mut sites =
+        Sites::start(2, "groups: [{name: g, interval: 1s, rules: [{alert: A, expr: requests}]}]");
+    sites.send_until(2, "ALERTS");
+    let end = sites.next[1];
+    sites.send_until(1, &format!("timestamp(ALERTS) > {end} + 1"));
+    let at = sites.cluster.nodes[0].at;
+    let marker = vec![(end * 1000, f64::from_bits(proto::STALE_NAN_BITS))];
+    let series = [(labels(&[("__name__", "requests"), ("site", "1")]), marker)];
+    assert!(write(at.write, Some("a"), &series).unwrap().is_success());
+    sites.send_until(1, "count(ALERTS) == 1");
+    let page = tests::http::get(at.http, "/metrics").unwrap().body;
+    assert!(page.contains("evaluations_total{tenant=\"a\",result=\"late\"} 0\n"), "{page}");
+}
