@@ -16,6 +16,7 @@ use tokio::time::Instant;
 
 use self::discovery::TargetFiles;
 use crate::client;
+use crate::client::login::Http;
 use crate::config::{RulesConfig, read_file};
 use crate::env::{Alertmanager, Alertmanagers, PostError};
 use crate::relabel::Relabeling;
@@ -33,7 +34,7 @@ const REFRESH: Duration = Duration::from_secs(30);
 
 /// What the Alertmanagers of an entry share.
 struct Shared {
-    client: reqwest::Client,
+    http: Http,
     /// `None` for all.
     tenants: Option<BTreeSet<TenantName>>,
     relabeling: Relabeling,
@@ -217,8 +218,9 @@ impl Alertmanager for Server {
     }
 
     async fn post(&self, alerts: Vec<u8>) -> Result<(), PostError> {
-        let request =
-            self.shared.client.post(self.url.clone()).header(CONTENT_TYPE, "application/json");
+        let http = self.shared.http.client().await;
+        let http = http.map_err(|error| PostError::Unavailable(error.to_string()))?;
+        let request = http.post(self.url.clone()).header(CONTENT_TYPE, "application/json");
         let response = request.body(alerts).send().await;
         let response = response
             .map_err(|error| PostError::Unavailable(client::describe(&error.without_url())))?;

@@ -121,8 +121,8 @@ async fn measure(options: &WriteOptions, now_ms: fn() -> i64) -> Result<Report, 
     let shares = shares(options, &plan, pace.first_ms)?;
     let is_verified = !options.verify.is_empty();
     let timeout = if is_verified { SILENCE_MAX } else { REQUEST_TIMEOUT };
-    let http = client::http(timeout, options.login.as_deref())?;
-    let writer = RemoteWriter::new(http.clone(), &options.tenant_header, worker::retry_limits())?;
+    let http = client::logged_in(timeout, options.login.as_deref())?;
+    let writer = RemoteWriter::over(http.clone(), &options.tenant_header, worker::retry_limits())?;
     let writer = writer.with_headers(options.protocol.headers());
     let urls: Arc<[String]> = options.urls.clone().into();
     let queries = is_verified

@@ -4,8 +4,10 @@
 pub mod encode;
 pub(crate) mod kubernetes;
 pub(crate) mod login;
+pub(crate) mod oauth2;
 pub mod query;
 pub mod remote_write;
+pub(crate) mod tls;
 
 #[cfg(test)]
 pub(crate) mod tests;
@@ -13,9 +15,10 @@ pub(crate) mod tests;
 use std::path::Path;
 use std::time::Duration;
 
-use reqwest::ClientBuilder;
+use reqwest::header::{CONTENT_LENGTH, CONTENT_TYPE};
+use reqwest::{ClientBuilder, RequestBuilder, Url};
 
-use self::login::log_in;
+use self::login::Http;
 
 /// Longest wait for a TCP connection.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -51,51 +54,54 @@ pub enum ClientError {
 
 /// A client for plain and TLS addresses that never goes through a proxy. `timeout` bounds each
 /// request from connecting to the last byte of the answer. `login` is the file of
-/// `--http.config.file`.
+/// `--http.config.file`, without `oauth2`.
 pub fn http(timeout: Duration, login: Option<&Path>) -> Result<reqwest::Client, ClientError> {
-    build(|| builder(timeout, login))
-}
-
-/// Builds a client, also on a machine without CA certificates.
-pub(crate) fn build(
-    builder: impl Fn() -> Result<ClientBuilder, ClientError>,
-) -> Result<reqwest::Client, ClientError> {
-    // An error means that the process has a provider already, which serves as well.
-    rustls::crypto::ring::default_provider().install_default().ok();
-    if let Ok(client) = builder()?.build() {
-        return Ok(client);
+    match logged_in(timeout, login)? {
+        Http::Fixed(client) => Ok(client),
+        Http::Renewing(_) => Err(ClientError::Setup("it cannot renew tokens of oauth2".to_owned())),
     }
-    // A machine without CA certificates can make only a client that trusts none of its own, which
-    // is enough for plain HTTP.
-    let client = builder()?.tls_certs_only([]);
-    client.build().map_err(|error| ClientError::Setup(describe(&error)))
 }
 
-pub(crate) fn builder(
-    timeout: Duration,
-    login: Option<&Path>,
-) -> Result<ClientBuilder, ClientError> {
-    let client = reqwest::Client::builder()
+/// The same for any file.
+pub(crate) fn logged_in(timeout: Duration, login: Option<&Path>) -> Result<Http, ClientError> {
+    let login = login.map(|path| ("http.config.file", path));
+    Http::of_file(move || builder(timeout), login).map_err(ClientError::Setup)
+}
+
+pub(crate) fn builder(timeout: Duration) -> ClientBuilder {
+    reqwest::Client::builder()
         .no_proxy()
         .connect_timeout(CONNECT_TIMEOUT)
         .timeout(timeout)
-        .user_agent(concat!("granary/", env!("CARGO_PKG_VERSION")));
-    let Some(path) = login else { return Ok(client) };
-    log_in(client, path).map_err(|error| {
-        ClientError::Setup(format!("--http.config.file={}: {error}", path.display()))
-    })
+        .user_agent(concat!("granary/", env!("CARGO_PKG_VERSION")))
+}
+
+/// States the length of an empty form too: a proxy may forward it in HTTP/1.0, which requires that.
+pub(crate) fn post_form(client: &reqwest::Client, url: Url, form: String) -> RequestBuilder {
+    let request = client.post(url).header(CONTENT_TYPE, "application/x-www-form-urlencoded");
+    request.header(CONTENT_LENGTH, form.len()).body(form)
 }
 
 /// An error with its causes: reqwest's own text leaves out why a connection failed.
 pub fn describe(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut source = error.source();
-    while let Some(cause) = source {
-        text.push_str(": ");
-        text.push_str(&cause.to_string());
-        source = cause.source();
-    }
-    text
+    let text = causes(error).fold(error.to_string(), |text, cause| format!("{text}: {cause}"));
+    text + &remedy_for(error)
+}
+
+/// The same with only the innermost cause.
+pub(crate) fn cause_of(error: &dyn std::error::Error) -> String {
+    let cause = causes(error).last().map_or_else(|| error.to_string(), ToString::to_string);
+    cause + &remedy_for(error)
+}
+
+pub(crate) fn causes(
+    error: &dyn std::error::Error,
+) -> impl Iterator<Item = &(dyn std::error::Error + 'static)> {
+    std::iter::successors(error.source(), |cause| (*cause).source())
+}
+
+fn remedy_for(error: &dyn std::error::Error) -> String {
+    causes(error).find_map(tls::remedy).map(|remedy| format!("; {remedy}")).unwrap_or_default()
 }
 
 /// Reads a body up to `bytes_max`; more is an error.

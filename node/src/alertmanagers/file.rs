@@ -5,12 +5,13 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use reqwest::redirect::Policy;
 use serde::Deserialize;
 
 use super::discovery::{FileDiscovery, StaticConfig, TargetFiles, check_path, check_scheme};
 use super::{Shared, Target};
-use crate::client::login::{self, HttpConfig};
-use crate::client::{self, ClientError};
+use crate::client;
+use crate::client::login::{Http, HttpConfig};
 use crate::config::alertmanager_url;
 use crate::config::value::{lasting, tenant};
 use crate::config::yaml::{self, given, or_default};
@@ -124,11 +125,12 @@ impl Entry {
 fn shared(entry: Entry, folder: &Path) -> Result<Shared, String> {
     let timeout = entry.timeout.as_deref().map_or(Ok(TIMEOUT_DEFAULT), lasting);
     let timeout = timeout.map_err(|why| format!("timeout {why}"))?;
-    let client = client::build(|| {
-        // A redirect would turn the POST into a GET, which succeeds.
-        let builder = client::builder(timeout, None)?.redirect(reqwest::redirect::Policy::none());
-        login::configure(builder, &entry.http_config, folder).map_err(ClientError::Setup)
-    });
+    // A redirect would turn the POST into a GET, which succeeds.
+    let http = Http::new(
+        move || client::builder(timeout).redirect(Policy::none()),
+        &entry.http_config,
+        folder,
+    );
     // As in the file of the users.
     let names = entry.tenants.filter(|names| !names.iter().any(|name| name == "*"));
     if names
@@ -140,7 +142,7 @@ fn shared(entry: Entry, folder: &Path) -> Result<Shared, String> {
     let names = names.map(|names| names.iter().map(|name| tenant(name)).collect());
     let relabeling = entry.alert_relabel_configs.compile("alert");
     Ok(Shared {
-        client: client.map_err(|error| format!("http_config: {error}"))?,
+        http: http.map_err(|error| format!("http_config: {error}"))?,
         tenants: names.transpose().map_err(|why| format!("a name in tenants {why}"))?,
         relabeling: relabeling.map_err(|why| format!("alert_relabel_configs: {why}"))?,
     })

@@ -78,7 +78,7 @@ fn run(options: &QueryOptions, wall_clock_ms: fn() -> i64) -> Result<Report, Ben
 }
 
 async fn measure_all(options: &QueryOptions, data: &Data) -> Result<Report, BenchError> {
-    let http = client::http(REQUEST_TIMEOUT, options.login.as_deref())?;
+    let http = client::logged_in(REQUEST_TIMEOUT, options.login.as_deref())?;
     let api = Api { http, base: options.url.clone() };
     let held = api.wait_for(data).await?;
     let mut report = Report::new(options, data, held);

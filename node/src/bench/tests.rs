@@ -97,7 +97,7 @@ type Change = fn(&mut query::Series);
 fn samples_that_are_missing_doubled_or_wrong_are_found() {
     let options = options(&["--series=1200", "--real-time", "--verify=http://a"]);
     let plan = SeriesPlan::new(&options);
-    let http = client::http(SILENCE_MAX, None).unwrap();
+    let http = client::logged_in(SILENCE_MAX, None).unwrap();
     let reader = Reader { options: &options, plan: &plan, http, first_ms: NOW_MS };
     let acked = worker::Acked::from([((TenantName::new("bench-0").unwrap(), 0), vec![0, 1])]);
     let place = 7;

@@ -14,6 +14,7 @@ use super::options::WriteOptions;
 use super::series::{SERIES_PER_TARGET, SeriesPlan};
 use super::worker::Acked;
 use crate::client::ClientError;
+use crate::client::login::Http;
 use crate::client::query::{self, Method, Series};
 
 /// Pause between two queries.
@@ -82,7 +83,7 @@ fn selector(place: u32, plan: &SeriesPlan) -> Result<String, BenchError> {
 pub(super) async fn watch(
     options: WriteOptions,
     plan: SeriesPlan,
-    http: reqwest::Client,
+    http: Http,
     is_over: Receiver<bool>,
 ) -> Result<Queries, BenchError> {
     let targets = options.series.div_ceil(SERIES_PER_TARGET);
@@ -96,7 +97,11 @@ pub(super) async fn watch(
         if *is_over.borrow() {
             break;
         }
-        match query::instant(&http, url, Method::Get, &expression).await {
+        let Ok(client) = http.client().await else {
+            queries.unanswered += 1;
+            continue;
+        };
+        match query::instant(&client, url, Method::Get, &expression).await {
             Ok(answer) => {
                 let count = answer.rows.first().and_then(|row| row.value.parse().ok());
                 let has_all = count.is_some_and(|count: u64| count >= series);
@@ -119,7 +124,7 @@ pub(super) async fn watch(
 pub(super) struct Reader<'a> {
     pub options: &'a WriteOptions,
     pub plan: &'a SeriesPlan,
-    pub http: reqwest::Client,
+    pub http: Http,
     /// Time of the first round.
     pub first_ms: i64,
 }
@@ -147,7 +152,7 @@ impl Reader<'_> {
         let begun = Instant::now();
         let mut last = String::new();
         for url in self.options.verify.iter().cycle() {
-            match query::samples(&self.http, url, selector).await {
+            match query::samples(&self.http.client().await?, url, selector).await {
                 Ok((series, warnings)) if warnings.is_empty() => return Ok(series),
                 Ok((_, warnings)) => last = warnings.join("; "),
                 Err(error) => last = error.to_string(),

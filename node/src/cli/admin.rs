@@ -1,11 +1,12 @@
 //! Asks a node over its admin API.
 
+use std::io::{self, ErrorKind};
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::ArgMatches;
 use proto::NodeId;
-use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderValue};
+use reqwest::header::{AUTHORIZATION, HeaderMap, HeaderValue};
 use reqwest::{Response, Url};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -14,6 +15,7 @@ use super::error::CliError;
 use super::grid::printable;
 use super::remote::{client_for, url_of};
 use super::sessions;
+use crate::client::{cause_of, causes, post_form};
 use crate::config::LOGIN_VARIABLE;
 
 /// Longest wait for an answer.
@@ -159,18 +161,16 @@ impl Question {
 
     async fn answer(&self) -> Result<(u16, HeaderMap, Vec<u8>), CliError> {
         let login = self.login.as_deref().map(|path| ("http.config.file", path));
-        let client = client_for(&self.node, saved_session(&self.node), login)?;
+        let client = client_for(saved_session(&self.node), login)?.client().await;
+        let client = client.map_err(|error| CliError::Failed(error.to_string()))?;
         let request = match self.post {
             true if self.is_form => {
                 let mut url = self.node.clone();
                 url.set_query(None);
                 let form = self.node.query().unwrap_or_default().to_owned();
-                client
-                    .post(url)
-                    .header(CONTENT_TYPE, "application/x-www-form-urlencoded")
-                    .body(form)
+                post_form(&client, url, form)
             }
-            true => client.post(self.node.clone()),
+            true => post_form(&client, self.node.clone(), String::new()),
             false => client.get(self.node.clone()),
         };
         let response = request.timeout(self.timeout).send().await;
@@ -198,33 +198,43 @@ impl Question {
 
     fn unanswered(&self, error: &reqwest::Error) -> CliError {
         let node = self.origin();
-        if error.is_connect() {
+        let mut of_system = causes(error).filter_map(|cause| cause.downcast_ref::<io::Error>());
+        if of_system.any(|cause| cause.kind() == ErrorKind::ConnectionRefused) {
             return CliError::NoAnswer(node);
+        }
+        let cause = printable(&cause_of(error));
+        if error.is_connect() {
+            return CliError::Failed(format!(
+                "cannot connect to {node}: {cause}; see --node and --http.config.file"
+            ));
         }
         if error.is_timeout() {
             let seconds = self.timeout.as_secs();
             return CliError::Failed(format!("{node} did not answer within {seconds} s"));
         }
-        CliError::Failed(format!("{node} broke off its answer; is it a granary node?"))
+        CliError::Failed(format!("{node} broke off its answer: {cause}; see --node"))
     }
 
     fn refused(&self, status: u16, body: &[u8]) -> CliError {
         #[derive(Deserialize)]
         struct Refusal {
             error: String,
+            #[serde(default, rename = "errorType")]
+            kind: String,
         }
         let node = self.origin();
-        let advice = match (status, &self.login) {
-            (401, None) => format!(
-                "; log in with --http.config.file or {LOGIN_VARIABLE}, or run `granary login`"
-            ),
-            _ => String::new(),
-        };
         match serde_json::from_slice::<Refusal>(body) {
-            Ok(Refusal { error }) => CliError::Failed(format!(
-                "{node} refuses: {} (status {status}){advice}",
-                printable(&error)
-            )),
+            // A missing tenant gets 401 too, and no login helps with that.
+            Ok(Refusal { error, kind }) if kind == "unauthorized" && self.login.is_none() => {
+                CliError::Failed(format!(
+                    "{node} refuses: {} (status {status}); log in with --http.config.file or \
+                     {LOGIN_VARIABLE}, or run `granary login`",
+                    printable(&error)
+                ))
+            }
+            Ok(Refusal { error, .. }) => {
+                CliError::Failed(format!("{node} refuses: {} (status {status})", printable(&error)))
+            }
             Err(_) => CliError::Failed(format!(
                 "{node} answered with status {status} to {}; is --node the HTTP address \
                  (--http-address) of a granary node?",

@@ -7,11 +7,12 @@ use std::time::Duration;
 use bytes::{Buf, Bytes};
 use clap::ArgMatches;
 use flate2::write::MultiGzDecoder;
-use reqwest::header::{ACCEPT_ENCODING, CONTENT_ENCODING, CONTENT_TYPE, HeaderMap};
-use reqwest::{Client, Response, Url};
+use reqwest::header::{ACCEPT_ENCODING, CONTENT_ENCODING, HeaderMap};
+use reqwest::{Client, ClientBuilder, Response, Url};
 
 use super::CliError;
-use crate::client::login::log_in;
+use crate::client::login::Http;
+use crate::client::{cause_of, post_form};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// A server may search for long before the first byte.
@@ -33,31 +34,26 @@ pub(super) fn url_of(flag: &str, text: &str) -> Result<Url, CliError> {
 
 /// A client that sends these headers. `login` is the name of a flag and its file.
 pub(super) fn client_for(
-    url: &Url,
     headers: HeaderMap,
     login: Option<(&str, &Path)>,
-) -> Result<Client, CliError> {
-    let client = Client::builder()
+) -> Result<Http, CliError> {
+    // Credentials in the file replace those in the headers.
+    Http::of_file(move || builder().default_headers(headers.clone()), login)
+        .map_err(CliError::Usage)
+}
+
+fn builder() -> ClientBuilder {
+    Client::builder()
         .connect_timeout(CONNECT_TIMEOUT)
         .read_timeout(READ_TIMEOUT)
         .no_proxy()
-        .redirect(reqwest::redirect::Policy::none());
-    // Plain HTTP must work on a machine without CA certificates.
-    let client = if url.scheme() == "http" { client.tls_certs_only([]) } else { client };
-    // First, so that credentials in the file replace them.
-    let client = client.default_headers(headers);
-    let client = match login {
-        None => client,
-        Some((flag, path)) => log_in(client, path)
-            .map_err(|error| CliError::Usage(format!("--{flag}={}: {error}", path.display())))?,
-    };
-    client.build().map_err(|error| CliError::Failed(format!("cannot make an HTTP client: {error}")))
+        .redirect(reqwest::redirect::Policy::none())
 }
 
 #[derive(Clone)]
 pub(super) struct Remote {
     url: Url,
-    client: Client,
+    http: Http,
 }
 
 /// Why there is no result.
@@ -76,14 +72,14 @@ impl Remote {
         login: &str,
     ) -> Result<Remote, CliError> {
         let file = arguments.get_one::<String>(login).filter(|path| !path.is_empty());
-        let client = client_for(&url, headers, file.map(|path| (login, Path::new(path))))?;
-        Ok(Remote { url, client })
+        let http = client_for(headers, file.map(|path| (login, Path::new(path))))?;
+        Ok(Remote { url, http })
     }
 
     pub(super) fn below(&self, path: &str) -> Remote {
         let mut url = self.url.clone();
         url.set_path(&format!("{}/{path}", self.url.path().trim_end_matches('/')));
-        Remote { url, client: self.client.clone() }
+        Remote { url, http: self.http.clone() }
     }
 
     /// Its address without credentials and parameters.
@@ -99,10 +95,11 @@ impl Remote {
     pub(super) async fn post(&self, form: &[(&str, String)]) -> Result<Body, Failure> {
         let mut encoded = self.url.clone();
         encoded.query_pairs_mut().clear().extend_pairs(form);
+        let form = encoded.query().unwrap_or_default().to_owned();
+        let client = self.http.client().await.map_err(|error| broken(&self.name(), &error))?;
         // vmauth ends a response normally when its backend dies. Only gzip's trailer shows that.
-        let request = self.client.post(self.url.clone()).header(ACCEPT_ENCODING, "gzip");
-        let request = request.header(CONTENT_TYPE, "application/x-www-form-urlencoded");
-        let sent = request.body(encoded.query().unwrap_or_default().to_owned()).send().await;
+        let request = post_form(&client, self.url.clone(), form).header(ACCEPT_ENCODING, "gzip");
+        let sent = request.send().await;
         let response = sent.map_err(|error| broken(&self.name(), &error.without_url()))?;
         let status = response.status().as_u16();
         let body = Body::of(response, self.name());
@@ -171,8 +168,7 @@ impl Body {
 }
 
 fn broken(server: &str, error: &dyn std::error::Error) -> Failure {
-    let cause = std::iter::successors(Some(error), |error| error.source()).last();
-    let text = format!("no whole response from {server}: {}", cause.unwrap_or(error));
+    let text = format!("no whole response from {server}: {}", cause_of(error));
     Failure { status: None, text }
 }
 

@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use reqwest::{Certificate, Client, StatusCode};
+use reqwest::{Client, StatusCode};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
+use super::tls::{Trust, certificates};
 use super::{describe, read_body};
 use crate::config::{read_bytes, read_file};
 
@@ -121,14 +122,13 @@ impl ApiServer {
         let port = variable("KUBERNETES_SERVICE_PORT")?;
         let token = account_file(account.join("token"), read_file)?;
         let namespace = account_file(account.join("namespace"), read_file)?;
-        let certificates = account_file(account.join("ca.crt"), read_bytes)?;
-        let certificates = Certificate::from_pem_bundle(&certificates)
-            .map_err(|error| format!("ca.crt of the service account: {}", describe(&error)))?;
+        let ca = account_file(account.join("ca.crt"), read_bytes)?;
+        let ca = certificates("ca.crt of the service account", &String::from_utf8_lossy(&ca))?;
         let client = Client::builder()
             .no_proxy()
             .redirect(reqwest::redirect::Policy::none())
             .timeout(ANSWER_TIMEOUT)
-            .tls_certs_only(certificates)
+            .tls_backend_preconfigured(Trust::Only(ca).config(rustls::ALL_VERSIONS, None)?)
             .build();
         Ok(ApiServer {
             client: client.map_err(|error| describe(&error))?,

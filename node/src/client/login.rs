@@ -1,18 +1,27 @@
 //! How clients log in: `--http.config.file`, Prometheus' configuration of an HTTP client, as
 //! promtool takes it.
 
+use std::collections::BTreeMap;
+use std::fmt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
+use parking_lot::Mutex;
 use reqwest::header::{AUTHORIZATION, HeaderMap, HeaderValue};
-use reqwest::tls::Version;
-use reqwest::{Certificate, ClientBuilder, Identity};
+use reqwest::redirect::Policy;
+use reqwest::{Client, ClientBuilder, Proxy, Url};
+use rustls::ClientConfig;
+use rustls::version::{TLS12, TLS13};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
+use super::oauth2::{TIMEOUT, TokenRequest};
+use super::tls::{Trust, certificates};
+use super::{ClientError, describe};
 use crate::config::read_file;
-use crate::config::yaml::{self, given, is_on, or_default};
+use crate::config::yaml::{self, by_name, given, is_on, or_default};
 
 /// The configuration of an HTTP client.
 #[derive(Default, Deserialize)]
@@ -20,6 +29,7 @@ use crate::config::yaml::{self, given, is_on, or_default};
 pub(crate) struct HttpConfig {
     basic_auth: Option<BasicAuth>,
     authorization: Option<Authorization>,
+    oauth2: Option<OAuth2>,
     #[serde(deserialize_with = "given")]
     bearer_token: Option<String>,
     #[serde(deserialize_with = "given")]
@@ -62,6 +72,27 @@ struct Authorization {
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
+struct OAuth2 {
+    #[serde(deserialize_with = "given")]
+    client_id: Option<String>,
+    #[serde(deserialize_with = "given")]
+    client_secret: Option<String>,
+    #[serde(deserialize_with = "given")]
+    client_secret_file: Option<PathBuf>,
+    #[serde(deserialize_with = "given")]
+    token_url: Option<String>,
+    #[serde(deserialize_with = "or_default")]
+    scopes: Vec<String>,
+    #[serde(deserialize_with = "by_name")]
+    endpoint_params: BTreeMap<String, String>,
+    #[serde(deserialize_with = "or_default")]
+    tls_config: TlsConfig,
+    #[serde(deserialize_with = "given")]
+    proxy_url: Option<String>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
 struct TlsConfig {
     #[serde(deserialize_with = "given")]
     ca: Option<String>,
@@ -85,70 +116,184 @@ struct TlsConfig {
     insecure_skip_verify: bool,
 }
 
-/// Adds the credentials and certificates of a file.
-///
-/// # Errors
-/// What is wrong with the file.
-pub(crate) fn log_in(client: ClientBuilder, path: &Path) -> Result<ClientBuilder, String> {
-    configure(client, &yaml::document(&read(path)?)?, path.parent().unwrap_or(Path::new("")))
+/// An HTTP client with its credentials.
+#[derive(Clone, Debug)]
+pub(crate) enum Http {
+    Fixed(Client),
+    Renewing(Arc<Renewing>),
 }
 
-/// The same for a section of another file, which is in `folder`.
-pub(crate) fn configure(
-    client: ClientBuilder,
-    file: &HttpConfig,
-    folder: &Path,
-) -> Result<ClientBuilder, String> {
-    let mut client = with_tls(client, &file.tls_config, folder)?;
-    if let Some(url) = &file.proxy_url {
-        client =
-            client.proxy(reqwest::Proxy::all(url).map_err(|error| format!("proxy_url: {error}"))?);
-    }
-    if let Some(authorization) = authorization(file, folder)? {
-        let mut value = HeaderValue::from_str(&authorization)
-            .map_err(|_| "the credentials have characters that no header can have".to_owned())?;
-        value.set_sensitive(true);
-        client = client.default_headers(HeaderMap::from_iter([(AUTHORIZATION, value)]));
-    }
-    Ok(client)
+/// Makes a client for each new token of `oauth2`.
+pub(crate) struct Renewing {
+    builder: Box<dyn Fn() -> ClientBuilder + Send + Sync>,
+    transport: Transport,
+    provider: Client,
+    request: TokenRequest,
+    last: Mutex<Option<(String, Client)>>,
 }
 
-fn with_tls(
-    mut client: ClientBuilder,
-    tls: &TlsConfig,
-    folder: &Path,
-) -> Result<ClientBuilder, String> {
-    if let Some(name) = &tls.server_name {
-        return Err(format!("server_name is not supported: put {name} into the URL instead"));
+/// How a client reaches its server.
+struct Transport {
+    tls: ClientConfig,
+    proxy: Option<Proxy>,
+}
+
+impl fmt::Debug for Renewing {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Renewing").finish_non_exhaustive()
     }
-    if let Some(ca) = text("ca", &tls.ca, &tls.ca_file, folder)? {
-        let ca = Certificate::from_pem_bundle(ca.as_bytes());
-        client = client.tls_certs_merge(ca.map_err(|error| error.to_string())?);
+}
+
+impl Http {
+    /// `login` is the name of a flag and its file.
+    pub(crate) fn of_file(
+        builder: impl Fn() -> ClientBuilder + Send + Sync + 'static,
+        login: Option<(&str, &Path)>,
+    ) -> Result<Http, String> {
+        let folder = login.and_then(|(_, path)| path.parent()).unwrap_or(Path::new(""));
+        let Some((flag, path)) = login else {
+            return Http::new(builder, &HttpConfig::default(), folder);
+        };
+        read(path)
+            .and_then(|text| Http::new(builder, &yaml::document(&text)?, folder))
+            .map_err(|error| format!("--{flag}={}: {error}", path.display()))
     }
-    let certificate = text("cert", &tls.cert, &tls.cert_file, folder)?;
-    match (certificate, text("key", &tls.key, &tls.key_file, folder)?) {
-        (None, None) => {}
-        (Some(certificate), Some(key)) => {
-            let identity = Identity::from_pem(format!("{certificate}\n{key}\n").as_bytes());
-            client = client.identity(identity.map_err(|error| error.to_string())?);
+
+    /// Reads the files that `config` names in `folder`. Opens no connection.
+    pub(crate) fn new(
+        builder: impl Fn() -> ClientBuilder + Send + Sync + 'static,
+        config: &HttpConfig,
+        folder: &Path,
+    ) -> Result<Http, String> {
+        // An error means that the process has a provider already, which serves as well.
+        rustls::crypto::ring::default_provider().install_default().ok();
+        let transport = Transport::new(&config.tls_config, config.proxy_url.as_deref(), folder)?;
+        match (&config.oauth2, authorization(config, folder)?) {
+            (None, header) => transport.client(builder(), header).map(Http::Fixed),
+            (Some(_), Some(_)) => {
+                Err("oauth2 excludes basic_auth, authorization and bearer_token".to_owned())
+            }
+            (Some(oauth2), None) => Ok(Http::Renewing(Arc::new(Renewing {
+                builder: Box::new(builder),
+                transport,
+                provider: oauth2.client(folder).map_err(|error| format!("oauth2: {error}"))?,
+                request: oauth2.request(folder).map_err(|error| format!("oauth2: {error}"))?,
+                last: Mutex::default(),
+            }))),
         }
-        _ => return Err("cert_file and key_file need each other".to_owned()),
     }
-    if let Some(name) = &tls.min_version {
-        client = client.tls_version_min(version(name)?);
+
+    /// The client for the next request.
+    pub(crate) async fn client(&self) -> Result<Client, ClientError> {
+        match self {
+            Http::Fixed(client) => Ok(client.clone()),
+            Http::Renewing(renewing) => renewing.client().await.map_err(ClientError::Setup),
+        }
     }
-    if let Some(name) = &tls.max_version {
-        client = client.tls_version_max(version(name)?);
-    }
-    Ok(client.tls_danger_accept_invalid_certs(tls.insecure_skip_verify))
 }
 
-fn version(name: &str) -> Result<Version, String> {
+impl Renewing {
+    async fn client(&self) -> Result<Client, String> {
+        let token = self.request.token(&self.provider).await?;
+        let mut last = self.last.lock();
+        if let Some((_, client)) = last.as_ref().filter(|(own, _)| *own == token) {
+            return Ok(client.clone());
+        }
+        let client = self.transport.client((self.builder)(), Some(format!("Bearer {token}")))?;
+        *last = Some((token, client.clone()));
+        Ok(client)
+    }
+}
+
+impl OAuth2 {
+    fn client(&self, folder: &Path) -> Result<Client, String> {
+        let transport = Transport::new(&self.tls_config, self.proxy_url.as_deref(), folder)?;
+        // A redirect could take the secret to another host.
+        transport.client(super::builder(TIMEOUT).redirect(Policy::none()), None)
+    }
+
+    fn request(&self, folder: &Path) -> Result<TokenRequest, String> {
+        let url = self.token_url.as_ref().and_then(|text| Url::parse(text).ok());
+        let url = url.filter(|url| ["http", "https"].contains(&url.scheme()));
+        let mut form = BTreeMap::from([("grant_type".to_owned(), "client_credentials".to_owned())]);
+        form.extend((!self.scopes.is_empty()).then(|| ("scope".to_owned(), self.scopes.join(" "))));
+        form.extend(self.endpoint_params.clone());
+        Ok(TokenRequest {
+            url: url.ok_or("it needs a token_url such as https://example.org/token")?,
+            client_id: self.client_id.clone().ok_or("it needs client_id")?,
+            client_secret: text(
+                "client_secret",
+                &self.client_secret,
+                &self.client_secret_file,
+                folder,
+            )?,
+            form,
+        })
+    }
+}
+
+impl Transport {
+    fn new(tls: &TlsConfig, proxy_url: Option<&str>, folder: &Path) -> Result<Transport, String> {
+        let proxy = proxy_url.map(Proxy::all).transpose();
+        let proxy = proxy.map_err(|error| format!("proxy_url: {error}"))?;
+        Ok(Transport { tls: tls.config(folder)?, proxy })
+    }
+
+    fn client(
+        &self,
+        builder: ClientBuilder,
+        authorization: Option<String>,
+    ) -> Result<Client, String> {
+        let mut builder = builder.tls_backend_preconfigured(self.tls.clone());
+        if let Some(proxy) = &self.proxy {
+            builder = builder.proxy(proxy.clone());
+        }
+        if let Some(authorization) = authorization {
+            let mut value = HeaderValue::from_str(&authorization)
+                .map_err(|_| "the credentials have characters that no header can have")?;
+            value.set_sensitive(true);
+            builder = builder.default_headers(HeaderMap::from_iter([(AUTHORIZATION, value)]));
+        }
+        builder.build().map_err(|error| describe(&error))
+    }
+}
+
+impl TlsConfig {
+    fn config(&self, folder: &Path) -> Result<ClientConfig, String> {
+        if let Some(name) = &self.server_name {
+            return Err(format!("server_name is not supported: put {name} into the URL instead"));
+        }
+        // A Secret of Kubernetes has an empty ca.crt if the CA is public.
+        let ca = text("ca", &self.ca, &self.ca_file, folder)?;
+        let ca = ca.filter(|text| text.contains("BEGIN CERTIFICATE"));
+        let ca = ca.map(|text| certificates("ca_file", &text)).transpose()?.unwrap_or_default();
+        let trust = if self.insecure_skip_verify { Trust::Any } else { Trust::SystemAnd(ca) };
+        let certificate = text("cert", &self.cert, &self.cert_file, folder)?;
+        let own = match (certificate, text("key", &self.key, &self.key_file, folder)?) {
+            (None, None) => None,
+            (Some(certificate), Some(key)) => Some([certificate, key]),
+            _ => return Err("cert_file and key_file need each other".to_owned()),
+        };
+        let min = version(self.min_version.as_deref().unwrap_or("TLS12"))?;
+        let max = version(self.max_version.as_deref().unwrap_or("TLS13"))?;
+        let versions = [(13, &TLS13), (12, &TLS12)].into_iter();
+        let versions = versions.filter(|(number, _)| (min..=max).contains(number));
+        let versions = Vec::from_iter(versions.map(|(_, version)| version));
+        if versions.is_empty() {
+            return Err("min_version and max_version must allow TLS12 or TLS13".to_owned());
+        }
+        let mut config = trust.config(&versions, own.as_ref())?;
+        config.alpn_protocols = vec![b"http/1.1".to_vec()];
+        Ok(config)
+    }
+}
+
+fn version(name: &str) -> Result<u8, String> {
     match name {
-        "TLS10" => Ok(Version::TLS_1_0),
-        "TLS11" => Ok(Version::TLS_1_1),
-        "TLS12" => Ok(Version::TLS_1_2),
-        "TLS13" => Ok(Version::TLS_1_3),
+        "TLS10" => Ok(10),
+        "TLS11" => Ok(11),
+        "TLS12" => Ok(12),
+        "TLS13" => Ok(13),
         _ => Err(format!("{name:?} is no version of TLS such as TLS13")),
     }
 }
@@ -205,6 +350,21 @@ mod tests {
 
     fn header(text: &str) -> Result<Option<String>, String> {
         authorization(&yaml::document(text)?, Path::new(""))
+    }
+
+    #[test]
+    fn a_wrong_section_is_refused_with_its_key() {
+        for (text, error) in [
+            ("oauth2: {client_id: a}", "oauth2: it needs a token_url"),
+            ("oauth2: {client_id: a, token_url: 'sso:443/token'}", "oauth2: it needs a token_url"),
+            ("oauth2: {token_url: 'https://sso'}", "oauth2: it needs client_id"),
+            ("oauth2: {tls_config: {cert: a}}", "oauth2: cert_file and key_file"),
+            ("oauth2: {}\nbearer_token: t", "oauth2 excludes"),
+            ("tls_config: {max_version: TLS11}", "must allow TLS12"),
+        ] {
+            let made = Http::new(Client::builder, &yaml::document(text).unwrap(), Path::new(""));
+            assert!(made.as_ref().unwrap_err().contains(error), "{text}: {made:?}");
+        }
     }
 
     #[test]

@@ -6,7 +6,7 @@ use reqwest::Url;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
-use super::{ClientError, lost, read_body, read_error_text};
+use super::{ClientError, lost, post_form, read_body, read_error_text};
 
 /// Longest answer that is read.
 pub const ANSWER_BYTES_MAX: usize = 64 << 20;
@@ -129,7 +129,7 @@ async fn ask(
         Method::Post => {
             let form = url.query().unwrap_or_default().to_owned();
             url.set_query(None);
-            http.post(url).header("Content-Type", "application/x-www-form-urlencoded").body(form)
+            post_form(http, url, form)
         }
     };
     let response = request.send().await.map_err(|error| lost(&error))?;

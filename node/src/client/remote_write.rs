@@ -7,6 +7,7 @@ use proto::TenantName;
 use reqwest::header::{HeaderName, HeaderValue, RETRY_AFTER};
 use tokio::time::Instant;
 
+use super::login::Http;
 use super::{ClientError, describe, read_error_text};
 
 /// Header that names the tenant unless the node was told another one.
@@ -60,7 +61,7 @@ pub struct Delivery {
 /// Sends bodies to remote-write endpoints.
 #[derive(Clone, Debug)]
 pub struct RemoteWriter {
-    http: reqwest::Client,
+    http: Http,
     tenant_header: HeaderName,
     limits: RetryLimits,
     headers: Headers,
@@ -77,6 +78,14 @@ impl RemoteWriter {
     /// A sender that names tenants with `tenant_header`.
     pub fn new(
         http: reqwest::Client,
+        tenant_header: &str,
+        limits: RetryLimits,
+    ) -> Result<RemoteWriter, ClientError> {
+        RemoteWriter::over(Http::Fixed(http), tenant_header, limits)
+    }
+
+    pub(crate) fn over(
+        http: Http,
         tenant_header: &str,
         limits: RetryLimits,
     ) -> Result<RemoteWriter, ClientError> {
@@ -134,7 +143,12 @@ impl RemoteWriter {
     }
 
     async fn attempt(&self, url: &str, tenant: Option<&TenantName>, body: Bytes) -> Attempt {
-        let mut request = self.http.post(url).body(body);
+        let mut request = match self.http.client().await {
+            Ok(client) => client.post(url).body(body),
+            Err(error) => {
+                return Attempt::Again { status: None, wait: None, reason: error.to_string() };
+            }
+        };
         for (name, value) in self.headers {
             request = request.header(*name, *value);
         }

@@ -26,6 +26,7 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 use super::clients::certificates;
 use super::loaded::{first_end, short_hash};
 use super::trust::{SameKey, SameName};
+use crate::client::tls::Trust;
 use crate::config::{PeerPki, PeerTrust, read_bytes, read_file};
 
 /// Fewest characters of a secret: as many as 16 random bytes have in hexadecimal digits.
@@ -211,11 +212,10 @@ fn by_certificates(pki: &PeerPki) -> Result<Sides, Reason> {
     let key = PrivateKeyDer::from_pem_slice(&key)
         .map_err(|error| format!("{key_flag} has no private key: {error}"))?;
     let mut roots = RootCertStore::empty();
-    for root in found {
+    for root in found.iter().cloned() {
         roots.add(root).map_err(|error| format!("{}: {error}", pki.client_ca.display()))?;
     }
-    let roots = Arc::new(roots);
-    let verifier = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider());
+    let verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), provider());
     let verifier = verifier.build().map_err(|error| error.to_string())?;
     let name = ServerName::try_from(pki.name.clone())
         .map_err(|error| format!("--remote-write.client-server-name={}: {error}", pki.name))?;
@@ -223,7 +223,7 @@ fn by_certificates(pki: &PeerPki) -> Result<Sides, Reason> {
     let server = ServerConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&TLS13])
         .map_err(|error| error.to_string())?
-        .with_client_cert_verifier(Arc::new(SameName::new(verifier, name)))
+        .with_client_cert_verifier(Arc::new(SameName::new(verifier, found.clone(), name)))
         .with_single_cert(certificates.clone(), key.clone_key())
         .map_err(|error| {
             let supported = super::clients::SUPPORTED_KEYS;
@@ -232,7 +232,8 @@ fn by_certificates(pki: &PeerPki) -> Result<Sides, Reason> {
     let client = ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&TLS13])
         .map_err(|error| error.to_string())?
-        .with_root_certificates(roots)
+        .dangerous()
+        .with_custom_certificate_verifier(Trust::Only(found).verifier())
         .with_client_auth_cert(certificates, key)
         .map_err(|error| error.to_string())?;
     Ok(Sides { ends_at, ..sides(client, server, &pki.name)? })

@@ -8,6 +8,8 @@ use rustls::pki_types::{CertificateDer, ServerName, SubjectPublicKeyInfoDer, Uni
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 
+use crate::client::tls::accept_if_listed;
+
 type Signed = Result<HandshakeSignatureValid, Error>;
 
 /// Trusts nodes that have one of these keys.
@@ -133,12 +135,17 @@ impl ClientCertVerifier for SameKey {
 #[derive(Debug)]
 pub(super) struct SameName {
     by_ca: Arc<dyn ClientCertVerifier>,
+    trusted: Vec<CertificateDer<'static>>,
     name: ServerName<'static>,
 }
 
 impl SameName {
-    pub(super) fn new(by_ca: Arc<dyn ClientCertVerifier>, name: ServerName<'static>) -> SameName {
-        SameName { by_ca, name }
+    pub(super) fn new(
+        by_ca: Arc<dyn ClientCertVerifier>,
+        trusted: Vec<CertificateDer<'static>>,
+        name: ServerName<'static>,
+    ) -> SameName {
+        SameName { by_ca, trusted, name }
     }
 }
 
@@ -153,12 +160,14 @@ impl ClientCertVerifier for SameName {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        let verified = self.by_ca.verify_client_cert(end_entity, intermediates, now)?;
+        if let Err(error) = self.by_ca.verify_client_cert(end_entity, intermediates, now) {
+            accept_if_listed(error, end_entity, &self.trusted)?;
+        }
         let certificate = webpki::EndEntityCert::try_from(end_entity)
             .map_err(|_| Error::from(CertificateError::BadEncoding))?;
         let named = certificate.verify_is_valid_for_subject_name(&self.name);
         named.map_err(|_| Error::from(CertificateError::NotValidForName))?;
-        Ok(verified)
+        Ok(ClientCertVerified::assertion())
     }
 
     fn verify_tls12_signature(

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use actix_web::http::StatusCode;
 use actix_web::http::header::{
-    CACHE_CONTROL, HeaderMap, LOCATION, REFERRER_POLICY, SET_COOKIE, X_CONTENT_TYPE_OPTIONS,
+    CACHE_CONTROL, CONTENT_SECURITY_POLICY, HeaderMap, LOCATION, REFERRER_POLICY, SET_COOKIE,
+    X_CONTENT_TYPE_OPTIONS,
 };
 use actix_web::{HttpMessage, HttpRequest, HttpResponse, HttpResponseBuilder, web};
 use serde::Deserialize;
@@ -61,7 +62,7 @@ async fn begin(
         Some(challenge) => Destination::Command(challenge),
         None => Destination::Page(page.unwrap_or_else(|| "graph".to_owned())),
     };
-    match login.begin(destination, guard.now_ms()) {
+    match login.begin(destination, parameters.contains_key("other_account"), guard.now_ms()) {
         Ok(begun) => {
             let name = attempt_cookie(&begun.state);
             let cookie = login.cookie(&name, &begun.attempt, ATTEMPT_PATH, LOGIN_TIME);
@@ -73,7 +74,9 @@ async fn begin(
             }
             response.insert_header((LOCATION, begun.url.as_str())).finish()
         }
-        Err(error) => failed(login, &error),
+        Err(error) => {
+            failed(login, &error, &login.url(&format!("login?{}", request.query_string())))
+        }
     }
 }
 
@@ -115,7 +118,7 @@ async fn callback(
             if !attempt.is_empty() {
                 guard.tell_failed_login(request.peer_addr(), &error);
             }
-            failed(login, &error)
+            failed(login, &error, &login.retry_url(attempt))
         }
     };
     if let Ok(removal) = login.cookie(&name, "", ATTEMPT_PATH, Duration::ZERO).try_into() {
@@ -182,13 +185,34 @@ fn surplus_attempts(headers: &HeaderMap, new_bytes: usize) -> Vec<&str> {
     surplus.map(|(name, _)| name).collect()
 }
 
-fn failed(login: Login<'_>, error: &TokenError) -> HttpResponse {
+fn failed(login: Login<'_>, error: &TokenError, retry_url: &str) -> HttpResponse {
     let status = match error {
         TokenError::Invalid(_) | TokenError::Outdated(_) => StatusCode::BAD_REQUEST,
         TokenError::Forbidden(_) => StatusCode::FORBIDDEN,
         TokenError::Unavailable(_) => StatusCode::SERVICE_UNAVAILABLE,
     };
-    text(status, &format!("The login has failed: {error}.\n\nTry again at {}", login.url("login")))
+    // A plain retry reuses the provider's session, and so the same account.
+    let mut links = vec![
+        ("Try again", retry_url.to_owned()),
+        ("Use another account", format!("{retry_url}&other_account=true")),
+    ];
+    links.extend(login.logout_url().map(|url| ("Log out of the identity provider", url.into())));
+    let links =
+        links.iter().map(|(name, url)| format!("<li><a href=\"{}\">{name}</a>\n", escaped(url)));
+    let page = format!(
+        "<!doctype html>\n<html lang=\"en\">\n<title>Login failed</title>\n\
+         <p>The login has failed: {}.</p>\n<ul>\n{}</ul>\n",
+        escaped(&error.to_string()),
+        String::from_iter(links)
+    );
+    private(status)
+        .insert_header((CONTENT_SECURITY_POLICY, "default-src 'none'"))
+        .content_type("text/html; charset=utf-8")
+        .body(page)
+}
+
+fn escaped(text: &str) -> String {
+    text.replace('&', "&amp;").replace('<', "&lt;").replace('"', "&quot;")
 }
 
 fn text(status: StatusCode, body: &str) -> HttpResponse {

@@ -17,6 +17,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
 use journal::Blocking;
 use journal::files::Files;
 use jsonwebtoken::{AlgorithmFamily, Header};
@@ -43,8 +45,11 @@ const LEEWAY_MS: i64 = 60_000;
 const RENEWAL_MS: i64 = 24 * 3_600_000;
 /// Most characters of a user's name, and of a claim in an error.
 const SHOWN_CHARS_MAX: usize = 200;
-/// The first of these that a token has names its user. Machines may have only the last ones.
-const NAME_CLAIMS: [&str; 6] = ["email", "preferred_username", "sub", "client_id", "appid", "azp"];
+const GOOGLE: &str = "https://accounts.google.com";
+/// The first of these that a token has names its user.
+const USER_CLAIMS: [&str; 3] = ["email", "preferred_username", "sub"];
+/// Machines may have only these.
+const CLIENT_CLAIMS: [&str; 3] = ["client_id", "appid", "azp"];
 
 /// Why a token is not accepted. No text has the token.
 #[derive(Debug, thiserror::Error)]
@@ -81,6 +86,8 @@ struct Issuer {
     audience_claim: Option<String>,
     username_claim: Option<String>,
     rules: Vec<Rule>,
+    /// In lower case, with or without the prefix of the issuer's name.
+    refused_users: BTreeSet<String>,
     /// `None` if the keys are fixed.
     provider: Option<Provider>,
     keyring: Arc<Keyring>,
@@ -162,13 +169,10 @@ impl Issuers {
 
     async fn check(&self, token: &str, digest: Digest) -> Result<Accepted, TokenError> {
         let token = Unverified::parse(token)?;
-        let is_of_pod = token.claims["kubernetes.io"].is_object();
-        let named = self.all.iter().position(|issuer| token.is_of(issuer));
-        let at = named.or_else(|| self.all.iter().position(|it| it.url.is_none() && is_of_pod));
-        let at = at.ok_or_else(|| {
-            let url = quoted(token.claims["iss"].as_str().unwrap_or_default());
-            TokenError::Invalid(format!("the token's issuer {url} is not in --http.config"))
-        })?;
+        let at = match self.candidates(&token)?[..] {
+            [only] => only,
+            ref several => self.signer_among(several, &token).await?,
+        };
         let issuer = &self.all[at];
         let accepted = issuer.accept(&token, &issuer.audiences).await?;
         let mut known = self.accepted.lock();
@@ -177,6 +181,56 @@ impl Issuers {
         }
         known.insert(digest, (at, accepted.clone()));
         Ok(accepted)
+    }
+
+    /// The positions of the issuers that fit the token's `iss` and audience; at least one.
+    fn candidates(&self, token: &Unverified<'_>) -> Result<Vec<usize>, TokenError> {
+        let is_of_pod = token.claims["kubernetes.io"].is_object();
+        let named = (0..self.all.len()).filter(|at| token.is_of(&self.all[*at]));
+        let unnamed = (0..self.all.len()).filter(|at| self.all[*at].url.is_none() && is_of_pod);
+        let mut fitting = Vec::new();
+        let mut refusal = None;
+        for at in named.chain(unnamed) {
+            match self.all[at].check_audience(&token.claims, &self.all[at].audiences) {
+                Ok(()) => fitting.push(at),
+                Err(error) => refusal = refusal.or(Some(error)),
+            }
+        }
+        if !fitting.is_empty() {
+            return Ok(fitting);
+        }
+        Err(refusal.unwrap_or_else(|| {
+            let url = quoted(token.claims["iss"].as_str().unwrap_or_default());
+            TokenError::Invalid(format!("the token's issuer {url} is not in --http.config"))
+        }))
+    }
+
+    /// Tries the known keys first, and then waits for all issuers at once, so that one that is down
+    /// does not hold up the others.
+    async fn signer_among(
+        &self,
+        candidates: &[usize],
+        token: &Unverified<'_>,
+    ) -> Result<usize, TokenError> {
+        let Unverified { text, header, .. } = token;
+        let mut checks = FuturesUnordered::new();
+        for &at in candidates {
+            let issuer = &self.all[at];
+            if issuer.keyring.keys().has_signed(text, header) {
+                return Ok(at);
+            }
+            checks.push(async move { issuer.keys_that_signed(text, header).await.map(|_| at) });
+        }
+        let mut errors = Vec::new();
+        while let Some(checked) = checks.next().await {
+            match checked {
+                Ok(at) => return Ok(at),
+                Err(error) => errors.push(error),
+            }
+        }
+        let why = Vec::from_iter(errors.iter().map(TokenError::to_string)).join("; ");
+        let is_unknown = errors.iter().any(|it| matches!(it, TokenError::Unavailable(_)));
+        Err(if is_unknown { TokenError::Unavailable(why) } else { TokenError::Outdated(why) })
     }
 
     /// Fetches the keys of all issuers again and again, and saves them in `folder`.
@@ -206,23 +260,22 @@ impl Issuers {
 
     /// Each issuer and rule in one line, for the audit log.
     pub(super) fn describe(&self) -> impl Iterator<Item = (String, String)> {
-        self.all.iter().flat_map(|Issuer { name, url, audiences, rules, .. }| {
+        self.all.iter().flat_map(|Issuer { name, url, audiences, rules, refused_users, .. }| {
             let rules = rules.iter().map(Rule::describe);
             let rules = rules.map(move |(rule, text)| (format!("issuer {name}, {rule}"), text));
             let url = url.as_deref().unwrap_or("Kubernetes");
-            rules.chain([(format!("issuer {name}"), format!("{url} for {audiences:?}"))])
+            let refused = refused_users.iter();
+            let refused = refused
+                .map(move |user| (format!("issuer {name}, user {user}"), "refused".to_owned()));
+            rules
+                .chain(refused)
+                .chain([(format!("issuer {name}"), format!("{url} for {audiences:?}"))])
         })
     }
 }
 
 impl Issuer {
-    /// Checks all but the times. The signature comes last, as it may cause a fetch.
-    async fn accept(
-        &self,
-        token: &Unverified<'_>,
-        audiences: &[String],
-    ) -> Result<Accepted, TokenError> {
-        let Unverified { text, header, claims } = token;
+    fn check_audience(&self, claims: &Value, audiences: &[String]) -> Result<(), TokenError> {
         let mut named = rules::values(claims, "aud");
         named.retain(|audience| !audience.is_empty());
         if let Some(other) = self.audience_claim.as_deref().filter(|_| named.is_empty()) {
@@ -235,13 +288,26 @@ impl Issuer {
                 self.name
             )));
         }
+        Ok(())
+    }
+
+    /// Checks all but the times. The signature comes last, as it may cause a fetch.
+    async fn accept(
+        &self,
+        token: &Unverified<'_>,
+        audiences: &[String],
+    ) -> Result<Accepted, TokenError> {
+        let Unverified { text, header, claims } = token;
+        self.check_audience(claims, audiences)?;
         let expires_ms = time_ms(claims, "exp")?;
         let expires_ms =
             expires_ms.ok_or_else(|| TokenError::Invalid("the token has no exp".into()))?;
         let not_before_ms = time_ms(claims, "nbf")?.unwrap_or(i64::MIN);
         let keys = self.keys_that_signed(text, header).await?;
         let claims_of_rules = rules::claims_for(&self.rules, claims);
-        let mut identity = self.identity(self.user_of(claims)?, claims_of_rules, "JWT")?;
+        let user = self.user_of(claims)?;
+        self.check_not_refused(&user, &self.names_in(claims)).map_err(TokenError::Forbidden)?;
+        let mut identity = self.identity(user, claims_of_rules, "JWT")?;
         if let Some(claim) = rules::withheld_claim(&self.rules, claims, &identity) {
             return Err(TokenError::Forbidden(format!(
                 "the issuer has left the claim {claim} out of the token, as it has too many \
@@ -272,11 +338,32 @@ impl Issuer {
         })
     }
 
+    /// The claims that can name a user, the best first.
+    fn name_claims(&self) -> impl Iterator<Item = &str> {
+        self.username_claim.as_deref().into_iter().chain(USER_CLAIMS)
+    }
+
+    fn names_in(&self, claims: &Value) -> Vec<String> {
+        let all = self.name_claims().map(|path| rules::values(claims, path));
+        all.filter_map(|values| values.into_iter().find(|name| !name.is_empty())).collect()
+    }
+
+    /// Any of a user's `names` counts, because its tokens need not all have the same claims.
+    fn check_not_refused(&self, user: &str, names: &[String]) -> Result<(), String> {
+        let shown = user.split_once(':').map(|(_, name)| name);
+        let names = names.iter().map(String::as_str).chain(shown);
+        let mut spellings =
+            names.flat_map(|name| [name.to_owned(), format!("{}:{name}", self.name)]);
+        match spellings.any(|name| self.refused_users.contains(&name.to_lowercase())) {
+            true => Err(format!("user {user} is in refused_users of issuer {}", self.name)),
+            false => Ok(()),
+        }
+    }
+
     /// Begins with the issuer's name, so that nobody can pose as a user of the file.
     fn user_of(&self, claims: &Value) -> Result<String, TokenError> {
-        let chosen = self.username_claim.as_deref();
-        let paths = chosen.into_iter().chain(NAME_CLAIMS);
-        let name = paths.flat_map(|path| rules::values(claims, path)).find(|name| !name.is_empty());
+        let of_client = CLIENT_CLAIMS.into_iter().flat_map(|path| rules::values(claims, path));
+        let name = self.names_in(claims).into_iter().chain(of_client).find(|name| !name.is_empty());
         let name = name.ok_or_else(|| {
             TokenError::Invalid("the token has no sub: set username_claim of its issuer".to_owned())
         })?;
@@ -334,8 +421,7 @@ impl<'t> Unverified<'t> {
     fn is_of(&self, issuer: &Issuer) -> bool {
         let Some(url) = issuer.url.as_deref() else { return false };
         // Google uses both spellings.
-        self.claims["iss"] == url
-            || url == "https://accounts.google.com" && self.claims["iss"] == "accounts.google.com"
+        self.claims["iss"] == url || url == GOOGLE && self.claims["iss"] == "accounts.google.com"
     }
 }
 

@@ -2,6 +2,7 @@
 //! changes while a node runs.
 
 mod audit;
+mod commands;
 pub mod endpoints;
 mod enforced_tenancy;
 mod issuers;

@@ -116,8 +116,8 @@ impl Data {
 
     /// Writes all samples to a remote-write endpoint.
     pub(super) async fn load(&self, url: &str, options: &QueryOptions) -> Result<(), BenchError> {
-        let http = client::http(crate::bench::REQUEST_TIMEOUT, options.login.as_deref())?;
-        let writer = RemoteWriter::new(http, &options.tenant_header, worker::retry_limits())?;
+        let http = client::logged_in(crate::bench::REQUEST_TIMEOUT, options.login.as_deref())?;
+        let writer = RemoteWriter::over(http, &options.tenant_header, worker::retry_limits())?;
         let tenant =
             TenantName::new("bench-query").map_err(|e| BenchError::Series(e.to_string()))?;
         let urls = [url.to_owned()];

@@ -10,6 +10,7 @@ use tokio::time::{Instant, sleep};
 use super::data::Data;
 use super::set::{EVERYTHING, Query};
 use crate::bench::BenchError;
+use crate::client::login::Http;
 use crate::client::{ClientError, lost, read_error_text};
 
 /// Time limit until acked samples show up in queries.
@@ -17,7 +18,7 @@ const VISIBLE_DEADLINE: Duration = Duration::from_secs(120);
 
 /// A server with Prometheus' HTTP API.
 pub(super) struct Api {
-    pub http: reqwest::Client,
+    pub http: Http,
     /// `http://host:port`
     pub base: String,
 }
@@ -95,7 +96,8 @@ impl Api {
                 }
             }
         }
-        let response = self.http.get(url).send().await.map_err(|error| lost(&error))?;
+        let client = self.http.client().await?;
+        let response = client.get(url).send().await.map_err(|error| lost(&error))?;
         let status = response.status().as_u16();
         if !response.status().is_success() {
             return Err(ClientError::Refused { status, body: read_error_text(response).await });

@@ -1,5 +1,6 @@
 //! The section `issuers` of the users file.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -48,6 +49,8 @@ pub(in crate::tenants) struct IssuerEntry {
     login: Option<LoginEntry>,
     #[serde(deserialize_with = "or_default")]
     rules: Vec<RuleEntry>,
+    #[serde(deserialize_with = "or_default")]
+    refused_users: Vec<String>,
 }
 
 #[derive(Deserialize)]
@@ -101,9 +104,12 @@ pub(in crate::tenants) fn issuers_of(
         value::name(&name).map_err(|why| format!("the name of issuer {number} {why}"))?;
         let issuer = issuer_of(name.clone(), entry, &mut reader);
         let issuer = issuer.map_err(|error| format!("issuer {name}: {error}"))?;
-        if let Some(other) = all.iter().find(|it| it.name == name || it.url == issuer.url) {
+        if all.iter().any(|it| it.name == name) {
+            return Err(format!("two issuers have the same name {name}"));
+        }
+        if let Some(other) = all.iter().find(|it| have_same_tokens(it, &issuer)) {
             return Err(format!(
-                "issuers {} and {name} have the same name or issuer: join their audiences and rules",
+                "issuers {} and {name} have the same issuer and keys: join their audiences and rules",
                 other.name
             ));
         }
@@ -114,6 +120,26 @@ pub(in crate::tenants) fn issuers_of(
     }
     let files_digest = reader.digest.finish().as_ref().to_vec();
     Ok(Issuers { all, files_digest, accepted: Default::default() })
+}
+
+/// Kubernetes clusters often share an `iss`, and only their keys tell them apart.
+fn have_same_tokens(one: &Issuer, other: &Issuer) -> bool {
+    let have_same_keys = match (&one.provider, &other.provider) {
+        (Some(one), Some(other)) => one.address() == other.address(),
+        _ => one.keyring.keys().shares_key_with(&other.keyring.keys()),
+    };
+    one.url == other.url && have_same_keys
+}
+
+/// An entry that silently matched nobody would leave a person's access in place.
+fn refused_users_of(entries: &[String]) -> Result<BTreeSet<String>, String> {
+    let names = entries.iter().map(|name| match name.trim() {
+        name if name.is_empty() || name.contains('*') => {
+            Err(format!("refused_users has {name:?}: write each name as `granary whoami` shows it"))
+        }
+        name => Ok(name.to_lowercase()),
+    });
+    names.collect()
 }
 
 fn issuer_of(name: String, mut entry: IssuerEntry, reader: &mut Reader) -> Result<Issuer, String> {
@@ -140,6 +166,7 @@ fn issuer_of(name: String, mut entry: IssuerEntry, reader: &mut Reader) -> Resul
         audience_claim: entry.audience_claim,
         username_claim: entry.username_claim,
         rules: rules.collect::<Result<_, _>>()?,
+        refused_users: refused_users_of(&entry.refused_users)?,
         provider,
         keyring,
         login: login.map_err(|error| format!("login: {error}"))?,
@@ -177,7 +204,7 @@ fn provider_of(entry: &mut IssuerEntry, folder: &Path) -> Result<Option<Provider
         http_config: entry.http_config.take().unwrap_or_default(),
         folder: folder.to_owned(),
     };
-    web.check()?;
+    web.http()?;
     Ok(Some(Provider::Web(Box::new(web))))
 }
 

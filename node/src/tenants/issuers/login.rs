@@ -10,14 +10,15 @@ use std::time::Duration;
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use reqwest::Url;
-use reqwest::header::CONTENT_TYPE;
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use tokio::sync::Semaphore;
 
-use super::provider::{Endpoints, text_of};
+use super::provider::Endpoints;
 use super::seal::{Sealed, Sealer};
-use super::{Issuer, TokenError, Unverified, rules};
+use super::{GOOGLE, Issuer, TokenError, Unverified, rules};
+use crate::client::oauth2::{TokenRequest, encoded, text_of};
 use crate::config::millis;
 use crate::tenants::identity::{Claims, Identity};
 
@@ -29,7 +30,7 @@ pub(crate) const LOGIN_TIME: Duration = Duration::from_secs(600);
 /// By default nginx allows 4,096 bytes for all headers of a response.
 const COOKIE_BYTES_MAX: usize = 3000;
 
-/// Calls of the token endpoint at the same time. Anybody can cause them.
+/// Logins that call the provider at the same time. Anybody can cause them.
 static EXCHANGES: Semaphore = Semaphore::const_new(64);
 
 pub(super) struct LoginSettings {
@@ -67,6 +68,9 @@ struct Attempt {
 struct Session {
     issuer: Option<String>,
     name: String,
+    /// For `refused_users`. Sessions of version 0.5 have none.
+    #[serde(default)]
+    names: Vec<String>,
     /// Rules are applied to them anew for each request, so a removed rule counts at once.
     claims: Claims,
     expires_ms: i64,
@@ -77,6 +81,12 @@ struct Handover {
     session: Session,
     challenge: String,
     expires_ms: i64,
+}
+
+#[derive(Deserialize)]
+struct Tokens {
+    id_token: String,
+    access_token: Option<String>,
 }
 
 impl Sealed for Attempt {
@@ -141,7 +151,24 @@ impl Login<'_> {
         self.settings.session
     }
 
-    pub(crate) fn begin(&self, destination: Destination, now_ms: i64) -> Result<Begun, TokenError> {
+    /// The address that repeats the login of this cookie, with the same destination.
+    pub(crate) fn retry_url(&self, attempt: &str) -> String {
+        self.url(&match self.settings.sealer.open::<Attempt>(attempt).map(|it| it.destination) {
+            Some(Destination::Command(challenge)) => {
+                format!("login?challenge={}", encoded(&challenge))
+            }
+            Some(Destination::Page(path)) => format!("login?next={}", encoded(&path)),
+            None => "login?next=graph".to_owned(),
+        })
+    }
+
+    /// With `changes_account`, the provider is asked not to reuse its own session.
+    pub(crate) fn begin(
+        &self,
+        destination: Destination,
+        changes_account: bool,
+        now_ms: i64,
+    ) -> Result<Begun, TokenError> {
         let attempt = Attempt {
             state: random_text(),
             nonce: random_text(),
@@ -160,6 +187,12 @@ impl Login<'_> {
             ("code_challenge", &challenge_of(&attempt.verifier)),
             ("code_challenge_method", "S256"),
         ]);
+        if changes_account {
+            // Every provider must support `login`, but Google documents only its own chooser.
+            let is_google = self.issuer.url.as_deref() == Some(GOOGLE);
+            url.query_pairs_mut()
+                .append_pair("prompt", if is_google { "select_account" } else { "login" });
+        }
         Ok(Begun { url, attempt: self.settings.sealer.seal(&attempt), state: attempt.state })
     }
 
@@ -177,15 +210,7 @@ impl Login<'_> {
         let attempt = attempt.ok_or_else(|| {
             invalid("it has taken too long, is done already, or began in another browser")
         })?;
-        let token = self.exchange(code, &attempt.verifier).await?;
-        let token = Unverified::parse(&token)?;
-        if !token.is_of(self.issuer) || token.claims["nonce"] != attempt.nonce.as_str() {
-            return Err(invalid("the ID token has another issuer or nonce"));
-        }
-        let audiences = std::slice::from_ref(&self.settings.client_id);
-        let accepted = self.issuer.accept(&token, audiences).await?;
-        accepted.check_times(now_ms)?;
-        let session = self.session_of(&accepted.identity, now_ms)?;
+        let session = self.redeem(code, &attempt, now_ms).await?;
         tracing::info!(audit = true, user = session.name, "a user has logged in");
         Ok(match attempt.destination {
             Destination::Page(path) => {
@@ -226,6 +251,10 @@ impl Login<'_> {
         let session = self.settings.sealer.open::<Session>(text);
         let session = session.filter(|it| it.issuer == self.issuer.url && now_ms < it.expires_ms);
         let session = session.ok_or_else(|| invalid("the session has ended: log in again"))?;
+        // On a 401, the web UI offers a new login.
+        self.issuer
+            .check_not_refused(&session.name, &session.names)
+            .map_err(TokenError::Invalid)?;
         let mut identity =
             self.issuer.identity(session.name, session.claims, SESSION_CREDENTIAL)?;
         identity.expires_ms = Some(session.expires_ms);
@@ -236,58 +265,120 @@ impl Login<'_> {
         self.issuer.keyring.endpoints().ok_or_else(|| self.issuer.unavailable())
     }
 
-    async fn exchange(&self, code: &str, verifier: &str) -> Result<String, TokenError> {
-        #[derive(Deserialize)]
-        struct Tokens {
-            id_token: String,
-        }
-        let LoginSettings { client_id, client_secret, .. } = self.settings;
+    async fn redeem(
+        &self,
+        code: &str,
+        attempt: &Attempt,
+        now_ms: i64,
+    ) -> Result<Session, TokenError> {
         let endpoints = self.endpoints()?;
         let _permit = EXCHANGES.try_acquire();
         let _permit =
             _permit.map_err(|_| TokenError::Unavailable("too many logins at once".into()))?;
+        let tokens = self.exchange(&endpoints, code, &attempt.verifier).await?;
+        let mut token = Unverified::parse(&tokens.id_token)?;
+        if !token.is_of(self.issuer) || token.claims["nonce"] != attempt.nonce.as_str() {
+            return Err(invalid("the ID token has another issuer or nonce"));
+        }
+        let failure = self.add_user_info(&endpoints, &tokens, &mut token.claims).await.err();
+        let audiences = std::slice::from_ref(&self.settings.client_id);
+        let accepted = self.issuer.accept(&token, audiences).await?;
+        accepted.check_times(now_ms)?;
+        let identity = &accepted.identity;
+        let has_access = !identity.grants().is_empty();
+        if let Some(why) = failure {
+            let why = format!("the provider's UserInfo endpoint has failed: {why}");
+            tracing::warn!(user = identity.name, "{why}");
+            // The ID token is often enough, but not if it lacks a name that may be refused.
+            let has_name =
+                self.issuer.name_claims().take(1).all(|it| rules::has_claim(&token.claims, it));
+            if !has_access || !has_name && !self.issuer.refused_users.is_empty() {
+                return Err(TokenError::Unavailable(format!(
+                    "the ID token lacks claims, and {why}"
+                )));
+            }
+        }
+        if !has_access {
+            return Err(self.no_access(identity));
+        }
+        self.session_of(identity, self.issuer.names_in(&token.claims), now_ms)
+    }
+
+    async fn exchange(
+        &self,
+        endpoints: &Endpoints,
+        code: &str,
+        verifier: &str,
+    ) -> Result<Tokens, TokenError> {
         let redirect_uri = self.url("login/callback");
-        let mut form = vec![
+        let form = [
             ("grant_type", "authorization_code"),
             ("code", code),
             ("redirect_uri", &redirect_uri),
             ("code_verifier", verifier),
         ];
-        let mut request = endpoints.client.post(endpoints.token.clone());
-        match client_secret {
-            Some(secret) if endpoints.wants_secret_in_form || self.settings.client_secret_post => {
-                form.extend([("client_id", client_id.as_str()), ("client_secret", secret)]);
-            }
-            // OAuth encodes both before the basic scheme does.
-            Some(secret) => request = request.basic_auth(encoded(client_id), Some(encoded(secret))),
-            None => form.push(("client_id", client_id)),
-        }
-        let form =
-            Vec::from_iter(form.iter().map(|(key, value)| format!("{key}={}", encoded(value))));
-        let request = request.header(CONTENT_TYPE, "application/x-www-form-urlencoded");
-        let text = text_of(request.body(form.join("&"))).await;
+        let request = TokenRequest {
+            url: endpoints.token.clone(),
+            client_id: self.settings.client_id.clone(),
+            client_secret: self.settings.client_secret.clone(),
+            form: form.map(|(key, value)| (key.to_owned(), value.to_owned())).into(),
+        };
+        let has_secret_in_form = endpoints.wants_secret_in_form || self.settings.client_secret_post;
+        let text = text_of(request.post(&endpoints.client, has_secret_in_form).send().await).await;
         let text = text.map_err(|why| invalid(&format!("the provider gave no token: {why}")))?;
-        let tokens = serde_json::from_str::<Tokens>(&text);
-        Ok(tokens.map_err(|_| invalid("the provider's response has no id_token"))?.id_token)
+        serde_json::from_str(&text).map_err(|_| invalid("the provider's response has no id_token"))
     }
 
-    fn session_of(&self, identity: &Identity, now_ms: i64) -> Result<Session, TokenError> {
+    /// Fetches the claims for the rules and the user's name that the ID token lacks.
+    async fn add_user_info(
+        &self,
+        endpoints: &Endpoints,
+        tokens: &Tokens,
+        claims: &mut Value,
+    ) -> Result<(), String> {
+        let mut missing = Vec::from_iter(rules::paths_of(&self.issuer.rules));
+        missing.extend(self.issuer.name_claims());
+        missing.retain(|path| !rules::has_claim(claims, path));
+        let call = endpoints.user_info.clone().zip(tokens.access_token.as_ref());
+        let Some((url, token)) = call.filter(|_| !missing.is_empty()) else { return Ok(()) };
+        let text = text_of(endpoints.client.get(url).bearer_auth(token).send().await).await?;
+        // A signed response is trusted as a plain one is: it comes straight from the provider.
+        let info = serde_json::from_str(&text)
+            .or_else(|_| Unverified::parse(text.trim()).map(|it| it.claims));
+        rules::add_claims(claims, &missing, &info.map_err(|_| "its response is not JSON")?)
+    }
+
+    fn no_access(&self, identity: &Identity) -> TokenError {
         let Identity { name, claims, .. } = identity;
-        if identity.grants().is_empty() {
-            return Err(TokenError::Forbidden(format!(
-                "no rule of issuer {} gives user {name} any access; the ID token has these values \
-                 of the claims that the rules read: {claims:?}{}",
-                self.issuer.name,
-                if claims.contains_key("email") {
-                    "; an unverified email counts as none"
-                } else {
-                    ""
-                }
-            )));
+        let mut why = format!(
+            "no rule of issuer {} gives user {name} any access; the provider has sent these values \
+             of the claims that the rules read: {claims:?}",
+            self.issuer.name
+        );
+        if claims.values().any(Vec::is_empty) {
+            why += &format!(
+                "; a missing claim may need a mapper at the provider, or another scope in \
+                 login.scopes, which requests {:?}",
+                self.settings.scopes
+            );
         }
+        if claims.contains_key("email") {
+            why += "; an unverified email counts as none";
+        }
+        TokenError::Forbidden(why)
+    }
+
+    fn session_of(
+        &self,
+        identity: &Identity,
+        names: Vec<String>,
+        now_ms: i64,
+    ) -> Result<Session, TokenError> {
+        let Identity { name, claims, .. } = identity;
         let mut session = Session {
             issuer: self.issuer.url.clone(),
             name: name.clone(),
+            names,
             claims: claims.clone(),
             expires_ms: now_ms.saturating_add(millis(self.settings.session)),
         };
@@ -318,13 +409,4 @@ pub(crate) fn random_text() -> String {
 /// PKCE's method S256.
 pub(crate) fn challenge_of(verifier: &str) -> String {
     BASE64_URL_SAFE_NO_PAD.encode(digest(&SHA256, verifier.as_bytes()))
-}
-
-fn encoded(text: &str) -> String {
-    let bytes =
-        text.bytes().map(|byte| match byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
-            true => char::from(byte).to_string(),
-            false => format!("%{byte:02X}"),
-        });
-    bytes.collect()
 }

@@ -1,20 +1,18 @@
-//! The calls to an identity provider: discovery, its keys, and the token for a login.
+//! The calls to an identity provider: discovery, and its keys.
 
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use reqwest::redirect::{Action, Attempt, Policy};
-use reqwest::{Client, RequestBuilder, Url};
+use reqwest::{Client, Url};
 use serde::Deserialize;
 
+use crate::client;
 use crate::client::kubernetes::{SERVICE_ACCOUNT, token_keys};
-use crate::client::login::{HttpConfig, configure};
-use crate::client::{self, ClientError, describe, read_body};
+use crate::client::login::{Http, HttpConfig};
+pub(super) use crate::client::oauth2::TIMEOUT;
+use crate::client::oauth2::text_of;
 
-/// Time limit of one request.
-pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
 const REDIRECTS_MAX: usize = 3;
-const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
 /// Where the keys of an issuer are published.
 pub(super) enum Provider {
@@ -39,6 +37,7 @@ struct Discovery {
     jwks_uri: String,
     authorization_endpoint: Option<String>,
     token_endpoint: Option<String>,
+    userinfo_endpoint: Option<String>,
     end_session_endpoint: Option<String>,
     token_endpoint_auth_methods_supported: Option<Vec<String>>,
 }
@@ -49,6 +48,7 @@ pub(super) struct Endpoints {
     pub client: Client,
     pub authorization: Url,
     pub token: Url,
+    pub user_info: Option<Url>,
     pub end_session: Option<Url>,
     /// Instead of basic authentication, which is the default.
     pub wants_secret_in_form: bool,
@@ -86,21 +86,17 @@ impl Provider {
 
 impl WebProvider {
     /// Reads the files of `http_config`.
-    pub(super) fn check(&self) -> Result<(), String> {
-        let configured = configure(Client::builder(), &self.http_config, &self.folder);
-        configured.map(drop).map_err(|error| format!("http_config: {error}"))
-    }
-
-    fn client(&self) -> Result<Client, String> {
-        let built = client::build(|| {
-            let plain = client::builder(TIMEOUT, None)?.redirect(Policy::custom(follow));
-            configure(plain, &self.http_config, &self.folder).map_err(ClientError::Setup)
-        });
-        built.map_err(|error| format!("http_config: {error}"))
+    pub(super) fn http(&self) -> Result<Http, String> {
+        Http::new(
+            || client::builder(TIMEOUT).redirect(Policy::custom(follow)),
+            &self.http_config,
+            &self.folder,
+        )
+        .map_err(|error| format!("http_config: {error}"))
     }
 
     async fn fetch(&self) -> Result<Fetched, String> {
-        let client = self.client()?;
+        let client = self.http()?.client().await.map_err(|error| error.to_string())?;
         let mut jwks_url = self.jwks_url.clone();
         let mut endpoints = None;
         if let Some(url) = &self.discovery_url {
@@ -116,12 +112,13 @@ impl WebProvider {
                 client: client.clone(),
                 authorization,
                 token,
+                user_info: found.userinfo_endpoint.and_then(|text| endpoint(url, &text).ok()),
                 end_session,
                 wants_secret_in_form: has_form && !has_basic,
             });
         }
         let url = jwks_url.ok_or("it has neither an issuer nor jwks_url")?;
-        let keys = text_of(client.get(url.clone())).await.map_err(|why| format!("{url}: {why}"))?;
+        let keys = get(&client, &url).await?;
         Ok(Fetched { keys, endpoints })
     }
 }
@@ -137,7 +134,7 @@ fn follow(attempt: Attempt<'_>) -> Action {
 }
 
 async fn discover(client: &Client, url: &Url, issuer: &str) -> Result<Discovery, String> {
-    let text = text_of(client.get(url.clone())).await.map_err(|why| format!("{url}: {why}"))?;
+    let text = get(client, url).await?;
     let found: Discovery = serde_json::from_str(text.trim_start_matches('\u{feff}'))
         .map_err(|error| format!("{url} is no discovery document: {error}"))?;
     if found.issuer != issuer {
@@ -160,15 +157,6 @@ fn endpoint(discovery_url: &Url, text: &str) -> Result<Url, String> {
     url.ok_or_else(|| format!("the discovery document has {text:?}, which is no HTTPS address"))
 }
 
-/// The body of a successful response. Of an error it shows only the code that OAuth defines.
-pub(super) async fn text_of(request: RequestBuilder) -> Result<String, String> {
-    let response = request.send().await.map_err(|error| describe(&error.without_url()))?;
-    let status = response.status();
-    let body = read_body(response, RESPONSE_BYTES_MAX).await.map_err(|error| error.to_string())?;
-    if !status.is_success() {
-        let body: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
-        let code = body["error"].as_str().map(|code| format!(", {}", super::quoted(code)));
-        return Err(format!("status {}{}", status.as_u16(), code.unwrap_or_default()));
-    }
-    String::from_utf8(body).map_err(|_| "the response is not UTF-8".to_owned())
+async fn get(client: &Client, url: &Url) -> Result<String, String> {
+    text_of(client.get(url.clone()).send().await).await.map_err(|why| format!("{url}: {why}"))
 }

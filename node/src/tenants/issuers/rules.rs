@@ -89,9 +89,12 @@ impl Rule {
     fn named(name: &str, entry: RuleEntry) -> Result<Rule, String> {
         if entry.claims.is_empty() && entry.claims_regex.is_empty() && entry.tenants_from.is_none()
         {
-            return Err("it needs claims, claims_regex or tenants_from; to match every token, \
-                        write claims_regex: {sub: .+}"
-                .to_owned());
+            return Err(
+                "it needs claims, claims_regex or tenants_from: match a group, or with Google \
+                        your domain, as in claims: {hd: example.org}, since anybody may have an \
+                        account at the provider"
+                    .to_owned(),
+            );
         }
         if entry.tenants.is_empty() == entry.tenants_from.is_none() {
             return Err("it needs either tenants or tenants_from".to_owned());
@@ -155,11 +158,33 @@ impl Rule {
 
 /// The claims of a token that the rules look at.
 pub(super) fn claims_for(rules: &[Rule], token: &Value) -> Claims {
-    let paths = rules.iter().flat_map(Rule::all_conditions).map(|it| it.claim.as_str());
-    BTreeSet::from_iter(paths)
-        .into_iter()
-        .map(|path| (path.to_owned(), values(token, path)))
-        .collect()
+    paths_of(rules).into_iter().map(|path| (path.to_owned(), values(token, path))).collect()
+}
+
+pub(super) fn paths_of(rules: &[Rule]) -> BTreeSet<&str> {
+    rules.iter().flat_map(Rule::all_conditions).map(|it| it.claim.as_str()).collect()
+}
+
+pub(super) fn has_claim(token: &Value, path: &str) -> bool {
+    find(token, path).is_some_and(|value| !value.is_null())
+}
+
+/// Copies the `missing` claims of an ID token from a response of the UserInfo endpoint.
+pub(super) fn add_claims(token: &mut Value, missing: &[&str], info: &Value) -> Result<(), String> {
+    if !has_claim(token, "sub") || values(token, "sub") != values(info, "sub") {
+        return Err("its response is not about the sub of the ID token".to_owned());
+    }
+    for path in missing.iter().copied().filter(|path| has_claim(info, path)) {
+        // A list would hide the value of email_verified from `values`.
+        token[path] = match &values(info, path)[..] {
+            [one] => one.as_str().into(),
+            all => all.into(),
+        };
+        if let Some(Value::Object(withheld)) = token.get_mut("_claim_names") {
+            withheld.remove(path);
+        }
+    }
+    Ok(())
 }
 
 /// A claim that the issuer has left out for its size, and that might have given the user more.
@@ -282,6 +307,23 @@ mod tests {
     }
 
     #[test]
+    fn user_info_adds_only_missing_and_verified_claims_of_the_same_user() {
+        let mut token =
+            json!({"sub": "1", "role": "a", "realm": {}, "_claim_names": {"groups": "s"}});
+        let mut info = json!({
+            "sub": "2", "role": "b", "realm": {"roles": ["r"]}, "groups": ["g", "h"],
+            "email": "ann@example.org", "email_verified": false,
+        });
+        let paths = ["role", "realm.roles", "groups", "email", "absent"];
+        let missing = Vec::from_iter(paths.into_iter().filter(|path| !has_claim(&token, path)));
+        assert!(add_claims(&mut token, &missing, &info).is_err());
+        info["sub"] = "1".into();
+        add_claims(&mut token, &missing, &info).unwrap();
+        assert_eq!(paths.map(|path| values(&token, path).join(" ")), ["a", "r", "g h", "", ""]);
+        assert_eq!(token["_claim_names"], json!({}));
+    }
+
+    #[test]
     fn a_withheld_claim_matters_if_it_might_have_given_more() {
         let token = json!({"role": "staff", "_claim_names": {"groups": "src1"}});
         for (staff_has, keys, expected) in [
@@ -304,8 +346,8 @@ mod tests {
     #[test]
     fn a_rule_that_could_give_more_than_it_seems_is_refused() {
         for (keys, error) in [
-            ("tenants: [a]", "to match every token"),
-            ("claims: , tenants: [a]", "to match every token"),
+            ("tenants: [a]", "{hd: example.org}"),
+            ("claims: , tenants: [a]", "{hd: example.org}"),
             ("claims: {a: b}", "either tenants or tenants_from"),
             ("claims_regex: {a: 'x)|(.*'}, tenants: [a]", "is invalid"),
             ("tenants_from: {claim: a, regex: '(a)(b)'}", "one group"),

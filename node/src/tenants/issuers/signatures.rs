@@ -36,6 +36,15 @@ struct Key {
     public: DecodingKey,
 }
 
+impl Key {
+    fn bytes(&self) -> &[u8] {
+        match self.public.kind() {
+            DecodingKeyKind::RsaModulusExponent { n, .. } => n,
+            DecodingKeyKind::SecretOrDer(bytes) => bytes,
+        }
+    }
+}
+
 /// The keys that verify signatures.
 #[derive(Debug, Default)]
 pub(super) struct KeySet(Vec<Key>);
@@ -57,6 +66,10 @@ impl KeySet {
 
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
+    }
+
+    pub(super) fn shares_key_with(&self, other: &KeySet) -> bool {
+        self.0.iter().any(|own| other.0.iter().any(|other| own.bytes() == other.bytes()))
     }
 
     /// Whether one of the keys has signed a token with this header.

@@ -30,7 +30,8 @@ fn key(number: u8) -> Ed25519KeyPair {
 }
 
 fn token(key_number: u8) -> String {
-    let claims = json!({"iss": "https://i", "aud": "granary", "sub": "a", "exp": 1000});
+    let claims =
+        json!({"iss": "https://i", "aud": "granary", "sub": "a", "exp": 1000, "kubernetes.io": {}});
     let parts =
         [json!({"alg": "EdDSA"}), claims].map(|it| BASE64_URL_SAFE_NO_PAD.encode(it.to_string()));
     let message = parts.join(".");
@@ -168,6 +169,35 @@ proptest! {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn local_pods_are_accepted_whatever_a_cluster_with_the_same_issuer_does() {
+    for (audience, is_down) in [("granary", false), ("granary", true), ("edge", false)] {
+        let of_edge = RULES.replace("granary", audience);
+        let issuers = parse(&format!(
+            "{{name: edge, issuer: 'https://i', {of_edge}}}, {{name: i, kubernetes: true, {RULES}}}"
+        ));
+        let issuers = Arc::new(issuers.unwrap());
+        let edge = FakeIssuer { key: 9.into(), is_down: is_down.into(), ..FakeIssuer::default() };
+        let local = Arc::new(FakeIssuer::default());
+        let mut fetching = JoinSet::new();
+        for (issuer, fake) in issuers.all.iter().zip([Arc::new(edge), local.clone()]) {
+            let keyring = issuer.keyring.clone();
+            let files = Arc::new(MemoryFiles::default());
+            let file = KeyFile { files, blocking: Blocking::inline(), path: "/i/i.json".into() };
+            fetching.spawn(async move { keyring.keep_current("i", file, || fake.fetch()).await });
+        }
+        let node = Node { issuers, _fetching: fetching };
+        for key in 0..2 {
+            *local.key.lock() = key;
+            node.check(key).await.unwrap();
+        }
+        match node.check(7).await {
+            Err(TokenError::Unavailable(_)) => assert!(is_down),
+            found => assert!(!is_down && matches!(found, Err(TokenError::Outdated(_)))),
+        }
+    }
+}
+
 #[test]
 fn a_wrong_issuer_is_refused_with_its_name_and_the_remedy() {
     let login = "login: {external_url: 'https://g', client_id: g, cookie_secret_file: s}";
@@ -177,6 +207,7 @@ fn a_wrong_issuer_is_refused_with_its_name_and_the_remedy() {
         (format!("{{name: i, {RULES}}}"), "issuer i: it needs issuer"),
         (format!("{{name: i, issuer: sso.example, {RULES}}}"), "no address such as"),
         (format!("{{name: i, issuer: 'https://u:p@i', {RULES}}}"), "has credentials"),
+        (format!("{{name: i, kubernetes: true, refused_users: ['*@a'], {RULES}}}"), "each name"),
         ("{name: i, issuer: 'https://i'}".to_owned(), "it needs audiences"),
         ("{name: i, issuer: 'https://i', audiences: [g]}".to_owned(), "it needs rules"),
         (format!("{{name: i, issuer: x, keys_file: k, {RULES}}}"), "keys_file /none/k"),
