@@ -10,7 +10,7 @@ let kept: { at: number; names: Promise<string[]> } | null = null;
 /** The names of all tenants that the user may read. */
 export function tenants(): Promise<string[]> {
   if (kept === null || performance.now() - kept.at >= FRESH_MS) {
-    const names = labelValues('tenant_id', {}).then((found) => found.names);
+    const names = labelValues('tenant_id', { tenant_label: 'true' }).then((found) => found.names);
     names.catch(() => (kept = null));
     kept = { at: performance.now(), names };
   }

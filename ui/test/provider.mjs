@@ -6,7 +6,7 @@ import Provider from 'oidc-provider';
 
 /** It has characters that OAuth encodes. */
 export const CLIENT_SECRET = 'a secret+with/odd:characters%';
-const GROUPS = { ann: ['/team-a', '/shop', '/choir'], stranger: ['/choir'] };
+const GROUPS = { ann: ['/team-a', '/shop', '/choir'], bob: ['/team-b/devs'], stranger: ['/choir'] };
 /** Go's client renews a token ten seconds before it expires. */
 const TOKEN_S = 12;
 
@@ -57,6 +57,7 @@ export class IdentityProvider {
       clients: [
         { client_id: 'granary', client_secret: CLIENT_SECRET, ...web },
         { client_id: 'prometheus', client_secret: CLIENT_SECRET, ...machine },
+        { client_id: 'script', client_secret: CLIENT_SECRET, ...machine },
       ],
       cookies: { keys: [randomUUID()] },
       pkce: { required: () => true },
@@ -65,7 +66,12 @@ export class IdentityProvider {
       ttl: { ClientCredentials: TOKEN_S, AccessToken: 60, IdToken: 60, Grant: 600, Interaction: 600, Session: 600 },
       findAccount: (_, sub) => ({
         accountId: sub,
-        claims: () => ({ sub, email: `${sub}@example.org`, email_verified: true, groups: GROUPS[sub] }),
+        // Bob's ID token has nothing but `sub`, and UserInfo fails for Ann, who does not need it.
+        claims(use) {
+          if (sub === 'ann' && use === 'userinfo') throw new Error('UserInfo is down');
+          if (sub === 'bob' && use === 'id_token') return { sub };
+          return { sub, email: `${sub}@example.org`, email_verified: true, groups: GROUPS[sub] };
+        },
       }),
       // No page asks for consent.
       async loadExistingGrant({ oidc }) {
@@ -79,7 +85,7 @@ export class IdentityProvider {
         devInteractions: { enabled: false },
         clientCredentials: { enabled: true },
         resourceIndicators: {
-          defaultResource: (_, client) => (client.clientId === 'prometheus' ? 'urn:granary' : undefined),
+          defaultResource: (_, client) => (client.clientId === 'granary' ? undefined : 'urn:granary'),
           getResourceServerInfo: () => ({ scope: '', audience: 'granary', accessTokenFormat: 'jwt' }),
         },
         rpInitiatedLogout: {

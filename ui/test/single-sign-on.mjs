@@ -2,13 +2,14 @@
 // then the provider changes its key and goes down:
 // [OUTAGE_S=600] node test/single-sign-on.mjs path/to/granary
 import assert from 'node:assert/strict';
-import { execFileSync, spawn } from 'node:child_process';
+import { execFile, execFileSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { mkdtempSync, openSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { appendFileSync, mkdtempSync, openSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { createInterface } from 'node:readline';
 import { setTimeout as sleep } from 'node:timers/promises';
+import { promisify } from 'node:util';
 import { needChromium, rows, withBrowser, withPage } from './browser.mjs';
 import { ask, freePorts, until, withNodes, write } from './nodes.mjs';
 import { CLIENT_SECRET, IdentityProvider } from './provider.mjs';
@@ -32,7 +33,7 @@ function issuers(base) {
     client_secret_file: ${folder}/client-secret
     cookie_secret_file: secret
   rules:
-  - {name: teams, tenants_from: {claim: groups, regex: /(team-.+)}, permissions: [read]}
+  - {name: teams, tenants_from: {claim: groups, regex: '/(team-[^/]+)(?:/.*)?'}, permissions: [read]}
   - {name: shop, claims: {groups: /shop}, tenants: [shared], permissions: [read], selectors: ['{app="shop"}']}
   - {name: senders, claims: {client_id: prometheus}, tenants: [scraped], permissions: [write]}
 `;
@@ -59,6 +60,12 @@ async function inBrowser(first, second) {
     assert.match(await page.locator('.account-card').innerText(), /rule shop\s+read\s+shared\s+{app="shop"}/);
     if (process.env.SCREENSHOTS) await page.screenshot({ path: `${process.env.SCREENSHOTS}/account.png` });
 
+    for (const view of ['alerts', 'cardinality', 'tenants', 'queries', 'blocks']) {
+      await page.goto(`${first.base}/${view}`);
+      await page.getByText('only some series are left out').waitFor();
+    }
+    await page.getByText('sso:ann@example.org (restricted)').click();
+
     const [cookie] = (await page.context().cookies()).filter((it) => it.name.startsWith('granary'));
     assert.deepEqual([cookie.name, cookie.httpOnly, cookie.sameSite], ['granary_session', true, 'Lax']);
     const other = await page.request.get(`${second.base}/api/v1/granary/whoami`, {
@@ -71,6 +78,20 @@ async function inBrowser(first, second) {
     await page.getByRole('button', { name: 'Log in' }).click();
     await atProvider(page, 'stranger');
     await page.getByText('no rule of issuer sso gives user sso:stranger@example.org').waitFor();
+    await page.getByText('login.scopes').waitFor();
+    await page.getByRole('link', { name: 'Use another account' }).click();
+    await atProvider(page, 'bob');
+    await page.getByText('sso:bob@example.org').click();
+    assert.match(await page.locator('.account-card').innerText(), /rule teams\s+read\s+team-b\s+all/);
+
+    appendFileSync(path.join(path.dirname(first.log), 'users.yml'), '  refused_users: [bob]\n');
+    await until('the session is refused', async () => {
+      return (await page.request.get(`${first.base}/api/v1/labels`)).status() === 401;
+    });
+    await page.reload();
+    await page.getByRole('button', { name: 'Log in' }).click();
+    await page.getByText('sso:bob@example.org is in refused_users').waitFor();
+    await page.getByRole('link', { name: 'Log out of the identity provider' }).waitFor();
     for (const { log } of [first, second]) {
       assert.ok(!readFileSync(log, 'utf8').includes(cookie.value.slice(20, 60)), 'a log has the cookie');
     }
@@ -90,6 +111,8 @@ async function inTerminal(node) {
   }
   await withPage([address, provider.url], {}, async (page) => {
     await page.goto(address);
+    await atProvider(page, 'stranger');
+    await page.getByRole('link', { name: 'Use another account' }).click();
     await atProvider(page, 'ann');
     const code = (await page.getByText('Paste this code').innerText()).trim().split('\n').at(-1);
     const body = new URLSearchParams({ code, verifier: 'of another command' });
@@ -102,6 +125,17 @@ async function inTerminal(node) {
   run('logout');
   assert.throws(() => run('whoami'), /status 401/);
   console.log('ok granary login, whoami and logout');
+}
+
+async function asScript(node) {
+  const file = path.join(folder, 'script.yml');
+  function whoami(secret) {
+    writeFileSync(file, `oauth2: {client_id: script, ${secret}, token_url: '${provider.url}/token'}`);
+    return promisify(execFile)(program, ['whoami', `--node=${node.base}`, `--http.config.file=${file}`]);
+  }
+  assert.match((await whoami('client_secret_file: client-secret')).stdout, /sso:script/);
+  await assert.rejects(whoami('client_secret: wrong'), /oauth2: no token from .*invalid_client/);
+  console.log('ok a command fetches its token with oauth2');
 }
 
 function startPrometheus(node) {
@@ -151,7 +185,11 @@ async function withPrometheus(node) {
 }
 
 needChromium();
-const specs = [{ name: 'granary-1', prefix: '/metrics/granary' }, { name: 'granary-2' }];
+const reload = '--debug.reload-interval=1s';
+const specs = [
+  { name: 'granary-1', prefix: '/metrics/granary', flags: [reload, '--query.enforce-tenancy'] },
+  { name: 'granary-2', flags: [reload] },
+];
 let prometheus = null;
 try {
   await withNodes(program, { specs, limits: 'write: {}', moreUsers: issuers }, async ([first, second]) => {
@@ -167,6 +205,7 @@ try {
       await inBrowser(first, second);
       await inTerminal(second);
     });
+    await asScript(second);
     await withPrometheus(second);
   });
 } finally {

@@ -27,11 +27,15 @@ struct Active {
     data: Vec<ActiveQuery>,
     total: usize,
     nodes_missing: usize,
+    #[serde(default)]
+    warnings: Vec<String>,
 }
 
 #[derive(Deserialize)]
 struct Top {
     nodes_missing: usize,
+    #[serde(default)]
+    warnings: Vec<String>,
     #[serde(flatten)]
     lists: serde_json::Map<String, serde_json::Value>,
 }
@@ -133,11 +137,10 @@ fn range(ms: u64) -> String {
     if ms == 0 { String::new() } else { duration_text((ms / 1000 * 1000) as i64) }
 }
 
-fn missing_note(nodes: usize) -> String {
-    match nodes {
-        0 => String::new(),
-        _ => format!("warning: the queries of {nodes} nodes that did not respond are missing\n"),
-    }
+fn missing_note(nodes: usize, warnings: &[String]) -> String {
+    let of_nodes = (nodes > 0)
+        .then(|| format!("the queries of {nodes} nodes that did not respond are missing"));
+    of_nodes.iter().chain(warnings).map(|text| format!("warning: {}\n", printable(text))).collect()
 }
 
 fn active_table(active: &Active) -> String {
@@ -160,7 +163,7 @@ fn active_table(active: &Active) -> String {
         0 => grid.render(),
         more => format!("{}and {more} newer queries\n", grid.render()),
     };
-    text + &missing_note(active.nodes_missing)
+    text + &missing_note(active.nodes_missing, &active.warnings)
 }
 
 fn top_table(top: &Top, order: &str) -> String {
@@ -186,5 +189,5 @@ fn top_table(top: &Top, order: &str) -> String {
     } else {
         grid.render()
     };
-    text + &missing_note(top.nodes_missing)
+    text + &missing_note(top.nodes_missing, &top.warnings)
 }

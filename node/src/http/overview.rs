@@ -12,10 +12,11 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::guard::caller_of;
-use super::tenant::tenant_of;
+use super::tenant::{may_choose_tenant, tenant_of};
 use crate::blocks::Blocks;
 use crate::peer::reports::Reporter;
 use crate::read::TenantScope;
+use crate::server::access::Access;
 use crate::server::mimir::NamesTenants;
 use crate::tenants::fair_budget::{FairBudget, Held};
 use crate::tenants::limits_file::Limits;
@@ -73,6 +74,8 @@ struct Asked {
     /// An administrator of some tenants sees the counts of all, but the texts only of those.
     caller: Arc<Caller>,
     params: BTreeMap<String, String>,
+    /// See [`Access::omission`].
+    omission: Option<&'static str>,
 }
 
 impl Asked {
@@ -93,6 +96,8 @@ struct Coverage {
     time_ms: i64,
     nodes_missing: usize,
     nodes_missing_names: Option<Vec<String>>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<&'static str>,
 }
 
 impl OverviewEdge {
@@ -111,36 +116,41 @@ impl OverviewEdge {
     fn asked(&self, request: &HttpRequest) -> Result<Asked, Failure> {
         let params = web::Query::from_query(request.query_string()).map_err(bad_request)?.0;
         let caller = caller_of(request);
-        let scope = self.scope(request, &caller)?;
-        let mut asked = Asked { sees_all: scope == TenantScope::All, scope, caller, params };
-        if let Some(name) = asked.get("tenant") {
-            asked.scope = narrowed(&asked.scope, TenantName::new(name).map_err(bad_request)?)?;
+        let own = match &caller.tenants {
+            Tenants::Some(own) if !caller.may(Permission::Admin) => TenantScope::Only(own.clone()),
+            Tenants::Some(_) | Tenants::All => TenantScope::All,
+        };
+        let by_header = self.tenant_in_header(request, &caller, &own)?;
+        let omission = request.extensions().get::<Access>().and_then(|it| it.omission(&own));
+        let sees_all = own == TenantScope::All && by_header.is_none();
+        let mut asked = Asked { sees_all, scope: own, caller, params, omission };
+        let by_parameter =
+            asked.get("tenant").map(TenantName::new).transpose().map_err(bad_request)?;
+        for tenant in by_header.into_iter().chain(by_parameter) {
+            asked.scope = narrowed(&asked.scope, tenant)?;
+            asked.omission = None;
         }
         Ok(asked)
     }
 
-    fn scope(&self, request: &HttpRequest, caller: &Caller) -> Result<TenantScope, Failure> {
-        let is_admin = caller.may(Permission::Admin);
-        let own = match &caller.tenants {
-            Tenants::Some(own) if !is_admin => TenantScope::Only(own.clone()),
-            Tenants::Some(_) | Tenants::All => TenantScope::All,
-        };
-        let is_exempt = is_admin && !caller.name.is_empty();
+    fn tenant_in_header(
+        &self,
+        request: &HttpRequest,
+        caller: &Caller,
+        own: &TenantScope,
+    ) -> Result<Option<TenantName>, Failure> {
+        let is_exempt = caller.may(Permission::Admin) && !caller.name.is_empty();
         let Some(header) = self.enforced_header.as_ref().filter(|_| !is_exempt) else {
             let header = request.extensions().get::<NamesTenants>().map(|it| it.0.clone());
             let named = header.map(|header| tenant_of(request.headers(), header.as_str()));
-            return match named.transpose().map_err(bad_request)?.flatten() {
-                Some(tenant) => narrowed(&own, tenant),
-                None => Ok(own),
-            };
+            return Ok(named.transpose().map_err(bad_request)?.flatten());
         };
         match tenant_of(request.headers(), header).map_err(bad_request)? {
-            Some(tenant) => narrowed(&own, tenant),
-            None if own.payer().is_some() => Ok(own),
-            None => {
+            None if own.payer().is_none() && !may_choose_tenant(request) => {
                 let text = format!("the header {header} must name a tenant");
                 Err(Failure(StatusCode::UNAUTHORIZED, text))
             }
+            named => Ok(named),
         }
     }
 
@@ -171,6 +181,7 @@ impl OverviewEdge {
             time_ms: self.clock.now_ms(),
             nodes_missing: missing.len(),
             nodes_missing_names: asked.sees_all.then_some(missing),
+            warnings: Vec::from_iter(asked.omission),
         }
     }
 }

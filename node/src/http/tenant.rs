@@ -2,13 +2,16 @@
 
 use std::collections::BTreeSet;
 
-use actix_web::HttpRequest;
 use actix_web::http::header::{HeaderMap, HeaderName};
+use actix_web::{HttpMessage, HttpRequest};
 use proto::{TenantName, TenantNameError};
 
 use crate::metrics::{HandlerLabels, Metrics};
+use crate::server::access::Access;
 use crate::server::endpoints::handler_of;
+use crate::server::guard::caller_of;
 use crate::server::mimir::TENANT_HEADERS;
+use crate::tenants::users::Permission;
 
 /// Where a proxy names its client. Anybody can set it, so it only goes into the log.
 pub(super) static FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
@@ -19,6 +22,14 @@ pub(super) fn header_text<'r>(request: &'r HttpRequest, name: &HeaderName) -> Op
     // Grafana's user names need not be ASCII.
     let text = str::from_utf8(request.headers().get(name)?.as_bytes()).ok()?;
     Some(&text[..text.floor_char_boundary(HEADER_BYTES_MAX)])
+}
+
+/// Whether the caller may list and choose its tenants without the header although tenancy is
+/// enforced: the web UI and the commands cannot set it.
+pub(super) fn may_choose_tenant(request: &HttpRequest) -> bool {
+    let caller = caller_of(request);
+    caller.may(Permission::Admin) && !caller.name.is_empty()
+        || request.extensions().get::<Access>().is_some_and(|it| it.identity.is_of_issuer())
 }
 
 /// Why a header names no tenant.

@@ -3,11 +3,14 @@
 use std::sync::Arc;
 
 use super::endpoints::{Need, sees_cluster};
+use crate::scope::TenantScope;
 use crate::tenants::identity::{Identity, Right};
 use crate::tenants::label_policy::{LabelPolicy, Restriction};
 use crate::tenants::users::{Caller, Permission, Tenants};
 
 const NO_SELECTORS: &str = "use this endpoint: it cannot restrict its response by label";
+const OMISSION: &str = "tenants of which you may read only some series are left out: this endpoint \
+                        cannot restrict its response by label";
 
 /// What a request wants.
 #[derive(Clone, Copy)]
@@ -36,6 +39,16 @@ pub(crate) struct Access {
     pub identity: Arc<Identity>,
     pub caller: Arc<Caller>,
     pub restriction: Restriction,
+    /// A login session or a forwarded ID token, which no proxy uses for several of its clients.
+    pub is_person: bool,
+}
+
+impl Access {
+    /// The warning for a response about "all my tenants" that has only those of `scope`, because
+    /// its route cannot apply selectors.
+    pub(crate) fn omission(&self, scope: &TenantScope) -> Option<&'static str> {
+        (self.restriction.needs_named_tenant && *scope != TenantScope::All).then_some(OMISSION)
+    }
 }
 
 /// `sent` has the selectors of a proxy. An error says what the user may not do.
@@ -43,6 +56,7 @@ pub(super) fn decide(
     identity: Arc<Identity>,
     wanted: Wanted,
     sent: Option<LabelPolicy>,
+    is_person: bool,
 ) -> Result<Access, &'static str> {
     let restricted = identity.restricted().cloned();
     if sent.is_some() && !wanted.applies_selectors {
@@ -50,7 +64,7 @@ pub(super) fn decide(
     }
     if let Some((caller, own)) = restricted.clone().filter(|_| wanted.applies_selectors) {
         let restriction = Restriction { own: Some(own), sent, needs_named_tenant: false };
-        return Ok(Access { identity, caller, restriction });
+        return Ok(Access { identity, caller, restriction, is_person });
     }
     let reads = matches!(wanted.need, Need::Read | Need::Tenants | Need::Cancel);
     let needs_named_tenant = reads && restricted.is_some();
@@ -61,6 +75,7 @@ pub(super) fn decide(
         identity,
         caller,
         restriction: Restriction { own: None, sent, needs_named_tenant },
+        is_person,
     })
 }
 

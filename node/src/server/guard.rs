@@ -27,6 +27,7 @@ use super::endpoints::{Need, applies_selectors, is_routed, not_found, write_refu
 use crate::metrics::Metrics;
 use crate::tenants::identity::{Identity, Right};
 use crate::tenants::issuers::TokenError;
+use crate::tenants::issuers::login::SESSION_CREDENTIAL;
 use crate::tenants::label_policy::{LabelPolicy, POLICY_HEADER};
 use crate::tenants::users::{Busy, Caller, Credentials, Users};
 
@@ -230,7 +231,7 @@ impl Guard {
             request.extensions_mut().insert(RefusesPartial);
         }
         request.extensions_mut().insert(access.caller.clone());
-        let has_jwt = need == Need::Write && access.identity.expires_ms.is_some();
+        let has_jwt = need == Need::Write && access.identity.is_of_issuer();
         let is_restricted = access.restriction.has_selectors();
         request.extensions_mut().insert(access);
         let mut response = next.call(request).await?;
@@ -293,7 +294,9 @@ impl Guard {
         };
         let policies = if wanted.concerns_series() { &shown.policies[..] } else { &[] };
         let sent = LabelPolicy::of_header(policies).map_err(Refusal::Policy)?;
-        decide(identity.clone(), wanted, sent).map_err(|what| {
+        let is_person = identity.credential == SESSION_CREDENTIAL
+            || identity.is_of_issuer() && self.is_forwarded(shown);
+        decide(identity.clone(), wanted, sent, is_person).map_err(|what| {
             let what = match identity.grants() {
                 [] => "do anything: no rule of its issuer matches; see `granary whoami`",
                 _ => what,
@@ -302,8 +305,12 @@ impl Guard {
         })
     }
 
+    fn is_forwarded(&self, shown: &Shown<'_>) -> bool {
+        !shown.id_tokens.is_empty() && self.users.issuers().knows_people()
+    }
+
     async fn log_in(&self, shown: &Shown<'_>) -> Result<Arc<Identity>, Refusal> {
-        if !shown.id_tokens.is_empty() && self.users.issuers().knows_people() {
+        if self.is_forwarded(shown) {
             return self.forwarded_person(shown).await;
         }
         let credentials = match shown.authorizations[..] {

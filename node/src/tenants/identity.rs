@@ -223,11 +223,16 @@ impl Identity {
     /// then counts as for any such user, even if another grant has all tenants.
     pub(crate) fn has_own_tenants(&self, right: Right) -> bool {
         // People share a data source, and its header must mean the same for all of them.
-        if right == Right::Read && self.expires_ms.is_some() {
+        if right == Right::Read && self.is_of_issuer() {
             return true;
         }
         let mut giving = self.grants.iter().filter(|grant| grant.rights.contains(&right));
         giving.any(|grant| grant.tenants != TenantScope::All || grant.is_restricted())
+    }
+
+    /// Only the credentials of issuers expire.
+    pub(crate) fn is_of_issuer(&self) -> bool {
+        self.expires_ms.is_some()
     }
 
     pub(crate) fn grants(&self) -> &[Grant] {

@@ -109,7 +109,7 @@ pub(crate) struct Restriction {
     /// Those of [`POLICY_HEADER`].
     pub sent: Option<LabelPolicy>,
     /// The route cannot apply selectors, so the caller lacks the tenants that have some. A response
-    /// for "all my tenants" would be incomplete.
+    /// for "all my tenants" would be incomplete, so it is refused unless the route warns of that.
     pub needs_named_tenant: bool,
 }
 

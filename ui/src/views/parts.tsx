@@ -3,7 +3,7 @@
 import type { ComponentChildren } from 'preact';
 import { useState } from 'preact/hooks';
 import { tenants } from '../names';
-import { Notice } from '../notices';
+import { Notice, Notices } from '../notices';
 import { utc } from '../preferences';
 import { showInstant } from '../time';
 import { change, graphHref, href, pageNumber, param } from './address';
@@ -83,17 +83,22 @@ export function Onward(props: { tenant: string; except: string }) {
 export interface Coverage {
   nodes_missing: number;
   nodes_missing_names: string[] | null;
+  warnings?: string[];
 }
 
-/** Says that an answer lacks nodes, and which figures are too low for that. */
+/** Says that an answer lacks tenants or nodes, and which figures are too low for that. */
 export function Missing(props: { of: Coverage; figures: string }) {
-  const { nodes_missing: missing, nodes_missing_names: names } = props.of;
-  if (missing === 0) return null;
+  const { nodes_missing: missing, nodes_missing_names: names, warnings = [] } = props.of;
   return (
-    <Notice kind="incomplete" title="This result is incomplete">
-      No data from {plural(missing, 'node')}
-      {names && ` (${names.join(', ')})`}, so {props.figures} may be too low.
-    </Notice>
+    <>
+      <Notices expr="" warnings={warnings} infos={[]} onGo={() => undefined} />
+      {missing > 0 && (
+        <Notice kind="incomplete" title="This result is incomplete">
+          No data from {plural(missing, 'node')}
+          {names && ` (${names.join(', ')})`}, so {props.figures} may be too low.
+        </Notice>
+      )}
+    </>
   );
 }
 

@@ -13,7 +13,7 @@ use storage::head::TenantStats;
 use tokio::time::timeout;
 
 use super::{AdminEdge, caller_of, deletion, failed};
-use crate::http::tenant::tenant_of;
+use crate::http::tenant::{may_choose_tenant, tenant_of};
 use crate::peer::client::client_of;
 use crate::tenants::roles::{PlacementRow, Role};
 use crate::tenants::users::Permission;
@@ -47,6 +47,7 @@ pub(super) async fn list(request: HttpRequest, edge: web::Data<AdminEdge>) -> Ht
         None => None,
         Some(header) => match tenant_of(request.headers(), header) {
             Ok(Some(tenant)) => Some(tenant),
+            Ok(None) if may_choose_tenant(&request) => None,
             Ok(None) => return failed(401, &format!("the header {header} must name a tenant")),
             Err(error) => return failed(400, &error.to_string()),
         },

@@ -22,7 +22,7 @@ pub async fn tsdb(request: HttpRequest, api: web::Data<QueryApi>) -> HttpRespons
 impl QueryApi {
     async fn cardinality(&self, request: &HttpRequest) -> Result<HttpResponse, ApiError> {
         let params = Params::of(request, &[])?;
-        let options = self.options(request, &params)?;
+        let (options, omission) = self.options_and_omission(request, &params)?;
         let limit = params.get("limit").map_or(Some(LIMIT), |text| text.parse().ok());
         let limit = limit.filter(|limit| (1..=LIMIT_MAX).contains(limit)).ok_or_else(|| {
             ApiError::bad_data(format!("limit must be a positive number, at most {LIMIT_MAX}"))
@@ -34,7 +34,8 @@ impl QueryApi {
         }
         let running = self.querier.admit(options).await?;
         let matchers = running.parse(texts, |texts| parse_filters(&texts)).await??.concat();
-        let Found { items, warnings } = running.cardinality_matching(&matchers, limit).await?;
+        let Found { items, mut warnings } = running.cardinality_matching(&matchers, limit).await?;
+        warnings.extend(omission);
         let body = running.compute(move || written(&data_of(items), warnings)).await??;
         Ok(Answer::written(body, running.slot().clone()).response(self.parts().blocking.clone()))
     }

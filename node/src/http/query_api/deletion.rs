@@ -17,7 +17,7 @@ use super::params::{Params, invalid, parse_filters};
 use super::reply::{ApiError, found, respond};
 use crate::http::admin::AdminEdge;
 use crate::http::guard::caller_of;
-use crate::http::tenant::tenants_of;
+use crate::http::tenant::{may_choose_tenant, tenants_of};
 use crate::read::TenantScope;
 use crate::read::endpoints::Reach;
 use crate::read::sources::TimeRange;
@@ -117,7 +117,8 @@ impl<'a> Call<'a> {
         let asked = asked.map_err(|error| invalid("tenant", &error.to_string()))?;
         let caller = caller_of(self.request);
         let has_one = matches!(&caller.tenants, Tenants::Some(own) if own.len() == 1);
-        let is_trusted = has_one || self.edge.enforced_header(self.request).is_none();
+        let is_trusted =
+            has_one || self.edge.enforced_header.is_none() || may_choose_tenant(self.request);
         let named = match (by_header, asked) {
             (Some(named), Some(asked)) if !named.contains(&asked) => {
                 return Err(invalid("tenant", &format!("the header {header} names another one")));

@@ -136,9 +136,10 @@ impl QueryApi {
 
     async fn metadata(&self, request: &HttpRequest) -> Result<HttpResponse, ApiError> {
         let params = Params::of(request, &[])?;
-        let options = self.options(request, &params)?;
+        let (options, omission) = self.options_and_omission(request, &params)?;
         let running = self.querier.admit(options).await?;
-        let Found { items, warnings } = running.metadata_entries(params.get("metric")).await?;
+        let Found { items, mut warnings } = running.metadata_entries(params.get("metric")).await?;
+        warnings.extend(omission);
         // As in Prometheus, `limit=0` shows no family, and `limit_per_metric=0` shows all entries.
         let limit = params.number("limit")?.and_then(|limit| usize::try_from(limit).ok());
         let limit = limit.unwrap_or(usize::MAX);

@@ -34,7 +34,7 @@ impl QueryApi {
         rules: &RulesApi,
     ) -> Result<HttpResponse, ApiError> {
         let params = Params::of(request, &[])?;
-        let options = self.options(request, &params)?;
+        let (options, omission) = self.options_and_omission(request, &params)?;
         let limit = params.limit()?.unwrap_or(LIMIT).min(LIMIT_MAX);
         let count_max = params.number("le")?.and_then(|most| u64::try_from(most).ok());
         let pattern = params.get("match_pattern").map(|text| format!(".*(?:{text}).*"));
@@ -48,6 +48,7 @@ impl QueryApi {
         let times = TimeRange { start_ms: now_ms - RECENT_MS, end_ms: i64::MAX };
         let Found { items, mut warnings } =
             running.label_values(METRIC_NAME, &Vec::new(), times).await?;
+        warnings.extend(omission);
         let gathered = rules.reporter.gather_queries(&scope, Question::Reads).await;
         if !gathered.missing.is_empty() {
             let missing = gathered.missing.len();

@@ -11,7 +11,9 @@ use super::QueryApi;
 use super::params::{Params, invalid};
 use super::reply::ApiError;
 use crate::http::guard::{caller_of, has_own_tenants};
-use crate::http::tenant::{FORWARDED_FOR, header_text, report_ignored, tenants_of};
+use crate::http::tenant::{
+    FORWARDED_FOR, header_text, may_choose_tenant, report_ignored, tenants_of,
+};
 use crate::read::{QueryOptions, TenantScope};
 use crate::server::access::Access;
 use crate::server::endpoints::handler_of;
@@ -37,6 +39,19 @@ impl QueryApi {
         request: &HttpRequest,
         params: &Params,
     ) -> Result<QueryOptions, ApiError> {
+        match self.options_and_omission(request, params)? {
+            (options, None) => Ok(options),
+            (_, Some(omission)) => Err(ApiError::forbidden(format!("{omission}; name a tenant"))),
+        }
+    }
+
+    /// The same for a route that cannot apply selectors, with the warning that its response needs
+    /// if it leaves out tenants for that reason.
+    pub(super) fn options_and_omission(
+        &self,
+        request: &HttpRequest,
+        params: &Params,
+    ) -> Result<(QueryOptions, Option<String>), ApiError> {
         if params.all("storeMatch[]").next().is_some() {
             return Err(invalid("storeMatch[]", "granary chooses the stores of a query itself"));
         }
@@ -45,7 +60,10 @@ impl QueryApi {
         report_ignored(request, &self.parts().tenant_header, &used, &self.parts().metrics);
         let (scope, is_named) = scope?;
         let mut options = self.querier.options(scope);
+        let mut omission = None;
         if let Some(access) = request.extensions().get::<Access>() {
+            omission = access.omission(&options.scope).filter(|_| !is_named);
+            let is_named = is_named || omission.is_some();
             options.restrict(&access.restriction, is_named).map_err(ApiError::forbidden)?;
         }
         let has_one_tenant = options.scope.payer().is_some();
@@ -64,7 +82,7 @@ impl QueryApi {
         if let Some(ms) = params.duration("timeout")? {
             options.timeout = Duration::from_millis(u64::try_from(ms).unwrap_or(0));
         }
-        Ok(options)
+        Ok((options, omission.map(str::to_owned)))
     }
 
     /// The options of a path that cannot carry a warning, where an incomplete answer is an error.
@@ -133,8 +151,8 @@ impl QueryApi {
         })
     }
 
-    /// With enforced tenancy only an administrator or a user with one tenant may leave out the
-    /// header, which the page cannot set. Any other caller may be a proxy that forgot it.
+    /// With enforced tenancy, a caller that leaves out the header may be a proxy that forgot it.
+    /// That cannot be so for a person, and does no harm if the user has one tenant.
     fn check_without_header(
         &self,
         request: &HttpRequest,
@@ -143,15 +161,17 @@ impl QueryApi {
     ) -> Result<(), ApiError> {
         let header = &self.parts().tenant_header;
         let text = format!("the header {header} must name the tenant (--query.enforce-tenancy)");
-        let has_one = matches!(&caller.tenants, Tenants::Some(own) if own.len() == 1);
-        let is_admin = caller.may(Permission::Admin) && !caller.name.is_empty();
-        if !has_one && !is_admin {
+        let is_person = request.extensions().get::<Access>().is_some_and(|it| it.is_person);
+        if matches!(&caller.tenants, Tenants::Some(own) if own.len() == 1 || is_person) {
+            return Ok(());
+        }
+        if !may_choose_tenant(request) {
             return Err(ApiError::unauthorized(text));
         }
         // The page offers these for the choice.
         let lists_tenants =
             request.match_info().get("name") == Some(self.parts().tenant_label.as_str());
-        if has_parameter || has_one || lists_tenants {
+        if has_parameter || lists_tenants {
             return Ok(());
         }
         Err(ApiError::unauthorized(format!("choose a tenant: the parameter tenant or {text}")))

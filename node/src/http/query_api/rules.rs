@@ -71,11 +71,15 @@ pub(super) async fn alertmanagers(
     api: web::Data<QueryApi>,
     rules: Api,
 ) -> HttpResponse {
-    let options = Params::of(&request, &[]).and_then(|params| api.options(&request, &params));
-    respond(options.and_then(|options| {
+    let options =
+        Params::of(&request, &[]).and_then(|params| api.options_and_omission(&request, &params));
+    respond(options.and_then(|(options, omission)| {
         let urls = rules.iter().flat_map(|rules| rules.ruler.alertmanager_urls(&options.scope));
         let active: Vec<_> = urls.map(|url| json!({"url": url})).collect();
-        found(&json!({"activeAlertmanagers": active, "droppedAlertmanagers": []}), BTreeSet::new())
+        found(
+            &json!({"activeAlertmanagers": active, "droppedAlertmanagers": []}),
+            BTreeSet::from_iter(omission),
+        )
     }))
 }
 
@@ -87,7 +91,7 @@ impl QueryApi {
         answer: impl FnOnce(Vec<GroupStatus>, &Params) -> Result<T, ApiError> + Send + 'static,
     ) -> Result<HttpResponse, ApiError> {
         let params = Params::of(request, &[])?;
-        let mut options = self.options(request, &params)?;
+        let (mut options, omission) = self.options_and_omission(request, &params)?;
         // Mimir's clients name their tenant so. That can only narrow what the caller may see.
         if options.scope == TenantScope::All
             && let Ok(Some(tenants)) = tenants_of(request.headers(), "X-Scope-OrgID")
@@ -98,7 +102,7 @@ impl QueryApi {
         let state = rules.as_ref().map(|rules| rules.reporter.cluster.state());
         let Some((rules, state)) = rules.zip(state.filter(|state| !state.rules.tenants.is_empty()))
         else {
-            return found(&answer(Vec::new(), &params)?, BTreeSet::new());
+            return found(&answer(Vec::new(), &params)?, BTreeSet::from_iter(omission));
         };
         // The slot bounds how many such answers are in memory.
         let running = self.querier.admit(options).await?;
@@ -118,7 +122,10 @@ impl QueryApi {
             if let Some(warning) = warning.as_ref().filter(|_| is_strict) {
                 return Err(ApiError::unavailable(warning));
             }
-            written(&answer(groups, &params)?, warning.into_iter().chain(of_files).collect())
+            written(
+                &answer(groups, &params)?,
+                warning.into_iter().chain(of_files).chain(omission).collect(),
+            )
         });
         body.await?.map(json_body)
     }

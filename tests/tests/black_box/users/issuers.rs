@@ -1,6 +1,8 @@
 //! JSON Web Tokens. `ui/test/single-sign-on.mjs` has a real provider, and `tests/kubernetes` the
 //! tokens of pods.
 
+mod grants;
+
 use std::process::Command;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
