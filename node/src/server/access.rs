@@ -41,13 +41,15 @@ pub(crate) struct Access {
     pub restriction: Restriction,
     /// A login session or a forwarded ID token, which no proxy uses for several of its clients.
     pub is_person: bool,
+    /// The route cannot apply selectors, so the caller lacks the tenants that have some.
+    omits_tenants: bool,
 }
 
 impl Access {
     /// The warning for a response about "all my tenants" that has only those of `scope`, because
     /// its route cannot apply selectors.
     pub(crate) fn omission(&self, scope: &TenantScope) -> Option<&'static str> {
-        (self.restriction.needs_named_tenant && *scope != TenantScope::All).then_some(OMISSION)
+        (self.omits_tenants && *scope != TenantScope::All).then_some(OMISSION)
     }
 }
 
@@ -63,18 +65,18 @@ pub(super) fn decide(
         return Err(NO_SELECTORS);
     }
     if let Some((caller, own)) = restricted.clone().filter(|_| wanted.applies_selectors) {
-        let restriction = Restriction { own: Some(own), sent, needs_named_tenant: false };
-        return Ok(Access { identity, caller, restriction, is_person });
+        let restriction = Restriction { own: Some(own), sent };
+        return Ok(Access { identity, caller, restriction, is_person, omits_tenants: false });
     }
     let reads = matches!(wanted.need, Need::Read | Need::Tenants | Need::Cancel);
-    let needs_named_tenant = reads && restricted.is_some();
+    let omits_tenants = reads && restricted.is_some();
     let caller = caller_for(&identity, wanted);
-    let caller =
-        caller.ok_or(if needs_named_tenant { NO_SELECTORS } else { wanted.need.words() })?;
+    let caller = caller.ok_or(if omits_tenants { NO_SELECTORS } else { wanted.need.words() })?;
     Ok(Access {
         identity,
         caller,
-        restriction: Restriction { own: None, sent, needs_named_tenant },
+        restriction: Restriction { own: None, sent },
+        omits_tenants,
         is_person,
     })
 }

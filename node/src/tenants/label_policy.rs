@@ -108,9 +108,6 @@ pub(crate) struct Restriction {
     pub own: Option<Arc<LabelPolicy>>,
     /// Those of [`POLICY_HEADER`].
     pub sent: Option<LabelPolicy>,
-    /// The route cannot apply selectors, so the caller lacks the tenants that have some. A response
-    /// for "all my tenants" would be incomplete, so it is refused unless the route warns of that.
-    pub needs_named_tenant: bool,
 }
 
 impl Restriction {
@@ -128,13 +125,6 @@ impl Restriction {
         mut scope: TenantScope,
         is_named: bool,
     ) -> Result<(TenantScope, Option<LabelPolicy>), String> {
-        if self.needs_named_tenant && !is_named {
-            return Err(
-                "this endpoint cannot restrict its response by label: name a tenant whose \
-                        series you may all read"
-                    .to_owned(),
-            );
-        }
         if let Some(sent) = &self.sent {
             let listed = sent.tenants(false);
             let common = listed.common(&scope).filter(|_| !is_named || listed.covers(&scope));

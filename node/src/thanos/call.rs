@@ -61,15 +61,25 @@ impl StoreApi {
         };
         let is_enforced = self.querier.parts.settings.enforce_tenancy;
         let mut options = self.querier.options(scope_of(caller, request.metadata(), is_enforced)?);
-        let names_tenant = request.metadata().get(TENANT_KEY).is_some_and(|it| !it.is_empty());
         options
-            .restrict(restriction, is_enforced && names_tenant)
+            .restrict(restriction, self.names_tenant(request))
             .map_err(Status::permission_denied)?;
         options.origin = Some(Origin::new("thanos", "", &caller.name));
         options.replica_labels.clear();
         options.partial_response = strategy == i32::from(PartialResponseStrategy::Warn);
         options.timeout = timeout_of(request.metadata()).unwrap_or(options.timeout);
         Ok(options)
+    }
+
+    /// See [`Access::omission`].
+    pub(super) fn omission<T>(&self, request: &Request<T>, scope: &TenantScope) -> Option<String> {
+        let omission = request.extensions().get::<Access>()?.omission(scope)?;
+        (!self.names_tenant(request)).then(|| omission.to_owned())
+    }
+
+    fn names_tenant<T>(&self, request: &Request<T>) -> bool {
+        self.querier.parts.settings.enforce_tenancy
+            && request.metadata().get(TENANT_KEY).is_some_and(|it| !it.is_empty())
     }
 }
 

@@ -68,11 +68,12 @@ impl pb::metadata_server::Metadata for StoreApi {
         use metric_metadata_response::Result::{Metadata, Warning};
         let mut options = self.options(&request, request.get_ref().partial_response_strategy)?;
         options.reach = Reach::NoQueriers;
+        let omission = self.omission(&request, &options.scope);
         let MetricMetadataRequest { metric, limit, .. } = request.into_inner();
         let running = self.querier.admit(options).await.map_err(failed)?;
         let family = Some(metric.as_str()).filter(|name| !name.is_empty());
         let Found { items, warnings } = running.metadata(family).await.map_err(failed)?;
-        let mut results: Vec<_> = warnings.iter().cloned().map(Warning).collect();
+        let mut results: Vec<_> = warnings.iter().cloned().chain(omission).map(Warning).collect();
         let families = items.into_iter().take(limit_of(limit.into()));
         let mut families = families.map(|(name, entries)| (name, metas_of(entries))).peekable();
         while families.peek().is_some() {
@@ -154,6 +155,7 @@ impl pb::status_server::Status for StoreApi {
     ) -> Result<Response<Self::TSDBStatisticsStream>, Status> {
         use tsdb_statistics_response::Result::{Statistics, Warning};
         let options = self.options(&request, request.get_ref().partial_response_strategy)?;
+        let omission = self.omission(&request, &options.scope);
         let TsdbStatisticsRequest { tenant, limit, matchers, .. } = request.into_inner();
         let limit = if limit > 0 { limit_of(limit.into()).min(STATISTICS_MAX) } else { STATISTICS };
         let tenant_label = &self.querier.parts.tenant_label;
@@ -170,7 +172,7 @@ impl pb::status_server::Status for StoreApi {
             warnings = found.warnings;
         }
         let found = Statistics(pb::TsdbStatistics { statistics });
-        let results = warnings.iter().cloned().map(Warning).chain([found]);
+        let results = warnings.iter().cloned().chain(omission).map(Warning).chain([found]);
         let messages = results.map(|result| TsdbStatisticsResponse { result: Some(result) });
         Ok(respond(send(messages.collect(), running.slot().clone()), &warnings))
     }

@@ -63,7 +63,6 @@ impl QueryApi {
         let mut omission = None;
         if let Some(access) = request.extensions().get::<Access>() {
             omission = access.omission(&options.scope).filter(|_| !is_named);
-            let is_named = is_named || omission.is_some();
             options.restrict(&access.restriction, is_named).map_err(ApiError::forbidden)?;
         }
         let has_one_tenant = options.scope.payer().is_some();

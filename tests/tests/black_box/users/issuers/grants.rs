@@ -1,11 +1,15 @@
 //! What a user of an issuer gets as issuers, teams and refusals are added.
 
+use futures::TryStreamExt;
+use proto::thanos::metadata_client::MetadataClient;
+use proto::thanos::status_client::StatusClient;
 use serde_json::{Value, json};
 use tests::clock::wait_for;
-use tests::{Cluster, ClusterPlan, tls};
+use tests::{Cluster, ClusterPlan, ports, tls};
 
 use super::super::{RELOAD_LIMIT, USERS, write_status};
 use super::{BASE64, Engine, KeyPair, call, claims, get, seeded, token};
+use crate::readers::client;
 
 const TEAMS: &str = "rules: [\
     {tenants_from: {claim: groups, regex: 'team-([^/]+)(?:/.*)?'}, permissions: [read, write, delete]}, \
@@ -104,9 +108,18 @@ fn a_member_of_two_teams_chooses_its_tenants_under_enforced_tenancy() {
     }
 }
 
-#[test]
-fn a_restricted_share_takes_no_view_away() {
-    let cluster = start(ClusterPlan::of(1), &issuer(1, TEAMS));
+fn empty_call<T: Default>(token: &str) -> tonic::Request<T> {
+    let mut request = tonic::Request::new(T::default());
+    let bearer = format!("Bearer {token}").parse().expect("ASCII");
+    request.metadata_mut().insert("authorization", bearer);
+    request
+}
+
+#[tokio::test]
+async fn a_restricted_share_takes_no_view_away() {
+    let thanos = ports::free();
+    let plan = ClusterPlan::of(1).flag(&format!("--thanos.address={thanos}"));
+    let cluster = start(plan, &issuer(1, TEAMS));
     let node = &cluster.nodes[0];
     let member = signed(1, &json!({"groups": ["team-a", "shop"]}));
     for path in VIEWS {
@@ -118,6 +131,13 @@ fn a_restricted_share_takes_no_view_away() {
         assert_eq!(found, [(200, true), (200, false), (403, false)], "{path}");
     }
     assert!(get(node, "/api/v1/status/tsdb", &member).body.contains("\"numSeries\":1"));
+    let channel = client::plain(thanos);
+    let families = MetadataClient::new(channel.clone()).metric_metadata(empty_call(&member)).await;
+    let families: Vec<_> = families.unwrap().into_inner().try_collect().await.unwrap();
+    let counts = StatusClient::new(channel).tsdb_statistics(empty_call(&member)).await;
+    let counts: Vec<_> = counts.unwrap().into_inner().try_collect().await.unwrap();
+    let both = format!("{families:?} {counts:?}");
+    assert!(both.matches("are left out").count() == 2 && both.contains("num_series: 1"), "{both}");
 }
 
 #[test]
