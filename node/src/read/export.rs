@@ -14,6 +14,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use query::{Aggregate, Columns, Interner, PairId, ask_all};
 use storage::PackedSeries;
 
+use super::merge::pairs::Extent;
 use super::merge::{Merged, merge};
 use super::names::{Found, Selectors};
 use super::queryable::resolution_notice;
@@ -118,7 +119,12 @@ impl RunningQuery<'_> {
             let ExportRequest { times, aggregate, hides_tenant, keeps_deltas, .. } = request;
             let coarser = resolution_notice(&parts, resolution_max_ms).filter(Notice::is_coarser);
             let mut names = Interner::default();
-            let merged = merge(parts, &rules, &mut names, workers, &slot)?;
+            let mut merged = merge(parts, &rules, &mut names, workers, &slot)?;
+            let extent = Extent { times, latest_only: request.latest_only, is_piece: false };
+            let needs_markers = !request.labels_only && aggregate != Aggregate::Counter;
+            if needs_markers && merged.may_have_pairs(extent) {
+                merged.survey = Some(merged.survey_pairs(extent, &names, workers)?);
+            }
             let mut export = Export {
                 merged,
                 delta: names.delta_pair().filter(|_| !keeps_deltas),

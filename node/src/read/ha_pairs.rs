@@ -3,22 +3,23 @@
 //! Two Prometheus servers scrape the same targets at different moments. A mix of their samples
 //! would be a series that no target ever showed. So the answer follows one server until it misses
 //! a scrape that the other one has. Across that change, samples are no further apart than a scrape
-//! interval.
+//! interval. [`ends`] decides which stale markers count.
 
 mod counters;
+pub mod ends;
+mod evidence;
 
-use std::borrow::Cow;
-
-use proto::is_stale;
+use proto::{STALE_NAN_BITS, is_stale};
 use query::{Aggregate, Columns};
 
 use super::samples::Wanted;
+use super::sources::TimeRange;
 use counters::Counter;
 
 /// The scrape interval if each server has one sample.
 const UNKNOWN_INTERVAL_MS: i64 = 5_000;
 /// Prometheus' default lookback: a series without a sample for so long has a gap in any graph.
-const LOOKBACK_MS: i64 = 300_000;
+pub const LOOKBACK_MS: i64 = 300_000;
 
 /// The samples of one of the two servers, and a position in them.
 #[derive(Clone, Copy)]
@@ -44,6 +45,11 @@ impl Cursor<'_> {
         self.samples.values.get(self.at).is_some_and(|value| is_stale(*value))
     }
 
+    /// The time of the sample, unless it is a stale marker.
+    fn value_ms(self) -> Option<i64> {
+        self.time_ms().filter(|_| !self.is_stale())
+    }
+
     /// Moves on to the first sample after a time.
     fn after(self, time_ms: i64) -> Self {
         let rest = self.samples.timestamps[self.at..].iter();
@@ -51,33 +57,37 @@ impl Cursor<'_> {
     }
 
     /// The scrape interval around this sample: the smaller distance, as the other may be a gap.
-    fn interval_ms(self) -> Option<i64> {
+    fn scrape_interval_ms(self) -> Option<i64> {
         let times = &self.samples.timestamps;
         let near = times.get(self.at.saturating_sub(1)..times.len().min(self.at + 2))?;
         near.windows(2).map(|pair| pair[1].saturating_sub(pair[0])).min()
     }
+
+    /// The same after [`with_ends`], whose markers may be at the times of another server.
+    fn interval_ms(self) -> Option<i64> {
+        let time_ms = self.value_ms()?;
+        let before = self.previous().and_then(Cursor::value_ms);
+        let before = before.map(|before_ms| time_ms.saturating_sub(before_ms));
+        let after = self.next().value_ms().map(|after_ms| after_ms.saturating_sub(time_ms));
+        before.into_iter().chain(after).min()
+    }
 }
 
-/// Appends the samples of a series that two servers scraped, strictly ascending.
+/// Appends the samples of a series that two servers scraped, strictly ascending. Both must have
+/// the same stale markers; see [`with_ends`].
 pub fn follow_one(first: &Columns, second: &Columns, wanted: &Wanted, columns: &mut Columns) {
-    let first_kept = without_refuted_markers(first, second);
-    let second_kept = without_refuted_markers(second, first);
-    let mut own = Cursor { samples: &first_kept, at: 0 };
-    let mut other = Cursor { samples: &second_kept, at: 0 };
+    let mut own = Cursor { samples: first, at: 0 };
+    let mut other = Cursor { samples: second, at: 0 };
     let mut counter = (wanted.aggregate == Aggregate::Counter).then(Counter::default);
     // While no server is followed, as after a stale marker, the earliest sample decides.
     let mut is_followed = covers_start(own, other, wanted);
-    let mut has_ended = false;
     loop {
         if !is_followed && is_before(other, own) {
             std::mem::swap(&mut own, &mut other);
         }
         let Some(time_ms) = own.time_ms() else { return };
         is_followed = !own.is_stale();
-        if is_followed || !has_ended {
-            columns.append(own.samples, own.at..own.at + 1);
-        }
-        has_ended = !is_followed;
+        columns.append(own.samples, own.at..own.at + 1);
         if let Some(counter) = &mut counter {
             counter.correct(own, columns);
         }
@@ -139,7 +149,9 @@ fn successor<'c>(own: Cursor<'_>, other: Cursor<'c>, wanted: &Wanted) -> Option<
         let end_ms = wanted.times.end_ms;
         let is_needed =
             wanted.aggregate == Aggregate::Counter || end_ms.saturating_sub(time_ms) >= LOOKBACK_MS;
-        let is_only_late = (due_ms..other_ms.saturating_add(interval_ms)).contains(&end_ms);
+        // The other server's next sample may be on its way for another interval.
+        let awaited_ms = other_ms.saturating_add(interval_ms.saturating_mul(2));
+        let is_only_late = (due_ms..awaited_ms).contains(&end_ms);
         return (is_needed && is_only_late && other_ms < next_ms).then_some(other);
     };
     if instead_ms >= next_ms {
@@ -154,33 +166,38 @@ fn successor<'c>(own: Cursor<'_>, other: Cursor<'c>, wanted: &Wanted) -> Option<
     Some(if is_bridge { other } else { instead })
 }
 
-/// A server's samples without the stale markers of times when the other one still saw the target.
-fn without_refuted_markers<'c>(own: &'c Columns, other: &Columns) -> Cow<'c, Columns> {
-    if !own.values.iter().any(|value| is_stale(*value)) {
-        return Cow::Borrowed(own);
-    }
-    let mut kept = Columns::default();
-    let mut other = Cursor { samples: other, at: 0 };
-    for (at, time_ms) in own.timestamps.iter().enumerate() {
-        let sample = Cursor { samples: own, at };
-        other = other.after(*time_ms);
-        if !sample.is_stale() || !is_refuted(sample, *time_ms, other) {
-            kept.append(own, at..at + 1);
-        }
-    }
-    Cow::Owned(kept)
+/// Whether the first server has missed no scrape, so that it is followed throughout.
+pub fn has_every_scrape(first: &Columns, wanted: &Wanted) -> bool {
+    let start = Cursor { samples: first, at: 0 };
+    let distances = first.timestamps.array_windows().map(|[a, b]| b.saturating_sub(*a));
+    let Some(interval_ms) = distances.clone().min() else { return false };
+    let rest_ms = first.timestamps.last().map(|last| wanted.times.end_ms.saturating_sub(*last));
+    // With fewer samples, the only distance may be a gap.
+    first.len() > 3
+        && interval_ms < LOOKBACK_MS
+        && rest_ms < Some(interval_ms - interval_ms / 1000)
+        && distances.max() <= Some(interval_ms + interval_ms / 5)
+        && covers_start(start, start, wanted)
 }
 
-/// Whether the other server has a recent value before a marker, and no marker in its next scrape.
-fn is_refuted(marker: Cursor<'_>, time_ms: i64, after: Cursor<'_>) -> bool {
-    let Some(before) = after.previous() else { return false };
-    let interval_ms = before.interval_ms().into_iter().chain(marker.interval_ms()).min();
-    let near_ms = interval_ms.map_or(LOOKBACK_MS, |interval_ms| interval_ms.saturating_mul(2));
-    let [is_recent, is_soon] = [before, after].map(|sample| {
-        sample.time_ms().is_some_and(|own_ms| own_ms.abs_diff(time_ms) <= near_ms.unsigned_abs())
-    });
-    let ends_too = is_soon && after.is_stale();
-    is_recent && !before.is_stale() && !ends_too
+/// A server's values within a time range, with stale markers at `ends_ms` in place of its own.
+pub fn with_ends(samples: &Columns, ends_ms: &[i64], times: TimeRange) -> Columns {
+    let times = times.start_ms..=times.end_ms;
+    let marker = f64::from_bits(STALE_NAN_BITS);
+    let mut ends = ends_ms.iter().copied().filter(|end_ms| times.contains(end_ms)).peekable();
+    let mut kept = Columns::default();
+    for (at, time_ms) in samples.timestamps.iter().enumerate() {
+        while let Some(end_ms) = ends.next_if(|end_ms| end_ms < time_ms) {
+            kept.push(end_ms, marker);
+        }
+        // A downsampled value may stand for a time after its own.
+        let is_wanted = times.contains(time_ms) || !samples.resolutions_ms.is_empty();
+        if is_wanted && !is_stale(samples.values[at]) && ends.peek() != Some(time_ms) {
+            kept.append(samples, at..at + 1);
+        }
+    }
+    ends.for_each(|end_ms| kept.push(end_ms, marker));
+    kept
 }
 
 #[cfg(test)]

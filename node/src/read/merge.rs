@@ -1,13 +1,16 @@
 //! Merges the series of all sources, so that each is there once.
 
+pub(super) mod pairs;
 mod placing;
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
+use std::hash::BuildHasher;
 use std::ops::Range;
 use std::sync::Arc;
 
 use hashbrown::HashTable;
+use proto::maps::FixedHasher;
 use query::{Aggregate, Columns, Interner, PairId, Workers};
 use storage::packed::PackedGroup;
 use storage::{ChunkView, PackedSeries};
@@ -33,6 +36,10 @@ pub struct Merged {
     further: Vec<Copy>,
     /// The label of deltas, if any series has it.
     delta: Option<PairId>,
+    /// The hash of each set of dropped labels, by its rank.
+    servers: Vec<u64>,
+    /// Set if the series of HA pairs were compared.
+    pub survey: Option<pairs::Survey>,
 }
 
 struct Series {
@@ -104,6 +111,9 @@ impl Merged {
         if wanted.aggregate == Aggregate::Counter && self.is_delta(index) {
             wanted.aggregate = Aggregate::Sum;
         }
+        if let Some(survey) = self.survey.as_ref().filter(|_| self.is_comparable(index)) {
+            return self.read_surveyed(survey, index, &wanted, columns);
+        }
         if series.further.is_empty() && self.group(series.first).resolution_ms() == 0 {
             return read_wanted(self.chunks(series.first), &wanted, &self.slot, columns);
         }
@@ -144,9 +154,13 @@ impl Merged {
 
     /// The chunks of all copies of series `index`.
     pub(super) fn all_chunks(&self, index: usize) -> impl Iterator<Item = ChunkView<'_>> {
+        self.copies(index).flat_map(|copy| self.chunks(copy))
+    }
+
+    fn copies(&self, index: usize) -> impl Iterator<Item = Copy> {
         let Series { first, further, .. } = &self.series[index];
         let further = &self.further[further.start as usize..further.end as usize];
-        std::iter::once(first).chain(further).flat_map(|copy| self.chunks(*copy))
+        std::iter::once(first).chain(further).copied()
     }
 
     fn chunks(&self, copy: Copy) -> impl Iterator<Item = ChunkView<'_>> {
@@ -215,7 +229,8 @@ pub fn merge(
         slot.check()
     })?;
     let Merge { mut merged, further, dropped, .. } = merge;
-    let ranks = ranks(&dropped, names);
+    let (ranks, servers) = ranks(&dropped, names);
+    merged.servers = servers;
     merged.put_further(further, &ranks);
     merged.parts = parts;
     merged.delta = names.delta_pair();
@@ -291,14 +306,14 @@ impl Merge {
 impl Merged {
     /// Adds the additional copies, those of each series in order of the labels that they lost.
     fn put_further(&mut self, mut further: Vec<(u32, Copy)>, ranks: &[u32]) {
+        if ranks.len() > 1 {
+            for series in &mut self.series {
+                series.first.dropped = ranks[series.first.dropped as usize];
+            }
+        }
         for (number, copy) in &mut further {
             let series = &mut self.series[*number as usize];
             copy.dropped = ranks[copy.dropped as usize];
-            // The rank of the first copy matters only if there are others.
-            if series.further.is_empty() {
-                series.first.dropped = ranks[series.first.dropped as usize];
-                series.further = 0..1;
-            }
             if copy.dropped < series.first.dropped {
                 std::mem::swap(copy, &mut series.first);
             }
@@ -313,18 +328,20 @@ impl Merged {
 }
 
 /// The rank of each set of dropped labels, in order of their names and values: the numbers depend
-/// on the order in which the sources answered, and the answer must not.
-fn ranks(dropped: &BTreeMap<Vec<PairId>, u32>, names: &Interner) -> Vec<u32> {
+/// on the order in which the sources answered, and the answer must not. Also returns the hash
+/// of each set, by its rank.
+fn ranks(dropped: &BTreeMap<Vec<PairId>, u32>, names: &Interner) -> (Vec<u32>, Vec<u64>) {
     let mut order: Vec<(Vec<(&str, &str)>, u32)> = dropped
         .iter()
         .map(|(set, number)| (set.iter().map(|pair| names.pair(*pair)).collect(), *number))
         .collect();
     order.sort_unstable();
+    let hashes = order.iter().map(|(set, _)| FixedHasher::default().hash_one(set)).collect();
     let mut ranks = vec![0; order.len()];
     for (rank, (_, number)) in order.into_iter().enumerate() {
         ranks[number as usize] = rank as u32;
     }
-    ranks
+    (ranks, hashes)
 }
 
 /// Sorts chunks by time and drops identical ones.

@@ -167,7 +167,7 @@ impl fmt::Display for Notice {
                  add --query.replica-label={label} to deduplicate them"
             ),
             Notice::InterleavedSenders => f.write_str(
-                "rates may be far off: two senders with identical labels seem to write to the same \
+                "rates may be inexact: two senders with identical labels seem to write to the same \
                  series; give each its own value of a replica label (--query.replica-label)",
             ),
             Notice::ShardsMerged { label, values: [first, second] } => write!(

@@ -243,7 +243,8 @@ impl Fanout {
                 notices.add(Notice::NeedsRaw);
             }
         }
-        let merged = self.merged(parts, rules, dictionary).await?;
+        let merged = self.merged(parts, rules.clone(), dictionary).await?;
+        let merged = self.with_survey(merged, request, rules, dictionary).await?;
         self.slot.expect_series(merged.len());
         let batches = batches(Selected {
             merged,

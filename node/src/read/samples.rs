@@ -1,12 +1,14 @@
 //! Decodes chunks into columns and counts copies of a sample once.
 
+mod interleaved;
+
 use std::cmp::Ordering;
 use std::ops::Range;
 use std::sync::Arc;
 
 use journal::planted;
 use proto::histogram::CounterResetHint as Hint;
-use proto::{STALE_NAN_BITS, cmp_values, greater_value, leveled};
+use proto::{STALE_NAN_BITS, cmp_values, greater_value, is_stale, leveled};
 use query::{Aggregate, Columns};
 use storage::ChunkView;
 use storage::chunk::{
@@ -14,9 +16,10 @@ use storage::chunk::{
 };
 
 use super::downsampled::{Downsampled, Reading, read_downsampled};
-use super::ha_pairs::follow_one;
+use super::ha_pairs::ends::{Copies, Family, SERVERS_MAX};
+use super::ha_pairs::{follow_one, has_every_scrape, with_ends};
 use super::sources::TimeRange;
-use super::{QuerySlot, ReadError};
+use super::{Notice, QuerySlot, ReadError};
 
 /// Appends the samples of one series within a time range, in strictly ascending order of time. The
 /// chunks are sorted by their first timestamp and may overlap. If copies of a sample differ,
@@ -60,7 +63,8 @@ pub fn read_copies<'c>(
     Ok(())
 }
 
-/// [`read_copies`] for a query. A counter does not fall by rounding; see [`leveled`].
+/// [`read_copies`] for a query. A counter does not fall by rounding, nor because two senders
+/// write it; see [`leveled`] and [`interleaved`].
 pub(super) fn read_wanted<'c>(
     chunks: impl Iterator<Item = ChunkView<'c>>,
     wanted: &Wanted,
@@ -70,21 +74,27 @@ pub(super) fn read_wanted<'c>(
     let base = columns.len();
     read_copies(chunks, wanted.times, slot, columns)?;
     if wanted.aggregate == Aggregate::Counter {
-        level(&mut columns.values[base..]);
+        let may_fall = level(&mut columns.values[base..]) || !columns.histograms.is_empty();
+        if interleaved::thin_out(columns, base, may_fall) {
+            forget_hints(columns, base);
+            slot.note([Notice::InterleavedSenders]);
+        }
     }
     Ok(())
 }
 
-fn level(counter: &mut [f64]) {
+/// Returns whether the counter may still fall.
+fn level(counter: &mut [f64]) -> bool {
     // Without an early end the loop is vectorised.
     if counter.array_windows().fold(true, |all, [a, b]| all & (a <= b)) {
-        return;
+        return false;
     }
     let mut before = 0.0;
     for value in counter.iter_mut().filter(|value| !value.is_nan()) {
         *value = leveled(before, *value);
         before = *value;
     }
+    true
 }
 
 fn is_ascending(times: &[i64]) -> bool {
@@ -190,19 +200,113 @@ fn follow_replicas(
     slot: &QuerySlot,
     columns: &mut Columns,
 ) -> Result<(), ReadError> {
-    let [first, others @ .., last] = replicas else {
-        return replicas.iter().try_for_each(|only| read_replica(only, wanted, slot, columns));
+    if let [only] = replicas {
+        return read_replica(only, wanted, slot, columns);
+    }
+    if replicas.len() > SERVERS_MAX {
+        return follow_in_turn(replicas, wanted, slot, columns);
+    }
+    follow_unsurveyed(&read_each(replicas, wanted, slot)?, wanted, slot, columns)
+}
+
+/// `replicaLabels[]` can make one series of thousands of replicas. This holds two at a time.
+fn follow_in_turn(
+    replicas: &[Replica<'_>],
+    wanted: &Wanted,
+    slot: &QuerySlot,
+    columns: &mut Columns,
+) -> Result<(), ReadError> {
+    let mut followed = Columns::default();
+    for replica in replicas {
+        slot.check()?;
+        let both = [std::mem::take(&mut followed), read_one(replica, wanted, slot)?];
+        follow_unsurveyed(&both, wanted, slot, &mut followed)?;
+    }
+    columns.append(&followed, 0..followed.len());
+    Ok(())
+}
+
+/// Judges the stale markers without the evidence of other series.
+fn follow_unsurveyed(
+    samples: &[Columns],
+    wanted: &Wanted,
+    slot: &QuerySlot,
+    columns: &mut Columns,
+) -> Result<(), ReadError> {
+    if !samples.iter().any(|copy| copy.values.iter().any(|value| is_stale(*value))) {
+        return follow_all(samples, wanted, slot, columns);
+    }
+    let copies = Copies { samples, servers: &[], start_ms: wanted.times.start_ms };
+    follow_with_ends(samples, &copies.ends(&Family::default(), i64::MIN), wanted, slot, columns)
+}
+
+/// [`read_replicas`] for raw samples without stale markers. Mostly the first server is enough.
+pub(super) fn read_steady(
+    replicas: &[Replica<'_>],
+    wanted: &Wanted,
+    slot: &QuerySlot,
+    columns: &mut Columns,
+) -> Result<(), ReadError> {
+    let [first, _, ..] = replicas else { return follow_replicas(replicas, wanted, slot, columns) };
+    let first = read_one(first, wanted, slot)?;
+    if has_every_scrape(&first, wanted) {
+        columns.append(&first, 0..first.len());
+        return Ok(());
+    }
+    let mut samples = read_each(&replicas[1..], wanted, slot)?;
+    samples.insert(0, first);
+    follow_all(&samples, wanted, slot, columns)
+}
+
+/// Appends a series that has stale markers only at `ends_ms`.
+pub(super) fn follow_with_ends(
+    samples: &[Columns],
+    ends_ms: &[i64],
+    wanted: &Wanted,
+    slot: &QuerySlot,
+    columns: &mut Columns,
+) -> Result<(), ReadError> {
+    slot.hold_decoded(samples.iter().map(|copy| copy.samples() + ends_ms.len()).sum())?;
+    let ended = samples.iter().map(|copy| with_ends(copy, ends_ms, wanted.times));
+    follow_all(&Vec::from_iter(ended), wanted, slot, columns)
+}
+
+fn follow_all(
+    samples: &[Columns],
+    wanted: &Wanted,
+    slot: &QuerySlot,
+    columns: &mut Columns,
+) -> Result<(), ReadError> {
+    let [first, others @ .., last] = samples else {
+        samples.iter().for_each(|only| columns.append(only, 0..only.len()));
+        return Ok(());
     };
-    let mut followed = read_one(first, wanted, slot)?;
+    let mut followed = None;
     for other in others {
-        // `replicaLabels[]` can make one series of thousands of replicas.
         slot.check()?;
         let mut both = Columns::default();
-        follow_one(&followed, &read_one(other, wanted, slot)?, wanted, &mut both);
-        followed = both;
+        follow_one(followed.as_ref().unwrap_or(first), other, wanted, &mut both);
+        followed = Some(both);
     }
-    follow_one(&followed, &read_one(last, wanted, slot)?, wanted, columns);
+    follow_one(followed.as_ref().unwrap_or(first), last, wanted, columns);
     Ok(())
+}
+
+/// The samples of each server.
+pub(super) fn read_each(
+    replicas: &[Replica<'_>],
+    wanted: &Wanted,
+    slot: &QuerySlot,
+) -> Result<Vec<Columns>, ReadError> {
+    let mut held = 0;
+    let each = replicas.iter().map(|replica| {
+        let samples = read_one(replica, wanted, slot)?;
+        // The memory for a decoded series has room for two servers.
+        held += samples.samples();
+        slot.hold_decoded(held / 2)?;
+        Ok(samples)
+    });
+    each.collect()
 }
 
 fn read_one(
@@ -296,204 +400,4 @@ fn cmp_copies(columns: &Columns, a: usize, b: usize) -> Ordering {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use proptest::prelude::*;
-    use proto::{FloatHistogram, STALE_NAN_BITS};
-    use std::collections::BTreeMap;
-    use storage::Chunk;
-    use storage::chunk::{ChunkWriter, Value};
-
-    fn chunk(samples: &[(i64, f64)]) -> Chunk {
-        storage::chunk::encode(samples.iter().copied()).unwrap().unwrap()
-    }
-
-    fn raw(chunks: &[Chunk]) -> Replica<'_> {
-        Replica { raw: chunks.iter().map(Chunk::view).collect(), downsampled: Vec::new() }
-    }
-
-    fn wanted(start_ms: i64, end_ms: i64) -> Wanted {
-        let times = TimeRange { start_ms, end_ms };
-        Wanted { times, aggregate: Aggregate::Average, resolution_max_ms: 0 }
-    }
-
-    fn read(replicas: &[Vec<Chunk>], start_ms: i64, end_ms: i64) -> Vec<(i64, f64)> {
-        let mut columns = Columns::default();
-        let replicas: Vec<Replica<'_>> = replicas.iter().map(|chunks| raw(chunks)).collect();
-        let wanted = wanted(start_ms, end_ms);
-        read_replicas(&replicas, &wanted, Reading::Range, &QuerySlot::default(), &mut columns)
-            .unwrap();
-        columns.timestamps.into_iter().zip(columns.values).collect()
-    }
-
-    #[test]
-    fn copies_with_other_borders_count_once() {
-        let a = [chunk(&[(1, 1.0), (2, 2.0)]), chunk(&[(3, 3.0), (4, 4.0)])];
-        let b = [chunk(&[(1, 1.0)]), chunk(&[(2, 2.0), (3, 3.0), (4, 4.0), (5, 5.0)])];
-        let mut all: Vec<Chunk> = a.into_iter().chain(b).collect();
-        all.sort_by_key(|c| c.min_ms);
-        let expected: Vec<_> = (2..=5).map(|t| (t, t as f64)).collect();
-        assert_eq!(read(&[all], 2, 5), expected);
-    }
-
-    #[test]
-    fn of_conflicting_copies_the_greater_wins_whatever_the_order() {
-        let stale = f64::from_bits(STALE_NAN_BITS);
-        let a = chunk(&[(1, 7.0), (2, stale)]);
-        let b = chunk(&[(1, 3.0), (2, 1.0)]);
-        assert_eq!(read(&[vec![a.clone(), b.clone()]], 0, 9), [(1, 7.0), (2, 1.0)]);
-        assert_eq!(read(&[vec![b, a]], 0, 9), [(1, 7.0), (2, 1.0)]);
-    }
-
-    /// A chunk with one histogram without buckets, at 1 to 4 ms and with 1 to 7 observations.
-    fn histogram(time_ms: u8, count: u8) -> Chunk {
-        // The bits: zero threshold, schema and spans, all 0; `10` and 3 bits each for time and
-        // count; the zero bucket, 0; the sum.
-        let numbers = [0b10, time_ms, 0b10, count].map(u128::from);
-        let bits = numbers[0] << 8 | numbers[1] << 5 | numbers[2] << 3 | numbers[3];
-        let bytes = (bits << 65 | u128::from(1f64.to_bits())) << 42;
-        let data = [&[0, 1, 0], &bytes.to_be_bytes()[..]].concat().into();
-        let at_ms = i64::from(time_ms);
-        Chunk { min_ms: at_ms, max_ms: at_ms, encoding: ENCODING_HISTOGRAM, data }
-    }
-
-    #[test]
-    fn a_histogram_wins_over_a_float_and_over_fewer_observations() {
-        let stale = f64::from_bits(STALE_NAN_BITS);
-        let copies = [histogram(1, 3), chunk(&[(1, 9.0), (2, stale), (3, 5.0)]), histogram(2, 4)];
-        for order in [[0, 1, 2], [2, 1, 0], [1, 0, 2]] {
-            let mut chunks: Vec<ChunkView<'_>> =
-                order.iter().map(|at| copies[*at].view()).collect();
-            let more = histogram(1, 5);
-            chunks.insert(1, more.view());
-            let mut columns = Columns::default();
-            let times = TimeRange { start_ms: 0, end_ms: 9 };
-            read_copies(chunks.into_iter(), times, &QuerySlot::default(), &mut columns).unwrap();
-            let counts = (0..3).map(|at| columns.histograms.get(at).map(|found| found.count));
-            assert_eq!(counts.collect::<Vec<_>>(), [Some(5.0), Some(4.0), None]);
-            assert_eq!((columns.timestamps, columns.values), (vec![1, 2, 3], vec![0.0, 0.0, 5.0]));
-        }
-    }
-
-    /// The hints of counters with these times and counts, each list in a chunk.
-    fn hints(chunks: &[&[(i64, f64)]], start_ms: i64) -> Vec<bool> {
-        let chunks = chunks.iter().flat_map(|samples| {
-            let mut writer = ChunkWriter::default();
-            for (time_ms, count) in samples.iter().copied() {
-                let histogram = FloatHistogram { count, zero_count: count, ..Default::default() };
-                writer.push(time_ms, &Value::Histogram(Arc::new(histogram)));
-            }
-            writer.finish()
-        });
-        let chunks: Vec<Chunk> = chunks.collect();
-        let mut columns = Columns::default();
-        read_replicas(
-            &[raw(&chunks)],
-            &wanted(start_ms, 99),
-            Reading::Range,
-            &QuerySlot::default(),
-            &mut columns,
-        )
-        .unwrap();
-        let all = (0..columns.len()).map(|at| columns.histograms.get(at).unwrap());
-        all.map(|histogram| histogram.counter_reset_hint == Hint::NotReset).collect()
-    }
-
-    #[test]
-    fn a_histogram_is_no_reset_only_after_its_predecessor_in_a_chunk() {
-        let rising: &[(i64, f64)] = &[(1, 1.0), (3, 2.0), (5, 3.0)];
-        assert_eq!(hints(&[rising], 0), [false, true, true]);
-        assert_eq!(hints(&[rising, rising], 2), [true, true]);
-        assert_eq!(hints(&[rising, &[(2, 9.0)]], 0), [false, false, false, true]);
-        assert_eq!(hints(&[rising, &[(3, 9.0)]], 0), [false, false, false]);
-        assert_eq!(hints(&[&[(0, 9.0), (2, 9.0)], rising], 2), [true, false, true]);
-    }
-
-    #[test]
-    fn a_counter_keeps_its_resets_but_does_not_fall_by_rounding() {
-        let stale = f64::from_bits(STALE_NAN_BITS);
-        for (mut values, wanted) in [
-            ([100.0, 99.999_999_999_998_6, 100.0], [100.0; 3]),
-            ([995.196_608_21, stale, 995.196_608_209_864], [995.196_608_21, stale, 995.196_608_21]),
-            ([1e10, 1e10 - 1.0, 0.0], [1e10, 1e10 - 1.0, 0.0]),
-            ([f64::INFINITY, -1.0, -2.0], [f64::INFINITY, -1.0, -2.0]),
-        ] {
-            level(&mut values);
-            assert_eq!(values.map(f64::to_bits), wanted.map(f64::to_bits));
-        }
-    }
-
-    #[test]
-    fn an_ha_pair_shows_no_counter_reset_that_never_was() {
-        // The second server's clock is 7 s ahead, so that its samples seem to be older values.
-        let scraped: Vec<_> = (0..40).map(|n| (n * 15_000, (n * 15) as f64)).collect();
-        let late: Vec<_> = scraped.iter().map(|(time, value)| (time + 7_000, *value)).collect();
-        let a = chunk(&scraped);
-        let b = chunk(&late);
-        for replicas in [[vec![a.clone()], vec![b.clone()]], [vec![b], vec![a]]] {
-            for start_ms in [0, 1_000, 8_000, 100_000] {
-                let found = read(&replicas, start_ms, 600_000);
-                assert!(found.len() > 30 && found.is_sorted_by(|a, b| a.1 < b.1), "{found:?}");
-            }
-        }
-    }
-
-    #[test]
-    fn copies_of_one_server_are_merged_beside_another_one() {
-        let left = chunk(&[(1, 1.0), (3, 3.0)]);
-        let right = chunk(&[(2, 2.0), (3, 3.0)]);
-        let other = chunk(&[(2, 9.0)]);
-        let found = read(&[vec![left, right], vec![other]], 0, 9);
-        assert_eq!(found, [(1, 1.0), (2, 2.0), (3, 3.0)]);
-    }
-
-    #[test]
-    fn earlier_samples_in_the_columns_stay() {
-        let mut columns = Columns::default();
-        columns.push(9, 9.0);
-        let one = chunk(&[(1, 1.0)]);
-        let copies = [one.clone(), one];
-        let replicas = [raw(&copies)];
-        read_replicas(
-            &replicas,
-            &wanted(0, 9),
-            Reading::Range,
-            &QuerySlot::default(),
-            &mut columns,
-        )
-        .unwrap();
-        assert_eq!(columns.timestamps, [9, 1]);
-    }
-
-    #[test]
-    fn a_chunk_with_wrong_times_does_no_harm() {
-        let mut late = chunk(&[(50, 1.0)]);
-        (late.min_ms, late.max_ms) = (1, 1);
-        assert_eq!(read(&[vec![late, chunk(&[(2, 2.0)])]], 0, 99), [(2, 2.0), (50, 1.0)]);
-    }
-
-    proptest! {
-        #[test]
-        fn any_copies_give_the_model(
-            copies in prop::collection::vec(
-                prop::collection::btree_map(0i64..60, 0u8..4, 1..40), 1..4),
-            start in 0i64..60,
-            length in 0i64..60,
-        ) {
-            let mut model: BTreeMap<i64, f64> = BTreeMap::new();
-            let mut chunks = Vec::new();
-            for copy in &copies {
-                let samples: Vec<_> = copy.iter().map(|(t, v)| (*t, f64::from(*v))).collect();
-                for (t, v) in &samples {
-                    let kept = model.entry(*t).or_insert(*v);
-                    *kept = greater_value(*kept, *v);
-                }
-                chunks.extend(samples.chunks(7).map(chunk));
-            }
-            chunks.sort_by_key(|c| c.min_ms);
-            let expected: Vec<_> =
-                model.into_iter().filter(|(t, _)| (start..=start + length).contains(t)).collect();
-            prop_assert_eq!(read(&[chunks], start, start + length), expected);
-        }
-    }
-}
+mod tests;

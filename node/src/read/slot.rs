@@ -51,6 +51,7 @@ pub struct QuerySlot {
     decoded: AtomicUsize,
     /// Whether a peer had no memory for it.
     was_refused: AtomicBool,
+    is_piece: AtomicBool,
 }
 
 /// What the pieces of a query share.
@@ -224,6 +225,7 @@ impl QuerySlot {
             series: AtomicUsize::new(1),
             decoded: AtomicUsize::new(0),
             was_refused: AtomicBool::new(false),
+            is_piece: AtomicBool::new(false),
         }
     }
 
@@ -263,6 +265,15 @@ impl QuerySlot {
 
     pub(super) fn small_bytes_max(&self) -> u64 {
         SMALL_BYTES_MAX.min(self.budget.limit() / 64)
+    }
+
+    pub(super) fn set_piece(&self, is_piece: bool) {
+        self.is_piece.store(is_piece, Ordering::Relaxed);
+    }
+
+    /// Whether its reads find only some of the query's input.
+    pub(super) fn is_piece(&self) -> bool {
+        self.sharded.is_some() || self.is_piece.load(Ordering::Relaxed)
     }
 
     /// Records that a source had no memory for the read.

@@ -212,6 +212,7 @@ impl Workspace for QuerySpace {
     }
 
     async fn select_all(&self, plan: &Plan) -> Result<Selected, QueryError> {
+        self.fanout.slot.set_piece(plan.is_piece());
         let selected = query::select(plan, self);
         match plan.requests().len() {
             0 | 1 => selected.await,

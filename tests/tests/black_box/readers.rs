@@ -1,6 +1,7 @@
 //! Other programs read granary: Thanos Query by the StoreAPI, and Prometheus by remote read and
 //! `/federate`. They get the samples that PromQL shows.
 
+mod churn;
 pub mod client;
 mod notices;
 mod pairs;

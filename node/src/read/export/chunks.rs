@@ -37,6 +37,7 @@ impl ExportedSeries<'_> {
         let Export { wanted, needs_coarser, .. } = self.export;
         let replicas = self.export.merged.replicas(self.entry.index);
         if let ([only], false) = (replicas.as_slice(), self.entry.is_delta)
+            && !self.export.merged.is_changing(self.entry.index)
             && let Some(chunks) = self.chunks_of(only, form)?
         {
             if chunks.iter().any(has_downsampled_histograms) {

@@ -6,7 +6,6 @@ use proptest::prelude::*;
 use proto::{FloatHistogram, STALE_NAN_BITS};
 
 use super::*;
-use crate::read::sources::TimeRange;
 
 type Samples = Vec<(i64, f64)>;
 
@@ -36,7 +35,11 @@ fn wanted(aggregate: Aggregate, end_s: i64) -> Wanted {
 
 fn read(first: &[(i64, f64)], second: &[(i64, f64)], wanted: Wanted) -> Samples {
     let mut found = Columns::default();
-    follow_one(&columns(first), &columns(second), &wanted, &mut found);
+    let samples = &[columns(first), columns(second)];
+    let copies = ends::Copies { samples, servers: &[], start_ms: wanted.times.start_ms };
+    let ends_ms = copies.ends(&ends::Family::default(), i64::MIN);
+    let [first, second] = samples.each_ref().map(|copy| with_ends(copy, &ends_ms, wanted.times));
+    follow_one(&first, &second, &wanted, &mut found);
     found.timestamps.iter().map(|time| time / 1000).zip(found.values).collect()
 }
 
@@ -120,15 +123,19 @@ fn a_series_ends_when_both_servers_say_so() {
 #[test]
 fn a_target_that_one_server_still_sees_is_up() {
     // The latest that there is of both: the second one scrapes again in a moment.
-    assert_eq!(followed(&[stale(75)], &[(68, 1.0)]), [68]);
+    let now = wanted(Aggregate::Average, 78);
+    assert_eq!(times(&read(&[stale(75)], &[(68, 1.0)], now)), [68]);
     let a = [scraped(0, 60), vec![stale(75)]].concat();
-    assert_eq!(followed(&a, &scraped(4, 64)), [0, 15, 30, 45, 60]);
+    assert_eq!(times(&read(&a, &scraped(4, 64), now)), [0, 15, 30, 45, 60]);
+    assert_eq!(followed(&a, &scraped(4, 64)).last(), Some(&94), "it has stopped");
 }
 
 #[test]
 fn a_scrape_that_is_missed_at_the_end_of_a_read_leaves_two_samples_for_a_rate() {
-    let found = read(&scraped(0, 60), &scraped(4, 64), wanted(Aggregate::Counter, 77));
-    assert_eq!(times(&found), [0, 15, 30, 45, 60, 64]);
+    for end_s in [77, 82] {
+        let found = read(&scraped(0, 60), &scraped(4, 64), wanted(Aggregate::Counter, end_s));
+        assert_eq!(times(&found), [0, 15, 30, 45, 60, 64]);
+    }
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use super::{Bug, bug};
 
-pub const BUGS: [Bug; 9] = [
+pub const BUGS: [Bug; 11] = [
     bug(
         "G94",
         "skip-too-many",
@@ -65,5 +65,19 @@ pub const BUGS: [Bug; 9] = [
         "an export of VictoriaMetrics that breaks off counts as complete",
         &["I37", "I41"],
         "half of a day is imported, and the next run skips that day",
+    ),
+    bug(
+        "G134",
+        "successor-ends-nothing",
+        "a series of an HA pair lasts although one server has found its successor",
+        &["I45"],
+        "a target shows two versions until the other server's next scrape",
+    ),
+    bug(
+        "G135",
+        "any-marker-ends-a-pair",
+        "the stale marker of one server always ends a series of an HA pair",
+        &["I46"],
+        "one failed scrape hides a series that the other server still scrapes",
     ),
 ];

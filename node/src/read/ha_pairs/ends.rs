@@ -1,0 +1,290 @@
+//! Decides when a series of an HA pair ends; see docs/dev/adr/0053-when-a-series-of-a-pair-ends.md.
+//!
+//! A stale marker means that the series has ended, or only that one server failed to scrape it. So
+//! a series lasts while another server still scrapes it, unless a successor or `up` proves the end.
+//! Any later value starts it again.
+
+use std::collections::BTreeMap;
+
+use journal::planted;
+use query::Columns;
+
+use super::{Cursor, LOOKBACK_MS};
+
+/// Most servers that are compared at once. The work grows with the square of their number.
+pub const SERVERS_MAX: usize = 8;
+/// Prometheus' default scrape interval, for a series that shows none.
+const DEFAULT_INTERVAL_MS: i64 = 60_000;
+/// A sample may arrive one interval late, or this late, before its server counts as stopped.
+const DELAY_MS: i64 = 15_000;
+/// The same when the only sign of an end is a scrape that is known to have failed.
+const DELAY_AFTER_FAILURE_MS: i64 = 60_000;
+
+/// One scrape of a target. Servers are named by the hash of their replica labels.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Scrape {
+    pub time_ms: i64,
+    pub server: u64,
+}
+
+/// What is known about the series of one metric and one target.
+#[derive(Debug, Default)]
+pub struct Family {
+    /// Most servers that have one of the series. Servers that share none are not a pair.
+    servers: usize,
+    /// The scrapes with a series that may be a successor, and how many servers had it by then.
+    successors: BTreeMap<Scrape, usize>,
+    /// The scrapes that wrote a stale marker, and whether they failed, if `up` has told.
+    pub has_failed: BTreeMap<Scrape, Option<bool>>,
+}
+
+impl Family {
+    /// Adds what another series has shown.
+    pub fn add(&mut self, other: Family) {
+        self.servers = self.servers.max(other.servers);
+        for (scrape, servers) in other.successors {
+            let least = self.successors.entry(scrape).or_insert(servers);
+            *least = servers.min(*least);
+        }
+        for scrape in other.has_failed.into_keys() {
+            self.has_failed.entry(scrape).or_default();
+        }
+    }
+
+    pub fn entries(&self) -> usize {
+        self.successors.len() + self.has_failed.len()
+    }
+
+    /// The scrapes from a time until before another that found a series which some server lacked.
+    fn changes(&self, from_ms: i64, until_ms: i64) -> impl Iterator<Item = Scrape> {
+        let later = self.successors.range(Scrape { time_ms: from_ms, server: 0 }..);
+        let within = later.take_while(move |(scrape, _)| scrape.time_ms < until_ms);
+        within.filter(|(_, servers)| **servers < self.servers).map(|(scrape, _)| *scrape)
+    }
+}
+
+/// A time from one value of a series to its next, in which other series may prove an end.
+#[derive(Clone, Copy)]
+pub struct Dispute {
+    pub from_ms: i64,
+    pub until_ms: i64,
+    /// Whether one server has written a stale marker, and another one's next sample is missing.
+    pub is_open: bool,
+    /// The times of the first marker and of the last one.
+    pub markers_ms: Option<(i64, i64)>,
+}
+
+/// One series as each server has it.
+#[derive(Clone, Copy)]
+pub struct Copies<'c> {
+    pub samples: &'c [Columns],
+    /// The server of each copy. They are needed only together with a [`Family`].
+    pub servers: &'c [u64],
+    /// Samples before this time were not read.
+    pub start_ms: i64,
+}
+
+impl Copies<'_> {
+    /// What the series shows about its family. Reports each time at which its end is in doubt.
+    pub fn survey(self, mut report: impl FnMut(Dispute)) -> Family {
+        let mut family = Family { servers: self.samples.len(), ..Family::default() };
+        let mut walk = Walk::new(self);
+        while walk.advance() {
+            let is_disputed = walk.is_new() || walk.latest().any(|(_, it)| walk.is_denial(it));
+            if is_disputed {
+                let showing = walk.latest().filter(|(_, it)| walk.is_showing(*it)).count();
+                let newest = walk.latest().filter(|(_, it)| it.value_ms() == Some(walk.time_ms));
+                let scrapes = newest.map(|(copy, _)| self.scrape(copy, walk.time_ms));
+                family.successors.extend(scrapes.map(|scrape| (scrape, showing)));
+            }
+            let first_ms = walk.markers().map(|marker| marker.time_ms).min();
+            let markers_ms = first_ms.zip(walk.markers().map(|marker| marker.time_ms).max());
+            let has_marker = markers_ms.is_some();
+            family.has_failed.extend(walk.markers().map(|marker| (marker, None)));
+            if is_disputed || has_marker {
+                let is_open = has_marker && walk.latest().any(|(_, it)| walk.is_awaited(it));
+                report(Dispute {
+                    from_ms: walk.time_ms,
+                    until_ms: walk.until_ms,
+                    is_open,
+                    markers_ms,
+                });
+            }
+        }
+        family
+    }
+
+    /// The times at which the series ends, ascending. `newest_ms` is a time that some sender has
+    /// passed, so that a sample which was due long before is not on its way any more.
+    pub fn ends(self, family: &Family, newest_ms: i64) -> Vec<i64> {
+        let mut walk = Walk::new(self);
+        let mut ends = Vec::from_iter(walk.markers().map(|marker| marker.time_ms).min());
+        while walk.advance() {
+            let mut changes = family.changes(walk.time_ms, walk.until_ms);
+            let mut replaced = changes.find(|scrape| walk.is_missing_in(*scrape));
+            if planted!("successor-ends-nothing") {
+                replaced = None;
+            }
+            let marked = walk.markers().map(|marker| walk.end_after(marker, family, newest_ms));
+            let end_ms = marked.chain(replaced.map(|scrape| scrape.time_ms)).min();
+            ends.extend(end_ms.filter(|end_ms| *end_ms < walk.until_ms));
+        }
+        ends
+    }
+
+    fn scrape(self, copy: usize, time_ms: i64) -> Scrape {
+        Scrape { time_ms, server: self.servers.get(copy).copied().unwrap_or_default() }
+    }
+}
+
+/// Steps through the values of all servers in order of time.
+struct Walk<'c> {
+    copies: Copies<'c>,
+    /// The time of the current value, and that of the next one.
+    time_ms: i64,
+    until_ms: i64,
+    /// The first sample of each copy after the current value.
+    next: Vec<Cursor<'c>>,
+    /// When the series last began, if that was within the read.
+    began_ms: Option<i64>,
+    interval_ms: i64,
+}
+
+impl<'c> Walk<'c> {
+    fn new(copies: Copies<'c>) -> Walk<'c> {
+        let next = Vec::from_iter(copies.samples.iter().map(|samples| Cursor { samples, at: 0 }));
+        Walk {
+            copies,
+            time_ms: i64::MIN,
+            until_ms: next_value_ms(&next),
+            next,
+            began_ms: None,
+            interval_ms: DEFAULT_INTERVAL_MS,
+        }
+    }
+
+    fn advance(&mut self) -> bool {
+        if self.until_ms == i64::MAX {
+            return false;
+        }
+        proto::throttle::point();
+        self.time_ms = self.until_ms;
+        self.skip_to(self.time_ms.saturating_sub(1));
+        let around = self.latest().map(|(_, it)| it).chain(self.next.iter().copied());
+        let known_ms = around.filter_map(Cursor::scrape_interval_ms).min();
+        self.interval_ms = known_ms.unwrap_or(self.interval_ms).min(LOOKBACK_MS);
+        let goes_on = self.latest().any(|(_, it)| {
+            let resumes = self.is_within(it.value_ms(), LOOKBACK_MS)
+                && it.next().time_ms() == Some(self.time_ms);
+            resumes || self.is_within(it.value_ms(), self.interval_ms * 5 / 2)
+        });
+        if !goes_on && self.time_ms.saturating_sub(self.interval_ms) >= self.copies.start_ms {
+            self.began_ms = Some(self.time_ms);
+        }
+        self.skip_to(self.time_ms);
+        self.until_ms = next_value_ms(&self.next);
+        true
+    }
+
+    fn skip_to(&mut self, time_ms: i64) {
+        self.next.iter_mut().for_each(|next| *next = next.after(time_ms));
+    }
+
+    /// The latest sample of each copy that has one so far.
+    fn latest(&self) -> impl Iterator<Item = (usize, Cursor<'c>)> {
+        self.next.iter().enumerate().filter_map(|(copy, next)| Some((copy, next.previous()?)))
+    }
+
+    /// The first stale marker of each server from the current value until before the next.
+    fn markers(&self) -> impl Iterator<Item = Scrape> {
+        self.next.iter().enumerate().filter_map(|(copy, next)| {
+            let tied = next.previous().filter(|it| it.time_ms() == Some(self.time_ms));
+            let marker = tied.into_iter().chain([*next]).find(|it| it.is_stale())?;
+            let time_ms = marker.time_ms().filter(|time_ms| *time_ms < self.until_ms)?;
+            Some(self.copies.scrape(copy, time_ms))
+        })
+    }
+
+    fn is_within(&self, time_ms: Option<i64>, distance_ms: i64) -> bool {
+        time_ms.is_some_and(|time_ms| time_ms.abs_diff(self.time_ms) < distance_ms.unsigned_abs())
+    }
+
+    fn is_new(&self) -> bool {
+        self.is_within(self.began_ms, self.interval_ms * 5 / 2)
+    }
+
+    /// Whether a server with this latest sample has the series, and has missed no scrape.
+    fn is_showing(&self, latest: Cursor<'_>) -> bool {
+        self.is_within(latest.value_ms(), self.interval_ms * 6 / 5)
+    }
+
+    fn is_denial(&self, latest: Cursor<'_>) -> bool {
+        latest.is_stale() && self.is_within(latest.time_ms(), LOOKBACK_MS)
+    }
+
+    fn is_awaited(&self, latest: Cursor<'_>) -> bool {
+        self.is_within(latest.value_ms(), LOOKBACK_MS)
+            && !self.is_within(latest.next().time_ms(), self.interval_ms * 6 / 5)
+    }
+
+    /// Whether a scrape that found a successor did not find this series. That it has no sample
+    /// is not enough: the sample may be on its way, or the server may never have had the series.
+    fn is_missing_in(&self, scrape: Scrape) -> bool {
+        let copy = self.copies.servers.iter().position(|server| *server == scrape.server);
+        let next = copy.map(|copy| self.next[copy].after(scrape.time_ms));
+        let latest = next.and_then(Cursor::previous);
+        if latest.is_some_and(|it| it.time_ms() == Some(scrape.time_ms)) {
+            return latest.is_some_and(Cursor::is_stale);
+        }
+        // The series of an exporter with its own timestamps do not share those of a scrape.
+        let mut around_ms = latest.into_iter().chain(next).filter_map(Cursor::value_ms);
+        let near_ms = (self.interval_ms * 9 / 10).unsigned_abs();
+        if around_ms.any(|time_ms| time_ms.abs_diff(scrape.time_ms) < near_ms) {
+            return false;
+        }
+        let is_ending = self.markers().any(|marker| marker.time_ms > scrape.time_ms);
+        let is_denied = latest.is_some_and(|it| self.is_denial(it));
+        scrape.time_ms > self.time_ms
+            && !latest.is_some_and(|it| self.is_showing(it))
+            && (is_denied || is_ending || self.is_new())
+    }
+
+    /// When a stale marker takes effect: once no other server keeps the series alive.
+    fn end_after(&self, marker: Scrape, family: &Family, newest_ms: i64) -> i64 {
+        if planted!("any-marker-ends-a-pair") {
+            return marker.time_ms;
+        }
+        let has_failed = family.has_failed.get(&marker).copied().flatten();
+        let delay_ms = if has_failed == Some(true) { DELAY_AFTER_FAILURE_MS } else { DELAY_MS };
+        let alive_until = self.next.iter().filter_map(|next| {
+            let next = next.after(marker.time_ms);
+            let latest = next.previous()?;
+            let interval_ms = latest.scrape_interval_ms().unwrap_or(self.interval_ms);
+            let interval_ms = interval_ms.min(LOOKBACK_MS);
+            let wait_ms = interval_ms + interval_ms.max(delay_ms);
+            let overdue_ms = latest.value_ms()?.saturating_add(wait_ms);
+            match next.time_ms().filter(|next_ms| *next_ms <= overdue_ms) {
+                Some(next_ms) if !next.is_stale() => Some(next_ms),
+                // Both agree, but the first marker may be that of a failure just before a change.
+                Some(next_ms) => {
+                    let mut changes = family.changes(marker.time_ms, next_ms.saturating_add(1));
+                    has_failed.unwrap_or_else(|| changes.next().is_some()).then_some(next_ms)
+                }
+                None => has_failed.unwrap_or(newest_ms < overdue_ms).then_some(overdue_ms),
+            }
+        });
+        alive_until.fold(marker.time_ms, i64::max)
+    }
+}
+
+/// The time of the first value from these samples on; `i64::MAX` if there is none.
+fn next_value_ms(cursors: &[Cursor<'_>]) -> i64 {
+    let values = cursors.iter().filter_map(|first| {
+        let mut later = std::iter::successors(Some(*first), |it| Some(it.next()));
+        later.find(|it| !it.is_stale())?.time_ms()
+    });
+    values.min().unwrap_or(i64::MAX)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,285 @@
+//! Compares the series of HA pairs before they are read: when one of them ends can depend on the
+//! others. [`crate::read::ha_pairs::ends`] has the rule.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{BuildHasher, Hash, Hasher};
+use std::ops::Range;
+
+use proto::is_stale;
+use proto::labels::METRIC_NAME;
+use proto::maps::FixedHasher;
+use query::{Aggregate, Columns, Interner, Workers};
+
+use super::Merged;
+use super::placing::ITEM_SERIES;
+use crate::read::ReadError;
+use crate::read::ha_pairs::LOOKBACK_MS;
+use crate::read::ha_pairs::ends::{Copies, Family, SERVERS_MAX};
+use crate::read::queryable::MERGED_AT_ONCE_MAX;
+use crate::read::samples::{Wanted, decode, follow_with_ends, read_each, read_steady};
+use crate::read::sources::TimeRange;
+
+/// Together with the tenant, these labels name a target.
+const TARGET_LABELS: [&str; 3] = ["cluster", "instance", "job"];
+/// The labels by which further evidence is selected.
+pub const SELECTING_LABELS: [&str; 3] = [METRIC_NAME, "instance", "job"];
+/// With more values of one of them, a selection does without that label.
+pub const SELECTING_VALUES_MAX: usize = 128;
+const ENTRY_BYTES: usize = 48;
+const FAMILY_BYTES: usize = 640;
+
+/// The read that is surveyed.
+#[derive(Clone, Copy)]
+pub struct Extent {
+    pub times: TimeRange,
+    pub latest_only: bool,
+    /// Whether other pieces of the query may have the successors of its series.
+    pub is_piece: bool,
+}
+
+/// Hashes of labels, as reads do not share a dictionary.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct FamilyId {
+    target: u64,
+    metric: u64,
+}
+
+/// What the series of a read show about each other.
+pub struct Survey {
+    extent: Extent,
+    /// The series that begin, or have a stale marker, by their index.
+    changing: BTreeMap<usize, FamilyId>,
+    families: BTreeMap<FamilyId, Family>,
+    newest_ms: i64,
+    /// The times for which the read itself has too little evidence.
+    pub disputed_times: Option<TimeRange>,
+    /// The values of [`SELECTING_LABELS`] in the series that this concerns.
+    pub disputed_values: [BTreeSet<String>; 3],
+}
+
+/// What one changing series shows.
+struct Finding {
+    index: usize,
+    family: Family,
+    disputed_times: Option<TimeRange>,
+}
+
+impl Survey {
+    /// Adds the evidence of a wider read.
+    pub fn add(&mut self, wider: Survey) {
+        for (id, more) in wider.families {
+            self.families.entry(id).and_modify(|family| family.add(more));
+        }
+    }
+
+    /// Learns from the series `up` which stale markers come from failed scrapes.
+    pub fn add_up(&mut self, up: &Merged, names: &Interner) -> Result<(), ReadError> {
+        for index in (0..up.len()).filter(|index| up.is_comparable(*index)) {
+            let target = up.family_of(index, names).target;
+            let ids = FamilyId { target, metric: 0 }..=FamilyId { target, metric: u64::MAX };
+            let servers = up.servers_of(index);
+            let samples = up.read_around(index, self.extent.times, Aggregate::Average)?;
+            let markers = self.families.range_mut(ids).flat_map(|(_, it)| &mut it.has_failed);
+            for (scrape, has_failed) in markers {
+                if let Some(copy) = servers.iter().position(|server| *server == scrape.server)
+                    && let Ok(at) = samples[copy].timestamps.binary_search(&scrape.time_ms)
+                {
+                    // A removed target has a stale marker here.
+                    *has_failed = Some(samples[copy].values[at] == 0.0).max(*has_failed);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn record(&mut self, found: Finding, all: &Merged, names: &Interner) -> Result<(), ReadError> {
+        let id = all.family_of(found.index, names);
+        self.changing.insert(found.index, id);
+        let bytes = if self.families.contains_key(&id) { ENTRY_BYTES } else { FAMILY_BYTES };
+        let family = self.families.entry(id).or_default();
+        let before = family.entries();
+        family.add(found.family);
+        all.slot.budget.take((bytes + (family.entries() - before) * ENTRY_BYTES) as u64)?;
+        let Some(times) = found.disputed_times else { return Ok(()) };
+        widen(&mut self.disputed_times, times);
+        for (name, values) in SELECTING_LABELS.iter().zip(&mut self.disputed_values) {
+            let value = all.label(found.index, name, names);
+            if values.len() <= SELECTING_VALUES_MAX && !values.contains(value) {
+                values.insert(value.to_owned());
+            }
+        }
+        Ok(())
+    }
+}
+
+fn widen(all: &mut Option<TimeRange>, more: TimeRange) {
+    let all = all.get_or_insert(more);
+    all.start_ms = all.start_ms.min(more.start_ms);
+    all.end_ms = all.end_ms.max(more.end_ms);
+}
+
+impl Merged {
+    /// Whether the series may be those of an HA pair.
+    pub fn may_have_pairs(&self, extent: Extent) -> bool {
+        // A small piece may happen to have the series of only one server.
+        let is_chance = extent.is_piece && self.len() <= MERGED_AT_ONCE_MAX;
+        let mut series = self.series.iter().enumerate();
+        self.servers.len() > 1
+            && (is_chance
+                || series.any(|(at, it)| self.copies(at).any(|c| c.dropped != it.first.dropped)))
+    }
+
+    /// Decodes all series to compare those that change.
+    ///
+    /// # Errors
+    /// A chunk is damaged, or the query was canceled or lacks memory.
+    pub fn survey_pairs(
+        &self,
+        extent: Extent,
+        names: &Interner,
+        workers: Workers,
+    ) -> Result<Survey, ReadError> {
+        let chunks = (0..self.len()).flat_map(|index| self.all_chunks(index));
+        let newest_ms = chunks.map(|chunk| chunk.max_ms).max().unwrap_or(i64::MIN);
+        let mut survey = Survey {
+            extent,
+            changing: BTreeMap::new(),
+            families: BTreeMap::new(),
+            // A sample after the end may be in a chunk that was not selected.
+            newest_ms: newest_ms.min(extent.times.end_ms),
+            disputed_times: None,
+            disputed_values: Default::default(),
+        };
+        self.slot.expect_series(self.len());
+        query::in_order(
+            workers,
+            self.len().div_ceil(ITEM_SERIES),
+            &|item| self.find(item * ITEM_SERIES..self.len().min((item + 1) * ITEM_SERIES), extent),
+            &mut |found| found?.0.into_iter().try_for_each(|it| survey.record(it, self, names)),
+        )?;
+        Ok(survey)
+    }
+
+    /// The findings come with the memory that they take.
+    fn find(
+        &self,
+        series: Range<usize>,
+        extent: Extent,
+    ) -> Result<(Vec<Finding>, storage::Budget), ReadError> {
+        let TimeRange { start_ms, end_ms } = extent.times;
+        let needed_ms = if extent.latest_only { end_ms } else { start_ms };
+        let budget = self.slot.budget.part();
+        let mut found = Vec::new();
+        let mut buffer = Columns::default();
+        for index in series.filter(|index| self.is_comparable(*index)) {
+            self.slot.check()?;
+            if self.is_steady(index, extent.times, &mut buffer)? {
+                continue;
+            }
+            let samples = &self.read_around(index, extent.times, Aggregate::Average)?;
+            let servers = &self.servers_of(index);
+            let mut disputed_times = None;
+            let family = Copies { samples, servers, start_ms }.survey(|dispute| {
+                let is_needed = dispute.until_ms > needed_ms && dispute.from_ms <= end_ms;
+                // The successor may begin only after the end of the read.
+                let is_cut = dispute.markers_ms.is_some_and(|ms| (ms.0..ms.1).contains(&end_ms));
+                if is_needed && (dispute.is_open || is_cut || extent.is_piece) {
+                    let start_ms = start_ms.max(dispute.from_ms.saturating_sub(LOOKBACK_MS));
+                    let end_ms = dispute.from_ms.saturating_add(LOOKBACK_MS);
+                    widen(&mut disputed_times, TimeRange { start_ms, end_ms });
+                }
+            });
+            budget.take((FAMILY_BYTES + family.entries() * ENTRY_BYTES) as u64)?;
+            found.push(Finding { index, family, disputed_times });
+        }
+        Ok((found, budget))
+    }
+
+    /// Whether a series is there from the start, and has no stale marker. Most are.
+    fn is_steady(
+        &self,
+        index: usize,
+        times: TimeRange,
+        buffer: &mut Columns,
+    ) -> Result<bool, ReadError> {
+        let mut is_old = false;
+        for chunk in self.all_chunks(index) {
+            buffer.clear();
+            decode(chunk, with_lookahead(times), buffer)?;
+            if buffer.values.iter().any(|value| is_stale(*value)) {
+                return Ok(false);
+            }
+            is_old |= buffer.timestamps.first_chunk().is_some_and(|[first, second]| {
+                first.abs_diff(times.start_ms) < second.abs_diff(*first)
+            });
+        }
+        Ok(is_old)
+    }
+
+    /// Whether a series may end at other times than its chunks say.
+    pub fn is_changing(&self, index: usize) -> bool {
+        self.survey.as_ref().is_some_and(|survey| survey.changing.contains_key(&index))
+    }
+
+    /// Appends the samples of a series that the survey has covered.
+    pub(super) fn read_surveyed(
+        &self,
+        survey: &Survey,
+        index: usize,
+        wanted: &Wanted,
+        columns: &mut Columns,
+    ) -> Result<(), ReadError> {
+        let Some(id) = survey.changing.get(&index) else {
+            return read_steady(&self.replicas(index), wanted, &self.slot, columns);
+        };
+        let times = survey.extent.times;
+        let samples = &self.read_around(index, times, wanted.aggregate)?;
+        let copies = Copies { samples, servers: &self.servers_of(index), start_ms: times.start_ms };
+        let ends_ms = copies.ends(&survey.families[id], survey.newest_ms);
+        follow_with_ends(samples, &ends_ms, wanted, &self.slot, columns)
+    }
+
+    /// Whether a survey covers a series. Deltas and downsampled values have no stale markers.
+    pub(super) fn is_comparable(&self, index: usize) -> bool {
+        let has_few_copies = self.series[index].further.len() < SERVERS_MAX;
+        (has_few_copies || self.servers_of(index).len() <= SERVERS_MAX)
+            && !self.is_delta(index)
+            && self.copies(index).all(|it| self.group(it).resolution_ms() == 0)
+    }
+
+    fn read_around(
+        &self,
+        index: usize,
+        times: TimeRange,
+        aggregate: Aggregate,
+    ) -> Result<Vec<Columns>, ReadError> {
+        let wanted = Wanted { times: with_lookahead(times), aggregate, resolution_max_ms: 0 };
+        read_each(&self.replicas(index), &wanted, &self.slot)
+    }
+
+    /// In the order of [`Merged::replicas`].
+    fn servers_of(&self, index: usize) -> Vec<u64> {
+        let each = self.copies(index).map(|copy| self.servers[copy.dropped as usize]);
+        let mut servers = Vec::from_iter(each);
+        servers.dedup();
+        servers
+    }
+
+    fn family_of(&self, index: usize, names: &Interner) -> FamilyId {
+        let mut target = FixedHasher::default().build_hasher();
+        self.group(self.series[index].first).tenant().as_str().hash(&mut target);
+        TARGET_LABELS.map(|name| self.label(index, name, names)).hash(&mut target);
+        let metric = FixedHasher::default().hash_one(self.label(index, METRIC_NAME, names));
+        FamilyId { target: target.finish(), metric }
+    }
+
+    fn label<'n>(&self, index: usize, name: &str, names: &'n Interner) -> &'n str {
+        let mut pairs = self.pairs(index).iter().map(|pair| names.pair(*pair));
+        pairs.find(|pair| pair.0 == name).map_or("", |pair| pair.1)
+    }
+}
+
+/// The chunks of a read in the past mostly have each server's next sample too.
+fn with_lookahead(times: TimeRange) -> TimeRange {
+    TimeRange { end_ms: times.end_ms.saturating_add(LOOKBACK_MS), ..times }
+}

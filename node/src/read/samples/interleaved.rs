@@ -1,0 +1,134 @@
+//! Finds counters that two senders write with identical labels, as a pair of vmagents does.
+//!
+//! They scrape milliseconds apart, and the later timestamp sometimes has the older value. A rate
+//! would count that as a reset, and would also misjudge the scrape interval.
+
+use proto::is_stale;
+use query::Columns;
+
+/// Samples of one scrape are this many times closer than those of two.
+const CLOSENESS: i64 = 4;
+/// They are less than this apart, unless the target is slow.
+const DISTANCE_MS_MAX: i64 = 1_000;
+/// So many samples at the end of a counter that never falls are checked.
+const CHECKED_SAMPLES: usize = 7;
+
+/// If several senders wrote the counter from `base` on, keeps one sample of each scrape and returns
+/// `true`. A counter that `may_fall` is checked throughout.
+pub(super) fn thin_out(columns: &mut Columns, base: usize, may_fall: bool) -> bool {
+    let counter = Counter { columns, base };
+    let has_false_reset = may_fall && (base + 1..columns.len()).any(|at| counter.falls_back(at));
+    if !has_false_reset && !comes_in_bursts(&columns.timestamps[base..]) {
+        return false;
+    }
+    let all = columns.split_off(base);
+    let counter = Counter { columns: &all, base: 0 };
+    for at in 0..all.len() {
+        if at == 0 || !counter.is_repeated(at) {
+            columns.append(&all, at..at + 1);
+        }
+    }
+    true
+}
+
+/// Whether the last scrapes each left several samples.
+fn comes_in_bursts(times: &[i64]) -> bool {
+    let last = &times[times.len().saturating_sub(CHECKED_SAMPLES)..];
+    let distances = last.array_windows().map(|[a, b]| b.saturating_sub(*a));
+    let long_ms = distances.clone().max().unwrap_or(0);
+    let short_ms = DISTANCE_MS_MAX.min(long_ms / 10);
+    let is_short = distances.clone().map(|distance_ms| distance_ms < short_ms);
+    let was_short = std::iter::once(false).chain(is_short.clone());
+    let bursts = is_short.clone().zip(was_short).filter(|(is, was)| *is && !was).count();
+    let short = is_short.filter(|is| *is).count();
+    let long = distances.filter(|distance_ms| *distance_ms >= long_ms - 2 * short_ms).count();
+    // A single long distance among many short ones is an outage.
+    bursts >= 2 && short + long + 1 == last.len() && short <= 2 * long
+}
+
+#[derive(Clone, Copy)]
+struct Counter<'c> {
+    columns: &'c Columns,
+    base: usize,
+}
+
+impl Counter<'_> {
+    fn value(self, at: usize) -> f64 {
+        self.columns.histograms.get(at).map_or(self.columns.values[at], |histogram| histogram.count)
+    }
+
+    fn distance_ms(self, at: usize) -> i64 {
+        self.columns.timestamps[at].saturating_sub(self.columns.timestamps[at - 1])
+    }
+
+    /// Whether a sample is much closer to its predecessor than scrapes are to each other.
+    fn is_close(self, at: usize) -> bool {
+        let before = at.saturating_sub(2).max(self.base + 1)..at;
+        let after = at + 1..self.columns.len().min(at + 3);
+        // With three senders, one distance on a side may be short. At the edge of the read it may
+        // be the only one.
+        let is_inside = before.len() == 2 && after.len() == 2;
+        let [before_ms, after_ms] =
+            [before, after].map(|side| side.map(|at| self.distance_ms(at)).max().unwrap_or(0));
+        let interval_ms = if is_inside { before_ms.min(after_ms) } else { before_ms.max(after_ms) };
+        self.distance_ms(at) <= interval_ms / CLOSENESS
+    }
+
+    /// Whether the counter falls by too little to have started again in so short a time.
+    fn falls_back(self, at: usize) -> bool {
+        let kept_share = if self.distance_ms(at) < DISTANCE_MS_MAX { 0.5 } else { 0.99 };
+        let before = self.value(at - 1);
+        (before * kept_share..before).contains(&self.value(at)) && self.is_close(at)
+    }
+
+    fn is_repeated(self, at: usize) -> bool {
+        let follows_value = !is_stale(self.columns.values[at - 1]);
+        follows_value && self.is_close(at)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use proto::FloatHistogram;
+
+    use super::*;
+
+    #[test]
+    fn only_counters_of_several_senders_are_thinned_out() {
+        for (samples, expected) in [
+            // A slight fall, no fall, three senders, a slow target, and a real reset.
+            ("0:900 3:899 10000:910", Some("900 910")),
+            ("0:1 3:1 10000:2 10002:2", Some("1 2")),
+            ("0:90 2:91 5:90 10000:95 10001:94 10004:95", Some("90 95")),
+            ("0:900 1500:899 10000:910 11500:912", Some("900 910")),
+            ("0:90 3:89 10000:95 10002:0 20000:5 20001:5", Some("90 95 5")),
+            // One sender: resets, a zero at the start time, a last export, and an outage.
+            ("0:900 10000:899 20000:3", None),
+            ("0:900 100:899 200:3", None),
+            ("0:900 9999:0 10000:3 20000:9", None),
+            ("0:900 10000:910 10050:910 10900:2 20900:9", None),
+            ("0:1 100:2 200:3 60000:2 60100:3 60200:4", None),
+        ] {
+            for has_histograms in [false, true] {
+                let mut columns = Columns::default();
+                columns.push(-1, 901.0);
+                for (time, value) in samples.split(' ').filter_map(|it| it.split_once(':')) {
+                    let count = value.parse().unwrap();
+                    let histogram = Arc::new(FloatHistogram { count, ..Default::default() });
+                    match has_histograms {
+                        true => columns.push_histogram(time.parse().unwrap(), histogram),
+                        false => columns.push(time.parse().unwrap(), count),
+                    }
+                }
+                let found = thin_out(&mut columns, 1, true).then(|| {
+                    let counter = Counter { columns: &columns, base: 1 };
+                    let values = (1..columns.len()).map(|at| counter.value(at).to_string());
+                    Vec::from_iter(values).join(" ")
+                });
+                assert_eq!(found.as_deref(), expected, "{samples}");
+            }
+        }
+    }
+}
