@@ -12,6 +12,7 @@ pub(crate) mod file;
 mod matching;
 mod reading;
 mod requests;
+mod servers;
 mod store;
 #[cfg(test)]
 mod tests;
@@ -51,6 +52,7 @@ struct Surroundings {
     clock: Arc<dyn WallClock>,
     tenant_label: String,
     split_label: String,
+    replica_labels: Vec<String>,
     default_tenant: TenantName,
     cluster: Cluster,
 }
@@ -82,6 +84,7 @@ impl Endpoints {
             clock: env.clock.clone(),
             tenant_label: config.receive.tenant_label.clone(),
             split_label: config.split_tenant_label.clone(),
+            replica_labels: config.query.replica_labels.clone(),
             default_tenant: config.receive.default_tenant.clone(),
             cluster: cluster.clone(),
         });

@@ -2,6 +2,7 @@
 
 pub(super) mod pairs;
 mod placing;
+mod shards;
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -235,6 +236,7 @@ pub fn merge(
     merged.parts = parts;
     merged.delta = names.delta_pair();
     merged.slot = slot.clone();
+    slot.note(merged.merged_shards(rules));
     Ok(merged)
 }
 

@@ -6,6 +6,29 @@ use super::Notice;
 use super::fanout::Fanout;
 use crate::config::DEFAULT_REPLICA_LABELS;
 
+/// The Prometheus Operator leaves this number out of its names.
+pub(super) const FIRST_SHARD: &str = "0";
+/// Anything longer is a hash in the name of a pod.
+const SHARD_DIGITS_MAX: usize = 4;
+
+/// The shard that the value of a replica label names, as `1` in `k8s-shard-1-0`. Shards may differ
+/// in no other label, and the servers of a pair may have any names.
+pub(super) fn shard_of(replica: &str) -> &str {
+    let mut next = "";
+    for word in replica.rsplit(|it: char| !it.is_ascii_alphanumeric()) {
+        match word.strip_prefix("shard") {
+            Some("") if next.len() == 1 || is_shard_number(next) => return next,
+            Some(number) if is_shard_number(number) => return number,
+            _ => next = word,
+        }
+    }
+    FIRST_SHARD
+}
+
+fn is_shard_number(text: &str) -> bool {
+    (1..=SHARD_DIGITS_MAX).contains(&text.len()) && text.bytes().all(|it| it.is_ascii_digit())
+}
+
 /// Whether the series have more than one value of a label.
 fn differ_in<'p>(parts: impl Iterator<Item = &'p PackedSeries>, name: &str) -> bool {
     let mut values = parts.flat_map(|part| part.pairs().values_of(name));
@@ -40,5 +63,31 @@ impl Fanout {
     pub(super) fn replica_notices(&self, parts: &[PackedSeries]) -> Vec<Notice> {
         let differing = self.unused_replica_labels().filter(|name| differ_in(parts.iter(), name));
         differing.map(|label| Notice::NotDeduplicated { label: label.to_owned() }).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_shard_in_their_names_keeps_two_servers_from_being_a_pair() {
+        for (one, other, are_pair) in [
+            ("A", "B", true),
+            ("primary", "hot-standby", true),
+            ("prometheus-k8s-0", "prometheus-k8s-1", true),
+            ("prometheus-eu-1a-0", "prometheus-eu-1b-0", true),
+            ("ip-10-0-1-5.ec2.internal", "ip-10-0-2-7.ec2.internal", true),
+            ("agent-shard-7654896457-x2k4p", "agent-shard-5d8f7c9b6-q7w2z", true),
+            ("sharded-0", "sharded-1", true),
+            ("k8s-shard-1-0", "k8s-shard-1-1", true),
+            ("k8s-0", "k8s-shard-1-0", false),
+            ("prom-agent-k8s-shard-1-0", "prom-agent-k8s-shard-12-1", false),
+            ("shard-a-0", "shard-b-0", false),
+            ("shard0_a", "shard1_a", false),
+            ("prometheus-shard-0", "prometheus-shard-1", false),
+        ] {
+            assert_eq!(shard_of(one) == shard_of(other), are_pair, "{one} and {other}");
+        }
     }
 }

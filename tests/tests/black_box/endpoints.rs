@@ -1,5 +1,6 @@
 //! Queries and rules read other stores too, and say so when one of them fails.
 
+mod balanced;
 mod sidecar;
 
 use std::time::Duration;
@@ -220,12 +221,12 @@ fn a_bad_response_is_named_and_rules_wait_for_a_good_one() {
 }
 
 #[test]
-fn rules_go_on_with_one_server_of_a_pair() {
+fn queries_and_rules_go_on_with_one_server_of_a_pair() {
     lose_one_of_a_pair(false);
 }
 
 #[test]
-fn rules_go_on_with_one_server_of_a_pair_behind_another_cluster() {
+fn queries_and_rules_go_on_with_one_server_of_a_pair_behind_another_cluster() {
     lose_one_of_a_pair(true);
 }
 
@@ -247,10 +248,42 @@ fn lose_one_of_a_pair(is_indirect: bool) {
     let node = &cluster.nodes[0];
     wait_rows(node, "n", "tenant_id", "a=1");
     drop(first);
-    let text = format!("timestamp(n) > {}", now_ms() / 1000);
-    wait_for("a later result", LIMIT, || {
-        let answer = ask(node, "query", &[("query", &text)])?;
-        assert_eq!(answer.warnings.len(), 1, "other queries still warn");
-        answer.series().pop().ok_or("there is none".to_owned())
+    let strict = ask(node, "query", &[("query", "up"), ("partial_response", "false")]);
+    assert_eq!(strict.and_then(Answer::complete).map(|it| it.series().len()), Ok(1));
+    for form in [&[("query", "up"), ("dedup", "false")][..], &[("query", "up{cluster='0'}")]] {
+        assert_eq!(ask(node, "query", form).map(|it| it.warnings.len()), Ok(1), "{form:?}");
+    }
+    wait_rows(node, &format!("count(timestamp(n) > {})", now_ms() / 1000), "none", "=1");
+}
+
+#[test]
+fn a_label_name_that_prometheus_2_refuses_has_no_values_there() {
+    let sidecar = Sidecar::start("eu");
+    let cluster = start(ClusterPlan::of(1).make(), &[format!("--endpoint=a={}", sidecar.address)]);
+    let node = &cluster.nodes[0];
+    send(node, "a", &[("service.name", "api")], now_ms());
+    wait_rows(node, "count(up)", "none", "=2");
+    let values = ask(node, "label/service.name/values", &[]).unwrap();
+    assert_eq!(values.complete().unwrap().data, json!(["api"]));
+    assert_eq!(ask(node, "label/job/values", &[]).unwrap().warnings.len(), 1);
+}
+
+#[test]
+fn queries_and_rules_say_when_they_merge_shards() {
+    let plan = ClusterPlan::of(1).make();
+    let rules = plan.folder().join("rules.yml");
+    let text = "groups: [{name: g, interval: 1s, rules: [{record: n, expr: sum(up)}]}]";
+    std::fs::write(&rules, text).unwrap();
+    let cluster = start(plan, &[format!("--rule-file=a={}", rules.display())]);
+    let node = &cluster.nodes[0];
+    for (job, replica) in [("x", "k8s-0"), ("x", "k8s-1"), ("y", "k8s-shard-1-0")] {
+        send(node, "a", &[("job", job), ("prometheus_replica", replica)], now_ms());
+    }
+    wait_rows(node, "sum(up)", "none", "=2");
+    send(node, "a", &[("job", "x"), ("prometheus_replica", "k8s-shard-1-0")], now_ms());
+    assert!(warnings_of(node, "sum(up)").contains("k8s-shard-1-0"));
+    wait_for("the rule's warning", LIMIT, || {
+        let rules = ask(node, "rules", &[("tenant", "a")])?.data.to_string();
+        rules.contains("k8s-shard-1-0").then_some(()).ok_or(rules)
     });
 }

@@ -7,6 +7,7 @@ use serde_json::Value;
 
 use super::caller_of;
 use crate::metrics::{EndpointLabels, Metrics};
+use crate::read::Notice;
 use crate::read::endpoints::{Endpoints, Store};
 use crate::tenants::users::Tenants;
 
@@ -21,7 +22,10 @@ pub(super) fn shown(request: &HttpRequest) -> Vec<Value> {
 
 pub(super) fn warnings(request: &HttpRequest) -> impl Iterator<Item = String> {
     stores(request).into_iter().filter_map(|store| {
-        let (why, lasting) = store.failure()?;
+        let Some((why, lasting)) = store.failure() else {
+            let address = store.address.clone();
+            return store.alternates().then(|| Notice::AlternatingEndpoint { address }.to_string());
+        };
         Some(format!(
             "endpoint {} has been down for {} s, so the queries that need it are incomplete: {why}",
             store.address,

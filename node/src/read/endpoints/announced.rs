@@ -9,7 +9,11 @@ use serde::{Deserialize, Serialize};
 use super::calls::InfoResponse;
 use super::discovery::FORGET_AFTER;
 use crate::config::millis;
+use crate::read::replica_labels::shard_of;
 use crate::read::sources::TimeRange;
+
+/// The servers of a pair never start at quite the same time.
+const START_SKEW_MS_MAX: i64 = 2 * 60_000;
 
 pub(super) type LabelSet = BTreeMap<String, String>;
 
@@ -78,14 +82,6 @@ impl Inner {
     }
 }
 
-/// The labels that tell the servers of an HA pair apart.
-#[derive(Clone, Copy)]
-pub(super) struct Replicas<'r> {
-    pub labels: &'r [String],
-    /// Whether one server of a pair is enough.
-    pub accepts_one: bool,
-}
-
 impl Announced {
     /// `None` if it has no StoreAPI now.
     pub(super) fn of(info: InfoResponse, cluster: Option<String>) -> Option<Announced> {
@@ -151,17 +147,17 @@ impl Announced {
         &self,
         matchers: &[Matcher],
         times: TimeRange,
-        replicas: Replicas<'_>,
+        replica_labels: &[String],
     ) -> Option<String> {
         let (lost, _) = self.vanished.iter().find(|(lost, _)| {
             let makes_up = |other: &Inner| match lost.is_live() {
                 true => {
-                    replicas.accepts_one
-                        && other.is_live()
-                        && other.start_ms <= lost.start_ms.max(times.start_ms)
-                        && are_pair(&other.labels, &lost.labels, replicas.labels)
+                    other.is_live()
+                        && reaches_back(other.start_ms, lost.start_ms, times)
+                        && may_match(&other.labels, matchers)
+                        && are_pair(&other.labels, &lost.labels, replica_labels)
                 }
-                false => other.is_deduplicated(lost, replicas.labels),
+                false => other.is_deduplicated(lost, replica_labels),
             };
             // A store without data begins at the end of time.
             (lost.start_ms <= times.end_ms || lost.start_ms == i64::MAX)
@@ -191,6 +187,21 @@ impl Announced {
                 ("sidecar" | "rule", [own], [theirs]) => are_pair(own, theirs, replica_labels),
                 _ => false,
             }
+    }
+
+    /// Whether it has what the other one has of these times.
+    pub(super) fn stands_in_for(
+        &self,
+        other: &Announced,
+        times: TimeRange,
+        replica_labels: &[String],
+    ) -> bool {
+        self.is_twin_of(other, replica_labels)
+            // Nothing says that two sidecars with equal labels are not shards.
+            && (self.is_querier() || self.label_sets != other.label_sets)
+            && (self.is_granary()
+                || reaches_back(self.start_ms, other.start_ms, times)
+                    && self.end_ms >= other.end_ms.min(times.end_ms))
     }
 
     /// Whether it may be the other one, at a later time.
@@ -256,12 +267,15 @@ pub(super) fn may_match(labels: &LabelSet, matchers: &[Matcher]) -> bool {
     matchers.iter().all(|it| labels.get(it.name()).is_none_or(|value| it.matches(value)))
 }
 
-/// The shards of the Prometheus Operator also differ only in the replica label, as `k8s-0` and
-/// `k8s-shard-1-0`. So the values of a pair may differ only after their last dash.
+/// Whether a store begins early enough to replace a lost one at these times.
+fn reaches_back(start_ms: i64, lost_start_ms: i64, times: TimeRange) -> bool {
+    start_ms
+        <= lost_start_ms.saturating_add(START_SKEW_MS_MAX).min(times.end_ms).max(times.start_ms)
+}
+
 fn are_pair(one: &LabelSet, other: &LabelSet, replica_labels: &[String]) -> bool {
     one.keys().eq(other.keys())
         && one.iter().zip(other.values()).all(|((name, own), theirs)| {
-            let [a, b] = [own, theirs].map(|value| value.rsplit_once('-').map(|(stem, _)| stem));
-            own == theirs || replica_labels.contains(name) && a == b
+            own == theirs || replica_labels.contains(name) && shard_of(own) == shard_of(theirs)
         })
 }

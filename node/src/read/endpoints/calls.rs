@@ -6,6 +6,7 @@ use std::io::{self, ErrorKind};
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes};
+use cluster::Channel;
 use proto::TenantName;
 use proto::thanos::ZLabelSet;
 use tonic::client::Grpc;
@@ -62,6 +63,14 @@ pub(super) struct TsdbInfo {
     pub max_time: i64,
 }
 
+pub(super) struct RawCall {
+    pub path: &'static str,
+    pub message: Bytes,
+    /// For each message of the response.
+    pub response_bytes_max: usize,
+    pub time_limit: Option<Duration>,
+}
+
 impl Store {
     /// For a cluster that enforces tenancy.
     fn named_tenants(&self) -> Option<AsciiMetadataValue> {
@@ -73,32 +82,34 @@ impl Store {
     }
 
     /// On the wire, a call with one response is a stream too.
-    pub(super) async fn call(
-        &self,
-        path: &'static str,
-        message: Bytes,
-        message_bytes_max: usize,
-        time_limit: Option<Duration>,
-    ) -> Result<Response<Streaming<Bytes>>, Status> {
-        let mut is_last = false;
-        loop {
-            let channel = self.channel().ok_or_else(|| Status::unavailable("it is down"))?;
-            let mut request = Request::new(message.clone());
-            if let Some(value) = &self.entry.spec.authorization {
-                request.metadata_mut().insert("authorization", value.clone());
+    pub(super) async fn call(&self, call: &RawCall) -> Result<Response<Streaming<Bytes>>, Status> {
+        let channel = self.channel().ok_or_else(|| Status::unavailable("it is down"))?;
+        match self.call_on(channel, call).await {
+            // Proxies close a connection after a number of calls. The shared one may still be
+            // closing, or be used up again by other calls, so the retry gets its own.
+            Err(status) if status.source().is_some() => {
+                self.call_on(self.connect().map_err(Status::unavailable)?, call).await
             }
-            if let Some(value) = self.named_tenants() {
-                request.metadata_mut().insert("thanos-tenant", value);
-            }
-            time_limit.into_iter().for_each(|limit| request.set_timeout(limit));
-            let mut client = Grpc::new(channel).max_decoding_message_size(message_bytes_max);
-            client.ready().await.map_err(|error| Status::from_error(error.into()))?;
-            match client.server_streaming(request, PathAndQuery::from_static(path), Raw).await {
-                // Servers close old connections, and a call may just have been sent on one.
-                Err(status) if status.source().is_some() && !is_last => is_last = true,
-                called => return called,
-            }
+            called => called,
         }
+    }
+
+    pub(super) async fn call_on(
+        &self,
+        channel: Channel,
+        call: &RawCall,
+    ) -> Result<Response<Streaming<Bytes>>, Status> {
+        let mut request = Request::new(call.message.clone());
+        if let Some(value) = &self.entry.spec.authorization {
+            request.metadata_mut().insert("authorization", value.clone());
+        }
+        if let Some(value) = self.named_tenants() {
+            request.metadata_mut().insert("thanos-tenant", value);
+        }
+        call.time_limit.into_iter().for_each(|limit| request.set_timeout(limit));
+        let mut client = Grpc::new(channel).max_decoding_message_size(call.response_bytes_max);
+        client.ready().await.map_err(|error| Status::from_error(error.into()))?;
+        client.server_streaming(request, PathAndQuery::from_static(call.path), Raw).await
     }
 }
 

@@ -36,6 +36,8 @@ pub(super) struct Spec {
     /// It may have a DNS prefix.
     pub address: String,
     pub owner: Owner,
+    /// Whether the operator says that all servers at the address have the same data.
+    pub is_group: bool,
     pub server_name: Option<String>,
     pub authorization: Option<AsciiMetadataValue>,
     tls: Option<StoreTls>,
@@ -201,7 +203,13 @@ impl std::fmt::Display for Owner {
 
 /// Paths are relative to `folder`.
 pub(super) fn specs_of(text: &str, flags: &[String], folder: &Path) -> Result<Vec<Spec>, String> {
-    let File { default_client_config, endpoints } = yaml::document(text)?;
+    let File { default_client_config, endpoints } =
+        yaml::document(text).map_err(|error| match yaml::document::<Vec<IgnoredAny>>(text) {
+            Ok(_) => "it is a list, as in Thanos' --store.sd-files: write its targets as \
+                      `endpoints: [{address: 'HOST:PORT'}]`"
+                .to_owned(),
+            Err(_) => error,
+        })?;
     let mut entries = endpoints.ok_or("it lists no endpoints: write `endpoints: []` for none")?;
     entries.extend(flags.iter().map(|flag| {
         let (name, address) = split(flag);
@@ -243,6 +251,7 @@ impl FileEntry {
         Ok(Spec {
             address: address.to_owned(),
             owner: self.owner()?,
+            is_group: self.group,
             server_name,
             authorization: if has_token { own } else { default }.authorization(folder)?,
             tls: own.tls_config.over(base, folder)?,

@@ -13,14 +13,14 @@ use storage::{PackedSeries, Selection};
 use tokio::time::{Instant, timeout_at};
 use tonic::{Code, Status};
 
-use super::Endpoints;
-use super::announced::{Announced, Replicas};
-use super::calls::describe;
+use super::announced::Announced;
+use super::calls::{RawCall, describe};
 use super::file::Owner;
-use super::matching::{Known, VIA_BESIDE, VIA_LABEL, VIA_PAIR, split_via};
+use super::matching::{VIA_BESIDE, VIA_LABEL, VIA_PAIR, split_via};
 use super::requests::{Call, Wanted};
-use super::store::{self, Health, Store};
+use super::store::Store;
 use super::unpacking::{Unpacked, Unpacker};
+use super::{Endpoints, Surroundings};
 use crate::codes::Code::{NotDeleted, OnlyDownsampled};
 use crate::read::sources::TimeRange;
 use crate::read::{Answer, Fanout, Notice, ReadError, TenantScope};
@@ -35,8 +35,9 @@ const MESSAGE_BYTES: usize = 64;
 /// Which endpoints a query reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Reach {
+    /// One server of each HA pair is enough if the query deduplicates them.
     All,
-    /// For rules, which must go on while one server of an HA pair is down.
+    /// For rules: one is enough even for their checks without deduplication.
     OneOfEachPair,
     /// For calls that cannot tell which clusters they have passed.
     NoQueriers,
@@ -55,6 +56,7 @@ pub(in crate::read) struct Reachable {
     stores: Vec<Arc<Store>>,
     reach: Reach,
     own_id: String,
+    around: Arc<Surroundings>,
     /// Why stores were too slow, by their addresses. Further reads do not wait for them.
     missed: Mutex<BTreeMap<String, String>>,
 }
@@ -70,52 +72,19 @@ impl Endpoints {
     pub(in crate::read) fn reachable(&self, reach: Reach) -> Option<Reachable> {
         let stores =
             Some(self.stores()).filter(|all| reach != Reach::Nowhere && !all.is_empty())?;
-        Some(Reachable { stores, reach, own_id: self.own_id(), missed: Mutex::default() })
+        Some(Reachable {
+            stores,
+            reach,
+            own_id: self.own_id(),
+            around: self.around.clone(),
+            missed: Mutex::default(),
+        })
     }
 }
 
 impl Reachable {
     pub(in crate::read) fn may_have(&self, selection: &Selection) -> bool {
         self.stores.iter().any(|store| !store.selectors_for(selection).is_empty())
-    }
-}
-
-impl Store {
-    fn selectors_for(&self, selection: &Selection) -> Vec<Vec<Matcher>> {
-        let store::Status { remembered, health } = &*self.status.borrow();
-        let down_ms = match (remembered, health) {
-            (None, _) | (_, Health::Up) => 0,
-            (Some(it), _) => self.around.clock.now_ms().saturating_sub(it.seen_ms).max(1),
-        };
-        let known = Known {
-            owner: &self.entry.spec.owner,
-            tenant: self.tenant(),
-            tenant_label: &self.around.tenant_label,
-            announced: remembered.as_ref().map(|it| &*it.announced),
-            down_ms,
-        };
-        known.selectors_for(selection)
-    }
-
-    pub(super) fn has_labeled_tenants(&self) -> bool {
-        matches!(self.entry.spec.owner, Owner::Labeled(_))
-    }
-
-    /// What it announces, once its first call has ended; or why it is down.
-    async fn when_up(&self) -> Result<Arc<Announced>, ReadError> {
-        let mut changes = self.status.subscribe();
-        let tried = changes.wait_for(|it| !matches!(it.health, Health::Untried)).await;
-        let announced = tried.ok().and_then(|it| Some(it.remembered.as_ref()?.announced.clone()));
-        match self.failure() {
-            Some((why, _)) => Err(ReadError::Unavailable(why)),
-            None => announced.ok_or(ReadError::Canceled),
-        }
-    }
-
-    async fn when_down(&self) -> ReadError {
-        let mut changes = self.status.subscribe();
-        drop(changes.wait_for(|it| matches!(it.health, Health::Down { .. })).await);
-        ReadError::Unavailable(self.failure().unwrap_or_default().0)
     }
 }
 
@@ -194,7 +163,12 @@ impl Read<'_> {
         }
         let replies = try_join_all(asked.iter().map(|store| self.of_store(store))).await?;
         let each = || asked.iter().zip(&replies);
-        let mut lacking = BTreeSet::new();
+        let labels = self.pair_labels();
+        let alternating =
+            asked.iter().filter(|store| store.alternates_for(self.selection, &labels));
+        let mut lacking = BTreeSet::from_iter(
+            alternating.map(|store| Notice::AlternatingEndpoint { address: store.address.clone() }),
+        );
         for (store, reply) in each().filter(|(_, reply)| !reply.warnings.is_empty()) {
             let address = &store.address;
             if reply.warnings.iter().any(|why| OnlyDownsampled.is_in(why)) {
@@ -210,20 +184,28 @@ impl Read<'_> {
         Ok(all)
     }
 
-    /// The replica labels, if one server of each HA pair is enough for the first caller.
-    fn pair_labels(self) -> Option<Vec<String>> {
+    /// The labels in which servers may differ, if one of them is enough for the first caller.
+    fn pair_labels(self) -> Vec<String> {
+        let own = match self.reachable.reach {
+            Reach::OneOfEachPair => &self.reachable.around.replica_labels,
+            _ => &self.fanout.replica_labels,
+        };
         let sent = self.via.iter().filter_map(|it| it.value().strip_prefix(VIA_PAIR));
-        match self.reachable.reach {
-            Reach::OneOfEachPair => Some(self.fanout.replica_labels.clone()),
-            _ => Some(Vec::from_iter(sent.map(str::to_owned))).filter(|all| !all.is_empty()),
-        }
+        let all = own.iter().map(String::as_str).chain(sent);
+        // The values of a replica label are the servers themselves.
+        let all = all.filter(|label| !matches!(self.wanted, Wanted::Texts(name) if name == *label));
+        all.map(str::to_owned).collect()
+    }
+
+    fn times(self) -> TimeRange {
+        TimeRange { start_ms: self.selection.start_ms, end_ms: self.selection.end_ms }
     }
 
     /// Without the clusters beside it, calls in a mesh would take every path through it.
     fn via_for(self, store: &Store, announced: &Announced) -> Vec<Matcher> {
         let mut all = BTreeSet::from_iter(self.via.iter().map(|it| it.value().to_owned()));
         all.insert(self.reachable.own_id.clone());
-        all.extend(self.pair_labels().iter().flatten().map(|name| format!("{VIA_PAIR}{name}")));
+        all.extend(self.pair_labels().iter().map(|name| format!("{VIA_PAIR}{name}")));
         let whole = self.reachable.stores.iter().filter(|other| {
             announced.is_querier() && other.entry.spec.owner == Owner::Labeled(TenantScope::All)
         });
@@ -235,33 +217,21 @@ impl Read<'_> {
     }
 
     fn why_incomplete(self, announced: &Announced, matchers: &[Matcher]) -> Option<String> {
-        let pair_labels = self.pair_labels();
-        let labels = pair_labels.as_ref().unwrap_or(&self.fanout.replica_labels);
-        let times = TimeRange { start_ms: self.selection.start_ms, end_ms: self.selection.end_ms };
-        announced.why_incomplete(
-            matchers,
-            times,
-            Replicas { labels, accepts_one: pair_labels.is_some() },
-        )
+        announced.why_incomplete(matchers, self.times(), &self.pair_labels())
     }
 
     /// Whether the complete response of a store makes up for that of a failed one.
     fn stands_in(self, store: &Store, failed: &Store) -> bool {
         let Some((own, theirs)) = store.remembered().zip(failed.remembered()) else { return false };
         let [own, theirs] = [own, theirs].map(|it| it.announced);
-        let pair_labels = self.pair_labels();
-        store.entry.spec.owner == failed.entry.spec.owner
-            && own.is_twin_of(&theirs, pair_labels.as_deref().unwrap_or_default())
+        let [spec, its_spec] = [store, failed].map(|it| &it.entry.spec);
+        spec.owner == its_spec.owner
+            && self.needs(store)
+            && own.stands_in_for(&theirs, self.times(), &self.pair_labels())
             // A new Thanos Query does not know what an older one has lost.
             && self.why_incomplete(&theirs, &self.selection.matchers).is_none()
-            && match own.is_granary() {
-                // Another token may read other tenants.
-                true => store.entry.spec.authorization == failed.entry.spec.authorization,
-                false => {
-                    pair_labels.is_some()
-                        && own.start_ms <= theirs.start_ms.max(self.selection.start_ms)
-                }
-            }
+            // Another token may read other tenants.
+            && (!own.is_granary() || spec.authorization == its_spec.authorization)
     }
 
     async fn of_store(self, store: &Store) -> Result<Answer<Unpacked>, ReadError> {
@@ -378,8 +348,10 @@ impl Read<'_> {
             Err(ReadError::Unavailable(why)) if why.contains("aggregate min does not exist") => {
                 return self.read_histograms_apart(store, call, until).await;
             }
+            Err(ReadError::Unavailable(why)) if wanted.is_absent_by(&why) => Unpacked::default(),
             sent => sent?,
         };
+        found.warnings.retain(|why| !wanted.is_absent_by(why));
         if announced.is_thanos_query() {
             // It may have dropped a store since its last announcement.
             let mut now = store.info().await.map_err(ReadError::Unavailable)?;
@@ -426,7 +398,13 @@ impl Read<'_> {
         let began = Instant::now();
         let (path, request, content) = call.encode();
         let time_limit = Some(until.saturating_duration_since(began));
-        let called = store.call(path, request.into(), MESSAGE_BYTES_MAX, time_limit).await;
+        let raw = RawCall {
+            path,
+            message: request.into(),
+            response_bytes_max: MESSAGE_BYTES_MAX,
+            time_limit,
+        };
+        let called = store.call(&raw).await;
         let mut messages = called.map_err(|status| self.failed(call, &status))?.into_inner();
         let budget = &self.fanout.slot.budget;
         let mut unpacker = Unpacker {

@@ -28,6 +28,15 @@ pub(super) enum Wanted<'a> {
     Metadata(&'a str),
 }
 
+impl Wanted<'_> {
+    /// Whether a store's error only says that it cannot have the label. Prometheus 2 refuses
+    /// names such as `service.name`, and a sidecar passes that on as text.
+    pub(super) fn is_absent_by(self, error: &str) -> bool {
+        matches!(self, Wanted::Texts(name) if !is_plain(name))
+            && error.contains("invalid label name")
+    }
+}
+
 #[derive(Clone, Copy)]
 pub(super) struct Call<'a> {
     pub announced: &'a Announced,
@@ -95,10 +104,7 @@ impl Call<'_> {
             // PromQL knows all escapes of JSON. Older stores refuse a name in quotes.
             let [name, value] = [matcher.name(), matcher.value()].map(serde_json::Value::from);
             let op = ["=", "!=", "=~", "!~"][op_number(matcher.op()) as usize];
-            let is_plain =
-                matcher.name().bytes().all(|it| it.is_ascii_alphanumeric() || it == b'_')
-                    && !matcher.name().starts_with(|it: char| it.is_ascii_digit());
-            if is_plain {
+            if is_plain(matcher.name()) {
                 format!("{}{op}{value}", matcher.name())
             } else {
                 format!("{name}{op}{value}")
@@ -173,6 +179,11 @@ impl Call<'_> {
             Content::Series { labels_only, resolution_max_ms, has_extremes: self.has_extremes };
         ("/thanos.Store/Series", request.encode_to_vec(), content)
     }
+}
+
+fn is_plain(name: &str) -> bool {
+    name.bytes().all(|it| it.is_ascii_alphanumeric() || it == b'_')
+        && !name.starts_with(|it: char| it.is_ascii_digit())
 }
 
 /// Adds what a sidecar needs: it refuses a selector that has only its external labels.

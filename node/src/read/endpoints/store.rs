@@ -6,20 +6,26 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cluster::{Channel, Seed};
+use futures::future::join_all;
 use parking_lot::Mutex;
 use prost::Message;
-use proto::TenantName;
+use proto::{Matcher, TenantName};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use storage::Selection;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
+use tonic::{Response, Streaming};
 
 use super::Surroundings;
 use super::announced::Announced;
-use super::calls::{InfoResponse, describe};
+use super::calls::{InfoResponse, RawCall, describe};
 use super::file::{Entry, Owner, Spec};
+use super::matching::Known;
+use super::servers::{Servers, is_same_server};
 use crate::config::endpoints::host_of;
 use crate::env::StoreAddress;
+use crate::read::ReadError;
 
 /// granary has these keys in its response to `Info`.
 pub(crate) const CLUSTER_KEY: &str = "granary-cluster";
@@ -28,7 +34,16 @@ pub(crate) const TENANT_LABEL_KEY: &str = "granary-tenant-label";
 const WATCH_EVERY: Duration = Duration::from_secs(5);
 const RETRY_EVERY: Duration = Duration::from_secs(1);
 const INFO_TIMEOUT: Duration = Duration::from_secs(5);
-const INFO_BYTES_MAX: usize = 4 << 20;
+static INFO: RawCall = RawCall {
+    path: "/thanos.info.Info/Info",
+    message: Bytes::new(),
+    response_bytes_max: 4 << 20,
+    time_limit: None,
+};
+/// A probe looks for further servers behind the address.
+const PROBE_EVERY: Duration = Duration::from_secs(3 * 60);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+const PROBE_CONNECTIONS: usize = 6;
 /// Most label sets that the status shows for a store.
 const SHOWN_SETS_MAX: usize = 20;
 
@@ -69,6 +84,7 @@ pub(crate) struct Store {
     pub(super) around: Arc<Surroundings>,
     channel: Mutex<Option<Channel>>,
     pub(super) status: watch::Sender<Status>,
+    servers: Mutex<Servers>,
     /// Set while DNS cannot confirm its address.
     pub(super) is_unconfirmed: AtomicBool,
 }
@@ -85,6 +101,7 @@ impl Store {
             address: address.to_owned(),
             around: around.clone(),
             channel: Mutex::default(),
+            servers: Mutex::default(),
             is_unconfirmed: AtomicBool::new(false),
             status: watch::Sender::new(Status { remembered, health: Health::Untried }),
         }
@@ -111,14 +128,72 @@ impl Store {
         remembered.as_ref().filter(|_| matches!(health, Health::Up)).map(|it| it.announced.clone())
     }
 
+    pub(super) fn has_labeled_tenants(&self) -> bool {
+        matches!(self.entry.spec.owner, Owner::Labeled(_))
+    }
+
+    fn known_as<'s>(&'s self, announced: Option<&'s Announced>, down_ms: i64) -> Known<'s> {
+        let tenant_label = &self.around.tenant_label;
+        Known {
+            owner: &self.entry.spec.owner,
+            tenant: self.tenant(),
+            tenant_label,
+            announced,
+            down_ms,
+        }
+    }
+
+    /// Empty if no server at its address may have the series.
+    pub(super) fn selectors_for(&self, selection: &Selection) -> Vec<Vec<Matcher>> {
+        let Status { remembered, health } = &*self.status.borrow();
+        let down_ms = match (remembered, health) {
+            (None, _) | (_, Health::Up) => 0,
+            (Some(it), _) => self.around.clock.now_ms().saturating_sub(it.seen_ms).max(1),
+        };
+        let servers = self.servers.lock();
+        let all = servers.iter().map(Some).chain([remembered.as_ref().map(|it| &*it.announced)]);
+        let each = all.map(|announced| self.known_as(announced, down_ms).selectors_for(selection));
+        each.max_by_key(Vec::len).unwrap_or_default()
+    }
+
+    /// Whether the response depends on the server that a call to its address reaches.
+    pub(super) fn alternates_for(&self, selection: &Selection, replica_labels: &[String]) -> bool {
+        let servers = self.servers.lock();
+        let each = servers.iter().map(|it| self.known_as(Some(it), 0).selectors_for(selection));
+        let matching = each.filter(|selectors| !selectors.is_empty()).count();
+        matching > 0 && (matching < servers.iter().count() || !servers.are_twins(replica_labels))
+    }
+
+    /// What it announces, once its first call has ended; or why it is down.
+    pub(super) async fn when_up(&self) -> Result<Arc<Announced>, ReadError> {
+        let mut changes = self.status.subscribe();
+        let tried = changes.wait_for(|it| !matches!(it.health, Health::Untried)).await;
+        let announced = tried.ok().and_then(|it| Some(it.remembered.as_ref()?.announced.clone()));
+        match self.failure() {
+            Some((why, _)) => Err(ReadError::Unavailable(why)),
+            None => announced.ok_or(ReadError::Canceled),
+        }
+    }
+
+    pub(super) async fn when_down(&self) -> ReadError {
+        let mut changes = self.status.subscribe();
+        drop(changes.wait_for(|it| matches!(it.health, Health::Down { .. })).await);
+        ReadError::Unavailable(self.failure().unwrap_or_default().0)
+    }
+
     /// Never returns.
     pub(super) async fn keep_watching(self: Arc<Store>) {
+        let mut probed_at = Instant::now();
         loop {
             let asked = timeout(INFO_TIMEOUT, self.ask_info()).await.unwrap_or_else(|_| {
                 Err(format!("no response within {} s", INFO_TIMEOUT.as_secs()))
             });
             match asked {
                 Ok(announced) => {
+                    if probed_at.elapsed() >= PROBE_EVERY || self.is_new(&announced) {
+                        self.probe(&announced).await;
+                        probed_at = Instant::now();
+                    }
                     self.succeed(announced);
                     sleep(WATCH_EVERY).await;
                 }
@@ -132,7 +207,34 @@ impl Store {
         }
     }
 
-    fn connect(&self) -> Result<Channel, String> {
+    fn is_new(&self, announced: &Announced) -> bool {
+        self.announced_if_up().is_none_or(|last| {
+            !self.servers.lock().iter().chain([&*last]).any(|it| is_same_server(it, announced))
+        })
+    }
+
+    /// Some load balancers choose a server for each connection, and others for each call.
+    async fn probe(&self, announced: &Announced) {
+        // The labels of these do not show whether two of them have the same data.
+        let is_exempt =
+            announced.is_querier() || self.entry.spec.is_group && announced.component == "receive";
+        let connections = if is_exempt { 0 } else { PROBE_CONNECTIONS };
+        let channels = Vec::from_iter((0..connections).flat_map(|_| self.connect()));
+        let mut calls = Vec::new();
+        for channel in channels.iter().chain(&channels) {
+            let call = self.call_on(channel.clone(), &INFO);
+            calls.push(timeout(PROBE_TIMEOUT, async { self.announced_in(call.await).await }));
+        }
+        let responses = join_all(calls).await.into_iter().flatten().flatten().collect();
+        self.servers.lock().record(responses, self.around.clock.now_ms());
+    }
+
+    /// Whether its address leads to servers that have different series.
+    pub(crate) fn alternates(&self) -> bool {
+        !self.servers.lock().are_twins(&self.around.replica_labels)
+    }
+
+    pub(super) fn connect(&self) -> Result<Channel, String> {
         let Entry { spec, tls } = &*self.entry;
         // An ingress routes by the name, which its addresses do not tell.
         let named = match Seed::of(&spec.address) {
@@ -153,7 +255,13 @@ impl Store {
 
     /// What it announces now.
     pub(super) async fn info(&self) -> Result<Announced, String> {
-        let called = self.call("/thanos.info.Info/Info", Bytes::new(), INFO_BYTES_MAX, None).await;
+        self.announced_in(self.call(&INFO).await).await
+    }
+
+    async fn announced_in(
+        &self,
+        called: Result<Response<Streaming<Bytes>>, tonic::Status>,
+    ) -> Result<Announced, String> {
         let (head, mut messages, _) = called.map_err(|status| describe(&status))?.into_parts();
         let message = messages.message().await.map_err(|status| describe(&status))?;
         let info = message.and_then(|message| InfoResponse::decode(message).ok());

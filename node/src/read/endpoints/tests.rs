@@ -11,7 +11,7 @@ use proto::thanos::{self as pb, AggrChunk};
 use proto::{Labels, Matcher, Regexes};
 use storage::{Budget, PackedSeries, Selection};
 
-use super::announced::{Announced, Inner, Replicas};
+use super::announced::{Announced, Inner};
 use super::calls::{InfoResponse, StoreInfo, TsdbInfo};
 use super::file::{Owner, specs_of};
 use super::matching::Known;
@@ -51,6 +51,8 @@ endpoints:
 fn a_file_that_may_mean_something_else_is_refused() {
     for (text, error) in [
         ("", "it lists no endpoints"),
+        ("- targets: ['a:1']", "--store.sd-files"),
+        (r#"[{"targets": ["a:1"], "labels": {}}]"#, "--store.sd-files"),
         ("endpoints:", "it lists no endpoints"),
         ("endpoints: [{address: a}]", "must be HOST:PORT"),
         ("endpoints: [{address: 'a:1', tenant: }]", "tenant"),
@@ -95,10 +97,10 @@ fn a_store_is_needed_only_if_it_may_have_the_series() {
     }
 }
 
-fn lacks(announced: &Announced, selector: &str, time_ms: i64, accepts_one: bool) -> bool {
+fn lacks(announced: &Announced, selector: &str, time_ms: i64, deduplicates: bool) -> bool {
     let times = TimeRange { start_ms: time_ms, end_ms: time_ms };
-    let replicas = Replicas { labels: &["replica".to_owned()], accepts_one };
-    announced.why_incomplete(&matchers(selector), times, replicas).is_some()
+    let labels = Vec::from_iter(deduplicates.then(|| "replica".to_owned()));
+    announced.why_incomplete(&matchers(selector), times, &labels).is_some()
 }
 
 /// What a Thanos Query announces over gateways with these values of `replica` and these times.
@@ -123,7 +125,7 @@ fn a_thanos_query_lacks_only_the_times_that_it_has_lost() {
     ] {
         let mut now = over_gateways(0, blocks);
         now.follow(&before, 0);
-        assert_eq!([5, 15, 25, 35].map(|ms| lacks(&now, "up", ms, false)), wanted, "{blocks:?}");
+        assert_eq!([5, 15, 25, 35].map(|ms| lacks(&now, "up", ms, true)), wanted, "{blocks:?}");
     }
     // Only granary behind it begins at the beginning of time.
     let mut now = before.clone();
@@ -140,6 +142,21 @@ fn a_server_with_less_history_stands_in_only_for_its_times() {
     let mut now = over_gateways(0, &[("b", 20, i64::MAX)]);
     now.follow(&over_gateways(0, &[("a", 0, i64::MAX), ("b", 20, i64::MAX)]), 0);
     assert_eq!([10, 30].map(|time_ms| lacks(&now, "up", time_ms, true)), [true, false]);
+    assert!(lacks(&now, "up{replica='a'}", 30, true));
+}
+
+#[test]
+fn a_sidecar_stands_in_if_it_has_another_name_and_began_at_about_the_same_time() {
+    let sidecar = |replica: &str, start_ms| Announced {
+        component: "sidecar".to_owned(),
+        label_sets: vec![[("replica".to_owned(), replica.to_owned())].into()],
+        start_ms,
+        ..Announced::default()
+    };
+    let labels = ["replica".to_owned()];
+    let found = [sidecar("b", 15_000), sidecar("b", 600_000), sidecar("a", 0)]
+        .map(|other| other.stands_in_for(&sidecar("a", 0), TimeRange::ALWAYS, &labels));
+    assert_eq!(found, [true, false, false]);
 }
 
 #[test]
@@ -166,7 +183,7 @@ fn a_store_that_a_thanos_query_has_lost_counts_for_a_while() {
     };
     // Capitals stand for the blocks that a sidecar has uploaded.
     let mut before = announcing("a A b");
-    for (stores, minute, warns, stops_rules) in [
+    for (stores, minute, lacks_server, lacks_series) in [
         ("A b", 0, true, false),
         ("a A b", 1, false, false),
         ("A", 2, true, true),
@@ -175,8 +192,8 @@ fn a_store_that_a_thanos_query_has_lost_counts_for_a_while() {
     ] {
         let mut now = announcing(stores);
         now.follow(&before, minute * 60_000);
-        let found = [false, true].map(|accepts_one| lacks(&now, "up", 0, accepts_one));
-        assert_eq!(found, [warns, stops_rules], "minute {minute}");
+        let found = [false, true].map(|deduplicates| lacks(&now, "up", 0, deduplicates));
+        assert_eq!(found, [lacks_server, lacks_series], "minute {minute}");
         assert!(!lacks(&now, "{replica='c'}", 0, false));
         before = now;
     }

@@ -62,6 +62,10 @@ async fn respond(
     if fault == Fault::Frozen {
         std::future::pending::<()>().await;
     }
+    if request.uri().path().ends_with("/LabelValues") {
+        // As Prometheus 2 does for a name with a dot.
+        return Ok(tonic::Status::invalid_argument("got 400: invalid label name").into_http());
+    }
     let labels = [("__name__", "up"), ("cluster", cluster)]
         .map(|(name, value)| pb::Label { name: name.to_owned(), value: value.to_owned() });
     let mut message = Vec::new();
