@@ -9,10 +9,11 @@ use reqwest::header::{HeaderMap, HeaderName, HeaderValue};
 
 use self::queries::{Query, Variables};
 use self::results::{Leniency, Outcome};
-use super::admin::{ApiResponse, saved_session};
+use self::systems::Systems;
+use super::admin::saved_session;
 use super::command::asks_a_node;
 use super::grid::printable;
-use super::remote::{Failure, Remote, url_of};
+use super::remote::{Remote, url_of};
 use super::times::time_ms;
 use super::{CliError, print, runtime};
 use crate::backfill::date;
@@ -20,7 +21,9 @@ use crate::server::mimir::TENANT_HEADERS;
 
 mod queries;
 mod results;
+mod systems;
 
+const TENANT_LABEL: &str = "tenant_id";
 /// The newest samples reach the two systems at different times.
 const SETTLED_MS: i64 = 300_000;
 const LENGTH_MS: i64 = 3_600_000;
@@ -129,37 +132,20 @@ pub(super) fn run(arguments: &ArgMatches, now_ms: i64) -> Result<(), CliError> {
     let times = Times::of(arguments, now_ms)?;
     let queries = queries_of(arguments, times)?;
     let leniency = leniency_of(arguments)?;
-    let tenant = single_tenant(arguments);
+    let tenant = single_tenant(arguments).cloned();
     let [old, new] = remotes(arguments)?;
     let runtime = runtime()?;
-    // `absent(x)` would be equal for a mistyped tenant.
-    for (name, remote, tenant) in [("the old system", &old, None), ("granary", &new, tenant)] {
-        if runtime.block_on(is_empty(remote, times, tenant)) {
-            let why = format!("{name} has no series at these times: see --tenant and --start");
-            return Err(CliError::Failed(why));
+    let systems = Systems { old, new, tenant, times, leniency };
+    runtime.block_on(systems.check_series())?;
+    let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
+    for query in &queries {
+        let outcome = runtime.block_on(systems.compare(query))?;
+        *counts.entry(outcome.word()).or_default() += 1;
+        if query.unset.is_empty() {
+            print(&report(&query.place, &query.text, &outcome))?;
         }
     }
-    let [old, new] = [old, new].map(|remote| remote.below("api/v1/query_range"));
-    let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
-    for Query { place, text, lacks } in &queries {
-        let form = times.form(text);
-        let own = [&form[..], &Vec::from_iter(tenant.map(|it| ("tenant", it.clone())))].concat();
-        let outcome = match lacks {
-            Some(what) => Outcome::Failed(format!("it lacks {what}")),
-            None => {
-                match runtime.block_on(futures::future::join(old.fetch(&form), new.fetch(&own))) {
-                    (Ok(old), Ok(new)) => results::compare(&old, &new, &leniency),
-                    (Err(Failure { status: None | Some(401 | 403 | 404), text }), _)
-                    | (_, Err(Failure { status: None | Some(401 | 403 | 404), text })) => {
-                        return Err(CliError::Failed(printable(&text)));
-                    }
-                    (_, Err(failure)) | (Err(failure), _) => Outcome::Failed(failure.text),
-                }
-            }
-        };
-        *counts.entry(outcome.word()).or_default() += 1;
-        print(&report(place, text, &outcome))?;
-    }
+    print(&report_unset(&queries))?;
     let count = |word: &str| counts.get(word).copied().unwrap_or(0);
     let [equal, different, failed, empty] = ["equal", "different", "failed", "empty"].map(count);
     print(&format!(
@@ -174,21 +160,30 @@ pub(super) fn run(arguments: &ArgMatches, now_ms: i64) -> Result<(), CliError> {
     }
 }
 
-async fn is_empty(remote: &Remote, times: Times, tenant: Option<&String>) -> bool {
-    let times = [("start", times.start_ms - SETTLED_MS), ("end", times.end_ms)];
-    let mut form = times.map(|(name, ms)| (name, (ms / 1_000).to_string())).to_vec();
-    form.extend(tenant.map(|tenant| ("tenant", tenant.clone())));
-    let body = remote.below("api/v1/labels").fetch(&form).await.unwrap_or_default();
-    let names = serde_json::from_slice::<ApiResponse<Option<Vec<String>>>>(&body);
-    names.is_ok_and(|names| names.data.is_none_or(|names| names.is_empty()))
+/// One list for all queries, because a dashboard uses a few variables in hundreds of them.
+fn report_unset(queries: &[Query]) -> String {
+    let mut users: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for Query { place, unset, .. } in queries {
+        unset.iter().for_each(|name| users.entry(name).or_default().push(place));
+    }
+    if users.is_empty() {
+        return String::new();
+    }
+    let lines = users.iter().map(|(name, places)| {
+        format!("  --var={name}=VALUE for {}, first in {}\n", places.len(), printable(places[0]))
+    });
+    let count = queries.iter().filter(|query| !query.unset.is_empty()).count();
+    format!(
+        "failed: {count} of the queries have variables without a value\n{}",
+        String::from_iter(lines)
+    )
 }
 
 fn report(place: &str, query: &str, outcome: &Outcome) -> String {
     let details = match outcome {
         Outcome::Equal => return String::new(),
         Outcome::Empty => &[],
-        Outcome::Different(lines) => &lines[..],
-        Outcome::Failed(why) => std::slice::from_ref(why),
+        Outcome::Different(lines) | Outcome::Failed(lines) => &lines[..],
     };
     let query = Vec::from_iter(query.split_whitespace()).join(" ");
     let lines = [&query].into_iter().chain(details).map(|it| format!("  {}\n", printable(it)));
@@ -222,7 +217,7 @@ fn queries_of(arguments: &ArgMatches, times: Times) -> Result<Vec<Query>, CliErr
         all.extend(found.map_err(|why| CliError::Usage(format!("{}: {why}", path.display())))?);
     }
     let mut seen = BTreeSet::new();
-    all.retain(|query| seen.insert(query.text.clone()));
+    all.retain(|query| seen.insert((query.text.clone(), query.omits_tenant_label)));
     Ok(all)
 }
 
@@ -232,7 +227,7 @@ fn leniency_of(arguments: &ArgMatches) -> Result<Leniency, CliError> {
         return Err(CliError::Usage("--tolerance is a fraction below 1: 0.01 means 1%".to_owned()));
     }
     let mut labels = BTreeSet::from_iter(texts(arguments, "ignore-label").cloned());
-    labels.extend(single_tenant(arguments).map(|_| "tenant_id".to_owned()));
+    labels.extend(single_tenant(arguments).map(|_| TENANT_LABEL.to_owned()));
     Ok(Leniency { tolerance, labels })
 }
 

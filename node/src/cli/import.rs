@@ -24,6 +24,7 @@ use storage::objstore::Bucket;
 use super::admin::Question;
 use super::bucket::{open_bucket, warn};
 use super::command::{asks_a_node, example};
+use super::grid::printable;
 use super::{CliError, print};
 use crate::config::value::{label_name, labels};
 use report::Report;
@@ -38,6 +39,9 @@ const UNITS: [(&str, TimeUnit); 4] = [
     ("us", TimeUnit::Microseconds),
     ("ns", TimeUnit::Nanoseconds),
 ];
+
+const ROUNDED: &str = "VictoriaMetrics rounds values with more than 12 digits. Where imported \
+    samples meet written ones, changes() counts that as a change";
 
 /// Answer of `/api/v1/granary/bucket?tenant=NAME`.
 #[derive(Deserialize)]
@@ -65,7 +69,7 @@ pub(super) fn command() -> Command {
             .long("from")
             .value_name("SYSTEM")
             .value_parser(["mimir", "cortex", "victoriametrics"])
-            .help("PATH is its bucket's directory or configuration file; or its URL or export"),
+            .help("PATH is a bucket file or directory; for VictoriaMetrics, a URL or an export"),
         Arg::new("objstore.config-file")
             .long("objstore.config-file")
             .value_name("PATH")
@@ -202,6 +206,10 @@ pub(super) fn run(arguments: &ArgMatches, now_ms: fn() -> i64) -> Result<(), Cli
     let mut report = report.into_inner();
     report.end_line();
     warn(&bucket);
+    let is_rounded = matches!(sources[0].2, Source::Server { .. } | Source::SavedExport { .. });
+    if is_rounded && report.has_blocks() {
+        eprintln!("warning: {ROUNDED}");
+    }
     if imported.is_ok() || report.has_blocks() {
         print(&report.summary())?;
     }
@@ -209,9 +217,14 @@ pub(super) fn run(arguments: &ArgMatches, now_ms: fn() -> i64) -> Result<(), Cli
         StorageError::Bucket { .. } => {
             CliError::Failed(format!("{error}; a second run goes on here"))
         }
-        _ => CliError::Failed(error.to_string()),
+        _ => failed_plainly(&error),
     })?;
     report.outcome()
+}
+
+/// The error may quote a line of a binary file.
+fn failed_plainly(error: &StorageError) -> CliError {
+    CliError::Failed(Vec::from_iter(error.to_string().lines().map(printable)).join("\n"))
 }
 
 async fn import(

@@ -13,11 +13,14 @@ use super::CliError;
 use super::command::example;
 use super::grid::printable;
 use crate::config::value::switch;
-use crate::config::{FILE_BYTES_MAX, read_file, yaml};
+use crate::config::{FILE_BYTES_MAX, read_file};
 use crate::tenants::limits_file::Limits;
 
 mod overrides;
+mod wrappers;
 
+/// With these, clients and queries work as they did. A limits file cannot hold flags.
+const FLAGS: &str = "--web.mimir-compatibility --query.omit-tenant-label";
 const SERIES: &str = "max_global_series_per_user";
 const RETENTION: &str = "compactor_blocks_retention_period";
 const RELABEL: &str = "metric_relabel_configs";
@@ -97,7 +100,7 @@ pub(super) fn command() -> Command {
     let file = Arg::new("FILE")
         .required(true)
         .value_parser(value_parser!(PathBuf))
-        .help("File with `overrides`, and optionally the defaults as `limits`");
+        .help("Configuration, Helm values or ConfigMaps with `overrides` or `limits`");
     let copies = Arg::new("receive.replication-factor")
         .long("receive.replication-factor")
         .value_name("COPIES")
@@ -119,7 +122,8 @@ pub(super) fn text_of(arguments: &ArgMatches) -> Result<String, CliError> {
         translated.map_err(|why| CliError::Usage(format!("{}: {why}", path.display())))?;
     left_out.iter().for_each(|line| eprintln!("not carried over: {}", printable(line)));
     stricter_in(&limits).for_each(|line| eprintln!("may be stricter: {line}"));
-    Ok(limits)
+    eprintln!("start the nodes with: {FLAGS}");
+    Ok(format!("# Start the nodes with {FLAGS}\n{limits}"))
 }
 
 fn stricter_in(limits: &str) -> impl Iterator<Item = String> {
@@ -141,11 +145,7 @@ type Entries = BTreeMap<Place, Value>;
 
 /// The limits file, and a line for each key that it lacks.
 fn translate(text: &str, copies: u64) -> Result<(String, Vec<String>), String> {
-    let Overrides { overrides, limits, others } = yaml::document(text)?;
-    if overrides.is_empty() && limits.0.is_empty() {
-        return Err("it has neither `overrides` nor `limits` at its top level".to_owned());
-    }
-    let mut left_out = Vec::from_iter(others.keys().map(|key| format!("{key}: it is no limit")));
+    let (Overrides { overrides, limits }, mut left_out) = wrappers::limits_in(text)?;
     let mut all = Entries::new();
     let tenants = overrides.iter().map(|(tenant, keys)| (Some(tenant), keys));
     for (tenant, keys) in [(None, &limits)].into_iter().chain(tenants) {

@@ -27,13 +27,17 @@ static STRING_OR_COMMENT: LazyLock<Regex> = LazyLock::new(|| {
     Regex::new(r#"("(?:\\.|[^"])*"|'(?:\\.|[^'])*'|`[^`]*`)|#.*"#).expect("it is valid")
 });
 
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Query {
     /// Its file, and its rule, panel or line.
     pub place: String,
     pub text: String,
     /// Why it cannot be sent.
     pub lacks: Option<String>,
+    /// The names of its variables that have no value.
+    pub unset: BTreeSet<String>,
+    /// Set for a rule that reads only its own tenant.
+    pub omits_tenant_label: bool,
 }
 
 /// The variables that have a value, by their names.
@@ -122,9 +126,18 @@ impl Variables {
         let is_group =
             |name: &str| name.parse::<u32>().is_ok() || text.contains(&format!("<{name}>"));
         let code = STRING_OR_COMMENT.replace_all(&text, "$1");
-        let left = VARIABLE.captures_iter(&code).find(|found| !is_group(name_in(found)));
-        let lacks = left.map(|found| format!("a value or a format for {}: see --var", &found[0]));
-        Query { place: place.to_owned(), text, lacks }
+        let left =
+            Vec::from_iter(VARIABLE.captures_iter(&code).filter(|it| !is_group(name_in(it))));
+        let lacks = left.first().map(|it| format!("a value or a format for {}: see --var", &it[0]));
+        let unset = left.iter().map(name_in).filter(|name| !self.named.contains_key(*name));
+        let unset = unset.map(str::to_owned).collect();
+        Query {
+            place: place.to_owned(),
+            text: text.clone(),
+            lacks,
+            unset,
+            omits_tenant_label: false,
+        }
     }
 
     /// Those of each copy of a panel that Grafana repeats for the values of a variable.
@@ -239,14 +252,21 @@ fn collect(value: &Value, place: (&str, &str), variables: &Variables, all: &mut 
     let expr = value["expr"].as_str().filter(|expr| !expr.trim().is_empty());
     let source = &value["datasource"];
     let kind = source["type"].as_str().or(source.as_str()).unwrap_or_default().to_lowercase();
+    let first = all.len();
     if let Some((text, lacks)) = why_unfit(value, variables) {
         let place = format!("{file}, {}", own.or(value["name"].as_str()).unwrap_or(title));
-        all.push(Query { place, text, lacks: Some(lacks) });
+        all.push(Query { place, text, lacks: Some(lacks), ..Query::default() });
     } else if kind != "loki" && kind != "victoriametrics-logs-datasource" {
         for variables in repeats.as_deref().unwrap_or(std::slice::from_ref(variables)) {
             all.extend(expr.map(|expr| variables.query(&format!("{file}, {title}"), expr)));
             object.values().for_each(|inner| collect(inner, (file, title), variables, all));
         }
+    }
+    // Grafana's own rules have a title instead, and are ordinary queries to granary.
+    let is_rule = value["record"].is_string() || value["alert"].is_string();
+    let has_sources = value["source_tenants"].as_array().is_some_and(|it| !it.is_empty());
+    if is_rule || has_sources {
+        all[first..].iter_mut().for_each(|query| query.omits_tenant_label = !has_sources);
     }
 }
 
@@ -259,7 +279,7 @@ fn collect_embedded(files: &Value, name: &str, variables: &Variables, all: &mut 
             Ok(value) => collect(&value, (&place, ""), variables, all),
             Err(why) => {
                 let lacks = Some(format!("valid YAML or JSON: {why}"));
-                all.push(Query { place, text: key.clone(), lacks });
+                all.push(Query { place, text: key.clone(), lacks, ..Query::default() });
             }
         }
     }

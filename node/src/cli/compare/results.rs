@@ -6,6 +6,7 @@ use proto::Labels;
 use serde::Deserialize;
 use serde_json::Value;
 
+use super::TENANT_LABEL;
 use crate::backfill::date;
 use crate::cli::admin::ApiResponse;
 
@@ -22,10 +23,14 @@ pub(super) enum Outcome {
     Empty,
     /// A line for each kind of difference.
     Different(Vec<String>),
-    Failed(String),
+    Failed(Vec<String>),
 }
 
 impl Outcome {
+    pub(super) fn agrees(&self) -> bool {
+        matches!(self, Outcome::Equal | Outcome::Empty)
+    }
+
     pub(super) fn word(&self) -> &'static str {
         match self {
             Outcome::Equal => "equal",
@@ -56,8 +61,8 @@ type Points = BTreeMap<i64, Value>;
 pub(super) fn compare(old: &[u8], new: &[u8], leniency: &Leniency) -> Outcome {
     let (old, new) = match (series_of(old, leniency), series_of(new, leniency)) {
         (Ok(old), Ok(new)) => (old, new),
-        (Err(why), _) => return Outcome::Failed(format!("the old system's response {why}")),
-        (_, Err(why)) => return Outcome::Failed(format!("granary's response {why}")),
+        (Err(why), _) => return Outcome::Failed(vec![format!("the old system's response {why}")]),
+        (_, Err(why)) => return Outcome::Failed(vec![format!("granary's response {why}")]),
     };
     let mut lines = Vec::new();
     for (whose, own, other) in [("the old system", &old, &new), ("granary", &new, &old)] {
@@ -84,7 +89,7 @@ fn series_of(body: &[u8], leniency: &Leniency) -> Result<BTreeMap<Labels, Points
     for Series { mut metric, values, histograms } in response.data.result {
         // Mimir's name for it in a query of several tenants.
         if let Some(tenant) = metric.remove("__tenant_id__") {
-            metric.insert("tenant_id".to_owned(), tenant);
+            metric.insert(TENANT_LABEL.to_owned(), tenant);
         }
         metric.retain(|name, _| !leniency.labels.contains(name));
         let labels = Labels::from_pairs(metric).map_err(|error| format!("is invalid: {error}"))?;

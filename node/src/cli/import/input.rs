@@ -36,7 +36,18 @@ pub(super) fn open(path: &Path, name: &str) -> Result<impl BufRead + use<>, Stor
             return Err(StorageError::Invalid(format!("{name} is {what}")));
         }
     }
+    if is_native_export(&head) {
+        return Err(StorageError::Invalid(format!(
+            "{name} looks like VictoriaMetrics' native format, which is not supported; save the \
+             JSON lines of /api/v1/export instead, and import them with --from=victoriametrics"
+        )));
+    }
     Ok(BufReader::with_capacity(1 << 16, Cursor::new(head).chain(rest)))
+}
+
+/// It has no mark, but begins with two times in milliseconds, as big-endian 64-bit numbers.
+fn is_native_export(head: &[u8]) -> bool {
+    matches!(head, [0, 0, _, _, _, _, _, _, 0, 0, 1..=u8::MAX, ..])
 }
 
 /// Some marks are letters, which a text may have by chance. An archive has zeros, too.

@@ -11,8 +11,8 @@ use storage::import::{Folder, Writer, accounts_in, folders};
 use storage::objstore::{Bucket, ObjstoreConfig, Provider};
 use tokio::runtime::Runtime;
 
-use super::input;
 use super::victoria::{self, Server};
+use super::{failed_plainly, input};
 use crate::cli::CliError;
 use crate::cli::grid::printable;
 use crate::cli::remote::{Failure, Remote, url_of};
@@ -278,7 +278,8 @@ fn of_saved_export(choice: &Choice, path: &Path) -> Result<Sources, CliError> {
     }
     let name = path.display().to_string();
     let known = choice.named.is_empty().then(|| accounts_in(&name, &mut input::open(path, &name)?));
-    let tenants = choice.among_accounts(known.transpose().map_err(failed)?)?.into_iter();
+    let known = known.transpose().map_err(|error| failed_plainly(&error))?;
+    let tenants = choice.among_accounts(known)?.into_iter();
     Ok(tenants.map(|(tenant, account)| (tenant, source(Some(account)))).collect())
 }
 

@@ -8,17 +8,37 @@ use serde::{Deserialize, Deserializer};
 use serde_json::{Value, json};
 
 use super::{KEYS, RELABEL, RELABEL_KEYS};
-use crate::config::yaml::{by_name, or_default};
 
-#[derive(Default, Deserialize)]
-#[serde(default)]
+#[derive(Default)]
 pub(super) struct Overrides {
-    #[serde(deserialize_with = "by_name")]
     pub overrides: BTreeMap<String, Keys>,
-    #[serde(deserialize_with = "or_default")]
     pub limits: Keys,
-    #[serde(flatten)]
-    pub others: BTreeMap<String, IgnoredAny>,
+}
+
+impl Overrides {
+    pub(super) fn is_empty(&self) -> bool {
+        self.overrides.is_empty() && self.limits.0.is_empty()
+    }
+
+    /// Adds those of another part of the file. Unless it `wins`, it must not contradict these.
+    pub(super) fn add(&mut self, other: Overrides, wins: bool) -> Result<(), String> {
+        let tenants = other.overrides.into_iter().map(|(tenant, keys)| (Some(tenant), keys));
+        for (tenant, keys) in tenants.chain([(None, other.limits)]) {
+            let (whose, own) = match tenant {
+                Some(name) => {
+                    (format!("overrides.{name}"), self.overrides.entry(name).or_default())
+                }
+                None => ("limits".to_owned(), &mut self.limits),
+            };
+            for (key, value) in keys.0 {
+                if !wins && own.0.get(&key).is_some_and(|before| *before != value) {
+                    return Err(format!("{whose}.{key} has two values: remove one"));
+                }
+                own.0.insert(key, value);
+            }
+        }
+        Ok(())
+    }
 }
 
 /// The limits of a tenant, where unknown keys have no value; or an item in one of their lists.

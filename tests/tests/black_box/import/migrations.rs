@@ -151,6 +151,58 @@ fn the_history_of_victoriametrics_is_imported_and_compared() {
 }
 
 #[test]
+fn a_comparison_names_its_causes() {
+    let clusters = ["--query.omit-tenant-label", "--query.timeout=1m"]
+        .map(|flag| ClusterPlan::of(1).flag(flag).flag("--web.mimir-compatibility").start());
+    let [old, new] = [0, 1].map(|at| &clusters[at].nodes[0]);
+    let end_ms = now_ms();
+    for (node, y) in [(old, 1.0), (new, 2.0)] {
+        let series = [("x", 42.0), ("y", y)].map(|(name, value)| {
+            (write::labels(&[("__name__", name)]), vec![(end_ms - 120_000, value)])
+        });
+        assert!(write::write(node.at.write, Some("a"), &series).unwrap().is_success());
+    }
+    let rule = "rules: [{record: r, expr: x / sum(x)}]";
+    for (text, succeeds, names_label, says) in [
+        ("expr: x / sum(x)", false, true, "1 different"),
+        ("expr: x or vector(0)", false, true, "1 different"),
+        ("expr: sum(y)", false, false, "1 different"),
+        (rule, true, false, "1 equal"),
+        (&format!("source_tenants: [a]\n{rule}"), false, true, "1 different"),
+        ("{alert: A, expr: y * sum(x)}", false, false, "42 in the old system, 84 in granary"),
+        ("expr: x(", false, false, "the old system: http"),
+        ("[{expr: $a + $b}, {expr: $b}]", false, false, "--var=b=VALUE for 2,"),
+    ] {
+        let file = clusters[1].folder().join("queries.yml");
+        fs::write(&file, text).unwrap();
+        let flags = [format!("--old={}", old.at.http), format!("--end={}", seconds(end_ms))];
+        let tenants = ["--tenant=a", "--old-tenant=a"];
+        for tenant in &tenants[..1 + usize::from(succeeds)] {
+            let output =
+                new.ask(&["compare", &flags[0], &flags[1], tenant, file.to_str().unwrap()]);
+            let said = String::from_utf8_lossy(&output.stdout);
+            let found = [output.status.success(), said.contains("--query.omit-tenant-label")];
+            assert!(found == [succeeds, names_label] && said.contains(says), "{text}: {output:?}");
+        }
+    }
+}
+
+#[test]
+fn a_binary_export_is_refused_in_plain_words() {
+    let cluster = ClusterPlan::of(1).make();
+    let file = cluster.folder().join("export");
+    let native = [0, 2 * now_ms(), 7].map(i64::to_be_bytes).concat();
+    for (bytes, says) in [(&native[..], "native format"), (b"\x1b\0\x01", "no whole JSON line")] {
+        fs::write(&file, bytes).unwrap();
+        let flags = ["--from=victoriametrics", "--tenant=a"];
+        for flags in [&flags[..], &flags[..1]] {
+            let said = import(cluster.folder(), &file, flags).unwrap_err();
+            assert!(said.contains(says) && !said.contains(['\0', '\x1b']), "{said:?}");
+        }
+    }
+}
+
+#[test]
 fn a_rounded_sample_that_fills_a_gap_resets_no_counter() {
     let cluster = start("--retention.resolution-raw=1y");
     let at = &cluster.nodes[0].at;
@@ -162,7 +214,8 @@ fn a_rounded_sample_that_fills_a_gap_resets_no_counter() {
     let line = json!({"metric": metric, "values": [995.196_608_21], "timestamps": [end_ms - 9]});
     let export = cluster.folder().join("export.json");
     fs::write(&export, format!("{line}\n")).unwrap();
-    import(cluster.folder(), &export, &["--from=victoriametrics", "--tenant=a"]).unwrap();
+    let said = import(cluster.folder(), &export, &["--from=victoriametrics", "--tenant=a"]);
+    assert!(said.unwrap().contains("changes() counts"));
     let resets = wait_for("the imported sample", LIMIT, || {
         let text = "resets(x[5m]) and count_over_time(x[5m]) == 3";
         let mut found = query::instant(at.http, text, Some(end_ms))?.complete()?.series();
