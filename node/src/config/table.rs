@@ -205,7 +205,7 @@ impl Kind {
             Kind::Size => "SIZE",
             Kind::Count => "N",
             Kind::Bool => "BOOL",
-            Kind::Text => "NAME",
+            Kind::Text => "TEXT",
             Kind::Path => "PATH",
             Kind::Names => "NAME,...",
             Kind::Labels => "NAME=\"VALUE\"",

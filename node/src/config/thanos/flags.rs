@@ -69,8 +69,14 @@ pub(super) const SAME: &[(&str, &str)] = &[
     ("receive.limits-config-file", "supports additional keys; see docs/how-to/limit-tenants.md"),
     ("tsdb.min-block-duration tsdb.max-block-duration", "must be equal, and divide a day"),
     (
-        "retention.resolution-raw retention.resolution-5m retention.resolution-1h delete-delay",
+        "retention.resolution-raw retention.resolution-5m retention.resolution-1h",
         "must be the same on all nodes; see docs/how-to/retention.md",
+    ),
+    ("delete-delay", "the longest value of all nodes applies; see docs/how-to/retention.md"),
+    (
+        "endpoint endpoint.sd-config endpoint.sd-config-file",
+        "series belong to the default tenant, unless you name another; see \
+         docs/how-to/query-other-stores.md",
     ),
     ("sync-block-duration", "the default is 30s"),
     ("min-time max-time", "ignored: every node reads the bucket as needed"),
