@@ -8,7 +8,7 @@ use bytes::{Buf, Bytes};
 use clap::ArgMatches;
 use flate2::write::MultiGzDecoder;
 use reqwest::header::{ACCEPT_ENCODING, CONTENT_ENCODING, HeaderMap};
-use reqwest::{Client, ClientBuilder, Response, Url};
+use reqwest::{Client, ClientBuilder, RequestBuilder, Response, Url};
 
 use super::CliError;
 use crate::client::login::Http;
@@ -97,9 +97,20 @@ impl Remote {
         encoded.query_pairs_mut().clear().extend_pairs(form);
         let form = encoded.query().unwrap_or_default().to_owned();
         let client = self.http.client().await.map_err(|error| broken(&self.name(), &error))?;
+        self.send(post_form(&client, self.url.clone(), form)).await
+    }
+
+    /// The whole body from a path that accepts only GET.
+    pub(super) async fn get(&self, form: &[(&str, String)]) -> Result<Vec<u8>, Failure> {
+        let mut url = self.url.clone();
+        url.query_pairs_mut().extend_pairs(form);
+        let client = self.http.client().await.map_err(|error| broken(&self.name(), &error))?;
+        self.send(client.get(url)).await?.whole().await
+    }
+
+    async fn send(&self, request: RequestBuilder) -> Result<Body, Failure> {
         // vmauth ends a response normally when its backend dies. Only gzip's trailer shows that.
-        let request = post_form(&client, self.url.clone(), form).header(ACCEPT_ENCODING, "gzip");
-        let sent = request.send().await;
+        let sent = request.header(ACCEPT_ENCODING, "gzip").send().await;
         let response = sent.map_err(|error| broken(&self.name(), &error.without_url()))?;
         let status = response.status().as_u16();
         let body = Body::of(response, self.name());
@@ -114,7 +125,7 @@ impl Remote {
         Err(Failure { status: Some(status), text })
     }
 
-    /// The same, with the whole body.
+    /// Posts a form, and returns the whole body.
     pub(super) async fn fetch(&self, form: &[(&str, String)]) -> Result<Vec<u8>, Failure> {
         self.post(form).await?.whole().await
     }

@@ -96,7 +96,7 @@ impl Systems {
         let times = [("start", self.times.start_ms - SETTLED_MS), ("end", self.times.end_ms)];
         let mut form = times.map(|(name, ms)| (name, (ms / 1_000).to_string())).to_vec();
         form.extend(tenant.map(|tenant| ("tenant", tenant.clone())));
-        let body = remote.below(&format!("api/v1/{path}")).fetch(&form).await.ok()?;
+        let body = remote.below(&format!("api/v1/{path}")).get(&form).await.ok()?;
         let response: ApiResponse<Option<Vec<String>>> = serde_json::from_slice(&body).ok()?;
         Some(response.data.unwrap_or_default())
     }
