@@ -156,6 +156,11 @@ pub(crate) enum Window {
 }
 
 impl Window {
+    /// Whether it interpolates downsampled values at the edges of its range.
+    pub(crate) fn interpolates(self) -> bool {
+        matches!(self, Window::Rate | Window::Increase | Window::Delta)
+    }
+
     /// Index of the argument that is the range.
     pub(crate) fn range_argument(self) -> usize {
         usize::from(self == Window::Quantile)

@@ -242,12 +242,15 @@ impl Plan {
     fn add(&mut self, selector_id: usize, request: SelectRequest) {
         let aggregate = Aggregate::of(request.function);
         let resolution_max_ms = request.resolution_max_ms;
-        let latest_only = request.latest_only;
+        let SelectRequest { latest_only, range_ms, function, .. } = request;
+        let usable_ms = request.usable_resolution_ms();
         let index = self
             .requests
             .iter()
             .position(|other| {
                 (other.start_ms, other.end_ms) == (request.start_ms, request.end_ms)
+                    // Sources read downsampled data and HA pairs differently for an instant.
+                    && (other.range_ms == 0) == (range_ms == 0)
                     && other.matchers == request.matchers
             })
             .unwrap_or_else(|| {
@@ -267,6 +270,9 @@ impl Plan {
         let request = &mut self.requests[index];
         request.resolution_max_ms = request.resolution_max_ms.min(resolution_max_ms);
         request.latest_only &= latest_only;
+        if range_ms == request.range_ms && usable_ms < request.usable_resolution_ms() {
+            request.function = function;
+        }
     }
 
     /// Appends the requests of all selectors in `expr`, which is evaluated at `times`.

@@ -146,6 +146,20 @@ pub trait SeriesBatch: Send + Sync {
         columns: &mut Columns,
     ) -> Result<(), SourceError>;
 
+    /// [`read`](Self::read) for `rate`, `increase` and `delta`, which interpolate between a
+    /// downsampled value and the previous one. It should add the downsampled values next to both
+    /// ends of the time, and mark the first value after a gap as raw.
+    fn read_around(
+        &self,
+        index: usize,
+        start_ms: i64,
+        end_ms: i64,
+        aggregate: Aggregate,
+        columns: &mut Columns,
+    ) -> Result<(), SourceError> {
+        self.read(index, start_ms, end_ms, aggregate, columns)
+    }
+
     /// Memory of this batch in bytes, for the budget of the query.
     fn bytes(&self) -> usize;
 }

@@ -5,6 +5,7 @@
 
 mod counters;
 mod instants;
+mod rates;
 mod windows;
 
 use std::sync::Arc;
@@ -18,6 +19,8 @@ use super::sources::TimeRange;
 use super::{Notice, QuerySlot, ReadError};
 use windows::{Chosen, Share, Windows};
 
+pub(super) use rates::read_for_rate;
+
 /// What the samples are read for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reading {
@@ -25,6 +28,23 @@ pub enum Reading {
     Range,
     /// The latest value at some times; see [`instants`].
     Instant,
+    /// A range and the windows at its edges; see [`rates`].
+    Rate,
+}
+
+impl Reading {
+    /// The time to read of a copy with this resolution.
+    fn reach(self, times: TimeRange, resolution_ms: i64) -> TimeRange {
+        if self != Reading::Rate || resolution_ms == 0 {
+            return times;
+        }
+        let TimeRange { start_ms, end_ms } = times;
+        TimeRange {
+            start_ms: start_ms.saturating_sub(start_ms.rem_euclid(resolution_ms)),
+            // A range that ends at a round time has no share of the window that begins there.
+            end_ms: counters::end_of_window(end_ms.saturating_sub(1), resolution_ms).max(end_ms),
+        }
+    }
 }
 
 /// The chunks of one block, sorted by time. They do not overlap.
@@ -74,15 +94,28 @@ pub fn read_downsampled(
     slot: &QuerySlot,
     columns: &mut Columns,
 ) -> Result<(), ReadError> {
+    read_with_runs(replicas, wanted, reading, &rates::Runs::default(), slot, columns)
+}
+
+/// The same, where a counter also shows the first and the last raw sample of each run.
+fn read_with_runs(
+    replicas: &[Replica<'_>],
+    wanted: &Wanted,
+    reading: Reading,
+    runs: &rates::Runs,
+    slot: &QuerySlot,
+    columns: &mut Columns,
+) -> Result<(), ReadError> {
     let Wanted { times: TimeRange { start_ms, end_ms }, aggregate, .. } = *wanted;
     let shows_instants = reading == Reading::Instant && aggregate != Aggregate::Counter;
     let mut sources = Vec::new();
     let mut samples = 0;
     for (number, replica) in replicas.iter().enumerate() {
         for copy in &replica.downsampled {
+            let reach = reading.reach(wanted.times, copy.resolution_ms);
             // Only an instant needs the chunk after the end.
             let mut chunks = copy.chunks.clone();
-            chunks.retain(|chunk| shows_instants || chunk.min_ms <= end_ms);
+            chunks.retain(|chunk| shows_instants || chunk.min_ms <= reach.end_ms);
             let source = Source::of_downsampled(&Downsampled { chunks, ..*copy }, aggregate, slot)?;
             samples += source.values.samples();
             slot.hold_decoded(samples)?;
@@ -108,17 +141,24 @@ pub fn read_downsampled(
         let times = TimeRange { start_ms: start_ms.saturating_sub(2 * window_ms), end_ms };
         instants::append(&sources, &shares, times, columns);
     } else if aggregate == Aggregate::Counter {
-        slot.note(counters::append(&sources, shares, wanted.times, columns));
+        slot.note(counters::append(&sources, shares, wanted.times, reading, runs, columns));
     } else {
-        append(&sources, shares, wanted.times, columns);
+        append(&sources, shares, wanted.times, reading, columns);
     }
     slot.note(has_conflict.then_some(Notice::Conflict));
     Ok(())
 }
 
 /// Appends the values that stand for the wanted time.
-fn append(sources: &[Source], shares: Vec<Share>, times: TimeRange, columns: &mut Columns) {
+fn append(
+    sources: &[Source],
+    shares: Vec<Share>,
+    times: TimeRange,
+    reading: Reading,
+    columns: &mut Columns,
+) {
     for Share { source, values, .. } in shares {
+        let times = reading.reach(times, sources[source].resolution_ms);
         for at in values.filter(|at| sources[source].stands_in(*at, times)) {
             columns.append(&sources[source].values, at..at + 1);
         }

@@ -32,6 +32,8 @@ pub(crate) enum Notice {
     CoarserAtEndpoint { address: String },
     /// The engine can evaluate the query correctly only on raw samples, which are gone.
     NeedsRaw,
+    /// At this resolution a range has too few values for its function.
+    ShortRange { found_ms: i64 },
     /// Copies of a downsampled window could not be joined.
     Conflict,
     /// A counter of histograms may count a reset that never happened.
@@ -86,6 +88,7 @@ impl Notice {
             Notice::CoarserForCluster =>          [No,   No,   No,   No,   No,   Warn, Fail],
             Notice::CoarserAtEndpoint { .. } =>   [Info, Info, No,   Fail, No,   No,   No],
             Notice::NeedsRaw =>                   [Warn, Warn, No,   Fail, No,   No,   No],
+            Notice::ShortRange { .. } =>          [Warn, Warn, No,   Fail, No,   No,   No],
             Notice::Conflict =>                   [Warn, Warn, Warn, Fail, No,   Warn, No],
             Notice::FalseReset =>                 [Warn, Warn, Warn, Fail, Fail, Warn, Fail],
             Notice::LostWindows =>                [Warn, Warn, Warn, Fail, Fail, Warn, Fail],
@@ -138,6 +141,13 @@ impl fmt::Display for Notice {
             Notice::NeedsRaw => f.write_str(
                 "the result may be far off: this query needs raw samples, and only downsampled \
                  data is left for some of the time; apply rate or increase directly to the counter",
+            ),
+            Notice::ShortRange { found_ms } => write!(
+                f,
+                "points may be missing or far off: only data with a resolution of {} s is left for \
+                 some of the time; use a range of at least three times that, and a subquery step \
+                 no shorter than the resolution",
+                found_ms / 1000
             ),
             Notice::Conflict => f.write_str(
                 "counts, sums and averages may lack samples: a series has overlapping copies that \

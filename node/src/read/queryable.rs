@@ -238,10 +238,14 @@ impl Fanout {
         }
         let mut notices = Notices::from_iter(self.replica_notices(&parts));
         if let Some(notice) = resolution_notice(&parts, resolution_max_ms) {
-            notices.add(notice);
             if request.resolution_max_ms == 0 {
                 notices.add(Notice::NeedsRaw);
+            } else if let Notice::Coarser { found_ms, .. } = notice
+                && found_ms > request.usable_resolution_ms()
+            {
+                notices.add(Notice::ShortRange { found_ms });
             }
+            notices.add(notice);
         }
         let merged = self.merged(parts, rules.clone(), dictionary).await?;
         let merged = self.with_survey(merged, request, rules, dictionary).await?;
@@ -322,6 +326,21 @@ struct MergedBatch {
     series: Range<usize>,
 }
 
+impl MergedBatch {
+    fn read_for(
+        &self,
+        index: usize,
+        times: TimeRange,
+        aggregate: Aggregate,
+        reading: Reading,
+        columns: &mut Columns,
+    ) -> Result<(), SourceError> {
+        self.of.noted.call_once(|| self.of.slot.note(self.of.notices.iter().cloned()));
+        let wanted = Wanted { times, aggregate, resolution_max_ms: self.of.resolution_max_ms };
+        Ok(self.of.merged.read_for(self.series.start + index, &wanted, reading, columns)?)
+    }
+}
+
 impl SeriesBatch for MergedBatch {
     fn len(&self) -> usize {
         self.series.len()
@@ -339,10 +358,18 @@ impl SeriesBatch for MergedBatch {
         aggregate: Aggregate,
         columns: &mut Columns,
     ) -> Result<(), SourceError> {
-        self.of.noted.call_once(|| self.of.slot.note(self.of.notices.iter().cloned()));
-        let times = TimeRange { start_ms, end_ms };
-        let wanted = Wanted { times, aggregate, resolution_max_ms: self.of.resolution_max_ms };
-        Ok(self.of.merged.read_for(self.series.start + index, &wanted, self.of.reading, columns)?)
+        self.read_for(index, TimeRange { start_ms, end_ms }, aggregate, self.of.reading, columns)
+    }
+
+    fn read_around(
+        &self,
+        index: usize,
+        start_ms: i64,
+        end_ms: i64,
+        aggregate: Aggregate,
+        columns: &mut Columns,
+    ) -> Result<(), SourceError> {
+        self.read_for(index, TimeRange { start_ms, end_ms }, aggregate, Reading::Rate, columns)
     }
 
     fn bytes(&self) -> usize {

@@ -15,7 +15,7 @@ use storage::chunk::{
     ChunkError, ENCODING_FLOAT_HISTOGRAM, ENCODING_HISTOGRAM, HistogramIter, decode_chunk_into,
 };
 
-use super::downsampled::{Downsampled, Reading, read_downsampled};
+use super::downsampled::{Downsampled, Reading, read_downsampled, read_for_rate};
 use super::ha_pairs::ends::{Copies, Family, SERVERS_MAX};
 use super::ha_pairs::{follow_one, has_every_scrape, with_ends};
 use super::sources::TimeRange;
@@ -174,8 +174,11 @@ pub fn read_replicas(
     slot: &QuerySlot,
     columns: &mut Columns,
 ) -> Result<(), ReadError> {
-    // A window has a value also where its server was down for most of it, so it shows no gap.
     let is_downsampled = replicas.iter().any(|replica| !replica.downsampled.is_empty());
+    if is_downsampled && reading == Reading::Rate {
+        return read_for_rate(replicas, wanted, slot, columns);
+    }
+    // A window has a value also where its server was down for most of it, so it shows no gap.
     if is_downsampled && wanted.aggregate != Aggregate::Counter {
         return read_downsampled(replicas, wanted, reading, slot, columns);
     }

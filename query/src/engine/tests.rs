@@ -387,6 +387,14 @@ fn downsampled_values_stand_for_many_samples_and_a_long_time() {
         // The third value stands for the whole fourth hour, though its time is early in that hour.
         ("x", 18_000 - 1, Some(6.0)),
         ("x", 18_000, None),
+        ("increase(x[1h])", 7_200, Some(2.0)),
+        ("increase(x[15m])", 5_400, Some(0.5)),
+        ("delta(x[1h])", 5_400, Some(1.0)),
+        ("increase(x[15m])", 3_600, None),
+        // The third hour is a gap, which counts only if the range has both of its ends.
+        ("increase(x[1h])", 9_000, Some(1.0)),
+        ("increase(x[1h])", 10_800, None),
+        ("increase(x[1d])", 18_000, Some(4.0)),
     ] {
         let plan = Engine::default().prepare(query, QueryTimes::Instant(time_s * 1000)).unwrap();
         let set = SeriesSet { batches: vec![Box::new(Hours)], ..SeriesSet::default() };

@@ -4,6 +4,7 @@ use super::anchored_smoothed::check_arguments;
 use super::each_series::Seen;
 use super::kernels::{self, Call, Scratch, seconds};
 use super::mixed::Output;
+use super::mixed::downsampled::{self, Temporality};
 use super::ranges::RangeRow;
 use super::{
     ABSENT, Matrix, Row, Run, Scalar, Sink, Values, any_present, deltas, mixed, present,
@@ -130,7 +131,7 @@ impl Run<'_> {
         self.each_series(
             selector,
             &call.windows,
-            Seen::All,
+            if call.function.interpolates() { Seen::Around } else { Seen::All },
             &|labels, columns, scratch, out| {
                 if !delta.is_some_and(|delta| labels.contains(&delta)) {
                     return compute_window(call, columns, scratch, out);
@@ -315,9 +316,15 @@ pub(super) fn compute_window(
     out: Output<'_>,
 ) -> bool {
     let Output { values, histograms, notes } = out;
-    match mixed::concerns(call.function, columns) {
-        true => mixed::compute(call, columns, scratch, Output { values, histograms, notes }),
-        false => kernels::compute(call, columns, scratch, values),
+    let tail = downsampled::concerns(call, columns).then(|| downsampled::raw_tail(columns));
+    let plain = tail.as_ref().unwrap_or(columns);
+    match mixed::concerns(call.function, plain) {
+        true => mixed::compute(call, plain, scratch, Output { values, histograms, notes }),
+        false => kernels::compute(call, plain, scratch, values),
+    }
+    if tail.is_some() {
+        let out = Output { values, histograms, notes };
+        downsampled::interpolate(call, columns, Temporality::Cumulative, out);
     }
     any_present(values)
 }

@@ -7,6 +7,7 @@ use proto::FloatHistogram;
 
 use super::kernels::{Call, Scratch, seconds};
 use super::mixed::Output;
+use super::mixed::downsampled::{self, Temporality};
 use super::windows::Windows;
 use super::{Matrix, Row, RowLabels, Run, SAME_LABELSET, Scalar, Sink, calls, present_mut};
 use crate::dictionary::PairId;
@@ -39,6 +40,10 @@ pub(super) fn compute(call: &Call, columns: &Columns, scratch: &mut Scratch, out
                 histograms.set(step, divided(sum, width));
             }
         }
+    }
+    if downsampled::concerns(call, columns) {
+        let out = Output { values, histograms, notes };
+        downsampled::interpolate(call, columns, Temporality::Delta, out);
     }
 }
 

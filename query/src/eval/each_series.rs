@@ -51,6 +51,8 @@ pub(super) enum Seen {
     Latest,
     /// All but stale markers.
     All,
+    /// The same, and the downsampled values on both sides.
+    Around,
 }
 
 /// Reads series of one selector.
@@ -241,7 +243,7 @@ impl Reader<'_> {
 
     /// An instant selector only passes on the histograms that it has read.
     fn new_histogram_bytes(&self, columns: &Columns) -> usize {
-        if self.seen == Seen::All { self.windows.histogram_bytes(columns) } else { 0 }
+        if self.seen == Seen::Latest { 0 } else { self.windows.histogram_bytes(columns) }
     }
 
     fn read(
@@ -256,8 +258,14 @@ impl Reader<'_> {
         }
         columns.clear();
         let start_ms = self.windows.first_seen();
-        batch.read(index, start_ms, self.windows.last_seen(), self.aggregate, columns)?;
-        if self.seen == Seen::All {
+        let end_ms = self.windows.last_seen();
+        match self.seen {
+            Seen::Around => batch.read_around(index, start_ms, end_ms, self.aggregate, columns)?,
+            Seen::Latest | Seen::All => {
+                batch.read(index, start_ms, end_ms, self.aggregate, columns)?
+            }
+        }
+        if self.seen != Seen::Latest {
             remove_stale(columns);
         }
         if self.statistics_only {

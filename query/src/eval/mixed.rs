@@ -3,6 +3,7 @@
 
 mod anchored_rate;
 mod counters;
+pub(super) mod downsampled;
 mod history;
 
 pub(super) use anchored_rate::interpolated_histogram;

@@ -111,6 +111,19 @@ impl Windows<'_> {
         }
     }
 
+    /// These windows, extended to see a downsampled value that stands for the time of their end.
+    pub(super) fn with_next_value(&self, columns: &Columns) -> Self {
+        let resolution_ms = columns.resolutions_ms.iter().copied().max().unwrap_or(0);
+        // The previous value may lie anywhere in the previous window.
+        let more_ms = resolution_ms.saturating_mul(2);
+        Windows {
+            first_end: self.first_end.saturating_add(more_ms),
+            width: self.width.saturating_add(more_ms),
+            reach: None,
+            ..*self
+        }
+    }
+
     /// Memory of the histograms that a function may make of a series: one for each window that
     /// sees samples.
     pub(super) fn histogram_bytes(&self, columns: &Columns) -> usize {
@@ -118,7 +131,9 @@ impl Windows<'_> {
             return 0;
         }
         let mut windows = 0usize;
-        self.sweep(&columns.timestamps, |_, _| windows += 1);
+        let seeing =
+            if columns.resolutions_ms.is_empty() { *self } else { self.with_next_value(columns) };
+        seeing.sweep(&columns.timestamps, |_, _| windows += 1);
         windows.saturating_mul(columns.histograms.largest_bytes())
     }
 

@@ -1,5 +1,7 @@
 //! How coarse the data of a range may be.
 
+use crate::queryable::SelectRequest;
+
 /// Functions that need two samples in each range.
 const COMPARING: [&str; 8] = [
     "rate",
@@ -28,6 +30,20 @@ pub(super) fn of_range(function: &str, range_ms: i64) -> i64 {
 pub(super) fn of_subquery(function: &str, range_ms: i64, step_ms: i64) -> i64 {
     let of_step = if COMPARING.contains(&function) { step_ms } else { i64::MAX };
     of_range(function, range_ms).min(of_step)
+}
+
+impl SelectRequest {
+    /// The coarsest resolution that gives each step enough values for its function.
+    pub fn usable_resolution_ms(&self) -> i64 {
+        let compares = COMPARING.contains(&self.function);
+        match (self.function, self.range_ms) {
+            // Inside of a subquery.
+            (_, 0) if compares => self.resolution_max_ms,
+            (_, 0) | ("rate" | "increase" | "delta", _) => i64::MAX,
+            (_, range_ms) if compares => range_ms / 2,
+            (_, range_ms) => range_ms,
+        }
+    }
 }
 
 #[cfg(test)]

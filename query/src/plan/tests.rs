@@ -103,7 +103,24 @@ fn no_range_reads_data_that_may_leave_it_empty() {
 }
 
 #[test]
+fn a_request_knows_which_resolution_leaves_its_steps_without_values() {
+    for (query, minutes) in [
+        ("x", None),
+        ("rate(x[1m])", None),
+        ("max_over_time(x[10m])", Some(10)),
+        ("deriv(x[10m])", Some(5)),
+        ("rate(x[10m]) / count_over_time(x[10m])", Some(10)),
+        ("rate(sum(x)[1h:1m])", Some(1)),
+    ] {
+        let plan = Plan::new(query, QueryTimes::Instant(0), EngineOptions::default()).unwrap();
+        let limit = Some(plan.requests()[0].usable_resolution_ms()).filter(|ms| *ms < i64::MAX);
+        assert_eq!(limit.map(|ms| ms / 60_000), minutes, "{query}");
+    }
+}
+
+#[test]
 fn equal_selectors_are_requested_once() {
     assert_eq!(requests("x / x + sum(x)").len(), 1);
+    assert_eq!(requests("x / avg_over_time(x[5m])").len(), 2);
     assert_eq!(requests("x / (x offset 1s)").len(), 2);
 }

@@ -5,6 +5,7 @@ mod deletion;
 mod disk;
 mod distributed;
 mod foreign;
+mod graphs;
 mod histograms;
 mod interruptions;
 mod kinds;

@@ -1,7 +1,7 @@
 //! Makes one counter of chunks and copies that each count from their own start.
 //!
-//! `rate` extrapolates by the mean distance of the values. So while a series goes on, each window
-//! has one value, at its end, wherever its chunks begin and end.
+//! While a series goes on, each window has one value, at its end, wherever its chunks begin and
+//! end. Uneven distances would distort a rate.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -10,8 +10,9 @@ use proto::leveled;
 use query::Columns;
 
 use self::histograms::HistogramTotal;
+use super::rates::Runs;
 use super::windows::Share;
-use super::{Notice, Source};
+use super::{Notice, Reading, Source};
 use crate::read::sources::TimeRange;
 
 mod histograms;
@@ -19,7 +20,7 @@ mod histograms;
 /// A copy has all of a window if it ends at most so many scrape intervals early.
 const EARLY_INTERVALS_MAX: f64 = 1.5;
 /// A shorter time between two chunks is no gap.
-const GAP_MS_MIN: i64 = 300_000;
+pub(super) const GAP_MS_MIN: i64 = 300_000;
 
 /// Appends the values that stand for these times. Returns why their increase may differ from that
 /// of the raw samples of all copies.
@@ -27,6 +28,8 @@ pub(super) fn append(
     sources: &[Source],
     shares: Vec<Share>,
     times: TimeRange,
+    reading: Reading,
+    runs: &Runs,
     columns: &mut Columns,
 ) -> Vec<Notice> {
     let mut joint = Joint { is_inexact: lacks_an_end(sources, &shares, times), ..Joint::default() };
@@ -34,8 +37,11 @@ pub(super) fn append(
     let mut last_shown = None;
     for Share { source, values, .. } in shares {
         let own = &sources[source];
+        let times = reading.reach(times, own.resolution_ms);
         for at in values {
-            let shown_ms = own.shown_ms(at, last_shown);
+            let time_ms = own.values.timestamps[at];
+            let shown_ms =
+                own.shown_ms(at, last_shown).or_else(|| runs.has_edge(time_ms).then_some(time_ms));
             last_shown = shown_ms.map(|_| (own, at)).or(last_shown);
             if !own.stands_in(at, times) {
                 continue;
@@ -149,7 +155,7 @@ fn is_long([from_ms, to_ms]: [i64; 2]) -> bool {
     to_ms.saturating_sub(from_ms) > GAP_MS_MIN
 }
 
-fn end_of_window(time_ms: i64, window_ms: i64) -> i64 {
+pub(super) fn end_of_window(time_ms: i64, window_ms: i64) -> i64 {
     time_ms.saturating_add(window_ms - 1 - time_ms.rem_euclid(window_ms))
 }
 

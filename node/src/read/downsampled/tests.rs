@@ -270,6 +270,20 @@ fn a_value_before_the_start_that_still_stands_is_read() {
 }
 
 #[test]
+fn a_rate_is_interpolated_between_slow_scrapes_unless_they_skip_windows() {
+    let slow = Samples::from_iter(raw(0, 6 * HOUR_MS).into_iter().step_by(60));
+    let times = TimeRange { start_ms: 90 * 60_000, end_ms: 150 * 60_000 };
+    let wanted = Wanted { times, aggregate: Aggregate::Counter, resolution_max_ms: HOUR_MS };
+    for (resolution_ms, shown_ms) in [(HOUR_MS, HOUR_MS), (FIVE_MINUTES_MS, 0)] {
+        let copies = [copy(&slow, resolution_ms)];
+        let mut found = Columns::default();
+        read_for_rate(&[replica_of(&copies)], &wanted, &QuerySlot::default(), &mut found).unwrap();
+        assert!(found.len() > 3, "{found:?}");
+        assert!(found.resolutions_ms[1..].iter().all(|ms| *ms == shown_ms), "{found:?}");
+    }
+}
+
+#[test]
 fn damaged_chunks_are_an_error() {
     let (resolution_ms, chunks) = copy(&raw(0, HOUR_MS), FIVE_MINUTES_MS);
     let data = &chunks[0].data;

@@ -124,6 +124,17 @@ impl SeriesBatch for Subset {
         self.batch.read(self.indexes[index], start_ms, end_ms, aggregate, columns)
     }
 
+    fn read_around(
+        &self,
+        index: usize,
+        start_ms: i64,
+        end_ms: i64,
+        aggregate: Aggregate,
+        columns: &mut Columns,
+    ) -> Result<(), SourceError> {
+        self.batch.read_around(self.indexes[index], start_ms, end_ms, aggregate, columns)
+    }
+
     fn bytes(&self) -> usize {
         self.batch.bytes()
     }

@@ -1,8 +1,5 @@
 //! Compares the responses from an adopted bucket with those of Thanos.
 
-use storage::Selection;
-use storage::block::Block;
-
 use super::*;
 
 /// A request that Thanos answered from the same bucket.
@@ -21,16 +18,16 @@ impl Answered {
         serde_json::from_str(&text.expect("answers")).expect("a list of answers")
     }
 
-    /// Where a chunk ends, Thanos has extra values, which change the extrapolation.
+    /// Thanos extrapolates these, and granary interpolates them.
     fn is_downsampled_rate(&self) -> bool {
-        ["rate at", "increase at", "automatic resolution"]
+        ["rate at", "increase at", "native histogram at", "automatic resolution"]
             .iter()
-            .any(|it| self.name.starts_with(it))
+            .any(|it| self.name.contains(it))
     }
 
     /// A chunk of this histogram goes on over a reset, so both systems see a second one after it.
-    fn expects_warning(&self) -> bool {
-        let has = |name, text| self.params.get(name).is_some_and(|it: &String| it.contains(text));
+    fn expects_warning(params: &BTreeMap<String, String>) -> bool {
+        let has = |name, text| params.get(name).is_some_and(|it: &String| it.contains(text));
         has("query", "rate(rpc_duration_seconds") && !has("max_source_resolution", "0s")
     }
 
@@ -42,7 +39,6 @@ impl Answered {
             Some("avg_over_time") if is_downsampled => 0.01,
             // Where one server of a pair was away, Thanos changes to the other one elsewhere.
             Some("deduplicated") if self.name.contains("rate") => 0.2,
-            _ if self.is_downsampled_rate() => 0.1,
             _ => 1e-9,
         }
     }
@@ -77,25 +73,9 @@ fn is_near(ours: &Value, theirs: &Value, tolerance: f64) -> bool {
     }
 }
 
-/// Where the chunks of a query's metric begin and end, in the blocks of a resolution.
-fn chunk_edges(bucket: &Path, query: &str, resolution_ms: i64) -> BTreeSet<i64> {
-    let options = ReadOptions { tenant_label: "prometheus".to_owned(), ..ReadOptions::default() };
-    let all = Selection { start_ms: i64::MIN, end_ms: i64::MAX, ..Selection::default() };
-    let folders = blocks_in(bucket).into_iter().map(|name| bucket.join(name));
-    folders
-        .filter_map(|folder| Block::open_dir(&OsFiles, &folder, &options).ok())
-        .filter(|block| block.meta().resolution_ms() == resolution_ms)
-        .flat_map(|block| block.select(&all).expect("a whole block"))
-        .filter(|series| query.contains(&format!("({}{{", series.labels.metric_name())))
-        .flat_map(|series| series.chunks)
-        .flat_map(|chunk| [chunk.min_ms, chunk.max_ms])
-        .collect()
-}
-
-/// By how much more Thanos' rates differ from those of the raw samples than ours do. They must
-/// equal ours unless a chunk begins or ends in the range.
-fn lead_over_thanos(bucket: &Path, query: &str, rows: [&[Value]; 3]) -> f64 {
-    let [ours, theirs, raw] = rows.map(|rows| {
+/// The summed absolute differences over the summed raw values. A missing point counts as zero.
+fn error(found: &[Value], raw: &[Value]) -> f64 {
+    let [found, raw] = [found, raw].map(|rows| {
         let points = rows.iter().flat_map(|row| {
             let points = row["values"].as_array().into_iter().flatten();
             points.filter_map(|it| {
@@ -105,18 +85,9 @@ fn lead_over_thanos(bucket: &Path, query: &str, rows: [&[Value]; 3]) -> f64 {
         });
         BTreeMap::from_iter(points)
     });
-    let differing =
-        Vec::from_iter(ours.keys().filter(|at| (ours[*at] / theirs[*at] - 1.0).abs() > 1e-9));
-    assert!(3 * differing.len() < ours.len(), "most ranges have no end of a chunk");
-    // Each range has six windows.
-    let resolution_ms = if query.contains("[30m]") { 300_000 } else { 3_600_000 };
-    let edges = chunk_edges(bucket, query, resolution_ms);
-    let leads = differing.into_iter().map(|at| {
-        let mut within = edges.range(at.1 - 6 * resolution_ms..=at.1);
-        assert!(within.next().is_some(), "{query} differs at {at:?}");
-        ((theirs[at] - raw[at]).abs() - (ours[at] - raw[at]).abs()) / raw[at]
-    });
-    leads.sum()
+    let keys = BTreeSet::from_iter(found.keys().chain(raw.keys())).into_iter();
+    let differences = keys.map(|at| found.get(at).unwrap_or(&0.0) - raw.get(at).unwrap_or(&0.0));
+    differences.map(f64::abs).sum::<f64>() / raw.values().sum::<f64>()
 }
 
 /// Tenant of the blocks that name none.
@@ -128,12 +99,13 @@ impl Answered {
         node: std::net::SocketAddr,
         params: &BTreeMap<String, String>,
     ) -> Vec<Value> {
+        let warns = Answered::expects_warning(params);
         let replicas = ["receive", "prometheus_replica"].map(|label| ("replicaLabels[]", label));
         let params = params.iter().map(|(name, value)| (name.as_str(), value.as_str()));
         let base = format!("http://{node}{}", self.path);
         let url = reqwest::Url::parse_with_params(&base, params.chain(replicas)).expect("a URL");
         let text = wait_for(url.as_str(), |text| {
-            text.contains("\"success\"") && text.contains("\"warnings\"") == self.expects_warning()
+            text.contains("\"success\"") && text.contains("\"warnings\"") == warns
         });
         let ours: Value = serde_json::from_str(&text.await).expect("an answer is JSON");
         Answered::rows(&self.without_tenant(ours["data"].clone()))
@@ -232,13 +204,17 @@ async fn an_adopted_bucket_answers_what_thanos_answers() {
         params.entry(name.to_owned()).or_insert(value.to_owned());
         let ours = answered.ask(node.http_address, &params).await;
         let theirs = Answered::rows(&answered.answer["data"]);
-        if !is_near(&ours.clone().into(), &theirs.clone().into(), answered.tolerance()) {
-            wrong.push(format!("{}\nours:   {ours:?}\ntheirs: {theirs:?}", answered.name));
-        } else if answered.is_downsampled_rate() {
+        let is_right = if answered.is_downsampled_rate() {
             params.insert("max_source_resolution".to_owned(), "0s".to_owned());
             let raw = answered.ask(node.http_address, &params).await;
-            lead +=
-                lead_over_thanos(&directories.bucket(), &params["query"], [&ours, &theirs, &raw]);
+            println!("FIG {} {} {}", answered.name, error(&ours, &raw), error(&theirs, &raw));
+            lead += error(&theirs, &raw) - error(&ours, &raw);
+            error(&ours, &raw) < 0.02
+        } else {
+            is_near(&ours.clone().into(), &theirs.clone().into(), answered.tolerance())
+        };
+        if !is_right {
+            wrong.push(format!("{}\nours:   {ours:?}\ntheirs: {theirs:?}", answered.name));
         }
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n\n"));

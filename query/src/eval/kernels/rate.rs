@@ -69,7 +69,6 @@ impl Resets {
 #[derive(Default)]
 pub(super) struct Layout {
     timestamps: Vec<i64>,
-    resolutions_ms: Vec<i64>,
     windows: Vec<Placed>,
     known: KnownFactors,
 }
@@ -79,7 +78,7 @@ pub(super) struct Layout {
 #[derive(Default)]
 struct KnownFactors([(Shape, (f64, f64)); 32]);
 
-/// All that [`Extent::factor`] depends on for raw samples, if the counter's start is unknown.
+/// All that [`Extent::factor`] depends on, if the counter's start is unknown.
 type Shape = (usize, i64, i64, i64);
 
 impl KnownFactors {
@@ -109,11 +108,10 @@ struct Placed {
 
 impl Layout {
     fn fit(&mut self, call: &Call, columns: &Columns) {
-        if self.timestamps == columns.timestamps && self.resolutions_ms == columns.resolutions_ms {
+        if self.timestamps == columns.timestamps {
             return;
         }
         self.timestamps.clone_from(&columns.timestamps);
-        self.resolutions_ms.clone_from(&columns.resolutions_ms);
         self.windows.clear();
         place(call, columns, &mut self.known, |placed| self.windows.push(placed));
     }
@@ -174,9 +172,7 @@ fn place(call: &Call, columns: &Columns, known: &mut KnownFactors, mut take: imp
         let first = range.start;
         let last = range.end - 1;
         let extent = extent(call, columns, step, first, last);
-        let is_raw = extent.spans_ms == [0, 0];
-        let (factor, zero_far) =
-            if is_raw { known.of(call, &extent) } else { factors(call, &extent) };
+        let (factor, zero_far) = known.of(call, &extent);
         take(Placed { step, first, last, factor, zero_far });
     });
 }
@@ -194,7 +190,6 @@ fn extent(call: &Call, columns: &Columns, step: usize, first: usize, last: usize
         end_ms: call.windows.end(step),
         first_ms: columns.timestamps[first],
         last_ms: columns.timestamps[last],
-        spans_ms: Extent::spans_ms(columns, [first, last]),
         samples: last - first + 1,
         started_ms: None,
         counter: None,
@@ -216,8 +211,6 @@ pub(in crate::eval) struct Extent {
     pub first_ms: i64,
     /// Time of the last sample.
     pub last_ms: i64,
-    /// The time that the first and the last value stand for; 0 for a raw sample.
-    pub spans_ms: [i64; 2],
     pub samples: usize,
     /// When the counter started, if that is known and within the window.
     pub started_ms: Option<i64>,
@@ -238,16 +231,6 @@ struct ToEnds {
 }
 
 impl Extent {
-    /// A downsampled value inside of its window is the first or the last sample of a series.
-    #[inline(always)]
-    pub(in crate::eval) fn spans_ms(columns: &Columns, ends: [usize; 2]) -> [i64; 2] {
-        ends.map(|at| {
-            let span_ms = columns.resolution_ms(at);
-            let is_whole = span_ms > 0 && columns.timestamps[at].rem_euclid(span_ms) == span_ms - 1;
-            if is_whole { span_ms } else { 0 }
-        })
-    }
-
     #[inline(always)]
     fn shape(&self) -> Shape {
         (
@@ -266,15 +249,9 @@ impl Extent {
     fn to_ends(&self) -> ToEnds {
         let average =
             if self.samples > 1 { self.sampled() / (self.samples - 1) as f64 } else { 0.0 };
-        // Raw samples beside downsampled ones shorten the average. Less than a window gives no
-        // slope to extend, because a window's value was scraped some time before its end.
-        let [before, after] = self
-            .spans_ms
-            .map(seconds)
-            .map(|span| if span <= self.sampled() { average.max(span) } else { average });
         ToEnds {
-            start: extrapolated_by(self.first_ms.saturating_sub(self.start_ms), before),
-            end: extrapolated_by(self.end_ms.saturating_sub(self.last_ms), after),
+            start: extrapolated_by(self.first_ms.saturating_sub(self.start_ms), average),
+            end: extrapolated_by(self.end_ms.saturating_sub(self.last_ms), average),
         }
     }
 
@@ -345,32 +322,4 @@ pub(super) fn transitions(
 /// Whether a value differs from the one before. NaN equals NaN.
 pub(in crate::eval) fn is_change(before: f64, value: f64) -> bool {
     value != before && !(value.is_nan() && before.is_nan())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_downsampled_value_before_raw_samples_is_extrapolated_over_its_window() {
-        for (first_ms, wanted) in [(299_999, 900.0), (200_000, 735.0)] {
-            let mut columns = Columns::default();
-            columns.push(first_ms, 1.0);
-            columns.mark_downsampled(5.0, 300_000);
-            (6..=15).for_each(|minute| columns.push(minute * 60_000, 1.0));
-            let extent = Extent {
-                start_ms: 0,
-                end_ms: 900_000,
-                first_ms,
-                last_ms: 900_000,
-                spans_ms: Extent::spans_ms(&columns, [0, 10]),
-                samples: 11,
-                started_ms: None,
-                counter: None,
-            };
-            assert!((extent.factor() * extent.sampled() - wanted).abs() < 1e-6, "{first_ms}");
-            let brief = Extent { last_ms: first_ms + 1, samples: 2, ..extent };
-            assert!((brief.factor() - 2.0).abs() < 1e-6, "a series that ends has no spike");
-        }
-    }
 }

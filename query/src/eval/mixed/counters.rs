@@ -40,9 +40,8 @@ pub(super) fn extrapolated(
     let last = samples.len() - 1;
     let mut value = match samples.kinds() {
         Kinds::Histograms if last == 0 => None,
-        Kinds::Histograms => Some(histogram_increase(is_counter, samples, notes)?.into()),
-        Kinds::Floats | Kinds::Both => {
-            Some(Value::Float(float_increase(is_counter, samples, notes)))
+        Kinds::Histograms | Kinds::Floats | Kinds::Both => {
+            Some(increase(is_counter, samples, notes)?)
         }
     };
     let started = Some(samples.start(0)).filter(|start| {
@@ -59,7 +58,6 @@ pub(super) fn extrapolated(
         end_ms: call.windows.end(step),
         first_ms: samples.time(0),
         last_ms: samples.time(last),
-        spans_ms: Extent::spans_ms(samples.columns, [samples.range.start, samples.range.end - 1]),
         samples: samples.len(),
         started_ms: started,
         counter: if is_counter { counter_increase(&value, samples) } else { None },
@@ -97,6 +95,18 @@ fn with_first(value: Option<Value>, samples: &Samples<'_>, notes: &mut NoteSet) 
             Some(Value::Histogram(increase))
         }
         None => samples.histogram(0).cloned().map(Value::Histogram),
+    }
+}
+
+/// The change from the first to the last of some samples of one kind.
+pub(super) fn increase(
+    is_counter: bool,
+    samples: &Samples<'_>,
+    notes: &mut NoteSet,
+) -> Option<Value> {
+    match samples.histogram(0) {
+        Some(_) => histogram_increase(is_counter, samples, notes).map(Value::from),
+        None => Some(Value::Float(float_increase(is_counter, samples, notes))),
     }
 }
 

@@ -95,7 +95,9 @@ fn increase_until(sources: &[Source], end_ms: i64) -> (f64, Vec<Notice>) {
     let window_ms = sources.iter().map(|source| source.resolution_ms).max().unwrap();
     let chosen = Windows { sources, wanted, reading: Reading::Range, window_ms }.choose();
     let mut found = Columns::default();
-    let notices = counters::append(sources, chosen.shares, times, &mut found);
+    let runs = rates::Runs::default();
+    let notices =
+        counters::append(sources, chosen.shares, times, Reading::Range, &runs, &mut found);
     let count = |at| found.histograms.get(at).unwrap().count;
     (count(found.len() - 1) - count(0), notices)
 }

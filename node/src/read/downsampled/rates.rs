@@ -1,0 +1,164 @@
+//! Reads a series for `rate`, `increase` and `delta`.
+//!
+//! The engine interpolates between a downsampled value and the previous one. Only the chunks show
+//! whether the series had a gap there, so the first value after a gap is marked as raw.
+
+use query::{Aggregate, Columns};
+use storage::ChunkView;
+use storage::chunk::{Aggregates, ChunkError, ENCODING_AGGREGATES};
+
+use super::counters::{GAP_MS_MIN, end_of_window};
+use super::{Reading, read_downsampled, read_with_runs, whole};
+use crate::read::ha_pairs::follow_one;
+use crate::read::samples::{Replica, Wanted, forget_hints};
+use crate::read::{QuerySlot, ReadError};
+
+/// Appends the wanted values and their neighbours.
+pub(in crate::read) fn read_for_rate(
+    replicas: &[Replica<'_>],
+    wanted: &Wanted,
+    slot: &QuerySlot,
+    columns: &mut Columns,
+) -> Result<(), ReadError> {
+    // Deltas are read as sums, which do not depend on the previous value.
+    if wanted.aggregate == Aggregate::Sum {
+        return read_downsampled(replicas, wanted, Reading::Rate, slot, columns);
+    }
+    let base = columns.len();
+    let runs: Vec<Runs> = replicas.iter().map(Runs::of).collect::<Result<_, _>>()?;
+    let all = Runs::joined(runs.iter().flat_map(|own| &own.0).copied().collect());
+    if wanted.aggregate == Aggregate::Counter && replicas.len() > 1 {
+        let followed = follow_counters(replicas, &runs, wanted, slot)?;
+        columns.append(&followed, 0..followed.len());
+    } else {
+        read_with_runs(replicas, wanted, Reading::Rate, &all, slot, columns)?;
+    }
+    all.mark_gaps(columns, base);
+    Ok(())
+}
+
+fn follow_counters(
+    replicas: &[Replica<'_>],
+    runs: &[Runs],
+    wanted: &Wanted,
+    slot: &QuerySlot,
+) -> Result<Columns, ReadError> {
+    let mut followed = Columns::default();
+    for (replica, runs) in replicas.chunks(1).zip(runs) {
+        slot.check()?;
+        let mut own = Columns::default();
+        read_with_runs(replica, wanted, Reading::Rate, runs, slot, &mut own)?;
+        forget_hints(&mut own, 0);
+        if followed.is_empty() {
+            followed = own;
+            continue;
+        }
+        let first = without_partial_windows(&followed, &own);
+        let second = without_partial_windows(&own, &followed);
+        followed.clear();
+        follow_one(&first, &second, wanted, &mut followed);
+    }
+    Ok(followed)
+}
+
+/// Drops the values inside of windows that the other server has in full. A change of server is
+/// exact only at the end of a window, where both have a value.
+fn without_partial_windows(own: &Columns, other: &Columns) -> Columns {
+    let mut kept = Columns::default();
+    let mut from = 0;
+    for (at, (&time_ms, &window_ms)) in own.timestamps.iter().zip(&own.resolutions_ms).enumerate() {
+        let end_ms = end_of_window(time_ms, window_ms.max(1));
+        if time_ms < end_ms
+            && let Ok(before) = other.timestamps.binary_search(&end_ms.saturating_sub(window_ms))
+            && other.timestamps.get(before + 1) == Some(&end_ms)
+        {
+            kept.append(own, from..at);
+            from = at + 1;
+        }
+    }
+    kept.append(own, from..own.len());
+    kept
+}
+
+/// Raw samples without a gap.
+#[derive(Clone, Copy)]
+struct Run {
+    first_ms: i64,
+    last_ms: i64,
+    /// A sample up to this time continues the run.
+    open_until_ms: i64,
+}
+
+impl Run {
+    fn new(first_ms: i64, last_ms: i64, interval_ms: f64) -> Run {
+        let gap_ms = GAP_MS_MIN.max((2.0 * interval_ms) as i64);
+        Run { first_ms, last_ms, open_until_ms: last_ms.saturating_add(gap_ms) }
+    }
+
+    /// `None` if its samples are more than a window apart. They are then as good as raw ones.
+    fn of(chunk: ChunkView<'_>, resolution_ms: i64) -> Result<Option<Run>, ChunkError> {
+        let ChunkView { min_ms, max_ms, .. } = chunk;
+        if chunk.encoding != ENCODING_AGGREGATES {
+            return Ok(Some(Run::new(min_ms, max_ms, 0.0)));
+        }
+        let parts = Aggregates::of(chunk)?;
+        let counts = whole(parts.count, "count")?.values;
+        let samples: f64 = counts.iter().sum();
+        // A histogram of Thanos has no first raw sample.
+        let first_ms = parts.first_ms().filter(|ms| *ms < min_ms || counts.first() == Some(&1.0));
+        let first_ms =
+            first_ms.unwrap_or(min_ms.saturating_sub(min_ms.rem_euclid(resolution_ms.max(1))));
+        // Chunks of Thanos go on over gaps, which lengthen the first estimate of the interval.
+        let by_time_ms = max_ms.saturating_sub(first_ms) as f64 / (samples - 1.0).max(1.0);
+        let by_windows_ms = resolution_ms as f64 * counts.len() as f64 / samples;
+        let is_sparse = samples <= counts.len() as f64 && by_time_ms > 1.1 * by_windows_ms;
+        Ok((!is_sparse).then(|| Run::new(first_ms, max_ms, by_time_ms.min(by_windows_ms))))
+    }
+}
+
+/// The runs of a series, in order of time.
+#[derive(Default)]
+pub(super) struct Runs(Vec<Run>);
+
+impl Runs {
+    fn of(replica: &Replica<'_>) -> Result<Runs, ChunkError> {
+        let raw = replica.raw.iter().map(|chunk| Run::new(chunk.min_ms, chunk.max_ms, 0.0));
+        let mut runs = Vec::from_iter(raw);
+        for copy in &replica.downsampled {
+            for chunk in &copy.chunks {
+                runs.extend(Run::of(*chunk, copy.resolution_ms)?);
+            }
+        }
+        Ok(Runs::joined(runs))
+    }
+
+    fn joined(mut runs: Vec<Run>) -> Runs {
+        runs.sort_by_key(|run| run.first_ms);
+        runs.dedup_by(|later, run| {
+            let continues = later.first_ms <= run.open_until_ms;
+            if continues {
+                run.last_ms = run.last_ms.max(later.last_ms);
+                run.open_until_ms = run.open_until_ms.max(later.open_until_ms);
+            }
+            continues
+        });
+        Runs(runs)
+    }
+
+    /// Whether a run begins or ends at this time.
+    pub(super) fn has_edge(&self, time_ms: i64) -> bool {
+        let run = self.0.get(self.0.partition_point(|run| run.last_ms < time_ms));
+        run.is_some_and(|run| run.first_ms == time_ms || run.last_ms == time_ms)
+    }
+
+    /// Marks each value after `base` as raw unless it is in one run with the previous value.
+    fn mark_gaps(&self, columns: &mut Columns, base: usize) {
+        let mut runs = self.0.iter().peekable();
+        for at in base + 1..columns.resolutions_ms.len() {
+            while runs.next_if(|run| run.open_until_ms < columns.timestamps[at]).is_some() {}
+            if runs.peek().is_none_or(|run| columns.timestamps[at - 1] < run.first_ms) {
+                columns.resolutions_ms[at] = 0;
+            }
+        }
+    }
+}
