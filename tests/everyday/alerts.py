@@ -40,12 +40,14 @@ def is_throughout(times: set[int], moment: float, seconds: float) -> bool:
     return count_near(times, moment, seconds) >= 2 * seconds / STEP_SECONDS
 
 
-def check(report: Report, end: float) -> None:
+def check(report: Report, start: float, end: float) -> None:
     for tenant, servers in ORACLES.items():
         sent = [it for it in report.seen.notifications if it.labels.get("tenant_id") == tenant]
         each = [times_of(report, server, "firing") for server in servers]
         firing = {key: each[0][key] & each[-1][key] for key in each[0]}
-        check_sent(report, tenant, [it for it in sent if it.time < end - SKEW_SECONDS], firing)
+        # The nodes start before the senders, and rightly report their absence.
+        comparable = [it for it in sent if start + SKEW_SECONDS < it.time < end - SKEW_SECONDS]
+        check_sent(report, tenant, comparable, firing)
         check_missed(report, tenant, sent, firing)
         silent = [it.time for it in sent if it.labels["alertname"] == "ShopSilent" and it.is_firing]
         for cut in (it for it in report.seen.outages if it.is_cut and it.tenant == tenant):

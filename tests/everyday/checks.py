@@ -34,7 +34,7 @@ def judge(seen: Observations) -> Report:
     if "end" not in starts:
         report.fail("compared too little", last, "the run did not reach its end")
         return report
-    alerts.check(report, starts["audit"])
+    alerts.check(report, starts["quiet"], starts["audit"])
     check_histories(report, last)
     check_counts(report, (starts["audit"] - starts["quiet"]) / 60, last)
     return report

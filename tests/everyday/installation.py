@@ -119,9 +119,20 @@ class Installation:
 
     def announce_nodes(self) -> None:
         write("sd/granary.yml", [target(node) for node in self.nodes])
-        write("nginx.conf", nginx_config(self.nodes))
+        self.balance(self.nodes)
+
+    def balance(self, nodes: list[str]) -> None:
+        write("nginx.conf", nginx_config(nodes))
         if nginx := self.processes.get("nginx"):
             nginx.reload()
+
+    def bring_back(self, node: str, pause: float) -> None:
+        """As behind a balancer with health checks, the node gets no requests until it is ready."""
+        self.balance([other for other in self.nodes if other != node])
+        time.sleep(pause)
+        self.processes[node].start()
+        self.processes[node].wait_ready()
+        self.balance(self.nodes)
 
     def start_minio(self) -> None:
         bucket = {"bucket": "metrics", "endpoint": address("minio"), "region": "us-east-1"}

@@ -79,8 +79,8 @@ class Process:
         if (status := self.child.wait(WAIT_SECONDS_MAX)) not in (0, -how):
             save(Breakdown(time.time(), f"{self.name} exited with status {status}"))
 
-    def restart(self, pause: float, how: signal.Signals = signal.SIGTERM) -> None:
-        self.stop(how)
+    def restart(self, pause: float) -> None:
+        self.stop()
         time.sleep(pause)
         self.start()
         self.wait_ready()

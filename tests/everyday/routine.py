@@ -43,7 +43,8 @@ def cut_senders(_installation: Installation, _pause: float) -> None:
 
 def restart_nodes(installation: Installation, _pause: float) -> None:
     for node in installation.nodes:
-        installation.processes[node].restart(3)
+        installation.processes[node].stop()
+        installation.bring_back(node, 3)
 
 
 def restart_prom0(installation: Installation, pause: float) -> None:
@@ -82,16 +83,14 @@ def reload_files(installation: Installation, _pause: float) -> None:
 
 
 def kill_node(installation: Installation, pause: float) -> None:
-    installation.processes["n1"].restart(pause, signal.SIGKILL)
+    installation.processes["n1"].stop(signal.SIGKILL)
+    installation.bring_back("n1", pause)
 
 
 def replace_disk(installation: Installation, pause: float) -> None:
-    node = installation.processes["n2"]
-    node.stop(signal.SIGKILL)
-    shutil.rmtree(node.name)
-    time.sleep(pause / 2)
-    node.start()
-    node.wait_ready()
+    installation.processes["n2"].stop(signal.SIGKILL)
+    shutil.rmtree("n2")
+    installation.bring_back("n2", pause / 2)
 
 
 def restart_minio(installation: Installation, pause: float) -> None:

@@ -45,7 +45,7 @@ def flawless() -> Observations:
     kinds = ["graph", "samples", "record"]
     comparisons = [Comparison(kind, it, 0, COUNT, many, [many]) for it in ORACLES for kind in kinds]
     comparisons += [Comparison("graph", it, 0, shop.VERSION_JOIN, body(1)) for it in ORACLES] * 6
-    notifications = [sent(tenant, "ShopAlways", 0) for tenant in ORACLES] * 6
+    notifications = [sent(tenant, "ShopAlways", 100) for tenant in ORACLES] * 6
     always = [alert(it, "ShopAlways", "firing", 0) for own in ORACLES.values() for it in own]
     return Observations(
         phases=PHASES,
@@ -101,6 +101,7 @@ class Judgment(unittest.TestCase):
     def test_notifications_must_match_the_alerts_of_prometheus(self) -> None:
         pending = [alert("prom0", name, "pending", 750) for name in ("Long", "ShopNeverBlip")]
         for failure, notification in [
+            (None, sent("pair", "ShopSilent", 10)),
             (None, sent("pair", "Long", 800)),
             ("false alert", sent("pair", "Long", 400)),
             (None, sent("single", "Long", 400)),
