@@ -12,7 +12,8 @@ use super::{BASE64, Engine, KeyPair, call, claims, get, seeded, token};
 use crate::readers::client;
 
 const TEAMS: &str = "rules: [\
-    {tenants_from: {claim: groups, regex: 'team-([^/]+)(?:/.*)?'}, permissions: [read, write, delete]}, \
+    {tenants_from: {claim: groups, regex: 'team-([^/]+)(?:/.*)?'}, \
+     permissions: [read, write, delete]}, \
     {claims: {groups: viewers}, tenants: ['*'], permissions: [read]}, \
     {claims: {groups: shop}, tenants: [b], permissions: [read], selectors: ['{app=\"shop\"}']}]";
 
