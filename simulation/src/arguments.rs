@@ -43,6 +43,8 @@ pub enum Profile {
     Operator,
     /// Six or nine nodes in three zones, which fail, are cut off and lose their disks.
     Zones,
+    /// HA pairs with churn and failed scrapes, and a sender that is cut off.
+    Senders,
 }
 
 impl fmt::Display for Profile {
@@ -58,6 +60,7 @@ impl fmt::Display for Profile {
             Profile::Rules => "rules",
             Profile::Operator => "operator",
             Profile::Zones => "zones",
+            Profile::Senders => "senders",
         })
     }
 }

@@ -60,6 +60,7 @@ fn run_one(seed: u64, arguments: &Arguments) -> bool {
         Profile::Engine => engine::run(seed, arguments.operations, !arguments.without_syncs),
         Profile::Bucket => bucket::run(seed),
         Profile::Rules => crate::rules::run(seed),
+        Profile::Senders => crate::senders::run(seed),
         Profile::Operator => crate::operator::run(seed),
         Profile::Default
         | Profile::Race

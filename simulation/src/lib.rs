@@ -38,6 +38,7 @@ pub mod random;
 mod report;
 mod rules;
 mod run;
+mod senders;
 mod takeover;
 mod trace;
 mod violation;

@@ -114,6 +114,7 @@ impl Plan {
                 | Profile::Engine
                 | Profile::Bucket
                 | Profile::Rules
+                | Profile::Senders
                 | Profile::Operator
                 | Profile::Zones => SNAPSHOT_ENTRIES,
             },
@@ -221,6 +222,7 @@ fn draw_network(random: &mut Random, profile: Profile) -> NetworkKnobs {
         | Profile::Engine
         | Profile::Bucket
         | Profile::Rules
+        | Profile::Senders
         | Profile::Operator
         | Profile::Zones => 5,
     };

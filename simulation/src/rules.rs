@@ -26,7 +26,7 @@ use crate::world::disk::CrashKind;
 use crate::world::store::Store;
 
 mod alertmanager;
-mod clients;
+pub mod clients;
 mod half_broken;
 mod judge;
 mod model;

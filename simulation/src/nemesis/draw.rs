@@ -128,6 +128,7 @@ pub fn draw_faults(random: &mut Random, plan: &Plan) -> Vec<Planned> {
         | Profile::Engine
         | Profile::Bucket
         | Profile::Rules
+        | Profile::Senders
         | Profile::Operator => minutes * per_minute,
     };
     let mut drawing = Drawing { random, plan, victims };

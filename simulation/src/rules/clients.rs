@@ -176,7 +176,7 @@ async fn ask(path: &str, query: &str, trace: &SharedTrace) -> Option<Vec<Series>
     ask_node("node-0", path, query, LIMIT, trace).await
 }
 
-async fn ask_node(
+pub async fn ask_node(
     node: &str,
     path: &str,
     query: &str,
