@@ -149,9 +149,7 @@ fn successor<'c>(own: Cursor<'_>, other: Cursor<'c>, wanted: &Wanted) -> Option<
         let end_ms = wanted.times.end_ms;
         let is_needed =
             wanted.aggregate == Aggregate::Counter || end_ms.saturating_sub(time_ms) >= LOOKBACK_MS;
-        // The other server's next sample may be on its way for another interval.
-        let awaited_ms = other_ms.saturating_add(interval_ms.saturating_mul(2));
-        let is_only_late = (due_ms..awaited_ms).contains(&end_ms);
+        let is_only_late = (due_ms..other_ms.saturating_add(interval_ms)).contains(&end_ms);
         return (is_needed && is_only_late && other_ms < next_ms).then_some(other);
     };
     if instead_ms >= next_ms {

@@ -50,22 +50,20 @@ impl Fanout {
             up.matchers.retain(|matcher| matcher.name() != METRIC_NAME);
             up.matchers.push(Matcher::equal(METRIC_NAME, "up"));
             // If these reads fail, a series at worst lasts as long as one of the servers shows it.
-            let up = self.read_evidence(up, &rules).await.ok().filter(|(up, _)| up.len() > 0);
-            let siblings = match up.is_none() || extent.is_piece {
-                true => self.read_evidence(siblings, &rules).await.ok(),
-                false => None,
-            };
-            let completed = self.compute(move || {
-                if let Some((siblings, names)) = siblings {
-                    let wider = siblings.survey_pairs(Extent { times, ..extent }, &names, workers);
-                    wider.into_iter().for_each(|wider| survey.add(wider));
-                }
-                if let Some((up, names)) = up {
+            if let Ok((up, names)) = self.read_evidence(up, &rules).await {
+                let completed = self.compute(move || {
                     let _ = survey.add_up(&up, &names);
-                }
-                survey
-            });
-            survey = completed.await?;
+                    survey
+                });
+                survey = completed.await?;
+            }
+            if survey.needs_siblings()
+                && let Ok((siblings, names)) = self.read_evidence(siblings, &rules).await
+            {
+                let extent = Extent { times, ..extent };
+                let wider = self.compute(move || siblings.survey_pairs(extent, &names, workers));
+                wider.await?.into_iter().for_each(|wider| survey.add(wider));
+            }
         }
         merged.survey = Some(survey);
         Ok(merged)

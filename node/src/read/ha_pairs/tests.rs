@@ -132,10 +132,8 @@ fn a_target_that_one_server_still_sees_is_up() {
 
 #[test]
 fn a_scrape_that_is_missed_at_the_end_of_a_read_leaves_two_samples_for_a_rate() {
-    for end_s in [77, 82] {
-        let found = read(&scraped(0, 60), &scraped(4, 64), wanted(Aggregate::Counter, end_s));
-        assert_eq!(times(&found), [0, 15, 30, 45, 60, 64]);
-    }
+    let found = read(&scraped(0, 60), &scraped(4, 64), wanted(Aggregate::Counter, 77));
+    assert_eq!(times(&found), [0, 15, 30, 45, 60, 64]);
 }
 
 #[test]

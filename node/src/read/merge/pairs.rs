@@ -55,6 +55,8 @@ pub struct Survey {
     pub disputed_times: Option<TimeRange>,
     /// The values of [`SELECTING_LABELS`] in the series that this concerns.
     pub disputed_values: [BTreeSet<String>; 3],
+    /// Their targets, until `up` is found for them.
+    targets_without_up: BTreeSet<u64>,
 }
 
 /// What one changing series shows.
@@ -65,6 +67,11 @@ struct Finding {
 }
 
 impl Survey {
+    /// Whether the other series of the disputed metrics may tell more than `up` has.
+    pub fn needs_siblings(&self) -> bool {
+        self.extent.is_piece || !self.targets_without_up.is_empty()
+    }
+
     /// Adds the evidence of a wider read.
     pub fn add(&mut self, wider: Survey) {
         for (id, more) in wider.families {
@@ -76,6 +83,7 @@ impl Survey {
     pub fn add_up(&mut self, up: &Merged, names: &Interner) -> Result<(), ReadError> {
         for index in (0..up.len()).filter(|index| up.is_comparable(*index)) {
             let target = up.family_of(index, names).target;
+            self.targets_without_up.remove(&target);
             let ids = FamilyId { target, metric: 0 }..=FamilyId { target, metric: u64::MAX };
             let servers = up.servers_of(index);
             let samples = up.read_around(index, self.extent.times, Aggregate::Average)?;
@@ -101,6 +109,7 @@ impl Survey {
         family.add(found.family);
         all.slot.budget.take((bytes + (family.entries() - before) * ENTRY_BYTES) as u64)?;
         let Some(times) = found.disputed_times else { return Ok(()) };
+        self.targets_without_up.insert(id.target);
         widen(&mut self.disputed_times, times);
         for (name, values) in SELECTING_LABELS.iter().zip(&mut self.disputed_values) {
             let value = all.label(found.index, name, names);
@@ -148,6 +157,7 @@ impl Merged {
             // A sample after the end may be in a chunk that was not selected.
             newest_ms: newest_ms.min(extent.times.end_ms),
             disputed_times: None,
+            targets_without_up: BTreeSet::new(),
             disputed_values: Default::default(),
         };
         self.slot.expect_series(self.len());

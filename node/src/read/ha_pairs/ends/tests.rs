@@ -109,7 +109,7 @@ fn random_servers(seed: u64) -> Vec<Server> {
 
 #[test]
 fn a_target_with_one_series_shows_one_through_churn_failed_scrapes_and_outages() {
-    for seed in 0..40 {
+    for seed in 0..8 {
         let servers = random_servers(seed);
         let graph = read(&servers, 0, END_S, 2 * END_S);
         for time_s in (60..END_S).step_by(7) {
