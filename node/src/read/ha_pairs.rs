@@ -81,6 +81,12 @@ pub fn follow_one(first: &Columns, second: &Columns, wanted: &Wanted, columns: &
     let mut counter = (wanted.aggregate == Aggregate::Counter).then(Counter::default);
     // While no server is followed, as after a stale marker, the earliest sample decides.
     let mut is_followed = covers_start(own, other, wanted);
+    if !is_followed && is_before(other, own) {
+        std::mem::swap(&mut own, &mut other);
+    }
+    own.at = regular_prefix(own.samples, other.samples);
+    columns.append(own.samples, 0..own.at);
+    is_followed |= own.at > 0;
     loop {
         if !is_followed && is_before(other, own) {
             std::mem::swap(&mut own, &mut other);
@@ -99,6 +105,21 @@ pub fn follow_one(first: &Columns, second: &Columns, wanted: &Wanted, columns: &
             own = successor;
         }
     }
+}
+
+/// How many samples from the start are followed by a value in time, and so need no decision.
+fn regular_prefix(own: &Columns, other: &Columns) -> usize {
+    if !own.resolutions_ms.is_empty() {
+        return 0;
+    }
+    let interval_ms = distances_ms(own).chain(distances_ms(other)).fold(LOOKBACK_MS, i64::min);
+    let in_time = distances_ms(own).take_while(|ms| *ms <= interval_ms + interval_ms / 5).count();
+    let values = own.values.iter().take_while(|value| value.is_finite()).count();
+    in_time.min(values.saturating_sub(1))
+}
+
+fn distances_ms(samples: &Columns) -> impl Iterator<Item = i64> + Clone {
+    samples.timestamps.array_windows().map(|[a, b]| b.saturating_sub(*a))
 }
 
 /// Whether the first server has missed no scrape since the start of the read, and so is followed.
@@ -167,7 +188,7 @@ fn successor<'c>(own: Cursor<'_>, other: Cursor<'c>, wanted: &Wanted) -> Option<
 /// Whether the first server has missed no scrape, so that it is followed throughout.
 pub fn has_every_scrape(first: &Columns, wanted: &Wanted) -> bool {
     let start = Cursor { samples: first, at: 0 };
-    let distances = first.timestamps.array_windows().map(|[a, b]| b.saturating_sub(*a));
+    let distances = distances_ms(first);
     let Some(interval_ms) = distances.clone().min() else { return false };
     let rest_ms = first.timestamps.last().map(|last| wanted.times.end_ms.saturating_sub(*last));
     // With fewer samples, the only distance may be a gap.
