@@ -65,9 +65,14 @@ impl Actor for BackupActor {
         }
         let mut pause = CHECK_EVERY;
         let saved = save_if_due(&self.0, &mut progress.last).await;
-        self.0.metrics.backup_failing.set(saved.is_err().into());
+        let was_failing = self.0.metrics.backup_failing.set(saved.is_err().into()) != 0;
         if let Err(error) = saved {
-            tracing::error!(%error, "the backup of the cluster's state was not written");
+            // A restart of the leader can interrupt one attempt.
+            let text = "the backup of the cluster's state was not written";
+            match was_failing {
+                true => tracing::error!(%error, "{text}"),
+                false => tracing::warn!(%error, "{text}"),
+            }
             pause = RETRY_MAX.min(self.0.sync_interval).max(CHECK_EVERY);
         }
         myself.send_after(pause, || ());

@@ -237,7 +237,12 @@ impl Listings {
             self.watch_neighbour(interval).await
         };
         if let Err(error) = refreshed.await {
-            tracing::error!(%error, "the bucket could not be listed; blocks stay on the disk");
+            // A restart of the leader can interrupt one attempt.
+            let text = "the bucket could not be listed; blocks stay on the disk";
+            match failed {
+                Some(_) => tracing::error!(%error, "{text}"),
+                None => tracing::warn!(%error, "{text}"),
+            }
             let error = Some((Instant::now(), error.to_string()));
             self.known.send_modify(|known| known.error = error);
         }
