@@ -75,6 +75,7 @@ class Judgment(unittest.TestCase):
             ("doubled series", "present", "pair", COUNT, body(2), []),
             ("hidden series", "present", "pair", COUNT, NOTHING, []),
             (None, "graph", "single", COUNT, body(2), [body(2)]),
+            (None, "record", "pair", COUNT, body(1), [body(2)] * 2),
             ("wrong graph", "graph", "single", "up", body(1.01), [body(1)]),
             ("wrong sample", "samples", "pair", "app", NOTHING, [body(1)]),
             ("wrong recorded value", "record", "single", INCREASE, body(2990), [body(3000)]),

@@ -120,6 +120,9 @@ def check_points(report: Report, comparison: Comparison) -> None:
             if kind == "record" and report.phase_at(at / 1000) == "cut senders":
                 report.counts["record points of the cut", tenant] += 1
             expected = [points.get(at) for points in oracles]
+            if tenant == "pair" and comparison.query in shop.COUNTS:
+                # After restarts, both servers can lack a stale marker that the other one has.
+                expected.append(shop.COUNTS[comparison.query])
             if any(is_same(own.get(at), value) for value in expected):
                 continue
             around = [it.get(at + shift) for it in oracles for shift in (-step_ms, 0, step_ms)]
