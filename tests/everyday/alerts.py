@@ -100,7 +100,8 @@ def check_missed(report: Report, tenant: str, sent: Sequence[Notification], firi
 
 def has_cause(report: Report, key: Key, start: float) -> bool:
     match name_of(key):
-        case "GranarySenderLate":
+        # The rule that records absence does not wait for the sender.
+        case "GranarySenderLate" | "GranaryRecordedIncomplete":
             return report.is_interrupted(dict(key).get("tenant", ""), start, RECOVERY_SECONDS)
         case "GranaryAnswersIncomplete":
             return not all(report.is_planned(start - ago) for ago in (0, SKEW_SECONDS))

@@ -17,6 +17,8 @@ from processes import address
 SETTLED_SECONDS = 60
 # Recording rules may wait for a minute more.
 RECORDED_SECONDS = 120
+# An alert that ends while its Prometheus restarts gets no stale marker.
+ALERTS = "ALERTS and last_over_time(ALERTS[65s])"
 THROTTLED = 'granary_tenant_refusals_total{reason="ingestion_rate"} > 0'
 
 
@@ -95,7 +97,7 @@ def comparable_rules(groups: list[Config]) -> list[Config]:
 def audit(installation: Installation, start: float) -> None:
     now = int(time.time())
     for server, (kind, query) in itertools.product(
-        SERVERS, [("alerts", "ALERTS"), ("throttled", THROTTLED)]
+        SERVERS, [("alerts", ALERTS), ("throttled", THROTTLED)]
     ):
         form = {"query": query, "start": int(start), "end": now, "step": STEP_SECONDS}
         save(History(kind, server, get(server, "query_range", **form)))
