@@ -53,8 +53,8 @@ fn follow_counters(
             followed = own;
             continue;
         }
-        let first = without_partial_windows(&followed, &own);
-        let second = without_partial_windows(&own, &followed);
+        let first = without_partial_windows(&followed, &own, wanted.times.start_ms);
+        let second = without_partial_windows(&own, &followed, wanted.times.start_ms);
         followed.clear();
         follow_one(&first, &second, wanted, &mut followed);
     }
@@ -62,15 +62,17 @@ fn follow_counters(
 }
 
 /// Drops the values inside of windows that the other server has in full. A change of server is
-/// exact only at the end of a window, where both have a value.
-fn without_partial_windows(own: &Columns, other: &Columns) -> Columns {
+/// exact only at the end of a window, where both have a value. Of a window before `start_ms`, only
+/// that end matters.
+fn without_partial_windows(own: &Columns, other: &Columns, start_ms: i64) -> Columns {
     let mut kept = Columns::default();
     let mut from = 0;
     for (at, (&time_ms, &window_ms)) in own.timestamps.iter().zip(&own.resolutions_ms).enumerate() {
         let end_ms = end_of_window(time_ms, window_ms.max(1));
         if time_ms < end_ms
-            && let Ok(before) = other.timestamps.binary_search(&end_ms.saturating_sub(window_ms))
-            && other.timestamps.get(before + 1) == Some(&end_ms)
+            && let Ok(end) = other.timestamps.binary_search(&end_ms)
+            && (end_ms < start_ms
+                || other.timestamps[..end].ends_with(&[end_ms.saturating_sub(window_ms)]))
         {
             kept.append(own, from..at);
             from = at + 1;

@@ -207,7 +207,6 @@ async fn an_adopted_bucket_answers_what_thanos_answers() {
         let is_right = if answered.is_downsampled_rate() {
             params.insert("max_source_resolution".to_owned(), "0s".to_owned());
             let raw = answered.ask(node.http_address, &params).await;
-            println!("FIG {} {} {}", answered.name, error(&ours, &raw), error(&theirs, &raw));
             lead += error(&theirs, &raw) - error(&ours, &raw);
             error(&ours, &raw) < 0.02
         } else {

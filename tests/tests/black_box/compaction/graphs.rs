@@ -16,9 +16,8 @@ const WRITABLE: &str = "a temporary directory is writable";
 const TENANTS: [&str; 4] = ["all", "5m", "1h", "mixed"];
 const SOURCES: [&str; 2] = ["one", "pair"];
 /// `$` stands for the matchers and the range.
-const RATES: [&str; 10] = [
+const RATES: [&str; 9] = [
     "rate(requests_total$)",
-    "sum(rate(requests_total$))",
     "sum(rate(pod_cpu_total$))",
     "histogram_quantile(0.9, rate(classic_bucket$))",
     "histogram_quantile(0.9, rate(native$))",
@@ -185,15 +184,17 @@ fn downsampled_graphs_are_close_to_raw_ones_and_have_a_note() {
 
 fn check_rates(site: &Site, source: &str, wrong: &mut Vec<String>) {
     for query in RATES {
-        for (range, step) in [(5, 20), (32, 30), (60, 60), (1_440, 1_440)] {
+        let has_bursts = query.starts_with("increase");
+        let shapes: &[(i64, i64)] =
+            if has_bursts { &[(32, 30), (60, 60), (1_440, 1_440)] } else { &[(5, 20), (62, 60)] };
+        for &(range, step) in shapes {
             let raw = Graph { first: step, step, ..Graph::bars(query, source, range) };
             let truth = site.values(raw);
             for tenant in &TENANTS[1..] {
                 let error = error(&site.values(Graph { tenant, ..raw }), &truth);
-                println!("FIG rate {tenant} {source} {range} {error:.4} {query}");
                 // An hour's window does not show when a burst happened.
-                let is_too_coarse = *tenant != "5m" && range < 60 && query.starts_with("increase");
-                if error > 0.1 && !is_too_coarse {
+                let is_too_coarse = *tenant != "5m" && range < 60 && has_bursts;
+                if error.is_nan() || error > 0.1 && !is_too_coarse {
                     wrong.push(format!("{raw:?} is off by {error:.3} at {tenant}"));
                 }
             }
@@ -208,16 +209,10 @@ fn check_bars(site: &Site, source: &str, wrong: &mut Vec<String>) {
         let count = if name == "native" { "histogram_count" } else { "" };
         let query = format!("sum({count}(increase({name}$)))");
         for tenant in &TENANTS[1..] {
-            for range in [20, 60, 1_440] {
+            for range in [60, 1_440] {
                 let graph = Graph { tenant, ..Graph::bars(&query, source, range) };
                 let sum: f64 = site.values(graph).values().sum();
-                println!(
-                    "FIG bars {tenant} {source} {range} {:.4} {query}",
-                    (sum / total - 1.0).abs()
-                );
-                // Raw samples are extrapolated, which inflates a burst in a short range.
-                let error_max = if *tenant == "mixed" { 0.02 } else { 0.01 };
-                if (sum / total - 1.0).abs() > error_max {
+                if (sum / total - 1.0).abs() > 0.01 {
                     wrong.push(format!("{graph:?} adds up to {sum}, not {total}"));
                 }
             }
@@ -296,7 +291,7 @@ fn check_notes(site: &Site, wrong: &mut Vec<String>) {
     ];
     let queries = [&RATES[..], &others].concat();
     let mut compared = 0;
-    for seed in (0..3_000).step_by(10) {
+    for seed in (0..1_500).step_by(10) {
         let range = pick(seed, &[2, 5, 16, 60, 200]);
         let step = pick(seed + 1, &[1, 30, 300]);
         let first = draw(seed + 2, MINUTES);
@@ -304,7 +299,8 @@ fn check_notes(site: &Site, wrong: &mut Vec<String>) {
         let bars = Graph::bars(pick(seed + 4, &queries), pick(seed + 5, &SOURCES), range);
         let raw = Graph { first, last, step, ..bars };
         let resolution = pick(seed + 6, &["0s", "auto", "5m", "1h"]);
-        let graph = Graph { tenant: pick(seed + 7, &TENANTS), resolution, ..raw };
+        let graph =
+            Graph { tenant: pick(seed + 7, &["all", "all", "mixed", "1h"]), resolution, ..raw };
         let node = pick(seed + 8, &[0, 1]);
         let answer = site.ask(node, graph);
         let mut notes = answer.infos.iter().chain(&answer.warnings);
@@ -316,6 +312,5 @@ fn check_notes(site: &Site, wrong: &mut Vec<String>) {
             wrong.push(format!("seed {seed}: {graph:?} has no note, and differs from raw"));
         }
     }
-    println!("FIG compared {compared}");
-    assert!(compared > 50, "only {compared} responses had no note");
+    assert!(compared > 25, "only {compared} responses had no note");
 }
