@@ -13,7 +13,10 @@ const INCIDENT_SECONDS: i64 = 3_600;
 impl Metrics {
     /// All results of the tenant show from now on, so that the first of a kind is an increase.
     pub(crate) fn count_evaluations(&self, tenant: &TenantName, result: &'static str, count: u64) {
-        let TenantLabels { tenant } = self.tenant_labels(tenant);
+        let labels = self.tenant_labels(tenant);
+        self.rule_incomplete_start.get_or_create(&labels).inc_by(0);
+        self.rule_incomplete_end.get_or_create(&labels).inc_by(0);
+        let TenantLabels { tenant } = labels;
         for kind in RESULTS {
             let labels = EvaluationLabels { tenant: tenant.clone(), result: kind };
             self.rule_evaluations.get_or_create(&labels).inc_by(if kind == result {

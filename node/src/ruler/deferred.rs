@@ -1,6 +1,6 @@
-//! A rule is deferred if all its inputs are silent, or if it cannot read its data while the tenant's
-//! recent data is readable: mostly it needs the bucket. Its group goes on without it, and retries it
-//! in the background. A recording rule then makes up for the times that it missed.
+//! A rule is deferred if all its inputs are silent, or if it cannot read its data while the
+//! tenant's recent data is readable: mostly it needs the bucket. Its group goes on without it, and
+//! retries it in the background. A recording rule then makes up for the times that it missed.
 
 use std::time::Duration;
 

@@ -63,7 +63,7 @@ pub(super) struct Wait {
     abandoned_ms: i64,
     /// The time of the last query, and the number of values that it found.
     last_read: (i64, usize),
-    /// From the first to the last read that found all inputs silent.
+    /// From the first read that found all inputs silent until their backlog last moved.
     silence_ms: Range<i64>,
 }
 
@@ -101,6 +101,9 @@ impl Wait {
             std::mem::replace(&mut self.last_read, (terms.time_ms, found.values));
         let has_moved = time_ms == terms.time_ms && values < found.values;
         self.moved_ms = self.moved_ms.max(if has_moved { read_ms.end } else { outage_ms });
+        if has_moved && terms.backlog_wait_ms > 0 && terms.time_ms <= self.silence_ms.end {
+            self.silence_ms.end = read_ms.end;
+        }
         if due_ms <= self.abandoned_ms
             || planted!("rules-do-not-wait")
             || planted!("overtaken-series-has-ended") && inputs.senders == Senders::Sending

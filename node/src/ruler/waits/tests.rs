@@ -58,7 +58,7 @@ fn run(
     (incomplete, delay)
 }
 
-/// The newest sample of a sender that is cut off at 1000, and later sends at three times real speed.
+/// The newest sample of a sender that is cut off at 1000, and later sends at triple speed.
 fn sent(now: i64, back: i64) -> i64 {
     (1_000 + 3 * (now - back).max(0)).min(now)
 }
