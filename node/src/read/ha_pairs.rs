@@ -84,6 +84,12 @@ pub fn follow_one(first: &Columns, second: &Columns, wanted: &Wanted, columns: &
     if !is_followed && is_before(other, own) {
         std::mem::swap(&mut own, &mut other);
     }
+    // A change of server leaves uneven distances, which shorten the extrapolation of a rate.
+    if counter.is_some()
+        && let Some(whole) = first_with_whole_range([own.samples, other.samples], wanted.times)
+    {
+        return columns.append(whole, 0..whole.len());
+    }
     own.at = regular_prefix(own.samples, other.samples);
     columns.append(own.samples, 0..own.at);
     is_followed |= own.at > 0;
@@ -105,6 +111,19 @@ pub fn follow_one(first: &Columns, second: &Columns, wanted: &Wanted, columns: &
             own = successor;
         }
     }
+}
+
+/// The first of the servers that has a raw value for each scrape of these times.
+fn first_with_whole_range(servers: [&Columns; 2], times: TimeRange) -> Option<&Columns> {
+    let interval_ms = servers.into_iter().flat_map(distances_ms).fold(LOOKBACK_MS, i64::min);
+    servers.into_iter().find(|own| {
+        let [first_ms, .., last_ms] = own.timestamps[..] else { return false };
+        own.resolutions_ms.is_empty()
+            && first_ms.saturating_sub(times.start_ms) < interval_ms
+            && times.end_ms.saturating_sub(last_ms) < interval_ms
+            && distances_ms(own).all(|ms| ms <= interval_ms + interval_ms / 5)
+            && !own.values.iter().any(|value| is_stale(*value))
+    })
 }
 
 /// How many samples from the start are followed by a value in time, and so need no decision.

@@ -137,6 +137,18 @@ fn a_scrape_that_is_missed_at_the_end_of_a_read_leaves_two_samples_for_a_rate() 
 }
 
 #[test]
+fn a_rate_uses_one_server_alone_if_that_has_its_whole_range() {
+    for end_s in 330..720 {
+        let range = TimeRange { start_ms: (end_s - 120) * 1000 + 1, end_ms: end_s * 1000 };
+        let [mut a, mut b] = [0, 12].map(|start_s| every(30, start_s, end_s, |time| time as f64));
+        a.retain(|(time, _)| *time > end_s - 120 && !(301..600).contains(time));
+        b.retain(|(time, _)| *time > end_s - 120);
+        let found = read(&a, &b, Wanted { times: range, ..wanted(Aggregate::Counter, end_s) });
+        assert!(found == b || found == a && a.len() == 4, "at {end_s}: {found:?}");
+    }
+}
+
+#[test]
 fn a_change_of_server_keeps_the_rate_of_a_counter_and_the_values_of_a_gauge() {
     let a = every(15, 0, 600, |time| (1_000_000 + time) as f64);
     for lag in [60, -60, 3_000] {
