@@ -55,8 +55,6 @@ pub struct Cardinality {
 struct Tally {
     /// Only the series that match all of these count.
     matchers: Vec<Matcher>,
-    /// The name and value of a label that matchers find on series without it.
-    implied: Option<(String, String)>,
     ids: KeyedMap<u128, ()>,
     /// Series of each label.
     pairs: KeyedMap<Labels, u64>,
@@ -85,11 +83,10 @@ struct Sieve {
 }
 
 impl Sieve {
-    fn of(page: &HeadPage, matchers: &[Matcher], implied: Option<&(String, String)>) -> Sieve {
+    fn of(page: &HeadPage, matchers: &[Matcher]) -> Sieve {
         let mut sieve = Sieve { failed: 0, reversed: vec![0; page.pairs.len()] };
         for (bit, matcher) in matchers.iter().enumerate() {
-            let implied = implied.filter(|(name, _)| name == matcher.name());
-            let matches_empty = matcher.matches(implied.map_or("", |(_, value)| value));
+            let matches_empty = matcher.matches_empty();
             sieve.failed |= u64::from(!matches_empty) << bit;
             for (pair, reversed) in page.pairs.iter().zip(&mut sieve.reversed) {
                 let Some(([name, value], _)) = split_label(pair) else { continue };
@@ -116,7 +113,7 @@ impl Tally {
     /// bring the same series.
     fn add(&mut self, page: &HeadPage, budget: &Budget) -> Result<(), ReadError> {
         let mut new = Addition { pairs: vec![0; page.pairs.len()], ..Addition::default() };
-        let sieve = Sieve::of(page, &self.matchers, self.implied.as_ref());
+        let sieve = Sieve::of(page, &self.matchers);
         for group in &page.groups {
             self.find_new(group, &sieve, &mut new).ok_or_else(invalid_page)?;
         }
@@ -290,9 +287,7 @@ impl Fanout {
         if matchers.len() > MATCHERS_MAX {
             return Err(ReadError::Limit(format!("the selector has over {MATCHERS_MAX} matchers")));
         }
-        let implied =
-            self.slot.implied_tenant().map(|it| (self.tenant_label.clone(), it.to_string()));
-        let tally = Arc::new(Mutex::new(Tally { matchers, implied, ..Tally::default() }));
+        let tally = Arc::new(Mutex::new(Tally { matchers, ..Tally::default() }));
         let own = self.page_reader(None, &tenants, &tally);
         let asked = self.ask(
             TimeRange::TIMELESS,

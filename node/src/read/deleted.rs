@@ -7,15 +7,24 @@ use storage::Selection;
 
 use super::fanout::Fanout;
 
+/// Whether a matcher is `own`, or has its value in a list such as `(a|b)`.
+fn includes(matcher: &Matcher, own: &Matcher) -> bool {
+    let mut listed = matcher.value().trim_matches(['(', ')']).split('|');
+    matcher == own
+        || matcher.name() == own.name()
+            && matcher.op() == MatchOp::Regex
+            && listed.any(|value| value.replace('\\', "") == own.value())
+}
+
 impl Fanout {
     /// Splits matchers as the reader's scope does, without the tenants that are being deleted.
     pub(super) fn split(&self, matchers: &[Matcher]) -> (Vec<Matcher>, Vec<Matcher>) {
         let (tenants, labels) = match self.slot.implied_tenant() {
             None => self.scope.split(&self.tenant_label, matchers),
-            // As in rules, `own` selects all series, and other matchers see the sent label.
+            // Dashboards that name the tenant keep working. Other matchers see the sent label.
             Some(tenant) => {
                 let own = Matcher::equal(&self.tenant_label, tenant.as_str());
-                let others = matchers.iter().filter(|it| **it != own).cloned().collect();
+                let others = matchers.iter().filter(|it| !includes(it, &own)).cloned().collect();
                 (vec![own], others)
             }
         };

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use proto::{MatchOp, Matcher, Regexes, TenantName};
+use proto::{MatchOp, Matcher, Regexes};
 use query::ask_all;
 use storage::{PackedSeries, Selection};
 
@@ -83,22 +83,18 @@ impl LabelRules {
     /// The matchers on stored labels that together find the series whose shown labels match.
     ///
     /// `allowed` restricts the reader. It always sees a sent tenant label as exported, so that a
-    /// request cannot change its meaning by omitting the label of the `implied` tenant.
+    /// request cannot change its meaning by omitting the tenant label.
     fn stored(
         &self,
         shown: Matchers,
         allowed: Matchers,
-        implied: Option<TenantName>,
+        omits_tenant: bool,
     ) -> Result<Vec<Matchers>, ReadError> {
-        let mut all = Vec::new();
-        if let Some(tenant) = implied {
-            let allowed = self.by_export(&allowed)?;
-            for own in by_external(shown, &self.tenant_label, tenant.as_str()) {
-                all.extend(allowed.iter().map(|allowed| [&own[..], allowed].concat()));
-            }
+        let mut all: Vec<Matchers> = if omits_tenant {
+            self.by_export(&allowed)?.iter().map(|it| [&shown[..], &it[..]].concat()).collect()
         } else {
-            all = self.by_export(&[shown, allowed].concat())?;
-        }
+            self.by_export(&[shown, allowed].concat())?
+        };
         for (name, value) in &self.external_labels {
             all = all.into_iter().flat_map(|matchers| by_external(matchers, name, value)).collect();
             if all.len() > SELECTIONS_MAX {
@@ -198,8 +194,8 @@ impl Fanout {
         }
         // A renamed matcher compiles its regular expression again.
         let matchers = shown.matchers.clone();
-        let implied = self.slot.implied_tenant().cloned();
-        let all = self.compute(move || rules.stored(matchers, allowed, implied)).await??;
+        let omits_tenant = self.slot.implied_tenant().is_some();
+        let all = self.compute(move || rules.stored(matchers, allowed, omits_tenant)).await??;
         Ok(all.into_iter().map(|matchers| Selection { matchers, ..shown.clone() }).collect())
     }
 

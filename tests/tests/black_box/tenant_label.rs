@@ -72,7 +72,8 @@ fn the_node_that_gets_a_request_for_one_tenant_omits_the_label_everywhere() {
             ("tenant=a", "sum without (job) (job:errors) or vector(0)", "=10"),
             ("tenant=a", count, "=40"),
             ("tenant=a", "count(up{tenant_id='a'}) + count(up{tenant_id=~'a|b'})", "=80"),
-            ("tenant=a", "up{tenant_id='b'}", ""),
+            ("tenant=a", "up{tenant_id='b'} or up{tenant_id!=''}", ""),
+            ("tenant=a", "count(up{tenant_id=''})", "=40"),
             ("tenant=a&tenant_label=true", count, "a=40"),
             ("", count, "a=40 b=1"),
         ] {

@@ -81,17 +81,18 @@ async fn compare(series: Vec<Pairs>, matchers: Vec<Matcher>) {
 /// The reader's selectors see the usual labels, and its matchers those without the tenant.
 async fn compare_omitting(series: Vec<Pairs>, matchers: Vec<Matcher>, allowed: Vec<Matcher>) {
     let fanout = fanout(&series);
-    fanout.slot.imply(TenantName::new("a").unwrap());
+    fanout.slot.imply(proto::TenantName::new("a").unwrap());
     let entry = Allowed { tenants: TenantScope::All, matchers: allowed.clone() };
     if !allowed.is_empty() {
         fanout.slot.restrict(LabelPolicy(vec![entry]));
     }
     let allowed = Selection { matchers: allowed, ..Selection::default() };
     let mut model = Selection { matchers: matchers.clone(), ..Selection::default() };
-    model.matchers.retain(|it| *it != Matcher::equal("tenant_id", "a"));
+    let own = [(MatchOp::Equal, "a"), (MatchOp::Regex, "a"), (MatchOp::Regex, "a|")];
+    model.matchers.retain(|it| it.name() != "tenant_id" || !own.contains(&(it.op(), it.value())));
     let mut expected = BTreeSet::new();
     for sent in series.into_iter().filter(|sent| allowed.takes_labels(&shown(sent.clone()))) {
-        let mut pairs = Pairs::from([("tenant_id", "a"), ("cluster", "a"), ("zone", "b")]);
+        let mut pairs = Pairs::from([("cluster", "a"), ("zone", "b")]);
         pairs.extend(sent);
         if model.takes_labels(&Labels::from_pairs(pairs.clone()).unwrap()) {
             pairs.retain(|name, value| (*name, *value) != ("tenant_id", "a"));

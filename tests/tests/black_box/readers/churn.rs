@@ -59,7 +59,8 @@ fn assert_one_version(node: &Node, start_ms: i64, end_ms: i64) {
             2,
         ),
     ] {
-        let found = query::range(node.at.http, text, start_ms, end_ms, "1").unwrap().series();
+        let found =
+            query::range(node.at.http, text, start_ms, end_ms, "1").expect("a response").series();
         assert_eq!(found.len(), series, "{text}: {found:?}");
         for series in found {
             let ones = series.points.iter().filter(|(_, count)| count == "1").count() as i64;
