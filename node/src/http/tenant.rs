@@ -29,7 +29,7 @@ pub(super) fn header_text<'r>(request: &'r HttpRequest, name: &HeaderName) -> Op
 pub(super) fn may_choose_tenant(request: &HttpRequest) -> bool {
     let caller = caller_of(request);
     caller.may(Permission::Admin) && !caller.name.is_empty()
-        || request.extensions().get::<Access>().is_some_and(|it| it.identity.is_of_issuer())
+        || request.extensions().get::<Access>().is_some_and(|it| it.is_person)
 }
 
 /// Why a header names no tenant.

@@ -306,7 +306,8 @@ impl Issuer {
         let keys = self.keys_that_signed(text, header).await?;
         let claims_of_rules = rules::claims_for(&self.rules, claims);
         let user = self.user_of(claims)?;
-        self.check_not_refused(&user, &self.names_in(claims)).map_err(TokenError::Forbidden)?;
+        self.check_not_refused(&user, &self.refusable_names(claims))
+            .map_err(TokenError::Forbidden)?;
         let mut identity = self.identity(user, claims_of_rules, "JWT")?;
         if let Some(claim) = rules::withheld_claim(&self.rules, claims, &identity) {
             return Err(TokenError::Forbidden(format!(
@@ -346,6 +347,14 @@ impl Issuer {
     fn names_in(&self, claims: &Value) -> Vec<String> {
         let all = self.name_claims().map(|path| rules::values(claims, path));
         all.filter_map(|values| values.into_iter().find(|name| !name.is_empty())).collect()
+    }
+
+    /// An unverified address grants nothing, but must not let its user escape a refusal.
+    fn refusable_names(&self, claims: &Value) -> Vec<String> {
+        let mut names = self.names_in(claims);
+        let email = claims["email"].as_str().map(str::to_owned).filter(|it| !names.contains(it));
+        names.extend(email);
+        names
     }
 
     /// Any of a user's `names` counts, because its tokens need not all have the same claims.

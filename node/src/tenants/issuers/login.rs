@@ -301,7 +301,7 @@ impl Login<'_> {
         if !has_access {
             return Err(self.no_access(identity));
         }
-        self.session_of(identity, self.issuer.names_in(&token.claims), now_ms)
+        self.session_of(identity, self.issuer.refusable_names(&token.claims), now_ms)
     }
 
     async fn exchange(

@@ -86,17 +86,20 @@ fn a_member_of_two_teams_chooses_its_tenants_under_enforced_tenancy() {
     let cluster = start(plan, &issuer(1, TEAMS));
     let node = &cluster.nodes[0];
     let member = signed(1, &json!({"groups": ["team-a/devs", "team-c"]}));
+    let person = [("X-ID-Token", member.as_str())];
     for path in VIEWS.into_iter().chain(["labels", "admin/tsdb/delete_series"]) {
-        let found =
-            ["a", "b"].map(|it| get(node, &format!("/api/v1/{path}?tenant={it}"), &member).status);
+        let found = ["a", "b"]
+            .map(|it| call(node, "GET", &format!("/api/v1/{path}?tenant={it}"), &person).status);
         assert_eq!(found, [200, 403], "{path}");
     }
     for path in ["label/tenant_id/values", "granary/tenants", "granary/usage"] {
-        let seen = get(node, &format!("/api/v1/{path}"), &member).body;
+        let seen = call(node, "GET", &format!("/api/v1/{path}"), &person).body;
         assert!(seen.contains("\"a\"") && !seen.contains("\"b\""), "{path}: {seen}");
     }
     let query = "/api/v1/query?query=up";
-    assert_eq!(get(node, query, &member).status, 401, "it may be a proxy that forgot the header");
+    for path in [query, "/api/v1/labels?tenant=a", "/api/v1/label/tenant_id/values"] {
+        assert_eq!(get(node, path, &member).status, 401, "a proxy may have forgotten the header");
+    }
     let seen = call(node, "GET", query, &[("X-ID-Token", &member)]).body;
     assert!(seen.contains("\"a\"") && !seen.contains("\"b\""), "{seen}");
     let viewer = signed(1, &json!({"groups": ["viewers"]}));
@@ -145,7 +148,7 @@ async fn a_restricted_share_takes_no_view_away() {
 fn a_refused_user_loses_a_token_that_was_accepted() {
     let cluster = start(ClusterPlan::of(1), &issuer(1, TEAMS));
     let tokens = [
-        json!({"email": "Ann@example.org"}),
+        json!({"email": "Ann@example.org", "email_verified": false}),
         json!({"email": "bob@example.org", "sub": "007"}),
         json!({"sub": null, "azp": "sender"}),
         json!({"email": "joann@example.org", "azp": "sender"}),
