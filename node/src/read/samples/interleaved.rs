@@ -28,7 +28,7 @@ pub(super) fn thin_out(columns: &mut Columns, base: usize, may_fall: bool) -> bo
             columns.append(&all, at..at + 1);
         }
     }
-    true
+    columns.len() - base < all.len()
 }
 
 /// Whether the last scrapes each left several samples.
@@ -83,7 +83,8 @@ impl Counter<'_> {
 
     fn is_repeated(self, at: usize) -> bool {
         let follows_value = !is_stale(self.columns.values[at - 1]);
-        follows_value && self.is_close(at)
+        let is_start = self.value(at - 1) == 0.0 && self.value(at) > 0.0;
+        follows_value && !is_start && self.is_close(at)
     }
 }
 
@@ -106,6 +107,7 @@ mod tests {
             ("0:90 3:89 10000:95 10002:0 20000:5 20001:5", Some("90 95 5")),
             // One sender: resets, a zero at the start time, a last export, and an outage.
             ("0:900 10000:899 20000:3", None),
+            ("0:0 500:7 60000:0 60500:7", None),
             ("0:900 100:899 200:3", None),
             ("0:900 9999:0 10000:3 20000:9", None),
             ("0:900 10000:910 10050:910 10900:2 20900:9", None),
