@@ -8,7 +8,8 @@ use proto::{Labels, TenantName};
 use rules::Group;
 
 use super::Ruler;
-use super::absence::reports_absence;
+use super::absence::{InSilence, in_silence};
+use super::missed::USUAL_DELAY_MS;
 use super::schedule::Timing;
 use crate::config::millis;
 use crate::tenants::stored_group::unpack;
@@ -17,8 +18,10 @@ use crate::tenants::stored_group::unpack;
 pub(super) const FINISHED: &str = "granary_rule_group_data_lag_seconds";
 /// The metric that says, at each of these times, how far a deferred recording rule is behind.
 pub(super) const WAITING: &str = "granary_rule_waiting_seconds";
+/// A rule that stops waiting has stored its next result within this time.
+const RESUME_MS: i64 = 30_000;
 /// With more rules it takes too long to find what alerts read: all groups count as urgent.
-const ANALYSED_RULES_MAX: usize = 2_000;
+pub(super) const ANALYSED_RULES_MAX: usize = 2_000;
 
 /// A group and what follows from its tenant's other groups.
 pub(super) struct Definition {
@@ -38,7 +41,7 @@ pub(super) struct Definition {
     pub recorded: Arc<BTreeSet<String>>,
     /// Computed only on the node that evaluates the group.
     hurried: OnceLock<Vec<bool>>,
-    punctual: OnceLock<Vec<bool>>,
+    in_silence: OnceLock<Vec<InSilence>>,
 }
 
 /// A group as log lines name it: tenant, namespace and name.
@@ -52,6 +55,22 @@ impl std::fmt::Display for Named<'_> {
 }
 
 impl Ruler {
+    /// Samples that are less late do not show an outage.
+    pub(super) fn usual_delay_ms(&self) -> i64 {
+        USUAL_DELAY_MS.min(millis(self.config.record_wait))
+    }
+
+    /// How long a rule waits while all its inputs are silent.
+    pub(super) fn silence_wait_ms(&self, definition: &Definition, at: usize) -> i64 {
+        let wait_ms = millis(self.config.silence_wait);
+        let visible_ms = millis(self.querier.parts.settings.lookback) - definition.interval_ms;
+        match definition.in_silence(at) {
+            InSilence::GoesOn => 0,
+            InSilence::WaitsWithinLookback => wait_ms.min(visible_ms - RESUME_MS),
+            InSilence::Waits => wait_ms,
+        }
+    }
+
     pub(super) fn timing(&self, definition: &Definition) -> Timing {
         let Definition { ref key, interval_ms, is_urgent, .. } = *definition;
         Timing {
@@ -91,7 +110,7 @@ impl Definition {
             siblings: [group.clone()].into(),
             recorded: Arc::default(),
             hurried: OnceLock::new(),
-            punctual: OnceLock::new(),
+            in_silence: OnceLock::new(),
             group,
         }
     }
@@ -118,11 +137,12 @@ impl Definition {
 
     /// Whether a rule stays on time while its inputs are silent.
     pub(super) fn is_punctual(&self, at: usize) -> bool {
-        let punctual = self.punctual.get_or_init(|| {
-            let rules = self.group.rules.iter();
-            rules.map(|it| it.alerting.is_some() || reports_absence(it, &self.siblings)).collect()
-        });
-        punctual[at]
+        self.in_silence(at) == InSilence::GoesOn
+    }
+
+    fn in_silence(&self, at: usize) -> InSilence {
+        let rules = self.group.rules.iter();
+        self.in_silence.get_or_init(|| rules.map(|it| in_silence(it, &self.siblings)).collect())[at]
     }
 
     /// Its series of [`FINISHED`], or a rule's series of [`WAITING`].

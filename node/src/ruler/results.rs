@@ -9,10 +9,9 @@ use rules::{Sample, Value};
 
 use super::Ruler;
 use super::definition::{Definition, FINISHED, Named, WAITING};
-use super::missed::{Missed, USUAL_DELAY_MS};
+use super::missed::Missed;
 use super::source::Obstacle;
 use crate::backfill::date;
-use crate::config::millis;
 use crate::write::outcome::WriteOutcome;
 use crate::write::{Ingester, RequestBuilder, WriteError};
 
@@ -178,8 +177,7 @@ impl<'a> Results<'a> {
         for part in lags.chunks(WRITE_SAMPLES_MAX) {
             self.write_lags(part).await?;
         }
-        let usual_ms = USUAL_DELAY_MS.min(millis(self.ruler.config.record_wait));
-        if first_ms <= until_ms && missed.delay_ms >= usual_ms {
+        if first_ms <= until_ms && missed.delay_ms >= self.ruler.usual_delay_ms() {
             self.ruler.metrics.show_incomplete(tenant, first_ms - offset_ms, missed.until_ms);
             if self.ruler.metrics.is_log_due("incomplete results") {
                 let [start, end] = [first_ms - offset_ms, missed.until_ms].map(date);

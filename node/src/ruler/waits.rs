@@ -57,6 +57,8 @@ pub(super) enum Senders {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Wait {
     pub senders: Senders,
+    /// The newest sample of its senders that it has ever seen.
+    pub newest_ms: Option<i64>,
     /// When an overdue sample last arrived.
     pub moved_ms: i64,
     /// It has given up on the samples that were due up to this time.
@@ -87,7 +89,8 @@ impl Wait {
         terms: Terms<'_>,
         read_ms: Range<i64>,
     ) -> Decision {
-        let inputs = Inputs::of(found, terms);
+        let inputs = Inputs::of(found, terms, self.newest_ms);
+        self.newest_ms = self.newest_ms.max(inputs.newest_ms);
         self.senders = inputs.senders;
         let outage_ms = match terms.patience {
             Patience::None | Patience::Partial | Patience::WithoutBucket => return Decision::Use,
@@ -146,6 +149,7 @@ impl Wait {
 }
 
 struct Inputs {
+    newest_ms: Option<i64>,
     senders: Senders,
     /// Since when all senders are silent, or all series of a metric that another group records.
     silent_ms: Option<i64>,
@@ -153,7 +157,7 @@ struct Inputs {
 }
 
 impl Inputs {
-    fn of(found: &Punctuality, terms: Terms<'_>) -> Inputs {
+    fn of(found: &Punctuality, terms: Terms<'_>, known_ms: Option<i64>) -> Inputs {
         let mut sent = Progress::default();
         let mut silent_ms = None;
         let mut lacks_results = false;
@@ -165,13 +169,19 @@ impl Inputs {
                 sent = sent.and(*progress);
             }
         }
-        let stopped_ms = silent_since_ms(sent, SPREAD_MS_MAX.min(terms.wait_ms / 2));
+        let known = sent.and(Progress { newest_ms: known_ms, due_ms: None });
+        let stopped_ms = silent_since_ms(known, SPREAD_MS_MAX.min(terms.wait_ms / 2));
         let senders = match (stopped_ms, sent.newest_ms) {
             (Some(since_ms), _) => Senders::Silent(since_ms),
             (None, Some(_)) => Senders::Sending,
             (None, None) => Senders::Unknown,
         };
-        Inputs { senders, silent_ms: silent_ms.max(stopped_ms), lacks_results }
+        Inputs {
+            newest_ms: sent.newest_ms,
+            senders,
+            silent_ms: silent_ms.max(stopped_ms),
+            lacks_results,
+        }
     }
 
     /// The results of another group take twice as long, since that one may be waiting too.

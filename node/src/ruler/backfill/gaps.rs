@@ -149,6 +149,9 @@ pub(super) struct Gaps {
     /// The steps that were evaluated, from the first one on.
     pub evaluated: usize,
     pub stored: Arc<StoredSeries>,
+    /// When rules recorded from incomplete data. At other times, a series that a result lacks
+    /// means that the rule has changed.
+    pub incomplete: Vec<TimeRange>,
     pub has_exact_labels: bool,
     /// Whether several rules record the metric. One may go on with a series of another.
     pub is_shared: bool,
@@ -231,9 +234,14 @@ impl Gaps {
     }
 
     fn may_have_gaps(&self, taken: &[Vec<Has>]) -> bool {
-        let mut stored = self.stored.keys().map(|labels| self.stored_cells(labels));
-        self.grid.filled().any(|step| taken.iter().any(|steps| steps[step] == Has::Nothing))
-            || stored.any(|cells| self.grid.filled().any(|step| !cells[step].is_stored))
+        self.grid.filled().any(|step| {
+            self.is_incomplete(step) || taken.iter().any(|steps| steps[step] == Has::Nothing)
+        })
+    }
+
+    fn is_incomplete(&self, step: usize) -> bool {
+        let time_ms = self.grid.time_ms(step);
+        self.incomplete.iter().any(|it| (it.start_ms..=it.end_ms).contains(&time_ms))
     }
 
     /// Whether a time has only some series of a rule. Another rule may have stored those.
@@ -267,9 +275,9 @@ impl Gaps {
 
     fn taken(&self, rule: &Recorded, all: &[Recorded], counts: &mut Counts) -> Vec<Has> {
         let shares = self.shares(rule, all).into_iter();
-        let mut steps = Vec::from_iter(shares.map(|share| {
-            let is_taken = share.has_own && share.surplus >= share.lacking
-                || share.has_some && share.lacking == 0;
+        let mut steps = Vec::from_iter(shares.enumerate().map(|(step, share)| {
+            let has_gap = share.lacking > share.surplus && self.is_incomplete(step);
+            let is_taken = share.has_own && !has_gap || share.has_some && share.lacking == 0;
             if is_taken { Has::Result } else { Has::Nothing }
         }));
         let mut likenesses: BTreeMap<Vec<&str>, Likeness<'_>> = BTreeMap::new();

@@ -17,9 +17,10 @@ use crate::config::millis;
 use crate::read::endpoints::Reach;
 use crate::read::notices;
 use crate::read::past::StoredSeries;
+use crate::read::sources::TimeRange;
 use crate::read::{QuerierError, QueryOptions};
 use crate::ruler::Ruler;
-use crate::ruler::definition::Definition;
+use crate::ruler::definition::{Definition, FINISHED};
 use crate::ruler::schedule::Patience;
 use crate::ruler::source::TenantSource;
 
@@ -80,6 +81,7 @@ impl Evaluation<'_> {
             grid: self.grid,
             evaluated: self.grid.own + 1,
             stored: Arc::new(self.stored(&source).await?),
+            incomplete: self.incomplete_times(&source).await?,
             has_exact_labels: self.part.has_exact_labels,
             is_shared: self.part.job.rules.len() + self.part.job.others.len() > 1,
             of_others: BTreeSet::new(),
@@ -132,6 +134,29 @@ impl Evaluation<'_> {
                 date(self.grid.first_ms)
             ))
         })
+    }
+
+    /// When any group of the tenant lacked data. Its gaps pass on to the groups that read it.
+    async fn incomplete_times(&self, source: &TenantSource<'_>) -> Result<Vec<TimeRange>, Refusal> {
+        let usual_ms = self.ruler.usual_delay_ms();
+        let offset_ms = source.definition.group.query_offset_ms;
+        let interval_ms = self.grid.interval_ms;
+        let running = self.reader.querier.admit(source.own_options()).await?;
+        let found = running.inspect(FINISHED, self.grid.times_around(), move |columns| {
+            let mut times: Vec<TimeRange> = Vec::new();
+            let lags_ms = columns.values.iter().map(|lag| (lag * 1000.0) as i64);
+            for (time_ms, lag_ms) in columns.timestamps.iter().zip(lags_ms) {
+                if lag_ms > usual_ms {
+                    let start_ms = (time_ms - offset_ms).saturating_sub(lag_ms);
+                    let joined = times.pop_if(|last| last.end_ms >= start_ms);
+                    let start_ms = joined.map_or(start_ms, |last| last.start_ms.min(start_ms));
+                    times.push(TimeRange { start_ms, end_ms: time_ms + interval_ms });
+                }
+            }
+            Some(times)
+        });
+        let found = found.await.map_err(|error| Refusal::of_read(error, running.slot()))?;
+        Ok(found.into_iter().flatten().flat_map(|(_, times)| times).collect())
     }
 
     /// The first `len` steps of the job's rules.

@@ -9,8 +9,9 @@ use futures::future::BoxFuture;
 use tokio::time::{Instant, sleep};
 
 use super::{Deferred, defer_with_input};
+use crate::read::late::AROUND_MS;
 use crate::ruler::Ruler;
-use crate::ruler::board::{Evaluated, has_series};
+use crate::ruler::board::{Evaluated, Outcome, has_series};
 use crate::ruler::results::Results;
 use crate::ruler::schedule::Patience;
 use crate::ruler::source::{Obstacle, TenantSource};
@@ -116,7 +117,7 @@ async fn advance(
     let last_ms = group.time_ms.unwrap_or(time_ms);
     if definition.group.rules[at].alerting.is_some() {
         // The group itself keeps the alerts.
-        return check_readable(ruler, group, at, last_ms).await.map(|()| Some(i64::MAX));
+        return try_out(ruler, group, at, last_ms).await.map(|_| Some(i64::MAX));
     }
     let now_ms = ruler.now_ms().ok_or_else(Obstacle::no_lease)?;
     let storable_ms = timing.time_after(time_ms - 1).max(timing.oldest_ms(now_ms));
@@ -127,6 +128,11 @@ async fn advance(
     let mut outcome = group.outcomes[at].clone();
     let samples = source.evaluate_rule(&mut outcome, at, time_ms).await;
     if source.take_silence() {
+        // A sender may have returned without a backlog, beyond the sight of that read.
+        if now_ms - time_ms > AROUND_MS {
+            let newest_ms = try_out(ruler, group, at, last_ms).await?.wait.newest_ms;
+            outcome.wait.newest_ms = outcome.wait.newest_ms.max(newest_ms);
+        }
         group.outcomes[at].wait = outcome.wait;
         return Ok(None);
     }
@@ -136,8 +142,8 @@ async fn advance(
         }
         // If the newest time can be evaluated, alerts must not wait for an old one. The data may
         // just have come back, so it gets one more try.
-        check_readable(ruler, group, at, last_ms).await?;
-        let is_back = check_readable(ruler, group, at, time_ms).await.is_ok();
+        try_out(ruler, group, at, last_ms).await?;
+        let is_back = try_out(ruler, group, at, time_ms).await.is_ok();
         return Ok(Some(if is_back { time_ms } else { last_ms }));
     }
     let mut results = Results::new(ruler, &definition, time_ms - definition.group.query_offset_ms);
@@ -150,13 +156,15 @@ async fn advance(
     Ok(Some(time_ms + timing.interval_ms))
 }
 
-async fn check_readable(
+/// Evaluates a rule without waiting or writing.
+async fn try_out(
     ruler: &Ruler,
     group: &Evaluated,
     at: usize,
     time_ms: i64,
-) -> Result<(), Obstacle> {
+) -> Result<Outcome, Obstacle> {
     let source = TenantSource::new(ruler, &group.definition, Patience::None).in_background();
-    source.evaluate_rule(&mut group.outcomes[at].clone(), at, time_ms).await;
-    source.take_obstacle()
+    let mut outcome = group.outcomes[at].clone();
+    source.evaluate_rule(&mut outcome, at, time_ms).await;
+    source.take_obstacle().map(|()| outcome)
 }

@@ -70,12 +70,12 @@ impl TenantSource<'_> {
 
     fn terms(&self, time_ms: i64) -> Terms<'_> {
         let config = &self.ruler.config;
-        let is_punctual = self.definition.is_punctual(self.met.lock().at);
+        let at = self.met.lock().at;
         Terms {
             time_ms,
             patience: self.patience,
             wait_ms: self.ruler.wait_ms(self.definition),
-            silence_wait_ms: if is_punctual { 0 } else { millis(config.silence_wait) },
+            silence_wait_ms: self.ruler.silence_wait_ms(self.definition, at),
             backlog_wait_ms: if self.is_background { millis(config.record_wait) } else { 0 },
             recorded: &self.definition.recorded,
         }

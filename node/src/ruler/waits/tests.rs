@@ -75,6 +75,20 @@ fn a_recording_rule_waits_for_its_only_sender_for_15_minutes() {
 }
 
 #[test]
+fn a_sender_that_returns_without_a_backlog_ends_the_silence() {
+    let mut wait = Wait::default();
+    let mut decide = |time: i64, last: i64, now: i64| {
+        let terms = Terms { time_ms: time * 1000, ..URGENT };
+        wait.decide(&found(time, &[last]), terms, now * 1000..now * 1000)
+    };
+    assert_eq!([1_020, 1_400].map(|now| decide(1_010, 1_000, now)), [Decision::Defer; 2]);
+    // Only a look at the present finds its new samples.
+    decide(1_400, 1_400, 1_400);
+    let found = [1_410, 1_460].map(|now| decide(1_010, 1_000, now));
+    assert_eq!(found, [Decision::Wait(50_000), Decision::Use]);
+}
+
+#[test]
 fn an_alert_stays_on_time() {
     let (incomplete, delay) = run(ALERT, 0, |time, now| found(time, &[sent(now, 1_180)]));
     assert_eq!((incomplete, delay), (Some(1_010), 10));

@@ -36,6 +36,7 @@ fn gaps(stored: &[Drawn<'_>], shift_ms: i64) -> Gaps {
         grid: GRID,
         evaluated: GRID.len,
         stored,
+        incomplete: Vec::new(),
         has_exact_labels: false,
         is_shared: false,
         of_others: BTreeSet::new(),
@@ -64,18 +65,23 @@ fn only_times_without_a_result_are_filled_and_series_end() {
     let rule = [recorded(&[("a=1", "vvvvvvvv"), ("a=2", "vvv....."), ("a=3", "...vvvvv")])];
     for shift_ms in [0, -4, 4] {
         let gaps = gaps(&[("a=1", "vvv...vv"), ("a=2", "vvv.....")], shift_ms);
-        assert_eq!(drawn(&gaps, &rule), ["...vvv..", "...x....", "...vvvvv"]);
+        assert_eq!(drawn(&gaps, &rule), ["...vvv..", "...x....", "...vvvx."]);
     }
 }
 
 #[test]
-fn the_gap_of_one_series_is_filled_unless_another_one_stands_in_for_it() {
+fn the_gap_of_one_series_is_filled_if_data_was_late_and_no_other_one_stands_in() {
     let rule = [recorded(&[("site=a", "vvvvvvvv"), ("site=b", "vvvvvvvv")])];
     let stored = [("site=a", "vvvvvvvv"), ("site=b", "vvx...vv"), ("site=c", "..vvvvx.")];
-    assert_eq!(drawn(&gaps(&stored[..2], 0), &rule), ["..vvvv.."]);
-    assert!(drawn(&gaps(&stored, 0), &rule).is_empty());
+    assert!(drawn(&gaps(&stored[..2], 0), &rule).is_empty());
+    let [plain, replaced] = [2, 3].map(|count| {
+        let incomplete = vec![TimeRange { start_ms: 10, end_ms: 60 }];
+        Gaps { incomplete, ..gaps(&stored[..count], 0) }
+    });
+    assert_eq!(drawn(&plain, &rule), ["..vvvv.."]);
+    assert!(drawn(&replaced, &rule).is_empty());
     let first = [recorded(&[("site=a", "v"), ("site=b", "v")])];
-    assert_eq!(Gaps { evaluated: 1, ..gaps(&stored[..2], 0) }.fill(&first, |_, _| ()), None);
+    assert_eq!(Gaps { evaluated: 1, ..plain }.fill(&first, |_, _| ()), None);
 }
 
 #[test]
