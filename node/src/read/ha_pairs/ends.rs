@@ -4,7 +4,7 @@
 //! a series lasts while another server still scrapes it, unless a successor or `up` proves the end.
 //! Any later value starts it again.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use journal::planted;
 use query::Columns;
@@ -30,8 +30,10 @@ pub struct Scrape {
 /// What is known about the series of one metric and one target.
 #[derive(Debug, Default)]
 pub struct Family {
-    /// Most servers that have one of the series. Servers that share none are not a pair.
+    /// Most servers that have one of the series.
     servers: usize,
+    /// The servers that share one. Others may be shards, or scrape a namesake at another site.
+    partners: BTreeSet<[u64; 2]>,
     /// The scrapes with a series that may be a successor, and how many servers had it by then.
     successors: BTreeMap<Scrape, usize>,
     /// The scrapes that wrote a stale marker, and whether they failed, if `up` has told.
@@ -42,6 +44,7 @@ impl Family {
     /// Adds what another series has shown.
     pub fn add(&mut self, other: Family) {
         self.servers = self.servers.max(other.servers);
+        self.partners.extend(other.partners);
         for (scrape, servers) in other.successors {
             let least = self.successors.entry(scrape).or_insert(servers);
             *least = servers.min(*least);
@@ -52,7 +55,7 @@ impl Family {
     }
 
     pub fn entries(&self) -> usize {
-        self.successors.len() + self.has_failed.len()
+        self.partners.len() + self.successors.len() + self.has_failed.len()
     }
 
     /// The scrapes from a time until before another that found a series which some server lacked.
@@ -88,6 +91,9 @@ impl Copies<'_> {
     /// What the series shows about its family. Reports each time at which its end is in doubt.
     pub fn survey(self, mut report: impl FnMut(Dispute)) -> Family {
         let mut family = Family { servers: self.samples.len(), ..Family::default() };
+        for own in self.servers {
+            family.partners.extend(self.servers.iter().map(|other| [*own, *other]));
+        }
         let mut walk = Walk::new(self);
         while walk.advance() {
             let is_disputed = walk.is_new() || walk.latest().any(|(_, it)| walk.is_denial(it));
@@ -121,7 +127,10 @@ impl Copies<'_> {
         let mut ends = Vec::from_iter(walk.markers().map(|marker| marker.time_ms).min());
         while walk.advance() {
             let mut changes = family.changes(walk.time_ms, walk.until_ms);
-            let mut replaced = changes.find(|scrape| walk.is_missing_in(*scrape));
+            let mut replaced = changes.find(|scrape| {
+                self.servers.iter().any(|own| family.partners.contains(&[*own, scrape.server]))
+                    && walk.is_missing_in(*scrape)
+            });
             if planted!("successor-ends-nothing") {
                 replaced = None;
             }

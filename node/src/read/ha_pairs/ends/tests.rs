@@ -200,3 +200,16 @@ fn a_scrape_that_has_arrived_in_part_ends_no_series() {
         assert_eq!(late.ends(&family, 0), late.ends(&Family::default(), 0), "{scrapes:?}");
     }
 }
+
+#[test]
+fn a_new_series_of_another_pair_is_no_successor() {
+    let labels_and_starts = [(1, 304), (1, 307), (3, 309), (3, 311)];
+    let servers = labels_and_starts.map(|(label, start_s)| {
+        let scrapes = (start_s..END_S).step_by(15).map(|time_s| (time_s, Some(label)));
+        Server { scrapes: scrapes.collect(), ..Server::default() }
+    });
+    let graph = read(&servers, 0, END_S, END_S);
+    for time_s in 309..400 {
+        assert_eq!(shown(&graph, time_s), [1, 3], "at {time_s}");
+    }
+}
