@@ -282,3 +282,23 @@ fn a_series_that_two_rules_share_does_not_hide_the_others_of_the_second() {
     assert!(found["1"].iter().filter(|(_, value)| *value == 5.0).count() == 6, "{found:?}");
     assert!(found["2"].len() >= 5, "{found:?}");
 }
+
+#[test]
+fn the_gap_of_a_site_is_filled_where_rules_have_reported_a_lag() {
+    let rule = "{record: n, expr: 'last_over_time(x[10m])'}";
+    let cluster = start(&format!("groups: [{{name: g, interval: 10m, rules: [{rule}]}}]"));
+    let start_ms = days_ago(3);
+    let lines = [
+        (r#"x{site="a"}"#, "vvvvvvvvvvvvvv"),
+        (r#"x{site="b"}"#, "vvvvvvvvvvvvvv"),
+        (r#"n{site="a"}"#, "vvvvvvvvvvvvvv"),
+        (r#"n{site="b"}"#, "vvv...vvvv..vv"),
+        ("granary_rule_group_data_lag_seconds", "...vvv"),
+    ];
+    let series = lines
+        .map(|(name, line)| (name, line.chars().map(|it| (it == 'v').then_some(600)).collect()));
+    import(&cluster, "a", start_ms, &series);
+    let printed = backfill(&cluster, [start_ms, start_ms + 13 * STEP_MS - 1], &[]).unwrap();
+    assert!(printed.contains("g n 3 10 0 0"), "{printed}");
+    assert_eq!(stored(&cluster, "n", "site")["b"].len(), 12);
+}
