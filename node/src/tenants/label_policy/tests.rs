@@ -92,7 +92,7 @@ proptest! {
         asked in any_scope(),
     ) {
         let restriction =
-            Restriction { own: own.clone().map(Arc::new), sent: sent.clone(), ..<_>::default() };
+            Restriction { own: own.clone().map(Arc::new), sent: sent.clone() };
         let applied = restriction.apply(asked.clone(), false);
         for tenant in ["a", "b", "c", "other"].map(|name| TenantName::new(name).expect("valid")) {
             for job in JOBS {
