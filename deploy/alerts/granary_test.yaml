@@ -1021,6 +1021,14 @@ tests:
         values: _x128 7200x2
       - series: granary_rule_incomplete_end_timestamp_seconds{job="granary",instance="1",tenant="a"}
         values: _x128 7620x2
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 10m
+        exp_samples:
+          - labels: >-
+              ALERTS{alertname="GranaryRecordedIncomplete",alertstate="firing",severity="warning",
+              job="granary",tenant="a"}
+            value: 1
     alert_rule_test:
       - {alertname: GranaryRecordedIncomplete, eval_time: 70m}
       - alertname: GranaryRecordedIncomplete

@@ -139,7 +139,9 @@ fn the_lag_names_exactly_the_times_that_lack_a_backlog() {
     // The third site ends for good, and the second one comes back.
     sites.send_until(2, "max_over_time(sites[4s]) == 2");
     sites.send_until(1, "max_over_time(sites[6s]) == 1");
-    sites.send_until(2, "min_over_time(sites[2s]) == 2");
+    sites.send_until(2, "sites == 2");
+    // The lag is raised before the next time is evaluated.
+    sites.send_until(2, &format!("timestamp(sites) > {}", now_ms() / 1000));
     let wrong = sites.points("sites").into_iter().filter(|(_, value)| value == "1");
     let wrong_ms = Vec::from_iter(wrong.map(|(time_ms, _)| time_ms));
     let lags = sites.points("granary_rule_group_data_lag_seconds").into_iter();
