@@ -39,8 +39,8 @@ def install(release: Release) -> None:
 
 def check_table() -> None:
     def is_printed() -> bool:
-        done = attempt(block("Ask"))
-        assert done.stdout == block("Ask", "text"), done.stdout + done.stderr
+        done = attempt(block("Query the cluster"))
+        assert done.stdout == block("Query the cluster", "text"), done.stdout + done.stderr
         return True
 
     wait("the guide's query prints its table", is_printed, pause_seconds=1)
