@@ -222,6 +222,12 @@ async fn query_model(host: usize, shared: &SharedCell, random: &mut Random) -> O
     let body =
         get_with(host, shared, &shape.promql(), at_ms, &format!("{dedup}&stats=true")).await?;
     let reply = Reply::parse(&body).ok()?;
+    // Scattered samples can look like those of two senders. The response then says that its rates
+    // are inexact, which is no sign of missing data.
+    if reply.warnings.iter().any(|warning| warning.contains("two senders with identical labels")) {
+        trace.event(format!("{} warns of two senders in {}", question.node, shape.promql()));
+        return Some(reply.warnings.len() == 1);
+    }
     let ended_ms = true_ms();
     let is_complete = reply.warnings.is_empty();
     let answer = Answer { ended_ms, is_complete, series: Vec::new() };
