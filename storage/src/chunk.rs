@@ -23,6 +23,7 @@ mod histogram;
 mod join;
 pub(crate) mod merge;
 mod samples;
+pub mod two_senders;
 mod writer;
 mod xor;
 mod xor2;

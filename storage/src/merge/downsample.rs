@@ -10,6 +10,7 @@ use proto::histogram::{CounterResetHint, FloatHistogram};
 use proto::leveled;
 
 use crate::StorageError;
+use crate::chunk::two_senders::is_false_reset;
 use crate::chunk::{
     self, Aggregates, CHUNK_BUCKETS_MAX, ENCODING_AGGREGATES, Value, bucket_count,
     encode_histograms, for_each_sample, may_follow,
@@ -33,8 +34,22 @@ pub(crate) fn downsample(chunks: &[Chunk], resolution_ms: i64) -> Result<Vec<Chu
         return Err(StorageError::Invalid(message));
     }
     let mut output = Output { resolution_ms, ..Output::default() };
+    let mut times_ms = Vec::new();
+    let mut values = Vec::new();
     for chunk in chunks {
-        for_each_sample(chunk, |time_ms, value| output.push(time_ms, value))?;
+        // The end of the previous chunk shows the scrape interval.
+        times_ms.drain(..times_ms.len().saturating_sub(3));
+        let first = times_ms.len();
+        for_each_sample(chunk, |time_ms, value| {
+            if times_ms.last() < Some(&time_ms) && !matches!(value, Value::Float(v) if v.is_nan()) {
+                times_ms.push(time_ms);
+                values.push(value);
+            }
+        })?;
+        for (at, value) in (first..).zip(values.drain(..)) {
+            let counter = output.as_counter(&value, &times_ms, at);
+            output.push(times_ms[at], &value, counter);
+        }
     }
     output.end_chunk();
     Ok(output.chunks)
@@ -74,12 +89,30 @@ struct HistogramWindow {
 }
 
 impl Output {
-    fn push(&mut self, time_ms: i64, value: Value) {
-        if self.last_ms >= Some(time_ms) || matches!(value, Value::Float(v) if v.is_nan()) {
-            return;
+    /// The value of sample `at`, or the previous one if it only seems to be a reset.
+    fn as_counter(&self, value: &Value, times_ms: &[i64], at: usize) -> Value {
+        match (value, self.floats.last(), self.histograms.last()) {
+            (Value::Float(value), Some(window), _)
+                if is_false_reset(times_ms, at, window.last, *value) =>
+            {
+                Value::Float(window.last)
+            }
+            (Value::Histogram(next), _, Some(HistogramWindow { last, .. }))
+                if next.counter_reset_hint != CounterResetHint::Gauge
+                    && is_false_reset(times_ms, at, last.count, next.count) =>
+            {
+                let counter_reset_hint = CounterResetHint::Unknown;
+                let last = FloatHistogram::clone(last);
+                Value::Histogram(Arc::new(FloatHistogram { counter_reset_hint, ..last }))
+            }
+            _ => value.clone(),
         }
+    }
+
+    fn push(&mut self, time_ms: i64, value: &Value, counter: Value) {
         let is_past_window = self.counts.last().is_some_and(|(end_ms, _)| time_ms > *end_ms);
-        if !self.takes(&value) || self.follows_outage(time_ms) || is_past_window && self.is_full() {
+        if !self.takes(&counter) || self.follows_outage(time_ms) || is_past_window && self.is_full()
+        {
             self.end_chunk();
         }
         let begins_window = is_past_window || self.counts.is_empty();
@@ -90,11 +123,14 @@ impl Output {
                 self.counts.push((time_ms.saturating_add(rest_ms), 1.0));
             }
         }
-        self.first.get_or_insert_with(|| (time_ms, value.clone()));
+        self.first.get_or_insert_with(|| (time_ms, counter.clone()));
         self.last_ms = Some(time_ms);
         self.samples += 1;
-        match value {
-            Value::Float(value) => self.push_float(value, begins_window),
+        match counter {
+            Value::Float(counter) => {
+                let value = if let Value::Float(value) = value { *value } else { counter };
+                self.push_float(value, counter, begins_window);
+            }
             Value::Histogram(histogram) => self.push_histogram(histogram, begins_window),
         }
     }
@@ -126,9 +162,9 @@ impl Output {
         self.counts.len() >= CHUNK_WINDOWS_MAX || buckets >= CHUNK_BUCKETS_MAX
     }
 
-    fn push_float(&mut self, value: f64, begins_window: bool) {
-        let last = self.floats.last().map_or(value, |window| leveled(window.last, value));
-        let counter = self.floats.last().map_or(value, |window| {
+    fn push_float(&mut self, value: f64, counter: f64, begins_window: bool) {
+        let last = self.floats.last().map_or(counter, |window| leveled(window.last, counter));
+        let counter = self.floats.last().map_or(counter, |window| {
             window.counter + if last < window.last { last } else { last - window.last }
         });
         let alone = FloatWindow { sum: value, min: value, max: value, counter, last };

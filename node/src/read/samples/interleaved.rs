@@ -1,15 +1,10 @@
-//! Finds counters that two senders write with identical labels, as a pair of vmagents does.
-//!
-//! They scrape milliseconds apart, and the later timestamp sometimes has the older value. A rate
-//! would count that as a reset, and would also misjudge the scrape interval.
+//! Thins out counters that two senders write with identical labels. A rate would count false
+//! resets, and would also misjudge the scrape interval.
 
 use proto::is_stale;
 use query::Columns;
+use storage::chunk::two_senders::{DISTANCE_MS_MAX, is_false_reset, repeats_scrape};
 
-/// Samples of one scrape are this many times closer than those of two.
-const CLOSENESS: i64 = 4;
-/// They are less than this apart, unless the target is slow.
-const DISTANCE_MS_MAX: i64 = 1_000;
 /// So many samples at the end of a counter that never falls are checked.
 const CHECKED_SAMPLES: usize = 7;
 
@@ -57,34 +52,17 @@ impl Counter<'_> {
         self.columns.histograms.get(at).map_or(self.columns.values[at], |histogram| histogram.count)
     }
 
-    fn distance_ms(self, at: usize) -> i64 {
-        self.columns.timestamps[at].saturating_sub(self.columns.timestamps[at - 1])
-    }
-
-    /// Whether a sample is much closer to its predecessor than scrapes are to each other.
-    fn is_close(self, at: usize) -> bool {
-        let before = at.saturating_sub(2).max(self.base + 1)..at;
-        let after = at + 1..self.columns.len().min(at + 3);
-        // With three senders, one distance on a side may be short. At the edge of the read it may
-        // be the only one.
-        let is_inside = before.len() == 2 && after.len() == 2;
-        let [before_ms, after_ms] =
-            [before, after].map(|side| side.map(|at| self.distance_ms(at)).max().unwrap_or(0));
-        let interval_ms = if is_inside { before_ms.min(after_ms) } else { before_ms.max(after_ms) };
-        self.distance_ms(at) <= interval_ms / CLOSENESS
-    }
-
-    /// Whether the counter falls by too little to have started again in so short a time.
     fn falls_back(self, at: usize) -> bool {
-        let kept_share = if self.distance_ms(at) < DISTANCE_MS_MAX { 0.5 } else { 0.99 };
-        let before = self.value(at - 1);
-        (before * kept_share..before).contains(&self.value(at)) && self.is_close(at)
+        let times_ms = &self.columns.timestamps[self.base..];
+        is_false_reset(times_ms, at - self.base, self.value(at - 1), self.value(at))
     }
 
     fn is_repeated(self, at: usize) -> bool {
         let follows_value = !is_stale(self.columns.values[at - 1]);
         let is_start = self.value(at - 1) == 0.0 && self.value(at) > 0.0;
-        follows_value && !is_start && self.is_close(at)
+        follows_value
+            && !is_start
+            && repeats_scrape(&self.columns.timestamps[self.base..], at - self.base)
     }
 }
 

@@ -75,6 +75,34 @@ fn a_drop_by_rounding_is_no_reset() {
 }
 
 #[test]
+fn the_older_value_of_a_second_sender_is_no_reset() {
+    let histogram = |count| {
+        Value::Histogram(Arc::new(FloatHistogram {
+            count,
+            zero_count: count,
+            ..Default::default()
+        }))
+    };
+    for value_of in [Value::Float, histogram] {
+        // With the second offset, each window and each chunk begins with the older value.
+        for offset_ms in [0, 29_999] {
+            let scrapes = (0..3_000).map(|n| (offset_ms + n * 30_000, (1_000 + n * 10) as f64));
+            let both = scrapes.flat_map(|(ms, value)| [(ms, value), (ms + 3, value - 1.0)]);
+            let raw = Vec::from_iter(both.map(|(ms, value)| (ms, value_of(value))));
+            let chunks = downsample(&encoded(&raw), 300_000).unwrap();
+            let counters =
+                chunks.iter().flat_map(|it| entry(Aggregates::of(it.view()).unwrap().counter));
+            let counts = Vec::from_iter(counters.map(|(_, value)| match value {
+                Value::Float(count) => count,
+                Value::Histogram(histogram) => histogram.count,
+            }));
+            assert!(counts.is_sorted());
+            assert_eq!((chunks.len(), counts.last()), (3, Some(&30_990.0)));
+        }
+    }
+}
+
+#[test]
 fn aggregates_and_the_increase_are_those_of_the_raw_samples() {
     for seed in 0..120 {
         let resolution_ms = if seed % 3 == 0 { 3_600_000 } else { 300_000 };
