@@ -3,7 +3,7 @@
 //! Series come in batches of up to [`BATCH_SERIES_MAX`], with labels as ids of the query's
 //! dictionary. One call for each series decodes its samples into columns.
 
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 
 use async_trait::async_trait;
@@ -146,22 +146,71 @@ pub trait SeriesBatch: Send + Sync {
         columns: &mut Columns,
     ) -> Result<(), SourceError>;
 
-    /// [`read`](Self::read) for `rate`, `increase` and `delta`, which interpolate between a
-    /// downsampled value and the previous one. It should add the downsampled values next to both
-    /// ends of the time, and mark the first value after a gap as raw.
-    fn read_around(
+    /// [`read`](Self::read) for a function of a range selector. Returns the steps that are to be
+    /// computed from other samples than `columns`.
+    fn read_ranges(
         &self,
         index: usize,
-        start_ms: i64,
-        end_ms: i64,
+        ranges: &Ranges,
         aggregate: Aggregate,
         columns: &mut Columns,
-    ) -> Result<(), SourceError> {
-        self.read(index, start_ms, end_ms, aggregate, columns)
+    ) -> Result<Vec<Substitute>, SourceError> {
+        self.read(index, ranges.start_ms, ranges.end_ms, aggregate, columns)?;
+        Ok(Vec::new())
     }
 
     /// Memory of this batch in bytes, for the budget of the query.
     fn bytes(&self) -> usize;
+}
+
+/// The times that a range selector reads at its steps, in milliseconds. All bounds are inclusive.
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct Ranges {
+    /// Start of the first range.
+    pub start_ms: i64,
+    /// End of the last range.
+    pub end_ms: i64,
+    /// From one range to the next; 0 if `@` fixes the time.
+    pub step_ms: i64,
+    /// Number of ranges.
+    pub steps: usize,
+    /// Whether the function interpolates between a downsampled value and the previous one. The
+    /// source should then add such values at both ends, and mark the first one after a gap as raw.
+    pub interpolates: bool,
+}
+
+impl Ranges {
+    /// The times of one step.
+    #[inline]
+    pub fn at(&self, step: usize) -> RangeInclusive<i64> {
+        let before_ms = self.step_ms.saturating_mul(step as i64);
+        let after_ms = self.step_ms.saturating_mul(self.steps.saturating_sub(step + 1) as i64);
+        self.start_ms.saturating_add(before_ms)..=self.end_ms.saturating_sub(after_ms)
+    }
+
+    /// The steps whose ranges include any of these times.
+    pub fn steps_over(&self, times_ms: RangeInclusive<i64>) -> Range<usize> {
+        let (start_ms, end_ms) = self.at(0).into_inner();
+        // How many ranges are shifted by less than this from the first one.
+        let within = |distance_ms: i64| match (distance_ms, self.step_ms) {
+            (..=0, _) => 0,
+            (_, ..=0) => self.steps,
+            (_, step_ms) => self.steps.min(((distance_ms - 1) / step_ms + 1) as usize),
+        };
+        let first = within(times_ms.start().saturating_sub(end_ms));
+        first..within(times_ms.end().saturating_sub(start_ms).saturating_add(1))
+    }
+}
+
+/// Other samples of a series for some steps, such as those of the second server of an HA pair.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct Substitute {
+    /// The steps that use them.
+    pub steps: Vec<Range<usize>>,
+    /// At least the samples in the ranges of these steps.
+    pub columns: Columns,
 }
 
 /// The samples of one series. `timestamps` and `values` have the same length. The other columns may

@@ -46,7 +46,7 @@
 //! | I43 | ordinary work adds no warning | `operator::members` |
 //! | I45 | an HA pair shows no series beside its successor | `senders::judge` |
 //! | I46 | one server's failed scrape or outage hides no series | `senders::judge` |
-//! | I47 | changing servers adds no counter reset | `senders::judge` |
+//! | I47 | changing servers changes no rate | `senders::judge` |
 //! | I48 | recording rules wait for a sender's backlog, and alerts do not | `senders::judge` |
 //!
 //! I20, determinism, is checked over whole runs.

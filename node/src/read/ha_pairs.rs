@@ -3,11 +3,14 @@
 //! Two Prometheus servers scrape the same targets at different moments. A mix of their samples
 //! would be a series that no target ever showed. So the answer follows one server until it misses
 //! a scrape that the other one has. Across that change, samples are no further apart than a scrape
-//! interval. [`ends`] decides which stale markers count.
+//! interval. [`ends`] decides which stale markers count. Functions such as `rate` choose a server
+//! for each of their [`ranges`].
 
 mod counters;
 pub mod ends;
 mod evidence;
+mod gaps;
+pub mod ranges;
 
 use proto::{STALE_NAN_BITS, is_stale};
 use query::{Aggregate, Columns};
@@ -18,6 +21,8 @@ use counters::Counter;
 
 /// The scrape interval if each server has one sample.
 const UNKNOWN_INTERVAL_MS: i64 = 5_000;
+/// Prometheus' default scrape interval, for a series that shows none.
+const DEFAULT_INTERVAL_MS: i64 = 60_000;
 /// Prometheus' default lookback: a series without a sample for so long has a gap in any graph.
 pub const LOOKBACK_MS: i64 = 300_000;
 
@@ -48,6 +53,20 @@ impl Cursor<'_> {
     /// The time of the sample, unless it is a stale marker.
     fn value_ms(self) -> Option<i64> {
         self.time_ms().filter(|_| !self.is_stale())
+    }
+
+    /// Whether both are values of one downsampled window, of which the other has missed scrapes.
+    fn is_fuller_than(self, other: Cursor<'_>) -> bool {
+        self.time_ms() == other.time_ms()
+            && self.samples.count(self.at) > other.samples.count(other.at) + 1.0
+    }
+
+    /// Whether both show a downsampled counter at the same moment, to within a scrape interval.
+    fn is_like(self, other: Cursor<'_>) -> bool {
+        self.time_ms() == other.time_ms()
+            && self.samples.resolution_ms(self.at) > 0
+            && !self.is_fuller_than(other)
+            && !other.is_fuller_than(self)
     }
 
     /// Moves on to the first sample after a time.
@@ -81,7 +100,7 @@ pub fn follow_one(first: &Columns, second: &Columns, wanted: &Wanted, columns: &
     let mut counter = (wanted.aggregate == Aggregate::Counter).then(Counter::default);
     // While no server is followed, as after a stale marker, the earliest sample decides.
     let mut is_followed = covers_start(own, other, wanted);
-    if !is_followed && is_before(other, own) {
+    if !is_followed && (is_before(other, own) || other.is_fuller_than(own)) {
         std::mem::swap(&mut own, &mut other);
     }
     // A change of server leaves uneven distances, which shorten the extrapolation of a rate.
@@ -164,11 +183,15 @@ fn successor<'c>(own: Cursor<'_>, other: Cursor<'c>, wanted: &Wanted) -> Option<
     let other_ms = other.time_ms()?;
     let next_ms = own.next().time_ms().unwrap_or(i64::MAX);
     // A downsampled value is seen until the end of the next window. Any window without one is a
-    // gap, however soon after it the server is back.
+    // gap, however soon after it the server is back. So is one with fewer samples, which may hide
+    // a reset.
     let resolution_ms = own.samples.resolution_ms(own.at);
     if let Some(window) = time_ms.checked_div_euclid(resolution_ms) {
         let has_gap = next_ms >= window.saturating_add(2).saturating_mul(resolution_ms);
-        return (has_gap && other_ms < next_ms).then_some(other);
+        let is_better = has_gap && other_ms < next_ms
+            || other.is_fuller_than(own.next())
+                && other.previous().is_some_and(|it| it.is_like(own));
+        return is_better.then_some(other);
     }
     let interval_ms = match (own.interval_ms(), other.interval_ms()) {
         (None, None) => UNKNOWN_INTERVAL_MS,

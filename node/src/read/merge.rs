@@ -12,12 +12,14 @@ use std::sync::Arc;
 
 use hashbrown::HashTable;
 use proto::maps::FixedHasher;
+use query::queryable::{Ranges, Substitute};
 use query::{Aggregate, Columns, Interner, PairId, Workers};
 use storage::packed::PackedGroup;
 use storage::{ChunkView, PackedSeries};
 
 use self::placing::{ITEM_SERIES, Placed, Placing, export, hash_of};
 use super::downsampled::{Downsampled, Reading};
+use super::ha_pairs::ranges::read_by_range;
 use super::samples::{Replica, Wanted, read_replicas, read_wanted};
 pub use super::shown::LabelRules;
 use super::{QuerySlot, ReadError};
@@ -119,6 +121,25 @@ impl Merged {
             return read_wanted(self.chunks(series.first), &wanted, &self.slot, columns);
         }
         read_replicas(&self.replicas(index), &wanted, reading, &self.slot, columns)
+    }
+
+    /// The same for a function of a range selector, into empty columns; see [`read_by_range`].
+    pub(super) fn read_ranges(
+        &self,
+        index: usize,
+        wanted: &Wanted,
+        ranges: &Ranges,
+        columns: &mut Columns,
+    ) -> Result<Vec<Substitute>, ReadError> {
+        if self.has_several_servers(index) && self.is_comparable(index) {
+            return read_by_range(self.replicas(index), wanted, ranges, &self.slot, columns);
+        }
+        let reading = if ranges.interpolates { Reading::Rate } else { Reading::Range };
+        self.read_for(index, wanted, reading, columns).map(|()| Vec::new())
+    }
+
+    fn has_several_servers(&self, index: usize) -> bool {
+        self.copies(index).any(|copy| copy.dropped != self.series[index].first.dropped)
     }
 
     /// Whether the samples of series `index` are deltas.

@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use proto::{Matcher, NodeId};
-use query::queryable::BATCH_SERIES_MAX;
+use query::queryable::{BATCH_SERIES_MAX, Ranges, Substitute};
 use query::{
     Aggregate, Columns, Dictionary, Memory, PairId, Queryable, SelectRequest, SeriesBatch,
     SeriesSet, SourceError,
@@ -327,17 +327,10 @@ struct MergedBatch {
 }
 
 impl MergedBatch {
-    fn read_for(
-        &self,
-        index: usize,
-        times: TimeRange,
-        aggregate: Aggregate,
-        reading: Reading,
-        columns: &mut Columns,
-    ) -> Result<(), SourceError> {
+    fn begin_read(&self, start_ms: i64, end_ms: i64, aggregate: Aggregate) -> Wanted {
         self.of.noted.call_once(|| self.of.slot.note(self.of.notices.iter().cloned()));
-        let wanted = Wanted { times, aggregate, resolution_max_ms: self.of.resolution_max_ms };
-        Ok(self.of.merged.read_for(self.series.start + index, &wanted, reading, columns)?)
+        let times = TimeRange { start_ms, end_ms };
+        Wanted { times, aggregate, resolution_max_ms: self.of.resolution_max_ms }
     }
 }
 
@@ -358,18 +351,19 @@ impl SeriesBatch for MergedBatch {
         aggregate: Aggregate,
         columns: &mut Columns,
     ) -> Result<(), SourceError> {
-        self.read_for(index, TimeRange { start_ms, end_ms }, aggregate, self.of.reading, columns)
+        let wanted = self.begin_read(start_ms, end_ms, aggregate);
+        Ok(self.of.merged.read_for(self.series.start + index, &wanted, self.of.reading, columns)?)
     }
 
-    fn read_around(
+    fn read_ranges(
         &self,
         index: usize,
-        start_ms: i64,
-        end_ms: i64,
+        ranges: &Ranges,
         aggregate: Aggregate,
         columns: &mut Columns,
-    ) -> Result<(), SourceError> {
-        self.read_for(index, TimeRange { start_ms, end_ms }, aggregate, Reading::Rate, columns)
+    ) -> Result<Vec<Substitute>, SourceError> {
+        let wanted = self.begin_read(ranges.start_ms, ranges.end_ms, aggregate);
+        Ok(self.of.merged.read_ranges(self.series.start + index, &wanted, ranges, columns)?)
     }
 
     fn bytes(&self) -> usize {

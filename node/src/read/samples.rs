@@ -197,7 +197,7 @@ pub(super) fn read_raw(
     follow_replicas(&Vec::from_iter(raw), wanted, slot, columns)
 }
 
-fn follow_replicas(
+pub(super) fn follow_replicas(
     replicas: &[Replica<'_>],
     wanted: &Wanted,
     slot: &QuerySlot,

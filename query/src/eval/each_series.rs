@@ -7,14 +7,16 @@ use super::kernels::Scratch;
 use super::mixed::Output;
 use super::ranges::remove_stale;
 use super::windows::Windows;
-use super::{ABSENT, Account, Reservation, Row, Run, SAMPLE_BYTES, Values, is_present};
+use super::{
+    ABSENT, Account, Reservation, Row, Run, SAMPLE_BYTES, Values, any_present, is_present,
+};
 use crate::annotations::NoteSet;
 use crate::dictionary::PairId;
 use crate::error::QueryError;
 use crate::histogram_column::HistogramColumn;
 use crate::in_order::{Workers, in_order};
 use crate::plan::too_many_samples;
-use crate::queryable::{Aggregate, Columns, SeriesBatch};
+use crate::queryable::{Aggregate, Columns, Ranges, SeriesBatch, Substitute};
 use crate::result::SampleCounts;
 use crate::syntax::Selector;
 
@@ -212,14 +214,17 @@ impl Reader<'_> {
     ) -> Result<(), QueryError> {
         let mut columns = Columns::default();
         let mut scratch = Scratch::default();
+        // A scratch remembers the timestamps of the previous series.
+        let mut other_scratch = Scratch::default();
         let mut values = vec![ABSENT; self.windows.count];
         for index in series {
-            self.read(batch, index, &mut columns)?;
+            let substitutes = self.read(batch, index, &mut columns)?;
             let SampleCounts { total, read, peak } = self.seen.counts(&columns, self.counted());
+            let read = read + substitutes.iter().map(|it| it.columns.samples()).sum::<usize>();
             item.counts.total += total;
             item.counts.read += read;
             item.counts.peak = item.counts.peak.max(peak);
-            if columns.is_empty() {
+            if columns.is_empty() && substitutes.is_empty() {
                 continue;
             }
             values.fill(ABSENT);
@@ -228,8 +233,16 @@ impl Reader<'_> {
             let output =
                 Output { values: &mut values, histograms: &mut histograms, notes: &mut notes };
             let labels = batch.labels(index);
-            let at_most = self.account.reserve(self.new_histogram_bytes(&columns))?;
-            let any = compute(labels, &columns, &mut scratch, output);
+            let all = substitutes.iter().map(|it| &it.columns).chain([&columns]);
+            let bytes = all.map(|it| self.new_histogram_bytes(it)).fold(0, usize::saturating_add);
+            let at_most = self.account.reserve(bytes)?;
+            let mut any = !columns.is_empty() && compute(labels, &columns, &mut scratch, output);
+            for substitute in &substitutes {
+                let _row = self.account.reserve(size_of_val(values.as_slice()))?;
+                let output =
+                    Output { values: &mut values, histograms: &mut histograms, notes: &mut notes };
+                any = replace_steps(substitute, labels, compute, &mut other_scratch, output);
+            }
             drop(at_most);
             if any || !notes.is_empty() {
                 let samples = histograms.samples();
@@ -251,7 +264,7 @@ impl Reader<'_> {
         batch: &dyn SeriesBatch,
         index: usize,
         columns: &mut Columns,
-    ) -> Result<(), QueryError> {
+    ) -> Result<Vec<Substitute>, QueryError> {
         proto::throttle::point();
         if self.cancel.load(Ordering::Relaxed) {
             return Err(QueryError::Canceled);
@@ -259,12 +272,21 @@ impl Reader<'_> {
         columns.clear();
         let start_ms = self.windows.first_seen();
         let end_ms = self.windows.last_seen();
-        match self.seen {
-            Seen::Around => batch.read_around(index, start_ms, end_ms, self.aggregate, columns)?,
-            Seen::Latest | Seen::All => {
-                batch.read(index, start_ms, end_ms, self.aggregate, columns)?
-            }
+        let mut substitutes = Vec::new();
+        if self.seen == Seen::Latest {
+            batch.read(index, start_ms, end_ms, self.aggregate, columns)?;
+        } else {
+            let Windows { step: step_ms, count: steps, .. } = *self.windows;
+            let interpolates = self.seen == Seen::Around;
+            let ranges = Ranges { start_ms, end_ms, step_ms, steps, interpolates };
+            substitutes = batch.read_ranges(index, &ranges, self.aggregate, columns)?;
         }
+        self.prepare(columns)?;
+        substitutes.iter_mut().try_for_each(|it| self.prepare(&mut it.columns))?;
+        Ok(substitutes)
+    }
+
+    fn prepare(&self, columns: &mut Columns) -> Result<(), QueryError> {
         if self.seen != Seen::Latest {
             remove_stale(columns);
         }
@@ -280,6 +302,30 @@ impl Reader<'_> {
     fn counted(&self) -> Option<&Windows<'_>> {
         self.count_samples.then_some(self.windows)
     }
+}
+
+/// Computes some steps of a row from other samples. Returns whether the row then has any value.
+fn replace_steps(
+    substitute: &Substitute,
+    labels: &[PairId],
+    compute: &Compute<'_>,
+    scratch: &mut Scratch,
+    row: Output<'_>,
+) -> bool {
+    let mut values = vec![ABSENT; row.values.len()];
+    let mut histograms = HistogramColumn::default();
+    if !substitute.columns.is_empty() {
+        let output = Output { values: &mut values, histograms: &mut histograms, notes: row.notes };
+        compute(labels, &substitute.columns, scratch, output);
+    }
+    for step in substitute.steps.iter().cloned().flatten() {
+        row.values[step] = values[step];
+        match histograms.take(step) {
+            Some(histogram) => row.histograms.set(step, histogram),
+            None => row.histograms.unset(step),
+        }
+    }
+    any_present(row.values)
 }
 
 impl Seen {

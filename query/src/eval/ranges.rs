@@ -195,7 +195,11 @@ pub(super) fn remove_stale(columns: &mut Columns) {
         return;
     }
     let all = std::mem::take(columns);
-    present(&all.values).for_each(|(index, _)| columns.append(&all, index..index + 1));
+    let mut start = 0;
+    for run in all.values.split(|value| !is_present(*value)) {
+        columns.append(&all, start..start + run.len());
+        start += run.len() + 1;
+    }
 }
 
 /// A histogram without its hint about a counter reset since the previous sample: a subquery may

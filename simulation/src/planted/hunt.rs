@@ -86,7 +86,7 @@ const PROFILES: [(Profile, &[&str]); 8] = [
         ],
     ),
     (Profile::Zones, &["G90", "G91", "G92", "G93"]),
-    (Profile::Senders, &["G134", "G135"]),
+    (Profile::Senders, &["G134", "G135", "G136"]),
 ];
 
 /// The seed that last caught a bug, unless it was 0. Copy it from the table that a hunt prints.

@@ -69,15 +69,14 @@ impl Judge {
         check("I46", query, &points, |point| point.value.is_some())
     }
 
-    /// I47: changing servers adds no reset. A real one loses the increase since the last scrape.
+    /// I47: changing servers changes no rate. A reset loses the increase since the last scrape.
     async fn check_rates(&mut self, times: RangeInclusive<i64>) -> Result<()> {
         let query = "rate(requests_total[1m])";
         let points = self.points(query, 0..=TARGETS - 1, times).await?;
         check("I47", query, &points, |point| {
             let window = point.time_ms - 60_000 - SCRAPE_MS..point.time_ms + 1;
             let has_reset = self.targets[point.target].restarts_in(window) > 0;
-            // Uneven distances at a change of server shorten the extrapolation of a rate.
-            let least = if has_reset { 0.0 } else { 0.5 * RATE };
+            let least = if has_reset { 0.0 } else { 0.99 * RATE };
             point.value.is_some_and(|rate| (least..1.01 * RATE).contains(&rate))
         })
     }

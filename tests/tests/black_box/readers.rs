@@ -6,6 +6,7 @@ pub mod client;
 mod notices;
 mod pairs;
 mod prometheus;
+mod ranges;
 mod store_api;
 mod users;
 

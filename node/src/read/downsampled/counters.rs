@@ -35,8 +35,10 @@ pub(super) fn append(
     let mut joint = Joint { is_inexact: lacks_an_end(sources, &shares, times), ..Joint::default() };
     let mut total = HistogramTotal::default();
     let mut last_shown = None;
-    for Share { source, values, .. } in shares {
+    for Share { source, values, count, .. } in shares {
         let own = &sources[source];
+        // A rate follows the server of a pair that has more samples.
+        let count = if reading == Reading::Rate && own.resolution_ms > 0 { count } else { 1 };
         let times = reading.reach(times, own.resolution_ms);
         for at in values {
             let time_ms = own.values.timestamps[at];
@@ -55,7 +57,7 @@ pub(super) fn append(
                 let Some(time_ms) = shown_ms else { continue };
                 columns.push(time_ms, value);
             }
-            columns.mark_downsampled(1.0, own.resolution_ms);
+            columns.mark_downsampled(count as f64, own.resolution_ms);
         }
     }
     let conflict = (joint.is_inexact || total.is_inexact).then_some(Notice::Conflict);

@@ -131,6 +131,10 @@ impl<'c> Counter<'c> {
             let is_reset = new.value < old.value / 2.0 && !old.is_downsampled();
             return if is_reset { Step::Reset } else { at_least_level(old, new) };
         };
+        // Each server's downsampled counter adds up from its own start.
+        if base.cursor.is_like(old.cursor) && base.value <= new.value {
+            return Step::Increase(new.value - base.value);
+        }
         if base.value <= old.value && old.value <= new.value {
             return Step::AsSeen;
         }

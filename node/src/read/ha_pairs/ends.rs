@@ -9,12 +9,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use journal::planted;
 use query::Columns;
 
-use super::{Cursor, LOOKBACK_MS};
+use super::{Cursor, DEFAULT_INTERVAL_MS, LOOKBACK_MS};
 
 /// Most servers that are compared at once. The work grows with the square of their number.
 pub const SERVERS_MAX: usize = 8;
-/// Prometheus' default scrape interval, for a series that shows none.
-const DEFAULT_INTERVAL_MS: i64 = 60_000;
 /// A sample may arrive one interval late, or this late, before its server counts as stopped.
 const DELAY_MS: i64 = 15_000;
 /// The same when the only sign of an end is a scrape that is known to have failed.

@@ -132,10 +132,8 @@ impl Merged {
     pub fn may_have_pairs(&self, extent: Extent) -> bool {
         // A small piece may happen to have the series of only one server.
         let is_chance = extent.is_piece && self.len() <= MERGED_AT_ONCE_MAX;
-        let mut series = self.series.iter().enumerate();
         self.servers.len() > 1
-            && (is_chance
-                || series.any(|(at, it)| self.copies(at).any(|c| c.dropped != it.first.dropped)))
+            && (is_chance || (0..self.len()).any(|index| self.has_several_servers(index)))
     }
 
     /// Decodes all series to compare those that change.

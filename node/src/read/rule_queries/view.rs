@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use proto::{MatchOp, Matcher};
+use query::queryable::{Ranges, Substitute};
 use query::{
     Aggregate, Columns, Dictionary, Memory, PairId, Queryable, SelectRequest, SeriesBatch,
     SeriesSet, SourceError,
@@ -124,15 +125,14 @@ impl SeriesBatch for Subset {
         self.batch.read(self.indexes[index], start_ms, end_ms, aggregate, columns)
     }
 
-    fn read_around(
+    fn read_ranges(
         &self,
         index: usize,
-        start_ms: i64,
-        end_ms: i64,
+        ranges: &Ranges,
         aggregate: Aggregate,
         columns: &mut Columns,
-    ) -> Result<(), SourceError> {
-        self.batch.read_around(self.indexes[index], start_ms, end_ms, aggregate, columns)
+    ) -> Result<Vec<Substitute>, SourceError> {
+        self.batch.read_ranges(self.indexes[index], ranges, aggregate, columns)
     }
 
     fn bytes(&self) -> usize {

@@ -80,4 +80,11 @@ pub const BUGS: [Bug; 11] = [
         &["I46"],
         "one failed scrape hides a series that the other server still scrapes",
     ),
+    bug(
+        "G136",
+        "ranges-mix-servers",
+        "a rate uses the samples of both servers of an HA pair although one of them has all",
+        &["I47"],
+        "a graph dips when one server restarts",
+    ),
 ];

@@ -199,6 +199,27 @@ proptest::proptest! {
         proptest::prop_assert!(is_warned || error.abs() <= 5.0, "off by {error}");
     }
 
+    /// The counter is reset while one server is down. Chunks of Thanos go on over that time.
+    #[test]
+    fn a_pair_has_the_increase_that_one_of_its_servers_has_missed(
+        resolution_ms in select(vec![FIVE_MINUTES_MS, HOUR_MS]),
+        (start, length) in (130..250_i64, 4..90_i64),
+        (down, is_from_thanos) in (0..2_usize, proptest::bool::ANY),
+    ) {
+        let resets = BTreeSet::from([start + length - 1]);
+        let [all, before, after] =
+            [0..480, 0..start, start + length..480].map(|minutes| counter_with(&resets, minutes));
+        let runs = if is_from_thanos { vec![[before, after].concat()] } else { vec![before, after] };
+        let chunks = runs.iter().flat_map(|run| copy(run, resolution_ms).1);
+        let mut servers = [[(resolution_ms, chunks.collect())], [copy(&all, resolution_ms)]];
+        servers.rotate_left(down);
+        let times = TimeRange { start_ms: 0, end_ms: 8 * HOUR_MS };
+        let wanted = Wanted { times, aggregate: Aggregate::Counter, resolution_max_ms: HOUR_MS };
+        let (found, _) = read_servers(&[&servers[0], &servers[1]], wanted, Reading::Rate);
+        let error = increases(&samples_of(&found)) - increases(&all);
+        proptest::prop_assert!(error.abs() <= 1.0, "off by {error}");
+    }
+
     /// Finer resolutions expire first, a block of two hours at a time.
     #[test]
     fn the_resolutions_of_one_counter_give_its_increase_without_a_warning(

@@ -1,0 +1,152 @@
+//! Finds the scrapes that a server has missed, and chooses the server for a range. Pure.
+
+use std::ops::RangeInclusive;
+
+use proto::is_stale;
+use query::Columns;
+
+/// The scrape interval is judged by so many distances between samples.
+const DISTANCES_MAX: usize = 15;
+
+/// The median distance between samples. The least one would be wrong for exporters with their own
+/// timestamps.
+pub(super) fn usual_interval_ms(times: &[i64]) -> Option<i64> {
+    let all = times.len().saturating_sub(1);
+    let count = all.min(DISTANCES_MAX);
+    let distances = &mut [0; DISTANCES_MAX][..count];
+    for (number, distance) in distances.iter_mut().enumerate() {
+        let at = number * all / count;
+        *distance = times[at + 1].saturating_sub(times[at]);
+    }
+    Some(*distances.select_nth_unstable(count.checked_sub(1)? / 2).1)
+}
+
+/// A time between two values in which scrapes were due.
+#[derive(Clone, Copy)]
+struct Gap {
+    before_ms: i64,
+    after_ms: i64,
+    first_due_ms: i64,
+    last_due_ms: i64,
+}
+
+/// The gaps of one server in order, including those before its first value and after its last one.
+pub(super) struct Gaps {
+    all: Vec<Gap>,
+    /// Servers that scrape at the same moments differ by less than this.
+    jitter_ms: i64,
+}
+
+impl Gaps {
+    pub(super) fn of(samples: &Columns, interval_ms: i64) -> Gaps {
+        let mut all = Vec::new();
+        let distance_ms_max = interval_ms.saturating_add(interval_ms / 2).unsigned_abs();
+        let mut add = |before_ms: i64, after_ms: i64| {
+            let first_due_ms = before_ms.saturating_add(interval_ms);
+            let last_due_ms = after_ms.saturating_sub(interval_ms).max(first_due_ms);
+            all.push(Gap { before_ms, after_ms, first_due_ms, last_due_ms });
+        };
+        let mut before_ms = i64::MIN;
+        for (&time_ms, &value) in samples.timestamps.iter().zip(&samples.values) {
+            if is_stale(value) {
+                continue;
+            }
+            if time_ms.wrapping_sub(before_ms).cast_unsigned() > distance_ms_max {
+                add(before_ms, time_ms);
+            }
+            before_ms = time_ms;
+        }
+        add(before_ms, i64::MAX);
+        Gaps { all, jitter_ms: interval_ms / 20 }
+    }
+
+    /// From the first missed scrape of each gap to the last one.
+    pub(super) fn missed_ms(&self) -> impl Iterator<Item = RangeInclusive<i64>> {
+        self.all.iter().map(|gap| gap.first_due_ms..=gap.last_due_ms)
+    }
+
+    /// The gaps with a scrape that was due in a range.
+    fn within(&self, range_ms: &RangeInclusive<i64>) -> &[Gap] {
+        let later =
+            &self.all[self.all.partition_point(|gap| gap.last_due_ms < *range_ms.start())..];
+        &later[..later.partition_point(|gap| gap.first_due_ms <= *range_ms.end())]
+    }
+
+    /// Whether the other server has missed all scrapes of a range that this one has missed, as when
+    /// the series begins or ends.
+    fn are_shared_by(&self, other: &Gaps, range_ms: &RangeInclusive<i64>) -> bool {
+        let (start_ms, end_ms) = range_ms.clone().into_inner();
+        let is_empty = |gap: &Gap| gap.before_ms < start_ms && end_ms < gap.after_ms;
+        let theirs = other.within(range_ms);
+        self.within(range_ms).iter().all(|own| {
+            let first_ms = own.first_due_ms.max(start_ms).saturating_sub(self.jitter_ms);
+            let last_ms = own.last_due_ms.min(end_ms).saturating_add(self.jitter_ms);
+            let around = theirs.get(theirs.partition_point(|gap| gap.after_ms < last_ms));
+            around.is_some_and(|gap| gap.before_ms <= first_ms && !is_empty(own))
+                || theirs.first().is_some_and(is_empty)
+        })
+    }
+}
+
+/// The first server that lacks no scrape of a range which another one has.
+pub(super) fn server_for(servers: &[Gaps], range_ms: &RangeInclusive<i64>) -> Option<usize> {
+    (0..servers.len()).find(|own| {
+        let mut others = servers[..*own].iter().chain(&servers[own + 1..]);
+        others.all(|other| servers[*own].are_shared_by(other, range_ms))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use proto::STALE_NAN_BITS;
+
+    use super::*;
+
+    /// A character for each scrape: `1` is a value, `x` a stale marker, and `-` nothing.
+    fn gaps(scrapes: &str, offset_ms: i64) -> Gaps {
+        let mut samples = Columns::default();
+        for (time_ms, scrape) in (offset_ms..).step_by(30_000).zip(scrapes.chars()) {
+            match scrape {
+                '1' => samples.push(time_ms, 1.0),
+                'x' => samples.push(time_ms, f64::from_bits(STALE_NAN_BITS)),
+                _ => {}
+            }
+        }
+        Gaps::of(&samples, 30_000)
+    }
+
+    #[test]
+    fn a_range_uses_the_first_server_that_lacks_nothing() {
+        for (first, second, expected) in [
+            ("1111", "1111", Some(0)),
+            ("1111", "1x-1", Some(0)),
+            ("1x11", "1111", Some(1)),
+            ("-111", "1111", Some(1)),
+            ("111-", "1111", Some(1)),
+            // The series begins or ends, or its target is down.
+            ("--11", "--11", Some(0)),
+            ("1x--", "1x--", Some(0)),
+            ("1x-1", "1x-1", Some(0)),
+            ("1---", "111x", Some(1)),
+            ("----", "1x--", Some(1)),
+            ("1x--", "----", Some(0)),
+            ("----", "----", Some(0)),
+            ("11--", "--11", None),
+            ("1-11", "11-1", None),
+        ] {
+            for offset_ms in [0, 30, 12_000] {
+                let servers = [gaps(first, 0), gaps(second, offset_ms)];
+                let found = server_for(&servers, &(0..=119_999));
+                assert_eq!(found, expected, "{first} {second} {offset_ms}");
+            }
+        }
+    }
+
+    #[test]
+    fn neither_a_gap_nor_an_early_sample_changes_the_interval() {
+        assert_eq!(usual_interval_ms(&[0, 30, 33, 63, 900, 930]), Some(30));
+        assert_eq!(usual_interval_ms(&[0, 900, 930]), Some(30));
+        assert_eq!(usual_interval_ms(&[0]), None);
+        assert_eq!(usual_interval_ms(&[]), None);
+    }
+}

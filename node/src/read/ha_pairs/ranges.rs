@@ -1,0 +1,101 @@
+//! Reads an HA pair for a function of a range selector.
+//!
+//! A change of server within a range leaves uneven distances, which distort rates and counts. So
+//! each range has the samples of one server, and thus that server's own result, unless each of them
+//! lacks something. The other servers are decoded only near the gaps of the first.
+
+use std::ops::Range;
+
+use journal::planted;
+use query::Columns;
+use query::queryable::{Ranges, Substitute};
+
+use super::gaps::{Gaps, server_for, usual_interval_ms};
+use super::{DEFAULT_INTERVAL_MS, LOOKBACK_MS};
+use crate::read::samples::{Replica, Wanted, follow_replicas, read_each, read_wanted};
+use crate::read::{QuerySlot, ReadError};
+
+/// With fewer samples, the usual distance may be a gap.
+const SAMPLES_MIN: usize = 4;
+
+/// Runs of steps, in order and apart.
+type Steps = Vec<Range<usize>>;
+
+/// Fills `columns` with the first server's raw samples, and returns the steps that need others.
+pub(in crate::read) fn read_by_range(
+    mut servers: Vec<Replica<'_>>,
+    wanted: &Wanted,
+    ranges: &Ranges,
+    slot: &QuerySlot,
+    columns: &mut Columns,
+) -> Result<Vec<Substitute>, ReadError> {
+    if planted!("ranges-mix-servers") {
+        return follow_replicas(&servers, wanted, slot, columns).map(|()| Vec::new());
+    }
+    read_wanted(servers[0].raw.iter().copied(), wanted, slot, columns)?;
+    let own_ms = usual_interval_ms(&columns.timestamps);
+    let known_ms = own_ms.filter(|ms| columns.len() >= SAMPLES_MIN && *ms < LOOKBACK_MS);
+    let first = known_ms.map(|interval_ms| Gaps::of(columns, interval_ms));
+    let open = open_steps(first.as_ref(), &servers[1..], ranges);
+    if open.is_empty() {
+        return Ok(Vec::new());
+    }
+    keep_chunks_for(&open, ranges, &mut servers);
+    let others = read_each(&servers[1..], wanted, slot)?;
+    let intervals_ms = others.iter().filter_map(|it| usual_interval_ms(&it.timestamps));
+    let interval_ms = known_ms.or(intervals_ms.chain(own_ms).min()).unwrap_or(DEFAULT_INTERVAL_MS);
+    let mut gaps = vec![first.unwrap_or_else(|| Gaps::of(columns, interval_ms))];
+    gaps.extend(others.iter().map(|other| Gaps::of(other, interval_ms)));
+
+    let mut chosen = vec![Steps::new(); servers.len()];
+    let mut joined = Substitute::default();
+    for step in open.into_iter().flatten() {
+        slot.check()?;
+        let server = server_for(&gaps, &ranges.at(step));
+        add(server.map_or(&mut joined.steps, |server| &mut chosen[server]), step..step + 1);
+    }
+    if !joined.steps.is_empty() {
+        keep_chunks_for(&joined.steps, ranges, &mut servers);
+        follow_replicas(&servers, wanted, slot, &mut joined.columns)?;
+    }
+    let alone = chosen.into_iter().skip(1).zip(others).map(|(steps, columns)| {
+        let mut substitute = Substitute::default();
+        substitute.steps = steps;
+        substitute.columns = columns;
+        substitute
+    });
+    Ok(alone.chain([joined]).filter(|substitute| !substitute.steps.is_empty()).collect())
+}
+
+/// The steps at which the other servers may have a scrape that the first one has missed.
+fn open_steps(first: Option<&Gaps>, others: &[Replica<'_>], ranges: &Ranges) -> Steps {
+    let chunks = others.iter().flat_map(|other| &other.raw);
+    let start_ms = chunks.clone().map(|chunk| chunk.min_ms).min().unwrap_or(i64::MAX);
+    let end_ms = chunks.map(|chunk| chunk.max_ms).max().unwrap_or(i64::MIN);
+    let theirs = ranges.steps_over(start_ms..=end_ms);
+    let always = first.is_none().then_some(i64::MIN..=i64::MAX);
+    let mut open = Steps::new();
+    for missed_ms in first.into_iter().flat_map(Gaps::missed_ms).chain(always) {
+        let own = ranges.steps_over(missed_ms);
+        add(&mut open, own.start.max(theirs.start)..own.end.min(theirs.end));
+    }
+    open
+}
+
+fn add(all: &mut Steps, later: Range<usize>) {
+    match all.last_mut() {
+        _ if later.is_empty() => {}
+        Some(last) if last.end >= later.start => last.end = last.end.max(later.end),
+        _ => all.push(later),
+    }
+}
+
+fn keep_chunks_for(steps: &Steps, ranges: &Ranges, servers: &mut [Replica<'_>]) {
+    for server in servers {
+        server.raw.retain(|chunk| {
+            let own = ranges.steps_over(chunk.min_ms..=chunk.max_ms);
+            let next = steps.get(steps.partition_point(|run| run.end <= own.start));
+            !own.is_empty() && next.is_some_and(|run| run.start < own.end)
+        });
+    }
+}
