@@ -128,7 +128,11 @@ impl RuleState {
                 let (back, lost) =
                     self.active().partition::<Vec<_>, _>(|(labels, _)| found.contains_key(*labels));
                 let hidden = match answer.missing {
-                    Some(missing) => raising.hidden(group, lost, back, missing, &lags_ms).await?,
+                    Some(missing) => {
+                        let late = raising.due_times(missing.series, &lags_ms);
+                        raising.annotate_outdated(&mut found, &late);
+                        raising.hidden(group, lost, back, &late, missing.lag_ms).await?
+                    }
                     None => BTreeSet::new(),
                 };
                 let times = self.time_ms.unwrap_or(time_ms)..time_ms;

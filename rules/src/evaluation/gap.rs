@@ -1,4 +1,4 @@
-//! Decides which alerts a query may have lost only because data is missing.
+//! Decides which alerts a query may have lost or found only because data is missing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -7,9 +7,15 @@ use proto::Labels;
 
 use super::TemplateFailures;
 use super::raising::Raising;
-use crate::alerts::{ALERT_NAME, Alert};
-use crate::group::Group;
-use crate::sample::Missing;
+use crate::alerts::{ALERT_NAME, Alert, Alerts};
+use crate::group::{Group, Rule};
+
+/// The annotation of an alert whose input is late.
+const OUTDATED_NAME: &str = "granary_warning";
+const OUTDATED: &str = "Input series of this alert have stopped receiving samples. If their sender \
+                        is down or cut off, the alert may be based on outdated values.";
+/// The stale markers of a removed target usually arrive sooner.
+const OUTDATED_MS: i64 = 45_000;
 
 /// The late series by their values for some label names. A series without one of these labels may
 /// belong to an alert with any value for it.
@@ -41,7 +47,52 @@ impl<'a> LateIndex<'a> {
     }
 }
 
+/// The late series of one evaluation.
+struct LateInputs<'a> {
+    rule: &'a Rule,
+    /// Each has the time at which its sample was due.
+    series: &'a [(Labels, i64)],
+    indexes: BTreeMap<Vec<&'a str>, LateIndex<'a>>,
+}
+
+impl<'a> LateInputs<'a> {
+    fn new(rule: &'a Rule, series: &'a [(Labels, i64)]) -> LateInputs<'a> {
+        LateInputs { rule, series, indexes: BTreeMap::new() }
+    }
+
+    /// Whether a series that may belong to an alert lacks a sample that was due at these times.
+    fn concern(&mut self, alert: &'a Labels, times_ms: RangeInclusive<i64>) -> bool {
+        let of_query = alert
+            .iter()
+            .filter(|(name, _)| *name != ALERT_NAME && !self.rule.labels.contains_key(*name));
+        let (names, values) = of_query.unzip::<_, _, Vec<_>, Vec<_>>();
+        let index = self.indexes.entry(names);
+        index
+            .or_insert_with_key(|names| LateIndex::new(names, self.series))
+            .has_due(&values, times_ms)
+    }
+}
+
 impl Raising<'_> {
+    /// The late series, each with the time at which its sample was due.
+    pub(super) fn due_times(&self, series: Vec<Labels>, lags_ms: &[i64]) -> Vec<(Labels, i64)> {
+        let dues_ms = lags_ms.iter().map(|lag_ms| self.time_ms - lag_ms);
+        series.into_iter().zip(dues_ms.chain(std::iter::repeat(i64::MAX))).collect()
+    }
+
+    /// Alerts do not wait for a sender that is cut off, so they say when their data is outdated.
+    pub(super) fn annotate_outdated(&self, alerts: &mut Alerts, late: &[(Labels, i64)]) {
+        let mut late = LateInputs::new(self.rule, late);
+        for (labels, alert) in alerts {
+            if late.concern(labels, i64::MIN..=self.time_ms - OUTDATED_MS) {
+                alert
+                    .annotations
+                    .entry(OUTDATED_NAME.to_owned())
+                    .or_insert_with(|| OUTDATED.into());
+            }
+        }
+    }
+
     /// Those of the `lost` alerts that the missing data may hide. It does not hide an alert whose
     /// labels contradict those of the late series, which began when they were missing already, or
     /// which had ended before. The result also has those of the held alerts that are `back`
@@ -51,27 +102,15 @@ impl Raising<'_> {
         group: &Group,
         mut lost: Vec<(&'l Labels, &Alert)>,
         mut back: Vec<(&'l Labels, &Alert)>,
-        missing: Missing,
-        lags_ms: &[i64],
+        late: &[(Labels, i64)],
+        lag_ms: Option<i64>,
     ) -> Result<BTreeSet<Labels>, String> {
-        let dues_ms = lags_ms.iter().map(|lag_ms| self.time_ms - lag_ms);
-        let dues_ms = dues_ms.chain(std::iter::repeat(i64::MAX));
-        let late: Vec<_> = missing.series.into_iter().zip(dues_ms).collect();
-        let mut indexes = BTreeMap::new();
-        let mut misses_data = |labels: &'l Labels, times_ms| {
-            let of_query = labels
-                .iter()
-                .filter(|(name, _)| *name != ALERT_NAME && !self.rule.labels.contains_key(*name));
-            let (names, values) = of_query.unzip::<_, _, Vec<_>, Vec<_>>();
-            let index =
-                indexes.entry(names).or_insert_with_key(|names| LateIndex::new(names, &late));
-            index.has_due(&values, times_ms)
-        };
-        lost.retain(|(labels, alert)| misses_data(labels, alert.absent_ms + 1..=i64::MAX));
+        let mut late = LateInputs::new(self.rule, late);
+        lost.retain(|(labels, alert)| late.concern(labels, alert.absent_ms + 1..=i64::MAX));
         back.retain(|(labels, alert)| {
-            alert.held_ms.is_some_and(|held_ms| misses_data(labels, alert.absent_ms + 1..=held_ms))
+            alert.held_ms.is_some_and(|held_ms| late.concern(labels, alert.absent_ms + 1..=held_ms))
         });
-        let complete_ms = missing.lag_ms.map_or(i64::MIN, |lag_ms| self.time_ms - lag_ms - 1);
+        let complete_ms = lag_ms.map_or(i64::MIN, |lag_ms| self.time_ms - lag_ms - 1);
         if lost.iter().any(|(_, alert)| alert.seen_ms < complete_ms) {
             let data_ms = complete_ms - group.query_offset_ms;
             let answer = self.source.query_now(&self.rule.expr, data_ms).await?;

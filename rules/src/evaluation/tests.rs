@@ -83,6 +83,20 @@ fn missing_data_keeps_only_the_alerts_that_it_may_hide() {
 }
 
 #[test]
+fn an_alert_that_fires_on_the_last_value_of_a_silent_sender_says_so() {
+    let group = group("{alert: Down, expr: x, for: 2m}");
+    let sites = vec![labels("{site='a'}"), labels("{site='b'}")];
+    for (due_ms, expected) in [(30_000, [true, false]), (110_000, [false, false])] {
+        let late = vec![(labels("x{site='a'}"), due_ms)];
+        let source = Fake { results: |_: &str, _: i64| sites.clone(), late };
+        let state = evaluated(&group, 0, &source, &[0, 60, 120]);
+        let firing = state.alerts().values().filter(|alert| alert.state() == AlertState::Firing);
+        let warned = firing.map(|alert| alert.annotations.contains_key("granary_warning"));
+        assert_eq!(Vec::from_iter(warned), expected);
+    }
+}
+
+#[test]
 fn a_series_that_ended_before_an_alert_began_does_not_hold_it() {
     let group = group("{alert: Busy, expr: x}");
     for (due_ms, kept) in [(5_000, &[][..]), (25_000, &["a"])] {
