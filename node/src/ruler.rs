@@ -9,8 +9,8 @@
 //!
 //! A runner follows its `schedule`, which begins with a `takeover`. It retries `deferred` rules in
 //! the background, and leaves the series of removed rules to `endings`. `waits` decides how long a
-//! query waits for late samples, and `missed` finds the times at which it gave up too early.
-//! `backfill` evaluates past times on request.
+//! query waits for late samples, and `missed` finds the times at which it gave up too early. These
+//! also count for the `readers` of its results. `backfill` evaluates past times on request.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -42,6 +42,7 @@ mod endings;
 mod handed_over;
 mod missed;
 mod notifier;
+mod readers;
 mod reporting;
 mod results;
 mod runner;
@@ -141,6 +142,7 @@ impl Ruler {
             () = self.keep_notifying() => {}
             () = self.keep_assigning() => {}
             () = self.keep_ending() => {}
+            () = self.keep_marking_readers() => {}
         }
         // Without it the others go on when the lease of this node has ended.
         let _ = timeout(FAREWELL_MAX, self.withdraw()).await;

@@ -15,6 +15,7 @@ use super::definition::Definition;
 use super::endings::Ending;
 use super::handed_over::HandedOver;
 use super::missed::Watch;
+use super::readers::Incomplete;
 use super::waits::Wait;
 use crate::env::Alertmanager;
 use crate::read::late::Late;
@@ -97,6 +98,8 @@ pub(super) struct Board {
     pub alertmanagers: Mutex<Vec<Arc<dyn Alertmanager>>>,
     /// Series that get stale markers later.
     pub endings: Mutex<Vec<Ending>>,
+    /// Groups whose lag is raised later.
+    pub readers: Mutex<Vec<Incomplete>>,
     pub handed_over: Mutex<BTreeMap<GroupKey, HandedOver>>,
     /// Tells of new states of alerts.
     pub news: watch::Sender<()>,

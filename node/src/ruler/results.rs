@@ -164,7 +164,12 @@ impl<'a> Results<'a> {
     }
 
     /// Raises the lag of finished times. Of two values for one time, the greater one wins.
-    pub(super) async fn mark_incomplete(&self, missed: Option<Missed>) -> Result<(), Obstacle> {
+    /// Groups that read the results of `rules` follow later.
+    pub(super) async fn mark_incomplete(
+        &self,
+        missed: Option<Missed>,
+        rules: &[usize],
+    ) -> Result<(), Obstacle> {
         let Some(missed) = missed else { return Ok(()) };
         let Definition { key, tenant, group, created_ms, interval_ms, .. } = self.definition;
         let timing = self.ruler.timing(self.definition);
@@ -178,6 +183,9 @@ impl<'a> Results<'a> {
             self.write_lags(part).await?;
         }
         if first_ms <= until_ms && missed.delay_ms >= self.ruler.usual_delay_ms() {
+            if !rules.is_empty() {
+                self.ruler.note_readers(self.definition, rules, missed);
+            }
             self.ruler.metrics.show_incomplete(tenant, first_ms - offset_ms, missed.until_ms);
             if self.ruler.metrics.is_log_due("incomplete results") {
                 let [start, end] = [first_ms - offset_ms, missed.until_ms].map(date);

@@ -185,7 +185,7 @@ impl<'r> Runner<'r> {
             }
             results.add(at, source.evaluate_or_defer(&mut next, at, time_ms).await?);
         }
-        let Met { late, waited_ms, waited, partial, missed, delay_ms, .. } =
+        let Met { late, waited_ms, waited, partial, missed, incomplete, delay_ms, .. } =
             std::mem::take(&mut *source.met.lock());
         let delay_ms = match next.outcomes.iter().map(|outcome| outcome.wait.senders).max() {
             Some(Senders::Silent(since_ms)) => delay_ms.max(data_ms - since_ms),
@@ -205,7 +205,7 @@ impl<'r> Runner<'r> {
             results.add_waiting(rule, waiting.get(rule).map(|next_ms| time_ms - next_ms));
         }
         results.flush(|labels| has_series(&next.outcomes, labels)).await?;
-        results.mark_incomplete(missed).await?;
+        results.mark_incomplete(missed, &incomplete).await?;
         results.finish(time_ms, lag_ms as f64 / 1000.0).await?;
         self.waiting = waiting.into_keys().map(str::to_owned).collect();
         for (at, why) in std::mem::take(&mut results.errors) {

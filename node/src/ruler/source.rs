@@ -94,8 +94,9 @@ pub(super) struct Met {
     pub partial: usize,
     /// Why the result of the current rule may be wrong.
     pub notice: Option<Notice>,
-    /// Earlier results that have turned out to be incomplete.
+    /// Earlier results that have turned out to be incomplete, and the positions of their rules.
     pub missed: Option<Missed>,
+    pub incomplete: Vec<usize>,
     /// How late the samples were that any rule has missed.
     pub delay_ms: i64,
     /// The current rule, and what it remembers of its inputs.

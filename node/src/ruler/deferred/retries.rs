@@ -151,7 +151,7 @@ async fn advance(
     let others = [&group.outcomes[..at], &group.outcomes[at + 1..]];
     results.flush(|labels| others.iter().any(|outcomes| has_series(outcomes, labels))).await?;
     let missed = source.met.lock().missed;
-    results.mark_incomplete(missed).await?;
+    results.mark_incomplete(missed, &[at]).await?;
     group.outcomes[at] = outcome;
     Ok(Some(time_ms + timing.interval_ms))
 }

@@ -93,6 +93,8 @@ impl TenantSource<'_> {
         let may_be_wrong = met.had_result || !self.definition.is_punctual(met.at);
         if may_be_wrong && self.definition.group.rules[met.at].alerting.is_none() {
             met.missed = met.missed.into_iter().chain([missed]).min_by_key(|it| it.from_ms);
+            let at = met.at;
+            met.incomplete.push(at);
         }
     }
 }

@@ -154,6 +154,29 @@ fn the_lag_names_exactly_the_times_that_lack_a_backlog() {
 }
 
 #[test]
+fn a_group_that_reads_incomplete_results_has_their_lag() {
+    let rules = "
+groups:
+- {name: first, interval: 1s, rules: [{record: sites, expr: 'sum(count_over_time(requests[1s]))'}]}
+- {name: second, interval: 1s, rules: [{record: twice, expr: 2 * sites}]}
+- {name: third, interval: 2s, rules: [{record: half, expr: twice / 2}]}
+- {name: apart, interval: 1s, rules: [{record: one, expr: 'requests{site=\"0\"}'}]}
+";
+    let lag = |group| format!("granary_rule_group_data_lag_seconds{{rule_group='{group}'}}");
+    let mut sites = Sites::start(2, rules);
+    sites.send_until(2, "count_over_time(half[1m]) > 2");
+    sites.send_until(1, "max_over_time(half[6s]) == 1");
+    sites.send_until(2, "half == 2");
+    for (group, metric, low) in [("second", "twice", "2"), ("third", "half", "1")] {
+        sites.send_until(2, &format!("max_over_time({}[5m]) > 0", lag(group)));
+        let wrong = sites.points(metric).into_iter().filter(|(_, value)| value == low);
+        let marked = sites.points(&lag(group)).into_iter().filter(|(_, lag)| lag != "0");
+        assert_eq!(Vec::from_iter(marked.map(|it| it.0)), Vec::from_iter(wrong.map(|it| it.0)));
+    }
+    assert!(sites.points(&lag("apart")).iter().all(|(_, lag)| lag == "0"));
+}
+
+#[test]
 fn a_target_whose_stale_marker_comes_late_is_no_late_sender() {
     let mut sites =
         Sites::start(2, "groups: [{name: g, interval: 1s, rules: [{alert: A, expr: requests}]}]");
