@@ -11,6 +11,7 @@ pub mod ends;
 mod evidence;
 mod gaps;
 pub mod ranges;
+pub mod windows;
 
 use proto::{STALE_NAN_BITS, is_stale};
 use query::{Aggregate, Columns};
@@ -55,18 +56,9 @@ impl Cursor<'_> {
         self.time_ms().filter(|_| !self.is_stale())
     }
 
-    /// Whether both are values of one downsampled window, of which the other has missed scrapes.
-    fn is_fuller_than(self, other: Cursor<'_>) -> bool {
-        self.time_ms() == other.time_ms()
-            && self.samples.count(self.at) > other.samples.count(other.at) + 1.0
-    }
-
-    /// Whether both show a downsampled counter at the same moment, to within a scrape interval.
-    fn is_like(self, other: Cursor<'_>) -> bool {
-        self.time_ms() == other.time_ms()
-            && self.samples.resolution_ms(self.at) > 0
-            && !self.is_fuller_than(other)
-            && !other.is_fuller_than(self)
+    /// The float, or the count of the histogram.
+    fn number(self) -> f64 {
+        self.samples.histograms.get(self.at).map_or(self.samples.values[self.at], |it| it.count)
     }
 
     /// Moves on to the first sample after a time.
@@ -100,7 +92,7 @@ pub fn follow_one(first: &Columns, second: &Columns, wanted: &Wanted, columns: &
     let mut counter = (wanted.aggregate == Aggregate::Counter).then(Counter::default);
     // While no server is followed, as after a stale marker, the earliest sample decides.
     let mut is_followed = covers_start(own, other, wanted);
-    if !is_followed && (is_before(other, own) || other.is_fuller_than(own)) {
+    if !is_followed && is_before(other, own) {
         std::mem::swap(&mut own, &mut other);
     }
     // A change of server leaves uneven distances, which shorten the extrapolation of a rate.
@@ -183,14 +175,11 @@ fn successor<'c>(own: Cursor<'_>, other: Cursor<'c>, wanted: &Wanted) -> Option<
     let other_ms = other.time_ms()?;
     let next_ms = own.next().time_ms().unwrap_or(i64::MAX);
     // A downsampled value is seen until the end of the next window. Any window without one is a
-    // gap, however soon after it the server is back. So is one with fewer samples, which may hide
-    // a reset.
+    // gap, however soon after it the server is back.
     let resolution_ms = own.samples.resolution_ms(own.at);
     if let Some(window) = time_ms.checked_div_euclid(resolution_ms) {
         let has_gap = next_ms >= window.saturating_add(2).saturating_mul(resolution_ms);
-        let is_better = has_gap && other_ms < next_ms
-            || other.is_fuller_than(own.next())
-                && other.previous().is_some_and(|it| it.is_like(own));
+        let is_better = has_gap && other_ms < next_ms || windows::has_risen_more(other, own);
         return is_better.then_some(other);
     }
     let interval_ms = match (own.interval_ms(), other.interval_ms()) {

@@ -37,7 +37,7 @@ pub(super) fn append(
     let mut last_shown = None;
     for Share { source, values, count, .. } in shares {
         let own = &sources[source];
-        // A rate follows the server of a pair that has more samples.
+        // The count shows whether a server of a pair has missed scrapes.
         let count = if reading == Reading::Rate && own.resolution_ms > 0 { count } else { 1 };
         let times = reading.reach(times, own.resolution_ms);
         for at in values {

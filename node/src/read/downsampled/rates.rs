@@ -10,6 +10,7 @@ use storage::chunk::{Aggregates, ChunkError, ENCODING_AGGREGATES};
 use super::counters::{GAP_MS_MIN, end_of_window};
 use super::{Reading, read_downsampled, read_with_runs, whole};
 use crate::read::ha_pairs::follow_one;
+use crate::read::ha_pairs::windows::SOUGHT_MAX;
 use crate::read::samples::{Replica, Wanted, forget_hints};
 use crate::read::{QuerySlot, ReadError};
 
@@ -43,11 +44,16 @@ fn follow_counters(
     wanted: &Wanted,
     slot: &QuerySlot,
 ) -> Result<Columns, ReadError> {
+    // The servers are compared from before their last gap. Those chunks are mostly there anyway.
+    let copies = replicas.iter().flat_map(|replica| &replica.downsampled);
+    let window_ms = copies.map(|copy| copy.resolution_ms).max().unwrap_or(0);
+    let mut wider = *wanted;
+    wider.times.start_ms = wider.times.start_ms.saturating_sub(SOUGHT_MAX as i64 * window_ms);
     let mut followed = Columns::default();
     for (replica, runs) in replicas.chunks(1).zip(runs) {
         slot.check()?;
         let mut own = Columns::default();
-        read_with_runs(replica, wanted, Reading::Rate, runs, slot, &mut own)?;
+        read_with_runs(replica, &wider, Reading::Rate, runs, slot, &mut own)?;
         forget_hints(&mut own, 0);
         if followed.is_empty() {
             followed = own;

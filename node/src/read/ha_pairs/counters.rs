@@ -10,6 +10,7 @@ use proto::histogram::CounterResetHint;
 use query::Columns;
 
 use super::Cursor;
+use super::windows::common_base;
 
 /// How much older the values of one server may be, for a reset that both see to count once.
 const LAG_MS_MAX: i64 = 300_000;
@@ -26,8 +27,7 @@ impl<'c> Reading<'c> {
     /// `None` for a stale marker and other values that are no number.
     fn of(cursor: Cursor<'c>) -> Option<Reading<'c>> {
         let time_ms = cursor.time_ms()?;
-        let histogram = cursor.samples.histograms.get(cursor.at);
-        let value = histogram.map_or(cursor.samples.values[cursor.at], |histogram| histogram.count);
+        let value = cursor.number();
         value.is_finite().then_some(Reading { cursor, time_ms, value })
     }
 
@@ -96,10 +96,11 @@ impl<'c> Counter<'c> {
             (None, None) => columns.values[at] = self.float(old.value, new.value, &step),
             (Some(before), Some(seen)) if seen.counter_reset_hint != CounterResetHint::Gauge => {
                 let shown = if is_change {
-                    // Downsampled values of both servers have the same times.
-                    let base = new.earlier(old.time_ms).find(|it| it.time_ms == old.time_ms);
-                    let base = base.filter(|it| it.value <= new.value).and_then(Reading::histogram);
-                    self.first_histogram(base.unwrap_or(seen), seen, &step)
+                    self.first_histogram(
+                        counterpart(old, new).as_ref().unwrap_or(seen),
+                        seen,
+                        &step,
+                    )
                 } else {
                     self.next_histogram(before, seen)
                 };
@@ -124,6 +125,10 @@ impl<'c> Counter<'c> {
     /// The step from the last value of one server to the first one of the other.
     fn change(&mut self, old: Reading<'_>, new: Reading<'_>) -> Step {
         self.echo_until_ms = None;
+        if let Some([old_base, new_base]) = common_base([old.cursor, new.cursor]) {
+            let shown = old.value - old_base.number();
+            return Step::Increase((new.value - new_base.number() - shown).max(0.0));
+        }
         let resolution_ms = new.cursor.samples.resolution_ms(new.cursor.at);
         let since_ms = old.time_ms.saturating_sub(LAG_MS_MAX.max(resolution_ms));
         let Some(base) = new.earlier(since_ms).find(|base| base.time_ms <= old.time_ms) else {
@@ -131,10 +136,6 @@ impl<'c> Counter<'c> {
             let is_reset = new.value < old.value / 2.0 && !old.is_downsampled();
             return if is_reset { Step::Reset } else { at_least_level(old, new) };
         };
-        // Each server's downsampled counter adds up from its own start.
-        if base.cursor.is_like(old.cursor) && base.value <= new.value {
-            return Step::Increase(new.value - base.value);
-        }
         if base.value <= old.value && old.value <= new.value {
             return Step::AsSeen;
         }
@@ -216,6 +217,19 @@ impl<'c> Counter<'c> {
         shown.counter_reset_hint = CounterResetHint::NotReset;
         Arc::new(shown)
     }
+}
+
+/// The histogram that the new server has, or would have, at the time of the old one's value.
+fn counterpart(old: Reading<'_>, new: Reading<'_>) -> Option<Arc<FloatHistogram>> {
+    let Some(bases) = common_base([old.cursor, new.cursor]) else {
+        let same = new.earlier(old.time_ms).find(|it| it.time_ms == old.time_ms)?;
+        return same.histogram().filter(|_| same.value <= new.value).cloned();
+    };
+    let [old_base, new_base] = bases.map(|it| it.samples.histograms.get(it.at));
+    let mut histogram = FloatHistogram::clone(new_base?);
+    histogram.add(old.histogram()?).ok()?;
+    histogram.subtract(old_base?).ok()?;
+    (histogram.count <= new.value).then(|| Arc::new(histogram))
 }
 
 /// The step for a change of server that is no reset, and whose increase nothing else tells.

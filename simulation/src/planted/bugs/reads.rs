@@ -2,7 +2,7 @@
 
 use super::{Bug, bug};
 
-pub const BUGS: [Bug; 11] = [
+pub const BUGS: [Bug; 12] = [
     bug(
         "G94",
         "skip-too-many",

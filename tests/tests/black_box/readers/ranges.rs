@@ -103,3 +103,15 @@ fn pods_that_come_and_go_have_the_rate_of_one_server() {
         }
     }
 }
+
+#[test]
+fn the_last_samples_of_two_servers_make_no_rate() {
+    let cluster = ClusterPlan::of(1).start();
+    let node = &cluster.nodes[0];
+    let start_ms = write_pairs(node, &[0..314_990, 100_000..314_990], [&[], &[]]);
+    let pods = [344_990, 359_990].map(|time_ms| {
+        let found = query::instant(node.at.http, "rate(m_total[1m])", Some(start_ms + time_ms));
+        found.unwrap().series().len()
+    });
+    assert_eq!(pods, [2 * OFFSETS_MS.len(), 0]);
+}

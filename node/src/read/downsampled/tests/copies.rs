@@ -220,6 +220,28 @@ proptest::proptest! {
         proptest::prop_assert!(error.abs() <= 1.0, "off by {error}");
     }
 
+    /// The counter rises by 1 a minute, and may be reset while the second server is down.
+    #[test]
+    fn a_rolling_restart_of_a_pair_changes_the_increase_of_no_window(
+        resolution_ms in select(vec![FIVE_MINUTES_MS, HOUR_MS]),
+        (start, pause, lengths) in (130..250_i64, 1..8_i64, [2..5_i64, 2..40_i64]),
+        (first, has_reset) in (0..2_usize, proptest::bool::ANY),
+    ) {
+        let second = start + lengths[0] + pause;
+        let resets = BTreeSet::from_iter(has_reset.then_some(second + lengths[1] - 1));
+        let mut servers = [start..start + lengths[0], second..second + lengths[1]].map(|down| {
+            [copy(&counter_with(&resets, (0..480).filter(|it| !down.contains(it))), resolution_ms)]
+        });
+        servers.rotate_left(first);
+        let times = TimeRange { start_ms: start * MINUTE_MS, end_ms: 8 * HOUR_MS };
+        let wanted = Wanted { times, aggregate: Aggregate::Counter, resolution_max_ms: HOUR_MS };
+        let found = samples_of(&read_servers(&[&servers[0], &servers[1]], wanted, Reading::Rate).0);
+        for [(from_ms, from), (to_ms, to)] in found.array_windows() {
+            let error = to - from - (to_ms / MINUTE_MS - from_ms / MINUTE_MS) as f64;
+            proptest::prop_assert!(error.abs() <= 2.0, "off by {error} at {to_ms}");
+        }
+    }
+
     /// Finer resolutions expire first, a block of two hours at a time.
     #[test]
     fn the_resolutions_of_one_counter_give_its_increase_without_a_warning(

@@ -1,0 +1,46 @@
+//! Compares the downsampled counters of two servers.
+//!
+//! A window does not show where its server was down. If that was at its end, the value is outdated,
+//! and if the counter was reset meanwhile, an increase is lost. Both make the value too low. So
+//! near a gap, the server is right whose counter has risen more since both had a window in full.
+
+use super::Cursor;
+
+/// How many values back such a window is sought.
+pub const SOUGHT_MAX: usize = 12;
+
+/// Whether both are values of one window in which no server has missed scrapes.
+fn are_full(both: [Cursor<'_>; 2]) -> bool {
+    let count = |it: Cursor<'_>| it.samples.count(it.at);
+    let near = both.into_iter().chain(both.into_iter().filter_map(Cursor::previous));
+    // The scrape interval need not divide the window.
+    let count_min = near.map(count).fold(0.0, f64::max) - 1.0;
+    both[0].time_ms() == both[1].time_ms() && both.into_iter().all(|it| count(it) >= count_min)
+}
+
+/// The latest window up to these values that both servers have in full.
+pub(super) fn common_base(mut both: [Cursor<'_>; 2]) -> Option<[Cursor<'_>; 2]> {
+    for _ in 0..2 * SOUGHT_MAX {
+        // Raw samples may fall. Without a count of several samples, nothing shows a gap.
+        if both.iter().any(|it| it.samples.resolution_ms(it.at) == 0) {
+            return None;
+        }
+        if are_full(both) {
+            return both.iter().all(|it| it.samples.count(it.at) > 1.0).then_some(both);
+        }
+        let later = usize::from(both[0].time_ms() < both[1].time_ms());
+        both[later] = both[later].previous()?;
+    }
+    None
+}
+
+/// Whether `other` is a better value than the one that follows `own`.
+pub(super) fn has_risen_more<'c>(other: Cursor<'c>, own: Cursor<'c>) -> bool {
+    let next = own.next();
+    next.time_ms() == other.time_ms()
+        && common_base([own, other]).is_some_and(|[own_base, other_base]| {
+            // Always taking the greater rise would add up the noise of different scrape times.
+            let is_calm = own_base.at == own.at && are_full([next, other]);
+            !is_calm && other.number() - other_base.number() > next.number() - own_base.number()
+        })
+}
