@@ -21,6 +21,12 @@ pub(super) fn usual_interval_ms(times: &[i64]) -> Option<i64> {
     Some(*distances.select_nth_unstable(count.checked_sub(1)? / 2).1)
 }
 
+/// Whether the next three distances are this one.
+fn keeps_distance(times: &[i64], distance_ms: i64) -> bool {
+    let mut next = times.array_windows().take(3).map(|[a, b]| b.saturating_sub(*a));
+    times.len() > 3 && next.all(|ms| ms.abs_diff(distance_ms) <= distance_ms.unsigned_abs() / 100)
+}
+
 /// A time between two values in which scrapes were due.
 #[derive(Clone, Copy)]
 struct Gap {
@@ -28,6 +34,14 @@ struct Gap {
     after_ms: i64,
     first_due_ms: i64,
     last_due_ms: i64,
+}
+
+impl Gap {
+    fn new(before_ms: i64, after_ms: i64, interval_ms: i64) -> Gap {
+        let first_due_ms = before_ms.saturating_add(interval_ms);
+        let last_due_ms = after_ms.saturating_sub(interval_ms).max(first_due_ms);
+        Gap { before_ms, after_ms, first_due_ms, last_due_ms }
+    }
 }
 
 /// The gaps of one server in order, including those before its first value and after its last one.
@@ -38,26 +52,30 @@ pub(super) struct Gaps {
 }
 
 impl Gaps {
-    pub(super) fn of(samples: &Columns, interval_ms: i64) -> Gaps {
+    pub(super) fn of(samples: &Columns, usual_ms: i64) -> Gaps {
         let mut all = Vec::new();
-        let distance_ms_max = interval_ms.saturating_add(interval_ms / 2).unsigned_abs();
-        let mut add = |before_ms: i64, after_ms: i64| {
-            let first_due_ms = before_ms.saturating_add(interval_ms);
-            let last_due_ms = after_ms.saturating_sub(interval_ms).max(first_due_ms);
-            all.push(Gap { before_ms, after_ms, first_due_ms, last_due_ms });
-        };
+        let mut interval_ms = usual_ms;
         let mut before_ms = i64::MIN;
-        for (&time_ms, &value) in samples.timestamps.iter().zip(&samples.values) {
+        for (at, (&time_ms, &value)) in samples.timestamps.iter().zip(&samples.values).enumerate() {
             if is_stale(value) {
                 continue;
             }
-            if time_ms.wrapping_sub(before_ms).cast_unsigned() > distance_ms_max {
-                add(before_ms, time_ms);
+            let distance_ms = time_ms.saturating_sub(before_ms);
+            if distance_ms != interval_ms {
+                // The interval may have been shortened within the read.
+                if distance_ms.abs_diff(interval_ms) > interval_ms.unsigned_abs() / 8
+                    && keeps_distance(&samples.timestamps[at..], distance_ms)
+                {
+                    interval_ms = distance_ms.min(usual_ms);
+                }
+                if distance_ms - interval_ms > interval_ms / 2 {
+                    all.push(Gap::new(before_ms, time_ms, interval_ms));
+                }
             }
             before_ms = time_ms;
         }
-        add(before_ms, i64::MAX);
-        Gaps { all, jitter_ms: interval_ms / 20 }
+        all.push(Gap::new(before_ms, i64::MAX, interval_ms));
+        Gaps { all, jitter_ms: usual_ms / 20 }
     }
 
     /// From the first missed scrape of each gap to the last one.
@@ -140,6 +158,16 @@ mod tests {
                 assert_eq!(found, expected, "{first} {second} {offset_ms}");
             }
         }
+    }
+
+    #[test]
+    fn gaps_are_found_after_the_interval_was_shortened() {
+        let mut samples = Columns::default();
+        let times_ms = (0..6_000).step_by(60).chain((6_000..6_300).step_by(15));
+        times_ms.filter(|ms| *ms != 6_150).for_each(|time_ms| samples.push(time_ms, 1.0));
+        let found =
+            Vec::from_iter(Gaps::of(&samples, 60).missed_ms().skip(1).map(|it| *it.start()));
+        assert_eq!(found, [6_150, 6_300]);
     }
 
     #[test]
