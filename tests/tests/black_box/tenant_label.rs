@@ -94,6 +94,14 @@ fn the_node_that_gets_a_request_for_one_tenant_omits_the_label_everywhere() {
     for body in bodies(with, "tenant=a", "orders") {
         assert!(body.contains("tenant_id") && !body.contains("exported_"), "{body}");
     }
+    for (form, status) in [("orders{tenant_id!='a'}", 400), ("orders&tenant_label=true", 200)] {
+        let path = "/api/v1/admin/tsdb/delete_series?tenant=a&dry_run=true";
+        let headers = &[("Content-Type", "application/x-www-form-urlencoded")];
+        let body = &format!("match[]={form}").into_bytes();
+        let request = Request { method: "PUT", path, headers, body, framing: Framing::Length };
+        let response = http::send(with.at.http, &request).unwrap();
+        assert_eq!(response.status, status, "{form}: {response:?}");
+    }
     let deleted = with.ask(&["series", "delete", "--tenant=a", "orders{tenant_id!='b'}", "--yes"]);
     assert!(deleted.status.success(), "{deleted:?}");
     assert_eq!(rows(with, "tenant=a", "orders"), "b=2");

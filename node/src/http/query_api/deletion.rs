@@ -54,7 +54,7 @@ type Api = web::Data<QueryApi>;
 type Edge = web::Data<AdminEdge>;
 
 async fn delete(request: HttpRequest, body: Form, api: Api, edge: Edge) -> HttpResponse {
-    let names = ["match[]", "start", "end", "dry_run", "skip_delay"];
+    let names = ["match[]", "start", "end", "dry_run", "skip_delay", "tenant_label"];
     respond(async { Call::of(&request, &body, &api, &edge, &names)?.delete().await }.await)
 }
 

@@ -34,7 +34,9 @@ pub(super) fn check_selector(
     omits_label: bool,
 ) -> Result<(), ApiError> {
     let (of_tenant, others): (Vec<_>, Vec<_>) = matchers.iter().partition(|matcher| {
-        matcher.name() == tenant_label && (!omits_label || matcher.matches(tenant.as_str()))
+        // Without the label, `!=` with the tenant's name would match the tenant's series.
+        let names_tenant = matcher.is_negative() || matcher.matches(tenant.as_str());
+        matcher.name() == tenant_label && (!omits_label || names_tenant)
     });
     let why = if of_tenant.iter().any(|matcher| !matcher.matches(tenant.as_str())) {
         format!("{text} matches no series of the tenant {tenant}")
