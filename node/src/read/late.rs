@@ -37,7 +37,7 @@ pub(crate) type DueTimes = BTreeMap<u64, i64>;
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(crate) struct RuleRead {
     pub time_ms: i64,
-    /// The metrics that its own group writes. Nobody waits for them.
+    /// The metrics that its own group writes on time. They are never late.
     pub own: Arc<BTreeSet<String>>,
     /// Series that earlier evaluations have lacked.
     pub watched: Arc<DueTimes>,
@@ -80,6 +80,8 @@ pub(crate) struct Punctuality {
     /// The watched series that are back, with the time of their next value. It is `None` if they
     /// have ended with a stale marker.
     pub returned: BTreeMap<u64, Option<i64>>,
+    /// The series that lack samples at the query's time, but have later ones.
+    pub outages: BTreeMap<u64, Range<i64>>,
     /// Alerts on these series keep their state.
     pub late: Option<Late>,
     /// The number of recent values up to the query's time. It grows while a backlog arrives.
@@ -122,6 +124,7 @@ pub(super) struct Evidence {
     unnamed: Option<BTreeMap<String, String>>,
     senders: Senders,
     returned: BTreeMap<u64, Option<i64>>,
+    outages: BTreeMap<u64, Range<i64>>,
     is_partial: bool,
     values: usize,
     gap_ms: Option<i64>,
@@ -172,21 +175,12 @@ impl Evidence {
         rule: &RuleRead,
     ) {
         let metric = metric_of(labels, names);
-        let Some(&last_ms) = columns.timestamps.last().filter(|_| !rule.own.contains(metric))
-        else {
-            return;
-        };
-        let past = &columns.values[..columns.timestamps.partition_point(|ms| *ms <= end_ms)];
-        self.values += past.iter().filter(|value| !is_stale(**value)).count();
-        if let Some(gap) = gap_at(columns, end_ms) {
-            self.gap_ms = self.gap_ms.max(Some(gap.start));
-            self.has_gap |= gap.end > end_ms;
-        }
+        let Some(&last_ms) = columns.timestamps.last() else { return };
         let due_ms = due_ms(columns).filter(|due_ms| *due_ms <= end_ms);
-        self.add_progress(metric, Progress { newest_ms: Some(last_ms), due_ms });
+        let outage = outage_at(columns, end_ms).filter(|_| self.outages.len() < NAMED_MAX);
         let sees_present = end_ms.saturating_add(AROUND_MS) > rule.time_ms;
-        let needs_hash = sees_present && (due_ms.is_some() || !rule.watched.is_empty());
-        let hash = needs_hash.then(|| hash_of(labels, names));
+        let needs_hash = due_ms.is_some() || outage.is_some() || !rule.watched.is_empty();
+        let hash = (sees_present && needs_hash).then(|| hash_of(labels, names));
         if let Some((hash, missed_ms)) = hash.and_then(|hash| rule.watched.get_key_value(&hash))
             && last_ms >= *missed_ms
         {
@@ -194,6 +188,17 @@ impl Evidence {
             let value_ms = (!is_stale(columns.values[at])).then_some(columns.timestamps[at]);
             self.returned.insert(*hash, value_ms);
         }
+        if rule.own.contains(metric) {
+            return;
+        }
+        let past = &columns.values[..columns.timestamps.partition_point(|ms| *ms <= end_ms)];
+        self.values += past.iter().filter(|value| !is_stale(**value)).count();
+        if let Some(gap) = gap_at(columns, end_ms) {
+            self.gap_ms = self.gap_ms.max(Some(gap.start));
+            self.has_gap |= gap.end > end_ms;
+        }
+        self.outages.extend(hash.zip(outage));
+        self.add_progress(metric, Progress { newest_ms: Some(last_ms), due_ms });
         if let Some(due_ms) = due_ms {
             let sender = Sender::of(labels, names, self.tenant_label.as_deref());
             self.senders.watch(sender, &[last_ms]);
@@ -215,6 +220,7 @@ impl Evidence {
     pub(super) fn merge(&mut self, other: Evidence) {
         other.metrics.iter().for_each(|(metric, more)| self.add_progress(metric, *more));
         self.returned.extend(other.returned);
+        self.outages.extend(other.outages);
         self.is_partial |= other.is_partial;
         self.values += other.values;
         self.gap_ms = self.gap_ms.max(other.gap_ms);
@@ -250,6 +256,7 @@ impl Evidence {
             mut silent,
             senders,
             returned,
+            outages,
             is_partial,
             values,
             gap_ms,
@@ -259,7 +266,17 @@ impl Evidence {
         let missing = silent.iter().filter_map(|it| Some((it.hash?, it.due_ms))).collect();
         silent.retain(|it| senders.newest_ms(it.sender, it.last_ms) < it.due_ms);
         let late = late_of(silent, self.unnamed);
-        Punctuality { metrics, missing, returned, late, values, gap_ms, has_gap, is_partial }
+        Punctuality {
+            metrics,
+            missing,
+            returned,
+            outages,
+            late,
+            values,
+            gap_ms,
+            has_gap,
+            is_partial,
+        }
     }
 }
 
@@ -274,6 +291,16 @@ fn gap_at(columns: &Columns, end_ms: i64) -> Option<Range<i64>> {
         let is_missing = due_ms <= end_ms && *next_ms > due_ms + interval_ms / 2;
         (is_missing && !is_stale(*before) && !is_stale(*last)).then_some(due_ms..*next_ms)
     })
+}
+
+/// If several samples are missing around `end_ms`: from when the first was due, to the next one.
+fn outage_at(columns: &Columns, end_ms: i64) -> Option<Range<i64>> {
+    let next = columns.timestamps.partition_point(|ms| *ms <= end_ms);
+    let next_ms = *columns.timestamps.get(next)?;
+    let last = next.checked_sub(1).filter(|last| !is_stale(columns.values[*last]))?;
+    let interval_ms = interval_ms(columns, last)?;
+    let due_ms = columns.timestamps[last] + interval_ms;
+    (due_ms <= end_ms && next_ms - due_ms > 2 * interval_ms).then_some(due_ms..next_ms)
 }
 
 /// Passes the labels of each series, its samples around the end of its selector, and that end.

@@ -2,6 +2,7 @@
 //! tenant's recent data is readable: mostly it needs the bucket. Its group goes on without it, and
 //! retries it in the background. A recording rule then makes up for the times that it missed.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use rules::Sample;
@@ -117,7 +118,15 @@ impl TenantSource<'_> {
                 is_last_try = true;
             }
         }
+        self.note_waiting(group, at);
         Ok(self.evaluate_deferred(group, at, time_ms).await)
+    }
+
+    /// If a rule waits for its senders, its series count as late for the rules that go on.
+    pub(super) fn note_waiting(&self, group: &Evaluated, at: usize) {
+        if group.outcomes[at].deferred.as_ref().is_some_and(|it| it.failure.is_none()) {
+            Arc::make_mut(&mut *self.current.lock()).remove(&self.definition.group.rules[at].name);
+        }
     }
 
     /// Runs the queries of the rules from `at` on that have the same time limit.

@@ -8,7 +8,7 @@ use proto::{Labels, TenantName};
 use rules::Group;
 
 use super::Ruler;
-use super::absence::{InSilence, in_silence};
+use super::absence::{InSilence, in_silence, partners};
 use super::missed::USUAL_DELAY_MS;
 use super::schedule::Timing;
 use crate::config::millis;
@@ -42,6 +42,7 @@ pub(super) struct Definition {
     /// Computed only on the node that evaluates the group.
     hurried: OnceLock<Vec<bool>>,
     in_silence: OnceLock<Vec<InSilence>>,
+    partners: Vec<OnceLock<Vec<String>>>,
 }
 
 /// A group as log lines name it: tenant, namespace and name.
@@ -111,6 +112,7 @@ impl Definition {
             recorded: Arc::default(),
             hurried: OnceLock::new(),
             in_silence: OnceLock::new(),
+            partners: vec![OnceLock::new(); group.rules.len()],
             group,
         }
     }
@@ -143,6 +145,14 @@ impl Definition {
     fn in_silence(&self, at: usize) -> InSilence {
         let rules = self.group.rules.iter();
         self.in_silence.get_or_init(|| rules.map(|it| in_silence(it, &self.siblings)).collect())[at]
+    }
+
+    /// The expressions of a rule's [`partners`].
+    pub(super) fn partners(&self, at: usize) -> &[String] {
+        self.partners[at].get_or_init(|| {
+            let all = partners(&self.group.rules[at], &self.siblings);
+            all.into_iter().map(|rule| rule.expr.clone()).collect()
+        })
     }
 
     /// Its series of [`FINISHED`], or a rule's series of [`WAITING`].

@@ -4,6 +4,7 @@
 //! results count as incomplete only if the missing samples arrive after all.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::read::late::{AROUND_MS, DueTimes, Punctuality};
@@ -11,6 +12,8 @@ use crate::read::late::{AROUND_MS, DueTimes, Punctuality};
 /// Samples of a healthy sender can take this long: a slow scrape or an exporter's own timestamps,
 /// and then the sender's queue.
 pub(super) const USUAL_DELAY_MS: i64 = 30_000;
+/// The first samples of an HA pair after an outage can arrive out of order by so much.
+const REORDERED_MS_MAX: i64 = 10_000;
 /// Most series that one evaluation adds. Those of one sender return together.
 const ADDED_MAX: usize = 8;
 const WATCHED_MAX: usize = 1_024;
@@ -31,9 +34,13 @@ pub(super) struct Missed {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Watch {
     pub series: Arc<DueTimes>,
+    /// The first new value of those that are back without a backlog. It may still follow.
+    resumed_ms: BTreeMap<u64, i64>,
     /// The time of the last evaluation, and when it read its data.
     time_ms: i64,
     read_ms: i64,
+    /// The first evaluation after the last one with a result.
+    pub empty_since_ms: i64,
 }
 
 impl Watch {
@@ -44,16 +51,32 @@ impl Watch {
         time_ms: i64,
         read_ms: i64,
     ) -> Option<Missed> {
-        let arrived = found.returned.iter().filter_map(|(hash, value_ms)| {
-            self.missed_from_ms(*self.series.get(hash)?, (*value_ms)?, time_ms)
-        });
-        let missed = arrived.min().map(|from_ms| Missed {
+        let mut first_ms = None;
+        let outages = found.outages.iter().filter(|(hash, _)| !self.series.contains_key(hash));
+        let mut resumed_ms = BTreeMap::from_iter(outages.map(|(hash, it)| (*hash, it.end)));
+        for (hash, value_ms) in &found.returned {
+            let Some((&due_ms, value_ms)) = self.series.get(hash).zip(*value_ms) else { continue };
+            let known_ms = self.resumed_ms.get(hash).copied();
+            let from_ms = match known_ms {
+                Some(known_ms) => (value_ms < known_ms - REORDERED_MS_MAX).then_some(due_ms),
+                None => self.missed_from_ms(due_ms, value_ms, time_ms),
+            };
+            first_ms = first_ms.into_iter().chain(from_ms).min();
+            let value_ms = known_ms.unwrap_or(value_ms);
+            let has_gap = from_ms != Some(due_ms) && value_ms - due_ms > REORDERED_MS_MAX;
+            if has_gap && time_ms - value_ms < AROUND_MS && !found.missing.contains_key(hash) {
+                resumed_ms.insert(*hash, value_ms);
+            }
+        }
+        let missed = first_ms.map(|from_ms| Missed {
             from_ms,
             until_ms: self.time_ms,
             delay_ms: self.read_ms - from_ms,
         });
-        if !self.series.is_empty() || !found.missing.is_empty() {
+        self.resumed_ms = resumed_ms;
+        if !self.series.is_empty() || !found.missing.is_empty() || !found.outages.is_empty() {
             self.series = Arc::new(self.next_series(found, time_ms));
+            self.resumed_ms.retain(|hash, _| self.series.contains_key(hash));
         }
         self.time_ms = time_ms;
         self.read_ms = read_ms;
@@ -74,11 +97,14 @@ impl Watch {
     fn next_series(&self, found: &Punctuality, time_ms: i64) -> DueTimes {
         // A series that is back may still be behind.
         let kept = self.series.iter().filter_map(|(hash, due_ms)| {
-            let has_returned = found.returned.contains_key(hash);
+            let has_returned =
+                found.returned.contains_key(hash) && !self.resumed_ms.contains_key(hash);
             Some((hash, if has_returned { found.missing.get(hash)? } else { due_ms }))
         });
         let kept = kept.filter(|(_, due_ms)| time_ms - **due_ms <= WATCHED_MS_MAX);
-        let new = found.missing.iter().filter(|(hash, _)| !self.series.contains_key(hash));
+        let outages = found.outages.iter().map(|(hash, outage)| (hash, &outage.start));
+        let new =
+            found.missing.iter().chain(outages).filter(|(hash, _)| !self.series.contains_key(hash));
         // The order of hashes is random, so these are not all of one target.
         let mut new = Vec::from_iter(new);
         new.sort_by_key(|(_, due_ms)| **due_ms <= self.time_ms);
@@ -113,6 +139,30 @@ mod tests {
         assert_eq!(missed(1_200, Some(1_000)), [[1_000, 1_170]]);
         assert_eq!(missed(1_440, Some(1_150)), [[1_000, 1_410]]);
         assert_eq!(missed(4_620, Some(4_330)), [[1_000, 4_590]]);
+    }
+
+    #[test]
+    fn a_backlog_that_follows_newer_samples_was_missed() {
+        // A rule that has waited finds the newer samples at its first time already.
+        for has_waited in [false, true] {
+            let mut watch = Watch::default();
+            let all = (1_020..2_000).step_by(30).filter_map(|time| {
+                let mut found = Punctuality::default();
+                if time < 1_190 && has_waited {
+                    found.outages.insert(0, 1_000_000..1_190_000);
+                }
+                if time < 1_190 && !has_waited {
+                    found.missing.insert(0, 1_000_000);
+                } else {
+                    found
+                        .returned
+                        .insert(0, Some(if time < 1_280 { 1_190_000 } else { 1_000_000 }));
+                }
+                watch.advance(&found, time * 1000, time * 1000).map(|it| [it.from_ms, it.until_ms])
+            });
+            assert_eq!(Vec::from_iter(all), [[1_000_000, 1_260_000]]);
+            assert!(watch.series.is_empty() && watch.resumed_ms.is_empty());
+        }
     }
 
     #[test]

@@ -179,6 +179,7 @@ impl<'r> Runner<'r> {
         let removed = self.dropped.iter().filter(|dropped| !dropped.has_moved(&definition));
         results.end(removed.flat_map(Dropped::series));
         let mut next = self.finished.clone();
+        (0..next.outcomes.len()).for_each(|at| source.note_waiting(&next, at));
         for (at, rule) in definition.group.rules.iter().enumerate() {
             if results.prepare_for(rule, |labels| has_series(&next.outcomes[..at], labels)).await? {
                 source.forget_ahead();

@@ -1,6 +1,6 @@
 //! The samples of a tenant as one evaluation of a group sees them: it waits for those that are due.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -138,6 +138,8 @@ pub(super) struct TenantSource<'a> {
     is_background: bool,
     batch_rules_max: usize,
     pub met: Mutex<Met>,
+    /// The metrics that its group writes, except those of rules that wait for their senders.
+    pub current: Mutex<Arc<BTreeSet<String>>>,
     /// Replies for the next rules, in their order.
     ahead: Mutex<VecDeque<Encoded<Answer>>>,
 }
@@ -185,6 +187,7 @@ impl<'a> TenantSource<'a> {
             is_background: false,
             batch_rules_max: BATCH_RULES_MAX,
             met: Mutex::default(),
+            current: Mutex::new(definition.metrics.clone()),
             ahead: Mutex::default(),
         }
     }
@@ -362,7 +365,7 @@ impl<'a> TenantSource<'a> {
         let texts = queries.iter().map(|(text, _)| self.environment.query_for(text)).collect();
         let watched = queries.into_iter().map(|(_, watched)| watched).collect();
         let _turn = self.ruler.turns.take(self.definition, self.is_background).await;
-        let (own, parsed) = (self.definition.metrics.clone(), self.ruler.parsed.clone());
+        let (own, parsed) = (self.current.lock().clone(), self.ruler.parsed.clone());
         match self.ruler.querier.admit(options).await {
             Ok(mut running) => {
                 if self.patience == Patience::WithoutBucket {

@@ -81,6 +81,14 @@ impl Wait {
         self.silence_ms = input.silence_ms.clone();
     }
 
+    /// Takes the newest sample of another rule's inputs. Exporters can have old timestamps, so it
+    /// counts only if it is clearly newer than the moment at which the silence was noticed.
+    pub(super) fn hear_of(&mut self, newest_ms: Option<i64>, margin_ms: i64) {
+        if newest_ms > Some(self.silence_ms.start.saturating_add(margin_ms)) {
+            self.newest_ms = self.newest_ms.max(newest_ms);
+        }
+    }
+
     /// A replica may respond at any moment of `read_ms`. So only a read that began after a deadline
     /// shows that a sample has missed it.
     pub(super) fn decide(

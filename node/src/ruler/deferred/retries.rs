@@ -9,9 +9,11 @@ use futures::future::BoxFuture;
 use tokio::time::{Instant, sleep};
 
 use super::{Deferred, defer_with_input};
+use crate::config::millis;
 use crate::read::late::AROUND_MS;
 use crate::ruler::Ruler;
 use crate::ruler::board::{Evaluated, Outcome, has_series};
+use crate::ruler::definition::Definition;
 use crate::ruler::results::Results;
 use crate::ruler::schedule::Patience;
 use crate::ruler::source::{Obstacle, TenantSource};
@@ -133,6 +135,8 @@ async fn advance(
             let newest_ms = try_out(ruler, group, at, last_ms).await?.wait.newest_ms;
             outcome.wait.newest_ms = outcome.wait.newest_ms.max(newest_ms);
         }
+        let newest_ms = newest_of_a_partner(ruler, &definition, at, now_ms).await;
+        outcome.wait.hear_of(newest_ms, ruler.wait_ms(&definition));
         group.outcomes[at].wait = outcome.wait;
         return Ok(None);
     }
@@ -154,6 +158,23 @@ async fn advance(
     results.mark_incomplete(missed, &[at]).await?;
     group.outcomes[at] = outcome;
     Ok(Some(time_ms + timing.interval_ms))
+}
+
+/// The newest sample of the senders whose alerts a waiting rule holds up. Each round asks one more
+/// of its partners.
+async fn newest_of_a_partner(
+    ruler: &Ruler,
+    definition: &Definition,
+    at: usize,
+    now_ms: i64,
+) -> Option<i64> {
+    let all = definition.partners(at);
+    let turn = (now_ms / millis(RETRY_EVERY)) as usize;
+    let expr = &all[turn.checked_rem(all.len())?];
+    let source = TenantSource::new(ruler, definition, Patience::None).in_background();
+    let (_, found) = source.ask(expr, now_ms, source.options()).await.ok()?;
+    let sent = found.metrics.iter().filter(|(metric, _)| !definition.recorded.contains(*metric));
+    sent.filter_map(|(_, progress)| progress.newest_ms).max()
 }
 
 /// Evaluates a rule without waiting or writing.

@@ -33,7 +33,9 @@ impl TenantSource<'_> {
                 }
             };
             let began = reply.began;
-            let found = self.open(reply)?;
+            let mut found = self.open(reply)?;
+            // Its own deferred rules catch up only behind the group.
+            found.1.metrics.retain(|metric, _| !self.definition.metrics.contains(metric));
             let now_ms = self.ruler.now_ms().ok_or_else(|| self.blocked(Obstacle::no_lease()))?;
             if waited_ms > 0 {
                 self.met.lock().waited_ms = Some(now_ms);
@@ -87,10 +89,14 @@ impl TenantSource<'_> {
             return;
         }
         let mut met = self.met.lock();
+        if met.had_result {
+            met.watch.empty_since_ms = time_ms;
+        }
         let Some(missed) = met.watch.advance(found, time_ms, read_ms) else { return };
         met.delay_ms = met.delay_ms.max(missed.delay_ms);
         // More data would not have made a rule report absence.
-        let may_be_wrong = met.had_result || !self.definition.is_punctual(met.at);
+        let may_be_wrong =
+            met.watch.empty_since_ms >= missed.from_ms || !self.definition.is_punctual(met.at);
         if may_be_wrong && self.definition.group.rules[met.at].alerting.is_none() {
             met.missed = met.missed.into_iter().chain([missed]).min_by_key(|it| it.from_ms);
             let at = met.at;

@@ -177,6 +177,47 @@ groups:
 }
 
 #[test]
+fn a_silent_site_does_not_hold_up_the_alerts_of_another() {
+    let rules = r#"
+groups:
+- name: g
+  interval: 1s
+  rules:
+  - {record: each, expr: 'requests{site="0"}'}
+  - {record: each, expr: 'requests{site="1"}'}
+  - {record: spread, expr: max(each) - min(each)}
+  - {alert: Ahead, expr: spread > 50}
+"#;
+    let mut sites = Sites::start(2, rules);
+    sites.send_until(2, "count_over_time(spread[1m]) > 3");
+    sites.send_until(1, "ALERTS");
+}
+
+#[test]
+fn rules_that_go_on_treat_a_waiting_rule_of_their_group_as_late() {
+    let rules = "
+groups:
+- name: mixed
+  interval: 1s
+  rules:
+  - {record: total, expr: sum(requests)}
+  - {record: filled, expr: total or on () vector(0)}
+  - {alert: Busy, expr: 'avg_over_time(total[2s]) and filled and on () (mean or vector(1))'}
+- name: other
+  interval: 1s
+  rules:
+  - {record: mean, expr: 'sum_over_time(requests[2s]) / count_over_time(requests[2s])'}
+";
+    let mut sites = Sites::start(1, rules);
+    sites.send_until(1, "count_over_time(ALERTS[1m]) > 3");
+    sites.send_until(0, "granary_rule_waiting_seconds > 6");
+    let lags = "count(max_over_time(granary_rule_group_data_lag_seconds[5m]) > 0) == 2";
+    sites.send_until(1, lags);
+    let firing = sites.points("ALERTS");
+    assert!(firing.windows(2).all(|two| two[1].0 - two[0].0 == 1000), "{firing:?}");
+}
+
+#[test]
 fn a_target_whose_stale_marker_comes_late_is_no_late_sender() {
     let mut sites =
         Sites::start(2, "groups: [{name: g, interval: 1s, rules: [{alert: A, expr: requests}]}]");
