@@ -90,28 +90,34 @@ impl Gaps {
         &later[..later.partition_point(|gap| gap.first_due_ms <= *range_ms.end())]
     }
 
-    /// Whether the other server has missed all scrapes of a range that this one has missed, as when
-    /// the series begins or ends.
-    fn are_shared_by(&self, other: &Gaps, range_ms: &RangeInclusive<i64>) -> bool {
+    /// Whether all scrapes that it has missed in a range lie in gaps of another server, as when the
+    /// series begins or ends.
+    fn are_shared_by(&self, theirs: &[Gap], range_ms: &RangeInclusive<i64>) -> bool {
         let (start_ms, end_ms) = range_ms.clone().into_inner();
         let is_empty = |gap: &Gap| gap.before_ms < start_ms && end_ms < gap.after_ms;
-        let theirs = other.within(range_ms);
         self.within(range_ms).iter().all(|own| {
             let first_ms = own.first_due_ms.max(start_ms).saturating_sub(self.jitter_ms);
             let last_ms = own.last_due_ms.min(end_ms).saturating_add(self.jitter_ms);
             let around = theirs.get(theirs.partition_point(|gap| gap.after_ms < last_ms));
+            let last = theirs.get(theirs.partition_point(|gap| gap.after_ms <= end_ms));
             around.is_some_and(|gap| gap.before_ms <= first_ms && !is_empty(own))
-                || theirs.first().is_some_and(is_empty)
+                || last.is_some_and(is_empty)
         })
     }
 }
 
 /// The first server that lacks no scrape of a range which another one has.
 pub(super) fn server_for(servers: &[Gaps], range_ms: &RangeInclusive<i64>) -> Option<usize> {
-    (0..servers.len()).find(|own| {
-        let mut others = servers[..*own].iter().chain(&servers[own + 1..]);
-        others.all(|other| servers[*own].are_shared_by(other, range_ms))
-    })
+    let first = |is_strict: bool| {
+        (0..servers.len()).find(|own| {
+            servers[..*own].iter().chain(&servers[own + 1..]).all(|other| {
+                let theirs = if is_strict { other.within(range_ms) } else { &other.all };
+                servers[*own].are_shared_by(theirs, range_ms)
+            })
+        })
+    };
+    // At an edge of the range, the same scrape may have been due for only one of the servers.
+    first(true).or_else(|| first(false))
 }
 
 #[cfg(test)]
@@ -158,6 +164,12 @@ mod tests {
                 assert_eq!(found, expected, "{first} {second} {offset_ms}");
             }
         }
+    }
+
+    #[test]
+    fn a_series_that_one_server_finds_a_little_earlier_is_not_joined() {
+        let servers = [gaps("-1111", 0), gaps("11x-1", 12_000)];
+        assert_eq!(server_for(&servers, &(-5_000..=140_000)), Some(0));
     }
 
     #[test]
