@@ -57,7 +57,7 @@ pub(crate) struct Late {
 /// How far some series have been delivered.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Progress {
-    /// The newest sample or stale marker of any of them.
+    /// The newest value of any of them. The stale marker of an HA pair may lie in the future.
     pub newest_ms: Option<i64>,
     /// The latest time at which one of them lacks a sample.
     pub due_ms: Option<i64>,
@@ -186,7 +186,9 @@ impl Evidence {
         {
             let at = columns.timestamps.partition_point(|ms| *ms < missed_ms - JITTER_MS);
             let value_ms = (!is_stale(columns.values[at])).then_some(columns.timestamps[at]);
-            self.returned.insert(*hash, value_ms);
+            // One more sample of a series that has ended is that of the pair's other server.
+            let has_ended = value_ms == Some(last_ms) && (due_ms.is_some() || columns.len() == 1);
+            self.returned.extend((!has_ended).then_some((*hash, value_ms)));
         }
         if rule.own.contains(metric) {
             return;
@@ -198,7 +200,9 @@ impl Evidence {
             self.has_gap |= gap.end > end_ms;
         }
         self.outages.extend(hash.zip(outage));
-        self.add_progress(metric, Progress { newest_ms: Some(last_ms), due_ms });
+        let newest = columns.values.iter().rposition(|value| !is_stale(*value));
+        let newest_ms = newest.map(|at| columns.timestamps[at]);
+        self.add_progress(metric, Progress { newest_ms, due_ms });
         if let Some(due_ms) = due_ms {
             let sender = Sender::of(labels, names, self.tenant_label.as_deref());
             self.senders.watch(sender, &[last_ms]);

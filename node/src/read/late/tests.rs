@@ -51,10 +51,22 @@ async fn a_watched_series_reports_the_sample_that_was_missing() {
     let before = found(&series(65_000)).await;
     assert_eq!(before.metrics["cpu"], Progress { newest_ms: Some(105_000), due_ms: Some(70_000) });
     assert!(found_watching(&series(65_000), before.missing.clone()).await.returned.is_empty());
+    let of_other_server = found_watching(&series(70_000), before.missing.clone()).await;
+    assert!(of_other_server.returned.is_empty());
     let after = found_watching(&series(80_000), before.missing).await;
     assert_eq!(Vec::from_iter(after.returned.into_values()), [Some(70_000)]);
     assert_eq!(Vec::from_iter(after.missing.into_values()), [85_000]);
     assert_eq!(after.values, before.values + 3);
+}
+
+#[test]
+fn a_stale_marker_does_not_show_that_a_sender_goes_on() {
+    let mut columns = Columns::default();
+    columns.push(80_000, 1.0);
+    columns.push(155_000, f64::from_bits(proto::STALE_NAN_BITS));
+    let mut evidence = Evidence::default();
+    evidence.add_series(&[], &Interner::default(), &columns, 100_000, &RuleRead::default());
+    assert_eq!(evidence.metrics[""], Progress { newest_ms: Some(80_000), due_ms: None });
 }
 
 #[test]
