@@ -170,7 +170,8 @@ impl Source {
         if self.values.timestamps.get(at + 1).is_some_and(|next_ms| *next_ms <= end_ms) {
             // Each reset of a histogram begins a chunk, so its windows can have many parts.
             if self.values.histograms.get(at).is_some() {
-                return before.is_none().then_some(time_ms);
+                let is_needed = before.is_none() || self.changes_buckets_at(at);
+                return is_needed.then_some(time_ms);
             }
             let continues = before.is_some_and(|(source, at)| {
                 end_ms.saturating_sub(source.values.timestamps[at]) / window_ms == 1

@@ -68,10 +68,13 @@ impl HistogramTotal {
                 // A fall to below the last mean is a real reset.
                 let mean = all[last.source].mean_at_doubtful_end(span[0]);
                 self.may_overcount |= mean.is_some_and(|mean| histogram.count >= mean);
-                self.before = Some(last.total);
+                // A sum would keep the coarser buckets for the rest of the read.
+                self.before = have_same_buckets(&last.histogram, &histogram).then_some(last.total);
+                if self.before.is_none() {
+                    Arc::make_mut(&mut histogram).counter_reset_hint = CounterResetHint::Reset;
+                }
             }
         }
-        // Custom and exponential buckets cannot be added. Such a change stays a reset.
         let sum = self.before.as_deref().cloned().and_then(|mut sum| {
             sum.add(&histogram).ok()?;
             Some(Arc::new(FloatHistogram { counter_reset_hint: CounterResetHint::Unknown, ..sum }))
@@ -80,6 +83,10 @@ impl HistogramTotal {
         self.last = Some(Last { source, at, histogram, total: Arc::clone(&total) });
         Some(total)
     }
+}
+
+fn have_same_buckets(a: &FloatHistogram, b: &FloatHistogram) -> bool {
+    (a.schema, a.zero_threshold, &a.custom_values) == (b.schema, b.zero_threshold, &b.custom_values)
 }
 
 /// Whether a counter has gained all that it had before, and the mean of its window has not.
@@ -107,6 +114,14 @@ fn misses_increase(all: &[Source], span: [i64; 2], [first, last]: [f64; 2]) -> b
 }
 
 impl Source {
+    /// Whether a value is next to one with other buckets. The result may have a reset between them,
+    /// and so needs both.
+    pub(super) fn changes_buckets_at(&self, at: usize) -> bool {
+        let all = &self.values.histograms;
+        let mut near = [at.saturating_sub(1), at + 1].into_iter().filter_map(|at| all.get(at));
+        all.get(at).is_some_and(|own| near.any(|other| !have_same_buckets(own, other)))
+    }
+
     /// Notes the part of a chunk in which its counter may be above the scraped values.
     ///
     /// Without a reset, a window's mean is at least the counter of the window before it. A reset

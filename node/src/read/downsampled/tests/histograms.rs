@@ -90,6 +90,12 @@ fn increase_of(sources: &[Source]) -> (f64, bool) {
 }
 
 fn increase_until(sources: &[Source], end_ms: i64) -> (f64, Vec<Notice>) {
+    let (found, notices) = read_until(sources, end_ms);
+    let count = |at| found.histograms.get(at).unwrap().count;
+    (count(found.len() - 1) - count(0), notices)
+}
+
+fn read_until(sources: &[Source], end_ms: i64) -> (Columns, Vec<Notice>) {
     let times = TimeRange { start_ms: 0, end_ms };
     let wanted = Wanted { times, aggregate: Aggregate::Counter, resolution_max_ms: HOUR_MS };
     let window_ms = sources.iter().map(|source| source.resolution_ms).max().unwrap();
@@ -98,8 +104,7 @@ fn increase_until(sources: &[Source], end_ms: i64) -> (f64, Vec<Notice>) {
     let runs = rates::Runs::default();
     let notices =
         counters::append(sources, chosen.shares, times, Reading::Range, &runs, &mut found);
-    let count = |at| found.histograms.get(at).unwrap().count;
-    (count(found.len() - 1) - count(0), notices)
+    (found, notices)
 }
 
 #[test]
@@ -107,6 +112,18 @@ fn a_reset_between_two_copies_counts_although_the_second_one_has_none() {
     let resets = BTreeSet::from([100]);
     let copies = [0..100, 105..240].map(|minutes| source(&counter_with(&resets, minutes), HOUR_MS));
     assert_eq!(increase_of(&copies), (99.0 + 139.0, false));
+}
+
+#[test]
+fn a_histogram_gets_its_finer_buckets_back_after_a_reset() {
+    let mut sources = [source(&counter_with(&BTreeSet::from([100]), 0..240), HOUR_MS)];
+    for at in sources[0].chunk_starts[1]..sources[0].values.len() {
+        Arc::make_mut(sources[0].values.histograms.get_mut(at).unwrap()).schema = 1;
+    }
+    let (found, _) = read_until(&sources, 11 * HOUR_MS);
+    let all = Vec::from_iter((0..found.len()).filter_map(|at| found.histograms.get(at)));
+    assert_eq!(all.last().unwrap().schema, 1);
+    assert_eq!(increases(&Samples::from_iter(all.iter().map(|it| (0, it.count)))), 99.0 + 139.0);
 }
 
 #[test]
