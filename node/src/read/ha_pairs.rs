@@ -205,7 +205,8 @@ fn successor<'c>(own: Cursor<'_>, other: Cursor<'c>, wanted: &Wanted) -> Option<
         return (is_needed && is_only_late && other_ms < next_ms).then_some(other);
     };
     if instead_ms >= next_ms {
-        return None;
+        // The series ends unless the other server goes on, which has its latest value.
+        return (instead.is_stale() && other_ms < next_ms).then_some(other);
     }
     // The sample before it keeps the distances within an interval, unless both servers have a gap.
     let is_bridge = instead_ms > due_ms.saturating_add(jitter_ms)

@@ -16,6 +16,7 @@ use query::{Aggregate, Columns, Interner, PairId, Plan, Selected, SourceError};
 use serde::{Deserialize, Serialize};
 
 use self::senders::{Sender, Senders};
+use super::ha_pairs::ends::is_presumed_end;
 
 mod senders;
 #[cfg(test)]
@@ -322,10 +323,25 @@ fn each_series<'s>(
         for (batch, index) in set.batches.iter().flat_map(|b| (0..b.len()).map(move |at| (b, at))) {
             columns.clear();
             batch.read(index, around.0, around.1, Aggregate::Average, &mut columns)?;
+            drop_presumed_end(&mut columns);
             visit(batch.labels(index), &columns, end_ms);
         }
     }
     Ok(())
+}
+
+/// After a failed scrape of one server, a series of an HA pair gets a stale marker for the time at
+/// which the other server would be overdue. It has not ended: real markers replace the next sample.
+fn drop_presumed_end(columns: &mut Columns) {
+    if let [.., value, marker] = columns.values[..]
+        && let [.., value_ms, marker_ms] = columns.timestamps[..]
+        && is_stale(marker)
+        && !is_stale(value)
+        && let Some(interval_ms) = interval_ms(columns, columns.len() - 2)
+        && is_presumed_end(marker_ms - value_ms, interval_ms)
+    {
+        columns.split_off(columns.len() - 1);
+    }
 }
 
 fn late_of(all: Vec<Silent>, unnamed: Option<BTreeMap<String, String>>) -> Option<Late> {

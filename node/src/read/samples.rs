@@ -270,8 +270,14 @@ pub(super) fn follow_with_ends(
     columns: &mut Columns,
 ) -> Result<(), ReadError> {
     slot.hold_decoded(samples.iter().map(|copy| copy.samples() + ends_ms.len()).sum())?;
-    let ended = samples.iter().map(|copy| with_ends(copy, ends_ms, wanted.times));
-    follow_all(&Vec::from_iter(ended), wanted, slot, columns)
+    // What follows the end shows whether a server has failed just before it.
+    let times = TimeRange { end_ms: i64::MAX, ..wanted.times };
+    let ended = samples.iter().map(|copy| with_ends(copy, ends_ms, times));
+    let base = columns.len();
+    follow_all(&Vec::from_iter(ended), wanted, slot, columns)?;
+    let kept = columns.timestamps[base..].partition_point(|ms| *ms <= wanted.times.end_ms);
+    columns.split_off(base + kept);
+    Ok(())
 }
 
 fn follow_all(

@@ -18,6 +18,13 @@ const DELAY_MS: i64 = 15_000;
 /// The same when the only sign of an end is a scrape that is known to have failed.
 const DELAY_AFTER_FAILURE_MS: i64 = 60_000;
 
+/// Whether a stale marker so long after a value is where a wait for the other server ends.
+pub fn is_presumed_end(distance_ms: i64, interval_ms: i64) -> bool {
+    [DELAY_MS, DELAY_AFTER_FAILURE_MS].into_iter().any(|delay_ms| {
+        (distance_ms - interval_ms - interval_ms.max(delay_ms)).abs() <= interval_ms / 10
+    })
+}
+
 /// One scrape of a target. Servers are named by the hash of their replica labels.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Scrape {

@@ -90,6 +90,13 @@ impl Gaps {
         &later[..later.partition_point(|gap| gap.first_due_ms <= *range_ms.end())]
     }
 
+    /// Whether it has the first and the last scrape of a range.
+    pub(super) fn spares_ends_of(&self, range_ms: &RangeInclusive<i64>) -> bool {
+        let gaps = self.within(range_ms);
+        gaps.first().is_none_or(|gap| range_ms.contains(&gap.before_ms))
+            && gaps.last().is_none_or(|gap| range_ms.contains(&gap.after_ms))
+    }
+
     /// Whether all scrapes that it has missed in a range lie in gaps of another server, as when the
     /// series begins or ends.
     fn are_shared_by(&self, theirs: &[Gap], range_ms: &RangeInclusive<i64>) -> bool {

@@ -4,14 +4,16 @@
 //! each range has the samples of one server, and thus that server's own result, unless each of them
 //! lacks something. The other servers are decoded only near the gaps of the first.
 
+use std::cell::LazyCell;
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 use journal::planted;
-use query::Columns;
 use query::queryable::{Ranges, Substitute};
+use query::{Aggregate, Columns};
 
 use super::gaps::{Gaps, server_for, usual_interval_ms};
-use super::{DEFAULT_INTERVAL_MS, LOOKBACK_MS};
+use super::{Cursor, DEFAULT_INTERVAL_MS, LOOKBACK_MS};
 use crate::read::samples::{Replica, Wanted, follow_replicas, read_each, read_wanted};
 use crate::read::{QuerySlot, ReadError};
 
@@ -47,13 +49,21 @@ pub(in crate::read) fn read_by_range(
     let mut gaps = vec![first.unwrap_or_else(|| Gaps::of(columns, interval_ms))];
     gaps.extend(others.iter().map(|other| Gaps::of(other, interval_ms)));
 
+    let resets_ms = LazyCell::new(|| reset_times_ms(others.iter().chain([&*columns])));
     let mut chosen = vec![Steps::new(); servers.len()];
     let mut joined = Substitute::default();
     for step in open.into_iter().flatten() {
         slot.check()?;
-        let server = server_for(&gaps, &ranges.at(step));
+        let range_ms = ranges.at(step);
+        let server = server_for(&gaps, &range_ms).or_else(|| {
+            // Without a reset, the rate of a counter depends only on the ends of the range.
+            let needs_only_ends = wanted.aggregate == Aggregate::Counter
+                && resets_ms.range(range_ms.clone()).next().is_none();
+            gaps.iter().position(|own| needs_only_ends && own.spares_ends_of(&range_ms))
+        });
         add(server.map_or(&mut joined.steps, |server| &mut chosen[server]), step..step + 1);
     }
+    drop(resets_ms);
     if !joined.steps.is_empty() {
         keep_chunks_for(&joined.steps, ranges, &mut servers);
         follow_replicas(&servers, wanted, slot, &mut joined.columns)?;
@@ -80,6 +90,20 @@ fn open_steps(first: Option<&Gaps>, others: &[Replica<'_>], ranges: &Ranges) -> 
         add(&mut open, own.start.max(theirs.start)..own.end.min(theirs.end));
     }
     open
+}
+
+fn reset_times_ms<'c>(servers: impl Iterator<Item = &'c Columns>) -> BTreeSet<i64> {
+    let mut times_ms = BTreeSet::new();
+    for samples in servers {
+        let mut before = f64::NEG_INFINITY;
+        for value in (0..samples.len()).map(|at| Cursor { samples, at }).filter(|it| !it.is_stale())
+        {
+            if value.number() < std::mem::replace(&mut before, value.number()) {
+                times_ms.extend(value.time_ms());
+            }
+        }
+    }
+    times_ms
 }
 
 fn add(all: &mut Steps, later: Range<usize>) {

@@ -29,9 +29,19 @@ pub(super) fn common_base(mut both: [Cursor<'_>; 2]) -> Option<[Cursor<'_>; 2]> 
             return both.iter().all(|it| it.samples.count(it.at) > 1.0).then_some(both);
         }
         let later = usize::from(both[0].time_ms() < both[1].time_ms());
-        both[later] = both[later].previous()?;
+        both[later] = previous_in_run(both[later])?;
     }
     None
+}
+
+/// The previous value, unless a whole window is missing or the counter falls. The servers' totals
+/// may then differ by any amount.
+fn previous_in_run(value: Cursor<'_>) -> Option<Cursor<'_>> {
+    let previous = value.previous()?;
+    let window_ms = value.samples.resolution_ms(value.at);
+    let windows =
+        value.time_ms()?.div_euclid(window_ms) - previous.time_ms()?.div_euclid(window_ms);
+    (windows <= 1 && previous.number() <= value.number()).then_some(previous)
 }
 
 /// Whether `other` is a better value than the one that follows `own`.

@@ -70,6 +70,17 @@ fn a_stale_marker_does_not_show_that_a_sender_goes_on() {
 }
 
 #[test]
+fn a_series_that_awaits_the_other_server_of_its_pair_is_due() {
+    for (marker_ms, expected) in [(45_000, None), (60_000, Some(45_000)), (105_000, Some(45_000))] {
+        let mut columns = Columns::default();
+        [0, 15_000, 30_000].into_iter().for_each(|time_ms| columns.push(time_ms, 1.0));
+        columns.push(marker_ms, f64::from_bits(proto::STALE_NAN_BITS));
+        drop_presumed_end(&mut columns);
+        assert_eq!(due_ms(&columns), expected);
+    }
+}
+
+#[test]
 fn neither_a_gap_nor_a_switch_of_servers_changes_the_interval() {
     for last_ms in [72, 90, 200] {
         let mut columns = Columns::default();

@@ -65,3 +65,18 @@ fn a_default_replica_label_that_the_flag_replaces_causes_a_warning() {
         assert_eq!(result_of(node.at.http, "count(m)", end_ms, &[chosen])[0]["value"][1], "2");
     }
 }
+
+#[test]
+fn after_a_failed_scrape_an_instant_query_has_the_latest_value_of_the_other_server() {
+    let cluster = ClusterPlan::of(1).start();
+    let node = &cluster.nodes[0];
+    let end_ms = now_ms();
+    let mut series = [("a", 1_000), ("b", 7_000)].map(|(server, age_ms)| {
+        let ages_ms = (0..20).rev().map(|scrape| age_ms + scrape * 30_000);
+        let samples = Vec::from_iter(ages_ms.map(|age_ms| (end_ms - age_ms, age_ms as f64)));
+        (write::labels(&[("__name__", "m"), ("prometheus_replica", server)]), samples)
+    });
+    series[0].1[19].1 = f64::from_bits(proto::STALE_NAN_BITS);
+    send(node, "t", &series);
+    assert_eq!(result_of(node.at.http, "m", end_ms, &[])[0]["value"][1], "7000");
+}

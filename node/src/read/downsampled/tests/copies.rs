@@ -220,11 +220,12 @@ proptest::proptest! {
         proptest::prop_assert!(error.abs() <= 1.0, "off by {error}");
     }
 
-    /// The counter rises by 1 a minute, and may be reset while the second server is down.
+    /// The counter rises by 1 a minute, and may be reset while the second server is down. The
+    /// first gap is short and inside of a chunk, so that its server has the end of each window.
     #[test]
     fn a_rolling_restart_of_a_pair_changes_the_increase_of_no_window(
         resolution_ms in select(vec![FIVE_MINUTES_MS, HOUR_MS]),
-        (start, pause, lengths) in (130..250_i64, 1..8_i64, [2..5_i64, 2..40_i64]),
+        (start, pause, lengths) in (130..230_i64, 1..8_i64, [2..5_i64, 2..40_i64]),
         (first, has_reset) in (0..2_usize, proptest::bool::ANY),
     ) {
         let second = start + lengths[0] + pause;
