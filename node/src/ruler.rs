@@ -40,6 +40,7 @@ mod deferred;
 mod definition;
 mod endings;
 mod handed_over;
+mod links;
 mod missed;
 mod notifier;
 mod readers;

@@ -127,10 +127,10 @@ impl RuleState {
                 found.values_mut().for_each(|alert| alert.absent_ms = before_ms);
                 let (back, lost) =
                     self.active().partition::<Vec<_>, _>(|(labels, _)| found.contains_key(*labels));
+                let mut late = Vec::new();
                 let hidden = match answer.missing {
                     Some(missing) => {
-                        let late = raising.due_times(missing.series, &lags_ms);
-                        raising.annotate_outdated(&mut found, &late);
+                        late = raising.due_times(missing.series, &lags_ms);
                         raising.hidden(group, lost, back, &late, missing.lag_ms).await?
                     }
                     None => BTreeSet::new(),
@@ -139,6 +139,7 @@ impl RuleState {
                 alerts = alerts::advance(&self.alerts, found, alerting, times, |labels| {
                     hidden.contains(labels)
                 });
+                raising.annotate_outdated(&mut alerts, &late);
                 let active = alerts.values().filter(|alert| alert.resolved_ms.is_none());
                 check_count(active.count(), group, environment)?;
                 check_bytes(alerts.iter().map(|(labels, alert)| bytes_of(labels, alert)).sum())?;

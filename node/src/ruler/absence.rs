@@ -5,7 +5,7 @@ use std::sync::Arc;
 use query::syntax::{BinaryOp, Expr, ExprKind, parse};
 use rules::{Group, Rule};
 
-use super::definition::ANALYSED_RULES_MAX;
+use super::links::feeds_alert;
 
 /// An alert on the result of these is about samples that have not arrived.
 const AGING_FUNCTIONS: [&str; 3] = ["time", "count_over_time", "present_over_time"];
@@ -63,65 +63,10 @@ fn may_need_no_data(expr: &Expr) -> bool {
     }
 }
 
-fn feeds_alert(rule: &Rule, groups: &[Arc<Group>]) -> bool {
-    if groups.iter().map(|group| group.rules.len()).sum::<usize>() > ANALYSED_RULES_MAX {
-        return groups.iter().any(|group| group.has_alerts());
-    }
-    with_readers(rule, groups).iter().any(|reader| reader.alerting.is_some())
-}
-
-/// The recording rules between a rule and alerts, and their other inputs. Those alerts are blind
-/// while the rule waits, so it may wait only as long as these are silent too.
-pub(super) fn partners<'r>(rule: &'r Rule, groups: &'r [Arc<Group>]) -> Vec<&'r Rule> {
-    if groups.iter().map(|group| group.rules.len()).sum::<usize>() > ANALYSED_RULES_MAX {
-        return Vec::new();
-    }
-    let mut between = with_readers(rule, groups).split_off(1);
-    between.retain(|reader| reader.alerting.is_none() && feeds_alert(reader, groups));
-    let mut all = with_linked(between, groups, reads);
-    all.retain(|other| other.expr != rule.expr);
-    all
-}
-
-fn with_readers<'r>(rule: &'r Rule, groups: &'r [Arc<Group>]) -> Vec<&'r Rule> {
-    with_linked(vec![rule], groups, |input, reader| reads(reader, input))
-}
-
-fn reads(reader: &Rule, input: &Rule) -> bool {
-    input.alerting.is_none() && reader.selects_by_name(&input.name)
-}
-
-/// Adds the rules that these lead to, in any number of steps.
-fn with_linked<'r>(
-    mut found: Vec<&'r Rule>,
-    groups: &'r [Arc<Group>],
-    leads_to: fn(&Rule, &Rule) -> bool,
-) -> Vec<&'r Rule> {
-    let mut others = Vec::from_iter(groups.iter().flat_map(|group| &group.rules));
-    others.retain(|other| !found.iter().any(|rule| std::ptr::eq(*rule, *other)));
-    let mut next = 0;
-    while let Some(&rule) = found.get(next) {
-        found.extend(others.extract_if(.., |other| leads_to(rule, other)));
-        next += 1;
-    }
-    found
-}
-
 #[cfg(test)]
 mod tests {
     use super::InSilence::{GoesOn, Waits, WaitsWithinLookback};
     use super::*;
-
-    #[test]
-    fn a_rule_has_partners_only_where_its_wait_would_hold_up_other_inputs_of_an_alert() {
-        for (alert, expected) in [("m", &["max(s)", "b"][..]), ("s", &[]), ("up", &[])] {
-            let rules = "{record: s, expr: a}, {record: s, expr: b}, {record: m, expr: max(s)}";
-            let text = format!("name: g\nrules: [{rules}, {{alert: A, expr: {alert}}}]");
-            let groups = [Arc::new(rules::read_group(&text).unwrap())];
-            let found = partners(&groups[0].rules[0], &groups);
-            assert_eq!(Vec::from_iter(found.iter().map(|rule| &*rule.expr)), expected);
-        }
-    }
 
     #[test]
     fn a_default_value_reports_absence_only_to_an_alert() {

@@ -8,7 +8,8 @@ use proto::{Labels, TenantName};
 use rules::Group;
 
 use super::Ruler;
-use super::absence::{InSilence, in_silence, partners};
+use super::absence::{InSilence, in_silence};
+use super::links::{are_too_many, partners, query_of_origins};
 use super::missed::USUAL_DELAY_MS;
 use super::schedule::Timing;
 use crate::config::millis;
@@ -20,8 +21,6 @@ pub(super) const FINISHED: &str = "granary_rule_group_data_lag_seconds";
 pub(super) const WAITING: &str = "granary_rule_waiting_seconds";
 /// A rule that stops waiting has stored its next result within this time.
 const RESUME_MS: i64 = 30_000;
-/// With more rules it takes too long to find what alerts read: all groups count as urgent.
-pub(super) const ANALYSED_RULES_MAX: usize = 2_000;
 
 /// A group and what follows from its tenant's other groups.
 pub(super) struct Definition {
@@ -43,6 +42,7 @@ pub(super) struct Definition {
     hurried: OnceLock<Vec<bool>>,
     in_silence: OnceLock<Vec<InSilence>>,
     partners: Vec<OnceLock<Vec<String>>>,
+    origins: Vec<OnceLock<Option<String>>>,
 }
 
 /// A group as log lines name it: tenant, namespace and name.
@@ -112,6 +112,7 @@ impl Definition {
             recorded: Arc::default(),
             hurried: OnceLock::new(),
             in_silence: OnceLock::new(),
+            origins: vec![OnceLock::new(); group.rules.len()],
             partners: vec![OnceLock::new(); group.rules.len()],
             group,
         }
@@ -153,6 +154,12 @@ impl Definition {
             let all = partners(&self.group.rules[at], &self.siblings);
             all.into_iter().map(|rule| rule.expr.clone()).collect()
         })
+    }
+
+    /// See [`query_of_origins`].
+    pub(super) fn query_of_origins(&self, at: usize) -> Option<&str> {
+        let rule = &self.group.rules[at];
+        self.origins[at].get_or_init(|| query_of_origins(rule, &self.siblings)).as_deref()
     }
 
     /// Its series of [`FINISHED`], or a rule's series of [`WAITING`].
@@ -219,7 +226,7 @@ fn metrics_of(group: &Group) -> impl Iterator<Item = &str> {
 /// For each group, whether an alert depends on it.
 fn urgent(groups: &[Arc<Group>]) -> Vec<bool> {
     let mut is_urgent: Vec<bool> = groups.iter().map(|group| group.has_alerts()).collect();
-    if groups.iter().map(|group| group.rules.len()).sum::<usize>() > ANALYSED_RULES_MAX {
+    if are_too_many(groups) {
         return vec![is_urgent.contains(&true); groups.len()];
     }
     let mut readers: Vec<usize> = (0..groups.len()).filter(|at| is_urgent[*at]).collect();

@@ -3,13 +3,18 @@
 //! Such a group may run on another node. A lag also says that its time is finished, so it is
 //! raised only once that group has passed the time.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use proto::labels::METRIC_NAME;
+use query::{Engine, Plan, QueryTimes};
+use rules::Rule;
 use tokio::time::sleep;
 
 use super::Ruler;
-use super::definition::{ANALYSED_RULES_MAX, Definition, Parsed};
+use super::definition::{Definition, Parsed};
+use super::links::are_too_many;
 use super::missed::Missed;
 use super::results::Results;
 use super::schedule::Patience;
@@ -17,7 +22,7 @@ use super::source::{Obstacle, TenantSource};
 use crate::config::millis;
 
 const CHECK_EVERY: Duration = Duration::from_secs(5);
-/// A group that has not passed the times by then is not marked.
+/// A group that has not passed the times by then is not marked, nor one with a longer offset.
 const WAIT_MS_MAX: i64 = 3_600_000;
 
 /// Evaluations of a group that have read incomplete results.
@@ -26,10 +31,20 @@ pub(super) struct Incomplete {
     pub missed: Missed,
 }
 
+/// How far back the selectors of a rule read a metric.
+fn offsets_ms(rule: &Rule, metric: &str) -> impl Iterator<Item = i64> + use<> {
+    let plan = Engine::default().prepare(&rule.expr, QueryTimes::Instant(0));
+    let requests = plan.iter().flat_map(Plan::requests).filter(|request| {
+        request.matchers.iter().all(|it| it.name() != METRIC_NAME || it.matches(metric))
+    });
+    let all = BTreeSet::from_iter(requests.map(|request| request.end_ms.saturating_neg()));
+    all.into_iter().filter(|offset_ms| (0..=WAIT_MS_MAX).contains(offset_ms))
+}
+
 impl Ruler {
     /// Finds the other groups that read these rules of a group, directly or not.
     pub(super) fn note_readers(&self, of: &Definition, rules: &[usize], missed: Missed) {
-        if of.siblings.iter().map(|group| group.rules.len()).sum::<usize>() > ANALYSED_RULES_MAX {
+        if are_too_many(&of.siblings) {
             return;
         }
         let interval_ms = millis(self.config.interval);
@@ -45,7 +60,10 @@ impl Ruler {
             let readers = others.extract_if(.., |(_, rule)| {
                 rule.selects_by_name(&input.name) && rule.may_read_results_of(input, &group.group)
             });
-            for (reader, rule) in readers {
+            let each = readers.flat_map(|it| offsets_ms(it.1, &input.name).map(move |ms| (it, ms)));
+            for ((reader, rule), offset_ms) in each {
+                let [from_ms, until_ms] = [read.from_ms, read.until_ms].map(|ms| ms + offset_ms);
+                let read = Missed { from_ms, until_ms, ..read };
                 let Some(missed) = self.evaluations_in(reader, read) else { continue };
                 inputs.push((reader, rule, missed));
                 let is_known =
@@ -88,7 +106,7 @@ impl Ruler {
         let Incomplete { definition, missed } = reader;
         let last_ms = missed.until_ms + definition.group.query_offset_ms;
         let source = TenantSource::new(self, definition, Patience::None);
-        if source.last_finished(last_ms - 1, now_ms).await? < Some(last_ms) {
+        if now_ms < last_ms || source.last_finished(last_ms - 1, now_ms).await? < Some(last_ms) {
             return Err(Obstacle("the group has not passed these times".to_owned()));
         }
         Results::new(self, definition, last_ms).unfenced().mark_incomplete(Some(*missed), &[]).await

@@ -455,6 +455,13 @@ impl Source for TenantSource<'_> {
             let mut met = self.met.lock();
             met.late = met.late.take().into_iter().chain([late]).max_by_key(|late| late.lag_ms);
         }
+        if let Some(late) = Box::pin(self.late_behind_results(&answer, time_ms)).await {
+            let missing =
+                answer.missing.get_or_insert(Missing { lag_ms: None, series: Vec::new() });
+            missing.lag_ms = missing.lag_ms.max(Some(late.lag_ms));
+            lags_ms.extend(late.series.iter().map(|(_, lag_ms)| *lag_ms));
+            missing.series.extend(late.series.into_iter().map(|(labels, _)| labels));
+        }
         if is_partial {
             self.met.lock().partial += 1;
             answer.missing = Some(Missing { lag_ms: None, series: vec![Labels::empty()] });

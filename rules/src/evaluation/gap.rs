@@ -82,8 +82,10 @@ impl Raising<'_> {
 
     /// Alerts do not wait for a sender that is cut off, so they say when their data is outdated.
     pub(super) fn annotate_outdated(&self, alerts: &mut Alerts, late: &[(Labels, i64)]) {
+        let active =
+            alerts.iter_mut().filter(|(_, it)| !late.is_empty() && it.resolved_ms.is_none());
         let mut late = LateInputs::new(self.rule, late);
-        for (labels, alert) in alerts {
+        for (labels, alert) in active {
             if late.concern(labels, i64::MIN..=self.time_ms - OUTDATED_MS) {
                 alert
                     .annotations

@@ -1,6 +1,6 @@
 //! The background work on the deferred rules of a group.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::pending;
 use std::time::Duration;
 
@@ -9,7 +9,6 @@ use futures::future::BoxFuture;
 use tokio::time::{Instant, sleep};
 
 use super::{Deferred, defer_with_input};
-use crate::config::millis;
 use crate::read::late::AROUND_MS;
 use crate::ruler::Ruler;
 use crate::ruler::board::{Evaluated, Outcome, has_series};
@@ -20,6 +19,9 @@ use crate::ruler::source::{Obstacle, TenantSource};
 
 /// Pause after a round that has left a rule behind.
 const RETRY_EVERY: Duration = Duration::from_secs(5);
+
+/// The newest sent sample that each expression has found in this round.
+type Asked = BTreeMap<String, Option<i64>>;
 
 #[derive(Default)]
 pub(in crate::ruler) struct Retries<'r> {
@@ -83,6 +85,7 @@ fn queue_of(group: &Evaluated) -> BTreeSet<(i64, usize)> {
 async fn retry(ruler: &Ruler, mut group: Evaluated) -> Evaluated {
     let round_began = Instant::now();
     let last_ms = group.time_ms.unwrap_or(i64::MIN);
+    let mut asked = Asked::new();
     let mut queue = queue_of(&group);
     while let Some((time_ms, at)) = queue.pop_first().filter(|(time_ms, _)| *time_ms <= last_ms) {
         if defer_with_input(&mut group, at, time_ms) {
@@ -92,7 +95,7 @@ async fn retry(ruler: &Ruler, mut group: Evaluated) -> Evaluated {
         let is_slow = group.definition.is_urgent && began - round_began > ruler.config.backlog_wait;
         let advanced = match is_slow && time_ms < last_ms {
             true => Ok(Some(last_ms)),
-            false => advance(ruler, &mut group, at, time_ms).await,
+            false => advance(ruler, &mut group, at, time_ms, &mut asked).await,
         };
         let Some(deferred) = &mut group.outcomes[at].deferred else { continue };
         match advanced {
@@ -113,6 +116,7 @@ async fn advance(
     group: &mut Evaluated,
     at: usize,
     time_ms: i64,
+    asked: &mut Asked,
 ) -> Result<Option<i64>, Obstacle> {
     let definition = group.definition.clone();
     let timing = ruler.timing(&definition);
@@ -135,7 +139,7 @@ async fn advance(
             let newest_ms = try_out(ruler, group, at, last_ms).await?.wait.newest_ms;
             outcome.wait.newest_ms = outcome.wait.newest_ms.max(newest_ms);
         }
-        let newest_ms = newest_of_a_partner(ruler, &definition, at, now_ms).await;
+        let newest_ms = newest_of_partners(ruler, &definition, at, asked).await;
         outcome.wait.hear_of(newest_ms, ruler.wait_ms(&definition));
         group.outcomes[at].wait = outcome.wait;
         return Ok(None);
@@ -160,21 +164,23 @@ async fn advance(
     Ok(Some(time_ms + timing.interval_ms))
 }
 
-/// The newest sample of the senders whose alerts a waiting rule holds up. Each round asks one more
-/// of its partners.
-async fn newest_of_a_partner(
+/// The newest sample of the senders whose alerts a waiting rule holds up.
+async fn newest_of_partners(
     ruler: &Ruler,
     definition: &Definition,
     at: usize,
-    now_ms: i64,
+    asked: &mut Asked,
 ) -> Option<i64> {
-    let all = definition.partners(at);
-    let turn = (now_ms / millis(RETRY_EVERY)) as usize;
-    let expr = &all[turn.checked_rem(all.len())?];
     let source = TenantSource::new(ruler, definition, Patience::None).in_background();
-    let (_, found) = source.ask(expr, now_ms, source.options()).await.ok()?;
-    let sent = found.metrics.iter().filter(|(metric, _)| !definition.recorded.contains(*metric));
-    sent.filter_map(|(_, progress)| progress.newest_ms).max()
+    for expr in definition.partners(at) {
+        if !asked.contains_key(expr) {
+            let found = source.ask(expr, ruler.now_ms()?, source.options()).await;
+            let metrics = found.iter().flat_map(|(_, found)| &found.metrics);
+            let sent = metrics.filter(|(metric, _)| !definition.recorded.contains(*metric));
+            asked.insert(expr.clone(), sent.filter_map(|(_, it)| it.newest_ms).max());
+        }
+    }
+    definition.partners(at).iter().filter_map(|expr| asked[expr]).max()
 }
 
 /// Evaluates a rule without waiting or writing.

@@ -5,9 +5,10 @@ use std::time::Duration;
 use rules::Answer;
 use tokio::time::sleep;
 
-use super::{Obstacle, TenantSource, answer_of, only};
+use super::{Met, Obstacle, TenantSource, answer_of, only};
 use crate::config::millis;
-use crate::read::late::Punctuality;
+use crate::read::late::{Late, Punctuality};
+use crate::ruler::schedule::Patience;
 use crate::ruler::waits::{Decision, Terms};
 
 /// Least and most time between two looks at late series, milliseconds.
@@ -68,6 +69,19 @@ impl TenantSource<'_> {
             self.met.lock().waited += pause;
             sleep(pause).await;
         }
+    }
+
+    /// The late inputs of the recorded series that an active alert reads. Those may be on time,
+    /// and yet lack a sender.
+    pub(super) async fn late_behind_results(&self, answer: &Answer, time_ms: i64) -> Option<Late> {
+        let Met { at, had_result, .. } = *self.met.lock();
+        if !had_result && answer.samples.is_empty() {
+            return None;
+        }
+        let query = self.definition.query_of_origins(at)?;
+        // A failure of this query must not hold up the alert.
+        let source = TenantSource::new(self.ruler, self.definition, Patience::WithoutBucket);
+        source.ask(query, time_ms, source.options()).await.ok()?.1.late
     }
 
     fn terms(&self, time_ms: i64) -> Terms<'_> {

@@ -159,7 +159,7 @@ fn a_group_that_reads_incomplete_results_has_their_lag() {
 groups:
 - {name: first, interval: 1s, rules: [{record: sites, expr: 'sum(count_over_time(requests[1s]))'}]}
 - {name: second, interval: 1s, rules: [{record: twice, expr: 2 * sites}]}
-- {name: third, interval: 2s, rules: [{record: half, expr: twice / 2}]}
+- {name: third, interval: 2s, rules: [{record: half, expr: twice offset 3s / 2}]}
 - {name: apart, interval: 1s, rules: [{record: one, expr: 'requests{site=\"0\"}'}]}
 ";
     let lag = |group| format!("granary_rule_group_data_lag_seconds{{rule_group='{group}'}}");
@@ -215,6 +215,18 @@ groups:
     sites.send_until(1, lags);
     let firing = sites.points("ALERTS");
     assert!(firing.windows(2).all(|two| two[1].0 - two[0].0 == 1000), "{firing:?}");
+}
+
+#[test]
+fn an_alert_on_an_incomplete_result_keeps_its_state() {
+    let rules = "
+groups:
+- {name: records, interval: 1s, rules: [{record: rise, expr: 'sum(rate(requests[4s]))'}]}
+- {name: alerts, interval: 1s, rules: [{alert: Busy, expr: rise > 15}]}
+";
+    let mut sites = Sites::start(2, rules);
+    sites.send_until(2, "count_over_time(ALERTS[1m]) > 3");
+    sites.send_until(1, "max_over_time(rise[8s]) < 15 and on () ALERTS");
 }
 
 #[test]
