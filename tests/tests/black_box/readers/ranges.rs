@@ -120,9 +120,9 @@ fn the_last_samples_of_two_servers_make_no_rate() {
 fn a_rate_has_no_dip_if_its_range_has_a_gap_of_each_server() {
     let cluster = ClusterPlan::of(1).start();
     let node = &cluster.nodes[0];
-    let down_ms = [[0..1, 450_000..480_000], [0..1, 495_000..540_000]];
+    let down_ms = [[0..1, 450_000..480_000], [0..1, 510_000..600_000]];
     let start_ms = write_pairs(node, &[0..LENGTH_MS, 1..LENGTH_MS], [&down_ms[0], &down_ms[1]]);
-    for time_ms in (510_000..540_000).step_by(2_000) {
+    for time_ms in (510_000..600_000).step_by(2_000) {
         let text = "round(min(rate(m_total[2m])), 0.001)";
         let found = query::instant(node.at.http, text, Some(start_ms + time_ms)).unwrap();
         assert_eq!(found.series()[0].points[0].1, "10", "at {time_ms}");
