@@ -115,16 +115,26 @@ impl Gaps {
 
 /// The first server that lacks no scrape of a range which another one has.
 pub(super) fn server_for(servers: &[Gaps], range_ms: &RangeInclusive<i64>) -> Option<usize> {
-    let first = |is_strict: bool| {
-        (0..servers.len()).find(|own| {
-            servers[..*own].iter().chain(&servers[own + 1..]).all(|other| {
-                let theirs = if is_strict { other.within(range_ms) } else { &other.all };
-                servers[*own].are_shared_by(theirs, range_ms)
-            })
-        })
-    };
-    // At an edge of the range, the same scrape may have been due for only one of the servers.
-    first(true).or_else(|| first(false))
+    first_sharing(servers, range_ms, |other| other.within(range_ms))
+}
+
+/// The same, where a scrape at an edge of the range may have been due for only one of the servers.
+pub(super) fn nearest_server_for(
+    servers: &[Gaps],
+    range_ms: &RangeInclusive<i64>,
+) -> Option<usize> {
+    first_sharing(servers, range_ms, |other| &other.all)
+}
+
+fn first_sharing(
+    servers: &[Gaps],
+    range_ms: &RangeInclusive<i64>,
+    gaps_of: impl Fn(&Gaps) -> &[Gap],
+) -> Option<usize> {
+    (0..servers.len()).find(|own| {
+        let mut others = servers[..*own].iter().chain(&servers[own + 1..]);
+        others.all(|other| servers[*own].are_shared_by(gaps_of(other), range_ms))
+    })
 }
 
 #[cfg(test)]
@@ -176,7 +186,7 @@ mod tests {
     #[test]
     fn a_series_that_one_server_finds_a_little_earlier_is_not_joined() {
         let servers = [gaps("-1111", 0), gaps("11x-1", 12_000)];
-        assert_eq!(server_for(&servers, &(-5_000..=140_000)), Some(0));
+        assert_eq!(nearest_server_for(&servers, &(-5_000..=140_000)), Some(0));
     }
 
     #[test]

@@ -12,7 +12,7 @@ use journal::planted;
 use query::queryable::{Ranges, Substitute};
 use query::{Aggregate, Columns};
 
-use super::gaps::{Gaps, server_for, usual_interval_ms};
+use super::gaps::{Gaps, nearest_server_for, server_for, usual_interval_ms};
 use super::{Cursor, DEFAULT_INTERVAL_MS, LOOKBACK_MS};
 use crate::read::samples::{Replica, Wanted, follow_replicas, read_each, read_wanted};
 use crate::read::{QuerySlot, ReadError};
@@ -56,10 +56,12 @@ pub(in crate::read) fn read_by_range(
         slot.check()?;
         let range_ms = ranges.at(step);
         let server = server_for(&gaps, &range_ms).or_else(|| {
+            if wanted.aggregate != Aggregate::Counter {
+                return nearest_server_for(&gaps, &range_ms);
+            }
             // Without a reset, the rate of a counter depends only on the ends of the range.
-            let needs_only_ends = wanted.aggregate == Aggregate::Counter
-                && resets_ms.range(range_ms.clone()).next().is_none();
-            gaps.iter().position(|own| needs_only_ends && own.spares_ends_of(&range_ms))
+            let server = gaps.iter().position(|own| own.spares_ends_of(&range_ms));
+            server.filter(|_| resets_ms.range(range_ms.clone()).next().is_none())
         });
         add(server.map_or(&mut joined.steps, |server| &mut chosen[server]), step..step + 1);
     }
@@ -67,6 +69,9 @@ pub(in crate::read) fn read_by_range(
     if !joined.steps.is_empty() {
         keep_chunks_for(&joined.steps, ranges, &mut servers);
         follow_replicas(&servers, wanted, slot, &mut joined.columns)?;
+        if wanted.aggregate == Aggregate::Counter {
+            joined.columns = without_close_samples(&joined.columns, interval_ms);
+        }
     }
     let alone = chosen.into_iter().skip(1).zip(others).map(|(steps, columns)| {
         let mut substitute = Substitute::default();
@@ -90,6 +95,25 @@ fn open_steps(first: Option<&Gaps>, others: &[Replica<'_>], ranges: &Ranges) -> 
         add(&mut open, own.start.max(theirs.start)..own.end.min(theirs.end));
     }
     open
+}
+
+/// Drops a counter's last sample before each change of server, except at a reset. The short
+/// distance after it would keep a rate from being extrapolated to the ends of its range.
+fn without_close_samples(samples: &Columns, interval_ms: i64) -> Columns {
+    let mut kept = Columns::default();
+    let mut from = 0;
+    for (at, [before_ms, time_ms, after_ms]) in (1..).zip(samples.timestamps.array_windows()) {
+        let usual_ms = time_ms.abs_diff(*before_ms).min(interval_ms.unsigned_abs());
+        if after_ms.abs_diff(*time_ms) < usual_ms - usual_ms / 10
+            && at > from
+            && (at - 1..=at + 1).map(|at| Cursor { samples, at }.number()).is_sorted()
+        {
+            kept.append(samples, from..at);
+            from = at + 1;
+        }
+    }
+    kept.append(samples, from..samples.len());
+    kept
 }
 
 fn reset_times_ms<'c>(servers: impl Iterator<Item = &'c Columns>) -> BTreeSet<i64> {

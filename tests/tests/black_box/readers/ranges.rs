@@ -15,29 +15,29 @@ const LENGTH_MS: i64 = 1_800_000;
 /// How much later the second server scrapes.
 const OFFSETS_MS: [i64; 5] = [0, 30, 4_000, 11_000, 14_970];
 
-/// A counter that rises by 10 a second during its `life_ms`, as a server has it that is `down_ms`.
-fn scraped(offset_ms: i64, life_ms: &Range<i64>, down_ms: &[Range<i64>]) -> Vec<(i64, f64)> {
-    let scrapes = (offset_ms..life_ms.end + INTERVAL_MS).step_by(INTERVAL_MS as usize);
+/// A counter that rises by 10 a second during its `span_ms`, as a server has it that is `down_ms`.
+fn scraped(offset_ms: i64, span_ms: &Range<i64>, down_ms: &[Range<i64>]) -> Vec<(i64, f64)> {
+    let scrapes = (offset_ms..span_ms.end + INTERVAL_MS).step_by(INTERVAL_MS as usize);
     let kept =
-        scrapes.filter(|ms| *ms >= life_ms.start && !down_ms.iter().any(|it| it.contains(ms)));
+        scrapes.filter(|ms| *ms >= span_ms.start && !down_ms.iter().any(|it| it.contains(ms)));
     let stale = f64::from_bits(STALE_NAN_BITS);
     let value =
-        |ms: i64| if ms < life_ms.end { (ms - life_ms.start) as f64 / 100.0 } else { stale };
+        |ms: i64| if ms < span_ms.end { (ms - span_ms.start) as f64 / 100.0 } else { stale };
     kept.map(|ms| (ms, value(ms))).collect()
 }
 
-/// Writes a pair for each life and offset. Returns the time at which the data begins.
-fn write_pairs(node: &Node, lives_ms: &[Range<i64>], down_ms: [&[Range<i64>]; 2]) -> i64 {
+/// Writes a pair for each span and offset. Returns the time at which the data begins.
+fn write_pairs(node: &Node, spans_ms: &[Range<i64>], down_ms: [&[Range<i64>]; 2]) -> i64 {
     let start_ms = (now_ms() - LENGTH_MS) / 1000 * 1000 - 60_000;
     let mut all: Vec<Written> = Vec::new();
-    for (life_ms, offset_ms) in lives_ms.iter().flat_map(|it| OFFSETS_MS.map(|ms| (it, ms))) {
+    for (span_ms, offset_ms) in spans_ms.iter().flat_map(|it| OFFSETS_MS.map(|ms| (it, ms))) {
         for (server, offset) in [0, offset_ms].into_iter().enumerate() {
             let labels = write::labels(&[
                 ("__name__", "m_total"),
-                ("pod", &format!("{life_ms:?} {offset_ms}")),
+                ("pod", &format!("{span_ms:?} {offset_ms}")),
                 ("prometheus_replica", &server.to_string()),
             ]);
-            let samples = scraped(offset, life_ms, down_ms[server]).into_iter();
+            let samples = scraped(offset, span_ms, down_ms[server]).into_iter();
             all.push((labels, samples.map(|(ms, value)| (start_ms + ms, value)).collect()));
         }
     }
@@ -85,8 +85,8 @@ fn a_graph_has_no_dip_while_the_servers_are_down_in_turn() {
 fn pods_that_come_and_go_have_the_rate_of_one_server() {
     let cluster = ClusterPlan::of(1).start();
     let node = &cluster.nodes[0];
-    let lives_ms = Vec::from_iter((0..15).map(|n| 330_010 + n * 61_000..370_000 + n * 89_000));
-    let start_ms = write_pairs(node, &lives_ms, [&[], &[]]);
+    let spans_ms = Vec::from_iter((0..15).map(|n| 330_010 + n * 61_000..370_000 + n * 89_000));
+    let start_ms = write_pairs(node, &spans_ms, [&[], &[]]);
     for function in ["rate", "irate", "delta", "sum_over_time"] {
         let [both, first, second] = ["0|1", "0", "1"].map(|servers| {
             let text = format!("{function}(m_total{{prometheus_replica=~'{servers}'}}[1m])");

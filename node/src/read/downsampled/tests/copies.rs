@@ -209,7 +209,8 @@ proptest::proptest! {
         let resets = BTreeSet::from([start + length - 1]);
         let [all, before, after] =
             [0..480, 0..start, start + length..480].map(|minutes| counter_with(&resets, minutes));
-        let runs = if is_from_thanos { vec![[before, after].concat()] } else { vec![before, after] };
+        let runs =
+            if is_from_thanos { vec![[before, after].concat()] } else { vec![before, after] };
         let chunks = runs.iter().flat_map(|run| copy(run, resolution_ms).1);
         let mut servers = [[(resolution_ms, chunks.collect())], [copy(&all, resolution_ms)]];
         servers.rotate_left(down);
