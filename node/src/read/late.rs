@@ -188,7 +188,8 @@ impl Evidence {
             let at = columns.timestamps.partition_point(|ms| *ms < missed_ms - JITTER_MS);
             let value_ms = (!is_stale(columns.values[at])).then_some(columns.timestamps[at]);
             // One more sample of a series that has ended is that of the pair's other server.
-            let has_ended = value_ms == Some(last_ms) && (due_ms.is_some() || columns.len() == 1);
+            let is_old = due_ms.is_some() || columns.len() == 1 && end_ms - last_ms > AROUND_MS / 2;
+            let has_ended = value_ms == Some(last_ms) && is_old;
             self.returned.extend((!has_ended).then_some((*hash, value_ms)));
         }
         if rule.own.contains(metric) {

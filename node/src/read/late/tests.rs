@@ -81,6 +81,20 @@ fn a_series_that_awaits_the_other_server_of_its_pair_is_due() {
 }
 
 #[test]
+fn the_only_sample_in_sight_is_a_return_unless_it_is_old() {
+    let names = Interner::default();
+    let watched = DueTimes::from([(hash_of(&[], &names), 0)]).into();
+    let rule = RuleRead { time_ms: 900_000, watched, ..RuleRead::default() };
+    for (time_ms, returned) in [(860_000, 1), (610_000, 0)] {
+        let mut columns = Columns::default();
+        columns.push(time_ms, 1.0);
+        let mut evidence = Evidence::default();
+        evidence.add_series(&[], &names, &columns, rule.time_ms, &rule);
+        assert_eq!(evidence.returned.len(), returned);
+    }
+}
+
+#[test]
 fn neither_a_gap_nor_a_switch_of_servers_changes_the_interval() {
     for last_ms in [72, 90, 200] {
         let mut columns = Columns::default();
