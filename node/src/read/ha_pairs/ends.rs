@@ -42,7 +42,15 @@ pub struct Family {
     /// The scrapes with a series that may be a successor, and how many servers had it by then.
     successors: BTreeMap<Scrape, usize>,
     /// The scrapes that wrote a stale marker, and whether they failed, if `up` has told.
-    pub has_failed: BTreeMap<Scrape, Option<bool>>,
+    has_failed: BTreeMap<Scrape, Option<bool>>,
+    /// Who had scraped the target just before each of the `successors`, if `up` has told.
+    scraped_before: BTreeMap<Scrape, ScrapedBy>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum ScrapedBy {
+    OtherServer,
+    SameServer,
 }
 
 impl Family {
@@ -59,6 +67,37 @@ impl Family {
         }
     }
 
+    /// Learns from one server's `up` of the target.
+    pub fn add_up(&mut self, server: u64, up: &Columns) {
+        for (scrape, has_failed) in self.has_failed.iter_mut().filter(|it| it.0.server == server) {
+            if let Ok(at) = up.timestamps.binary_search(&scrape.time_ms) {
+                // A removed target has a stale marker here.
+                *has_failed = Some(up.values[at] == 0.0).max(*has_failed);
+            }
+        }
+        for scrape in self.successors.keys() {
+            let at = up.timestamps.partition_point(|time_ms| *time_ms < scrape.time_ms);
+            let Some(last) = (Cursor { samples: up, at }).previous() else { continue };
+            let interval_ms = last.scrape_interval_ms().unwrap_or(DEFAULT_INTERVAL_MS);
+            let is_recent = scrape.time_ms - up.timestamps[last.at] < interval_ms * 3 / 2;
+            let by = match scrape.server == server {
+                true => Some(ScrapedBy::SameServer),
+                false => (last.number() > 0.0).then_some(ScrapedBy::OtherServer),
+            };
+            if let Some(by) = by.filter(|_| is_recent) {
+                let known = self.scraped_before.entry(*scrape).or_insert(by);
+                *known = by.max(*known);
+            }
+        }
+    }
+
+    /// Whether a server has just restarted, and so cannot mark what its new series replace. The
+    /// change is then left to the other server.
+    fn is_after_restart(&self, scrape: Scrape) -> bool {
+        self.scraped_before.get(&scrape) == Some(&ScrapedBy::OtherServer)
+            && !self.has_failed.contains_key(&scrape)
+    }
+
     pub fn entries(&self) -> usize {
         self.partners.len() + self.successors.len() + self.has_failed.len()
     }
@@ -67,7 +106,8 @@ impl Family {
     fn changes(&self, from_ms: i64, until_ms: i64) -> impl Iterator<Item = Scrape> {
         let later = self.successors.range(Scrape { time_ms: from_ms, server: 0 }..);
         let within = later.take_while(move |(scrape, _)| scrape.time_ms < until_ms);
-        within.filter(|(_, servers)| **servers < self.servers).map(|(scrape, _)| *scrape)
+        let new = within.filter(|(_, servers)| **servers < self.servers);
+        new.map(|(scrape, _)| *scrape).filter(|scrape| !self.is_after_restart(*scrape))
     }
 }
 
@@ -76,7 +116,8 @@ impl Family {
 pub struct Dispute {
     pub from_ms: i64,
     pub until_ms: i64,
-    /// Whether one server has written a stale marker, and another one's next sample is missing.
+    /// Whether one server has written a stale marker or a first value, and another one's next
+    /// sample is missing.
     pub is_open: bool,
     /// The times of the first marker and of the last one.
     pub markers_ms: Option<(i64, i64)>,
@@ -113,7 +154,8 @@ impl Copies<'_> {
             let has_marker = markers_ms.is_some();
             family.has_failed.extend(walk.markers().map(|marker| (marker, None)));
             if is_disputed || has_marker {
-                let is_open = has_marker && walk.latest().any(|(_, it)| walk.is_awaited(it));
+                let is_open = has_marker && walk.latest().any(|(_, it)| walk.is_awaited(it))
+                    || walk.begins() && walk.until_ms == i64::MAX && !has_marker;
                 report(Dispute {
                     from_ms: walk.time_ms,
                     until_ms: walk.until_ms,
@@ -131,6 +173,12 @@ impl Copies<'_> {
         let mut walk = Walk::new(self);
         let mut ends = Vec::from_iter(walk.markers().map(|marker| marker.time_ms).min());
         while walk.advance() {
+            let newest = walk.latest().filter(|(_, it)| it.value_ms() == Some(walk.time_ms));
+            let mut scrapes = newest.map(|(copy, _)| self.scrape(copy, walk.time_ms));
+            if walk.begins() && scrapes.all(|scrape| family.is_after_restart(scrape)) {
+                ends.push(walk.time_ms);
+                continue;
+            }
             let mut changes = family.changes(walk.time_ms, walk.until_ms);
             let mut replaced = changes.find(|scrape| {
                 self.servers.iter().any(|own| family.partners.contains(&[*own, scrape.server]))
@@ -221,6 +269,10 @@ impl<'c> Walk<'c> {
 
     fn is_within(&self, time_ms: Option<i64>, distance_ms: i64) -> bool {
         time_ms.is_some_and(|time_ms| time_ms.abs_diff(self.time_ms) < distance_ms.unsigned_abs())
+    }
+
+    fn begins(&self) -> bool {
+        self.began_ms == Some(self.time_ms)
     }
 
     fn is_new(&self) -> bool {

@@ -79,7 +79,7 @@ impl Survey {
         }
     }
 
-    /// Learns from the series `up` which stale markers come from failed scrapes.
+    /// Learns from the series `up` which scrapes have failed, or follow a restart.
     pub fn add_up(&mut self, up: &Merged, names: &Interner) -> Result<(), ReadError> {
         for index in (0..up.len()).filter(|index| up.is_comparable(*index)) {
             let target = up.family_of(index, names).target;
@@ -87,14 +87,8 @@ impl Survey {
             let ids = FamilyId { target, metric: 0 }..=FamilyId { target, metric: u64::MAX };
             let servers = up.servers_of(index);
             let samples = up.read_around(index, self.extent.times, Aggregate::Average)?;
-            let markers = self.families.range_mut(ids).flat_map(|(_, it)| &mut it.has_failed);
-            for (scrape, has_failed) in markers {
-                if let Some(copy) = servers.iter().position(|server| *server == scrape.server)
-                    && let Ok(at) = samples[copy].timestamps.binary_search(&scrape.time_ms)
-                {
-                    // A removed target has a stale marker here.
-                    *has_failed = Some(samples[copy].values[at] == 0.0).max(*has_failed);
-                }
+            for (_, family) in self.families.range_mut(ids) {
+                servers.iter().zip(&samples).for_each(|(server, up)| family.add_up(*server, up));
             }
         }
         Ok(())

@@ -8,8 +8,8 @@ use tests::{ClusterPlan, Node, http, query, write};
 use super::{result_of, send};
 
 /// Each job has the scrapes of its servers. They scrape every 30 s, and 12 s after each other. A
-/// digit is the version that a scrape finds, and `x` is a failure.
-const JOBS: [(&str, &[&str]); 8] = [
+/// digit is the version that a scrape finds, `x` is a failure, and at `-` the server is down.
+const JOBS: [(&str, &[&str]); 10] = [
     ("first", &["111222", "111222"]),
     ("second", &["111122", "111222"]),
     ("stopped", &["111122", "111"]),
@@ -17,6 +17,8 @@ const JOBS: [(&str, &[&str]); 8] = [
     ("flipping", &["112111", "111131"]),
     ("rapid", &["112333", "113333"]),
     ("recovering", &["11x2x3", "111233"]),
+    ("restarted", &["11--22", "111122"]),
+    ("added", &["111112", "----22"]),
     ("three", &["11x122", "11x223", "111x33"]),
 ];
 
@@ -25,11 +27,13 @@ fn scrape(server: usize, number: usize, time_ms: i64, has_up: bool) -> Vec<Writt
     let mut all = Vec::new();
     for (job, servers) in JOBS {
         let scrapes = servers.get(server).unwrap_or(&"");
-        let Some(found) = scrapes.get(number..=number) else { continue };
+        let Some(found) = scrapes.get(number..=number).filter(|it| *it != "-") else { continue };
+        // Only `up` shows that a server was down.
+        let has_up = has_up || servers.concat().contains('-');
         let before = &scrapes[number.saturating_sub(1)..][..1];
         let samples = [
             (found != "x").then_some(("build_info", found, 1.0)),
-            (before != "x" && before != found).then_some((
+            (!["x", "-", found].contains(&before)).then_some((
                 "build_info",
                 before,
                 f64::from_bits(STALE_NAN_BITS),
