@@ -79,18 +79,7 @@ fn one_of(tenant_label: &str, tenants: &BTreeSet<TenantName>) -> Matcher {
     if let (Some(tenant), true) = (tenants.first(), tenants.len() == 1) {
         return Matcher::equal(tenant_label, tenant.as_str());
     }
-    let mut pattern = String::new();
-    for tenant in tenants {
-        if !pattern.is_empty() {
-            pattern.push('|');
-        }
-        for character in tenant.as_str().chars() {
-            if !character.is_ascii_alphanumeric() {
-                pattern.push('\\');
-            }
-            pattern.push(character);
-        }
-    }
+    let pattern = Vec::from_iter(tenants.iter().map(|it| regex::escape(it.as_str()))).join("|");
     let matcher = Matcher::new(tenant_label, MatchOp::Regex, &pattern);
     // An equality with nothing shows nothing, should the pattern be too large.
     matcher.unwrap_or_else(|_| Matcher::equal(tenant_label, ""))

@@ -160,22 +160,13 @@ fn gates_of(keys: Vec<(Matcher, usize)>) -> Vec<Gate> {
 fn union_of(keys: &[(Matcher, usize)]) -> Option<Matcher> {
     let [(first, _), _, ..] = keys else { return None };
     let patterns = keys.iter().map(|(key, _)| match key.op() {
-        MatchOp::Equal => Some(escaped(key.value())),
+        MatchOp::Equal => Some(regex_syntax::escape(key.value())),
         // An open `\Q` would also quote the patterns after it.
         MatchOp::Regex if !key.value().contains("\\Q") => Some(format!("(?:{})", key.value())),
         _ => None,
     });
     Matcher::new(first.name(), MatchOp::Regex, &patterns.collect::<Option<Vec<_>>>()?.join("|"))
         .ok()
-}
-
-fn escaped(literal: &str) -> String {
-    let mut pattern = String::new();
-    for character in literal.chars() {
-        pattern.extend(r"\.+*?()|[]{}^$".contains(character).then_some('\\'));
-        pattern.push(character);
-    }
-    pattern
 }
 
 impl DeletedTimes {

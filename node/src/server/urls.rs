@@ -12,6 +12,7 @@ use std::task::{Context, Poll, ready};
 
 use actix_web::HttpRequest;
 use bytes::{Buf, BufMut, BytesMut};
+use percent_encoding::{AsciiSet, percent_encode};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// Longest URL that actix takes.
@@ -144,15 +145,8 @@ impl Rewriter {
 }
 
 fn escaped(url: &[u8]) -> String {
-    let mut escaped = String::with_capacity(url.len());
-    for byte in url {
-        if byte.is_ascii() && !b"\"<>`".contains(byte) {
-            escaped.push(char::from(*byte));
-        } else {
-            escaped.push_str(&format!("%{byte:02X}"));
-        }
-    }
-    escaped
+    const REFUSED: &AsciiSet = &AsciiSet::EMPTY.add(b'"').add(b'<').add(b'>').add(b'`');
+    percent_encode(url, REFUSED).to_string()
 }
 
 /// A connection whose request lines are rewritten.

@@ -4,133 +4,84 @@
 use std::net::IpAddr;
 
 use rustls::pki_types::CertificateDer;
+use x509_cert::der::oid::db::rfc4519;
+use x509_cert::der::oid::{AssociatedOid, ObjectIdentifier};
+use x509_cert::der::{AnyRef, Decode, Encode, Tagged};
+use x509_cert::ext::Extension;
+use x509_cert::ext::pkix::SubjectAltName;
+use x509_cert::ext::pkix::name::GeneralName;
+use x509_cert::name::Name;
+use x509_cert::time::Time;
 
 pub use crate::config::TenantField;
-use crate::config::rfc3339_ms;
 
-const SEQUENCE: u8 = 0x30;
-/// Tag of the version, which old certificates lack.
-const VERSION: u8 = 0xa0;
-const EXTENSIONS: u8 = 0xa3;
-/// Object identifier of the subject's alternative names.
-const ALTERNATIVE_NAMES: [u8; 3] = [0x55, 0x1d, 0x11];
-/// Tags of alternative names.
-const EMAIL: u8 = 0x81;
-const DNS_NAME: u8 = 0x82;
-const URI: u8 = 0x86;
-const IP_ADDRESS: u8 = 0x87;
-const UTC_TIME: u8 = 0x17;
 /// Places of fields behind the version.
 const VALIDITY: usize = 3;
 const SUBJECT: usize = 4;
 
 impl TenantField {
-    /// Its object identifier, as certificates have it.
-    fn id(self) -> [u8; 3] {
+    fn id(self) -> ObjectIdentifier {
         match self {
-            TenantField::CommonName => [0x55, 4, 3],
-            TenantField::Organization => [0x55, 4, 10],
-            TenantField::OrganizationalUnit => [0x55, 4, 11],
+            TenantField::CommonName => rfc4519::CN,
+            TenantField::Organization => rfc4519::O,
+            TenantField::OrganizationalUnit => rfc4519::OU,
         }
     }
 
     /// The text of this field. A certificate with several such fields names no tenant.
     pub fn of(self, certificate: &CertificateDer<'_>) -> Option<String> {
-        let subject = field(certificate, SUBJECT)?;
-        let sets = Elements(subject).flat_map(|set| Elements(set.content));
-        let mut values = sets.filter_map(|attribute| {
-            let mut parts = Elements(attribute.content);
-            let is_wanted = parts.next()?.content == self.id();
-            parts.next().filter(|_| is_wanted)
-        });
-        let value = values.next()?;
-        if values.next().is_some() {
-            return None;
-        }
-        String::from_utf8(value.content.to_vec()).ok()
+        let subject: Name = fields(certificate)?.nth(SUBJECT)?.decode_as().ok()?;
+        let found = Vec::from_iter(subject.iter().filter(|attribute| attribute.oid == self.id()));
+        let [only] = found[..] else { return None };
+        String::from_utf8(only.value.value().to_vec()).ok()
     }
 }
 
 /// When a certificate ends, in seconds since 1970.
 pub fn ends_at(certificate: &CertificateDer<'_>) -> Option<i64> {
-    let end = Elements(field(certificate, VALIDITY)?).nth(1)?;
-    let text = std::str::from_utf8(end.content).ok()?;
-    let text = match end.tag {
-        // Two digits for the year, which is one from 1950 to 2049.
-        UTC_TIME if text < "50" => format!("20{text}"),
-        UTC_TIME => format!("19{text}"),
-        _ => text.to_owned(),
-    };
-    let (date, time) = text.split_at_checked(8)?;
-    let date = format!("{}-{}-{}", date.get(..4)?, date.get(4..6)?, date.get(6..)?);
-    let time = format!("{}:{}:{}", time.get(..2)?, time.get(2..4)?, time.get(4..)?);
-    Some(rfc3339_ms(&format!("{date}T{time}"))? / 1000)
+    let validity: Vec<AnyRef<'_>> = fields(certificate)?.nth(VALIDITY)?.decode_as().ok()?;
+    let end = Time::from_der(&validity.get(1)?.to_der().ok()?).ok()?;
+    end.to_unix_duration().as_secs().try_into().ok()
 }
 
 /// The host names, mail addresses, URIs and IP addresses of a certificate's subject.
 pub(crate) fn alternative_names(certificate: &CertificateDer<'_>) -> Option<Vec<String>> {
-    let extensions = fields(certificate)?.find(|field| field.tag == EXTENSIONS)?;
-    let value = Elements(Elements(extensions.content).next()?.content).find_map(|extension| {
-        let mut parts = Elements(extension.content);
-        let is_wanted = parts.next()?.content == ALTERNATIVE_NAMES;
-        parts.last().filter(|_| is_wanted)
-    })?;
-    let names = Elements(Elements(value.content).next()?.content);
-    let names = names.filter_map(|name| match name.tag {
-        EMAIL | DNS_NAME | URI => String::from_utf8(name.content.to_vec()).ok(),
-        IP_ADDRESS => {
-            let v4 = <[u8; 4]>::try_from(name.content).map(IpAddr::from);
-            let address = v4.or_else(|_| <[u8; 16]>::try_from(name.content).map(IpAddr::from));
-            address.ok().map(|address| address.to_canonical().to_string())
+    let extensions = Vec::<AnyRef<'_>>::from_der(fields(certificate)?.last()?.value()).ok()?;
+    let mut extensions = extensions.into_iter().filter_map(|it| it.decode_as::<Extension>().ok());
+    let extension = extensions.find(|extension| extension.extn_id == SubjectAltName::OID)?;
+    let names = Vec::<AnyRef<'_>>::from_der(extension.extn_value.as_bytes()).ok()?;
+    Some(names.into_iter().filter_map(text_of).collect())
+}
+
+fn text_of(name: AnyRef<'_>) -> Option<String> {
+    match GeneralName::from_der(&name.to_der().ok()?).ok()? {
+        GeneralName::Rfc822Name(text)
+        | GeneralName::DnsName(text)
+        | GeneralName::UniformResourceIdentifier(text) => Some(text.to_string()),
+        GeneralName::IpAddress(bytes) => {
+            let v4 = <[u8; 4]>::try_from(bytes.as_bytes()).map(IpAddr::from);
+            let address = v4.or_else(|_| <[u8; 16]>::try_from(bytes.as_bytes()).map(IpAddr::from));
+            Some(address.ok()?.to_canonical().to_string())
         }
         _ => None,
-    });
-    Some(names.collect())
-}
-
-/// The content of a field of the certificate's signed part.
-fn field<'a>(certificate: &'a CertificateDer<'_>, place: usize) -> Option<&'a [u8]> {
-    let mut fields = fields(certificate)?.filter(|field| field.tag != VERSION);
-    fields.nth(place).map(|field| field.content)
-}
-
-fn fields<'a>(certificate: &'a CertificateDer<'_>) -> Option<Elements<'a>> {
-    let whole = Elements(certificate).next().filter(|whole| whole.tag == SEQUENCE)?;
-    Some(Elements(Elements(whole.content).next()?.content))
-}
-
-/// An element of DER.
-struct Element<'a> {
-    tag: u8,
-    content: &'a [u8],
-}
-
-/// The elements of some DER, up to the first that is malformed.
-struct Elements<'a>(&'a [u8]);
-
-impl<'a> Iterator for Elements<'a> {
-    type Item = Element<'a>;
-
-    fn next(&mut self) -> Option<Element<'a>> {
-        let (&[tag, first], rest) = self.0.split_first_chunk()?;
-        let (length, rest) = match first {
-            0..=0x7f => (usize::from(first), rest),
-            // The first byte says how many bytes the length has.
-            0x81..=0x84 => {
-                let (bytes, rest) = rest.split_at_checked(usize::from(first - 0x80))?;
-                (bytes.iter().fold(0, |length, byte| length << 8 | usize::from(*byte)), rest)
-            }
-            _ => return None,
-        };
-        let (content, rest) = rest.split_at_checked(length)?;
-        self.0 = rest;
-        Some(Element { tag, content })
     }
+}
+
+/// The signed fields behind the version, which old certificates lack. Callers decode only what they
+/// need: `x509_cert::Certificate` refuses some that TLS accepts, such as for a long serial number.
+fn fields(certificate: &[u8]) -> Option<impl Iterator<Item = AnyRef<'_>>> {
+    let signed = *Vec::<AnyRef<'_>>::from_der(certificate).ok()?.first()?;
+    let fields: Vec<AnyRef<'_>> = signed.decode_as().ok()?;
+    Some(fields.into_iter().skip_while(|field| field.tag().is_context_specific()))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const SEQUENCE: u8 = 0x30;
+    const VERSION: u8 = 0xa0;
+    const UTC_TIME: u8 = 0x17;
 
     /// An element; its content is shorter than 256 bytes.
     fn element(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
@@ -178,6 +129,9 @@ mod tests {
             rcgen::SanType::URI("spiffe://a/b".try_into().unwrap()),
             rcgen::SanType::Rfc822Name("a@example.org".try_into().unwrap()),
         ]);
+        params.serial_number = Some(vec![1; 32].into());
+        let unusual = rcgen::CustomExtension::from_oid_content(&[2, 25, u64::MAX], vec![5, 0]);
+        params.custom_extensions.push(unusual);
         let signed = params.self_signed(&rcgen::KeyPair::generate().unwrap()).unwrap();
         let names = alternative_names(signed.der()).unwrap();
         assert_eq!(names[..3], hosts);

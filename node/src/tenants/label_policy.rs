@@ -193,14 +193,9 @@ fn allowed_by(entry: &str, regexes: &mut Regexes) -> Result<Allowed, String> {
 
 /// A `+` stays, as in a path: it is part of many regular expressions.
 fn percent_decoded(text: &str) -> Option<String> {
-    let mut parts = text.split('%');
-    let mut bytes = parts.next()?.as_bytes().to_vec();
-    for part in parts {
-        let (digits, rest) = part.split_at_checked(2)?;
-        bytes.push(u8::from_str_radix(digits, 16).ok().filter(|_| !digits.starts_with('+'))?);
-        bytes.extend_from_slice(rest.as_bytes());
-    }
-    String::from_utf8(bytes).ok()
+    let decoded = percent_encoding::percent_decode_str(text).decode_utf8().ok()?;
+    // The library keeps a `%` without two digits, and each valid escape saves two bytes.
+    (decoded.len() + 2 * text.matches('%').count() == text.len()).then(|| decoded.into_owned())
 }
 
 #[cfg(test)]

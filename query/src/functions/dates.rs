@@ -1,20 +1,21 @@
 //! Dates in UTC from Unix seconds, by the proleptic Gregorian calendar.
 
-const DAY_SECONDS: i64 = 86_400;
+use chrono::{Datelike, NaiveDate};
 
-/// Year, month (1 to 12) and day (1 to 31) of a day since 1970-01-01. It counts eras of 400 years
-/// that start on 1 March.
-fn civil(days: i64) -> (i64, i64, i64) {
-    let shifted = days + 719_468;
-    let era = shifted.div_euclid(146_097);
-    let day_of_era = shifted.rem_euclid(146_097);
-    let year_of_era =
-        (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let shifted_month = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * shifted_month + 2) / 5 + 1;
-    let month = if shifted_month < 10 { shifted_month + 3 } else { shifted_month - 9 };
-    (year_of_era + era * 400 + i64::from(month <= 2), month, day)
+const DAY_SECONDS: i64 = 86_400;
+/// The calendar repeats after an era.
+const ERA_DAYS: i64 = 146_097;
+const ERA_YEARS: i64 = 400;
+
+/// The same date in the era from 1970 on: a sample's value may be far beyond the years of chrono.
+fn date_in_era(days: i64) -> NaiveDate {
+    NaiveDate::from_epoch_days(days.rem_euclid(ERA_DAYS) as i32).expect("it is before 2370")
+}
+
+/// Year, month (1 to 12) and day (1 to 31) of a day since 1970-01-01.
+fn civil(days: i64) -> (i64, u32, u32) {
+    let date = date_in_era(days);
+    (i64::from(date.year()) + days.div_euclid(ERA_DAYS) * ERA_YEARS, date.month(), date.day())
 }
 
 /// A time in the format of RFC 3339.
@@ -25,18 +26,6 @@ pub fn rfc3339(seconds: i64) -> String {
     let minute = second / 60 % 60;
     let second = second % 60;
     format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}Z")
-}
-
-fn is_leap(year: i64) -> bool {
-    year % 4 == 0 && (year % 100 != 0 || year % 400 == 0)
-}
-
-fn month_days(year: i64, month: i64) -> i64 {
-    match month {
-        2 => 28 + i64::from(is_leap(year)),
-        4 | 6 | 9 | 11 => 30,
-        _ => 31,
-    }
 }
 
 /// Days since the epoch. As in Prometheus, fractions of a second are truncated towards zero. The
@@ -66,14 +55,11 @@ pub(super) fn day_of_month(seconds: f64) -> f64 {
 }
 
 pub(super) fn day_of_year(seconds: f64) -> f64 {
-    let (year, month, day) = civil(days(seconds));
-    let before: i64 = (1..month).map(|month| month_days(year, month)).sum();
-    (before + day) as f64
+    date_in_era(days(seconds)).ordinal().into()
 }
 
 pub(super) fn days_in_month(seconds: f64) -> f64 {
-    let (year, month, _) = civil(days(seconds));
-    month_days(year, month) as f64
+    date_in_era(days(seconds)).num_days_in_month().into()
 }
 
 pub(super) fn month(seconds: f64) -> f64 {
@@ -96,6 +82,7 @@ mod tests {
             (951_782_400.0, 2000, 2, 29),
             (-1.0, 1969, 12, 31),
             (0.0, 1970, 1, 1),
+            (1e15, 31_690_708, 7, 5),
         ] {
             assert_eq!(civil(days(seconds)), (y, m, d), "{seconds}");
         }

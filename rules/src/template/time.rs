@@ -152,7 +152,7 @@ fn time_method(time_ns: i64, name: &str, args: &[Value]) -> Option<Value> {
             let [years, months, days] = [years, months, days]
                 .map(|count| i32::try_from(argument(count, Kind::Name)?).ok().map(i64::from));
             let civil = Civil::of(time_ns);
-            let first = days_until(civil.year + years?, civil.month + months?);
+            let first = days_until(civil.year + years?, civil.month + months?)?;
             let midnight_ns = (first + civil.day - 1 + days?).checked_mul(DAY_NS)?;
             time(midnight_ns.checked_add(time_ns.rem_euclid(DAY_NS))?)
         }

@@ -19,7 +19,8 @@ pub(super) fn without_odd_blobs(page: &str) -> String {
 }
 
 fn name_in(entry: &str, element: &str) -> Option<String> {
-    xml::first(entry, element).and_then(xml::unescape)
+    // A name with an invalid reference, such as `&#0;`, counts as one with a control character.
+    xml::first(entry, element).map(|name| xml::unescape(name).unwrap_or_else(|| "\0".to_owned()))
 }
 
 fn is_folder(name: String) -> bool {

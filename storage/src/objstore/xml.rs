@@ -29,22 +29,5 @@ pub(super) fn retain(xml: &str, name: &str, keep: impl Fn(&str) -> bool) -> Stri
 
 /// The text that a content stands for; `None` if it has an invalid reference.
 pub(super) fn unescape(content: &str) -> Option<String> {
-    let mut pieces = content.split('&');
-    let mut text = pieces.next()?.to_owned();
-    for piece in pieces {
-        let (reference, rest) = piece.split_once(';')?;
-        text.push(match reference {
-            "amp" => '&',
-            "lt" => '<',
-            "gt" => '>',
-            "quot" => '"',
-            "apos" => '\'',
-            _ => char::from_u32(match reference.strip_prefix("#x") {
-                Some(digits) => u32::from_str_radix(digits, 16).ok()?,
-                None => reference.strip_prefix('#')?.parse().ok()?,
-            })?,
-        });
-        text.push_str(rest);
-    }
-    Some(text)
+    quick_xml::escape::unescape(content).ok().map(String::from)
 }

@@ -11,6 +11,9 @@ use rustls::pki_types::pem::PemObject;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::Value;
+use x509_cert::der::Decode;
+use x509_cert::der::asn1::UintRef;
+use x509_cert::spki::{ObjectIdentifier, SubjectPublicKeyInfoRef};
 
 /// Most keys of an issuer. A token without a key ID is checked against all of them.
 const KEYS_MAX: usize = 100;
@@ -18,9 +21,11 @@ pub(super) const ALGORITHMS: &str =
     "RS256, RS384, RS512, PS256, PS384, PS512, ES256, ES384 and EdDSA";
 const SUPPORTED: &str =
     "supported keys are RSA with 2048 bits or more, ECDSA with P-256 or P-384, and Ed25519";
-/// The identifier of RSA in DER.
-const RSA_OID: &[u8] = &[6, 9, 0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 1, 1];
-const ED25519_OID: &[u8] = &[6, 3, 0x2b, 0x65, 0x70];
+const RSA: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.113549.1.1.1");
+const ED25519: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.101.112");
+const ECDSA: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.10045.2.1");
+const P256: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.10045.3.1.7");
+const P384: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.132.0.34");
 
 static RING: CryptoProvider = CryptoProvider {
     signer_factory: |_, _| Err(ErrorKind::UnsupportedAlgorithm.into()),
@@ -127,7 +132,6 @@ fn of_jwks(text: &str) -> Result<Vec<Key>, String> {
     Ok(keys.collect())
 }
 
-/// The key is at the end of its DER form, after a head whose length follows from its kind.
 fn of_pem(text: &str) -> Result<Vec<Key>, String> {
     if text.matches("-----BEGIN ").count() > text.matches("-----BEGIN PUBLIC KEY").count() {
         return Err(
@@ -138,16 +142,26 @@ fn of_pem(text: &str) -> Result<Vec<Key>, String> {
     }
     let keys = SubjectPublicKeyInfoDer::pem_slice_iter(text.as_bytes()).map(|der| {
         let der = der.map_err(|_| "its PEM is damaged, or has lost its line breaks")?;
-        let public = match der.len() {
-            44 if der[4..].starts_with(ED25519_OID) => DecodingKey::from_ed_der(&der[12..]),
-            91 => DecodingKey::from_ec_der(&der[26..]),
-            120 => DecodingKey::from_ec_der(&der[23..]),
-            290.. if der[6..].starts_with(RSA_OID) => DecodingKey::from_rsa_der(&der[24..]),
-            _ => return Err(format!("a key is of another kind; {SUPPORTED}")),
-        };
+        let public =
+            of_der(&der).ok_or_else(|| format!("a key is of another kind; {SUPPORTED}"))?;
         Ok(Key { id: None, algorithm: None, public })
     });
     keys.collect()
+}
+
+fn of_der(der: &[u8]) -> Option<DecodingKey> {
+    let info = SubjectPublicKeyInfoRef::from_der(der).ok()?;
+    let key = info.subject_public_key.as_bytes()?;
+    match info.algorithm.oids().ok()? {
+        (ED25519, None) => Some(DecodingKey::from_ed_der(key)),
+        // ring reads only uncompressed points.
+        (ECDSA, Some(P256 | P384)) if key.starts_with(&[4]) => Some(DecodingKey::from_ec_der(key)),
+        (RSA, None) => {
+            let modulus = *Vec::<UintRef<'_>>::from_der(key).ok()?.first()?;
+            (modulus.as_bytes().len() * 8 >= 2048).then(|| DecodingKey::from_rsa_der(key))
+        }
+        _ => None,
+    }
 }
 
 struct RingVerifier {

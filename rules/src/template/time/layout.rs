@@ -1,6 +1,6 @@
 //! The calendar in UTC, and Go's layouts, which show how to write 2006-01-02 15:04:05.
 
-use query::functions::rfc3339;
+use chrono::{DateTime, Datelike, NaiveDate, Timelike};
 
 use super::SECOND_NS;
 
@@ -34,29 +34,25 @@ pub(super) fn weekday_name(weekday: i64) -> &'static str {
 }
 
 /// Days from 1970 to the first of a month. Months beyond 1 to 12 are those of other years.
-pub(super) fn days_until(year: i64, month: i64) -> i64 {
-    // Years begin in March here, so that a leap day is the last day of its year.
-    let months = year * 12 + month - 3;
-    let year = months.div_euclid(12);
-    let leap_days = year.div_euclid(4) - year.div_euclid(100) + year.div_euclid(400);
-    year * 365 + leap_days + (153 * months.rem_euclid(12) + 2) / 5 - 719_468
+pub(super) fn days_until(year: i64, month: i64) -> Option<i64> {
+    let months = year * 12 + month - 1;
+    let year = months.div_euclid(12).try_into().ok()?;
+    let first = NaiveDate::from_ymd_opt(year, months.rem_euclid(12) as u32 + 1, 1)?;
+    Some(first.to_epoch_days().into())
 }
 
 impl Civil {
     pub(super) fn of(time_ns: i64) -> Civil {
-        let text = rfc3339(time_ns.div_euclid(SECOND_NS));
-        let [year, month, day, hour, minute, second] =
-            [0..4, 5..7, 8..10, 11..13, 14..16, 17..19].map(|at| text[at].parse().unwrap_or(1));
-        let days = time_ns.div_euclid(DAY_NS);
+        let time = DateTime::from_timestamp_nanos(time_ns);
         Civil {
-            year,
-            month,
-            day,
-            year_day: days - days_until(year, 1) + 1,
-            weekday: (days + 4).rem_euclid(7),
-            hour,
-            minute,
-            second,
+            year: time.year().into(),
+            month: time.month().into(),
+            day: time.day().into(),
+            year_day: time.ordinal().into(),
+            weekday: time.weekday().num_days_from_sunday().into(),
+            hour: time.hour().into(),
+            minute: time.minute().into(),
+            second: time.second().into(),
             nanosecond: time_ns.rem_euclid(SECOND_NS),
         }
     }

@@ -220,7 +220,8 @@ fn a_bucket_with_dots_stays_out_of_the_host_name() {
 #[tokio::test]
 async fn odd_keys_are_skipped() {
     let store = Store::start(|_| {
-        let keys = ["a", "b\tc", "b&#x9;c", "b&#1;", "b//c", "b/../c", "/a", "b/", "c&amp;ü"];
+        let keys =
+            ["a", "b\tc", "b&#x9;c", "b&#1;", "b&#0;", "b//c", "b/../c", "/a", "b/", "c&amp;ü"];
         let folders = ["granary//", "granary/\t/"]
             .map(|name| format!("<CommonPrefixes><Prefix>{name}</Prefix></CommonPrefixes>"));
         Reply::of(200, &page(&keys, &folders.concat()))
