@@ -26,7 +26,8 @@ pub struct Options {
     /// Size of the ballast, a file that is deleted when the disk is full; 0 for none.
     pub ballast_bytes: u64,
     /// The first frame that the caller still needs. If frames from here on are missing, they are
-    /// reported as damaged, even when whole files are gone. [`Position::ZERO`]: needs none.
+    /// reported as damaged, even when whole files are gone, and earlier gaps are not.
+    /// [`Position::ZERO`]: needs the frames from the oldest file on.
     pub needed_from: Position,
     /// New frames get positions above this one. Set it to the highest position that a checkpoint
     /// knows to be durable: then a lost tail is noticed, and its positions are not used again.

@@ -257,6 +257,10 @@ impl<'a> Scan<'a> {
 
     /// Reports the frames from `expected` to before `next`, whose bytes end at `end`.
     fn missing_until(&mut self, expected: Position, next: Position, end: u64) {
+        // Such as after a released segment that an incremental backup has kept.
+        if next <= self.needed_from {
+            return;
+        }
         let Location { segment, offset } = self.last_end;
         let damage = Damage {
             segment: self.found.get(segment).map_or(0, |segment| segment.sequence),

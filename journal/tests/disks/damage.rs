@@ -193,6 +193,15 @@ fn missing_files_at_either_end_are_damage_if_their_frames_are_needed() {
 }
 
 #[test]
+fn a_gap_after_a_stale_segment_is_damage_only_if_its_frames_are_needed() {
+    for (from, damage) in [(33, vec![]), (32, vec![(17, 32, false)])] {
+        let files = filled(40);
+        files.remove_file(&segment(2)).unwrap();
+        assert_eq!(damage_of(&files, from, 0), damage);
+    }
+}
+
+#[test]
 fn a_segment_cut_short_is_damage_not_a_torn_tail() {
     let files = filled(40);
     let file = files.open(&segment(3), OpenMode::READ_WRITE).unwrap();
