@@ -104,7 +104,34 @@ pub fn cut_part_erasing(
     }
     part.written = part.blocks.len();
     part.blocks.extend(earlier.into_values());
+    if failed.is_none() && part.waiting == 0 {
+        head.rely_on_blocks(target.blocks.revision());
+    }
     failed.map_or(Ok(part), Err)
+}
+
+/// Checks at a start that head and blocks are of the same moment, which a copy of a running node's
+/// files may not be. Blocks that may be missing count as [damage](LocalBlocks::damaged).
+///
+/// # Errors
+/// `Io`: a mismatch could not be recorded; do not use the head.
+pub fn reconcile(head: &Head, blocks: &LocalBlocks) -> Result<(), StorageError> {
+    let metas = blocks.list();
+    let mut parts = metas.iter().filter_map(|meta| part_of(meta, head.incarnation()));
+    // In an older head the part is still open. Its cut would find the block, and drop new samples.
+    if parts.any(|id| head.check_part(id).is_err()) {
+        head.next_incarnation()?;
+    }
+    blocks.require_revision(head.blocks_revision(), head.closed_until_ms())
+}
+
+/// The part that a block was cut from, if it is of this incarnation of the head.
+fn part_of(meta: &BlockMeta, incarnation: u64) -> Option<PartId> {
+    let section = meta.extension()?;
+    let window_start_ms = section.get("window_start")?.as_i64()?;
+    let number = section.get("part")?.as_u64()?.try_into().ok()?;
+    let is_own = section.get("head")?.as_str()? == format!("{incarnation:016x}");
+    is_own.then_some(PartId { window_start_ms, number })
 }
 
 /// Blocks that an earlier cut of this part has written, by tenant.

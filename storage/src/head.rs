@@ -252,6 +252,13 @@ impl Head {
         self.state.lock().incarnation
     }
 
+    /// Keeps later cuts from mistaking any present block for their own. Durable on return.
+    pub(crate) fn next_incarnation(&self) -> Result<(), StorageError> {
+        let mut state = self.state.lock();
+        state.incarnation = state.incarnation.wrapping_add(1);
+        state.write(&*self.files, &self.dir)
+    }
+
     /// The head's journal. Its driver commits frames, and callers wait until they are durable.
     pub fn journal(&self) -> &Arc<Journal> {
         &self.journal

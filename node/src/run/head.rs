@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use cluster::Cluster;
 use storage::StorageError;
+use storage::cut::reconcile;
 use storage::head::{Head, HeadOptions, ReplayProgress, ReplayThreads};
 
 use super::Start;
@@ -71,6 +72,9 @@ impl Start {
         head: &Arc<Head>,
         blocks: &Blocks,
     ) -> Result<Arc<JournalDamage>, NodeError> {
+        let replayed = head.clone();
+        let local = blocks.local().clone();
+        run_blocking(&*self.env.threads, move || reconcile(&replayed, &local)).await??;
         let found = head.recovery().damaged.clone();
         let tsdb = &self.config.tsdb;
         let local = blocks.local().list();

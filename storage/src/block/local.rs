@@ -14,7 +14,7 @@ use ulid::Ulid;
 
 use super::cache::Cache;
 use super::damage::{Damage, DamagedBlocks, is_damage};
-use super::inventory::{Inventory, unless_gone};
+use super::inventory::{BlockTimes, Inventory, unless_gone};
 use super::verify::verify_block;
 use super::{
     Block, BlockMeta, CREATION_SUFFIX, ReadOptions, SelectionCache, TimeFile, at_once,
@@ -127,15 +127,30 @@ impl LocalBlocks {
         let inventory = Inventory::open(self.files.clone(), dir.to_owned())
             .map_err(StorageError::failed("open the inventory in", dir.display()))?;
         let state = self.state.get_mut();
-        for (ulid, (min_time, max_time)) in inventory.list() {
+        for (ulid, times) in inventory.list() {
             if !state.metas.all().contains_key(&ulid) && !state.damaged.has(ulid) {
-                let times = Some((min_time, max_time.saturating_sub(1)));
-                state.damaged.add(ulid, Damage::new("its folder is gone".to_owned(), times, None));
-                state.missing.insert(ulid, max_time);
+                state.add_missing(ulid, times);
             }
         }
         state.metas.all().values().for_each(|meta| inventory.add(meta));
         Ok(LocalBlocks { inventory: Some(inventory), ..self })
+    }
+
+    /// The revision of the inventory; 0 without one.
+    pub(crate) fn revision(&self) -> u64 {
+        self.inventory.as_ref().map_or(0, Inventory::revision)
+    }
+
+    /// An inventory before this revision may lack any blocks that end by `end_ms`. One missing
+    /// block then stands for them, which warns, heals and expires like any other.
+    pub(crate) fn require_revision(&self, revision: u64, end_ms: i64) -> Result<(), StorageError> {
+        let outdated = self.inventory.as_ref().filter(|it| it.revision() < revision);
+        let Some(inventory) = outdated else { return Ok(()) };
+        let ulid = Ulid::from_parts(0, revision.into());
+        let times = (i64::MIN, end_ms);
+        self.state.lock().add_missing(ulid, times);
+        let recorded = inventory.create(ulid, times).and_then(|()| inventory.raise(revision));
+        recorded.map_err(StorageError::failed("record missing blocks of", self.dir.display()))
     }
 
     /// Keeps the series that reads select.
@@ -237,7 +252,12 @@ impl LocalBlocks {
     /// Adds a block that was written into the directory.
     pub fn add(&self, ulid: Ulid) -> Result<Arc<BlockMeta>, StorageError> {
         let meta = Arc::new(read_meta(self.files.as_ref(), &self.path(ulid))?);
-        self.inventory.iter().for_each(|inventory| inventory.add(&meta));
+        if let Some(inventory) = &self.inventory {
+            inventory.add(&meta);
+            if let Err(error) = inventory.raise(0) {
+                tracing::warn!(block = %ulid, %error, "the inventory's revision was not replaced");
+            }
+        }
         self.state.lock().metas.insert(meta.clone(), &self.options);
         Ok(meta)
     }
@@ -415,6 +435,20 @@ impl LocalBlocks {
 }
 
 impl State {
+    fn add_missing(&mut self, ulid: Ulid, times: BlockTimes) {
+        let (min_time, max_time) = times;
+        let why = match min_time {
+            i64::MIN => {
+                "it stands for blocks that may be missing, since block-inventory is older than \
+                 head, as in a copy of a running node's files"
+            }
+            _ => "its folder is gone",
+        };
+        let times = Some((min_time, max_time.saturating_sub(1)));
+        self.damaged.add(ulid, Damage::new(why.to_owned(), times, None));
+        self.missing.insert(ulid, max_time);
+    }
+
     fn add(&mut self, ulid: Ulid, meta: Result<BlockMeta, StorageError>, options: &ReadOptions) {
         let meta = match meta {
             Ok(meta) => meta,

@@ -1,5 +1,7 @@
 //! Cuts over a disk in memory.
 
+mod copies;
+
 use std::path::Path;
 
 use journal::files::faulty::{FaultyFiles, Operation};

@@ -77,6 +77,11 @@ pub enum Frame<'a> {
 }
 
 impl Frame<'_> {
+    /// Whether its epoch is [`super::Head::blocks_revision`]. Earlier releases write 0 there.
+    pub fn has_blocks_revision(&self) -> bool {
+        matches!(self, Frame::Drop(_) | Frame::Checkpoint(_) | Frame::CheckpointEnd(_))
+    }
+
     /// Appends the frame's payload.
     pub fn encode(&self, out: &mut Vec<u8>) {
         match self {

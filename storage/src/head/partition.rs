@@ -43,6 +43,8 @@ pub struct Shared {
     pub writes_short_frames: AtomicBool,
     /// See [`super::Head::write_chunk_files`].
     pub writes_chunk_files: AtomicBool,
+    /// See [`super::Head::blocks_revision`].
+    pub blocks_revision: AtomicU64,
 }
 
 /// What a series takes in the slab: its labels, and an open chunk of usual length. So much counts

@@ -91,6 +91,7 @@ struct Stream {
 
 struct WaitingFrame {
     position: Position,
+    epoch: u64,
     payload: Range<usize>,
     is_after_gap: bool,
 }
@@ -202,7 +203,8 @@ impl<'a> Replay<'a> {
         let start = self.batch.len();
         self.batch.extend_from_slice(frame.payload);
         let payload = start..self.batch.len();
-        stream.waiting.push(WaitingFrame { position, payload, is_after_gap: self.has_gap });
+        let epoch = frame.epoch;
+        stream.waiting.push(WaitingFrame { position, epoch, payload, is_after_gap: self.has_gap });
         if self.batch.len() >= BATCH_BYTES_MAX.min(BATCH_BYTES * self.threads.count) {
             self.apply_batch();
         }
@@ -253,6 +255,9 @@ impl Stream {
     ) -> Result<(), StorageError> {
         let position = waiting.position;
         let frame = Frame::decode(payload)?;
+        if frame.has_blocks_revision() {
+            shared.blocks_revision.fetch_max(waiting.epoch, Ordering::Relaxed);
+        }
         match &frame {
             Frame::Checkpoint(closed) => {
                 if self.phase == Phase::Waiting {

@@ -3,8 +3,8 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use journal::{Journal, Position};
+use proto::SampleBatch;
 use proto::record::ShortRecord;
-use proto::{Epoch, SampleBatch};
 
 use super::Head;
 use super::frame::{Frame, KIND_RECORD, KIND_SHORT_RECORD};
@@ -84,6 +84,7 @@ impl Head {
     ) -> Result<Position, StorageError> {
         let mut payload = Vec::new();
         frame.encode(&mut payload);
-        Ok(self.journal().stage(partition as u32, Epoch::default().0, &payload)?)
+        let epoch = if frame.has_blocks_revision() { self.blocks_revision() } else { 0 };
+        Ok(self.journal().stage(partition as u32, epoch, &payload)?)
     }
 }

@@ -165,6 +165,23 @@ impl Head {
         self.forget_idle()
     }
 
+    /// The revision of the block inventory that has the samples of all dropped parts.
+    pub(crate) fn blocks_revision(&self) -> u64 {
+        self.shared().blocks_revision.load(Ordering::Relaxed)
+    }
+
+    /// Call this before the part is dropped whose blocks this revision has.
+    pub(crate) fn rely_on_blocks(&self, revision: u64) {
+        self.shared().blocks_revision.fetch_max(revision, Ordering::Relaxed);
+    }
+
+    /// The end of the last window in which a part was closed.
+    pub(crate) fn closed_until_ms(&self) -> i64 {
+        let last = (0..self.partitions())
+            .filter_map(|number| self.partition(number).lock().parts.closed_windows().next.pop());
+        last.max().map_or(i64::MIN, |id| id.window_start_ms.saturating_add(self.window_ms()))
+    }
+
     /// Removes the series without samples that need not be kept any more; see [`Head::drop_part`].
     pub fn forget_idle(&self) -> Result<(), StorageError> {
         (0..self.partitions()).try_for_each(|number| self.sweep_partition(number))
