@@ -105,8 +105,9 @@ pub(super) fn text_of(arguments: &ArgMatches) -> Result<String, CliError> {
                 let hashring = printable(&accepted.hashring);
                 if accepted.damaged {
                     return format!(
-                        "queries still warn about the damage in hashring {hashring}: without a \
-                         bucket, that ends only when the damaged samples have expired\n"
+                        "queries still warn about the damage in hashring {hashring}: a \
+                         node is down, busy, cannot write or runs an earlier release; check \
+                         `granary status`, and repeat this command\n"
                     );
                 }
                 format!("queries no longer warn about the loss in hashring {hashring}\n")

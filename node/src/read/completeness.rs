@@ -14,6 +14,7 @@ use proto::NodeId;
 
 use super::Notice;
 use super::sources::{ReadView, RingReplicas, TimeRange};
+use crate::codes::Code;
 
 /// The outcome of reading a replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -173,7 +174,11 @@ fn judge_ring(
             None => lacking.push(format!("{} (it was not asked)", view.name_of(*node))),
         }
     }
-    let remedy = if domains.count(ring.lost.iter().copied()) >= ring.ack_copies.max(1) {
+    let damaged = ring.nodes.iter().filter(|node| {
+        matches!(answers.get(node), Some(ReplicaRead::Lacking(why)) if Code::DamagedData.is_in(why))
+    });
+    let gone = BTreeSet::from_iter(damaged.chain(&ring.lost).copied());
+    let remedy = if domains.count(gone) >= ring.ack_copies.max(1) {
         format!("`granary ring accept-loss {}` ends this warning", ring.name)
     } else if ring.nodes.iter().any(|node| !is_full(node) && view.live.contains(node)) {
         "some of them seem to be up, so look for a broken link or disk in `granary status`"

@@ -1,11 +1,19 @@
 //! Tells samples that are gone for good from those that are only out of reach.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
-use cluster::{Cluster, Hashring};
+use cluster::{Answer, Cluster, Command, Hashring};
 use proto::TenantName;
+use tokio::time::{Instant, sleep};
 
 use super::views::is_kept;
+
+/// Time in which heartbeats spread the news of a node's damage.
+const REPORT_DELAY: Duration = Duration::from_secs(3);
+/// Longest wait for nodes to forget their accepted damage.
+const FORGET_WAIT_MAX: Duration = Duration::from_secs(10);
+const CHECK_EVERY: Duration = Duration::from_millis(100);
 
 /// What has happened to samples of a tenant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -31,7 +39,7 @@ pub(crate) fn loss_of(cluster: &Cluster, tenant: &TenantName) -> Option<Loss> {
     losses.max()
 }
 
-/// Whether damage keeps the reads of a hashring incomplete until its samples have expired.
+/// Whether damage keeps the reads of a hashring incomplete until it expires or is accepted.
 pub(crate) fn is_beyond_repair(cluster: &Cluster, ring: &Hashring) -> bool {
     let state = cluster.state();
     let now_ms = cluster.lease().cluster_time_ms().unwrap_or(i64::MIN);
@@ -39,7 +47,33 @@ pub(crate) fn is_beyond_repair(cluster: &Cluster, ring: &Hashring) -> bool {
     lost.retain(|disk| is_kept(disk, cluster.keeping(), now_ms));
     let damaged = &cluster.health().damaged() & &ring.nodes;
     let lacking = BTreeSet::from_iter(lost.iter().map(|disk| disk.node));
-    // Without damage, an operator can end the warnings.
     !damaged.is_empty()
         && state.read_domains().count(&lacking | &damaged) >= ring.read_copies() as usize
+}
+
+/// Accepts what a hashring has lost, including damage that [`is_beyond_repair`]. Lesser damage
+/// stays on record: no sample is lost, and queries must warn while the other copy is down.
+pub(crate) async fn accept(cluster: &Cluster, name: &str) -> cluster::Result<Answer> {
+    let accept = Command::AcceptLoss { hashring: name.to_owned() };
+    let state = cluster.state();
+    let Some(ring) = state.hashrings.get(name).filter(|_| !cluster.has_bucket()) else {
+        return cluster.propose(accept).await;
+    };
+    // Queries warn before the reports arrive, such as right after a restore.
+    sleep(REPORT_DELAY).await;
+    if !is_beyond_repair(cluster, ring) {
+        return cluster.propose(accept).await;
+    }
+    let damaged = &cluster.health().damaged() & &ring.nodes;
+    let unshipped = cluster.keeping().unshipped(cluster.lease().cluster_time_ms().unwrap_or(0));
+    // Without a bucket, the leader declares reported damage healed, and its node forgets it.
+    for node in damaged.iter().copied() {
+        cluster.propose(Command::Damaged { node, unshipped }).await?;
+    }
+    let accepted = cluster.propose(accept).await?;
+    let deadline = Instant::now() + FORGET_WAIT_MAX;
+    while !cluster.health().damaged().is_disjoint(&damaged) && Instant::now() < deadline {
+        sleep(CHECK_EVERY).await;
+    }
+    Ok(accepted)
 }

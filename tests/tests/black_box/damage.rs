@@ -221,10 +221,10 @@ fn alerts_on_recorded_series_do_not_wait_until_a_loss_is_accepted() {
 }
 
 #[test]
-fn without_a_bucket_damage_is_shown_and_rules_go_on() {
+fn without_a_bucket_damage_is_shown_until_it_is_accepted_and_rules_go_on() {
     let folder = tempfile::tempdir().unwrap();
-    let cluster = lost_under_rules(false, folder.path());
-    let node = &cluster.nodes[0];
+    let mut cluster = lost_under_rules(false, folder.path());
+    let node = &mut cluster.nodes[0];
     let since_s = now_ms() / 1000;
     wait_for("a new result of the rule that no alert reads", LIMIT, || {
         let newer = format!("unread > {since_s}");
@@ -239,7 +239,12 @@ fn without_a_bucket_damage_is_shown_and_rules_go_on() {
     }
     let ring = node.ask_json(&["ring", "show"])["hashrings"][0]["name"].take();
     let accepted = node.ask(&["ring", "accept-loss", ring.as_str().unwrap()]);
-    assert!(String::from_utf8_lossy(&accepted.stdout).contains("still warn"), "{accepted:?}");
+    assert!(String::from_utf8_lossy(&accepted.stdout).contains("no longer"), "{accepted:?}");
+    let left = long_samples(node).unwrap();
+    node.kill();
+    node.start();
+    node.wait_ready();
+    assert_eq!(wait_for("a complete response", LIMIT, || long_samples(node)), left);
 }
 
 #[test]

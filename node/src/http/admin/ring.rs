@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use actix_web::{HttpRequest, HttpResponse, web};
-use cluster::{Answer, ClusterError, ClusterState, Command, MemberState};
+use cluster::{Answer, ClusterError, ClusterState, MemberState};
 use proto::NodeId;
 use serde::Serialize;
 use serde_json::json;
 
 use super::health::ClusterView;
 use super::{AdminEdge, failed};
-use crate::read::losses::is_beyond_repair;
+use crate::read::losses;
 
 #[derive(Serialize)]
 struct RingNode {
@@ -160,10 +160,10 @@ pub async fn accept_loss(
     if let Some(refusal) = refusal(&request, &edge) {
         return refusal;
     }
-    let accepted = edge.cluster.propose(Command::AcceptLoss { hashring: path.clone() }).await;
+    let accepted = losses::accept(&edge.cluster, &path).await;
     let state = edge.cluster.state();
     let ring = state.hashrings.get(path.as_str());
-    let damaged = ring.is_some_and(|ring| is_beyond_repair(&edge.cluster, ring));
+    let damaged = ring.is_some_and(|ring| losses::is_beyond_repair(&edge.cluster, ring));
     answer(accepted, json!({ "hashring": path.as_str(), "damaged": damaged }))
 }
 
