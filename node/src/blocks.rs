@@ -23,24 +23,31 @@ use crate::env::{Env, Threads, run_blocking};
 use crate::error::NodeError;
 use crate::metrics::Metrics;
 use crate::read::Admission;
+use agreed::deleted_tenants;
 use compactor::Compactor;
-use deleting::deleted_tenants;
+use custody::Custody;
 use expiry::ExpiryClock;
 use jobs::{Resources, Running, Staging};
 use merging::DiskMerges;
+use permit::Permit;
 use shipping::{OpenBucket, Shipping};
 use shortening::KeptRetention;
 
+pub(crate) mod agreed;
 pub(crate) mod audit;
 pub(crate) mod backup;
 pub(crate) mod compactor;
+mod custody;
 mod deleting;
 pub(crate) mod erasing;
 mod expiry;
 pub(crate) mod jobs;
 pub mod listings;
 mod merging;
+pub(crate) mod old_guards;
+pub(crate) mod permit;
 pub(crate) mod rebuild;
+mod reports;
 mod retention;
 pub mod shipping;
 mod shortening;
@@ -131,7 +138,9 @@ impl Blocks {
             .map(|shipping| Compactor::new(config, env, cluster, shipping, staging.clone()));
         let compactor = compactor.map(Arc::new);
         if let Some((shipping, compactor)) = shipping.as_ref().zip(compactor.as_ref()) {
-            shipping.listings().backups.compactor.get_or_init(|| Arc::downgrade(compactor));
+            let compactor = Arc::downgrade(compactor);
+            let delay = move || Some(compactor.upgrade()?.agreed_delete_delay());
+            shipping.listings().backups.delete_delay.get_or_init(|| Box::new(delay));
         }
         let retention_file = config.tsdb.path.join(RETENTION_FILE);
         Ok(Arc::new(Blocks {
@@ -172,6 +181,10 @@ impl Blocks {
     /// The jobs in the bucket, if there is one.
     pub(crate) fn compactor(&self) -> Option<&Arc<Compactor>> {
         self.compactor.as_ref()
+    }
+
+    pub(crate) fn custody(&self) -> Custody<'_> {
+        Custody { cluster: &self.cluster, listings: self.shipping().map(|it| it.listings()) }
     }
 
     /// Waits until no other worker cuts. Hold the lock from the choice of parts to the last cut: a
@@ -232,6 +245,12 @@ impl Blocks {
             head.drop_part(due.id)?;
         }
         Ok(part.written)
+    }
+
+    fn delete_local<A>(&self, _: &Permit<A>, ulid: Ulid) -> Result<(), StorageError> {
+        self.local.delete(ulid)?;
+        self.shipping.iter().for_each(|shipping| shipping.forget(ulid));
+        Ok(())
     }
 
     fn draw_ulid(&self, now_ms: i64) -> Ulid {

@@ -284,7 +284,7 @@ impl Start {
         let (fatal_sender, fatal) = mpsc::unbounded_channel();
         let blocks = Blocks::open(&self.config, &self.env, &cluster, bucket).await?;
         if let Some((shipping, limit)) = blocks.shipping().zip(self.config.heartbeat_period) {
-            shipping.listings().limit_heartbeat_period(limit);
+            shipping.listings().backups.limit_period(limit);
         }
         // Before anything can give up a segment of the journal.
         let damage = self.open_damage(&head, &blocks).await?;

@@ -8,6 +8,7 @@ use tokio::time::{Duration, Instant};
 
 use super::Services;
 use crate::blocks::backup::Saved;
+use crate::blocks::permit::ActAsOwner;
 
 /// Time between two checks for changes.
 const CHECK_EVERY: Duration = Duration::from_millis(500);
@@ -20,7 +21,7 @@ pub(super) struct BackupActor(pub Services);
 
 #[derive(Default)]
 pub(super) struct Progress {
-    is_owner: bool,
+    was_able: bool,
     last: Option<Last>,
 }
 
@@ -34,11 +35,10 @@ struct Last {
 }
 
 impl Last {
-    fn is_due(&mut self, state: Arc<ClusterState>, period: Duration) -> bool {
-        let is_covered = Arc::ptr_eq(&self.covers, &state)
+    fn is_due(&self, state: &Arc<ClusterState>, period: Duration) -> bool {
+        let is_covered = Arc::ptr_eq(&self.covers, state)
             || state.settings.bucket_claim == self.covers.settings.bucket_claim
                 && state.backup() == self.saved.state;
-        self.covers = state;
         !is_covered || self.heartbeat_at.elapsed() >= period
     }
 }
@@ -59,12 +59,8 @@ impl Actor for BackupActor {
         _: (),
         progress: &mut Progress,
     ) -> Result<(), ActorProcessingErr> {
-        let is_owner = self.0.blocks.shipping().is_some_and(|it| it.listings().is_owner());
-        if !std::mem::replace(&mut progress.is_owner, is_owner) && is_owner {
-            tracing::info!("this node may now change the bucket");
-        }
         let mut pause = CHECK_EVERY;
-        let saved = save_if_due(&self.0, &mut progress.last).await;
+        let saved = save_if_due(&self.0, progress).await;
         let was_failing = self.0.metrics.backup_failing.set(saved.is_err().into()) != 0;
         if let Err(error) = saved {
             // A restart of the leader can interrupt one attempt.
@@ -82,15 +78,17 @@ impl Actor for BackupActor {
 
 async fn save_if_due(
     services: &Services,
-    last: &mut Option<Last>,
+    Progress { was_able, last }: &mut Progress,
 ) -> Result<(), storage::StorageError> {
     let Services { cluster, blocks, .. } = services;
     let Some(shipping) = blocks.shipping() else { return Ok(()) };
     let state = cluster.state();
     // The leader cannot reach the private directories of other nodes.
     let is_responsible = cluster.leads() || shipping.is_private();
-    let is_able =
-        state.keeps_backups() && cluster.lease().valid() && shipping.listings().is_owner();
+    let is_able = state.keeps_backups() && blocks.custody().check::<ActAsOwner>().is_ok();
+    if !std::mem::replace(was_able, is_able) && is_able {
+        tracing::info!("this node may now change the bucket");
+    }
     // Any node that has been running can tell one that starts, which may be the leader.
     if is_able
         && state.wants_generation()
@@ -102,14 +100,16 @@ async fn save_if_due(
         *last = None;
         return Ok(());
     }
-    let period = shipping.listings().heartbeat_period();
-    if last.as_mut().is_some_and(|last| !last.is_due(state.clone(), period)) {
+    let backups = &shipping.listings().backups;
+    if let Some(last) = last.as_mut().filter(|last| !last.is_due(&state, backups.period())) {
+        last.covers = state;
         return Ok(());
     }
     let recent = last.take().filter(|last| last.rewritten_at.elapsed() < REWRITE_EVERY);
     let rewritten_at = recent.as_ref().map_or_else(Instant::now, |last| last.rewritten_at);
     let heartbeat_at = Instant::now();
-    let saved = shipping.listings().save_backup(recent.map(|last| last.saved)).await?;
+    let permit = blocks.custody().read_permit().await?;
+    let saved = backups.save(permit, recent.map(|last| last.saved)).await?;
     *last = Some(Last { saved, covers: state, heartbeat_at, rewritten_at });
     Ok(())
 }

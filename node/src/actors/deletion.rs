@@ -18,6 +18,7 @@ use super::erasure;
 use super::flush::cut;
 use crate::blocks::ClearedRecord;
 use crate::blocks::erasing::BucketSearch;
+use crate::blocks::permit::{ActAsOwner, ClearTenants};
 use crate::blocks::trash::{NO_TRASH_YET, line_of};
 use crate::env::run_blocking;
 use crate::error::NodeError;
@@ -89,14 +90,11 @@ impl Actor for DeletionActor {
 impl Progress {
     async fn advance(&mut self, services: &Services) -> Result<(), NodeError> {
         // In this order: without a lease the state may be old, and lack this node's own report.
-        let has_lease = services.cluster.lease().valid();
+        let is_refused = services.blocks.custody().check::<ClearTenants>().is_err();
         let state = services.cluster.state();
         let open = state.deletions().values().filter(|deletion| deletion.ended_ms.is_none());
         services.metrics.tenants_deleting.set(open.count() as i64);
-        // A state that is older than the bucket may lack the end of a deletion.
-        let is_behind =
-            services.blocks.shipping().is_some_and(|it| it.listings().why_behind().is_some());
-        if !has_lease || is_behind || state.deletions().is_empty() {
+        if is_refused || state.deletions().is_empty() {
             return Ok(());
         }
         self.clear_node(services, &state).await?;
@@ -138,10 +136,11 @@ impl Progress {
             tokio::time::timeout(ABORT_TIME_MAX, blocks.erase_leftovers(self.unfinished.clone()))
                 .await;
         let cuts = blocks.lock_cuts().await;
+        let permit = blocks.custody().permit().map_err(StorageError::from)?;
         // First, so that a full disk has room for the cut.
-        blocks.clear_disk(tenants).await?;
+        blocks.clear_disk(&permit, tenants).await?;
         self.clear_head(services, tenants).await?;
-        blocks.clear_disk(tenants).await?;
+        blocks.clear_disk(&permit, tenants).await?;
         drop(cuts);
         blocks.trim_spared(tenants).await?;
         tenants.iter().for_each(|tenant| services.metrics.forget_tenant(tenant));
@@ -160,12 +159,12 @@ impl Progress {
         let Some(number) = numbers.max() else { return Ok(()) };
         if blocks.has_running_job(|tenant| state.must_clear(node, tenant))
             || blocks.is_uploading(&self.unfinished)
-            || !self.unfinished.is_empty()
-                && blocks.shipping().is_some_and(|it| !it.listings().is_owner())
+            || !self.unfinished.is_empty() && blocks.custody().check::<ActAsOwner>().is_err()
         {
             return Ok(());
         }
-        blocks.remove_leftovers().await?;
+        let Ok(permit) = blocks.custody().permit() else { return Ok(()) };
+        blocks.remove_leftovers(&permit).await?;
         blocks.erase_leftovers(self.unfinished.clone()).await?;
         self.unfinished.clear();
         tracing::info!(number, "this node has nothing left of deleted tenants");
@@ -227,7 +226,7 @@ impl Progress {
         let Services { cluster, blocks, .. } = services;
         let shipping =
             blocks.shipping().filter(|shipping| cluster.leads() || shipping.is_private());
-        let shipping = shipping.filter(|shipping| shipping.listings().is_owner());
+        let shipping = shipping.filter(|_| blocks.custody().check::<ActAsOwner>().is_ok());
         let Some((shipping, now_ms)) = shipping.zip(cluster.lease().cluster_time_ms()) else {
             services.metrics.bucket_trash.set(0);
             return Ok(());

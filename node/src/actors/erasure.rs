@@ -11,7 +11,9 @@ use storage::head::DeletedInHead;
 use super::Services;
 use super::cut::pause;
 use super::flush::cut;
+use crate::blocks::agreed::leased_ms;
 use crate::blocks::erasing::{BucketSearch, Erasures, Searched};
+use crate::blocks::permit::{ActAsOwner, CleanDisk, Permit};
 use crate::env::run_blocking;
 use crate::error::NodeError;
 
@@ -31,12 +33,12 @@ pub(super) struct DiskErasure {
 impl DiskErasure {
     pub(super) async fn advance(&mut self, services: &Services) {
         // In this order: without a lease the state may be old, and lack this node's own report.
-        let has_lease = services.cluster.lease().valid();
-        let Some(erasures) = Erasures::of(services.cluster.state()).filter(|_| has_lease) else {
+        let Ok(permit) = services.blocks.custody().permit() else { return };
+        let Some(erasures) = Erasures::of(services.cluster.state()) else {
             return;
         };
         let erasures = Arc::new(erasures);
-        let findings = self.erase(services, &erasures).await.unwrap_or_else(|error| {
+        let findings = self.erase(&permit, services, &erasures).await.unwrap_or_else(|error| {
             tracing::error!(%error, "deleted series are not erased yet; retrying");
             let mut findings = reported(services).unwrap_or_default();
             let open = erasures.not_cleared(&findings).into_iter();
@@ -48,21 +50,23 @@ impl DiskErasure {
 
     async fn erase(
         &mut self,
+        permit: &Permit<CleanDisk>,
         services: &Services,
         erasures: &Arc<Erasures>,
     ) -> Result<Findings, NodeError> {
         self.clear_head(services, erasures).await?;
         let Services { blocks, metrics, .. } = services;
         let mut findings = erasures.nothing_found();
-        let mut remnants = blocks.erase_from_blocks(erasures, &mut self.searched, metrics).await?;
+        let mut remnants =
+            blocks.erase_from_blocks(permit, erasures, &mut self.searched, metrics).await?;
         // Last, since a block may be set aside or half deleted until then.
         if !is_reported_clear(services, erasures) {
             let before = reported(services).unwrap_or_default();
             blocks.erase_set_aside(erasures, &before, &mut remnants).await?;
-            blocks.remove_leftovers().await?;
+            blocks.remove_leftovers(permit).await?;
         }
         remnants.report(&mut findings);
-        findings.cached = blocks.cached_deletions(erasures);
+        findings.cached = blocks.erase_from_cache(erasures);
         Ok(findings)
     }
 
@@ -167,21 +171,16 @@ pub(super) async fn lead(
     search: &mut BucketSearch,
 ) -> Result<(), StorageError> {
     let Services { cluster, blocks, metrics, .. } = services;
-    let lease = cluster.lease();
-    let now_ms = lease.cluster_time_ms().filter(|_| lease.valid());
+    let now_ms = leased_ms(cluster);
     let state = cluster.state();
     let erasing = state.series_deletions().filter(|it| it.phase == DeletionPhase::Erasing).count();
     metrics.series_erasing.set(erasing as i64);
-    let is_owner = blocks.shipping().is_none_or(|shipping| shipping.listings().is_owner());
+    let is_owner = blocks.custody().check::<ActAsOwner>().is_ok();
     let Some(time_ms) = now_ms.filter(|_| is_owner) else { return Ok(()) };
     let ids = if cluster.leads() { blocks.due_deletions(&state, time_ms) } else { Vec::new() };
     if !ids.is_empty() {
         // The state of restored disks may lack an undo that the bucket has on record.
-        match blocks.shipping() {
-            Some(shipping) => shipping.listings().check_owner().await?,
-            None if state.bucket().is_some() => return Ok(()),
-            None => {}
-        }
+        let _: Permit<ActAsOwner> = blocks.custody().read_permit().await?;
         tracing::info!(ids = ids.join(","), "the time to undo deletions of series is over");
         propose(services, DeletionChange::Finalize { ids, time_ms }).await;
     }

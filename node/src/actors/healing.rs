@@ -9,6 +9,8 @@ use ulid::Ulid;
 
 use super::Services;
 use super::flush::cut;
+use crate::blocks::agreed::leased_ms;
+use crate::blocks::permit::{CleanDisk, Permit};
 use crate::damage::Kept;
 use crate::env::run_blocking;
 use crate::error::NodeError;
@@ -44,9 +46,7 @@ pub(super) struct Healing {
 impl Healing {
     /// Makes the next step.
     pub(super) async fn advance(&mut self, services: &Services) {
-        let lease = services.cluster.lease();
-        let now_ms = lease.cluster_time_ms().filter(|_| lease.valid());
-        let Some(now_ms) = now_ms else { return };
+        let Some(now_ms) = leased_ms(&services.cluster) else { return };
         let until_ms = now_ms.saturating_add(services.accept_ahead_ms);
         services.damage.limit(until_ms);
         if !services.cluster.has_bucket() {
@@ -150,6 +150,7 @@ async fn forget(services: &Services, healed: Lacking, until_ms: i64) -> Result<(
     let blocks = services.blocks.clone();
     let damage = services.damage.clone();
     let done = run_blocking(&*services.threads, move || {
+        let _: Permit<CleanDisk> = blocks.custody().permit()?;
         let lost_ms = damage.until_ms().filter(|_| healed.frames > 0);
         let last_ms = lost_ms.max(blocks.local().last_damaged_ms(&healed.blocks));
         let since_ms = last_ms.map(|last_ms| last_ms.min(until_ms).saturating_add(1));

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::{Services, cut};
+use crate::blocks::agreed::leased_ms;
 use crate::blocks::shipping::kept_min;
 use crate::config::NodeConfig;
 
@@ -23,8 +24,7 @@ pub fn removal_delay_max(config: &NodeConfig) -> Duration {
 
 /// Removes expired blocks. Without a lease the node does not know the time, so it removes nothing.
 pub(super) async fn retire(services: &Services) {
-    let lease = services.cluster.lease();
-    if let Some(now_ms) = lease.cluster_time_ms().filter(|_| lease.valid()) {
+    if let Some(now_ms) = leased_ms(&services.cluster) {
         services.blocks.retire(now_ms, services.retention_ms, &services.metrics).await;
     }
 }

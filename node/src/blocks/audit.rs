@@ -11,7 +11,7 @@ use cluster::state::CustodyChange;
 use storage::bucket::Listing;
 
 use super::Blocks;
-use super::deleting::deleted_tenants;
+use super::agreed::{deleted_tenants, leased_ms};
 use crate::env::run_blocking;
 use crate::error::NodeError;
 
@@ -26,8 +26,7 @@ pub(crate) struct Audit {
 impl Audit {
     /// Checks the current list, if it is new.
     pub(crate) async fn advance(&mut self, blocks: &Arc<Blocks>) -> Result<(), NodeError> {
-        let lease = blocks.cluster.lease();
-        let now_ms = lease.cluster_time_ms().filter(|_| lease.valid());
+        let now_ms = leased_ms(&blocks.cluster);
         let Some((shipping, now_ms)) = blocks.shipping().zip(now_ms) else { return Ok(()) };
         let listings = shipping.listings();
         if !listings.is_compared() {

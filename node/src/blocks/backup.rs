@@ -2,10 +2,10 @@
 //! of all nodes were rolled back or are a copy, and restore the state. See ADRs 0032 and 0043.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, OnceLock};
 
+use cluster::Cluster;
 use cluster::state::{Backup, CustodyChange, Restore, Run};
-use cluster::{Answer, Cluster, ClusterError};
 use object_store::ObjectStore;
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
@@ -16,8 +16,9 @@ use storage::StorageError;
 use storage::bucket::ClusterRecord;
 use tokio::time::{Duration, Instant};
 
-use super::compactor::Compactor;
-use super::trash::deletions_of_series;
+use super::agreed::{done, try_again};
+use super::permit::{ActAsOwner, Permit};
+use super::reports::deletions_of_series;
 use crate::config::millis;
 
 mod watch;
@@ -47,15 +48,14 @@ pub(crate) struct Saved {
 }
 
 /// The cluster's heartbeat and backup in its bucket.
-pub(super) struct Backups {
+pub(crate) struct Backups {
     cluster: Cluster,
     store: Arc<dyn ObjectStore>,
     watch: Mutex<Watch>,
     /// Set after a rollback, which needs a new list of all blocks.
     wants_list: Arc<AtomicBool>,
     period: Mutex<Duration>,
-    /// Knows the delete delay.
-    pub compactor: OnceLock<Weak<Compactor>>,
+    pub(super) delete_delay: OnceLock<Box<dyn Fn() -> Option<Duration> + Send + Sync>>,
     random: Mutex<StdRng>,
 }
 
@@ -73,17 +73,17 @@ impl Backups {
             watch: Mutex::default(),
             wants_list,
             period: Mutex::new(sync_interval.clamp(PERIOD_MIN, PERIOD_MAX)),
-            compactor: OnceLock::new(),
+            delete_delay: OnceLock::new(),
             random: Mutex::new(StdRng::seed_from_u64(seed ^ 0x7275_6e73)),
         }
     }
 
     /// The time between two heartbeats.
-    pub(super) fn period(&self) -> Duration {
+    pub(crate) fn period(&self) -> Duration {
         *self.period.lock()
     }
 
-    pub(super) fn limit_period(&self, limit: Duration) {
+    pub(crate) fn limit_period(&self, limit: Duration) {
         let mut period = self.period.lock();
         *period = limit.clamp(PERIOD_MIN, *period);
     }
@@ -102,8 +102,7 @@ impl Backups {
 
     /// The delete delay that a restore or a claim restarts.
     pub(super) fn delay_ms(&self) -> i64 {
-        let compactor = self.compactor.get().and_then(Weak::upgrade);
-        compactor.map_or(0, |compactor| millis(compactor.agreed_delete_delay()))
+        self.delete_delay.get().and_then(|delay| delay()).map_or(0, millis)
     }
 
     pub(super) async fn restart_delays(&self) -> Result<(), StorageError> {
@@ -239,9 +238,13 @@ impl Backups {
         self.cluster.lease().cluster_time_ms().ok_or_else(|| try_again("this node has no lease"))
     }
 
-    /// Writes a heartbeat as the cluster `own`, and the backup unless the bucket still has that of
-    /// `last`. Check first that the cluster owns the bucket.
-    pub(super) async fn save(&self, own: &str, last: Option<Saved>) -> Result<Saved, StorageError> {
+    /// Writes a heartbeat, and the backup unless the bucket still has that of `last`.
+    pub(crate) async fn save(
+        &self,
+        _: Permit<ActAsOwner>,
+        last: Option<Saved>,
+    ) -> Result<Saved, StorageError> {
+        let own = &self.cluster.state().cluster_id.map(|id| id.to_string()).unwrap_or_default();
         let store = self.store.as_ref();
         let found = self.last_heartbeat().await?.map(|(_, found)| found).unwrap_or_default();
         let is_own = self.is_own(found).await?.ok_or_else(|| try_again("it has no lease"))?;
@@ -422,15 +425,4 @@ impl Backups {
 fn lost_from_ms(cluster: &Cluster, since_ms: Option<i64>) -> i64 {
     // Disks of an earlier release do not tell when they were copied.
     since_ms.map_or(i64::MIN, |since_ms| since_ms.saturating_sub(cluster.keeping().late_ms))
-}
-
-pub(super) fn done(answer: Result<Answer, ClusterError>) -> Result<(), StorageError> {
-    match answer.map_err(try_again)? {
-        Answer::Done => Ok(()),
-        Answer::Refused(why) => Err(StorageError::Invalid(why)),
-    }
-}
-
-pub(super) fn try_again(error: impl std::fmt::Display) -> StorageError {
-    StorageError::Invalid(format!("try again: {error}"))
 }

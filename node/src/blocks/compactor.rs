@@ -17,9 +17,10 @@ use storage::bucket::compaction::{
 };
 use storage::survey::ForeignSummary;
 
-use super::deleting::deleted_tenants;
+use super::agreed::deleted_tenants;
 use super::expiry::ExpiryClock;
 use super::jobs::{Resources, Running, Staging};
+use super::permit::{Obstacle, PlanJobs};
 use super::shipping::{Shipping, kept_min};
 use crate::config::{CompactMode, NodeConfig, millis};
 use crate::env::Env;
@@ -151,38 +152,20 @@ impl Compactor {
 
     /// Why no job runs in the bucket.
     pub(crate) fn why_idle(&self) -> Option<String> {
-        let of_any = self.cluster.state().settings.owns_foreign;
-        self.now_ms().and_then(|now_ms| self.check_others(of_any, now_ms)).err()
+        self.check_plan(self.cluster.state().settings.owns_foreign).err()
     }
 
     /// Why the blocks of others cannot be handed over now.
     pub(crate) fn why_not_own(&self) -> Option<String> {
-        self.now_ms().and_then(|now_ms| self.check_others(true, now_ms)).err()
+        self.check_plan(true).err()
     }
 
-    /// Cluster time, if the list can be relied on.
-    fn now_ms(&self) -> Result<i64, String> {
-        let state = self.cluster.state();
-        if !state.shares_settings() {
-            return Err("some nodes run an earlier release".to_owned());
-        }
-        if state.compactors().next().is_none() {
-            return Err("no node has the role compact and --compact=auto or on".to_owned());
-        }
-        if let Some(why) = self.shipping.listings().why_stale() {
-            return Err(format!("the list of the bucket is stale: {why}"));
-        }
-        let lease = self.cluster.lease();
-        let now_ms = lease.cluster_time_ms().filter(|_| lease.valid());
-        now_ms.ok_or_else(|| "this node has no lease".to_owned())
-    }
-
-    fn check_others(&self, of_any: bool, now_ms: i64) -> Result<(), String> {
-        if let Some(why) = self.shipping.listings().why_shared() {
-            return Err(why);
-        }
+    /// Cluster time, if jobs may be planned.
+    fn check_plan(&self, of_any: bool) -> Result<i64, String> {
+        self.shipping.listings().custody().check::<PlanJobs>().map_err(|refusal| refusal.why)?;
+        let now_ms = self.cluster.lease().cluster_time_ms().unwrap_or(0);
         let other = other_compactor(&self.shipping.index().listing(), of_any, now_ms);
-        other.filter(|_| self.mode != CompactMode::On).map_or(Ok(()), |block| {
+        other.filter(|_| self.mode != CompactMode::On).map_or(Ok(now_ms), |block| {
             Err(format!(
                 "another compactor made the block {block} within three days; if it has stopped, \
                  wait or set --compact=on"
@@ -215,7 +198,9 @@ impl Compactor {
     /// known: if not, an expired block would look like one that the bucket has lost.
     pub(super) fn find_expired(&self) -> bool {
         let shipping = &self.shipping;
-        if self.cluster.state().compactors().next().is_some() && self.now_ms().is_err() {
+        let refusal = shipping.listings().custody().check::<PlanJobs>().err();
+        if refusal.is_some_and(|it| matches!(it.obstacle, Obstacle::StaleList | Obstacle::NoLease))
+        {
             return false;
         }
         let expired = self.rules().map(|(rules, _)| {
@@ -228,9 +213,8 @@ impl Compactor {
 
     /// The rules of now, and the checksum of their retentions.
     fn rules(&self) -> Result<(Rules, u64), String> {
-        let now_ms = self.now_ms()?;
         let state = self.cluster.state();
-        self.check_others(state.settings.owns_foreign, now_ms)?;
+        let now_ms = self.check_plan(state.settings.owns_foreign)?;
         let (retentions, checksum) = self.limits.retentions(self.retention);
         let index = self.shipping.index();
         let guarded_ms = self.clock.lock().advance(now_ms);

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use cluster::ClusterState;
 use futures::stream::{self, StreamExt};
 use proto::TenantName;
 use storage::StorageError;
@@ -12,6 +11,7 @@ use storage::bucket::{DeletedTenants, Removal};
 use ulid::Ulid;
 
 use super::Blocks;
+use super::permit::{CleanDisk, ClearBucket, ClearTenants, Permit};
 use crate::env::run_blocking;
 use crate::error::NodeError;
 
@@ -25,17 +25,6 @@ const DELETIONS_AT_ONCE: usize = 8;
 const ROUND_BLOCKS_MAX: usize = 2_000;
 /// File of the [`ClearedRecord`] in the data directory.
 const CLEARED_FILE: &str = "cleared-tenants.json";
-
-/// The deletions that apply to the bucket.
-pub(crate) fn deleted_tenants(state: &ClusterState) -> DeletedTenants {
-    // A deletion that ended without a bucket says nothing about the history in a claimed one.
-    let all = state.deletions().iter().filter(|(_, one)| {
-        one.ended_ms.is_none() || one.has_left_bucket || state.settings.bucket_claim.is_none()
-    });
-    let all = all.filter(|(name, _)| !state.keeps_late_blocks(name));
-    let all = all.filter_map(|(name, one)| Some((TenantName::new(name).ok()?, one.ended_ms)));
-    DeletedTenants(all.collect())
-}
 
 impl Blocks {
     pub(crate) async fn read_cleared_record(&self) -> Result<ClearedRecord, NodeError> {
@@ -70,7 +59,10 @@ impl Blocks {
     }
 
     /// Removes the files that failed cuts, jobs and removals have left. They may be any tenant's.
-    pub(crate) async fn remove_leftovers(self: &Arc<Self>) -> Result<(), NodeError> {
+    pub(crate) async fn remove_leftovers(
+        self: &Arc<Self>,
+        _: &Permit<CleanDisk>,
+    ) -> Result<(), NodeError> {
         let _cuts = self.lock_cuts().await;
         let blocks = self.clone();
         let removed = run_blocking(&*self.threads, move || {
@@ -95,7 +87,7 @@ impl Blocks {
         let Some(shipping) = self.shipping.as_ref().filter(|_| !steps.is_empty()) else {
             return Ok(());
         };
-        shipping.listings().check_sole_user().await?;
+        let _: Permit<ClearBucket> = self.custody().read_permit().await?;
         let store = shipping.index().bucket().store().as_ref();
         let now_ms = self.cluster.lease().cluster_time_ms().unwrap_or(0);
         let running = stream::iter(steps).map(|step| step.run(store, now_ms));
@@ -106,6 +98,7 @@ impl Blocks {
     /// Deletes the local blocks of tenants, and cached pages of blocks that are not read any more.
     pub(crate) async fn clear_disk(
         self: &Arc<Self>,
+        _: &Permit<ClearTenants>,
         tenants: &[TenantName],
     ) -> Result<(), NodeError> {
         let blocks = self.clone();

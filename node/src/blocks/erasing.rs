@@ -17,7 +17,8 @@ use storage::{Selection, StorageError};
 use ulid::Ulid;
 
 use super::Blocks;
-use super::listings::foreign_blocks;
+use super::agreed::foreign_blocks;
+use super::permit::{CleanDisk, Permit, Replace};
 use crate::env::run_blocking;
 use crate::error::NodeError;
 use crate::metrics::Metrics;
@@ -147,6 +148,7 @@ impl Blocks {
     /// Rewrites the local blocks that have deleted samples. Returns those that remain.
     pub(crate) async fn erase_from_blocks(
         self: &Arc<Self>,
+        _: &Permit<CleanDisk>,
         erasures: &Erasures,
         searched: &mut Searched,
         metrics: &Metrics,
@@ -170,7 +172,7 @@ impl Blocks {
             }
             // The result stands in for the block only if the bucket has that.
             let waits = self.shipping.iter().any(|shipping| shipping.waiting().contains(&ulid));
-            if waits || self.is_flushing() {
+            if waits || self.custody().check::<Replace>().is_err() {
                 remnants.add(found, ulid, "not rewritten before the node's uploads are finished");
                 continue;
             }
@@ -250,8 +252,8 @@ impl Blocks {
         self.local.add_unlisted(|tenant| tombstones.contains_key(tenant))
     }
 
-    /// The deletions whose samples this node may have cached from the bucket.
-    pub(crate) fn cached_deletions(&self, erasures: &Erasures) -> BTreeSet<String> {
+    /// Drops cached pages of unlisted blocks. Returns the deletions that may still be cached.
+    pub(crate) fn erase_from_cache(&self, erasures: &Erasures) -> BTreeSet<String> {
         let Some(shipping) = &self.shipping else { return BTreeSet::new() };
         let is_fresh = shipping.listings().why_stale().is_none();
         if is_fresh {

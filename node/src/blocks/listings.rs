@@ -8,19 +8,16 @@ use std::sync::{Arc, OnceLock};
 use cluster::state::BucketList;
 use cluster::{Answer, Cluster, Command};
 use parking_lot::Mutex;
-use proto::TenantName;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use storage::StorageError;
-use storage::block::{ForeignBlocks, ForeignTenant};
 use storage::bucket::{BucketIndex, CacheDir, ListKey, Listing, Refreshed, SavedLists};
 use tokio::sync::watch;
 use tokio::time::{Duration, Instant};
 use ulid::Ulid;
 
+use super::agreed::{deleted_tenants, foreign_blocks, leased_ms};
 use super::backup::Backups;
-use super::deleting::deleted_tenants;
-use super::shipping::LIST_AGE_INTERVALS_MAX;
 use crate::env::Env;
 
 mod comparing;
@@ -35,6 +32,11 @@ use lost::LostList;
 use owner::Neighbour;
 pub use status::BucketStatus;
 
+/// A bucket listing older than this many sync intervals is stale.
+pub(super) const LIST_AGE_INTERVALS_MAX: u32 = 10;
+/// How far two nodes may differ about cluster time: a node may not have heard the leader for as
+/// long as a lease lasts.
+pub(super) const TIME_SKEW_MAX: Duration = Duration::from_secs(20);
 /// Pause after a failed attempt.
 const RETRY: Duration = Duration::from_secs(5);
 /// How long a new node is not ready because it has no list yet.
@@ -48,13 +50,13 @@ const DIRECTORY: &str = "bucket-list";
 
 /// See the module.
 pub struct Listings {
-    cluster: Cluster,
-    index: Arc<BucketIndex>,
+    pub(super) cluster: Cluster,
+    pub(super) index: Arc<BucketIndex>,
     copies: CacheDir,
     /// Known once the cluster is founded.
     saved: OnceLock<SavedLists>,
     /// Whether the bucket is a directory that other nodes do not see.
-    is_private: bool,
+    pub(super) is_private: bool,
     known: watch::Sender<Known>,
     /// Whether somebody waits for a new list.
     is_wanted: Arc<AtomicBool>,
@@ -76,7 +78,7 @@ pub struct Listings {
     started_ms: OnceLock<i64>,
     /// Whether the disk was compared with a list that began after that.
     is_audited: AtomicBool,
-    pub(super) backups: Backups,
+    pub(crate) backups: Backups,
     neighbour: Mutex<Option<Neighbour>>,
     random: Mutex<StdRng>,
 }
@@ -126,17 +128,6 @@ impl Known {
             Standing::Behind
         }
     }
-}
-
-/// The rule that the nodes agreed on, for reading blocks.
-pub(super) fn foreign_blocks(agreed: &cluster::state::ForeignBlocks) -> Option<ForeignBlocks> {
-    let tenant = match &agreed.tenant {
-        cluster::state::ForeignTenant::Named(name) => {
-            ForeignTenant::Named(TenantName::new(name).ok()?)
-        }
-        cluster::state::ForeignTenant::OfLabel(label) => ForeignTenant::OfLabel(label.clone()),
-    };
-    Some(ForeignBlocks { tenant, without: agreed.without.clone() })
 }
 
 impl Listings {
@@ -263,7 +254,7 @@ impl Listings {
                 return Ok(());
             }
             if !self.is_compared() {
-                self.leave_foreign_bucket().await?;
+                self.settle_ownership().await?;
             }
             self.backups.advance().await?;
         }
@@ -280,7 +271,7 @@ impl Listings {
         }
         // A node must not become ready on a foreign bucket while it waits for its turn.
         if self.known.borrow().at.is_none() && !self.knows_owner.load(Ordering::Relaxed) {
-            self.leave_foreign_bucket().await?;
+            self.settle_ownership().await?;
         }
         Ok(())
     }
@@ -292,6 +283,10 @@ impl Listings {
         let has_tried = standing == Standing::Overtaken
             && self.overtaken_ms.swap(known.full_ms, Ordering::Relaxed) == known.full_ms;
         if has_tried { Standing::Behind } else { standing }
+    }
+
+    pub(super) fn is_seen_by_all(&self) -> bool {
+        !self.is_private || self.cluster.state().members.len() <= 1
     }
 
     /// Id of the cluster, if the nodes share lists.
@@ -344,8 +339,7 @@ impl Listings {
 
     /// Lists the bucket, and saves the list for the others. `false` without a lease.
     async fn list(&self, is_wanted: bool) -> Result<bool, StorageError> {
-        let lease = self.cluster.lease();
-        let Some(listed_ms) = lease.cluster_time_ms().filter(|_| lease.valid()) else {
+        let Some(listed_ms) = leased_ms(&self.cluster) else {
             return Ok(false);
         };
         let applied = self.cluster.applied();
@@ -353,7 +347,7 @@ impl Listings {
         let is_full = is_wanted || self.is_full_due();
         let full_ms = if is_full { listed_ms } else { self.known.borrow().full_ms };
         let first = (!is_full).then(|| self.first_new(listed_ms));
-        self.leave_foreign_bucket().await?;
+        self.settle_ownership().await?;
         let saved = self.saved();
         // Before the objects are listed: those lists must not have newer ones.
         let before = self.lists_before().await?;

@@ -11,7 +11,9 @@ use tokio::time::{Duration, Instant};
 use ulid::Ulid;
 
 use super::Blocks;
+use super::agreed::leased_ms;
 use super::jobs::{JobKey, ROUND_MAX, Retries};
+use super::permit::{PlanMerges, Replace};
 use crate::config::{CompactMode, NodeConfig, millis};
 use crate::env::run_blocking;
 use crate::error::NodeError;
@@ -82,25 +84,15 @@ impl Blocks {
     /// `None` while no job may run. The call blocks.
     fn plan_merges(&self) -> Option<Vec<DiskJob>> {
         let DiskMerges { range_ms, range_ms_max, retention_ms } = self.disk_merges?;
-        let lease = self.cluster.lease();
-        let now_ms = lease.cluster_time_ms().filter(|_| lease.valid())?;
-        let state = self.cluster.state();
-        if !state.shares_settings() || self.is_flushing() {
+        self.custody().check::<PlanMerges>().ok()?;
+        let now_ms = leased_ms(&self.cluster)?;
+        // Another compactor may mix some sources of a result with samples of others. Queries would
+        // then have to leave out a part of the result.
+        if let Some(listing) = self.shipping().map(|shipping| shipping.index().listing())
+            && other_compactor(&listing, false, now_ms).is_some()
+            && listing.has_foreign_samples()
+        {
             return None;
-        }
-        match &self.shipping {
-            Some(shipping) => {
-                // That compactor may mix some sources of a result with samples of others. Queries
-                // would then have to leave out a part of the result.
-                let listing = shipping.index().listing();
-                let may_mix = other_compactor(&listing, false, now_ms).is_some()
-                    && listing.has_foreign_samples();
-                if may_mix || shipping.listings().why_stale().is_some() {
-                    return None;
-                }
-            }
-            None if state.bucket().is_some() => return None,
-            None => {}
         }
         let damaged = self.damaged_blocks();
         let mut metas = self.local.list();
@@ -109,10 +101,6 @@ impl Blocks {
             meta.max_time > now_ms.saturating_sub(retention_ms)
                 && self.shipping.iter().all(|shipping| shipping.is_readable(meta.ulid))
         }))
-    }
-
-    pub(super) fn is_flushing(&self) -> bool {
-        self.cluster.state().flush_wanted(self.cluster.node_id()).is_some()
     }
 
     pub(super) fn damaged_blocks(&self) -> BTreeSet<Ulid> {
@@ -162,8 +150,8 @@ impl Blocks {
         self.resources.on_own_thread(async move { local.check(result).await }).await??;
         let _cuts = self.lock_cuts().await;
         let damaged = self.damaged_blocks();
-        // A flush would take a block that is gone for one that the bucket has.
-        if self.is_flushing() || damaged.contains(&result) || self.local.meta(result).is_none() {
+        let Ok(permit) = self.custody().permit::<Replace>() else { return Ok(()) };
+        if damaged.contains(&result) || self.local.meta(result).is_none() {
             return Ok(());
         }
         // A read that has skipped a damaged block must still find that out.
@@ -172,10 +160,7 @@ impl Blocks {
         let deleted = run_blocking(&*self.threads, move || {
             let shipping = blocks.shipping.as_ref();
             shipping.iter().try_for_each(|shipping| shipping.pass_on_uploads(&replaced, result))?;
-            for ulid in &replaced {
-                blocks.local.delete(*ulid)?;
-                shipping.iter().for_each(|shipping| shipping.forget(*ulid));
-            }
+            replaced.iter().try_for_each(|ulid| blocks.delete_local(&permit, *ulid))?;
             tracing::info!(block = %result, sources = replaced.len(), "merged blocks on the disk");
             Ok::<_, StorageError>(())
         });

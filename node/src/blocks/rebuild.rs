@@ -7,16 +7,16 @@ use cluster::{Cluster, Command};
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use storage::StorageError;
-use storage::block::ReadOptions;
-use storage::bucket::{BucketIndex, ClusterRecord, Listing, Marker};
+use storage::bucket::{BucketIndex, ClusterRecord, Marker};
 use storage::timeline::BlockState;
 use tokio::time::{Duration, timeout};
 
-use super::backup::{SavedBackup, done, try_again};
+use super::agreed::{done, try_again};
+use super::backup::SavedBackup;
 use super::listings::Listings;
 use super::listings::markers::{Markers, RUNNING_MS};
+use super::reports::{missing_blocks, time};
 use super::shipping::Shipping;
-use super::trash::{shortened, time};
 
 /// How long the report waits for a list of the bucket.
 const LIST_WAIT: Duration = Duration::from_secs(15);
@@ -70,6 +70,19 @@ pub(crate) struct Rebuild<'a> {
     pub kept_since_ms: i64,
 }
 
+impl Listings {
+    /// Makes the bucket this cluster's. `from` is the cluster to which it belongs so far. The nodes
+    /// then upload every block that it lacks.
+    ///
+    /// # Errors
+    /// Also if it belongs to another one.
+    pub async fn claim(&self, from: Option<&str>) -> Result<(), StorageError> {
+        let Listings { cluster, index, .. } = self;
+        let rebuild = Rebuild { cluster, index, listings: self, kept_since_ms: i64::MIN };
+        rebuild.claim(from).await.map(drop)
+    }
+}
+
 impl<'a> Rebuild<'a> {
     pub(crate) fn of(cluster: &'a Cluster, shipping: &'a Shipping) -> Rebuild<'a> {
         let kept_since_ms = shipping.local().kept_since_ms();
@@ -121,7 +134,7 @@ impl<'a> Rebuild<'a> {
     /// other one, it accepts what the bucket has lost.
     pub(crate) async fn claim(&self, from: Option<&str>) -> Result<Vec<String>, StorageError> {
         let own = self.own_id()?;
-        let markers = self.listings.markers().await?;
+        let (markers, _) = self.listings.markers().await?;
         let neighbour = markers.last_other().filter(|last| last.marker == Marker::Private);
         let from = from.filter(|from| !self.listings.is_own(from));
         let from = from.or(neighbour.map(|last| last.cluster.as_str()));
@@ -171,7 +184,7 @@ impl<'a> Rebuild<'a> {
         let now_ms = now_ms.ok_or_else(|| {
             try_again("the new cluster has not formed, or some of its nodes run an earlier release")
         })?;
-        let markers = self.listings.markers().await?;
+        let (markers, _) = self.listings.markers().await?;
         markers.check_takeover(Some(from)).map_err(StorageError::Invalid)?;
         let mut missing = Vec::new();
         let earlier = self.stand_in_for(from, &markers).await?;
@@ -345,19 +358,6 @@ impl<'a> Rebuild<'a> {
         });
         ends.collect()
     }
-}
-
-/// A line for each tenant with blocks that have vanished.
-pub(super) fn missing_blocks(listing: &Listing, options: &ReadOptions) -> Vec<String> {
-    shortened(listing.vanished_by_tenant(options).into_iter().map(|(tenant, amount)| {
-        format!(
-            "{} blocks of tenant {tenant} between {} and {}, which `granary bucket show` names. \
-             Queries warn until they are back, or until `granary bucket claim` accepts the loss",
-            amount.blocks,
-            time(amount.from_ms),
-            time(amount.until_ms)
-        )
-    }))
 }
 
 /// `silent_ms` is the age of the lost cluster's last heartbeat, if that should be checked.

@@ -9,6 +9,7 @@ use storage::bucket::{LocalBlock, deletable};
 use ulid::Ulid;
 
 use super::Blocks;
+use super::permit::{CleanDisk, Expire, Permit};
 use crate::metrics::Metrics;
 
 impl Blocks {
@@ -28,10 +29,10 @@ impl Blocks {
     /// Sets damaged blocks aside that all nodes can read from the bucket.
     pub fn set_aside_shipped(&self, now_ms: i64) -> Result<(), StorageError> {
         let Some(shipping) = &self.shipping else { return Ok(()) };
-        let mut damaged: BTreeSet<Ulid> =
-            self.local.damaged().into_iter().map(|(b, _)| b).collect();
+        let mut damaged = self.damaged_blocks();
         damaged.retain(|block| shipping.is_in_list(*block) && shipping.is_known_to_all(*block));
         let Some(last_ms) = self.local.last_damaged_ms(&damaged) else { return Ok(()) };
+        let _: Permit<CleanDisk> = self.custody().permit()?;
         self.record_kept_since(Some(last_ms.min(now_ms).saturating_add(1)), now_ms)?;
         damaged.iter().try_for_each(|block| self.local.set_aside(*block))
     }
@@ -41,13 +42,14 @@ impl Blocks {
     pub async fn retire(&self, now_ms: i64, retention_ms: i64, metrics: &Metrics) {
         self.pages.tidy();
         metrics.disk_cache_bytes.set(self.pages.bytes() as i64);
+        let Ok::<Permit<CleanDisk>, _>(_) = self.custody().permit() else { return };
         if let Err(error) = self.local.delete_set_aside(now_ms.saturating_sub(retention_ms)) {
             tracing::error!(%error, "damaged blocks past their retention stay on this node");
         }
         if let Err(error) = self.set_aside_shipped(now_ms) {
             tracing::error!(%error, "damaged blocks cannot be set aside");
         }
-        let expired = match &self.shipping {
+        let mut expired = match &self.shipping {
             Some(_) if self.compactor.as_ref().is_some_and(|jobs| !jobs.find_expired()) => {
                 Vec::new()
             }
@@ -58,6 +60,9 @@ impl Blocks {
             }
             None => self.expired_without_bucket(now_ms, retention_ms, metrics),
         };
+        // After the requests to the bucket, which may have taken long.
+        let permit = self.custody().permit::<Expire>();
+        expired.retain(|_| permit.is_ok());
         // This must be on disk before a block is gone: queries then ask the bucket for its time.
         let last_ms = expired.iter().map(|block| block.max_time).max();
         if let Err(error) = self.record_kept_since(last_ms, now_ms) {
@@ -67,14 +72,12 @@ impl Blocks {
         if journal::planted!("keep-expired-blocks") {
             return;
         }
+        let Ok(permit) = permit else { return };
         let missing = self.local.missing();
         for LocalBlock { ulid, .. } in expired {
-            let is_missing = missing.contains_key(&ulid);
-            match if is_missing { self.local.set_aside(ulid) } else { self.local.delete(ulid) } {
-                Ok(()) => {
-                    self.shipping.iter().for_each(|shipping| shipping.forget(ulid));
-                    tracing::info!(block = %ulid, "removed a local block past its retention");
-                }
+            let forgotten = missing.get(&ulid).map_or(Ok(()), |_| self.local.set_aside(ulid));
+            match forgotten.and_then(|()| self.delete_local(&permit, ulid)) {
+                Ok(()) => tracing::info!(block = %ulid, "removed a local block past its retention"),
                 Err(error) => tracing::error!(block = %ulid, %error, "could not be removed"),
             }
         }
@@ -88,7 +91,7 @@ impl Blocks {
         metrics: &Metrics,
     ) -> Vec<LocalBlock> {
         let state = self.cluster.state();
-        if state.bucket().is_some() {
+        if self.custody().check::<Expire>().is_err() {
             return Vec::new();
         }
         let now_ms = self.expiry.lock().advance(now_ms);

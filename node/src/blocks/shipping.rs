@@ -15,7 +15,8 @@ use tokio::time::{Duration, Instant};
 use ulid::Ulid;
 
 use super::jobs::Running;
-use super::listings::{Listings, NEW_MS_MIN};
+use super::listings::{LIST_AGE_INTERVALS_MAX, Listings, NEW_MS_MIN, TIME_SKEW_MAX};
+use super::permit::{Expire, Permit, Upload};
 use crate::config::NodeConfig;
 use crate::env::{Env, Threads, run_blocking};
 use crate::metrics::{Metrics, ResultLabels};
@@ -25,11 +26,6 @@ mod opening;
 
 pub use opening::{OpenBucket, open_bucket};
 
-/// A bucket listing older than this many sync intervals is stale.
-pub(super) const LIST_AGE_INTERVALS_MAX: u32 = 10;
-/// How far two nodes may differ about cluster time: a node may not have heard the leader for as
-/// long as a lease lasts.
-const TIME_SKEW_MAX: Duration = Duration::from_secs(20);
 /// Blocks that are uploaded at the same time. Each needs the memory of one part of a file.
 const UPLOADS_MAX: usize = 4;
 
@@ -61,10 +57,10 @@ pub struct Shipping {
     local: Arc<LocalBlocks>,
     index: Arc<BucketIndex>,
     listings: Listings,
-    /// Whether the bucket is a directory that other nodes do not see.
-    is_private: bool,
     /// Since when blocks are whole in the bucket, as far as this process has seen.
     shipped: Mutex<BTreeMap<Ulid, Instant>>,
+    /// Since when blocks count as uploaded, also by an earlier process or as their sources.
+    uploaded: Mutex<BTreeMap<Ulid, Instant>>,
     /// Uploaded blocks that the bucket has marked for deletion.
     marked: Mutex<BTreeSet<Ulid>>,
     /// Local blocks that have expired in the bucket. They need no copy there.
@@ -85,7 +81,7 @@ impl ListStanding for Shipping {
     }
 
     fn has_lost_list(&self) -> bool {
-        self.listings.has_lost_list(self.kept_min)
+        self.listings.has_lost_list()
     }
 
     fn why_imports_lack(&self, start_ms: i64, end_ms: i64) -> Option<String> {
@@ -119,8 +115,8 @@ impl Shipping {
             local: local.clone(),
             listings: Listings::new(cluster, env, &index, path, is_private, age_max),
             index,
-            is_private,
             shipped: Mutex::default(),
+            uploaded: Mutex::default(),
             marked: Mutex::default(),
             expired: Mutex::default(),
             kept: Mutex::default(),
@@ -180,12 +176,15 @@ impl Shipping {
     /// Local blocks that other nodes may not find in the bucket yet. Some buckets list an object
     /// only a while after its upload.
     pub fn unlisted(&self) -> BTreeSet<Ulid> {
-        let damaged = self.local.damaged().into_iter().map(|(ulid, _)| ulid);
-        let blocks = self.local.list().into_iter().map(|meta| meta.ulid).chain(damaged);
         // The bucket's own retention may remove a block, which must not hold up a flush.
         let is_dropped = |ulid| self.marked.lock().contains(&ulid) && self.is_known_to_all(ulid);
-        let wanted = self.wanted(blocks.collect()).into_iter();
+        let wanted = self.wanted(self.on_disk().collect()).into_iter();
         wanted.filter(|ulid| !self.is_in_list(*ulid) && !is_dropped(*ulid)).collect()
+    }
+
+    fn on_disk(&self) -> impl Iterator<Item = Ulid> {
+        let damaged = self.local.damaged().into_iter().map(|(ulid, _)| ulid);
+        self.local.list().into_iter().map(|meta| meta.ulid).chain(damaged)
     }
 
     /// Whether the last listing has a block, or the one that a compactor merged it into.
@@ -199,7 +198,7 @@ impl Shipping {
 
     /// Whether the bucket is a directory that other nodes do not see.
     pub fn is_private(&self) -> bool {
-        self.is_private
+        self.listings.is_private
     }
 
     /// Uploads the blocks that are not in the bucket yet, oldest first, several at the same time.
@@ -210,27 +209,29 @@ impl Shipping {
         if !self.listings.first().await {
             return;
         }
+        let before = self.uploaded.lock().clone();
+        let uploaded = self.on_disk().filter(|ulid| self.is_uploaded(*ulid));
+        let since = uploaded.map(|id| (id, before.get(&id).copied().unwrap_or_else(Instant::now)));
+        *self.uploaded.lock() = since.collect();
         self.verify_uploads().await;
         let waiting = self.waiting();
         metrics.blocks_unshipped.set(waiting.len() as i64);
-        let owned = match waiting.is_empty() {
-            true => Ok(()),
-            false => self.listings.check_marked(false).await,
-        };
-        if let Err(error) = owned {
-            tracing::error!(%error, "blocks wait on this disk");
-            return;
-        }
-        // The check may have restored deletions, whose blocks must not be uploaded.
-        let waiting = Vec::from_iter(self.wanted(waiting.into_iter().collect()));
-        let upload = |ulid| async move { (ulid, self.upload_one(ulid, metrics).await) };
-        let mut uploads = stream::iter(waiting).map(upload).buffer_unordered(UPLOADS_MAX);
         let mut is_done = true;
         let mut oldest_ms = u64::MAX;
-        while let Some((ulid, is_uploaded)) = uploads.next().await {
-            is_done &= is_uploaded;
-            if is_uploaded {
-                oldest_ms = oldest_ms.min(ulid.timestamp_ms());
+        if !waiting.is_empty() {
+            let permit = &match self.listings.custody().read_permit().await {
+                Ok(permit) => permit,
+                Err(error) => return tracing::error!(%error, "blocks wait on this disk"),
+            };
+            // Deletions may have been restored meanwhile, whose blocks must not be uploaded.
+            let waiting = Vec::from_iter(self.wanted(waiting.into_iter().collect()));
+            let upload = |ulid| async move { (ulid, self.upload_one(permit, ulid, metrics).await) };
+            let mut uploads = stream::iter(waiting).map(upload).buffer_unordered(UPLOADS_MAX);
+            while let Some((ulid, is_uploaded)) = uploads.next().await {
+                is_done &= is_uploaded;
+                if is_uploaded {
+                    oldest_ms = oldest_ms.min(ulid.timestamp_ms());
+                }
             }
         }
         let now_ms = self.cluster.lease().cluster_time_ms();
@@ -304,20 +305,19 @@ impl Shipping {
     /// Whether a block has been in the bucket for so long that every node has listed it, or knows
     /// that its listing is stale.
     pub fn is_known_to_all(&self, ulid: Ulid) -> bool {
-        self.is_seen_by_all() && self.is_uploaded(ulid) && self.record_shipped(ulid) > self.kept_min
-    }
-
-    fn is_seen_by_all(&self) -> bool {
-        !self.is_private || self.cluster.state().members.len() <= 1
+        let since = self.shipped.lock().get(&ulid).copied();
+        let since = since.or_else(|| self.uploaded.lock().get(&ulid).copied());
+        let is_old = since.is_some_and(|since| since.elapsed() > self.kept_min);
+        is_old && self.listings.is_seen_by_all() && self.is_uploaded(ulid)
     }
 
     pub(super) fn is_uploading(&self, ulid: Ulid) -> bool {
         self.uploading.any(|block| *block == ulid)
     }
 
-    async fn upload_one(&self, ulid: Ulid, metrics: &Metrics) -> bool {
+    async fn upload_one(&self, permit: &Permit<Upload>, ulid: Ulid, metrics: &Metrics) -> bool {
         let _running = self.uploading.begin(ulid);
-        let uploaded = self.upload(ulid).await;
+        let uploaded = self.upload(permit, ulid).await;
         let result = if uploaded.is_ok() { "success" } else { "failure" };
         metrics.uploads.get_or_create(&ResultLabels { result }).inc();
         match &uploaded {
@@ -335,7 +335,7 @@ impl Shipping {
         uploaded.is_ok()
     }
 
-    async fn upload(&self, ulid: Ulid) -> Result<(), StorageError> {
+    async fn upload(&self, _: &Permit<Upload>, ulid: Ulid) -> Result<(), StorageError> {
         let store = self.index.bucket().store();
         let files = self.files.as_ref();
         let dir = self.local.path(ulid);
@@ -364,15 +364,8 @@ impl Shipping {
     /// once it, or the block that a compactor merged it into, has been whole in the bucket for
     /// longer than [`kept_min`].
     pub async fn removable(&self, old: &[Arc<BlockMeta>], metrics: &Metrics) -> Vec<LocalBlock> {
-        if self.listings.has_lost_list(self.kept_min) {
-            tracing::warn!("blocks stay on this node for now: another node may use another bucket");
-            return Vec::new();
-        }
-        if !self.is_seen_by_all() {
-            tracing::error!(
-                "blocks past their retention stay on this node: other nodes do not see its bucket, \
-                 which is a directory; set --objstore.config to a bucket that all nodes share"
-            );
+        if let Err(refusal) = self.listings.custody().check::<Expire>() {
+            tracing::warn!("blocks past their retention stay on this node: {refusal}");
             return Vec::new();
         }
         let mut blocks = Vec::new();

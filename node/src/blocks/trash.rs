@@ -2,42 +2,17 @@
 
 use std::sync::Arc;
 
-use cluster::ClusterState;
-use cluster::state::{CustodyChange, DeletionPhase};
-use query::functions::rfc3339;
+use cluster::state::CustodyChange;
 use storage::StorageError;
 use storage::bucket::{RemovalRules, Trash, TrashReason};
 
 use super::Blocks;
-use super::backup::{done, try_again};
-use super::deleting::deleted_tenants;
-
-/// Most lines of a report.
-const LINES_MAX: usize = 50;
+use super::agreed::{deleted_tenants, done, leased_ms, try_again};
+use super::reports::{deletions_of_series, shortened, time};
 
 /// A leader with an earlier release erases such blocks at once.
 pub(crate) const NO_TRASH_YET: &str = "until all nodes run 0.5, blocks of a deleted tenant that turn \
     up in the bucket may be deleted at once, and cannot be kept: finish the update first";
-
-pub(super) fn time(time_ms: i64) -> String {
-    rfc3339(time_ms.div_euclid(1_000))
-}
-
-/// A line for each deletion of series that is not done.
-pub(super) fn deletions_of_series(state: &ClusterState) -> impl Iterator<Item = String> {
-    state.series_deletions().filter_map(|deletion| {
-        let (id, tenant) = (&deletion.id, &deletion.tenant);
-        let what = format!("the series of the deletion {id} of tenant {tenant}");
-        match deletion.phase {
-            DeletionPhase::Pending => Some(format!(
-                "{what}, at {}; `granary series undo {id}` keeps them",
-                time(deletion.final_ms)
-            )),
-            DeletionPhase::Erasing => Some(format!("{what}, now: it is final")),
-            _ => None,
-        }
-    })
-}
 
 pub(crate) fn line_of(trash: &Trash) -> String {
     let Trash { tenant, amount, .. } = trash;
@@ -48,21 +23,11 @@ pub(crate) fn line_of(trash: &Trash) -> String {
     format!("{} {which} {tenant}, at {}; {remedy} keeps them", amount.blocks, time(trash.due_ms))
 }
 
-/// The first lines, and the number of the others.
-pub(super) fn shortened(lines: impl IntoIterator<Item = String>) -> Vec<String> {
-    let mut lines = Vec::from_iter(lines);
-    let more = lines.len().saturating_sub(LINES_MAX);
-    lines.truncate(LINES_MAX);
-    lines.extend((more > 0).then(|| format!("and {more} more")));
-    lines
-}
-
 impl Blocks {
     /// `None` without a bucket or a lease.
     pub(super) fn removal_rules(&self) -> Option<RemovalRules> {
         let shipping = self.shipping.as_ref()?;
-        let lease = self.cluster.lease();
-        let now_ms = lease.cluster_time_ms().filter(|_| lease.valid())?;
+        let now_ms = leased_ms(&self.cluster)?;
         let state = self.cluster.state();
         let mut rules = RemovalRules::default();
         rules.options = Arc::unwrap_or_clone(shipping.index().options());

@@ -14,7 +14,9 @@ use ulid::Ulid;
 
 use super::expiring::ExpiryReport;
 use super::{Compactor, Plan};
+use crate::blocks::agreed::leased_ms;
 use crate::blocks::jobs::{JobKey, ROUND_MAX, Retries};
+use crate::blocks::permit::{Permit, RunJob};
 use crate::env::run_blocking;
 use crate::metrics::Metrics;
 
@@ -87,8 +89,9 @@ impl Rounds {
         for job in own {
             // Before the checks: a deletion either finds the job running, or the job finds it.
             let _running = compactor.running.begin(job.tenant.clone());
-            let Ok(now_ms) = compactor.now_ms() else { break };
-            if began.elapsed() > ROUND_MAX || !compactor.holds(&plan) || !listings.is_owner() {
+            let Some(now_ms) = leased_ms(&compactor.cluster) else { break };
+            let is_refused = listings.custody().check::<RunJob>().is_err();
+            if began.elapsed() > ROUND_MAX || !compactor.holds(&plan) || is_refused {
                 break;
             }
             // Jobs for the next user of a name would hold up this node's report.
@@ -132,7 +135,11 @@ impl Rounds {
             return;
         }
         let store = compactor.shipping.index().bucket().store().as_ref();
-        match set_aside(store, block, &failure.error.to_string(), now_ms).await {
+        let marked = async {
+            let _: Permit<RunJob> = compactor.shipping.listings().custody().read_permit().await?;
+            set_aside(store, block, &failure.error.to_string(), now_ms).await
+        };
+        match marked.await {
             Ok(()) => tracing::error!(%block, "a block is set aside: jobs go on without it"),
             Err(error) => tracing::error!(%block, %error, "a block could not be set aside"),
         }
@@ -168,7 +175,7 @@ async fn run_one(
     rules: &Rules,
     now_ms: i64,
 ) -> Result<u64, JobError> {
-    compactor.shipping.listings().check_sole_user().await?;
+    let _: Permit<RunJob> = compactor.shipping.listings().custody().read_permit().await?;
     let bucket = compactor.shipping.index().bucket().clone();
     let staging = compactor.staging.lock().await;
     let place = Workplace {

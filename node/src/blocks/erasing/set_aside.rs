@@ -10,6 +10,7 @@ use storage::erase::may_have;
 
 use super::{Erasures, Remnants};
 use crate::blocks::Blocks;
+use crate::blocks::permit::{DropDamaged, Permit};
 use crate::env::run_blocking;
 use crate::error::NodeError;
 
@@ -43,7 +44,8 @@ impl Blocks {
         for (ulid, meta) in blocks {
             let tenant = meta.as_ref().and_then(|it| it.tenant(&self.tenant_label, None).ok());
             let deletions = erasures.of_set_aside(before, tenant.as_ref(), meta.as_ref());
-            if !self.bucket_has_all_of(tenant.as_ref(), meta.as_ref()) {
+            let permit: Option<Permit<DropDamaged>> = self.custody().permit().ok();
+            if permit.is_none() || !self.bucket_has_all_of(tenant.as_ref(), meta.as_ref()) {
                 remnants.add(deletions, ulid, "set aside as damaged, and perhaps the only copy");
             } else if !deletions.is_empty() {
                 let local = self.local.clone();
@@ -65,9 +67,6 @@ impl Blocks {
             end_ms: meta.map_or(i64::MAX, |meta| meta.max_time.saturating_sub(1)),
             ..Selection::default()
         };
-        let state = self.cluster.state();
-        state.ring_with(self.cluster.node_id()).is_none_or(|ring| ring.loss.is_none())
-            && shipping.listings().why_stale().is_none()
-            && shipping.index().damaged_for(&selection, |_| true).is_empty()
+        shipping.index().damaged_for(&selection, |_| true).is_empty()
     }
 }

@@ -8,8 +8,8 @@ use storage::StorageError;
 use storage::bucket::{Listing, PrivateList, SavedLists};
 
 use super::Listings;
-use crate::blocks::deleting::deleted_tenants;
-use crate::blocks::rebuild::missing_blocks;
+use crate::blocks::agreed::deleted_tenants;
+use crate::blocks::reports::missing_blocks;
 
 /// The lists that a new one goes on from.
 pub(super) struct Before {

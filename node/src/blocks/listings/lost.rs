@@ -7,7 +7,7 @@
 use cluster::state::BucketList;
 use tokio::time::{Duration, Instant};
 
-use super::Listings;
+use super::{Listings, TIME_SKEW_MAX};
 use crate::config::millis;
 
 pub(super) const OTHER_BUCKET: &str = "this node cannot read the list of blocks that the other \
@@ -27,8 +27,8 @@ pub(super) struct LostList {
 impl Listings {
     /// Whether a list of another node was missing lately. While the bucket is changed node by node,
     /// the others do not see what this node uploads.
-    pub(in crate::blocks) fn has_lost_list(&self, within: Duration) -> bool {
-        self.lost_list.lock().is_some_and(|lost| lost.at.elapsed() < within)
+    pub(in crate::blocks) fn has_lost_list(&self) -> bool {
+        self.lost_list.lock().is_some_and(|lost| lost.at.elapsed() < self.age_max + TIME_SKEW_MAX)
     }
 
     /// Whether the nodes may use different buckets: no list has come long after a lost one.

@@ -10,24 +10,58 @@ use tokio::time::{Duration, Instant};
 
 use super::markers::Markers;
 use super::{FULL_INTERVAL, Known, Listings};
-use crate::blocks::backup::{IS_A_COPY, Phase, Saved, try_again};
-use crate::blocks::rebuild::Rebuild;
+use crate::blocks::agreed::try_again;
 use crate::config::millis;
 
-/// A marker of this age is written anew, milliseconds. A lifecycle rule removes objects after a
-/// day at the earliest.
-const MARKER_MS_MAX: i64 = 12 * 60 * 60 * 1_000;
+/// An older marker is written anew. A lifecycle rule removes objects after a day at the earliest.
+const MARKER_AGE_MAX: Duration = Duration::from_secs(12 * 3_600);
 
 const NOT_THE_SAME: &str = "the bucket cannot be used: it is not the bucket that this cluster has \
     used so far, or it was emptied, or it is a directory that is not mounted. If that is as you \
     want it, run `granary bucket claim`";
 
 /// The result of the last search for another cluster that uses the same directory.
-pub(super) struct Neighbour {
+#[derive(Clone)]
+pub(in crate::blocks) struct Neighbour {
     cluster: Option<String>,
     /// The cluster's last claim of the bucket at that time.
     claim: Option<u64>,
     at: Instant,
+}
+
+impl Neighbour {
+    pub(in crate::blocks) fn why_shared(&self) -> Option<String> {
+        let other = self.cluster.as_ref()?;
+        Some(format!(
+            "the cluster {other} uses this directory too, so nothing in it is compacted or \
+             deleted. If that cluster is gone for good, run `granary bucket claim {other}`"
+        ))
+    }
+}
+
+/// Whose the bucket is, by its markers.
+pub(in crate::blocks) enum Ownership {
+    /// The marker is `None` until all nodes use markers.
+    Own(Option<FoundMarker>),
+    /// This cluster may mark it with this number.
+    Free(u64),
+    Foreign(String),
+}
+
+impl Ownership {
+    pub(in crate::blocks) fn why_not_own(&self) -> Option<String> {
+        match self {
+            Ownership::Own(_) => None,
+            Ownership::Free(_) => Some("try again: the bucket is not marked yet".to_owned()),
+            Ownership::Foreign(why) => Some(why.clone()),
+        }
+    }
+}
+
+pub(in crate::blocks) struct Reading {
+    pub ownership: Ownership,
+    /// `None` if the markers of other clusters were not read.
+    pub neighbour: Option<Neighbour>,
 }
 
 fn owned_by(owner: &str) -> String {
@@ -40,18 +74,6 @@ fn owned_by(owner: &str) -> String {
 }
 
 impl Listings {
-    /// Checks that blocks in the bucket may be compacted and deleted.
-    ///
-    /// # Errors
-    /// Also if another cluster owns or uses it.
-    pub(crate) async fn check_sole_user(&self) -> Result<(), StorageError> {
-        self.check_writer(true).await?;
-        if self.was_contested_within(2 * self.backups.period()) {
-            return Err(try_again("a copy of this cluster has just written to the bucket"));
-        }
-        self.why_shared().map_or(Ok(()), |why| Err(StorageError::Invalid(why)))
-    }
-
     /// Whether a copy of this cluster has written to the bucket within this time.
     pub(crate) fn was_contested_within(&self, time: Duration) -> bool {
         let times = self.cluster.state().contested_ms().zip(self.cluster.lease().cluster_time_ms());
@@ -59,12 +81,8 @@ impl Listings {
     }
 
     /// Why this cluster must leave the blocks in the bucket as they are, by the last check.
-    pub(crate) fn why_shared(&self) -> Option<String> {
-        let other = self.neighbour.lock().as_ref()?.cluster.clone()?;
-        Some(format!(
-            "the cluster {other} uses this directory too, so nothing in it is compacted or \
-             deleted. If that cluster is gone for good, run `granary bucket claim {other}`"
-        ))
+    pub(in crate::blocks) fn why_shared(&self) -> Option<String> {
+        self.neighbour.lock().as_ref()?.why_shared()
     }
 
     /// Repeats the search for a neighbour after a claim, and often while there is one.
@@ -74,11 +92,17 @@ impl Listings {
             let age_max = if last.cluster.is_some() { interval } else { FULL_INTERVAL };
             last.claim == claim && last.at.elapsed() < age_max
         });
-        if is_fresh { Ok(()) } else { self.markers().await.map(drop) }
+        if is_fresh { Ok(()) } else { self.search_neighbour().await }
+    }
+
+    async fn search_neighbour(&self) -> Result<(), StorageError> {
+        let (_, neighbour) = self.markers().await?;
+        *self.neighbour.lock() = Some(neighbour);
+        Ok(())
     }
 
     /// Reads the markers of all clusters.
-    pub(in crate::blocks) async fn markers(&self) -> Result<Markers, StorageError> {
+    pub(in crate::blocks) async fn markers(&self) -> Result<(Markers, Neighbour), StorageError> {
         let claim = self.cluster.state().settings.bucket_claim;
         let all = FoundMarker::all(self.index.bucket().store().as_ref()).await?;
         let (own, others) = all.into_iter().partition(|found| self.is_own(&found.cluster));
@@ -92,8 +116,7 @@ impl Listings {
             }
         }
         let cluster = markers.neighbour().map(str::to_owned);
-        *self.neighbour.lock() = Some(Neighbour { cluster, claim, at: Instant::now() });
-        Ok(markers)
+        Ok((markers, Neighbour { cluster, claim, at: Instant::now() }))
     }
 
     /// Whether this is the id of this cluster, now or before its last recovery.
@@ -103,69 +126,36 @@ impl Listings {
         ids.iter().flatten().any(|id| id.to_string() == cluster)
     }
 
-    /// Whether the last check found that this cluster must not use the bucket.
-    pub(in crate::blocks) fn is_foreign(&self) -> bool {
-        self.known.borrow().stranger.is_some()
+    /// Why this cluster must not use the bucket, by the last check.
+    pub(in crate::blocks) fn why_foreign(&self) -> Option<String> {
+        self.known.borrow().stranger.clone()
     }
 
-    /// Whether this process may change the bucket, by the last checks.
-    pub(crate) fn is_owner(&self) -> bool {
-        self.backups.phase() == Phase::Owner && !self.is_foreign()
-    }
-
-    /// The time between two heartbeats.
-    pub(crate) fn heartbeat_period(&self) -> Duration {
-        self.backups.period()
-    }
-
-    pub(crate) fn limit_heartbeat_period(&self, limit: Duration) {
-        self.backups.limit_period(limit);
-    }
-
-    /// Checks that this cluster may change the bucket, beyond uploads.
-    ///
-    /// # Errors
-    /// Also if it belongs to another cluster.
-    pub async fn check_owner(&self) -> Result<(), StorageError> {
-        self.check_writer(false).await
-    }
-
-    async fn check_writer(&self, reads_all_markers: bool) -> Result<(), StorageError> {
-        self.check_marked(reads_all_markers).await?;
-        match self.backups.phase() {
-            Phase::Watching => Err(try_again("this node waits for the heartbeat of a copy")),
-            _ => Ok(()),
-        }
-    }
-
-    /// Checks that the bucket is this cluster's, and that the state is as new as the bucket.
-    pub(crate) async fn check_marked(&self, reads_all_markers: bool) -> Result<(), StorageError> {
-        if let Some(why) = self.why_foreign(reads_all_markers).await? {
-            // Only the listing actor may drop the list: one that is under way builds on it.
-            self.want();
-            return Err(StorageError::Invalid(why));
-        }
-        match self.backups.phase() {
-            Phase::Watching | Phase::Owner => Ok(()),
-            Phase::Copy => Err(StorageError::Invalid(IS_A_COPY.to_owned())),
-            Phase::Unknown | Phase::Behind => {
-                Err(try_again("this node has not compared its state with the bucket yet"))
-            }
-        }
-    }
-
-    /// Writes the cluster's heartbeat and backup, if it owns the bucket.
-    pub(crate) async fn save_backup(&self, last: Option<Saved>) -> Result<Saved, StorageError> {
-        self.check_owner().await?;
-        self.backups.save(&self.marking_cluster().unwrap_or_default(), last).await
-    }
-
-    /// Drops the list and fails if the bucket belongs to another cluster.
-    pub(super) async fn leave_foreign_bucket(&self) -> Result<(), StorageError> {
+    /// Writes this cluster's marker if that is due. Drops the list of a foreign bucket, and fails.
+    pub(super) async fn settle_ownership(&self) -> Result<(), StorageError> {
         let is_shared = self.sharing_cluster().is_some();
-        let why = self.why_foreign(self.is_foreign()).await?;
+        let Reading { ownership, neighbour } =
+            self.read_ownership(self.why_foreign().is_some()).await?;
+        if neighbour.is_some() {
+            *self.neighbour.lock() = neighbour;
+        }
+        let own = self.marking_cluster().unwrap_or_default();
+        match &ownership {
+            Ownership::Own(Some(found)) if self.passed(Some(found.written_ms)) > MARKER_AGE_MAX => {
+                if let Err(error) = self.mark(&own, found.takeover).await {
+                    tracing::warn!(%error, "the marker of the bucket was not renewed");
+                }
+            }
+            Ownership::Free(number) => {
+                self.mark(&own, *number).await?;
+                if !self.is_private {
+                    Marker::Owner.remove_others(self.index.bucket().store().as_ref(), &own).await?;
+                }
+            }
+            Ownership::Own(_) | Ownership::Foreign(_) => {}
+        }
         self.knows_owner.store(is_shared, Ordering::Relaxed);
-        let Some(why) = why else { return Ok(()) };
+        let Ownership::Foreign(why) = ownership else { return Ok(()) };
         if self.known.borrow().at.is_some() {
             *self.dropped.lock() = Some(self.index.listing());
         }
@@ -188,7 +178,7 @@ impl Listings {
         let mut is_known =
             state.settings.bucket_users.contains(&node) && state.bucket() >= Some(kind);
         if !is_known && self.cluster.lease().valid() {
-            self.leave_foreign_bucket().await?;
+            self.settle_ownership().await?;
             let answer = self.cluster.propose(Command::UseBucket { node, kind }).await;
             is_known = matches!(answer, Ok(Answer::Done));
         }
@@ -208,65 +198,52 @@ impl Listings {
     }
 
     /// While its own marker is there, a node reads those of others once in a period.
-    pub(in crate::blocks) async fn why_foreign(
+    pub(in crate::blocks) async fn read_ownership(
         &self,
-        reads_all_markers: bool,
-    ) -> Result<Option<String>, StorageError> {
+        reads_all: bool,
+    ) -> Result<Reading, StorageError> {
         let store = self.index.bucket().store().as_ref();
-        let Some(own) = self.marking_cluster() else { return Ok(None) };
+        let Some(own) = self.marking_cluster() else {
+            return Ok(Reading { ownership: Ownership::Own(None), neighbour: None });
+        };
         if journal::planted!("bucket-owner-is-ignored") {
-            return self.mark(&own, 0).await.map(|()| None);
-        }
-        let now_ms = self.cluster.lease().cluster_time_ms();
-        let found = self.marker().find(store, &own).await?;
-        let is_fresh = self
-            .neighbour
-            .lock()
-            .as_ref()
-            .is_some_and(|it| it.at.elapsed() < self.backups.period());
-        let mut markers = Markers::default();
-        if found.is_none() || reads_all_markers || self.is_private || !is_fresh {
-            markers = self.markers().await?;
+            self.mark(&own, 0).await?;
+            return Ok(Reading { ownership: Ownership::Own(None), neighbour: None });
         }
         // Without the time, every other cluster may be running.
-        let excluded_by = markers.excluded_by(self.marker(), now_ms.unwrap_or(i64::MIN));
-        let former = self.cluster.state().former_cluster_id.map(|id| id.to_string());
-        let why = match (excluded_by, &found) {
-            (Some(owner), _) => owned_by(owner),
-            (None, Some(found)) => {
-                if let Some(why) = self.backups.why_left_behind().await? {
-                    return Ok(Some(why));
-                }
-                if now_ms.is_some_and(|now_ms| now_ms - found.written_ms > MARKER_MS_MAX)
-                    && let Err(error) = self.mark(&own, found.takeover).await
-                {
-                    tracing::warn!(%error, "the marker of the bucket was not renewed");
-                }
-                return Ok(None);
+        let now_ms = self.cluster.lease().cluster_time_ms().unwrap_or(i64::MIN);
+        let found = self.marker().find(store, &own).await?;
+        let number = found.as_ref().map(|found| found.takeover);
+        let searched = self.neighbour.lock().as_ref().map(|last| last.at.elapsed());
+        let is_fresh = searched.is_some_and(|ago| ago < self.backups.period());
+        let is_due = found.is_none() || reads_all || self.is_private || !is_fresh;
+        let (markers, neighbour) = if is_due { Some(self.markers().await?) } else { None }.unzip();
+        let markers = markers.unwrap_or_default();
+        let why = if let Some(owner) = markers.excluded_by(self.marker(), now_ms) {
+            owned_by(owner)
+        } else if found.is_some() {
+            let why = self.backups.why_left_behind().await?;
+            let ownership = why.map_or(Ownership::Own(found), Ownership::Foreign);
+            return Ok(Reading { ownership, neighbour });
+        } else {
+            // If it is the owner, this cluster was recovered or has stopped sharing the bucket.
+            let mut owned = markers.own.iter().filter(|it| it.marker == Marker::Owner);
+            let is_recovered = owned.clone().any(|it| it.cluster != own);
+            if owned.next().is_some() || self.may_mark().await? {
+                let ownership = Ownership::Free(markers.highest_number() + u64::from(is_recovered));
+                return Ok(Reading { ownership, neighbour });
             }
-            (None, None) => {
-                // If it is the owner, this cluster was recovered or has stopped sharing the bucket.
-                let mut owned = markers.own.iter().filter(|it| it.marker == Marker::Owner);
-                let is_recovered = owned.clone().any(|it| it.cluster != own);
-                if owned.next().is_some() || self.may_mark(&own, former.as_deref()).await? {
-                    self.mark(&own, markers.highest_number() + u64::from(is_recovered)).await?;
-                    if !self.is_private {
-                        Marker::Owner.remove_others(store, &own).await?;
-                    }
-                    return Ok(None);
-                }
-                NOT_THE_SAME.to_owned()
-            }
+            NOT_THE_SAME.to_owned()
         };
         // Another node of this cluster may have taken the bucket between the requests.
-        let is_taken = self.marker().find(store, &own).await?.map(|now| now.takeover)
-            > found.map(|before| before.takeover);
-        Ok((!is_taken).then_some(why))
+        let taken = self.marker().find(store, &own).await?.filter(|it| Some(it.takeover) > number);
+        let ownership = taken.map_or(Ownership::Foreign(why), |it| Ownership::Own(Some(it)));
+        Ok(Reading { ownership, neighbour })
     }
 
     /// Whether a bucket without an owner hides no history: it is the first one, or it was this
     /// cluster's private directory.
-    async fn may_mark(&self, own: &str, former: Option<&str>) -> Result<bool, StorageError> {
+    async fn may_mark(&self) -> Result<bool, StorageError> {
         let had_one = || {
             let state = self.cluster.state();
             state.bucket() == Some(BucketKind::Shared)
@@ -280,8 +257,9 @@ impl Listings {
             return Ok(true);
         }
         let store = self.index.bucket().store().as_ref();
-        for cluster in [Some(own), former].into_iter().flatten() {
-            if Marker::Private.written_ms(store, cluster).await?.is_some() {
+        let state = self.cluster.state();
+        for cluster in [state.cluster_id, state.former_cluster_id].into_iter().flatten() {
+            if Marker::Private.written_ms(store, &cluster.to_string()).await?.is_some() {
                 return Ok(true);
             }
         }
@@ -295,29 +273,18 @@ impl Listings {
         self.marker().write_numbered(store, own, number.max(known)).await
     }
 
-    /// Makes the bucket this cluster's. `from` is the cluster to which it belongs so far. The nodes
-    /// then upload every block that it lacks.
-    ///
-    /// # Errors
-    /// Also if it belongs to another one.
-    pub async fn claim(&self, from: Option<&str>) -> Result<(), StorageError> {
-        let Listings { cluster, index, .. } = self;
-        let rebuild = Rebuild { cluster, index, listings: self, kept_since_ms: i64::MIN };
-        rebuild.claim(from).await.map(drop)
-    }
-
     /// Whether a claim that names no other cluster would change nothing.
     pub(in crate::blocks) async fn has_nothing_to_claim(&self) -> Result<bool, StorageError> {
         Ok(self.is_private
             && self.index.vanished().is_empty()
             && self.is_compared()
-            && self.why_foreign(true).await?.is_none())
+            && !matches!(self.read_ownership(true).await?.ownership, Ownership::Foreign(_)))
     }
 
     /// Replaces the markers of all other clusters. Their nodes then stop using the bucket.
     pub(in crate::blocks) async fn take_bucket(&self, own: &str) -> Result<(), StorageError> {
         let store = self.index.bucket().store().as_ref();
-        let markers = self.markers().await?;
+        let (markers, _) = self.markers().await?;
         let is_alone = !markers.own.is_empty() && markers.last_other().is_none();
         let is_tied = markers.others.iter().any(|it| it.takeover == markers.highest_number());
         self.mark(own, markers.highest_number() + u64::from(!is_alone || is_tied)).await?;
@@ -331,6 +298,6 @@ impl Listings {
                 ))
             })?;
         }
-        self.markers().await.map(drop)
+        self.search_neighbour().await
     }
 }

@@ -38,7 +38,7 @@ impl Listings {
     }
 
     /// Whether this node has compared the cluster's state with the bucket's heartbeat.
-    pub(crate) fn is_compared(&self) -> bool {
+    pub(in crate::blocks) fn is_compared(&self) -> bool {
         matches!(self.backups.phase(), Phase::Watching | Phase::Owner)
     }
 

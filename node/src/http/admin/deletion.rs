@@ -11,6 +11,7 @@ use tokio::time::{Duration, Instant, sleep, timeout_at};
 
 use super::ring::{answer, refusal};
 use super::{AdminEdge, failed};
+use crate::blocks::permit::{DeleteTenant, Obstacle, Refusal};
 use crate::http::guard::caller_of;
 
 /// Longest wait for a fresh list of the bucket. A node that has just started gets one in a moment.
@@ -99,27 +100,25 @@ impl AdminEdge {
     /// Checks that the list shows the bucket that a deletion would clear. Otherwise the deletion
     /// would remove blocks that the operator has not seen, or end without removing them.
     async fn check_bucket(&self) -> Result<(), String> {
-        let Some(shipping) = self.blocks.shipping() else {
-            return match self.cluster.state().bucket() {
-                Some(_) => Err("the cluster has a bucket, and this node has none".to_owned()),
-                None => Ok(()),
-            };
-        };
-        let listings = shipping.listings();
+        let custody = self.blocks.custody();
         let began = Instant::now();
-        loop {
-            let why = match listings.why_stale() {
-                Some(why) => format!("the list of the bucket is stale: {why}"),
-                None if self.cluster.state().bucket().is_some() => break,
-                None => "this node has a bucket that the cluster does not use".to_owned(),
+        while self.blocks.shipping().is_some() {
+            let why = match custody.check::<DeleteTenant>() {
+                Err(Refusal { obstacle: Obstacle::StaleList, why }) => why,
+                _ if self.cluster.state().bucket().is_some() => break,
+                _ => "this node has a bucket that the cluster does not use".to_owned(),
             };
             if began.elapsed() >= LIST_WAIT_MAX {
                 return Err(why);
             }
             sleep(LIST_CHECK_EVERY).await;
         }
-        let checked = timeout_at(began + OWNER_CHECK_MAX, listings.check_marked(true)).await;
-        checked.map_err(|_| "the bucket does not respond")?.map_err(|error| error.to_string())
+        let checked =
+            timeout_at(began + OWNER_CHECK_MAX, custody.read_permit::<DeleteTenant>()).await;
+        checked
+            .map_err(|_| "the bucket does not respond")?
+            .map(drop)
+            .map_err(|error| error.to_string())
     }
 
     pub(super) fn deletion_of(

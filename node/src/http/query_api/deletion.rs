@@ -15,6 +15,7 @@ use super::QueryApi;
 use super::form::Form;
 use super::params::{Params, invalid, parse_filters};
 use super::reply::{ApiError, found, respond};
+use crate::blocks::permit::DeleteSeries;
 use crate::http::admin::AdminEdge;
 use crate::http::guard::caller_of;
 use crate::http::tenant::{may_choose_tenant, tenants_of};
@@ -283,7 +284,8 @@ impl<'a> Call<'a> {
     /// After a restore, only the bucket knows whether a deletion is still pending.
     fn check_bucket(&self) -> Result<(), ApiError> {
         let listings = self.edge.blocks.shipping().map(|shipping| shipping.listings());
-        let Some(listings) = listings.filter(|listings| !listings.is_compared()) else {
+        let is_refused = self.edge.blocks.custody().check::<DeleteSeries>().is_err();
+        let Some(listings) = listings.filter(|_| is_refused) else {
             return Ok(());
         };
         let why = listings.why_behind().or_else(|| listings.status().error).unwrap_or_default();
