@@ -22,8 +22,8 @@ use crate::options::{Channel, ClusterDeps, ClusterOptions, Keeping};
 use crate::raft::{LogOutline, Standing};
 use crate::service::RaftService;
 use crate::state::{
-    Answer, Backup, Change, ClusterState, Command, CustodyChange, DeletionChange, Hashring,
-    MemberState, Part, Remains, Restore, Times,
+    Answer, Backup, Change, ClusterState, Command, CustodyChange, DeletionChange, ExpiryChange,
+    Hashring, MemberState, Part, Remains, Restore, Times,
 };
 use crate::status::Status;
 use crate::tasks::{
@@ -396,6 +396,14 @@ impl Cluster {
     /// As [`Cluster::propose`].
     pub async fn change_custody(&self, change: CustodyChange) -> Result<Answer> {
         self.membership.propose(Change::Custody(change)).await
+    }
+
+    /// Proposes a change of how long expired blocks wait.
+    ///
+    /// # Errors
+    /// As [`Cluster::propose`].
+    pub async fn change_expiry(&self, change: ExpiryChange) -> Result<Answer> {
+        self.membership.propose(Change::Expiry(change)).await
     }
 
     /// Waits until this node has applied all that the leader has.

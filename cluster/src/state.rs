@@ -15,6 +15,7 @@ mod change;
 mod command;
 mod custody;
 mod deletions;
+mod expiry;
 mod glob;
 mod hashring;
 mod member;
@@ -34,6 +35,7 @@ pub(crate) use change::Change;
 pub use command::{Answer, Command, HashringSpec, Registration};
 pub use custody::{CustodyChange, Imports, Run};
 pub use deletions::Deletion;
+pub use expiry::{Confirmation, ExpiryChange, JobTrouble};
 pub use hashring::{CopiesChange, Hashring, Loss, Times};
 pub use member::{Member, MemberState, Role};
 pub(crate) use placements::{Assignment, ByRing, Placements, Target};
@@ -152,6 +154,8 @@ pub struct ClusterState {
     /// See [`ClusterState::run`].
     #[serde(default, skip_serializing_if = "custody::Custody::is_empty")]
     custody: custody::Custody,
+    #[serde(default, skip_serializing_if = "expiry::Expiry::is_empty")]
+    expiry: expiry::Expiry,
     /// See [`ClusterState::read_domains`]; by the name of the ring.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     zonings: BTreeMap<String, zones::Zoning>,

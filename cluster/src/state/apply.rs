@@ -140,7 +140,10 @@ impl ClusterState {
                 Ok(())
             }
             Command::ListBucket { list } => self.list_bucket(list),
-            Command::ReportSettings { node, settings } => self.report_settings(*node, settings),
+            Command::ReportSettings { node, settings } => {
+                self.withdraw_on_new_retention(*node, settings);
+                self.report_settings(*node, settings)
+            }
             Command::UseBucket { node, kind } => self.use_bucket(*node, *kind),
             Command::ClaimBucket => {
                 self.claim_bucket(index);

@@ -6,6 +6,7 @@ use proto::NodeId;
 use serde::{Deserialize, Serialize};
 
 use super::custody::{CUSTODY_VERSION, CustodyChange};
+use super::expiry::{EXPIRY_VERSION, ExpiryChange};
 use super::placements::{Assignment, PLACEMENT_VERSION, Remains};
 use super::restore::{Part, Restore};
 use super::series_deletions::{DeletionChange, SERIES_DELETIONS_VERSION};
@@ -55,6 +56,8 @@ pub enum Change {
     DeleteSeries(DeletionChange),
     /// Changes what the cluster knows about its hold on the bucket.
     Custody(CustodyChange),
+    /// Ends or prolongs the wait of expired blocks.
+    Expiry(ExpiryChange),
     /// Has no tag of its own, so its bytes are those that earlier releases write and read.
     #[serde(untagged)]
     Command(Command),
@@ -75,6 +78,7 @@ impl Change {
             Change::DeleteSeries(_) => SERIES_DELETIONS_VERSION,
             Change::SwitchDomain { .. } => ZONES_VERSION,
             Change::Place { .. } | Change::ReportRemains { .. } => PLACEMENT_VERSION,
+            Change::Expiry(_) => EXPIRY_VERSION,
             Change::Command(command) => command.version(),
         }
     }
@@ -87,6 +91,7 @@ impl Change {
             Change::Place { moves, .. } => moves.len() * TENANT_BYTES,
             Change::ReportRemains { remains, .. } => remains.tenants.len() * TENANT_BYTES,
             Change::DeleteSeries(change) => change.bytes(),
+            Change::Expiry(change) => change.bytes(),
             Change::Command(command) => command.rule_bytes(),
         }
     }
@@ -109,6 +114,7 @@ impl fmt::Display for Change {
             Change::ReportRemains { node, .. } => write!(f, "ReportRemains of {node}"),
             // Its selectors may be secrets.
             Change::DeleteSeries(_) => f.write_str("DeleteSeries"),
+            Change::Expiry(_) => f.write_str("Expiry"),
             Change::Command(command) => command.fmt(f),
         }
     }
@@ -118,7 +124,10 @@ impl ClusterState {
     /// Applies entry `index` of the log. A refused change has no effect.
     pub(crate) fn apply_change(&mut self, index: u64, change: &Change) -> Answer {
         let answer = match change {
-            Change::NextGeneration { seen, time_ms } => self.next_generation(*seen, *time_ms),
+            Change::NextGeneration { seen, time_ms } => {
+                self.expiry.forget_old(*time_ms);
+                self.next_generation(*seen, *time_ms)
+            }
             Change::Restore { restore, part } => {
                 self.restore(index, restore, part);
                 Answer::Done
@@ -142,6 +151,7 @@ impl ClusterState {
                 self.change_custody(index, change);
                 Answer::Done
             }
+            Change::Expiry(change) => self.change_expiry(change),
             Change::Command(command) => self.apply(index, command),
         };
         self.follow_members_with_deletions();

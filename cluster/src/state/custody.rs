@@ -260,6 +260,7 @@ impl ClusterState {
 
     pub(super) fn restart_delays(&mut self, time_ms: i64, delay_ms: i64) {
         self.custody.delays_from_ms = Some(time_ms);
+        self.expiry.withdraw();
         self.series_deletions.postpone(time_ms.saturating_add(delay_ms));
     }
 

@@ -61,14 +61,18 @@ pub struct Rules {
 /// The kind of a job that rewrites a block without its deleted samples.
 const ERASE: &str = "erase";
 
-/// The blocks with samples of deleted series.
+/// The blocks to which the usual delete delay does not apply.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Erasure {
-    /// The blocks.
+    /// The blocks with samples of deleted series.
     pub blocks: BTreeSet<Ulid>,
     /// How long they stay once they are replaced, in place of [`Rules::delete_delay_ms`].
     pub delay_ms: i64,
+    /// Blocks that an operator wants deleted at once, provided that they are still expired.
+    pub confirmed: BTreeSet<Ulid>,
+    /// Whether expired blocks stay for now, however old their marks are.
+    pub keeps_expired: bool,
 }
 
 /// A piece of work on the blocks of one tenant.
@@ -96,6 +100,10 @@ enum Work {
         /// Replaces the delete delay.
         delay_ms: Option<i64>,
     },
+    /// Deletes expired blocks whether or not they have a mark.
+    DeleteConfirmed {
+        proofs: Vec<Ulid>,
+    },
     Unmark,
     Clean,
 }
@@ -118,7 +126,7 @@ impl Job {
         match &self.work {
             Work::Write(output) => output.kind,
             Work::Mark { .. } => "mark",
-            Work::Delete { .. } => "delete",
+            Work::Delete { .. } | Work::DeleteConfirmed { .. } => "delete",
             Work::Unmark => "unmark",
             Work::Clean => "clean",
         }

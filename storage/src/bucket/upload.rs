@@ -280,6 +280,19 @@ pub async fn delete_block(store: &dyn ObjectStore, ulid: Ulid) -> Result<(), Sto
     delete_objects(store, objects_of(store, ulid).await?).await
 }
 
+/// Deletes a block from a full bucket, which accepts no mark. The meta goes last, so that the next
+/// list still has the block after an interruption.
+pub(super) async fn delete_unmarked(
+    store: &dyn ObjectStore,
+    ulid: Ulid,
+) -> Result<(), StorageError> {
+    let meta = object_path(ulid, META_FILE);
+    let mut paths = objects_of(store, ulid).await?;
+    paths.retain(|path| *path != meta);
+    delete_objects(store, paths).await?;
+    delete_objects(store, vec![meta]).await
+}
+
 pub(super) async fn objects_of(
     store: &dyn ObjectStore,
     ulid: Ulid,

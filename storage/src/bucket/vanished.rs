@@ -4,6 +4,7 @@
 //! The oldest blocks may go, as a lifecycle rule removes them: history then begins later. Anything
 //! else is an accident, also if a coarser resolution still has the samples.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -60,6 +61,16 @@ impl Listing {
     pub fn inherit_vanished(&mut self, earlier: &[&Listing], claim: Option<u64>) {
         self.vanished = Vanished { claim, blocks: Vec::new() };
         earlier.iter().for_each(|earlier| self.add_vanished(earlier, 0));
+    }
+
+    /// The list without the blocks of these IDs, so that the next one does not miss them.
+    pub fn without(&self, ids: &[String]) -> Cow<'_, Listing> {
+        let mut rest = Cow::Borrowed(self);
+        for ulid in ids.iter().flat_map(|id| id.parse::<Ulid>()) {
+            rest.to_mut().blocks.remove(&ulid);
+            rest.to_mut().vanished.blocks.retain(|gone| gone.block.ulid != ulid);
+        }
+        rest
     }
 
     /// Whether the list was made under this claim of the bucket.

@@ -47,7 +47,8 @@ pub fn plan_erasing(listing: &Listing, rules: &Rules, erasure: &Erasure) -> Vec<
         *turn += 1;
         numbered.push((*turn, job));
     }
-    numbered.sort_by_key(|(turn, _)| *turn);
+    // In a full bucket, the other jobs need the space.
+    numbered.sort_by_key(|(turn, job)| (!matches!(job.work, Work::DeleteConfirmed { .. }), *turn));
     numbered.into_iter().map(|(_, job)| job).collect()
 }
 
@@ -107,13 +108,18 @@ impl<'p, 'a> Planner<'p, 'a> {
             let replacement = self.family.replacement(member);
             let expiry = self.expiry(member, self.rules.guarded_ms);
             let expiry = expiry.filter(|_| self.rules.is_retention_agreed);
-            let cause = match replacement {
+            let keeps_expired = self.erasure.keeps_expired;
+            let is_confirmed =
+                !keeps_expired && expiry.is_some() && self.erasure.confirmed.contains(&block.ulid);
+            let cause = match replacement.filter(|_| !is_confirmed) {
                 Some(replacement) => Some((Reason::Replaced, vec![replacement])),
                 None => expiry.map(|proofs| (Reason::Expired, proofs)),
             };
             let is_erased = replacement.is_some() && self.erasure.blocks.contains(&block.ulid);
             let delay_ms = is_erased.then_some(self.erasure.delay_ms);
             let work = match (block.marked_s, cause) {
+                (_, Some((_, proofs))) if is_confirmed => Work::DeleteConfirmed { proofs },
+                (Some(_), Some((Reason::Expired, _))) if keeps_expired => continue,
                 (None, Some((reason, proofs))) => Work::Mark { reason, proofs },
                 (None, None) => {
                     kept.extend(block.is_reliable().then_some(member));

@@ -13,7 +13,8 @@ use crate::block::format::{INDEX_FILE, SEGMENT_BYTES_MAX};
 use crate::block::{META_FILE, tagged, tagged_as_backdated, tagged_as_import};
 use crate::bucket::deleted::erasure::{JOB_FILE, delete_job_note, put_job_note};
 use crate::bucket::listing::files_of;
-use crate::bucket::marks::{deletion_mark, mark, unmark};
+use crate::bucket::marks::{Reason, deletion_mark, mark, unmark};
+use crate::bucket::upload::delete_unmarked;
 use crate::bucket::verify::verify_one;
 use crate::bucket::{delete_block, is_marked};
 use crate::merge::{Erasing, MergeError, MergeJob, Workplace, merge_into_segments};
@@ -76,6 +77,7 @@ pub async fn run_erasing(
             }
         }
         Work::Delete { proofs, delay_ms } => delete(job, proofs, *delay_ms, context).await?,
+        Work::DeleteConfirmed { proofs } => delete_confirmed(job, proofs, context).await?,
         Work::Unmark => {
             for ulid in &job.blocks {
                 unmark(store, *ulid).await?;
@@ -182,6 +184,25 @@ async fn delete(
         if mark.is_some_and(|mark| context.rules.is_due_after(mark.time_s, delay_ms)) {
             outcome = outcome.and(delete_block(store, *ulid).await);
         }
+    }
+    Ok(outcome?)
+}
+
+async fn delete_confirmed(
+    job: &Job,
+    proofs: &[Ulid],
+    context: &JobContext,
+) -> Result<(), JobError> {
+    let store = context.bucket.store().as_ref();
+    prove(&context.bucket, proofs).await?;
+    let mut outcome = Ok(());
+    for ulid in &job.blocks {
+        // The mark lets `clean` finish an interrupted deletion.
+        let marked = mark(store, *ulid, Reason::Expired, &job.tenant, context.rules.now_ms).await;
+        outcome = outcome.and(match marked {
+            Ok(()) => delete_block(store, *ulid).await,
+            Err(_) => delete_unmarked(store, *ulid).await,
+        });
     }
     Ok(outcome?)
 }

@@ -1,5 +1,6 @@
 //! Jobs on a bucket in memory: in order, and in any order from old lists.
 
+mod confirmed;
 mod others;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -12,11 +12,10 @@ use ulid::Ulid;
 
 use super::DeletedBlock;
 use crate::StorageError;
-use crate::block::META_FILE;
 use crate::bucket::access::is_refused;
 use crate::bucket::listing::Listing;
 use crate::bucket::marks::{TENANT_DELETED, fetch, mark_with_tenant};
-use crate::bucket::upload::{DELETION_MARK_FILE, delete_objects, objects_of, put};
+use crate::bucket::upload::{DELETION_MARK_FILE, delete_objects, delete_unmarked, objects_of, put};
 use crate::bucket::{failed, object_path, unless_gone};
 
 /// The note in the folder of a block that a compaction job is still writing.
@@ -40,11 +39,7 @@ impl DeletedBlock {
         {
             return delete_objects(store, paths).await;
         }
-        // A full bucket accepts no mark. Then the meta names the tenant, and goes last.
-        let meta = object_path(ulid, META_FILE);
-        paths.retain(|path| *path != meta);
-        delete_objects(store, paths).await?;
-        delete_objects(store, vec![meta]).await
+        delete_unmarked(store, ulid).await
     }
 }
 

@@ -89,7 +89,7 @@ pub enum TrashReason {
 }
 
 impl RemovalRules {
-    fn due_ms(&self, since_ms: i64) -> i64 {
+    pub(in crate::bucket) fn due_ms(&self, since_ms: i64) -> i64 {
         since_ms.max(self.delays_from_ms).saturating_add(self.delay_ms)
     }
 

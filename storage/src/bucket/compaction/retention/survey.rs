@@ -1,26 +1,38 @@
 //! Sums up the blocks of a list for [`crate::survey`].
 
-use std::collections::BTreeMap;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 
 use proto::TenantName;
 
-use super::Retentions;
+use super::{Retention, Retentions};
 use crate::block::ReadOptions;
-use crate::bucket::DeletedTenants;
+use crate::bucket::compaction::{Erasure, Job, Rules, Work, plan_erasing};
 use crate::bucket::listing::{ListedBlock, Listing};
 use crate::bucket::marks::Reason;
 use crate::bucket::origin::Origin;
-use crate::survey::{Amount, ExpiredBlocks, ForeignSummary};
+use crate::bucket::{DeletedTenants, RemovalRules};
+use crate::survey::{
+    Amount, Confirmable, ExpiredBlocks, ForeignSummary, Shortening, ShorteningStage,
+};
 
 impl Amount {
     pub(in crate::bucket) fn add(&mut self, block: &ListedBlock) {
-        let is_first = self.blocks == 0;
-        self.from_ms = if is_first { block.min_time } else { self.from_ms.min(block.min_time) };
-        self.until_ms = if is_first { block.max_time } else { self.until_ms.max(block.max_time) };
-        self.blocks += 1;
-        let sizes = block.segments.iter().copied().chain([block.index_bytes]);
-        self.bytes = sizes.fold(self.bytes, u64::saturating_add);
+        self.add_block(block.min_time..block.max_time, bytes_of(block));
     }
+}
+
+fn bytes_of(block: &ListedBlock) -> u64 {
+    block.segments.iter().copied().fold(block.index_bytes, u64::saturating_add)
+}
+
+/// Whether a mark of this time is too late for a block that has simply aged out.
+fn is_cut_off(block: &ListedBlock, retention: Retention, range_ms: i64, marked_ms: i64) -> bool {
+    // An expired block waits until its range is closed and downsampled.
+    let expiry_ms = block.max_time.saturating_add(retention.of(block.resolution_ms));
+    let mut coarser = retention.still_kept(block.resolution_ms, block.max_time, expiry_ms);
+    let usual_ms = if coarser.next().is_some() { 2 * range_ms } else { range_ms / 2 };
+    marked_ms.saturating_sub(expiry_ms) > usual_ms
 }
 
 impl Listing {
@@ -35,15 +47,67 @@ impl Listing {
         for block in self.blocks.values().filter(|block| block.own_mark == Some(Reason::Expired)) {
             found.all.add(block);
             let Ok(tenant) = options.tenant_of(&block.labels) else { continue };
-            let retention = retentions.of(&tenant);
-            // An expired block waits until its range is closed and downsampled.
-            let expiry_ms = block.max_time.saturating_add(retention.of(block.resolution_ms));
-            let mut coarser = retention.still_kept(block.resolution_ms, block.max_time, expiry_ms);
-            let usual_ms = if coarser.next().is_some() { 2 * range_ms } else { range_ms / 2 };
             let marked_ms = block.marked_s.unwrap_or(0).saturating_mul(1_000);
-            if marked_ms.saturating_sub(expiry_ms) > usual_ms {
+            if is_cut_off(block, retentions.of(&tenant), range_ms, marked_ms) {
                 found.cut_off.entry(tenant).or_default().add(block);
             }
+        }
+        found
+    }
+
+    /// What shorter retentions delete or hide, including the blocks that `jobs` have yet to mark.
+    pub fn shortenings(
+        &self,
+        rules: &RemovalRules,
+        retentions: &Retentions,
+        range_ms: i64,
+        jobs: &[Job],
+    ) -> Vec<Shortening> {
+        let marking = jobs
+            .iter()
+            .filter(|job| matches!(job.work, Work::Mark { reason: Reason::Expired, .. }));
+        let unmarked = BTreeSet::from_iter(marking.flat_map(|job| &job.blocks));
+        let mut all = BTreeMap::new();
+        for block in self.blocks.values() {
+            let is_marked = block.own_mark == Some(Reason::Expired);
+            if !is_marked && !unmarked.contains(&block.ulid) {
+                continue;
+            }
+            let Ok(tenant) = rules.options.tenant_of(&block.labels) else { continue };
+            let retention = retentions.of(&tenant);
+            let marked_ms = block.marked_s.map_or(rules.now_ms, |s| s.saturating_mul(1_000));
+            let has_expired =
+                retention.has_expired(block.resolution_ms, block.max_time, rules.now_ms);
+            let stage = match is_marked {
+                true if !has_expired => ShorteningStage::Hidden,
+                _ if !is_cut_off(block, retention, range_ms, marked_ms) => continue,
+                true => ShorteningStage::Marked,
+                false => ShorteningStage::Unmarked,
+            };
+            let due_ms = rules.due_ms(marked_ms);
+            let empty =
+                Shortening { tenant: tenant.clone(), stage, amount: Amount::default(), due_ms };
+            let found = all.entry((tenant, stage)).or_insert(empty);
+            found.amount.add(block);
+            found.due_ms = found.due_ms.min(due_ms);
+        }
+        all.into_values().collect()
+    }
+
+    /// The blocks that jobs would delete now if an operator confirmed them.
+    pub fn confirmable(&self, rules: &Rules, blocks_max: usize) -> Confirmable {
+        let all = Erasure { confirmed: self.ulids().collect(), ..Erasure::default() };
+        let jobs = plan_erasing(self, rules, &all);
+        let mut expired = Vec::new();
+        for job in jobs.iter().filter(|job| matches!(job.work, Work::DeleteConfirmed { .. })) {
+            expired.extend(job.blocks.iter().map(|ulid| (&job.tenant, &self.blocks[ulid])));
+        }
+        expired.sort_by_key(|(_, block)| Reverse(bytes_of(block)));
+        let blocks_left = expired.len().saturating_sub(blocks_max);
+        let mut found = Confirmable { blocks_left, ..Confirmable::default() };
+        for (tenant, block) in expired.into_iter().take(blocks_max) {
+            found.blocks.insert(block.ulid);
+            found.tenants.entry(tenant.clone()).or_default().add(block);
         }
         found
     }
@@ -88,7 +152,7 @@ mod tests {
 
     use super::*;
     use crate::block::tests::options;
-    use crate::bucket::compaction::{RANGE_MS, Retention};
+    use crate::bucket::compaction::RANGE_MS;
 
     const DAY_MS: i64 = 86_400_000;
     const NOW_MS: i64 = 1_000 * DAY_MS;
