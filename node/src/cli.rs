@@ -26,6 +26,7 @@ mod preview;
 mod queries;
 mod remote;
 mod restore;
+mod retention;
 mod ring;
 mod rules;
 mod series;
@@ -133,6 +134,7 @@ fn text_of(name: &str, arguments: &ArgMatches) -> Result<String, CliError> {
             (_, arguments) => cluster::recover(arguments),
         },
         "pre-stop" => pre_stop::run(arguments),
+        "retention" => retention::text_of(arguments),
         "ring" => ring::text_of(arguments),
         "bucket" => bucket::text_of(arguments),
         "tenant" => tenant::text_of(arguments),

@@ -237,7 +237,11 @@ metrics! {
         bytes("granary_bucket_expired", "Expired blocks that wait for --delete-delay");
     bucket_cut_off: Gauge = bytes(
         "granary_bucket_shortened_retention",
-        "Expired blocks that wait for --delete-delay because their retention became shorter"
+        "Blocks that a shorter retention is about to delete, or still hides"
+    );
+    blocks_cut_off: Gauge = bytes(
+        "granary_blocks_shortened_retention",
+        "Local blocks that a shorter --tsdb.retention deletes after --delete-delay"
     );
     bucket_trash: Gauge =
         bytes("granary_bucket_trash", "Blocks of deleted tenants that wait for --delete-delay");

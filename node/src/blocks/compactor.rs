@@ -30,6 +30,7 @@ mod expiring;
 mod hiding;
 mod rounds;
 
+use expiring::LastRound;
 use hiding::Hiding;
 pub(crate) use rounds::Rounds;
 
@@ -57,6 +58,7 @@ pub(crate) struct Compactor {
     random: Mutex<StdRng>,
     /// The tenant of the job that is running.
     running: Running<String>,
+    last_round: Mutex<LastRound>,
 }
 
 /// The jobs that are due in the whole cluster.
@@ -65,6 +67,9 @@ pub(crate) struct Plan {
     pub rules: Rules,
     /// Of the retentions in `rules`.
     checksum: u64,
+    /// When an operator confirmed the deletions that skip the delay.
+    confirmed_ms: Option<i64>,
+    keeps_expired: bool,
 }
 
 impl Compactor {
@@ -104,6 +109,7 @@ impl Compactor {
             clock: Mutex::new(ExpiryClock::open(time, None)),
             random: Mutex::new(StdRng::seed_from_u64(env.seed ^ 0x6a6f_6273)),
             running: Running::default(),
+last_round: Mutex::default(),
         }
     }
 
@@ -184,8 +190,12 @@ impl Compactor {
         let mut erasure = Erasure::default();
         erasure.blocks = found.flat_map(|found| &found.blocks).flat_map(|id| id.parse()).collect();
         erasure.delay_ms = millis(self.kept_min);
+        let confirmed = state.confirmation().into_iter().flat_map(|it| &it.blocks);
+        erasure.confirmed = confirmed.flat_map(|id| id.parse()).collect();
+        erasure.keeps_expired = self.why_expired_stay().is_some();
         let jobs = plan_erasing(&self.shipping.index().listing(), &rules, &erasure);
-        Ok(Plan { jobs, rules, checksum })
+        let confirmed_ms = state.confirmation().map(|it| it.time_ms);
+Ok(Plan { jobs, rules, checksum, confirmed_ms, keeps_expired: erasure.keeps_expired })
     }
 
     /// Cluster time that never jumps ahead. Without jobs, nothing keeps that clock running.
@@ -249,6 +259,8 @@ impl Compactor {
             && state.settings.owns_foreign == plan.rules.owns_foreign
             && self.delay_of_marks_ms(plan.rules.guarded_ms) <= plan.rules.delete_delay_ms
             && deleted_tenants(&state) == plan.rules.deleted
+&& state.confirmation().map(|it| it.time_ms) == plan.confirmed_ms
+&& self.why_expired_stay().is_some() == plan.keeps_expired
     }
 
     /// Only the cost depends on the choice: a job that runs twice does no harm.

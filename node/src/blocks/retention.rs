@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 
 use cluster::MemberState;
+use cluster::state::Confirmation;
+use storage::survey::{Amount, Confirmable};
 use query::functions::rfc3339;
 use storage::StorageError;
 use storage::bucket::{LocalBlock, deletable};
@@ -10,6 +12,7 @@ use ulid::Ulid;
 
 use super::Blocks;
 use super::permit::{CleanDisk, Expire, Permit};
+use super::shortening::Shortened;
 use crate::metrics::Metrics;
 
 impl Blocks {
@@ -40,6 +43,10 @@ impl Blocks {
     /// Removes local blocks that are past their retention. If the cluster has a bucket, only blocks
     /// that all nodes can read from there.
     pub async fn retire(&self, now_ms: i64, retention_ms: i64, metrics: &Metrics) {
+        // A long job must not delay this report.
+        if let Some(compactor) = &self.compactor {
+            compactor.report_trouble().await;
+        }
         self.pages.tidy();
         metrics.disk_cache_bytes.set(self.pages.bytes() as i64);
         let Ok::<Permit<CleanDisk>, _>(_) = self.custody().permit() else { return };
@@ -105,7 +112,7 @@ impl Blocks {
             blocks.map(|(ulid, max_time)| LocalBlock { ulid, max_time, may_leave: true }).collect();
         let wanted_ms = retention_ms.max(of_ring_ms);
         let (kept_ms, due_ms) =
-            self.kept_retention.lock().advance(wanted_ms, now_ms, self.undo_delay_ms());
+            self.kept_retention.lock().advance(wanted_ms, now_ms, self.shortening_delay_ms(wanted_ms));
         let expired = deletable(&blocks, now_ms, kept_ms);
         let spared = deletable(&blocks, now_ms, wanted_ms).len() - expired.len();
         if let Some(due_ms) =
@@ -119,6 +126,56 @@ impl Blocks {
             );
         }
         expired
+    }
+
+    /// How long a shorter `--tsdb.retention` waits.
+    fn shortening_delay_ms(&self, wanted_ms: i64) -> i64 {
+        let state = self.cluster.state();
+        let both = state.confirmation().zip(state.ring_with(self.cluster.node_id()));
+        let confirmed_ms = both.and_then(|(confirmed, ring)| confirmed.disks_ms.get(&ring.name));
+        if confirmed_ms == Some(&wanted_ms) { 0 } else { self.undo_delay_ms() }
+    }
+
+    /// What a shorter `--tsdb.retention` is going to delete from a node without a bucket.
+    pub(crate) fn shortened_on_disk(&self) -> Option<Shortened> {
+        let state = self.cluster.state();
+        if self.shipping.is_some() || state.bucket().is_some() {
+            return None;
+        }
+        let now_ms = self.cluster.lease().cluster_time_ms()?;
+        let wanted_ms = state.retention_ms_of(state.ring_with(self.cluster.node_id())?)?;
+        let (kept_ms, since_ms) = self.kept_retention.lock().pending(wanted_ms, now_ms)?;
+        let mut amount = Amount::default();
+        for meta in self.local.list() {
+            if (wanted_ms..kept_ms).contains(&now_ms.saturating_sub(meta.max_time)) {
+                amount.add_block(meta.min_time..meta.max_time, meta.file_bytes().values().sum());
+            }
+        }
+        let due_ms = since_ms.saturating_add(self.shortening_delay_ms(wanted_ms)).max(now_ms);
+        (amount.blocks > 0).then_some(Shortened { amount, kept_ms, wanted_ms, due_ms })
+    }
+
+    /// What `granary retention apply` would confirm now, and its blocks. The call blocks.
+    pub(crate) fn confirmable(&self) -> Result<(Confirmation, Confirmable), String> {
+        let state = self.cluster.state();
+        let lease = self.cluster.lease();
+        let now_ms = lease.cluster_time_ms().filter(|_| lease.valid());
+        let mut confirmation = Confirmation::default();
+        confirmation.time_ms = now_ms.ok_or("this node has no lease")?;
+        if !state.records_expiry() {
+            return Err("some nodes run an earlier release".to_owned());
+        }
+        let Some(compactor) = &self.compactor else {
+            if state.bucket().is_some() {
+                return Err("this node lacks the cluster's bucket: set --objstore.config".into());
+            }
+            confirmation.disks_ms = state.disk_retentions_ms();
+            return Ok((confirmation, Confirmable::default()));
+        };
+        let (found, checksum) = compactor.confirmable()?;
+        confirmation.checksum = Some(checksum);
+        confirmation.blocks = found.blocks.iter().map(Ulid::to_string).collect();
+        Ok((confirmation, found))
     }
 
     /// Records that this disk lacks samples up to `last_ms`. The first call also records what the

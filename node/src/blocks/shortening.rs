@@ -1,11 +1,15 @@
 //! Without a bucket the disks have the only copies, so a shorter `--tsdb.retention` applies only
-//! after the delete delay.
+//! after the delete delay, or once an operator confirms it.
 
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use journal::files::Files;
 use serde::{Deserialize, Serialize};
+use query::functions::rfc3339;
+use storage::survey::Amount;
+
+use crate::tenants::retention::{amount_text, time_text};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Retentions {
@@ -25,17 +29,46 @@ fn next(known: Option<Retentions>, wanted_ms: i64, now_ms: i64, delay_ms: i64) -
     Retentions { shorter: Some((wanted_ms, since_ms)), ..known }
 }
 
+/// The local blocks that only the delete delay still keeps.
+pub(crate) struct Shortened {
+    pub amount: Amount,
+    pub(super) kept_ms: i64,
+    pub(super) wanted_ms: i64,
+    pub(super) due_ms: i64,
+}
+
+impl Shortened {
+    pub(crate) fn warning(&self) -> String {
+        format!(
+            "--tsdb.retention was shortened from {} to {}, which deletes {} from this node at {}. \
+             To keep them, raise it before then. To delete them now, run `granary retention apply`",
+            time_text(self.kept_ms),
+            time_text(self.wanted_ms),
+            amount_text(self.amount),
+            rfc3339(self.due_ms.div_euclid(1_000))
+        )
+    }
+}
+
 /// The retention in effect, which outlasts restarts.
 pub(super) struct KeptRetention {
     files: Arc<dyn Files>,
     path: PathBuf,
     known: Option<Retentions>,
+    /// What the file has. A full disk leaves it behind.
+    saved: Option<Retentions>,
 }
 
 impl KeptRetention {
     pub(super) fn open(files: Arc<dyn Files>, path: PathBuf) -> KeptRetention {
         let known = files.read(&path).ok().and_then(|json| serde_json::from_slice(&json).ok());
-        KeptRetention { files, path, known }
+        KeptRetention { files, path, known, saved: known }
+    }
+
+    /// If a shorter retention has yet to take effect: the one in effect, and since when it waits.
+    pub(super) fn pending(&self, wanted_ms: i64, now_ms: i64) -> Option<(i64, i64)> {
+        let next = next(self.known, wanted_ms, now_ms, i64::MAX);
+        next.shorter.map(|(_, since_ms)| (next.in_effect_ms, since_ms))
     }
 
     /// The retention in effect, and when a shorter one takes its place.
@@ -46,10 +79,15 @@ impl KeptRetention {
         delay_ms: i64,
     ) -> (i64, Option<i64>) {
         let next = next(self.known, wanted_ms, now_ms, delay_ms);
-        if self.known.replace(next) != Some(next) {
+        let has_changed = self.known.replace(next) != Some(next);
+        if self.saved != self.known {
             let json = serde_json::to_vec(&next).expect("numbers can be written");
-            if let Err(error) = self.files.write_atomic(&self.path, &json) {
-                tracing::warn!(%error, "the retention in effect is not recorded");
+            match self.files.write_atomic(&self.path, &json) {
+                Ok(()) => self.saved = self.known,
+                Err(error) if has_changed => {
+                    tracing::warn!(%error, "the retention in effect is not recorded yet");
+                }
+                Err(_) => {}
             }
         }
         (next.in_effect_ms, next.shorter.map(|(_, since_ms)| since_ms.saturating_add(delay_ms)))

@@ -29,6 +29,8 @@ struct Plan {
     own: Foreign,
     #[serde(default)]
     owned: bool,
+    #[serde(default)]
+    problems: Vec<String>,
 }
 
 #[derive(Default, Deserialize)]
@@ -68,7 +70,7 @@ fn wait(question: &Question, since_ms: i64) -> Result<(), CliError> {
             Some(why) => return Err(CliError::Failed(format!("no job runs: {}", printable(&why)))),
             None if plan.listed_ms < since_ms => "waits for a list of the bucket".to_owned(),
             None if plan.jobs == 0 => return Ok(()),
-            None => format!("waits for {} jobs; the nodes' logs name those that fail", plan.jobs),
+            None => format!("{}waits for {} jobs", problems(&plan), plan.jobs),
         };
         if progress != last {
             eprintln!("{progress}. Ctrl-C stops only this message");
@@ -78,11 +80,16 @@ fn wait(question: &Question, since_ms: i64) -> Result<(), CliError> {
     }
 }
 
+fn problems(plan: &Plan) -> String {
+    plan.problems.iter().map(|problem| printable(problem) + "\n").collect()
+}
+
 fn text(plan: &Plan) -> String {
     let mut text = match &plan.idle {
         Some(why) => format!("no job runs: {}\n", printable(why)),
         None => format!("{} jobs are due\n", plan.jobs),
     };
+    text += &problems(plan);
     if plan.retention_agreed == Some(false) {
         text += "nothing expires: the nodes differ in their retention flags or limits files\n";
     }

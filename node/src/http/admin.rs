@@ -32,6 +32,7 @@ mod endpoints;
 mod files;
 mod health;
 mod restore;
+mod retention;
 mod ring;
 mod tenants;
 
@@ -92,6 +93,7 @@ pub fn configure(config: &mut web::ServiceConfig) {
         .route("/api/v1/granary/bucket/release", web::post().to(bucket::release))
         .route("/api/v1/granary/bucket/trash", web::get().to(bucket::trash))
         .route("/api/v1/granary/bucket/trash/keep", web::post().to(bucket::keep))
+        .route("/api/v1/granary/retention/apply", web::post().to(retention::apply))
         .route("/api/v1/granary/cluster/restore", web::post().to(restore::restore))
         .route("/api/v1/granary/status", web::get().to(status));
 }
@@ -192,6 +194,7 @@ async fn status(request: HttpRequest, edge: web::Data<AdminEdge>) -> HttpRespons
     warnings.extend(edge.blocks.shipping().and_then(|shipping| shipping.listings().warning()));
     warnings.extend(files::issuer_warnings(&request));
     warnings.extend(endpoints::warnings(&request));
+    warnings.extend(retention::warnings(&request, &edge));
     HttpResponse::Ok().json(json!({
         "warnings": warnings,
         "endpoints": endpoints::shown(&request),
@@ -279,6 +282,8 @@ impl AdminEdge {
         if let Some(shipping) = self.blocks.shipping() {
             self.metrics.bucket_list_age.set(shipping.listings().age().as_secs() as i64);
         }
+        let shortened = self.blocks.shortened_on_disk();
+        self.metrics.blocks_cut_off.set(shortened.map_or(0, |it| it.amount.bytes as i64));
         self.refresh_rings(&view);
         self.refresh_files();
         self.metrics.ready.set(i64::from(self.readiness.check().is_ok()));

@@ -153,6 +153,7 @@ const DESTRUCTIVE: &[&str] = &[
     "bucket/trash/keep",
     "cluster/restore",
     "nodes/*/remove",
+    "retention/apply",
     "ring/*",
     "ring/*/accept-loss",
 ];
@@ -348,6 +349,7 @@ mod tests {
             ("bucket/%6fwn?a=b", Need::AdminOfAll),
             ("nodes/a%2Fb/remove", Need::AdminOfAll),
             ("ring/default/accept-loss", Need::AdminOfAll),
+            ("retention/apply", Need::AdminOfAll),
             ("nodes/a/drain", Need::Admin),
             ("ring/default", Need::AdminOfAll),
             ("bucket", Need::Cluster),

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::RwLock;
 use proto::TenantName;
@@ -33,6 +34,7 @@ pub struct Limits {
     /// The file; empty for none.
     path: PathBuf,
     current: RwLock<Arc<Table>>,
+    is_refused: AtomicBool,
     relabel_file: RelabelFile,
 }
 
@@ -270,6 +272,17 @@ impl Limits {
     /// # Errors
     /// What is wrong with it.
     pub fn reload(&self) -> Result<bool, String> {
+        let reloaded = self.read_again();
+        self.is_refused.store(reloaded.is_err(), Ordering::Relaxed);
+        reloaded
+    }
+
+    /// Whether the last reload has failed.
+    pub(crate) fn is_refused(&self) -> bool {
+        self.is_refused.load(Ordering::Relaxed)
+    }
+
+    fn read_again(&self) -> Result<bool, String> {
         if self.path.as_os_str().is_empty() {
             return Ok(false);
         }

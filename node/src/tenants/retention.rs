@@ -6,6 +6,8 @@ use std::time::Duration;
 use proto::TenantName;
 use serde::Deserialize;
 use storage::bucket::compaction::{Retention, Retentions};
+use storage::survey::Amount;
+use query::functions::rfc3339;
 
 use super::by_tenant::ByTenant;
 use crate::config::value::duration_text;
@@ -140,11 +142,16 @@ fn by_resolution(retention: Retention) -> [(&'static str, i64); 3] {
         .map(|(name, kept_ms)| (name, if kept_ms > 0 { kept_ms } else { i64::MAX }))
 }
 
-fn time_text(kept_ms: i64) -> String {
+pub(crate) fn time_text(kept_ms: i64) -> String {
     match kept_ms {
         i64::MAX => "unlimited".to_owned(),
         _ => duration_text(Duration::from_millis(kept_ms.unsigned_abs())),
     }
+}
+
+pub(crate) fn amount_text(amount: Amount) -> String {
+    let [from, until] = [amount.from_ms, amount.until_ms].map(|ms| rfc3339(ms.div_euclid(1_000)));
+    format!("{} blocks ({} bytes, {from} to {until})", amount.blocks, amount.bytes)
 }
 
 fn checksum_of(name: &str, times: [Option<i64>; 3]) -> u64 {

@@ -1,6 +1,6 @@
 //! Runs this node's share of the jobs, in rounds: plan, work, list the bucket anew.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use cluster::state::Effect;
@@ -22,6 +22,8 @@ use crate::metrics::Metrics;
 
 /// A block that fails so often for its content is set aside.
 const FAILURES_MAX: u32 = 3;
+/// Longest error that a node reports to the cluster.
+const ERROR_CHARS_MAX: usize = 500;
 /// A result is dated at least this long after the last deletion of a tenant ended. The repair of a
 /// result is dated a millisecond before it, and must not count as a block of that tenant either.
 const AFTER_DELETION_MS: i64 = 1_000;
@@ -37,6 +39,8 @@ pub(crate) struct Rounds {
     expiry: ExpiryReport,
     /// How often blocks have failed for their content.
     failures: BTreeMap<Ulid, u32>,
+    /// The last error of each job that waits for another attempt.
+    errors: BTreeMap<JobKey, String>,
 }
 
 fn key_of(job: &Job) -> JobKey {
@@ -84,6 +88,8 @@ impl Rounds {
         if self.retries.is_empty() {
             self.failures.clear();
         }
+        let planned = BTreeSet::from_iter(own.iter().map(|job| key_of(job)));
+        self.errors.retain(|key, _| planned.contains(key));
         let began = Instant::now();
         let mut has_worked = false;
         for job in own {
@@ -114,6 +120,8 @@ impl Rounds {
                 Err(failure) => {
                     let error = &failure.error;
                     tracing::error!(kind = job.kind(), tenant = job.tenant, %error, "a job failed");
+                    let text = error.to_string().chars().take(ERROR_CHARS_MAX).collect();
+self.errors.insert(key_of(job), text);
                     self.retries.postpone(key_of(job), retry);
                     self.blame(compactor, &failure, now_ms).await;
                 }
@@ -125,6 +133,9 @@ impl Rounds {
             tokio::time::sleep(Duration::from_millis(2)).await;
             listings.want();
         }
+        let errors = self.errors.iter().map(|((kind, _), text)| ((*kind).to_owned(), text.clone()));
+        compactor.last_round.lock().errors = errors.collect();
+        compactor.report_trouble().await;
     }
 
     async fn blame(&mut self, compactor: &Compactor, failure: &JobError, now_ms: i64) {
@@ -157,13 +168,17 @@ async fn prepare(
         let listing = index.listing();
         let (retentions, _) = planning.limits.retentions(planning.retention);
         let expired = listing.expired_blocks(&index.options(), &retentions, planning.range_ms);
-        (planning.plan(), blocks_set_aside(&listing).len(), retentions, expired)
+        let plan = planning.plan();
+        if let Some(found) = planning.shortenings(plan.as_ref().map_or(&[], |plan| &plan.jobs)) {
+            planning.last_round.lock().shortenings = found;
+        }
+        (plan, blocks_set_aside(&listing).len(), retentions, expired)
     });
     let (plan, set_aside, retentions, expired) =
         planned.await.map_err(|error| error.to_string())?;
     metrics.compaction_set_aside.set(set_aside as i64);
     metrics.bucket_expired.set(expired.all.bytes as i64);
-    let cut_off_bytes: u64 = expired.cut_off.values().map(|amount| amount.bytes).sum();
+    let cut_off_bytes: u64 = compactor.last_round.lock().shortenings.iter().map(|it| it.amount.bytes).sum();
     metrics.bucket_cut_off.set(cut_off_bytes as i64);
     expiry.update(compactor, retentions, &expired);
     plan

@@ -1,0 +1,95 @@
+//! `granary retention apply`.
+
+use std::collections::BTreeMap;
+
+use clap::{Arg, ArgAction, ArgMatches, Command};
+use query::functions::rfc3339;
+use serde::Deserialize;
+use storage::survey::Amount;
+
+use super::CliError;
+use super::admin::Question;
+use super::cluster::is_confirmed;
+use super::command::{asks_a_node, example, group};
+use super::grid::{Grid, printable};
+use crate::tenants::retention::time_text;
+
+const NOTHING_EXPIRED: &str = "No block in the bucket has expired. A block expires only once the \
+    coarser resolutions that are kept for longer have its samples.\n";
+
+/// Response of `/api/v1/granary/retention/apply`.
+#[derive(Deserialize)]
+struct Expired {
+    checksum: String,
+    tenants: BTreeMap<String, Amount>,
+    blocks_left: usize,
+    disk: Option<Amount>,
+    disk_retention_ms: BTreeMap<String, i64>,
+}
+
+pub(super) fn command() -> Command {
+    let lines = "  granary retention apply --dry-run\n  granary retention apply";
+    let flags = [("dry-run", "Only show what would be deleted"), ("yes", "Skip confirmation")];
+    let apply = asks_a_node(Command::new("apply"))
+        .about("Delete expired blocks now, without waiting for --delete-delay")
+        .args(flags.map(|(name, help)| Arg::new(name).long(name).action(ArgAction::SetTrue).help(help)))
+        .after_long_help(example(lines));
+    group("retention", "Free space after shortening a retention", lines).subcommand(apply)
+}
+
+pub(super) fn text_of(arguments: &ArgMatches) -> Result<String, CliError> {
+    let (_, arguments) = arguments.subcommand().expect("clap requires the only subcommand");
+    let path = ["retention", "apply"];
+    let preview = Question::post(arguments, &path)?.with("dry_run", "true");
+    let found: Expired = preview.answer_of()?;
+    if arguments.get_flag("dry-run") || found.is_empty() {
+        return preview.ask(|found: &Expired| found.text() + "Nothing was changed.\n");
+    }
+    eprint!("{}", found.text());
+    if !arguments.get_flag("yes") && !is_confirmed()? {
+        return Err(CliError::Failed("nothing was deleted; --yes skips the question".to_owned()));
+    }
+    Question::post(arguments, &path)?.with("checksum", &found.checksum).ask(|_: &Expired| {
+        "the nodes now delete the expired blocks: --dry-run shows what is left\n".to_owned()
+    })
+}
+
+impl Expired {
+    /// Without a bucket, other nodes may have expired blocks even if this one has none.
+    fn is_empty(&self) -> bool {
+        self.tenants.is_empty() && self.disk_retention_ms.is_empty()
+    }
+
+    fn text(&self) -> String {
+        if self.is_empty() {
+            return NOTHING_EXPIRED.to_owned();
+        }
+        if !self.tenants.is_empty() {
+            let tenants = self.tenants.iter().map(|(name, amount)| (name.as_str(), amount));
+            let mut text = "This deletes expired blocks from the bucket for good:\n".to_owned();
+            text += &table("TENANT", tenants);
+            if self.blocks_left > 0 {
+                text += &format!("Once they are gone, repeat it for {} more.\n", self.blocks_left);
+            }
+            return text;
+        }
+        let mut text = "This deletes blocks past --tsdb.retention from all disks for good:\n".to_owned();
+        for (ring, kept_ms) in &self.disk_retention_ms {
+            text += &format!("- hashring {}: {}, the longest of its nodes\n", printable(ring), time_text(*kept_ms));
+        }
+        match &self.disk {
+            Some(amount) => text + &table("DISK", [("this node", amount)]),
+            None => text + "No block on this node waits for --delete-delay.\n",
+        }
+    }
+}
+
+fn table<'a>(heading: &'static str, rows: impl IntoIterator<Item = (&'a str, &'a Amount)>) -> String {
+    let mut grid = Grid::new(&[heading, "BLOCKS", "BYTES", "FROM", "UNTIL"]);
+    for (name, amount) in rows {
+        let counts = [amount.blocks, amount.bytes].map(|count| count.to_string());
+        let times = [amount.from_ms, amount.until_ms].map(|ms| rfc3339(ms.div_euclid(1_000)));
+        grid.row([name.to_owned()].into_iter().chain(counts).chain(times).collect());
+    }
+    format!("\n{}\n", grid.render())
+}

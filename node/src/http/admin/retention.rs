@@ -1,0 +1,65 @@
+//! Warns of what a shorter retention deletes, and ends its wait.
+
+use actix_web::{HttpRequest, HttpResponse, web};
+use cluster::Answer;
+use cluster::state::ExpiryChange;
+use serde_json::json;
+
+use super::ring::{answer, refusal};
+use super::{AdminEdge, failed};
+
+pub(super) fn warnings(request: &HttpRequest, edge: &AdminEdge) -> Vec<String> {
+    let Some(compactor) = edge.blocks.compactor() else {
+        return Vec::from_iter(edge.blocks.shortened_on_disk().map(|it| it.warning()));
+    };
+    compactor.retention_warnings(edge.enforced_header(request).is_none())
+}
+
+/// Responds with what has expired. Without `dry_run` the nodes then delete it.
+pub(super) async fn apply(
+    request: HttpRequest,
+    edge: web::Data<AdminEdge>,
+    query: web::Query<Vec<(String, String)>>,
+) -> HttpResponse {
+    if let Some(refusal) = refusal(&request, &edge) {
+        return refusal;
+    }
+    let mut is_dry_run = false;
+    let mut previewed = None;
+    for (name, value) in query.iter() {
+        match (name.as_str(), value.as_str()) {
+            ("dry_run", "true") => is_dry_run = true,
+            ("dry_run", "false") => {}
+            ("checksum", checksum) => previewed = Some(checksum),
+            // A typing error in a parameter must not delete anything.
+            _ => return failed(400, "the parameters are dry_run, with true or false, and checksum"),
+        }
+    }
+    let blocks = edge.blocks.clone();
+    let (confirmation, in_bucket) = match edge.replica.blocking().run(move || blocks.confirmable()).await {
+        Some(Ok(found)) => found,
+        Some(Err(why)) => return failed(409, &format!("nothing can be deleted now: {why}")),
+        None => return failed(503, "the node is stopping"),
+    };
+    let retentions = json!([confirmation.disks_ms, confirmation.checksum]).to_string();
+    let checksum = format!("{:016x}", proto::SeriesId::of(retentions.as_bytes(), 0).0 as u64);
+    if previewed.is_some_and(|previewed| previewed != checksum) {
+        return failed(409, "a retention has changed since the preview, so nothing was deleted");
+    }
+    let found = json!({
+        "applied": !is_dry_run,
+        "checksum": checksum,
+        "tenants": in_bucket.tenants,
+        "blocks_left": in_bucket.blocks_left,
+        "disk": edge.blocks.shortened_on_disk().map(|it| it.amount),
+        "disk_retention_ms": confirmation.disks_ms,
+    });
+    if is_dry_run {
+        return HttpResponse::Ok().json(found);
+    }
+    let changed = edge.cluster.change_expiry(ExpiryChange::Confirm(confirmation)).await;
+    if matches!(changed, Ok(Answer::Done)) {
+        tracing::warn!(audit = true, %found, "an operator ends the wait of expired blocks");
+    }
+    answer(changed, found)
+}
