@@ -437,13 +437,15 @@ groups:
           runbook_url: https://example.org/granary/runbooks#granarybucketrequestsfail
 
       - alert: GranaryRetentionShortened
-        expr: max by (namespace, job) (granary_bucket_shortened_retention_bytes) > 0
+        expr: >-
+          max by (namespace, job) (granary_bucket_shortened_retention_bytes) > 0
+          or max by (namespace, job) (granary_blocks_shortened_retention_bytes) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: >-
-            A shorter retention deletes {{ $value | humanize1024 }}B of history after
-            --delete-delay. If that is a mistake, raise the retention now.
+            A shorter retention hides or is about to delete {{ $value | humanize1024 }}B of history.
+            Run `granary status` to see when, and how to keep it.
           runbook_url: https://example.org/granary/runbooks#granaryretentionshortened
 
       - alert: GranaryTenantDeletionStuck

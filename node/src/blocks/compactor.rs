@@ -109,7 +109,7 @@ impl Compactor {
             clock: Mutex::new(ExpiryClock::open(time, None)),
             random: Mutex::new(StdRng::seed_from_u64(env.seed ^ 0x6a6f_6273)),
             running: Running::default(),
-last_round: Mutex::default(),
+            last_round: Mutex::default(),
         }
     }
 
@@ -195,7 +195,7 @@ last_round: Mutex::default(),
         erasure.keeps_expired = self.why_expired_stay().is_some();
         let jobs = plan_erasing(&self.shipping.index().listing(), &rules, &erasure);
         let confirmed_ms = state.confirmation().map(|it| it.time_ms);
-Ok(Plan { jobs, rules, checksum, confirmed_ms, keeps_expired: erasure.keeps_expired })
+        Ok(Plan { jobs, rules, checksum, confirmed_ms, keeps_expired: erasure.keeps_expired })
     }
 
     /// Cluster time that never jumps ahead. Without jobs, nothing keeps that clock running.
@@ -259,8 +259,8 @@ Ok(Plan { jobs, rules, checksum, confirmed_ms, keeps_expired: erasure.keeps_expi
             && state.settings.owns_foreign == plan.rules.owns_foreign
             && self.delay_of_marks_ms(plan.rules.guarded_ms) <= plan.rules.delete_delay_ms
             && deleted_tenants(&state) == plan.rules.deleted
-&& state.confirmation().map(|it| it.time_ms) == plan.confirmed_ms
-&& self.why_expired_stay().is_some() == plan.keeps_expired
+            && state.confirmation().map(|it| it.time_ms) == plan.confirmed_ms
+            && self.why_expired_stay().is_some() == plan.keeps_expired
     }
 
     /// Only the cost depends on the choice: a job that runs twice does no harm.

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use cluster::MemberState;
 use cluster::state::Confirmation;
-use storage::survey::{Amount, Confirmable};
 use query::functions::rfc3339;
 use storage::StorageError;
 use storage::bucket::{LocalBlock, deletable};
+use storage::survey::{Amount, Confirmable};
 use ulid::Ulid;
 
 use super::Blocks;
@@ -111,8 +111,11 @@ impl Blocks {
         let blocks: Vec<LocalBlock> =
             blocks.map(|(ulid, max_time)| LocalBlock { ulid, max_time, may_leave: true }).collect();
         let wanted_ms = retention_ms.max(of_ring_ms);
-        let (kept_ms, due_ms) =
-            self.kept_retention.lock().advance(wanted_ms, now_ms, self.shortening_delay_ms(wanted_ms));
+        let (kept_ms, due_ms) = self.kept_retention.lock().advance(
+            wanted_ms,
+            now_ms,
+            self.shortening_delay_ms(wanted_ms),
+        );
         let expired = deletable(&blocks, now_ms, kept_ms);
         let spared = deletable(&blocks, now_ms, wanted_ms).len() - expired.len();
         if let Some(due_ms) =

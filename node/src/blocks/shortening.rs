@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use journal::files::Files;
-use serde::{Deserialize, Serialize};
 use query::functions::rfc3339;
+use serde::{Deserialize, Serialize};
 use storage::survey::Amount;
 
 use crate::tenants::retention::{amount_text, time_text};

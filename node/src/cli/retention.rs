@@ -30,10 +30,13 @@ struct Expired {
 pub(super) fn command() -> Command {
     let lines = "  granary retention apply --dry-run\n  granary retention apply";
     let flags = [("dry-run", "Only show what would be deleted"), ("yes", "Skip confirmation")];
-    let apply = asks_a_node(Command::new("apply"))
-        .about("Delete expired blocks now, without waiting for --delete-delay")
-        .args(flags.map(|(name, help)| Arg::new(name).long(name).action(ArgAction::SetTrue).help(help)))
-        .after_long_help(example(lines));
+    let apply =
+        asks_a_node(Command::new("apply"))
+            .about("Delete expired blocks now, without waiting for --delete-delay")
+            .args(flags.map(|(name, help)| {
+                Arg::new(name).long(name).action(ArgAction::SetTrue).help(help)
+            }))
+            .after_long_help(example(lines));
     group("retention", "Free space after shortening a retention", lines).subcommand(apply)
 }
 
@@ -73,9 +76,14 @@ impl Expired {
             }
             return text;
         }
-        let mut text = "This deletes blocks past --tsdb.retention from all disks for good:\n".to_owned();
+        let mut text =
+            "This deletes blocks past --tsdb.retention from all disks for good:\n".to_owned();
         for (ring, kept_ms) in &self.disk_retention_ms {
-            text += &format!("- hashring {}: {}, the longest of its nodes\n", printable(ring), time_text(*kept_ms));
+            text += &format!(
+                "- hashring {}: {}, the longest of its nodes\n",
+                printable(ring),
+                time_text(*kept_ms)
+            );
         }
         match &self.disk {
             Some(amount) => text + &table("DISK", [("this node", amount)]),
@@ -84,7 +92,10 @@ impl Expired {
     }
 }
 
-fn table<'a>(heading: &'static str, rows: impl IntoIterator<Item = (&'a str, &'a Amount)>) -> String {
+fn table<'a>(
+    heading: &'static str,
+    rows: impl IntoIterator<Item = (&'a str, &'a Amount)>,
+) -> String {
     let mut grid = Grid::new(&[heading, "BLOCKS", "BYTES", "FROM", "UNTIL"]);
     for (name, amount) in rows {
         let counts = [amount.blocks, amount.bytes].map(|count| count.to_string());

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use proto::TenantName;
+use query::functions::rfc3339;
 use serde::Deserialize;
 use storage::bucket::compaction::{Retention, Retentions};
 use storage::survey::Amount;
-use query::functions::rfc3339;
 
 use super::by_tenant::ByTenant;
 use crate::config::value::duration_text;

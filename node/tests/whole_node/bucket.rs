@@ -27,6 +27,7 @@ mod adopted;
 mod false_resets;
 mod merging;
 mod resolutions;
+mod retention;
 
 /// Time limit for each step.
 const PATIENCE: Duration = Duration::from_secs(60);

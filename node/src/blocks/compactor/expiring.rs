@@ -4,17 +4,17 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use cluster::state::{ExpiryChange, JobTrouble};
 use proto::TenantName;
 use query::functions::rfc3339;
+use storage::bucket::RemovalRules;
 use storage::bucket::compaction::{Job, Retentions};
 use storage::survey::{Confirmable, ExpiredBlocks, Shortening, ShorteningStage};
-use storage::bucket::RemovalRules;
-use cluster::state::{ExpiryChange, JobTrouble};
 
 use super::Compactor;
+use crate::config::millis;
 use crate::config::value::duration_text;
 use crate::tenants::retention::{amount_text, shortened, warnings};
-use crate::config::millis;
 
 /// Most blocks of one confirmation, which the cluster state holds.
 const CONFIRMED_BLOCKS_MAX: usize = 10_000;
@@ -47,7 +47,8 @@ impl Compactor {
         let shown = all.iter().take(WARNINGS_MAX);
         let mut lines = Vec::from_iter(shown.map(|one| warning(one, names_tenants)));
         if all.len() > WARNINGS_MAX {
-            lines.push("a shorter retention affects more blocks: see `granary bucket trash`".into());
+            lines
+                .push("a shorter retention affects more blocks: see `granary bucket trash`".into());
         }
         lines.extend(self.why_expired_stay().filter(|_| !all.is_empty()));
         lines

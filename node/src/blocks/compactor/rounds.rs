@@ -121,7 +121,7 @@ impl Rounds {
                     let error = &failure.error;
                     tracing::error!(kind = job.kind(), tenant = job.tenant, %error, "a job failed");
                     let text = error.to_string().chars().take(ERROR_CHARS_MAX).collect();
-self.errors.insert(key_of(job), text);
+                    self.errors.insert(key_of(job), text);
                     self.retries.postpone(key_of(job), retry);
                     self.blame(compactor, &failure, now_ms).await;
                 }
@@ -178,7 +178,8 @@ async fn prepare(
         planned.await.map_err(|error| error.to_string())?;
     metrics.compaction_set_aside.set(set_aside as i64);
     metrics.bucket_expired.set(expired.all.bytes as i64);
-    let cut_off_bytes: u64 = compactor.last_round.lock().shortenings.iter().map(|it| it.amount.bytes).sum();
+    let cut_off_bytes: u64 =
+        compactor.last_round.lock().shortenings.iter().map(|it| it.amount.bytes).sum();
     metrics.bucket_cut_off.set(cut_off_bytes as i64);
     expiry.update(compactor, retentions, &expired);
     plan

@@ -32,15 +32,18 @@ pub(super) async fn apply(
             ("dry_run", "false") => {}
             ("checksum", checksum) => previewed = Some(checksum),
             // A typing error in a parameter must not delete anything.
-            _ => return failed(400, "the parameters are dry_run, with true or false, and checksum"),
+            _ => {
+                return failed(400, "the parameters are dry_run, with true or false, and checksum");
+            }
         }
     }
     let blocks = edge.blocks.clone();
-    let (confirmation, in_bucket) = match edge.replica.blocking().run(move || blocks.confirmable()).await {
-        Some(Ok(found)) => found,
-        Some(Err(why)) => return failed(409, &format!("nothing can be deleted now: {why}")),
-        None => return failed(503, "the node is stopping"),
-    };
+    let (confirmation, in_bucket) =
+        match edge.replica.blocking().run(move || blocks.confirmable()).await {
+            Some(Ok(found)) => found,
+            Some(Err(why)) => return failed(409, &format!("nothing can be deleted now: {why}")),
+            None => return failed(503, "the node is stopping"),
+        };
     let retentions = json!([confirmation.disks_ms, confirmation.checksum]).to_string();
     let checksum = format!("{:016x}", proto::SeriesId::of(retentions.as_bytes(), 0).0 as u64);
     if previewed.is_some_and(|previewed| previewed != checksum) {
