@@ -76,7 +76,7 @@ impl Listings {
             Some(lists) => {
                 listing.inherit_vanished(&Vec::from_iter(lists.iter().map(Arc::as_ref)), claim)
             }
-            None => listing.find_vanished(&earlier, claim),
+            None => listing.find_vanished(&earlier.without(state.confirmed_blocks()), claim),
         }
         deleted.excuse(listing, &options);
         if inherited.is_some() {

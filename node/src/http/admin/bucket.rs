@@ -160,6 +160,7 @@ pub async fn plan(edge: web::Data<AdminEdge>) -> HttpResponse {
     HttpResponse::Ok().json(json!({
         "idle": planned.as_ref().err(),
         "jobs": jobs.len(),
+        "problems": edge.blocks.compactor().map(|compactor| compactor.problems()),
         "next": next.collect::<Vec<_>>(),
         "set_aside": set_aside.iter().map(ToString::to_string).collect::<Vec<_>>(),
         "mixed": mixed_blocks(&shipping.index().listing()).len(),
