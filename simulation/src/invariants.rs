@@ -37,17 +37,18 @@
 //! | I33 | a tenant at its limit gets no new series anywhere | `i33_limits` |
 //! | I34 | routes never flap | `i34_routes` |
 //! | I35 | changing a rule file leaves no gap | `rules::judge` |
-//! | I37 | a response has all that was not deleted or lost, or it warns | `operator::model` |
+//! | I37 | a response has all that was not deleted or lost, or it warns | `operator::judging` |
 //! | I38 | a second cluster, or a copy of the first, leaves the bucket alone | `operator::disks` |
 //! | I39 | while readers count zones, a sample is in W of them | `run::watching::zones` |
 //! | I40 | readers query all nodes that a tenant may be written to | `run::watching::placements` |
-//! | I41 | deleted samples stay hidden, and are in no file once that is done | `operator::model` |
+//! | I41 | deleted and expired samples stay hidden, and leave all files | `operator::stored` |
 //! | I42 | a deletion can be undone for as long as promised | `operator::deleting` |
 //! | I43 | ordinary work adds no warning | `operator::members` |
 //! | I45 | an HA pair shows no series beside its successor | `senders::judge` |
 //! | I46 | one server's failed scrape or outage hides no series | `senders::judge` |
 //! | I47 | changing servers changes no rate | `senders::judge` |
 //! | I48 | recording rules wait for a sender's backlog, and alerts do not | `senders::judge` |
+//! | I49 | each sample counts once, with its own value | `operator::judging` |
 //!
 //! I20, determinism, is checked over whole runs.
 

@@ -16,12 +16,15 @@ mod checking;
 mod client;
 mod deleting;
 mod disks;
+mod expiring;
 mod importing;
+mod judging;
 mod members;
 mod migrating;
 mod model;
 mod regions;
 mod site;
+mod stored;
 mod takeovers;
 mod writing;
 
@@ -93,6 +96,8 @@ struct Run {
     site: Site,
     model: Model,
     random: Random,
+    /// For choices within a step. A new draw from it leaves the steps of known seeds as they are.
+    details: Random,
     snapshots: Option<Snapshots>,
     standby: Option<Standby>,
     /// What the operator has done, for the report of a failure.
@@ -105,7 +110,15 @@ pub fn run(seed: u64) -> Ending {
     let mut random = Random::new(seed);
     let site = Site::new(&mut random);
     let model = Model::default();
-    let mut run = Run { site, model, random, snapshots: None, standby: None, done: Vec::new() };
+    let mut run = Run {
+        site,
+        model,
+        random,
+        details: Random::new(!seed),
+        snapshots: None,
+        standby: None,
+        done: Vec::new(),
+    };
     let mut counts = BTreeMap::new();
     let outcome = run.execute(families_of(seed), &mut counts);
     let seconds = run.site.fleet.elapsed_ms() / 1000;

@@ -86,8 +86,8 @@ impl Surroundings for Command<'_> {
 
 /// The series with a sample in the day before a time.
 fn count_at(samples: &BTreeSet<Shown>, time_ms: i64) -> usize {
-    let recent = samples.iter().filter(|it| time_ms - DAY_MS < it.3 && it.3 <= time_ms);
-    BTreeSet::from_iter(recent.map(|(_, user, series, _)| (user, series))).len()
+    let recent = samples.iter().filter(|it| (0..DAY_MS).contains(&(time_ms - it.scrape.time_ms)));
+    BTreeSet::from_iter(recent.map(|it| (&it.scrape.user, it.scrape.series))).len()
 }
 
 impl Run {

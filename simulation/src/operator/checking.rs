@@ -1,6 +1,5 @@
 //! Queries every node, and compares the responses with the model.
 
-use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -9,7 +8,8 @@ use hyper::Request;
 use serde_json::Value;
 
 use super::client::Call;
-use super::model::{Expected, Fate, Shown, judge};
+use super::judging::{Points, has_warned, judge, judge_matrix};
+use super::model::{Expected, Fate, Shown};
 use super::{Result, Run, TENANTS};
 use crate::Violation;
 use crate::client::percent_encoded;
@@ -24,7 +24,9 @@ pub const HISTORY_END_MS: i64 = EPOCH_MS - DAY_MS;
 pub enum Question {
     /// The raw samples of one tenant or of all, after a time.
     Samples(Option<&'static str>, i64),
-    /// The series of each day of the history, from downsampled blocks.
+    /// All raw samples, with both servers of each HA pair.
+    Servers,
+    /// The sums of each day of the history, from downsampled blocks.
     History,
     /// The values of the label `user`.
     Users(Option<&'static str>),
@@ -34,7 +36,7 @@ pub enum Question {
 type Restriction = Option<&'static str>;
 
 fn is_permitted(restriction: Restriction, shown: &Shown) -> bool {
-    restriction.is_none_or(|tenant| shown.0 == tenant && shown.2 == 0)
+    restriction.is_none_or(|tenant| shown.tenant == tenant && shown.scrape.series == 0)
 }
 
 impl Question {
@@ -44,8 +46,12 @@ impl Question {
                 let query = percent_encoded(&format!("m[{}ms]", now_ms - after_ms));
                 (format!("query?query={query}&time={}", seconds(now_ms)), tenant)
             }
+            Question::Servers => {
+                let query = percent_encoded("m[30d]");
+                (format!("query?query={query}&time={}&dedup=false", seconds(now_ms)), None)
+            }
             Question::History => {
-                let query = "sum by (tenant_id, user, series) (count_over_time(m[1d]))";
+                let query = "sum by (tenant_id, user, series) (sum_over_time(m[1d]))";
                 let [start, end] = [EPOCH_MS - 9 * DAY_MS, HISTORY_END_MS].map(seconds);
                 let times = format!("start={start}&end={end}&step=1d&max_source_resolution=1h");
                 (format!("query_range?query={}&{times}", percent_encoded(query)), None)
@@ -65,22 +71,6 @@ impl Question {
 
 pub fn seconds(time_ms: i64) -> String {
     format!("{}.{:03}", time_ms / 1000, time_ms % 1000)
-}
-
-/// The points of a matrix.
-fn points(data: &Value) -> BTreeSet<Shown> {
-    let mut found = BTreeSet::new();
-    for row in data["result"].as_array().into_iter().flatten() {
-        let [tenant, user, series] = ["tenant_id", "user", "series"]
-            .map(|name| row["metric"][name].as_str().unwrap_or_default().to_owned());
-        for point in row["values"].as_array().into_iter().flatten() {
-            let time_ms = (point[0].as_f64().unwrap_or(0.0) * 1000.0).round() as i64;
-            // Every value is 1, so another one makes a point that the model does not have.
-            let user = if point[1] == "1" { user.clone() } else { format!("{user} {}", point[1]) };
-            found.insert((tenant.clone(), user, series.parse().unwrap_or(usize::MAX), time_ms));
-        }
-    }
-    found
 }
 
 impl Run {
@@ -109,7 +99,7 @@ impl Run {
             let response = reply.json();
             let warnings = response["warnings"].as_array().map_or(&[][..], Vec::as_slice);
             troubles.extend(warnings.iter().map(Value::to_string));
-            let judged = self.judge(question, restriction, &response["data"], !warnings.is_empty());
+            let judged = self.judge(question, restriction, &response);
             judged.map_err(|found| {
                 let under =
                     restriction.map(|it| format!(" restricted to {it}")).unwrap_or_default();
@@ -136,34 +126,24 @@ impl Run {
         &self,
         question: Question,
         restriction: Restriction,
-        data: &Value,
-        has_warned: bool,
+        response: &Value,
     ) -> std::result::Result<(), Violation> {
-        match question {
+        let (kind, tenant, times) = match question {
             Question::Samples(tenant, after_ms) => {
-                let Expected { needed, allowed } =
-                    self.expected(tenant, after_ms + 1..i64::MAX, restriction);
-                judge(&points(data), [&needed, &allowed], has_warned)
+                (Points::Deduplicated, tenant, after_ms + 1..i64::MAX)
             }
-            Question::History => {
-                let Expected { needed, allowed } =
-                    self.expected(None, 0..HISTORY_END_MS, restriction);
-                let [needed, allowed] = [needed, allowed].map(|all| {
-                    let at_midnight = all.into_iter().map(|(tenant, user, series, time_ms)| {
-                        (tenant, user, series, (time_ms / DAY_MS + 1) * DAY_MS)
-                    });
-                    at_midnight.collect()
-                });
-                judge(&points(data), [&needed, &allowed], has_warned)
-            }
+            Question::Servers => (Points::OfEachServer, None, 0..i64::MAX),
+            Question::History => (Points::DailySums, None, 0..HISTORY_END_MS),
             Question::Users(tenant) => {
                 let Expected { needed, allowed } = self.expected(tenant, 0..i64::MAX, restriction);
                 let [needed, allowed] =
-                    [needed, allowed].map(|all| all.into_iter().map(|shown| shown.1).collect());
-                let found = data.as_array().into_iter().flatten().filter_map(Value::as_str);
-                judge(&found.map(str::to_owned).collect(), [&needed, &allowed], has_warned)
+                    [needed, allowed].map(|all| all.into_iter().map(|it| it.scrape.user).collect());
+                let found = response["data"].as_array().into_iter().flatten();
+                let found = found.filter_map(Value::as_str).map(str::to_owned).collect();
+                return judge(&found, [&needed, &allowed], has_warned(response));
             }
-        }
+        };
+        judge_matrix(response, kind, &self.expected(tenant, times, restriction))
     }
 
     /// Checks all responses once. They may warn.
@@ -171,14 +151,15 @@ impl Run {
         let tenant = self.random.pick(TENANTS);
         let long_ago_ms = EPOCH_MS - 30 * DAY_MS;
         let questions = [
-            Question::Samples(None, long_ago_ms),
+            Question::Servers,
             Question::Samples(Some(tenant), long_ago_ms),
             Question::History,
             Question::Users(self.random.percent(50).then_some(tenant)),
         ];
         let nodes = self.site.nodes.clone();
         let mut troubles = self.ask(&nodes, &questions)?;
-        let restricted = [questions[0], questions[2], Question::Users(None)];
+        let restricted =
+            [Question::Samples(None, long_ago_ms), Question::History, Question::Users(None)];
         troubles.extend(self.ask_under(Some(tenant), &nodes[..1], &restricted)?);
         Ok(troubles)
     }

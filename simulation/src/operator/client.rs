@@ -93,12 +93,19 @@ async fn send(call: Call, slot: Slot, trace: SharedTrace) {
 impl Site {
     /// Sends requests side by side.
     pub fn send_all(&mut self, calls: Vec<Call>) -> Result<Vec<Reply>> {
-        let mut slots = Vec::new();
-        for call in calls {
-            slots.push(Slot::default());
-            let sent = self.client.0.send((call, slots[slots.len() - 1].clone()));
-            assert!(sent.is_ok(), "the operator's host never ends");
-        }
+        let slots = Vec::from_iter(calls.into_iter().map(|call| self.begin(call)));
+        self.replies(&slots)
+    }
+
+    /// Sends a request without waiting for its response.
+    pub fn begin(&self, call: Call) -> Slot {
+        let slot = Slot::default();
+        let sent = self.client.0.send((call, slot.clone()));
+        assert!(sent.is_ok(), "the operator's host never ends");
+        slot
+    }
+
+    pub fn replies(&mut self, slots: &[Slot]) -> Result<Vec<Reply>> {
         while slots.iter().any(|slot| slot.borrow().is_none()) {
             self.pass(1)?;
         }

@@ -1,14 +1,14 @@
 //! Deletions of series and of tenants.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use bytes::Bytes;
 use cluster::state::DeletionPhase;
 use storage::bucket::DELETION_MARK_FILE;
 
 use super::checking::seconds;
-use super::model::{Deletion, Fate, Owner, Sample};
+use super::model::{Deletion, Fate, Owner};
 use super::site::SETTLED_MS;
+use super::stored::judge_blocks;
 use super::{Result, Run, TENANTS};
 use crate::Violation;
 use crate::client::percent_encoded;
@@ -55,7 +55,8 @@ impl Run {
     fn draw_deletion(&mut self) -> Option<Deletion> {
         let model = &self.model;
         let shown = model.samples.keys().filter(|sample| !model.is_deleted(sample));
-        let users = shown.filter_map(|it| Some((model.tenant_of(it.owner)?, it.user.clone())));
+        let users =
+            shown.filter_map(|it| Some((model.tenant_of(it.owner)?, it.scrape.user.clone())));
         let users = Vec::from_iter(BTreeSet::from_iter(users));
         let (tenant, user) = users.get(self.random.index(users.len()))?.clone();
         let last_ms = self.site.now_ms() - 500;
@@ -125,7 +126,8 @@ impl Run {
         }
     }
 
-    /// I41: once all deletions are done, only their records have the labels of erased users.
+    /// I41: once all deletions are done, no block has their samples, and only their records have
+    /// the labels of erased users.
     pub(super) fn await_erasure(&mut self) -> Result<()> {
         if self.model.deletions.is_empty() {
             return Ok(());
@@ -158,10 +160,15 @@ impl Run {
         let model = &self.model;
         let kept =
             model.samples.keys().filter(|it| !model.is_deleted(it)).chain(model.buried.keys());
-        let kept = BTreeSet::from_iter(kept.map(|sample| &sample.user));
+        let kept = BTreeSet::from_iter(kept.map(|sample| &sample.scrape.user));
         let users = model.deletions.iter().map(|deletion| &deletion.user);
         let erased = Vec::from_iter(users.filter(|user| !kept.contains(user)));
-        for (path, bytes) in self.stored_files() {
+        let files = self.site.stored_files();
+        // The trash may have the same samples of an earlier tenant of that name.
+        judge_blocks(&files, model, |it, _| {
+            model.is_deleted(it) && !model.buried.contains_key(it)
+        })?;
+        for (path, bytes) in files {
             let mut erased = erased.iter();
             if let Some(user) =
                 erased.find(|it| bytes.windows(it.len()).any(|w| w == it.as_bytes()))
@@ -183,19 +190,6 @@ impl Run {
         }
     }
 
-    /// All files in the bucket and on the disks, except those of the cluster's state.
-    fn stored_files(&self) -> BTreeMap<String, Bytes> {
-        let mut files = self.site.store.objects(None);
-        for host in &self.site.nodes {
-            for (path, _) in host.disk.durable().all_files() {
-                let bytes = host.disk.content(&path).unwrap_or_default();
-                files.insert(format!("{}:{}", host.name, path.display()), bytes.into());
-            }
-        }
-        files.retain(|path, _| !path.ends_with("/backup.json") && !path.contains("/data/cluster/"));
-        files
-    }
-
     /// Deletes a tenant. Often the next one of its name gets the same samples again.
     pub(super) fn delete_tenant(&mut self) -> Result<()> {
         let drawn = self.random.pick(TENANTS);
@@ -209,9 +203,9 @@ impl Run {
             self.site.pass(pause_ms)?;
         }
         let found = self.site.command(&format!("/api/v1/granary/tenants/{tenant}/delete"))?.json();
-        let is_written = |it: &&Sample| it.owner == Owner::Tenant(tenant) && it.time_ms > EPOCH_MS;
-        let times = self.model.samples.keys().filter(is_written).map(|sample| sample.time_ms);
-        let times = BTreeSet::from_iter(times);
+        let own = self.model.samples.keys().filter(|it| it.owner == Owner::Tenant(tenant));
+        let times = own.filter(|it| it.scrape.server.is_none()).map(|it| it.scrape.time_ms);
+        let times = BTreeSet::from_iter(times.filter(|time_ms| *time_ms > EPOCH_MS));
         self.model.delete_tenant(tenant);
         if self.sometimes(15, "take snapshots meanwhile") {
             self.take_snapshots()?;

@@ -68,12 +68,15 @@ impl Run {
         self.site.wait_until_ready()?;
         let claim = self.site.state().settings.bucket_claim;
         for tenant in TENANTS {
-            let write = Write::new(tenant, self.site.now_ms());
+            let writes = Write::both(tenant, self.site.now_ms());
             let host = self.site.any_node();
-            if self.site.send(write.call(&host))?.is_success() {
-                self.record(write);
-            } else {
-                self.model.samples.extend(write.samples.into_iter().map(|it| (it, Fate::Unsure)));
+            let replies = self.site.send_all(writes.iter().map(|it| it.call(&host)).collect())?;
+            for (write, reply) in writes.into_iter().zip(replies) {
+                if reply.is_success() {
+                    self.record(write);
+                } else {
+                    write.samples.into_iter().for_each(|it| self.model.add(it, Fate::Unsure));
+                }
             }
         }
         self.site.store.heal();

@@ -1,22 +1,22 @@
-//! The history of last week: imports, blocks of Thanos, and their retention.
+//! The history of last week: imports, and blocks of Thanos.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
+use bytes::Bytes;
 use futures::executor::block_on;
 use journal::files::Files;
 use journal::files::memory::MemoryFiles;
-use proto::{Labels, TenantName};
+use proto::TenantName;
 use storage::block::{BlockMeta, BlockSpec, META_FILE, write_block};
 use storage::import::{Importer, Target};
 use storage::objstore::Bucket;
 use ulid::Ulid;
 
 use super::checking::DAY_MS;
-use super::model::{Adoption, Fate, Owner, Sample};
-use super::site::{DELAY_MS, SETTLED_MS, Site};
+use super::model::{Adoption, Fate, Owner, PAIR, Sample, Scrape};
+use super::site::SETTLED_MS;
 use super::writing::SERIES;
 use super::{Result, Run, TENANTS, migrating};
 use crate::error::SimulationError;
@@ -25,10 +25,11 @@ use crate::world::clock::EPOCH_MS;
 
 /// The age of each of an owner's blocks in days. The first two are merged.
 const AGES: [i64; 4] = [5, 5, 7, 8];
-/// All of the history is older.
-const SHORT_RETENTION: Duration = Duration::from_secs(2 * 86_400);
+/// The minutes of a series' samples. Some share a window of each resolution, and some do not.
+/// One is in the middle, where an import probes VictoriaMetrics.
+const MINUTES: [i64; 4] = [0, 1, 33, 65];
 
-/// A block of Prometheus with one sample of each series of its own user.
+/// A block of Prometheus with the series of its own user. The second one is from an HA pair.
 pub(super) struct OldBlock {
     pub files: Arc<dyn Files>,
     pub meta: BlockMeta,
@@ -44,20 +45,34 @@ impl OldBlock {
             }
         };
         let time_ms = EPOCH_MS - AGES[number] * DAY_MS + DAY_MS / 2 + 1_000 * number as i64;
-        let samples =
-            (0..SERIES).map(|series| Sample { owner, user: user.clone(), series, time_ms });
-        let series = (0..SERIES).map(|series| {
-            let pairs = [("__name__", "m"), ("series", &series.to_string()), ("user", &user)];
-            let chunk = storage::chunk::encode([(time_ms, 1.0)]).expect("a chunk has room");
-            (Labels::from_pairs(pairs).expect("valid labels"), Vec::from_iter(chunk))
-        });
+        let mut samples = Vec::new();
+        let mut series = Vec::new();
+        for server in if number == 1 { PAIR } else { &[None] } {
+            for at in 0..SERIES {
+                let scrapes =
+                    MINUTES.map(|it| Scrape::new(&user, at, *server, time_ms + it * 60_000));
+                let points = scrapes.iter().map(|it| (it.time_ms, it.value()));
+                let chunk = storage::chunk::encode(points).expect("a chunk has room");
+                series.push((scrapes[0].labels(None), Vec::from_iter(chunk)));
+                samples.extend(scrapes.map(|scrape| Sample { owner, scrape }));
+            }
+        }
         let hash = xxhash_rust::xxh3::xxh3_64(user.as_bytes());
         let ulid = Ulid::from_parts(time_ms.unsigned_abs(), hash.into());
         let spec = BlockSpec { ulid, labels, extension: serde_json::Value::Null };
         let files: Arc<dyn Files> = Arc::new(MemoryFiles::default());
         let written = write_block(files.clone(), Path::new("/"), spec, series);
         let meta = written.expect("the disk has room").expect("it has samples");
-        OldBlock { files, meta, samples: samples.collect() }
+        OldBlock { files, meta, samples }
+    }
+
+    /// Its files by their paths in a bucket.
+    pub(super) fn objects(&self) -> BTreeMap<String, Bytes> {
+        BTreeMap::from(["chunks/000001", "index", META_FILE].map(|name| {
+            let path = format!("{}/{name}", self.meta.ulid);
+            let bytes = self.files.read(&Path::new("/").join(&path)).expect("it was written");
+            (path, bytes.into())
+        }))
     }
 }
 
@@ -70,26 +85,15 @@ pub fn target_of(tenant: &str) -> Target {
     }
 }
 
-fn is_anything_expired(site: &Site) -> bool {
-    let mut marks = site.store.objects(None).into_iter();
-    marks.any(|(path, bytes)| path.ends_with("deletion-mark.json") && is_expiry(&bytes))
-}
-
-pub fn is_expiry(mark: &[u8]) -> bool {
-    String::from_utf8_lossy(mark).contains("granary: expired")
-}
-
 impl Run {
     pub(super) fn upload_as_thanos(&mut self) {
         for env in TENANTS {
             for number in 0..2 {
-                let OldBlock { files, meta, samples } = OldBlock::new(Owner::Thanos(env), number);
-                for name in ["chunks/000001", "index", META_FILE] {
-                    let path = format!("{}/{name}", meta.ulid);
-                    let bytes = files.read(&Path::new("/").join(&path)).expect("it was written");
-                    self.site.store.write_seen(&path, bytes);
+                let block = OldBlock::new(Owner::Thanos(env), number);
+                for (path, bytes) in block.objects() {
+                    self.site.store.write_seen(&path, bytes.into());
                 }
-                self.model.samples.extend(samples.into_iter().map(|it| (it, Fate::InBucket)));
+                block.samples.into_iter().for_each(|it| self.model.add(it, Fate::InBucket));
             }
         }
     }
@@ -120,7 +124,7 @@ impl Run {
             });
             imported.map_err(|source| SimulationError::Refused { operation: "import", source })?;
             for sample in block.samples {
-                self.model.samples.entry(sample).or_insert(Fate::InBucket);
+                self.model.add(sample, Fate::InBucket);
             }
         }
         self.list_bucket()
@@ -156,44 +160,5 @@ impl Run {
     pub(super) fn own(&mut self) -> Result<()> {
         self.site.command("/api/v1/granary/bucket/own")?;
         self.site.pass(2 * SETTLED_MS)
-    }
-
-    /// A retention that is too short is taken back within the delete delay. Nothing is lost.
-    pub(super) fn mistype_retention(&mut self) -> Result<()> {
-        self.restart_with(Some(SHORT_RETENTION))?;
-        self.site.pass(12_000)?;
-        if self.sometimes(40, "all nodes are down for the delay") {
-            let disks = self.site.stop_all();
-            self.site.pass(DELAY_MS)?;
-            self.site.start_all(&disks);
-            self.site.wait_until_ready()?;
-        }
-        self.end_short_retention()
-    }
-
-    pub(super) fn expire(&mut self) -> Result<()> {
-        let old = self.model.samples.iter_mut().filter(|(sample, _)| sample.time_ms < EPOCH_MS);
-        for (sample, fate) in old {
-            let is_owned = self.site.state().settings.owns_foreign;
-            if is_owned || matches!(sample.owner, Owner::Tenant(_)) {
-                *fate = Fate::Unsure;
-            }
-        }
-        self.restart_with(Some(SHORT_RETENTION))?;
-        self.site.pass(DELAY_MS + 25_000)?;
-        self.end_short_retention()
-    }
-
-    fn end_short_retention(&mut self) -> Result<()> {
-        self.restart_with(None)?;
-        self.site.wait_for("blocks stay expired", |site| !is_anything_expired(site))?;
-        self.site.pass(SETTLED_MS)
-    }
-
-    fn restart_with(&mut self, retention: Option<Duration>) -> Result<()> {
-        self.site.nodes.iter().for_each(|host| host.set_retention(retention));
-        let disks = self.site.stop_all();
-        self.site.start_all(&disks);
-        self.site.wait_until_ready()
     }
 }

@@ -17,7 +17,7 @@ use storage::objstore::Bucket;
 use ulid::Ulid;
 
 use super::importing::OldBlock;
-use super::model::{Owner, Sample};
+use super::model::{Owner, Sample, Scrape};
 
 const SCRATCH: &str = "/scratch";
 
@@ -69,10 +69,14 @@ impl Exporter for Server<'_> {
     fn export(&self, _: Range<i64>) -> LocalBoxStream<'_, Result<Bytes, String>> {
         let request = self.requests.replace(self.requests.get() + 1);
         let breaks = [1, 3].contains(&request);
-        let lines = self.samples.iter().map(move |Sample { user, series, time_ms, .. }| {
+        let all = self.samples.chunk_by(|one, next| one.scrape.series == next.scrape.series);
+        let lines = all.map(move |samples| {
+            let Scrape { user, series, .. } = &samples[0].scrape;
+            let (times, values): (Vec<_>, Vec<_>) =
+                samples.iter().map(|it| (it.scrape.time_ms, it.scrape.value())).unzip();
             let user = if breaks { "half" } else { user };
             let metric = json!({"__name__": "m", "series": series.to_string(), "user": user});
-            let line = json!({"metric": metric, "values": [1], "timestamps": [time_ms]});
+            let line = json!({"metric": metric, "values": values, "timestamps": times});
             Ok(Bytes::from(format!("{line}\n")))
         });
         let error = (request == 1).then(|| Err("connection reset".to_owned()));

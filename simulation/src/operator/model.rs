@@ -3,7 +3,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::Violation;
+use proto::Labels;
+
+pub const REPLICA_LABEL: &str = "prometheus_replica";
+/// The servers of an HA pair.
+pub const PAIR: &[Option<u8>] = &[Some(0), Some(1)];
+/// The second server scrapes so much later. That is less than a tick, so it is past at any query.
+pub const LAG_MS: i64 = 17;
 
 /// Who a sample was stored for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -13,13 +19,45 @@ pub enum Owner {
     Thanos(&'static str),
 }
 
+/// What one server has seen of one series at one time.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Sample {
-    pub owner: Owner,
+pub struct Scrape {
     /// The values of its labels `user` and `series`.
     pub user: String,
     pub series: usize,
     pub time_ms: i64,
+    /// The value of its replica label.
+    pub server: Option<u8>,
+}
+
+impl Scrape {
+    /// `first_ms` is when the first server scrapes.
+    pub fn new(user: &str, series: usize, server: Option<u8>, first_ms: i64) -> Scrape {
+        let time_ms = first_ms + LAG_MS * i64::from(server.unwrap_or(0));
+        Scrape { user: user.to_owned(), series, time_ms, server }
+    }
+
+    /// No two have the same value. It is a whole number of 48 bits, so that sums are exact.
+    pub fn value(&self) -> f64 {
+        let Scrape { user, series, time_ms, server } = self;
+        let text = format!("{user} {series} {time_ms} {server:?}");
+        (xxhash_rust::xxh3::xxh3_64(text.as_bytes()) >> 16) as f64
+    }
+
+    pub fn labels(&self, further: Option<(&str, &str)>) -> Labels {
+        let series = self.series.to_string();
+        let server = self.server.map(|server| server.to_string());
+        let mut pairs = vec![("__name__", "m"), ("series", &series), ("user", &self.user)];
+        pairs.extend(server.as_deref().map(|server| (REPLICA_LABEL, server)));
+        pairs.extend(further);
+        Labels::from_pairs(pairs).expect("valid labels")
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Sample {
+    pub owner: Owner,
+    pub scrape: Scrape,
 }
 
 /// How sure it is that a sample is there.
@@ -31,6 +69,8 @@ pub enum Fate {
     AtRisk,
     /// It may come and go.
     Unsure,
+    /// Retention has deleted it. Only an import or a copy of its block brings it back.
+    Expired,
 }
 
 /// The tenant of Thanos' blocks.
@@ -59,14 +99,26 @@ impl Deletion {
     /// A deleted sample of Thanos stays deleted under any adoption.
     fn covers(&self, sample: &Sample) -> bool {
         (sample.owner == Owner::Tenant(self.tenant) || matches!(sample.owner, Owner::Thanos(_)))
-            && self.user == sample.user
-            && self.series.is_none_or(|only| only == sample.series)
-            && (self.start_ms..=self.end_ms).contains(&sample.time_ms)
+            && self.user == sample.scrape.user
+            && self.series.is_none_or(|only| only == sample.scrape.series)
+            && (self.start_ms..=self.end_ms).contains(&sample.scrape.time_ms)
     }
 }
 
-/// A sample as a response shows it: tenant, user, series and time.
-pub type Shown = (String, String, usize, i64);
+/// A sample as a response shows it.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Shown {
+    pub tenant: String,
+    pub scrape: Scrape,
+}
+
+impl Shown {
+    /// Another sample of the same series.
+    pub fn with(&self, server: Option<u8>, time_ms: i64) -> Shown {
+        let scrape = Scrape { server, time_ms, ..self.scrape.clone() };
+        Shown { tenant: self.tenant.clone(), scrape }
+    }
+}
 
 /// What a response has.
 #[derive(Debug, Default)]
@@ -122,25 +174,39 @@ impl Model {
 
     /// Lets the buried samples of these owners be shown again.
     pub fn unbury(&mut self, is_wanted: impl Fn(Owner) -> bool, is_sure: bool) {
-        for (sample, fate) in self.buried.iter().filter(|(sample, _)| is_wanted(sample.owner)) {
-            self.samples.entry(sample.clone()).or_insert(if is_sure {
-                *fate
-            } else {
-                Fate::Unsure
-            });
+        for (sample, fate) in self.buried.clone().into_iter().filter(|it| is_wanted(it.0.owner)) {
+            self.add(sample, if is_sure { fate } else { Fate::Unsure });
         }
+    }
+
+    /// Records a sample of a block that was put into the bucket, unless it may be there already.
+    pub fn add(&mut self, sample: Sample, fate: Fate) {
+        if self.samples.get(&sample).is_none_or(|known| *known == Fate::Expired) {
+            self.samples.insert(sample, fate);
+        }
+    }
+
+    /// Lets the samples of one tenant, or of all, expire before a time.
+    pub fn expire(&mut self, only: Option<&str>, before_ms: i64, owns_foreign: bool) {
+        let old = self.samples.keys().filter(|sample| {
+            sample.scrape.time_ms < before_ms
+                && (owns_foreign || matches!(sample.owner, Owner::Tenant(_)))
+                && self.tenant_of(sample.owner).is_some_and(|it| only.is_none_or(|only| only == it))
+        });
+        let old = Vec::from_iter(old.map(|sample| (sample.clone(), Fate::Expired)));
+        self.samples.extend(old);
     }
 
     /// What a query for one tenant, or for all, has of some times.
     pub fn expected(&self, only: Option<&str>, times: std::ops::Range<i64>) -> Expected {
         let mut expected = Expected::default();
-        for (sample, fate) in &self.samples {
+        for (sample, fate) in self.samples.iter().filter(|(_, fate)| **fate != Fate::Expired) {
             let tenant = self.tenant_of(sample.owner);
             let Some(tenant) = tenant.filter(|it| only.is_none_or(|only| only == *it)) else {
                 continue;
             };
-            if times.contains(&sample.time_ms) && !self.is_deleted(sample) {
-                let shown = (tenant.to_owned(), sample.user.clone(), sample.series, sample.time_ms);
+            if times.contains(&sample.scrape.time_ms) && !self.is_deleted(sample) {
+                let shown = Shown { tenant: tenant.to_owned(), scrape: sample.scrape.clone() };
                 expected.needed.extend((*fate != Fate::Unsure).then(|| shown.clone()));
                 expected.allowed.insert(shown);
             }
@@ -149,31 +215,16 @@ impl Model {
     }
 }
 
-/// Compares what a response has with the least and the most that it may have.
-pub fn judge<T: Ord + std::fmt::Debug>(
-    found: &BTreeSet<T>,
-    [needed, allowed]: [&BTreeSet<T>; 2],
-    has_warned: bool,
-) -> Result<(), Violation> {
-    if let Some(extra) = found.difference(allowed).next() {
-        return Err(Violation::new("I41", format!("has {extra:?}, which is deleted")));
-    }
-    match needed.difference(found).next().filter(|_| !has_warned) {
-        Some(gone) => Err(Violation::new("I37", format!("lacks {gone:?} and does not warn"))),
-        None => Ok(()),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     fn sample(owner: Owner, user: &str) -> Sample {
-        Sample { owner, user: user.to_owned(), series: 0, time_ms: 5 }
+        Sample { owner, scrape: Scrape::new(user, 0, None, 5) }
     }
 
     fn users(shown: &BTreeSet<Shown>) -> Vec<&str> {
-        shown.iter().map(|shown| shown.1.as_str()).collect()
+        shown.iter().map(|shown| shown.scrape.user.as_str()).collect()
     }
 
     #[test]
@@ -192,12 +243,18 @@ mod tests {
     }
 
     #[test]
-    fn a_warning_excuses_what_is_missing_and_never_what_is_deleted() {
-        let bounds = [&BTreeSet::from([1]), &BTreeSet::from([1, 2])];
-        let broken = |found: &[i32], has_warned| {
-            judge(&found.iter().copied().collect(), bounds, has_warned).err().map(|it| it.invariant)
-        };
-        assert_eq!([broken(&[1], false), broken(&[2], true)], [None, None]);
-        assert_eq!([broken(&[2], false), broken(&[1, 3], true)], [Some("I37"), Some("I41")]);
+    fn only_old_samples_of_the_tenant_expire_and_those_of_thanos_once_they_are_owned() {
+        let mut model = Model { adoption: Adoption::ByEnv, ..Model::default() };
+        model.add(sample(Owner::Tenant("a"), "own"), Fate::Unsure);
+        model.add(sample(Owner::Thanos("a"), "adopted"), Fate::InBucket);
+        model.add(sample(Owner::Tenant("b"), "other"), Fate::InBucket);
+        for (before_ms, owns_foreign, left) in
+            [(5, true, "adopted own other"), (6, false, "adopted other"), (6, true, "other")]
+        {
+            model.expire(Some("a"), before_ms, owns_foreign);
+            assert_eq!(users(&model.expected(None, 0..10).allowed).join(" "), left);
+        }
+        model.add(sample(Owner::Tenant("a"), "own"), Fate::InBucket);
+        assert_eq!(users(&model.expected(None, 0..10).needed), ["own", "other"]);
     }
 }

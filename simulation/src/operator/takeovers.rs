@@ -11,7 +11,7 @@ use journal::files::memory::MemoryFiles;
 use proto::ClusterId;
 use storage::block::{BlockMeta, META_FILE};
 
-use super::importing::is_expiry;
+use super::expiring::is_expiry;
 use super::model::{Fate, Owner};
 use super::site::{DELAY_MS, SETTLED_MS};
 use super::{Result, Run};
@@ -119,6 +119,7 @@ impl Run {
                 self.site.store.write_seen(&path, bytes.to_vec());
             }
         }
+        self.model.change(Fate::Expired, Fate::Unsure);
         self.model.unbury(|owner| matches!(owner, Owner::Thanos(_)), false);
     }
 
@@ -141,7 +142,7 @@ impl Run {
         self.site.store.become_copy_of(&objects);
         self.note(format!("{}..{} {only}", hole.start - EPOCH_MS, hole.end - EPOCH_MS));
         for (sample, fate) in self.model.samples.iter_mut().chain(&mut self.model.buried) {
-            if hole.contains(&sample.time_ms) && *fate == Fate::InBucket {
+            if hole.contains(&sample.scrape.time_ms) && *fate == Fate::InBucket {
                 *fate = Fate::AtRisk;
             }
         }

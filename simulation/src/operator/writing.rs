@@ -2,11 +2,10 @@
 
 use bytes::Bytes;
 use hyper::Request;
-use proto::Labels;
 use proto::remote_write::RequestWriter;
 
 use super::client::Call;
-use super::model::{Fate, Owner, Sample};
+use super::model::{Fate, Owner, Sample, Scrape};
 use super::site::SETTLED_MS;
 use super::{Result, Run, TENANTS};
 use crate::error::SimulationError;
@@ -15,15 +14,12 @@ use crate::workload::encode::compress;
 use crate::world::clock::EPOCH_MS;
 
 pub const SERIES: usize = 3;
-/// The users of each tenant, with the further label of each of their senders: one server, an HA
-/// pair, and deltas. The names have no repeats, so they stay legible in compressed files.
-const USERS: [(&str, &[(&str, &str)]); 3] = [
-    ("7c41e9f0b2d6", &[("job", "j")]),
-    ("3a8f5d1c6e04", &[("prometheus_replica", "0"), ("prometheus_replica", "1")]),
-    ("b9027e4d8f35", &[("__temporality__", "delta")]),
-];
+/// The users of each tenant. The names have no repeats, so they stay legible in compressed files.
+const SINGLE_USER: &str = "7c41e9f0b2d6";
+const PAIR_USER: &str = "3a8f5d1c6e04";
+const DELTA_USER: &str = "b9027e4d8f35";
 
-/// A write of one sample of each series of a tenant's users.
+/// A write of one sample of each series that a server has.
 pub struct Write {
     tenant: &'static str,
     body: Bytes,
@@ -31,19 +27,22 @@ pub struct Write {
 }
 
 impl Write {
-    pub fn new(tenant: &'static str, time_ms: i64) -> Write {
+    /// The writes of both servers. The first one also sends the users that have no HA pair.
+    pub fn both(tenant: &'static str, time_ms: i64) -> [Write; 2] {
+        let first = [(SINGLE_USER, None), (PAIR_USER, Some(0)), (DELTA_USER, None)];
+        [&first[..], &[(PAIR_USER, Some(1))]].map(|users| Write::new(tenant, users, time_ms))
+    }
+
+    fn new(tenant: &'static str, users: &[(&str, Option<u8>)], time_ms: i64) -> Write {
         let mut body = RequestWriter::default();
         let mut samples = Vec::new();
-        for (user, senders) in USERS {
-            let user = format!("{user}{tenant}");
+        for &(user, server) in users {
+            let label =
+                if user == DELTA_USER { ("__temporality__", "delta") } else { ("job", "j") };
             for series in 0..SERIES {
-                for sender in senders {
-                    let number = series.to_string();
-                    let pairs = [("__name__", "m"), ("series", &number), ("user", &user), *sender];
-                    body.series(&Labels::from_pairs(pairs).expect("valid"), &[(time_ms, 1.0)]);
-                }
-                let owner = Owner::Tenant(tenant);
-                samples.push(Sample { owner, user: user.clone(), series, time_ms });
+                let scrape = Scrape::new(&format!("{user}{tenant}"), series, server, time_ms);
+                body.series(&scrape.labels(Some(label)), &[(scrape.time_ms, scrape.value())]);
+                samples.push(Sample { owner: Owner::Tenant(tenant), scrape });
             }
         }
         Write { tenant, body: compress(body.as_bytes()), samples }
@@ -72,7 +71,18 @@ impl Run {
     }
 
     pub(super) fn write(&mut self, tenant: &'static str, time_ms: i64) -> Result<()> {
-        let write = Write::new(tenant, time_ms);
+        let [first, second] = Write::both(tenant, time_ms);
+        let host = &self.site.nodes[self.details.index(self.site.nodes.len())];
+        let sent = self.site.begin(second.call(host));
+        self.deliver(first)?;
+        if !self.site.replies(&[sent])?[0].is_success() {
+            return self.deliver(second);
+        }
+        self.record(second);
+        Ok(())
+    }
+
+    fn deliver(&mut self, write: Write) -> Result<()> {
         let reply = self.site.insist(|host| write.call(host))?;
         if !reply.is_success() {
             return Err(SimulationError::Stuck(format!("a write gets {}", reply.text())));
