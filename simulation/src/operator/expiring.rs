@@ -28,6 +28,10 @@ impl Run {
     /// A retention that is too short is taken back within the delete delay. Nothing is lost.
     pub(super) fn mistype_retention(&mut self) -> Result<()> {
         self.shorten_retention()?;
+        if self.details.percent(50) {
+            self.note("preview the deletion");
+            self.site.command("/api/v1/granary/retention/apply?dry_run=true")?;
+        }
         self.site.pass(12_000)?;
         if self.sometimes(40, "all nodes are down for the delay") {
             let disks = self.site.stop_all();
@@ -43,10 +47,27 @@ impl Run {
         let owns_foreign = self.site.state().settings.owns_foreign;
         let only = self.shorten_retention()?;
         self.model.expire(only, HISTORY_END_MS, owns_foreign);
-        self.site.pass(DELAY_MS + 25_000)?;
+        if self.details.percent(50) {
+            self.apply_retention()?;
+        } else {
+            self.site.pass(DELAY_MS + 25_000)?;
+        }
         self.await_expiry()?;
         self.ask(&self.site.nodes.clone(), &[Question::Servers, Question::History])?;
         self.end_short_retention()
+    }
+
+    /// `granary retention apply` deletes expired blocks, marked or not, before the delay is over.
+    fn apply_retention(&mut self) -> Result<()> {
+        self.note("apply");
+        let pause_ms = self.details.pick([0, SETTLED_MS]);
+        self.site.pass(pause_ms)?;
+        self.site.command("/api/v1/granary/retention/apply")?;
+        self.site.pass(DELAY_MS / 2)?;
+        // The blocks of a deleted tenant wait in the trash, whatever their age.
+        Ok(judge_blocks(&self.site.stored_files(), &self.model, |sample, fate| {
+            fate == Fate::Expired && !self.model.buried.contains_key(sample)
+        })?)
     }
 
     /// After an outage blocks expire late, because their clock has to catch up.
