@@ -1,9 +1,10 @@
 //! Tells the cluster that damage took samples from this disk. The other replicas then upload what
-//! they have, and this node forgets the damage: queries find its samples in the bucket.
+//! they have, and this node forgets the damage: queries find its samples in the bucket. Without a
+//! shared bucket, the node forgets damage once it has expired or an operator has accepted it.
 
 use std::collections::BTreeSet;
 
-use cluster::Answer;
+use cluster::{Answer, Cluster, Command};
 use storage::StorageError;
 use ulid::Ulid;
 
@@ -41,6 +42,8 @@ pub(super) struct Healing {
     reported: Lacking,
     /// The last report that the cluster had of this node before that.
     before: u64,
+    /// Without a bucket: the member's `healed` in the last step, and what this node lacked then.
+    seen: Option<(u64, Lacking)>,
 }
 
 impl Healing {
@@ -51,6 +54,8 @@ impl Healing {
         services.damage.limit(until_ms);
         if !services.cluster.has_bucket() {
             forget_expired(services, now_ms).await;
+            confirm_accepted(&services.cluster).await;
+            self.forget_accepted(services, until_ms).await;
         }
         if !can_heal(services) || services.blocks.awaits_list() {
             return;
@@ -58,7 +63,10 @@ impl Healing {
         let reported = self.reported != Lacking::default();
         if reported && self.is_healed(services) && cut_damaged_parts(services).await {
             match forget(services, self.reported.clone(), until_ms).await {
-                Ok(()) => self.reported = Lacking::default(),
+                Ok(()) => {
+                    tracing::info!("the bucket has the samples that damage took from this node");
+                    self.reported = Lacking::default();
+                }
                 Err(error) => {
                     tracing::error!(%error, "healed damage counts until that can be recorded");
                     return;
@@ -73,6 +81,29 @@ impl Healing {
                 Ok(Answer::Refused(why)) => tracing::debug!(why, "damage was not reported"),
                 Err(error) => tracing::debug!(%error, "damage was not reported"),
             }
+        }
+    }
+
+    /// [`confirm_accepted`] raises the member's `healed`. That covers no damage that this
+    /// node finds later, or at its next start.
+    async fn forget_accepted(&mut self, services: &Services, until_ms: i64) {
+        let lacking = Lacking::of(services);
+        let state = services.cluster.state();
+        let Some(member) = state.members.get(&services.cluster.node_id()) else { return };
+        if let Some((healed, accepted)) = &self.seen
+            && member.healed > *healed
+        {
+            if !cut_damaged_parts(services).await {
+                return;
+            }
+            if let Err(error) = forget(services, accepted.clone(), until_ms).await {
+                tracing::error!(%error, "accepted damage counts until that can be recorded");
+                return;
+            }
+            tracing::warn!("an operator has accepted the damage on this node");
+            self.seen = None;
+        } else {
+            self.seen = Some((member.healed, lacking));
         }
     }
 
@@ -108,6 +139,21 @@ async fn cut_damaged_parts(services: &Services) -> bool {
         cut(&mut services.head.damaged_parts(), services).await;
     }
     services.head.damaged_parts().is_empty()
+}
+
+/// Without a bucket only `granary ring accept-loss` reports damage, and there are no uploads to
+/// wait for. So the leader declares it healed.
+async fn confirm_accepted(cluster: &Cluster) {
+    let state = cluster.state();
+    if !cluster.leads() || !state.shares_settings() {
+        return;
+    }
+    for (node, member) in state.members.iter().filter(|(_, member)| member.damage > 0) {
+        let healed = Command::Healed { node: *node, damage: member.damage };
+        if let Err(error) = cluster.propose(healed).await {
+            tracing::debug!(%error, "accepted damage was not confirmed");
+        }
+    }
 }
 
 /// Ends the warnings about missing frames once all other data of their time is gone too.
@@ -163,6 +209,5 @@ async fn forget(services: &Services, healed: Lacking, until_ms: i64) -> Result<(
     });
     done.await??;
     services.metrics.journal_damaged_frames.set(services.damage.frames() as i64);
-    tracing::info!("the bucket has the samples that damage took from this node");
     Ok(())
 }
