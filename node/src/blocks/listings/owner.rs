@@ -17,8 +17,9 @@ use crate::config::millis;
 const MARKER_AGE_MAX: Duration = Duration::from_secs(12 * 3_600);
 
 const NOT_THE_SAME: &str = "the bucket cannot be used: it is not the bucket that this cluster has \
-    used so far, or it was emptied, or it is a directory that is not mounted. If that is as you \
-    want it, run `granary bucket claim`";
+    used so far, or it was emptied, or it is a directory that is not mounted. Check \
+    --objstore.config first. To give up the history that this bucket lacks, run \
+    `granary bucket claim`";
 
 /// The result of the last search for another cluster that uses the same directory.
 #[derive(Clone)]
