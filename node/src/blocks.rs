@@ -44,6 +44,7 @@ mod expiry;
 pub(crate) mod jobs;
 pub mod listings;
 mod merging;
+#[cfg(debug_assertions)]
 pub(crate) mod old_guards;
 pub(crate) mod permit;
 pub(crate) mod rebuild;

@@ -1,15 +1,18 @@
-//! The guards that the table of permits replaces. The simulator checks that both agree.
+//! The guards that the table of permits replaces. A debug build of the simulator checks that both
+//! agree.
+
+use std::sync::LazyLock;
 
 use super::Blocks;
 use super::backup::Phase;
 use super::permit::*;
 
 /// On real threads the facts may change between two looks, so only a simulated node compares.
+static IS_SIMULATOR: LazyLock<bool> =
+    LazyLock::new(|| std::env::current_exe().is_ok_and(|path| path.ends_with("simulation")));
+
 pub(crate) fn compare(blocks: &Blocks) {
-    let is_simulated = |it: &&std::sync::Arc<super::Shipping>| {
-        it.index().bucket().name() == "the bucket of this process"
-    };
-    let Some(shipping) = blocks.shipping().filter(is_simulated) else { return };
+    let Some(shipping) = blocks.shipping().filter(|_| *IS_SIMULATOR) else { return };
     let listings = shipping.listings();
     let state = blocks.cluster.state();
     let node = blocks.cluster.node_id();

@@ -82,7 +82,7 @@ table! {
     DeleteSeries: Nothing, [Behind, Uncompared];
     /// Remove deleted tenants from head and disk. An old state may lack the end of a deletion.
     ClearTenants: Nothing, [NoLease, Behind];
-    /// Remove finally deleted series and leftovers from head and disk, and set damaged blocks aside.
+    /// Erase deleted series and leftovers from head and disk, and set damaged blocks aside.
     CleanDisk: Nothing, [NoLease];
     /// Remove a damaged block with deleted series whole, and rely on the bucket for the others.
     DropDamaged: Nothing, [NoLease, Loss, StaleList];
