@@ -108,7 +108,7 @@ async fn save_if_due(
     let recent = last.take().filter(|last| last.rewritten_at.elapsed() < REWRITE_EVERY);
     let rewritten_at = recent.as_ref().map_or_else(Instant::now, |last| last.rewritten_at);
     let heartbeat_at = Instant::now();
-    let permit = blocks.custody().read_permit().await?;
+    let permit = blocks.custody().request_permit().await?;
     let saved = backups.save(permit, recent.map(|last| last.saved)).await?;
     *last = Some(Last { saved, covers: state, heartbeat_at, rewritten_at });
     Ok(())

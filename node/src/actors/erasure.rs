@@ -180,7 +180,7 @@ pub(super) async fn lead(
     let ids = if cluster.leads() { blocks.due_deletions(&state, time_ms) } else { Vec::new() };
     if !ids.is_empty() {
         // The state of restored disks may lack an undo that the bucket has on record.
-        let _: Permit<ActAsOwner> = blocks.custody().read_permit().await?;
+        let _: Permit<ActAsOwner> = blocks.custody().request_permit().await?;
         tracing::info!(ids = ids.join(","), "the time to undo deletions of series is over");
         propose(services, DeletionChange::Finalize { ids, time_ms }).await;
     }

@@ -1,4 +1,4 @@
-//! Gathers the facts for the table of [permits](super::permit), and changes none of them.
+//! Gathers the facts for the table of [permits](super::permit).
 
 use cluster::Cluster;
 use storage::StorageError;
@@ -25,16 +25,18 @@ impl Custody<'_> {
 
     /// A permit for an action on this node's disk.
     pub(crate) fn permit<A: Action>(&self) -> Result<Permit<A>, Refusal> {
-        const { assert!(matches!(A::READS, Reads::Nothing), "use `read_permit`") };
+        const { assert!(matches!(A::READS, Reads::Nothing), "use `request_permit`") };
         decide(|obstacle| self.why(obstacle))
     }
 
     /// A permit for an action in the bucket. The markers are read first, since that may take long.
-    pub(crate) async fn read_permit<A: Action>(&self) -> Result<Permit<A>, StorageError> {
+    pub(crate) async fn request_permit<A: Action>(&self) -> Result<Permit<A>, StorageError> {
         let Some(listings) = self.listings else { return Ok(decide(|it| self.why(it))?) };
         let found = listings.read_ownership(A::READS == Reads::AllMarkers).await?;
+        // After an update from a release without markers, this may come before the next listing.
+        listings.keep_marker(&found.ownership).await?;
         let decided = decide(|obstacle| match obstacle {
-            Obstacle::Foreign => found.ownership.why_not_own(),
+            Obstacle::Foreign => found.ownership.why_foreign(),
             Obstacle::Neighbour => found.neighbour.as_ref()?.why_shared(),
             other => self.why(other),
         });
@@ -105,6 +107,6 @@ impl Listings {
     /// # Errors
     /// Also if it belongs to another cluster.
     pub async fn check_owner(&self) -> Result<(), StorageError> {
-        self.custody().read_permit::<ActAsOwner>().await.map(drop)
+        self.custody().request_permit::<ActAsOwner>().await.map(drop)
     }
 }

@@ -87,7 +87,7 @@ impl Blocks {
         let Some(shipping) = self.shipping.as_ref().filter(|_| !steps.is_empty()) else {
             return Ok(());
         };
-        let _: Permit<ClearBucket> = self.custody().read_permit().await?;
+        let _: Permit<ClearBucket> = self.custody().request_permit().await?;
         let store = shipping.index().bucket().store().as_ref();
         let now_ms = self.cluster.lease().cluster_time_ms().unwrap_or(0);
         let running = stream::iter(steps).map(|step| step.run(store, now_ms));

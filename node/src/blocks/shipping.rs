@@ -219,7 +219,7 @@ impl Shipping {
         let mut is_done = true;
         let mut oldest_ms = u64::MAX;
         if !waiting.is_empty() {
-            let permit = &match self.listings.custody().read_permit().await {
+            let permit = &match self.listings.custody().request_permit().await {
                 Ok(permit) => permit,
                 Err(error) => return tracing::error!(%error, "blocks wait on this disk"),
             };

@@ -147,7 +147,8 @@ impl Rounds {
         }
         let store = compactor.shipping.index().bucket().store().as_ref();
         let marked = async {
-            let _: Permit<RunJob> = compactor.shipping.listings().custody().read_permit().await?;
+            let _: Permit<RunJob> =
+                compactor.shipping.listings().custody().request_permit().await?;
             set_aside(store, block, &failure.error.to_string(), now_ms).await
         };
         match marked.await {
@@ -191,7 +192,7 @@ async fn run_one(
     rules: &Rules,
     now_ms: i64,
 ) -> Result<u64, JobError> {
-    let _: Permit<RunJob> = compactor.shipping.listings().custody().read_permit().await?;
+    let _: Permit<RunJob> = compactor.shipping.listings().custody().request_permit().await?;
     let bucket = compactor.shipping.index().bucket().clone();
     let staging = compactor.staging.lock().await;
     let place = Workplace {

@@ -50,10 +50,9 @@ pub(in crate::blocks) enum Ownership {
 }
 
 impl Ownership {
-    pub(in crate::blocks) fn why_not_own(&self) -> Option<String> {
+    pub(in crate::blocks) fn why_foreign(&self) -> Option<String> {
         match self {
-            Ownership::Own(_) => None,
-            Ownership::Free(_) => Some("try again: the bucket is not marked yet".to_owned()),
+            Ownership::Own(_) | Ownership::Free(_) => None,
             Ownership::Foreign(why) => Some(why.clone()),
         }
     }
@@ -140,8 +139,25 @@ impl Listings {
         if neighbour.is_some() {
             *self.neighbour.lock() = neighbour;
         }
+        self.keep_marker(&ownership).await?;
+        self.knows_owner.store(is_shared, Ordering::Relaxed);
+        let Ownership::Foreign(why) = ownership else { return Ok(()) };
+        if self.known.borrow().at.is_some() {
+            *self.dropped.lock() = Some(self.index.listing());
+        }
+        self.backups.forget_comparison();
+        self.known.send_replace(Known { stranger: Some(why.clone()), ..Known::default() });
+        self.index.adopt(Listing::default(), 0);
+        Err(StorageError::Invalid(why))
+    }
+
+    /// Marks a free bucket, and renews an old marker.
+    pub(in crate::blocks) async fn keep_marker(
+        &self,
+        ownership: &Ownership,
+    ) -> Result<(), StorageError> {
         let own = self.marking_cluster().unwrap_or_default();
-        match &ownership {
+        match ownership {
             Ownership::Own(Some(found)) if self.passed(Some(found.written_ms)) > MARKER_AGE_MAX => {
                 if let Err(error) = self.mark(&own, found.takeover).await {
                     tracing::warn!(%error, "the marker of the bucket was not renewed");
@@ -155,15 +171,7 @@ impl Listings {
             }
             Ownership::Own(_) | Ownership::Foreign(_) => {}
         }
-        self.knows_owner.store(is_shared, Ordering::Relaxed);
-        let Ownership::Foreign(why) = ownership else { return Ok(()) };
-        if self.known.borrow().at.is_some() {
-            *self.dropped.lock() = Some(self.index.listing());
-        }
-        self.backups.forget_comparison();
-        self.known.send_replace(Known { stranger: Some(why.clone()), ..Known::default() });
-        self.index.adopt(Listing::default(), 0);
-        Err(StorageError::Invalid(why))
+        Ok(())
     }
 
     /// Tells the cluster that it has a bucket. Only once in a process, so that an operator can take

@@ -114,7 +114,7 @@ impl AdminEdge {
             sleep(LIST_CHECK_EVERY).await;
         }
         let checked =
-            timeout_at(began + OWNER_CHECK_MAX, custody.read_permit::<DeleteTenant>()).await;
+            timeout_at(began + OWNER_CHECK_MAX, custody.request_permit::<DeleteTenant>()).await;
         checked
             .map_err(|_| "the bucket does not respond")?
             .map(drop)
