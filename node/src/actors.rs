@@ -1,6 +1,6 @@
 //! The node's four actors: `ingest`, `replication`, `compaction` and `upload`. Each starts, stops
-//! and supervises its workers, which are the other files here. Samples do not pass through
-//! mailboxes.
+//! and supervises its workers, which are the other files here. They ask each other with the
+//! messages of `blocks::messages`. Samples do not pass through mailboxes.
 //!
 //! Only this module uses ractor.
 
@@ -22,6 +22,7 @@ use crate::tenants::hashrings_file::HashringsFile;
 mod backup;
 mod compaction;
 pub mod cut;
+mod cutting;
 mod deletion;
 mod early_cut;
 mod erasure;
@@ -31,7 +32,9 @@ mod ingest;
 pub mod journal;
 pub mod membership;
 mod merge;
+mod periodic;
 mod placement;
+mod purge;
 mod recounting;
 pub(crate) mod replication;
 pub mod retention;
@@ -40,6 +43,7 @@ mod routes;
 pub(crate) mod settings;
 mod shortages;
 mod supervisor;
+mod takeover;
 pub mod ticking;
 mod upload;
 
@@ -84,3 +88,6 @@ pub struct Times {
     /// Time between two checks whether a part is due.
     pub tick: Duration,
 }
+
+#[cfg(test)]
+mod tests;

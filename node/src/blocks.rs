@@ -29,6 +29,7 @@ use custody::Custody;
 use expiry::ExpiryClock;
 use jobs::{Resources, Running, Staging};
 use merging::DiskMerges;
+use messages::Mail;
 use permit::Permit;
 use shipping::{OpenBucket, Shipping};
 use shortening::KeptRetention;
@@ -43,7 +44,9 @@ pub(crate) mod erasing;
 mod expiry;
 pub(crate) mod jobs;
 pub mod listings;
+pub(crate) mod mailbox;
 mod merging;
+pub(crate) mod messages;
 #[cfg(debug_assertions)]
 pub(crate) mod old_guards;
 pub(crate) mod permit;
@@ -71,6 +74,7 @@ const SELECTIONS_SHARE: u64 = 64;
 
 /// Local blocks of a node, and its bucket.
 pub struct Blocks {
+    pub(crate) mail: Mail,
     files: Arc<dyn Files>,
     threads: Arc<dyn Threads>,
     cluster: Cluster,
@@ -145,6 +149,7 @@ impl Blocks {
         }
         let retention_file = config.tsdb.path.join(RETENTION_FILE);
         Ok(Arc::new(Blocks {
+            mail: Mail::default(),
             files: env.files.clone(),
             threads: env.threads.clone(),
             cluster: cluster.clone(),
@@ -188,8 +193,8 @@ impl Blocks {
         Custody { cluster: &self.cluster, listings: self.shipping().map(|it| it.listings()) }
     }
 
-    /// Waits until no other worker cuts. Hold the lock from the choice of parts to the last cut: a
-    /// part must not be cut twice at once, nor during a checkpoint.
+    /// Keeps cuts and merges from changing the set of local blocks. The cut worker takes it for each
+    /// message, so do not hold it while you ask that one.
     pub(crate) async fn lock_cuts(&self) -> tokio::sync::MutexGuard<'_, ()> {
         self.cuts.lock().await
     }

@@ -7,6 +7,8 @@ use tests::parts::repository;
 use tests::shapes::{has_tuple_parameter, is_named_closure, is_parallel_let};
 use tests::sources::{Source, code_of, files, words_of};
 
+#[path = "tidy/actors.rs"]
+mod actors;
 #[path = "tidy/dependencies.rs"]
 mod dependencies;
 #[path = "tidy/flags.rs"]

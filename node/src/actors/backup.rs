@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use cluster::ClusterState;
-use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::time::{Duration, Instant};
 
 use super::Services;
+use super::periodic::{Passed, Periodic};
 use crate::blocks::backup::Saved;
 use crate::blocks::permit::ActAsOwner;
 
@@ -17,6 +17,7 @@ const RETRY_MAX: Duration = Duration::from_secs(10);
 /// An unchanged backup is rewritten this often, in case something has removed or replaced it.
 const REWRITE_EVERY: Duration = Duration::from_secs(3_600);
 
+#[derive(Clone)]
 pub(super) struct BackupActor(pub Services);
 
 #[derive(Default)]
@@ -43,22 +44,10 @@ impl Last {
     }
 }
 
-impl Actor for BackupActor {
-    type Msg = ();
+impl Periodic for BackupActor {
     type State = Progress;
-    type Arguments = ();
 
-    async fn pre_start(&self, myself: ActorRef<()>, _: ()) -> Result<Progress, ActorProcessingErr> {
-        myself.send_after(CHECK_EVERY, || ());
-        Ok(Progress::default())
-    }
-
-    async fn handle(
-        &self,
-        myself: ActorRef<()>,
-        _: (),
-        progress: &mut Progress,
-    ) -> Result<(), ActorProcessingErr> {
+    async fn pass(&self, progress: &mut Progress) -> Passed {
         let mut pause = CHECK_EVERY;
         let saved = save_if_due(&self.0, progress).await;
         let was_failing = self.0.metrics.backup_failing.set(saved.is_err().into()) != 0;
@@ -71,8 +60,7 @@ impl Actor for BackupActor {
             }
             pause = RETRY_MAX.min(self.0.sync_interval).max(CHECK_EVERY);
         }
-        myself.send_after(pause, || ());
-        Ok(())
+        Ok(pause)
     }
 }
 

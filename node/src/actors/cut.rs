@@ -1,19 +1,21 @@
 //! Compaction's worker: closes windows by cluster time and cuts their parts into blocks, or all
 //! parts when the head is nearly full. It also spills closed chunks to disk, and makes the
-//! checkpoints of the journal.
+//! checkpoints of the journal. No other worker takes anything out of the head.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
 use parking_lot::Mutex;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
-use storage::cut::{self, Pause};
 use tokio::time::Instant;
 
+pub use super::cutting::tick;
+use super::cutting::{cut_due, flush, spill};
 use super::early_cut::EarlyCut;
-use super::upload::Upload;
+use super::purge::Purges;
 use super::{Services, ticking};
-use crate::env::run_blocking;
+use crate::blocks::messages::{HeadRequest, UploadNow};
 
 /// Messages of the cut actor.
 #[derive(Debug)]
@@ -22,7 +24,7 @@ pub enum Message {
     Cut,
     /// Spill chunks if it is time, and make a checkpoint if the journal is long enough.
     Checkpoint,
-    /// Cut all parts if the head is nearly full.
+    /// Serve a request of another worker, and cut all parts if the head is nearly full.
     Flush,
 }
 
@@ -34,15 +36,11 @@ const SPILLS_PER_WINDOW: u64 = 24;
 /// Time between two checks whether the head is nearly full.
 const FLUSH_EVERY: Duration = Duration::from_secs(1);
 
-/// Time between two checks whether a part is due. Windows are cut `window_grace` after their end.
-pub fn tick(window_grace: Duration) -> Duration {
-    (window_grace / 4).clamp(Duration::from_millis(500), Duration::from_secs(30))
-}
-
 /// State of the cut actor.
 pub struct State {
     arguments: Arguments,
     early_cut: EarlyCut,
+    purges: Purges,
     spilled: Instant,
 }
 
@@ -51,7 +49,7 @@ pub struct State {
 pub struct Arguments {
     /// Head, blocks, cluster.
     pub services: Services,
-    /// The current upload actor, which uploads new blocks at once. A restart replaces it.
+    /// An actor that is told of new blocks, besides the one that uploads `services.blocks`.
     pub upload: Arc<Mutex<Option<ActorRef<ticking::Message>>>>,
 }
 
@@ -72,14 +70,15 @@ impl Actor for CutActor {
         myself.send_after(arguments.services.times.tick, || Message::Cut);
         myself.send_after(CHECKPOINT_EVERY, || Message::Checkpoint);
         myself.send_after(FLUSH_EVERY, || Message::Flush);
-        Ok(State { arguments, early_cut: EarlyCut::default(), spilled: Instant::now() })
+        let (early_cut, purges) = Default::default();
+        Ok(State { arguments, early_cut, purges, spilled: Instant::now() })
     }
 
     async fn handle(
         &self,
         myself: ActorRef<Message>,
         message: Message,
-        State { arguments, early_cut, spilled }: &mut State,
+        State { arguments, early_cut, purges, spilled }: &mut State,
     ) -> Result<(), ActorProcessingErr> {
         let _cuts = arguments.services.blocks.lock_cuts().await;
         // The next message is scheduled after the work, so that they do not pile up behind a long
@@ -108,7 +107,18 @@ impl Actor for CutActor {
                 if early_cut.advance(&arguments.services).await {
                     arguments.upload_now();
                 }
-                myself.send_after(FLUSH_EVERY, || Message::Flush);
+                let mailbox = &arguments.services.blocks.mail.head;
+                match mailbox.take() {
+                    Some(HeadRequest::Flush(parts, reply)) => {
+                        reply.with(flush(&arguments.services, parts)).await;
+                        arguments.upload_now();
+                    }
+                    Some(HeadRequest::Purge(purge, reply)) => {
+                        reply.with(purges.run(&arguments.services, purge)).await;
+                    }
+                    None => {}
+                }
+                tokio::spawn(mailbox.wait(FLUSH_EVERY).map(move |()| _ = myself.cast(message)));
             }
         }
         Ok(())
@@ -116,10 +126,6 @@ impl Actor for CutActor {
 }
 
 impl Arguments {
-    pub(super) fn new(services: &Services, upload: &Upload) -> Arguments {
-        Arguments { services: services.clone(), upload: upload.shipping.clone() }
-    }
-
     async fn cut(&self) {
         // Without a lease there is no cluster time, and nothing is cut.
         let Some(now_ms) = self.services.cluster.lease().cluster_time_ms() else { return };
@@ -130,7 +136,8 @@ impl Arguments {
         }
     }
 
-    pub(super) fn upload_now(&self) {
+    fn upload_now(&self) {
+        self.services.blocks.mail.shipping.tell(UploadNow);
         if let Some(upload) = &*self.upload.lock() {
             // A failed actor is restarted and then uploads by itself.
             let _ = upload.cast(ticking::Message::RunSince(Instant::now()));
@@ -160,43 +167,4 @@ fn use_new_formats(services: &Services) {
     if state.writes_chunk_files() {
         services.head.write_chunk_files();
     }
-}
-
-/// Moves closed chunks from memory to disk. If that fails, the next spill tries again.
-pub(super) async fn spill(services: &Services) {
-    let head = services.head.clone();
-    let spilled = run_blocking(&*services.threads, move || head.spill()).await;
-    if let Err(error) = spilled.and_then(|spilled| Ok(spilled?)) {
-        tracing::error!(%error, "closed chunks stay in memory for now");
-    }
-}
-
-/// Cuts all parts that are due and returns the number of blocks.
-async fn cut_due(services: &Services, now_ms: i64) -> usize {
-    let head = &services.head;
-    let mut written = 0;
-    head.observe_time(now_ms);
-    for due in cut::plan(&head.parts(), now_ms, &services.times.cut) {
-        match services.blocks.cut(head, due, now_ms, pause(services)).await {
-            Ok(blocks) => written += blocks,
-            // The other parts must not stay in memory because of this one.
-            Err(error) => {
-                services.metrics.cut_failures.inc();
-                tracing::error!(%error, "samples could not be written to a block; this is retried");
-            }
-        }
-    }
-    written
-}
-
-/// Pauses between writes to spare the disk. A node that is stopping has little time left for the
-/// block, so then there are no pauses.
-pub(super) fn pause(services: &Services) -> Pause {
-    let threads = services.threads.clone();
-    let readiness = services.readiness.clone();
-    Arc::new(move |time| {
-        if !readiness.is_stopping() {
-            threads.pause(time);
-        }
-    })
 }

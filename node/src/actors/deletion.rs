@@ -8,16 +8,16 @@ use std::time::Duration;
 use cluster::state::Deletion;
 use cluster::{ClusterState, Command};
 use proto::TenantName;
-use ractor::{Actor, ActorProcessingErr, ActorRef};
 use storage::StorageError;
 use storage::bucket::{Trash, TrashReason};
 use ulid::Ulid;
 
 use super::Services;
 use super::erasure;
-use super::flush::cut;
+use super::periodic::{Passed, Periodic};
 use crate::blocks::ClearedRecord;
 use crate::blocks::erasing::BucketSearch;
+use crate::blocks::messages::Purge;
 use crate::blocks::permit::{ActAsOwner, ClearTenants};
 use crate::blocks::trash::{NO_TRASH_YET, line_of};
 use crate::env::run_blocking;
@@ -30,14 +30,15 @@ const RETRY: Duration = Duration::from_secs(15);
 /// A bucket that hangs must not keep a tenant on the disk.
 const ABORT_TIME_MAX: Duration = Duration::from_secs(10);
 
+#[derive(Clone)]
 pub(super) struct DeletionActor(pub Services);
 
+#[derive(Default)]
 pub(super) struct Progress {
-    record: ClearedRecord,
+    /// Read when it is first needed.
+    record: Option<ClearedRecord>,
     /// Blocks of deleted tenants that have left the disk, and may have files in the bucket.
     unfinished: BTreeMap<Ulid, TenantName>,
-    /// Whether a replay would still bring back something that the head has forgotten.
-    needs_checkpoint: bool,
     /// Cluster time when blocks were last deleted in the bucket. An older list still has them.
     deleted_ms: Option<i64>,
     /// By deletion: since when no member uploads its tenant's blocks, in cluster time.
@@ -48,31 +49,10 @@ pub(super) struct Progress {
     series: BucketSearch,
 }
 
-impl Actor for DeletionActor {
-    type Msg = ();
+impl Periodic for DeletionActor {
     type State = Progress;
-    type Arguments = ();
 
-    async fn pre_start(&self, myself: ActorRef<()>, _: ()) -> Result<Progress, ActorProcessingErr> {
-        myself.send_after(CHECK_EVERY, || ());
-        Ok(Progress {
-            record: self.0.blocks.read_cleared_record().await?,
-            unfinished: BTreeMap::new(),
-            needs_checkpoint: false,
-            deleted_ms: None,
-            cleared_ms: BTreeMap::new(),
-            searched: None,
-            announced: Vec::new(),
-            series: BucketSearch::default(),
-        })
-    }
-
-    async fn handle(
-        &self,
-        myself: ActorRef<()>,
-        _: (),
-        progress: &mut Progress,
-    ) -> Result<(), ActorProcessingErr> {
+    async fn pass(&self, progress: &mut Progress) -> Passed {
         let mut pause = CHECK_EVERY;
         if let Err(error) = progress.advance(&self.0).await {
             tracing::error!(%error, "a deleted tenant is not gone yet; it is tried again");
@@ -82,8 +62,7 @@ impl Actor for DeletionActor {
             tracing::error!(%error, "the bucket could not be searched for deleted series; retrying");
             pause = RETRY;
         }
-        myself.send_after(pause, || ());
-        Ok(())
+        Ok(pause)
     }
 }
 
@@ -109,41 +88,22 @@ impl Progress {
         services: &Services,
         state: &ClusterState,
     ) -> Result<(), NodeError> {
+        let record = match &mut self.record {
+            Some(record) => record,
+            none => none.insert(services.blocks.read_cleared_record().await?),
+        };
         let due = state.tenants_to_clear(services.cluster.node_id());
-        let new = due.filter(|(tenant, deletion)| !self.record.has(tenant, deletion));
+        let new = due.filter(|(tenant, deletion)| !record.has(tenant, deletion));
         let tenants: Vec<TenantName> = new.flat_map(|(name, _)| TenantName::new(name)).collect();
         if !tenants.is_empty() {
-            self.clear_tenants(services, &tenants).await?;
+            clear_tenants(&mut self.unfinished, services, &tenants).await?;
         }
-        if self.record.add(state.deletions()) {
-            let record = self.record.clone();
+        if record.add(state.deletions()) {
+            let record = record.clone();
             if let Err(error) = run_blocking(&*services.threads, move || record.write()).await? {
                 tracing::warn!(%error, "a snapshot of this disk would clear deleted tenants again");
             }
         }
-        Ok(())
-    }
-
-    async fn clear_tenants(
-        &mut self,
-        services: &Services,
-        tenants: &[TenantName],
-    ) -> Result<(), NodeError> {
-        let blocks = &services.blocks;
-        self.unfinished.append(&mut blocks.unfinished_uploads(tenants));
-        // A crash would forget these blocks once they have left the disk. The report repeats this.
-        let _ =
-            tokio::time::timeout(ABORT_TIME_MAX, blocks.erase_leftovers(self.unfinished.clone()))
-                .await;
-        let cuts = blocks.lock_cuts().await;
-        let permit = blocks.custody().permit().map_err(StorageError::from)?;
-        // First, so that a full disk has room for the cut.
-        blocks.clear_disk(&permit, tenants).await?;
-        self.clear_head(services, tenants).await?;
-        blocks.clear_disk(&permit, tenants).await?;
-        drop(cuts);
-        blocks.trim_spared(tenants).await?;
-        tenants.iter().for_each(|tenant| services.metrics.forget_tenant(tenant));
         Ok(())
     }
 
@@ -170,36 +130,6 @@ impl Progress {
         tracing::info!(number, "this node has nothing left of deleted tenants");
         propose(services, Command::Cleared { node, number }).await;
         Ok(())
-    }
-
-    /// Cuts the whole head, since only whole parts can leave it.
-    async fn clear_head(
-        &mut self,
-        services: &Services,
-        tenants: &[TenantName],
-    ) -> Result<(), NodeError> {
-        let head = &services.head;
-        let present: Vec<_> =
-            tenants.iter().filter(|name| head.has_tenant(name)).cloned().collect();
-        // After damage, chunk files may have series that the head does not know.
-        let may_have_more = services.damage.frames() > 0 && head.spilled_bytes() > 0;
-        if !present.is_empty() || may_have_more {
-            self.needs_checkpoint = true;
-            cut(&mut head.parts().iter().map(|part| part.id).collect(), services).await;
-            let head = head.clone();
-            let forget = move || present.iter().try_for_each(|tenant| head.forget_tenant(tenant));
-            run_blocking(&*services.threads, forget).await??;
-        }
-        if let Some(tenant) = tenants.iter().find(|tenant| head.has_tenant(tenant)) {
-            return Err(StorageError::Invalid(format!("the head still has {tenant}")).into());
-        }
-        if self.needs_checkpoint {
-            head.finish_checkpoint(head.checkpoint().await?)?;
-            self.needs_checkpoint = false;
-        }
-        // Else a crash could bring back a part whose blocks are deleted.
-        let staged = head.journal().last_staged();
-        Ok(head.journal().wait_durable(staged).await.map_err(StorageError::from)?)
     }
 
     fn announce_trash(&mut self, services: &Services) {
@@ -242,8 +172,7 @@ impl Progress {
         // If cluster time was set back, no list would do for a long time.
         let times = self.cleared_ms.values_mut().chain(&mut self.deleted_ms);
         let since_ms = times.map(|time_ms| std::mem::replace(time_ms, now_ms.min(*time_ms))).max();
-        if since_ms.is_some_and(|since_ms| !listings.has_full_list(since_ms + 1)) {
-            listings.want();
+        if since_ms.is_some_and(|since_ms| !listings.request_list_since(since_ms + 1)) {
             return Ok(());
         }
         self.deleted_ms = None;
@@ -267,6 +196,21 @@ impl Progress {
         self.searched = Some(search);
         Ok(())
     }
+}
+
+async fn clear_tenants(
+    unfinished: &mut BTreeMap<Ulid, TenantName>,
+    services: &Services,
+    tenants: &[TenantName],
+) -> Result<(), NodeError> {
+    let blocks = &services.blocks;
+    unfinished.append(&mut blocks.unfinished_uploads(tenants));
+    // A crash would forget these blocks once they have left the disk. The report repeats this.
+    let _ = tokio::time::timeout(ABORT_TIME_MAX, blocks.erase_leftovers(unfinished.clone())).await;
+    blocks.mail.purge(Purge::Tenants(tenants.to_vec())).await?;
+    blocks.trim_spared(tenants).await?;
+    tenants.iter().for_each(|tenant| services.metrics.forget_tenant(tenant));
+    Ok(())
 }
 
 /// Deletes what failed deletions and killed jobs have left of tenants whose blocks are gone.

@@ -7,8 +7,7 @@ use storage::head::{CUT_PERCENT, MemoryUse};
 use tokio::time::Instant;
 
 use super::Services;
-use super::cut::spill;
-use super::flush::cut;
+use super::cutting::{flush, spill};
 use crate::env::run_blocking;
 
 /// Least time between two early cuts. It is also how long the head keeps series without samples.
@@ -46,8 +45,8 @@ impl EarlyCut {
         if services.head.memory().percent() < SPILLED_PERCENT {
             return false;
         }
-        let mut parts = services.head.parts().iter().map(|part| part.id).collect();
-        cut(&mut parts, services).await;
+        // After a failure, the other parts have still made room.
+        let _ = flush(services, services.head.parts().iter().map(|part| part.id).collect()).await;
         let head = services.head.clone();
         match run_blocking(&*services.threads, move || head.forget_idle()).await {
             Ok(Ok(())) => {}

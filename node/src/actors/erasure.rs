@@ -6,19 +6,15 @@ use std::sync::Arc;
 use cluster::Answer;
 use cluster::state::{DeletionChange, DeletionPhase, Findings};
 use storage::StorageError;
-use storage::head::DeletedInHead;
 
 use super::Services;
-use super::cut::pause;
-use super::flush::cut;
 use crate::blocks::agreed::leased_ms;
 use crate::blocks::erasing::{BucketSearch, Erasures, Searched};
+use crate::blocks::messages::Purge;
 use crate::blocks::permit::{ActAsOwner, CleanDisk, Permit};
 use crate::env::run_blocking;
 use crate::error::NodeError;
 
-/// Time for which the writing of new journal files pauses between two steps.
-const JOURNAL_PAUSE: std::time::Duration = std::time::Duration::from_millis(2);
 /// Tenants read this, and the error may be about the data of another one.
 const FAILED: &str = "erasing failed (see the node's log)";
 
@@ -54,7 +50,7 @@ impl DiskErasure {
         services: &Services,
         erasures: &Arc<Erasures>,
     ) -> Result<Findings, NodeError> {
-        self.clear_head(services, erasures).await?;
+        self.request_purge(services, erasures).await?;
         let Services { blocks, metrics, .. } = services;
         let mut findings = erasures.nothing_found();
         let mut remnants =
@@ -71,15 +67,17 @@ impl DiskErasure {
     }
 
     /// The journal may have series that left the head long ago, so it is rewritten in any case.
-    async fn clear_head(
+    async fn request_purge(
         &mut self,
         services: &Services,
         erasures: &Arc<Erasures>,
     ) -> Result<(), NodeError> {
-        let Services { head, blocks, threads, .. } = services;
+        let head = services.head.clone();
+        let own = erasures.clone();
         // A cut that began before the deletion was final has added its blocks by then.
-        let _cuts = blocks.lock_cuts().await;
-        let found = find_in_head(services, erasures).await?;
+        let cuts = services.blocks.lock_cuts().await;
+        let found = run_blocking(&*services.threads, move || own.find_in(&head)).await??;
+        drop(cuts);
         let is_reported = is_reported_clear(services, erasures);
         if found.deletions.is_empty()
             && (is_reported || self.journal_through == Some(erasures.through))
@@ -97,46 +95,11 @@ impl DiskErasure {
                 return Err(StorageError::Invalid("the leader does not respond".to_owned()).into());
             }
         }
-        cut(&mut Vec::from_iter(found.parts), services).await;
-        let (own_head, own) = (head.clone(), erasures.clone());
-        let forget =
-            move || own.tombstones.iter().try_for_each(|(t, it)| own_head.forget_deleted(t, it));
-        run_blocking(&**threads, forget).await??;
-        let left = find_in_head(services, erasures).await?;
-        if !left.deletions.is_empty() || !left.parts.is_empty() {
-            return Err(StorageError::Invalid("the head still has some".to_owned()).into());
-        }
-        let journal = head.journal().clone();
-        journal.wait_durable(journal.last_staged()).await.map_err(StorageError::from)?;
-        let (own_blocks, own, pause) = (blocks.clone(), erasures.clone(), pause(services));
-        let start_afresh = move || {
-            own_blocks.add_unlisted(&own.tombstones)?;
-            if journal::planted!("keep-spare-segments") {
-                return Ok(());
-            }
-            journal.start_afresh(Some(&|| pause(JOURNAL_PAUSE))).map_err(StorageError::from)
-        };
-        run_blocking(&**threads, start_afresh).await??;
-        head.finish_checkpoint_erasing(head.checkpoint().await?)?;
+        services.blocks.mail.purge(Purge::Series(erasures.clone())).await?;
         self.journal_through = Some(erasures.through);
         tracing::info!("the head and the journal have nothing left of deleted series");
         Ok(())
     }
-}
-
-async fn find_in_head(
-    services: &Services,
-    erasures: &Arc<Erasures>,
-) -> Result<DeletedInHead, NodeError> {
-    let (head, erasures) = (services.head.clone(), erasures.clone());
-    let found = run_blocking(&*services.threads, move || {
-        let mut found = DeletedInHead::default();
-        for (tenant, tombstones) in &erasures.tombstones {
-            head.find_deleted(tenant, tombstones, &mut found)?;
-        }
-        Ok::<_, StorageError>(found)
-    });
-    Ok(found.await??)
 }
 
 fn reported(services: &Services) -> Option<Findings> {

@@ -5,14 +5,13 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use cluster::{Answer, Command, MemberState};
-use ractor::{Actor, ActorProcessingErr, ActorRef};
-use storage::cut::Due;
 use storage::head::PartId;
 use ulid::Ulid;
 
 use super::Services;
-use super::cut::{Arguments, pause};
 use super::healing::Healing;
+use super::periodic::{Passed, Periodic};
+use crate::blocks::messages::UploadNow;
 use crate::blocks::shipping::Shipping;
 
 /// Time between two checks whether a flush is wanted or done.
@@ -20,42 +19,17 @@ const CHECK_EVERY: Duration = Duration::from_secs(1);
 
 /// Replication's worker for flush and healing. They share one, since a flush is reported only after
 /// all damage.
-pub(super) struct FlushActor;
+#[derive(Clone)]
+pub(super) struct FlushActor(pub Services);
 
-pub(super) struct State {
-    arguments: Arguments,
-    flush: Flush,
-    healing: Healing,
-}
+impl Periodic for FlushActor {
+    type State = (Flush, Healing);
 
-impl Actor for FlushActor {
-    type Msg = ();
-    type State = State;
-    type Arguments = Arguments;
-
-    async fn pre_start(
-        &self,
-        myself: ActorRef<()>,
-        arguments: Arguments,
-    ) -> Result<State, ActorProcessingErr> {
-        myself.send_after(CHECK_EVERY, || ());
-        Ok(State { arguments, flush: Flush::default(), healing: Healing::default() })
-    }
-
-    async fn handle(
-        &self,
-        myself: ActorRef<()>,
-        _: (),
-        state: &mut State,
-    ) -> Result<(), ActorProcessingErr> {
-        let services = &state.arguments.services;
-        let _cuts = services.blocks.lock_cuts().await;
-        state.healing.advance(services).await;
-        if state.flush.advance(services, &state.healing).await {
-            state.arguments.upload_now();
-        }
-        myself.send_after(CHECK_EVERY, || ());
-        Ok(())
+    async fn pass(&self, state: &mut Self::State) -> Passed {
+        let (flush, healing) = state;
+        healing.advance(&self.0).await;
+        flush.advance(&self.0, healing).await;
+        Ok(CHECK_EVERY)
     }
 }
 
@@ -64,8 +38,8 @@ impl Actor for FlushActor {
 pub(super) struct Flush {
     /// The log entry that asks for it; 0 before the first flush.
     wanted: u64,
-    /// Parts of the head that are still to be cut.
-    parts: Vec<PartId>,
+    /// The parts that the head had at its start, until all are cut.
+    parts: Option<Vec<PartId>>,
     /// Blocks that must be listed in the bucket before it is reported.
     blocks: BTreeSet<Ulid>,
     /// Cluster time of its start, until there is a later list of all blocks. An older list may
@@ -74,29 +48,31 @@ pub(super) struct Flush {
 }
 
 impl Flush {
-    /// Makes the next step; whether it cut blocks, which must be uploaded now.
-    pub(super) async fn advance(&mut self, services: &Services, healing: &Healing) -> bool {
+    async fn advance(&mut self, services: &Services, healing: &Healing) {
         let node = services.cluster.node_id();
         let state = services.cluster.state();
         let wanted = state.flush_wanted(node);
         let shipping = services.blocks.shipping().filter(|shipping| !shipping.is_private());
         let (Some(wanted), Some(shipping)) = (wanted, shipping) else {
             services.metrics.flush_blocks_left.set(0);
-            return false;
+            return;
         };
-        let Some(now_ms) = services.cluster.lease().cluster_time_ms() else { return false };
+        let Some(now_ms) = services.cluster.lease().cluster_time_ms() else { return };
         let is_new = wanted != self.wanted;
         if is_new {
             let mut parts = services.head.parts();
             if journal::planted!("flush-without-open-window") {
                 parts.retain(|part| part.closed);
             }
-            self.parts = parts.iter().map(|part| part.id).collect();
+            self.parts = Some(parts.iter().map(|part| part.id).collect());
             self.wanted = wanted;
             self.awaits_list_ms = Some(now_ms);
         }
-        if is_new || !self.parts.is_empty() {
-            cut(&mut self.parts, services).await;
+        if let Some(parts) = &self.parts {
+            // Even without parts: the reply comes after the cut or the merge that is under way.
+            if services.blocks.mail.flush(parts.clone()).await.is_ok() {
+                self.parts = None;
+            }
             self.blocks = shipping.unlisted();
             if is_new {
                 tracing::info!(
@@ -105,18 +81,18 @@ impl Flush {
                 );
             }
             services.metrics.flush_blocks_left.set(self.blocks.len() as i64);
-            return true;
+            return;
         }
         if let Some(since_ms) = self.awaits_list_ms {
             if !shipping.listings().has_full_list(since_ms) {
                 self.ask_for_list(shipping);
-                return false;
+                return;
             }
             self.awaits_list_ms = None;
             self.blocks = shipping.unlisted();
             // The upload first asks the bucket for those that it has uploaded before.
             if !self.blocks.is_empty() {
-                return true;
+                return services.blocks.mail.shipping.tell(UploadNow);
             }
         }
         if !self.blocks.is_empty() {
@@ -129,7 +105,6 @@ impl Flush {
         if self.blocks.is_empty() && may_report && !(is_leaving && keeps_blocks(shipping)) {
             report(services, wanted).await;
         }
-        false
     }
 
     /// Drops blocks that are in the bucket, and damaged ones, whose samples others upload.
@@ -170,21 +145,5 @@ async fn report(services: &Services, flush: u64) {
         // A newer flush is wanted, or the next attempt reports this one.
         Ok(Answer::Refused(why)) => tracing::debug!(why, "the flush was not reported"),
         Err(error) => tracing::debug!(%error, "the flush was not reported"),
-    }
-}
-
-/// Cuts parts of the head into blocks, also those of open windows. Those that fail stay in `parts`.
-pub(super) async fn cut(parts: &mut Vec<PartId>, services: &Services) {
-    let Some(now_ms) = services.cluster.lease().cluster_time_ms() else { return };
-    // The head must know which series are recent: it would forget the others.
-    services.head.observe_time(now_ms);
-    for id in std::mem::take(parts) {
-        let due = Due { id, turns_from_ms: i64::MIN };
-        let head = &services.head;
-        if let Err(error) = services.blocks.cut(head, due, now_ms, pause(services)).await {
-            services.metrics.cut_failures.inc();
-            tracing::error!(%error, "samples could not be written to a block; this is retried");
-            parts.push(id);
-        }
     }
 }

@@ -9,7 +9,6 @@ use storage::StorageError;
 use ulid::Ulid;
 
 use super::Services;
-use super::flush::cut;
 use crate::blocks::agreed::leased_ms;
 use crate::blocks::permit::{CleanDisk, Permit};
 use crate::damage::Kept;
@@ -135,8 +134,10 @@ fn can_heal(services: &Services) -> bool {
 /// Until a loss is accepted they stay, since the operator may have an intact copy.
 async fn cut_damaged_parts(services: &Services) -> bool {
     let state = services.cluster.state();
-    if state.ring_with(services.cluster.node_id()).is_none_or(|ring| ring.loss.is_none()) {
-        cut(&mut services.head.damaged_parts(), services).await;
+    let parts = services.head.damaged_parts();
+    let ring = state.ring_with(services.cluster.node_id());
+    if !parts.is_empty() && ring.is_none_or(|ring| ring.loss.is_none()) {
+        let _ = services.blocks.mail.flush(parts).await;
     }
     services.head.damaged_parts().is_empty()
 }
@@ -163,6 +164,7 @@ async fn forget_expired(services: &Services, now_ms: i64) {
     if frames == 0 || !head.damaged_parts().is_empty() {
         return;
     }
+    let _cuts = blocks.lock_cuts().await;
     let mut kept = Kept::of(&blocks.local().list(), *retention_ms, head.window_ms(), now_ms);
     if kept.oldest_ms.is_none() && head.parts().is_empty() {
         kept = Kept::of_empty(*retention_ms, head.window_ms());
@@ -193,6 +195,7 @@ fn last_report(services: &Services) -> u64 {
 /// First moves the time since which this disk has all samples. So queries ask the bucket for what
 /// is forgotten here.
 async fn forget(services: &Services, healed: Lacking, until_ms: i64) -> Result<(), NodeError> {
+    let _cuts = services.blocks.lock_cuts().await;
     let blocks = services.blocks.clone();
     let damage = services.damage.clone();
     let done = run_blocking(&*services.threads, move || {

@@ -1,13 +1,13 @@
 //! Compaction's worker for the jobs on the disk and in the bucket. It runs one at a time, and
 //! erases deleted series from the disk in between.
 
-use ractor::{Actor, ActorProcessingErr, ActorRef};
-
 use super::Services;
 use super::erasure::DiskErasure;
+use super::periodic::{Passed, Periodic};
 use crate::blocks::compactor::Rounds;
 use crate::blocks::jobs::Retries;
 
+#[derive(Clone)]
 pub(super) struct MergeActor(pub Services);
 
 #[derive(Default)]
@@ -17,22 +17,10 @@ pub(super) struct State {
     erasure: DiskErasure,
 }
 
-impl Actor for MergeActor {
-    type Msg = ();
+impl Periodic for MergeActor {
     type State = State;
-    type Arguments = ();
 
-    async fn pre_start(&self, myself: ActorRef<()>, _: ()) -> Result<State, ActorProcessingErr> {
-        myself.send_after(self.0.sync_interval, || ());
-        Ok(State::default())
-    }
-
-    async fn handle(
-        &self,
-        myself: ActorRef<()>,
-        _: (),
-        state: &mut State,
-    ) -> Result<(), ActorProcessingErr> {
+    async fn pass(&self, state: &mut State) -> Passed {
         let Services { blocks, sync_interval, metrics, .. } = &self.0;
         state.erasure.advance(&self.0).await;
         // The bucket goes first: its jobs read the blocks of the disk while those are there.
@@ -40,7 +28,6 @@ impl Actor for MergeActor {
             state.in_bucket.run(compactor, *sync_interval, metrics).await;
         }
         blocks.merge_on_disk(&mut state.on_disk, *sync_interval, metrics).await;
-        myself.send_after(*sync_interval, || ());
-        Ok(())
+        Ok(*sync_interval)
     }
 }

@@ -7,10 +7,10 @@ use std::time::Duration;
 use cluster::state::Remains;
 use cluster::{ClusterState, Load};
 use proto::TenantName;
-use ractor::{Actor, ActorProcessingErr, ActorRef};
 use storage::head::{CUT_PERCENT, Head, TenantStats};
 
 use super::Services;
+use super::periodic::{Passed, Periodic};
 use crate::env::run_blocking;
 use crate::error::NodeError;
 use crate::read::sources::{LocalReplica, TimeRange};
@@ -37,27 +37,14 @@ pub(super) struct PlacementActor {
     pub replica: Arc<dyn LocalReplica>,
 }
 
-impl Actor for PlacementActor {
-    type Msg = ();
+impl Periodic for PlacementActor {
     /// The number of checks so far.
     type State = u64;
-    type Arguments = ();
 
-    async fn pre_start(&self, myself: ActorRef<()>, _: ()) -> Result<u64, ActorProcessingErr> {
-        myself.cast(())?;
-        Ok(0)
-    }
-
-    async fn handle(
-        &self,
-        myself: ActorRef<()>,
-        _: (),
-        checks: &mut u64,
-    ) -> Result<(), ActorProcessingErr> {
+    async fn pass(&self, checks: &mut u64) -> Passed {
         *checks += 1;
         self.check(checks.is_multiple_of(CHECKS_PER_SWEEP)).await?;
-        myself.send_after(CHECK_EVERY, || ());
-        Ok(())
+        Ok(CHECK_EVERY)
     }
 }
 

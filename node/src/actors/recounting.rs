@@ -10,10 +10,10 @@ use std::time::Duration;
 use cluster::state::Effect;
 use proto::tombstones::Tombstones;
 use proto::{SeriesId, TenantName};
-use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::time::Instant;
 
 use super::Services;
+use super::periodic::{Passed, Periodic};
 use crate::env::run_blocking;
 use crate::error::NodeError;
 use crate::write::Ingester;
@@ -42,26 +42,10 @@ pub(super) struct Walk {
     at: Instant,
 }
 
-impl Actor for RecountingActor {
-    type Msg = ();
+impl Periodic for RecountingActor {
     type State = BTreeMap<TenantName, Walk>;
-    type Arguments = ();
 
-    async fn pre_start(
-        &self,
-        myself: ActorRef<()>,
-        _: (),
-    ) -> Result<Self::State, ActorProcessingErr> {
-        myself.cast(())?;
-        Ok(BTreeMap::new())
-    }
-
-    async fn handle(
-        &self,
-        myself: ActorRef<()>,
-        _: (),
-        walks: &mut Self::State,
-    ) -> Result<(), ActorProcessingErr> {
+    async fn pass(&self, walks: &mut Self::State) -> Passed {
         let mut last_walks = std::mem::take(walks);
         for (tenant, series) in self.services.head.tenant_series() {
             let Some(ownership) = self.owned.ownership(&tenant) else { continue };
@@ -81,8 +65,7 @@ impl Actor for RecountingActor {
                 Walk { ownership, tombstones, series, may_change, at: Instant::now() },
             );
         }
-        myself.send_after(CHECK_EVERY, || ());
-        Ok(())
+        Ok(CHECK_EVERY)
     }
 }
 

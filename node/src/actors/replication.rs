@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use cluster::state::NodeSettings;
 
+use super::Services;
 use super::flush::FlushActor;
 use super::membership::{self, MembershipActor};
 use super::placement::PlacementActor;
@@ -14,8 +15,6 @@ use super::routes::RoutesActor;
 use super::settings::SettingsActor;
 use super::shortages::ShortagesActor;
 use super::supervisor::{Policy, Supervisor};
-use super::upload::Upload;
-use super::{Services, cut};
 use crate::error::NodeError;
 use crate::peer::links::Links;
 use crate::read::sources::LocalReplica;
@@ -48,7 +47,6 @@ impl Replication {
     pub(super) async fn start(
         services: &Services,
         parts: Option<Parts>,
-        upload: &Upload,
     ) -> Result<Replication, NodeError> {
         let supervisor = Supervisor::start(POLICY, &services.metrics, &services.fatal).await?;
         let Services { cluster, blocks, readiness, hashring, hashrings_file, .. } =
@@ -56,25 +54,24 @@ impl Replication {
         let arguments =
             membership::Arguments { cluster, blocks, readiness, hashring, hashrings_file };
         supervisor.add("membership", move || (MembershipActor, arguments.clone())).await?;
-        let arguments = cut::Arguments::new(services, upload);
-        supervisor.add("flush", move || (FlushActor, arguments.clone())).await?;
+        supervisor.repeat("flush", FlushActor(services.clone())).await?;
         let Some(Parts { links, listeners, settings: own, replica, owned, ingester }) = parts
         else {
             return Ok(Replication { supervisor, links: None });
         };
         let Services { cluster, blocks, fatal, hashrings_file, .. } = services.clone();
         let worker = RoutesActor { cluster: cluster.clone(), file: hashrings_file.clone() };
-        supervisor.add("routes", move || (worker.clone(), ())).await?;
+        supervisor.repeat("routes", worker).await?;
         let worker = SettingsActor { cluster, blocks, own, hashrings_file, fatal };
-        supervisor.add("settings", move || (worker.clone(), ())).await?;
+        supervisor.repeat("settings", worker).await?;
         let worker = ShortagesActor { services: services.clone(), listeners };
-        supervisor.add("shortages", move || (worker.clone(), ())).await?;
+        supervisor.repeat("shortages", worker).await?;
         if let Some(ingester) = ingester {
             let quota = ingester.quota.clone();
             let worker = PlacementActor { services: services.clone(), quota, replica };
-            supervisor.add("placement", move || (worker.clone(), ())).await?;
+            supervisor.repeat("placement", worker).await?;
             let worker = RecountingActor { services: services.clone(), ingester, owned };
-            supervisor.add("recounting", move || (worker.clone(), ())).await?;
+            supervisor.repeat("recounting", worker).await?;
         }
         Ok(Replication { supervisor, links: Some(links) })
     }

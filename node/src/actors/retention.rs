@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use super::{Services, cut};
+use super::Services;
+use super::cutting::tick;
 use crate::blocks::agreed::leased_ms;
 use crate::blocks::shipping::kept_min;
 use crate::config::NodeConfig;
@@ -19,7 +20,7 @@ pub(super) fn interval(tick: Duration) -> Duration {
 /// the bucket, plus the time until no node uses a list without it. It starts again when the node
 /// restarts, gets its lease back, or the bucket fails.
 pub fn removal_delay_max(config: &NodeConfig) -> Duration {
-    interval(cut::tick(config.tsdb.window_grace)) * 2 + kept_min(config)
+    interval(tick(config.tsdb.window_grace)) * 2 + kept_min(config)
 }
 
 /// Removes expired blocks. Without a lease the node does not know the time, so it removes nothing.

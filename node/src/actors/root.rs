@@ -4,11 +4,10 @@ use std::time::Duration;
 
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 
-use super::Services;
-use super::compaction::Compaction;
 use super::ingest::Ingest;
 use super::replication::{self, Replication};
-use super::upload::Upload;
+use super::supervisor::Supervisor;
+use super::{Services, compaction, upload};
 use crate::error::NodeError;
 use crate::write::lanes::LaneReader;
 
@@ -16,8 +15,8 @@ use crate::write::lanes::LaneReader;
 pub struct Actors {
     ingest: Ingest,
     replication: Replication,
-    compaction: Compaction,
-    upload: Upload,
+    compaction: Supervisor,
+    upload: Supervisor,
 }
 
 impl Actors {
@@ -28,9 +27,9 @@ impl Actors {
         parts: Option<replication::Parts>,
     ) -> Result<Actors, NodeError> {
         let ingest = Ingest::start(services, lanes).await?;
-        let upload = Upload::start(services).await?;
-        let compaction = Compaction::start(services, &upload).await?;
-        let replication = Replication::start(services, parts, &upload).await?;
+        let upload = upload::start(services).await?;
+        let compaction = compaction::start(services).await?;
+        let replication = Replication::start(services, parts).await?;
         Ok(Actors { ingest, replication, compaction, upload })
     }
 
@@ -39,7 +38,8 @@ impl Actors {
         self.replication.failed().await
     }
 
-    /// Stops ingest last: writes of peers and cuts wait for the journal.
+    /// Stops ingest last: writes of peers and cuts wait for the journal. The next start repeats the
+    /// cuts and uploads that are under way.
     pub(crate) async fn stop(self, grace: Duration) {
         self.replication.stop(grace).await;
         self.compaction.stop().await;

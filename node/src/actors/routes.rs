@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use cluster::state::FileRoutes;
 use cluster::{Answer, Cluster, Command};
-use ractor::{Actor, ActorProcessingErr, ActorRef};
 
+use super::periodic::{Passed, Periodic};
 use crate::tenants::hashrings_file::HashringsFile;
 
 /// Time between two checks.
@@ -18,27 +18,11 @@ pub(super) struct RoutesActor {
     pub file: Arc<HashringsFile>,
 }
 
-impl Actor for RoutesActor {
-    type Msg = ();
+impl Periodic for RoutesActor {
     /// The problem that was logged last.
     type State = Option<String>;
-    type Arguments = ();
 
-    async fn pre_start(
-        &self,
-        myself: ActorRef<()>,
-        _: (),
-    ) -> Result<Option<String>, ActorProcessingErr> {
-        myself.cast(())?;
-        Ok(None)
-    }
-
-    async fn handle(
-        &self,
-        myself: ActorRef<()>,
-        _: (),
-        logged: &mut Option<String>,
-    ) -> Result<(), ActorProcessingErr> {
+    async fn pass(&self, logged: &mut Self::State) -> Passed {
         let state = self.cluster.state();
         let may_act = self.cluster.lease().valid() && is_reported(&self.cluster, &self.file);
         if may_act {
@@ -55,8 +39,7 @@ impl Actor for RoutesActor {
                 other => tracing::debug!(?other, "the hashrings file is not in effect"),
             }
         }
-        myself.send_after(CHECK_EVERY, || ());
-        Ok(())
+        Ok(CHECK_EVERY)
     }
 }
 

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use cluster::state::{BucketKind, NodeSettings};
 use cluster::{Cluster, ClusterState, Command, MemberState};
-use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::sync::mpsc;
 
+use super::periodic::{Passed, Periodic};
 use crate::blocks::Blocks;
 use crate::tenants::hashrings_file::HashringsFile;
 
@@ -24,27 +24,16 @@ pub(super) struct SettingsActor {
     pub fatal: mpsc::UnboundedSender<String>,
 }
 
-impl Actor for SettingsActor {
-    type Msg = ();
+impl Periodic for SettingsActor {
     type State = ();
-    type Arguments = ();
 
-    async fn pre_start(&self, myself: ActorRef<()>, _: ()) -> Result<(), ActorProcessingErr> {
-        Ok(myself.cast(())?)
-    }
-
-    async fn handle(
-        &self,
-        myself: ActorRef<()>,
-        _: (),
-        _: &mut (),
-    ) -> Result<(), ActorProcessingErr> {
+    async fn pass(&self, _: &mut ()) -> Passed {
         let state = self.cluster.state();
         let node = self.cluster.node_id();
         if let Err(why) = check_tenant_label(&state, &self.own.tenant_label) {
             // This fails only while the node is ending anyway.
             let _ = self.fatal.send(why);
-            return Ok(());
+            return Ok(Duration::MAX);
         }
         let may_report = state.shares_settings() && self.cluster.lease().valid();
         // Files may change at any time.
@@ -61,8 +50,7 @@ impl Actor for SettingsActor {
                 tracing::debug!(%error, "the settings were not reported");
             }
         }
-        myself.send_after(CHECK_EVERY, || ());
-        Ok(())
+        Ok(CHECK_EVERY)
     }
 }
 

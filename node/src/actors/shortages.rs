@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::Shortages;
-use ractor::{Actor, ActorProcessingErr, ActorRef};
 
 use super::Services;
 use super::healing::has_lasting_damage;
+use super::periodic::{Passed, Periodic};
 use crate::server::serving::HttpListener;
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
@@ -18,21 +18,10 @@ pub(super) struct ShortagesActor {
     pub listeners: [Arc<dyn HttpListener>; 2],
 }
 
-impl Actor for ShortagesActor {
-    type Msg = ();
+impl Periodic for ShortagesActor {
     type State = ();
-    type Arguments = ();
 
-    async fn pre_start(&self, myself: ActorRef<()>, _: ()) -> Result<(), ActorProcessingErr> {
-        Ok(myself.cast(())?)
-    }
-
-    async fn handle(
-        &self,
-        myself: ActorRef<()>,
-        _: (),
-        _: &mut (),
-    ) -> Result<(), ActorProcessingErr> {
+    async fn pass(&self, _: &mut ()) -> Passed {
         let Services { cluster, head, metrics, .. } = &self.services;
         let mut shortages = Shortages::default();
         shortages.files = self.listeners.iter().any(|listener| listener.is_full());
@@ -41,7 +30,6 @@ impl Actor for ShortagesActor {
         shortages.samples = has_lasting_damage(&self.services);
         metrics.disk_full.set(shortages.disk.into());
         cluster.report_shortages(shortages);
-        myself.send_after(CHECK_EVERY, || ());
-        Ok(())
+        Ok(CHECK_EVERY)
     }
 }

@@ -10,6 +10,7 @@ use ractor::{Actor, ActorCell, ActorId, ActorProcessingErr, ActorRef, SpawnErr, 
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
+use super::periodic::{Periodic, Repeating};
 use crate::error::NodeError;
 use crate::metrics::{ActorLabels, Metrics};
 use counted::Counted;
@@ -71,6 +72,15 @@ impl Supervisor {
         self.actor.cast(Message::Add(Worker { name, spawn }, reply)).map_err(internal)?;
         started.await.map_err(internal)?.map_err(internal)?;
         Ok(current)
+    }
+
+    /// Starts a worker whose first pass begins at once.
+    pub(super) async fn repeat(
+        &self,
+        name: &'static str,
+        worker: impl Periodic,
+    ) -> Result<(), NodeError> {
+        self.add(name, move || (Repeating(worker.clone()), Duration::ZERO)).await.map(drop)
     }
 
     /// Cancels the workers at their next await.

@@ -1,8 +1,9 @@
-//! One actor type for all jobs that only repeat. Each job has an actor of its own, so a slow upload
+//! The workers for listings, uploads and retention. Each job has its own, so a slow upload
 //! does not delay the next listing.
 
 use std::time::Duration;
 
+use futures::FutureExt;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::time::Instant;
 
@@ -84,7 +85,13 @@ impl Actor for TickingActor {
             Message::Tick => {
                 state.run().await;
                 // Scheduled after the run, so that ticks do not pile up behind a long one.
-                myself.send_after(state.job.interval(&state.services), || Message::Tick);
+                let pause = state.job.interval(&state.services);
+                if state.job == Job::Upload {
+                    let told = state.services.blocks.mail.shipping.wait(pause);
+                    tokio::spawn(told.map(move |()| _ = myself.cast(Message::Tick)));
+                } else {
+                    myself.send_after(pause, || Message::Tick);
+                }
             }
             Message::RunSince(time) if time < state.began => {}
             Message::RunSince(_) => state.run().await,
@@ -113,7 +120,11 @@ impl State {
             Job::List => {
                 if let Some(shipping) = services.blocks.shipping() {
                     let before = shipping.index().version();
+                    let listed_ms = shipping.listings().listed_ms();
                     shipping.listings().refresh_if_due(services.sync_interval).await;
+                    if shipping.listings().listed_ms() != listed_ms {
+                        services.blocks.compactor().inspect(|jobs| jobs.excuse_expired());
+                    }
                     if let Err(error) = self.audit.advance(&services.blocks).await
                         && services.metrics.is_log_due("audit")
                     {
@@ -124,7 +135,10 @@ impl State {
                     }
                 }
             }
-            Job::Upload => services.blocks.upload(&services.metrics).await,
+            Job::Upload => {
+                services.blocks.mail.shipping.take();
+                services.blocks.upload(&services.metrics).await;
+            }
             Job::Retire => retention::retire(services).await,
         }
     }

@@ -1,33 +1,22 @@
-//! The upload actor owns the shipping of blocks, the list of the bucket and the backup in it.
+//! The upload actor owns the shipping of blocks, and the bucket's list, markers and backup.
 
 use super::Services;
 use super::backup::BackupActor;
-use super::supervisor::{Policy, Supervisor, WorkerRef};
-use super::ticking::{Job, Message, TickingActor};
+use super::supervisor::{Policy, Supervisor};
+use super::takeover::TakeoverActor;
+use super::ticking::{Job, TickingActor};
 use crate::error::NodeError;
 
 /// Blocks wait on the disk while uploads fail, so writes go on.
 const POLICY: Policy = Policy { actor: "upload", restarts_max: None };
 
-pub(super) struct Upload {
-    supervisor: Supervisor,
-    /// Other actors tell this worker of new blocks.
-    pub shipping: WorkerRef<Message>,
-}
-
-impl Upload {
-    pub(super) async fn start(services: &Services) -> Result<Upload, NodeError> {
-        let supervisor = Supervisor::start(POLICY, &services.metrics, &services.fatal).await?;
-        supervisor.add("listing", TickingActor::maker(Job::List, services)).await?;
-        let shipping =
-            supervisor.add("shipping", TickingActor::maker(Job::Upload, services)).await?;
-        let of_backup = services.clone();
-        supervisor.add("backup", move || (BackupActor(of_backup.clone()), ())).await?;
-        Ok(Upload { supervisor, shipping })
-    }
-
-    /// Cancels uploads. The next start repeats them.
-    pub(super) async fn stop(self) {
-        self.supervisor.stop().await;
-    }
+/// Each duty has its own worker: a slow listing must not delay the heartbeat, and a takeover waits
+/// for a listing.
+pub(super) async fn start(services: &Services) -> Result<Supervisor, NodeError> {
+    let supervisor = Supervisor::start(POLICY, &services.metrics, &services.fatal).await?;
+    supervisor.add("listing", TickingActor::maker(Job::List, services)).await?;
+    supervisor.add("shipping", TickingActor::maker(Job::Upload, services)).await?;
+    supervisor.repeat("backup", BackupActor(services.clone())).await?;
+    supervisor.repeat("takeover", TakeoverActor(services.clone())).await?;
+    Ok(supervisor)
 }

@@ -41,6 +41,6 @@ pub(crate) fn done(answer: Result<Answer, ClusterError>) -> Result<(), StorageEr
     }
 }
 
-pub(super) fn try_again(error: impl std::fmt::Display) -> StorageError {
+pub(crate) fn try_again(error: impl std::fmt::Display) -> StorageError {
     StorageError::Invalid(format!("try again: {error}"))
 }

@@ -1,7 +1,6 @@
 //! Keeps a heartbeat and a backup of the cluster's state in the bucket. They show whether the disks
 //! of all nodes were rolled back or are a copy, and restore the state. See ADRs 0032 and 0043.
 
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use cluster::Cluster;
@@ -17,14 +16,15 @@ use storage::bucket::ClusterRecord;
 use tokio::time::{Duration, Instant};
 
 use super::agreed::{done, try_again};
+use super::mailbox::{ListSince, Mailbox};
 use super::permit::{ActAsOwner, Permit};
 use super::reports::deletions_of_series;
 use crate::config::millis;
 
 mod watch;
 
-use watch::{Agreed, Next, PERIOD_MAX, Watch};
-pub(super) use watch::{Heartbeat, Phase};
+use watch::{Agreed, Event, PERIOD_MAX, Watch};
+pub(super) use watch::{Heartbeat, Next, Phase};
 
 const PERIOD_MIN: Duration = Duration::from_secs(1);
 
@@ -52,8 +52,7 @@ pub(crate) struct Backups {
     cluster: Cluster,
     store: Arc<dyn ObjectStore>,
     watch: Mutex<Watch>,
-    /// Set after a rollback, which needs a new list of all blocks.
-    wants_list: Arc<AtomicBool>,
+    listing: Mailbox<ListSince>,
     period: Mutex<Duration>,
     pub(super) delete_delay: OnceLock<Box<dyn Fn() -> Option<Duration> + Send + Sync>>,
     random: Mutex<StdRng>,
@@ -63,7 +62,7 @@ impl Backups {
     pub(super) fn new(
         cluster: Cluster,
         store: Arc<dyn ObjectStore>,
-        wants_list: Arc<AtomicBool>,
+        listing: Mailbox<ListSince>,
         sync_interval: Duration,
         seed: u64,
     ) -> Backups {
@@ -71,7 +70,7 @@ impl Backups {
             cluster,
             store,
             watch: Mutex::default(),
-            wants_list,
+            listing,
             period: Mutex::new(sync_interval.clamp(PERIOD_MIN, PERIOD_MAX)),
             delete_delay: OnceLock::new(),
             random: Mutex::new(StdRng::seed_from_u64(seed ^ 0x7275_6e73)),
@@ -89,15 +88,12 @@ impl Backups {
     }
 
     pub(super) fn phase(&self) -> Phase {
-        if self.cluster.state().is_copy() { Phase::Copy } else { self.watch.lock().phase }
+        if self.cluster.state().is_copy() { Phase::Copy } else { self.watch.lock().phase() }
     }
 
     /// Begins anew, since the bucket may be another one.
     pub(super) fn forget_comparison(&self) {
-        let mut watch = self.watch.lock();
-        if watch.phase != Phase::Unknown {
-            watch.restart(Phase::Unknown);
-        }
+        self.step(Event::Unsure);
     }
 
     /// The delete delay that a restore or a claim restarts.
@@ -119,7 +115,7 @@ impl Backups {
     pub(super) async fn note_start(&self) {
         let is_due = {
             let watch = self.watch.lock();
-            watch.start.is_none() && watch.phase != Phase::Owner
+            watch.start.is_none() && watch.phase() != Phase::Owner
         };
         let lease = self.cluster.lease();
         if is_due
@@ -138,31 +134,31 @@ impl Backups {
         }
     }
 
-    /// Whether [`Backups::advance`] has something to ask the bucket.
-    pub(super) fn is_due(&self) -> bool {
-        self.next() != Next::Wait
+    fn step(&self, event: Event) -> Next {
+        self.watch.lock().step(event, Instant::now())
     }
 
-    fn next(&self) -> Next {
-        self.watch.lock().next(Agreed::of(&self.cluster.state()), self.period(), Instant::now())
+    /// Follows the cluster's state, and returns what [`Backups::advance`] has to do.
+    pub(super) fn tick(&self) -> Next {
+        self.step(Event::Tick { agreed: Agreed::of(&self.cluster.state()), period: self.period() })
     }
 
     /// Takes the next step towards [`Phase::Owner`]. Check the bucket's marker first: a directory
     /// that is not mounted has no heartbeat either.
     pub(super) async fn advance(&self) -> Result<(), StorageError> {
-        let mut next = self.next();
+        let mut next = self.tick();
         if next == Next::Wait {
             return Ok(());
         }
-        let read = self.last_heartbeat().await.inspect_err(|_| self.watch.lock().note_failure());
+        let read = self.last_heartbeat().await.inspect_err(|_| _ = self.step(Event::ReadFailed));
         let (source, found) = read?.unzip();
         if next == Next::ReadHeartbeat {
             let Some(found) = found else {
-                self.watch.lock().phase = Phase::Owner;
+                self.step(Event::Won);
                 return Ok(());
             };
             let Some(is_own) = self.is_own(found).await? else { return Ok(()) };
-            next = self.watch.lock().judge(found, is_own, Instant::now());
+            next = self.step(Event::Read { found, is_own });
         }
         if journal::planted!("copy-takes-the-bucket") {
             next = if self.cluster.lease().valid() { Next::TakeBucket } else { next };
@@ -202,7 +198,7 @@ impl Backups {
     async fn take_bucket(&self, source: &str, found: Heartbeat) -> Result<(), StorageError> {
         let (start, phase) = {
             let watch = self.watch.lock();
-            (watch.start, watch.phase)
+            (watch.start, watch.phase())
         };
         let state = self.cluster.state();
         // On a copy of the bucket, these disks may have counted further than the original.
@@ -211,11 +207,11 @@ impl Backups {
             let shared = own.min(state.generation_of(found.run));
             let known = if found.generation > own { shared } else { 0 };
             self.repair_rollback(source, known, found.generation.max(own + 1)).await?;
-            self.wants_list.store(true, Ordering::Relaxed);
+            self.listing.tell(ListSince::NOW);
         }
         let after = start.map_or(self.cluster.state().run(), |(agreed, _)| agreed.run);
         self.begin_run(after, found, phase == Phase::Copy).await?;
-        self.watch.lock().phase = Phase::Owner;
+        self.step(Event::Won);
         Ok(())
     }
 
@@ -285,7 +281,7 @@ impl Backups {
             return Err(try_again("the bucket has a heartbeat that this cluster has not written"));
         };
         if found.run.is_some_and(|other| other.outranks(own)) {
-            self.watch.lock().restart(Phase::Copy);
+            self.step(Event::Outranked);
             self.give_way().await?;
             return Err(StorageError::Invalid(IS_A_COPY.to_owned()));
         }
@@ -294,7 +290,7 @@ impl Backups {
             "a copy of this cluster has written to the bucket; stop it. Nothing of its backup is \
              applied here"
         );
-        self.wants_list.store(true, Ordering::Relaxed);
+        self.listing.tell(ListSince::NOW);
         let change = CustodyChange::Outlast { seen: found.generation, time_ms: self.now_ms()? };
         done(self.cluster.change_custody(change).await)
     }

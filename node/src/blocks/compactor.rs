@@ -214,11 +214,19 @@ impl Compactor {
             return false;
         }
         let expired = self.rules().map(|(rules, _)| {
-            shipping.index().excuse_expired(&rules);
             expired_local_blocks(&shipping.local().list(), &shipping.index().listing(), &rules)
         });
         shipping.set_expired(expired.unwrap_or_default());
         true
+    }
+
+    /// Stops reporting vanished blocks that jobs would have deleted by now.
+    pub(crate) fn excuse_expired(&self) {
+        if !self.shipping.index().vanished().is_empty()
+            && let Ok((rules, _)) = self.rules()
+        {
+            self.shipping.index().excuse_expired(&rules);
+        }
     }
 
     /// The rules of now, and the checksum of their retentions.

@@ -2,12 +2,14 @@
 
 use cluster::Cluster;
 use storage::StorageError;
+use tokio::time::{Duration, Instant, sleep};
 
 use super::agreed::leased_ms;
 use super::backup::Phase;
-use super::listings::Listings;
+use super::listings::{Listings, Ownership};
 use super::permit::{ActAsOwner, Action, Obstacle, Permit, Reads, Refusal, decide};
 
+const MARKER_WAIT: Duration = Duration::from_secs(10);
 const UNSHARED: &str = "other nodes do not see its bucket, which is a directory; set \
     --objstore.config to a bucket that all nodes share";
 
@@ -32,9 +34,15 @@ impl Custody<'_> {
     /// A permit for an action in the bucket. The markers are read first, since that may take long.
     pub(crate) async fn request_permit<A: Action>(&self) -> Result<Permit<A>, StorageError> {
         let Some(listings) = self.listings else { return Ok(decide(|it| self.why(it))?) };
-        let found = listings.read_ownership(A::READS == Reads::AllMarkers).await?;
-        // After an update from a release without markers, this may come before the next listing.
-        listings.keep_marker(&found.ownership).await?;
+        let reads_all = A::READS == Reads::AllMarkers;
+        let mut found = listings.read_ownership(reads_all).await?;
+        // After an update from a release without markers, the listing worker has yet to write one.
+        let began = Instant::now();
+        while matches!(found.ownership, Ownership::Free(_)) && began.elapsed() < MARKER_WAIT {
+            listings.want();
+            sleep(MARKER_WAIT / 10).await;
+            found = listings.read_ownership(reads_all).await?;
+        }
         let decided = decide(|obstacle| match obstacle {
             Obstacle::Foreign => found.ownership.why_foreign(),
             Obstacle::Neighbour => found.neighbour.as_ref()?.why_shared(),
@@ -59,7 +67,7 @@ impl Custody<'_> {
             ),
             Obstacle::NoBucket => (
                 listings.is_none() && state.bucket().is_some(),
-                "the cluster has a bucket, and this node has none",
+                "the cluster has a bucket, and this node has none: set --objstore.config",
             ),
             Obstacle::Unshared => (!listings?.is_seen_by_all(), UNSHARED),
             Obstacle::Foreign => return listings?.why_foreign(),
@@ -107,6 +115,8 @@ impl Listings {
     /// # Errors
     /// Also if it belongs to another cluster.
     pub async fn check_owner(&self) -> Result<(), StorageError> {
+        // The caller may run no listing worker.
+        self.keep_marker(&self.read_ownership(false).await?.ownership).await?;
         self.custody().request_permit::<ActAsOwner>().await.map(drop)
     }
 }

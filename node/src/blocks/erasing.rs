@@ -13,6 +13,7 @@ use proto::tombstones::Tombstone;
 use proto::{Matcher, TenantName};
 use storage::block::{BlockMeta, ReadOptions};
 use storage::erase::{TenantTombstones, may_have};
+use storage::head::{DeletedInHead, Head};
 use storage::{Selection, StorageError};
 use ulid::Ulid;
 
@@ -79,6 +80,15 @@ impl Erasures {
     pub(crate) fn not_cleared(&self, report: &Findings) -> BTreeSet<String> {
         let all = self.state.series_deletions().filter(|it| it.has(Effect::Erased));
         all.filter(|it| !report.is_clear_of(it)).map(|it| it.id.clone()).collect()
+    }
+
+    /// The call blocks.
+    pub(crate) fn find_in(&self, head: &Head) -> Result<DeletedInHead, StorageError> {
+        let mut found = DeletedInHead::default();
+        for (tenant, tombstones) in &self.tombstones {
+            head.find_deleted(tenant, tombstones, &mut found)?;
+        }
+        Ok(found)
     }
 
     /// A report that nothing was found.

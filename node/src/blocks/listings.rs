@@ -2,7 +2,7 @@
 //! there; the others load it. If nobody does, each node lists the bucket itself.
 
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 
 use cluster::state::BucketList;
@@ -17,7 +17,8 @@ use tokio::time::{Duration, Instant};
 use ulid::Ulid;
 
 use super::agreed::{deleted_tenants, foreign_blocks, leased_ms};
-use super::backup::Backups;
+use super::backup::{Backups, Next};
+use super::mailbox::{ListSince, Mailbox};
 use crate::env::Env;
 
 mod comparing;
@@ -30,6 +31,7 @@ mod status;
 pub(super) use due::NEW_MS_MIN;
 use lost::LostList;
 use owner::Neighbour;
+pub(super) use owner::Ownership;
 pub use status::BucketStatus;
 
 /// A bucket listing older than this many sync intervals is stale.
@@ -58,22 +60,12 @@ pub struct Listings {
     /// Whether the bucket is a directory that other nodes do not see.
     pub(super) is_private: bool,
     known: watch::Sender<Known>,
-    /// Whether somebody waits for a new list.
-    is_wanted: Arc<AtomicBool>,
+    requests: Mailbox<ListSince>,
+    lister: tokio::sync::Mutex<Lister>,
     /// Maximum age of a list.
     age_max: Duration,
     began: Instant,
-    /// Whether this process has listed all blocks.
-    has_listed_all: AtomicBool,
-    /// Whether this process has asked the bucket for its owner.
-    knows_owner: AtomicBool,
-    /// Whether this process has told the cluster that it uses a bucket.
-    has_reported_use: AtomicBool,
     lost_list: Mutex<Option<LostList>>,
-    /// The last list before the bucket became foreign. It shows what is missing when it is back.
-    dropped: Mutex<Option<Arc<Listing>>>,
-    /// The last list of all blocks that was [`Standing::Overtaken`] here.
-    overtaken_ms: AtomicI64,
     /// Cluster time of this process's first lease.
     started_ms: OnceLock<i64>,
     /// Whether the disk was compared with a list that began after that.
@@ -83,7 +75,22 @@ pub struct Listings {
     random: Mutex<StdRng>,
 }
 
-/// The last list, and what went wrong since.
+/// What only the listing worker knows.
+#[derive(Default)]
+struct Lister {
+    /// Whether this process has listed all blocks.
+    has_listed_all: bool,
+    /// Whether this process has asked the bucket for its owner.
+    knows_owner: bool,
+    /// Whether this process has told the cluster that it uses a bucket.
+    has_reported_use: bool,
+    /// The last list before the bucket became foreign. It shows what is missing when it is back.
+    dropped: Option<Arc<Listing>>,
+    /// The last list of all blocks that was [`Standing::Overtaken`] here.
+    overtaken_ms: i64,
+}
+
+/// The last list, and what went wrong since. The listing worker publishes it.
 #[derive(Clone, Default)]
 struct Known {
     /// Cluster time when the listing node began, milliseconds since 1970.
@@ -116,13 +123,14 @@ enum Standing {
 }
 
 impl Known {
-    fn standing(&self, agreed: &BucketList) -> Standing {
+    /// A node that was overtaken gets one attempt: it may be too slow to win, or unable to list.
+    fn standing(&self, agreed: &BucketList, overtaken_ms: i64) -> Standing {
         let had = (self.listed_ms, self.applied);
         let new = (Some(agreed.listed_ms), agreed.applied);
         // Only a look at the bucket can show that a foreign one is this cluster's again.
         if self.stranger.is_some() || had == new || had.0 > new.0 || had.1 > new.1 {
             Standing::Current
-        } else if (1..self.full_ms).contains(&agreed.full_ms) {
+        } else if (1..self.full_ms).contains(&agreed.full_ms) && overtaken_ms != self.full_ms {
             Standing::Overtaken
         } else {
             Standing::Behind
@@ -145,11 +153,11 @@ impl Listings {
             dir: data_directory.join(DIRECTORY),
             blocking: env.threads.blocking(),
         };
-        let is_wanted = Arc::new(AtomicBool::new(false));
+        let requests = Mailbox::default();
         let store = index.bucket().store().clone();
         let interval = age_max / LIST_AGE_INTERVALS_MAX;
         Listings {
-            backups: Backups::new(cluster.clone(), store, is_wanted.clone(), interval, env.seed),
+            backups: Backups::new(cluster.clone(), store, requests.clone(), interval, env.seed),
             started_ms: OnceLock::new(),
             is_audited: AtomicBool::new(false),
             cluster: cluster.clone(),
@@ -158,15 +166,11 @@ impl Listings {
             saved: OnceLock::new(),
             is_private,
             known: watch::Sender::default(),
-            is_wanted,
+            requests,
+            lister: Default::default(),
             age_max,
             began: Instant::now(),
-            has_listed_all: AtomicBool::new(false),
-            knows_owner: AtomicBool::new(false),
-            has_reported_use: AtomicBool::new(false),
             lost_list: Mutex::default(),
-            dropped: Mutex::default(),
-            overtaken_ms: AtomicI64::new(0),
             neighbour: Mutex::default(),
             random: Mutex::new(StdRng::seed_from_u64(env.seed ^ 0x6c69_7374)),
         }
@@ -174,7 +178,7 @@ impl Listings {
 
     /// Asks for a new list of all blocks soon.
     pub fn want(&self) {
-        self.is_wanted.store(true, Ordering::Relaxed);
+        self.requests.tell(ListSince::NOW);
     }
 
     /// Whether a list of all blocks has begun since this cluster time, and this node has it.
@@ -183,9 +187,13 @@ impl Listings {
         known.at.is_some() && known.full_ms >= since_ms && !self.is_from_future(&known)
     }
 
-    /// Whether a list of all blocks has begun since this cluster time, and was overtaken.
-    pub(crate) fn was_overtaken(&self, since_ms: i64) -> bool {
-        self.overtaken_ms.load(Ordering::Relaxed) >= since_ms
+    /// Asks for such a list. Returns whether this node has it already.
+    pub(crate) fn request_list_since(&self, since_ms: i64) -> bool {
+        let has_it = self.has_full_list(since_ms);
+        if !has_it {
+            self.requests.tell(ListSince(since_ms));
+        }
+        has_it
     }
 
     /// Whether blocks of others are read as the cluster has agreed last.
@@ -213,6 +221,7 @@ impl Listings {
 
     /// Loads the newest list, or lists the bucket if that is due here.
     pub async fn refresh_if_due(&self, interval: Duration) {
+        let lister = &mut *self.lister.lock().await;
         self.follow_state();
         if let Some(now_ms) = self.cluster.lease().cluster_time_ms() {
             self.started_ms.get_or_init(|| now_ms);
@@ -223,8 +232,8 @@ impl Listings {
             return;
         }
         let refreshed = async {
-            self.refresh(interval).await?;
-            self.report_use().await?;
+            self.refresh(lister, interval).await?;
+            self.report_use(lister).await?;
             self.watch_neighbour(interval).await
         };
         if let Err(error) = refreshed.await {
@@ -239,50 +248,45 @@ impl Listings {
         }
     }
 
-    async fn refresh(&self, interval: Duration) -> Result<(), StorageError> {
+    async fn refresh(&self, lister: &mut Lister, interval: Duration) -> Result<(), StorageError> {
         let state = self.cluster.state();
-        let standing = state.bucket_list.as_ref().map(|list| self.standing(list));
-        if let (Some(agreed), Some(Standing::Behind)) = (&state.bucket_list, standing) {
+        let agreed = state.bucket_list.as_ref();
+        let standing = agreed.map(|list| self.known.borrow().standing(list, lister.overtaken_ms));
+        if standing == Some(Standing::Overtaken) {
+            lister.overtaken_ms = self.full_list_ms();
+        }
+        if let (Some(agreed), Some(Standing::Behind)) = (agreed, standing) {
             self.follow_state();
             self.load(agreed).await?;
             self.index.recheck_withheld().await;
         }
         // After the load, so that a node can use its copy of the list while the bucket is down.
-        if self.backups.is_due() {
+        if self.backups.tick() != Next::Wait {
             // A new cluster checks no markers until it has agreed on its version.
             if state.version == 0 {
                 return Ok(());
             }
             if !self.is_compared() {
-                self.settle_ownership().await?;
+                self.settle_ownership(lister).await?;
             }
             self.backups.advance().await?;
         }
         if !self.is_compared() {
             return Ok(());
         }
-        if standing == Some(Standing::Overtaken) || self.is_due(interval) {
-            let is_wanted = self.is_wanted.swap(false, Ordering::Relaxed);
-            let listed = self.list(is_wanted).await;
+        let is_wanted = self.requests.take().is_some_and(|since| !self.has_full_list(since.0));
+        if is_wanted || standing == Some(Standing::Overtaken) || self.is_due(interval) {
+            let listed = self.list(lister, is_wanted).await;
             if is_wanted && !matches!(listed, Ok(true)) {
                 self.want();
             }
             return listed.map(drop);
         }
         // A node must not become ready on a foreign bucket while it waits for its turn.
-        if self.known.borrow().at.is_none() && !self.knows_owner.load(Ordering::Relaxed) {
-            self.settle_ownership().await?;
+        if self.known.borrow().at.is_none() && !lister.knows_owner {
+            self.settle_ownership(lister).await?;
         }
         Ok(())
-    }
-
-    /// A node that was overtaken gets one attempt: it may be too slow to win, or unable to list.
-    fn standing(&self, agreed: &BucketList) -> Standing {
-        let known = self.known.borrow();
-        let standing = known.standing(agreed);
-        let has_tried = standing == Standing::Overtaken
-            && self.overtaken_ms.swap(known.full_ms, Ordering::Relaxed) == known.full_ms;
-        if has_tried { Standing::Behind } else { standing }
     }
 
     pub(super) fn is_seen_by_all(&self) -> bool {
@@ -338,23 +342,24 @@ impl Listings {
     }
 
     /// Lists the bucket, and saves the list for the others. `false` without a lease.
-    async fn list(&self, is_wanted: bool) -> Result<bool, StorageError> {
+    async fn list(&self, lister: &mut Lister, is_wanted: bool) -> Result<bool, StorageError> {
         let Some(listed_ms) = leased_ms(&self.cluster) else {
             return Ok(false);
         };
         let applied = self.cluster.applied();
         self.follow_state();
-        let is_full = is_wanted || self.is_full_due();
+        let is_full = is_wanted || self.is_full_due(lister);
         let full_ms = if is_full { listed_ms } else { self.known.borrow().full_ms };
         let first = (!is_full).then(|| self.first_new(listed_ms));
-        self.settle_ownership().await?;
+        self.settle_ownership(lister).await?;
         let saved = self.saved();
         // Before the objects are listed: those lists must not have newer ones.
-        let before = self.lists_before().await?;
+        let before = self.lists_before(lister).await?;
         let imports = self.imports_before();
         let mut listing = self.index.make_list(first, saved).await?;
         self.compare(&mut listing, before, listed_ms).await;
-        self.has_listed_all.fetch_or(is_full, Ordering::Relaxed);
+        lister.dropped = None;
+        lister.has_listed_all |= is_full;
         let list = BucketList { key: String::new(), crc32c: 0, applied, listed_ms, full_ms };
         self.record(self.index.adopt(listing.clone(), listed_ms), &list, None);
         if let Some(saved) = saved {
@@ -424,7 +429,8 @@ mod tests {
             (60, 10, Standing::Overtaken),
         ] {
             let list = BucketList { key: String::new(), crc32c: 0, applied: 7, listed_ms, full_ms };
-            assert_eq!(known.standing(&list), expected, "{list:?}");
+            assert_eq!(known.standing(&list, 0), expected, "{list:?}");
+            assert_ne!(known.standing(&list, 50), Standing::Overtaken, "only one attempt");
         }
     }
 }

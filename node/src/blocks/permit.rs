@@ -80,6 +80,8 @@ table! {
     DeleteTenant: AllMarkers, [NoBucket, StaleList, Foreign, Behind, Uncompared];
     /// Request, undo or hasten a deletion of series.
     DeleteSeries: Nothing, [Behind, Uncompared];
+    /// Let expired blocks skip the delete delay.
+    ConfirmExpiry: Nothing, [NoLease, NoBucket];
     /// Remove deleted tenants from head and disk. An old state may lack the end of a deletion.
     ClearTenants: Nothing, [NoLease, Behind];
     /// Erase deleted series and leftovers from head and disk, and set damaged blocks aside.
@@ -136,6 +138,7 @@ mod tests {
             refusal::<ClearBucket>,
             refusal::<DeleteTenant>,
             refusal::<DeleteSeries>,
+            refusal::<ConfirmExpiry>,
             refusal::<ClearTenants>,
             refusal::<CleanDisk>,
             refusal::<DropDamaged>,
@@ -145,23 +148,23 @@ mod tests {
         ];
         // In that order: in the bucket, requests of operators, and on the disk.
         for (expected, facts, accident) in [
-            ("++++ ++ ++++++", &[][..], "none"),
-            ("+--- ++ ----+-", &[NoLease], "cut off from the leader"),
-            ("++-+ ++ +++-++", &[OldNodes], "an update from the first release"),
-            ("++-+ ++ ++++++", &[NoCompactor], "--compact=off"),
-            ("+-++ -+ +++-+-", &[NoBucket], "a start without the bucket flag"),
-            ("++++ ++ +++++-", &[Unshared], "a directory on each node"),
-            ("---- -+ ++++++", &[Foreign], "a takeover since the last list"),
-            ("---- -- ++--+-", &[Foreign, Uncompared, StaleList], "an unmounted directory"),
-            ("---- -- ++++++", &[Uncompared], "a start while the bucket is down"),
-            ("---- -- -+++++", &[Behind], "restored or copied disks"),
-            ("+--- ++ ++++++", &[Watching], "a restart of all nodes"),
-            ("++-- ++ ++++++", &[Contested], "a running copy"),
-            ("++-- ++ ++++++", &[Neighbour], "two clusters in one directory"),
-            ("++-+ -+ ++--+-", &[StaleList], "a bucket that cannot be listed"),
-            ("++++ ++ +++++-", &[LostList], "a move to another bucket"),
-            ("++++ ++ +++--+", &[Flushing], "a drain"),
-            ("++++ ++ ++-+++", &[Loss], "two lost disks"),
+            ("++++ +++ ++++++", &[][..], "none"),
+            ("+--- ++- ----+-", &[NoLease], "cut off from the leader"),
+            ("++-+ +++ +++-++", &[OldNodes], "an update from the first release"),
+            ("++-+ +++ ++++++", &[NoCompactor], "--compact=off"),
+            ("+-++ -+- +++-+-", &[NoBucket], "a start without the bucket flag"),
+            ("++++ +++ +++++-", &[Unshared], "a directory on each node"),
+            ("---- -++ ++++++", &[Foreign], "a takeover since the last list"),
+            ("---- --+ ++--+-", &[Foreign, Uncompared, StaleList], "an unmounted directory"),
+            ("---- --+ ++++++", &[Uncompared], "a start while the bucket is down"),
+            ("---- --+ -+++++", &[Behind], "restored or copied disks"),
+            ("+--- +++ ++++++", &[Watching], "a restart of all nodes"),
+            ("++-- +++ ++++++", &[Contested], "a running copy"),
+            ("++-- +++ ++++++", &[Neighbour], "two clusters in one directory"),
+            ("++-+ -++ ++--+-", &[StaleList], "a bucket that cannot be listed"),
+            ("++++ +++ +++++-", &[LostList], "a move to another bucket"),
+            ("++++ +++ +++--+", &[Flushing], "a drain"),
+            ("++++ +++ ++-+++", &[Loss], "two lost disks"),
         ] {
             let found = actions.map(|refusal| if refusal(facts).is_some() { '-' } else { '+' });
             assert_eq!(String::from_iter(found), expected.replace(' ', ""), "{accident}");

@@ -11,7 +11,7 @@ use storage::survey::{Amount, Confirmable};
 use ulid::Ulid;
 
 use super::Blocks;
-use super::permit::{CleanDisk, Expire, Permit};
+use super::permit::{CleanDisk, ConfirmExpiry, Expire, Permit};
 use super::shortening::Shortened;
 use crate::metrics::Metrics;
 
@@ -161,17 +161,14 @@ impl Blocks {
     /// What `granary retention apply` would confirm now, and its blocks. The call blocks.
     pub(crate) fn confirmable(&self) -> Result<(Confirmation, Confirmable), String> {
         let state = self.cluster.state();
-        let lease = self.cluster.lease();
-        let now_ms = lease.cluster_time_ms().filter(|_| lease.valid());
+        self.custody().check::<ConfirmExpiry>().map_err(|refusal| refusal.why)?;
+        let now_ms = self.cluster.lease().cluster_time_ms();
         let mut confirmation = Confirmation::default();
         confirmation.time_ms = now_ms.ok_or("this node has no lease")?;
         if !state.records_expiry() {
             return Err("some nodes run an earlier release".to_owned());
         }
         let Some(compactor) = &self.compactor else {
-            if state.bucket().is_some() {
-                return Err("this node lacks the cluster's bucket: set --objstore.config".into());
-            }
             confirmation.disks_ms = state.disk_retentions_ms();
             return Ok((confirmation, Confirmable::default()));
         };

@@ -13,10 +13,10 @@ fn rank(module: &str) -> Option<usize> {
     NODE_MODULES.split_whitespace().position(|known| known == module)
 }
 
-/// The modules of its crate that a line names by `crate::a` or `crate::{a, b}`.
-fn modules_named(line: &str) -> Vec<&str> {
+/// The modules that a line names after a prefix, as in `crate::a` or `crate::{a, b}`.
+pub(super) fn modules_named<'a>(line: &'a str, prefix: &str) -> Vec<&'a str> {
     let mut named = Vec::new();
-    for rest in line.split("crate::").skip(1) {
+    for rest in line.split(prefix).skip(1) {
         let paths = rest.strip_prefix('{').map_or(vec![rest], |list| list.split(',').collect());
         named.extend(paths.iter().filter_map(|path| path.trim().split([':', ';', '}']).next()));
     }
@@ -26,7 +26,7 @@ fn modules_named(line: &str) -> Vec<&str> {
 #[test]
 fn the_modules_of_node_have_no_cycle() {
     assert_eq!(
-        modules_named("use crate::{read, http::admin}; crate::env::x"),
+        modules_named("use crate::{read, http::admin}; crate::env::x", "crate::"),
         ["read", "http", "env"]
     );
     let mut wrong = Vec::new();
@@ -35,7 +35,9 @@ fn the_modules_of_node_have_no_cycle() {
         let module = path.split(['/', '.']).next().unwrap();
         let own = rank(module);
         assert!(own.is_some(), "add {module} to NODE_MODULES");
-        wrong.extend(lines(&source, |line| modules_named(line).iter().any(|m| rank(m) > own)));
+        wrong.extend(lines(&source, |line| {
+            modules_named(line, "crate::").iter().any(|m| rank(m) > own)
+        }));
     }
     assert_none("uses of a later module of NODE_MODULES", wrong);
 }

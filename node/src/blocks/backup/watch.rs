@@ -63,7 +63,7 @@ impl Agreed {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Next {
+pub(in crate::blocks) enum Next {
     Wait,
     ReadHeartbeat,
     /// Repair a rollback if there is one, and begin a run.
@@ -72,9 +72,29 @@ pub(super) enum Next {
     Yield,
 }
 
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Event {
+    Tick {
+        agreed: Agreed,
+        period: Duration,
+    },
+    /// `is_own` says whether this cluster may have written the heartbeat.
+    Read {
+        found: Heartbeat,
+        is_own: bool,
+    },
+    ReadFailed,
+    /// The bucket has no heartbeat, or this cluster has begun a run.
+    Won,
+    /// The heartbeat is that of a run with a better right to the bucket.
+    Outranked,
+    /// The bucket may be another one than before.
+    Unsure,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Watch {
-    pub phase: Phase,
+    phase: Phase,
     /// The state when the watch began, once this node had caught up, and the cluster time then.
     pub start: Option<(Agreed, i64)>,
     first: Option<Heartbeat>,
@@ -84,13 +104,30 @@ pub(super) struct Watch {
 }
 
 impl Watch {
+    pub(super) fn phase(&self) -> Phase {
+        self.phase
+    }
+
+    /// The only way to change the phase.
+    pub(super) fn step(&mut self, event: Event, now: Instant) -> Next {
+        match event {
+            Event::Tick { agreed, period } => return self.follow(agreed, period, now),
+            Event::Read { found, is_own } => return self.judge(found, is_own, now),
+            Event::ReadFailed => self.since = None,
+            Event::Won => self.phase = Phase::Owner,
+            Event::Outranked => self.restart(Phase::Copy),
+            Event::Unsure if self.phase == Phase::Unknown => {}
+            Event::Unsure => self.restart(Phase::Unknown),
+        }
+        Next::Wait
+    }
+
     /// Forgets all that was found.
-    pub(super) fn restart(&mut self, phase: Phase) {
+    fn restart(&mut self, phase: Phase) {
         *self = Watch { phase, ..Watch::default() };
     }
 
-    /// The next step by the state alone.
-    pub(super) fn next(&mut self, agreed: Agreed, period: Duration, now: Instant) -> Next {
+    fn follow(&mut self, agreed: Agreed, period: Duration, now: Instant) -> Next {
         if agreed.is_copy && self.phase != Phase::Copy {
             self.restart(Phase::Copy);
         }
@@ -114,12 +151,7 @@ impl Watch {
         }
     }
 
-    pub(super) fn note_failure(&mut self) {
-        self.since = None;
-    }
-
-    /// The next step after a read. `is_own` says whether this cluster may have written it.
-    pub(super) fn judge(&mut self, found: Heartbeat, is_own: bool, now: Instant) -> Next {
+    fn judge(&mut self, found: Heartbeat, is_own: bool, now: Instant) -> Next {
         self.last_read = Some(now);
         self.phase = if is_own { Phase::Watching } else { Phase::Behind };
         let has_advanced = *self.first.get_or_insert(found) != found;
@@ -169,7 +201,7 @@ mod tests {
                 let found = Heartbeat { generation, period_ms: Some(10_000), ..Default::default() };
                 let now = Instant::now() + Duration::from_secs(second);
                 match generation {
-                    0 => watch.note_failure(),
+                    0 => next = watch.step(Event::ReadFailed, now),
                     _ => next = watch.judge(found, generation <= START.generation, now),
                 }
             }
@@ -192,8 +224,50 @@ mod tests {
             (Agreed { run, is_copy: true, ..START }, (Phase::Copy, Next::Wait)),
         ] {
             let mut watch = started();
-            let next = watch.next(agreed, PERIOD, Instant::now());
+            let next = watch.follow(agreed, PERIOD, Instant::now());
             assert_eq!((watch.phase, next), expected, "{agreed:?}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn each_event_leads_from_each_phase_to_the_expected_one() {
+        use Phase::*;
+        let phases = [Unknown, Watching, Behind, Copy, Owner];
+        let tick = |agreed| Event::Tick { agreed, period: PERIOD };
+        let read = |is_own| Event::Read { found: Heartbeat::default(), is_own };
+        for (event, expected) in [
+            (tick(START), phases),
+            // A claim must first repair a rollback.
+            (tick(Agreed { claim: Some(7), ..START }), phases),
+            (tick(Agreed { run: Some(Run::default()), ..START }), [Owner; 5]),
+            (tick(Agreed { is_copy: true, ..START }), [Copy; 5]),
+            (read(true), [Watching; 5]),
+            (read(false), [Behind; 5]),
+            (Event::ReadFailed, phases),
+            (Event::Won, [Owner; 5]),
+            (Event::Outranked, [Copy; 5]),
+            (Event::Unsure, [Unknown; 5]),
+        ] {
+            let after = phases.map(|phase| {
+                let mut watch = Watch { phase, ..started() };
+                watch.step(event, Instant::now());
+                watch.phase
+            });
+            assert_eq!(after, expected, "{event:?}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_run_from_before_a_setback_does_not_make_the_owner_again() {
+        let agreed = Agreed { run: Some(Run::default()), ..START };
+        for (setback, expected) in
+            [(Event::Outranked, Phase::Copy), (Event::Unsure, Phase::Unknown)]
+        {
+            let mut watch = started();
+            for event in [Event::Won, setback, Event::Tick { agreed, period: PERIOD }] {
+                watch.step(event, Instant::now());
+            }
+            assert_eq!(watch.phase, expected);
         }
     }
 }

@@ -60,12 +60,7 @@ impl Rounds {
         let now_ms = compactor.cluster.lease().cluster_time_ms();
         // If cluster time was set back, no list would do for a long time.
         let changed_ms = self.changed_ms.filter(|at_ms| now_ms >= Some(*at_ms));
-        if let Some(at_ms) = changed_ms.filter(|at_ms| !listings.has_full_list(*at_ms)) {
-            // The wanted list is gone, and the next one of all blocks may be an hour away.
-            if listings.was_overtaken(at_ms) {
-                self.changed_ms = now_ms;
-                listings.want();
-            }
+        if changed_ms.is_some_and(|at_ms| !listings.request_list_since(at_ms)) {
             return;
         }
         let plan = match prepare(compactor, &mut self.expiry, metrics).await {

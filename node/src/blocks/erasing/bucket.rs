@@ -100,8 +100,7 @@ impl BucketSearch {
                 // If cluster time was set back, no list would do for a long time.
                 let since_ms = before.get(&id).map_or(now_ms, |since_ms| now_ms.min(*since_ms));
                 self.disks_clear_ms.insert(id.clone(), since_ms);
-                if !shipping.listings().has_full_list(since_ms + 1) {
-                    shipping.listings().want();
+                if !shipping.listings().request_list_since(since_ms + 1) {
                     unconfirmed.insert(id);
                 }
             }

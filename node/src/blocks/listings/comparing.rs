@@ -7,7 +7,7 @@ use cluster::state::{CustodyChange, Imports};
 use storage::StorageError;
 use storage::bucket::{Listing, PrivateList, SavedLists};
 
-use super::Listings;
+use super::{Lister, Listings};
 use crate::blocks::agreed::deleted_tenants;
 use crate::blocks::reports::missing_blocks;
 
@@ -37,13 +37,13 @@ impl Listings {
             .await
     }
 
-    pub(super) async fn lists_before(&self) -> Result<Before, StorageError> {
+    pub(super) async fn lists_before(&self, lister: &Lister) -> Result<Before, StorageError> {
         let own = match self.private_list() {
             _ if self.has_list() => Some(self.index.listing()),
             Some(private) => {
                 Some(Arc::new(private.load().await)).filter(|it| **it != Listing::default())
             }
-            None => self.dropped.lock().clone(),
+            None => lister.dropped.clone(),
         };
         let state = self.cluster.state();
         let claim = state.settings.bucket_claim;
@@ -89,7 +89,6 @@ impl Listings {
             listing.find_strays(&earlier, |node| state.members.contains_key(&node));
         }
         listing.find_late(&earlier, &deleted, &options, now_ms);
-        *self.dropped.lock() = None;
         if let Some(private) = self.private_list().filter(|_| *listing != *earlier) {
             private.save(listing.clone()).await;
         }

@@ -1,12 +1,10 @@
 //! Decides when a node lists the bucket, and how much of it.
 
-use std::sync::atomic::Ordering;
-
 use storage::block::tagged;
 use tokio::time::Duration;
 use ulid::Ulid;
 
-use super::{FIRST_LIST, FULL_INTERVAL, Known, Listings, NEW_MS};
+use super::{FIRST_LIST, FULL_INTERVAL, Known, Lister, Listings, NEW_MS};
 
 /// How long each node waits for the one before it to list the bucket, at most.
 const TURN_MAX: Duration = Duration::from_secs(5);
@@ -43,7 +41,7 @@ fn follower_delay(
 impl Listings {
     /// Whether this node should list the bucket now.
     pub(super) fn is_due(&self, interval: Duration) -> bool {
-        if self.is_wanted.load(Ordering::Relaxed) || self.awaits_audit() && !self.is_after_start() {
+        if self.awaits_audit() && !self.is_after_start() {
             return true;
         }
         let known = self.known.borrow();
@@ -107,12 +105,12 @@ impl Listings {
 
     /// Whether the next list must look at old blocks, too. That may take minutes, so followers
     /// leave it to the leader, and keep the list of new blocks fresh meanwhile.
-    pub(super) fn is_full_due(&self) -> bool {
+    pub(super) fn is_full_due(&self, lister: &Lister) -> bool {
         let is_awaited = self.awaits_audit() && self.has_list();
         let known = self.known.borrow();
         let age = self.passed(Some(known.full_ms));
         let is_old = match self.cluster.leads() || self.sharing_cluster().is_none() {
-            true => age >= FULL_INTERVAL || !self.has_listed_all.load(Ordering::Relaxed),
+            true => age >= FULL_INTERVAL || !lister.has_listed_all,
             false => age >= FULL_INTERVAL * 2,
         };
         is_old && !is_awaited || self.is_urgent(&known)

@@ -1,7 +1,5 @@
 //! A bucket belongs to one cluster. The first cluster that uses it gets it.
 
-use std::sync::atomic::Ordering;
-
 use cluster::state::BucketKind;
 use cluster::{Answer, Command};
 use storage::StorageError;
@@ -9,7 +7,7 @@ use storage::bucket::{FoundMarker, Listing, Marker};
 use tokio::time::{Duration, Instant};
 
 use super::markers::Markers;
-use super::{FULL_INTERVAL, Known, Listings};
+use super::{FULL_INTERVAL, Known, Lister, Listings};
 use crate::blocks::agreed::try_again;
 use crate::config::millis;
 
@@ -52,7 +50,8 @@ pub(in crate::blocks) enum Ownership {
 impl Ownership {
     pub(in crate::blocks) fn why_foreign(&self) -> Option<String> {
         match self {
-            Ownership::Own(_) | Ownership::Free(_) => None,
+            Ownership::Own(_) => None,
+            Ownership::Free(_) => Some("try again: the bucket is not marked yet".to_owned()),
             Ownership::Foreign(why) => Some(why.clone()),
         }
     }
@@ -132,7 +131,7 @@ impl Listings {
     }
 
     /// Writes this cluster's marker if that is due. Drops the list of a foreign bucket, and fails.
-    pub(super) async fn settle_ownership(&self) -> Result<(), StorageError> {
+    pub(super) async fn settle_ownership(&self, lister: &mut Lister) -> Result<(), StorageError> {
         let is_shared = self.sharing_cluster().is_some();
         let Reading { ownership, neighbour } =
             self.read_ownership(self.why_foreign().is_some()).await?;
@@ -140,10 +139,10 @@ impl Listings {
             *self.neighbour.lock() = neighbour;
         }
         self.keep_marker(&ownership).await?;
-        self.knows_owner.store(is_shared, Ordering::Relaxed);
+        lister.knows_owner = is_shared;
         let Ownership::Foreign(why) = ownership else { return Ok(()) };
         if self.known.borrow().at.is_some() {
-            *self.dropped.lock() = Some(self.index.listing());
+            lister.dropped = Some(self.index.listing());
         }
         self.backups.forget_comparison();
         self.known.send_replace(Known { stranger: Some(why.clone()), ..Known::default() });
@@ -176,10 +175,10 @@ impl Listings {
 
     /// Tells the cluster that it has a bucket. Only once in a process, so that an operator can take
     /// that back before the nodes restart without one.
-    pub(super) async fn report_use(&self) -> Result<(), StorageError> {
+    pub(super) async fn report_use(&self, lister: &mut Lister) -> Result<(), StorageError> {
         let state = self.cluster.state();
         let is_due = state.shares_settings() && self.known.borrow().at.is_some();
-        if !is_due || self.has_reported_use.load(Ordering::Relaxed) {
+        if !is_due || lister.has_reported_use {
             return Ok(());
         }
         let node = self.cluster.node_id();
@@ -187,11 +186,11 @@ impl Listings {
         let mut is_known =
             state.settings.bucket_users.contains(&node) && state.bucket() >= Some(kind);
         if !is_known && self.cluster.lease().valid() {
-            self.settle_ownership().await?;
+            self.settle_ownership(lister).await?;
             let answer = self.cluster.propose(Command::UseBucket { node, kind }).await;
             is_known = matches!(answer, Ok(Answer::Done));
         }
-        self.has_reported_use.store(is_known, Ordering::Relaxed);
+        lister.has_reported_use = is_known;
         Ok(())
     }
 

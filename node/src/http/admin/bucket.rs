@@ -13,7 +13,6 @@ use storage::bucket::compaction::{blocks_set_aside, mixed_blocks};
 use super::ring::{answer, refusal};
 use super::{AdminEdge, failed};
 use crate::blocks::compactor::Compactor;
-use crate::blocks::rebuild::Rebuild;
 use crate::blocks::trash::NO_TRASH_YET;
 use crate::config::value::duration_text;
 
@@ -80,9 +79,11 @@ pub async fn claim(
     if let Some(refusal) = refusal(&request, &edge) {
         return refusal;
     }
-    let Some(shipping) = edge.blocks.shipping() else { return no_bucket() };
-    let from = query.get("from").map(String::as_str);
-    match Rebuild::of(&edge.cluster, shipping).claim(from).await {
+    if edge.blocks.shipping().is_none() {
+        return no_bucket();
+    }
+    let from = query.get("from");
+    match edge.blocks.mail.claim(from.cloned()).await {
         Ok(missing) => HttpResponse::Ok().json(json!({
             "claimed": from,
             "missing": missing,

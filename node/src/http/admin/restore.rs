@@ -7,7 +7,7 @@ use actix_web::{HttpRequest, HttpResponse, web};
 use super::bucket::not_done;
 use super::ring::refusal;
 use super::{AdminEdge, failed};
-use crate::blocks::rebuild::{Rebuild, Rebuilt};
+use crate::blocks::rebuild::Rebuilt;
 
 /// Takes over the bucket of the cluster `from`, and restores its backup.
 pub(super) async fn restore(
@@ -18,16 +18,15 @@ pub(super) async fn restore(
     if let Some(refusal) = refusal(&request, &edge) {
         return refusal;
     }
-    let Some(shipping) = edge.blocks.shipping() else {
+    if edge.blocks.shipping().is_none() {
         return failed(409, "this node has no bucket: start it with that of the lost cluster");
-    };
+    }
     let force = match query.get("force").map(String::as_str) {
         None | Some("false") => false,
         Some("true") => true,
         Some(_) => return failed(400, "the parameter force must be true or false"),
     };
-    let rebuild = Rebuild::of(&edge.cluster, shipping);
-    match rebuild.run(query.get("from").map(String::as_str), force).await {
+    match edge.blocks.mail.restore(query.get("from").cloned(), force).await {
         Ok(rebuilt) => HttpResponse::Ok()
             .json(Rebuilt { to_be_deleted: edge.blocks.upcoming_deletions(), ..rebuilt }),
         Err(error) => not_done(error),

@@ -1,0 +1,68 @@
+//! What workers and HTTP handlers ask of the compaction and upload actors. See ADR 0061.
+
+use std::sync::Arc;
+
+use proto::TenantName;
+use storage::StorageError;
+use storage::head::PartId;
+
+use super::erasing::Erasures;
+use super::mailbox::{Mailbox, Reply};
+use super::rebuild::Rebuilt;
+use crate::error::NodeError;
+
+/// For compaction's cut worker.
+pub(crate) enum HeadRequest {
+    Flush(Vec<PartId>, Reply<Result<(), NodeError>>),
+    Purge(Purge, Reply<Result<(), NodeError>>),
+}
+
+#[derive(Clone)]
+pub(crate) enum Purge {
+    /// Also removes their local blocks.
+    Tenants(Vec<TenantName>),
+    Series(Arc<Erasures>),
+}
+
+/// For upload's takeover worker. `from` is the cluster that has had the bucket so far.
+pub(crate) enum Takeover {
+    Claim { from: Option<String>, reply: Reply<Result<Vec<String>, StorageError>> },
+    Restore { from: Option<String>, force: bool, reply: Reply<Result<Rebuilt, StorageError>> },
+}
+
+/// For upload's shipping worker.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct UploadNow;
+
+/// The mailboxes. `Listings` has that of the listing worker, since it also works on its own.
+#[derive(Default)]
+pub(crate) struct Mail {
+    pub head: Mailbox<HeadRequest>,
+    pub takeover: Mailbox<Takeover>,
+    pub shipping: Mailbox<UploadNow>,
+}
+
+impl Mail {
+    /// Succeeds once these parts of the head are in local blocks.
+    pub(crate) async fn flush(&self, parts: Vec<PartId>) -> Result<(), NodeError> {
+        self.head.ask(|reply| HeadRequest::Flush(parts, reply)).await?
+    }
+
+    /// Succeeds once neither the head nor a replay of the journal has the data.
+    pub(crate) async fn purge(&self, purge: Purge) -> Result<(), NodeError> {
+        self.head.ask(|reply| HeadRequest::Purge(purge, reply)).await?
+    }
+
+    /// Returns what the bucket lacks.
+    pub(crate) async fn claim(&self, from: Option<String>) -> Result<Vec<String>, StorageError> {
+        self.takeover.ask(|reply| Takeover::Claim { from, reply }).await?
+    }
+
+    pub(crate) async fn restore(
+        &self,
+        from: Option<String>,
+        force: bool,
+    ) -> Result<Rebuilt, StorageError> {
+        self.takeover.ask(|reply| Takeover::Restore { from, force, reply }).await?
+    }
+}

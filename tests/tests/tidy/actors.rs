@@ -1,0 +1,94 @@
+//! Who may change the head and the bucket. The released functions of `storage` cannot enforce it.
+
+use super::*;
+
+/// Calls that upload, mark or remove blocks.
+const NEED_A_PERMIT: [&str; 10] = [
+    "local.delete",
+    "local().delete",
+    ".set_aside(",
+    " set_aside(",
+    ".remove_set_aside(",
+    "local.remove_leftovers(",
+    "run_erasing(",
+    ".run(store",
+    "= upload(",
+    ".start_afresh(",
+];
+
+/// A call, and the files below `node/src` that may make it.
+const OWNERS: [(&str, &[&str]); 7] = [
+    ("blocks.cut(", &["actors/cutting.rs"]),
+    ("cutting::{", &["actors/cut.rs", "actors/early_cut.rs", "actors/purge.rs"]),
+    ("head.forget_", &["actors/early_cut.rs", "actors/purge.rs"]),
+    ("Rebuild::of(", &["actors/takeover.rs"]),
+    (".refresh_if_due(", &["actors/ticking.rs"]),
+    ("blocks.upload(", &["actors/ticking.rs"]),
+    // It writes a marker, and remains for other programs.
+    (".check_owner(", &[]),
+];
+
+fn node_files() -> impl Iterator<Item = Source> {
+    let all = files(&[".rs"]).into_iter();
+    all.filter(|source| source.path.starts_with("node/src/") && !source.path.contains("/tests"))
+}
+
+#[test]
+fn a_function_that_changes_blocks_has_a_permit() {
+    let mut wrong = Vec::new();
+    let mut unseen = BTreeSet::from(NEED_A_PERMIT);
+    unseen.remove("local().delete");
+    for source in node_files() {
+        let mut has_permit = false;
+        for (number, line) in source.product_lines() {
+            has_permit &= !line.contains("fn ");
+            has_permit |= line.contains("Permit<") || line.contains(".permit");
+            for call in NEED_A_PERMIT.iter().filter(|call| line.contains(*call)) {
+                unseen.remove(call);
+                wrong.extend((!has_permit).then(|| format!("{}:{number}", source.path)));
+            }
+        }
+    }
+    assert_none("calls without a permit", wrong);
+    assert!(unseen.is_empty(), "these calls were renamed: {unseen:?}");
+}
+
+#[test]
+fn only_its_actor_changes_the_head_or_the_bucket() {
+    let mut wrong = Vec::new();
+    for source in node_files() {
+        for (call, owners) in OWNERS {
+            if !owners.iter().any(|owner| source.path.ends_with(owner)) {
+                wrong.extend(lines(&source, |line| line.contains(call)));
+            }
+        }
+    }
+    assert_none("send a message of node/src/blocks/messages.rs instead", wrong);
+}
+
+/// A module counts together with its children.
+#[test]
+fn the_modules_of_actors_and_blocks_have_no_cycle() {
+    for parent in ["actors", "blocks"] {
+        let mut uses: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+        for source in node_files() {
+            let Some(path) = source.path.strip_prefix(&format!("node/src/{parent}/")) else {
+                continue;
+            };
+            let own = path.split(['/', '.']).next().unwrap();
+            let prefix = if path.contains('/') { format!("{parent}::") } else { "super::".into() };
+            let used = uses.entry(own.to_owned()).or_default();
+            for (_, line) in source.product_lines().filter(|(_, line)| !line.contains("//")) {
+                let named = dependencies::modules_named(line, &prefix).into_iter();
+                used.extend(named.filter(|name| *name != own).map(str::to_owned));
+            }
+        }
+        assert!(uses.len() > 10, "{uses:?}");
+        while let Some((leaf, _)) =
+            uses.iter().find(|(_, used)| !used.iter().any(|name| uses.contains_key(name)))
+        {
+            uses.remove(&leaf.clone());
+        }
+        assert_none("in a cycle, or using one", uses.into_keys().collect());
+    }
+}
