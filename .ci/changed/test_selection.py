@@ -1,22 +1,15 @@
 """Checks the selection, and that map.toml keeps up with the sources."""
 
-import re
+import collections
 import unittest
 
-from selection import BLACK_BOX, CRATES, MAP, ROOT, ROWS, crates_for, module_of, modules_for
+from cases import CASES
+from selection import CRATES, MAP, ROOT, ROWS, crates_for, modules_for
 
 # A black-box test adds about three seconds to a run on two cores.
 ROW_TESTS_MAX = 40
 
-
-def count_tests(source: str) -> int:
-    return len(re.findall(r"#\[(?:tokio::)?test\b", source)) - source.count("#[ignore")
-
-
-TESTS = {
-    module_of(str(path.relative_to(ROOT))): count_tests(path.read_text())
-    for path in (ROOT / BLACK_BOX).rglob("*.rs")
-}
+TESTS = collections.Counter(case.module for case in CASES if not case.is_long)
 MAPPED = [module for row in ROWS.values() for module in row] + MAP["unmapped"].split()
 
 
@@ -48,7 +41,7 @@ class Selection(unittest.TestCase):
         self.assertEqual([path for path in paths if path not in ROWS], [], "add them to map.toml")
 
     def test_each_black_box_module_is_in_a_row(self) -> None:
-        forgotten = [it for it, count in TESTS.items() if count and not is_within(it, MAPPED)]
+        forgotten = [it for it in TESTS if not is_within(it, MAPPED)]
         self.assertEqual(forgotten, [], "add them to map.toml")
 
     def test_the_map_names_only_what_exists(self) -> None:

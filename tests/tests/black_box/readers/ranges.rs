@@ -82,6 +82,7 @@ fn a_graph_has_no_dip_while_the_servers_are_down_in_turn() {
 }
 
 #[test]
+#[ignore = "covered by node/src/read/ha_pairs/gaps.rs"]
 fn pods_that_come_and_go_have_the_rate_of_one_server() {
     let cluster = ClusterPlan::of(1).start();
     let node = &cluster.nodes[0];
@@ -117,6 +118,7 @@ fn the_last_samples_of_two_servers_make_no_rate() {
 }
 
 #[test]
+#[ignore = "covered by readers::ranges::a_graph_has_no_dip"]
 fn a_rate_has_no_dip_if_its_range_has_a_gap_of_each_server() {
     let cluster = ClusterPlan::of(1).start();
     let node = &cluster.nodes[0];
