@@ -31,7 +31,7 @@ fn defined_flags(text: &str) -> Vec<String> {
 #[test]
 fn every_flag_that_is_named_exists() {
     // Of clap itself, cargo, curl, perf, kubectl, helm, scripts in bench, Prometheus and Thanos.
-    let others = "help version release workspace features bin test data-urlencode call-graph \
+    let others = "help long version release workspace features bin test data-urlencode call-graph \
         rounds web.enable-remote-write-receiver web.listen-address wait data-dir \
         debug.max-compaction-level deduplication.func deduplication.replica-label delete-delay \
         downsampling.disable retention.resolution-raw current namespace from-file previous patch \
