@@ -7,6 +7,7 @@
 //! the engine batches. [`completeness`] decides whether enough replicas answered. [`server`]
 //! answers the reads of peers.
 
+mod accepted_damage;
 pub mod admission;
 pub mod cardinality;
 pub mod completeness;

@@ -160,6 +160,10 @@ impl<'a> Rebuild<'a> {
                     return Err(StorageError::Invalid(text.to_owned()));
                 }
                 self.listings.backups.restart_delays().await?;
+                // The other nodes may have the history that this claim makes this one forget.
+                if self.listings.is_listed_elsewhere().await? {
+                    self.listings.note_other_bucket();
+                }
                 if self.cluster.state().shares_settings() {
                     done(self.cluster.propose(Command::ClaimBucket).await)?;
                 }

@@ -84,6 +84,10 @@ impl ListStanding for Shipping {
         self.listings.has_lost_list()
     }
 
+    fn may_be_moving(&self) -> bool {
+        self.listings.may_be_moving()
+    }
+
     fn why_imports_lack(&self, start_ms: i64, end_ms: i64) -> Option<String> {
         if journal::planted!("imports-need-no-list") {
             return None;

@@ -17,6 +17,7 @@ use super::restore::{TO_BE_DELETED, section};
 use super::settings::read_file;
 use super::{CliError, chosen};
 
+pub(super) mod claim;
 mod own;
 pub(super) mod trash;
 
@@ -74,18 +75,7 @@ pub(super) fn text_of(arguments: &ArgMatches) -> Result<String, CliError> {
                 report.after("blocks that name no tenant are left out again\n")
             })
         }
-        ("claim", arguments) => {
-            let mut question = Question::post(arguments, &["bucket", "claim"])?;
-            if let Some(cluster) = arguments.get_one::<String>("CLUSTER") {
-                question = question.with("from", cluster);
-            }
-            question.ask(|report: &Report| {
-                report.after(
-                    "the bucket is this cluster's now\nto bring back the rules and routes of a lost \
-                     cluster too, run `granary cluster restore`\n",
-                )
-            })
-        }
+        ("claim", arguments) => claim::text_of(arguments),
         ("forget", arguments) => {
             let question = Question::post(arguments, &["bucket", "forget"])?;
             question.ask(|_: &serde_json::Value| {

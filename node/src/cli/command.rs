@@ -267,14 +267,7 @@ fn bucket() -> Command {
     let release = asks_a_node(Command::new("release"))
         .about("Undo `adopt`, so that blocks without a tenant are ignored again")
         .after_long_help(example("  granary bucket release"));
-    let claim = asks_a_node(Command::new("claim"))
-        .about("Take over the bucket of a cluster whose nodes are all gone")
-        .long_about(
-            "Take over the bucket of a cluster whose nodes are all gone. If one of them is\n\
-             still running, it stops uploading and keeps its blocks on disk.",
-        )
-        .arg(Arg::new("CLUSTER").help("ID of that cluster, from the log or `/-/ready`"))
-        .after_long_help(example("  granary bucket claim 0123456789abcdef0123456789abcdef"));
+    let claim = super::bucket::claim::command();
     let forget = asks_a_node(Command::new("forget"))
         .about("Allow nodes to start without a bucket again; its data is no longer queried")
         .after_long_help(example("  granary bucket forget"));

@@ -92,7 +92,7 @@ impl Expired {
     }
 }
 
-fn table<'a>(
+pub(super) fn table<'a>(
     heading: &'static str,
     rows: impl IntoIterator<Item = (&'a str, &'a Amount)>,
 ) -> String {

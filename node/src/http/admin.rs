@@ -27,6 +27,7 @@ use crate::tenants::users::{Caller, Permission, Tenants};
 use health::ClusterView;
 
 mod bucket;
+mod claim;
 mod deletion;
 mod endpoints;
 mod files;
@@ -85,6 +86,7 @@ pub fn configure(config: &mut web::ServiceConfig) {
         .route("/api/v1/granary/tenants/{tenant}/unroute", web::post().to(unroute_tenant))
         .route("/api/v1/granary/bucket", web::get().to(bucket::show))
         .route("/api/v1/granary/bucket/adopt", web::post().to(bucket::adopt))
+        .route("/api/v1/granary/bucket/claim", web::get().to(claim::preview))
         .route("/api/v1/granary/bucket/claim", web::post().to(bucket::claim))
         .route("/api/v1/granary/bucket/compact", web::post().to(bucket::compact))
         .route("/api/v1/granary/bucket/own", web::post().to(bucket::own))

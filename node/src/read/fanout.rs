@@ -13,6 +13,7 @@ use journal::{Blocking, planted};
 use proto::{Matcher, NodeId};
 use tokio::time::{Instant, timeout, timeout_at};
 
+use super::accepted_damage::AcceptedDamage;
 use super::completeness::{
     BucketRead, ReplicaRead, judge_in, lacks_only_lost, needed_until_ms, ring_needed_until_ms,
 };
@@ -119,7 +120,8 @@ impl Fanout {
         let others = self.take_other_rings(&mut view, tenants, times);
         // Other rings only help to guess the bucket's share, which narrowed reads do not do.
         let remotes = if is_narrowed { view.remote_replicas() } else { all };
-        let reads_bucket = bucket.is_some();
+        // A private bucket does not make up for accepted damage.
+        let reads_bucket = bucket.is_some() && self.sources.views.accepted_damage().is_empty();
         let coverage = Coverage { view: &view, domains: &domains, times, reads_bucket };
         let mut round = Round::default();
         // What has no time is not kept as safely as samples are.
@@ -408,6 +410,10 @@ impl Fanout {
             }
         }
         let mut reasons = judge_in(view, domains, times, &replicas, &bucket);
+        let accepted = AcceptedDamage(self.sources.views.accepted_damage());
+        let shortfall = accepted.judge(view, domains, times, &replicas);
+        let may_return = shortfall.as_ref().is_some_and(|it| !it.failed.is_subset(&damaged));
+        reasons.extend(shortfall.map(|it| it.why));
         if !view.is_lease_valid && self.sources.views.is_drained() {
             let why = "this node was drained and cannot know what it misses; query another node";
             reasons = vec![why.to_owned()];
@@ -420,8 +426,9 @@ impl Fanout {
         if let Some(busy) = busy.filter(|_| !reasons.is_empty()) {
             return Err(self.refused(busy));
         }
-        let is_lost =
-            !reasons.is_empty() && lacks_only_lost(view, domains, &replicas, &damaged, &bucket);
+        let is_lost = !reasons.is_empty()
+            && !may_return
+            && lacks_only_lost(view, domains, &replicas, &damaged, &bucket);
         let warnings = self.accept_missing(reasons.into_iter().map(Notice::Incomplete), is_lost)?;
         Ok(Answer { parts, warnings })
     }

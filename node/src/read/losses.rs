@@ -46,7 +46,9 @@ pub(crate) fn is_beyond_repair(cluster: &Cluster, ring: &Hashring) -> bool {
     let mut lost = state.lost_disks(ring);
     lost.retain(|disk| is_kept(disk, cluster.keeping(), now_ms));
     let damaged = &cluster.health().damaged() & &ring.nodes;
-    let lacking = BTreeSet::from_iter(lost.iter().map(|disk| disk.node));
+    let mut lacking = BTreeSet::from_iter(lost.iter().map(|disk| disk.node));
+    // Damage that was accepted earlier may have taken the other copy.
+    lacking.extend(state.replicas(ring).filter(|(_, it)| it.healed > 0).map(|(node, _)| node));
     !damaged.is_empty()
         && state.read_domains().count(&lacking | &damaged) >= ring.read_copies() as usize
 }

@@ -426,6 +426,11 @@ pub trait Views: Send + Sync {
     fn has_bucket(&self) -> bool {
         false
     }
+    /// The nodes with accepted damage that no shared bucket makes up for, each with the time before
+    /// which its samples have expired.
+    fn accepted_damage(&self) -> BTreeMap<NodeId, i64> {
+        BTreeMap::new()
+    }
     /// Whether the cluster has listed imported or adopted blocks of these times.
     fn has_imports(&self, _times: TimeRange) -> bool {
         false

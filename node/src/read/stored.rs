@@ -12,6 +12,12 @@ use ulid::Ulid;
 use super::ReadError;
 use super::sources::{BucketReader, BucketShare, Completeness, TimeRange};
 
+/// Describes a block that the list misses during a move. Queries still warn: the block may have
+/// left the disks.
+pub(crate) const NOT_MOVED_YET: &str = "it is not in this node's bucket, and a node that still has \
+    it will upload it; if you are moving to another bucket, restart the remaining nodes and repeat \
+    the copy";
+
 /// Says why the bucket's listing is stale, if it is. A stale listing may lack blocks that have left
 /// the nodes' disks.
 pub type StaleList = Box<dyn Fn() -> Option<String> + Send + Sync>;
@@ -22,6 +28,8 @@ pub(crate) trait ListStanding: Send + Sync {
     fn why_no_queries(&self) -> Option<String>;
     /// See [`BucketReader::has_lost_list`].
     fn has_lost_list(&self) -> bool;
+    /// Whether the nodes may be moving to this node's bucket.
+    fn may_be_moving(&self) -> bool;
     /// Why the list may lack imported or adopted blocks of these times.
     fn why_imports_lack(&self, start_ms: i64, end_ms: i64) -> Option<String>;
 }
@@ -54,6 +62,11 @@ impl StoredBlocks {
         stale.map_or_else(Completeness::complete, Completeness::partial)
     }
 
+    fn may_arrive(&self, block: Ulid) -> bool {
+        self.standing.as_ref().is_some_and(|standing| standing.may_be_moving())
+            && self.index.vanished().contains(&block)
+    }
+
     /// Call this after the read, which finds the damage. `repairs` is from before the read.
     fn undamaged(
         &self,
@@ -62,6 +75,9 @@ impl StoredBlocks {
         repairs: u64,
     ) -> Completeness {
         match self.index.damaged_for(selection, wanted).first() {
+            Some((ulid, _)) if self.may_arrive(*ulid) => {
+                Completeness::partial(format!("block {ulid} was not read: {NOT_MOVED_YET}"))
+            }
             Some((ulid, why)) => Completeness::partial(format!("block {ulid} is damaged: {why}")),
             None if self.index.repairs() != repairs => {
                 Completeness::partial("a damaged block was repaired or deleted during the query")

@@ -110,6 +110,16 @@ impl Views for ClusterViews {
         self.0.state().bucket().is_some()
     }
 
+    fn accepted_damage(&self) -> BTreeMap<NodeId, i64> {
+        let state = self.0.state();
+        let healed = state.members.iter().filter(|(_, it)| it.healed > 0 && !self.0.has_bucket());
+        let accepted = healed.filter_map(|(node, _)| {
+            let retention_ms = state.retention_ms_of(state.ring_with(*node)?)?;
+            Some((*node, self.0.lease().cluster_time_ms()?.saturating_sub(retention_ms)))
+        });
+        accepted.collect()
+    }
+
     fn has_imports(&self, times: TimeRange) -> bool {
         let imports = self.0.state().imports();
         imports

@@ -147,6 +147,24 @@ impl SavedLists {
         Ok(None)
     }
 
+    /// The last list of which this disk has a copy. It may be that of another bucket.
+    pub async fn last_copy(&self) -> Result<Option<Listing>, StorageError> {
+        let CacheDir { files, dir, .. } = self.copies.clone();
+        let root = self.copies.blocking.run(move || {
+            let entries = files.list(&dir).ok()?;
+            let ulids = entries.iter().filter_map(|entry| entry.name.parse::<Ulid>().ok());
+            BTreeSet::from_iter(ulids).into_iter().rev().find_map(|ulid| {
+                let bytes = files.read(&dir.join(ulid.to_string())).ok()?;
+                let key = ListKey { ulid, crc32c: crc32c::crc32c(&bytes) };
+                serde_json::from_slice::<Root>(&bytes).is_ok().then_some(key)
+            })
+        });
+        let Some(key) = root.await.flatten() else { return Ok(None) };
+        // A separate reader, so that the next saved list does not rely on the parts of this one.
+        let reader = SavedLists::new(self.store.clone(), self.cluster.clone(), self.copies.clone());
+        reader.without_copies().load(key).await
+    }
+
     /// Saves a list. `draw` gives new ULIDs.
     pub async fn save(
         &self,

@@ -12,14 +12,14 @@ use proto::TenantName;
 use serde::{Deserialize, Serialize};
 use ulid::Ulid;
 
-use super::BucketIndex;
 use super::listing::{ListedBlock, Listing};
+use super::{BucketIndex, DeletedTenants};
 use crate::block::ReadOptions;
 use crate::survey::Amount;
 
 /// Why answers are flagged.
-pub(super) const WHY: &str = "it has vanished from the bucket without a deletion mark; restore it, \
-    or accept the loss with `granary bucket claim`";
+pub(super) const WHY: &str = "it has vanished from the bucket without a deletion mark; restore it \
+    (after a move, from the old bucket), or accept the loss with `granary bucket claim`";
 /// A lifecycle rule leaves blocks that are so much newer than those that it removes, milliseconds.
 const RULE_SPARES_MS: u64 = 12 * 60 * 60 * 1_000;
 /// More blocks are remembered as one for each set of labels and resolution.
@@ -80,17 +80,29 @@ impl Listing {
 
     /// The vanished blocks of each tenant.
     pub fn vanished_by_tenant(&self, options: &ReadOptions) -> BTreeMap<TenantName, Amount> {
-        let mut found: BTreeMap<TenantName, Amount> = BTreeMap::new();
-        for VanishedBlock { block, .. } in &self.vanished.blocks {
-            if let Ok(tenant) = options.tenant_of(&block.labels) {
-                found.entry(tenant).or_default().add(block);
-            }
-        }
-        found
+        by_tenant(&self.vanished.blocks, options)
+    }
+
+    /// The blocks of each tenant that an earlier list has or misses, and whose samples this one
+    /// lacks.
+    pub fn lacking_by_tenant(
+        &self,
+        earlier: &Listing,
+        deleted: &DeletedTenants,
+        options: &ReadOptions,
+    ) -> BTreeMap<TenantName, Amount> {
+        let mut lacking = self.lacking(earlier, 0);
+        lacking.retain(|gone| deleted.tenant_of(&gone.block, options).is_none());
+        by_tenant(&lacking, options)
+    }
+
+    fn add_vanished(&mut self, earlier: &Listing, newest_kept_ms: u64) {
+        let all = self.lacking(earlier, newest_kept_ms);
+        self.vanished.blocks = if all.len() > BLOCKS_MAX { joined(all) } else { all };
     }
 
     /// A lifecycle rule may have removed blocks that are much older than `newest_kept_ms`.
-    fn add_vanished(&mut self, earlier: &Listing, newest_kept_ms: u64) {
+    fn lacking(&self, earlier: &Listing, newest_kept_ms: u64) -> Vec<VanishedBlock> {
         let new = earlier.blocks.values().filter(|block| {
             !self.blocks.contains_key(&block.ulid) && block.has_meta && block.marked_s.is_none()
         });
@@ -100,9 +112,9 @@ impl Listing {
         });
         let mut all: Vec<_> = earlier.vanished.blocks.iter().cloned().chain(new).collect();
         if all.is_empty() {
-            return;
+            return self.vanished.blocks.clone();
         }
-        all.append(&mut self.vanished.blocks);
+        all.extend_from_slice(&self.vanished.blocks);
         all.sort_by_key(|gone| gone.block.ulid);
         all.dedup_by_key(|gone| gone.block.ulid);
         let mut by_source: BTreeMap<Ulid, Vec<&ListedBlock>> = BTreeMap::new();
@@ -121,7 +133,7 @@ impl Listing {
             });
             !is_expired && !is_elsewhere
         });
-        self.vanished.blocks = if all.len() > BLOCKS_MAX { joined(all) } else { all };
+        all
     }
 }
 
@@ -149,6 +161,16 @@ impl BucketIndex {
         drop(listed);
         self.state.lock().vanished.retain(|gone| !blocks.contains(&gone.block.ulid));
     }
+}
+
+fn by_tenant(blocks: &[VanishedBlock], options: &ReadOptions) -> BTreeMap<TenantName, Amount> {
+    let mut found: BTreeMap<TenantName, Amount> = BTreeMap::new();
+    for VanishedBlock { block, .. } in blocks {
+        if let Ok(tenant) = options.tenant_of(&block.labels) {
+            found.entry(tenant).or_default().add(block);
+        }
+    }
+    found
 }
 
 /// Whether a block makes up for a vanished one in a source that they share.
@@ -258,6 +280,21 @@ mod tests {
         let mut fourth = listing([block(5)]);
         fourth.find_vanished(&third, None);
         assert!(days(&fourth).is_empty(), "history begins later now");
+    }
+
+    #[test]
+    fn a_preview_counts_each_lacking_block_except_those_of_deleted_tenants() {
+        let tenant = TenantName::new("a").unwrap();
+        let labels = Arc::new(BTreeMap::from([("tenant_id".to_owned(), "a".to_owned())]));
+        let known =
+            listing((1..=2_000).map(|day| ListedBlock { labels: labels.clone(), ..block(day) }));
+        let found = listing([block(2_000)]);
+        let options = crate::block::tests::options();
+        let lacking = found.lacking_by_tenant(&known, &DeletedTenants(BTreeMap::new()), &options);
+        let Amount { blocks, from_ms, until_ms, .. } = lacking[&tenant];
+        assert_eq!((blocks, from_ms, until_ms), (1_999, 1, 2_000));
+        let deleted = DeletedTenants([(tenant, None)].into());
+        assert!(found.lacking_by_tenant(&known, &deleted, &options).is_empty());
     }
 
     #[test]

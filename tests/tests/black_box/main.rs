@@ -2,6 +2,7 @@
 //! runs binaries in turn, and these tests mostly wait.
 
 mod acceptance;
+mod accepted_damage;
 mod accidents;
 mod alone;
 mod bad_input;
@@ -30,6 +31,7 @@ mod lose_disks;
 mod meaning;
 mod minio;
 mod on_call;
+mod other_bucket;
 mod otlp;
 mod outage;
 mod patterns;

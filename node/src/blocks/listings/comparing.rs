@@ -37,6 +37,18 @@ impl Listings {
             .await
     }
 
+    /// The last list that this node had, also of another bucket or before a restart.
+    pub(crate) async fn last_known(&self) -> Result<Option<Arc<Listing>>, StorageError> {
+        if self.has_list() {
+            return Ok(Some(self.index.listing()));
+        }
+        if let Some(private) = self.private_list() {
+            return Ok(Some(Arc::new(private.load().await)));
+        }
+        let Some(saved) = self.saved() else { return Ok(None) };
+        Ok(saved.last_copy().await?.map(Arc::new))
+    }
+
     pub(super) async fn lists_before(&self, lister: &Lister) -> Result<Before, StorageError> {
         let own = match self.private_list() {
             _ if self.has_list() => Some(self.index.listing()),
@@ -44,6 +56,11 @@ impl Listings {
                 Some(Arc::new(private.load().await)).filter(|it| **it != Listing::default())
             }
             None => lister.dropped.clone(),
+        };
+        let own = match own {
+            // Otherwise a node that restarts in a move makes all others forget what stayed behind.
+            None if self.is_split() => self.last_known().await?,
+            own => own,
         };
         let state = self.cluster.state();
         let claim = state.settings.bucket_claim;

@@ -5,6 +5,7 @@
 //! recent list can go on from that. A node without one cannot tell what its bucket lacks.
 
 use cluster::state::BucketList;
+use storage::StorageError;
 use tokio::time::{Duration, Instant};
 
 use super::{Listings, TIME_SKEW_MAX};
@@ -46,6 +47,38 @@ impl Listings {
         is_unchecked && self.is_split()
     }
 
+    /// Whether a move to this bucket may be under way, so that nodes have yet to upload blocks that
+    /// it lacks. The last node to move loses no list, and knows only that it has restarted.
+    pub(crate) fn may_be_moving(&self) -> bool {
+        self.is_split() || !self.cluster.is_new() && self.began.elapsed() < self.age_max
+    }
+
+    /// Whether the cluster has a recent list, although this bucket lacks the cluster's marker.
+    pub(crate) async fn is_listed_elsewhere(&self) -> Result<bool, StorageError> {
+        let state = self.cluster.state();
+        let age = state.bucket_list.as_ref().map(|agreed| self.passed(Some(agreed.listed_ms)));
+        let is_recent = age.is_some_and(|age| age < self.age_max.max(QUIET_MIN));
+        Ok(is_recent && state.members.len() > 1 && self.markers().await?.0.own.is_empty())
+    }
+
+    /// Counts the agreed list as lost. Queries warn until no such list has come for a while.
+    pub(in crate::blocks) fn note_other_bucket(&self) {
+        let listed_ms = self.cluster.state().bucket_list.as_ref().map_or(0, |it| it.listed_ms);
+        *self.lost_list.lock() =
+            Some(LostList { at: Instant::now(), listed_ms, is_unchecked: true });
+    }
+
+    /// Whether the list is recent, and outdated by a claim that has brought no history.
+    fn has_list_before_claim(&self) -> bool {
+        let state = self.cluster.state();
+        let known = self.known.borrow();
+        state.settings.bucket_claim == Some(state.lists_from)
+            && state.inherited_list().is_none()
+            && self.is_outdated(&known)
+            && known.at.is_some()
+            && self.age_of(&known) <= self.age_max
+    }
+
     pub(super) fn is_lost(&self, agreed: &BucketList) -> bool {
         self.lost_list.lock().is_some_and(|lost| {
             lost.listed_ms == agreed.listed_ms && lost.at.elapsed() < self.age_max / 2
@@ -57,7 +90,8 @@ impl Listings {
             return self.want();
         }
         let was_doubted = self.doubts_bucket();
-        let is_unchecked = self.why_stale().is_some();
+        let is_unchecked =
+            was_doubted || self.why_stale().is_some() && !self.has_list_before_claim();
         *self.lost_list.lock() =
             Some(LostList { at: Instant::now(), listed_ms: agreed.listed_ms, is_unchecked });
         if was_doubted {

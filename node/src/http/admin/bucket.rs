@@ -9,12 +9,16 @@ use proto::TenantName;
 use serde_json::json;
 use storage::StorageError;
 use storage::bucket::compaction::{blocks_set_aside, mixed_blocks};
+use ulid::Ulid;
 
 use super::ring::{answer, refusal};
 use super::{AdminEdge, failed};
 use crate::blocks::compactor::Compactor;
+use crate::blocks::listings::BucketStatus;
+use crate::blocks::shipping::Shipping;
 use crate::blocks::trash::NO_TRASH_YET;
 use crate::config::value::duration_text;
+use crate::read::stored::NOT_MOVED_YET;
 
 /// Most jobs that an answer lists.
 const JOBS_SHOWN_MAX: usize = 100;
@@ -26,7 +30,7 @@ pub async fn show(request: HttpRequest, edge: web::Data<AdminEdge>) -> HttpRespo
     let tenant = query.ok().and_then(|query| TenantName::new(query.get("tenant")?).ok());
     let state = edge.cluster.state();
     let owned = state.settings.owns_foreign;
-    let status = edge.blocks.shipping().map(|shipping| shipping.listings().status());
+    let status = edge.blocks.shipping().map(|shipping| status_of(shipping));
     let listing = edge.blocks.shipping().map(|shipping| shipping.index().listing());
     let set_aside = listing.iter().flat_map(|listing| blocks_set_aside(listing));
     let import = tenant.zip(edge.blocks.compactor()).map(|(tenant, compactor)| {
@@ -46,6 +50,19 @@ pub async fn show(request: HttpRequest, edge: web::Data<AdminEdge>) -> HttpRespo
         "idle": edge.blocks.compactor().and_then(|compactor| compactor.why_idle()),
         "set_aside": set_aside.map(|block| block.to_string()).collect::<Vec<_>>(),
     }))
+}
+
+fn status_of(shipping: &Shipping) -> BucketStatus {
+    let mut status = shipping.listings().status();
+    if shipping.listings().may_be_moving() {
+        let awaited = shipping.index().vanished();
+        for (block, why) in &mut status.damaged {
+            if block.parse::<Ulid>().is_ok_and(|ulid| awaited.contains(&ulid)) {
+                NOT_MOVED_YET.clone_into(why);
+            }
+        }
+    }
+    status
 }
 
 /// Lets queries read the blocks that name no tenant.
@@ -223,7 +240,7 @@ pub async fn forget(request: HttpRequest, edge: web::Data<AdminEdge>) -> HttpRes
     answer(edge.cluster.propose(Command::ForgetBucket).await, json!({ "forgotten": true }))
 }
 
-fn no_bucket() -> HttpResponse {
+pub(super) fn no_bucket() -> HttpResponse {
     failed(409, "this node has no bucket: see --objstore.config")
 }
 

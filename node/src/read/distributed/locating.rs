@@ -20,6 +20,7 @@ use super::assignment::Located;
 use super::coordinator::{Coordinator, Stopped};
 use super::sharded::Empty;
 use super::{unversioned, versioned};
+use crate::read::accepted_damage::AcceptedDamage;
 use crate::read::completeness::{BucketRead, ReplicaRead, judge_in, needed_until_ms};
 use crate::read::convert::completeness_in;
 use crate::read::fanout::{HEDGE_AFTER_MIN, next_before};
@@ -93,7 +94,11 @@ impl Coordinator<'_> {
         let mut until = fanout.half_of_the_time();
         let mut nodes = BTreeMap::new();
         let mut reads = BTreeMap::new();
-        let judge = |reads: &_| judge_in(&view, &domains, times, reads, &BucketRead::Full);
+        let accepted = AcceptedDamage(fanout.sources.views.accepted_damage());
+        let is_complete = |reads: &_| {
+            judge_in(&view, &domains, times, reads, &BucketRead::Full).is_empty()
+                && accepted.judge(&view, &domains, times, reads).is_none()
+        };
         while let Some((node, response)) = next_before(&mut pending, Some(until)).await {
             let (found, completeness) = match response {
                 Ok((found, completeness)) if completeness.complete => (found, completeness),
@@ -107,12 +112,12 @@ impl Coordinator<'_> {
             let restarted_ms = fanout.sources.remote.restarted_ms(node);
             let response = Empty { completeness, restarted_ms };
             nodes.extend(found.map(|tenants| (node, Located { tenants, response })));
-            if !awaited.is_empty() && judge(&reads).is_empty() {
+            if !awaited.is_empty() && is_complete(&reads) {
                 until = until.min(Instant::now() + HEDGE_AFTER_MIN.max(2 * began.elapsed()));
             }
         }
         fanout.slot.note_missed(awaited);
-        if !judge(&reads).is_empty() {
+        if !is_complete(&reads) {
             return Err(Stopped::Declined("too few nodes responded in full"));
         }
         let bucket_until_ms = needed_until_ms(&view, &domains, &reads);

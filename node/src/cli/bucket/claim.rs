@@ -1,0 +1,106 @@
+//! `granary bucket claim`.
+
+use std::collections::BTreeMap;
+use std::io::{IsTerminal, stderr, stdin};
+
+use clap::{Arg, ArgAction, ArgMatches, Command};
+use serde::Deserialize;
+use storage::survey::Amount;
+
+use super::Report;
+use crate::cli::CliError;
+use crate::cli::admin::Question;
+use crate::cli::cluster::is_confirmed;
+use crate::cli::command::{asks_a_node, example};
+use crate::cli::grid::printable;
+use crate::cli::retention::table;
+
+const PATH: [&str; 2] = ["bucket", "claim"];
+const OTHER_BUCKET: &str = "The cluster has recently used another bucket without trouble, and \
+    other nodes may still use it.\nThe likely cause is --objstore.config on this node, or an \
+    unfinished move. Neither needs a claim.\n";
+const UNKNOWN: &str = "This node cannot tell which blocks the bucket lacks: it has no earlier \
+    list, or listing took too long.\n";
+const GIVEN_UP: &str = "Nodes upload the blocks that they still have. The claim gives up the rest, \
+    and queries stop warning.\n";
+
+/// Response of `GET /api/v1/granary/bucket/claim`.
+#[derive(Deserialize)]
+struct Preview {
+    bucket: String,
+    lacking: Option<BTreeMap<String, Amount>>,
+    other_bucket_in_use: bool,
+}
+
+pub(in crate::cli) fn command() -> Command {
+    let flags = [("dry-run", "Only show what would be given up"), ("yes", "Skip confirmation")];
+    let flags =
+        flags.map(|(name, help)| Arg::new(name).long(name).action(ArgAction::SetTrue).help(help));
+    asks_a_node(Command::new("claim"))
+        .about("Take over the bucket of a cluster whose nodes are all gone")
+        .long_about(
+            "Take over the bucket of a cluster whose nodes are all gone. If one of them is\n\
+             still running, it stops uploading and keeps its blocks on disk.\n\n\
+             Without a cluster, accept the loss of the blocks that the bucket lacks. The command\n\
+             lists them first, and asks for confirmation on a terminal.",
+        )
+        .arg(Arg::new("CLUSTER").help("ID of that cluster, from the log or `/-/ready`"))
+        .args(flags)
+        .after_long_help(example("  granary bucket claim 0123456789abcdef0123456789abcdef"))
+}
+
+pub(super) fn text_of(arguments: &ArgMatches) -> Result<String, CliError> {
+    let from = arguments.get_one::<String>("CLUSTER");
+    // A GET, because a node of an earlier release would ignore a parameter and claim the bucket.
+    let preview = Question::get(arguments, &PATH)?;
+    if arguments.get_flag("dry-run") {
+        return preview.ask(|it: &Preview| it.text(from.is_some()) + "Nothing was changed.\n");
+    }
+    let warning = match preview.answer_of::<Preview>() {
+        Ok(preview) if preview.is_harmless() => None,
+        Ok(preview) => Some(preview.text(from.is_some())),
+        Err(CliError::Failed(why)) => Some(format!("The claim cannot be previewed: {why}\n")),
+        Err(error) => return Err(error),
+    };
+    if let Some(warning) = warning {
+        eprint!("{warning}");
+        let asks = stdin().is_terminal() && stderr().is_terminal() && !arguments.get_flag("yes");
+        if asks && !is_confirmed()? {
+            return Err(CliError::Failed("nothing was changed".to_owned()));
+        }
+    }
+    let mut question = Question::post(arguments, &PATH)?;
+    if let Some(cluster) = from {
+        question = question.with("from", cluster);
+    }
+    question.ask(|report: &Report| {
+        report.after(
+            "the bucket is this cluster's now\nto bring back the rules and routes of a lost \
+             cluster too, run `granary cluster restore`\n",
+        )
+    })
+}
+
+impl Preview {
+    fn is_harmless(&self) -> bool {
+        self.lacking.as_ref().is_some_and(BTreeMap::is_empty) && !self.other_bucket_in_use
+    }
+
+    /// A takeover accepts no loss, so queries go on warning after it.
+    fn text(&self, is_takeover: bool) -> String {
+        let bucket = printable(&self.bucket);
+        let effect = if is_takeover { "" } else { GIVEN_UP };
+        let cause = if self.other_bucket_in_use { OTHER_BUCKET } else { "" };
+        let lacking = match &self.lacking {
+            None => format!("{UNKNOWN}{effect}"),
+            Some(tenants) if tenants.is_empty() => {
+                "It lacks no block that this node knew.\n".to_owned()
+            }
+            Some(tenants) => {
+                let rows = tenants.iter().map(|(name, amount)| (name.as_str(), amount));
+                format!("It lacks blocks that the cluster had:\n{}{effect}", table("TENANT", rows))
+            }
+        };
+        format!("This node's bucket is {bucket}.\n{lacking}{cause}")
+    }
+}

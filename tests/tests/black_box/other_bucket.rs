@@ -1,0 +1,221 @@
+//! Nodes restart with another bucket, by a typo or in a move.
+
+use std::io::Write;
+use std::path::Path;
+use std::process::{Command, Output, Stdio};
+use std::time::Duration;
+
+use tests::bucket::blocks;
+use tests::clock::{now_ms, wait_for};
+use tests::cluster::bucket_yaml;
+use tests::{Cluster, ClusterPlan, Node, parts, query, write};
+
+const LIMIT: Duration = Duration::from_secs(120);
+pub(crate) const SERIES: usize = 300;
+const SHORT_RETENTION: &str = "--tsdb.retention=1m";
+
+/// Three nodes that cut old samples into blocks within seconds.
+pub(crate) fn plan() -> ClusterPlan {
+    ClusterPlan::of(3)
+        .flag("--receive.replication-factor=2")
+        .flag("--tsdb.min-block-duration=10s")
+        .flag("--tsdb.window-grace=1s")
+        .flag("--tsdb.late-part-interval=1s")
+        .flag("--sync-block-duration=1s")
+        .flag("--compact=off")
+}
+
+/// Writes one sample of each series, ten minutes old.
+pub(crate) fn write_old(node: &Node) {
+    let time_ms = now_ms() - 600_000;
+    let series = Vec::from_iter((0..SERIES).map(|n| {
+        (write::labels(&[("__name__", "m"), ("n", &n.to_string())]), vec![(time_ms, 1.0)])
+    }));
+    wait_for("a write", LIMIT, || {
+        let response = write::write(node.at.write, None, &series)?;
+        if response.is_success() { Ok(()) } else { Err(response.body) }
+    });
+}
+
+/// The number of samples, or the warning of the response.
+pub(crate) fn samples(node: &Node) -> Result<usize, String> {
+    let answer = query::instant(node.at.http, "sum(count_over_time(m[1d]))", None)?.complete()?;
+    Ok(answer.series().first().map_or(0, |sum| sum.points[0].1.parse().expect("a whole number")))
+}
+
+pub(crate) fn wait_complete(node: &Node) -> usize {
+    wait_for("a complete response", LIMIT, || samples(node))
+}
+
+pub(crate) fn wait_warning(node: &Node, text: &str) {
+    wait_for(&format!("a warning with {text:?}"), LIMIT, || match samples(node) {
+        Err(why) if why.contains(text) => Ok(()),
+        Err(why) => Err(why),
+        Ok(count) => {
+            assert_eq!(count, SERIES, "a short response must have a warning");
+            Err("it is complete".to_owned())
+        }
+    });
+}
+
+pub(crate) fn wait_local_blocks(cluster: &Cluster, count: usize) {
+    for node in &cluster.nodes {
+        wait_for(&format!("{count} blocks on {}", node.name), LIMIT, || {
+            let mut found = blocks(&node.data.join("blocks"));
+            found.retain(|block| !block.ulid.contains('.'));
+            if found.len() == count { Ok(()) } else { Err(format!("{found:?}")) }
+        });
+    }
+}
+
+fn upload_old_samples(cluster: &Cluster) {
+    write_old(&cluster.nodes[0]);
+    for node in &cluster.nodes {
+        wait_for("a list with a block of each node", LIMIT, || {
+            let shown = node.ask_json(&["bucket", "show"]);
+            if shown["bucket"]["blocks"] == 3 { Ok(()) } else { Err(shown.to_string()) }
+        });
+    }
+}
+
+fn restart_on(node: &mut Node, bucket: &Path) {
+    node.kill();
+    start_on(node, bucket);
+}
+
+fn start_on(node: &mut Node, bucket: &Path) {
+    node.flags.retain(|flag| !flag.starts_with("--objstore.config"));
+    node.flags.push(format!("--objstore.config={}", bucket_yaml(bucket)));
+    node.start();
+}
+
+fn restart_with_typo(cluster: &mut Cluster) {
+    let typo = cluster.folder().join("typo");
+    let node = &mut cluster.nodes[2];
+    restart_on(node, &typo);
+    wait_for("the node to refuse its bucket", LIMIT, || match node.is_ready() {
+        Err(why) if why.contains("bucket claim") => Ok(()),
+        other => Err(format!("{other:?}")),
+    });
+}
+
+fn claim(node: &Node) -> String {
+    wait_for("the claim", LIMIT, || {
+        let output = node.ask(&["bucket", "claim"]);
+        let said = String::from_utf8_lossy(&output.stderr).into_owned();
+        if output.status.success() { Ok(said) } else { Err(said) }
+    })
+}
+
+fn decline_claim_on_a_terminal(node: &Node) -> Output {
+    let line = format!("{:?} bucket claim --node={}", parts::granary(), node.at.http);
+    let mut script = Command::new("script");
+    script.args(["-qec", &line, "/dev/null"]).stdin(Stdio::piped()).stdout(Stdio::piped());
+    let mut child = script.spawn().expect("script is installed");
+    child.stdin.as_mut().expect("it is piped").write_all(b"no\n").expect("script reads it");
+    child.wait_with_output().expect("script ends")
+}
+
+/// Repeats the copy if a running node has removed a temporary file meanwhile.
+fn copy(from: &Path, to: &Path) {
+    wait_for("a copy", LIMIT, || {
+        let output = Command::new("cp").arg("-aT").args([from, to]).output().expect("cp runs");
+        if output.status.success() { Ok(()) } else { Err(format!("{output:?}")) }
+    });
+}
+
+#[test]
+fn a_claim_lists_what_it_gives_up_and_asks_only_on_a_terminal() {
+    let mut cluster = plan().start();
+    upload_old_samples(&cluster);
+    restart_with_typo(&mut cluster);
+    let [healthy, mistaken] = [0, 2].map(|at| &cluster.nodes[at]);
+    let preview = healthy.ask_json(&["bucket", "claim", "--dry-run"]);
+    assert_eq!(preview["lacking"], serde_json::json!({}));
+    assert_eq!(preview["other_bucket_in_use"], false);
+    let preview = mistaken.ask_json(&["bucket", "claim", "--dry-run"]);
+    assert_eq!(preview["lacking"]["default-tenant"]["blocks"], 3, "{preview}");
+
+    let declined = decline_claim_on_a_terminal(mistaken);
+    assert!(String::from_utf8_lossy(&declined.stdout).contains("Continue?"), "{declined:?}");
+    assert!(!declined.status.success() && !cluster.folder().join("typo/granary").exists());
+
+    let said = claim(mistaken);
+    assert!(said.contains("default-tenant") && said.contains("--objstore.config"), "{said}");
+    assert!(samples(mistaken).unwrap_err().contains("--objstore.config"));
+}
+
+#[test]
+#[ignore = "waits for blocks to leave the disks"]
+fn after_a_mistaken_claim_only_the_node_with_the_wrong_bucket_warns() {
+    let mut cluster = plan().flag(SHORT_RETENTION).start();
+    upload_old_samples(&cluster);
+    wait_local_blocks(&cluster, 0);
+    restart_with_typo(&mut cluster);
+    claim(&cluster.nodes[2]);
+    for round in 0..40 {
+        // By then, the warning can only come from lists that the others saved after the claim.
+        if round == 30 {
+            cluster.nodes[2].kill();
+            cluster.nodes[2].start();
+            cluster.nodes[2].wait_ready();
+        }
+        samples(&cluster.nodes[2]).expect_err("its bucket lacks the samples");
+        cluster.nodes[..2].iter().for_each(|node| assert_eq!(wait_complete(node), SERIES));
+        cluster.nodes[2].wait_heartbeats(2);
+    }
+    let bucket = cluster.bucket();
+    restart_on(&mut cluster.nodes[2], &bucket);
+    assert_eq!(wait_complete(&cluster.nodes[2]), SERIES);
+}
+
+#[test]
+fn a_node_that_has_moved_reports_no_loss_of_blocks_that_the_others_have_yet_to_upload() {
+    let mut cluster = plan().start();
+    let new = cluster.folder().join("new");
+    copy(&cluster.bucket(), &new);
+    upload_old_samples(&cluster);
+    let node = &mut cluster.nodes[0];
+    restart_on(node, &new);
+    node.wait_ready();
+    // A follower lists the bucket by itself only once the leader's list has changed.
+    node.ask(&["bucket", "compact", "--now"]);
+    let shown = wait_for("a list of the new bucket", LIMIT, || {
+        let shown = String::from_utf8_lossy(&node.ask(&["bucket", "show"]).stdout).into_owned();
+        assert!(!shown.contains("accept the loss"), "{shown}");
+        if shown.contains("repeat the copy") { Ok(shown) } else { Err(shown) }
+    });
+    assert!(!shown.contains("vanished"), "{shown}");
+    wait_warning(node, "repeat the copy");
+}
+
+#[test]
+#[ignore = "waits for blocks to leave the disks"]
+fn blocks_that_stay_behind_in_a_move_are_reported_until_the_second_copy() {
+    let mut cluster = plan().flag(SHORT_RETENTION).start();
+    let new = cluster.folder().join("new");
+    copy(&cluster.bucket(), &new);
+    upload_old_samples(&cluster);
+    wait_local_blocks(&cluster, 0);
+    // The list changes while the first node is down, so that it cannot load the agreed one.
+    cluster.nodes[0].kill();
+    let partial = cluster.bucket().join("7ZZZZZZZZZ0000000000000000");
+    std::fs::create_dir(&partial).unwrap();
+    std::fs::write(partial.join("index"), "x").unwrap();
+    wait_for("a new list", LIMIT, || {
+        let shown = cluster.nodes[1].ask_json(&["bucket", "show"]);
+        if shown["bucket"]["partial"] == 1 { Ok(()) } else { Err(shown.to_string()) }
+    });
+    // It learns of that list, but the bucket that it tries first does not have it.
+    let unmounted = cluster.folder().join("unmounted");
+    start_on(&mut cluster.nodes[0], &unmounted);
+    cluster.nodes[0].wait_heartbeats(3);
+    for at in 0..3 {
+        restart_on(&mut cluster.nodes[at], &new);
+        cluster.wait_ready();
+        wait_warning(&cluster.nodes[at], "the bucket could not be read");
+    }
+    cluster.nodes.iter().for_each(|node| wait_warning(node, "from the old bucket"));
+    blocks(&cluster.bucket()).iter().for_each(|it| copy(&it.folder, &new.join(&it.ulid)));
+    cluster.nodes.iter().for_each(|node| assert_eq!(wait_complete(node), SERIES));
+}
