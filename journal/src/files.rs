@@ -142,6 +142,15 @@ pub trait Files: Send + Sync + Debug {
         self.sync_dir(parent(path))
     }
 
+    /// Gives a file that never changes a second name, which must not exist yet. The name is not
+    /// durable by itself. The default copies the whole file, which suits a disk in memory.
+    fn hard_link(&self, from: &Path, to: &Path) -> io::Result<()> {
+        let content = self.read(from)?;
+        let file = self.open(to, OpenMode::CREATE_NEW)?;
+        file.write_all_at(&content, 0)?;
+        file.sync_all()
+    }
+
     /// Creates a directory and its missing parents. Durable on return.
     fn create_dir_durable(&self, path: &Path) -> io::Result<()> {
         if path.as_os_str().is_empty() || self.exists(path)? {

@@ -32,6 +32,7 @@ mod rules;
 mod series;
 mod sessions;
 mod settings;
+mod snapshot;
 mod status;
 mod tenant;
 mod times;
@@ -135,6 +136,7 @@ fn text_of(name: &str, arguments: &ArgMatches) -> Result<String, CliError> {
         },
         "pre-stop" => pre_stop::run(arguments),
         "retention" => retention::text_of(arguments),
+        "snapshot" => snapshot::text_of(arguments),
         "ring" => ring::text_of(arguments),
         "bucket" => bucket::text_of(arguments),
         "tenant" => tenant::text_of(arguments),

@@ -24,6 +24,7 @@ mod ruler;
 pub mod run;
 mod scope;
 mod server;
+mod snapshot;
 pub mod telemetry;
 pub mod tenants;
 mod thanos;

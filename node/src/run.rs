@@ -323,6 +323,7 @@ impl Start {
             quota,
             restarts,
             endpoints,
+            snapshots: self.snapshots(&services).await,
         };
         let ingester = self.ingester(&edges).map(Arc::new);
         let show_budget = |name, budget: Arc<FairBudget>| {

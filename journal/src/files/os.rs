@@ -96,6 +96,11 @@ impl Files for OsFiles {
         fs::rename(from, to).map_err(|error| named(&operation, to, error))
     }
 
+    fn hard_link(&self, from: &Path, to: &Path) -> io::Result<()> {
+        let operation = format!("hard-link {} to", from.display());
+        fs::hard_link(from, to).map_err(|error| named(&operation, to, error))
+    }
+
     fn remove_file(&self, path: &Path) -> io::Result<()> {
         fs::remove_file(path).map_err(|error| named("remove", path, error))
     }

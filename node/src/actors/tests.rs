@@ -143,8 +143,7 @@ async fn upload_ships_and_lists_when_it_is_told_to() {
     settle().await;
     assert_eq!(shipping.waiting().len(), 1);
 
-    rig.mail().shipping.tell(UploadNow);
-    settle().await;
+    tokio::time::timeout(Duration::from_secs(15), rig.mail().upload()).await.unwrap().unwrap();
     assert_eq!((shipping.waiting().len(), shipping.unlisted().len()), (0, 1));
 
     let since_ms = rig.now_ms();
@@ -203,7 +202,7 @@ async fn replication_reports_a_flush_only_after_compaction_and_upload() {
         if outcome.is_ok() {
             rig.cut().await;
         }
-        reply.with(async { outcome }).await;
+        reply.send(outcome);
     }
     settle().await;
     assert!(rig.mail().head.take().is_none());

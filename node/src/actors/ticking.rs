@@ -137,7 +137,10 @@ impl State {
             }
             Job::Upload => {
                 services.blocks.mail.shipping.take();
+                let waiting =
+                    Vec::from_iter(std::iter::from_fn(|| services.blocks.mail.shipped.take()));
                 services.blocks.upload(&services.metrics).await;
+                waiting.into_iter().for_each(|reply| reply.send(()));
             }
             Job::Retire => retention::retire(services).await,
         }

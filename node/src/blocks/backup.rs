@@ -23,8 +23,9 @@ use crate::config::millis;
 
 mod watch;
 
+pub(crate) use watch::Heartbeat;
 use watch::{Agreed, Event, PERIOD_MAX, Watch};
-pub(super) use watch::{Heartbeat, Next, Phase};
+pub(super) use watch::{Next, Phase};
 
 const PERIOD_MIN: Duration = Duration::from_secs(1);
 
@@ -34,7 +35,7 @@ pub(super) const IS_A_COPY: &str = "its disks are a copy: another cluster with t
 
 /// The content of [`ClusterRecord::Backup`].
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct SavedBackup {
+pub(crate) struct SavedBackup {
     /// The state was taken after this generation began.
     pub generation: u64,
     pub state: Backup,
@@ -261,6 +262,7 @@ impl Backups {
             time_ms: state.generation_ms().unwrap_or(0),
             run: state.run(),
             period_ms: Some(millis(self.period()).unsigned_abs()),
+            snapshot_until_ms: None,
         };
         ClusterRecord::Heartbeat.write(store, own, &heartbeat).await?;
         let backup = SavedBackup { generation, state: state.backup() };

@@ -27,10 +27,14 @@ pub(crate) struct Mailbox<M>(watch::Sender<VecDeque<M>>);
 pub(crate) struct Reply<T>(oneshot::Sender<T>);
 
 impl<T> Reply<T> {
+    pub(crate) fn send(self, response: T) {
+        let _ = self.0.send(response);
+    }
+
     /// Does the work, unless the caller has given up while its request waited.
     pub(crate) async fn with(self, work: impl Future<Output = T>) {
         if !self.0.is_closed() {
-            let _ = self.0.send(work.await);
+            self.send(work.await);
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use futures::future::join;
 use proto::TenantName;
 use storage::StorageError;
 use storage::head::PartId;
@@ -40,6 +41,8 @@ pub(crate) struct Mail {
     pub head: Mailbox<HeadRequest>,
     pub takeover: Mailbox<Takeover>,
     pub shipping: Mailbox<UploadNow>,
+    /// Those who wait for the end of its next pass.
+    pub shipped: Mailbox<Reply<()>>,
 }
 
 impl Mail {
@@ -51,6 +54,11 @@ impl Mail {
     /// Succeeds once neither the head nor a replay of the journal has the data.
     pub(crate) async fn purge(&self, purge: Purge) -> Result<(), NodeError> {
         self.head.ask(|reply| HeadRequest::Purge(purge, reply)).await?
+    }
+
+    /// Returns after one attempt to upload each block that waits.
+    pub(crate) async fn upload(&self) -> Result<(), StorageError> {
+        join(self.shipped.ask(|reply| reply), async { self.shipping.tell(UploadNow) }).await.0
     }
 
     /// Returns what the bucket lacks.

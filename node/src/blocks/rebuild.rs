@@ -213,7 +213,8 @@ impl<'a> Rebuild<'a> {
         }
         if let Way::Restore { force } = way {
             let own_label = &self.index.options().tenant_label;
-            let last_ms = ran_until_ms.filter(|_| !force && !is_repeated);
+            let is_snapshot = heartbeat.snapshot_until_ms.is_some();
+            let last_ms = ran_until_ms.filter(|_| !force && !is_repeated && !is_snapshot);
             check_rebuild(from, last_ms.map(|at_ms| now_ms - at_ms), backup.as_ref(), own_label)
                 .map_err(StorageError::Invalid)?;
         }
@@ -238,6 +239,11 @@ impl<'a> Rebuild<'a> {
         // Deletions must be in the state before any node reads the bucket.
         let keeping = self.cluster.keeping();
         let lost_from_ms = ran_until_ms.map_or(i64::MIN, |at_ms| keeping.unshipped(at_ms).from_ms);
+        let lost_from_ms =
+            heartbeat.snapshot_until_ms.map_or(lost_from_ms, |ms| ms.saturating_add(1));
+        if heartbeat.snapshot_until_ms.is_some_and(|ms| ms < heartbeat.time_ms) {
+            missing.push("perhaps older samples: see the damage in snapshot.json".to_owned());
+        }
         let is_claim = way == Way::Claim;
         let restore = match is_repeated {
             true => Restore::Rebuild(from.to_owned()),

@@ -104,6 +104,11 @@ impl Question {
         self
     }
 
+    /// The question with another time limit.
+    pub fn waiting(self, timeout: Duration) -> Question {
+        Question { timeout, ..self }
+    }
+
     /// The question as a POST with its parameters in a form.
     pub fn in_form(self) -> Question {
         Question { post: true, is_form: true, ..self }

@@ -9,6 +9,7 @@ use super::CliError;
 use super::admin::{Id, Question};
 use super::grid::{Grid, printable};
 use crate::config::TimeBound;
+use crate::snapshot::Folder;
 
 /// Answer of `/api/v1/granary/status`.
 #[derive(Deserialize)]
@@ -29,6 +30,8 @@ struct Status {
     warnings: Vec<String>,
     #[serde(default)]
     endpoints: Vec<Endpoint>,
+    #[serde(default)]
+    snapshots: Vec<Folder>,
 }
 
 #[derive(Deserialize)]
@@ -132,6 +135,7 @@ pub(super) fn show(arguments: &ArgMatches) -> Result<String, CliError> {
 
 fn table(status: &Status) -> String {
     format!("{}\n{}{}", facts(status), members(&status.cluster), endpoints(&status.endpoints))
+        + &super::snapshot::table(&status.snapshots)
 }
 
 fn endpoints(all: &[Endpoint]) -> String {

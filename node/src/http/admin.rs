@@ -35,6 +35,7 @@ mod health;
 mod restore;
 mod retention;
 mod ring;
+mod snapshot;
 mod tenants;
 
 /// How long `granary_bucket_contested` stays set after a copy has written to the bucket.
@@ -97,6 +98,7 @@ pub fn configure(config: &mut web::ServiceConfig) {
         .route("/api/v1/granary/bucket/trash/keep", web::post().to(bucket::keep))
         .route("/api/v1/granary/retention/apply", web::post().to(retention::apply))
         .route("/api/v1/granary/cluster/restore", web::post().to(restore::restore))
+        .route("/api/v1/granary/snapshot", web::post().to(snapshot::take))
         .route("/api/v1/granary/status", web::get().to(status));
 }
 
@@ -171,6 +173,7 @@ async fn unroute_tenant(
 }
 
 async fn status(request: HttpRequest, edge: web::Data<AdminEdge>) -> HttpResponse {
+    let snapshots = snapshot::list(&request).await;
     let state = edge.cluster.state();
     let lease = edge.cluster.lease();
     let view = ClusterView::of(&edge.cluster);
@@ -197,8 +200,10 @@ async fn status(request: HttpRequest, edge: web::Data<AdminEdge>) -> HttpRespons
     warnings.extend(files::issuer_warnings(&request));
     warnings.extend(endpoints::warnings(&request));
     warnings.extend(retention::warnings(&request, &edge));
+    warnings.extend(snapshots.as_ref().err().cloned());
     HttpResponse::Ok().json(json!({
         "warnings": warnings,
+        "snapshots": snapshots.unwrap_or_default(),
         "endpoints": endpoints::shown(&request),
         "hashrings": rings,
         "refused_files": files::refused(&request, &edge),

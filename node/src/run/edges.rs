@@ -9,6 +9,7 @@ use proto::{MatchOp, Matcher};
 use storage::head::{Head, ReplayProgress};
 
 use super::{Start, millis};
+use crate::actors::Services;
 use crate::blocks::Blocks;
 use crate::error::NodeError;
 use crate::http::admin::AdminEdge;
@@ -27,6 +28,7 @@ use crate::read::sources::LocalReplica;
 use crate::read::{Admission, Querier};
 use crate::ruler::Ruler;
 use crate::server::prefix::Prefixes;
+use crate::snapshot::{Directory, Snapshots};
 use crate::tenants::fair_budget::FairBudget;
 use crate::tenants::limits::TenantLimits;
 use crate::tenants::quota::Quota;
@@ -56,6 +58,7 @@ pub(super) struct Edges {
     pub(super) quota: Arc<Quota>,
     pub(super) restarts: Arc<Restarts>,
     pub(super) endpoints: Arc<Endpoints>,
+    pub(super) snapshots: Arc<Snapshots>,
 }
 
 /// Stops apps at once.
@@ -123,6 +126,7 @@ impl Start {
         let reloads = self.reloads.clone();
         let guard = web::Data::from(self.guard.clone());
         let endpoints = edges.endpoints.clone();
+        let snapshots = edges.snapshots.clone();
         let http = HttpApp::new(self.guard.clone(), move |config| {
             if let Some(reloads) = &reloads {
                 config.app_data(reloads.clone());
@@ -136,6 +140,7 @@ impl Start {
                 .app_data(flags.clone())
                 .app_data(guard.clone())
                 .app_data(endpoints.clone())
+                .app_data(snapshots.clone())
                 .app_data(deletion::AnonymousDeletion(allows_anyone))
                 .configure(query_api::configure_evaluation)
                 .configure(query_api::backfill::configure)
@@ -229,6 +234,21 @@ impl Start {
             readiness: self.readiness.clone(),
             metrics: self.metrics.clone(),
         })
+    }
+
+    pub(super) async fn snapshots(&self, services: &Services) -> Arc<Snapshots> {
+        let snapshots = Snapshots {
+            cluster: services.cluster.clone(),
+            head: services.head.clone(),
+            blocks: services.blocks.clone(),
+            damage: services.damage.clone(),
+            threads: self.env.threads.clone(),
+            directory: Directory::new(self.env.files.clone(), &self.config.tsdb.path),
+            runtime: tokio::runtime::Handle::current(),
+            running: tokio::sync::Mutex::default(),
+        };
+        snapshots.remove_unfinished().await;
+        Arc::new(snapshots)
     }
 
     fn admin_edge(&self, edges: &Edges) -> AdminEdge {

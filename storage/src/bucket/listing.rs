@@ -271,6 +271,18 @@ impl Listing {
         Ok(listing)
     }
 
+    /// The list of a new bucket with these blocks. Each comes with the sizes of its files.
+    pub fn of_blocks<'a>(
+        blocks: impl IntoIterator<Item = (&'a BlockMeta, &'a BTreeMap<String, u64>)>,
+    ) -> Listing {
+        let mut listing = Listing::default();
+        for (meta, sizes) in blocks {
+            listing.blocks.insert(meta.ulid, Arc::new(ListedBlock::of(meta, sizes)));
+        }
+        listing.find_origins(&Listing::default());
+        listing
+    }
+
     /// All blocks with a meta.
     pub fn ulids(&self) -> impl Iterator<Item = Ulid> {
         self.blocks.keys().copied()

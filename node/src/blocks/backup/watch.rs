@@ -15,7 +15,7 @@ const SLACK: Duration = Duration::from_secs(1);
 
 /// The content of `heartbeat.json`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::blocks) struct Heartbeat {
+pub(crate) struct Heartbeat {
     pub generation: u64,
     /// Cluster time, milliseconds since 1970.
     pub time_ms: i64,
@@ -24,6 +24,9 @@ pub(in crate::blocks) struct Heartbeat {
     /// The time until the next one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub period_ms: Option<u64>,
+    /// Set in a snapshot, to which no cluster writes: the time up to which it lacks no samples.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub snapshot_until_ms: Option<i64>,
 }
 
 /// What a process knows about its cluster's hold on the bucket.

@@ -87,7 +87,7 @@ const FORBIDDEN: &str = "/api/v1/metadata /api/v1/rules /api/v1/alerts /api/v1/a
     /api/v1/granary/bucket/own /api/v1/granary/bucket/plan /api/v1/granary/bucket/forget \
     /api/v1/granary/bucket/release /api/v1/granary/bucket/trash /api/v1/granary/bucket/trash/keep \
     /api/v1/granary/cluster/restore /api/v1/granary/rules/backfill \
-    /api/v1/granary/rules/backfill/results /api/v1/granary/retention/apply";
+    /api/v1/granary/rules/backfill/results /api/v1/granary/retention/apply /api/v1/granary/snapshot";
 
 /// No user with selectors may write.
 const WRITES: &str = "/api/v1/receive /api/v1/write /api/v1/push /api/v1/otlp/v1/metrics \
