@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::Command;
 use cluster::state::{DeletionChange, SeriesDeletion};
+use cluster::{Command, MemberState};
 use object_store::memory::InMemory;
 use proto::{MatchOp, TenantName};
 use storage::bucket::Marker;
@@ -191,7 +191,15 @@ async fn replication_reports_a_flush_only_after_compaction_and_upload() {
     assert!(rig.write("a", "up").await);
     let hashring = rig.services.hashring.clone().unwrap();
     done(cluster.propose(Command::MarkRingUsed { hashring }).await).unwrap();
-    done(cluster.report_damage().await).unwrap();
+    let time_ms = rig.now_ms();
+    let drain = Command::Step {
+        node: cluster.node_id(),
+        from: MemberState::Active,
+        to: MemberState::Leaving,
+        time_ms,
+        unshipped: cluster.keeping().unshipped(time_ms),
+    };
+    done(cluster.propose(drain).await).unwrap();
 
     for outcome in [Err(try_again("the disk is full").into()), Ok(())] {
         settle().await;

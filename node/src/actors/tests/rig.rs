@@ -30,6 +30,8 @@ use crate::write::lanes::Lanes;
 /// The start of a window, so that no part is due by its age.
 pub(super) const START_MS: i64 = 250_000 * WINDOW_MS;
 const WINDOW_MS: i64 = 7_200_000;
+/// The last node of the default hashring could not be drained.
+const HASHRING: &str = "spare";
 
 /// No network, tasks for threads, and tokio's clock.
 #[derive(Debug)]
@@ -116,7 +118,7 @@ impl Rig {
             threads: env.threads,
             readiness: Arc::new(Readiness::starting("starting")),
             metrics: Arc::default(),
-            hashring: Some(config.hashring.clone()),
+            hashring: Some(HASHRING.to_owned()),
             hashrings_file: env.hashrings,
             times: Times { cut, tick: Duration::from_secs(15) },
             sync_interval: config.store.sync_interval,
@@ -200,6 +202,7 @@ fn env(files: Arc<MemoryFiles>, bucket: Arc<InMemory>, seed: u64) -> Env {
 
 async fn found_cluster(env: &Env) -> cluster::Cluster {
     let mut options = ClusterOptions::single("/data/cluster".into(), "one", "127.0.0.1:1");
+    options.hashring = HASHRING.to_owned();
     options.keeping.has_bucket = true;
     let Env { files, dial, clock, seed, .. } = env.clone();
     let kv = Arc::new(MemoryStore::default());
