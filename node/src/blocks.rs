@@ -277,7 +277,7 @@ impl Blocks {
         metrics.lists_bytes.set(bytes as i64);
         metrics.bucket_blocks.set(listing.map_or(0, |list| list.ulids().count()) as i64);
         let fits = self.reads.get().is_none_or(|reads| reads.make_room_for_lists(bytes));
-        if !fits && metrics.is_log_due("lists of blocks") {
+        if !fits && metrics.take_log_turn("lists of blocks") {
             tracing::warn!(
                 bytes,
                 "the lists of blocks outgrow --query.max-bytes, so the node may pass \

@@ -513,9 +513,9 @@ impl Metrics {
         self.requests.get_or_create(&RequestLabels { handler, code }).inc();
     }
 
-    /// Whether to log this kind of event now. Clients can cause it with each request, so most are
+    /// Returns whether to log this event. Clients can cause it with each request, so most are
     /// only counted.
-    pub(crate) fn is_log_due(&self, event: &'static str) -> bool {
+    pub(crate) fn take_log_turn(&self, event: &'static str) -> bool {
         let mut logged = self.logged.lock();
         let is_due = logged.get(event).is_none_or(|at| at.elapsed() >= LOG_INTERVAL);
         if is_due {
@@ -542,9 +542,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn each_kind_of_event_is_logged_once_a_minute() {
         let metrics = Metrics::default();
-        assert_eq!(["a", "a", "b"].map(|event| metrics.is_log_due(event)), [true, false, true]);
+        assert_eq!(["a", "a", "b"].map(|event| metrics.take_log_turn(event)), [true, false, true]);
         tokio::time::advance(LOG_INTERVAL).await;
-        assert_eq!(["a", "a"].map(|event| metrics.is_log_due(event)), [true, false]);
+        assert_eq!(["a", "a"].map(|event| metrics.take_log_turn(event)), [true, false]);
     }
 
     #[test]

@@ -126,7 +126,7 @@ impl State {
                         services.blocks.compactor().inspect(|jobs| jobs.excuse_expired());
                     }
                     if let Err(error) = self.audit.advance(&services.blocks).await
-                        && services.metrics.is_log_due("audit")
+                        && services.metrics.take_log_turn("audit")
                     {
                         tracing::error!(%error, "this disk could not be compared with the bucket");
                     }

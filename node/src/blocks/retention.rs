@@ -119,7 +119,7 @@ impl Blocks {
         let expired = deletable(&blocks, now_ms, kept_ms);
         let spared = deletable(&blocks, now_ms, wanted_ms).len() - expired.len();
         if let Some(due_ms) =
-            due_ms.filter(|_| spared > 0 && metrics.is_log_due("shorter retention"))
+            due_ms.filter(|_| spared > 0 && metrics.take_log_turn("shorter retention"))
         {
             tracing::warn!(
                 blocks = spared,

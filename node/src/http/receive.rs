@@ -98,10 +98,12 @@ pub(super) fn observe(
     metrics.write_seconds.observe(started.elapsed().as_secs_f64());
     let rejections = written.ok().map(|outcome| &outcome.rejections);
     let message = match written {
-        Err(refusal) if metrics.is_log_due("refused write") => {
+        Err(refusal) if metrics.take_log_turn("refused write") => {
             format!("a write was refused: {refusal}")
         }
-        Ok(outcome) if !outcome.rejections.is_empty() && metrics.is_log_due("rejected samples") => {
+        Ok(outcome)
+            if !outcome.rejections.is_empty() && metrics.take_log_turn("rejected samples") =>
+        {
             "samples of a write were rejected".to_owned()
         }
         Ok(_) | Err(_) => return,

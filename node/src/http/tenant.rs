@@ -94,7 +94,7 @@ pub(super) fn report_ignored(
     let Some(ignored) = ignored else { return };
     let handler = handler_of(request.method(), request.path());
     metrics.ignored_tenant_headers.get_or_create(&HandlerLabels { handler }).inc();
-    if metrics.is_log_due("ignored tenant header") {
+    if metrics.take_log_turn("ignored tenant header") {
         let address = request.peer_addr().map(tracing::field::display);
         tracing::warn!(
             address,

@@ -49,7 +49,7 @@ impl RunningQueries {
                     let path = path.clone();
                     let result = tokio::task::spawn_blocking(move || write(&path, &running)).await;
                     if let Ok(Err(error)) = result
-                        && metrics.is_log_due(FILE)
+                        && metrics.take_log_turn(FILE)
                     {
                         tracing::warn!(%error, "cannot record the running queries in {FILE}");
                     }

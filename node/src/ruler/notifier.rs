@@ -107,7 +107,8 @@ impl Ruler {
         let groups = self.board.groups.lock();
         let mut unsent =
             groups.iter().filter(|(_, entry)| self.lacks_alertmanager(&entry.shown)).peekable();
-        if let Some((key, _)) = unsent.peek().filter(|_| self.metrics.is_log_due("no alertmanager"))
+        if let Some((key, _)) =
+            unsent.peek().filter(|_| self.metrics.take_log_turn("no alertmanager"))
         {
             tracing::warn!(group = %super::definition::Named(key), "alerts fire, and this node has no Alertmanager for their tenant");
         }
@@ -226,7 +227,7 @@ impl Ruler {
             // Else one bad alert would hold up those of all tenants.
             Err(PostError::Invalid(why)) => {
                 self.metrics.alertmanager_refusals.inc();
-                if self.metrics.is_log_due("invalid alert") {
+                if self.metrics.take_log_turn("invalid alert") {
                     tracing::error!(
                         url = to.url(),
                         why,

@@ -187,7 +187,7 @@ impl<'a> Results<'a> {
                 self.ruler.note_readers(self.definition, rules, missed);
             }
             self.ruler.metrics.show_incomplete(tenant, first_ms - offset_ms, missed.until_ms);
-            if self.ruler.metrics.is_log_due("incomplete results") {
+            if self.ruler.metrics.take_log_turn("incomplete results") {
                 let [start, end] = [first_ms - offset_ms, missed.until_ms].map(date);
                 tracing::warn!(group = %Named(key), start, end, "rules have recorded from incomplete data");
             }

@@ -112,7 +112,7 @@ impl<'r> Runner<'r> {
         let obstacle = stepped.as_ref().err().map(|Obstacle(why)| why.clone());
         let key = &self.finished.definition.key;
         if let Some(why) = &obstacle
-            && self.ruler.metrics.is_log_due("rule obstacle")
+            && self.ruler.metrics.take_log_turn("rule obstacle")
         {
             tracing::warn!(group = %Named(key), why, "a rule group waits");
         }
@@ -231,17 +231,17 @@ impl<'r> Runner<'r> {
         for (rule, outcome) in outcomes.clone().filter(|(_, outcome)| outcome.error.is_none()) {
             metrics.count_template_failures(tenant, outcome.state.template_failures().count);
             if let Some(error) = outcome.template_error(rule)
-                && metrics.is_log_due("failed template")
+                && metrics.take_log_turn("failed template")
             {
                 tracing::warn!(group = %Named(key), rule = rule.name, error, "a template has failed");
             }
         }
         let failed =
             outcomes.find_map(|(rule, outcome)| Some((&rule.name, outcome.error.as_ref()?)));
-        if let Some((rule, error)) = failed.filter(|_| metrics.is_log_due("failed rule")) {
+        if let Some((rule, error)) = failed.filter(|_| metrics.take_log_turn("failed rule")) {
             tracing::warn!(group = %Named(key), rule, error, "a rule has failed");
         }
-        if let Some(late_ms) = late_ms.filter(|_| metrics.is_log_due("late sender")) {
+        if let Some(late_ms) = late_ms.filter(|_| metrics.take_log_turn("late sender")) {
             let labels = evaluated.late.as_ref().and_then(|it| Labels::from_pairs(&it.labels).ok());
             let series = labels.map(|labels| labels.to_string());
             tracing::warn!(group = %Named(key), series, late_ms, "a rule group lacks data");

@@ -55,7 +55,7 @@ impl Metrics {
     fn count_left_out(&self, tenant: &TenantName, kind: &'static str, left_out: &LeftOut) {
         let LeftOut { count, reason: Some(reason) } = left_out else { return };
         self.left_out.get_or_create(&KindLabels { kind }).inc_by(*count);
-        if self.is_log_due(kind) {
+        if self.take_log_turn(kind) {
             tracing::warn!(%tenant, kind, count, reason, "a part of a write was left out");
         }
     }

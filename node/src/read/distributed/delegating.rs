@@ -63,7 +63,7 @@ impl Coordinator<'_> {
         match result {
             Ok((result, report)) => self.accept(report).await.map(|()| result),
             Err(status) => {
-                if metrics.is_log_due("query part") {
+                if metrics.take_log_turn("query part") {
                     let (node, reason) = (node.to_string(), status.message());
                     tracing::info!(node, reason, "a part of a query failed and is repeated here");
                 }
