@@ -12,6 +12,7 @@ use crate::report::Ending;
 use crate::takeover;
 
 mod backfilling;
+mod backing_up;
 mod checking;
 mod client;
 mod deleting;
@@ -161,7 +162,13 @@ impl Run {
         // Few runs draw this step after a deletion.
         self.note("| await erasure");
         self.await_erasure()?;
-        self.check_complete()
+        self.check_complete()?;
+        self.note("| snapshot");
+        self.snapshot_into_bucket()?;
+        if self.site.nodes.len() == 1 && self.sometimes(50, "| snapshot without a bucket") {
+            self.snapshot_without_bucket()?;
+        }
+        Ok(())
     }
 
     fn sequel_of(&mut self, last: &str) -> Option<&'static Step> {

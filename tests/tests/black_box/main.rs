@@ -54,6 +54,7 @@ mod series_id;
 mod settings;
 mod short_ids;
 mod silent_connections;
+mod snapshots;
 mod tenant_label;
 mod users;
 mod views;
