@@ -6,8 +6,8 @@ use super::*;
 
 /// A module may use those before it.
 const NODE_MODULES: &str = "error codes config client readiness damage telemetry threads relabel \
-    scope tracking metrics tenants server env write read peer blocks backfill ruler http thanos \
-    actors run alertmanagers process bench demo cli lib main";
+    scope tracking metrics tenants server env write read peer blocks snapshot backfill ruler http \
+    thanos actors run alertmanagers process bench demo cli lib main";
 
 fn rank(module: &str) -> Option<usize> {
     NODE_MODULES.split_whitespace().position(|known| known == module)
