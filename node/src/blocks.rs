@@ -18,7 +18,7 @@ use storage::cut::{CutTarget, Due, PacedFiles, Pause, cut_part_erasing, turn_ms}
 use storage::head::Head;
 use ulid::Ulid;
 
-use crate::config::NodeConfig;
+use crate::config::{NodeConfig, retention_ms};
 use crate::env::{Env, Threads, run_blocking};
 use crate::error::NodeError;
 use crate::metrics::Metrics;
@@ -97,6 +97,8 @@ pub struct Blocks {
     expiry: Mutex<ExpiryClock>,
     kept_retention: Mutex<KeptRetention>,
     delete_delay: std::time::Duration,
+    /// `--tsdb.retention`
+    pub(crate) retention_ms: i64,
     /// Whether the node had never been in a cluster when this process started.
     is_new: bool,
 }
@@ -170,6 +172,7 @@ impl Blocks {
             expiry: Mutex::new(ExpiryClock::open(expiry, newest_ms)),
             kept_retention: Mutex::new(KeptRetention::open(env.files.clone(), retention_file)),
             delete_delay: config.compact.delete_delay,
+            retention_ms: retention_ms(config),
             is_new: newest_ms.is_none() && cluster.is_new(),
         }))
     }
@@ -193,8 +196,8 @@ impl Blocks {
         Custody { cluster: &self.cluster, listings: self.shipping().map(|it| it.listings()) }
     }
 
-    /// Keeps cuts and merges from changing the set of local blocks. The cut worker takes it for each
-    /// message, so do not hold it while you ask that one.
+    /// Keeps cuts and merges from changing the set of local blocks. The cut worker takes it for
+    /// each message, so do not hold it while you ask that one.
     pub(crate) async fn lock_cuts(&self) -> tokio::sync::MutexGuard<'_, ()> {
         self.cuts.lock().await
     }

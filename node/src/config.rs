@@ -61,6 +61,11 @@ pub(crate) fn millis(duration: std::time::Duration) -> i64 {
     i64::try_from(duration.as_millis()).unwrap_or(i64::MAX)
 }
 
+/// A retention of 0 means for ever.
+pub(crate) fn retention_ms(config: &NodeConfig) -> i64 {
+    if config.tsdb.retention.is_zero() { i64::MAX } else { millis(config.tsdb.retention) }
+}
+
 /// Like [`Config::load`], but without the settings that [`NodeConfig`] lacks.
 pub fn load(inputs: &Inputs<'_>) -> Result<NodeConfig, ConfigError> {
     Ok(Config::load(inputs)?.node)

@@ -17,7 +17,7 @@ use crate::actors::root::Actors;
 use crate::actors::{Services, Times, cut, replication, settings};
 use crate::blocks::Blocks;
 use crate::blocks::shipping::{OpenBucket, open_bucket};
-use crate::config::{Config, NodeConfig, millis};
+use crate::config::{Config, NodeConfig, millis, retention_ms};
 use crate::damage::JournalDamage;
 use crate::env::{Env, GrpcListener, Incoming, LoadedFiles, Reloads, run_blocking};
 use crate::error::NodeError;
@@ -36,10 +36,10 @@ use crate::tenants::cpu_quota::CpuQuotas;
 use crate::tenants::fair_budget::FairBudget;
 use crate::tenants::quota::{Quota, Usage};
 use crate::thanos::{StoreApi, ThanosServer};
-use crate::tracking;
 use crate::write::Ingester;
 use crate::write::lanes::{LaneReader, Lanes};
 use crate::write::ownership::OwnedQuota;
+use crate::{snapshot, tracking};
 
 mod edges;
 mod head;
@@ -47,7 +47,7 @@ mod options;
 mod reading;
 
 use edges::{Edges, stop_all};
-use options::{cluster_options, node_settings, retention_ms};
+use options::{cluster_options, node_settings};
 
 /// Samples of a late part that make it due at once.
 const LATE_SAMPLES_MAX: u64 = 10_000_000;
@@ -265,6 +265,7 @@ impl Start {
         let bucket = open_bucket(&self.config, &self.env)?;
         let bucket = bucket.map(|bucket| bucket.counted(self.metrics.clone()));
         let cluster = self.open_cluster(grpc_address, http_address, bucket.as_ref()).await?;
+        snapshot::check_start(&self.config, &self.env, cluster.is_new()).await?;
         self.guard.follow(cluster.clone());
         let endpoints =
             Endpoints::start(&self.config, &self.env, &cluster, endpoints, &mut tasks).await;

@@ -17,10 +17,12 @@ use crate::damage::JournalDamage;
 use crate::env::{Threads, run_blocking};
 use crate::error::NodeError;
 
+mod copies;
 mod directory;
 mod records;
 mod uploading;
 
+pub(crate) use copies::check_start;
 pub(crate) use directory::{Directory, Folder};
 
 /// With less space, the cut could wait for the journal until somebody frees the disk.

@@ -87,6 +87,11 @@ pub(crate) fn check_start(
 /// Why a node that has just started must not serve with its flags.
 pub(super) fn obstacle(cluster: &Cluster, blocks: &Blocks) -> Option<String> {
     let state = cluster.state();
+    // Else `granary retention apply` after a restart could confirm the previous one.
+    let reported = state.settings.of_nodes.get(&cluster.node_id());
+    if reported.is_some_and(|reported| reported.retention_ms != blocks.retention_ms) {
+        return Some("its new --tsdb.retention takes effect in a moment".to_owned());
+    }
     let is_private = blocks.shipping().map(|shipping| shipping.is_private());
     match (state.bucket(), is_private) {
         (Some(_), None) => {

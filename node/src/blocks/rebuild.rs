@@ -15,7 +15,7 @@ use super::agreed::{done, try_again};
 use super::backup::SavedBackup;
 use super::listings::Listings;
 use super::listings::markers::{Markers, RUNNING_MS};
-use super::reports::{missing_blocks, time};
+use super::reports::{missing_blocks, shortened, time};
 use super::shipping::Shipping;
 
 /// How long the report waits for a list of the bucket.
@@ -146,7 +146,8 @@ impl<'a> Rebuild<'a> {
             _ => {
                 markers.check_takeover(from).map_err(StorageError::Invalid)?;
                 // A typo must not accept losses.
-                if let Some(from) = from.filter(|_| !markers.own.is_empty()) {
+                let had_bucket = !markers.own.is_empty() || self.cluster.state().bucket().is_some();
+                if let Some(from) = from.filter(|_| had_bucket) {
                     let text = format!("no cluster {from:?} has used this bucket");
                     return Err(StorageError::Invalid(text));
                 }
@@ -358,6 +359,10 @@ impl<'a> Rebuild<'a> {
             true => missing_blocks(&self.index.listing(), &self.index.options()),
             false => vec!["perhaps blocks: run this again once the bucket is listed".to_owned()],
         });
+        let vanished = self.index.vanished();
+        let damaged = self.index.damaged().into_iter().filter(|(id, _)| !vanished.contains(id));
+        missing
+            .extend(shortened(damaged.map(|(id, why)| format!("the damaged block {id}: {why}"))));
         is_listed
     }
 

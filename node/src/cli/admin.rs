@@ -242,7 +242,7 @@ impl Question {
             }
             Err(_) => CliError::Failed(format!(
                 "{node} answered with status {status} to {}; is --node the HTTP address \
-                 (--http-address) of a granary node?",
+                 (--http-address) of a granary node? If so, its release may be too old for this",
                 self.node.path()
             )),
         }

@@ -12,6 +12,7 @@ use super::admin::Question;
 use super::cluster::is_confirmed;
 use super::command::{asks_a_node, example, group};
 use super::grid::{Grid, printable};
+use crate::snapshot::Folder;
 use crate::tenants::retention::time_text;
 
 const NOTHING_EXPIRED: &str = "No block in the bucket has expired. A block expires only once the \
@@ -25,6 +26,7 @@ struct Expired {
     blocks_left: usize,
     disk: Option<Amount>,
     disk_retention_ms: BTreeMap<String, i64>,
+    snapshots: Vec<Folder>,
 }
 
 pub(super) fn command() -> Command {
@@ -49,10 +51,14 @@ pub(super) fn text_of(arguments: &ArgMatches) -> Result<String, CliError> {
         return preview.ask(|found: &Expired| found.text() + "Nothing was changed.\n");
     }
     eprint!("{}", found.text());
-    if !arguments.get_flag("yes") && !is_confirmed()? {
-        return Err(CliError::Failed("nothing was deleted; --yes skips the question".to_owned()));
+    let mut apply = Question::post(arguments, &path)?;
+    if !arguments.get_flag("yes") {
+        if !is_confirmed()? {
+            return Err(CliError::Failed("nothing was deleted; --yes skips the question".into()));
+        }
+        apply = apply.with("checksum", &found.checksum);
     }
-    Question::post(arguments, &path)?.with("checksum", &found.checksum).ask(|_: &Expired| {
+    apply.ask(|_: &Expired| {
         "the nodes now delete the expired blocks: --dry-run shows what is left\n".to_owned()
     })
 }
@@ -85,10 +91,11 @@ impl Expired {
                 time_text(*kept_ms)
             );
         }
-        match &self.disk {
-            Some(amount) => text + &table("DISK", [("this node", amount)]),
-            None => text + "No block on this node waits for --delete-delay.\n",
-        }
+        text += &match &self.disk {
+            Some(amount) => table("DISK", [("this node", amount)]),
+            None => "No block on this node waits for --delete-delay.\n".to_owned(),
+        };
+        text + &super::snapshot::table(&self.snapshots)
     }
 }
 

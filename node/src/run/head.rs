@@ -8,9 +8,8 @@ use storage::cut::reconcile;
 use storage::head::{Head, HeadOptions, ReplayProgress, ReplayThreads};
 
 use super::Start;
-use super::options::retention_ms;
 use crate::blocks::Blocks;
-use crate::config::millis;
+use crate::config::{millis, retention_ms};
 use crate::damage::{self, JournalDamage, Kept};
 use crate::env::run_blocking;
 use crate::error::NodeError;

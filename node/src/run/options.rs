@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use cluster::state::NodeSettings;
 use cluster::{ClusterOptions, Keeping, Timings};
 
-use crate::config::{CompactMode, NodeConfig, millis};
+use crate::config::{CompactMode, NodeConfig, millis, retention_ms};
 
 /// `has_bucket`: whether the node has one that all nodes see.
 pub(super) fn cluster_options(
@@ -81,11 +81,6 @@ fn timings(config: &NodeConfig) -> Timings {
         replace_after: config.cluster.replace_after,
         ..whole
     }
-}
-
-/// A retention of 0 means for ever.
-pub(super) fn retention_ms(config: &NodeConfig) -> i64 {
-    if config.tsdb.retention.is_zero() { i64::MAX } else { millis(config.tsdb.retention) }
 }
 
 #[cfg(test)]

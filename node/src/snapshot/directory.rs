@@ -19,7 +19,7 @@ use super::Report;
 const DIRECTORY: &str = "snapshots";
 /// A snapshot gets its name last. Until then, `snapshots/*` does not match it.
 const UNFINISHED: &str = ".unfinished";
-const REPORT_FILE: &str = "snapshot.json";
+pub(super) const REPORT_FILE: &str = "snapshot.json";
 const INDEX_FILE: &str = "index";
 const CHUNKS_DIRECTORY: &str = "chunks";
 /// Each round links only the blocks that are new since the last one.

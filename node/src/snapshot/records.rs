@@ -39,6 +39,10 @@ pub(super) async fn encode(
     let mut backup = SavedBackup { generation, state: state.backup() };
     // There was no bucket, so a restore must not report that its retention has changed.
     backup.state.retentions.clear();
+    // So they also cover the blocks of an older snapshot that this one is copied over.
+    for deletion in backup.state.deletions.values_mut() {
+        deletion.has_left_bucket = deletion.ended_ms.is_some();
+    }
     ClusterRecord::Backup.write(&*store, cluster, &backup).await?;
     let listing = Listing::of_blocks(blocks.iter().map(|block| (&*block.meta, &block.sizes)));
     let lists = SavedLists::new(store.clone(), cluster.clone(), cache).without_copies();

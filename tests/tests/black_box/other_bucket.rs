@@ -136,6 +136,11 @@ fn a_claim_lists_what_it_gives_up_and_asks_only_on_a_terminal() {
     let preview = mistaken.ask_json(&["bucket", "claim", "--dry-run"]);
     assert_eq!(preview["lacking"]["default-tenant"]["blocks"], 3, "{preview}");
 
+    let unknown = mistaken.ask(&["bucket", "claim", "deadbeef"]);
+    assert!(String::from_utf8_lossy(&unknown.stderr).contains("no cluster"), "{unknown:?}");
+    let own = mistaken.ask(&["bucket", "claim", "--dry-run", preview["cluster"].as_str().unwrap()]);
+    assert!(String::from_utf8_lossy(&own.stdout).contains("gives up the rest"), "{own:?}");
+
     let declined = decline_claim_on_a_terminal(mistaken);
     assert!(String::from_utf8_lossy(&declined.stdout).contains("Continue?"), "{declined:?}");
     assert!(!declined.status.success() && !cluster.folder().join("typo/granary").exists());
@@ -186,7 +191,9 @@ fn a_node_that_has_moved_reports_no_loss_of_blocks_that_the_others_have_yet_to_u
         if shown.contains("repeat the copy") { Ok(shown) } else { Err(shown) }
     });
     assert!(!shown.contains("vanished"), "{shown}");
-    wait_warning(node, "repeat the copy");
+    // The cause that a query names depends on whether the node had the agreed list at its start.
+    wait_warning(node, "the bucket could not be read");
+    assert!(!samples(node).unwrap_err().contains("accept the loss"));
 }
 
 #[test]

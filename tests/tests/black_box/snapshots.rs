@@ -12,7 +12,7 @@ use tests::clock::{beside, now_ms, wait_for};
 use tests::cluster::bucket_yaml;
 use tests::disk::SmallDisk;
 use tests::workload::{History, METRIC, Workload, read_back};
-use tests::{Cluster, ClusterPlan, Node, http, query};
+use tests::{Cluster, ClusterPlan, Node, http, query, write};
 
 const LIMIT: Duration = Duration::from_secs(90);
 const TENANTS: [&str; 3] = ["a", "b", "c"];
@@ -191,4 +191,34 @@ fn nodes_with_a_bucket_upload_their_heads() {
     assert_eq!(missing, "[]");
     restored.nodes[0].ask_json(&["ring", "accept-loss", "default"]);
     history.is_read_by(restored.nodes[0].at.http).unwrap();
+}
+
+#[test]
+fn a_snapshot_that_is_copied_over_an_older_one_brings_no_deleted_tenant_back() {
+    let mut cluster = without_bucket(&["--web.enable-admin-api"]);
+    let node = &mut cluster.nodes[0];
+    start(node);
+    write_some(node);
+    let older = path_of(&node.ask_json(&["snapshot"]));
+    node.ask_json(&["tenant", "delete", "a", "--yes"]);
+    let series = [(write::labels(&[("__name__", "new")]), vec![(now_ms(), 1.0)])];
+    wait_for("the end of the deletion", LIMIT, || {
+        let response = write::write(node.at.write, Some("a"), &series)?;
+        if response.is_success() { Ok(()) } else { Err(response.body) }
+    });
+    let report = node.ask_json(&["snapshot"]);
+    let both = path_of(&report);
+    for block in blocks(&older) {
+        match block.label("tenant_id") == "a" {
+            true => fs::rename(&block.folder, both.join(&block.ulid)).unwrap(),
+            // Both snapshots have this file, which an interrupted copy now cuts short.
+            false => fs::write(block.folder.join("chunks/000001"), "").unwrap(),
+        }
+    }
+
+    let (restored, missing) = restore(&both, &report, &[]);
+    assert!(missing.contains("the damaged block"), "{missing}");
+    let shown =
+        query::instant(restored.nodes[0].at.http, r#"{__name__=~".+",tenant_id="a"}"#, None);
+    assert_eq!(Vec::from_iter(shown.unwrap().by_label("__name__").keys()), ["new"]);
 }

@@ -33,7 +33,8 @@ impl Neighbour {
         let other = self.cluster.as_ref()?;
         Some(format!(
             "the cluster {other} uses this directory too, so nothing in it is compacted or \
-             deleted. If that cluster is gone for good, run `granary bucket claim {other}`"
+             deleted. If that cluster is gone for good, run `granary bucket claim {other}`, or \
+             `granary cluster restore {other}` to bring back its rules too"
         ))
     }
 }

@@ -178,7 +178,7 @@ impl Listings {
             return Some(format!("this node cannot use the bucket: {error}"));
         }
         let text = "this node's reads from the bucket fail, or take over 10 s";
-        self.index.bucket().has_trouble().then(|| text.to_owned())
+        self.index.bucket().has_trouble().then(|| text.to_owned()).or_else(|| self.why_shared())
     }
 
     /// Why the list is stale, if it is. A single failed attempt does not make it stale: blocks stay

@@ -28,6 +28,7 @@ const GIVEN_UP: &str = "Nodes upload the blocks that they still have. The claim 
 #[derive(Deserialize)]
 struct Preview {
     bucket: String,
+    cluster: Option<String>,
     lacking: Option<BTreeMap<String, Amount>>,
     other_bucket_in_use: bool,
 }
@@ -54,11 +55,11 @@ pub(super) fn text_of(arguments: &ArgMatches) -> Result<String, CliError> {
     // A GET, because a node of an earlier release would ignore a parameter and claim the bucket.
     let preview = Question::get(arguments, &PATH)?;
     if arguments.get_flag("dry-run") {
-        return preview.ask(|it: &Preview| it.text(from.is_some()) + "Nothing was changed.\n");
+        return preview.ask(|it: &Preview| it.text(from) + "Nothing was changed.\n");
     }
     let warning = match preview.answer_of::<Preview>() {
         Ok(preview) if preview.is_harmless() => None,
-        Ok(preview) => Some(preview.text(from.is_some())),
+        Ok(preview) => Some(preview.text(from)),
         Err(CliError::Failed(why)) => Some(format!("The claim cannot be previewed: {why}\n")),
         Err(error) => return Err(error),
     };
@@ -87,7 +88,8 @@ impl Preview {
     }
 
     /// A takeover accepts no loss, so queries go on warning after it.
-    fn text(&self, is_takeover: bool) -> String {
+    fn text(&self, from: Option<&String>) -> String {
+        let is_takeover = from.is_some() && from != self.cluster.as_ref();
         let bucket = printable(&self.bucket);
         let effect = if is_takeover { "" } else { GIVEN_UP };
         let cause = if self.other_bucket_in_use { OTHER_BUCKET } else { "" };

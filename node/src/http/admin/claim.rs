@@ -36,6 +36,7 @@ async fn preview_of(cluster: &Cluster, shipping: &Shipping) -> Result<Value, Sto
     let listings = shipping.listings();
     Ok(json!({
         "bucket": shipping.index().bucket().name(),
+        "cluster": cluster.state().cluster_id.map(|id| id.to_string()),
         "lacking": lacking,
         "other_bucket_in_use": listings.is_split() || listings.is_listed_elsewhere().await?,
     }))

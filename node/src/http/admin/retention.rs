@@ -44,17 +44,22 @@ pub(super) async fn apply(
             Some(Err(why)) => return failed(409, &format!("nothing can be deleted now: {why}")),
             None => return failed(503, "the node is stopping"),
         };
-    let retentions = json!([confirmation.disks_ms, confirmation.checksum]).to_string();
-    let checksum = format!("{:016x}", proto::SeriesId::of(retentions.as_bytes(), 0).0 as u64);
+    let shown =
+        json!([confirmation.disks_ms, confirmation.checksum, confirmation.blocks]).to_string();
+    let checksum = format!("{:016x}", proto::SeriesId::of(shown.as_bytes(), 0).0 as u64);
     if previewed.is_some_and(|previewed| previewed != checksum) {
-        return failed(409, "a retention has changed since the preview, so nothing was deleted");
+        let text = "a retention or the expired data has changed since the preview, so nothing was \
+            deleted: try again";
+        return failed(409, text);
     }
+    let snapshots = super::snapshot::list(&request).await.unwrap_or_default();
     let found = json!({
         "applied": !is_dry_run,
         "checksum": checksum,
         "tenants": in_bucket.tenants,
         "blocks_left": in_bucket.blocks_left,
         "disk": edge.blocks.shortened_on_disk().map(|it| it.amount),
+        "snapshots": snapshots,
         "disk_retention_ms": confirmation.disks_ms,
     });
     if is_dry_run {
