@@ -71,6 +71,22 @@ pub(crate) struct Rebuild<'a> {
 }
 
 impl Listings {
+    /// Fails as a claim from this cluster would for its ID. Returns the time of its last heartbeat.
+    pub(crate) async fn check_claim_from(&self, from: &str) -> Result<Option<i64>, StorageError> {
+        if self.is_own(from) {
+            return Ok(None);
+        }
+        let (markers, _) = self.markers().await?;
+        markers.check_takeover(Some(from)).map_err(StorageError::Invalid)?;
+        // A typo must not accept losses.
+        let had_bucket = !markers.own.is_empty() || self.cluster.state().bucket().is_some();
+        let users = Marker::all_clusters(self.index.bucket().store().as_ref()).await?;
+        if had_bucket && !users.contains(from) {
+            return Err(StorageError::Invalid(format!("no cluster {from:?} has used this bucket")));
+        }
+        Ok(self.backups.heartbeat_of(from).await?.map(|it| it.time_ms).filter(|ms| *ms > 0))
+    }
+
     /// Makes the bucket this cluster's. `from` is the cluster to which it belongs so far. The nodes
     /// then upload every block that it lacks.
     ///
@@ -145,11 +161,8 @@ impl<'a> Rebuild<'a> {
             }
             _ => {
                 markers.check_takeover(from).map_err(StorageError::Invalid)?;
-                // A typo must not accept losses.
-                let had_bucket = !markers.own.is_empty() || self.cluster.state().bucket().is_some();
-                if let Some(from) = from.filter(|_| had_bucket) {
-                    let text = format!("no cluster {from:?} has used this bucket");
-                    return Err(StorageError::Invalid(text));
+                if let Some(from) = from {
+                    self.listings.check_claim_from(from).await?;
                 }
                 if let Some(why) = self.listings.backups.why_left_behind().await? {
                     return Err(StorageError::Invalid(why));

@@ -93,6 +93,8 @@ struct Accepted {
     /// Whether it has damage that nothing repairs.
     #[serde(default)]
     damaged: bool,
+    #[serde(default)]
+    damaged_in_bucket: usize,
 }
 
 /// What `granary ring ...` prints.
@@ -110,7 +112,13 @@ pub(super) fn text_of(arguments: &ArgMatches) -> Result<String, CliError> {
                          `granary status`, and repeat this command\n"
                     );
                 }
-                format!("queries no longer warn about the loss in hashring {hashring}\n")
+                let mut text =
+                    format!("queries no longer warn about the loss in hashring {hashring}\n");
+                if accepted.damaged_in_bucket > 0 {
+                    text +=
+                        "they still warn about blocks in the bucket: see `granary bucket show`\n";
+                }
+                text
             })
         }
         ("set", arguments) => {

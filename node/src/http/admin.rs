@@ -197,6 +197,9 @@ async fn status(request: HttpRequest, edge: web::Data<AdminEdge>) -> HttpRespons
     let lease_left = lease.until().map(|until| until.saturating_duration_since(Instant::now()));
     let mut warnings = edge.cluster.health().warnings();
     warnings.extend(edge.blocks.shipping().and_then(|shipping| shipping.listings().warning()));
+    warnings.extend(state.hashrings.values().filter(|ring| ring.loss.is_some()).map(|ring| {
+        format!("hashring {} may have lost samples: see `granary ring show`", ring.name)
+    }));
     warnings.extend(files::issuer_warnings(&request));
     warnings.extend(endpoints::warnings(&request));
     warnings.extend(retention::warnings(&request, &edge));

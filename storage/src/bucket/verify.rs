@@ -109,11 +109,11 @@ async fn verify_block(
 }
 
 /// Blocks whose times overlap although they have equal labels and resolutions. Blocks that nodes of
-/// granary have uploaded may do so, and imported ones.
+/// granary have uploaded may do so, also after an erasure has rewritten them, and imported ones.
 fn overlaps(metas: &[BlockMeta]) -> Vec<Fault> {
     let mut groups: BTreeMap<_, Vec<&BlockMeta>> = BTreeMap::new();
     let metas = metas.iter().filter(|meta| !is_tagged_as_import(meta.ulid));
-    for meta in metas.filter(|meta| !meta.is_of_nodes() || meta.compaction.level > 1) {
+    for meta in metas.filter(|meta| !meta.is_of_nodes() || meta.compaction.sources.len() > 1) {
         let labels = meta.thanos.as_ref().map(|thanos| &thanos.labels);
         groups.entry((labels, meta.resolution_ms())).or_default().push(meta);
     }

@@ -136,8 +136,14 @@ fn a_claim_lists_what_it_gives_up_and_asks_only_on_a_terminal() {
     let preview = mistaken.ask_json(&["bucket", "claim", "--dry-run"]);
     assert_eq!(preview["lacking"]["default-tenant"]["blocks"], 3, "{preview}");
 
-    let unknown = mistaken.ask(&["bucket", "claim", "deadbeef"]);
-    assert!(String::from_utf8_lossy(&unknown.stderr).contains("no cluster"), "{unknown:?}");
+    for flag in ["--dry-run", "--yes"] {
+        let unknown = mistaken.ask(&["bucket", "claim", flag, "deadbeef"]);
+        assert!(
+            !unknown.status.success()
+                && String::from_utf8_lossy(&unknown.stderr).contains("no cluster"),
+            "{unknown:?}"
+        );
+    }
     let own = mistaken.ask(&["bucket", "claim", "--dry-run", preview["cluster"].as_str().unwrap()]);
     assert!(String::from_utf8_lossy(&own.stdout).contains("gives up the rest"), "{own:?}");
 

@@ -132,6 +132,8 @@ fn a_restore_keeps_deletions_and_warns_of_what_the_copy_or_the_node_lacked() {
     let new = &restored.nodes[0];
     assert!(missing.contains("1 blocks of tenant b"), "{missing}");
     assert!(warnings_before(new, &report).contains(&block.ulid));
+    assert!(new.status().unwrap()["warnings"].to_string().contains("may have lost samples"));
+    assert_eq!(new.ask_json(&["ring", "accept-loss", "default"])["damaged_in_bucket"], 1);
     let of_a = format!("{METRIC}{{tenant_id=\"a\"}}");
     let shown = query::instant(new.at.http, &of_a, None).unwrap().by_label("series");
     assert_eq!(Vec::from_iter(shown.keys()), ["series-1"]);

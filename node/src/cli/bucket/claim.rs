@@ -14,6 +14,7 @@ use crate::cli::cluster::is_confirmed;
 use crate::cli::command::{asks_a_node, example};
 use crate::cli::grid::printable;
 use crate::cli::retention::table;
+use crate::config::TimeBound;
 
 const PATH: [&str; 2] = ["bucket", "claim"];
 const OTHER_BUCKET: &str = "The cluster has recently used another bucket without trouble, and \
@@ -29,6 +30,7 @@ const GIVEN_UP: &str = "Nodes upload the blocks that they still have. The claim 
 struct Preview {
     bucket: String,
     cluster: Option<String>,
+    ran_until_ms: Option<i64>,
     lacking: Option<BTreeMap<String, Amount>>,
     other_bucket_in_use: bool,
 }
@@ -53,7 +55,12 @@ pub(in crate::cli) fn command() -> Command {
 pub(super) fn text_of(arguments: &ArgMatches) -> Result<String, CliError> {
     let from = arguments.get_one::<String>("CLUSTER");
     // A GET, because a node of an earlier release would ignore a parameter and claim the bucket.
-    let preview = Question::get(arguments, &PATH)?;
+    let mut preview = Question::get(arguments, &PATH)?;
+    let mut question = Question::post(arguments, &PATH)?;
+    if let Some(cluster) = from {
+        preview = preview.with("from", cluster);
+        question = question.with("from", cluster);
+    }
     if arguments.get_flag("dry-run") {
         return preview.ask(|it: &Preview| it.text(from) + "Nothing was changed.\n");
     }
@@ -69,10 +76,6 @@ pub(super) fn text_of(arguments: &ArgMatches) -> Result<String, CliError> {
         if asks && !is_confirmed()? {
             return Err(CliError::Failed("nothing was changed".to_owned()));
         }
-    }
-    let mut question = Question::post(arguments, &PATH)?;
-    if let Some(cluster) = from {
-        question = question.with("from", cluster);
     }
     question.ask(|report: &Report| {
         report.after(
@@ -103,6 +106,11 @@ impl Preview {
                 format!("It lacks blocks that the cluster had:\n{}{effect}", table("TENANT", rows))
             }
         };
-        format!("This node's bucket is {bucket}.\n{lacking}{cause}")
+        let owner = self.ran_until_ms.map(TimeBound::At).map_or_else(String::new, |time| {
+            format!(
+                "That cluster last wrote to it at {time}. Its deletions would apply here too.\n"
+            )
+        });
+        format!("This node's bucket is {bucket}.\n{owner}{lacking}{cause}")
     }
 }

@@ -19,24 +19,37 @@ use crate::blocks::shipping::Shipping;
 /// The command waits 30 s for the response.
 const COMPARISON_TIME_MAX: Duration = Duration::from_secs(20);
 
-pub async fn preview(request: HttpRequest, edge: web::Data<AdminEdge>) -> HttpResponse {
+pub async fn preview(
+    request: HttpRequest,
+    edge: web::Data<AdminEdge>,
+    query: web::Query<BTreeMap<String, String>>,
+) -> HttpResponse {
     if let Some(refusal) = refusal(&request, &edge) {
         return refusal;
     }
     let Some(shipping) = edge.blocks.shipping() else { return no_bucket() };
-    match preview_of(&edge.cluster, shipping).await {
+    match preview_of(&edge.cluster, shipping, query.get("from")).await {
         Ok(preview) => HttpResponse::Ok().json(preview),
         Err(error) => not_done(error),
     }
 }
 
-async fn preview_of(cluster: &Cluster, shipping: &Shipping) -> Result<Value, StorageError> {
+async fn preview_of(
+    cluster: &Cluster,
+    shipping: &Shipping,
+    from: Option<&String>,
+) -> Result<Value, StorageError> {
+    let ran_until_ms = match from {
+        Some(from) => shipping.listings().check_claim_from(from).await?,
+        None => None,
+    };
     let lacking = timeout(COMPARISON_TIME_MAX, lacking(cluster, shipping)).await;
     let lacking = lacking.unwrap_or(Ok(None))?;
     let listings = shipping.listings();
     Ok(json!({
         "bucket": shipping.index().bucket().name(),
         "cluster": cluster.state().cluster_id.map(|id| id.to_string()),
+        "ran_until_ms": ran_until_ms,
         "lacking": lacking,
         "other_bucket_in_use": listings.is_split() || listings.is_listed_elsewhere().await?,
     }))

@@ -164,7 +164,11 @@ pub async fn accept_loss(
     let state = edge.cluster.state();
     let ring = state.hashrings.get(path.as_str());
     let damaged = ring.is_some_and(|ring| losses::is_beyond_repair(&edge.cluster, ring));
-    answer(accepted, json!({ "hashring": path.as_str(), "damaged": damaged }))
+    let in_bucket = edge.blocks.shipping().map_or(0, |shipping| shipping.index().damaged().len());
+    answer(
+        accepted,
+        json!({ "hashring": path.as_str(), "damaged": damaged, "damaged_in_bucket": in_bucket }),
+    )
 }
 
 /// The refusal of a reader who may see only one tenant.

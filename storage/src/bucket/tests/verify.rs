@@ -50,3 +50,20 @@ async fn each_fault_of_a_bucket_is_found() {
     })
     .await;
 }
+
+#[tokio::test]
+async fn rewritten_uploads_may_overlap_but_merged_blocks_may_not() {
+    for (sources, faults) in [(1, 0), (2, 1)] {
+        let bucket = Bucket::from_store(Arc::new(InMemory::new()), "memory");
+        let (files, blocks) = local(2);
+        ship(&bucket, files.as_ref(), &blocks).await;
+        for meta in blocks.list() {
+            let mut meta = Arc::unwrap_or_clone(meta);
+            meta.compaction.level = 2;
+            meta.compaction.sources.resize(sources, ulid(9).to_string());
+            let json = serde_json::to_vec(&meta).unwrap();
+            bucket.store().put(&object_path(meta.ulid, META_FILE), json.into()).await.unwrap();
+        }
+        assert_eq!(verify_bucket(&bucket, |_, _| ()).await.unwrap().len(), faults);
+    }
+}
