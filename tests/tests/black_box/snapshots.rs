@@ -43,14 +43,16 @@ fn write_some(node: &Node) -> History {
 }
 
 fn path_of(report: &Value) -> PathBuf {
-    report["snapshot"]["path"].as_str().unwrap().into()
+    report["snapshot"]["path"].as_str().expect("a path").into()
 }
 
 /// Restores a copy of a directory on a new node. Also returns what the restore calls missing.
 fn restore(directory: &Path, report: &Value, flags: &[&str]) -> (Cluster, String) {
     let mut cluster = without_bucket(&[]);
     let copy = cluster.bucket();
-    assert!(Command::new("cp").arg("-r").args([directory, &copy]).status().unwrap().success());
+    assert!(
+        Command::new("cp").arg("-r").args([directory, &copy]).status().expect("cp runs").success()
+    );
     let node = &mut cluster.nodes[0];
     node.flags.push(format!("--objstore.config={}", bucket_yaml(&copy)));
     node.start();
@@ -58,14 +60,17 @@ fn restore(directory: &Path, report: &Value, flags: &[&str]) -> (Cluster, String
         let why = node.is_ready().expect_err("it must not serve before the restore");
         if why.contains("granary cluster restore") { Ok(()) } else { Err(why) }
     });
-    let command = ["cluster", "restore", report["cluster"].as_str().unwrap()];
+    let command = ["cluster", "restore", report["cluster"].as_str().expect("an ID")];
     let restored = node.ask_json(&[&command, flags].concat());
     node.wait_readiness_probe();
     (cluster, restored["missing"].to_string())
 }
 
 fn warnings_before(node: &Node, report: &Value) -> String {
-    query::instant(node.at.http, METRIC, report["time_ms"].as_i64()).unwrap().warnings.join("\n")
+    query::instant(node.at.http, METRIC, report["time_ms"].as_i64())
+        .expect("a response")
+        .warnings
+        .join("\n")
 }
 
 fn restore_snapshots_under_load(count: usize) {
@@ -84,8 +89,11 @@ fn restore_snapshots_under_load(count: usize) {
     }
     let history = workload.finish();
     assert_eq!(history.refused, [""; 0]);
-    history.is_read_by(node.at.http).unwrap();
-    assert_eq!(node.status().unwrap()["snapshots"].as_array().unwrap().len(), count);
+    history.is_read_by(node.at.http).expect("it has all samples");
+    assert_eq!(
+        node.status().expect("a status")["snapshots"].as_array().expect("a list").len(),
+        count
+    );
     node.kill();
 
     for (acked_ms, report) in snapshots {
@@ -98,7 +106,7 @@ fn restore_snapshots_under_load(count: usize) {
         let mut before = history.clone();
         before.acked.values_mut().for_each(|times| times.retain(|time| *time < acked_ms));
         assert!(before.samples() > 0);
-        before.is_read_by(node.at.http).unwrap();
+        before.is_read_by(node.at.http).expect("it has all samples");
         println!("{} has all {} samples", report["snapshot"]["name"], before.samples());
     }
 }

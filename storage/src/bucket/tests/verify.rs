@@ -7,6 +7,7 @@ use crate::block::read_meta;
 async fn make_foreign(bucket: &Bucket, files: &dyn Files, dir: &Path) {
     let mut meta = read_meta(files, dir).unwrap();
     meta.compaction.level = 2;
+    meta.compaction.sources.push(ulid(9).to_string());
     meta.thanos.as_mut().unwrap().source = "compactor".to_owned();
     let path = object_path(meta.ulid, META_FILE);
     bucket.store().put(&path, meta.to_json().into()).await.unwrap();
