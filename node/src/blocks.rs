@@ -47,8 +47,6 @@ pub mod listings;
 pub(crate) mod mailbox;
 mod merging;
 pub(crate) mod messages;
-#[cfg(debug_assertions)]
-pub(crate) mod old_guards;
 pub(crate) mod permit;
 pub(crate) mod rebuild;
 mod reports;

@@ -76,8 +76,6 @@ impl Actor for MembershipActor {
         state: &mut State,
     ) -> Result<(), ActorProcessingErr> {
         state.check();
-        #[cfg(debug_assertions)]
-        crate::blocks::old_guards::compare(&state.arguments.blocks);
         myself.send_after(CHECK_INTERVAL, || Message::Check);
         Ok(())
     }
