@@ -120,6 +120,7 @@ impl Snapshots {
         if let Some(shipping) = self.blocks.shipping() {
             self.save_in_bucket(shipping, &report.cluster).await?;
             report.damage = self.known_damage();
+            uploading::renew_report(shipping, &report).await.map_err(NodeError::from)?;
             return Ok(report);
         }
         let saved = self.save_on_disk(report).await;

@@ -27,6 +27,8 @@ pub(crate) use watch::Heartbeat;
 use watch::{Agreed, Event, PERIOD_MAX, Watch};
 pub(super) use watch::{Next, Phase};
 
+/// The report in a snapshot. It stays when a restore makes that a bucket.
+pub(crate) const SNAPSHOT_FILE: &str = "snapshot.json";
 const PERIOD_MIN: Duration = Duration::from_secs(1);
 
 pub(super) const IS_A_COPY: &str = "its disks are a copy: another cluster with the same ID is \

@@ -67,7 +67,7 @@ pub struct Listings {
     began: Instant,
     lost_list: Mutex<Option<LostList>>,
     /// Cluster time of this process's first lease.
-    started_ms: OnceLock<i64>,
+    pub(super) started_ms: OnceLock<i64>,
     /// Whether the disk was compared with a list that began after that.
     is_audited: AtomicBool,
     pub(crate) backups: Backups,

@@ -68,25 +68,11 @@ pub(crate) struct Rebuild<'a> {
     pub listings: &'a Listings,
     /// Since when this disk has samples.
     pub kept_since_ms: i64,
+    /// Whether a takeover stops after its checks.
+    is_preview: bool,
 }
 
 impl Listings {
-    /// Fails as a claim from this cluster would for its ID. Returns the time of its last heartbeat.
-    pub(crate) async fn check_claim_from(&self, from: &str) -> Result<Option<i64>, StorageError> {
-        if self.is_own(from) {
-            return Ok(None);
-        }
-        let (markers, _) = self.markers().await?;
-        markers.check_takeover(Some(from)).map_err(StorageError::Invalid)?;
-        // A typo must not accept losses.
-        let had_bucket = !markers.own.is_empty() || self.cluster.state().bucket().is_some();
-        let users = Marker::all_clusters(self.index.bucket().store().as_ref()).await?;
-        if had_bucket && !users.contains(from) {
-            return Err(StorageError::Invalid(format!("no cluster {from:?} has used this bucket")));
-        }
-        Ok(self.backups.heartbeat_of(from).await?.map(|it| it.time_ms).filter(|ms| *ms > 0))
-    }
-
     /// Makes the bucket this cluster's. `from` is the cluster to which it belongs so far. The nodes
     /// then upload every block that it lacks.
     ///
@@ -94,7 +80,8 @@ impl Listings {
     /// Also if it belongs to another one.
     pub async fn claim(&self, from: Option<&str>) -> Result<(), StorageError> {
         let Listings { cluster, index, .. } = self;
-        let rebuild = Rebuild { cluster, index, listings: self, kept_since_ms: i64::MIN };
+        let rebuild =
+            Rebuild { cluster, index, listings: self, kept_since_ms: i64::MIN, is_preview: false };
         rebuild.claim(from).await.map(drop)
     }
 }
@@ -102,7 +89,13 @@ impl Listings {
 impl<'a> Rebuild<'a> {
     pub(crate) fn of(cluster: &'a Cluster, shipping: &'a Shipping) -> Rebuild<'a> {
         let kept_since_ms = shipping.local().kept_since_ms();
-        Rebuild { cluster, index: shipping.index(), listings: shipping.listings(), kept_since_ms }
+        Rebuild {
+            cluster,
+            index: shipping.index(),
+            listings: shipping.listings(),
+            kept_since_ms,
+            is_preview: false,
+        }
     }
 
     /// Takes over the bucket of the lost cluster `from`, and restores its backup.
@@ -150,20 +143,10 @@ impl<'a> Rebuild<'a> {
     /// other one, it accepts what the bucket has lost.
     pub(crate) async fn claim(&self, from: Option<&str>) -> Result<Vec<String>, StorageError> {
         let own = self.own_id()?;
-        let (markers, _) = self.listings.markers().await?;
-        let neighbour = markers.last_other().filter(|last| last.marker == Marker::Private);
-        let from = from.filter(|from| !self.listings.is_own(from));
-        let from = from.or(neighbour.map(|last| last.cluster.as_str()));
         let mut missing = Vec::new();
-        match from {
-            Some(from) if self.is_known(from).await? => {
-                missing = self.take_over(from, Way::Claim).await?.missing;
-            }
-            _ => {
-                markers.check_takeover(from).map_err(StorageError::Invalid)?;
-                if let Some(from) = from {
-                    self.listings.check_claim_from(from).await?;
-                }
+        match self.claimed_from(from).await? {
+            Some(from) => missing = self.take_over(&from, Way::Claim).await?.missing,
+            None => {
                 if let Some(why) = self.listings.backups.why_left_behind().await? {
                     return Err(StorageError::Invalid(why));
                 }
@@ -186,6 +169,37 @@ impl<'a> Rebuild<'a> {
         }
         self.wait_for_list(&mut missing).await;
         Ok(missing)
+    }
+
+    /// The cluster that a claim would take over, and the time of its last heartbeat. Fails as that
+    /// takeover would, and changes nothing.
+    pub(crate) async fn preview(
+        cluster: &'a Cluster,
+        shipping: &'a Shipping,
+        from: Option<&str>,
+    ) -> Result<Option<(String, Option<i64>)>, StorageError> {
+        let rebuild = Rebuild { is_preview: true, ..Self::of(cluster, shipping) };
+        let Some(from) = rebuild.claimed_from(from).await? else { return Ok(None) };
+        let ran_until_ms = rebuild.take_over(&from, Way::Claim).await?.ran_until_ms;
+        Ok(Some((from, ran_until_ms)))
+    }
+
+    /// The other cluster that a claim takes over: the named one, or else a neighbour.
+    async fn claimed_from(&self, named: Option<&str>) -> Result<Option<String>, StorageError> {
+        let (markers, _) = self.listings.markers().await?;
+        let neighbour = markers.last_other().filter(|last| last.marker == Marker::Private);
+        let from = named.filter(|from| !self.listings.is_own(from));
+        let from = from.or(neighbour.map(|last| last.cluster.as_str()));
+        markers.check_takeover(from).map_err(StorageError::Invalid)?;
+        let had_bucket = !markers.own.is_empty() || self.cluster.state().bucket().is_some();
+        match from {
+            Some(from) if self.is_known(from).await? => Ok(Some(from.to_owned())),
+            // A typo must not accept losses.
+            Some(from) if had_bucket => {
+                Err(StorageError::Invalid(format!("no cluster {from:?} has used this bucket")))
+            }
+            _ => Ok(None),
+        }
     }
 
     fn own_id(&self) -> Result<String, StorageError> {
@@ -275,6 +289,9 @@ impl<'a> Rebuild<'a> {
                 Restore::Takeover(takeover)
             }
         };
+        if self.is_preview {
+            return Ok(Taken { backup: Backup::default(), ran_until_ms, missing });
+        }
         if !(is_repeated && is_claim) {
             let delay_ms = self.listings.backups.delay_ms();
             done(
@@ -299,7 +316,7 @@ impl<'a> Rebuild<'a> {
             // Only a founder's disk shows how old the cluster is.
             i64::MIN
         } else if self.cluster.is_new() {
-            i64::MAX
+            self.listings.started_ms.get().copied().unwrap_or(i64::MAX)
         } else {
             self.kept_since_ms
         }
@@ -359,7 +376,9 @@ impl<'a> Rebuild<'a> {
             });
         }
         Ok(match found.is_empty() {
-            true => "no other cluster has used this bucket: check --objstore.config".to_owned(),
+            true => "no other cluster has used this bucket: check --objstore.config. The blocks \
+                and the folder `granary` of a copy must be at its top level"
+                .to_owned(),
             false => format!("name the lost cluster, one of: {}", found.join(", ")),
         })
     }

@@ -116,7 +116,7 @@ const ENDPOINTS: &[(&str, Need)] = &[
     ("/api/v1/granary/bucket", Need::Cluster),
     ("/api/v1/granary/bucket/plan", Need::Cluster),
     ("/api/v1/granary/bucket/trash", Need::Cluster),
-    ("/api/v1/granary/snapshot", Need::Admin),
+    ("/api/v1/granary/snapshot", Need::AdminOfAll),
     ("/api/v1/stores", Need::Cluster),
     ("/metrics", Need::Cluster),
 ];
@@ -351,7 +351,7 @@ mod tests {
             ("nodes/a%2Fb/remove", Need::AdminOfAll),
             ("ring/default/accept-loss", Need::AdminOfAll),
             ("retention/apply", Need::AdminOfAll),
-            ("snapshot", Need::Admin),
+            ("snapshot", Need::AdminOfAll),
             ("nodes/a/drain", Need::Admin),
             ("ring/default", Need::AdminOfAll),
             ("bucket", Need::Cluster),

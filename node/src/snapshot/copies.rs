@@ -8,7 +8,7 @@ use storage::objstore::{ObjstoreConfig, Provider};
 use ulid::Ulid;
 
 use super::Report;
-use super::directory::REPORT_FILE;
+use crate::blocks::backup::SNAPSHOT_FILE;
 use crate::config::{BucketConfig, NodeConfig};
 use crate::env::{Env, run_blocking};
 use crate::error::NodeError;
@@ -58,13 +58,13 @@ fn check(files: &dyn Files, data: &Path, bucket: Option<&Path>) -> Result<(), St
     Err(format!(
         "{} (--objstore.config) is an incomplete copy of a snapshot: copy it again, with its \
          folder `granary`. To use the blocks that it has, without the snapshot's rules and \
-         deletions, remove {REPORT_FILE}",
+         deletions, remove {SNAPSHOT_FILE}",
         bucket.display()
     ))
 }
 
 fn report_in(files: &dyn Files, folder: &Path) -> Option<Report> {
-    serde_json::from_slice(&files.read(&folder.join(REPORT_FILE)).ok()?).ok()
+    serde_json::from_slice(&files.read(&folder.join(SNAPSHOT_FILE)).ok()?).ok()
 }
 
 /// The folders that are not blocks.

@@ -15,11 +15,11 @@ use storage::bucket::CacheDir;
 use ulid::Ulid;
 
 use super::Report;
+use crate::blocks::backup::SNAPSHOT_FILE;
 
 const DIRECTORY: &str = "snapshots";
 /// A snapshot gets its name last. Until then, `snapshots/*` does not match it.
 const UNFINISHED: &str = ".unfinished";
-pub(super) const REPORT_FILE: &str = "snapshot.json";
 const INDEX_FILE: &str = "index";
 const CHUNKS_DIRECTORY: &str = "chunks";
 /// Each round links only the blocks that are new since the last one.
@@ -76,7 +76,7 @@ impl Directory {
     }
 
     fn bytes_of(&self, name: &str) -> Option<u64> {
-        let json = self.files.read(&self.path.join(name).join(REPORT_FILE)).ok()?;
+        let json = self.files.read(&self.path.join(name).join(SNAPSHOT_FILE)).ok()?;
         serde_json::from_slice::<Report>(&json).ok()?.snapshot?.bytes
     }
 
@@ -149,7 +149,7 @@ impl Directory {
     /// Adds the records and the report, makes everything durable, and names the snapshot.
     pub(super) fn publish(&self, report: &Report, records: &[(String, Bytes)]) -> io::Result<()> {
         let unfinished = self.unfinished();
-        self.files.write_atomic(&unfinished.join(REPORT_FILE), &serde_json::to_vec(report)?)?;
+        self.files.write_atomic(&unfinished.join(SNAPSHOT_FILE), &serde_json::to_vec(report)?)?;
         for (name, bytes) in records {
             let path = unfinished.join(name);
             self.files.create_dir_all(parent(&path))?;

@@ -2,13 +2,15 @@
 
 use std::collections::BTreeSet;
 
+use object_store::ObjectStoreExt;
+use storage::StorageError;
 use storage::bucket::ClusterRecord;
 use tokio::time::{Duration, Instant, sleep};
 use ulid::Ulid;
 
 use super::SnapshotError::Failed;
-use super::{Result, Snapshots};
-use crate::blocks::backup::SavedBackup;
+use super::{Report, Result, Snapshots};
+use crate::blocks::backup::{SNAPSHOT_FILE, SavedBackup};
 use crate::blocks::permit::Upload;
 use crate::blocks::shipping::Shipping;
 use crate::error::NodeError;
@@ -89,4 +91,17 @@ impl Snapshots {
              {WAIT_MAX:?}; see the leader's log"
         )))
     }
+}
+
+/// A copy of a restored directory must name the cluster that has it now.
+pub(super) async fn renew_report(
+    shipping: &Shipping,
+    report: &Report,
+) -> std::result::Result<(), StorageError> {
+    if !shipping.is_private() || !shipping.listings().began_as_snapshot().await? {
+        return Ok(());
+    }
+    let json = serde_json::json!(report).to_string();
+    let written = shipping.index().bucket().store().put(&SNAPSHOT_FILE.into(), json.into()).await;
+    written.map(drop).map_err(|error| StorageError::bucket("write snapshot.json", error))
 }

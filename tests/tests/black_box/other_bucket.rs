@@ -144,7 +144,8 @@ fn a_claim_lists_what_it_gives_up_and_asks_only_on_a_terminal() {
             "{unknown:?}"
         );
     }
-    let own = mistaken.ask(&["bucket", "claim", "--dry-run", preview["cluster"].as_str().unwrap()]);
+    let id = std::fs::read_dir(cluster.bucket().join("granary")).unwrap().next().unwrap().unwrap();
+    let own = mistaken.ask(&["bucket", "claim", "--dry-run", id.file_name().to_str().unwrap()]);
     assert!(String::from_utf8_lossy(&own.stdout).contains("gives up the rest"), "{own:?}");
 
     let declined = decline_claim_on_a_terminal(mistaken);
@@ -231,4 +232,29 @@ fn blocks_that_stay_behind_in_a_move_are_reported_until_the_second_copy() {
     cluster.nodes.iter().for_each(|node| wait_warning(node, "from the old bucket"));
     blocks(&cluster.bucket()).iter().for_each(|it| copy(&it.folder, &new.join(&it.ulid)));
     cluster.nodes.iter().for_each(|node| assert_eq!(wait_complete(node), SERIES));
+}
+
+#[test]
+fn a_claim_names_the_neighbour_and_does_not_let_its_deletions_erase_own_samples() {
+    let [mut own, mut neighbour] = [(); 2].map(|()| ClusterPlan::of(1).make());
+    let bucket = format!("--objstore.config={}", bucket_yaml(&own.bucket()));
+    for node in [&mut own.nodes[0], &mut neighbour.nodes[0]] {
+        node.flags = vec![bucket.clone(), "--web.enable-admin-api".to_owned()];
+        node.start();
+        node.wait_ready();
+        write_old(node);
+    }
+    let [own, neighbour] = [&own, &neighbour].map(|cluster| &cluster.nodes[0]);
+    let id = neighbour.ask_json(&["snapshot"])["cluster"].clone();
+    let declined = decline_claim_on_a_terminal(own);
+    assert!(String::from_utf8_lossy(&declined.stdout).contains(id.as_str().unwrap()));
+    assert!(!declined.status.success(), "{declined:?}");
+
+    neighbour.ask_json(&["series", "delete", "--tenant=default-tenant", "--yes", "m"]);
+    neighbour.ask_json(&["snapshot"]);
+    for flag in ["--dry-run", "--yes"] {
+        let refused = own.ask(&["bucket", "claim", flag]);
+        assert!(String::from_utf8_lossy(&refused.stderr).contains("own history"), "{refused:?}");
+    }
+    assert!(wait_complete(own) >= SERIES);
 }

@@ -232,3 +232,20 @@ fn a_snapshot_that_is_copied_over_an_older_one_brings_no_deleted_tenant_back() {
         query::instant(restored.nodes[0].at.http, r#"{__name__=~".+",tenant_id="a"}"#, None);
     assert_eq!(Vec::from_iter(shown.unwrap().by_label("__name__").keys()), ["new"]);
 }
+
+#[test]
+fn a_copy_of_a_restored_directory_also_waits_for_its_restore() {
+    let mut cluster = without_bucket(&[]);
+    start(&mut cluster.nodes[0]);
+    let history = write_some(&cluster.nodes[0]);
+    let report = cluster.nodes[0].ask_json(&["snapshot"]);
+    let (mut second, _) = restore(&path_of(&report), &report, &[]);
+    second.nodes[0].ask_json(&["snapshot"]);
+    second.nodes[0].kill();
+
+    let report = fs::read(second.bucket().join("snapshot.json")).unwrap();
+    let (third, _) =
+        restore(&second.bucket(), &serde_json::from_slice(&report).unwrap(), &["--force"]);
+    third.nodes[0].ask_json(&["ring", "accept-loss", "default"]);
+    history.is_read_by(third.nodes[0].at.http).unwrap();
+}

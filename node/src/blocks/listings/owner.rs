@@ -2,6 +2,7 @@
 
 use cluster::state::BucketKind;
 use cluster::{Answer, Command};
+use object_store::ObjectStoreExt;
 use storage::StorageError;
 use storage::bucket::{FoundMarker, Listing, Marker};
 use tokio::time::{Duration, Instant};
@@ -9,6 +10,7 @@ use tokio::time::{Duration, Instant};
 use super::markers::Markers;
 use super::{FULL_INTERVAL, Known, Lister, Listings};
 use crate::blocks::agreed::try_again;
+use crate::blocks::backup::SNAPSHOT_FILE;
 use crate::config::millis;
 
 /// An older marker is written anew. A lifecycle rule removes objects after a day at the earliest.
@@ -234,6 +236,11 @@ impl Listings {
             let why = self.backups.why_left_behind().await?;
             let ownership = why.map_or(Ownership::Own(found), Ownership::Foreign);
             return Ok(Reading { ownership, neighbour });
+        } else if let Some(last) = markers.last_other().filter(|_| markers.own.is_empty())
+            && self.began_as_snapshot().await?
+        {
+            // It is a backup, and its deletions and its list count only after a restore.
+            owned_by(&last.cluster)
         } else {
             // If it is the owner, this cluster was recovered or has stopped sharing the bucket.
             let mut owned = markers.own.iter().filter(|it| it.marker == Marker::Owner);
@@ -248,6 +255,14 @@ impl Listings {
         let taken = self.marker().find(store, &own).await?.filter(|it| Some(it.takeover) > number);
         let ownership = taken.map_or(Ownership::Foreign(why), |it| Ownership::Own(Some(it)));
         Ok(Reading { ownership, neighbour })
+    }
+
+    pub(crate) async fn began_as_snapshot(&self) -> Result<bool, StorageError> {
+        match self.index.bucket().store().head(&SNAPSHOT_FILE.into()).await {
+            Ok(_) => Ok(true),
+            Err(object_store::Error::NotFound { .. }) => Ok(false),
+            Err(error) => Err(StorageError::bucket("look for snapshot.json", error)),
+        }
     }
 
     /// Whether a bucket without an owner hides no history: it is the first one, or it was this

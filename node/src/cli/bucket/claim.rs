@@ -29,7 +29,8 @@ const GIVEN_UP: &str = "Nodes upload the blocks that they still have. The claim 
 #[derive(Deserialize)]
 struct Preview {
     bucket: String,
-    cluster: Option<String>,
+    /// The cluster that would be taken over.
+    from: Option<String>,
     ran_until_ms: Option<i64>,
     lacking: Option<BTreeMap<String, Amount>>,
     other_bucket_in_use: bool,
@@ -62,11 +63,11 @@ pub(super) fn text_of(arguments: &ArgMatches) -> Result<String, CliError> {
         question = question.with("from", cluster);
     }
     if arguments.get_flag("dry-run") {
-        return preview.ask(|it: &Preview| it.text(from) + "Nothing was changed.\n");
+        return preview.ask(|it: &Preview| it.text() + "Nothing was changed.\n");
     }
     let warning = match preview.answer_of::<Preview>() {
         Ok(preview) if preview.is_harmless() => None,
-        Ok(preview) => Some(preview.text(from)),
+        Ok(preview) => Some(preview.text()),
         Err(CliError::Failed(why)) => Some(format!("The claim cannot be previewed: {why}\n")),
         Err(error) => return Err(error),
     };
@@ -87,14 +88,15 @@ pub(super) fn text_of(arguments: &ArgMatches) -> Result<String, CliError> {
 
 impl Preview {
     fn is_harmless(&self) -> bool {
-        self.lacking.as_ref().is_some_and(BTreeMap::is_empty) && !self.other_bucket_in_use
+        self.lacking.as_ref().is_some_and(BTreeMap::is_empty)
+            && !self.other_bucket_in_use
+            && self.from.is_none()
     }
 
-    /// A takeover accepts no loss, so queries go on warning after it.
-    fn text(&self, from: Option<&String>) -> String {
-        let is_takeover = from.is_some() && from != self.cluster.as_ref();
+    /// A takeover accepts no loss of blocks, so queries go on warning of those.
+    fn text(&self) -> String {
         let bucket = printable(&self.bucket);
-        let effect = if is_takeover { "" } else { GIVEN_UP };
+        let effect = if self.from.is_some() { "" } else { GIVEN_UP };
         let cause = if self.other_bucket_in_use { OTHER_BUCKET } else { "" };
         let lacking = match &self.lacking {
             None => format!("{UNKNOWN}{effect}"),
@@ -106,9 +108,16 @@ impl Preview {
                 format!("It lacks blocks that the cluster had:\n{}{effect}", table("TENANT", rows))
             }
         };
-        let owner = self.ran_until_ms.map(TimeBound::At).map_or_else(String::new, |time| {
+        let owner = self.from.as_deref().map_or_else(String::new, |from| {
+            let time = self
+                .ran_until_ms
+                .map_or("an unknown time".into(), |ms| TimeBound::At(ms).to_string());
             format!(
-                "That cluster last wrote to it at {time}. Its deletions would apply here too.\n"
+                "The claim takes it from cluster {}, last seen at {time}.\n\
+                 That cluster can then no longer use it, and its deletions apply here too.\n\
+                 The samples that it had not uploaded are given up. To have queries warn of them,\n\
+                 run `granary cluster restore` instead.\n",
+                printable(from)
             )
         });
         format!("This node's bucket is {bucket}.\n{owner}{lacking}{cause}")

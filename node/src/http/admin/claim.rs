@@ -14,6 +14,7 @@ use super::AdminEdge;
 use super::bucket::{no_bucket, not_done};
 use super::ring::refusal;
 use crate::blocks::agreed::deleted_tenants;
+use crate::blocks::rebuild::Rebuild;
 use crate::blocks::shipping::Shipping;
 
 /// The command waits 30 s for the response.
@@ -39,19 +40,18 @@ async fn preview_of(
     shipping: &Shipping,
     from: Option<&String>,
 ) -> Result<Value, StorageError> {
-    let ran_until_ms = match from {
-        Some(from) => shipping.listings().check_claim_from(from).await?,
-        None => None,
-    };
+    let (from, ran_until_ms) =
+        Rebuild::preview(cluster, shipping, from.map(String::as_str)).await?.unzip();
     let lacking = timeout(COMPARISON_TIME_MAX, lacking(cluster, shipping)).await;
     let lacking = lacking.unwrap_or(Ok(None))?;
     let listings = shipping.listings();
+    let is_elsewhere = listings.is_split() || listings.is_listed_elsewhere().await?;
     Ok(json!({
         "bucket": shipping.index().bucket().name(),
-        "cluster": cluster.state().cluster_id.map(|id| id.to_string()),
+        "from": from,
         "ran_until_ms": ran_until_ms,
         "lacking": lacking,
-        "other_bucket_in_use": listings.is_split() || listings.is_listed_elsewhere().await?,
+        "other_bucket_in_use": from.is_none() && is_elsewhere,
     }))
 }
 
