@@ -55,9 +55,9 @@ enum Way {
 }
 
 /// The other cluster's records.
-struct Taken {
-    backup: Backup,
-    ran_until_ms: Option<i64>,
+pub(crate) struct Taken {
+    pub backup: Backup,
+    pub ran_until_ms: Option<i64>,
     missing: Vec<String>,
 }
 
@@ -171,17 +171,17 @@ impl<'a> Rebuild<'a> {
         Ok(missing)
     }
 
-    /// The cluster that a claim would take over, and the time of its last heartbeat. Fails as that
-    /// takeover would, and changes nothing.
+    /// The cluster that a claim would take over, and its records. Fails as that takeover would, and
+    /// changes nothing.
     pub(crate) async fn preview(
         cluster: &'a Cluster,
         shipping: &'a Shipping,
         from: Option<&str>,
-    ) -> Result<Option<(String, Option<i64>)>, StorageError> {
+    ) -> Result<Option<(String, Taken)>, StorageError> {
         let rebuild = Rebuild { is_preview: true, ..Self::of(cluster, shipping) };
         let Some(from) = rebuild.claimed_from(from).await? else { return Ok(None) };
-        let ran_until_ms = rebuild.take_over(&from, Way::Claim).await?.ran_until_ms;
-        Ok(Some((from, ran_until_ms)))
+        let taken = rebuild.take_over(&from, Way::Claim).await?;
+        Ok(Some((from, taken)))
     }
 
     /// The other cluster that a claim takes over: the named one, or else a neighbour.
@@ -290,7 +290,7 @@ impl<'a> Rebuild<'a> {
             }
         };
         if self.is_preview {
-            return Ok(Taken { backup: Backup::default(), ran_until_ms, missing });
+            return Ok(Taken { backup: backup.unwrap_or_default(), ran_until_ms, missing });
         }
         if !(is_repeated && is_claim) {
             let delay_ms = self.listings.backups.delay_ms();

@@ -257,4 +257,10 @@ fn a_claim_names_the_neighbour_and_does_not_let_its_deletions_erase_own_samples(
         assert!(String::from_utf8_lossy(&refused.stderr).contains("own history"), "{refused:?}");
     }
     assert!(wait_complete(own) >= SERIES);
+
+    // The deletions of a successor do apply, so the preview must show them.
+    neighbour.ask_json(&["bucket", "claim"]);
+    neighbour.ask_json(&["snapshot"]);
+    let preview = own.ask_json(&["bucket", "claim", "--dry-run"]);
+    assert_eq!(preview["deletions"][0], "m in tenant default-tenant, which can be undone");
 }

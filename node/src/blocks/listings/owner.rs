@@ -249,7 +249,8 @@ impl Listings {
                 let ownership = Ownership::Free(markers.highest_number() + u64::from(is_recovered));
                 return Ok(Reading { ownership, neighbour });
             }
-            NOT_THE_SAME.to_owned()
+            let successor = markers.last_other().filter(|last| last.takeover > 0);
+            successor.map_or_else(|| NOT_THE_SAME.to_owned(), |last| owned_by(&last.cluster))
         };
         // Another node of this cluster may have taken the bucket between the requests.
         let taken = self.marker().find(store, &own).await?.filter(|it| Some(it.takeover) > number);

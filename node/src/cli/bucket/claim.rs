@@ -13,6 +13,7 @@ use crate::cli::admin::Question;
 use crate::cli::cluster::is_confirmed;
 use crate::cli::command::{asks_a_node, example};
 use crate::cli::grid::printable;
+use crate::cli::restore::section;
 use crate::cli::retention::table;
 use crate::config::TimeBound;
 
@@ -32,6 +33,7 @@ struct Preview {
     /// The cluster that would be taken over.
     from: Option<String>,
     ran_until_ms: Option<i64>,
+    deletions: Vec<String>,
     lacking: Option<BTreeMap<String, Amount>>,
     other_bucket_in_use: bool,
 }
@@ -121,5 +123,9 @@ impl Preview {
             )
         });
         format!("This node's bucket is {bucket}.\n{owner}{lacking}{cause}")
+            + &section(
+                "These deletions also erase matching samples of this cluster",
+                &self.deletions,
+            )
     }
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use actix_web::{HttpRequest, HttpResponse, web};
 use cluster::Cluster;
+use cluster::state::{Backup, Effect};
 use serde_json::{Value, json};
 use storage::StorageError;
 use storage::bucket::Listing;
@@ -40,7 +41,7 @@ async fn preview_of(
     shipping: &Shipping,
     from: Option<&String>,
 ) -> Result<Value, StorageError> {
-    let (from, ran_until_ms) =
+    let (from, taken) =
         Rebuild::preview(cluster, shipping, from.map(String::as_str)).await?.unzip();
     let lacking = timeout(COMPARISON_TIME_MAX, lacking(cluster, shipping)).await;
     let lacking = lacking.unwrap_or(Ok(None))?;
@@ -49,10 +50,28 @@ async fn preview_of(
     Ok(json!({
         "bucket": shipping.index().bucket().name(),
         "from": from,
-        "ran_until_ms": ran_until_ms,
+        "ran_until_ms": taken.as_ref().and_then(|it| it.ran_until_ms),
+        "deletions": taken.map(|it| new_deletions(cluster, &it.backup)).unwrap_or_default(),
         "lacking": lacking,
         "other_bucket_in_use": from.is_none() && is_elsewhere,
     }))
+}
+
+/// A line for each deletion that the takeover would bring.
+fn new_deletions(cluster: &Cluster, backup: &Backup) -> Vec<String> {
+    let state = cluster.state();
+    let tenants = backup.deletions.iter().filter(|(name, saved)| {
+        state.deletions().get(*name).is_none_or(|own| own.began_ms < saved.began_ms)
+    });
+    let series = backup
+        .series_deletions
+        .iter()
+        .filter(|it| it.has(Effect::Hidden) && state.series_deletions().all(|own| own.id != it.id));
+    let series = series.map(|it| {
+        let undo = if it.has(Effect::Erased) { "cannot" } else { "can" };
+        format!("{} in tenant {}, which {undo} be undone", it.selectors.join(" and "), it.tenant)
+    });
+    tenants.map(|(name, _)| format!("the tenant {name}")).chain(series).collect()
 }
 
 /// The blocks of each tenant that the cluster knew and this bucket lacks; `None` if that is
