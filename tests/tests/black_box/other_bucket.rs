@@ -195,7 +195,9 @@ fn a_node_that_has_moved_reports_no_loss_of_blocks_that_the_others_have_yet_to_u
     let shown = wait_for("a list of the new bucket", LIMIT, || {
         let shown = String::from_utf8_lossy(&node.ask(&["bucket", "show"]).stdout).into_owned();
         assert!(!shown.contains("accept the loss"), "{shown}");
-        if shown.contains("repeat the copy") { Ok(shown) } else { Err(shown) }
+        // A node that lacked the agreed list at its start may know of no missing block.
+        let causes = ["repeat the copy", "a copy of their bucket"];
+        if causes.iter().any(|it| shown.contains(it)) { Ok(shown) } else { Err(shown) }
     });
     assert!(!shown.contains("vanished"), "{shown}");
     // The cause that a query names depends on whether the node had the agreed list at its start.
