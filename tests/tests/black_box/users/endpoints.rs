@@ -123,7 +123,7 @@ const ENDPOINTS: &[(&str, Kind, u16)] = &[
     ("/api/v1/granary/bucket/trash/keep", Kind::Destruction, 400),
     ("/api/v1/granary/nodes/x/undrain", Kind::Change, 404),
     ("/api/v1/granary/bucket/forget", Kind::Destruction, 200),
-    ("/api/v1/granary/snapshot", Kind::Destruction, 200),
+    ("/api/v1/granary/snapshot", Kind::Destruction, 400),
     ("/api/v1/granary/bucket/compact", Kind::Change, 200),
     ("/api/v1/granary/bucket/own", Kind::Destruction, 200),
     ("/api/v1/granary/cluster/restore", Kind::Destruction, 409),
