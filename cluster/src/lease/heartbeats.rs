@@ -79,6 +79,8 @@ pub struct Progress {
 #[derive(Clone, Copy, Debug)]
 struct Heard {
     round: u64,
+    /// Whether it is the node's first answer in this term.
+    is_first: bool,
     at: Instant,
     wall_ms: i64,
     reached: Reached,
@@ -137,7 +139,8 @@ impl Heartbeats {
         // A node that does not know this leader may still go by the leases of the last one.
         if newer && round <= self.round && !answer.is_unaware {
             let HeartbeatReply { wall_ms, reached, .. } = *answer;
-            self.heard.insert(id, Heard { round, at: now, wall_ms, reached });
+            let is_first = !self.heard.contains_key(&id);
+            self.heard.insert(id, Heard { round, is_first, at: now, wall_ms, reached });
             match &answer.claims {
                 Some(claims) => self.claims.insert(id, claims.clone()),
                 None => self.claims.remove(&id),
@@ -266,6 +269,13 @@ impl Heartbeats {
     /// Whether a quorum of the voters answered the last round.
     pub fn answered_last_round(&self, voters: &Voters) -> bool {
         voters.is_quorum(|id| self.heard.get(id).is_some_and(|h| h.round >= self.round))
+    }
+
+    /// Whether a node has just answered for the first time, and no other one would miss its lease
+    /// if the next round began now.
+    pub(crate) fn is_first_lease_due(&self) -> bool {
+        self.heard.values().all(|heard| heard.round >= self.round)
+            && self.heard.values().any(|heard| heard.is_first)
     }
 
     fn time(&mut self, now: Instant, voters: &Voters) -> Option<i64> {

@@ -121,6 +121,24 @@ async fn a_quorum_has_leases_and_a_minority_loses_them_after_ten_seconds() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_node_that_answers_a_new_leader_late_gets_its_lease_without_a_pause() {
+    // Who answers each round, and whether the next one is then due at once.
+    let table: [&[(&[u64], bool)]; 2] = [
+        &[(&[1, 2], true), (&[1, 2], false), (&[1, 2, 3], true), (&[1, 2, 3], false)],
+        &[(&[1, 2], true), (&[1, 3], false), (&[1, 2, 3], false)],
+    ];
+    for rounds in table {
+        let leases = three_leases();
+        let mut leader = leader(1);
+        for (answering, is_due) in rounds {
+            round(&mut leader, &leases, answering, 0);
+            assert_eq!(leader.is_first_lease_due(), *is_due, "{rounds:?}");
+        }
+        assert!(leases[&3].valid());
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_leader_without_a_quorum_hands_out_nothing() {
     let leases = three_leases();
     let mut leader = leader(1);

@@ -116,16 +116,14 @@ fn members(membership: &Membership) -> BTreeSet<NodeId> {
     known.chain(membership.raft.nodes().into_keys()).collect()
 }
 
-/// Waits for the next round. Until the first leases are granted, the next round begins as soon as a
-/// quorum answered, so that nodes have leases soon after an election.
+/// Waits for the next round. It begins early for a node's first lease in this term: the election has
+/// used up much of the last one, and this leader may fail too.
 async fn wait(membership: &Membership, leader: &Mutex<Heartbeats>, voters: &Voters, granted: bool) {
     let heartbeat = membership.options.timings.heartbeat;
-    if granted {
-        return tokio::time::sleep(heartbeat).await;
-    }
     for _ in 0..STEPS_PER_HEARTBEAT {
         tokio::time::sleep(heartbeat / STEPS_PER_HEARTBEAT).await;
-        if leader.lock().answered_last_round(voters) {
+        let leader = leader.lock();
+        if leader.answered_last_round(voters) && (!granted || leader.is_first_lease_due()) {
             return;
         }
     }
