@@ -39,6 +39,10 @@ impl Run {
             self.site
                 .command(&format!("/api/v1/granary/cluster/restore?from={first}&force=true"))?;
             self.site.wait_until_ready()?;
+            // Otherwise this loss would still warn of what a second restore has missed.
+            if self.details.percent(70) {
+                self.site.command("/api/v1/granary/ring/default/accept-loss")?;
+            }
         }
         self.standby = Some(Standby(self.site.stop_all()));
         self.site.store.become_copy_of(&objects);
