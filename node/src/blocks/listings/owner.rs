@@ -69,9 +69,9 @@ pub(in crate::blocks) struct Reading {
 fn owned_by(owner: &str) -> String {
     format!(
         "the bucket cannot be used: it belongs to the cluster {owner}. If all nodes of that one \
-         are gone for good, `granary bucket claim {owner}` lets this cluster go on with its \
-         history, and `granary cluster restore {owner}` also brings back its rules, routes \
-         and settings"
+         are gone for good, `granary cluster restore {owner}` brings back its history, rules, \
+         routes and settings. `granary bucket claim {owner}` brings back only its history, and \
+         accepts the loss of the samples that it had not uploaded"
     )
 }
 
