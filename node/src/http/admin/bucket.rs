@@ -93,11 +93,8 @@ pub async fn claim(
     edge: web::Data<AdminEdge>,
     query: web::Query<BTreeMap<String, String>>,
 ) -> HttpResponse {
-    if let Some(refusal) = refusal(&request, &edge) {
-        return refusal;
-    }
-    if edge.blocks.shipping().is_none() {
-        return no_bucket();
+    if let Err(refusal) = bucket_to_change(&request, &edge) {
+        return *refusal;
     }
     let from = query.get("from");
     match edge.blocks.mail.claim(from.cloned()).await {
@@ -139,10 +136,10 @@ pub async fn keep(
     edge: web::Data<AdminEdge>,
     query: web::Query<BTreeMap<String, String>>,
 ) -> HttpResponse {
-    if let Some(refusal) = refusal(&request, &edge) {
-        return refusal;
-    }
-    let Some(shipping) = edge.blocks.shipping() else { return no_bucket() };
+    let shipping = match bucket_to_change(&request, &edge) {
+        Ok(shipping) => shipping,
+        Err(refusal) => return *refusal,
+    };
     let Some(tenant) = query.get("tenant") else {
         return failed(400, "the parameter tenant is missing");
     };
@@ -202,10 +199,10 @@ fn preview_own(compactor: &Compactor) -> serde_json::Value {
 
 /// Lists all of the bucket now, so that the next plans know every block.
 pub async fn compact(request: HttpRequest, edge: web::Data<AdminEdge>) -> HttpResponse {
-    if let Some(refusal) = refusal(&request, &edge) {
-        return refusal;
-    }
-    let Some(shipping) = edge.blocks.shipping() else { return no_bucket() };
+    let shipping = match bucket_to_change(&request, &edge) {
+        Ok(shipping) => shipping,
+        Err(refusal) => return *refusal,
+    };
     let since_ms = edge.cluster.lease().cluster_time_ms();
     shipping.listings().want();
     HttpResponse::Ok().json(json!({ "since_ms": since_ms }))
@@ -240,7 +237,18 @@ pub async fn forget(request: HttpRequest, edge: web::Data<AdminEdge>) -> HttpRes
     answer(edge.cluster.propose(Command::ForgetBucket).await, json!({ "forgotten": true }))
 }
 
-pub(super) fn no_bucket() -> HttpResponse {
+/// The node's bucket, if it has one and the caller may change the cluster.
+pub(super) fn bucket_to_change<'e>(
+    request: &HttpRequest,
+    edge: &'e AdminEdge,
+) -> Result<&'e Shipping, Box<HttpResponse>> {
+    match refusal(request, edge) {
+        Some(refusal) => Err(refusal.into()),
+        None => Ok(edge.blocks.shipping().ok_or_else(no_bucket)?),
+    }
+}
+
+fn no_bucket() -> HttpResponse {
     failed(409, "this node has no bucket: see --objstore.config")
 }
 
@@ -249,11 +257,8 @@ async fn change(
     edge: &AdminEdge,
     foreign: Option<ForeignBlocks>,
 ) -> HttpResponse {
-    if let Some(refusal) = refusal(request, edge) {
-        return refusal;
-    }
-    if edge.blocks.shipping().is_none() {
-        return no_bucket();
+    if let Err(refusal) = bucket_to_change(request, edge) {
+        return *refusal;
     }
     // Under another rule the deletion would end, and the blocks stay.
     if let Some(tenant) = edge.deletion_with_foreign_blocks() {

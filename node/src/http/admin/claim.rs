@@ -12,8 +12,7 @@ use storage::survey::Amount;
 use tokio::time::{Duration, timeout};
 
 use super::AdminEdge;
-use super::bucket::{no_bucket, not_done};
-use super::ring::refusal;
+use super::bucket::{bucket_to_change, not_done};
 use crate::blocks::agreed::deleted_tenants;
 use crate::blocks::rebuild::Rebuild;
 use crate::blocks::shipping::Shipping;
@@ -26,10 +25,10 @@ pub async fn preview(
     edge: web::Data<AdminEdge>,
     query: web::Query<BTreeMap<String, String>>,
 ) -> HttpResponse {
-    if let Some(refusal) = refusal(&request, &edge) {
-        return refusal;
-    }
-    let Some(shipping) = edge.blocks.shipping() else { return no_bucket() };
+    let shipping = match bucket_to_change(&request, &edge) {
+        Ok(shipping) => shipping,
+        Err(refusal) => return *refusal,
+    };
     match preview_of(&edge.cluster, shipping, query.get("from")).await {
         Ok(preview) => HttpResponse::Ok().json(preview),
         Err(error) => not_done(error),
