@@ -187,7 +187,10 @@ fn a_node_that_has_moved_reports_no_loss_of_blocks_that_the_others_have_yet_to_u
     let new = cluster.folder().join("new");
     copy(&cluster.bucket(), &new);
     upload_old_samples(&cluster);
-    let node = &mut cluster.nodes[0];
+    // The node must have a copy of the agreed list, and a new leader would replace that list.
+    let leader = cluster.nodes[0].status().unwrap()["cluster"]["leader"].clone();
+    let node = cluster.nodes.iter_mut().find(|node| leader != node.id()).unwrap();
+    node.wait_heartbeats(3);
     restart_on(node, &new);
     node.wait_ready();
     // A follower lists the bucket by itself only once the leader's list has changed.
@@ -195,12 +198,9 @@ fn a_node_that_has_moved_reports_no_loss_of_blocks_that_the_others_have_yet_to_u
     let shown = wait_for("a list of the new bucket", LIMIT, || {
         let shown = String::from_utf8_lossy(&node.ask(&["bucket", "show"]).stdout).into_owned();
         assert!(!shown.contains("accept the loss"), "{shown}");
-        // A node that lacked the agreed list at its start may know of no missing block.
-        let causes = ["repeat the copy", "a copy of their bucket"];
-        if causes.iter().any(|it| shown.contains(it)) { Ok(shown) } else { Err(shown) }
+        if shown.contains("repeat the copy") { Ok(shown) } else { Err(shown) }
     });
     assert!(!shown.contains("vanished"), "{shown}");
-    // The cause that a query names depends on whether the node had the agreed list at its start.
     wait_warning(node, "the bucket could not be read");
     assert!(!samples(node).unwrap_err().contains("accept the loss"));
 }
