@@ -27,9 +27,11 @@ use crate::state::{
 };
 use crate::status::Status;
 use crate::tasks::{
-    asking, discovery, incarnation, leading, placing, probing, reconciling, registration,
+    asking, discovery, electing, incarnation, leading, placing, probing, reconciling, registration,
 };
 use crate::wire::RPC_BYTES_MAX;
+
+mod pairs;
 
 /// A node's part in its cluster. Clones share it.
 ///
@@ -103,6 +105,7 @@ impl Cluster {
         tasks.push(tokio::spawn(leading::run(self.membership.clone())));
         tasks.push(tokio::spawn(reconciling::run(self.membership.clone())));
         tasks.push(tokio::spawn(placing::run(self.membership.clone())));
+        tasks.push(tokio::spawn(electing::run(self.membership.clone())));
     }
 
     /// The agreed state, as far as this node has applied it.

@@ -17,6 +17,7 @@ use tokio::time::Instant;
 use crate::files::FileHashes;
 use crate::health::Faults;
 use crate::options::WallClock;
+use crate::pairs::PairReport;
 use crate::wire::{Grant, Heartbeat, HeartbeatReply, KnownTime, Reached};
 use shares::Shares;
 
@@ -187,6 +188,7 @@ impl Lease {
             is_unaware: false,
             load: None,
             faults: Faults::default(),
+            pairs: PairReport::default(),
         }
     }
 }

@@ -20,6 +20,7 @@ use crate::lease::heartbeats::Progress;
 use crate::lease::shares::{Claims, Needs};
 use crate::load::{Load, Loads};
 use crate::options::{ClusterDeps, ClusterOptions, Keeping, WallClock};
+use crate::pairs::{PairReport, Watch};
 use crate::peers::Peers;
 use crate::raft::{RaftDeps, RaftNode};
 use crate::recover;
@@ -67,6 +68,10 @@ pub struct Membership {
     pub own_load: Mutex<Option<Arc<Load>>>,
     /// What all nodes hold, while this one leads.
     pub heard_loads: Mutex<Loads>,
+    /// What the nodes have seen of HA pairs.
+    pub(crate) pairs: Arc<Mutex<Watch>>,
+    /// The last [`PairReport::fenced`] of each node, while this one leads.
+    pub heard_fences: Mutex<BTreeMap<NodeId, u64>>,
     /// Callers that this node asks at the moment, because a call of theirs brought news.
     pub asked: Mutex<BTreeSet<NodeId>>,
 }
@@ -141,6 +146,8 @@ impl Membership {
             reports: Mutex::default(),
             own_load: Mutex::default(),
             heard_loads: Mutex::default(),
+            pairs: Arc::default(),
+            heard_fences: Mutex::default(),
             asked: Mutex::default(),
         })
     }
@@ -321,6 +328,7 @@ impl Membership {
                 is_unaware: true,
                 load,
                 faults: self.reports.lock().own(&self.lease),
+                pairs: PairReport::default(),
             };
         }
         self.files.lock().reported.clone_from(&heartbeat.files);
@@ -333,7 +341,9 @@ impl Membership {
         let reply = self.lease.take(&heartbeat, Instant::now(), wall_ms);
         self.reports.lock().reported = heartbeat.faults;
         let faults = self.reports.lock().own(&self.lease);
-        HeartbeatReply { reached, files, claims: self.claims(), load, faults, ..reply }
+        let now_ms = self.lease.cluster_time_ms().unwrap_or(0);
+        let pairs = self.pairs.lock().exchange(&heartbeat.pairs, &self.raft.state(), now_ms);
+        HeartbeatReply { reached, files, claims: self.claims(), load, faults, pairs, ..reply }
     }
 
     /// The faults of all nodes, as far as this one knows them.

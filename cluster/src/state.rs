@@ -20,6 +20,7 @@ mod glob;
 mod hashring;
 mod member;
 mod moves;
+mod pairs;
 mod placements;
 mod restore;
 mod routes;
@@ -38,6 +39,8 @@ pub use deletions::Deletion;
 pub use expiry::{Confirmation, ExpiryChange, JobTrouble};
 pub use hashring::{CopiesChange, Hashring, Loss, Times};
 pub use member::{Member, MemberState, Role};
+pub use pairs::{PAIRS_MAX, Pair, PairKey, PairTerm, STANDBY_KEPT_MS};
+pub(crate) use pairs::{PairChange, StoredUntil};
 pub(crate) use placements::{Assignment, ByRing, Placements, Target};
 pub use placements::{Placement, Remains};
 pub(crate) use restore::Part;
@@ -117,7 +120,7 @@ pub struct ClusterState {
     /// zones are failure domains, tenants are placed on a few nodes, and series can be deleted;
     /// from version 9 on, nodes write to each other through the service `PeerWrites`; from
     /// version 10 on, they record runs and takeovers of the bucket; from version 11 on, they send
-    /// each other short ids.
+    /// each other short ids, and elect the servers of HA pairs.
     #[serde(default)]
     pub version: u32,
     /// How blocks of others are read; `None` leaves out those that name no tenant.
@@ -156,6 +159,9 @@ pub struct ClusterState {
     custody: custody::Custody,
     #[serde(default, skip_serializing_if = "expiry::Expiry::is_empty")]
     expiry: expiry::Expiry,
+    /// See [`ClusterState::pairs`].
+    #[serde(default, skip_serializing_if = "pairs::Pairs::is_empty")]
+    pairs: pairs::Pairs,
     /// See [`ClusterState::read_domains`]; by the name of the ring.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     zonings: BTreeMap<String, zones::Zoning>,

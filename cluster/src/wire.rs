@@ -15,6 +15,7 @@ use crate::health::Faults;
 use crate::identity::{Promise, hex_cluster_id};
 use crate::lease::shares::{Claims, Shares};
 use crate::load::Load;
+use crate::pairs::{PairReport, Sightings};
 use crate::state::{Answer, Change};
 
 /// Format of the payloads.
@@ -103,6 +104,9 @@ pub struct Heartbeat {
     /// What is wrong with the members, as they have reported it.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub faults: BTreeMap<NodeId, Faults>,
+    /// What the members have seen of HA pairs.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub pairs: Sightings,
 }
 
 /// A lease on the agreed state.
@@ -147,6 +151,9 @@ pub struct HeartbeatReply {
     /// What is wrong with it. Missing from releases up to 0.4.
     #[serde(default, skip_serializing_if = "Faults::is_empty")]
     pub faults: Faults,
+    /// What it has seen of HA pairs.
+    #[serde(default, skip_serializing_if = "PairReport::is_empty")]
+    pub pairs: PairReport,
 }
 
 /// What a node has done so far. All zero in answers of builds before version 1.
@@ -273,6 +280,7 @@ mod tests {
             is_unaware: false,
             load: None,
             faults: Faults::default(),
+            pairs: PairReport::default(),
         };
         let bytes = encode(&answer).unwrap();
         assert_eq!(decode::<HeartbeatReply>(&bytes).unwrap(), answer);

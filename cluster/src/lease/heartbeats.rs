@@ -193,6 +193,7 @@ impl Heartbeats {
                 incarnations: BTreeMap::new(),
                 files: MemberFiles::default(),
                 faults: BTreeMap::new(),
+                pairs: BTreeMap::new(),
             };
             heartbeats.push((*id, heartbeat));
         }

@@ -56,6 +56,7 @@ fn bare(term: u64, round: u64) -> Heartbeat {
         incarnations: BTreeMap::new(),
         files: MemberFiles::default(),
         faults: BTreeMap::new(),
+        pairs: BTreeMap::new(),
     }
 }
 
@@ -95,6 +96,7 @@ fn answer(wall_ms: i64) -> HeartbeatReply {
         is_unaware: false,
         load: None,
         faults: Faults::default(),
+        pairs: PairReport::default(),
     }
 }
 

@@ -424,6 +424,7 @@ async fn a_restarted_node_takes_no_lease_from_a_deposed_leader() {
                     incarnations: BTreeMap::new(),
                     files: MemberFiles::default(),
                     faults: BTreeMap::new(),
+                    pairs: BTreeMap::new(),
                 },
             );
             assert_eq!(answer.term, 5, "in round {round} of term {term}");

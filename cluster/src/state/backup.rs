@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::{ClusterState, Deletion, ForeignBlocks, GroupKey, SeriesDeletion, StoredGroup};
+use super::{
+    ClusterState, Deletion, ForeignBlocks, GroupKey, Pair, PairKey, SeriesDeletion, StoredGroup,
+};
 
 /// A backup of the agreed state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,6 +44,9 @@ pub struct Backup {
     pub file_groups: BTreeSet<GroupKey>,
     /// Checksums of the bucket retentions that the nodes have reported.
     pub retentions: BTreeSet<u64>,
+    /// The terms of HA pairs.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub pairs: BTreeMap<PairKey, Pair>,
 }
 
 /// Something that a backup has, and the cluster lacks after restoring it.
@@ -131,6 +136,7 @@ impl ClusterState {
             rule_groups: of_api.into_iter().map(|(key, group)| (key, group.clone())).collect(),
             file_groups: of_files.into_iter().map(|(key, _)| key).collect(),
             retentions: self.settings.of_nodes.values().map(|node| node.bucket_retention).collect(),
+            pairs: self.pairs.backup(),
         }
     }
 

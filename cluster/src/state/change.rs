@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::custody::{CUSTODY_VERSION, CustodyChange};
 use super::expiry::{EXPIRY_VERSION, ExpiryChange};
+use super::pairs::{PAIRS_VERSION, PairChange, PairKey};
 use super::placements::{Assignment, PLACEMENT_VERSION, Remains};
 use super::restore::{Part, Restore};
 use super::series_deletions::{DeletionChange, SERIES_DELETIONS_VERSION};
@@ -58,6 +59,8 @@ pub enum Change {
     Custody(CustodyChange),
     /// Ends or prolongs the wait of expired blocks.
     Expiry(ExpiryChange),
+    /// Changes the terms of an HA pair.
+    Pair(PairKey, PairChange),
     /// Has no tag of its own, so its bytes are those that earlier releases write and read.
     #[serde(untagged)]
     Command(Command),
@@ -74,11 +77,13 @@ impl Change {
             Change::Restore { part, .. } if matches!(**part, Part::SeriesDeletions(_)) => {
                 SERIES_DELETIONS_VERSION
             }
+            Change::Restore { part, .. } if matches!(**part, Part::Pairs(_)) => PAIRS_VERSION,
             Change::NextGeneration { .. } | Change::Restore { .. } => 7,
             Change::DeleteSeries(_) => SERIES_DELETIONS_VERSION,
             Change::SwitchDomain { .. } => ZONES_VERSION,
             Change::Place { .. } | Change::ReportRemains { .. } => PLACEMENT_VERSION,
             Change::Expiry(_) => EXPIRY_VERSION,
+            Change::Pair(..) => PAIRS_VERSION,
             Change::Command(command) => command.version(),
         }
     }
@@ -86,7 +91,10 @@ impl Change {
     /// Approximate size of its payload, if that can be large.
     pub fn large_bytes(&self) -> usize {
         match self {
-            Change::NextGeneration { .. } | Change::SwitchDomain { .. } | Change::Custody(_) => 0,
+            Change::NextGeneration { .. }
+            | Change::SwitchDomain { .. }
+            | Change::Custody(_)
+            | Change::Pair(..) => 0,
             Change::Restore { part, .. } => part.bytes(),
             Change::Place { moves, .. } => moves.len() * TENANT_BYTES,
             Change::ReportRemains { remains, .. } => remains.tenants.len() * TENANT_BYTES,
@@ -115,6 +123,7 @@ impl fmt::Display for Change {
             // Its selectors may be secrets.
             Change::DeleteSeries(_) => f.write_str("DeleteSeries"),
             Change::Expiry(_) => f.write_str("Expiry"),
+            Change::Pair(key, _) => write!(f, "Pair of {}", key.tenant()),
             Change::Command(command) => command.fmt(f),
         }
     }
@@ -152,9 +161,11 @@ impl ClusterState {
                 Answer::Done
             }
             Change::Expiry(change) => self.change_expiry(change),
+            Change::Pair(key, change) => self.change_pair(key, change),
             Change::Command(command) => self.apply(index, command),
         };
         self.follow_members_with_deletions();
+        self.forget_pairs_of_deleted_tenants();
         answer
     }
 }

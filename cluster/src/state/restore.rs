@@ -10,13 +10,15 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Answer, Backup, ClusterState, Deletion, DeletionPhase, ForeignBlocks, GROUP_BYTES_MAX,
-    GroupKey, Loss, SERIES_DELETION_BYTES_MAX, SeriesDeletion, StoredGroup, Times,
+    GroupKey, Loss, Pair, PairKey, SERIES_DELETION_BYTES_MAX, SeriesDeletion, StoredGroup, Times,
 };
 
 mod conflicts;
 
 /// The most that a route or a deletion adds to an entry, in bytes.
 const ITEM_BYTES_MAX: usize = 512;
+/// The same for an HA pair with its terms.
+const PAIR_BYTES_MAX: usize = 8 * ITEM_BYTES_MAX;
 
 /// What the state records about backups.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -97,6 +99,7 @@ pub enum Part {
     },
     Routes(Vec<(String, String)>),
     RuleGroups(Vec<(GroupKey, StoredGroup)>),
+    Pairs(Vec<(PairKey, Pair)>),
     /// Comes last. Until then the restore can be repeated, and nothing overwrites the backup.
     End,
 }
@@ -130,6 +133,9 @@ impl Part {
                 groups.push((key.clone(), StoredGroup { created_ms: lost.to_ms, ..group.clone() }));
             }
             parts.push(Part::RuleGroups(groups));
+            let pairs = Vec::from_iter(backup.pairs.clone());
+            let chunks = pairs.chunks(GROUP_BYTES_MAX / PAIR_BYTES_MAX);
+            parts.extend(chunks.map(|pairs| Part::Pairs(pairs.to_vec())));
         }
         parts.push(Part::End);
         parts
@@ -176,6 +182,7 @@ impl Part {
             Part::SeriesDeletions(all) => all.iter().map(|one| ITEM_BYTES_MAX + one.bytes()).sum(),
             Part::Settings { deletions, .. } => deletions.len() * ITEM_BYTES_MAX,
             Part::Routes(routes) => routes.len() * ITEM_BYTES_MAX,
+            Part::Pairs(pairs) => pairs.len() * PAIR_BYTES_MAX,
             Part::RuleGroups(groups) => groups.iter().map(|(k, group)| group_bytes(k, group)).sum(),
         }
     }
@@ -320,6 +327,7 @@ impl ClusterState {
                     }
                 }
             }
+            Part::Pairs(all) => all.iter().for_each(|(key, pair)| self.pairs.restore(key, pair)),
             Part::End => self.end_restore(restore),
         }
     }

@@ -78,16 +78,19 @@ async fn lead_term(membership: &Arc<Membership>, term: u64) {
         let incarnations = news.next(membership.identity.incarnations());
         let files = membership.files.lock().report(&nodes);
         let faults = membership.reports.lock().report(&membership.lease.live());
+        let pairs = membership.pairs.lock().sightings.clone();
         membership.heard_loads.lock().retain(|id, _| nodes.contains(id));
         for (id, mut heartbeat) in heartbeats {
             heartbeat.incarnations.clone_from(&incarnations);
             heartbeat.files.clone_from(&files);
             heartbeat.faults.clone_from(&faults);
+            heartbeat.pairs.clone_from(&pairs);
             send(membership, &leader, id, heartbeat);
         }
         wait(membership, &leader, &voters, granted).await;
     }
     membership.heard_loads.lock().clear();
+    membership.heard_fences.lock().clear();
     membership.reports.lock().heard.clear();
 }
 
@@ -139,9 +142,8 @@ fn send(
     let round = heartbeat.round;
     if id == membership.node_id() {
         let answer = membership.take_heartbeat(id, &heartbeat);
-        membership.heard_loads.lock().insert(id, answer.load.clone());
-        membership.reports.lock().heard.insert(id, answer.faults.clone());
-        return leader.lock().hear(id, round, Instant::now(), &answer);
+        leader.lock().hear(id, round, Instant::now(), &answer);
+        return record(membership, id, answer);
     }
     let Some(to) = membership.address_of(id) else { return };
     let membership = membership.clone();
@@ -153,14 +155,20 @@ fn send(
         match answer {
             Ok(answer) if answer.term == heartbeat.term => {
                 leader.lock().hear(id, round, Instant::now(), &answer);
-                membership.files.lock().heard.insert(id, answer.files);
-                membership.heard_loads.lock().insert(id, answer.load);
-                membership.reports.lock().heard.insert(id, answer.faults);
+                membership.files.lock().heard.insert(id, answer.files.clone());
+                record(&membership, id, answer);
             }
             Ok(answer) => tracing::info!(term = answer.term, "a node knows a later leader"),
             Err(status) => tracing::debug!(node = %id, error = status.message(), "no answer"),
         }
     });
+}
+
+fn record(membership: &Membership, id: NodeId, answer: HeartbeatReply) {
+    membership.heard_loads.lock().insert(id, answer.load);
+    membership.reports.lock().heard.insert(id, answer.faults);
+    membership.pairs.lock().add_all(&answer.pairs.news);
+    membership.heard_fences.lock().insert(id, answer.pairs.fenced);
 }
 
 #[cfg(test)]

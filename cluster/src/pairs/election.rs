@@ -1,0 +1,116 @@
+//! The leader decides when a standby takes over. Pure.
+
+use std::collections::BTreeMap;
+
+use journal::planted;
+
+use super::{Servers, Sightings};
+use crate::state::{ClusterState, Pair, PairChange, PairKey, StoredUntil};
+
+/// A standby takes over when it leads by this much, and by its longest step within that lead.
+pub const TAKEOVER_LEAD_MS: i64 = 10_000;
+/// After all nodes have restarted, the elected server has this long to show up.
+const UNSEEN_MS_MAX: i64 = 30_000;
+/// A node that went down may have stored samples this much newer than those that it has reported.
+const UNREPORTED_MS: i64 = 5_000;
+/// A pair is forgotten after this time without a request.
+const IDLE_MS_MAX: i64 = 24 * 60 * 60_000;
+
+/// What the leader knows in one round.
+pub(crate) struct Round<'a> {
+    pub state: &'a ClusterState,
+    pub sightings: &'a Sightings,
+    /// The least revision that the nodes with a lease have fenced.
+    pub fenced: u64,
+    /// Whether every member has a lease, and so has reported all that it has stored.
+    pub is_complete: bool,
+    pub now_ms: i64,
+}
+
+/// What a leader remembers from round to round.
+#[derive(Default)]
+pub(crate) struct Election {
+    /// The time of its first round.
+    began_ms: Option<i64>,
+    pairs: BTreeMap<PairKey, Race>,
+}
+
+#[derive(Default)]
+struct Race {
+    /// The successive newest samples of each standby, as far as they are ahead of the elected one.
+    leads: BTreeMap<String, Vec<i64>>,
+    /// Since when only standbys are known.
+    unseen_since_ms: Option<i64>,
+}
+
+impl Election {
+    pub(crate) fn changes(&mut self, round: &Round<'_>) -> Vec<(PairKey, PairChange)> {
+        let began_ms = *self.began_ms.get_or_insert(round.now_ms);
+        let mut races = std::mem::take(&mut self.pairs);
+        let none = Servers::new();
+        let mut changes = Vec::new();
+        for (key, pair) in round.state.pairs() {
+            let servers = round.sightings.get(key).unwrap_or(&none);
+            let heard_ms = servers.values().map(|seen| seen.heard_ms).max().unwrap_or(began_ms);
+            let change = if round.now_ms - heard_ms > IDLE_MS_MAX {
+                Some(PairChange::Forget)
+            } else if let Some(closed_at) = pair.closed_at() {
+                open(pair, servers, round, closed_at)
+            } else {
+                let mut race = races.remove(key).unwrap_or_default();
+                let successor = race.winner(&pair.current().server, servers, round.now_ms);
+                self.pairs.insert(key.clone(), race);
+                successor
+                    .map(|successor| PairChange::Close { switches: pair.switches(), successor })
+            };
+            changes.extend(change.map(|change| (key.clone(), change)));
+        }
+        changes
+    }
+}
+
+fn open(pair: &Pair, servers: &Servers, round: &Round<'_>, closed_at: u64) -> Option<PairChange> {
+    if round.fenced < closed_at {
+        return None;
+    }
+    let stored = servers.get(&pair.current().server).map(|seen| StoredUntil {
+        newest_ms: seen.newest_ms,
+        overlap_until_ms: seen.last_ms + if round.is_complete { 0 } else { UNREPORTED_MS },
+    });
+    Some(PairChange::Open { switches: pair.switches(), stored, time_ms: round.now_ms })
+}
+
+impl Race {
+    /// The standby that takes over now. A twin goes before others.
+    fn winner(&mut self, elected: &str, servers: &Servers, now_ms: i64) -> Option<String> {
+        let elected_ms = servers.get(elected).map(|seen| seen.newest_ms);
+        let is_unseen = elected_ms.is_none() && !servers.is_empty();
+        self.unseen_since_ms = is_unseen.then(|| self.unseen_since_ms.unwrap_or(now_ms));
+        let is_overdue = self.unseen_since_ms.is_some_and(|ms| now_ms - ms >= UNSEEN_MS_MAX);
+        let mut before = std::mem::take(&mut self.leads);
+        let mut able = Vec::new();
+        for (server, seen) in servers.iter().filter(|(server, _)| *server != elected) {
+            let mut lead = before.remove(server).unwrap_or_default();
+            lead.push(seen.newest_ms);
+            lead.dedup();
+            lead.retain(|ms| elected_ms.is_some_and(|elected_ms| *ms > elected_ms));
+            if is_overdue || elected_ms.is_some_and(|ms| is_decisive(ms, &lead)) {
+                able.push((!seen.differs(now_ms), seen.newest_ms, server));
+            }
+            self.leads.insert(server.clone(), lead);
+        }
+        if planted!("standby-never-takes-over") {
+            return None;
+        }
+        able.into_iter().max().map(|(_, _, server)| server.clone())
+    }
+}
+
+/// A server with few targets advances in long steps, and so leads by one of them half of the time.
+fn is_decisive(elected_ms: i64, lead: &[i64]) -> bool {
+    let steps = lead.iter().zip([&elected_ms].into_iter().chain(lead));
+    let longest_ms = steps.map(|(to_ms, from_ms)| to_ms - from_ms).max();
+    lead.last().zip(longest_ms).is_some_and(|(newest_ms, longest_ms)| {
+        newest_ms - elected_ms >= TAKEOVER_LEAD_MS + longest_ms
+    })
+}

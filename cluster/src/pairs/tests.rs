@@ -1,0 +1,113 @@
+//! Elections from scripted sightings.
+
+use super::election::{Election, Round};
+use super::*;
+use crate::state::{Change, PairChange, PairTerm};
+
+const START_MS: i64 = 1_000_000;
+
+/// A leader and the pair of the servers `a` and `b`, of which `a` is elected.
+struct Leader {
+    state: ClusterState,
+    watch: Watch,
+    election: Election,
+    fenced: u64,
+}
+
+fn key() -> PairKey {
+    PairKey::new("t", "eu")
+}
+
+impl Leader {
+    fn new() -> Leader {
+        let mut state = ClusterState::default();
+        let term = PairTerm { server: "a".to_owned(), ..PairTerm::default() };
+        state.apply_change(1, &Change::Pair(key(), PairChange::Begin { term, pairs_max: 1 }));
+        Leader { state, watch: Watch::default(), election: Election::default(), fenced: u64::MAX }
+    }
+
+    fn hear(&mut self, server: &str, ms: i64) {
+        let seen = Sighting { newest_ms: ms, last_ms: ms, heard_ms: ms, ..Sighting::default() };
+        self.watch.add(&key(), server, &seen);
+    }
+
+    fn round(&mut self, now_ms: i64) {
+        let Leader { state, watch, fenced, .. } = self;
+        let sightings = &watch.sightings;
+        let round = Round { state, sightings, fenced: *fenced, is_complete: true, now_ms };
+        for (key, change) in self.election.changes(&round) {
+            self.state.apply_change(2, &Change::Pair(key, change));
+        }
+    }
+
+    /// Plays seconds in which each server sends at its step. Returns the second of a switch.
+    fn play(&mut self, step_s: i64, offset_s: i64, dies_s: i64) -> Option<i64> {
+        (0..600).find(|second| {
+            let now_ms = START_MS + second * 1_000;
+            if second % step_s == 0 && *second <= dies_s {
+                self.hear("a", now_ms);
+            }
+            if second % step_s == offset_s {
+                self.hear("b", now_ms);
+            }
+            self.round(now_ms);
+            self.state.pairs()[&key()].current().server == "b"
+        })
+    }
+}
+
+#[test]
+fn a_healthy_server_stays_elected_whatever_its_steps() {
+    for step_s in [1, 5, 15, 60, 120] {
+        for offset_s in 0..step_s {
+            assert_eq!(Leader::new().play(step_s, offset_s, i64::MAX), None, "{step_s} {offset_s}");
+        }
+    }
+}
+
+#[test]
+fn the_standby_takes_over_after_ten_seconds_and_a_step() {
+    for (step_s, offset_s, expected_s) in [(1, 0, 72), (5, 2, 78), (15, 3, 94), (15, 12, 88)] {
+        let mut leader = Leader::new();
+        assert_eq!(leader.play(step_s, offset_s, 60), Some(expected_s), "{step_s} {offset_s}");
+        let term = leader.state.pairs()[&key()].current();
+        assert_eq!((term.from_ms, term.overlap_until_ms), (START_MS, Some(START_MS + 60_000)));
+    }
+}
+
+#[test]
+fn the_next_term_waits_for_the_writes_of_the_last_one() {
+    let mut leader = Leader::new();
+    let watch = Arc::default();
+    let write = PairWrite::begin(&watch, || Arc::new(leader.state.clone()));
+    leader.fenced = 0;
+    assert_eq!(leader.play(1, 0, 60), None);
+    assert_eq!(leader.state.pairs()[&key()].successor(), Some("b"));
+    assert_eq!(watch.lock().exchange(&Sightings::new(), &leader.state, 0).fenced, 0);
+    drop(write);
+    leader.fenced = watch.lock().exchange(&Sightings::new(), &leader.state, 0).fenced;
+    leader.round(START_MS);
+    assert_eq!(leader.state.pairs()[&key()].current().server, "b");
+}
+
+#[test]
+fn a_server_that_no_node_remembers_is_replaced_without_an_overlap() {
+    let mut leader = Leader::new();
+    assert_eq!(leader.play(1, 0, -1), Some(31));
+    let terms = Vec::from_iter(leader.state.pairs()[&key()].terms());
+    assert_eq!((terms.len(), terms[0].from_ms), (1, START_MS + 31_000));
+}
+
+#[test]
+fn idle_standbys_and_pairs_are_forgotten() {
+    let mut leader = Leader::new();
+    leader.hear("a", START_MS);
+    leader.hear("b", START_MS);
+    for (minutes, servers) in [(14, 2), (16, 1), (1_440, 1), (1_441, 0)] {
+        let now_ms = START_MS + minutes * 60_000;
+        leader.round(now_ms);
+        let news = leader.watch.exchange(&Sightings::new(), &leader.state, now_ms).news;
+        assert_eq!(news.get(&key()).map_or(0, Servers::len), servers, "{minutes}");
+        assert_eq!(leader.state.pairs().len(), servers.min(1));
+    }
+}
