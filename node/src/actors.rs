@@ -42,6 +42,7 @@ pub mod root;
 mod routes;
 pub(crate) mod settings;
 mod shortages;
+mod standbys;
 mod supervisor;
 mod takeover;
 pub mod ticking;

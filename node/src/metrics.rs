@@ -132,6 +132,10 @@ metrics! {
         "granary_tenant_rejected_samples",
         "Samples that can never be accepted, by tenant"
     );
+    tenant_standby_samples: Family<TenantLabels, Counter> = plain(
+        "granary_tenant_standby_samples",
+        "Samples of the standbys of HA pairs that were acknowledged from memory, by tenant"
+    );
     tenant_dropped_samples: Family<TenantLabels, Counter> = plain(
         "granary_tenant_relabel_dropped_samples",
         "Samples that relabel rules dropped, by tenant"
@@ -437,6 +441,7 @@ impl Metrics {
             family.remove(&labels);
         }
         self.tenant_dropped_samples.remove(&labels);
+        self.tenant_standby_samples.remove(&labels);
         self.tracker.forget(tenant);
         self.forget_refusals(tenant);
         self.forget_evaluations(tenant);

@@ -50,6 +50,7 @@ mod runner;
 mod schedule;
 mod source;
 pub(crate) mod status;
+mod switches;
 mod takeover;
 mod waits;
 

@@ -195,6 +195,9 @@ impl Node {
         if tokio::time::timeout(grace, edges).await.is_err() {
             tracing::warn!("requests were still in flight after --http-grace-period");
         }
+        if let Some(ingester) = &self.ingester {
+            ingester.finish_standbys().await;
+        }
         self.readiness.close();
         self.actors.stop(grace).await;
         tracing::info!("stopped");
@@ -333,6 +336,7 @@ impl Start {
         show_budget("queries", edges.admission.shared_memory());
         if let Some(ingester) = &ingester {
             show_budget("writes", ingester.budget.clone());
+            show_budget("standbys", ingester.router.standbys().budget().clone());
             show_budget("peer_writes", peer_parts.budget.clone());
         }
         let querier = Arc::new(self.querier(&edges, edges.admission.clone()));

@@ -12,6 +12,7 @@ pub(crate) mod label_policy;
 pub mod limits;
 pub mod limits_file;
 pub mod otlp_file;
+pub(crate) mod pair_settings;
 pub mod query_limits;
 pub mod quota;
 pub(crate) mod relabel_file;

@@ -18,6 +18,7 @@ mod metadata;
 pub(crate) mod newest;
 pub mod outcome;
 pub(crate) mod ownership;
+pub(crate) mod pairs;
 pub(crate) mod recent_deltas;
 mod recorded;
 pub(crate) mod relabeling;

@@ -14,6 +14,7 @@ use super::recounting::RecountingActor;
 use super::routes::RoutesActor;
 use super::settings::SettingsActor;
 use super::shortages::ShortagesActor;
+use super::standbys::StandbysActor;
 use super::supervisor::{Policy, Supervisor};
 use crate::error::NodeError;
 use crate::peer::links::Links;
@@ -70,6 +71,7 @@ impl Replication {
             let quota = ingester.quota.clone();
             let worker = PlacementActor { services: services.clone(), quota, replica };
             supervisor.repeat("placement", worker).await?;
+            supervisor.repeat("standbys", StandbysActor(ingester.clone())).await?;
             let worker = RecountingActor { services: services.clone(), ingester, owned };
             supervisor.repeat("recounting", worker).await?;
         }

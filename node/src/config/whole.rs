@@ -37,6 +37,8 @@ pub struct Config {
     pub(crate) relabel_file: PathBuf,
     /// The label that names the tenant of a series; empty for none.
     pub(crate) split_tenant_label: String,
+    /// `--receive.standby-bytes-max`, if it is given.
+    pub(super) standby_bytes: Option<u64>,
     /// Queries that take at least this long are logged.
     pub(crate) slow_query: Option<Duration>,
     /// Whether series may be deleted although nobody has to log in.
@@ -68,6 +70,7 @@ impl Config {
             relabel_config: String::new(),
             relabel_file: PathBuf::new(),
             split_tenant_label: String::new(),
+            standby_bytes: None,
             slow_query: None,
             has_admin_api: false,
             endpoints: Vec::new(),

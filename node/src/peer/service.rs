@@ -16,7 +16,7 @@ use proto::rpc::{
     SelectAllRequest, SelectRequest, SelectResponse, TenantsRequest, TenantsResponse,
     UsageResponse,
 };
-use proto::{SampleBatch, TenantName};
+use proto::{SampleBatch, SeriesId, TenantName};
 use storage::shards::ShardFilter;
 use tokio::sync::SetOnce;
 use tokio::time::{Duration, Instant, timeout_at};
@@ -25,7 +25,8 @@ use tonic::{Request, Response, Status};
 use super::reports::{Reporter, scope_of};
 use super::rpc::peer_writes_server::PeerWrites;
 use super::rpc::{
-    NewestRequest, NewestResponse, NewestSample, ShortIds, StoreRequest, StoreResponse, Unresolved,
+    LastRequest, NewestRequest, NewestResponse, NewestSample, ShortIds, StoreRequest,
+    StoreResponse, Unresolved,
 };
 use super::short;
 use super::writes::{NEWEST_AS_RECORD, append_response, decode_ids};
@@ -148,16 +149,17 @@ impl PeerService {
         Ok((lanes, memory))
     }
 
-    fn newest_samples(
+    fn look_up<T>(
         &self,
         parts: &PeerParts,
         tenant: &str,
         ids: &[u8],
-    ) -> Result<Vec<(u32, i64)>, ReplicaError> {
+        find: impl FnOnce(&Lanes, &TenantName, &[SeriesId]) -> T,
+    ) -> Result<T, ReplicaError> {
         let tenant = TenantName::new(tenant).or_else(|error| unavailable(&error.to_string()))?;
         let (lanes, _memory) = self.admit_write(parts, &Some(tenant.clone()), ids.len())?;
         let Some(ids) = decode_ids(ids) else { return unavailable("a series id is cut short") };
-        Ok(lanes.newest(&tenant, &ids))
+        Ok(find(lanes, &tenant, &ids))
     }
 
     async fn store_record(
@@ -243,9 +245,32 @@ impl PeerWrites for PeerService {
     ) -> Result<Response<NewestResponse>, Status> {
         let NewestRequest { header, tenant, ids } = request.into_inner();
         self.check(header.as_ref())?;
-        let found = self.newest_samples(self.parts()?, &tenant, &ids);
+        let found = self.look_up(self.parts()?, &tenant, &ids, Lanes::newest);
         let found = found.map_err(|ReplicaError(why)| Status::unavailable(why))?.into_iter();
-        let samples = found.map(|(series, timestamp_ms)| NewestSample { series, timestamp_ms });
+        let samples = found.map(|(series, timestamp_ms)| NewestSample {
+            series,
+            timestamp_ms,
+            previous_ms: None,
+        });
+        Ok(Response::new(NewestResponse { samples: samples.collect() }))
+    }
+
+    async fn last(
+        &self,
+        request: Request<LastRequest>,
+    ) -> Result<Response<NewestResponse>, Status> {
+        let LastRequest { series, until_ms } = request.into_inner();
+        let NewestRequest { header, tenant, ids } = series.unwrap_or_default();
+        self.check(header.as_ref())?;
+        let found = self.look_up(self.parts()?, &tenant, &ids, |lanes, tenant, ids| {
+            lanes.last(tenant, ids.iter().copied().zip(until_ms))
+        });
+        let found = found.map_err(|ReplicaError(why)| Status::unavailable(why))?.into_iter();
+        let samples = found.map(|(series, last)| NewestSample {
+            series,
+            timestamp_ms: last.time_ms,
+            previous_ms: last.previous_ms,
+        });
         Ok(Response::new(NewestResponse { samples: samples.collect() }))
     }
 }
@@ -319,7 +344,7 @@ impl Peer for PeerService {
         let parts = self.parts()?;
         let result = match request.record.strip_prefix(&NEWEST_AS_RECORD) {
             Some(ids) => self
-                .newest_samples(parts, &request.tenant, ids)
+                .look_up(parts, &request.tenant, ids, Lanes::newest)
                 .map(|conflicts| ReplicaOutcome { conflicts, ..ReplicaOutcome::default() }),
             None => self.store_record(parts, request).await.map(ReplicaOutcome::from),
         };

@@ -109,6 +109,7 @@ impl OperatorFiles {
         let clients = Clients::open(&config.http_config, config.receive.tenant_certificate_field)?;
         config.check_logins(!clients.users.is_empty())?;
         let limits = Limits::open(&config.receive.limits_file)?;
+        let limits = limits.deduplicating(&config.query.replica_labels)?;
         let files = OperatorFiles {
             tls,
             clients,

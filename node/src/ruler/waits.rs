@@ -17,6 +17,9 @@ mod tests;
 /// When a sender is cut off, the shards of its queue stop at most this far apart.
 const SPREAD_MS_MAX: i64 = 30_000;
 
+/// A switch of an HA pair prolongs the wait of a rule by at most this much.
+const SWITCH_MS_MAX: i64 = 60_000;
+
 /// The settings for one evaluation of a rule.
 #[derive(Clone, Copy)]
 pub(super) struct Terms<'t> {
@@ -29,6 +32,8 @@ pub(super) struct Terms<'t> {
     pub silence_wait_ms: i64,
     /// The same for the backlog after that; 0 if that would hold up its group.
     pub backlog_wait_ms: i64,
+    /// Reads that begin before this time may lack samples that the switch of an HA pair brings.
+    pub settles_ms: i64,
     /// The metrics that the tenant's rules write.
     pub recorded: &'t BTreeSet<String>,
 }
@@ -114,6 +119,10 @@ impl Wait {
         self.moved_ms = self.moved_ms.max(if has_moved { read_ms.end } else { outage_ms });
         if has_moved && terms.backlog_wait_ms > 0 && terms.time_ms <= self.silence_ms.end {
             self.silence_ms.end = read_ms.end;
+        }
+        let settles_ms = terms.settles_ms.min(terms.time_ms + terms.wait_ms + SWITCH_MS_MAX);
+        if read_ms.start < settles_ms && !planted!("rules-ignore-switches") {
+            return Decision::Wait((settles_ms - read_ms.end).max(0));
         }
         if due_ms <= self.abandoned_ms
             || planted!("rules-do-not-wait")

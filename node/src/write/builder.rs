@@ -9,7 +9,8 @@ use tokio::time::Instant;
 use super::SeriesWriter;
 use super::ingester::{Ingester, WriteError, no_room};
 use super::metadata::{MetadataKey, key_of};
-use super::relabeling::{Relabeler, Split};
+use super::pairs::{PairFilter, Protocol, Received};
+use super::relabeling::{Filters, Relabeler, Split};
 use super::request::{
     AcceptedTime, LabelSpans, METADATA_ENTRIES_MAX, METADATA_ENTRY_BYTES_MAX, REQUEST_SERIES_MAX,
     Request, SeriesRules,
@@ -27,8 +28,9 @@ pub struct RequestBuilder<'a> {
     ingester: &'a Ingester,
     pub(super) rules: SeriesRules<'a>,
     pub(super) request: Request,
-    /// `None` if the series stay as they are.
-    pub(super) relabeler: Option<Relabeler>,
+    pub(super) filters: Filters,
+    /// What it has left out of the servers of HA pairs.
+    received: Vec<Received>,
     /// The body of remote write, which the passes for several tenants share.
     pub(super) decompressed: Option<Bytes>,
     /// Memory of the decoded request.
@@ -50,6 +52,7 @@ pub(super) struct Built {
     pub permit: Option<Held>,
     /// The metadata to remember once it is durable.
     pub metadata: Vec<MetadataKey>,
+    pub received: Vec<Received>,
 }
 
 impl<'a> RequestBuilder<'a> {
@@ -62,7 +65,8 @@ impl<'a> RequestBuilder<'a> {
             ingester,
             rules,
             request: Request::empty(tenant.clone()),
-            relabeler: None,
+            filters: Filters::default(),
+            received: Vec::new(),
             decompressed: None,
             permit: None,
             body_bytes: 0,
@@ -78,18 +82,35 @@ impl<'a> RequestBuilder<'a> {
         let mut relabeler =
             Relabeler::new(self.request.tenant.clone(), self.ingester.quota.limits());
         relabeler.split = split;
-        self.relabeler = Some(relabeler).filter(|relabeler| !relabeler.is_idle());
+        self.filters.relabeler = Some(relabeler).filter(|relabeler| !relabeler.is_idle());
+    }
+
+    /// Elects among the servers in the body that follows, if the tenant stores its pairs once.
+    pub(super) fn begin_pairs(&mut self) {
+        let Ingester { quota, routing, .. } = self.ingester;
+        let tenant = &self.request.tenant;
+        if self.filters.pairs.is_none()
+            && let Some(settings) = quota.limits().of_pairs(tenant)
+        {
+            self.filters.pairs = Some(PairFilter::receiving(routing.cluster(), tenant, settings));
+        }
+    }
+
+    pub(super) fn end_pairs(&mut self, protocol: Protocol, body: &[u8]) {
+        let Some(pairs) = self.filters.pairs.take() else { return };
+        let split = self.filters.relabeler.as_ref().and_then(|it| it.split.as_ref());
+        self.received.extend(pairs.finish(protocol, body, split));
     }
 
     /// The other tenants that the series have named.
     pub(super) fn take_other_tenants(&mut self) -> BTreeMap<TenantName, u64> {
-        let split = self.relabeler.as_mut().and_then(|relabeler| relabeler.split.as_mut());
+        let split = self.filters.relabeler.as_mut().and_then(|relabeler| relabeler.split.as_mut());
         split.map(|split| std::mem::take(&mut split.others)).unwrap_or_default()
     }
 
     /// Whether series can name their tenants.
     pub(crate) fn is_split(&self) -> bool {
-        self.relabeler.as_ref().is_some_and(|relabeler| relabeler.split.is_some())
+        self.filters.relabeler.as_ref().is_some_and(|relabeler| relabeler.split.is_some())
     }
 
     /// Forgets the metadata of a request that has no tenant of its own to keep it.
@@ -109,12 +130,12 @@ impl<'a> RequestBuilder<'a> {
 
     /// See [`Relabeler::is_later_pass`].
     pub(crate) fn is_later_pass(&self) -> bool {
-        self.relabeler.as_ref().is_some_and(Relabeler::is_later_pass)
+        self.filters.relabeler.as_ref().is_some_and(Relabeler::is_later_pass)
     }
 
     /// Whether the last series is stored for this tenant, and was not dropped by a rule.
     pub(crate) fn has_kept_last(&self) -> bool {
-        self.relabeler.as_ref().is_none_or(|relabeler| relabeler.has_kept_last)
+        self.filters.relabeler.as_ref().is_none_or(|relabeler| relabeler.has_kept_last)
     }
 
     /// Shows in the tenant's usage that several senders write to the same series.
@@ -140,7 +161,7 @@ impl<'a> RequestBuilder<'a> {
 
     /// The same after relabeling; `None` without it, or if this pass does not store the series.
     pub(crate) fn relabeled_id(&mut self, labels: &[u8]) -> Option<SeriesId> {
-        let stored = self.relabeler.as_mut()?.stored_labels(labels)?;
+        let stored = self.filters.relabeler.as_mut()?.stored_labels(labels)?;
         Some(self.rules.hasher.id_of(stored))
     }
 
@@ -182,10 +203,12 @@ impl<'a> RequestBuilder<'a> {
     pub(super) fn series_kept_by(
         &mut self,
         labels: &[u8],
-        keep: impl FnOnce(&mut LabelSpans),
-        fill: impl FnOnce(&mut SeriesWriter<'_>),
+        keep: impl Fn(&mut LabelSpans),
+        fill: impl FnMut(&mut SeriesWriter<'_>),
     ) -> Result<bool, WriteError> {
-        let is_own = self.add_series(labels, keep, fill)?;
+        self.check_series()?;
+        let is_own =
+            self.request.add_sent_series(&self.rules, &mut self.filters, labels, keep, fill);
         if is_own || !self.is_later_pass() {
             let grown = self.take_rich_bytes();
             self.reserve(labels.len() + grown)?;
@@ -201,7 +224,13 @@ impl<'a> RequestBuilder<'a> {
         fill: impl FnOnce(&mut SeriesWriter<'_>),
     ) -> Result<bool, WriteError> {
         self.check_series()?;
-        Ok(self.request.add_series(&self.rules, self.relabeler.as_mut(), labels, keep, fill))
+        Ok(self.request.add_series(
+            &self.rules,
+            self.filters.relabeler.as_mut(),
+            labels,
+            keep,
+            fill,
+        ))
     }
 
     /// Adds a series with one float, but not its labels. `None` if that needs a check, more memory
@@ -337,11 +366,11 @@ impl<'a> RequestBuilder<'a> {
     pub(super) fn finish(mut self) -> Result<Built, WriteError> {
         let grown = self.take_rich_bytes();
         self.reserve(grown)?;
-        let RequestBuilder { ingester, rules, mut request, permit, metadata, .. } = self;
+        let RequestBuilder { ingester, rules, mut request, permit, metadata, received, .. } = self;
         request.resolve(&ingester.aliases);
         check_size(&request, rules.limits)
             .inspect_err(|_| ingester.metrics.count_refused(&request.tenant, request.samples()))?;
-        Ok(Built { request, permit, metadata: metadata.into_keys().collect() })
+        Ok(Built { request, permit, metadata: metadata.into_keys().collect(), received })
     }
 }
 

@@ -149,7 +149,7 @@ impl Ingester {
         .await
     }
 
-    fn accepted(&self) -> Result<AcceptedTime, Unavailable> {
+    pub(super) fn accepted(&self) -> Result<AcceptedTime, Unavailable> {
         // A node that is not ready can still send samples to those that are: a proxy may need a
         // while to leave it out, and open connections stay.
         if self.readiness.is_closed() {
@@ -166,13 +166,34 @@ impl Ingester {
         is_exempt: bool,
         fill: impl FnOnce(&mut RequestBuilder<'_>) -> Result<(), WriteError>,
     ) -> Result<WriteOutcome, WriteError> {
-        let WriteSettings { limits, start_timestamps, .. } =
+        let settings =
             if is_exempt { WriteSettings::default() } else { self.quota.settings_of(tenant) };
+        let mut built = self.decode(tenant, settings, accepted, deadline, fill).await?;
+        built.request.is_exempt = is_exempt;
+        let received = std::mem::take(&mut built.received);
+        received.iter().for_each(|received| self.report_servers(received));
+        let mut written = self.store(built).await?;
+        for received in received {
+            Box::pin(self.accept_pairs(received, &mut written)).await?;
+        }
+        Ok(written)
+    }
+
+    /// Runs `fill` when it is the tenant's turn.
+    pub(super) async fn decode(
+        &self,
+        tenant: &TenantName,
+        settings: WriteSettings,
+        accepted: AcceptedTime,
+        deadline: Instant,
+        fill: impl FnOnce(&mut RequestBuilder<'_>) -> Result<(), WriteError>,
+    ) -> Result<Built, WriteError> {
+        let WriteSettings { limits, start_timestamps, .. } = settings;
         if !self.quota.wait_for_turn(tenant, &limits).await {
             return Err(too_fast(tenant, &limits));
         }
         let slot = timeout_at(deadline, self.parsing.take(&Some(tenant.clone()), 1)).await;
-        let slot =
+        let _slot =
             slot.map_err(|_| overloaded("too many writes of this tenant wait to be parsed"))?;
         let erased = self.routing.final_tombstones(tenant);
         let rules = SeriesRules {
@@ -187,16 +208,20 @@ impl Ingester {
             histogram_bytes_max: self.decoded_bytes_max,
         };
         let mut builder = RequestBuilder::new(self, tenant, rules);
-        builder.request.is_exempt = is_exempt;
         fill(&mut builder)?;
-        let Built { request, permit, metadata } = builder.finish()?;
+        let built = builder.finish()?;
+        if !self.quota.may_send(tenant, &limits, built.request.samples()) {
+            return Err(too_fast(tenant, &limits));
+        }
+        Ok(built)
+    }
+
+    pub(super) async fn store(&self, built: Built) -> Result<WriteOutcome, WriteError> {
+        let Built { request, permit, metadata, .. } = built;
+        let tenant = &request.tenant.clone();
         let Deferred { histograms, exemplars } = request.deferred;
         let dropped = request.dropped;
         let expects_conflicts = request.expects_conflicts;
-        if !self.quota.may_send(tenant, &limits, request.samples()) {
-            return Err(too_fast(tenant, &limits));
-        }
-        drop(slot);
         let written = self.router.write(request, permit).await;
         let mut written = written.map_err(|error| self.routing.explained(error))?;
         self.sent_metadata.add(&metadata);

@@ -12,6 +12,7 @@ use async_trait::async_trait;
 use parking_lot::Mutex;
 use proto::record::Record;
 use proto::{NodeId, SampleBatch, SeriesId, TenantName};
+use storage::head::LastSample;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
@@ -115,6 +116,15 @@ impl Replicas for Joining {
         ids: &[SeriesId],
     ) -> Result<Vec<(u32, i64)>, ReplicaError> {
         self.0.replicas.newest(node, ring, tenant, ids).await
+    }
+
+    async fn last(
+        &self,
+        node: NodeId,
+        tenant: &TenantName,
+        asked: &[(SeriesId, i64)],
+    ) -> Result<Vec<(u32, LastSample)>, ReplicaError> {
+        self.0.replicas.last(node, tenant, asked).await
     }
 }
 

@@ -11,6 +11,7 @@ use journal::Position;
 use proto::record::Record;
 use proto::{SampleBatch, SeriesId, TenantName};
 use storage::StorageError;
+use storage::head::LastSample;
 use storage::head::{AppendReport, Head};
 use tokio::sync::{mpsc, oneshot};
 
@@ -99,6 +100,18 @@ impl Lanes {
     pub(crate) fn newest(&self, tenant: &TenantName, ids: &[SeriesId]) -> Vec<(u32, i64)> {
         let found = (0..).zip(ids).filter_map(|(index, id)| {
             self.head.newest_sample_ms(tenant, *id).map(|time_ms| (index, time_ms))
+        });
+        found.collect()
+    }
+
+    /// The same for the last sample of each series up to the time beside its ID.
+    pub(crate) fn last(
+        &self,
+        tenant: &TenantName,
+        asked: impl Iterator<Item = (SeriesId, i64)>,
+    ) -> Vec<(u32, LastSample)> {
+        let found = (0..).zip(asked).filter_map(|(index, (id, until_ms))| {
+            Some((index, self.head.last_sample(tenant, id, until_ms)?))
         });
         found.collect()
     }

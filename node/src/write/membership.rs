@@ -36,6 +36,10 @@ impl ClusterRouting {
         ClusterRouting { cluster, accept_age_ms, accept_ahead_ms, tables: Tables::default() }
     }
 
+    pub(super) fn cluster(&self) -> &Cluster {
+        &self.cluster
+    }
+
     /// Seed of a tenant's series ids.
     pub fn seed(&self, tenant: &TenantName) -> u64 {
         tenant_seed(tenant, self.cluster.state().cluster_seed.0)

@@ -2,12 +2,13 @@
 //!
 //! A start timestamp becomes a sample of value 0. If the series already has a later sample, the
 //! start is wrong or its zero is already stored, and a zero among the samples would look like a
-//! counter reset.
+//! counter reset. The samples of an HA pair's standby are compared with what is stored, too.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::join_all;
 use proto::{KeyedMap, NodeId, SeriesId, TenantName};
+use storage::head::LastSample;
 use tokio::time::{Duration, timeout};
 
 use super::replica::Replicas;
@@ -21,7 +22,53 @@ pub(super) struct Owners<'a> {
     pub time_limit: Duration,
 }
 
+/// A question for the last sample of a series up to a time.
+#[derive(Clone, Copy)]
+pub(super) struct Lookup {
+    pub id: SeriesId,
+    /// The hash that chooses its shard.
+    pub route: SeriesId,
+    pub until_ms: i64,
+}
+
 impl Owners<'_> {
+    /// The owners of a shard that are likely to respond in time.
+    fn of(&self, route: SeriesId) -> impl Iterator<Item = NodeId> {
+        let View { ring, live, seed, width } = self.view;
+        let group = ring.group_of(route, proto::ids::tenant_start(*seed), *width);
+        let owners = ring.groups[group].owners.iter().copied();
+        owners.filter(|node| live.contains(node) && !self.slow.contains(node))
+    }
+
+    /// For each lookup, the last sample on any owner. `None` unless an owner of each has responded.
+    pub(super) async fn last(
+        &self,
+        tenant: &TenantName,
+        lookups: &[Lookup],
+    ) -> Option<Vec<Option<LastSample>>> {
+        let mut by_node: BTreeMap<NodeId, Vec<usize>> = BTreeMap::new();
+        for (at, lookup) in lookups.iter().enumerate() {
+            self.of(lookup.route).for_each(|node| by_node.entry(node).or_default().push(at));
+        }
+        let calls = by_node.iter().map(|(node, positions)| async move {
+            let asked = positions.iter().map(|at| (lookups[*at].id, lookups[*at].until_ms));
+            let asked = Vec::from_iter(asked);
+            timeout(self.time_limit, self.replicas.last(*node, tenant, &asked)).await
+        });
+        let responses = join_all(calls).await;
+        let mut lasts: Vec<Option<Option<LastSample>>> = vec![None; lookups.len()];
+        for (positions, response) in by_node.values().zip(responses) {
+            let Ok(Ok(found)) = response else { continue };
+            positions.iter().for_each(|at| _ = lasts[*at].get_or_insert_default());
+            for (index, last) in found {
+                let Some(at) = positions.get(index as usize).copied() else { continue };
+                let both = lasts[at].flatten().into_iter().chain([last]);
+                lasts[at] = Some(both.max_by_key(|it| (it.time_ms <= lookups[at].until_ms, *it)));
+            }
+        }
+        lasts.into_iter().collect()
+    }
+
     /// The newest timestamp of each series on any owner, or `i64::MIN` for a new series. If no
     /// owner responds it is `i64::MAX`: a missing zero does less harm than a false reset.
     /// `routes` has the ID of each series, and the hash that chooses its shard.
@@ -30,15 +77,10 @@ impl Owners<'_> {
         tenant: &TenantName,
         routes: &BTreeMap<SeriesId, SeriesId>,
     ) -> KeyedMap<SeriesId, i64> {
-        let View { ring, live, seed, width } = self.view;
-        let start = proto::ids::tenant_start(*seed);
+        let ring = &self.view.ring;
         let mut by_node: BTreeMap<NodeId, Vec<SeriesId>> = BTreeMap::new();
         for (id, route) in routes {
-            for node in &ring.groups[ring.group_of(*route, start, *width)].owners {
-                if live.contains(node) && !self.slow.contains(node) {
-                    by_node.entry(*node).or_default().push(*id);
-                }
-            }
+            self.of(*route).for_each(|node| by_node.entry(node).or_default().push(*id));
         }
         let calls = by_node.iter().map(|(node, ids)| {
             timeout(self.time_limit, self.replicas.newest(*node, &ring.name, tenant, ids))

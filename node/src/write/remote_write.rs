@@ -13,7 +13,8 @@ use proto::remote_write::{
 use proto::{MetricType, Times};
 
 use super::builder::check_count;
-use super::relabeling::Relabeler;
+use super::pairs::Protocol;
+use super::relabeling::Filters;
 use super::request::{REQUEST_SERIES_MAX, Request, SeriesRules, Source, is_young, short_name_of};
 use super::{RequestBuilder, SeriesWriter, WriteError};
 
@@ -43,9 +44,9 @@ impl Request {
         &mut self,
         body: &Bytes,
         rules: &SeriesRules<'_>,
-        mut relabeler: Option<&mut Relabeler>,
+        filters: &mut Filters,
     ) -> Result<(), WalkError> {
-        let is_later_pass = relabeler.as_ref().is_some_and(|it| it.is_later_pass());
+        let is_later_pass = filters.relabeler.as_ref().is_some_and(|it| it.is_later_pass());
         let mut scratch = Scratch::default();
         self.spans.begin(Source::Entries(body.clone()));
         for part in walk(body) {
@@ -62,9 +63,9 @@ impl Request {
                 }
             };
             let mut walked = Ok(());
-            self.add_series(
+            self.add_sent_series(
                 rules,
-                relabeler.as_deref_mut(),
+                filters,
                 &series.labels,
                 |spans| match &series.labels {
                     Cow::Borrowed(entries) => spans.push_part(body, entries),
@@ -206,8 +207,11 @@ impl RequestBuilder<'_> {
     /// format or with zstd.
     pub fn remote_write(&mut self, body: &[u8]) -> Result<(), WriteError> {
         let decoded = self.decompress(body)?;
-        let taken = self.request.take_version_1(&decoded, &self.rules, self.relabeler.as_mut());
-        taken.map_err(|error| WriteError::Invalid(error.to_string()))
+        self.begin_pairs();
+        let taken = self.request.take_version_1(&decoded, &self.rules, &mut self.filters);
+        taken.map_err(|error| WriteError::Invalid(error.to_string()))?;
+        self.end_pairs(Protocol::One, body);
+        Ok(())
     }
 
     /// The same for remote write 2.0.
@@ -224,12 +228,14 @@ impl RequestBuilder<'_> {
             written: v2::WrittenLabels::default(),
             scratch: Scratch::default(),
         };
+        self.begin_pairs();
         for message in request.messages() {
             match self.take_usual_series(message, &mut walk) {
                 Some(taken) => taken?,
                 None => self.take_series(message, &mut walk)?,
             }
         }
+        self.end_pairs(Protocol::Two, body);
         Ok(())
     }
 
@@ -248,7 +254,7 @@ impl RequestBuilder<'_> {
             return None;
         }
         let labels = walk.written.entries();
-        if self.relabeler.is_some() {
+        if self.filters.relabeler.is_some() || self.filters.pairs.is_some() {
             let taken = self.series_kept_by(
                 labels,
                 |spans| spans.push_part(walk.symbols.body(), message),

@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use proto::record::Record;
 use proto::{NodeId, SeriesId, TenantName};
 use storage::StorageError;
-use storage::head::{AppendReport, Appended, MetricRefusal};
+use storage::head::{AppendReport, Appended, LastSample, MetricRefusal};
 
 /// Sends records to the nodes of the cluster, this one included.
 #[async_trait]
@@ -37,6 +37,16 @@ pub trait Replicas: Send + Sync {
         _tenant: &TenantName,
         _ids: &[SeriesId],
     ) -> Result<Vec<(u32, i64)>, ReplicaError> {
+        Err(ReplicaError("it cannot look up samples".to_owned()))
+    }
+
+    /// The same for the last sample of each series up to the time beside its ID.
+    async fn last(
+        &self,
+        _node: NodeId,
+        _tenant: &TenantName,
+        _asked: &[(SeriesId, i64)],
+    ) -> Result<Vec<(u32, LastSample)>, ReplicaError> {
         Err(ReplicaError("it cannot look up samples".to_owned()))
     }
 }

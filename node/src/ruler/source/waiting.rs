@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use proto::TenantName;
 use rules::Answer;
 use tokio::time::sleep;
 
@@ -9,6 +10,7 @@ use super::{Met, Obstacle, TenantSource, answer_of, only};
 use crate::config::millis;
 use crate::read::late::{Late, Punctuality};
 use crate::ruler::schedule::Patience;
+use crate::ruler::switches;
 use crate::ruler::waits::{Decision, Terms};
 
 /// Least and most time between two looks at late series, milliseconds.
@@ -46,6 +48,7 @@ impl TenantSource<'_> {
                 continue;
             }
             let read_ms = now_ms - millis(began.elapsed());
+            let terms = Terms { settles_ms: self.settles_ms(found.1.due_ms(), now_ms), ..terms };
             let decision = self.met.lock().wait.decide(&found.1, terms, read_ms..now_ms);
             let left_ms = match decision {
                 Decision::Use => {
@@ -93,8 +96,24 @@ impl TenantSource<'_> {
             wait_ms: self.ruler.wait_ms(self.definition),
             silence_wait_ms: self.ruler.silence_wait_ms(self.definition, at),
             backlog_wait_ms: if self.is_background { millis(config.record_wait) } else { 0 },
+            settles_ms: 0,
             recorded: &self.definition.recorded,
         }
+    }
+
+    /// When the HA pairs of the tenants that it reads have finished their switches.
+    fn settles_ms(&self, due_ms: Option<i64>, now_ms: i64) -> i64 {
+        let cluster = &self.ruler.cluster;
+        let state = cluster.state();
+        let scope = self.sources.iter().flatten().map(|(scope, _)| scope).next();
+        let pairs = state.pairs().iter().filter(|(key, _)| match scope {
+            Some(scope) => TenantName::new(key.tenant()).is_ok_and(|tenant| scope.has(&tenant)),
+            None => key.tenant() == self.definition.tenant.as_str(),
+        });
+        let each = pairs.map(|(key, pair)| {
+            switches::settles_ms(pair, &cluster.servers_of(key), due_ms, now_ms)
+        });
+        each.max().unwrap_or(0)
     }
 
     fn note_missed(&self, found: &Punctuality, time_ms: i64, read_ms: i64) {

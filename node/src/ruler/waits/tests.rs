@@ -3,6 +3,7 @@
 use super::*;
 
 const ALERT: Terms<'static> = Terms {
+    settles_ms: 0,
     time_ms: 0,
     patience: Patience::Usual,
     wait_ms: 10_000,

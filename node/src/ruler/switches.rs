@@ -1,0 +1,65 @@
+//! Tells rules when an HA pair is changing its elected server. The samples that they lack are then
+//! in the memory of some node, and arrive later than an alert usually waits. Pure.
+
+use cluster::Servers;
+use cluster::state::Pair;
+
+/// Heartbeats take this long to tell all nodes that one of them is still storing kept requests.
+const NEWS_MS: i64 = 3_000;
+/// A standby without a request for this long is down too.
+const DOWN_AFTER_MS: i64 = 20_000;
+/// When a server stops, the shards of its queue have got this far apart.
+const SPREAD_MS: i64 = 5_000;
+
+/// Reads that begin before the returned time may lack samples that a switch brings. `due_ms` is the
+/// latest time at which a read has lacked one.
+pub(super) fn settles_ms(pair: &Pair, servers: &Servers, due_ms: Option<i64>, now_ms: i64) -> i64 {
+    let term = pair.current();
+    if pair.successor().is_some() || is_ahead(servers, &term.server, due_ms, now_ms) {
+        return now_ms + NEWS_MS;
+    }
+    let replaying_ms = servers.get(&term.server).map_or(0, |seen| seen.replaying_ms);
+    pair.switch_times_ms().next().map_or(0, |began_ms| began_ms.max(replaying_ms) + NEWS_MS)
+}
+
+/// Whether the elected server has stopped short of an overdue sample, and a standby goes on.
+fn is_ahead(servers: &Servers, elected: &str, due_ms: Option<i64>, now_ms: i64) -> bool {
+    let elected_ms = servers.get(elected).map_or(0, |seen| seen.newest_ms);
+    due_ms.is_some_and(|due_ms| due_ms >= elected_ms - SPREAD_MS)
+        && servers.values().any(|seen| {
+            seen.newest_ms > elected_ms
+                && now_ms - seen.heard_ms < DOWN_AFTER_MS
+                && !seen.differs(now_ms)
+        })
+}
+
+#[cfg(test)]
+mod tests {
+    use cluster::Sighting;
+
+    use super::*;
+
+    fn seen(seconds: i64) -> Sighting {
+        let mut seen = Sighting::default();
+        seen.newest_ms = seconds * 1_000;
+        seen.heard_ms = seen.newest_ms;
+        seen
+    }
+
+    #[test]
+    fn rules_wait_only_for_a_standby_that_has_what_they_lack() {
+        // The newest samples of the elected server and the standby, the overdue one, and the time.
+        for (elected, standby, due, now, expected) in [
+            (100, 110, Some(103), 113, true),
+            (100, 110, Some(96), 113, true),
+            (100, 110, None, 113, false),
+            (111, 112, Some(103), 113, false),
+            (100, 99, Some(103), 113, false),
+            (100, 101, Some(103), 121, false),
+        ] {
+            let servers = Servers::from([("a".into(), seen(elected)), ("b".into(), seen(standby))]);
+            let found = is_ahead(&servers, "a", due.map(|s| s * 1_000), now * 1_000);
+            assert_eq!(found, expected, "{elected} {standby} {due:?} {now}");
+        }
+    }
+}

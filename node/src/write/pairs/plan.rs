@@ -1,0 +1,170 @@
+//! Decides what becomes of the samples of an HA pair. Pure.
+
+use cluster::state::{Pair, PairTerm, STANDBY_KEPT_MS};
+use cluster::{Servers, TAKEOVER_LEAD_MS};
+use journal::planted;
+use storage::head::LastSample;
+
+use crate::write::request::AcceptedTime;
+
+/// After a switch, a series skips a sample that follows its last one within a third of its
+/// interval, or within this time. Two scrapes that close may have read a counter in either order.
+pub(super) const MARGIN_MS_MAX: i64 = 5_000;
+/// The same for a series that shows no interval.
+const MARGIN_MS_UNKNOWN: i64 = 1_000;
+/// A series counts as stored for this long after a sample, at most: the lookback of queries.
+const REACH_MS_MAX: i64 = 5 * 60_000;
+/// Kept requests are checked together when the oldest has waited this long for that.
+const CHECK_EVERY_MS: i64 = 10_000;
+/// A request is checked after this time even if the elected server never gets past it.
+const KEPT_MS_MAX: i64 = 5 * 60_000;
+
+pub(super) const ALWAYS: AcceptedTime = AcceptedTime { from_ms: i64::MIN, to_ms: i64::MAX };
+
+/// Where a server's samples of some times go.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Route {
+    /// They are stored with the replica label.
+    Labeled,
+    /// They are stored without it.
+    Elected,
+    /// The same, as far as they follow what each series had stored up to this time.
+    After(i64),
+    /// They are kept in memory.
+    Standby,
+}
+
+/// The routes of all times of a server, in their order.
+pub(super) fn routes(pair: Option<&Pair>, server: &str) -> Vec<(AcceptedTime, Route)> {
+    let Some(pair) = pair else { return vec![(ALWAYS, Route::Labeled)] };
+    routes_by(&Vec::from_iter(pair.terms()), pair.successor().is_some(), server)
+}
+
+fn routes_by(terms: &[&PairTerm], is_closed: bool, server: &str) -> Vec<(AcceptedTime, Route)> {
+    let is_closed = is_closed && !planted!("closed-term-goes-on");
+    let open = terms.last().filter(|last| last.server == server && !is_closed);
+    let mut starts = vec![(i64::MIN, Route::Labeled)];
+    for (at, term) in terms.iter().enumerate() {
+        let is_own = term.server == server && !(is_closed && at + 1 == terms.len());
+        // The elected server also supplies what the last one had not delivered, and stale markers.
+        let overlap_until_ms = if is_own { Some(term) } else { open };
+        let overlap_until_ms = overlap_until_ms.and_then(|term| term.overlap_until_ms);
+        starts.retain(|(from_ms, _)| *from_ms < term.from_ms);
+        match overlap_until_ms {
+            Some(until_ms) => starts.push((term.from_ms, Route::After(until_ms))),
+            None if is_own => starts.push((term.from_ms, Route::Elected)),
+            None => starts.push((term.from_ms, Route::Standby)),
+        }
+        if let Some(until_ms) = overlap_until_ms.filter(|_| is_own) {
+            starts.push((term.from_ms.max(until_ms + MARGIN_MS_MAX), Route::Elected));
+        }
+    }
+    starts.dedup_by_key(|(_, route)| *route);
+    let ends = starts.iter().skip(1).map(|(from_ms, _)| from_ms - 1).chain([i64::MAX]);
+    let each = starts.iter().zip(ends);
+    each.map(|((from_ms, route), to_ms)| (AcceptedTime { from_ms: *from_ms, to_ms }, *route))
+        .collect()
+}
+
+/// From when a series takes the stale markers and the values of a server that has taken over.
+pub(super) fn floors_ms(last: LastSample) -> [i64; 2] {
+    let interval_ms = last.previous_ms.map(|previous_ms| last.time_ms - previous_ms);
+    let mut margin_ms = interval_ms.map_or(MARGIN_MS_UNKNOWN, |ms| MARGIN_MS_MAX.min(ms / 3));
+    if planted!("switch-without-margin") {
+        margin_ms = 0;
+    }
+    [last.time_ms + 1, last.time_ms + margin_ms.max(1)]
+}
+
+/// Whether the elected server has scraped a series around the time of a standby's sample. `last`
+/// is its last sample up to [`STANDBY_KEPT_MS`] after that time.
+pub(super) fn has_counterpart(time_ms: i64, last: Option<LastSample>) -> bool {
+    last.is_some_and(|last| {
+        let interval_ms = last.previous_ms.map(|previous_ms| last.time_ms - previous_ms);
+        time_ms - last.time_ms
+            <= interval_ms.map_or(REACH_MS_MAX, |ms| REACH_MS_MAX.min(ms * 3 / 2))
+    })
+}
+
+/// Whether so many samples without a counterpart are too many for twins.
+pub(super) fn are_too_many(missing: usize, checked: usize) -> bool {
+    missing * 4 > checked && !planted!("standby-is-discarded-on-trust")
+}
+
+/// What is known of a server and its pair.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Standing {
+    /// The elected server's newest sample.
+    elected_ms: i64,
+    pub differs: bool,
+    is_closed: bool,
+    /// Whether the pair is in a switch, or this server is about to cause one.
+    pub is_switching: bool,
+}
+
+impl Standing {
+    pub fn of(pair: Option<&Pair>, servers: &Servers, server: &str, now_ms: i64) -> Standing {
+        let Some(pair) = pair else { return Standing::default() };
+        let elected_ms = servers.get(&pair.current().server).map_or(0, |seen| seen.newest_ms);
+        let own = servers.get(server);
+        let is_closed = pair.successor().is_some();
+        let leads = own.is_some_and(|own| own.newest_ms - elected_ms >= TAKEOVER_LEAD_MS);
+        let differs = own.is_some_and(|own| own.differs(now_ms));
+        Standing { elected_ms, differs, is_closed, is_switching: is_closed || leads }
+    }
+}
+
+/// Kept samples that have one route.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Waiting {
+    pub route: Route,
+    pub newest_ms: i64,
+    /// How long ago they arrived.
+    pub age_ms: i64,
+    pub is_stored: bool,
+}
+
+/// How urgently a node must get rid of its kept requests.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Haste {
+    None,
+    /// Half of their memory is in use.
+    Crowded,
+    Stopping,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Step {
+    Wait,
+    /// Store them by this route.
+    Store(Route),
+    /// Discard them if they have counterparts. Unless one of them `is_due`, the check waits.
+    Check {
+        is_due: bool,
+    },
+    Drop,
+}
+
+impl Waiting {
+    pub fn step(self, standing: Standing, haste: Haste) -> Step {
+        let is_stopping = haste == Haste::Stopping;
+        if self.is_stored && (self.route != Route::Standby || is_stopping) {
+            return Step::Drop;
+        }
+        if self.route != Route::Standby {
+            return Step::Store(self.route);
+        }
+        if !self.is_stored && (standing.differs || is_stopping && standing.is_switching) {
+            return Step::Store(Route::Labeled);
+        }
+        let passed_ms = standing.elected_ms - self.newest_ms - STANDBY_KEPT_MS;
+        let ripe_for_ms = passed_ms.max(self.age_ms - KEPT_MS_MAX);
+        if !is_stopping && (ripe_for_ms < 0 || standing.is_closed) {
+            return Step::Wait;
+        }
+        Step::Check { is_due: ripe_for_ms >= CHECK_EVERY_MS || haste != Haste::None }
+    }
+}
+
+#[cfg(test)]
+mod tests;

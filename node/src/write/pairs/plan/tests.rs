@@ -1,0 +1,92 @@
+//! The decisions as tables.
+
+use super::Route::{After, Elected, Labeled, Standby};
+use super::*;
+
+/// A term from its server, its start, and the end of its overlap, in seconds.
+fn term(server: &str, from: i64, overlap_until: Option<i64>) -> PairTerm {
+    let mut term = PairTerm::default();
+    term.server = server.to_owned();
+    term.from_ms = from * 1_000;
+    term.overlap_until_ms = overlap_until.map(|seconds| seconds * 1_000);
+    term
+}
+
+#[test]
+fn each_time_of_a_server_has_one_route() {
+    let terms = [term("a", 0, None), term("b", 40, Some(100)), term("a", 70, Some(130))];
+    let [first, second] = [100_000, 130_000].map(After);
+    let table: [(usize, bool, &str, &[(i64, Route)]); 9] = [
+        (1, false, "a", &[(0, Elected)]),
+        (1, false, "b", &[(0, Standby)]),
+        (1, true, "a", &[(0, Standby)]),
+        (2, false, "a", &[(0, Elected), (40, Standby)]),
+        (2, false, "b", &[(0, first), (105, Elected)]),
+        (2, true, "b", &[(0, Standby)]),
+        (3, false, "a", &[(0, Elected), (40, second), (135, Elected)]),
+        (3, false, "b", &[(0, Standby), (40, first), (70, Standby)]),
+        (3, false, "c", &[(0, Standby)]),
+    ];
+    for (count, is_closed, server, expected) in table {
+        let found = routes_by(&Vec::from_iter(&terms[..count]), is_closed, server);
+        assert_eq!(found[0], (AcceptedTime { from_ms: i64::MIN, to_ms: -1 }, Labeled));
+        let starts = found[1..].iter().map(|(times, route)| (times.from_ms / 1_000, *route));
+        assert_eq!(Vec::from_iter(starts), expected, "{count} {is_closed} {server}");
+        assert!(found.array_windows().all(|[a, b]| a.0.to_ms + 1 == b.0.from_ms));
+        assert_eq!(found[found.len() - 1].0.to_ms, i64::MAX);
+    }
+}
+
+#[test]
+fn a_series_goes_on_a_third_of_an_interval_after_its_last_sample() {
+    for (previous_ms, expected_ms) in
+        [(Some(97_000), 101_000), (Some(40_000), 105_000), (None, 101_000), (Some(99_999), 100_001)]
+    {
+        assert_eq!(floors_ms(LastSample::new(100_000, previous_ms)), [100_001, expected_ms]);
+    }
+}
+
+#[test]
+fn a_sample_has_a_counterpart_unless_the_series_is_overdue() {
+    for (last, expected) in [
+        (None, false),
+        (Some((1_050, Some(1_035))), true),
+        (Some((985, Some(970))), true),
+        (Some((970, Some(955))), false),
+        (Some((800, Some(500))), true),
+        (Some((800, None)), true),
+        (Some((600, Some(0))), false),
+    ] {
+        let found = last.map(|(at, before)| LastSample::new(at * 1_000, before.map(|s| s * 1_000)));
+        assert_eq!(has_counterpart(1_000_000, found), expected, "{last:?}");
+    }
+    assert!(!are_too_many(0, 0) && !are_too_many(16, 64) && are_too_many(17, 64));
+}
+
+#[test]
+fn only_a_check_discards_samples_that_are_not_stored() {
+    let kept = Waiting { route: Standby, newest_ms: 0, age_ms: 0, is_stored: false };
+    let stored = Waiting { is_stored: true, ..kept };
+    let past = |seconds: i64| Standing { elected_ms: seconds * 1_000, ..Standing::default() };
+    let differing = Standing { differs: true, ..past(70) };
+    let closed = Standing { is_closed: true, is_switching: true, ..past(70) };
+    let [due, ripe] = [true, false].map(|is_due| Step::Check { is_due });
+    for (waiting, standing, haste, expected) in [
+        (kept, past(59), Haste::None, Step::Wait),
+        (kept, past(59), Haste::Crowded, Step::Wait),
+        (kept, past(60), Haste::None, ripe),
+        (kept, past(60), Haste::Crowded, due),
+        (kept, past(70), Haste::None, due),
+        (Waiting { age_ms: 310_000, ..kept }, past(0), Haste::None, due),
+        (kept, closed, Haste::None, Step::Wait),
+        (kept, past(0), Haste::Stopping, due),
+        (kept, closed, Haste::Stopping, Step::Store(Labeled)),
+        (kept, differing, Haste::None, Step::Store(Labeled)),
+        (stored, differing, Haste::None, due),
+        (stored, differing, Haste::Stopping, Step::Drop),
+        (Waiting { route: After(5), ..kept }, past(0), Haste::None, Step::Store(After(5))),
+        (Waiting { route: After(5), ..stored }, past(0), Haste::None, Step::Drop),
+    ] {
+        assert_eq!(waiting.step(standing, haste), expected, "{waiting:?} {standing:?} {haste:?}");
+    }
+}

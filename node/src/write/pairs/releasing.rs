@@ -1,0 +1,99 @@
+//! Reads a server's samples from a body once more, and stores them.
+
+use proto::KeyedMap;
+use tokio::time::Instant;
+
+use super::filter::Release;
+use super::plan::{Route, floors_ms};
+use super::{Kept, PairFilter, Protocol, Server};
+use crate::tenants::limits::TenantLimits;
+use crate::write::builder::Built;
+use crate::write::ingester::BODY_DEADLINE;
+use crate::write::outcome::{Rejections, WriteOutcome};
+use crate::write::{Ingester, WriteError};
+
+/// Which of the tenant's limits apply.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Limited {
+    AsSent,
+    /// Those on rates and requests do not, because the sender cannot react any more.
+    Acknowledged,
+}
+
+impl Ingester {
+    /// The caller holds the [`cluster::PairWrite`] whose terms have given the route.
+    pub(super) async fn release(
+        &self,
+        server: &Server,
+        kept: &Kept,
+        route: Route,
+        limited: Limited,
+    ) -> Result<WriteOutcome, WriteError> {
+        let mut release = Release::of(kept);
+        match route {
+            Route::Labeled | Route::Standby => release.keeps_label = true,
+            Route::Elected => {}
+            Route::After(_) if journal::planted!("terms-overlap") => {}
+            Route::After(until_ms) => {
+                let request = self.read_unlabeled(server, kept).await?.request;
+                let asked = Vec::from_iter((0..request.series()).map(|at| (at, until_ms)));
+                let lasts = self.router.last_samples(&request, &asked).await?;
+                for (id, last) in request.ids.iter().zip(lasts) {
+                    let last = last.filter(|last| last.time_ms <= until_ms);
+                    release.floors_ms.extend(last.map(|last| (*id, floors_ms(last))));
+                }
+            }
+        }
+        let built = self.read_again(server, kept, release, limited).await?;
+        self.store(built).await
+    }
+
+    /// The series as the elected server would have stored them.
+    pub(super) async fn read_unlabeled(
+        &self,
+        server: &Server,
+        kept: &Kept,
+    ) -> Result<Built, WriteError> {
+        self.read_again(server, kept, Release::of(kept), Limited::Acknowledged).await
+    }
+
+    async fn read_again(
+        &self,
+        server: &Server,
+        kept: &Kept,
+        release: Release,
+        limited: Limited,
+    ) -> Result<Built, WriteError> {
+        let body = &*kept.body;
+        let mut settings = self.quota.settings_of(&body.tenant);
+        if limited == Limited::Acknowledged {
+            settings.limits = TenantLimits {
+                rate_max: u64::MAX,
+                request_bytes_max: usize::MAX,
+                request_series_max: usize::MAX,
+                request_samples_max: usize::MAX,
+                ..settings.limits
+            };
+        }
+        let deadline = Instant::now() + BODY_DEADLINE;
+        let built = self.decode(&body.tenant, settings, self.accepted()?, deadline, |builder| {
+            builder.relabel(body.split.clone());
+            builder.filters.pairs = Some(PairFilter::releasing(body, server, release));
+            match body.protocol {
+                Protocol::One => builder.remote_write(&body.bytes)?,
+                Protocol::Two => builder.remote_write_2(&body.bytes)?,
+            }
+            // The first pass has stored or rejected the metadata.
+            builder.drop_metadata();
+            builder.request.rejections.metadata = Rejections::default().metadata;
+            Ok(())
+        });
+        built.await
+    }
+}
+
+impl Release {
+    fn of(kept: &Kept) -> Release {
+        Release { times: kept.times, keeps_label: false, floors_ms: KeyedMap::default() }
+    }
+}
