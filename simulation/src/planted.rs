@@ -43,9 +43,17 @@ const fn bug(
 
 /// All planted bugs.
 static BUGS: LazyLock<Vec<Bug>> = LazyLock::new(|| {
-    use bugs::{reads, restores, rules, spills, zones};
-    [&bugs::BUGS[..], &rules::BUGS, &restores::BUGS, &zones::BUGS, &reads::BUGS, &spills::BUGS]
-        .concat()
+    use bugs::{pairs, reads, restores, rules, spills, zones};
+    [
+        &bugs::BUGS[..],
+        &rules::BUGS,
+        &restores::BUGS,
+        &zones::BUGS,
+        &reads::BUGS,
+        &spills::BUGS,
+        &pairs::BUGS,
+    ]
+    .concat()
 });
 
 /// Plants the bug that the arguments name in this process.

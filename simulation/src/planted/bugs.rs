@@ -2,6 +2,7 @@
 
 use super::{Bug, bug};
 
+pub mod pairs;
 pub mod reads;
 pub mod restores;
 pub mod rules;
