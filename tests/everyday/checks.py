@@ -4,8 +4,9 @@ import datetime
 import re
 
 import alerts
+import elections
 import values
-from observations import ORACLES, Observations
+from observations import ORACLES, TWIN_ORACLES, Observations
 from report import Report
 
 # For each tenant. A light run has at least twice as many.
@@ -19,6 +20,17 @@ COUNTS_PER_MINUTE_MIN = {
     "moments of firing": 0.3,
 }
 PAIR_COUNTS_PER_MINUTE_MIN = {"series counts": 20, "joins": 5}
+TWIN_COUNTS_PER_MINUTE_MIN = {
+    "graph points": 50,
+    "elected samples": 400,
+    "record points": 1,
+    "series counts": 20,
+    "ended series": 10,
+    "notifications": 0.3,
+    "moments of firing": 0.3,
+    "requests": 5,
+}
+HISTOGRAMS_PER_MINUTE_MIN = {"elected native histograms": 1.5}
 OFF_SHARE_MAX = {"graph points": 0.02, "other record points": 0.05}
 
 
@@ -34,9 +46,13 @@ def judge(seen: Observations) -> Report:
     if "end" not in starts:
         report.fail("compared too little", last, "the run did not reach its end")
         return report
-    alerts.check(report, starts["quiet"], starts["audit"])
+    oracles = TWIN_ORACLES if seen.plan else ORACLES
+    alerts.check(report, oracles, starts["quiet"], starts["audit"])
+    if seen.plan:
+        elections.check(report, seen.plan, starts["quiet"], starts["audit"])
     check_histories(report, last)
-    check_counts(report, (starts["audit"] - starts["quiet"]) / 60, last)
+    for tenant in oracles:
+        check_counts(report, tenant, (starts["audit"] - starts["quiet"]) / 60, last)
     return report
 
 
@@ -62,14 +78,17 @@ def check_histories(report: Report, end: float) -> None:
                 report.fail("false rate limit", series["values"][0][0], text)
 
 
-def check_counts(report: Report, minutes: float, end: float) -> None:
-    for tenant in ORACLES:
-        rates = COUNTS_PER_MINUTE_MIN | (PAIR_COUNTS_PER_MINUTE_MIN if tenant == "pair" else {})
-        for name, rate in rates.items():
-            if (count := report.counts[name, tenant]) < rate * minutes:
-                text = f"{tenant}: {count} {name}, fewer than {rate * minutes:.0f}"
-                report.fail("compared too little", end, text)
-        for name, share in OFF_SHARE_MAX.items():
-            if (off := report.counts[f"{name} off", tenant]) > share * report.counts[name, tenant]:
-                text = f"{tenant}: {off} {name} are off, more than {share:.0%}"
-                report.fail("too many differences", end, text)
+def check_counts(report: Report, tenant: str, minutes: float, end: float) -> None:
+    rates = TWIN_COUNTS_PER_MINUTE_MIN if report.seen.plan else COUNTS_PER_MINUTE_MIN
+    if tenant == "pair":
+        rates = rates | PAIR_COUNTS_PER_MINUTE_MIN
+    elif tenant.startswith("twins"):
+        rates = rates | HISTOGRAMS_PER_MINUTE_MIN
+    for name, rate in rates.items():
+        if (count := report.counts[name, tenant]) < rate * minutes:
+            text = f"{tenant}: {count} {name}, fewer than {rate * minutes:.0f}"
+            report.fail("compared too little", end, text)
+    for name, share in OFF_SHARE_MAX.items():
+        if (off := report.counts[f"{name} off", tenant]) > share * report.counts[name, tenant]:
+            text = f"{tenant}: {off} {name} are off, more than {share:.0%}"
+            report.fail("too many differences", end, text)

@@ -3,13 +3,14 @@
 import os
 import pathlib
 import time
+from collections.abc import Sequence
 from typing import Any
 
 import hosts
 import yaml
 
 import shop
-from observations import EVALUATION_SECONDS, ORACLES
+from observations import EVALUATION_SECONDS, ORACLES, REPLICA_LABEL
 from processes import Process, address, port, repeat, write
 
 HERE = pathlib.Path(__file__).resolve().parent
@@ -44,10 +45,16 @@ def discovered_job(name: str) -> Config:
     return {"job_name": name, "file_sd_configs": [{"files": [os.path.abspath(f"sd/{name}.yml")]}]}
 
 
-def announce_pods() -> None:
-    names = {f"/{pod}": f"app-{pod}" for pod in shop.pods(time.time())}
-    pods = [target("shop", instance=n, pod=n, __metrics_path__=path) for path, n in names.items()]
-    write("sd/app.yml", pods)
+def labels_of(server: str) -> dict[str, str]:
+    return {"prometheus": "monitoring/k8s", REPLICA_LABEL: server}
+
+
+def shop_jobs() -> list[Config]:
+    return [
+        discovered_job("app"),
+        job("shop", target("shop"), metrics_path="/shop"),
+        job("kube-state-metrics", target("shop"), metrics_path="/state"),
+    ]
 
 
 def nginx_config(nodes: list[str]) -> str:
@@ -59,7 +66,8 @@ def nginx_config(nodes: list[str]) -> str:
         user root; daemon off; pid nginx.pid; events {{}}
         http {{
           {" ".join(f"{buffer}_temp_path tmp;" for buffer in buffers)}
-          log_format short '$time_iso8601 $upstream_status $request_time $http_sender $uri';
+          log_format short '$time_iso8601 $status $http_thanos_tenant $http_sender $uri '
+                           '$request_time $upstream_status';
           access_log access.log short;
           client_max_body_size 32m; client_body_buffer_size 1m;
           proxy_http_version 1.1; proxy_set_header Connection ""; proxy_set_header Host $http_host;
@@ -79,6 +87,9 @@ def nginx_config(nodes: list[str]) -> str:
 
 
 class Installation:
+    oracles = ORACLES
+    prometheus_flags: Sequence[str] = ()
+
     def __init__(self, other_groups: list[Config], is_light: bool) -> None:
         self.shop_groups = read_groups(HERE / "rules.yml")
         self.other_groups = other_groups
@@ -96,7 +107,7 @@ class Installation:
         self.write_files(series_max=500_000)
         self.announce_nodes()
         hosts.background(self.shop.serve_forever)
-        hosts.background(repeat, 5, announce_pods)
+        hosts.background(repeat, 5, self.announce_pods)
         self.start_minio()
         self.start_alertmanager()
         write("secret", os.urandom(32).hex())
@@ -112,10 +123,17 @@ class Installation:
     def write_files(self, series_max: int) -> None:
         write("shop-rules.yml", {"groups": self.shop_groups})
         write("other-rules.yml", {"groups": self.other_groups})
+        write("limits.yml", {"write": self.limits(series_max)})
+
+    def limits(self, series_max: int) -> Config:
         # More than ten times what the pair sends.
         rate = 600 if self.is_light else 10_000
-        limits = {"head_series_limit": series_max, "ingestion_rate": rate}
-        write("limits.yml", {"write": {"default": limits}})
+        return {"default": {"head_series_limit": series_max, "ingestion_rate": rate}}
+
+    def announce_pods(self) -> None:
+        names = {f"/{pod}": f"app-{pod}" for pod in shop.pods(self.shop.deployed(time.time()))}
+        pods = [target("shop", instance=n, pod=n, __metrics_path__=at) for at, n in names.items()]
+        write("sd/app.yml", pods)
 
     def announce_nodes(self) -> None:
         write("sd/granary.yml", [target(node) for node in self.nodes])
@@ -169,26 +187,27 @@ class Installation:
             "--cluster.secret-file=secret",
             "--objstore.config-file=bucket.yml",
             "--receive.limits-config-file=limits.yml",
-            *(f"--rule-file={tenant}=shop-rules.yml" for tenant in ORACLES),
-            *(f"--rule-file={tenant}=other-rules.yml" for tenant in KUBERNETES_TENANTS),
+            *(f"--rule-file={tenant}=shop-rules.yml" for tenant in self.oracles),
             f"--eval-interval={EVALUATION_SECONDS}s",
             f"--alertmanagers.url=http://{address('alertmanager')}",
+            *self.own_flags(),
+            *flags,
+        )
+
+    def own_flags(self) -> list[str]:
+        return [
+            *(f"--rule-file={tenant}=other-rules.yml" for tenant in KUBERNETES_TENANTS),
             # These shorten days to minutes. All other timings are the defaults.
             "--tsdb.min-block-duration=2m",
             "--tsdb.retention=10m",
             "--receive.accept-age=10m",
             "--debug.compact-range=10m",
             "--delete-delay=6m",
-            *flags,
-        )
+        ]
 
     def start_senders(self) -> None:
-        jobs = [
-            discovered_job("app"),
-            job("shop", target("shop"), metrics_path="/shop"),
-            job("kube-state-metrics", target("shop"), metrics_path="/state"),
-        ]
-        self.start_prometheus("mirror", {}, storage={"tsdb": {"out_of_order_time_window": "10m"}})
+        jobs = shop_jobs()
+        self.start_mirror()
         self.start_prometheus(
             "monitor",
             {"scrape_interval": "30s"},
@@ -197,15 +216,17 @@ class Installation:
             remote_write=[self.remote_write("monitor", "steady")],
         )
         for name, tenants in ("prom0", ["pair", "single"]), ("prom1", ["pair"]):
-            labels = {"prometheus": "monitoring/k8s", "prometheus_replica": name}
             self.start_prometheus(
                 name,
-                {"scrape_interval": "15s", "external_labels": labels},
+                {"scrape_interval": "15s", "external_labels": labels_of(name)},
                 scrape_configs=jobs + self.kubernetes_jobs(),
                 rule_files=["shop-rules.yml", "other-rules.yml"],
                 remote_write=[self.remote_write(name, tenant) for tenant in tenants],
             )
-        self.start_vmagent({"global": {"scrape_interval": "15s"}, "scrape_configs": jobs})
+        self.start_vmagent("vmagent", "agent")
+
+    def start_mirror(self) -> None:
+        self.start_prometheus("mirror", {}, storage={"tsdb": {"out_of_order_time_window": "10m"}})
 
     def copy_own_alerts(self) -> str:
         return write("own-alerts.yml", (HERE / "../../deploy/alerts/granary.yaml").read_text())
@@ -242,20 +263,23 @@ class Installation:
             f"--storage.tsdb.path={name}",
             f"--web.listen-address={address(name)}",
             "--web.enable-remote-write-receiver",
+            *self.prometheus_flags,
         ).wait_ready()
         self.shop.last_scraper_start = time.time()
 
-    def start_vmagent(self, config: Config) -> None:
+    def start_vmagent(self, name: str, tenant: str, *flags: str) -> None:
+        config = {"global": {"scrape_interval": "15s"}, "scrape_configs": shop_jobs()}
         self.run(
+            name,
             "vmagent",
-            "vmagent",
-            f"-promscrape.config={write('vmagent.yml', config)}",
+            f"-promscrape.config={write(f'{name}.yml', config)}",
             "-promscrape.fileSDCheckInterval=5s",
-            f"-httpListenAddr={address('vmagent')}",
-            "-remoteWrite.tmpDataPath=vmagent",
+            f"-httpListenAddr={address(name)}",
+            f"-remoteWrite.tmpDataPath={name}",
             f"-remoteWrite.url=http://{address('writes')}/api/v1/receive",
-            "-remoteWrite.headers=THANOS-TENANT: agent^^Sender: vmagent",
+            f"-remoteWrite.headers=THANOS-TENANT: {tenant}^^Sender: {name}",
             f"-remoteWrite.url=http://{address('mirror')}/api/v1/write",
-            "-remoteWrite.headers=Sender: vmagent",
+            f"-remoteWrite.headers=Sender: {name}",
+            *flags,
             probe="/health",
         ).wait_ready()

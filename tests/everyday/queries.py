@@ -4,12 +4,23 @@ import itertools
 import json
 import time
 import urllib.parse
+from collections.abc import Sequence
 
 from client import Client
 
 import shop
-from installation import KUBERNETES_TENANTS, SERVERS, Config, Installation, recording_rules
-from observations import EVALUATION_SECONDS, ORACLES, STEP_SECONDS, Body, Comparison, History, save
+from installation import KUBERNETES_TENANTS, Config, Installation, recording_rules
+from observations import (
+    EVALUATION_SECONDS,
+    ORACLES,
+    PAIRS,
+    STEP_SECONDS,
+    Body,
+    Comparison,
+    History,
+    Oracles,
+    save,
+)
 from processes import address
 
 # Comparisons end this long ago. Prometheus writes the stale markers of a removed target one scrape
@@ -19,12 +30,16 @@ SETTLED_SECONDS = 60
 RECORDED_SECONDS = 120
 # An alert that ends while its Prometheus restarts gets no stale marker.
 ALERTS = "ALERTS and last_over_time(ALERTS[65s])"
+PRESENT = [*itertools.product(["pair", "steady"], shop.COUNTS), ("pair", shop.VERSION_JOIN)]
 THROTTLED = 'granary_tenant_refusals_total{reason="ingestion_rate"} > 0'
+
+# A tenant and an expression.
+Query = tuple[str, str]
 
 
 def get(source: str, path: str, **form: object) -> Body:
     """The source is a tenant or a Prometheus."""
-    tenant = {"tenant": source} if source in ORACLES else {}
+    tenant = {"tenant": source} if source in ORACLES | PAIRS else {}
     url = f"/api/v1/{path}?{urllib.parse.urlencode({**form, **tenant})}"
     response = Client(seconds_max=120).request(address("nginx" if tenant else source), url)
     if response.status == 200:
@@ -32,12 +47,16 @@ def get(source: str, path: str, **form: object) -> Body:
     return {"error": f"{response.status} {response.text}"}
 
 
-def compare_graph(query: str, start: float) -> None:
+def servers_of(oracles: Oracles) -> list[str]:
+    return sorted({server for servers in oracles.values() for server in servers})
+
+
+def compare_graph(oracles: Oracles, query: str, start: float) -> None:
     now = time.time()
     start -= start % STEP_SECONDS
     form = {"query": query, "start": start, "end": now - SETTLED_SECONDS, "step": STEP_SECONDS}
-    expected = {server: get(server, "query_range", **form) for server in SERVERS}
-    for tenant, servers in ORACLES.items():
+    expected = {server: get(server, "query_range", **form) for server in servers_of(oracles)}
+    for tenant, servers in oracles.items():
         response = get(tenant, "query_range", **form)
         save(Comparison("graph", tenant, now, query, response, [expected[it] for it in servers]))
 
@@ -47,19 +66,21 @@ def query_now(kind: str, tenant: str, query: str) -> None:
 
 
 class Dashboard:
-    def __init__(self, start: float) -> None:
-        self.start = start
-        self.panels = enumerate(itertools.cycle(shop.DASHBOARD))
+    def __init__(self, oracles: Oracles, panels: Sequence[str], present: Sequence[Query]) -> None:
+        self.start = time.time()
+        self.oracles = oracles
+        self.panels = enumerate(itertools.cycle(panels))
+        self.present = present
 
     def refresh(self) -> None:
         """Mostly a graph of the last minutes, and sometimes one that needs the bucket."""
         if time.time() < self.start + SETTLED_SECONDS:
             return
         number, query = next(self.panels)
-        compare_graph(query, time.time() - 240 if number % 7 else self.start)
-        for tenant, query in itertools.product(["pair", "steady"], shop.COUNTS):
+        start = time.time() - 240 if number % 7 else self.start
+        compare_graph(self.oracles, query, start)
+        for tenant, query in self.present:
             query_now("present", tenant, query)
-        query_now("present", "pair", shop.VERSION_JOIN)
 
 
 def compare_samples(tenant: str, server: str, results: str, times: range) -> None:
@@ -71,14 +92,14 @@ def compare_samples(tenant: str, server: str, results: str, times: range) -> Non
         save(Comparison("samples", tenant, time.time(), job, response, expected))
 
 
-def compare_record(kind: str, tenant: str, rule: Config, times: range) -> None:
+def compare_record(kind: str, tenant: str, servers: list[str], rule: Config, times: range) -> None:
     """Prometheus evaluates the rule's expression at the times of granary's evaluations."""
     response = get(tenant, "query", query=f"{rule['record']}[{len(times)}s]", time=times.stop)
     recorded = response.get("data", {}).get("result")
     tick = recorded[0]["values"][0][0] if recorded else 0
     start = times.start + ((tick - times.start) % EVALUATION_SECONDS or EVALUATION_SECONDS)
     form = {"start": f"{start:.3f}", "end": times.stop, "step": EVALUATION_SECONDS}
-    expected = [get(it, "query_range", query=rule["expr"], **form) for it in ORACLES[tenant]]
+    expected = [get(it, "query_range", query=rule["expr"], **form) for it in servers]
     save(Comparison(kind, tenant, time.time(), rule["expr"], response, expected))
 
 
@@ -94,23 +115,30 @@ def comparable_rules(groups: list[Config]) -> list[Config]:
     ]
 
 
-def audit(installation: Installation, start: float) -> None:
+def audit_results(installation: Installation, panels: Sequence[str], start: float) -> range:
+    """Compares alerts, graphs and records. Returns the times of the records."""
     now = int(time.time())
     for server, (kind, query) in itertools.product(
-        SERVERS, [("alerts", ALERTS), ("throttled", THROTTLED)]
+        servers_of(installation.oracles), [("alerts", ALERTS), ("throttled", THROTTLED)]
     ):
         form = {"query": query, "start": int(start), "end": now, "step": STEP_SECONDS}
         save(History(kind, server, get(server, "query_range", **form)))
-    for query in shop.DASHBOARD:
-        compare_graph(query, start)
+    for query in panels:
+        compare_graph(installation.oracles, query, start)
     # A rule cannot wait for series that it has never seen.
     recorded = range(int(start) + RECORDED_SECONDS, now - RECORDED_SECONDS)
-    written = range(int(start), now - SETTLED_SECONDS)
-    for tenant, servers in ORACLES.items():
+    for tenant, servers in installation.oracles.items():
         for rule in comparable_rules(installation.shop_groups):
-            compare_record("record", tenant, rule, recorded)
+            compare_record("record", tenant, servers, rule, recorded)
+    return recorded
+
+
+def audit(installation: Installation, start: float) -> None:
+    written = range(int(start), int(time.time()) - SETTLED_SECONDS)
+    recorded = audit_results(installation, shop.DASHBOARD, start)
+    for tenant, servers in ORACLES.items():
         for server in servers:
             compare_samples(tenant, server, installation.results, written)
     for rule in comparable_rules(installation.other_groups):
         for tenant in KUBERNETES_TENANTS:
-            compare_record("other record", tenant, rule, recorded)
+            compare_record("other record", tenant, ORACLES[tenant], rule, recorded)

@@ -1,6 +1,7 @@
 """The counts and failures of a run, and what went on at each time."""
 
 import collections
+import statistics
 import time
 
 from observations import Observations
@@ -14,6 +15,8 @@ class Report:
         self.seen = seen
         # By what was counted, and tenant.
         self.counts: collections.Counter[tuple[str, str]] = collections.Counter()
+        # Measurements, of which the report shows the range and the median.
+        self.figures: dict[tuple[str, str], list[float]] = collections.defaultdict(list)
         # The cases of each kind.
         self.failures: dict[str, list[str]] = {}
 
@@ -35,7 +38,10 @@ class Report:
         rows = collections.defaultdict(list)
         for (name, tenant), count in sorted(self.counts.items()):
             rows[name].append(f"{tenant} {count:,}")
-        lines = [f"{name:28}{', '.join(cells)}" for name, cells in rows.items()]
+        for (name, tenant), figures in sorted(self.figures.items()):
+            spread = (min(figures), statistics.median(figures), max(figures))
+            rows[name].append(f"{tenant} {'/'.join(f'{it:.3g}' for it in spread)}")
+        lines = [f"{name:30}{', '.join(cells)}" for name, cells in rows.items()]
         for kind, cases in sorted(self.failures.items()):
             distinct = sorted(set(cases))
             lines.append(f"FAIL {kind}: {len(distinct)}")

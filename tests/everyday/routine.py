@@ -1,5 +1,6 @@
 """The steps of a run."""
 
+import contextlib
 import dataclasses
 import os
 import shutil
@@ -7,14 +8,14 @@ import signal
 import subprocess
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Generator
 
 import hosts
 
 import queries
 import shop
 from installation import GRANARY, SERVERS, Installation
-from observations import Outage, Phase, save
+from observations import ORACLES, Outage, Phase, save
 from processes import WAIT_SECONDS_MAX, address, surviving, write
 
 CUT_SECONDS = 180
@@ -125,21 +126,26 @@ def watch(dashboard: queries.Dashboard, pause: float, finished: threading.Event)
             dashboard.refresh()
 
 
+@contextlib.contextmanager
+def watching(dashboard: queries.Dashboard, pause: float) -> Generator[None]:
+    finished = threading.Event()
+    watcher = hosts.background(watch, dashboard, pause, finished)
+    yield
+    finished.set()
+    watcher.join()
+
+
 def play(installation: Installation, is_short: bool) -> None:
     begin("start")
     installation.start()
-    start = time.time()
-    finished = threading.Event()
-    pause = 3.7 if installation.is_light else 1
-    watcher = hosts.background(watch, queries.Dashboard(start), pause, finished)
-    for step in STEPS:
-        seconds = step.short_seconds if is_short else step.seconds
-        end = begin(step.name) + seconds
-        with surviving():
-            step.act(installation, seconds / 3)
-        hosts.sleep_until(end)
-    finished.set()
-    watcher.join()
+    dashboard = queries.Dashboard(ORACLES, shop.DASHBOARD, queries.PRESENT)
+    with watching(dashboard, 3.7 if installation.is_light else 1):
+        for step in STEPS:
+            seconds = step.short_seconds if is_short else step.seconds
+            end = begin(step.name) + seconds
+            with surviving():
+                step.act(installation, seconds / 3)
+            hosts.sleep_until(end)
     begin("audit")
-    queries.audit(installation, start)
+    queries.audit(installation, dashboard.start)
     begin("end")

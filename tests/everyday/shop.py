@@ -4,7 +4,7 @@ import http.server
 import json
 import random
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 from observations import Notification, save
 
@@ -15,6 +15,10 @@ VERSION_SECONDS = 47
 COUNTS = {"count(shop_build_info)": 1, "count(kube_pod_info)": PODS}
 VERSION_JOIN = "shop_queue_length * on (job) group_left (version) shop_build_info"
 ABSENCE = "all:shop_orders:absent"
+TEXT = "text/plain; version=0.0.4"
+PROTOBUF = (
+    "application/vnd.google.protobuf; proto=io.prometheus.client.MetricFamily; encoding=delimited"
+)
 DASHBOARD = [
     *COUNTS,
     VERSION_JOIN,
@@ -32,6 +36,9 @@ DASHBOARD = [
     "sum by (phase) (kube_pod_status_phase)",
     "rate(container_cpu_usage_seconds_total[2m]) * on (pod) group_left (node) kube_pod_info",
 ]
+# Twins are compared with a third server, so no result may depend much on single scrapes.
+SENSITIVE = ("(pod)", "irate(", "avg_over_time(", "app_workers", "up{")
+TWIN_DASHBOARD = [query for query in DASHBOARD if not any(it in query for it in SENSITIVE)]
 
 
 def pods(now: float) -> range:
@@ -57,16 +64,16 @@ def pod_metrics(pod: int, routes: int, now: float) -> Iterator[str]:
         yield f"app_latency_seconds_sum{{{route}}} {int(age * 23) / 4}"
 
 
-def shop_metrics(now: float) -> Iterator[str]:
+def shop_metrics(deployed: float, now: float) -> Iterator[str]:
     yield f"shop_orders_total {int(now * 10)}"
-    yield f'shop_build_info{{version="{int(now // VERSION_SECONDS)}"}} 1'
+    yield f'shop_build_info{{version="{int(deployed // VERSION_SECONDS)}"}} 1'
     yield f"shop_blip {int(now % 290 < 40)}"
     for queue in range(3):
         yield f'shop_queue_length{{queue="{queue}"}} {90 if (now + 97 * queue) % 290 < 160 else 10}'
 
 
-def state_metrics(now: float) -> Iterator[str]:
-    for pod in pods(now):
+def state_metrics(deployed: float, now: float) -> Iterator[str]:
+    for pod in pods(deployed):
         own = f'namespace="shop",pod="app-{pod}"'
         yield f'kube_pod_info{{{own},node="worker-{pod % 3}"}} 1'
         yield f'kube_pod_owner{{{own},owner_kind="StatefulSet",owner_name="app"}} 1'
@@ -97,13 +104,25 @@ class Shop(http.server.ThreadingHTTPServer):
         self.routes = routes
         # Prometheus stores samples from before its start, but does not send them.
         self.last_scraper_start = 0.0
+        # If this is set, the pods and the version are those of that time.
+        self.held_at: float | None = None
+        # Further pages, by their path.
+        self.protobuf_pages: dict[str, Callable[[float], bytes]] = {}
+
+    def deployed(self, now: float) -> float:
+        return now if self.held_at is None else self.held_at
+
+    def deploy(self) -> None:
+        """Replaces one pod and the version, and keeps them until the next call."""
+        # Far enough back that no pod is ever from the future.
+        self.held_at = (self.held_at or time.time() - 1000) + POD_TURNOVER_SECONDS
 
     def page(self, name: str, now: float) -> Iterator[str]:
         match name:
             case "shop":
-                return shop_metrics(now)
+                return shop_metrics(self.deployed(now), now)
             case "state":
-                return state_metrics(now)
+                return state_metrics(self.deployed(now), now)
             case "cadvisor":
                 return container_metrics(self.last_scraper_start, now)
             case pod:
@@ -113,16 +132,20 @@ class Shop(http.server.ThreadingHTTPServer):
 class Handler(http.server.BaseHTTPRequestHandler):
     def do_GET(self) -> None:
         assert isinstance(self.server, Shop)
-        self.respond("\n".join(self.server.page(self.path[1:], time.time())) + "\n")
+        if page := self.server.protobuf_pages.get(self.path):
+            self.respond(page(time.time()), PROTOBUF)
+        else:
+            lines = self.server.page(self.path[1:], time.time())
+            self.respond("".join(f"{line}\n" for line in lines).encode())
 
     def do_POST(self) -> None:
         for alert in json.loads(self.rfile.read(int(self.headers["Content-Length"])))["alerts"]:
             save(Notification(time.time(), alert["status"] == "firing", alert["labels"]))
-        self.respond("")
+        self.respond(b"")
 
-    def respond(self, text: str) -> None:
+    def respond(self, body: bytes, content_type: str = TEXT) -> None:
         self.send_response_only(200)
-        self.send_header("Content-Type", "text/plain; version=0.0.4")
-        self.send_header("Content-Length", str(len(text)))
+        self.send_header("Content-Type", content_type)
+        self.send_header("Content-Length", str(len(body)))
         self.end_headers()
-        self.wfile.write(text.encode())
+        self.wfile.write(body)

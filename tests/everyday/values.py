@@ -4,7 +4,7 @@ import math
 from collections.abc import Sequence
 
 import shop
-from observations import EVALUATION_SECONDS, STEP_SECONDS, Body, Comparison
+from observations import EVALUATION_SECONDS, STEP_SECONDS, TWINS, Body, Comparison
 from report import Report
 
 ADDED_LABELS = {"tenant_id", "prometheus", "prometheus_replica"}
@@ -30,7 +30,10 @@ def results_of(body: Body) -> list[Body]:
 
 
 def points_of(series: Body) -> Points:
-    return {round(at * 1000): float(it) for at, it in series.get("values") or [series["value"]]}
+    """A native histogram is represented by its count."""
+    counts = [(at, it["count"]) for at, it in series.get("histograms", [])]
+    points = counts or series.get("values") or [series["value"]]
+    return {round(at * 1000): float(it) for at, it in points}
 
 
 def series_of(body: Body, *without: str) -> dict[Key, Points]:
@@ -55,14 +58,14 @@ def is_near(value: float | None, around: Sequence[float | None], tolerance: floa
 def tolerance_of(comparison: Comparison) -> float:
     if comparison.kind.endswith("record") and "shop_" not in comparison.query:
         return TURNOVER_TOLERANCE
-    return PAIR_TOLERANCE if len(comparison.expected) > 1 else 0
+    return PAIR_TOLERANCE if len(comparison.expected) > 1 or comparison.tenant in TWINS else 0
 
 
 def check(report: Report, comparison: Comparison) -> None:
     if not check_status(report, comparison):
         return
     # A lone server that restarts misses stale markers, and then shows too many series itself.
-    if comparison.query in shop.COUNTS and comparison.tenant in ("pair", "steady"):
+    if comparison.query in shop.COUNTS and comparison.tenant in ("pair", "steady", *TWINS):
         check_count(report, comparison)
     if comparison.kind == "absence" and not results_of(comparison.response):
         report.fail("absence not reported in time", comparison.time, comparison.tenant)
@@ -115,7 +118,9 @@ def check_points(report: Report, comparison: Comparison) -> None:
     for key in set(ours).union(*theirs):
         own = ours.get(key, {})
         oracles = [series.get(key, {}) for series in theirs]
-        for at in set(own).union(*oracles):
+        times = sorted(set(own).union(*oracles))
+        # A server with other scrape times may see a series begin or end one step apart.
+        for at in times[1:-1] if tenant in TWINS else times:
             report.counts[f"{kind} points", tenant] += 1
             if kind == "record" and report.phase_at(at / 1000) == "cut senders":
                 report.counts["record points of the cut", tenant] += 1
