@@ -17,6 +17,7 @@ use crate::config::{FILE_BYTES_MAX, read_file};
 use crate::tenants::limits_file::Limits;
 
 mod overrides;
+mod pairs;
 mod wrappers;
 
 /// With these, clients and queries work as they did. A limits file cannot hold flags.
@@ -52,8 +53,6 @@ const KEYS: [(&str, &str, &str); 20] = [
     (RETENTION, "retention", "resolution_raw resolution_5m resolution_1h"),
 ];
 
-const HA_PAIRS: &str = "granary stores both servers of an HA pair: double the series and rate \
-    limits, and add their replica label to --query.replica-label";
 const OTLP_NAMES: &str = "set translation_strategy in --receive.otlp-config-file";
 const OTLP_KEY: &str = "set it, without otel_ in its name, in --receive.otlp-config-file";
 const ALL_NAMESPACES: &str = "the tenant's limit applies to all namespaces, so raise it";
@@ -72,7 +71,7 @@ const STRICTER: [(&str, &str); 8] = [
     ("max_fetched_chunk_bytes_per_query", "it also limits the memory of a query here"),
 ];
 /// What replaces some of the other keys.
-const ADVICE: [(&str, &str); 21] = [
+const ADVICE: [(&str, &str); 18] = [
     ("ingestion_rate_strategy", "granary limits only the sum over all nodes"),
     ("max_label_names_per_info_series", "max_label_names_per_series applies to those series too"),
     ("label_value_length_over_limit_strategy", "granary refuses series with longer values"),
@@ -88,9 +87,6 @@ const ADVICE: [(&str, &str); 21] = [
     ("max_series_per_user", "granary limits only all nodes together, with head_series_limit"),
     ("otel_metric_suffixes_enabled", OTLP_NAMES),
     ("otel_translation_strategy", OTLP_NAMES),
-    ("accept_ha_samples", HA_PAIRS),
-    ("ha_replica_label", HA_PAIRS),
-    ("ha_cluster_label", HA_PAIRS),
     ("out_of_order_time_window", "--receive.accept-age sets it for all tenants"),
     ("reject_old_samples_max_age", "--receive.accept-age sets it for all tenants"),
     ("creation_grace_period", "--receive.accept-ahead sets it for all tenants"),
@@ -118,12 +114,14 @@ pub(super) fn text_of(arguments: &ArgMatches) -> Result<String, CliError> {
     let copies = *arguments.get_one::<u64>("receive.replication-factor").expect("it has a default");
     let text = read_file(path).map_err(|error| error.to_string());
     let translated = text.and_then(|text| translate(&text, copies));
-    let (limits, left_out) =
+    let Translation { limits, left_out, warnings, flags } =
         translated.map_err(|why| CliError::Usage(format!("{}: {why}", path.display())))?;
     left_out.iter().for_each(|line| eprintln!("not carried over: {}", printable(line)));
     stricter_in(&limits).for_each(|line| eprintln!("may be stricter: {line}"));
-    eprintln!("start the nodes with: {FLAGS}");
-    Ok(format!("# Start the nodes with {FLAGS}\n{limits}"))
+    warnings.iter().for_each(|line| eprintln!("warning: {}", printable(line)));
+    let flags = printable(&flags);
+    eprintln!("start the nodes with: {flags}");
+    Ok(format!("# Start the nodes with {flags}\n{limits}"))
 }
 
 fn stricter_in(limits: &str) -> impl Iterator<Item = String> {
@@ -143,22 +141,32 @@ struct Place {
 type Entry = (&'static str, &'static str, Value);
 type Entries = BTreeMap<Place, Value>;
 
-/// The limits file, and a line for each key that it lacks.
-fn translate(text: &str, copies: u64) -> Result<(String, Vec<String>), String> {
-    let (Overrides { overrides, limits }, mut left_out) = wrappers::limits_in(text)?;
+struct Translation {
+    limits: String,
+    /// A line for each key that the limits file lacks.
+    left_out: Vec<String>,
+    warnings: Vec<String>,
+    flags: String,
+}
+
+fn translate(text: &str, copies: u64) -> Result<Translation, String> {
+    let (found, mut left_out) = wrappers::limits_in(text)?;
+    let Overrides { overrides, limits, has_tracker } = &found;
     let mut all = Entries::new();
     let tenants = overrides.iter().map(|(tenant, keys)| (Some(tenant), keys));
-    for (tenant, keys) in [(None, &limits)].into_iter().chain(tenants) {
+    for (tenant, keys) in [(None, limits)].into_iter().chain(tenants) {
         let whose = tenant.map_or("limits".to_owned(), |tenant| format!("overrides.{tenant}"));
         let own = keys.0.iter().filter(|(key, _)| !RELABEL_KEYS[..3].contains(&key.as_str()));
-        let own = own.map(|(key, it)| (key.as_str(), entry_for(key, it, tenant.is_some(), copies)));
-        let mut own = Vec::from_iter(own);
-        if [keys, &limits].iter().any(|keys| keys.0.contains_key("max_total_query_length")) {
+        let mut own = Vec::from_iter(own.map(|(key, value)| {
+            let entry = pairs::entry_for(key, value, *has_tracker);
+            (key.as_str(), entry.unwrap_or_else(|| entry_for(key, value, tenant.is_some(), copies)))
+        }));
+        if [keys, limits].iter().any(|keys| keys.0.contains_key("max_total_query_length")) {
             let older = own.iter_mut().filter(|(key, _)| *key == "max_query_length");
             older.for_each(|it| it.1 = Err("max_total_query_length applies instead".to_owned()));
         }
         if RELABEL_KEYS.iter().any(|key| keys.0.contains_key(*key)) {
-            let (rules, merging) = relabeling(keys, &limits);
+            let (rules, merging) = relabeling(keys, limits);
             own.push((RELABEL, Ok(("write", RELABEL, rules.into()))));
             let why =
                 |rule| format!("the rule {rule} touches the label that tells an HA pair apart");
@@ -171,11 +179,15 @@ fn translate(text: &str, copies: u64) -> Result<(String, Vec<String>), String> {
             }
         }
     }
+    let review = pairs::review(&mut all, &found);
+    left_out.extend(review.left_out);
+    let replica_labels = review.replica_labels.map(|it| format!(" --query.replica-label={it}"));
+    let flags = format!("{FLAGS}{}", replica_labels.unwrap_or_default());
     let text = render(&all);
     if text.len() > FILE_BYTES_MAX {
         return Err("the limits file would exceed 1 MiB: move common keys to `limits`".to_owned());
     }
-    Ok((text, left_out))
+    Ok(Translation { limits: text, left_out, warnings: review.warnings, flags })
 }
 
 /// One blocked query that is refused must not take the others with it.
@@ -301,21 +313,21 @@ mod tests {
     fn no_rule_drops_the_label_that_tells_an_ha_pair_apart() {
         let text = "limits: {drop_labels: [r]}\n\
                     overrides: {a: {ha_replica_label: r}}";
-        let (limits, left_out) = translate(text, 2).unwrap();
-        assert!(limits.ends_with("\"a\":\n      metric_relabel_configs: []\n"), "{limits}");
+        let Translation { limits, left_out, .. } = translate(text, 2).unwrap();
+        assert!(limits.ends_with("\"r\"\n      metric_relabel_configs: []\n"), "{limits}");
         assert!(left_out.concat().contains("an HA pair apart"), "{left_out:?}");
     }
 
     #[test]
     fn stricter_limits_and_refused_items_are_named() {
         let text = "limits: {ingestion_rate: 5, blocked_queries: [{pattern: up}, {pattern: 'a('}]}";
-        let (limits, left_out) = translate(text, 2).unwrap();
+        let Translation { limits, left_out, .. } = translate(text, 2).unwrap();
         assert!(limits.contains(r#"blocked_queries: [{"pattern":"up"}]"#), "{limits}");
         assert!(left_out.len() == 1 && left_out[0].contains("a("), "{left_out:?}");
         assert!(String::from_iter(stricter_in(&limits)).contains("each distributor"));
         let text = "limits: {max_label_names_per_series: 30, max_global_series_per_user: 9e18, \
                     blocked_queries: [{pattern: up, time_range_longer_than: 7d}]}";
-        let (limits, _) = translate(text, 2).unwrap();
+        let Translation { limits, .. } = translate(text, 2).unwrap();
         let stricter = String::from_iter(stricter_in(&limits));
         assert!(stricter.contains("instant") && stricter.contains("replica"), "{stricter}");
         assert!(limits.contains("head_series_limit: 0"), "{limits}");
@@ -336,7 +348,7 @@ overrides:
     ingestion_rate: 0
     max_cache_freshness: {any: [thing]}
 ";
-        let (limits, left_out) = translate(text, 3).unwrap();
+        let Translation { limits, left_out, .. } = translate(text, 3).unwrap();
         let dropped = r#"{"action":"labeldrop","regex":"a\\.b"}"#;
         let wanted = format!(
             r#"retention:

@@ -7,12 +7,15 @@ use serde::de::{Error, IgnoredAny, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::{Value, json};
 
+use super::pairs::PAIR_KEYS;
 use super::{KEYS, RELABEL, RELABEL_KEYS};
 
 #[derive(Default)]
 pub(super) struct Overrides {
     pub overrides: BTreeMap<String, Keys>,
     pub limits: Keys,
+    /// `distributor.ha_tracker.enable_ha_tracker`. Without that key, a flag may enable it.
+    pub has_tracker: Option<bool>,
 }
 
 impl Overrides {
@@ -22,6 +25,10 @@ impl Overrides {
 
     /// Adds those of another part of the file. Unless it `wins`, it must not contradict these.
     pub(super) fn add(&mut self, other: Overrides, wins: bool) -> Result<(), String> {
+        self.has_tracker = match wins {
+            true => other.has_tracker.or(self.has_tracker),
+            false => other.has_tracker.max(self.has_tracker),
+        };
         let tenants = other.overrides.into_iter().map(|(tenant, keys)| (Some(tenant), keys));
         for (tenant, keys) in tenants.chain([(None, other.limits)]) {
             let (whose, own) = match tenant {
@@ -60,7 +67,8 @@ impl<'de, const IS_ITEM: bool> Visitor<'de> for Keys<IS_ITEM> {
 
     fn visit_map<A: MapAccess<'de>>(mut self, mut map: A) -> Result<Self, A::Error> {
         while let Some(key) = map.next_key::<String>()? {
-            let is_known = KEYS.iter().map(|row| row.0).chain(RELABEL_KEYS).any(|it| it == key);
+            let mut known = KEYS.iter().map(|row| row.0).chain(RELABEL_KEYS).chain(PAIR_KEYS);
+            let is_known = known.any(|it| it == key);
             let value = match key.as_str() {
                 "source_labels" | "drop_labels" => json!(map.next_value::<Option<Vec<String>>>()?),
                 RELABEL | "blocked_queries" => {

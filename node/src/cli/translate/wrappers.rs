@@ -7,6 +7,7 @@ use serde::de::{Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 
 use super::overrides::{Keys, Overrides};
+use crate::config::value::switch;
 use crate::config::yaml::by_name;
 
 /// The keys that lead to limits. A search below all keys would also find `resources.limits`.
@@ -38,6 +39,16 @@ struct Section {
 #[derive(Deserialize)]
 #[serde(transparent, bound = "T: Deserialize<'de> + Default")]
 struct Named<T>(#[serde(deserialize_with = "by_name")] BTreeMap<String, T>);
+
+#[derive(Deserialize)]
+struct Distributor {
+    ha_tracker: Option<Tracker>,
+}
+
+#[derive(Deserialize)]
+struct Tracker {
+    enable_ha_tracker: Option<String>,
+}
 
 /// All limits in a file, and a line for each part of it that is left out.
 pub(super) fn limits_in(text: &str) -> Result<(Overrides, Vec<String>), String> {
@@ -92,7 +103,7 @@ impl Section {
 /// A `ConfigMap` may also hold files that are not YAML, such as the gateway's.
 fn may_have_limits(text: &str) -> bool {
     let mut keys = text.split(':').map(|before| before.trim_end_matches([' ', '"', '\'']));
-    keys.any(|key| key.ends_with("overrides") || key.ends_with("limits"))
+    keys.any(|key| ["overrides", "limits", "enable_ha_tracker"].iter().any(|it| key.ends_with(it)))
 }
 
 impl<'de> Deserialize<'de> for Section {
@@ -131,6 +142,12 @@ impl<'de> Visitor<'de> for Section {
                     for (name, text) in map.next_value::<Named<String>>()?.0 {
                         self.inner.push((name, Section { text, ..Section::default() }));
                     }
+                }
+                "distributor" => {
+                    let distributor = map.next_value::<Option<Distributor>>()?;
+                    let text = distributor.and_then(|it| it.ha_tracker?.enable_ha_tracker);
+                    found.has_tracker = text.and_then(|text| switch(&text).ok());
+                    self.inner.push((key, Section::default()));
                 }
                 name if WRAPPERS.contains(&name) => self.inner.push((key, map.next_value()?)),
                 _ => {
