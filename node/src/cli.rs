@@ -21,6 +21,7 @@ mod import;
 mod login;
 mod memory;
 mod node;
+mod pairs;
 mod pre_stop;
 mod preview;
 mod queries;
@@ -129,6 +130,7 @@ fn text_of(name: &str, arguments: &ArgMatches) -> Result<String, CliError> {
         "logout" => login::logout(arguments),
         "whoami" => login::whoami(arguments),
         "series" => series::text_of(arguments),
+        "pairs" => pairs::text_of(arguments),
         "queries" => queries::text_of(arguments),
         "cluster" => match chosen(arguments) {
             ("restore", arguments) => restore::text_of(arguments),

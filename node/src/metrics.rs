@@ -25,6 +25,7 @@ use tenants::LimitsOf;
 mod activity;
 mod labeled;
 mod labels;
+pub(crate) mod pairs;
 pub(crate) mod placement;
 mod process;
 mod rules;
@@ -136,6 +137,12 @@ metrics! {
         "granary_tenant_standby_samples",
         "Samples of the standbys of HA pairs that were acknowledged from memory, by tenant"
     );
+    tenant_pairs: Family<TenantLabels, Gauge> =
+        plain("granary_tenant_pairs", "HA pairs with an elected server, by tenant");
+    tenant_pair_differing: Family<TenantLabels, Gauge> =
+        plain("granary_tenant_pair_differing_servers", "Standbys that are no twins, by tenant");
+    tenant_pair_switches: Family<TenantLabels, Gauge> =
+        plain("granary_tenant_pair_recent_switches", "Most switches of an HA pair in the last hour");
     tenant_dropped_samples: Family<TenantLabels, Counter> = plain(
         "granary_tenant_relabel_dropped_samples",
         "Samples that relabel rules dropped, by tenant"
@@ -540,25 +547,4 @@ impl Metrics {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::write::replica::ReplicaError;
-
-    #[tokio::test(start_paused = true)]
-    async fn each_kind_of_event_is_logged_once_a_minute() {
-        let metrics = Metrics::default();
-        assert_eq!(["a", "a", "b"].map(|event| metrics.take_log_turn(event)), [true, false, true]);
-        tokio::time::advance(LOG_INTERVAL).await;
-        assert_eq!(["a", "a"].map(|event| metrics.take_log_turn(event)), [true, false]);
-    }
-
-    #[test]
-    fn the_page_shows_what_was_counted() {
-        let metrics = Metrics::default();
-        metrics.count_request("receive", 200);
-        metrics.count_replication(&Err(ReplicaError("x".into())));
-        let page = metrics.page().unwrap();
-        assert!(page.contains("granary_http_requests_total{handler=\"receive\",code=\"200\"} 1"));
-        assert!(page.contains("granary_receive_replications_total{result=\"unavailable\"} 1"));
-    }
-}
+mod tests;

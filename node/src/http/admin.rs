@@ -32,6 +32,7 @@ mod deletion;
 mod endpoints;
 mod files;
 mod health;
+mod pairs;
 mod restore;
 mod retention;
 mod ring;
@@ -203,6 +204,7 @@ async fn status(request: HttpRequest, edge: web::Data<AdminEdge>) -> HttpRespons
     warnings.extend(files::issuer_warnings(&request));
     warnings.extend(endpoints::warnings(&request));
     warnings.extend(retention::warnings(&request, &edge));
+    warnings.extend(pairs::warnings(&request, &edge));
     warnings.extend(snapshots.as_ref().err().cloned());
     HttpResponse::Ok().json(json!({
         "warnings": warnings,

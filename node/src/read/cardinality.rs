@@ -3,7 +3,7 @@
 //! Owners alone cannot count: a series may be on fallbacks or former owners. So all nodes send the
 //! ids and labels of their series in small pages, and a query keeps only the ids and the counts.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -104,11 +104,16 @@ impl Sieve {
     }
 }
 
-fn invalid_page() -> ReadError {
+pub(super) fn invalid_page() -> ReadError {
     ReadError::Damaged("a page of series in the answer is invalid".to_owned())
 }
 
-impl Tally {
+/// Takes the pages of all nodes. Several of them may bring the same series.
+pub(super) trait PageSink: Send {
+    fn add(&mut self, page: &HeadPage, budget: &Budget) -> Result<(), ReadError>;
+}
+
+impl PageSink for Tally {
     /// Counts the new series of a page. After an error the tally is as it was: another node may
     /// bring the same series.
     fn add(&mut self, page: &HeadPage, budget: &Budget) -> Result<(), ReadError> {
@@ -146,7 +151,9 @@ impl Tally {
         }
         Ok(())
     }
+}
 
+impl Tally {
     /// `None` if the columns of the group do not fit together.
     fn find_new<'p>(
         &self,
@@ -225,11 +232,11 @@ fn greatest<const N: usize>(
     Ok(counts.into_iter().map(|(name, count)| (name.concat(), count)).collect())
 }
 
-/// Reads the pages of one source into the tally of all.
+/// Reads the pages of one source into the sink of all.
 #[derive(Clone)]
 struct PageReader {
     tenants: Vec<Matcher>,
-    tally: Arc<Mutex<Tally>>,
+    sink: Arc<Mutex<dyn PageSink>>,
     slot: Arc<QuerySlot>,
 }
 
@@ -239,7 +246,7 @@ impl PageReader {
         self.slot.check()?;
         // A source that ignores the selection must not show another tenant's series.
         page.groups.retain(|group| self.tenants.iter().all(|only| only.matches(&group.tenant)));
-        self.tally.lock().add(&page, &self.slot.budget)?;
+        self.sink.lock().add(&page, &self.slot.budget)?;
         Ok(page.next)
     }
 
@@ -288,18 +295,27 @@ impl Fanout {
             return Err(ReadError::Limit(format!("the selector has over {MATCHERS_MAX} matchers")));
         }
         let tally = Arc::new(Mutex::new(Tally { matchers, ..Tally::default() }));
-        let own = self.page_reader(None, &tenants, &tally);
-        let asked = self.ask(
-            TimeRange::TIMELESS,
-            &tenants,
-            move |replica| own.read_local(replica),
-            |node| Box::pin(self.page_reader(Some(node), &tenants, &tally).read_remote(self, node)),
-            None,
-        );
-        let warnings = asked.await?.warnings.into_iter().collect();
+        let warnings = self.read_heads(&tenants, tally.clone()).await?;
         let budget = self.slot.budget.clone();
         let items = self.compute(move || tally.lock().top(limit, &budget)).await??;
         Ok(Found { items, warnings })
+    }
+
+    /// Passes the series in memory of these tenants to `sink`, and returns the warnings.
+    pub(super) async fn read_heads(
+        &self,
+        tenants: &[Matcher],
+        sink: Arc<Mutex<dyn PageSink>>,
+    ) -> Result<BTreeSet<String>, ReadError> {
+        let own = self.page_reader(None, tenants, &sink);
+        let asked = self.ask(
+            TimeRange::TIMELESS,
+            tenants,
+            move |replica| own.read_local(replica),
+            |node| Box::pin(self.page_reader(Some(node), tenants, &sink).read_remote(self, node)),
+            None,
+        );
+        Ok(asked.await?.warnings.into_iter().collect())
     }
 
     /// A reader for one node; `None` is this one.
@@ -307,10 +323,10 @@ impl Fanout {
         &self,
         node: Option<NodeId>,
         tenants: &[Matcher],
-        tally: &Arc<Mutex<Tally>>,
+        sink: &Arc<Mutex<dyn PageSink>>,
     ) -> PageReader {
         let tenants = self.tenants_at(node, tenants);
-        PageReader { tenants, tally: tally.clone(), slot: self.slot.clone() }
+        PageReader { tenants, sink: sink.clone(), slot: self.slot.clone() }
     }
 }
 

@@ -109,7 +109,8 @@ impl Start {
         reporter: Arc<Reporter>,
         ruler: Arc<Ruler>,
     ) -> Result<Vec<Box<dyn HttpServing>>, NodeError> {
-        let query = web::Data::new(QueryApi::over(querier));
+        let query = web::Data::new(QueryApi::over(querier.clone()));
+        let querier = web::Data::from(querier);
         let default_tenant = self.config.receive.default_tenant.clone();
         let rules = web::Data::new(RulesApi { ruler, reporter: reporter.clone(), default_tenant });
         let admin_edge = web::Data::new(self.admin_edge(edges));
@@ -133,6 +134,7 @@ impl Start {
             }
             config
                 .app_data(query.clone())
+                .app_data(querier.clone())
                 .app_data(admin_edge.clone())
                 .app_data(overview.clone())
                 .app_data(rules.clone())

@@ -2,6 +2,7 @@
 
 mod alerts;
 mod metrics;
+mod pairs;
 mod protocols;
 mod queries;
 mod relabeling;

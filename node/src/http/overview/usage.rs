@@ -7,7 +7,7 @@ use actix_web::{HttpRequest, HttpResponse, web};
 use cluster::ClusterState;
 use proto::rpc::{Refusal, TenantUsage, UsageResponse};
 use proto::{NodeId, TenantName};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use super::{Asked, Coverage, Failure, OverviewEdge, seen};
 use crate::peer::reports::Gathered;
@@ -55,13 +55,13 @@ struct LimitsRow {
     max_concurrent_queries: Option<u64>,
 }
 
-#[derive(Serialize)]
-struct RefusalRow {
+#[derive(Serialize, Deserialize)]
+pub(crate) struct RefusalRow {
     kind: String,
-    reason: String,
+    pub reason: String,
     count: u64,
-    last_ms: i64,
-    message: String,
+    pub last_ms: i64,
+    pub message: String,
 }
 
 pub(super) async fn show(
@@ -130,7 +130,7 @@ fn load_of(state: &ClusterState, node: NodeId, report: &UsageResponse) -> Option
     })
 }
 
-fn add(sum: &mut TenantUsage, of_node: TenantUsage) {
+pub(super) fn add(sum: &mut TenantUsage, of_node: TenantUsage) {
     sum.series += of_node.series;
     sum.samples_per_second += of_node.samples_per_second;
     sum.queries_per_second += of_node.queries_per_second;
@@ -155,7 +155,7 @@ fn limits_of(edge: &OverviewEdge, tenant: &TenantName) -> LimitsRow {
     }
 }
 
-fn refusal_rows(refusals: Vec<Refusal>, now_ms: i64) -> Vec<RefusalRow> {
+pub(super) fn refusal_rows(refusals: Vec<Refusal>, now_ms: i64) -> Vec<RefusalRow> {
     let rows = refusals.into_iter().map(|Refusal { kind, reason, count, age_ms, message }| {
         RefusalRow { kind, reason, count, last_ms: now_ms.saturating_sub_unsigned(age_ms), message }
     });

@@ -44,7 +44,7 @@ enum Kind {
     /// A read with the same answer for all tenants.
     Fixed,
     Tenants,
-    /// Shows or cancels the queries of the user's own tenants.
+    /// Shows or cancels the queries of the user's own tenants, or shows their HA pairs.
     Queries,
     Cluster,
     Change,
@@ -107,6 +107,7 @@ const ENDPOINTS: &[(&str, Kind, u16)] = &[
     ("/api/v1/granary/tenants", Kind::Tenants, 200),
     ("/api/v1/granary/usage", Kind::Tenants, 200),
     ("/api/v1/granary/blocks", Kind::Tenants, 200),
+    ("/api/v1/granary/pairs", Kind::Queries, 200),
     ("/api/v1/status/active_queries", Kind::Queries, 200),
     ("/api/v1/status/top_queries", Kind::Queries, 200),
     ("/api/v1/granary/queries/0/cancel", Kind::Queries, 404),

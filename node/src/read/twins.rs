@@ -1,0 +1,165 @@
+//! Finds the series in the memory of all nodes that differ only in a replica label.
+//!
+//! It reads the pages that [`super::cardinality`] counts, and keeps of each tenant the series with
+//! the least hashes. A hash leaves out the replica labels, so twins and copies meet in one entry.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use proto::SeriesId;
+use proto::labels::split_label;
+use proto::rpc::HeadPage;
+
+use super::cardinality::{PageSink, invalid_page};
+use super::names::Found;
+use super::{Budget, QuerierError, ReadError, RunningQuery};
+
+mod estimate;
+
+pub(crate) use estimate::{Estimate, PairLabel};
+
+/// The labels that may name a pair: Mimir's default, and that of the Prometheus Operator.
+const PAIR_LABELS: [&str; 2] = ["cluster", "prometheus"];
+/// Most sampled series of a tenant. Beyond that, counts are off by about 2%.
+const SAMPLED_MAX: usize = 4_096;
+/// Most servers that are noted for one series.
+const SERVERS_MAX: usize = 16;
+/// Memory of a sampled series, and of a server or a text beside its bytes.
+const SERIES_BYTES: usize = 128;
+const ENTRY_BYTES: usize = 48;
+
+/// A series with its twins.
+#[derive(Default)]
+struct Sampled {
+    /// Its values of [`PAIR_LABELS`].
+    pair_names: [Option<Arc<str>>; 2],
+    /// The position of a replica label, and its value.
+    servers: Vec<(usize, Arc<str>)>,
+    /// Whether it is also stored without a replica label.
+    is_unlabeled: bool,
+}
+
+/// The series of a tenant, by hash.
+type Sample = BTreeMap<u64, Sampled>;
+
+/// What a label of a page means here.
+#[derive(Clone, Copy)]
+enum Label<'p> {
+    Replica(usize, &'p [u8]),
+    Pair(usize, &'p [u8]),
+    Other,
+}
+
+#[derive(Default)]
+struct Sampler {
+    replica_labels: Vec<String>,
+    tenants: BTreeMap<String, Sample>,
+    texts: BTreeSet<Arc<str>>,
+}
+
+impl PageSink for Sampler {
+    fn add(&mut self, page: &HeadPage, budget: &Budget) -> Result<(), ReadError> {
+        let known = page.pairs.iter().map(|pair| self.label_of(pair));
+        let known = known.collect::<Option<Vec<_>>>().ok_or_else(invalid_page)?;
+        let mut labels = Vec::new();
+        let mut bytes = 0;
+        for group in &page.groups {
+            let mut rest = group.pairs.as_slice();
+            for length in &group.lengths {
+                labels.clear();
+                let mut hash = 0_u64;
+                for number in rest.split_off(..*length as usize).ok_or_else(invalid_page)? {
+                    let (own, label) = known.get(*number as usize).ok_or_else(invalid_page)?;
+                    hash = hash.wrapping_add(*own);
+                    labels.extend((!matches!(label, Label::Other)).then_some(*label));
+                }
+                bytes += self.add_series(&group.tenant, hash, &labels);
+            }
+        }
+        Ok(budget.take(bytes as u64)?)
+    }
+}
+
+impl Sampler {
+    /// What a label adds to the hash of a series, and what it means.
+    fn label_of<'p>(&self, pair: &'p [u8]) -> Option<(u64, Label<'p>)> {
+        let ([name, value], _) = split_label(pair)?;
+        if let Some(at) = self.replica_labels.iter().position(|it| it.as_bytes() == name) {
+            return Some((0, Label::Replica(at, value)));
+        }
+        let at = PAIR_LABELS.iter().position(|it| it.as_bytes() == name);
+        Some((SeriesId::of(pair, 0).0 as u64, at.map_or(Label::Other, |at| Label::Pair(at, value))))
+    }
+
+    /// Returns the memory that it has taken.
+    fn add_series(&mut self, tenant: &str, hash: u64, labels: &[Label<'_>]) -> usize {
+        let Sampler { tenants, texts, .. } = self;
+        let sample = match tenants.get_mut(tenant) {
+            Some(sample) => sample,
+            None => tenants.entry(tenant.to_owned()).or_default(),
+        };
+        let before = sample.len();
+        if before == SAMPLED_MAX && sample.last_key_value().is_some_and(|(last, _)| *last < hash) {
+            return 0;
+        }
+        let mut bytes = 0;
+        let series = sample.entry(hash).or_default();
+        let mut server = None;
+        for label in labels {
+            match *label {
+                Label::Replica(at, value) => server = server.or(Some((at, value))),
+                Label::Pair(at, value) => {
+                    series.pair_names[at] = Some(shared(texts, value, &mut bytes));
+                }
+                Label::Other => {}
+            }
+        }
+        series.is_unlabeled |= server.is_none();
+        if let Some((at, value)) = server.filter(|_| series.servers.len() < SERVERS_MAX) {
+            let server = (at, shared(texts, value, &mut bytes));
+            if !series.servers.contains(&server) {
+                series.servers.push(server);
+                bytes += ENTRY_BYTES;
+            }
+        }
+        if sample.len() > SAMPLED_MAX {
+            sample.pop_last();
+        }
+        bytes + (sample.len() - before) * SERIES_BYTES
+    }
+
+    /// Has only the tenants that store some series twice.
+    fn estimates(&self) -> BTreeMap<String, Estimate> {
+        let each = self.tenants.iter().filter_map(|(tenant, sample)| {
+            Some((tenant.clone(), Estimate::of(sample, &self.replica_labels)?))
+        });
+        each.collect()
+    }
+}
+
+fn shared(texts: &mut BTreeSet<Arc<str>>, text: &[u8], bytes: &mut usize) -> Arc<str> {
+    let text = String::from_utf8_lossy(text);
+    texts.get(&*text).cloned().unwrap_or_else(|| {
+        let new = Arc::<str>::from(&*text);
+        *bytes += ENTRY_BYTES + new.len();
+        texts.insert(new.clone());
+        new
+    })
+}
+
+impl RunningQuery<'_> {
+    /// What each of the reader's tenants would save if it stored its HA pairs once.
+    pub(crate) async fn twins(&self) -> Result<Found<BTreeMap<String, Estimate>>, QuerierError> {
+        self.fanout.check_unrestricted()?;
+        let replica_labels = self.parts.settings.replica_labels.clone();
+        let sampler = Arc::new(Mutex::new(Sampler { replica_labels, ..Sampler::default() }));
+        let (tenants, _) = self.fanout.split(&[]);
+        let warnings = self.read(self.fanout.read_heads(&tenants, sampler.clone())).await?;
+        let items = self.compute(move || sampler.lock().estimates()).await?;
+        Ok(Found { items, warnings })
+    }
+}
+
+#[cfg(test)]
+mod tests;
