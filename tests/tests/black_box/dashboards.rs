@@ -24,6 +24,7 @@ write:
   tenants:
     a: {head_series_limit: 1000, ingestion_rate: 1000, request: {samples_limit: 2}}
     slow: {ingestion_rate: 1, ingestion_burst_size: 1}
+    pair: {accept_ha_samples: true}
     wide:
       max_global_series_per_metric: 1
       metric_relabel_configs: [{source_labels: [id], regex: '0', action: drop}]
@@ -258,6 +259,8 @@ fn work(node: &Node) -> Result<(), String> {
         Some("wide"),
         &Vec::from_iter(ids.map(|id| (id, vec![(now, 1.0)]))),
     )?;
+    let server = write::labels(&[("__name__", "m"), ("__replica__", "0"), ("cluster", "eu")]);
+    write::write(node.at.write, Some("pair"), &[(server, vec![(now, 1.0)])])?;
     ask(node, "slow").ok();
     ask(node, "a").map(drop)
 }
@@ -333,9 +336,14 @@ fn dashboards_and_alerts_ask_for_what_a_cluster_exposes() {
     wait_for_data(&queries, prometheus, &cluster.nodes[0]);
     let titles = ["Writes", "Disks that may go", "Nodes not ready", "Samples lost"];
     wait_for_color("green", &titles, &queries, prometheus);
-    // These may appear only with the first evaluation, and with the first alert.
-    for metric in ["granary_rule_evaluations_total", "granary_alertmanager_failing_seconds"] {
+    // These may appear only with the first evaluation, the first alert and the first election.
+    for metric in [
+        "granary_rule_evaluations_total",
+        "granary_alertmanager_failing_seconds",
+        "granary_tenant_pairs",
+    ] {
         wait_for(metric, LIMIT, || {
+            work(&cluster.nodes[0])?;
             let found = query::instant(prometheus, &format!("{metric}{{namespace!=''}}"), None)?;
             found.series().pop().ok_or("Prometheus has none".to_owned())
         });
