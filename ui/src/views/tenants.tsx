@@ -1,12 +1,13 @@
-/** The view of tenants: use against limits, and refusals. */
+/** The view of tenants: use against limits, refusals, and HA pairs. */
 
 import { getJson } from '../api';
 import { change, href, param } from './address';
 import { ago, count, plural, sum } from './figures';
+import { Pairs } from './pairs';
 import { Choice, chosen, firstRow, Frame, Grid, Meter, Missing } from './parts';
 import { Onward, Pager, Search, Tile, type Coverage } from './parts';
 import { usePoll } from './poll';
-import { fullness, NEAR, severity, urgency, type Refusal, type Usage } from './usage';
+import { fullness, NEAR, refusalsOf, severity, urgency, type Refusal, type Usage } from './usage';
 import type { NodeLoad, Placement } from './usage';
 
 const REFRESH_MS = 10_000;
@@ -121,6 +122,7 @@ function List(props: { answer: Answer }) {
         {found.length === 0 && <p class="nothing">No matching tenant has written recently.</p>}
         <Pager total={found.length} rows={ROWS} />
       </section>
+      <Pairs tenant={param('tenant')} matching={new Set(found.map((usage) => usage.tenant))} />
       <Loads all={answer.node_loads ?? []} />
     </>
   );
@@ -168,7 +170,7 @@ function Row(props: { usage: Usage; nowMs: number; isAlone: boolean }) {
   const { usage, nowMs } = props;
   const { tenant, limits } = usage;
   const own = href('tenants', { tenant });
-  const refusals = [...usage.refusals].sort((a, b) => severity(b, nowMs) - severity(a, nowMs));
+  const refusals = refusalsOf(usage).sort((a, b) => severity(b, nowMs) - severity(a, nowMs));
   const shown = props.isAlone ? refusals : refusals.slice(0, REFUSALS_SHOWN);
   return (
     <tbody>
