@@ -54,7 +54,6 @@ pub use health::{Health, Shortages};
 pub use lease::Lease;
 pub use load::Load;
 pub use options::{Channel, ClusterDeps, ClusterOptions, Dial, Keeping, Timings, WallClock};
-pub use pairs::election::TAKEOVER_LEAD_MS;
 pub use pairs::{PairWrite, Servers, Sighting};
 pub use raft::{EntryId, LogOutline, Standing, Term};
 pub use recover::Survivor;

@@ -188,15 +188,15 @@ impl Node {
     /// Finishes what is in flight, syncs, and stops. The node stays in its ring.
     pub async fn stop(self, grace: Duration) {
         self.readiness.stop();
+        if let Some(ingester) = &self.ingester {
+            ingester.finish_standbys().await;
+        }
         self.ruler.stop().await;
         let edges = futures::future::join_all(self.servers.iter().map(|s| s.stop(true)));
         let thanos = futures::future::join_all(self.thanos.map(ThanosServer::stop));
         let edges = futures::future::join(edges, thanos);
         if tokio::time::timeout(grace, edges).await.is_err() {
             tracing::warn!("requests were still in flight after --http-grace-period");
-        }
-        if let Some(ingester) = &self.ingester {
-            ingester.finish_standbys().await;
         }
         self.readiness.close();
         self.actors.stop(grace).await;

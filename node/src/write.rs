@@ -10,6 +10,7 @@
 pub mod alias;
 mod builder;
 mod counting;
+mod first_readings;
 mod ingester;
 pub(crate) mod joining;
 pub mod lanes;

@@ -4,11 +4,13 @@ use std::collections::BTreeMap;
 
 use journal::planted;
 
-use super::{Servers, Sightings};
+use super::{Servers, Sighting, Sightings};
 use crate::state::{ClusterState, Pair, PairChange, PairKey, StoredUntil};
 
 /// A standby takes over when it leads by this much, and by its longest step within that lead.
-pub const TAKEOVER_LEAD_MS: i64 = 10_000;
+const TAKEOVER_LEAD_MS: i64 = 10_000;
+/// Any lead beyond that step is enough when the elected server is this much overdue.
+const OVERDUE_MS: i64 = 20_000;
 /// After all nodes have restarted, the elected server has this long to show up.
 const UNSEEN_MS_MAX: i64 = 30_000;
 /// A node that went down may have stored samples this much newer than those that it has reported.
@@ -37,7 +39,8 @@ pub(crate) struct Election {
 
 #[derive(Default)]
 struct Race {
-    /// The successive newest samples of each standby, as far as they are ahead of the elected one.
+    /// The successive newest samples of each standby: those that are ahead of the elected server,
+    /// and the one before.
     leads: BTreeMap<String, Vec<i64>>,
     /// Since when only standbys are known.
     unseen_since_ms: Option<i64>,
@@ -83,7 +86,8 @@ fn open(pair: &Pair, servers: &Servers, round: &Round<'_>, closed_at: u64) -> Op
 impl Race {
     /// The standby that takes over now. A twin goes before others.
     fn winner(&mut self, elected: &str, servers: &Servers, now_ms: i64) -> Option<String> {
-        let elected_ms = servers.get(elected).map(|seen| seen.newest_ms);
+        let of_elected = servers.get(elected);
+        let elected_ms = of_elected.map(|seen| seen.newest_ms);
         let is_unseen = elected_ms.is_none() && !servers.is_empty();
         self.unseen_since_ms = is_unseen.then(|| self.unseen_since_ms.unwrap_or(now_ms));
         let is_overdue = self.unseen_since_ms.is_some_and(|ms| now_ms - ms >= UNSEEN_MS_MAX);
@@ -93,8 +97,9 @@ impl Race {
             let mut lead = before.remove(server).unwrap_or_default();
             lead.push(seen.newest_ms);
             lead.dedup();
-            lead.retain(|ms| elected_ms.is_some_and(|elected_ms| *ms > elected_ms));
-            if is_overdue || elected_ms.is_some_and(|ms| is_decisive(ms, &lead)) {
+            let behind = lead.partition_point(|ms| elected_ms.is_none_or(|elected| *ms <= elected));
+            lead.drain(..behind.saturating_sub(1));
+            if is_overdue || of_elected.is_some_and(|it| is_decisive(it, &lead, now_ms)) {
                 able.push((!seen.differs(now_ms), seen.newest_ms, server));
             }
             self.leads.insert(server.clone(), lead);
@@ -107,10 +112,12 @@ impl Race {
 }
 
 /// A server with few targets advances in long steps, and so leads by one of them half of the time.
-fn is_decisive(elected_ms: i64, lead: &[i64]) -> bool {
-    let steps = lead.iter().zip([&elected_ms].into_iter().chain(lead));
-    let longest_ms = steps.map(|(to_ms, from_ms)| to_ms - from_ms).max();
-    lead.last().zip(longest_ms).is_some_and(|(newest_ms, longest_ms)| {
-        newest_ms - elected_ms >= TAKEOVER_LEAD_MS + longest_ms
-    })
+/// A new leader has not seen the steps so far, and goes by the next one.
+fn is_decisive(elected: &Sighting, lead: &[i64], now_ms: i64) -> bool {
+    let steps =
+        lead.array_windows().map(|[from_ms, to_ms]| to_ms - elected.newest_ms.max(*from_ms));
+    let Some((newest_ms, longest_ms)) = lead.last().zip(steps.max()) else { return false };
+    let beyond_ms = newest_ms - elected.newest_ms - longest_ms;
+    beyond_ms >= TAKEOVER_LEAD_MS
+        || beyond_ms > 0 && now_ms - elected.heard_ms - longest_ms >= OVERDUE_MS
 }

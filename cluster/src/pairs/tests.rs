@@ -67,11 +67,24 @@ fn a_healthy_server_stays_elected_whatever_its_steps() {
 
 #[test]
 fn the_standby_takes_over_after_ten_seconds_and_a_step() {
-    for (step_s, offset_s, expected_s) in [(1, 0, 72), (5, 2, 78), (15, 3, 94), (15, 12, 88)] {
+    for (step_s, offset_s, expected_s) in
+        [(1, 0, 72), (5, 2, 78), (15, 3, 94), (15, 12, 88), (60, 3, 141)]
+    {
         let mut leader = Leader::new();
         assert_eq!(leader.play(step_s, offset_s, 60), Some(expected_s), "{step_s} {offset_s}");
         let term = leader.state.pairs()[&key()].current();
         assert_eq!((term.from_ms, term.overlap_until_ms), (START_MS, Some(START_MS + 60_000)));
+    }
+}
+
+#[test]
+fn a_new_leader_does_not_count_the_silence_so_far_as_a_step() {
+    let mut leader = Leader::new();
+    leader.hear("a", START_MS);
+    for (ms, successor) in [(22_000, None), (27_000, Some("b"))] {
+        leader.hear("b", START_MS + ms);
+        leader.round(START_MS + ms);
+        assert_eq!(leader.state.pairs()[&key()].successor(), successor);
     }
 }
 

@@ -119,8 +119,8 @@ fn members(membership: &Membership) -> BTreeSet<NodeId> {
     known.chain(membership.raft.nodes().into_keys()).collect()
 }
 
-/// Waits for the next round. It begins early for a node's first lease in this term: the election has
-/// used up much of the last one, and this leader may fail too.
+/// Waits for the next round. It begins early for a node's first lease in this term: the election
+/// has used up much of the last one, and this leader may fail too.
 async fn wait(membership: &Membership, leader: &Mutex<Heartbeats>, voters: &Voters, granted: bool) {
     let heartbeat = membership.options.timings.heartbeat;
     for _ in 0..STEPS_PER_HEARTBEAT {

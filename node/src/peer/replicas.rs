@@ -20,7 +20,7 @@ use super::short;
 use super::writes::{NEWEST_AS_RECORD, encode_ids, outcome_of};
 use crate::metrics::Metrics;
 use crate::write::lanes::Lanes;
-use crate::write::replica::{ReplicaError, ReplicaOutcome, ReplicaReport, Replicas};
+use crate::write::replica::{Reading, ReplicaError, ReplicaOutcome, ReplicaReport, Replicas};
 
 /// All replicas of the cluster, this node included.
 pub struct ClusterReplicas {
@@ -101,11 +101,12 @@ impl Replicas for ClusterReplicas {
         node: NodeId,
         tenant: &TenantName,
         asked: &[(SeriesId, i64)],
+        reading: Reading,
     ) -> Result<Vec<(u32, LastSample)>, ReplicaError> {
         if node == self.cluster.node_id()
             && let Some(lanes) = &self.lanes
         {
-            return Ok(lanes.last(tenant, asked.iter().copied()));
+            return Ok(lanes.last(tenant, asked.iter().copied(), reading));
         }
         let (ids, until_ms): (Vec<_>, Vec<_>) = asked.iter().copied().unzip();
         let ids = Bytes::from(encode_ids(&ids));
@@ -113,7 +114,11 @@ impl Replicas for ClusterReplicas {
         let call = self.call(node, size_of_val(asked), |header| {
             let header = Some(header);
             let series = NewestRequest { header, tenant: tenant.to_string(), ids: ids.clone() };
-            let request = LastRequest { series: Some(series), until_ms: until_ms.clone() };
+            let request = LastRequest {
+                series: Some(series),
+                until_ms: until_ms.clone(),
+                is_first: reading == Reading::First,
+            };
             let mut client = client.clone();
             async move { client.last(request).await }
         });

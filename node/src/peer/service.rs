@@ -37,7 +37,7 @@ use crate::read::sources::LocalReplica;
 use crate::read::{Admission, server as read_server};
 use crate::tenants::fair_budget::{FairBudget, Held};
 use crate::write::lanes::Lanes;
-use crate::write::replica::{ReplicaError, ReplicaOutcome, ReplicaReport};
+use crate::write::replica::{Reading, ReplicaError, ReplicaOutcome, ReplicaReport};
 
 /// How long after the start of a new member reads wait for its head.
 const FIRST_OPEN_MAX: Duration = Duration::from_secs(10);
@@ -259,11 +259,12 @@ impl PeerWrites for PeerService {
         &self,
         request: Request<LastRequest>,
     ) -> Result<Response<NewestResponse>, Status> {
-        let LastRequest { series, until_ms } = request.into_inner();
+        let LastRequest { series, until_ms, is_first } = request.into_inner();
+        let reading = if is_first { Reading::First } else { Reading::Current };
         let NewestRequest { header, tenant, ids } = series.unwrap_or_default();
         self.check(header.as_ref())?;
         let found = self.look_up(self.parts()?, &tenant, &ids, |lanes, tenant, ids| {
-            lanes.last(tenant, ids.iter().copied().zip(until_ms))
+            lanes.last(tenant, ids.iter().copied().zip(until_ms), reading)
         });
         let found = found.map_err(|ReplicaError(why)| Status::unavailable(why))?.into_iter();
         let samples = found.map(|(series, last)| NewestSample {

@@ -16,7 +16,7 @@ use storage::head::LastSample;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
-use super::replica::{ReplicaError, ReplicaOutcome, ReplicaReport, Replicas};
+use super::replica::{Reading, ReplicaError, ReplicaOutcome, ReplicaReport, Replicas};
 
 /// Calls under way for one peer and tenant. With two, one can travel while the other is synced.
 const CALLS_MAX: usize = 2;
@@ -123,8 +123,9 @@ impl Replicas for Joining {
         node: NodeId,
         tenant: &TenantName,
         asked: &[(SeriesId, i64)],
+        reading: Reading,
     ) -> Result<Vec<(u32, LastSample)>, ReplicaError> {
-        self.0.replicas.last(node, tenant, asked).await
+        self.0.replicas.last(node, tenant, asked, reading).await
     }
 }
 

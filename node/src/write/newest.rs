@@ -11,7 +11,7 @@ use proto::{KeyedMap, NodeId, SeriesId, TenantName};
 use storage::head::LastSample;
 use tokio::time::{Duration, timeout};
 
-use super::replica::Replicas;
+use super::replica::{Reading, Replicas};
 use super::router::View;
 
 /// The replicas to ask, and for how long.
@@ -45,6 +45,7 @@ impl Owners<'_> {
         &self,
         tenant: &TenantName,
         lookups: &[Lookup],
+        reading: Reading,
     ) -> Option<Vec<Option<LastSample>>> {
         let mut by_node: BTreeMap<NodeId, Vec<usize>> = BTreeMap::new();
         for (at, lookup) in lookups.iter().enumerate() {
@@ -53,7 +54,7 @@ impl Owners<'_> {
         let calls = by_node.iter().map(|(node, positions)| async move {
             let asked = positions.iter().map(|at| (lookups[*at].id, lookups[*at].until_ms));
             let asked = Vec::from_iter(asked);
-            timeout(self.time_limit, self.replicas.last(*node, tenant, &asked)).await
+            timeout(self.time_limit, self.replicas.last(*node, tenant, &asked, reading)).await
         });
         let responses = join_all(calls).await;
         let mut lasts: Vec<Option<Option<LastSample>>> = vec![None; lookups.len()];

@@ -1,12 +1,13 @@
 //! Stores an HA pair once. See ADR 0062.
 //!
 //! The elected server's samples are stored without their replica label. A standby's requests stay
-//! in memory until a check has shown that they are not needed, or until it takes over. A sample that
-//! is stored with its label is never wrong, since queries deduplicate it. So that is the way out of
-//! every limit and every uncertainty.
+//! in memory until a check has shown that they are not needed, or until it takes over. A sample
+//! that is stored with its label is never wrong, since queries deduplicate it. So that is the way
+//! out of every limit and every uncertainty.
 //!
 //! `plan` decides. `filter` takes the samples of one server out of a body, `receiving` deals with
-//! them before the response, and `keeping` afterwards. Both store them through `releasing`.
+//! them before the response, and `keeping` and `checking` afterwards. All store them through
+//! `releasing`.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -20,6 +21,7 @@ use super::request::AcceptedTime;
 use crate::tenants::fair_budget::{FairBudget, Held};
 use crate::tenants::pair_settings::PairSettings;
 
+mod checking;
 mod filter;
 mod keeping;
 mod plan;
@@ -67,9 +69,17 @@ struct Kept {
 /// The requests of standbys that a node keeps.
 pub(crate) struct Standbys {
     budget: Arc<FairBudget>,
-    arrived: Mutex<Vec<(Server, Kept)>>,
+    arrived: Mutex<Arrived>,
     /// Only the worker uses these, but they must outlast its restart.
     queues: tokio::sync::Mutex<BTreeMap<Server, keeping::Queue>>,
+}
+
+/// What the worker has yet to take.
+#[derive(Default)]
+struct Arrived {
+    kept: Vec<(Server, Kept)>,
+    /// Set when the node begins to stop.
+    is_closed: bool,
 }
 
 impl Default for Standbys {

@@ -46,9 +46,20 @@ pub trait Replicas: Send + Sync {
         _node: NodeId,
         _tenant: &TenantName,
         _asked: &[(SeriesId, i64)],
+        _reading: Reading,
     ) -> Result<Vec<(u32, LastSample)>, ReplicaError> {
         Err(ReplicaError("it cannot look up samples".to_owned()))
     }
+}
+
+/// Which state of a series a lookup shows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Reading {
+    /// What it has now.
+    Current,
+    /// What it had when the node was first asked about that time, if that was lately.
+    First,
 }
 
 /// What became of a record on a replica: all of it is durable there except for what is named here.

@@ -27,7 +27,7 @@ use super::newest::{Lookup, Owners};
 use super::outcome::{Unavailable, WriteOutcome};
 use super::pairs::Standbys;
 use super::recent_deltas::RecentDeltas;
-use super::replica::Replicas;
+use super::replica::{Reading, Replicas};
 use super::request::{Request, Sent};
 use super::resources::RecentResources;
 use super::slow::SlowNodes;
@@ -168,6 +168,7 @@ impl Router {
         &self,
         request: &Request,
         asked: &[(usize, i64)],
+        reading: Reading,
     ) -> Result<Vec<Option<LastSample>>, Unavailable> {
         let view = self.routing.view(&request.tenant).await?;
         let routes = request.routes_in(&view.ring);
@@ -180,7 +181,7 @@ impl Router {
         let time_limit = self.options.request_timeout / 4;
         let owners =
             Owners { replicas: &*self.replicas, view: &view, slow: &BTreeSet::new(), time_limit };
-        let lasts = owners.last(&request.tenant, &lookups).await;
+        let lasts = owners.last(&request.tenant, &lookups, reading).await;
         lasts.ok_or_else(|| Unavailable::NotReady("no owner of some series responds".to_owned()))
     }
 

@@ -16,7 +16,7 @@ const DECODED_AGE_MS_MAX: i64 = 10 * 60_000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub struct LastSample {
-    /// If the series has only later samples, this is one of those.
+    /// If the series has only later samples, this is the first of those.
     pub time_ms: i64,
     /// The sample before it, if that is known.
     pub previous_ms: Option<i64>,
@@ -36,41 +36,65 @@ impl Head {
         partition.newest_ms(partition.find_named(tenant, id)?)
     }
 
-    /// The last sample of a series up to a time. It reads no file, so a spilled chunk counts as if
-    /// it had no gap.
+    /// The last sample of a series up to a time. A chunk that cannot be read counts as empty.
     pub fn last_sample(
         &self,
         tenant: &TenantName,
         id: SeriesId,
         until_ms: i64,
     ) -> Option<LastSample> {
-        let partition = self.partition(id.partition(self.partitions())).lock();
-        let slot = partition.find_named(tenant, id)?;
-        let mut last = None;
-        let mut previous_ms = None;
-        let mut add = |time_ms: i64| {
-            if time_ms <= until_ms && Some(time_ms) != last {
-                previous_ms = previous_ms.max(last.min(Some(time_ms)));
-                last = last.max(Some(time_ms));
-            }
-        };
-        partition.visit_chunks(slot, ALL_CHUNKS, &mut |chunk| {
-            let ChunkView { min_ms, max_ms, encoding, data } = chunk.view;
-            if min_ms > until_ms {
-                return;
-            }
-            if chunk.spilled().is_some() || max_ms < until_ms.saturating_sub(DECODED_AGE_MS_MAX) {
-                add(max_ms.min(until_ms));
-            } else if encoding == ENCODING_XOR {
-                let samples = ChunkIter::new(encoding, data).into_iter().flatten();
-                samples.map_while(Result::ok).for_each(|(time_ms, _)| add(time_ms));
-            } else {
-                let samples = HistogramIter::new(encoding, data).into_iter().flatten();
-                samples.map_while(Result::ok).for_each(|(time_ms, _)| add(time_ms));
-            }
-        });
-        let time_ms = last.or_else(|| partition.newest_ms(slot))?;
-        Some(LastSample { time_ms, previous_ms })
+        let mut search = Search { until_ms, last_ms: None, previous_ms: None, next_ms: None };
+        let mut in_files = Vec::new();
+        {
+            let partition = self.partition(id.partition(self.partitions())).lock();
+            let slot = partition.find_named(tenant, id)?;
+            partition.visit_chunks(slot, ALL_CHUNKS, &mut |chunk| {
+                let ChunkView { min_ms, max_ms, encoding, data } = chunk.view;
+                let is_old = max_ms < until_ms.saturating_sub(DECODED_AGE_MS_MAX);
+                match chunk.spilled().and_then(|line| partition.place_of(line)) {
+                    _ if min_ms > until_ms => search.add(min_ms),
+                    Some((file, place)) if max_ms > until_ms => {
+                        in_files.push((file.clone(), place, encoding));
+                    }
+                    None if !is_old => search.add_chunk(encoding, data),
+                    _ => search.add(max_ms),
+                }
+            });
+        }
+        for (file, place, encoding) in in_files {
+            search.add_chunk(encoding, file.read(place, &mut Vec::new()).unwrap_or_default());
+        }
+        let time_ms = search.last_ms.or(search.next_ms)?;
+        Some(LastSample { time_ms, previous_ms: search.previous_ms })
+    }
+}
+
+/// Finds the samples around a time, in any order.
+struct Search {
+    until_ms: i64,
+    last_ms: Option<i64>,
+    previous_ms: Option<i64>,
+    next_ms: Option<i64>,
+}
+
+impl Search {
+    fn add(&mut self, time_ms: i64) {
+        if time_ms > self.until_ms {
+            self.next_ms = Some(self.next_ms.map_or(time_ms, |next_ms| next_ms.min(time_ms)));
+        } else if Some(time_ms) != self.last_ms {
+            self.previous_ms = self.previous_ms.max(self.last_ms.min(Some(time_ms)));
+            self.last_ms = self.last_ms.max(Some(time_ms));
+        }
+    }
+
+    fn add_chunk(&mut self, encoding: u8, data: &[u8]) {
+        if encoding == ENCODING_XOR {
+            let samples = ChunkIter::new(encoding, data).into_iter().flatten();
+            samples.map_while(Result::ok).for_each(|(time_ms, _)| self.add(time_ms));
+        } else {
+            let samples = HistogramIter::new(encoding, data).into_iter().flatten();
+            samples.map_while(Result::ok).for_each(|(time_ms, _)| self.add(time_ms));
+        }
     }
 }
 

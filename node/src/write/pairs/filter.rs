@@ -54,6 +54,8 @@ pub(super) struct Release {
     pub keeps_label: bool,
     /// From when these series take stale markers and values.
     pub floors_ms: KeyedMap<SeriesId, [i64; 2]>,
+    /// Whether all other series are left out.
+    pub needs_floor: bool,
 }
 
 /// Why a server takes no part in an election.
@@ -238,14 +240,16 @@ impl PairFilter {
             portion
         };
         match mode {
-            Mode::Releasing(_, Release { times, keeps_label, floors_ms }) => {
+            Mode::Releasing(_, Release { times, keeps_label, floors_ms, needs_floor }) => {
                 let mut portion = Portion { is_first: false, ..Portion::of(*times) };
-                if !floors_ms.is_empty()
-                    && let Some([markers_ms, values_ms]) =
-                        floors_ms.get(&rules.hasher.id_of(stripped))
-                {
-                    portion.times.from_ms = times.from_ms.max(*markers_ms);
-                    portion.values_from_ms = times.from_ms.max(*values_ms);
+                let id = (!floors_ms.is_empty()).then(|| rules.hasher.id_of(stripped));
+                match id.and_then(|id| floors_ms.get(&id)) {
+                    Some([markers_ms, values_ms]) => {
+                        portion.times.from_ms = times.from_ms.max(*markers_ms);
+                        portion.values_from_ms = times.from_ms.max(*values_ms);
+                    }
+                    None if *needs_floor => return,
+                    None => {}
                 }
                 take(request, *keeps_label, portion);
             }

@@ -1,36 +1,26 @@
 //! Works off the kept requests: stores those of a server that has taken over, and checks the others
 //! before they are discarded.
 
-use std::collections::{BTreeMap, VecDeque};
-use std::hash::BuildHasher;
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use cluster::Sighting;
-use cluster::state::STANDBY_KEPT_MS;
 use futures::{StreamExt, stream};
-use proto::maps::FixedHasher;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::plan::{Haste, Route, Standing, Step, Waiting, are_too_many, has_counterpart, routes};
+use super::checking::Findings;
+use super::plan::{Haste, Route, Standing, Step, Waiting, routes};
 use super::releasing::Limited;
 use super::{Kept, Server};
-use crate::metrics::Reason;
-use crate::write::request::{Request, shown};
 use crate::write::{Ingester, WriteError};
 
 /// Servers whose requests are worked on at the same time. Those of one server keep their order.
 const SERVERS_AT_ONCE: usize = 8;
-/// A check looks up so many samples, from at most so many requests.
-const CHECKED_SAMPLES: usize = 64;
-const CHECKED_REQUESTS: usize = 8;
-/// A target is named when checks this far apart have missed its series. Pods that come and go
-/// differ for a shorter time.
-const LASTING_MS: i64 = 5 * 60_000;
-/// Most targets of a server that are remembered, and for how long after their last miss.
-const SUSPECTS_MAX: usize = 256;
-const SUSPECT_MS_MAX: i64 = 60 * 60_000;
-/// A node that stops waits this long for a switch, and then as long for its last pass.
-const STOP_WAIT: Duration = Duration::from_secs(5);
+/// A backlog is checked in slices of this length, so that the rest does not outweigh a hole.
+const SLICE_MS: i64 = 20_000;
+/// A node that stops waits this long for the elected server, and this long in all.
+const STOP_WAIT: Duration = Duration::from_secs(8);
+const STOP_TIME_MAX: Duration = Duration::from_secs(12);
 const STOP_PAUSE: Duration = Duration::from_millis(250);
 
 /// What a node keeps of one server.
@@ -38,37 +28,46 @@ const STOP_PAUSE: Duration = Duration::from_millis(250);
 pub(super) struct Queue {
     /// In the order of their arrival.
     kept: VecDeque<Kept>,
-    has_failed_check: bool,
-    /// When checks have first and last missed series of each target.
-    suspects: BTreeMap<String, [i64; 2]>,
+    findings: Findings,
 }
 
 impl Ingester {
-    /// Does what is due. Returns whether a pair with kept requests is switching.
-    pub(crate) async fn work_off_standbys(&self) -> bool {
+    /// Does what is due.
+    pub(crate) async fn work_off_standbys(&self) {
         let budget = self.router.standbys().budget();
         let is_crowded = budget.used() > budget.total() / 2;
-        self.pass(if is_crowded { Haste::Crowded } else { Haste::None }).await
+        self.pass(if is_crowded { Haste::Crowded } else { Haste::None }).await;
     }
 
-    /// Stores the kept requests that may still be needed, before the node stops.
+    /// Stores the kept requests that may still be needed, before the node stops. Meanwhile it goes
+    /// on storing the elected servers, which should pass them within seconds.
     pub(crate) async fn finish_standbys(&self) {
+        self.router.standbys().arrived.lock().is_closed = true;
         let finishing = async {
             let deadline = Instant::now() + STOP_WAIT;
-            while self.work_off_standbys().await && Instant::now() < deadline {
+            self.work_off_standbys().await;
+            while self.has_open_requests().await && Instant::now() < deadline {
                 sleep(STOP_PAUSE).await;
+                self.work_off_standbys().await;
             }
             self.pass(Haste::Stopping).await;
         };
-        if timeout(2 * STOP_WAIT, finishing).await.is_err() {
+        if timeout(STOP_TIME_MAX, finishing).await.is_err() {
             tracing::warn!("no time to check the kept requests of the standbys of HA pairs");
         }
     }
 
-    async fn pass(&self, haste: Haste) -> bool {
+    async fn has_open_requests(&self) -> bool {
+        self.router.standbys().queues.lock().await.iter().any(|(server, queue)| {
+            let standing = self.standing(server);
+            queue.kept.iter().any(|kept| kept.waiting(Route::Standby, 0).is_open(standing))
+        })
+    }
+
+    async fn pass(&self, haste: Haste) {
         let standbys = self.router.standbys();
         let mut queues = standbys.queues.lock().await;
-        let arrived = std::mem::take(&mut *standbys.arrived.lock());
+        let arrived = std::mem::take(&mut standbys.arrived.lock().kept);
         for (server, kept) in arrived {
             queues.entry(server).or_default().kept.push_back(kept);
         }
@@ -77,12 +76,11 @@ impl Ingester {
         for (server, queue) in queues.iter_mut() {
             each.push(self.work_off(server, queue, haste));
         }
-        let switching = stream::iter(each).buffered(SERVERS_AT_ONCE).collect::<Vec<_>>().await;
-        switching.contains(&true)
+        stream::iter(each).buffer_unordered(SERVERS_AT_ONCE).collect::<()>().await;
     }
 
     /// After an error the requests stay for the next pass.
-    async fn work_off(&self, server: &Server, queue: &mut Queue, haste: Haste) -> bool {
+    async fn work_off(&self, server: &Server, queue: &mut Queue, haste: Haste) {
         let worked = async {
             self.store_due(server, queue, haste).await?;
             self.check_due(server, queue, haste).await
@@ -94,14 +92,13 @@ impl Ingester {
             let text = "the kept requests of a standby have to wait";
             tracing::info!(tenant = pair.tenant(), pair = pair.name(), %error, "{text}");
         }
-        !queue.kept.is_empty() && self.standing(server).is_switching
     }
 
-    fn now_ms(&self) -> i64 {
+    pub(super) fn now_ms(&self) -> i64 {
         self.routing.cluster().lease().cluster_time_ms().unwrap_or(0)
     }
 
-    fn standing(&self, server: &Server) -> Standing {
+    pub(super) fn standing(&self, server: &Server) -> Standing {
         let cluster = self.routing.cluster();
         let servers = cluster.servers_of(&server.pair);
         Standing::of(
@@ -112,7 +109,7 @@ impl Ingester {
         )
     }
 
-    fn report(&self, server: &Server, change: impl FnOnce(&mut Sighting)) {
+    pub(super) fn report(&self, server: &Server, change: impl FnOnce(&mut Sighting)) {
         let mut seen = Sighting::default();
         change(&mut seen);
         self.routing.cluster().report_server(&server.pair, &server.name, &seen);
@@ -179,7 +176,7 @@ impl Ingester {
         }
     }
 
-    /// Discards the requests that the elected server has passed, or stores them if it lacks much.
+    /// Discards the requests that the elected server has passed, after a check.
     async fn check_due(
         &self,
         server: &Server,
@@ -197,61 +194,23 @@ impl Ingester {
         if !steps.contains(&Some(Step::Check { is_due: true })) {
             return Ok(());
         }
-        let ripe = (0..steps.len()).filter(|at| matches!(steps[*at], Some(Step::Check { .. })));
-        let ripe = Vec::from_iter(ripe);
-        let mut checked = 0;
-        let mut missing = Vec::new();
-        let samples_max = CHECKED_SAMPLES / ripe.len().min(CHECKED_REQUESTS);
-        for at in spread(ripe.len(), CHECKED_REQUESTS, now_ms) {
-            let request = match self.read_unlabeled(server, &queue.kept[ripe[at]]).await {
-                Ok(built) => built.request,
-                Err(error @ WriteError::Unavailable(_)) => return Err(error),
-                Err(_) => continue,
-            };
-            let series = spread(request.series(), samples_max, now_ms + at as i64);
-            let asked = series.filter_map(|at| Some((at, request.time_of(at)? + STANDBY_KEPT_MS)));
-            let asked = Vec::from_iter(asked);
-            let lasts = self.router.last_samples(&request, &asked).await?;
-            checked += asked.len();
-            for ((series, until_ms), last) in asked.into_iter().zip(lasts) {
-                if !has_counterpart(until_ms - STANDBY_KEPT_MS, last) {
-                    missing.push(target_of(&request, series));
-                }
+        let mut ripe =
+            Vec::from_iter(steps.iter().map(|it| matches!(it, Some(Step::Check { .. }))));
+        while let Some(first) = ripe.iter().position(|is_ripe| *is_ripe) {
+            let first_ms = queue.kept[first].times.to_ms;
+            let mut slice = Vec::from_iter(first..ripe.len());
+            slice.retain(|at| {
+                ripe[*at] && (queue.kept[*at].times.to_ms - first_ms).abs() < SLICE_MS
+            });
+            let requests = Vec::from_iter(slice.iter().map(|at| &queue.kept[*at]));
+            self.check(server, &requests, &mut queue.findings, standing.is_recent(first_ms))
+                .await?;
+            for at in slice.into_iter().rev() {
+                queue.kept.remove(at);
+                ripe.remove(at);
             }
         }
-        let has_failed = are_too_many(missing.len(), checked);
-        if has_failed {
-            for at in &ripe {
-                if !queue.kept[*at].is_stored {
-                    self.store_kept(server, &queue.kept[*at], Route::Labeled).await?;
-                    queue.kept[*at].is_stored = true;
-                }
-            }
-            self.note_failed_check(server, queue, missing.len(), checked);
-        } else if let Some(target) = queue.lasting_among(missing, now_ms) {
-            self.report(server, |seen| seen.lacking = Some((now_ms, target)));
-        }
-        queue.has_failed_check = has_failed;
-        ripe.iter().rev().for_each(|at| _ = queue.kept.remove(*at));
         Ok(())
-    }
-
-    fn note_failed_check(&self, server: &Server, queue: &Queue, missing: usize, checked: usize) {
-        let Some(Kept { body, .. }) = queue.kept.front() else { return };
-        let why = format!(
-            "the server {:?} of the HA pair {:?} is stored too, because the elected one lacks \
-             {missing} of {checked} checked samples",
-            server.name,
-            server.pair.name()
-        );
-        self.metrics.count_refusal(&body.tenant, Reason::Doubled("not_twins"), 1, &why);
-        // A single check may have met a rollout, or a short outage of the elected server.
-        if queue.has_failed_check || missing == checked && checked == CHECKED_SAMPLES {
-            if !self.standing(server).differs {
-                tracing::warn!(tenant = %body.tenant, "{why}");
-            }
-            self.report(server, |seen| seen.differs_ms = self.now_ms());
-        }
     }
 }
 
@@ -259,64 +218,5 @@ impl Kept {
     fn waiting(&self, route: Route, now_ms: i64) -> Waiting {
         let age_ms = now_ms - self.body.arrived_ms;
         Waiting { route, newest_ms: self.times.to_ms, age_ms, is_stored: self.is_stored }
-    }
-}
-
-impl Queue {
-    /// Notes the targets that a check has missed, and returns one that it has missed for long.
-    fn lasting_among(&mut self, targets: Vec<String>, now_ms: i64) -> Option<String> {
-        self.suspects.retain(|_, [_, last_ms]| now_ms - *last_ms < SUSPECT_MS_MAX);
-        let mut lasting = None;
-        for target in targets {
-            if self.suspects.len() >= SUSPECTS_MAX && !self.suspects.contains_key(&target) {
-                continue;
-            }
-            let [first_ms, last_ms] = self.suspects.entry(target.clone()).or_insert([now_ms; 2]);
-            *last_ms = now_ms;
-            lasting = lasting.or((now_ms - *first_ms >= LASTING_MS).then_some(target));
-        }
-        lasting
-    }
-}
-
-/// At most `count_max` of so many positions, evenly spaced from a start that `seed` chooses.
-fn spread(length: usize, count_max: usize, seed: i64) -> impl Iterator<Item = usize> {
-    let count = length.min(count_max);
-    let start = FixedHasher::default().hash_one(seed) as usize % length.max(1);
-    (0..count).map(move |number| (start + number * length / count) % length)
-}
-
-fn target_of(request: &Request, series: usize) -> String {
-    let labels = request.canonical_labels(series);
-    let [job, instance] = ["job", "instance"]
-        .map(|name| shown(labels.as_ref().and_then(|it| it.get(name)).unwrap_or("").as_bytes()));
-    format!("{{job={job}, instance={instance}}}")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_check_takes_different_positions_and_reaches_all_in_time() {
-        let mut reached = [false; 100];
-        for seed in 0..500 {
-            let positions = std::collections::BTreeSet::from_iter(spread(100, 8, seed));
-            assert_eq!(positions.len(), 8);
-            positions.into_iter().for_each(|at| reached[at] = true);
-        }
-        assert!(reached.iter().all(|is_reached| *is_reached));
-        assert_eq!((spread(3, 8, 1).count(), spread(0, 8, 1).count()), (3, 0));
-    }
-
-    #[test]
-    fn only_a_target_that_is_missed_for_minutes_is_named() {
-        let mut queue = Queue::default();
-        for (minute, target, is_named) in
-            [(0, "a", false), (4, "a", false), (5, "b", false), (6, "a", true), (70, "a", false)]
-        {
-            let named = queue.lasting_among(vec![target.to_owned()], minute * 60_000);
-            assert_eq!(named.is_some(), is_named, "{minute}");
-        }
     }
 }

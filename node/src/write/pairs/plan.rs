@@ -1,7 +1,7 @@
 //! Decides what becomes of the samples of an HA pair. Pure.
 
+use cluster::Servers;
 use cluster::state::{Pair, PairTerm, STANDBY_KEPT_MS};
-use cluster::{Servers, TAKEOVER_LEAD_MS};
 use journal::planted;
 use storage::head::LastSample;
 
@@ -42,21 +42,23 @@ pub(super) fn routes(pair: Option<&Pair>, server: &str) -> Vec<(AcceptedTime, Ro
 
 fn routes_by(terms: &[&PairTerm], is_closed: bool, server: &str) -> Vec<(AcceptedTime, Route)> {
     let is_closed = is_closed && !planted!("closed-term-goes-on");
-    let open = terms.last().filter(|last| last.server == server && !is_closed);
     let mut starts = vec![(i64::MIN, Route::Labeled)];
-    for (at, term) in terms.iter().enumerate() {
-        let is_own = term.server == server && !(is_closed && at + 1 == terms.len());
-        // The elected server also supplies what the last one had not delivered, and stale markers.
-        let overlap_until_ms = if is_own { Some(term) } else { open };
-        let overlap_until_ms = overlap_until_ms.and_then(|term| term.overlap_until_ms);
-        starts.retain(|(from_ms, _)| *from_ms < term.from_ms);
-        match overlap_until_ms {
-            Some(until_ms) => starts.push((term.from_ms, Route::After(until_ms))),
-            None if is_own => starts.push((term.from_ms, Route::Elected)),
-            None => starts.push((term.from_ms, Route::Standby)),
-        }
-        if let Some(until_ms) = overlap_until_ms.filter(|_| is_own) {
-            starts.push((term.from_ms.max(until_ms + MARGIN_MS_MAX), Route::Elected));
+    match terms {
+        [.., last] if last.server == server && !is_closed => match last.overlap_until_ms {
+            // It also supplies what earlier servers had not delivered, such as stale markers.
+            Some(until_ms) => starts.extend([
+                (terms[0].from_ms, Route::After(until_ms)),
+                (last.from_ms.max(until_ms + MARGIN_MS_MAX), Route::Elected),
+            ]),
+            None => starts.push((last.from_ms, Route::Elected)),
+        },
+        _ => {
+            for (at, term) in terms.iter().enumerate() {
+                // The standby's samples of those times may be discarded already, or stored.
+                let is_late = term.server == server && at + 1 < terms.len();
+                starts.retain(|(from_ms, _)| *from_ms < term.from_ms);
+                starts.push((term.from_ms, if is_late { Route::Labeled } else { Route::Standby }));
+            }
         }
     }
     starts.dedup_by_key(|(_, route)| *route);
@@ -77,18 +79,34 @@ pub(super) fn floors_ms(last: LastSample) -> [i64; 2] {
 }
 
 /// Whether the elected server has scraped a series around the time of a standby's sample. `last`
-/// is its last sample up to [`STANDBY_KEPT_MS`] after that time.
+/// is its last sample up to that time, or the first one of a new series.
 pub(super) fn has_counterpart(time_ms: i64, last: Option<LastSample>) -> bool {
     last.is_some_and(|last| {
         let interval_ms = last.previous_ms.map(|previous_ms| last.time_ms - previous_ms);
-        time_ms - last.time_ms
-            <= interval_ms.map_or(REACH_MS_MAX, |ms| REACH_MS_MAX.min(ms * 3 / 2))
+        let reach_ms = interval_ms.map_or(REACH_MS_MAX, |ms| REACH_MS_MAX.min(ms * 3 / 2));
+        (-STANDBY_KEPT_MS..=reach_ms).contains(&(time_ms - last.time_ms))
     })
 }
 
-/// Whether so many samples without a counterpart are too many for twins.
-pub(super) fn are_too_many(missing: usize, checked: usize) -> bool {
-    missing * 4 > checked && !planted!("standby-is-discarded-on-trust")
+/// How many of a standby's samples a check has looked up, and how many had no counterpart.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Tally {
+    pub checked: usize,
+    pub missing: usize,
+}
+
+impl Tally {
+    /// Whether each sample must be looked up before it is discarded. That costs more than storing
+    /// it, so a few series of which servers always disagree, such as their own metrics, do not
+    /// count.
+    pub fn needs_care(self) -> bool {
+        self.missing * 100 > self.checked && !planted!("standby-is-discarded-on-trust")
+    }
+
+    /// Whether the servers seem to be no twins.
+    pub fn has_failed(self) -> bool {
+        self.needs_care() && self.missing * 4 > self.checked
+    }
 }
 
 /// What is known of a server and its pair.
@@ -98,19 +116,20 @@ pub(super) struct Standing {
     elected_ms: i64,
     pub differs: bool,
     is_closed: bool,
-    /// Whether the pair is in a switch, or this server is about to cause one.
-    pub is_switching: bool,
 }
 
 impl Standing {
+    /// Whether samples of this time say how the servers differ now. A backlog does not.
+    pub fn is_recent(self, time_ms: i64) -> bool {
+        self.elected_ms - time_ms < 2 * STANDBY_KEPT_MS
+    }
+
     pub fn of(pair: Option<&Pair>, servers: &Servers, server: &str, now_ms: i64) -> Standing {
         let Some(pair) = pair else { return Standing::default() };
         let elected_ms = servers.get(&pair.current().server).map_or(0, |seen| seen.newest_ms);
-        let own = servers.get(server);
         let is_closed = pair.successor().is_some();
-        let leads = own.is_some_and(|own| own.newest_ms - elected_ms >= TAKEOVER_LEAD_MS);
-        let differs = own.is_some_and(|own| own.differs(now_ms));
-        Standing { elected_ms, differs, is_closed, is_switching: is_closed || leads }
+        let differs = servers.get(server).is_some_and(|own| own.differs(now_ms));
+        Standing { elected_ms, differs, is_closed }
     }
 }
 
@@ -146,6 +165,12 @@ pub(super) enum Step {
 }
 
 impl Waiting {
+    /// Whether a switch may yet need them. A node that stops first waits for that to end.
+    pub fn is_open(self, standing: Standing) -> bool {
+        let is_ahead = self.newest_ms > standing.elected_ms;
+        !self.is_stored && (self.route != Route::Standby || standing.is_closed || is_ahead)
+    }
+
     pub fn step(self, standing: Standing, haste: Haste) -> Step {
         let is_stopping = haste == Haste::Stopping;
         if self.is_stored && (self.route != Route::Standby || is_stopping) {
@@ -154,7 +179,7 @@ impl Waiting {
         if self.route != Route::Standby {
             return Step::Store(self.route);
         }
-        if !self.is_stored && (standing.differs || is_stopping && standing.is_switching) {
+        if !self.is_stored && standing.differs || is_stopping && self.is_open(standing) {
             return Step::Store(Route::Labeled);
         }
         let passed_ms = standing.elected_ms - self.newest_ms - STANDBY_KEPT_MS;

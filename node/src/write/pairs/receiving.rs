@@ -45,10 +45,14 @@ impl Ingester {
                 kept.extend(own.into_iter().map(|own| (sender.server.clone(), own)));
             }
         }
+        let mut arrived = self.router.standbys().arrived.lock();
         if kept.iter().any(|(_, own)| !own.is_stored) {
+            if arrived.is_closed {
+                return Err(Unavailable::NotReady("the node is stopping".to_owned()).into());
+            }
             written.copies = 0;
         }
-        self.router.standbys().arrived.lock().append(&mut kept);
+        arrived.kept.append(&mut kept);
         Ok(())
     }
 

@@ -1,6 +1,6 @@
 //! Reads a server's samples from a body once more, and stores them.
 
-use proto::KeyedMap;
+use proto::{KeyedMap, SeriesId};
 use tokio::time::Instant;
 
 use super::filter::Release;
@@ -10,6 +10,7 @@ use crate::tenants::limits::TenantLimits;
 use crate::write::builder::Built;
 use crate::write::ingester::BODY_DEADLINE;
 use crate::write::outcome::{Rejections, WriteOutcome};
+use crate::write::replica::Reading;
 use crate::write::{Ingester, WriteError};
 
 /// Which of the tenant's limits apply.
@@ -37,7 +38,7 @@ impl Ingester {
             Route::After(until_ms) => {
                 let request = self.read_unlabeled(server, kept).await?.request;
                 let asked = Vec::from_iter((0..request.series()).map(|at| (at, until_ms)));
-                let lasts = self.router.last_samples(&request, &asked).await?;
+                let lasts = self.router.last_samples(&request, &asked, Reading::First).await?;
                 for (id, last) in request.ids.iter().zip(lasts) {
                     let last = last.filter(|last| last.time_ms <= until_ms);
                     release.floors_ms.extend(last.map(|last| (*id, floors_ms(last))));
@@ -45,6 +46,20 @@ impl Ingester {
             }
         }
         let built = self.read_again(server, kept, release, limited).await?;
+        self.store(built).await
+    }
+
+    /// Stores some series with their label. The IDs are those without it.
+    pub(super) async fn release_some(
+        &self,
+        server: &Server,
+        kept: &Kept,
+        ids: Vec<SeriesId>,
+    ) -> Result<WriteOutcome, WriteError> {
+        let floors_ms = ids.into_iter().map(|id| (id, [i64::MIN; 2])).collect();
+        let release =
+            Release { times: kept.times, keeps_label: true, floors_ms, needs_floor: true };
+        let built = self.read_again(server, kept, release, Limited::Acknowledged).await?;
         self.store(built).await
     }
 
@@ -94,6 +109,11 @@ impl Ingester {
 
 impl Release {
     fn of(kept: &Kept) -> Release {
-        Release { times: kept.times, keeps_label: false, floors_ms: KeyedMap::default() }
+        Release {
+            times: kept.times,
+            keeps_label: false,
+            floors_ms: KeyedMap::default(),
+            needs_floor: false,
+        }
     }
 }

@@ -20,16 +20,16 @@ fn each_time_of_a_server_has_one_route() {
         (1, false, "a", &[(0, Elected)]),
         (1, false, "b", &[(0, Standby)]),
         (1, true, "a", &[(0, Standby)]),
-        (2, false, "a", &[(0, Elected), (40, Standby)]),
+        (2, false, "a", &[(40, Standby)]),
         (2, false, "b", &[(0, first), (105, Elected)]),
         (2, true, "b", &[(0, Standby)]),
-        (3, false, "a", &[(0, Elected), (40, second), (135, Elected)]),
-        (3, false, "b", &[(0, Standby), (40, first), (70, Standby)]),
+        (3, false, "a", &[(0, second), (135, Elected)]),
+        (3, false, "b", &[(0, Standby), (40, Labeled), (70, Standby)]),
         (3, false, "c", &[(0, Standby)]),
     ];
     for (count, is_closed, server, expected) in table {
         let found = routes_by(&Vec::from_iter(&terms[..count]), is_closed, server);
-        assert_eq!(found[0], (AcceptedTime { from_ms: i64::MIN, to_ms: -1 }, Labeled));
+        assert_eq!((found[0].0.from_ms, found[0].1), (i64::MIN, Labeled));
         let starts = found[1..].iter().map(|(times, route)| (times.from_ms / 1_000, *route));
         assert_eq!(Vec::from_iter(starts), expected, "{count} {is_closed} {server}");
         assert!(found.array_windows().all(|[a, b]| a.0.to_ms + 1 == b.0.from_ms));
@@ -50,7 +50,8 @@ fn a_series_goes_on_a_third_of_an_interval_after_its_last_sample() {
 fn a_sample_has_a_counterpart_unless_the_series_is_overdue() {
     for (last, expected) in [
         (None, false),
-        (Some((1_050, Some(1_035))), true),
+        (Some((1_050, None)), true),
+        (Some((1_070, None)), false),
         (Some((985, Some(970))), true),
         (Some((970, Some(955))), false),
         (Some((800, Some(500))), true),
@@ -60,7 +61,12 @@ fn a_sample_has_a_counterpart_unless_the_series_is_overdue() {
         let found = last.map(|(at, before)| LastSample::new(at * 1_000, before.map(|s| s * 1_000)));
         assert_eq!(has_counterpart(1_000_000, found), expected, "{last:?}");
     }
-    assert!(!are_too_many(0, 0) && !are_too_many(16, 64) && are_too_many(17, 64));
+    for (missing, checked, expected) in
+        [(0, 0, 0), (1, 64, 1), (10, 1_000, 0), (11, 1_000, 1), (16, 64, 1), (17, 64, 2)]
+    {
+        let tally = Tally { checked, missing };
+        assert_eq!(u8::from(tally.needs_care()) + u8::from(tally.has_failed()), expected);
+    }
 }
 
 #[test]
@@ -69,7 +75,7 @@ fn only_a_check_discards_samples_that_are_not_stored() {
     let stored = Waiting { is_stored: true, ..kept };
     let past = |seconds: i64| Standing { elected_ms: seconds * 1_000, ..Standing::default() };
     let differing = Standing { differs: true, ..past(70) };
-    let closed = Standing { is_closed: true, is_switching: true, ..past(70) };
+    let closed = Standing { is_closed: true, ..past(70) };
     let [due, ripe] = [true, false].map(|is_due| Step::Check { is_due });
     for (waiting, standing, haste, expected) in [
         (kept, past(59), Haste::None, Step::Wait),
@@ -80,6 +86,7 @@ fn only_a_check_discards_samples_that_are_not_stored() {
         (Waiting { age_ms: 310_000, ..kept }, past(0), Haste::None, due),
         (kept, closed, Haste::None, Step::Wait),
         (kept, past(0), Haste::Stopping, due),
+        (kept, past(-1), Haste::Stopping, Step::Store(Labeled)),
         (kept, closed, Haste::Stopping, Step::Store(Labeled)),
         (kept, differing, Haste::None, Step::Store(Labeled)),
         (stored, differing, Haste::None, due),
