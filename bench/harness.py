@@ -1,5 +1,6 @@
 """Starts, feeds and measures the programs of a benchmark."""
 
+import ctypes
 import json
 import os
 import re
@@ -11,6 +12,7 @@ import urllib.parse
 import urllib.request
 from collections.abc import Callable, Iterable
 from contextlib import ExitStack
+from functools import cache
 from pathlib import Path
 from typing import Any
 
@@ -71,6 +73,25 @@ def write_request(series: Iterable[bytes]) -> bytes:
     """Labels and samples of each series, as one literal of Snappy."""
     plain = b"".join(field(1, one) for one in series)
     return varint(len(plain)) + struct.pack("<BI", 63 << 2, len(plain) - 1) + plain
+
+
+@cache
+def snappy() -> ctypes.CDLL:
+    try:
+        return ctypes.CDLL("libsnappy.so.1")
+    except OSError as error:
+        sys.exit(f"{error}: install Snappy, such as Debian's libsnappy1v5")
+
+
+def compressed_request(series: Iterable[bytes]) -> bytes:
+    """Like `write_request`, for when the size of a body matters."""
+    plain = b"".join(field(1, one) for one in series)
+    # Snappy's worst case.
+    body = ctypes.create_string_buffer(32 + len(plain) * 7 // 6)
+    length = ctypes.c_size_t(len(body))
+    status = snappy().snappy_compress(plain, ctypes.c_size_t(len(plain)), body, ctypes.byref(length))
+    assert status == 0
+    return ctypes.string_at(body, length.value)
 
 
 class Server:

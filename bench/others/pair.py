@@ -12,7 +12,7 @@ import struct
 import sys
 from array import array
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from functools import cache
 from itertools import accumulate, pairwise
@@ -108,9 +108,13 @@ class Pod:
                 samples[server].append(filled(blank, floats))
         return samples
 
+    def offset_ms(self, server: int) -> int:
+        """When a server scrapes this pod within each interval."""
+        return self.phase_ms + server * self.times_ms.step // TICKS
+
     def blank(self, times_ms: range, server: int) -> bytes:
         """Samples with their times and without values."""
-        offset_ms = self.phase_ms + server * times_ms.step // TICKS
+        offset_ms = self.offset_ms(server)
         delays_ms = (self.random.randrange(3, 10) * (self.random.random() < LATE_SHARE) for _ in times_ms)
         return b"".join(SAMPLE_START + bytes(8) + b"\x10" + varint(ms + offset_ms + delay_ms)
                         for ms, delay_ms in zip(times_ms, delays_ms))
@@ -142,6 +146,8 @@ class Request:
     server: int
     samples: int
     body: bytes
+    # When its last pod was scraped, if it has one sample for each series.
+    time_ms: int = 0
 
 
 def as_history(all_pods: list[Pod], times_ms: range) -> Iterator[Request]:
@@ -155,15 +161,18 @@ def as_history(all_pods: list[Pod], times_ms: range) -> Iterator[Request]:
                 yield Request(server, sum(map(len, samples)) // SAMPLE_BYTES, body)
 
 
-def as_scraped(all_pods: list[Pod], times_ms: range) -> Iterator[Request]:
+def as_scraped(all_pods: list[Pod], times_ms: range,
+               encode: Callable[[Iterable[bytes]], bytes] = write_request) -> Iterator[Request]:
     """With one sample for each series, as Prometheus sends them."""
     scraped = [(pod, pod.scrape(times_ms.start, times_ms.stop)) for pod in all_pods]
     for time_ms in times_ms:
         for server in range(SERVERS):
             series: list[bytes] = []
+            offsets_ms: list[int] = []
             for pod, samples in (one for one in scraped if time_ms in one[0].times_ms):
                 at = pod.times_ms.index(time_ms) * SAMPLE_BYTES
                 series += (a + b[at:at + SAMPLE_BYTES] for a, b in zip(pod.names[server], samples[server]))
+                offsets_ms += [pod.offset_ms(server)] * len(pod.series)
             for first in range(0, len(series), REQUEST_SAMPLES):
                 some = series[first:first + REQUEST_SAMPLES]
-                yield Request(server, len(some), write_request(some))
+                yield Request(server, len(some), encode(some), time_ms + offsets_ms[first + len(some) - 1])
