@@ -70,7 +70,7 @@ def check_logs(report: Report) -> None:
 
 def check_histories(report: Report, end: float) -> None:
     for history in report.seen.histories:
-        if error := history.response.get("error"):
+        if error := history.response.get("error") or history.response.get("warnings"):
             report.fail("compared too little", end, f"{history.server}: {error}")
         elif history.kind == "throttled":
             for series in values.results_of(history.response):

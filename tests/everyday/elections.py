@@ -109,7 +109,8 @@ def check_terms(
             if ("__name__", HISTOGRAM) in key:
                 report.counts["elected native histograms", tenant] += len(expected)
             check_stored(report, f"{tenant}: {server}", key, expected, found)
-            for at in found.keys() - expected.keys():
+            # The successor's samples follow the last one that was delivered.
+            for at in within(found, first, last - SCRAPE_SECONDS).keys() - expected.keys():
                 if not is_restarting(report, at / 1000, at / 1000 + KEPT_SECONDS):
                     report.fail("sample of the standby", at / 1000, f"{tenant}: {dict(key)}")
 

@@ -15,6 +15,7 @@ from observations import (
     ORACLES,
     PAIRS,
     STEP_SECONDS,
+    TWINS,
     Body,
     Comparison,
     History,
@@ -99,7 +100,10 @@ def compare_record(kind: str, tenant: str, servers: list[str], rule: Config, tim
     tick = recorded[0]["values"][0][0] if recorded else 0
     start = times.start + ((tick - times.start) % EVALUATION_SECONDS or EVALUATION_SECONDS)
     form = {"start": f"{start:.3f}", "end": times.stop, "step": EVALUATION_SECONDS}
-    expected = [get(it, "query_range", query=rule["expr"], **form) for it in servers]
+    # A switch leaves samples up to 20 seconds apart, which lowers a rate at the edge of its range.
+    # So a result of twins is also right if their complete samples give it.
+    sources = [*servers, tenant] if tenant in TWINS else servers
+    expected = [get(it, "query_range", query=rule["expr"], **form) for it in sources]
     save(Comparison(kind, tenant, time.time(), rule["expr"], response, expected))
 
 

@@ -121,6 +121,11 @@ class Judgment(unittest.TestCase):
         self.expect(["compared too little"], seen, plan=Plan(2))
         self.expect(["compared too little"], seen, restarts=[])
 
+    def test_an_incomplete_response_proves_nothing(self) -> None:
+        seen = run()
+        partial = History("presence", "agents", {"warnings": ["incomplete"]})
+        self.expect(["compared too little"], seen, histories=[*seen.histories, partial])
+
     def test_shards_lose_nothing_and_raise_their_alert(self) -> None:
         self.expect(["lost sample"], run(samples_shards=[series(FIRST)]))
         self.expect(["compared too little"], run(samples_shard1=[]))
