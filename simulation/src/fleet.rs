@@ -9,11 +9,15 @@ use turmoil::Sim;
 
 use crate::error::SimulationError;
 use crate::host::{GRPC_PORT, HTTP_PORT, Host, THANOS_PORT, WRITE_PORT};
+use crate::random::Random;
 use crate::takeover;
 use crate::world::clock::{EPOCH_MS, as_ms};
+use crate::world::disk::CrashKind;
 
 /// Longest run, faults and recovery together.
 const DURATION_MAX: Duration = Duration::from_secs(60 * 60 * 24 * 60);
+/// Longest time until the nodes are ready, or have responded at the end.
+const WAIT_MS_MAX: i64 = 90_000;
 
 /// How the network behaves without faults.
 #[derive(Clone, Copy, Debug)]
@@ -102,7 +106,70 @@ impl Fleet {
 
     /// The agreed state of the running node that knows most.
     pub fn newest_state(&self) -> Option<Arc<cluster::ClusterState>> {
-        let running = self.hosts.iter().filter_map(|host| host.running());
-        Some(running.max_by_key(|running| running.cluster.applied())?.cluster.state())
+        newest_state(&self.hosts)
     }
+
+    /// Runs everything for some time.
+    pub fn pass(&mut self, length_ms: i64) -> Result<(), SimulationError> {
+        let until_ms = self.now_ms() + length_ms;
+        while self.now_ms() < until_ms {
+            self.step()?;
+        }
+        Ok(())
+    }
+
+    pub fn wait_until_ready(&mut self) -> Result<(), SimulationError> {
+        self.wait_for("the nodes are not ready", |fleet| {
+            fleet.hosts.iter().all(|host| host.is_ready()).then_some(())
+        })
+    }
+
+    pub fn wait_for<T>(
+        &mut self,
+        trouble: &str,
+        look: impl Fn(&Fleet) -> Option<T>,
+    ) -> Result<T, SimulationError> {
+        for _ in 0..WAIT_MS_MAX / 100 {
+            if let Some(found) = look(self) {
+                return Ok(found);
+            }
+            self.pass(100)?;
+        }
+        Err(SimulationError::Stuck(format!("{trouble} after {WAIT_MS_MAX} ms")))
+    }
+
+    pub fn others(&self, host: &Host) -> Vec<Arc<Host>> {
+        self.hosts.iter().filter(|other| other.name != host.name).cloned().collect()
+    }
+
+    /// Cuts a host off from the other nodes for some time.
+    pub fn isolate(&mut self, host: &Host, length_ms: i64) -> Result<(), SimulationError> {
+        let others = self.others(host);
+        others.iter().for_each(|other| self.sim.partition(&*host.name, &*other.name));
+        self.pass(length_ms)?;
+        others.iter().for_each(|other| self.sim.repair(&*host.name, &*other.name));
+        Ok(())
+    }
+
+    /// Kills these nodes or cuts their power, and starts them again after some time.
+    pub fn take_down(
+        &mut self,
+        hosts: &[Arc<Host>],
+        length_ms: i64,
+        random: &mut Random,
+    ) -> Result<(), SimulationError> {
+        for host in hosts {
+            self.sim.crash(&*host.name);
+            host.crashed(random.pick([CrashKind::ProcessKill, CrashKind::PowerCut]));
+        }
+        self.pass(length_ms)?;
+        hosts.iter().for_each(|host| self.sim.bounce(&*host.name));
+        Ok(())
+    }
+}
+
+/// The agreed state of the running node that knows most.
+pub fn newest_state(hosts: &[Arc<Host>]) -> Option<Arc<cluster::ClusterState>> {
+    let running = hosts.iter().filter_map(|host| host.running());
+    Some(running.max_by_key(|running| running.cluster.applied())?.cluster.state())
 }

@@ -22,7 +22,6 @@ use crate::random::Random;
 use crate::report::Ending;
 use crate::takeover;
 use crate::trace::SharedTrace;
-use crate::world::disk::CrashKind;
 use crate::world::store::Store;
 
 mod alertmanager;
@@ -34,8 +33,6 @@ mod model;
 type Result<T> = std::result::Result<T, SimulationError>;
 
 const FAULTS_OF_A_RUN: usize = 6;
-/// Longest time until the nodes are ready, or have answered at the end; milliseconds.
-const WAIT_MS_MAX: i64 = 90_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Fault {
@@ -156,11 +153,11 @@ impl Run {
     }
 
     fn execute(&mut self, ends_cut_off: bool) -> Result<()> {
-        self.wait_until_ready()?;
+        self.fleet.wait_until_ready()?;
         // A series that was never seen cannot be missed.
-        self.pass(30_000)?;
+        self.fleet.pass(30_000)?;
         self.write_file()?;
-        self.pass(30_000)?;
+        self.fleet.pass(30_000)?;
         for _ in 0..FAULTS_OF_A_RUN {
             let (fault, shortest, longest) = self.random.weighted(FAULTS);
             let length_ms = self.random.between(shortest * 1000, longest * 1000);
@@ -169,19 +166,19 @@ impl Run {
             // The fault may begin before the change is in effect, or before old series have ended.
             self.change_file()?;
             let lead_ms = self.random.between(0, 15_000);
-            self.pass(lead_ms)?;
+            self.fleet.pass(lead_ms)?;
             self.carry_out(fault, length_ms)?;
-            self.wait_until_ready()?;
+            self.fleet.wait_until_ready()?;
             let calm_ms = self.random.between(20_000, 40_000);
-            self.pass(calm_ms)?;
+            self.fleet.pass(calm_ms)?;
         }
         self.change_file()?;
         if ends_cut_off && let Some(host) = self.evaluator_of_version() {
             // Its successor never sees the old rules.
-            self.isolate(&host, 25_000)?;
-            self.wait_until_ready()?;
+            self.fleet.isolate(&host, 25_000)?;
+            self.fleet.wait_until_ready()?;
         }
-        self.pass(judge::ENDED_WITHIN_MS.max(judge::HEARD_WITHIN_MS))?;
+        self.fleet.pass(judge::ENDED_WITHIN_MS.max(judge::HEARD_WITHIN_MS))?;
         let end_ms = self.fleet.now_ms();
         let stored = self.read()?;
         Ok(judge::all(&stored, &self.alertmanagers, self.version.number, end_ms)?)
@@ -231,7 +228,7 @@ impl Run {
             Fault::Kill => return self.take_down(std::slice::from_ref(host), length_ms),
             Fault::Stop => {
                 host.ask_to_stop();
-                self.pass(6_000)?;
+                self.fleet.pass(6_000)?;
                 return self.take_down(std::slice::from_ref(host), length_ms - 6_000);
             }
             Fault::KillAll => {
@@ -239,7 +236,7 @@ impl Run {
                 self.take_down(&hosts, length_ms)?;
                 self.senders[0].slow_down_until(until_ms + length_ms);
             }
-            Fault::Isolate => return self.isolate(host, length_ms),
+            Fault::Isolate => return self.fleet.isolate(host, length_ms),
             Fault::NoCallsOut => return self.block_calls(host, length_ms),
             Fault::SmallPackets => return self.drop_large_packets(host, length_ms),
             Fault::Flapping => return self.flap(host, length_ms),
@@ -257,7 +254,7 @@ impl Run {
                 self.alertmanagers[self.random.index(2)].fail(from_ms, until_ms)
             }
         }
-        self.pass(length_ms)?;
+        self.fleet.pass(length_ms)?;
         host.slowness.set(Duration::ZERO);
         host.disk.heal();
         host.clock.set_offset_ms(0);
@@ -265,42 +262,12 @@ impl Run {
     }
 
     fn take_down(&mut self, hosts: &[Arc<Host>], length_ms: i64) -> Result<()> {
-        for host in hosts {
-            self.fleet.sim.crash(&*host.name);
-            host.crashed(self.random.pick([CrashKind::ProcessKill, CrashKind::PowerCut]));
-        }
-        self.pass(length_ms)?;
-        hosts.iter().for_each(|host| self.fleet.sim.bounce(&*host.name));
-        Ok(())
-    }
-
-    fn pass(&mut self, length_ms: i64) -> Result<()> {
-        let until_ms = self.fleet.now_ms() + length_ms;
-        while self.fleet.now_ms() < until_ms {
-            self.fleet.step()?;
-        }
-        Ok(())
-    }
-
-    fn wait_until_ready(&mut self) -> Result<()> {
-        self.wait_for("the nodes are not ready", |fleet| {
-            fleet.hosts.iter().all(|host| host.is_ready()).then_some(())
-        })
+        self.fleet.take_down(hosts, length_ms, &mut self.random)
     }
 
     fn read(&mut self) -> Result<Stored> {
         let found = Rc::new(RefCell::new(None));
         self.fleet.sim.client("reader", clients::read(found.clone(), self.trace.clone()));
-        self.wait_for("the results cannot be read", |_| found.take())
-    }
-
-    fn wait_for<T>(&mut self, trouble: &str, look: impl Fn(&Fleet) -> Option<T>) -> Result<T> {
-        for _ in 0..WAIT_MS_MAX / 100 {
-            if let Some(found) = look(&self.fleet) {
-                return Ok(found);
-            }
-            self.pass(100)?;
-        }
-        Err(SimulationError::Stuck(format!("{trouble} after {WAIT_MS_MAX} ms")))
+        self.fleet.wait_for("the results cannot be read", |_| found.take())
     }
 }

@@ -17,36 +17,24 @@ const RECONNECTS_MS: i64 = 60_000;
 const FLAP_MS: i64 = 4_000;
 
 impl Run {
-    fn others(&self, host: &Host) -> Vec<Arc<Host>> {
-        self.fleet.hosts.iter().filter(|other| other.name != host.name).cloned().collect()
-    }
-
     fn heal_links(&self) {
         self.fleet.hosts.iter().for_each(|host| host.links.heal());
     }
 
-    pub(super) fn isolate(&mut self, host: &Host, length_ms: i64) -> Result<()> {
-        let others = self.others(host);
-        others.iter().for_each(|other| self.fleet.sim.partition(&*host.name, &*other.name));
-        self.pass(length_ms)?;
-        others.iter().for_each(|other| self.fleet.sim.repair(&*host.name, &*other.name));
-        Ok(())
-    }
-
     pub(super) fn flap(&mut self, host: &Host, length_ms: i64) -> Result<()> {
         (0..length_ms / (2 * FLAP_MS)).try_for_each(|_| {
-            self.isolate(host, FLAP_MS)?;
-            self.pass(FLAP_MS)
+            self.fleet.isolate(host, FLAP_MS)?;
+            self.fleet.pass(FLAP_MS)
         })
     }
 
     pub(super) fn block_calls(&mut self, host: &Host, length_ms: i64) -> Result<()> {
-        self.others(host).iter().for_each(|other| host.links.block(&other.name, 0));
+        self.fleet.others(host).iter().for_each(|other| host.links.block(&other.name, 0));
         self.expect_it_aside(host, length_ms)
     }
 
     pub(super) fn drop_large_packets(&mut self, host: &Host, length_ms: i64) -> Result<()> {
-        for other in self.others(host) {
+        for other in self.fleet.others(host) {
             host.links.block(&other.name, PACKET_BYTES);
             other.links.block(&host.name, PACKET_BYTES);
         }
@@ -55,9 +43,9 @@ impl Run {
 
     /// I44: exactly the nodes that can do the work are ready, and they respond to queries.
     fn expect_it_aside(&mut self, host: &Host, length_ms: i64) -> Result<()> {
-        self.pass(STEPS_ASIDE_MS)?;
+        self.fleet.pass(STEPS_ASIDE_MS)?;
         let found = Rc::new(RefCell::new(None));
-        let others = self.others(host).iter().map(|other| other.name.clone()).collect();
+        let others = self.fleet.others(host).iter().map(|other| other.name.clone()).collect();
         let reader = clients::find_stuck(others, found.clone(), self.trace.clone());
         self.fleet.sim.client(format!("reader-{}", self.fleet.elapsed_ms()), reader);
         for _ in 0..(length_ms - STEPS_ASIDE_MS) / 1_000 {
@@ -67,9 +55,9 @@ impl Run {
                 let text = format!("{} is cut off, and {} is {state:?}", host.name, wrong.name);
                 return Err(Violation::new("I44", text).into());
             }
-            self.pass(1_000)?;
+            self.fleet.pass(1_000)?;
         }
-        let stuck = self.wait_for("the queries do not end", |_| found.take())?;
+        let stuck = self.fleet.wait_for("the queries do not end", |_| found.take())?;
         if !stuck.is_empty() {
             let text = format!("{} is cut off, and queries fail on {stuck:?}", host.name);
             return Err(Violation::new("I44", text).into());
@@ -79,24 +67,24 @@ impl Run {
     }
 
     pub(super) fn reuse_address(&mut self, host: &Arc<Host>, length_ms: i64) -> Result<()> {
-        let others = self.others(host);
+        let others = self.fleet.others(host);
         let heir = &others[self.random.index(others.len())];
         others.iter().for_each(|other| other.links.misdirect(&host.name, &heir.name));
         self.take_down(std::slice::from_ref(host), length_ms / 2)?;
-        self.pass(length_ms / 2)?;
+        self.fleet.pass(length_ms / 2)?;
         self.heal_links();
         for _ in 0..RECONNECTS_MS / 1_000 {
             if self.fleet.hosts.iter().all(|host| host.is_ready()) {
                 return Ok(());
             }
-            self.pass(1_000)?;
+            self.fleet.pass(1_000)?;
         }
         let text = format!("calls for {} still go to {}", host.name, heir.name);
         Err(Violation::new("I18", text).into())
     }
 
     pub(super) fn slow_clock_and_kill(&mut self, host: &Arc<Host>, length_ms: i64) -> Result<()> {
-        let others = self.others(host);
+        let others = self.fleet.others(host);
         let slow = &others[self.random.index(others.len())];
         slow.clock.set_offset_ms(-840_000);
         self.take_down(std::slice::from_ref(host), length_ms)?;
