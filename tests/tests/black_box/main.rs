@@ -20,6 +20,7 @@ mod edges;
 mod endpoints;
 mod full_disk;
 mod grafana;
+mod ha_pairs;
 mod hashrings_file;
 mod idle_connections;
 mod import;
