@@ -17,6 +17,7 @@ mod checking;
 mod client;
 mod deleting;
 mod disks;
+mod electing;
 mod expiring;
 mod importing;
 mod judging;
@@ -121,7 +122,7 @@ pub fn run(seed: u64) -> Ending {
         done: Vec::new(),
     };
     let mut counts = BTreeMap::new();
-    let outcome = run.execute(families_of(seed), &mut counts);
+    let outcome = run.execute(seed, &mut counts);
     let seconds = run.site.fleet.elapsed_ms() / 1000;
     let mut summary = format!("seed {seed}: {seconds} s on {}\n", run.site);
     let _ = writeln!(summary, "steps: {}", run.done.join("; "));
@@ -139,7 +140,8 @@ fn families_of(seed: u64) -> Vec<usize> {
 }
 
 impl Run {
-    fn execute(&mut self, families: Vec<usize>, counts: &mut BTreeMap<&str, u64>) -> Result<()> {
+    fn execute(&mut self, seed: u64, counts: &mut BTreeMap<&str, u64>) -> Result<()> {
+        let families = families_of(seed);
         let steps = families.iter().flat_map(|family| FAMILIES[*family]).chain(WRITING);
         let steps = Vec::from_iter(steps.flat_map(|step| (0..step.1).map(move |_| step)));
         self.site.wait_until_ready()?;
@@ -149,6 +151,10 @@ impl Run {
         self.import()?;
         self.write_some()?;
         self.take_snapshots()?;
+        // After the snapshots, so that a rollback has to find the terms in the bucket.
+        if seed % 5 == 3 {
+            self.elect_servers()?;
+        }
         let mut last = "";
         for _ in 0..STEPS {
             let drawn = steps[self.random.index(steps.len())];
@@ -157,6 +163,7 @@ impl Run {
             self.note(format!("| {name}"));
             *counts.entry(name).or_default() += 1;
             step(self)?;
+            self.check_terms()?;
             self.check_complete()?;
         }
         // Few runs draw this step after a deletion.
