@@ -45,6 +45,8 @@ pub enum Profile {
     Zones,
     /// HA pairs with churn and failed scrapes, and a sender that is cut off.
     Senders,
+    /// HA pairs that are stored once, while their servers and the nodes fail.
+    Pairs,
 }
 
 impl fmt::Display for Profile {
@@ -61,6 +63,7 @@ impl fmt::Display for Profile {
             Profile::Operator => "operator",
             Profile::Zones => "zones",
             Profile::Senders => "senders",
+            Profile::Pairs => "pairs",
         })
     }
 }

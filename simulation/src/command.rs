@@ -61,6 +61,7 @@ fn run_one(seed: u64, arguments: &Arguments) -> bool {
         Profile::Bucket => bucket::run(seed),
         Profile::Rules => crate::rules::run(seed),
         Profile::Senders => crate::senders::run(seed),
+        Profile::Pairs => crate::pairs::run(seed),
         Profile::Operator => crate::operator::run(seed),
         Profile::Default
         | Profile::Race

@@ -1,13 +1,15 @@
 //! A host. Its disk, clock and settings outlive the processes of its node.
 
 use std::collections::BTreeSet;
+use std::ffi::OsString;
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
 use cluster::Cluster;
 use node::blocks::shipping::Shipping;
-use node::config::{Config, NodeConfig};
+use node::config::{Config, Inputs, Layer, NodeConfig};
 use node::damage::JournalDamage;
 use node::env::{Alertmanager, Env, LoadedFiles};
 use node::readiness::Readiness;
@@ -141,6 +143,8 @@ pub struct Host {
     /// Its name in the network and that of its node.
     pub name: String,
     pub config: NodeConfig,
+    /// Variables for the settings that `config` lacks.
+    pub environment: Vec<(OsString, OsString)>,
     /// What tenants may send.
     pub limits: Arc<Limits>,
     pub hashrings: Arc<HashringsFile>,
@@ -187,6 +191,7 @@ impl Host {
         Host {
             name: config.node_name.clone(),
             config,
+            environment: Vec::new(),
             limits,
             hashrings: Arc::default(),
             rule_files: Arc::default(),
@@ -308,7 +313,7 @@ impl Host {
         let seed = Random::new(self.seed ^ start.rotate_left(32)).bits();
         // The first process has nothing to read.
         self.slowness.set_starting(start > 0);
-        let mut config = Config::from(self.config.clone());
+        let mut config = self.whole_config();
         config.splits_all_queries = Random::new(self.seed).percent(SPLITTING_PERCENT);
         config.has_admin_api = true;
         config.endpoints = self.endpoints.lock().clone();
@@ -334,6 +339,19 @@ impl Host {
         }
         self.stop_running();
         self.ended.store(true, Ordering::Relaxed);
+    }
+
+    fn whole_config(&self) -> Config {
+        let inputs = Inputs {
+            flags: Layer::new(),
+            environment: self.environment.clone(),
+            host_name: self.name.clone(),
+            memory_bytes: 8 << 30,
+            read: &|_| Err(io::ErrorKind::NotFound.into()),
+        };
+        let mut config = Config::load(&inputs).expect("valid variables");
+        *config = self.config.clone();
+        config
     }
 
     fn stop_running(&self) {

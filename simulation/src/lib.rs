@@ -32,6 +32,7 @@ mod minimise;
 pub mod model;
 mod nemesis;
 mod operator;
+mod pairs;
 mod plan;
 mod planted;
 pub mod random;

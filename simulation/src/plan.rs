@@ -115,6 +115,7 @@ impl Plan {
                 | Profile::Bucket
                 | Profile::Rules
                 | Profile::Senders
+                | Profile::Pairs
                 | Profile::Operator
                 | Profile::Zones => SNAPSHOT_ENTRIES,
             },
@@ -223,6 +224,7 @@ fn draw_network(random: &mut Random, profile: Profile) -> NetworkKnobs {
         | Profile::Bucket
         | Profile::Rules
         | Profile::Senders
+        | Profile::Pairs
         | Profile::Operator
         | Profile::Zones => 5,
     };

@@ -129,6 +129,7 @@ pub fn draw_faults(random: &mut Random, plan: &Plan) -> Vec<Planned> {
         | Profile::Bucket
         | Profile::Rules
         | Profile::Senders
+        | Profile::Pairs
         | Profile::Operator => minutes * per_minute,
     };
     let mut drawing = Drawing { random, plan, victims };

@@ -64,7 +64,7 @@ fn bugs(ids: &[String]) -> Result<Vec<&'static Bug>, SimulationError> {
 }
 
 /// Bugs that few runs of the default profile come across, with the profile that does.
-const PROFILES: [(Profile, &[&str]); 8] = [
+const PROFILES: [(Profile, &[&str]); 9] = [
     // Few other runs write Raft's snapshots.
     (Profile::Race, &["G3", "G34", "G85"]),
     (Profile::Changes, &["M18", "M19", "G38", "G39", "G48", "G50", "G52", "G72"]),
@@ -87,6 +87,7 @@ const PROFILES: [(Profile, &[&str]); 8] = [
     ),
     (Profile::Zones, &["G90", "G91", "G92", "G93"]),
     (Profile::Senders, &["G134", "G135", "G136"]),
+    (Profile::Pairs, &["G139", "G140", "G141", "G142", "G143", "G144", "G145"]),
 ];
 
 /// The seed that last caught a bug, unless it was 0. Copy it from the table that a hunt prints.

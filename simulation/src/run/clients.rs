@@ -152,7 +152,7 @@ fn status_of(answer: &client::Answer) -> u16 {
 }
 
 /// The floats, histograms and exemplars that an answer of remote write 2.0 counts as written.
-fn written_of(answer: &client::Answer) -> Option<[u64; 3]> {
+pub fn written_of(answer: &client::Answer) -> Option<[u64; 3]> {
     let [samples, histograms, exemplars] = ["samples", "histograms", "exemplars"].map(|kind| {
         let header = answer.headers.get(format!("x-prometheus-remote-write-{kind}-written"))?;
         header.to_str().ok()?.parse().ok()

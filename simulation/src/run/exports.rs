@@ -19,9 +19,10 @@ use tokio::time::timeout;
 
 use super::SharedCell;
 use super::reading::{self, QUERY_LIMIT, TENANT_LABEL};
-use crate::history::{Answer, Question};
+use crate::history::{Answer, Question, ReadSeries};
 use crate::invariants::i09_bucket_whole::DELETED_TENANT;
 use crate::invariants::i32_readers::{Exported, check_equal};
+use crate::trace::SharedTrace;
 use crate::violation::Violation;
 use crate::workload::encode::{compress, decompress};
 use crate::workload::histogram;
@@ -60,7 +61,8 @@ pub async fn query(
     let mut exported = Exported::default();
     let warnings = match reader {
         Reader::StoreApi(batch) => {
-            add_messages(ask_store_api(&question, batch, shared).await?, &mut exported)
+            let trace = shared.borrow().trace.clone();
+            add_messages(ask_store_api(&question, batch, &trace).await?, &mut exported)
         }
         Reader::RemoteRead(form) => {
             let body = reading::send(host, shared, read_request(&question, form)?).await?;
@@ -106,10 +108,17 @@ fn complete(answer: Option<Answer>, reader: &str) -> Result<Answer, Violation> {
     answer.ok_or_else(|| Violation::new("I32", format!("{reader} has no complete answer at rest")))
 }
 
+/// All series with their stale markers; `None` unless the response is complete and well-formed.
+pub async fn read_store_api(question: &Question, trace: &SharedTrace) -> Option<Vec<ReadSeries>> {
+    let mut exported = Exported::default();
+    let warnings = add_messages(ask_store_api(question, 0, trace).await?, &mut exported).ok()?;
+    exported.read(question, TENANT_LABEL).ok().filter(|_| warnings == 0)
+}
+
 async fn ask_store_api(
     question: &Question,
     response_batch_size: i64,
-    shared: &SharedCell,
+    trace: &SharedTrace,
 ) -> Option<Vec<SeriesResponse>> {
     let r#type = thanos::label_matcher::Type::Neq.into();
     let named = thanos::LabelMatcher { r#type, name: "__name__".to_owned(), value: String::new() };
@@ -120,7 +129,6 @@ async fn ask_store_api(
         response_batch_size,
         ..SeriesRequest::default()
     };
-    let trace = shared.borrow().trace.clone();
     let node = &question.node;
     let answer =
         timeout(QUERY_LIMIT, store_api::series(node, request, trace.clone())).await.ok()?;

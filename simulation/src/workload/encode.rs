@@ -15,7 +15,7 @@ pub const VERSION_2_TYPE: &str = "application/x-protobuf;proto=io.prometheus.wri
 pub const EXEMPLAR_LABEL: &str = "span";
 
 /// Samples of one series in a request: all floats, or all histograms.
-pub(super) struct Entry {
+pub(crate) struct Entry {
     pub key: SeriesKey,
     /// Timestamps and bits of values; never empty.
     pub samples: Vec<(i64, u64)>,
@@ -50,7 +50,7 @@ fn histogram_of(bits: u64) -> FlatHistogram {
 }
 
 /// A body of remote write 1.0.
-pub(super) fn version_1(entries: &[Entry], reverses_labels: bool) -> Bytes {
+pub(crate) fn version_1(entries: &[Entry], reverses_labels: bool) -> Bytes {
     let mut writer = Writer::default();
     for entry in entries {
         let mut pairs = pairs_of(&entry.key.labels);
@@ -69,7 +69,7 @@ pub(super) fn version_1(entries: &[Entry], reverses_labels: bool) -> Bytes {
 }
 
 /// A body of remote write 2.0.
-pub(super) fn version_2(entries: &[Entry]) -> Bytes {
+pub(crate) fn version_2(entries: &[Entry]) -> Bytes {
     let mut writer = v2::RequestWriter::default();
     for entry in entries {
         let mut samples = Vec::new();

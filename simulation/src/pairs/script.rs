@@ -1,0 +1,166 @@
+//! What the servers of a run scrape.
+
+use proto::labels::{DELTA, TEMPORALITY_LABEL};
+use proto::{Labels, STALE_NAN_BITS};
+
+use super::history::{Kind, Sample};
+use crate::random::Random;
+use crate::workload::DELTAS;
+use crate::workload::value::{Origin, bits_of, histogram_bits_of};
+
+pub const SCRAPE_MS: i64 = 15_000;
+pub const REPLICA_LABEL: &str = "__replica__";
+pub const PAIRS: [&str; 2] = ["east", "west"];
+/// The pair that two shards pose as.
+pub const SHARDS: &str = "shards";
+pub const COUNTER: &str = "requests_total";
+pub const HISTOGRAM: &str = "latency";
+/// The metric whose series end.
+pub const VERSIONS: &str = "build_info";
+/// A target restarts with another version so often. Its counter goes on.
+const VERSION_MS: i64 = 47_000;
+/// A counter rises by so much in a millisecond. The remainder names the server.
+const STEP: i64 = 4;
+/// The increase of a counter in a second.
+pub const RATE: f64 = STEP as f64 * 1000.0;
+/// A target reads its counter up to this long after the timestamp of the scrape.
+const READ_MS_MAX: i64 = 200;
+
+/// The senders of a run.
+#[derive(Clone, Copy, Debug)]
+pub struct Script {
+    pub twins: usize,
+    pairs: usize,
+    /// Of each pair.
+    targets: usize,
+    /// Agents scrape within milliseconds of each other, and do not sort labels.
+    are_agents: bool,
+    has_shards: bool,
+}
+
+/// A target as one server sees it.
+pub struct Target {
+    kind: Kind,
+    pair: &'static str,
+    instance: String,
+    pub next_ms: i64,
+    /// When its versions change.
+    phase_ms: i64,
+    /// That of the last scrape. A server that restarts writes no stale marker for it.
+    pub version: Option<i64>,
+}
+
+pub struct Scraper {
+    pub number: usize,
+    pub is_agent: bool,
+    pub targets: Vec<Target>,
+}
+
+impl Script {
+    pub fn draw(random: &mut Random, limits_pairs: bool) -> Script {
+        Script {
+            twins: random.pick([2, 2, 3]),
+            pairs: if limits_pairs { 2 } else { random.pick([1, 2]) },
+            targets: random.pick([1, 2, 3]),
+            are_agents: random.percent(50),
+            has_shards: !limits_pairs && random.percent(40),
+        }
+    }
+
+    /// The twins, and then the shards.
+    pub fn scrapers(self, random: &mut Random) -> Vec<Scraper> {
+        let mut all = Vec::from_iter((0..self.twins).map(|number| self.scraper(number)));
+        for pair in &PAIRS[..self.pairs] {
+            for instance in 0..self.targets {
+                let target = Target::draw(random, Kind::Twin, pair, instance);
+                for scraper in &mut all {
+                    let offset_ms = random.between(0, if self.are_agents { 20 } else { SCRAPE_MS });
+                    let instance = target.instance.clone();
+                    let next_ms = target.next_ms + offset_ms;
+                    scraper.targets.push(Target { instance, next_ms, ..target });
+                }
+            }
+        }
+        for number in (0..2).filter(|_| self.has_shards) {
+            let own = (0..2).map(|at| Target::draw(random, Kind::Shard, SHARDS, 2 * number + at));
+            all.push(Scraper { targets: own.collect(), ..self.scraper(number) });
+        }
+        all
+    }
+
+    fn scraper(self, number: usize) -> Scraper {
+        Scraper { number, is_agent: self.are_agents, targets: Vec::new() }
+    }
+}
+
+impl Target {
+    fn draw(random: &mut Random, kind: Kind, pair: &'static str, instance: usize) -> Target {
+        Target {
+            kind,
+            pair,
+            instance: format!("{pair}-{instance}"),
+            next_ms: random.between(0, SCRAPE_MS),
+            phase_ms: random.between(0, VERSION_MS),
+            version: None,
+        }
+    }
+
+    /// The samples of the scrape at `next_ms`.
+    pub fn scrape(&mut self, server: usize, random: &mut Random) -> Vec<Sample> {
+        let read_ms = self.next_ms + random.between(0, READ_MS_MAX);
+        let [fine, coarse] = [read_ms, read_ms / 1000].map(|count| Origin {
+            tenant: 0,
+            serial: (count * STEP).unsigned_abs() + server as u64 + 1,
+        });
+        let bits = bits_of(fine, false);
+        let version = (self.next_ms + self.phase_ms) / VERSION_MS;
+        let ended = self.version.replace(version).filter(|before| *before != version);
+        let mut all = vec![
+            self.sample(server, COUNTER, None, bits),
+            self.sample(server, HISTOGRAM, None, histogram_bits_of(coarse)),
+            self.sample(server, VERSIONS, Some(version), bits),
+        ];
+        all.extend(ended.map(|_| self.sample(server, VERSIONS, ended, STALE_NAN_BITS)));
+        if self.instance == "east-0" {
+            all.extend(self.outsiders(server, bits));
+        }
+        all
+    }
+
+    fn sample(&self, server: usize, metric: &str, version: Option<i64>, bits: u64) -> Sample {
+        let version = version.map(|version| version.to_string());
+        let mut pairs =
+            vec![("__name__", metric), ("cluster", self.pair), ("instance", &self.instance)];
+        pairs.extend(version.as_deref().map(|version| ("version", version)));
+        let series = labels_of(&pairs);
+        let name = server.to_string();
+        pairs.push((REPLICA_LABEL, &name));
+        Sample {
+            kind: self.kind,
+            series,
+            sent: labels_of(&pairs),
+            server,
+            time_ms: self.next_ms,
+            bits,
+            acked_ms: None,
+        }
+    }
+
+    /// A series without either of the two labels, and deltas with both.
+    fn outsiders(&self, server: usize, bits: u64) -> [Sample; 3] {
+        let name = server.to_string();
+        let replica = (REPLICA_LABEL, name.as_str());
+        let cluster = ("cluster", self.pair);
+        let all = [
+            labels_of(&[("__name__", "without_cluster"), replica]),
+            labels_of(&[("__name__", "without_replica"), cluster, ("instance", &name)]),
+            labels_of(&[("__name__", DELTAS), cluster, replica, (TEMPORALITY_LABEL, DELTA)]),
+        ];
+        let like = self.sample(server, COUNTER, None, bits);
+        all.map(|sent| Sample { kind: Kind::Outside, series: sent.clone(), sent, ..like })
+    }
+}
+
+fn labels_of(pairs: &[(&str, &str)]) -> Labels {
+    Labels::from_pairs(pairs.iter().copied()).expect("the names are valid and differ")
+}
