@@ -123,7 +123,7 @@ impl Replicas for ClusterReplicas {
             async move { client.last(request).await }
         });
         let found = call.await?.samples.into_iter();
-        Ok(found.map(|it| (it.series, LastSample::new(it.timestamp_ms, it.previous_ms))).collect())
+        Ok(found.map(|it| (it.series, LastSample::new(it.timestamp_ms, it.interval_ms))).collect())
     }
 }
 

@@ -250,7 +250,7 @@ impl PeerWrites for PeerService {
         let samples = found.map(|(series, timestamp_ms)| NewestSample {
             series,
             timestamp_ms,
-            previous_ms: None,
+            interval_ms: None,
         });
         Ok(Response::new(NewestResponse { samples: samples.collect() }))
     }
@@ -270,7 +270,7 @@ impl PeerWrites for PeerService {
         let samples = found.map(|(series, last)| NewestSample {
             series,
             timestamp_ms: last.time_ms,
-            previous_ms: last.previous_ms,
+            interval_ms: last.interval_ms,
         });
         Ok(Response::new(NewestResponse { samples: samples.collect() }))
     }

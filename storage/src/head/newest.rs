@@ -12,20 +12,21 @@ use crate::series::{ChunkView, ENCODING_XOR};
 /// The samples of older chunks are not decoded: only their end matters.
 const DECODED_AGE_MS_MAX: i64 = 10 * 60_000;
 
-/// The times of the last two samples of a series up to some time. Stale markers count.
+/// The last sample of a series up to some time. Stale markers count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub struct LastSample {
     /// If the series has only later samples, this is the first of those.
     pub time_ms: i64,
-    /// The sample before it, if that is known.
-    pub previous_ms: Option<i64>,
+    /// The greater of the two distances before it. A stale marker or a change of servers can make
+    /// one of them short.
+    pub interval_ms: Option<i64>,
 }
 
 impl LastSample {
-    /// A sample, and the one before it.
-    pub fn new(time_ms: i64, previous_ms: Option<i64>) -> LastSample {
-        LastSample { time_ms, previous_ms }
+    /// A sample, and the interval of its series if that is known.
+    pub fn new(time_ms: i64, interval_ms: Option<i64>) -> LastSample {
+        LastSample { time_ms, interval_ms }
     }
 }
 
@@ -43,7 +44,7 @@ impl Head {
         id: SeriesId,
         until_ms: i64,
     ) -> Option<LastSample> {
-        let mut search = Search { until_ms, last_ms: None, previous_ms: None, next_ms: None };
+        let mut search = Search { until_ms, last_ms: [None; 3], next_ms: None };
         let mut in_files = Vec::new();
         {
             let partition = self.partition(id.partition(self.partitions())).lock();
@@ -64,16 +65,15 @@ impl Head {
         for (file, place, encoding) in in_files {
             search.add_chunk(encoding, file.read(place, &mut Vec::new()).unwrap_or_default());
         }
-        let time_ms = search.last_ms.or(search.next_ms)?;
-        Some(LastSample { time_ms, previous_ms: search.previous_ms })
+        search.result()
     }
 }
 
 /// Finds the samples around a time, in any order.
 struct Search {
     until_ms: i64,
-    last_ms: Option<i64>,
-    previous_ms: Option<i64>,
+    /// Ascending.
+    last_ms: [Option<i64>; 3],
     next_ms: Option<i64>,
 }
 
@@ -81,10 +81,15 @@ impl Search {
     fn add(&mut self, time_ms: i64) {
         if time_ms > self.until_ms {
             self.next_ms = Some(self.next_ms.map_or(time_ms, |next_ms| next_ms.min(time_ms)));
-        } else if Some(time_ms) != self.last_ms {
-            self.previous_ms = self.previous_ms.max(self.last_ms.min(Some(time_ms)));
-            self.last_ms = self.last_ms.max(Some(time_ms));
+        } else if Some(time_ms) > self.last_ms[0] && !self.last_ms.contains(&Some(time_ms)) {
+            self.last_ms[0] = Some(time_ms);
+            self.last_ms.sort_unstable();
         }
+    }
+
+    fn result(&self) -> Option<LastSample> {
+        let steps = self.last_ms.array_windows().filter_map(|[from, to]| Some((*to)? - (*from)?));
+        Some(LastSample { time_ms: self.last_ms[2].or(self.next_ms)?, interval_ms: steps.max() })
     }
 
     fn add_chunk(&mut self, encoding: u8, data: &[u8]) {
@@ -103,5 +108,26 @@ impl Partition {
         let hot = self.hot.at(slot);
         let float_ms = (hot.flags & FLAG_NEW == 0).then_some(hot.last_ms);
         float_ms.max(self.histograms_of(slot).and_then(|series| series.last_ms))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_last_sample_has_the_greater_of_its_last_two_steps() {
+        let table: [(&[i64], _); 5] = [
+            (&[], None),
+            (&[130, 115], Some((115, None))),
+            (&[90, 110], Some((90, None))),
+            (&[96, 10, 80, 110, 95, 95], Some((96, Some(15)))),
+            (&[60, 100], Some((100, Some(40)))),
+        ];
+        for (times, expected) in table {
+            let mut search = Search { until_ms: 100, last_ms: [None; 3], next_ms: None };
+            times.iter().for_each(|time_ms| search.add(*time_ms));
+            assert_eq!(search.result().map(|it| (it.time_ms, it.interval_ms)), expected);
+        }
     }
 }

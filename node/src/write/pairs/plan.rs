@@ -70,8 +70,7 @@ fn routes_by(terms: &[&PairTerm], is_closed: bool, server: &str) -> Vec<(Accepte
 
 /// From when a series takes the stale markers and the values of a server that has taken over.
 pub(super) fn floors_ms(last: LastSample) -> [i64; 2] {
-    let interval_ms = last.previous_ms.map(|previous_ms| last.time_ms - previous_ms);
-    let mut margin_ms = interval_ms.map_or(MARGIN_MS_UNKNOWN, |ms| MARGIN_MS_MAX.min(ms / 3));
+    let mut margin_ms = last.interval_ms.map_or(MARGIN_MS_UNKNOWN, |ms| MARGIN_MS_MAX.min(ms / 3));
     if planted!("switch-without-margin") {
         margin_ms = 0;
     }
@@ -82,8 +81,7 @@ pub(super) fn floors_ms(last: LastSample) -> [i64; 2] {
 /// is its last sample up to that time, or the first one of a new series.
 pub(super) fn has_counterpart(time_ms: i64, last: Option<LastSample>) -> bool {
     last.is_some_and(|last| {
-        let interval_ms = last.previous_ms.map(|previous_ms| last.time_ms - previous_ms);
-        let reach_ms = interval_ms.map_or(REACH_MS_MAX, |ms| REACH_MS_MAX.min(ms * 3 / 2));
+        let reach_ms = last.interval_ms.map_or(REACH_MS_MAX, |ms| REACH_MS_MAX.min(ms * 3 / 2));
         (-STANDBY_KEPT_MS..=reach_ms).contains(&(time_ms - last.time_ms))
     })
 }
@@ -173,7 +171,8 @@ impl Waiting {
 
     pub fn step(self, standing: Standing, haste: Haste) -> Step {
         let is_stopping = haste == Haste::Stopping;
-        if self.is_stored && (self.route != Route::Standby || is_stopping) {
+        // A server that takes over also needs those without the label, or its series have a gap.
+        if self.is_stored && (self.route == Route::Labeled || is_stopping) {
             return Step::Drop;
         }
         if self.route != Route::Standby {

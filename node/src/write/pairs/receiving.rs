@@ -157,8 +157,8 @@ impl Unelected {
             Unelected::TooManyPairs => (
                 "ha_max_clusters",
                 format!(
-                    "a tenant may have {} values of the label {cluster_label} (ha_max_clusters), \
-                     and all tenants together {PAIRS_MAX}",
+                    "the label {cluster_label} has too many values: the limit is {} for a tenant \
+                     (ha_max_clusters), and {PAIRS_MAX} for all together",
                     PAIRS_MAX.min(*pairs_max)
                 ),
             ),

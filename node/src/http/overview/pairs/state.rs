@@ -14,7 +14,7 @@ pub(crate) enum PairState {
     StoredOnce,
     Switching,
     StoredTwice,
-    /// Only a standby has some series of a target, so they are not stored.
+    /// Only a standby has some series of a target, so they are stored late or not at all.
     TargetMissing,
     /// A state of a later release.
     #[serde(other)]
@@ -114,8 +114,8 @@ impl StandbyRow {
         }
         let target = self.lacking_target.as_ref()?;
         Some(format!(
-            "only the standby {name:?} has some series of the target {target}, so they are not \
-             stored: check why {elected:?} does not scrape them"
+            "only the standby {name:?} has some series of the target {target}, so they are \
+             stored late or not at all: check why {elected:?} does not scrape them"
         ))
     }
 }

@@ -40,7 +40,8 @@ proptest! {
         let mut sent = Vec::new();
         put_label(&mut sent, b"__replica__", b"0");
         put_label(&mut sent, b"cluster", b"eu");
-        let found = names_in(&[sent, tail].concat(), &PairSettings::default()).map(|it| it.unwrap().1);
+        sent.extend(tail);
+        let found = names_in(&sent, &PairSettings::default()).map(|it| it.unwrap().1);
         prop_assert!(found.is_err() || found == Ok(0..18));
     }
 }

@@ -39,10 +39,10 @@ fn each_time_of_a_server_has_one_route() {
 
 #[test]
 fn a_series_goes_on_a_third_of_an_interval_after_its_last_sample() {
-    for (previous_ms, expected_ms) in
-        [(Some(97_000), 101_000), (Some(40_000), 105_000), (None, 101_000), (Some(99_999), 100_001)]
+    for (interval_ms, expected_ms) in
+        [(Some(3_000), 101_000), (Some(60_000), 105_000), (None, 101_000), (Some(1), 100_001)]
     {
-        assert_eq!(floors_ms(LastSample::new(100_000, previous_ms)), [100_001, expected_ms]);
+        assert_eq!(floors_ms(LastSample::new(100_000, interval_ms)), [100_001, expected_ms]);
     }
 }
 
@@ -52,13 +52,13 @@ fn a_sample_has_a_counterpart_unless_the_series_is_overdue() {
         (None, false),
         (Some((1_050, None)), true),
         (Some((1_070, None)), false),
-        (Some((985, Some(970))), true),
-        (Some((970, Some(955))), false),
-        (Some((800, Some(500))), true),
+        (Some((985, Some(15))), true),
+        (Some((970, Some(15))), false),
+        (Some((800, Some(300))), true),
         (Some((800, None)), true),
-        (Some((600, Some(0))), false),
+        (Some((600, Some(600))), false),
     ] {
-        let found = last.map(|(at, before)| LastSample::new(at * 1_000, before.map(|s| s * 1_000)));
+        let found = last.map(|(at, step)| LastSample::new(at * 1_000, step.map(|s| s * 1_000)));
         assert_eq!(has_counterpart(1_000_000, found), expected, "{last:?}");
     }
     for (missing, checked, expected) in
@@ -92,7 +92,8 @@ fn only_a_check_discards_samples_that_are_not_stored() {
         (stored, differing, Haste::None, due),
         (stored, differing, Haste::Stopping, Step::Drop),
         (Waiting { route: After(5), ..kept }, past(0), Haste::None, Step::Store(After(5))),
-        (Waiting { route: After(5), ..stored }, past(0), Haste::None, Step::Drop),
+        (Waiting { route: After(5), ..stored }, past(0), Haste::None, Step::Store(After(5))),
+        (Waiting { route: Labeled, ..stored }, past(0), Haste::None, Step::Drop),
     ] {
         assert_eq!(waiting.step(standing, haste), expected, "{waiting:?} {standing:?} {haste:?}");
     }
