@@ -115,12 +115,15 @@ fn each_series_goes_on_with_the_standby_after_its_last_sample() {
     // The elected server has not delivered the last scrape of one metric, nor the end of another.
     site.scrape("lagging", "a", 0..21);
     site.write(0, &[(series_of("ended", "a", &[]), 1.0)]);
+    site.scrape("outlived", "a", 0..11);
+    site.write(8, &[(series_of("outlived", "b", &[("n", "0")]), f64::from_bits(STALE_NAN_BITS))]);
     site.scrape("m", "b", 1..32);
     site.scrape("lagging", "b", 6..27);
     let kept = site.write(5, &[(series_of("ended", "b", &[]), f64::from_bits(STALE_NAN_BITS))]);
     assert!(kept.header("X-Granary-Durable").unwrap().starts_with("copies=0"), "{kept:?}");
     let mut expected =
         stored(&[("m", "", &[0, 10, 20, 30]), ("lagging", "", &[0, 10, 20]), ("ended", "", &[0])]);
+    expected.extend(stored(&[("outlived", "", &[0, 10])]));
     site.wait_stored(&expected);
 
     site.go_on_alone("b", 41..62);
@@ -130,6 +133,7 @@ fn each_series_goes_on_with_the_standby_after_its_last_sample() {
     ]));
     site.wait_stored(&expected);
     assert_eq!((site.count("ended", 4), site.count("ended", 5)), (1, 0));
+    assert_eq!((site.count("outlived", 10), site.count("outlived", 11)), (SERIES, SERIES - 1));
 
     // The terms outlast all processes, so the backlog of the first server mixes with nothing.
     site.cluster.nodes.iter_mut().for_each(Node::kill);

@@ -10,7 +10,7 @@ use proto::labels::{DELTA, TEMPORALITY_LABEL, check_canonical, split_label};
 use proto::remote_write::parse_labels;
 use proto::{KeyedMap, Labels, SeriesId, TenantName};
 
-use super::plan::{ALWAYS, Route, routes};
+use super::plan::{ALWAYS, Floor, Route, routes};
 use super::{Body, Protocol, Server};
 use crate::tenants::pair_settings::PairSettings;
 use crate::write::SeriesWriter;
@@ -53,7 +53,7 @@ pub(super) struct Release {
     pub times: AcceptedTime,
     pub keeps_label: bool,
     /// From when these series take stale markers and values.
-    pub floors_ms: KeyedMap<SeriesId, [i64; 2]>,
+    pub floors: KeyedMap<SeriesId, Floor>,
     /// Whether all other series are left out.
     pub needs_floor: bool,
 }
@@ -240,11 +240,12 @@ impl PairFilter {
             portion
         };
         match mode {
-            Mode::Releasing(_, Release { times, keeps_label, floors_ms, needs_floor }) => {
+            Mode::Releasing(_, Release { times, keeps_label, floors, needs_floor }) => {
                 let mut portion = Portion { is_first: false, ..Portion::of(*times) };
-                let id = (!floors_ms.is_empty()).then(|| rules.hasher.id_of(stripped));
-                match id.and_then(|id| floors_ms.get(&id)) {
-                    Some([markers_ms, values_ms]) => {
+                let id = (!floors.is_empty()).then(|| rules.hasher.id_of(stripped));
+                match id.and_then(|id| floors.get(&id)) {
+                    Some(Floor { values_ms, markers_ms, end_ms }) => {
+                        portion.end_ms = *end_ms;
                         portion.times.from_ms = times.from_ms.max(*markers_ms);
                         portion.values_from_ms = times.from_ms.max(*values_ms);
                     }

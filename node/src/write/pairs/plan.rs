@@ -68,13 +68,30 @@ fn routes_by(terms: &[&PairTerm], is_closed: bool, server: &str) -> Vec<(Accepte
         .collect()
 }
 
-/// From when a series takes the stale markers and the values of a server that has taken over.
-pub(super) fn floors_ms(last: LastSample) -> [i64; 2] {
-    let mut margin_ms = last.interval_ms.map_or(MARGIN_MS_UNKNOWN, |ms| MARGIN_MS_MAX.min(ms / 3));
-    if planted!("switch-without-margin") {
-        margin_ms = 0;
+/// From when a series takes the samples of a server that has taken over.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Floor {
+    pub values_ms: i64,
+    /// The last server may have scraped a target once more, and died before its own stale marker.
+    pub markers_ms: i64,
+    /// Where such a marker goes.
+    pub end_ms: i64,
+}
+
+impl Floor {
+    pub const NONE: Floor = Floor { values_ms: i64::MIN, markers_ms: i64::MIN, end_ms: i64::MIN };
+
+    pub fn after(last: LastSample) -> Floor {
+        let LastSample { time_ms, interval_ms, .. } = last;
+        let mut margin_ms = interval_ms.map_or(MARGIN_MS_UNKNOWN, |ms| MARGIN_MS_MAX.min(ms / 3));
+        if planted!("switch-without-margin") {
+            margin_ms = 0;
+        }
+        // If the marker is that of a failed scrape, the next value must be beyond the margin.
+        let early_ms = interval_ms.map_or(0, |ms| ms.min(STANDBY_KEPT_MS) / 2);
+        let end_ms = time_ms + 1;
+        Floor { values_ms: end_ms.max(time_ms + margin_ms), markers_ms: end_ms - early_ms, end_ms }
     }
-    [last.time_ms + 1, last.time_ms + margin_ms.max(1)]
 }
 
 /// Whether the elected server has scraped a series around the time of a standby's sample. `last`

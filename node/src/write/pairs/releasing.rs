@@ -4,7 +4,7 @@ use proto::{KeyedMap, SeriesId};
 use tokio::time::Instant;
 
 use super::filter::Release;
-use super::plan::{Route, floors_ms};
+use super::plan::{Floor, Route};
 use super::{Kept, PairFilter, Protocol, Server};
 use crate::tenants::limits::TenantLimits;
 use crate::write::builder::Built;
@@ -41,7 +41,7 @@ impl Ingester {
                 let lasts = self.router.last_samples(&request, &asked, Reading::First).await?;
                 for (id, last) in request.ids.iter().zip(lasts) {
                     let last = last.filter(|last| last.time_ms <= until_ms);
-                    release.floors_ms.extend(last.map(|last| (*id, floors_ms(last))));
+                    release.floors.extend(last.map(|last| (*id, Floor::after(last))));
                 }
             }
         }
@@ -56,9 +56,8 @@ impl Ingester {
         kept: &Kept,
         ids: Vec<SeriesId>,
     ) -> Result<WriteOutcome, WriteError> {
-        let floors_ms = ids.into_iter().map(|id| (id, [i64::MIN; 2])).collect();
-        let release =
-            Release { times: kept.times, keeps_label: true, floors_ms, needs_floor: true };
+        let floors = ids.into_iter().map(|id| (id, Floor::NONE)).collect();
+        let release = Release { times: kept.times, keeps_label: true, floors, needs_floor: true };
         let built = self.read_again(server, kept, release, Limited::Acknowledged).await?;
         self.store(built).await
     }
@@ -112,7 +111,7 @@ impl Release {
         Release {
             times: kept.times,
             keeps_label: false,
-            floors_ms: KeyedMap::default(),
+            floors: KeyedMap::default(),
             needs_floor: false,
         }
     }

@@ -47,6 +47,8 @@ pub(in crate::write) struct Portion {
     pub times: AcceptedTime,
     /// Of the samples before this time it takes only stale markers.
     pub values_from_ms: i64,
+    /// Earlier stale markers are moved to this time.
+    pub end_ms: i64,
     /// Whether it rejects what has no valid time. Only one portion of a series does.
     pub is_first: bool,
     /// Set if valid samples are only counted.
@@ -58,7 +60,14 @@ pub(in crate::write) struct Portion {
 impl Portion {
     pub fn of(times: AcceptedTime) -> Portion {
         let values_from_ms = times.from_ms;
-        Portion { times, values_from_ms, is_first: true, counted: None, has_earlier: false }
+        Portion {
+            times,
+            values_from_ms,
+            end_ms: i64::MIN,
+            is_first: true,
+            counted: None,
+            has_earlier: false,
+        }
     }
 
     fn leaves_out(&mut self, time_ms: i64) -> bool {
@@ -192,8 +201,11 @@ impl<'a> SeriesWriter<'a> {
             counted.numbers.histograms += u64::from(is_histogram);
             counted.newest_ms = counted.newest_ms.max(Some(time_ms));
             counted.add_time(time_ms);
-        } else if is_marker && !self.drops(time_ms) {
-            self.push(time_ms, f64::from_bits(STALE_NAN_BITS));
+        } else if is_marker {
+            let time_ms = time_ms.max(portion.end_ms);
+            if !self.drops(time_ms) {
+                self.push(time_ms, f64::from_bits(STALE_NAN_BITS));
+            }
         }
     }
 

@@ -39,10 +39,14 @@ fn each_time_of_a_server_has_one_route() {
 
 #[test]
 fn a_series_goes_on_a_third_of_an_interval_after_its_last_sample() {
-    for (interval_ms, expected_ms) in
-        [(Some(3_000), 101_000), (Some(60_000), 105_000), (None, 101_000), (Some(1), 100_001)]
-    {
-        assert_eq!(floors_ms(LastSample::new(100_000, interval_ms)), [100_001, expected_ms]);
+    for (interval_ms, values_ms, markers_ms) in [
+        (Some(3_000), 101_000, 98_501),
+        (Some(60_000), 105_000, 70_001),
+        (None, 101_000, 100_001),
+        (Some(1), 100_001, 100_001),
+    ] {
+        let expected = Floor { values_ms, markers_ms, end_ms: 100_001 };
+        assert_eq!(Floor::after(LastSample::new(100_000, interval_ms)), expected);
     }
 }
 
