@@ -84,6 +84,18 @@ impl Judge<'_> {
         each.collect()
     }
 
+    /// Whether a successor's stale marker was stored right behind a slightly later sample.
+    fn is_moved_marker(&self, series: &Labels, time_ms: i64) -> bool {
+        let Some(stored) = self.stored.samples.get(series) else { return false };
+        stored.get(&time_ms) == Some(&STALE_NAN_BITS)
+            && stored.contains_key(&(time_ms - 1))
+            && self.history.samples.iter().any(|it| {
+                it.series == *series
+                    && it.bits == STALE_NAN_BITS
+                    && (time_ms - 2 * SCRAPE_MS..time_ms).contains(&it.time_ms)
+            })
+    }
+
     /// I3: each stored sample was scraped.
     fn check_invented(&self) -> Result {
         let mut scraped = BTreeSet::new();
@@ -94,7 +106,7 @@ impl Judge<'_> {
         let metrics = BTreeSet::from_iter(scraped.iter().map(|(series, ..)| series.metric_name()));
         let all = self.stored.samples.iter();
         for (series, samples) in all.filter(|(series, _)| metrics.contains(series.metric_name())) {
-            let mut samples = samples.iter();
+            let mut samples = samples.iter().filter(|(t, _)| !self.is_moved_marker(series, **t));
             if let Some(odd) = samples.find(|(t, bits)| !scraped.contains(&(series, **t, **bits))) {
                 return fail("I3", format!("no server has scraped {odd:?} of {series}"));
             }
@@ -157,6 +169,7 @@ impl Judge<'_> {
         let end = last.time_ms..last.time_ms + 2 * SCRAPE_MS;
         if last.series.metric_name() != VERSIONS
             || last.bits == STALE_NAN_BITS
+            || self.is_moved_marker(&last.series, last.time_ms + 1)
             || end.end > self.stored.times.end
             || meets(&self.history.holes, end.clone())
         {
