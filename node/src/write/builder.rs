@@ -92,7 +92,8 @@ impl<'a> RequestBuilder<'a> {
         if self.filters.pairs.is_none()
             && let Some(settings) = quota.limits().of_pairs(tenant)
         {
-            self.filters.pairs = Some(PairFilter::receiving(routing.cluster(), tenant, settings));
+            self.filters.pairs =
+                Some(PairFilter::receiving(routing.cluster(), quota, tenant, settings));
         }
     }
 

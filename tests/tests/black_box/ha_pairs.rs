@@ -24,7 +24,7 @@ struct Site {
     cluster: Cluster,
     /// Second 0.
     start_ms: i64,
-    _limits: TempDir,
+    limits: TempDir,
 }
 
 /// The seconds of the samples of each stored series, by its metric and its replica label.
@@ -45,7 +45,7 @@ impl Site {
         let text = format!("write: {{tenants: {{{TENANT}: {{accept_ha_samples: true, {keys}}}}}}}");
         std::fs::write(&path, text).expect("it is writable");
         let plan = plan.flag(&format!("--receive.limits-config-file={}", path.display()));
-        Site { cluster: plan.start(), start_ms: now_ms() / 1000 * 1000 - 900_000, _limits: folder }
+        Site { cluster: plan.start(), start_ms: now_ms() / 1000 * 1000 - 900_000, limits: folder }
     }
 
     fn node(&self, second: i64) -> &Node {
@@ -155,7 +155,7 @@ fn a_twin_is_discarded_and_a_shard_is_stored() {
     let seconds = Vec::from_iter((0..121).step_by(10));
     let mut expected = stored(&[("m", "", &seconds), ("other", "shard", &[5, 15, 25, 35])]);
     site.wait_stored(&expected);
-    assert!(site.refusals().contains("the elected one lacks"), "{}", site.refusals());
+    assert!(site.refusals().contains("the elected server lacked"), "{}", site.refusals());
 
     // A node that stops checks what it keeps, and stores what the elected server has not passed.
     site.scrape("m", "twin", 113..124);
@@ -167,6 +167,27 @@ fn a_twin_is_discarded_and_a_shard_is_stored() {
     node.wait_ready();
     expected.extend(stored(&[("third", "another", &[117]), ("m", "twin", &[123])]));
     site.wait_stored(&expected);
+}
+
+#[test]
+fn no_server_is_elected_until_all_nodes_have_the_setting() {
+    let mut site = Site::start(ClusterPlan::of(3).flag("--receive.replication-factor=2"), "");
+    let late = site.cluster.folder().join("late.yml");
+    std::fs::write(&late, "write: {}").unwrap();
+    let node = &mut site.cluster.nodes[2];
+    node.kill();
+    node.flags.retain(|flag| !flag.starts_with("--receive.limits-config-file"));
+    node.flags.push(format!("--receive.limits-config-file={}", late.display()));
+    node.start();
+    site.cluster.wait_ready();
+    site.cluster.nodes[0].wait_heartbeats(3);
+    site.scrape("m", "a", 0..21);
+    assert!(site.refusals().contains("different limits files"), "{}", site.refusals());
+
+    std::fs::copy(site.limits.path().join("limits.yml"), late).unwrap();
+    site.cluster.nodes[0].wait_heartbeats(6);
+    site.scrape("m", "a", 30..51);
+    site.wait_stored(&stored(&[("m", "a", &[0, 10, 20]), ("m", "", &[30, 40, 50])]));
 }
 
 #[test]

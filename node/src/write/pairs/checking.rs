@@ -124,8 +124,8 @@ impl Ingester {
         let Tally { checked, missing } = tally;
         let tenant = &kept.body.tenant;
         let why = format!(
-            "the server {:?} of the HA pair {:?} is stored too, because the elected one lacks \
-             {missing} of {checked} checked samples",
+            "samples of the standby {:?} of the HA pair {:?} were stored, because the elected \
+             server lacked {missing} of {checked} that were checked",
             server.name,
             server.pair.name()
         );

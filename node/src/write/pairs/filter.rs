@@ -12,7 +12,9 @@ use proto::{KeyedMap, Labels, SeriesId, TenantName};
 
 use super::plan::{ALWAYS, Floor, Route, routes};
 use super::{Body, Protocol, Server};
+use crate::env::LoadedFiles;
 use crate::tenants::pair_settings::PairSettings;
+use crate::tenants::quota::Quota;
 use crate::write::SeriesWriter;
 use crate::write::relabeling::Split;
 use crate::write::request::{AcceptedTime, Counted, LabelSpans, Portion, Request, SeriesRules};
@@ -41,6 +43,7 @@ struct Receiving {
     cluster: Cluster,
     tenant: TenantName,
     write: PairWrite,
+    quota: Arc<Quota>,
     senders: Vec<Sender>,
     positions: BTreeMap<Vec<u8>, usize>,
     /// That of the last series.
@@ -62,6 +65,7 @@ pub(super) struct Release {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Unelected {
     NotUpdated,
+    FilesDiffer,
     TooManyPairs,
     TooManyServers,
     InvalidName,
@@ -140,6 +144,7 @@ fn join(names: [&[u8]; 2], key: &mut Vec<u8>) {
 impl PairFilter {
     pub(in crate::write) fn receiving(
         cluster: &Cluster,
+        quota: &Arc<Quota>,
         tenant: &TenantName,
         settings: PairSettings,
     ) -> PairFilter {
@@ -147,6 +152,7 @@ impl PairFilter {
             cluster: cluster.clone(),
             tenant: tenant.clone(),
             write: cluster.begin_pair_write(),
+            quota: quota.clone(),
             senders: Vec::new(),
             positions: BTreeMap::new(),
             position: 0,
@@ -329,6 +335,16 @@ impl Receiving {
         Some(self.senders.len() - 1)
     }
 
+    /// While only some nodes elect, each server's scrapes would be split between two series, and
+    /// rates over those dip.
+    fn do_files_differ(&self) -> bool {
+        let files = self.cluster.files();
+        let live = self.cluster.lease().live();
+        let others = live.iter().filter(|id| **id != self.cluster.node_id());
+        let receivers = others.filter(|id| self.write.state().ring_with(**id).is_some());
+        LoadedFiles::have_other_limits(self.quota.limits(), receivers.map(|id| files.of(*id)))
+    }
+
     fn routes_of(
         &self,
         server: &Server,
@@ -341,6 +357,7 @@ impl Receiving {
         let Some(pair) = state.pairs().get(&server.pair) else {
             return match state.has_room_for_pair(self.tenant.as_str(), settings.pairs_max) {
                 _ if !state.elects_servers() => Err(Unelected::NotUpdated),
+                true if self.do_files_differ() => Err(Unelected::FilesDiffer),
                 // Its samples wait for the first election.
                 true => Ok(vec![(ALWAYS, Route::Standby)]),
                 false => Err(Unelected::TooManyPairs),

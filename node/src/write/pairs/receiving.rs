@@ -154,6 +154,9 @@ impl Unelected {
         let PairSettings { cluster_label, replica_label, pairs_max, .. } = settings;
         let (reason, cause) = match self {
             Unelected::NotUpdated => ("not_updated", "some nodes run an earlier release".into()),
+            Unelected::FilesDiffer => {
+                ("files_differ", "the nodes have different limits files".into())
+            }
             Unelected::TooManyPairs => (
                 "ha_max_clusters",
                 format!(
