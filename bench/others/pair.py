@@ -132,7 +132,8 @@ def deployment(count: int, times_ms: range, age_ms: int) -> list[Pod]:
     """`count` pods at a time. They are replaced one after the other, each at the same age."""
     found: list[Pod] = []
     for place in range(count):
-        first_ms = times_ms.start + age_ms * (2 * place + 1) // (2 * count) // times_ms.step * times_ms.step
+        scrapes = max(1, age_ms * (2 * place + 1) // (2 * count) // times_ms.step)
+        first_ms = times_ms.start + scrapes * times_ms.step
         changes_ms = [times_ms.start, *range(first_ms, times_ms.stop, age_ms), times_ms.stop]
         for start_ms, end_ms in pairwise(changes_ms):
             found.append(Pod(len(found), range(start_ms, end_ms, times_ms.step), end_ms < times_ms.stop))
