@@ -16,7 +16,7 @@ fn term(server: &str, from: i64, overlap_until: Option<i64>) -> PairTerm {
 fn each_time_of_a_server_has_one_route() {
     let terms = [term("a", 0, None), term("b", 40, Some(100)), term("a", 70, Some(130))];
     let [first, second] = [100_000, 130_000].map(After);
-    let table: [(usize, bool, &str, &[(i64, Route)]); 9] = [
+    let table: [(_, _, _, &[_]); 9] = [
         (1, false, "a", &[(0, Elected)]),
         (1, false, "b", &[(0, Standby)]),
         (1, true, "a", &[(0, Standby)]),
