@@ -167,11 +167,12 @@ impl Node {
     }
 
     /// Waits until it says that its bucket belongs to a cluster whose nodes are gone, runs the
-    /// command that it names, and waits until it is ready.
+    /// claim that it names, and waits until it is ready.
     pub fn claim_bucket(&mut self) {
         let command = wait_for("the command for the bucket", READY_LIMIT, || {
             let why = self.is_ready().err().ok_or("it is ready")?;
-            let command = why.split('`').find_map(|text| text.strip_prefix("granary "));
+            let mut commands = why.split('`').filter_map(|text| text.strip_prefix("granary "));
+            let command = commands.find(|text| text.starts_with("bucket claim"));
             command.map(str::to_owned).ok_or(why)
         });
         let arguments: Vec<&str> = command.split(' ').collect();

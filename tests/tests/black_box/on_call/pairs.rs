@@ -41,7 +41,12 @@ fn a_tenant_follows_the_advice_and_sees_its_pair_until_it_switches_the_election_
 
     let (_, limits) = text.split_once("limits file:\n").expect("the lines");
     assert_eq!(reload(&cluster, limits), [200; 3]);
-    assert_eq!(send(first, "a", "a", &series_of("ns/k8s", "k8s-0", 0)).status, 204);
+    // The election begins once the nodes have heard that all have the same file.
+    wait_for("the election", LIMIT, || {
+        assert_eq!(send(first, "a", "a", &series_of("ns/k8s", "k8s-0", 0)).status, 204);
+        let pair = get(first, "ops", PAIRS)["tenants"][0]["pairs"][0].clone();
+        if pair["elected"] == "k8s-0" { Ok(()) } else { Err(pair.to_string()) }
+    });
     assert_eq!(send(first, "a", "a", &series_of("ns/k8s", "k8s-1", 0)).status, 204);
     let pair = wait_for_pair(third, |pair| pair["standbys"][0]["name"] == "k8s-1");
     assert_eq!(
