@@ -16,13 +16,14 @@ use tests::{Cluster, ClusterPlan, Node, http, query, write};
 
 const LIMIT: Duration = Duration::from_secs(90);
 const TENANTS: [&str; 3] = ["a", "b", "c"];
-/// Cuts and merges within seconds.
+/// Cuts and merges within seconds. A range has two windows, or a snapshot at the border of a window
+/// would leave nothing to merge.
 const QUICK: [&str; 5] = [
     "--tsdb.min-block-duration=10s",
     "--tsdb.window-grace=1s",
     "--tsdb.late-part-interval=1s",
     "--sync-block-duration=500ms",
-    "--debug.compact-range=10s",
+    "--debug.compact-range=20s",
 ];
 
 fn without_bucket(flags: &[&str]) -> Cluster {
