@@ -50,6 +50,7 @@ mod shown;
 mod slot;
 pub mod sources;
 pub mod stored;
+pub(crate) mod switches;
 pub(crate) mod twins;
 pub(crate) mod views;
 mod wire;

@@ -30,6 +30,7 @@ use crate::world::store::Store;
 mod faults;
 mod history;
 mod judge;
+mod probes;
 mod reading;
 mod script;
 mod servers;
@@ -83,6 +84,7 @@ pub fn run(seed: u64) -> Ending {
         let _ = writeln!(summary, "fault {fault:?}: {}", run.counts.get(&fault).unwrap_or(&0));
     }
     let _ = writeln!(summary, "sometimes a standby takes over: {}", history.switches());
+    let _ = writeln!(summary, "sometimes a query waits for a switch: {}", history.probes.len());
     let _ = write!(summary, "trace hash: {:016x}", run.trace.hash());
     Ending { outcome, summary, events: run.trace.last_events() }
 }

@@ -48,6 +48,8 @@ pub(crate) enum Notice {
     InterleavedSenders,
     /// These values of a replica label name shards, and not the servers of an HA pair.
     ShardsMerged { label: String, values: [String; 2] },
+    /// The standby of an HA pair has taken over, and its kept requests are being stored.
+    Switching,
 }
 
 /// The columns of [`Notice::effect`]. A strict reader accepts no partial response.
@@ -96,6 +98,7 @@ impl Notice {
             Notice::NotDeduplicated { .. } =>     [Warn, Warn, No,   No,   No,   No,   No],
             Notice::InterleavedSenders =>         [Warn, Warn, Warn, Fail, No,   No,   No],
             Notice::ShardsMerged { .. } =>        [Warn, Warn, Warn, Fail, No,   Warn, No],
+            Notice::Switching =>                  [Warn, Warn, No,   Fail, No,   Warn, No],
         };
         row[reader as usize]
     }
@@ -185,6 +188,10 @@ impl fmt::Display for Notice {
                 "shards are merged as if they were an HA pair: series of {first} and {second} \
                  differ only in {label}, so only one of them counts; give each shard an external \
                  label of its own"
+            ),
+            Notice::Switching => f.write_str(
+                "the newest samples may be missing: an HA pair is changing its elected server; try \
+                 again in a few seconds",
             ),
         }
     }

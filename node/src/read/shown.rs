@@ -8,9 +8,10 @@ use std::collections::BTreeMap;
 use proto::{MatchOp, Matcher, Regexes};
 use query::ask_all;
 use storage::{PackedSeries, Selection};
+use tokio::time::Instant;
 
-use super::ReadError;
 use super::fanout::{Answer, Fanout};
+use super::{Notice, ReadError};
 
 /// Goes before the name of a sent tenant label, until the series has no label of that name.
 pub(super) const EXPORTED: &str = "exported_";
@@ -204,15 +205,21 @@ impl Fanout {
         &self,
         shown: Selection,
     ) -> Result<Answer<Vec<PackedSeries>>, ReadError> {
+        let began = Instant::now();
         let is_latest_only = shown.latest_only;
         let mut selections = self.stored_selections(shown).await?;
-        let answer = self.series_of_all(&selections).await?;
-        if !is_latest_only || !self.needs_earlier_samples(&answer.parts) {
-            return Ok(answer);
+        let mut answer = self.series_of_all(&selections).await?;
+        if is_latest_only && self.needs_earlier_samples(&answer.parts) {
+            drop(answer);
+            selections.iter_mut().for_each(|selection| selection.latest_only = false);
+            answer = self.series_of_all(&selections).await?;
         }
-        drop(answer);
-        selections.iter_mut().for_each(|selection| selection.latest_only = false);
-        self.series_of_all(&selections).await
+        let views = &self.sources.views;
+        let mut of_samples = selections.iter().filter(|it| !it.labels_only && !it.exemplars);
+        if of_samples.any(|it| views.is_switching(&it.tenants, it.end_ms, began.elapsed())) {
+            self.slot.note([Notice::Switching]);
+        }
+        Ok(answer)
     }
 
     async fn series_of_all(

@@ -4,8 +4,8 @@
 use cluster::Servers;
 use cluster::state::Pair;
 
-/// Heartbeats take this long to tell all nodes that one of them is still storing kept requests.
-const NEWS_MS: i64 = 3_000;
+use crate::read::switches::{self, NEWS_MS};
+
 /// A standby without a request for this long is down too.
 const DOWN_AFTER_MS: i64 = 20_000;
 /// When a server stops, the shards of its queue have got this far apart.
@@ -14,12 +14,10 @@ const SPREAD_MS: i64 = 5_000;
 /// Reads that begin before the returned time may lack samples that a switch brings. `due_ms` is the
 /// latest time at which a read has lacked one.
 pub(super) fn settles_ms(pair: &Pair, servers: &Servers, due_ms: Option<i64>, now_ms: i64) -> i64 {
-    let term = pair.current();
-    if pair.successor().is_some() || is_ahead(servers, &term.server, due_ms, now_ms) {
+    if is_ahead(servers, &pair.current().server, due_ms, now_ms) {
         return now_ms + NEWS_MS;
     }
-    let replaying_ms = servers.get(&term.server).map_or(0, |seen| seen.replaying_ms);
-    pair.switch_times_ms().next().map_or(0, |began_ms| began_ms.max(replaying_ms) + NEWS_MS)
+    switches::settles_ms(pair, servers, now_ms)
 }
 
 /// Whether the elected server has stopped short of an overdue sample, and a standby goes on.

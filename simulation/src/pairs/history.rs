@@ -51,6 +51,16 @@ pub struct Term {
     pub closed_ms: Option<i64>,
 }
 
+/// A response without warnings to a query that began right after a switch.
+pub struct Probe {
+    pub pair: &'static str,
+    /// The server that has taken over.
+    pub server: usize,
+    pub began_ms: i64,
+    /// The counter's last sample without a replica label, by target.
+    pub newest_ms: BTreeMap<String, i64>,
+}
+
 #[derive(Default)]
 pub struct History {
     /// When the servers started.
@@ -58,6 +68,7 @@ pub struct History {
     pub samples: Vec<Sample>,
     /// By the name of the pair.
     pub terms: BTreeMap<String, Vec<Term>>,
+    pub probes: Vec<Probe>,
     /// When `accept_ha_samples` was off.
     pub off: Vec<Range<i64>>,
     /// Sample times that the promise does not cover.

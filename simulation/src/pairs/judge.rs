@@ -6,7 +6,7 @@ use std::ops::Range;
 use proto::{Labels, STALE_NAN_BITS};
 
 use super::faults::KEPT_MS;
-use super::history::{History, Kind, Sample};
+use super::history::{History, Kind, Probe, Sample};
 use super::reading::{GAP_MS_MAX, Query, STEP_MS, Stored};
 use super::script::{COUNTER, RATE, SCRAPE_MS, VERSIONS};
 use crate::Violation;
@@ -36,6 +36,7 @@ pub fn all(history: &History, stored: &Stored) -> Result {
     twins.values().try_for_each(|scraped| judge.check_end(scraped))?;
     judge.check_shards()?;
     judge.check_stored_once()?;
+    history.probes.iter().try_for_each(|probe| judge.check_probe(probe))?;
     let targets = BTreeSet::from_iter(twins.keys().filter_map(|series| series.get("instance")));
     Query::ALL.into_iter().try_for_each(|query| judge.check_graph(query, &targets))
 }
@@ -232,6 +233,26 @@ impl Judge<'_> {
         odd.map_or(Ok(()), |(series, time_ms)| {
             fail("I54", format!("{series} has an exemplar at {time_ms}, and no sample"))
         })
+    }
+
+    /// I55: a query that meets a switch sees all kept requests of the new server, or warns.
+    fn check_probe(&self, probe: &Probe) -> Result {
+        if meets(&self.history.delays, probe.began_ms..probe.began_ms) {
+            return Ok(());
+        }
+        let earlier = self.history.samples.iter().filter(|it| {
+            it.acked_ms.is_some_and(|acked_ms| acked_ms < probe.began_ms)
+                && it.server == probe.server
+                && it.series.metric_name() == COUNTER
+                && it.series.get("cluster") == Some(probe.pair)
+        });
+        for sample in earlier.filter(|it| self.has_in(&it.series, it)) {
+            let seen_ms = sample.series.get("instance").and_then(|it| probe.newest_ms.get(it));
+            if seen_ms < Some(&sample.time_ms) {
+                return fail("I55", format!("a query at {} lacks {sample}", probe.began_ms));
+            }
+        }
+        Ok(())
     }
 
     /// I55 and I56: queries and rules show each target as if one healthy server had scraped it.

@@ -6,13 +6,13 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::{join, join_all};
+use futures::future::{join_all, join3};
 use http_body_util::Full;
 use hyper::Request;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::history::{History, Sample};
-use super::script::{HISTOGRAM, SCRAPE_MS, Scraper};
+use super::script::{HISTOGRAM, PAIRS, SCRAPE_MS, Scraper};
 use super::{TENANT, now_ms, tenant};
 use crate::Violation;
 use crate::client::{self, Answer};
@@ -32,7 +32,7 @@ const BATCH_MAX: usize = 12;
 /// Prometheus' `batch_send_deadline`.
 pub const LAG_MS_MAX: i64 = 5_000;
 /// Servers scrape and the terms are recorded so often.
-const TURN_MS: i64 = 120;
+pub const TURN_MS: i64 = 120;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
@@ -136,7 +136,8 @@ impl Clients {
                 shards.push(self.run_shard(server, queue, Random::new(random.bits())));
             }
         }
-        join(self.scrape(&servers, random), join_all(shards)).await;
+        let probes = PAIRS.map(|pair| self.probe_switches(pair, Random::new(random.bits())));
+        join3(self.scrape(&servers, random), join_all(shards), join_all(probes)).await;
         Ok(())
     }
 
@@ -208,6 +209,6 @@ fn entries_of(batch: &[usize], samples: &[Sample]) -> Vec<Entry> {
     entries
 }
 
-async fn sleep_ms(length_ms: i64) {
+pub async fn sleep_ms(length_ms: i64) {
     tokio::time::sleep(Duration::from_millis(length_ms.unsigned_abs())).await;
 }

@@ -2,7 +2,7 @@
 
 use super::{Bug, bug};
 
-pub const BUGS: [Bug; 7] = [
+pub const BUGS: [Bug; 8] = [
     bug(
         "G139",
         "standby-never-takes-over",
@@ -51,5 +51,12 @@ pub const BUGS: [Bug; 7] = [
         "rules do not wait for a switch",
         &["I56"],
         "they read before the successor's samples are stored",
+    ),
+    bug(
+        "G146",
+        "queries-ignore-switches",
+        "queries neither wait for a switch nor warn",
+        &["I55"],
+        "they see only some of the successor's kept requests",
     ),
 ];
