@@ -33,6 +33,8 @@ pub struct Sighting {
     pub heard_ms: i64,
     /// When a node last had kept requests of it left to store.
     pub replaying_ms: i64,
+    /// A scrape interval that its switches have found in the stored series.
+    pub interval_ms: i64,
     /// When checks last found that the elected server lacks many of its series.
     pub differs_ms: i64,
     /// When checks last found that the elected server lacks series of one target, and that target.
@@ -57,6 +59,7 @@ impl Sighting {
         self.last_ms = self.last_ms.max(other.last_ms);
         self.heard_ms = self.heard_ms.max(other.heard_ms);
         self.replaying_ms = self.replaying_ms.max(other.replaying_ms);
+        self.interval_ms = self.interval_ms.max(other.interval_ms);
         self.differs_ms = self.differs_ms.max(other.differs_ms);
         if other.lacking > self.lacking {
             self.lacking.clone_from(&other.lacking);

@@ -11,6 +11,11 @@ use crate::state::{ClusterState, Pair, PairChange, PairKey, StoredUntil};
 const TAKEOVER_LEAD_MS: i64 = 10_000;
 /// Any lead beyond that step is enough when the elected server is this much overdue.
 const OVERDUE_MS: i64 = 20_000;
+/// A server's longest pause counts as usual for this long after it has last come close to it.
+const PAUSE_AGE_MS_MAX: i64 = 30 * 60_000;
+/// A standby with other series is stored anyway, and a switch would replace the series of both. So
+/// it takes over only when the elected server has been down for this long.
+const GONE_MS: i64 = 15 * 60_000;
 /// After all nodes have restarted, the elected server has this long to show up.
 const UNSEEN_MS_MAX: i64 = 30_000;
 /// A node that went down may have stored samples this much newer than those that it has reported.
@@ -44,6 +49,17 @@ struct Race {
     leads: BTreeMap<String, Vec<i64>>,
     /// Since when only standbys are known.
     unseen_since_ms: Option<i64>,
+    /// By server. Unlike the rest, they outlast a switch.
+    pauses: BTreeMap<String, Pauses>,
+}
+
+/// A server with few targets pauses for much of each scrape interval.
+#[derive(Clone, Copy, Default)]
+struct Pauses {
+    newest_ms: i64,
+    usual_ms: i64,
+    /// The end of the last pause that was about as long.
+    seen_ms: i64,
 }
 
 impl Election {
@@ -55,17 +71,19 @@ impl Election {
         for (key, pair) in round.state.pairs() {
             let servers = round.sightings.get(key).unwrap_or(&none);
             let heard_ms = servers.values().map(|seen| seen.heard_ms).max().unwrap_or(began_ms);
+            let mut race = races.remove(key).unwrap_or_default();
+            race.note_pauses(servers);
             let change = if round.now_ms - heard_ms > IDLE_MS_MAX {
                 Some(PairChange::Forget)
             } else if let Some(closed_at) = pair.closed_at() {
+                race = Race { pauses: race.pauses, ..Race::default() };
                 open(pair, servers, round, closed_at)
             } else {
-                let mut race = races.remove(key).unwrap_or_default();
                 let successor = race.winner(&pair.current().server, servers, round.now_ms);
-                self.pairs.insert(key.clone(), race);
                 successor
                     .map(|successor| PairChange::Close { switches: pair.switches(), successor })
             };
+            self.pairs.insert(key.clone(), race);
             changes.extend(change.map(|change| (key.clone(), change)));
         }
         changes
@@ -84,6 +102,23 @@ fn open(pair: &Pair, servers: &Servers, round: &Round<'_>, closed_at: u64) -> Op
 }
 
 impl Race {
+    /// A pause of more than a scrape interval is an outage.
+    fn note_pauses(&mut self, servers: &Servers) {
+        let interval_ms = servers.values().map(|seen| seen.interval_ms).max().unwrap_or(0);
+        self.pauses.retain(|server, _| servers.contains_key(server));
+        for (server, seen) in servers {
+            let own = self.pauses.entry(server.clone()).or_default();
+            let pause_ms = seen.newest_ms - std::mem::replace(&mut own.newest_ms, seen.newest_ms);
+            if seen.newest_ms - own.seen_ms > PAUSE_AGE_MS_MAX {
+                own.usual_ms = 0;
+            }
+            if pause_ms <= interval_ms && pause_ms >= own.usual_ms * 3 / 4 {
+                own.usual_ms = own.usual_ms.max(pause_ms);
+                own.seen_ms = seen.newest_ms;
+            }
+        }
+    }
+
     /// The standby that takes over now. A twin goes before others.
     fn winner(&mut self, elected: &str, servers: &Servers, now_ms: i64) -> Option<String> {
         let of_elected = servers.get(elected);
@@ -91,6 +126,7 @@ impl Race {
         let is_unseen = elected_ms.is_none() && !servers.is_empty();
         self.unseen_since_ms = is_unseen.then(|| self.unseen_since_ms.unwrap_or(now_ms));
         let is_overdue = self.unseen_since_ms.is_some_and(|ms| now_ms - ms >= UNSEEN_MS_MAX);
+        let usual_ms = self.pauses.get(elected).map_or(0, |pauses| pauses.usual_ms);
         let mut before = std::mem::take(&mut self.leads);
         let mut able = Vec::new();
         for (server, seen) in servers.iter().filter(|(server, _)| *server != elected) {
@@ -99,7 +135,11 @@ impl Race {
             lead.dedup();
             let behind = lead.partition_point(|ms| elected_ms.is_none_or(|elected| *ms <= elected));
             lead.drain(..behind.saturating_sub(1));
-            if is_overdue || of_elected.is_some_and(|it| is_decisive(it, &lead, now_ms)) {
+            let is_needed = of_elected.is_some_and(|it| {
+                is_decisive(it, usual_ms, &lead, now_ms)
+                    && (!seen.differs(now_ms) || now_ms - it.heard_ms >= GONE_MS)
+            });
+            if is_overdue || is_needed {
                 able.push((!seen.differs(now_ms), seen.newest_ms, server));
             }
             self.leads.insert(server.clone(), lead);
@@ -113,10 +153,11 @@ impl Race {
 
 /// A server with few targets advances in long steps, and so leads by one of them half of the time.
 /// A new leader has not seen the steps so far, and goes by the next one.
-fn is_decisive(elected: &Sighting, lead: &[i64], now_ms: i64) -> bool {
+fn is_decisive(elected: &Sighting, usual_ms: i64, lead: &[i64], now_ms: i64) -> bool {
     let steps =
         lead.array_windows().map(|[from_ms, to_ms]| to_ms - elected.newest_ms.max(*from_ms));
     let Some((newest_ms, longest_ms)) = lead.last().zip(steps.max()) else { return false };
+    let longest_ms = longest_ms.max(usual_ms);
     let beyond_ms = newest_ms - elected.newest_ms - longest_ms;
     beyond_ms >= TAKEOVER_LEAD_MS
         || beyond_ms > 0 && now_ms - elected.heard_ms - longest_ms >= OVERDUE_MS

@@ -66,6 +66,45 @@ fn a_healthy_server_stays_elected_whatever_its_steps() {
 }
 
 #[test]
+fn a_pair_with_uneven_pauses_stops_switching() {
+    for (interval_s, of_a, of_b) in
+        [(60, [0, 15, 15], [29, 44, 44]), (300, [0, 30, 70], [100, 130, 170])]
+    {
+        let mut leader = Leader::new();
+        for second in 0..7_200 {
+            let now_ms = START_MS + second * 1_000;
+            for (server, scrapes) in [("a", of_a), ("b", of_b)] {
+                if scrapes.contains(&(second % interval_s)) {
+                    leader.hear(server, now_ms);
+                }
+            }
+            leader.round(now_ms);
+            if leader.state.pairs()[&key()].switches() > 0 {
+                let seen = Sighting { interval_ms: interval_s * 1_000, ..Sighting::default() };
+                leader.watch.add(&key(), "b", &seen);
+            }
+        }
+        assert_eq!(leader.state.pairs()[&key()].switches(), 2, "{interval_s}");
+    }
+}
+
+#[test]
+fn an_earlier_outage_does_not_delay_a_switch() {
+    let mut leader = Leader::new();
+    leader.hear("a", START_MS - 60_000);
+    leader.watch.add(&key(), "a", &Sighting { interval_ms: 30_000, ..Sighting::default() });
+    leader.round(START_MS - 60_000);
+    assert_eq!(leader.play(5, 2, 60), Some(78));
+}
+
+#[test]
+fn a_shard_does_not_take_over_from_one_that_restarts() {
+    let mut leader = Leader::new();
+    leader.watch.add(&key(), "b", &Sighting { differs_ms: START_MS, ..Sighting::default() });
+    assert_eq!(leader.play(5, 2, 60), None);
+}
+
+#[test]
 fn the_standby_takes_over_after_ten_seconds_and_a_step() {
     for (step_s, offset_s, expected_s) in
         [(1, 0, 72), (5, 2, 78), (15, 3, 94), (15, 12, 88), (60, 3, 141)]

@@ -123,7 +123,12 @@ impl Replicas for ClusterReplicas {
             async move { client.last(request).await }
         });
         let found = call.await?.samples.into_iter();
-        Ok(found.map(|it| (it.series, LastSample::new(it.timestamp_ms, it.interval_ms))).collect())
+        let each = found.map(|it| {
+            let mut last = LastSample::new(it.timestamp_ms, it.interval_ms);
+            last.is_marker = it.is_marker;
+            (it.series, last)
+        });
+        Ok(each.collect())
     }
 }
 

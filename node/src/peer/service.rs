@@ -251,6 +251,7 @@ impl PeerWrites for PeerService {
             series,
             timestamp_ms,
             interval_ms: None,
+            is_marker: false,
         });
         Ok(Response::new(NewestResponse { samples: samples.collect() }))
     }
@@ -271,6 +272,7 @@ impl PeerWrites for PeerService {
             series,
             timestamp_ms: last.time_ms,
             interval_ms: last.interval_ms,
+            is_marker: last.is_marker,
         });
         Ok(Response::new(NewestResponse { samples: samples.collect() }))
     }

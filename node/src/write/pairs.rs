@@ -6,8 +6,8 @@
 //! out of every limit and every uncertainty.
 //!
 //! `plan` decides. `filter` takes the samples of one server out of a body, `receiving` deals with
-//! them before the response, and `keeping` and `checking` afterwards. All store them through
-//! `releasing`.
+//! them before the response, and `keeping`, `checking` and `endings` afterwards. All store them
+//! through `releasing`.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -22,6 +22,7 @@ use crate::tenants::fair_budget::{FairBudget, Held};
 use crate::tenants::pair_settings::PairSettings;
 
 mod checking;
+mod endings;
 mod filter;
 mod keeping;
 mod plan;
@@ -78,6 +79,7 @@ pub(crate) struct Standbys {
 #[derive(Default)]
 struct Arrived {
     kept: Vec<(Server, Kept)>,
+    endings: Vec<(Server, endings::Endings)>,
     /// Set when the node begins to stop.
     is_closed: bool,
 }

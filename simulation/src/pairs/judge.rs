@@ -172,7 +172,7 @@ impl Judge<'_> {
             || last.bits == STALE_NAN_BITS
             || self.is_moved_marker(&last.series, last.time_ms + 1)
             || end.end > self.stored.times.end
-            || meets(&self.history.holes, end.clone())
+            || meets(&self.history.crashes, end.clone())
         {
             return Ok(());
         }

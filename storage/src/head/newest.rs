@@ -1,6 +1,6 @@
 //! Looks up when a series had its newest sample, or its last one before some time.
 
-use proto::{SeriesId, TenantName};
+use proto::{SeriesId, TenantName, is_stale};
 
 use super::Head;
 use super::lines::FLAG_NEW;
@@ -19,14 +19,16 @@ pub struct LastSample {
     /// If the series has only later samples, this is the first of those.
     pub time_ms: i64,
     /// The greater of the two distances before it. A stale marker or a change of servers can make
-    /// one of them short.
+    /// one of them short. The pause after a stale marker does not count.
     pub interval_ms: Option<i64>,
+    /// Whether it is known to be a stale marker.
+    pub is_marker: bool,
 }
 
 impl LastSample {
     /// A sample, and the interval of its series if that is known.
     pub fn new(time_ms: i64, interval_ms: Option<i64>) -> LastSample {
-        LastSample { time_ms, interval_ms }
+        LastSample { time_ms, interval_ms, is_marker: false }
     }
 }
 
@@ -44,7 +46,7 @@ impl Head {
         id: SeriesId,
         until_ms: i64,
     ) -> Option<LastSample> {
-        let mut search = Search { until_ms, last_ms: [None; 3], next_ms: None };
+        let mut search = Search { until_ms, last: [None; 3], next_ms: None };
         let mut in_files = Vec::new();
         {
             let partition = self.partition(id.partition(self.partitions())).lock();
@@ -53,12 +55,12 @@ impl Head {
                 let ChunkView { min_ms, max_ms, encoding, data } = chunk.view;
                 let is_old = max_ms < until_ms.saturating_sub(DECODED_AGE_MS_MAX);
                 match chunk.spilled().and_then(|line| partition.place_of(line)) {
-                    _ if min_ms > until_ms => search.add(min_ms),
+                    _ if min_ms > until_ms => search.add(min_ms, false),
                     Some((file, place)) if max_ms > until_ms => {
                         in_files.push((file.clone(), place, encoding));
                     }
                     None if !is_old => search.add_chunk(encoding, data),
-                    _ => search.add(max_ms),
+                    _ => search.add(max_ms, false),
                 }
             });
         }
@@ -72,33 +74,39 @@ impl Head {
 /// Finds the samples around a time, in any order.
 struct Search {
     until_ms: i64,
-    /// Ascending.
-    last_ms: [Option<i64>; 3],
+    /// Ascending times, and whether each has a stale marker.
+    last: [Option<(i64, bool)>; 3],
     next_ms: Option<i64>,
 }
 
 impl Search {
-    fn add(&mut self, time_ms: i64) {
+    fn add(&mut self, time_ms: i64, is_marker: bool) {
         if time_ms > self.until_ms {
             self.next_ms = Some(self.next_ms.map_or(time_ms, |next_ms| next_ms.min(time_ms)));
-        } else if Some(time_ms) > self.last_ms[0] && !self.last_ms.contains(&Some(time_ms)) {
-            self.last_ms[0] = Some(time_ms);
-            self.last_ms.sort_unstable();
+        } else if Some((time_ms, is_marker)) > self.last[0]
+            && self.last.iter().flatten().all(|(known_ms, _)| *known_ms != time_ms)
+        {
+            self.last[0] = Some((time_ms, is_marker));
+            self.last.sort_unstable();
         }
     }
 
     fn result(&self) -> Option<LastSample> {
-        let steps = self.last_ms.array_windows().filter_map(|[from, to]| Some((*to)? - (*from)?));
-        Some(LastSample { time_ms: self.last_ms[2].or(self.next_ms)?, interval_ms: steps.max() })
+        let steps = self.last.array_windows().filter_map(|[from, to]| {
+            let (from_ms, _) = from.filter(|(_, is_marker)| !is_marker)?;
+            Some((*to)?.0 - from_ms)
+        });
+        let (time_ms, is_marker) = self.last[2].or(self.next_ms.map(|ms| (ms, false)))?;
+        Some(LastSample { time_ms, interval_ms: steps.max(), is_marker })
     }
 
     fn add_chunk(&mut self, encoding: u8, data: &[u8]) {
         if encoding == ENCODING_XOR {
             let samples = ChunkIter::new(encoding, data).into_iter().flatten();
-            samples.map_while(Result::ok).for_each(|(time_ms, _)| self.add(time_ms));
+            samples.map_while(Result::ok).for_each(|(ms, value)| self.add(ms, is_stale(value)));
         } else {
             let samples = HistogramIter::new(encoding, data).into_iter().flatten();
-            samples.map_while(Result::ok).for_each(|(time_ms, _)| self.add(time_ms));
+            samples.map_while(Result::ok).for_each(|(ms, it)| self.add(ms, it.is_none()));
         }
     }
 }
@@ -117,16 +125,19 @@ mod tests {
 
     #[test]
     fn the_last_sample_has_the_greater_of_its_last_two_steps() {
-        let table: [(&[i64], _); 5] = [
+        // A negative time has a stale marker.
+        let table: [(&[i64], _); 7] = [
             (&[], None),
             (&[130, 115], Some((115, None))),
             (&[90, 110], Some((90, None))),
             (&[96, 10, 80, 110, 95, 95], Some((96, Some(15)))),
             (&[60, 100], Some((100, Some(40)))),
+            (&[5, -20, 95], Some((95, Some(15)))),
+            (&[-5, 80, -95], Some((95, Some(15)))),
         ];
         for (times, expected) in table {
-            let mut search = Search { until_ms: 100, last_ms: [None; 3], next_ms: None };
-            times.iter().for_each(|time_ms| search.add(*time_ms));
+            let mut search = Search { until_ms: 100, last: [None; 3], next_ms: None };
+            times.iter().for_each(|time_ms| search.add(time_ms.abs(), *time_ms < 0));
             assert_eq!(search.result().map(|it| (it.time_ms, it.interval_ms)), expected);
         }
     }

@@ -6,7 +6,7 @@ use std::hash::BuildHasher;
 use proto::SeriesId;
 use proto::maps::FixedHasher;
 
-use super::plan::{Tally, has_counterpart};
+use super::plan::{Tally, has_counterpart, is_foreign};
 use super::{Kept, Server};
 use crate::metrics::Reason;
 use crate::write::replica::Reading;
@@ -79,7 +79,7 @@ impl Ingester {
         let Check { tally, targets } = check;
         if tally.has_failed() {
             // A single check may have met a short outage of the elected server.
-            let is_total = tally.missing == tally.checked && tally.checked >= CHECKED_SAMPLES;
+            let is_total = tally.foreign == tally.checked && tally.checked >= CHECKED_SAMPLES;
             let differs = is_recent && (findings.has_failed || is_total);
             self.note_failed_check(server, requests[0], tally, differs);
         } else if let Some(target) = findings.lasting_among(targets, now_ms) {
@@ -110,6 +110,7 @@ impl Ingester {
         let mut missing = Vec::new();
         for ((series, time_ms), last) in asked.into_iter().zip(lasts) {
             if !has_counterpart(time_ms, last) {
+                check.tally.foreign += usize::from(is_foreign(time_ms, last));
                 missing.push(request.ids[series]);
                 if missing.len() <= CHECKED_SAMPLES && check.targets.len() < SUSPECTS_MAX {
                     check.targets.insert(target_of(&request, series));
@@ -121,7 +122,7 @@ impl Ingester {
     }
 
     fn note_failed_check(&self, server: &Server, kept: &Kept, tally: Tally, differs: bool) {
-        let Tally { checked, missing } = tally;
+        let Tally { checked, missing, .. } = tally;
         let tenant = &kept.body.tenant;
         let why = format!(
             "samples of the standby {:?} of the HA pair {:?} were stored, because the elected \

@@ -78,6 +78,8 @@ pub(super) struct Sender {
     pub routes: Vec<(AcceptedTime, Route, Counted)>,
     pub newest_ms: Option<i64>,
     pub is_elected_by_terms: bool,
+    /// The stale markers of a standby, without its replica label.
+    pub markers: Vec<(Labels, i64)>,
 }
 
 /// What a body has of HA pairs.
@@ -261,7 +263,7 @@ impl PairFilter {
                 take(request, *keeps_label, portion);
             }
             Mode::Receiving(Receiving { senders, position, .. }) => {
-                let Sender { routes, newest_ms, .. } = &mut senders[*position];
+                let Sender { routes, newest_ms, markers, .. } = &mut senders[*position];
                 let before = request.position();
                 for (at, (times, route, counted)) in routes.iter_mut().enumerate() {
                     let is_kept = matches!(route, Route::After(_) | Route::Standby);
@@ -272,6 +274,9 @@ impl PairFilter {
                     };
                     let portion = take(request, *route == Route::Labeled, portion);
                     *counted = portion.counted.unwrap_or(*counted);
+                    if let (Some(time_ms), Route::Standby) = (counted.marker_ms.take(), *route) {
+                        markers.extend(parse_labels(stripped).map(|labels| (labels, time_ms)));
+                    }
                     if !portion.has_earlier {
                         break;
                     }
@@ -330,7 +335,8 @@ impl Receiving {
         let routes =
             routes.into_iter().rev().map(|(times, route)| (times, route, Counted::NOTHING));
         let routes = routes.collect();
-        self.senders.push(Sender { server, routes, newest_ms: None, is_elected_by_terms });
+        let markers = Vec::new();
+        self.senders.push(Sender { server, routes, newest_ms: None, is_elected_by_terms, markers });
         self.positions.insert(key.to_vec(), self.senders.len() - 1);
         Some(self.senders.len() - 1)
     }

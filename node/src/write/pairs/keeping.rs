@@ -9,6 +9,7 @@ use futures::{StreamExt, stream};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::checking::Findings;
+use super::endings::Endings;
 use super::plan::{Haste, Route, Standing, Step, Waiting, routes};
 use super::releasing::Limited;
 use super::{Kept, Server};
@@ -29,6 +30,7 @@ pub(super) struct Queue {
     /// In the order of their arrival.
     kept: VecDeque<Kept>,
     findings: Findings,
+    endings: Vec<Endings>,
 }
 
 impl Ingester {
@@ -71,7 +73,10 @@ impl Ingester {
         for (server, kept) in arrived {
             queues.entry(server).or_default().kept.push_back(kept);
         }
-        queues.retain(|_, queue| !queue.kept.is_empty());
+        for (server, endings) in std::mem::take(&mut standbys.arrived.lock().endings) {
+            queues.entry(server).or_default().endings.push(endings);
+        }
+        queues.retain(|_, queue| !queue.kept.is_empty() || !queue.endings.is_empty());
         let mut each = Vec::new();
         for (server, queue) in queues.iter_mut() {
             each.push(self.work_off(server, queue, haste));
@@ -83,7 +88,8 @@ impl Ingester {
     async fn work_off(&self, server: &Server, queue: &mut Queue, haste: Haste) {
         let worked = async {
             self.store_due(server, queue, haste).await?;
-            self.check_due(server, queue, haste).await
+            self.check_due(server, queue, haste).await?;
+            self.end_series(server, &mut queue.endings).await
         };
         if let Err(error) = worked.await
             && self.metrics.take_log_turn("kept requests")

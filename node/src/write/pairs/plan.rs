@@ -14,6 +14,8 @@ pub(super) const MARGIN_MS_MAX: i64 = 5_000;
 const MARGIN_MS_UNKNOWN: i64 = 1_000;
 /// A series counts as stored for this long after a sample, at most: the lookback of queries.
 const REACH_MS_MAX: i64 = 5 * 60_000;
+/// A scrape of the elected server is missing when its other samples are this much newer.
+const OVERDUE_MS: i64 = 8_000;
 /// Kept requests are checked together when the oldest has waited this long for that.
 const CHECK_EVERY_MS: i64 = 10_000;
 /// A request is checked after this time even if the elected server never gets past it.
@@ -103,11 +105,44 @@ pub(super) fn has_counterpart(time_ms: i64, last: Option<LastSample>) -> bool {
     })
 }
 
+/// Whether the elected server has not had a series lately. A gap, as from a restart, does not count.
+pub(super) fn is_foreign(time_ms: i64, last: Option<LastSample>) -> bool {
+    last.is_none_or(|last| !(-STANDBY_KEPT_MS..=REACH_MS_MAX).contains(&(time_ms - last.time_ms)))
+}
+
+/// What becomes of a standby's stale marker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum End {
+    /// The elected server has ended the series, goes on with it, or never had it.
+    Needless,
+    /// That shows when the elected server has got this far.
+    UnknownUntil(i64),
+    /// It is stored at this time.
+    At(i64),
+}
+
+impl End {
+    pub fn of(marker_ms: i64, last: Option<LastSample>, elected_ms: i64) -> End {
+        let Some(last) = last.filter(|last| !last.is_marker) else { return End::Needless };
+        let interval_ms = last.interval_ms.unwrap_or(STANDBY_KEPT_MS);
+        let due_ms = last.time_ms + interval_ms + OVERDUE_MS;
+        if marker_ms < Floor::after(last).markers_ms.min(last.time_ms - MARGIN_MS_MAX) {
+            End::Needless
+        } else if elected_ms < due_ms {
+            End::UnknownUntil(due_ms)
+        } else {
+            End::At(marker_ms.max(last.time_ms + 1))
+        }
+    }
+}
+
 /// How many of a standby's samples a check has looked up, and how many had no counterpart.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Tally {
     pub checked: usize,
     pub missing: usize,
+    /// Those of the missing ones whose series [is foreign](is_foreign).
+    pub foreign: usize,
 }
 
 impl Tally {
@@ -120,7 +155,7 @@ impl Tally {
 
     /// Whether the servers seem to be no twins.
     pub fn has_failed(self) -> bool {
-        self.needs_care() && self.missing * 4 > self.checked
+        self.needs_care() && self.foreign * 4 > self.checked
     }
 }
 
@@ -128,7 +163,7 @@ impl Tally {
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Standing {
     /// The elected server's newest sample.
-    elected_ms: i64,
+    pub elected_ms: i64,
     pub differs: bool,
     is_closed: bool,
 }

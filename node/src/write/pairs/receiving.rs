@@ -5,6 +5,7 @@ use std::sync::Arc;
 use cluster::Sighting;
 use cluster::state::{NAME_BYTES_MAX, PAIRS_MAX, STANDBY_KEPT_MS};
 
+use super::endings::{ENDING_BYTES, Endings};
 use super::filter::{Received, SERVERS_MAX, Sender, Unelected};
 use super::plan::{Route, Standing, routes};
 use super::releasing::Limited;
@@ -32,7 +33,9 @@ impl Ingester {
             self.metrics.count_refusal(&tenant, Reason::Doubled(reason), 1, &why);
         }
         let Some(body) = body else { return Ok(()) };
-        let bytes = body.bytes.len() + senders.len() * KEPT_BYTES;
+        let markers = senders.iter().flat_map(|sender| &sender.markers);
+        let marker_bytes = markers.map(|(labels, _)| labels.as_bytes().len() + ENDING_BYTES);
+        let bytes = body.bytes.len() + senders.len() * KEPT_BYTES + marker_bytes.sum::<usize>();
         let mut kept = Vec::new();
         for sender in &senders {
             self.elect_first(&body, sender).await?;
@@ -51,6 +54,8 @@ impl Ingester {
                 return Err(Unavailable::NotReady("the node is stopping".to_owned()).into());
             }
             written.copies = 0;
+            let marked = senders.into_iter().filter(|sender| !sender.markers.is_empty());
+            arrived.endings.extend(marked.map(|it| (it.server, Endings::new(&body, it.markers))));
         }
         arrived.kept.append(&mut kept);
         Ok(())

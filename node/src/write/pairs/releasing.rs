@@ -1,13 +1,13 @@
 //! Reads a server's samples from a body once more, and stores them.
 
-use proto::{KeyedMap, SeriesId};
+use proto::{KeyedMap, SeriesId, TenantName};
 use tokio::time::Instant;
 
 use super::filter::Release;
 use super::plan::{Floor, Route};
 use super::{Kept, PairFilter, Protocol, Server};
 use crate::tenants::limits::TenantLimits;
-use crate::write::builder::Built;
+use crate::write::builder::{Built, RequestBuilder};
 use crate::write::ingester::BODY_DEADLINE;
 use crate::write::outcome::{Rejections, WriteOutcome};
 use crate::write::replica::Reading;
@@ -39,6 +39,8 @@ impl Ingester {
                 let request = self.read_unlabeled(server, kept).await?.request;
                 let asked = Vec::from_iter((0..request.series()).map(|at| (at, until_ms)));
                 let lasts = self.router.last_samples(&request, &asked, Reading::First).await?;
+                let shortest_ms = lasts.iter().filter_map(|last| (*last)?.interval_ms).min();
+                self.report(server, |seen| seen.interval_ms = shortest_ms.unwrap_or(0));
                 for (id, last) in request.ids.iter().zip(lasts) {
                     let last = last.filter(|last| last.time_ms <= until_ms);
                     release.floors.extend(last.map(|last| (*id, Floor::after(last))));
@@ -79,18 +81,7 @@ impl Ingester {
         limited: Limited,
     ) -> Result<Built, WriteError> {
         let body = &*kept.body;
-        let mut settings = self.quota.settings_of(&body.tenant);
-        if limited == Limited::Acknowledged {
-            settings.limits = TenantLimits {
-                rate_max: u64::MAX,
-                request_bytes_max: usize::MAX,
-                request_series_max: usize::MAX,
-                request_samples_max: usize::MAX,
-                ..settings.limits
-            };
-        }
-        let deadline = Instant::now() + BODY_DEADLINE;
-        let built = self.decode(&body.tenant, settings, self.accepted()?, deadline, |builder| {
+        let built = self.decode_kept(&body.tenant, limited, |builder| {
             builder.relabel(body.split.clone());
             builder.filters.pairs = Some(PairFilter::releasing(body, server, release));
             match body.protocol {
@@ -103,6 +94,26 @@ impl Ingester {
             Ok(())
         });
         built.await
+    }
+
+    pub(super) async fn decode_kept(
+        &self,
+        tenant: &TenantName,
+        limited: Limited,
+        fill: impl FnOnce(&mut RequestBuilder<'_>) -> Result<(), WriteError>,
+    ) -> Result<Built, WriteError> {
+        let mut settings = self.quota.settings_of(tenant);
+        if limited == Limited::Acknowledged {
+            settings.limits = TenantLimits {
+                rate_max: u64::MAX,
+                request_bytes_max: usize::MAX,
+                request_series_max: usize::MAX,
+                request_samples_max: usize::MAX,
+                ..settings.limits
+            };
+        }
+        let deadline = Instant::now() + BODY_DEADLINE;
+        self.decode(tenant, settings, self.accepted()?, deadline, fill).await
     }
 }
 

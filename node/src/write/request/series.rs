@@ -83,6 +83,8 @@ pub(in crate::write) struct Counted {
     pub times: AcceptedTime,
     /// Without exemplars.
     pub newest_ms: Option<i64>,
+    /// The last stale marker.
+    pub marker_ms: Option<i64>,
 }
 
 impl Counted {
@@ -90,6 +92,7 @@ impl Counted {
         numbers: Skipped { samples: 0, histograms: 0, exemplars: 0 },
         times: AcceptedTime::NEVER,
         newest_ms: None,
+        marker_ms: None,
     };
 
     fn add_time(&mut self, time_ms: i64) {
@@ -200,6 +203,7 @@ impl<'a> SeriesWriter<'a> {
             counted.numbers.samples += 1;
             counted.numbers.histograms += u64::from(is_histogram);
             counted.newest_ms = counted.newest_ms.max(Some(time_ms));
+            counted.marker_ms = counted.marker_ms.max(is_marker.then_some(time_ms));
             counted.add_time(time_ms);
         } else if is_marker {
             let time_ms = time_ms.max(portion.end_ms);

@@ -2,7 +2,7 @@
 
 use super::{Bug, bug};
 
-pub const BUGS: [Bug; 8] = [
+pub const BUGS: [Bug; 9] = [
     bug(
         "G139",
         "standby-never-takes-over",
@@ -58,5 +58,12 @@ pub const BUGS: [Bug; 8] = [
         "queries neither wait for a switch nor warn",
         &["I55"],
         "they see only some of the successor's kept requests",
+    ),
+    bug(
+        "G147",
+        "markers-of-standbys-are-discarded",
+        "only a switch stores a standby's stale markers",
+        &["I51"],
+        "a series that ends while the elected server restarts has none",
     ),
 ];

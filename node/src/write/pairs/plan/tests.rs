@@ -68,8 +68,35 @@ fn a_sample_has_a_counterpart_unless_the_series_is_overdue() {
     for (missing, checked, expected) in
         [(0, 0, 0), (1, 64, 1), (10, 1_000, 0), (11, 1_000, 1), (16, 64, 1), (17, 64, 2)]
     {
-        let tally = Tally { checked, missing };
+        let tally = Tally { checked, missing, foreign: missing };
         assert_eq!(u8::from(tally.needs_care()) + u8::from(tally.has_failed()), expected);
+    }
+}
+
+#[test]
+fn a_restart_of_the_elected_server_does_not_make_its_twin_a_shard() {
+    let last = Some(LastSample::new(0, Some(15_000)));
+    assert!(!has_counterpart(40_000, last) && !is_foreign(40_000, last));
+    assert!(is_foreign(400_000, last) && is_foreign(40_000, None));
+    let gap = Tally { checked: 64, missing: 64, foreign: 1 };
+    assert!(gap.needs_care() && !gap.has_failed());
+}
+
+#[test]
+fn a_marker_of_the_standby_ends_only_a_series_that_the_elected_server_has_dropped() {
+    let value = LastSample::new(100_000, Some(15_000));
+    let mut marker = value;
+    marker.is_marker = true;
+    for (marker_s, last, elected_s, expected) in [
+        (110, None, 200, End::Needless),
+        (110, Some(marker), 200, End::Needless),
+        (90, Some(value), 200, End::Needless),
+        (110, Some(value), 120, End::UnknownUntil(123_000)),
+        (110, Some(value), 123, End::At(110_000)),
+        (97, Some(value), 123, End::At(100_001)),
+    ] {
+        let found = End::of(marker_s * 1_000, last, elected_s * 1_000);
+        assert_eq!(found, expected, "{marker_s} {last:?} {elected_s}");
     }
 }
 
