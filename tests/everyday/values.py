@@ -14,6 +14,7 @@ BACKLOG_SECONDS = 90
 PAIR_TOLERANCE = 0.05
 # A rule, also one of Prometheus, may run before it can know that a pod has come or gone.
 TURNOVER_TOLERANCE = 1.2 / shop.PODS
+SWITCHING = "an HA pair is changing its elected server"
 WRONG = {"graph": "wrong graph", "samples": "wrong sample", "record": "wrong recorded value"}
 
 Key = tuple[tuple[str, str], ...]
@@ -88,6 +89,9 @@ def check_status(report: Report, comparison: Comparison) -> bool:
     if is_join and error.startswith("422"):
         if tenant == "pair" or all("data" in it for it in comparison.expected):
             report.fail("failed join", comparison.time, text)
+    elif not error and tenant in TWINS and all(SWITCHING in it for it in trouble):
+        # A query that a switch begins under cannot wait for it. `elections` limits their number.
+        report.counts["warnings of a switch", tenant] += 1
     elif report.is_planned(comparison.time):
         report.fail("failed query" if error else "needless warning", comparison.time, text)
     return False

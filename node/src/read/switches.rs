@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use cluster::Servers;
 use cluster::state::Pair;
+use query::{Engine, QueryTimes};
 use tokio::time::{Instant, sleep};
 
-use super::{Querier, QueryOptions};
+use super::{Querier, QueryOptions, QueryParts};
 
 /// Heartbeats take this long to tell all nodes that one of them is still storing kept requests.
 pub(crate) const NEWS_MS: i64 = 3_000;
@@ -33,16 +34,34 @@ pub(super) fn may_affect(pair: &Pair, end_ms: i64, now_ms: i64) -> bool {
 
 impl Querier {
     /// This comes before [`Querier::admit`], so that the wait takes no slot from other tenants.
-    pub(crate) async fn await_switches(&self, options: &mut QueryOptions, end_ms: i64) {
-        let (tenants, _) = options.scope.split(&self.parts.tenant_label, &[]);
+    pub(crate) async fn await_switches(
+        &self,
+        options: &mut QueryOptions,
+        query: &str,
+        times: QueryTimes,
+    ) {
+        let QueryParts { sources, tenant_label, settings, blocking, .. } = &self.parts;
+        let (tenants, _) = options.scope.split(tenant_label, &[]);
+        if !sources.views.is_switching(&tenants, i64::MAX, Duration::ZERO) {
+            return;
+        }
         let began = Instant::now();
-        let timeout = options.timeout.min(self.parts.settings.timeout);
-        while self.parts.sources.views.is_switching(&tenants, end_ms, Duration::ZERO)
-            && began.elapsed() < WAIT_MAX.min(timeout / 2)
+        let timeout = options.timeout.min(settings.timeout);
+        let engine = Engine::new(self.engine_options(options));
+        let query = query.to_owned();
+        let Some(Ok(plan)) = blocking.run(move || engine.prepare(&query, times)).await else {
+            return;
+        };
+        let reads = plan.requests().iter();
+        let reads = reads.map(|it| (options.scope.split(tenant_label, &it.matchers).0, it.end_ms));
+        let reads = Vec::from_iter(reads);
+        drop(plan);
+        while began.elapsed() < WAIT_MAX.min(timeout / 2)
+            && reads.iter().any(|(of, ms)| sources.views.is_switching(of, *ms, Duration::ZERO))
         {
             sleep(LOOK_EVERY).await;
-            options.timeout = timeout.saturating_sub(began.elapsed());
         }
+        options.timeout = timeout.saturating_sub(began.elapsed());
     }
 }
 

@@ -95,8 +95,7 @@ impl QueryApi {
         options.lookback = lookback(&params)?.unwrap_or(options.lookback);
         options.origin.iter_mut().for_each(|origin| origin.times = Some(times));
         options.stats = response.stats.is_some();
-        let (QueryTimes::Instant(end_ms) | QueryTimes::Range { end_ms, .. }) = times;
-        self.querier.await_switches(&mut options, end_ms).await;
+        self.querier.await_switches(&mut options, params.query(), times).await;
         let running = self.querier.admit(options).await?;
         let slot = running.slot().clone();
         let knows_chunks = request.version() >= Version::HTTP_11;
