@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::ArgMatches;
 use proto::NodeId;
-use reqwest::header::{AUTHORIZATION, HeaderMap, HeaderValue};
+use reqwest::header::{AUTHORIZATION, HeaderMap, HeaderName, HeaderValue};
 use reqwest::{Response, Url};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -17,6 +17,7 @@ use super::remote::{client_for, url_of};
 use super::sessions;
 use crate::client::{cause_of, causes, post_form};
 use crate::config::LOGIN_VARIABLE;
+use crate::server::mimir::TENANT_HEADERS;
 
 /// Longest wait for an answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -165,8 +166,29 @@ impl Question {
     }
 
     async fn answer(&self) -> Result<(u16, HeaderMap, Vec<u8>), CliError> {
+        let response = self.response().await?;
+        let (status, headers) = (response.status(), response.headers().clone());
+        Ok((status.as_u16(), headers, self.body(response).await?))
+    }
+
+    /// With enforced tenancy a node wants the tenant in a header. The first attempt goes without,
+    /// because a proxy may add its own.
+    async fn response(&self) -> Result<Response, CliError> {
+        let mut headers = saved_session(&self.node);
+        let response = self.attempt(headers.clone()).await?;
+        let mut named = self.node.query_pairs().filter(|(name, _)| name == "tenant");
+        let tenant = named.find_map(|(_, tenant)| HeaderValue::from_str(&tenant).ok());
+        let Some(tenant) = tenant.filter(|it| response.status() == 401 && !it.is_empty()) else {
+            return Ok(response);
+        };
+        let names = TENANT_HEADERS.iter().filter_map(|name| HeaderName::try_from(*name).ok());
+        headers.extend(names.map(|name| (name, tenant.clone())));
+        self.attempt(headers).await
+    }
+
+    async fn attempt(&self, headers: HeaderMap) -> Result<Response, CliError> {
         let login = self.login.as_deref().map(|path| ("http.config.file", path));
-        let client = client_for(saved_session(&self.node), login)?.client().await;
+        let client = client_for(headers, login)?.client().await;
         let client = client.map_err(|error| CliError::Failed(error.to_string()))?;
         let request = match self.post {
             true if self.is_form => {
@@ -178,10 +200,7 @@ impl Question {
             true => post_form(&client, self.node.clone(), String::new()),
             false => client.get(self.node.clone()),
         };
-        let response = request.timeout(self.timeout).send().await;
-        let response = response.map_err(|error| self.unanswered(&error))?;
-        let (status, headers) = (response.status(), response.headers().clone());
-        Ok((status.as_u16(), headers, self.body(response).await?))
+        request.timeout(self.timeout).send().await.map_err(|error| self.unanswered(&error))
     }
 
     /// The whole body, if it is not too large.
