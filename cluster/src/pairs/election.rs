@@ -13,6 +13,7 @@ const TAKEOVER_LEAD_MS: i64 = 10_000;
 const OVERDUE_MS: i64 = 20_000;
 /// A server's longest pause counts as usual for this long after it has last come close to it.
 const PAUSE_AGE_MS_MAX: i64 = 30 * 60_000;
+const JITTER_MS: i64 = 1_000;
 /// A standby with other series is stored anyway, and a switch would replace the series of both. So
 /// it takes over only when the elected server has been down for this long.
 const GONE_MS: i64 = 15 * 60_000;
@@ -57,9 +58,39 @@ struct Race {
 #[derive(Clone, Copy, Default)]
 struct Pauses {
     newest_ms: i64,
-    usual_ms: i64,
-    /// The end of the last pause that was about as long.
-    seen_ms: i64,
+    /// The longest pause of the last interval.
+    last: Pause,
+    /// The longest that has come in two intervals in a row.
+    usual: Pause,
+}
+
+#[derive(Clone, Copy, Default)]
+struct Pause {
+    length_ms: i64,
+    /// When one of about this length has last ended.
+    end_ms: i64,
+}
+
+impl Pauses {
+    /// A pause that is longer than `interval_ms`, or does not recur within it, is an outage.
+    fn note(&mut self, end_ms: i64, interval_ms: i64) {
+        let length_ms = end_ms - std::mem::replace(&mut self.newest_ms, end_ms);
+        for (pause, age_ms_max) in
+            [(&mut self.last, interval_ms), (&mut self.usual, PAUSE_AGE_MS_MAX)]
+        {
+            if end_ms - pause.end_ms > age_ms_max {
+                pause.length_ms = 0;
+            }
+        }
+        if length_ms > interval_ms || length_ms < self.last.length_ms * 3 / 4 {
+            return;
+        }
+        let longer_ms = length_ms.max(self.last.length_ms);
+        if self.last.length_ms >= length_ms * 3 / 4 && longer_ms >= self.usual.length_ms * 3 / 4 {
+            self.usual = Pause { length_ms: longer_ms.max(self.usual.length_ms), end_ms };
+        }
+        self.last = Pause { length_ms, end_ms };
+    }
 }
 
 impl Election {
@@ -102,20 +133,13 @@ fn open(pair: &Pair, servers: &Servers, round: &Round<'_>, closed_at: u64) -> Op
 }
 
 impl Race {
-    /// A pause of more than a scrape interval is an outage.
     fn note_pauses(&mut self, servers: &Servers) {
-        let interval_ms = servers.values().map(|seen| seen.interval_ms).max().unwrap_or(0);
+        // While the servers alternate, the stored samples can be half an interval apart.
+        let found_ms = servers.values().map(|seen| seen.interval_ms).max().unwrap_or(0);
+        let interval_ms = 2 * found_ms + JITTER_MS;
         self.pauses.retain(|server, _| servers.contains_key(server));
         for (server, seen) in servers {
-            let own = self.pauses.entry(server.clone()).or_default();
-            let pause_ms = seen.newest_ms - std::mem::replace(&mut own.newest_ms, seen.newest_ms);
-            if seen.newest_ms - own.seen_ms > PAUSE_AGE_MS_MAX {
-                own.usual_ms = 0;
-            }
-            if pause_ms <= interval_ms && pause_ms >= own.usual_ms * 3 / 4 {
-                own.usual_ms = own.usual_ms.max(pause_ms);
-                own.seen_ms = seen.newest_ms;
-            }
+            self.pauses.entry(server.clone()).or_default().note(seen.newest_ms, interval_ms);
         }
     }
 
@@ -126,7 +150,7 @@ impl Race {
         let is_unseen = elected_ms.is_none() && !servers.is_empty();
         self.unseen_since_ms = is_unseen.then(|| self.unseen_since_ms.unwrap_or(now_ms));
         let is_overdue = self.unseen_since_ms.is_some_and(|ms| now_ms - ms >= UNSEEN_MS_MAX);
-        let usual_ms = self.pauses.get(elected).map_or(0, |pauses| pauses.usual_ms);
+        let usual_ms = self.pauses.get(elected).map_or(0, |pauses| pauses.usual.length_ms);
         let mut before = std::mem::take(&mut self.leads);
         let mut able = Vec::new();
         for (server, seen) in servers.iter().filter(|(server, _)| *server != elected) {

@@ -158,7 +158,9 @@ impl Unelected {
     fn describe(self, settings: &PairSettings) -> (&'static str, String) {
         let PairSettings { cluster_label, replica_label, pairs_max, .. } = settings;
         let (reason, cause) = match self {
-            Unelected::NotUpdated => ("not_updated", "some nodes run an earlier release".into()),
+            Unelected::NotUpdated => {
+                ("not_updated", "some nodes run an earlier release, or are starting".into())
+            }
             Unelected::FilesDiffer => {
                 ("files_differ", "the nodes have different limits files".into())
             }
