@@ -142,6 +142,10 @@ impl Run {
             self.fleet.pass(CALM_MS + self.random.between(0, script::SCRAPE_MS))?;
         }
         let until_ms = self.fleet.elapsed_ms() - CALM_MS / 2;
+        // A recording rule that has waited for a backlog catches up behind its group.
+        if !self.history.borrow().delays.is_empty() {
+            self.fleet.pass(CALM_MS)?;
+        }
         let found = Rc::new(RefCell::new(None));
         let host = self.any_host();
         let reader = reading::read(host, until_ms, found.clone(), self.trace.clone());

@@ -226,6 +226,8 @@ impl Judge<'_> {
                 return fail("I54", format!("{sample} is stored with its replica label"));
             }
         }
+        // The exemplars were read after the samples.
+        let until_ms = until_ms.min(self.stored.times.end);
         let mut exemplars = self.stored.exemplars.iter().filter(|(_, time_ms)| *time_ms < until_ms);
         let odd = exemplars.find(|(series, time_ms)| {
             !self.stored.samples.get(series).is_some_and(|samples| samples.contains_key(time_ms))
@@ -255,6 +257,16 @@ impl Judge<'_> {
         Ok(())
     }
 
+    /// Whether a target has recent samples with a replica label.
+    fn is_doubled(&self, target: &str, time_ms: i64) -> bool {
+        self.history.samples.iter().any(|it| {
+            (time_ms - 3 * SCRAPE_MS..=time_ms).contains(&it.time_ms)
+                && it.series.get("instance") == Some(target)
+                && it.kind == Kind::Twin
+                && self.has_in(&it.sent, it)
+        })
+    }
+
     /// I55 and I56: queries and rules show each target as if one healthy server had scraped it.
     fn check_graph(&self, query: Query, targets: &BTreeSet<&str>) -> Result {
         let is_rule = query >= Query::RecordedAge;
@@ -268,7 +280,9 @@ impl Judge<'_> {
                 continue;
             }
             let value = self.stored.graphs[&query].get(&(target.to_owned(), time_ms)).copied();
-            if !is_right(query, value) {
+            if !is_right(query, value, false)
+                && !is_right(query, value, self.is_doubled(target, time_ms))
+            {
                 let invariant = if is_rule { "I56" } else { "I55" };
                 let all =
                     self.history.samples.iter().filter(|it| {
@@ -283,9 +297,12 @@ impl Judge<'_> {
     }
 }
 
-fn is_right(query: Query, value: Option<f64>) -> bool {
-    let age_s_max = GAP_MS_MAX as f64 / 1000.0;
+/// Between copies with and without a replica label, a query waits two intervals before it changes.
+fn is_right(query: Query, value: Option<f64>, is_doubled: bool) -> bool {
+    let age_s_max = if is_doubled { 2 * SCRAPE_MS + STEP_MS } else { GAP_MS_MAX } as f64 / 1000.0;
     match query {
+        // Their rules have the shorter limit.
+        Query::Scraped | Query::Missed if is_doubled => true,
         Query::Count | Query::Scraped => value == Some(1.0),
         Query::Age | Query::RecordedAge => value.is_some_and(|age| age <= age_s_max),
         // Two samples are at least 5 s apart, and their values may be 200 ms late.
