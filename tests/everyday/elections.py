@@ -113,7 +113,10 @@ def check_terms(
             check_stored(report, f"{tenant}: {server}", key, expected, found)
             # The successor's samples follow the last one that was delivered.
             for at in within(found, first, last - SCRAPE_SECONDS).keys() - expected.keys():
-                if not is_restarting(report, at / 1000, at / 1000 + KEPT_SECONDS):
+                # Without a marker to end it, a series takes a later scrape of the next server.
+                is_unmarked = (tenant, dict(key)["__name__"]) == UNMARKED
+                is_excused = is_restarting(report, at / 1000, at / 1000 + KEPT_SECONDS)
+                if not is_unmarked and not is_excused:
                     report.fail("sample of the standby", at / 1000, f"{tenant}: {dict(key)}")
 
 

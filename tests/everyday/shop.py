@@ -37,7 +37,8 @@ DASHBOARD = [
     "rate(container_cpu_usage_seconds_total[2m]) * on (pod) group_left (node) kube_pod_info",
 ]
 # Twins are compared with a third server, so no result may depend much on single scrapes.
-SENSITIVE = ("(pod)", "irate(", "avg_over_time(", "app_workers", "up{")
+# A switch shifts the scrape times, which changes how far `rate` extrapolates four of them.
+SENSITIVE = ("(pod)", "[1m]", "avg_over_time(", "app_workers", "up{")
 TWIN_DASHBOARD = [query for query in DASHBOARD if not any(it in query for it in SENSITIVE)]
 
 
